@@ -113,14 +113,14 @@ const IDS: &str = "SELECT known.id, r.n
     ) AS known (id)";
 
 /// An erasure with the log index of its entry.
-type Entry = (u64, ErasureRecord);
+type LoggedErasure = (u64, ErasureRecord);
 
 /// Notes what a group has erased. Returns what the archive may still have of it.
 pub(super) async fn note(
     connection: &mut PgConnection,
     cluster: Uuid,
     group: u16,
-    erasures: &[Entry],
+    erasures: &[LoggedErasure],
 ) -> Result<Vec<Doomed>, WriteError> {
     let open = within(open(connection, cluster, erasures)).await?;
     if open.is_empty() {
@@ -134,15 +134,15 @@ pub(super) async fn note(
 async fn open(
     connection: &mut PgConnection,
     cluster: Uuid,
-    erasures: &[Entry],
-) -> Result<Vec<Entry>, sqlx::Error> {
+    erasures: &[LoggedErasure],
+) -> Result<Vec<LoggedErasure>, sqlx::Error> {
     let Columns { digest, seq, log_index, .. } = Columns::of(erasures);
     let query = sqlx::query(OPEN).persistent(false).bind(cluster).bind(digest).bind(seq).bind(log_index);
     let mut transaction = connection.begin().await?;
     let rows = query.fetch_all(&mut *transaction).await?;
     transaction.rollback().await?;
     // A newer erasure of the same covers the older ones.
-    let mut open: Vec<Entry> = Vec::with_capacity(rows.len());
+    let mut open: Vec<LoggedErasure> = Vec::with_capacity(rows.len());
     for row in rows {
         let (at, record) = erasures[row.try_get::<i64, _>(0)? as usize - 1];
         open.retain(|(_, other)| (other.id, other.seq) != (record.id, record.seq));
@@ -155,7 +155,7 @@ async fn note_open(
     connection: &mut PgConnection,
     cluster: Uuid,
     group: u16,
-    open: &[Entry],
+    open: &[LoggedErasure],
 ) -> Result<(), sqlx::Error> {
     let mut transaction = write::begin(connection).await?;
     transaction.execute(LOCK_TIMEOUT).await?;
@@ -171,7 +171,7 @@ async fn note_open(
 async fn find(
     connection: &mut PgConnection,
     cluster: Uuid,
-    open: Vec<Entry>,
+    open: Vec<LoggedErasure>,
 ) -> Result<Vec<Doomed>, sqlx::Error> {
     let mut transaction = connection.begin().await?;
     let query = sqlx::query(IDS).persistent(false).bind(cluster).bind(Columns::of(&open).digest);
@@ -239,7 +239,7 @@ const GONE: &str = "UPDATE fastpaca.erased AS e SET rows_gone = true
 pub(super) async fn gone(
     connection: &mut PgConnection,
     cluster: Uuid,
-    erasures: &[Entry],
+    erasures: &[LoggedErasure],
 ) -> Result<(), WriteError> {
     let Columns { digest, seq, log_index, .. } = Columns::of(erasures);
     let query = sqlx::query(GONE).persistent(false).bind(cluster).bind(digest).bind(seq).bind(log_index);
@@ -287,8 +287,8 @@ struct Columns {
 }
 
 impl Columns {
-    fn of(erasures: &[Entry]) -> Self {
-        let number = |of: fn(&Entry) -> u64| erasures.iter().map(|entry| of(entry) as i64).collect();
+    fn of(erasures: &[LoggedErasure]) -> Self {
+        let number = |of: fn(&LoggedErasure) -> u64| erasures.iter().map(|entry| of(entry) as i64).collect();
         Self {
             digest: erasures.iter().map(|(_, record)| record.id.to_vec()).collect(),
             seq: number(|(_, record)| record.seq),

@@ -257,10 +257,10 @@ async fn clear(postgres: Postgres, deleted: Arc<Notify>, delay: Duration) {
 
 /// How far the archive has nothing left of what was erased.
 #[derive(Default)]
-pub(super) struct Progress(Mutex<Reached>);
+pub(super) struct Progress(Mutex<ProgressState>);
 
 #[derive(Default)]
-struct Reached {
+struct ProgressState {
     /// Nothing is left of what entries up to this log index have erased, by group.
     upto: BTreeMap<u16, u64>,
     /// Why the last attempt failed.

@@ -67,7 +67,7 @@ const ERASING: &str = "SELECT digest, seq, below_version FROM fastpaca.erased
     WHERE cluster_id = $1 AND NOT rows_gone";
 
 /// Something that was erased in the cluster, and whose rows are not gone yet.
-pub(super) struct Erasing {
+pub(super) struct PendingErasure {
     pub(super) id: IdDigest,
     /// The erased event; 0 for the whole conversation.
     pub(super) seq: u64,
@@ -76,7 +76,10 @@ pub(super) struct Erasing {
 }
 
 /// Everything that was erased in the cluster, and whose rows are not gone yet.
-pub(super) async fn erasing(connection: &mut PgConnection, cluster: u128) -> Result<Vec<Erasing>, ReadError> {
+pub(super) async fn erasing(
+    connection: &mut PgConnection,
+    cluster: u128,
+) -> Result<Vec<PendingErasure>, ReadError> {
     let mut transaction = connection.begin().await?;
     // Archives of older versions have no such table.
     let knows = sqlx::query("SELECT to_regclass('fastpaca.erased') IS NOT NULL").persistent(false);
@@ -91,7 +94,7 @@ pub(super) async fn erasing(connection: &mut PgConnection, cluster: u128) -> Res
     for row in rows {
         if let Ok(id) = IdDigest::try_from(row.try_get::<Vec<u8>, _>(0)?) {
             let [seq, below_version] = [row.try_get::<i64, _>(1)?, row.try_get(2)?].map(i64::unsigned_abs);
-            erasing.push(Erasing { id, seq, below_version });
+            erasing.push(PendingErasure { id, seq, below_version });
         }
     }
     Ok(erasing)

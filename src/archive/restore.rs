@@ -6,7 +6,7 @@ use futures_util::future::BoxFuture;
 use sqlx::postgres::PgConnection;
 
 use super::postgres::Postgres;
-use super::read::{self, Archived, Erasing};
+use super::read::{self, Archived, PendingErasure};
 use crate::conversation::{Action, Command, ConversationId, IdDigest, RestoreEnd};
 use crate::shards::{Pieces, StoredKind};
 
@@ -53,7 +53,7 @@ pub async fn restore(
     let mut connection = postgres.connection().await.map_err(|error| error.to_string())?;
     let cluster = read::cluster(&mut connection, cluster).await.map_err(|error| error.to_string())?;
     let erasing = read::erasing(&mut connection, cluster).await.map_err(|error| error.to_string())?;
-    for Erasing { id, seq, below_version } in erasing {
+    for PendingErasure { id, seq, below_version } in erasing {
         target.leave_out(id, seq, below_version);
     }
     let mut sum = Restored::default();

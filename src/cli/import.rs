@@ -57,7 +57,7 @@ impl Beginning<'_> {
 
 /// The members of a conversation that an import uses, as JSON text.
 #[derive(Deserialize)]
-struct Settings<'a> {
+struct ConversationFields<'a> {
     #[serde(borrow)]
     id: Option<&'a RawValue>,
     status: Option<&'a RawValue>,
@@ -71,8 +71,8 @@ struct Settings<'a> {
     expires_at: Option<&'a RawValue>,
 }
 
-impl<'a> Settings<'a> {
-    fn read(described: &'a str) -> Result<Settings<'a>, String> {
+impl<'a> ConversationFields<'a> {
+    fn read(described: &'a str) -> Result<ConversationFields<'a>, String> {
         if !described.starts_with('{') {
             return Err("`conversation` must be an object".to_owned());
         }
@@ -164,7 +164,7 @@ fn check(input: &mut Input) -> Result<Vec<Doubtful>, String> {
     while let Some(line) = input.next()? {
         let at = |error| format!("line {}: {error}", line.number);
         if let Some(described) = Beginning::read(&line.text) {
-            let id = Settings::read(described).and_then(|settings| settings.id()).map_err(at)?;
+            let id = ConversationFields::read(described).and_then(|settings| settings.id()).map_err(at)?;
             let parsed = ConversationId::parse(&id).map_err(|error| at(error.to_string()))?;
             if let Some(fault) = parsed.new_id_fault() {
                 doubtful.push(Doubtful { id, fault: at(format!("a conversation id {fault}")) });
@@ -213,7 +213,7 @@ struct Begun<'a> {
 impl<'a> Begun<'a> {
     /// Creates the conversation, or applies the settings to an existing one.
     async fn from(client: &'a Client, described: &str) -> Result<Begun<'a>, String> {
-        let settings = Settings::read(described)?;
+        let settings = ConversationFields::read(described)?;
         let (id, is_deleted) = (settings.id()?, settings.is_deleted());
         let path = path_of(&id);
         let answer = match client.patiently(Method::PUT, &path, settings.body().into()).await {

@@ -21,15 +21,15 @@ const BEGINNING_BYTES: u64 = 64 << 10;
 pub(super) struct Input {
     source: BufReader<Box<dyn Source>>,
     /// The first line, after a byte-order mark.
-    begin: Place,
+    begin: InputPosition,
     /// The end of the file when it was opened. Lines that are appended later are not read.
     end: u64,
-    at: Place,
+    at: InputPosition,
 }
 
 /// A position between two lines.
 #[derive(Clone, Copy)]
-pub(super) struct Place {
+pub(super) struct InputPosition {
     offset: u64,
     lines: u64,
 }
@@ -66,7 +66,7 @@ impl Input {
             }
         };
         let end = source.seek(SeekFrom::End(0))?;
-        let begin = Place { offset, lines: 0 };
+        let begin = InputPosition { offset, lines: 0 };
         let mut input = Input { source: BufReader::new(source), begin, end, at: begin };
         input.source.seek(SeekFrom::Start(offset))?;
         Ok(input)
@@ -82,7 +82,7 @@ impl Input {
             if read == 0 {
                 return Ok(None);
             }
-            self.at = Place { offset: self.at.offset + read as u64, lines: number };
+            self.at = InputPosition { offset: self.at.offset + read as u64, lines: number };
             let text = String::from_utf8(line).map_err(|_| NotText::Utf8 { line: number }.to_string())?;
             if !text.trim().is_empty() {
                 return Ok(Some(Line { number, text }));
@@ -91,7 +91,7 @@ impl Input {
     }
 
     /// Continues at `place`.
-    pub(super) fn go_to(&mut self, place: Place) -> Result<(), String> {
+    pub(super) fn go_to(&mut self, place: InputPosition) -> Result<(), String> {
         self.source.seek(SeekFrom::Start(place.offset)).map_err(|error| error.to_string())?;
         self.at = place;
         Ok(())
@@ -101,7 +101,7 @@ impl Input {
         self.go_to(self.begin)
     }
 
-    pub(super) fn place(&self) -> Place {
+    pub(super) fn place(&self) -> InputPosition {
         self.at
     }
 

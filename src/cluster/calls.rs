@@ -17,7 +17,7 @@ use crate::peer::{CallError, Lane, Peers, Refused};
 
 /// The range of these methods.
 pub(super) const METHODS: RangeInclusive<u16> = 32..=47;
-/// Carries a [`super::founding::Message`]. The answer is empty.
+/// Carries a [`super::founding::FoundingMessage`]. The answer is empty.
 pub(super) const FOUNDING: u16 = 32;
 /// Returns [`NodeIdentity`].
 pub(super) const STATUS: u16 = 33;

@@ -14,7 +14,7 @@
 //! nodes that start without a cluster. So the members of two foundings have a node in common, and it promised
 //! only one of them.
 //!
-//! How to use it: restore it from the durable record. Pass it every [`Message`] that arrives, the [`View`]
+//! How to use it: restore it from the durable record. Pass it every [`FoundingMessage`] that arrives, the [`View`]
 //! whenever it changes, and an [`Event::Tick`] at the start and about every 500 ms. Carry out the returned
 //! actions **in order, each before the next, and all before the next event**. [`Action::Persist`] is done
 //! when the record is on disk. Messages may be lost, duplicated, delayed and reordered; ticks repeat what
@@ -56,7 +56,7 @@ pub struct View {
 pub enum Event {
     Tick,
     Saw(View),
-    Received(NodeId, Message),
+    Received(NodeId, FoundingMessage),
     /// [`Action::Host`] is done.
     Hosted,
     /// A cluster has admitted this node.
@@ -67,7 +67,7 @@ pub enum Event {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Action {
     Persist(Durable),
-    Send(NodeId, Message),
+    Send(NodeId, FoundingMessage),
     /// Ask this node to admit us to its cluster. Repeated at every tick until [`Event::Joined`].
     Join {
         through: NodeId,
@@ -84,7 +84,7 @@ pub enum Action {
 /// Between nodes, in JSON such as `{"kind":"grant","founding":"..."}`. Unknown fields are ignored.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "kind", rename_all = "lowercase")]
-pub enum Message {
+pub enum FoundingMessage {
     /// Founder to member: please promise this founding.
     Ask { founding: ClusterId, members: BTreeSet<NodeId> },
     /// Member to founder: promised, durably.
@@ -198,41 +198,46 @@ impl Founding {
             Durable::Founding { founding, members } => {
                 let missing = |node: &&NodeId| **node != self.me && !self.granted.contains(node);
                 for node in members.iter().filter(missing).copied().collect::<Vec<_>>() {
-                    self.send(node, Message::Ask { founding, members: members.clone() });
+                    self.send(node, FoundingMessage::Ask { founding, members: members.clone() });
                 }
             }
-            Durable::Promised { founder, founding, .. } => self.send(founder, Message::Check { founding }),
+            Durable::Promised { founder, founding, .. } => {
+                self.send(founder, FoundingMessage::Check { founding })
+            }
             Durable::Nothing | Durable::Member { .. } => {}
         }
     }
 
-    fn receive(&mut self, from: NodeId, message: Message) {
+    fn receive(&mut self, from: NodeId, message: FoundingMessage) {
         match message {
-            Message::Ask { founding, members } => match self.promise(from, founding, members) {
-                Ok(()) => self.send(from, Message::Grant { founding }),
-                Err(why) => self.send(from, Message::Refuse { founding, why: why.to_owned() }),
+            FoundingMessage::Ask { founding, members } => match self.promise(from, founding, members) {
+                Ok(()) => self.send(from, FoundingMessage::Grant { founding }),
+                Err(why) => self.send(from, FoundingMessage::Refuse { founding, why: why.to_owned() }),
             },
-            Message::Grant { founding } if self.is_founding(founding) => {
+            FoundingMessage::Grant { founding } if self.is_founding(founding) => {
                 self.granted.insert(from);
                 self.commit_if_granted();
             }
-            Message::Check { founding } if self.is_founding(founding) => {}
+            FoundingMessage::Check { founding } if self.is_founding(founding) => {}
             // This node is not founding it. A founding is never resumed, so it was committed or given up.
-            Message::Grant { founding } | Message::Check { founding } => {
+            FoundingMessage::Grant { founding } | FoundingMessage::Check { founding } => {
                 let exists = self.durable.cluster() == Some(founding);
-                let answer =
-                    if exists { Message::Commit { founding } } else { Message::Release { founding } };
+                let answer = if exists {
+                    FoundingMessage::Commit { founding }
+                } else {
+                    FoundingMessage::Release { founding }
+                };
                 self.send(from, answer);
             }
-            Message::Refuse { founding, .. } if self.is_founding(founding) => self.give_up(),
-            Message::Refuse { .. } => {}
-            Message::Release { founding } => {
+            FoundingMessage::Refuse { founding, .. } if self.is_founding(founding) => self.give_up(),
+            FoundingMessage::Refuse { .. } => {}
+            FoundingMessage::Release { founding } => {
                 if matches!(self.durable, Durable::Promised { founding: promised, .. } if promised == founding)
                 {
                     self.persist(Durable::Nothing);
                 }
             }
-            Message::Commit { founding } => self.commit_if_promised(founding),
+            FoundingMessage::Commit { founding } => self.commit_if_promised(founding),
         }
     }
 
@@ -272,7 +277,7 @@ impl Founding {
             self.persist(Durable::Nothing);
             self.granted.clear();
             for node in members.iter().copied().filter(|node| *node != self.me).collect::<Vec<_>>() {
-                self.send(node, Message::Release { founding });
+                self.send(node, FoundingMessage::Release { founding });
             }
         }
     }
@@ -282,7 +287,7 @@ impl Founding {
         if members.iter().all(|node| *node == self.me || self.granted.contains(node)) {
             self.persist(Durable::Founded { cluster: founding, members: members.clone() });
             for node in members.iter().copied().filter(|node| *node != self.me).collect::<Vec<_>>() {
-                self.send(node, Message::Commit { founding });
+                self.send(node, FoundingMessage::Commit { founding });
             }
             self.act(Action::Host { cluster: founding, members });
         }
@@ -319,7 +324,7 @@ impl Founding {
         self.act(Action::Persist(durable));
     }
 
-    fn send(&mut self, to: NodeId, message: Message) {
+    fn send(&mut self, to: NodeId, message: FoundingMessage) {
         self.act(Action::Send(to, message));
     }
 

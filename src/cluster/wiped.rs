@@ -11,7 +11,7 @@ use super::settings::NodeParts;
 use super::state::NodeId;
 use crate::peer::Peers;
 use crate::raft::Node;
-use crate::shards::{AskMembers, LinkStatus, Members, Unavailable, rounded};
+use crate::shards::{AskMembers, LinkStatus, MemberReports, Unavailable, rounded};
 use crate::store::WipeReport;
 
 /// Asks the members, and reports for this one.
@@ -31,7 +31,7 @@ impl Wiped {
         self.node.wipe_report()
     }
 
-    async fn gather(&self) -> Result<Members, Unavailable> {
+    async fn gather(&self) -> Result<MemberReports, Unavailable> {
         let document = self.known.document().ok_or(Unavailable::Starting)?;
         let reports = document.state.members().map(async |(node, record)| {
             let report = if node == self.me { Ok(self.own()) } else { self.ask(node).await };
@@ -39,7 +39,7 @@ impl Wiped {
         });
         let removed = document.state.nodes.values();
         let removed = removed.filter_map(|record| Some((record.name.clone(), record.removed_ms? as u64)));
-        Ok(Members { reports: join_all(reports).await, removed: removed.collect() })
+        Ok(MemberReports { reports: join_all(reports).await, removed: removed.collect() })
     }
 
     /// Asks another member. The error is for people.
@@ -60,7 +60,7 @@ impl Wiped {
 pub(super) struct AskAll(pub(super) Weak<Wiped>);
 
 impl AskMembers for AskAll {
-    fn wiped(&self) -> BoxFuture<'_, Result<Members, Unavailable>> {
+    fn wiped(&self) -> BoxFuture<'_, Result<MemberReports, Unavailable>> {
         Box::pin(async { self.0.upgrade().ok_or(Unavailable::Stopping)?.gather().await })
     }
 }

@@ -3,7 +3,7 @@
 use super::Format;
 use super::bare::without_type;
 use super::json::members;
-use super::shape::{self, Place};
+use super::shape::{self, PartsLayout};
 use super::stored::{EMPTY_METADATA, NO_METADATA, NULL_METADATA, Stored, is_call};
 
 /// The message in the shape of `format`, as JSON. If it was sent in that shape, the result is what was sent,
@@ -32,12 +32,12 @@ impl<'a> Original<'a> {
     /// `None` if the message does not have this format.
     pub fn of(body: &'a str, format: Format) -> Option<Original<'a>> {
         let stored = Stored::read(body)?;
-        let place = shape::check(&stored, format).ok()?;
-        let is_hidden = |json: &&str| place != Place::Parts && members(json).next().is_some();
+        let layout = shape::check(&stored, format).ok()?;
+        let is_hidden = |json: &&str| layout != PartsLayout::Parts && members(json).next().is_some();
         Some(Original {
-            message: match place {
-                Place::Item(item) => item.to_owned(),
-                _ => message(&stored, place, body.len()),
+            message: match layout {
+                PartsLayout::Item(item) => item.to_owned(),
+                _ => message(&stored, layout, body.len()),
             },
             metadata: Some(stored.metadata).filter(is_hidden),
             created_at: stored.created_at,
@@ -47,12 +47,12 @@ impl<'a> Original<'a> {
 }
 
 /// A message that is not an item. `room` is about the number of its bytes.
-fn message(stored: &Stored<'_>, place: Place<'_>, room: usize) -> String {
+fn message(stored: &Stored<'_>, layout: PartsLayout<'_>, room: usize) -> String {
     let mut out = String::with_capacity(room + 16);
     out.push_str(r#"{"role":"#);
     out.push_str(stored.role_json);
-    write_parts(&mut out, stored, place);
-    if place == Place::Parts {
+    write_parts(&mut out, stored, layout);
+    if layout == PartsLayout::Parts {
         let metadata = match stored.metadata {
             NO_METADATA => None,
             EMPTY_METADATA => Some("{}"),
@@ -63,7 +63,7 @@ fn message(stored: &Stored<'_>, place: Place<'_>, room: usize) -> String {
     }
     for member in &stored.beside {
         let is_written = match &*member.name {
-            "content" => place != Place::Parts,
+            "content" => layout != PartsLayout::Parts,
             "tool_calls" => stored.parts.last().is_some_and(|part| is_call(part)),
             _ => false,
         };
@@ -75,26 +75,28 @@ fn message(stored: &Stored<'_>, place: Place<'_>, room: usize) -> String {
     out
 }
 
-fn write_parts(out: &mut String, stored: &Stored<'_>, place: Place<'_>) {
-    match place {
-        Place::Item(_) => {}
-        Place::Parts => write_list(out, "parts", &stored.parts),
-        Place::BareParts => write_list(out, "parts", stored.parts.iter().map(|part| without_type(part).0)),
-        Place::BareContent => {
+fn write_parts(out: &mut String, stored: &Stored<'_>, layout: PartsLayout<'_>) {
+    match layout {
+        PartsLayout::Item(_) => {}
+        PartsLayout::Parts => write_list(out, "parts", &stored.parts),
+        PartsLayout::BareParts => {
+            write_list(out, "parts", stored.parts.iter().map(|part| without_type(part).0))
+        }
+        PartsLayout::BareContent => {
             write_list(out, "content", stored.parts.iter().map(|part| without_type(part).0))
         }
-        Place::Text(text) => {
+        PartsLayout::Text(text) => {
             write_member(out, "content", Some(text));
             write_calls(out, &stored.parts[1..]);
         }
-        Place::Content(0) => {
+        PartsLayout::Content(0) => {
             let given = stored.beside("content");
             // If there are neither parts nor other members, an empty list keeps the message valid.
             let empty = (stored.parts.is_empty() && stored.beside.is_empty()).then_some("[]");
             write_member(out, "content", given.or(empty));
             write_calls(out, &stored.parts);
         }
-        Place::Content(end) => {
+        PartsLayout::Content(end) => {
             write_list(out, "content", &stored.parts[..end]);
             write_calls(out, &stored.parts[end..]);
         }

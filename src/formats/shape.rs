@@ -166,7 +166,7 @@ pub(super) fn role_of_item(kind: &str) -> &'static str {
 
 /// Where a format has the parts of a message.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Place<'a> {
+pub(super) enum PartsLayout<'a> {
     /// The message is this item.
     Item(&'a str),
     Parts,
@@ -220,7 +220,7 @@ impl Misfit<'_> {
 }
 
 /// Checks whether a message has a format. Returns where that format has the parts.
-pub(super) fn check<'a>(stored: &Stored<'a>, format: Format) -> Result<Place<'a>, Misfit<'a>> {
+pub(super) fn check<'a>(stored: &Stored<'a>, format: Format) -> Result<PartsLayout<'a>, Misfit<'a>> {
     use SentAs::{BareContent, BareParts, Content, Item};
     let shape = match format {
         Format::OpenaiChat => &CHAT,
@@ -233,7 +233,7 @@ pub(super) fn check<'a>(stored: &Stored<'a>, format: Format) -> Result<Place<'a>
     };
     match (format, stored.sent_as) {
         (Format::OpenaiResponses, Some(Item) | None) if is_item_alone(stored) => {
-            return Ok(Place::Item(stored.parts[0]));
+            return Ok(PartsLayout::Item(stored.parts[0]));
         }
         (Format::Gemini, Some(BareParts)) | (Format::Bedrock, Some(BareContent)) => {}
         (Format::Gemini | Format::Bedrock, None) if stored.parts.is_empty() => {}
@@ -264,8 +264,8 @@ pub(super) fn check<'a>(stored: &Stored<'a>, format: Format) -> Result<Place<'a>
         {
             return Err(Misfit::Member("id".into()));
         }
-        Format::Gemini => return Ok(Place::BareParts),
-        Format::Bedrock if !stored.parts.is_empty() => return Ok(Place::BareContent),
+        Format::Gemini => return Ok(PartsLayout::BareParts),
+        Format::Bedrock if !stored.parts.is_empty() => return Ok(PartsLayout::BareContent),
         Format::OpenaiChat if stored.role == "tool" && stored.beside("tool_call_id").is_none() => {
             return Err(Misfit::Missing("tool_call_id"));
         }
@@ -281,13 +281,13 @@ pub(super) fn check<'a>(stored: &Stored<'a>, format: Format) -> Result<Place<'a>
         && let Some(text) = text_alone(part)
         && !(format == Format::AiSdk && stored.role == "tool")
     {
-        return Ok(Place::Text(text));
+        return Ok(PartsLayout::Text(text));
     }
     let field = if is_ui { "parts" } else { "content" };
     for (index, part) in content.iter().enumerate() {
         check_part(part, shape.parts, field, index)?;
     }
-    Ok(if is_ui { Place::Parts } else { Place::Content(content.len()) })
+    Ok(if is_ui { PartsLayout::Parts } else { PartsLayout::Content(content.len()) })
 }
 
 /// A message of the AI SDK with an `id` is a `UIMessage`. One without is a `ModelMessage`.

@@ -6,7 +6,8 @@
 use std::io;
 
 use super::format::{
-    BATCH_HEADER_BYTES, BLOCK_BYTES, BatchHeader, FRAME_HEADER_BYTES, FrameHeader, FrameKind, Place, Position,
+    BATCH_HEADER_BYTES, BLOCK_BYTES, BatchHeader, FRAME_HEADER_BYTES, FrameHeader, FrameKind, HeaderPlace,
+    Position,
 };
 
 /// Called on the writer thread, when everything up to and including an append is on disk, or with the error
@@ -103,7 +104,7 @@ impl Batch {
             kind: draft.kind,
             group: draft.group,
         };
-        let place = Place { position: self.end(), epoch: self.epoch };
+        let place = HeaderPlace { position: self.end(), epoch: self.epoch };
         self.bytes.extend_from_slice(&header.encode(place));
         let payload_at = self.end();
         for piece in draft.payload {

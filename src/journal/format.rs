@@ -182,12 +182,12 @@ pub(super) enum Damage {
 
 /// The place and the recovery epoch for which a header is written. They are part of its CRC.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Place {
+pub(super) struct HeaderPlace {
     pub(super) position: Position,
     pub(super) epoch: u32,
 }
 
-impl Place {
+impl HeaderPlace {
     fn crc_of(self, bytes: &[u8]) -> u32 {
         let mut seed = [0; 12];
         seed[..8].copy_from_slice(&self.position.encode());
@@ -294,7 +294,7 @@ impl BatchHeader {
         bytes[16..20].copy_from_slice(&self.frame_count.to_le_bytes());
         bytes[20..24].copy_from_slice(&self.chain.to_le_bytes());
         bytes[24..32].copy_from_slice(&self.watermark.encode());
-        let place = Place { position, epoch: self.epoch };
+        let place = HeaderPlace { position, epoch: self.epoch };
         let crc = place.crc_of(&bytes[8..]);
         bytes[4..8].copy_from_slice(&crc.to_le_bytes());
         (bytes, crc)
@@ -313,7 +313,7 @@ impl BatchHeader {
             watermark: Position::decode(&array_at(bytes, 24)),
         };
         let crc = u32_at(bytes, 4);
-        let place = Place { position, epoch: header.epoch };
+        let place = HeaderPlace { position, epoch: header.epoch };
         if place.crc_of(&bytes[8..BATCH_HEADER_BYTES]) != crc {
             return Err(Damage::BatchChecksum);
         }
@@ -338,7 +338,7 @@ pub(super) struct FrameHeader {
 }
 
 impl FrameHeader {
-    pub(super) fn encode(&self, place: Place) -> [u8; FRAME_HEADER_BYTES] {
+    pub(super) fn encode(&self, place: HeaderPlace) -> [u8; FRAME_HEADER_BYTES] {
         let mut bytes = [0; FRAME_HEADER_BYTES];
         bytes[4..8].copy_from_slice(&self.len.to_le_bytes());
         bytes[8..12].copy_from_slice(&self.payload_crc.to_le_bytes());
@@ -354,7 +354,7 @@ impl FrameHeader {
         u32_at(bytes, 4) as usize == payload.len() && u32_at(bytes, 8) == crc32c::crc32c(payload)
     }
 
-    pub(super) fn decode(bytes: &[u8], place: Place) -> Result<FrameHeader, Damage> {
+    pub(super) fn decode(bytes: &[u8], place: HeaderPlace) -> Result<FrameHeader, Damage> {
         if bytes.len() < FRAME_HEADER_BYTES {
             return Err(Damage::FrameLength);
         }

@@ -65,7 +65,7 @@ use gather::Gather;
 use preparer::Preparer;
 use queue::Request;
 use segments::Segments;
-use shared::{Shared, poison_error};
+use shared::{JournalState, poison_error};
 use writer::Writer;
 
 /// A handle to the journal. Clones share the journal. Dropping the last one shuts it down.
@@ -75,7 +75,7 @@ pub struct Journal {
 }
 
 struct OpenJournal {
-    shared: Arc<Shared>,
+    shared: Arc<JournalState>,
     segments: Arc<Segments>,
     disk: Arc<dyn Disk>,
     threads: Mutex<Vec<JoinHandle<()>>>,
@@ -159,7 +159,7 @@ fn assemble(
     let recovered = recovery::recover(&options, &*disk, start, visit)?;
     let segments = Segments::new(Arc::clone(&disk), recovered.segments, options.open_segments_max);
     let segments = Arc::new(segments);
-    let shared = Arc::new(Shared::new(options, &recovered.start));
+    let shared = Arc::new(JournalState::new(options, &recovered.start));
     let writer = Writer {
         shared: Arc::clone(&shared),
         segments: Arc::clone(&segments),

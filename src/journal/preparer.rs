@@ -13,10 +13,10 @@ use super::disk::{Disk, DiskFile, is_no_space};
 use super::format::{segment_file, unfinished_file};
 use super::options::ZERO_CHUNK_BYTES;
 use super::queue::Space;
-use super::shared::Shared;
+use super::shared::JournalState;
 
 pub(super) struct Preparer {
-    pub(super) shared: Arc<Shared>,
+    pub(super) shared: Arc<JournalState>,
     pub(super) disk: Arc<dyn Disk>,
     /// Whether the last attempt to create a segment found no space.
     pub(super) exhausted: bool,

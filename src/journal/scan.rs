@@ -7,8 +7,8 @@ use bytes::Bytes;
 
 use super::disk::DiskFile;
 use super::format::{
-    BATCH_HEADER_BYTES, BLOCK_BYTES, BatchHeader, Damage, FRAME_HEADER_BYTES, FrameHeader, FrameKind, Place,
-    Position,
+    BATCH_HEADER_BYTES, BLOCK_BYTES, BatchHeader, Damage, FRAME_HEADER_BYTES, FrameHeader, FrameKind,
+    HeaderPlace, Position,
 };
 use super::options::READ_AHEAD_BYTES;
 
@@ -165,7 +165,7 @@ fn decode_frames(bytes: &Bytes, first: Position, header: &BatchHeader) -> Result
     let mut frames = Vec::with_capacity(most.min(header.frame_count as usize));
     let mut at = 0;
     while at < bytes.len() {
-        let place = Place { position: first.plus(at), epoch: header.epoch };
+        let place = HeaderPlace { position: first.plus(at), epoch: header.epoch };
         let frame =
             FrameHeader::decode(&bytes[at..], place).map_err(|damage| damaged(place.position, damage))?;
         let begin = at + FRAME_HEADER_BYTES;

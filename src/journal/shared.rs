@@ -23,7 +23,7 @@ use super::queue::{Checkpoint, Queue, Request, Space, Start, Taken};
 /// How often a thread that waits for a sync checks whether the journal has ended.
 const BLOCKED_MAX: Duration = Duration::from_millis(100);
 
-pub(super) struct Shared {
+pub(super) struct JournalState {
     pub(super) options: Options,
     pub(super) epoch: u32,
     queue: Mutex<Queue>,
@@ -53,9 +53,9 @@ pub(super) struct Shared {
     stopped: AtomicBool,
 }
 
-impl Shared {
+impl JournalState {
     pub(super) fn new(options: Options, start: &Start) -> Self {
-        Shared {
+        JournalState {
             epoch: start.epoch,
             queue: Mutex::new(Queue::new(start, options.segment_bytes)),
             work: Condvar::new(),
@@ -117,7 +117,7 @@ impl Shared {
         Ok(positions)
     }
 
-    /// Like [`Shared::enqueue`], but waits for room.
+    /// Like [`JournalState::enqueue`], but waits for room.
     pub(super) async fn enqueue_when_room(
         &self,
         request: Request<'_>,

@@ -17,10 +17,10 @@ use super::gather::Gather;
 use super::options::{BUFFER_KEEP_BYTES_MAX, BatchReport};
 use super::queue::Taken;
 use super::segments::{SegmentStats, Segments};
-use super::shared::Shared;
+use super::shared::JournalState;
 
 pub(super) struct Writer {
-    pub(super) shared: Arc<Shared>,
+    pub(super) shared: Arc<JournalState>,
     pub(super) segments: Arc<Segments>,
     pub(super) disk: Arc<dyn Disk>,
     /// The active segment's file.

@@ -29,7 +29,7 @@ struct Host {
 }
 
 /// What this process shares with others: the CPU quota of its control group, and the disk of its data.
-struct Shared {
+struct QuotaAndDisk {
     cpu_periods: Counter,
     throttled_cpu_periods: Counter,
     written_bytes: Counter,
@@ -41,7 +41,7 @@ struct Shared {
 
 pub(super) fn register(registry: &Registry, data_dir: &Path) {
     register_host(registry);
-    let shared = Shared {
+    let shared = QuotaAndDisk {
         cpu_periods: counter(
             "fastpaca_cpu_periods_total",
             "Periods for which the control group of this process had a CPU quota.",
@@ -119,7 +119,7 @@ impl Collector for Host {
     }
 }
 
-impl Shared {
+impl QuotaAndDisk {
     fn counters(&self) -> [&Counter; 5] {
         [
             &self.cpu_periods,
@@ -131,7 +131,7 @@ impl Shared {
     }
 }
 
-impl Collector for Shared {
+impl Collector for QuotaAndDisk {
     fn desc(&self) -> Vec<&Desc> {
         self.counters().into_iter().flat_map(|counter| counter.desc()).collect()
     }

@@ -21,7 +21,7 @@ use super::connection::{run, websocket_config};
 use super::greet::{DISMISSED, GreetError, Greeted, HANDSHAKE_TIMEOUT, dialled};
 use super::hello::Reason;
 use super::links::{Link, LinkState};
-use super::peers::Shared;
+use super::peers::PeersState;
 use crate::config::PEER_PATH;
 use crate::tls;
 
@@ -75,7 +75,7 @@ impl<IO: AsyncRead + AsyncWrite + Unpin + Send> Io for IO {}
 type Socket = WebSocketStream<Box<dyn Io>>;
 
 /// Dials until `stop` is cancelled.
-pub(crate) async fn keep(shared: Arc<Shared>, address: SocketAddr, stop: CancellationToken) {
+pub(crate) async fn keep(shared: Arc<PeersState>, address: SocketAddr, stop: CancellationToken) {
     let mut backoff = Backoff::default();
     loop {
         let began = Instant::now();
@@ -104,7 +104,7 @@ pub(crate) async fn keep(shared: Arc<Shared>, address: SocketAddr, stop: Cancell
     }
 }
 
-fn note(shared: &Shared, address: SocketAddr, state: LinkState) {
+fn note(shared: &PeersState, address: SocketAddr, state: LinkState) {
     if !shared.links.set_state(address, state.clone()) {
         return;
     }
@@ -117,7 +117,7 @@ fn note(shared: &Shared, address: SocketAddr, state: LinkState) {
 }
 
 /// Runs one link from dialling to its end. Returns the state of the address then.
-async fn attempt(shared: &Arc<Shared>, address: SocketAddr) -> LinkState {
+async fn attempt(shared: &Arc<PeersState>, address: SocketAddr) -> LinkState {
     let (socket, greeted) = match connect(shared, address, Lane::Control).await {
         Ok(connected) => connected,
         Err(error) => {
@@ -149,12 +149,12 @@ async fn attempt(shared: &Arc<Shared>, address: SocketAddr) -> LinkState {
 
 /// A link that was claimed. Dropping this ends and releases it.
 struct ClaimedLink<'a> {
-    shared: &'a Arc<Shared>,
+    shared: &'a Arc<PeersState>,
     link: Arc<Link>,
 }
 
 impl<'a> ClaimedLink<'a> {
-    fn new(shared: &'a Arc<Shared>, link: Arc<Link>) -> ClaimedLink<'a> {
+    fn new(shared: &'a Arc<PeersState>, link: Arc<Link>) -> ClaimedLink<'a> {
         shared.metrics.peer_links_up.inc();
         ClaimedLink { shared, link }
     }
@@ -170,7 +170,7 @@ impl Drop for ClaimedLink<'_> {
 }
 
 /// Keeps a further connection of a link open while the link is up.
-async fn keep_lane(shared: Arc<Shared>, link: Arc<Link>, address: SocketAddr, lane: Lane) {
+async fn keep_lane(shared: Arc<PeersState>, link: Arc<Link>, address: SocketAddr, lane: Lane) {
     let mut backoff = Backoff::default();
     let keeping = async {
         loop {
@@ -199,7 +199,13 @@ async fn keep_lane(shared: Arc<Shared>, link: Arc<Link>, address: SocketAddr, la
 }
 
 /// Runs one connection of a link to its end, and returns why it ended.
-async fn drive(shared: &Arc<Shared>, link: &Link, lane: Lane, socket: Socket, greeted: Greeted) -> String {
+async fn drive(
+    shared: &Arc<PeersState>,
+    link: &Link,
+    lane: Lane,
+    socket: Socket,
+    greeted: Greeted,
+) -> String {
     let settings = &shared.settings;
     let caller = Arc::new(Caller::new(lane, greeted.proven.hello.body_bytes_max as usize));
     let _lane = OpenLane { link, lane, caller: caller.clone() };
@@ -228,7 +234,7 @@ impl Drop for OpenLane<'_> {
 }
 
 async fn connect(
-    shared: &Arc<Shared>,
+    shared: &Arc<PeersState>,
     address: SocketAddr,
     lane: Lane,
 ) -> Result<(Socket, Greeted), GreetError> {

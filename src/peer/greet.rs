@@ -13,8 +13,8 @@ use tokio_tungstenite::tungstenite::Message as Socketed;
 use tokio_util::sync::CancellationToken;
 
 use super::handshake::{Accepting, Dialling, Failed, Proven, welcome};
-use super::hello::{HANDSHAKE_BYTES_MAX, Hello, Message, Refusal};
-use super::peers::Shared;
+use super::hello::{HANDSHAKE_BYTES_MAX, HandshakeMessage, Hello, Refusal};
+use super::peers::PeersState;
 use super::{Lane, Remote};
 
 /// Time for connecting, and again for the handshake.
@@ -60,7 +60,7 @@ pub(crate) struct Greeted {
     /// Cancelled when the connection must end, for example because another process of the node took its
     /// place.
     pub(crate) stop: CancellationToken,
-    shared: Arc<Shared>,
+    shared: Arc<PeersState>,
 }
 
 impl Drop for Greeted {
@@ -71,7 +71,7 @@ impl Drop for Greeted {
 }
 
 impl Greeted {
-    fn admit(shared: &Arc<Shared>, proven: Proven) -> Result<Greeted, Failed> {
+    fn admit(shared: &Arc<PeersState>, proven: Proven) -> Result<Greeted, Failed> {
         let stop = shared.roster.lock().admit(&proven.hello).map_err(Failed::Here)?;
         Ok(Greeted { proven, stop, shared: shared.clone() })
     }
@@ -109,7 +109,7 @@ async fn resolve(name: &str) -> Option<SocketAddr> {
 
 /// Runs the handshake as the side that dialled.
 pub(crate) async fn dialled<IO: AsyncRead + AsyncWrite + Unpin>(
-    shared: &Arc<Shared>,
+    shared: &Arc<PeersState>,
     socket: &mut WebSocketStream<IO>,
     lane: Lane,
 ) -> Result<Greeted, GreetError> {
@@ -132,7 +132,7 @@ pub(crate) async fn dialled<IO: AsyncRead + AsyncWrite + Unpin>(
 
 /// Runs the handshake as the side that was dialled.
 pub(crate) async fn accepted<IO: AsyncRead + AsyncWrite + Unpin>(
-    shared: &Arc<Shared>,
+    shared: &Arc<PeersState>,
     socket: &mut WebSocketStream<IO>,
 ) -> Result<Greeted, GreetError> {
     let handshake = async {
@@ -155,7 +155,7 @@ async fn bounded<T>(handshake: impl Future<Output = Result<T, GreetError>>) -> R
     tokio::time::timeout(HANDSHAKE_TIMEOUT, handshake).await.map_err(late)?
 }
 
-fn own_hello(shared: &Shared, lane: Lane) -> Hello {
+fn own_hello(shared: &PeersState, lane: Lane) -> Hello {
     let settings = &shared.settings;
     let mut nonce = [0; 32];
     getrandom::fill(&mut nonce).expect("the system has random numbers");
@@ -184,7 +184,7 @@ async fn or_tell<IO: AsyncRead + AsyncWrite + Unpin, T>(
 ) -> Result<T, GreetError> {
     if let Err(Failed::Here(refusal)) = &result {
         // If this fails, the other side is gone, which has the same effect.
-        let _ = send(socket, Message::Refusal(refusal.clone()).encode()).await;
+        let _ = send(socket, HandshakeMessage::Refusal(refusal.clone()).encode()).await;
         let _ = socket.close(None).await;
     }
     Ok(result?)

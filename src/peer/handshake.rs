@@ -6,7 +6,7 @@
 //! two decide ([`super::roster`]) whether they admit each other; either may still refuse, and says why.
 //! Frames after the handshake are not signed: against someone who can change packets between nodes, use TLS.
 
-use super::hello::{Hello, Message, Reason, Refusal};
+use super::hello::{HandshakeMessage, Hello, Reason, Refusal};
 use super::secrets::{KeyId, Secrets};
 
 const ACCEPTING: &[u8] = b"accepting";
@@ -40,15 +40,15 @@ pub(crate) struct Dialling {
 impl Dialling {
     /// The state, and the first message to send.
     pub(crate) fn start(secrets: Secrets, own: Hello) -> (Dialling, Vec<u8>) {
-        let own_bytes = Message::Hello(own.clone()).encode();
+        let own_bytes = HandshakeMessage::Hello(own.clone()).encode();
         (Dialling { secrets, own, own_bytes: own_bytes.clone() }, own_bytes)
     }
 
     /// Checks the challenge. Returns the proof, which is sent once the other side is admitted.
     pub(crate) fn on_challenge(self, message: &[u8]) -> Result<(Proven, Vec<u8>), Failed> {
-        let (theirs, key, tag) = match Message::decode(message) {
-            Some(Message::Challenge { hello, key, tag }) => (hello, key, tag),
-            Some(Message::Refusal(refusal)) => return Err(Failed::There(refusal)),
+        let (theirs, key, tag) = match HandshakeMessage::decode(message) {
+            Some(HandshakeMessage::Challenge { hello, key, tag }) => (hello, key, tag),
+            Some(HandshakeMessage::Refusal(refusal)) => return Err(Failed::There(refusal)),
             _ => return Err(malformed("expected a challenge")),
         };
         let hello = hello_in(&theirs)?;
@@ -57,14 +57,14 @@ impl Dialling {
         }
         let protocol = common_protocol(&self.own, &hello)?;
         let proof = self.secrets.sign(key, &[DIALLING, &self.own_bytes, &theirs]).ok_or_else(wrong_secret)?;
-        Ok((Proven { hello, protocol }, Message::Proof(proof).encode()))
+        Ok((Proven { hello, protocol }, HandshakeMessage::Proof(proof).encode()))
     }
 
     /// Checks the last message of the accepting side.
     pub(crate) fn on_verdict(message: &[u8]) -> Result<(), Failed> {
-        match Message::decode(message) {
-            Some(Message::Welcome) => Ok(()),
-            Some(Message::Refusal(refusal)) => Err(Failed::There(refusal)),
+        match HandshakeMessage::decode(message) {
+            Some(HandshakeMessage::Welcome) => Ok(()),
+            Some(HandshakeMessage::Refusal(refusal)) => Err(Failed::There(refusal)),
             _ => Err(malformed("expected a welcome")),
         }
     }
@@ -90,17 +90,17 @@ impl Accepting {
         let hello = hello_in(message)?;
         own.lane = hello.lane;
         let key = secrets.common(&hello.keys).ok_or_else(wrong_secret)?;
-        let own_bytes = Message::Hello(own.clone()).encode();
+        let own_bytes = HandshakeMessage::Hello(own.clone()).encode();
         let tag = secrets.sign(key, &[ACCEPTING, message, &own_bytes]).ok_or_else(wrong_secret)?;
-        let challenge = Message::Challenge { hello: own_bytes.clone(), key, tag }.encode();
+        let challenge = HandshakeMessage::Challenge { hello: own_bytes.clone(), key, tag }.encode();
         Ok((Accepting { secrets, key, theirs: message.to_vec(), own, own_bytes, hello }, challenge))
     }
 
     /// Checks the proof. After that, the caller sends [`welcome`] or refuses.
     pub(crate) fn on_proof(self, message: &[u8]) -> Result<Proven, Failed> {
-        let tag = match Message::decode(message) {
-            Some(Message::Proof(tag)) => tag,
-            Some(Message::Refusal(refusal)) => return Err(Failed::There(refusal)),
+        let tag = match HandshakeMessage::decode(message) {
+            Some(HandshakeMessage::Proof(tag)) => tag,
+            Some(HandshakeMessage::Refusal(refusal)) => return Err(Failed::There(refusal)),
             _ => return Err(malformed("expected a proof")),
         };
         if !self.secrets.verify(self.key, &[DIALLING, &self.theirs, &self.own_bytes], &tag) {
@@ -112,7 +112,7 @@ impl Accepting {
 }
 
 pub(crate) fn welcome() -> Vec<u8> {
-    Message::Welcome.encode()
+    HandshakeMessage::Welcome.encode()
 }
 
 /// The newest version that both sides speak.
@@ -129,9 +129,9 @@ fn common_protocol(own: &Hello, theirs: &Hello) -> Result<u16, Failed> {
 }
 
 fn hello_in(message: &[u8]) -> Result<Hello, Failed> {
-    match Message::decode(message) {
-        Some(Message::Hello(hello)) => Ok(hello),
-        Some(Message::Refusal(refusal)) => Err(Failed::There(refusal)),
+    match HandshakeMessage::decode(message) {
+        Some(HandshakeMessage::Hello(hello)) => Ok(hello),
+        Some(HandshakeMessage::Refusal(refusal)) => Err(Failed::There(refusal)),
         _ => Err(malformed("expected a hello")),
     }
 }
@@ -188,7 +188,7 @@ mod tests {
             message
         };
         let refused = |failed: &Failed| match failed {
-            Failed::Here(refusal) => Message::Refusal(refusal.clone()).encode(),
+            Failed::Here(refusal) => HandshakeMessage::Refusal(refusal.clone()).encode(),
             Failed::There(_) => Vec::new(),
         };
         let (dialling, first) = Dialling::start(dials.clone(), hello("d", dials));
@@ -240,10 +240,10 @@ mod tests {
         // The dialling side claims the accepting side's key id, and signs with another key.
         let mut claims = hello("d", &pretends);
         claims.keys = knows.ids();
-        let message = Message::Hello(claims).encode();
+        let message = HandshakeMessage::Hello(claims).encode();
         let (accepting, _) =
             Accepting::on_hello(knows.clone(), hello("acc", &knows), &message).expect("an id in common");
-        let proof = Message::Proof([0; 32]).encode();
+        let proof = HandshakeMessage::Proof([0; 32]).encode();
         let Err(Failed::Here(refusal)) = accepting.on_proof(&proof) else { panic!("let in") };
         assert_eq!(refusal.reason, Reason::WrongSecret);
     }

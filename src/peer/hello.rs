@@ -68,7 +68,7 @@ pub(crate) struct Hello {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Message {
+pub(crate) enum HandshakeMessage {
     Hello(Hello),
     Challenge { hello: Vec<u8>, key: KeyId, tag: Tag },
     Proof(Tag),
@@ -121,28 +121,28 @@ impl Reason {
     }
 }
 
-impl Message {
+impl HandshakeMessage {
     pub(crate) fn encode(&self) -> Vec<u8> {
         let mut out = Vec::with_capacity(256);
         out.put_slice(MAGIC);
         match self {
-            Message::Hello(hello) => {
+            HandshakeMessage::Hello(hello) => {
                 out.put_u8(1);
                 hello.encode(&mut out);
             }
-            Message::Challenge { hello, key, tag } => {
+            HandshakeMessage::Challenge { hello, key, tag } => {
                 out.put_u8(2);
                 out.put_u16(u16::try_from(hello.len()).expect("a hello is bounded"));
                 out.put_slice(hello);
                 out.put_slice(key);
                 out.put_slice(tag);
             }
-            Message::Proof(tag) => {
+            HandshakeMessage::Proof(tag) => {
                 out.put_u8(3);
                 out.put_slice(tag);
             }
-            Message::Welcome => out.put_u8(4),
-            Message::Refusal(Refusal { reason, text }) => {
+            HandshakeMessage::Welcome => out.put_u8(4),
+            HandshakeMessage::Refusal(Refusal { reason, text }) => {
                 out.put_u8(5);
                 out.put_u8(*reason as u8);
                 let text = shortened(text, REFUSAL_TEXT_BYTES_MAX);
@@ -154,27 +154,27 @@ impl Message {
     }
 
     /// `None` for anything that is not a message of the handshake.
-    pub(crate) fn decode(bytes: &[u8]) -> Option<Message> {
+    pub(crate) fn decode(bytes: &[u8]) -> Option<HandshakeMessage> {
         if bytes.len() > HANDSHAKE_BYTES_MAX {
             return None;
         }
         let mut rest = bytes.strip_prefix(MAGIC)?;
         match rest.try_get_u8().ok()? {
-            1 => Hello::decode(rest).map(Message::Hello),
+            1 => Hello::decode(rest).map(HandshakeMessage::Hello),
             2 => {
                 let len = usize::from(rest.try_get_u16().ok()?);
                 let hello = take(&mut rest, len)?.to_vec();
-                Some(Message::Challenge { hello, key: array(&mut rest)?, tag: array(&mut rest)? })
+                Some(HandshakeMessage::Challenge { hello, key: array(&mut rest)?, tag: array(&mut rest)? })
             }
-            3 => Some(Message::Proof(array(&mut rest)?)),
-            4 => Some(Message::Welcome),
+            3 => Some(HandshakeMessage::Proof(array(&mut rest)?)),
+            4 => Some(HandshakeMessage::Welcome),
             5 => {
                 let code = rest.try_get_u8().ok()?;
                 let len = usize::from(rest.try_get_u16().ok()?);
                 let text = String::from_utf8_lossy(take(&mut rest, len)?).replace(char::is_control, " ");
                 // A reason that only a later version knows is still a refusal.
                 let known = Reason::ALL.into_iter().find(|reason| *reason as u8 == code);
-                Some(Message::Refusal(known.unwrap_or(Reason::Malformed).because(text)))
+                Some(HandshakeMessage::Refusal(known.unwrap_or(Reason::Malformed).because(text)))
             }
             _ => None,
         }
@@ -294,15 +294,15 @@ mod tests {
         }
     }
 
-    fn messages() -> Vec<Message> {
+    fn messages() -> Vec<HandshakeMessage> {
         let bare = Hello { cluster: None, advertised: None, keys: vec![], marks: vec![], ..hello() };
         vec![
-            Message::Hello(hello()),
-            Message::Hello(bare),
-            Message::Challenge { hello: b"hi".to_vec(), key: [1; 8], tag: [2; 32] },
-            Message::Proof([3; 32]),
-            Message::Welcome,
-            Message::Refusal(Reason::SameName.because("two of \"a\"")),
+            HandshakeMessage::Hello(hello()),
+            HandshakeMessage::Hello(bare),
+            HandshakeMessage::Challenge { hello: b"hi".to_vec(), key: [1; 8], tag: [2; 32] },
+            HandshakeMessage::Proof([3; 32]),
+            HandshakeMessage::Welcome,
+            HandshakeMessage::Refusal(Reason::SameName.because("two of \"a\"")),
         ]
     }
 
@@ -327,27 +327,27 @@ mod tests {
     fn messages_come_back_and_cut_ones_do_not() {
         for message in messages() {
             let bytes = message.encode();
-            assert_eq!(Message::decode(&bytes), Some(message));
+            assert_eq!(HandshakeMessage::decode(&bytes), Some(message));
             for end in 0..bytes.len() {
-                assert_eq!(Message::decode(&bytes[..end]), None, "cut at {end}");
+                assert_eq!(HandshakeMessage::decode(&bytes[..end]), None, "cut at {end}");
             }
         }
     }
 
     #[test]
     fn a_later_hello_may_say_more() {
-        let mut bytes = Message::Hello(hello()).encode();
+        let mut bytes = HandshakeMessage::Hello(hello()).encode();
         bytes.extend_from_slice(b"more");
-        assert_eq!(Message::decode(&bytes), Some(Message::Hello(hello())));
+        assert_eq!(HandshakeMessage::decode(&bytes), Some(HandshakeMessage::Hello(hello())));
         bytes.resize(HANDSHAKE_BYTES_MAX + 1, 0);
-        assert_eq!(Message::decode(&bytes), None);
+        assert_eq!(HandshakeMessage::decode(&bytes), None);
     }
 
     #[test]
     fn names_with_control_characters_are_refused() {
         let mut broken = hello();
         broken.name = "a\nb".into();
-        assert_eq!(Message::decode(&Message::Hello(broken).encode()), None);
+        assert_eq!(HandshakeMessage::decode(&HandshakeMessage::Hello(broken).encode()), None);
     }
 
     proptest! {
@@ -356,7 +356,7 @@ mod tests {
             let mut message = MAGIC.to_vec();
             message.push(kind);
             message.extend(bytes);
-            let _ = Message::decode(&message);
+            let _ = HandshakeMessage::decode(&message);
         }
 
         #[test]
@@ -366,8 +366,8 @@ mod tests {
             marks in prop::collection::vec(any::<u64>(), 0..=MARKS_MAX),
         ) {
             let hello = Hello { node_id, incarnation, cluster, port, name, keys, marks, ..hello() };
-            let message = Message::Hello(hello);
-            prop_assert_eq!(Message::decode(&message.encode()), Some(message));
+            let message = HandshakeMessage::Hello(hello);
+            prop_assert_eq!(HandshakeMessage::decode(&message.encode()), Some(message));
         }
     }
 }

@@ -39,9 +39,9 @@ const REFUSALS_REMEMBERED_MAX: usize = 256;
 
 /// The links of this node. Clones share them. [`Peers::close`] ends them.
 #[derive(Clone)]
-pub struct Peers(pub(super) Arc<Shared>);
+pub struct Peers(pub(super) Arc<PeersState>);
 
-pub(crate) struct Shared {
+pub(crate) struct PeersState {
     pub(crate) settings: PeerSettings,
     pub(crate) instance: u64,
     pub(crate) network: Arc<dyn Network>,
@@ -81,7 +81,7 @@ impl Peers {
     ) -> Peers {
         let instance = getrandom::u64().expect("the system has random numbers");
         let roster = Roster::new(settings.node_id, settings.name.clone(), instance, settings.cluster);
-        Peers(Arc::new(Shared {
+        Peers(Arc::new(PeersState {
             marks: Mutex::new(settings.marks.clone()),
             settings,
             instance,
@@ -225,7 +225,7 @@ impl Peers {
     }
 }
 
-impl Shared {
+impl PeersState {
     async fn run_accepted<IO>(self: &Arc<Self>, io: IO, from: SocketAddr, unproven: impl Send)
     where
         IO: AsyncRead + AsyncWrite + Unpin + Send + 'static,

@@ -12,7 +12,7 @@ use super::protocol::RequiredProtocol;
 use super::routing::attached::Attached;
 use super::routing::limits::ServedLimits;
 use super::types::errors::Unavailable;
-use super::upkeep::erasures::Erasing;
+use super::upkeep::erasures::ErasureUpkeep;
 use crate::store::Failure;
 
 /// Most bytes of commands that are proposed here and not answered yet. More proposals wait.
@@ -35,7 +35,7 @@ pub(super) struct ShardsState {
     /// Limits of what is served for other nodes.
     pub served: ServedLimits,
     pub protocol: RequiredProtocol,
-    pub erasing: Erasing,
+    pub erasing: ErasureUpkeep,
     pub request_timeout: Duration,
     /// An operator has told this node, the only one of its cluster, to take no more writes.
     pub refuses_writes: AtomicBool,
@@ -64,7 +64,7 @@ impl Shards {
             fork_bytes_max: OnceLock::new(),
             served: ServedLimits::new(),
             protocol: RequiredProtocol::default(),
-            erasing: Erasing::default(),
+            erasing: ErasureUpkeep::default(),
             request_timeout,
             refuses_writes: AtomicBool::new(false),
             moving_out: AtomicBool::new(false),

@@ -43,21 +43,21 @@ pub use self::handle::Shards;
 pub use self::history::archive::{ErasuresHere, Lagging, LaggingPage, SettledErasures};
 pub use self::history::digests::ReplicaDigest;
 pub use self::history::page::{HistoryLimits, HistoryPage};
-pub use self::history::pieces::{Piece, Pieces, digest_of_digests};
+pub use self::history::restore_pieces::{Piece, Pieces, digest_of_digests};
 pub use self::history::version::{StoredKind, StoredMessage, StoredVersion};
 pub use self::protocol::RequireProtocol;
 pub use self::readiness::Readiness;
 pub use self::reads::watcher::Watcher;
 pub use self::routing::placement::{self, Placement};
+pub use self::types::backup::{Cursor, DigestPage, Excerpt, RestoringCommand};
 pub use self::types::control::{
     ClusterControl, ClusterStatus, ControlError, LinkStatus, NodeState, NodeStatus,
 };
 pub use self::types::erasures::{
-    AskArchive, AskMembers, Erased, ErasurePage, ErasureStatus, ErasuresQuery, Members, Obstacle,
+    AskArchive, AskMembers, Erased, ErasurePage, ErasureStatus, ErasuresQuery, MemberReports, Obstacle,
     erasure_number, rounded,
 };
 pub use self::types::errors::{ReadError, Unanswered, Unavailable, WriteError};
-pub use self::types::excerpt::{Cursor, DigestPage, Excerpt, RestoringCommand};
 pub use self::types::lists::{ListOrder, ListPage, ListQuery};
 pub use self::types::reads::{
     ChangePage, Consistency, EventPage, EventsQuery, FoundEvent, Order, ReadOptions, StoredEvent,

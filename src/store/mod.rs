@@ -38,7 +38,7 @@ pub(crate) use self::lists::{Label, Lists};
 pub use self::lists::{ListSettings, Place};
 pub(crate) use self::readers::Reading;
 pub use self::shared::CacheSizes;
-pub(crate) use self::shared::Shared;
+pub(crate) use self::shared::SharedStore;
 pub(crate) use self::snapshots::block::{Block, completes};
 pub(crate) use self::snapshots::export::Resume;
 pub(crate) use self::snapshots::survey::Survey;

@@ -26,7 +26,7 @@ pub struct CacheSizes {
 }
 
 /// What all groups of a node share.
-pub(crate) struct Shared {
+pub(crate) struct SharedStore {
     pub(crate) index: Arc<dyn Index>,
     pub(crate) metrics: Metrics,
     /// Tracks the readers of message bodies, for which reclaimed segments wait.
@@ -44,7 +44,7 @@ pub(crate) struct Shared {
     pub(super) runs: RunCaches,
 }
 
-impl Shared {
+impl SharedStore {
     pub(crate) fn new(index: Arc<dyn Index>, metrics: Metrics, sizes: CacheSizes) -> Self {
         Self {
             lists: Lists::new(index.clone()),

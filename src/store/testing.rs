@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::index::{keys, value};
-use super::{Applied, CacheSizes, GroupStore, Index, Shared, SledIndex, StoreError};
+use super::{Applied, CacheSizes, GroupStore, Index, SharedStore, SledIndex, StoreError};
 use crate::conversation::{
     Action, Command, ConversationId, EventId, FrameLocation, Idempotency, NewMessage, Put, Reply, RoleKind,
     Write, Written,
@@ -35,7 +35,7 @@ pub(crate) fn head_key(group: u16, id: &ConversationId) -> Vec<u8> {
 /// Opens the store of group 0, with empty caches.
 pub(super) fn open_store(engine: Arc<dyn Index>, records: usize) -> GroupStore {
     let sizes = CacheSizes { records, messages: 1 << 20 };
-    GroupStore::open(0, Arc::new(Shared::new(engine, Metrics::new(), sizes))).unwrap()
+    GroupStore::open(0, Arc::new(SharedStore::new(engine, Metrics::new(), sizes))).unwrap()
 }
 
 impl Fixture {

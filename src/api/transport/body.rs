@@ -70,12 +70,12 @@ impl Bodies {
             return Err(too_large);
         }
         let last = Instant::now() + self.time_max;
-        let receiver = Receiver { body, limit_bytes, allowance: &self.allowance, memory: None, last };
+        let receiver = BodyReceiver { body, limit_bytes, allowance: &self.allowance, memory: None, last };
         receiver.run(too_large).await
     }
 }
 
-struct Receiver<'a> {
+struct BodyReceiver<'a> {
     body: Body,
     limit_bytes: usize,
     allowance: &'a Arc<Semaphore>,
@@ -83,7 +83,7 @@ struct Receiver<'a> {
     last: Instant,
 }
 
-impl Receiver<'_> {
+impl BodyReceiver<'_> {
     async fn run(mut self, too_large: ApiError) -> Result<Received, ApiError> {
         let Some(first) = self.next().await? else {
             return Ok(Received { bytes: Bytes::new(), _memory: None });
@@ -211,7 +211,7 @@ mod tests {
     async fn the_largest_body_finds_room() {
         let largest = BODIES_BYTES_MAX + 1;
         let bodies = Bodies::new(Duration::from_secs(30), largest);
-        let mut receiver = Receiver {
+        let mut receiver = BodyReceiver {
             body: Body::empty(),
             limit_bytes: largest,
             allowance: &bodies.allowance,

@@ -44,18 +44,18 @@ pub(crate) fn in_chunks(body: Body, activity: Arc<Activity>, number: u64) -> Bod
     if body.is_end_stream() {
         return body;
     }
-    let answer = Answer { activity, number, end: END.try_with(AbortHandle::clone).ok() };
+    let answer = ChunkedAnswer { activity, number, end: END.try_with(AbortHandle::clone).ok() };
     guarded(body, CHUNK_BYTES, move || answer.hand_out())
 }
 
 /// An answer that hyper gets chunk by chunk.
-struct Answer {
+struct ChunkedAnswer {
     activity: Arc<Activity>,
     number: u64,
     end: Option<AbortHandle>,
 }
 
-impl Answer {
+impl ChunkedAnswer {
     /// Counts a chunk as unsent until the returned value is dropped.
     fn hand_out(&self) -> Unsent {
         self.activity.unsent.add(self.number, self.end.as_ref());
@@ -63,7 +63,7 @@ impl Answer {
     }
 }
 
-impl Drop for Answer {
+impl Drop for ChunkedAnswer {
     fn drop(&mut self) {
         self.activity.unsent.set_complete(self.number);
     }

@@ -10,9 +10,9 @@ use tokio::time::Instant;
 
 /// The answers of one connection of which hyper has chunks that it has not sent, by the request's number.
 #[derive(Default)]
-pub(super) struct UnsentChunks(Mutex<HashMap<u64, Answer>>);
+pub(super) struct UnsentChunks(Mutex<HashMap<u64, UnsentAnswer>>);
 
-struct Answer {
+struct UnsentAnswer {
     /// Chunks that hyper has and has not sent. Never 0: the entry is removed instead.
     chunks: u32,
     /// When a chunk was last sent. Until then, when the first one was handed out.
@@ -35,7 +35,7 @@ pub(super) struct Checked {
 impl UnsentChunks {
     /// hyper has got a chunk of an answer. `end` aborts the answer's task.
     pub(super) fn add(&self, number: u64, end: Option<&AbortHandle>) {
-        let new = || Answer { chunks: 0, since: Instant::now(), end: end.cloned() };
+        let new = || UnsentAnswer { chunks: 0, since: Instant::now(), end: end.cloned() };
         self.0.lock().entry(number).or_insert_with(new).chunks += 1;
     }
 

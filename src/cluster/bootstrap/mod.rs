@@ -17,7 +17,7 @@ use uuid::Uuid;
 use self::joining::Joining;
 use self::new_cluster::NewCluster;
 use super::calls;
-use super::founding::{Action, Durable, Event, Founding, Message, View};
+use super::founding::{Action, Durable, Event, Founding, FoundingMessage, View};
 use super::own::file::DurableFile;
 use super::own::record::OwnRecord;
 use super::settings::{ClusterSettings, NodeParts};
@@ -145,8 +145,8 @@ impl Bootstrap {
     }
 
     /// Sends in the background. Messages may be lost, so there is no need to wait.
-    fn send(&self, to: NodeId, message: Message) {
-        if let Message::Refuse { why, .. } = &message {
+    fn send(&self, to: NodeId, message: FoundingMessage) {
+        if let FoundingMessage::Refuse { why, .. } = &message {
             info!(event = "founding_refused", founder = %to, why);
         }
         let peers = self.peers.clone();

@@ -54,7 +54,7 @@ struct World {
     disks: BTreeMap<NodeId, Durable>,
     up: BTreeMap<NodeId, Founding>,
     /// Messages on their way: from, to, message.
-    mail: Vec<(NodeId, NodeId, Message)>,
+    mail: Vec<(NodeId, NodeId, FoundingMessage)>,
     joining: BTreeSet<(NodeId, NodeId, ClusterId)>,
     hosting: BTreeSet<NodeId>,
     stormy: bool,

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::super::founding::{Durable, Message};
+use super::super::founding::{Durable, FoundingMessage};
 use super::super::state::*;
 use super::*;
 use crate::peer::PROTOCOLS;
@@ -121,19 +121,19 @@ fn what_a_node_remembers() {
     }
     for (message, text) in [
         (
-            Message::Ask { founding, members },
+            FoundingMessage::Ask { founding, members },
             format!(r#"{{"kind":"ask","founding":"{id}","members":{both}}}"#),
         ),
-        (Message::Grant { founding }, format!(r#"{{"kind":"grant","founding":"{id}"}}"#)),
+        (FoundingMessage::Grant { founding }, format!(r#"{{"kind":"grant","founding":"{id}"}}"#)),
         (
-            Message::Refuse { founding, why: "no".to_owned() },
+            FoundingMessage::Refuse { founding, why: "no".to_owned() },
             format!(r#"{{"kind":"refuse","founding":"{id}","why":"no"}}"#),
         ),
-        (Message::Check { founding }, format!(r#"{{"kind":"check","founding":"{id}"}}"#)),
-        (Message::Release { founding }, format!(r#"{{"kind":"release","founding":"{id}"}}"#)),
-        (Message::Commit { founding }, format!(r#"{{"kind":"commit","founding":"{id}"}}"#)),
+        (FoundingMessage::Check { founding }, format!(r#"{{"kind":"check","founding":"{id}"}}"#)),
+        (FoundingMessage::Release { founding }, format!(r#"{{"kind":"release","founding":"{id}"}}"#)),
+        (FoundingMessage::Commit { founding }, format!(r#"{{"kind":"commit","founding":"{id}"}}"#)),
     ] {
         assert_eq!(serde_json::to_string(&message).unwrap(), text);
-        assert_eq!(serde_json::from_str::<Message>(&text).unwrap(), message);
+        assert_eq!(serde_json::from_str::<FoundingMessage>(&text).unwrap(), message);
     }
 }

@@ -21,7 +21,7 @@ const ALL: EventRange =
 
 /// What is done to events that were said before.
 #[derive(Clone, Copy, Debug)]
-enum Change {
+enum Amendment {
     Summed {
         from_seq: u64,
         to_seq: u64,
@@ -67,9 +67,9 @@ fn say(chat: &mut Harness, messages: &[NewMessage]) {
 fn repeat(
     chat: &mut Harness,
     messages: &[NewMessage],
-    changes: &[(usize, Change)],
+    changes: &[(usize, Amendment)],
     at_seq: u64,
-) -> Vec<(usize, Change)> {
+) -> Vec<(usize, Amendment)> {
     let mut accepted = Vec::new();
     for (batches, batch) in (1..).zip(messages.chunks(BATCH)) {
         chat.now_ms += 1_000;
@@ -81,13 +81,13 @@ fn repeat(
         for (_, change) in changes.iter().filter(|(after, _)| *after == batches) {
             let action = match *change {
                 // A summary of what was taken back would hide that.
-                Change::Summed { from_seq, to_seq }
+                Amendment::Summed { from_seq, to_seq }
                     if to_seq <= at_seq && !is_taken_back(chat, from_seq, to_seq) =>
                 {
                     let range = CompactRange { from: Some(from_seq), to: Some(to_seq) };
                     Action::Compact { range, replacement: vec![summary(from_seq)], if_version: None }
                 }
-                Change::Rewound { upto_seq }
+                Amendment::Rewound { upto_seq }
                     if upto_seq < at_seq && last_seq <= upto_seq + TAKEN_BACK_MAX =>
                 {
                     Action::Rewind { to_seq: upto_seq as i64 }
@@ -191,11 +191,11 @@ fn id(name: &str) -> ConversationId {
     ConversationId::parse(name).unwrap()
 }
 
-fn change() -> impl Strategy<Value = Change> {
+fn change() -> impl Strategy<Value = Amendment> {
     prop_oneof![
         3 => (1..900u64, 0..300u64)
-            .prop_map(|(from_seq, more)| Change::Summed { from_seq, to_seq: from_seq + more }),
-        1 => (0..900u64).prop_map(|upto_seq| Change::Rewound { upto_seq }),
+            .prop_map(|(from_seq, more)| Amendment::Summed { from_seq, to_seq: from_seq + more }),
+        1 => (0..900u64).prop_map(|upto_seq| Amendment::Rewound { upto_seq }),
     ]
 }
 
@@ -295,7 +295,7 @@ fn the_window_of_a_long_fork_is_there_at_once() {
 fn what_was_taken_back_does_not_return_in_a_fork() {
     let messages: Vec<_> = (1..=30).map(|seq| message(seq, 0, 0)).collect();
     let mut source = created(0);
-    repeat(&mut source, &messages, &[(2, Change::Rewound { upto_seq: 15 })], u64::MAX);
+    repeat(&mut source, &messages, &[(2, Amendment::Rewound { upto_seq: 15 })], u64::MAX);
     let range = CompactRange { from: Some(1), to: Some(25) };
     let compacted = source.apply(Action::Compact { range, replacement: vec![summary(1)], if_version: None });
     assert!(matches!(compacted, Reply::Compacted { .. }), "{compacted:?}");

@@ -60,7 +60,7 @@ impl Line {
     }
 
     /// `None` if a model is not shown anything of the message.
-    fn of(seq: u64, meta: &MessageMeta, place: &Place) -> Option<Line> {
+    fn of(seq: u64, meta: &MessageMeta, place: &ReadPosition) -> Option<Line> {
         Some(Line {
             seq,
             location: meta.location,
@@ -107,7 +107,7 @@ pub(super) struct FirstRound {
 
 /// How far the log was read.
 #[derive(Clone, Copy)]
-struct Place {
+struct ReadPosition {
     /// Number of lines that were returned in rounds.
     returned: usize,
     next_seq: u64,
@@ -132,7 +132,7 @@ pub(super) struct Turns<'a> {
     pub(super) lines: Vec<Line>,
     /// The lowest seq that may be read.
     first_seq: u64,
-    place: Place,
+    place: ReadPosition,
     /// Rules that leave out long stretches of messages, which then need not be read.
     skipping: Option<&'a Rules<'a>>,
     /// The last stretch in which no question was found.
@@ -153,7 +153,7 @@ impl<'a> Turns<'a> {
             events,
             lines,
             first_seq,
-            place: Place {
+            place: ReadPosition {
                 returned: 0,
                 next_seq,
                 live_since,
@@ -291,7 +291,7 @@ impl<'a> Turns<'a> {
         let FirstRound { last_seq, size, .. } = self.first_round_after(&question)?;
         if last_seq < before.next_seq {
             self.note_skipped(last_seq + 1, before.next_seq);
-            self.place = Place {
+            self.place = ReadPosition {
                 returned: lines,
                 next_seq: last_seq,
                 live_since: self.view.live_since(last_seq),

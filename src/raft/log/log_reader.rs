@@ -23,12 +23,12 @@ const GROWTH: usize = 4;
 /// Reads the log for one follower.
 pub(crate) struct LogReader {
     log: LogStore,
-    window: Window,
+    limit: RequestLimit,
 }
 
 impl LogReader {
     pub(in crate::raft) fn new(log: LogStore) -> Self {
-        Self { log, window: Window { start: None, bytes: BYTES_MAX } }
+        Self { log, limit: RequestLimit { start: None, bytes: BYTES_MAX } }
     }
 }
 
@@ -45,18 +45,18 @@ impl RaftLogReader<TypeConfig> for LogReader {
     }
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<Entry>, io::Error> {
-        self.log.read_some(start, end, self.window.next(start))
+        self.log.read_some(start, end, self.limit.next(start))
     }
 }
 
 /// The limit for the next request.
-struct Window {
+struct RequestLimit {
     /// The log index at which the last request began.
     start: Option<u64>,
     bytes: usize,
 }
 
-impl Window {
+impl RequestLimit {
     /// The limit for a request that begins at this log index.
     fn next(&mut self, start: u64) -> usize {
         let goes_on = self.start.is_none_or(|last| start > last);
@@ -72,9 +72,8 @@ mod tests {
 
     #[test]
     fn a_request_that_is_tried_again_is_small_and_grows_once_it_gets_through() {
-        let mut window = Window { start: None, bytes: BYTES_MAX };
-        let kib =
-            [0, 900, 900, 900, 920, 1_000, 1_300, 2_500, 920, 930].map(|start| window.next(start) >> 10);
+        let mut limit = RequestLimit { start: None, bytes: BYTES_MAX };
+        let kib = [0, 900, 900, 900, 920, 1_000, 1_300, 2_500, 920, 930].map(|start| limit.next(start) >> 10);
         assert_eq!(kib, [1_024, 1_024, 16, 16, 64, 256, 1_024, 1_024, 16, 64]);
     }
 }

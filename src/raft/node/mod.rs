@@ -27,7 +27,7 @@ use super::types::ReplicaId;
 use crate::journal::{Disk, Journal, Options};
 use crate::metrics::Metrics;
 use crate::peer::{Beats, Peers};
-use crate::store::{Failure, Shared, StoreError, WipeReport};
+use crate::store::{Failure, SharedStore, StoreError, WipeReport};
 
 /// How often the gauges are updated.
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
@@ -80,7 +80,7 @@ pub enum HostError {
 /// The Raft groups of a node, and the services that they share.
 pub struct Node {
     pub(crate) journal: Journal,
-    pub(crate) shared: Arc<Shared>,
+    pub(crate) shared: Arc<SharedStore>,
     slots: Arc<Slots>,
     context: Arc<NodeContext>,
     elections: Arc<Elections>,
@@ -411,7 +411,7 @@ fn verify_all(slots: &Slots, stop: &CancellationToken) -> Result<(), StoreError>
 
 /// Reads all records for the lists of conversations, if the index has no complete lists. Until that is done,
 /// the newest conversations cannot be listed.
-fn complete_lists(slots: &Slots, shared: &Shared, stop: &CancellationToken) -> Result<(), StoreError> {
+fn complete_lists(slots: &Slots, shared: &SharedStore, stop: &CancellationToken) -> Result<(), StoreError> {
     if shared.lists.check()? {
         return Ok(());
     }
@@ -443,7 +443,7 @@ async fn note_commits(slots: Arc<Slots>, journal: Journal, beats: Beats, stop: C
 async fn sample(
     slots: Arc<Slots>,
     journal: Journal,
-    shared: Arc<Shared>,
+    shared: Arc<SharedStore>,
     reclaimer: Arc<Reclaimer>,
     beats: Beats,
     stop: CancellationToken,

@@ -47,7 +47,7 @@ use super::slots::{Slot, Slots};
 use super::snapshots::snapshot;
 use crate::journal::{FrameKind, Journal, Position};
 use crate::logging::Retried;
-use crate::store::{Failure, GroupStore, Shared, StoreError, Survey};
+use crate::store::{Failure, GroupStore, SharedStore, StoreError, Survey};
 use plan::{Aim, Plan};
 
 /// Passes take at most about one part in `PAUSE_FACTOR` of the time, however large the index is. Only a disk
@@ -112,7 +112,7 @@ pub(crate) enum ReclaimError {
 /// Reclaims segments of the node's journal, one pass at a time.
 pub(crate) struct Reclaimer {
     journal: Journal,
-    shared: Arc<Shared>,
+    shared: Arc<SharedStore>,
     slots: Arc<Slots>,
     checkpointer: Arc<Checkpointer>,
     settings: ReclaimSettings,
@@ -140,7 +140,7 @@ struct Turn {
 
 impl Reclaimer {
     pub(crate) fn new(
-        shared: Arc<Shared>,
+        shared: Arc<SharedStore>,
         journal: Journal,
         slots: Arc<Slots>,
         checkpointer: Arc<Checkpointer>,

@@ -25,7 +25,7 @@ use crate::peer::Beats;
 use crate::raft::log::codec::{Checkpoint, GroupCheckpoint};
 use crate::raft::slots::{Slot, Slots};
 use crate::raft::types::{self, TypeConfig};
-use crate::store::{Failure, GroupStore, Shared, StoreError};
+use crate::store::{Failure, GroupStore, SharedStore, StoreError};
 
 /// How often the service checks whether a checkpoint is due.
 const POLL: Duration = Duration::from_millis(250);
@@ -58,7 +58,7 @@ enum CheckpointError {
 /// Writes checkpoints of all groups of the node, one at a time.
 pub(crate) struct Checkpointer {
     journal: Journal,
-    shared: Arc<Shared>,
+    shared: Arc<SharedStore>,
     slots: Arc<Slots>,
     boot_id: String,
     segment_bytes: u32,
@@ -70,7 +70,7 @@ pub(crate) struct Checkpointer {
 impl Checkpointer {
     pub(crate) fn new(
         journal: Journal,
-        shared: Arc<Shared>,
+        shared: Arc<SharedStore>,
         slots: Arc<Slots>,
         boot_id: String,
         segment_bytes: u32,

@@ -17,7 +17,7 @@ use super::log::group_log::GroupLog;
 use crate::files;
 use crate::journal::{Disk, FIRST_SEGMENT, Journal, OpenError, Options, Payloads, ScanFrom, oldest_segment};
 use crate::metrics::Metrics;
-use crate::store::{CacheSizes, GroupStore, IndexError, ListSettings, Shared, SledIndex, StoreError};
+use crate::store::{CacheSizes, GroupStore, IndexError, ListSettings, SharedStore, SledIndex, StoreError};
 
 /// Beside the index. See [`crate::store::Wipes`].
 const WIPED_FILE: &str = "wiped.json";
@@ -36,7 +36,7 @@ pub struct RecoverySettings {
 /// The result of recovery.
 pub(crate) struct Recovered {
     pub(crate) journal: Journal,
-    pub(crate) shared: Arc<Shared>,
+    pub(crate) shared: Arc<SharedStore>,
     /// The groups in the order of their numbers.
     pub(crate) groups: Vec<(Arc<GroupStore>, GroupLog)>,
     /// The reason, if the index was rebuilt.
@@ -133,7 +133,7 @@ fn attempt(
 ) -> Result<Recovered, AttemptError> {
     let index = SledIndex::open(&settings.index_dir, settings.index_cache_bytes)
         .map_err(|error| AttemptError::from(StoreError::from(error)))?;
-    let shared = Arc::new(Shared::new(Arc::new(index), metrics.clone(), settings.caches));
+    let shared = Arc::new(SharedStore::new(Arc::new(index), metrics.clone(), settings.caches));
     let is_noted = shared.wipes.attach(&settings.index_dir.with_file_name(WIPED_FILE));
     let stores = (0..settings.groups)
         .map(|group| GroupStore::open(group, shared.clone()).map(Arc::new))

@@ -36,7 +36,7 @@ use crate::raft::replication::network::{Network, RaftTransport};
 use crate::raft::replication::rpc::{self, Address, method};
 use crate::raft::service::{Hosted, RaftService};
 use crate::raft::types::{Entry, LeaderId, Proposal, Vote};
-use crate::store::{Failure, GroupStore, Label, Shared};
+use crate::store::{Failure, GroupStore, Label, SharedStore};
 
 const GROUP: u16 = 0;
 
@@ -194,14 +194,14 @@ pub(crate) struct TestNode {
     pub(crate) group: Arc<Group>,
     pub(crate) journal: Journal,
     replicas: Arc<Replicas>,
-    pub(crate) shared: Arc<Shared>,
+    pub(crate) shared: Arc<SharedStore>,
     pub(crate) liveness: Arc<Liveness>,
     pub(crate) net: Arc<Net>,
 }
 
 impl TestNode {
     /// Recovers a node's files and opens the log of its replica.
-    async fn open(dir: &Path, id: u128) -> (Arc<GroupStore>, LogStore, Arc<Shared>) {
+    async fn open(dir: &Path, id: u128) -> (Arc<GroupStore>, LogStore, Arc<SharedStore>) {
         let disk: Arc<dyn Disk> = open_disk(dir);
         let settings = recovery_settings(dir, 1);
         let mut recovered = recovery::recover(&settings, &journal_options(), &disk, &Metrics::new()).unwrap();
@@ -345,7 +345,7 @@ pub(crate) async fn hold_up(group: &Group) -> DropGuard {
 }
 
 /// Returns once the files are closed.
-async fn close(journal: Journal, shared: Arc<Shared>) {
+async fn close(journal: Journal, shared: Arc<SharedStore>) {
     tokio::task::spawn_blocking(move || journal.shutdown()).await.unwrap();
     let index = Arc::downgrade(&shared.index);
     drop(shared);

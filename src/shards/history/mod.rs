@@ -1,8 +1,8 @@
 //! The history of conversations, for archives, backups and restores.
 
 pub(super) mod archive;
+pub(super) mod backup;
 pub(super) mod digests;
-pub(super) mod excerpt;
 pub(super) mod page;
-pub(super) mod pieces;
+pub(super) mod restore_pieces;
 pub(super) mod version;

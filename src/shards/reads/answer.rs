@@ -7,7 +7,7 @@ use super::fork::{fork, lent_bodies};
 use super::window::{usage, window};
 use crate::conversation::ConversationId;
 use crate::shards::bodies::BodyReader;
-use crate::shards::history::{excerpt, page};
+use crate::shards::history::{backup, page};
 use crate::shards::routing::copy_wait::CopyWait;
 use crate::shards::types::question::{Answer, Question};
 use crate::shards::{ReadError, Shards};
@@ -55,7 +55,7 @@ impl Shards {
             Question::Digests { first, limit } => {
                 page::digests(bodies(), first, limit).await?.map(Answer::Digests)
             }
-            Question::Excerpt(from) => excerpt::read(bodies(), from).await?.map(Answer::Excerpt),
+            Question::Excerpt(from) => backup::read_excerpt(bodies(), from).await?.map(Answer::Excerpt),
             Question::FindEvent { event_id } => find(store, id, event_id).await?.map(Answer::FoundEvent),
             Question::Fork { at_seq } => {
                 fork(bodies().within(memory), at_seq, self.fork_bytes_max()).await?.map(Answer::Fork)

@@ -6,7 +6,7 @@ use futures_util::future::BoxFuture;
 use crate::conversation::{Fork, ForkSource, HistoryError, Lender, place_of_source};
 use crate::shards::bodies::BodyReader;
 use crate::shards::bodies::source::Sources;
-use crate::shards::history::pieces::new_message;
+use crate::shards::history::restore_pieces::new_message;
 use crate::shards::types::question::{Answer, Question};
 use crate::shards::{ReadError, ReadOptions, Shards, StoredMessage, Unavailable};
 

@@ -31,7 +31,7 @@ const HOST_WAIT: Duration = Duration::from_secs(1);
 const LOCAL: ReadOptions = ReadOptions { consistency: Consistency::Local, min_version: None };
 
 /// Where a read can be answered.
-enum Reached {
+enum ReadSource {
     /// From this state, which is as fresh as asked for.
     Here(Arc<GroupStore>),
     /// Another node has answered it.
@@ -196,8 +196,8 @@ impl Shards {
         question: Question,
     ) -> Result<Option<Answer>, ReadError> {
         match self.reach(version_wait, id, options, &question).await? {
-            Reached::Here(store) => self.answer(&store, id, &question).await,
-            Reached::There(answer) => Ok(answer),
+            ReadSource::Here(store) => self.answer(&store, id, &question).await,
+            ReadSource::There(answer) => Ok(answer),
         }
     }
 
@@ -209,7 +209,7 @@ impl Shards {
         id: &ConversationId,
         options: ReadOptions,
         question: &Question,
-    ) -> Result<Reached, ReadError> {
+    ) -> Result<ReadSource, ReadError> {
         let attached = self.attached()?;
         let group = group_of(id);
         let deadline = Deadline::after(self.0.request_timeout);
@@ -229,7 +229,7 @@ impl Shards {
                             let store = replica.store();
                             let reached = await_version(store, id, options, version_wait);
                             attached.hasten_while(&replica, reached).await?;
-                            return Ok(Reached::Here(store.clone()));
+                            return Ok(ReadSource::Here(store.clone()));
                         }
                         Err(missed) => missed,
                     }
@@ -243,7 +243,7 @@ impl Shards {
                     let read = ForwardedRead { id, options, wait, question };
                     match attached.read_elsewhere(read, &mut search, &deadline).await {
                         Ok(ReadOutcome::Answered(Err(ReadError::Unavailable(why)))) => Missed::from(why),
-                        Ok(ReadOutcome::Answered(answer)) => return answer.map(Reached::There),
+                        Ok(ReadOutcome::Answered(answer)) => return answer.map(ReadSource::There),
                         Ok(ReadOutcome::NotLeader(leader)) => {
                             Missed { why: Unavailable::AskedFollower, leader }
                         }

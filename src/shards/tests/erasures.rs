@@ -13,7 +13,7 @@ use crate::peer::KNOWS_LIVES;
 use crate::shards::remote::transport::Method;
 use crate::shards::routing::placement::group_of;
 use crate::shards::{
-    AskMembers, ErasurePage, ErasureStatus, ErasuresQuery, EventsQuery, Members, Obstacle, Unavailable,
+    AskMembers, ErasurePage, ErasureStatus, ErasuresQuery, EventsQuery, MemberReports, Obstacle, Unavailable,
     erasure_number,
 };
 use crate::store::WipeReport;
@@ -108,10 +108,10 @@ async fn any_node_lists_what_was_erased() {
     assert_eq!(list(3, query).await.erased.len(), 1);
 }
 
-struct FakeMembers(Mutex<Members>);
+struct FakeMembers(Mutex<MemberReports>);
 
 impl AskMembers for FakeMembers {
-    fn wiped(&self) -> BoxFuture<'_, Result<Members, Unavailable>> {
+    fn wiped(&self) -> BoxFuture<'_, Result<MemberReports, Unavailable>> {
         Box::pin(async { Ok(self.0.lock().clone()) })
     }
 }
@@ -142,7 +142,7 @@ async fn an_erasure_is_done_once_all_members_have_wiped_their_files() {
     assert_eq!(cluster.metrics(1).erasures_open.get(), 1);
 
     // One of them left the cluster instead.
-    *members.0.lock() = Members { reports: vec![wiped(3)], removed: vec![("c".to_owned(), u64::MAX)] };
+    *members.0.lock() = MemberReports { reports: vec![wiped(3)], removed: vec![("c".to_owned(), u64::MAX)] };
     let entries = cluster.group(&id).commands();
     some_rounds().await;
     let ErasureStatus { done_at_ms, waits_for, left_with, .. } = status().await;

@@ -22,7 +22,8 @@ use crate::shards::routing::local::{Local, LocalReplica};
 use crate::shards::routing::placement::{GROUPS, Placement, group_of};
 use crate::shards::{Consistency, ReadOptions, Readiness, Shards, WriteError};
 use crate::store::{
-    Applied, Batch, CacheSizes, Copied, Failure, GroupStore, Index, IndexError, ListSettings, Records, Shared,
+    Applied, Batch, CacheSizes, Copied, Failure, GroupStore, Index, IndexError, ListSettings, Records,
+    SharedStore,
 };
 
 pub(super) const LOCAL: ReadOptions = ReadOptions { consistency: Consistency::Local, min_version: None };
@@ -203,7 +204,7 @@ pub(super) struct FakeLocal {
     node: u128,
     metrics: Metrics,
     beats: Beats,
-    pub shared: Arc<Shared>,
+    pub shared: Arc<SharedStore>,
     pub full: RwLock<bool>,
     pub others_take_appends: AtomicBool,
     pub missing_to_reclaim: AtomicU64,
@@ -378,7 +379,7 @@ impl Cluster {
     fn add(&mut self, node: u128) {
         let metrics = Metrics::new();
         let caches = CacheSizes { records: 16 << 20, messages: 64 << 20 };
-        let shared = Arc::new(Shared::new(Arc::new(MemoryIndex), metrics.clone(), caches));
+        let shared = Arc::new(SharedStore::new(Arc::new(MemoryIndex), metrics.clone(), caches));
         shared.lists.open(ListSettings { metadata_keys: vec!["user".into()], groups: GROUPS }).unwrap();
         let local = Arc::new(FakeLocal {
             node,

@@ -98,19 +98,19 @@ impl From<&ErasureRecord> for Erased {
 /// Tells how far the members of the cluster have wiped their files.
 pub trait AskMembers: Send + Sync + 'static {
     /// Asks all of them. Takes some seconds at most, even if nodes are out of reach.
-    fn wiped(&self) -> BoxFuture<'_, Result<Members, Unavailable>>;
+    fn wiped(&self) -> BoxFuture<'_, Result<MemberReports, Unavailable>>;
 }
 
 /// The members of the cluster, and those that it has lost.
 #[derive(Debug, Clone, Default)]
-pub struct Members {
+pub struct MemberReports {
     /// The name of each member, and its report or why there is none.
     pub reports: Vec<(String, Result<WipeReport, String>)>,
     /// The names of removed nodes, and when they were removed.
     pub removed: Vec<(String, u64)>,
 }
 
-impl Members {
+impl MemberReports {
     /// The nodes that were removed from the cluster since then.
     pub(in crate::shards) fn left_since(&self, at_ms: u64) -> Vec<String> {
         let left = self.removed.iter().filter(|(_, removed_ms)| *removed_ms >= at_ms);
@@ -183,7 +183,7 @@ mod tests {
             ("e", Err("out of reach for 3 h".to_owned())),
             ("f", Ok(WipeReport::default())),
         ];
-        let members = Members {
+        let members = MemberReports {
             reports: reports.into_iter().map(|(name, report)| (name.to_owned(), report)).collect(),
             removed: vec![("y".to_owned(), 50), ("x".to_owned(), 40), ("w".to_owned(), 39)],
         };

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use super::excerpt::{Cursor, DigestPage, Excerpt};
+use super::backup::{Cursor, DigestPage, Excerpt};
 use super::reads::{ChangePage, EventPage, EventsQuery, FoundEvent, Usage, Window};
 use crate::conversation::{ConversationId, Description, Fork, IdDigest, WindowQuery};
 

@@ -14,7 +14,7 @@ use crate::conversation::{ErasureRecord, ErasuresDone};
 use crate::shards::handle::ShardsState;
 use crate::shards::routing::attached::Attached;
 use crate::shards::routing::local::LocalReplica;
-use crate::shards::types::erasures::{AskArchive, AskMembers, Members};
+use crate::shards::types::erasures::{AskArchive, AskMembers, MemberReports};
 use crate::shards::{Shards, Unavailable};
 use crate::store::OpenErasures;
 
@@ -40,19 +40,19 @@ pub(in crate::shards) async fn finish_erasures(shards: Weak<ShardsState>) {
 
 /// What a node needs to finish erasures. Each part is set once.
 #[derive(Default)]
-pub(in crate::shards) struct Erasing {
+pub(in crate::shards) struct ErasureUpkeep {
     /// The promised time.
     within: OnceLock<Duration>,
     members: OnceLock<Arc<dyn AskMembers>>,
     archive: OnceLock<Arc<dyn AskArchive>>,
 }
 
-impl Erasing {
+impl ErasureUpkeep {
     pub(in crate::shards) fn within(&self) -> Duration {
         self.within.get().copied().unwrap_or_default()
     }
 
-    pub(in crate::shards) async fn members(&self) -> Result<Members, Unavailable> {
+    pub(in crate::shards) async fn members(&self) -> Result<MemberReports, Unavailable> {
         match self.members.get() {
             Some(members) => members.wiped().await,
             None => Err(Unavailable::Starting),
@@ -121,7 +121,7 @@ impl Shards {
         &self,
         replica: &dyn LocalReplica,
         open: OpenErasures,
-        members: &Members,
+        members: &MemberReports,
     ) -> Option<ErasuresDone> {
         let group = replica.group();
         let wiped = members.reports.iter();

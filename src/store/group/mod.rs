@@ -47,13 +47,13 @@ use super::state::GroupState;
 use super::state::erasures::ErasureLog;
 use super::state::unsaved::Unsaved;
 use super::state::view::GroupView;
-use super::{Applied, Records, Shared, StoreError};
+use super::{Applied, Records, SharedStore, StoreError};
 use crate::conversation::ConversationId;
 
 /// One group's conversations on this node.
 pub struct GroupStore {
     index: GroupIndex,
-    shared: Arc<Shared>,
+    shared: Arc<SharedStore>,
     state: Mutex<GroupState>,
     index_lock: Mutex<()>,
     /// False if certainly no one follows a conversation. See [`Self::has_listeners`].
@@ -71,7 +71,7 @@ pub struct GroupStore {
 
 impl GroupStore {
     /// Opens the group with what the index has of it.
-    pub(crate) fn open(group: u16, shared: Arc<Shared>) -> Result<Self, StoreError> {
+    pub(crate) fn open(group: u16, shared: Arc<SharedStore>) -> Result<Self, StoreError> {
         let index = GroupIndex::new(group, shared.index.clone());
         let meta = index.meta()?;
         shared.lists.group_saved(group, meta.as_ref().and_then(|meta| meta.applied));

@@ -8,7 +8,7 @@ use crate::conversation::{ArchiveProgress, Conversation, ConversationId};
 use crate::store::StoreError;
 use crate::store::index::group_index::GroupIndex;
 use crate::store::state::GroupState;
-use crate::store::state::unarchived::Reached;
+use crate::store::state::unarchived::ScanProgress;
 
 /// A conversation, and how many of its versions the archive lacks.
 pub(crate) type Behind = (ConversationId, u64);
@@ -58,9 +58,9 @@ impl GroupStore {
         self.ensure_verified()?;
         let mut state = self.state.lock();
         let after = match state.unarchived.scan() {
-            None | Some(Reached::End) => return Ok(None),
-            Some(Reached::Nothing) => None,
-            Some(Reached::Upto(last)) => Some(last.clone()),
+            None | Some(ScanProgress::End) => return Ok(None),
+            Some(ScanProgress::Nothing) => None,
+            Some(ScanProgress::Upto(last)) => Some(last.clone()),
         };
         let lacks = |progress: &ArchiveProgress| Some(progress.unarchived()).filter(|lacks| *lacks > 0);
         let (found, upto) = look(&self.index, &state, after.as_ref(), limit, lacks)?;
@@ -79,7 +79,7 @@ impl GroupStore {
         let state = self.state.lock();
         let marked = ArchiveProgress::archived_version;
         let (found, upto) = look(&self.index, &state, after, limit, marked)?;
-        let last = if let Reached::Upto(last) = upto { Some(last) } else { None };
+        let last = if let ScanProgress::Upto(last) = upto { Some(last) } else { None };
         Ok((found.into_iter().collect(), last))
     }
 }
@@ -93,9 +93,9 @@ fn look(
     after: Option<&ConversationId>,
     limit: usize,
     select: fn(&ArchiveProgress) -> Option<u64>,
-) -> Result<(BTreeMap<ConversationId, u64>, Reached), StoreError> {
+) -> Result<(BTreeMap<ConversationId, u64>, ScanProgress), StoreError> {
     let mut found = BTreeMap::new();
-    let mut upto = Reached::End;
+    let mut upto = ScanProgress::End;
     let mut looked = 0;
     for head in index.heads_after(after) {
         let head = head?;
@@ -109,10 +109,10 @@ fn look(
         {
             found.insert(head.id.clone(), what);
         }
-        upto = Reached::Upto(head.id);
+        upto = ScanProgress::Upto(head.id);
     }
     if looked < limit {
-        upto = Reached::End;
+        upto = ScanProgress::End;
     }
     let here = |id: &ConversationId| upto.includes(id) && after.is_none_or(|after| id > after);
     for (id, conversation) in state.records.iter().filter(|(id, _)| here(id)) {

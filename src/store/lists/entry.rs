@@ -8,7 +8,7 @@ use xxhash_rust::xxh3::Xxh3;
 
 use crate::conversation::ConversationId;
 
-pub(super) type Entry = Box<[u8]>;
+pub(super) type ListEntry = Box<[u8]>;
 
 /// Names one list.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -49,7 +49,7 @@ impl Label {
         Self(hasher.digest().max(1))
     }
 
-    pub(super) fn entry(self, updated_at_ms: u64, id: &ConversationId) -> Entry {
+    pub(super) fn entry(self, updated_at_ms: u64, id: &ConversationId) -> ListEntry {
         let id = id.as_str().as_bytes();
         let mut entry = Vec::with_capacity(16 + id.len());
         entry.extend_from_slice(&self.0.to_be_bytes());
@@ -59,12 +59,12 @@ impl Label {
     }
 
     /// Sorts before all entries of the list.
-    pub(super) fn beginning(self) -> Entry {
+    pub(super) fn beginning(self) -> ListEntry {
         self.0.to_be_bytes().into()
     }
 
     /// Sorts before the entries of the list that are not newer than this.
-    pub(super) fn since(self, updated_at_ms: u64) -> Entry {
+    pub(super) fn since(self, updated_at_ms: u64) -> ListEntry {
         [self.0.to_be_bytes(), (!updated_at_ms).to_be_bytes()].concat().into()
     }
 

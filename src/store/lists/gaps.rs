@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::mem;
 use std::ops::Bound::{Excluded, Unbounded};
 
-use super::entry::Entry;
+use super::entry::ListEntry;
 
 /// Removed entries in a row that make a gap. To leap over a gap, a read must find its place in every run
 /// again, and reads a block of each. So a gap has at least about as many entries as a block.
@@ -17,22 +17,22 @@ pub(super) const STEPS_MIN: usize = if cfg!(test) { 1 } else { 64 };
 /// Nothing is listed after `after`, up to `upto` and at it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Gap {
-    pub(super) after: Entry,
-    pub(super) upto: Entry,
+    pub(super) after: ListEntry,
+    pub(super) upto: ListEntry,
 }
 
 /// The known gaps. They do not overlap.
 #[derive(Default)]
 pub(super) struct Gaps {
     /// Where each gap ends, by where it begins.
-    ends: BTreeMap<Entry, Entry>,
+    ends: BTreeMap<ListEntry, ListEntry>,
 }
 
 impl Gaps {
     /// The first gap that ends after this entry.
-    pub(super) fn next(&self, entry: &Entry) -> Option<Gap> {
-        let around = self.ends.range::<Entry, _>(..=entry).next_back().filter(|(_, upto)| *upto > entry);
-        let later = || self.ends.range::<Entry, _>((Excluded(entry), Unbounded)).next();
+    pub(super) fn next(&self, entry: &ListEntry) -> Option<Gap> {
+        let around = self.ends.range::<ListEntry, _>(..=entry).next_back().filter(|(_, upto)| *upto > entry);
+        let later = || self.ends.range::<ListEntry, _>((Excluded(entry), Unbounded)).next();
         let (after, upto) = around.or_else(later)?;
         Some(Gap { after: after.clone(), upto: upto.clone() })
     }
@@ -45,7 +45,7 @@ impl Gaps {
         if let Some(end) = self.ends.remove(&upto) {
             upto = end;
         }
-        let before = self.ends.range::<Entry, _>(..&after).next_back();
+        let before = self.ends.range::<ListEntry, _>(..&after).next_back();
         if let Some((begin, _)) = before.filter(|(_, end)| **end == after) {
             after = begin.clone();
         }
@@ -54,8 +54,8 @@ impl Gaps {
 
     /// Call it when an entry is added to the lists. Of a gap around it, only the part behind it stays: what
     /// is new comes first in its list, so there is little before it.
-    pub(super) fn fill(&mut self, entry: &Entry) {
-        let before = self.ends.range::<Entry, _>(..entry).next_back();
+    pub(super) fn fill(&mut self, entry: &ListEntry) {
+        let before = self.ends.range::<ListEntry, _>(..entry).next_back();
         let Some((after, _)) = before.filter(|(_, upto)| *upto >= entry) else { return };
         let after = after.clone();
         if let Some(upto) = self.ends.remove(&after).filter(|upto| upto > entry) {
@@ -68,23 +68,23 @@ impl Gaps {
 pub(super) struct Steps {
     gaps: Vec<Gap>,
     /// The last entry that is listed, or where the read began.
-    after: Entry,
+    after: ListEntry,
     /// The last removed entry since then, and the number of them.
-    upto: Entry,
+    upto: ListEntry,
     removed: usize,
 }
 
 impl Steps {
-    pub(super) fn after(from: Entry) -> Self {
-        Self { gaps: Vec::new(), after: from, upto: Entry::default(), removed: 0 }
+    pub(super) fn after(from: ListEntry) -> Self {
+        Self { gaps: Vec::new(), after: from, upto: ListEntry::default(), removed: 0 }
     }
 
-    pub(super) fn removed(&mut self, entry: Entry) {
+    pub(super) fn removed(&mut self, entry: ListEntry) {
         self.upto = entry;
         self.removed += 1;
     }
 
-    pub(super) fn listed(&mut self, entry: Entry) {
+    pub(super) fn listed(&mut self, entry: ListEntry) {
         let gap = Gap { after: mem::replace(&mut self.after, entry), upto: mem::take(&mut self.upto) };
         if mem::take(&mut self.removed) >= STEPS_MIN {
             self.gaps.push(gap);
@@ -92,7 +92,7 @@ impl Steps {
     }
 
     pub(super) fn finish(mut self) -> Vec<Gap> {
-        self.listed(Entry::default());
+        self.listed(ListEntry::default());
         self.gaps
     }
 }
@@ -104,7 +104,7 @@ mod tests {
     use crate::store::lists::entry::Label;
     use crate::store::testing::{Fixture, id};
 
-    fn entry(text: &str) -> Entry {
+    fn entry(text: &str) -> ListEntry {
         text.as_bytes().into()
     }
 

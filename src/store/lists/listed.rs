@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::Lists;
-use super::entry::{Entry, Label};
+use super::entry::{Label, ListEntry};
 use crate::conversation::{Conversation, ConversationId, member_texts};
 
 /// Where the lists have a conversation.
@@ -26,7 +26,7 @@ pub(in crate::store) struct KnownLabels {
 }
 
 impl Listed {
-    pub(super) fn entries(&self, id: &ConversationId) -> impl Iterator<Item = Entry> {
+    pub(super) fn entries(&self, id: &ConversationId) -> impl Iterator<Item = ListEntry> {
         let labels = self.labels.iter().flat_map(|labels| labels.iter().copied());
         iter::once(Label::ALL).chain(labels).map(move |label| label.entry(self.updated_at_ms, id))
     }

@@ -1,11 +1,11 @@
 //! Merges changes from several sources, such as runs, into one series.
 
-use super::entry::Entry;
-use super::run::Change;
+use super::entry::ListEntry;
+use super::run::ListChange;
 use crate::store::index::IndexError;
 
 /// Changes with rising entries.
-type Source<'a> = Box<dyn Iterator<Item = Result<Change, IndexError>> + 'a>;
+type Source<'a> = Box<dyn Iterator<Item = Result<ListChange, IndexError>> + 'a>;
 
 /// Changes in the order of their entries. If several sources have an entry, the newest of them counts.
 pub(super) struct Merge<'a> {
@@ -16,14 +16,14 @@ pub(super) struct Merge<'a> {
 /// What is known of a source's next change.
 enum Head {
     /// It was not read yet. Its entry is greater than this.
-    Unread(Entry),
-    Read(Change),
+    Unread(ListEntry),
+    Read(ListChange),
     /// There is none.
     End,
 }
 
 impl Head {
-    fn entry(&self) -> Option<&Entry> {
+    fn entry(&self) -> Option<&ListEntry> {
         match self {
             Self::Unread(entry) | Self::Read((entry, _)) => Some(entry),
             Self::End => None,
@@ -40,8 +40,8 @@ impl<'a> Merge<'a> {
     /// read until the others have come that far.
     pub(super) fn add(
         &mut self,
-        above: Entry,
-        source: impl Iterator<Item = Result<Change, IndexError>> + 'a,
+        above: ListEntry,
+        source: impl Iterator<Item = Result<ListChange, IndexError>> + 'a,
     ) {
         self.sources.push((Head::Unread(above), Box::new(source)));
     }
@@ -59,7 +59,7 @@ impl<'a> Merge<'a> {
         Ok(std::mem::replace(head, next))
     }
 
-    fn step(&mut self) -> Result<Option<Change>, IndexError> {
+    fn step(&mut self) -> Result<Option<ListChange>, IndexError> {
         while let Some(first) = self.first() {
             let Head::Read(change) = self.advance(first)? else { continue };
             for older in first + 1..self.sources.len() {
@@ -74,7 +74,7 @@ impl<'a> Merge<'a> {
 }
 
 impl Iterator for Merge<'_> {
-    type Item = Result<Change, IndexError>;
+    type Item = Result<ListChange, IndexError>;
 
     fn next(&mut self) -> Option<Self::Item> {
         self.step().transpose()
@@ -87,14 +87,14 @@ mod tests {
 
     use super::*;
 
-    fn changes(of: &[(&str, bool)]) -> Vec<Change> {
+    fn changes(of: &[(&str, bool)]) -> Vec<ListChange> {
         of.iter().map(|(entry, is_added)| (entry.as_bytes().into(), *is_added)).collect()
     }
 
-    fn merged(sources: &[&[(&str, bool)]]) -> Vec<Change> {
+    fn merged(sources: &[&[(&str, bool)]]) -> Vec<ListChange> {
         let mut merge = Merge::new();
         for source in sources {
-            merge.add(Entry::default(), changes(source).into_iter().map(Ok));
+            merge.add(ListEntry::default(), changes(source).into_iter().map(Ok));
         }
         merge.map(Result::unwrap).collect()
     }
@@ -113,7 +113,7 @@ mod tests {
     fn a_source_is_not_read_before_its_time() {
         let reads = Cell::new(0);
         let mut merge = Merge::new();
-        merge.add(Entry::default(), changes(&[("a", true), ("c", true)]).into_iter().map(Ok));
+        merge.add(ListEntry::default(), changes(&[("a", true), ("c", true)]).into_iter().map(Ok));
         let late = changes(&[("b2", true)]).into_iter().inspect(|_| reads.set(reads.get() + 1));
         merge.add(b"b".as_slice().into(), late.map(Ok));
         let mut next = || merge.next().map(|change| change.unwrap().0);

@@ -28,19 +28,19 @@ use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
 
-use self::entry::Entry;
 pub(crate) use self::entry::Label;
+use self::entry::ListEntry;
 pub use self::entry::Place;
 use self::gaps::{Gap, Gaps, Steps};
 pub(in crate::store) use self::listed::{KnownLabels, Listed};
 use self::merge::Merge;
-use self::run::{Change, Run};
+use self::run::{ListChange, Run};
 use super::StoreError;
 use super::index::{Applied, Index, IndexError};
 use crate::conversation::ConversationId;
 
 /// Added (true) and removed (false) entries.
-type Changes = BTreeMap<Entry, bool>;
+type Changes = BTreeMap<ListEntry, bool>;
 
 /// What is listed.
 #[derive(Debug, Clone)]
@@ -66,7 +66,7 @@ struct State {
     /// Changed since the last save.
     fresh: Changes,
     /// Those of them that were removed and added again. So a run may have them, too.
-    readded: BTreeSet<Entry>,
+    readded: BTreeSet<ListEntry>,
     /// What a running save is writing.
     saving: Arc<Changes>,
     /// Newest first.
@@ -161,10 +161,10 @@ impl Lists {
     fn read_some(
         &self,
         label: Label,
-        from: &Entry,
+        from: &ListEntry,
         limit: usize,
         found: &mut Vec<Place>,
-    ) -> Result<Option<Entry>, StoreError> {
+    ) -> Result<Option<ListEntry>, StoreError> {
         // A page of few entries finds gaps, too.
         let fresh_max = limit.max(gaps::STEPS_MIN);
         let Sources { fresh, saving, runs, gap } = self.state.lock().sources(from, fresh_max)?;
@@ -220,7 +220,7 @@ impl Lists {
 /// What a read merges, newest first.
 struct Sources {
     /// The first changes after some entry.
-    fresh: Vec<Change>,
+    fresh: Vec<ListChange>,
     saving: Arc<Changes>,
     runs: Arc<Vec<Run>>,
     /// The first gap that ends after that entry.
@@ -228,7 +228,7 @@ struct Sources {
 }
 
 impl State {
-    fn add(&mut self, entry: Entry) {
+    fn add(&mut self, entry: ListEntry) {
         self.gaps.fill(&entry);
         match self.fresh.entry(entry) {
             btree_map::Entry::Vacant(place) => {
@@ -242,7 +242,7 @@ impl State {
         }
     }
 
-    fn remove(&mut self, entry: Entry) {
+    fn remove(&mut self, entry: ListEntry) {
         // What was added since the last save is in no run, so nothing needs to hide it there. Everything else
         // must be hidden: the index would keep the name of a conversation that is erased.
         let is_in_no_run = self.fresh.remove(&entry) == Some(true) && !self.readded.remove(&entry);
@@ -260,7 +260,7 @@ impl State {
     }
 
     /// Copies `limit` fresh changes at most, since applied entries wait for the lock.
-    fn sources(&self, from: &Entry, limit: usize) -> Result<Sources, StoreError> {
+    fn sources(&self, from: &ListEntry, limit: usize) -> Result<Sources, StoreError> {
         if self.completeness != Completeness::Complete {
             return Err(StoreError::IncompleteLists);
         }

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use super::entry::{self, Entry};
+use super::entry::{self, ListEntry};
 use crate::store::index::records::Tally;
 use crate::store::index::value;
 use crate::store::index::{Batch, Index, IndexError, Records};
@@ -22,7 +22,7 @@ const REMOVED: u16 = 1 << 15;
 const BLOCKS_PER_BATCH: usize = if cfg!(test) { 2 } else { 64 };
 
 /// An entry, and whether it was added (true) or removed (false).
-pub(super) type Change = (Entry, bool);
+pub(super) type ListChange = (ListEntry, bool);
 
 /// A run in the index.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -77,7 +77,7 @@ pub(super) struct RunWriter<'a> {
     engine: &'a dyn Index,
     run: Run,
     block: Vec<u8>,
-    last: Entry,
+    last: ListEntry,
     batch: Batch,
 }
 
@@ -85,11 +85,11 @@ impl<'a> RunWriter<'a> {
     pub(super) fn new(engine: &'a dyn Index, number: u32) -> Self {
         let run = Run { number, changes: 0, newest_ms: 0, blocks: Tally::default() };
         let block = Vec::with_capacity(BLOCK_BYTES);
-        Self { engine, run, block, last: Entry::default(), batch: Batch::default() }
+        Self { engine, run, block, last: ListEntry::default(), batch: Batch::default() }
     }
 
     /// Adds a change. Its entry must be greater than the last one.
-    pub(super) fn push(&mut self, entry: &Entry, is_added: bool) -> Result<(), IndexError> {
+    pub(super) fn push(&mut self, entry: &ListEntry, is_added: bool) -> Result<(), IndexError> {
         debug_assert!(*entry > self.last, "changes are sorted");
         if self.block.len() + 2 + entry.len() > BLOCK_BYTES {
             self.end_block()?;
@@ -157,7 +157,7 @@ impl RunReader<'_> {
 }
 
 impl Iterator for RunReader<'_> {
-    type Item = Result<Change, IndexError>;
+    type Item = Result<ListChange, IndexError>;
 
     fn next(&mut self) -> Option<Self::Item> {
         loop {

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use xxhash_rust::xxh3::Xxh3;
 
-use super::entry::Entry;
+use super::entry::ListEntry;
 use super::gaps::Gaps;
 use super::merge::Merge;
 use super::run::{self, Run, RunWriter};
@@ -197,7 +197,7 @@ impl Lists {
     fn merge(&self, number: u32, runs: &[Run], count: usize) -> Result<Option<Run>, IndexError> {
         let mut merge = Merge::new();
         for run in &runs[..count] {
-            merge.add(Entry::default(), run.read(&*self.engine, &[]));
+            merge.add(ListEntry::default(), run.read(&*self.engine, &[]));
         }
         // A removed entry hides the same one in older runs.
         let has_older = count < runs.len();

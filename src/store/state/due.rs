@@ -28,9 +28,9 @@ pub(in crate::store) struct DueTimes {
 
 /// What one checkpoint writes.
 #[derive(Default)]
-pub(in crate::store) struct Changes(HashMap<ConversationId, Change>);
+pub(in crate::store) struct Changes(HashMap<ConversationId, DueChange>);
 
-struct Change {
+struct DueChange {
     /// What the index has before this is written.
     saved: Times,
     now: Times,
@@ -44,7 +44,7 @@ impl DueTimes {
         }
         match self.newest.0.get_mut(id) {
             Some(change) => change.now = now,
-            None => drop(self.newest.0.insert(id.clone(), Change { saved: before, now })),
+            None => drop(self.newest.0.insert(id.clone(), DueChange { saved: before, now })),
         }
     }
 

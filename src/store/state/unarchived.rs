@@ -14,13 +14,13 @@ pub(in crate::store) const CHANGED_MAX: usize = 1_024;
 
 /// How far a scan has come, in id order. The further, the greater.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(in crate::store) enum Reached {
+pub(in crate::store) enum ScanProgress {
     Nothing,
     Upto(ConversationId),
     End,
 }
 
-impl Reached {
+impl ScanProgress {
     pub(in crate::store) fn includes(&self, id: &ConversationId) -> bool {
         match self {
             Self::Nothing => false,
@@ -45,9 +45,9 @@ pub(in crate::store) struct Unarchived {
 /// - `scan` goes back to the start after an overflow; `counted` does not.
 struct Tracking {
     /// How far the records are scanned.
-    scan: Reached,
+    scan: ScanProgress,
     /// Conversations whose lag is part of `lag`.
-    counted: Reached,
+    counted: ScanProgress,
     lag: u64,
     changed: HashSet<ConversationId>,
     has_overflowed: bool,
@@ -59,8 +59,8 @@ impl Unarchived {
         if self.tracking.is_none() {
             self.starts += 1;
             self.tracking = Some(Box::new(Tracking {
-                scan: Reached::Nothing,
-                counted: Reached::Nothing,
+                scan: ScanProgress::Nothing,
+                counted: ScanProgress::Nothing,
                 lag: 0,
                 changed: HashSet::new(),
                 has_overflowed: false,
@@ -101,7 +101,7 @@ impl Unarchived {
     pub(in crate::store) fn take_changed(&mut self, limit: usize) -> Vec<ConversationId> {
         let Some(tracking) = &mut self.tracking else { return Vec::new() };
         if std::mem::take(&mut tracking.has_overflowed) {
-            tracking.scan = Reached::Nothing;
+            tracking.scan = ScanProgress::Nothing;
         }
         let taken: Vec<ConversationId> = tracking.changed.iter().take(limit).cloned().collect();
         for id in &taken {
@@ -111,13 +111,13 @@ impl Unarchived {
     }
 
     /// How far the records are scanned. `None` if nothing is tracked.
-    pub(in crate::store) fn scan(&self) -> Option<&Reached> {
+    pub(in crate::store) fn scan(&self) -> Option<&ScanProgress> {
         self.tracking.as_ref().map(|tracking| &tracking.scan)
     }
 
     /// Notes that the records were scanned further. `behind` are the conversations found there that the
     /// archive is behind on, and by how many versions.
-    pub(in crate::store) fn scanned(&mut self, upto: Reached, behind: &BTreeMap<ConversationId, u64>) {
+    pub(in crate::store) fn scanned(&mut self, upto: ScanProgress, behind: &BTreeMap<ConversationId, u64>) {
         if let Some(tracking) = &mut self.tracking {
             tracking.scanned(upto, behind);
         }
@@ -139,7 +139,7 @@ impl Tracking {
         }
     }
 
-    fn scanned(&mut self, upto: Reached, behind: &BTreeMap<ConversationId, u64>) {
+    fn scanned(&mut self, upto: ScanProgress, behind: &BTreeMap<ConversationId, u64>) {
         // After an overflow, a scan finds conversations again that are counted already.
         let new = behind.iter().filter(|(id, _)| !self.counted.includes(id));
         self.lag += new.map(|(_, lacks)| lacks).sum::<u64>();

@@ -5,7 +5,7 @@
 //! `abc` becomes `a` and `bc`.
 //!
 //! For a short piece, each step looks at all neighbours to find the lowest rank. Longer pieces are merged in
-//! windows that overlap by one token. If both windows give the same token there, the whole piece gives it
+//! stretches that overlap by one token. If both stretches give the same token there, the whole piece gives it
 //! too.
 //!
 //! That holds because tokens are the result of merging a text exactly if every two neighbours among them are
@@ -17,67 +17,67 @@ use std::collections::BinaryHeap;
 
 use super::vocabulary::{NO_TOKEN, Vocabulary};
 
-/// The most bytes that are merged in one window. A power of two.
-const WINDOW_BYTES: usize = 64;
-/// Tokens that begin this close to the end of a window may change when the text goes on.
+/// The most bytes that are merged in one stretch. A power of two.
+const STRETCH_BYTES: usize = 64;
+/// Tokens that begin this close to the end of a stretch may change when the text goes on.
 const UNCERTAIN_BYTES: usize = 16;
 
 /// Tokens of a piece of at least two bytes.
 pub(super) fn count(vocabulary: &Vocabulary, piece: &[u8]) -> usize {
-    if piece.len() <= WINDOW_BYTES / 2 {
-        Window::<{ WINDOW_BYTES / 2 }>::merge(vocabulary, piece).tokens
-    } else if piece.len() <= WINDOW_BYTES {
-        Window::<WINDOW_BYTES>::merge(vocabulary, piece).tokens
+    if piece.len() <= STRETCH_BYTES / 2 {
+        Stretch::<{ STRETCH_BYTES / 2 }>::merge(vocabulary, piece).tokens
+    } else if piece.len() <= STRETCH_BYTES {
+        Stretch::<STRETCH_BYTES>::merge(vocabulary, piece).tokens
     } else {
-        count_by_windows(vocabulary, piece).unwrap_or_else(|| count_whole(vocabulary, piece))
+        count_by_stretches(vocabulary, piece).unwrap_or_else(|| count_whole(vocabulary, piece))
     }
 }
 
-/// `None` if two windows disagree, or if the first token of a window reaches into its uncertain end.
-fn count_by_windows(vocabulary: &Vocabulary, piece: &[u8]) -> Option<usize> {
+/// `None` if two stretches disagree, or if the first token of a stretch reaches into its uncertain end.
+fn count_by_stretches(vocabulary: &Vocabulary, piece: &[u8]) -> Option<usize> {
     let (mut start, mut tokens, mut shared_len) = (0, 0, None);
     loop {
-        let end = piece.len().min(start + WINDOW_BYTES);
-        let window = Window::<WINDOW_BYTES>::merge(vocabulary, &piece[start..end]);
-        if shared_len.is_some_and(|len| len != window.next[0]) {
+        let end = piece.len().min(start + STRETCH_BYTES);
+        let stretch = Stretch::<STRETCH_BYTES>::merge(vocabulary, &piece[start..end]);
+        if shared_len.is_some_and(|len| len != stretch.next[0]) {
             return None;
         }
         if end == piece.len() {
-            return Some(tokens + window.tokens);
+            return Some(tokens + stretch.tokens);
         }
         let (mut before, mut place) = (0, 0);
-        while usize::from(window.next[place]) <= WINDOW_BYTES - UNCERTAIN_BYTES {
-            (before, place) = (before + 1, usize::from(window.next[place]));
+        while usize::from(stretch.next[place]) <= STRETCH_BYTES - UNCERTAIN_BYTES {
+            (before, place) = (before + 1, usize::from(stretch.next[place]));
         }
         if before == 0 {
             return None;
         }
-        shared_len = Some(window.next[place] - place as u8);
+        shared_len = Some(stretch.next[place] - place as u8);
         (start, tokens) = (start + place, tokens + before);
     }
 }
 
 /// The result of merging a text of up to `MAX` bytes.
-struct Window<const MAX: usize> {
+struct Stretch<const MAX: usize> {
     tokens: usize,
     /// For each place where a token begins, the place where the next one begins. Other entries have no
     /// meaning.
     next: [u8; MAX],
 }
 
-impl<const MAX: usize> Window<MAX> {
+impl<const MAX: usize> Stretch<MAX> {
     /// Merges a text. A token is identified by the place of its first byte. A joint is the token that two
     /// neighbours would make (upper bits) and the place of the left one (lower bits). So the smallest joint
     /// is the next one to be merged.
-    fn merge(vocabulary: &Vocabulary, text: &[u8]) -> Window<MAX> {
+    fn merge(vocabulary: &Vocabulary, text: &[u8]) -> Stretch<MAX> {
         const NONE: i32 = i32::MAX;
-        const PLACE_BITS: u32 = WINDOW_BYTES.trailing_zeros();
+        const PLACE_BITS: u32 = STRETCH_BYTES.trailing_zeros();
         let joint = |token: u32, place: usize| match token {
             NO_TOKEN => NONE,
             token => (token << PLACE_BITS | place as u32) as i32,
         };
 
-        debug_assert!(text.len() <= MAX, "a text longer than its window");
+        debug_assert!(text.len() <= MAX, "a text longer than its stretch");
         let len = text.len();
         let (mut ids, mut next, mut previous, mut joints) =
             ([0u32; MAX], [0u8; MAX], [0u8; MAX], [NONE; MAX]);
@@ -101,10 +101,10 @@ impl<const MAX: usize> Window<MAX> {
         loop {
             let least = joints.iter().fold(NONE, |least, joint| least.min(*joint));
             if least == NONE {
-                return Window { tokens, next };
+                return Stretch { tokens, next };
             }
             tokens -= 1;
-            let (id, place) = (least as u32 >> PLACE_BITS, least as usize & (WINDOW_BYTES - 1));
+            let (id, place) = (least as u32 >> PLACE_BITS, least as usize & (STRETCH_BYTES - 1));
             let right = usize::from(next[place]);
             let after = usize::from(next[right]);
             (ids[place], next[place]) = (id, after as u8);

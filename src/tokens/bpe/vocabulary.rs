@@ -35,7 +35,7 @@ impl Vocabulary {
         let by_two_bytes = || vec![NO_TOKEN; 1 << 16];
         let (mut bytes, mut byte_pairs) = ([NO_TOKEN; 256], by_two_bytes());
         let (mut chars, mut tearing) = (by_two_bytes(), by_two_bytes());
-        for (rank, Entry { token, merged_from }) in (0..).zip(entries(tokens)) {
+        for (rank, TokenRecord { token, merged_from }) in (0..).zip(entries(tokens)) {
             if let Some((left, right)) = merged_from {
                 debug_assert!(left.max(right) < rank, "a token comes before its parts");
                 merges.push((left, right, rank));
@@ -115,19 +115,19 @@ impl Vocabulary {
     }
 }
 
-struct Entry {
+struct TokenRecord {
     token: &'static [u8],
     /// `None` for a byte, and for a token that merging never gives.
     merged_from: Option<(u32, u32)>,
 }
 
-fn entries(mut tokens: &'static [u8]) -> impl Iterator<Item = Entry> {
+fn entries(mut tokens: &'static [u8]) -> impl Iterator<Item = TokenRecord> {
     std::iter::from_fn(move || {
         let ([l0, l1, l2, r0, r1, r2, len], rest) = tokens.split_first_chunk()?;
         let (token, rest) = rest.split_at(usize::from(*len));
         tokens = rest;
         let parts = (u32::from_le_bytes([*l0, *l1, *l2, 0]), u32::from_le_bytes([*r0, *r1, *r2, 0]));
-        Some(Entry { token, merged_from: Some(parts).filter(|parts| *parts != (0, 0)) })
+        Some(TokenRecord { token, merged_from: Some(parts).filter(|parts| *parts != (0, 0)) })
     })
 }
 

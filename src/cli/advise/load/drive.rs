@@ -28,12 +28,12 @@ const SEED: u64 = 7;
 const SILENCE_MAX: Duration = Duration::from_secs(120);
 
 pub(super) struct Drive {
-    shared: Arc<Shared>,
+    shared: Arc<DriveState>,
     /// A task for each open stream. They end when this is dropped.
     readers: JoinSet<()>,
 }
 
-struct Shared {
+struct DriveState {
     nodes: Vec<Arc<Client>>,
     ids: Vec<String>,
     traffic: Traffic,
@@ -46,8 +46,8 @@ struct Shared {
 /// What was counted since the warm-up.
 #[derive(Default)]
 struct Tally {
-    appends: Kind,
-    windows: Kind,
+    appends: RequestTally,
+    windows: RequestTally,
     streams_open: u64,
     first_stream_failure: Option<String>,
     sent_bytes: f64,
@@ -55,7 +55,7 @@ struct Tally {
 }
 
 #[derive(Default)]
-struct Kind {
+struct RequestTally {
     requests: Requests,
     latencies: Latencies,
 }
@@ -65,7 +65,7 @@ impl Drive {
     pub(super) async fn begin(nodes: &Nodes, ids: &[String], traffic: Traffic) -> Drive {
         let body =
             |seed| append_body(&mut Random::new(seed), 1, traffic.message_bytes, traffic.own_token_count);
-        let shared = Shared {
+        let shared = DriveState {
             nodes: nodes.clients().to_vec(),
             ids: ids.to_vec(),
             traffic,
@@ -153,7 +153,7 @@ impl Drive {
     }
 }
 
-impl Shared {
+impl DriveState {
     fn node(&self, number: u64) -> &Client {
         &self.nodes[(number % self.nodes.len() as u64) as usize]
     }
@@ -184,7 +184,7 @@ impl Shared {
 
     fn count(
         &self,
-        of: impl Fn(&mut Tally) -> &mut Kind,
+        of: impl Fn(&mut Tally) -> &mut RequestTally,
         answer: &Result<Bytes, ClientError>,
         since: Instant,
         end: Option<Instant>,
@@ -212,7 +212,7 @@ impl Shared {
     }
 }
 
-impl Kind {
+impl RequestTally {
     fn finish(self) -> Requests {
         let [p50_ms, p95_ms, p99_ms] = [0.5, 0.95, 0.99].map(|quantile| self.latencies.quantile_ms(quantile));
         Requests { p50_ms, p95_ms, p99_ms, ..self.requests }

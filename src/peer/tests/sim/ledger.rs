@@ -38,9 +38,9 @@ pub(super) struct Call {
 }
 
 #[derive(Clone)]
-pub(super) struct Ledger(Arc<Mutex<Inner>>);
+pub(super) struct Ledger(Arc<Mutex<LedgerState>>);
 
-struct Inner {
+struct LedgerState {
     start: Instant,
     calls: BTreeMap<u64, Call>,
     /// The call and the node that served it, in the order of being served.
@@ -52,7 +52,7 @@ struct Inner {
 impl Ledger {
     pub(super) fn new() -> Ledger {
         let (calls, served, findings) = (BTreeMap::new(), Vec::new(), Vec::new());
-        let inner = Inner { start: Instant::now(), calls, served, findings, trace: String::new() };
+        let inner = LedgerState { start: Instant::now(), calls, served, findings, trace: String::new() };
         Ledger(Arc::new(Mutex::new(inner)))
     }
 
@@ -117,7 +117,7 @@ impl Ledger {
     }
 }
 
-impl Inner {
+impl LedgerState {
     fn log(&mut self, what: &str) {
         let at = self.start.elapsed().as_millis();
         writeln!(self.trace, "{at:>6} {what}").unwrap();

@@ -29,9 +29,9 @@ const STALL_LOOK: Duration = Duration::from_millis(50);
 type Pair = (SocketAddr, SocketAddr);
 
 #[derive(Clone)]
-pub(super) struct Net(Arc<Mutex<Inner>>);
+pub(super) struct Net(Arc<Mutex<NetState>>);
 
-struct Inner {
+struct NetState {
     rng: Rng,
     nodes: BTreeMap<SocketAddr, Peers>,
     open: Vec<(Pair, CancellationToken)>,
@@ -43,7 +43,7 @@ struct Inner {
 impl Net {
     pub(super) fn new(rng: Rng) -> Net {
         let (nodes, stalled) = (BTreeMap::new(), BTreeSet::new());
-        Net(Arc::new(Mutex::new(Inner { rng, nodes, open: Vec::new(), stalled, is_calm: false })))
+        Net(Arc::new(Mutex::new(NetState { rng, nodes, open: Vec::new(), stalled, is_calm: false })))
     }
 
     /// From now on, connections to `address` reach these peers.

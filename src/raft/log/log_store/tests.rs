@@ -15,7 +15,7 @@ use crate::metrics::Metrics;
 use crate::raft::state_machine::StateMachine;
 use crate::raft::testing::{Cluster, PATIENCE, REPLICA, journal_options, open_disk, put, recovery_settings};
 use crate::raft::types::LeaderId;
-use crate::store::{Failure, GroupStore, Shared, SledIndex};
+use crate::store::{Failure, GroupStore, SharedStore, SledIndex};
 
 struct SuiteBuilder;
 
@@ -27,7 +27,7 @@ impl StoreBuilder<TypeConfig, LogStore, StateMachine, TempDir> for SuiteBuilder 
             Journal::open(journal_options(), disk, ScanFrom::Beginning, &mut |_| Ok(())).unwrap();
         let settings = recovery_settings(dir.path(), 1);
         let index = SledIndex::open(&settings.index_dir, settings.index_cache_bytes).unwrap();
-        let shared = Arc::new(Shared::new(Arc::new(index), Metrics::new(), settings.caches));
+        let shared = Arc::new(SharedStore::new(Arc::new(index), Metrics::new(), settings.caches));
         shared.attach(journal.clone());
         let store = Arc::new(GroupStore::open(0, shared).unwrap());
         let log = LogStore::new(0, journal, GroupLog::default());

@@ -4,7 +4,7 @@
 //! last excerpt, with the metadata and all idempotency keys of that time.
 
 use super::page::{HistoryLimits, Planned, with_bodies};
-use super::pieces::{Piece, Pieces};
+use super::restore_pieces::{Piece, Pieces};
 use super::version::StoredVersion;
 use crate::conversation::{
     Action, ApplyContext, Command, Conversation, ConversationId, Expiry, HistoryError, MAX_KEYS, RestoreEnd,
@@ -20,7 +20,7 @@ const LIMITS: HistoryLimits = HistoryLimits { versions: 1_000, bytes: 4 << 20 };
 const KEYS_MAX: usize = 1_000;
 
 /// Reads the excerpt that begins at `from`.
-pub(in crate::shards) async fn read(
+pub(in crate::shards) async fn read_excerpt(
     bodies: BodyReader<'_>,
     from: Cursor,
 ) -> Result<Option<Excerpt>, ReadError> {
