@@ -190,7 +190,7 @@ impl<T> Receiver<T> {
 
     /// The result that is available without waiting, if any.
     fn news(&mut self) -> Option<Result<(), RecvError>> {
-        let version = self.shared.version.load(Ordering::SeqCst);
+        let version = self.version();
         if version != self.seen {
             self.seen = version;
             return Some(Ok(()));
