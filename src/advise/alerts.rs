@@ -5,7 +5,8 @@ use super::units::capitalised;
 
 /// The name of the group in the file.
 const GROUP: &str = "fastpaca";
-/// The headings, in the page of runbooks, for a node that is not scraped, and for clusters that are taken for one.
+/// The headings, in the page of runbooks, for a node that is not scraped, and for clusters that are taken for
+/// one.
 const NODE_DOWN: &str = "node_down";
 const CLUSTERS_MIXED: &str = "clusters_mixed";
 /// More leaders than a cluster has groups, with room for those that are just handing over.
@@ -14,8 +15,8 @@ const LEADERS_MAX: u64 = 300;
 /// A rule file: an alert for each level of each threshold that Prometheus sees, one for a node that is not
 /// scraped, and one for clusters that Prometheus cannot tell apart, whose figures would hide each other's.
 ///
-/// `job` is what Prometheus calls the nodes; alerts are confined to it where their expression names metrics that any
-/// process has. `runbooks` is where the page with what to do lies; it has a heading for each id.
+/// `job` is what Prometheus calls the nodes; alerts are confined to it where their expression names metrics
+/// that any process has. `runbooks` is where the page with what to do lies; it has a heading for each id.
 pub fn rules(job: &str, runbooks: &str) -> String {
     let mut text = format!(
         "# Made by `fastpaca advise alerts`; what each threshold means and where it comes from is in docs/advise.md,\n\

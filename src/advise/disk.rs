@@ -104,7 +104,8 @@ pub const PROJECTION: Rule = Rule {
 
 /// What is prepared ahead and kept free.
 const RESERVE_BYTES: f64 = (2 * 64 * MIB + 256 * MIB) as f64;
-/// Of a journal, what must be dead before any of it is reclaimed (the default of FASTPACA_RECLAIM_DEAD_PERCENT).
+/// Of a journal, what must be dead before any of it is reclaimed (the default of
+/// FASTPACA_RECLAIM_DEAD_PERCENT).
 const DEAD_SHARE: f64 = 0.5;
 /// The newest of the journal, which stays where other nodes may ask for it.
 const RETAINED_BYTES: f64 = (128 * MIB) as f64;
@@ -178,7 +179,8 @@ impl Disk {
 /// Of a disk, what may be used: the level `soon` of its threshold.
 pub const DISK_SHARE_MAX: f64 = 0.8;
 
-/// Of the messages of a conversation, what trimming leaves. It goes by runs of 128 and never takes what a window shows.
+/// Of the messages of a conversation, what trimming leaves. It goes by runs of 128 and never takes what a
+/// window shows.
 fn untrimmed_share(workload: &Workload) -> f64 {
     let Some(keep) = workload.tail_keep else { return 1.0 };
     let messages = workload.messages_per_conversation;

@@ -1,7 +1,7 @@
 //! A report as sections of paragraphs, tables and lists, written out as text for terminals or as markdown.
 //!
-//! Text fits [`COLUMNS`]: paragraphs are wrapped, and so is the last column of a table; what the other columns of a
-//! table take is up to who makes it, and held by a test.
+//! Text fits [`COLUMNS`]: paragraphs are wrapped, and so is the last column of a table; what the other
+//! columns of a table take is up to who makes it, and held by a test.
 
 /// What a line of text takes at most.
 pub const COLUMNS: usize = 100;
@@ -86,7 +86,8 @@ impl Section {
     }
 }
 
-/// Some of it comes from files and servers of others: it gives no orders to a terminal, and stays on its line.
+/// Some of it comes from files and servers of others: it gives no orders to a terminal, and stays on its
+/// line.
 fn plain(text: &str) -> String {
     text.chars().map(|c| if c.is_control() { ' ' } else { c }).collect()
 }

@@ -1,5 +1,5 @@
-//! Sizing and scaling guidance: from a workload to machines, settings, limits and costs, and from what a running system
-//! shows to what to do.
+//! Sizing and scaling guidance: from a workload to machines, settings, limits and costs, and from what a
+//! running system shows to what to do.
 //!
 //! Pure: everything here is a function of its arguments. Reading nodes, Prometheus, files and this machine is
 //! the command line's (`cli/advise`). Every figure follows from a [`Rule`](rule::Rule), whose formula

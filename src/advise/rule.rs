@@ -1,4 +1,5 @@
-//! What a rule says of itself: every figure of a plan comes from one, and `fastpaca advise explain` prints them.
+//! What a rule says of itself: every figure of a plan comes from one, and `fastpaca advise explain` prints
+//! them.
 
 use std::collections::BTreeMap;
 
@@ -33,7 +34,8 @@ impl Rule {
         self.id == id || self.id.split_once('.').is_some_and(|(area, _)| area == id)
     }
 
-    /// The formula with the figures of a plan put in. None if it is in words, or the plan lacks what it is about.
+    /// The formula with the figures of a plan put in. None if it is in words, or the plan lacks what it is
+    /// about.
     pub fn worked(&self, facts: &Facts) -> Option<Worked> {
         work_out(self.formula, |name| facts.get(name)).ok()
     }

@@ -1,7 +1,8 @@
 //! How to scale, step by step: each way as a rule that says when, with the commands for Compose, systemd and
 //! Kubernetes.
 //!
-//! Names are those of the files that `fastpaca advise plan --write` makes. Words in capitals are to be filled in.
+//! Names are those of the files that `fastpaca advise plan --write` makes. Words in capitals are to be filled
+//! in.
 
 use super::document::Section;
 use super::rule::Rule;

@@ -1,4 +1,5 @@
-//! Numbers and words for people: sizes, rates, times, money, each with its unit and no more digits than it deserves.
+//! Numbers and words for people: sizes, rates, times, money, each with its unit and no more digits than it
+//! deserves.
 
 pub const KIB: u64 = 1 << 10;
 pub const MIB: u64 = 1 << 20;

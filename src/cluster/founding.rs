@@ -14,11 +14,11 @@
 //! nodes that start without a cluster. So the members of two foundings have a node in common, and it promised
 //! only one of them.
 //!
-//! How to use it: restore it from the durable record. Pass it every [`FoundingMessage`] that arrives, the [`View`]
-//! whenever it changes, and an [`Event::Tick`] at the start and about every 500 ms. Carry out the returned
-//! actions **in order, each before the next, and all before the next event**. [`Action::Persist`] is done
-//! when the record is on disk. Messages may be lost, duplicated, delayed and reordered; ticks repeat what
-//! matters.
+//! How to use it: restore it from the durable record. Pass it every [`FoundingMessage`] that arrives, the
+//! [`View`] whenever it changes, and an [`Event::Tick`] at the start and about every 500 ms. Carry out the
+//! returned actions **in order, each before the next, and all before the next event**. [`Action::Persist`] is
+//! done when the record is on disk. Messages may be lost, duplicated, delayed and reordered; ticks repeat
+//! what matters.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -193,8 +193,7 @@ pub(super) static SETTINGS: &[Setting] = &[
         key: "otlp_sample_one_in",
         default: Some("1"),
         example: "",
-        doc: "Of the requests without a `traceparent` header, one in so many is traced. For the \
-              others, the header decides.",
+        doc: "Traces one in N requests without a `traceparent` header. For the others, the header decides.",
         field: |c| Field::Rate(&mut c.otlp_sample_one_in, COUNT),
     },
     Setting {

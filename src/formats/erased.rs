@@ -151,8 +151,8 @@ mod tests {
         assert_eq!(stand_in(r#""role":"user""#), None);
     }
 
-    /// A client that sends the history to a vendor by itself needs a result for each call. A page in a browser
-    /// needs the message's id.
+    /// A client that sends the history to a vendor by itself needs a result for each call. A page in a
+    /// browser needs the message's id.
     #[test]
     fn results_and_messages_of_pages_keep_their_format() {
         let result =

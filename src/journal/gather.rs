@@ -26,8 +26,8 @@ const SKIPPED_MAX: u32 = 256;
 /// What the writer has learned about gathering.
 #[derive(Debug, Default)]
 pub(super) struct Gather {
-    /// How long it takes to write and sync a batch while nothing else uses the core: the shortest time that was
-    /// measured lately.
+    /// How long it takes to write and sync a batch while nothing else uses the core: the shortest time that
+    /// was measured lately.
     sync: Duration,
     /// How many more batches skip gathering.
     skip: u32,

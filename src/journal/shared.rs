@@ -35,8 +35,8 @@ pub(super) struct JournalState {
     room: Notify,
     /// Wakes threads in `block_until_synced`.
     synced_further: Condvar,
-    /// Packed position: where the last queued frame ends. Repeats what the queue says, so that it can be read without
-    /// the lock. It is written under the lock.
+    /// Packed position: where the last queued frame ends. Repeats what the queue says, so that it can be read
+    /// without the lock. It is written under the lock.
     end: AtomicU64,
     /// Packed position: everything before it can be read from the files.
     written: AtomicU64,

@@ -2,8 +2,8 @@
 //! calls the completions in order.
 //!
 //! While it syncs one batch, the next one fills up. This is how the appends of all groups share their syncs.
-//! An error of the disk poisons the journal and ends the thread. After a failed fsync it is unknown what is on
-//! the disk, so nothing is tried again.
+//! An error of the disk poisons the journal and ends the thread. After a failed fsync it is unknown what is
+//! on the disk, so nothing is tried again.
 
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};

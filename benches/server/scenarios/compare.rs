@@ -1,6 +1,6 @@
 //! The CPU that requests take on this build of the server and on another one. Both run side by side and serve
-//! short loads in turns, so that a slow minute of the machine affects both. They also take turns at being first,
-//! since the order alone can make a difference of several percent.
+//! short loads in turns, so that a slow minute of the machine affects both. They also take turns at being
+//! first, since the order alone can make a difference of several percent.
 //!
 //! This build's windows for models are compared with the other's plain window, because old builds have no
 //! `format=`.

@@ -4,7 +4,8 @@ use super::{Machine, Observed};
 use crate::advise::thresholds::{Level, Signal, Threshold, of};
 use crate::advise::units::{bytes, percent};
 
-/// What explains a slow request, the strongest first: without a core to run on everything else is slow as well.
+/// What explains a slow request, the strongest first: without a core to run on everything else is slow as
+/// well.
 const CAUSES: [Signal; 9] = [
     Signal::HostCpu,
     Signal::CpuThrottled,

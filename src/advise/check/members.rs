@@ -136,7 +136,8 @@ fn groups_without_leader(view: &Value) -> Result<f64, Unseen> {
         .ok_or_else(|| Unseen::Missing("no groups_without_leader in /v1/cluster".to_owned()))
 }
 
-/// As the alert sees it: a node that is down tells Prometheus nothing, one that is draining tells of no leaders.
+/// As the alert sees it: a node that is down tells Prometheus nothing, one that is draining tells of no
+/// leaders.
 fn leader_imbalance(view: &Value) -> f64 {
     let up = nodes(view).filter(|node| node["link"] != "down");
     let leaders: Vec<f64> = up.filter_map(|node| node["leaders"].as_f64()).collect();

@@ -1,4 +1,5 @@
-//! What a running system shows, held against the thresholds: the decision tree behind `fastpaca advise check`.
+//! What a running system shows, held against the thresholds: the decision tree behind
+//! `fastpaca advise check`.
 //!
 //! The caller brings what it saw as [`Observed`]: figures of nodes and of the cluster, each with what is
 //! known of how long it has lasted, and what their machines do besides. Nothing is looked up here.
@@ -67,7 +68,8 @@ pub enum Lasting {
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Machine {
     pub of: String,
-    /// Of the machine's cores: what is in use or withheld by the hypervisor, what the node uses, and what is withheld.
+    /// Of the machine's cores: what is in use or withheld by the hypervisor, what the node uses, and what is
+    /// withheld.
     pub all_cpu: Option<f64>,
     pub own_cpu: Option<f64>,
     pub stolen_cpu: Option<f64>,

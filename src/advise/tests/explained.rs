@@ -8,7 +8,8 @@ use crate::advise::topology::NODE_DISK_GB_MAX;
 use crate::advise::workload::{Nodes, PRESETS, Workload};
 use crate::advise::{Plan, RULES, rule};
 
-/// Rules in words: advice, and what is found by trying. Those with numbers have tests below or beside their code.
+/// Rules in words: advice, and what is found by trying. Those with numbers have tests below or beside their
+/// code.
 const IN_WORDS: [&str; 20] = [
     "workload.presets",
     "figures",
@@ -32,7 +33,8 @@ const IN_WORDS: [&str; 20] = [
     "check.trial",
 ];
 
-/// One of every kind: presets, numbers of nodes, with and without an archive, trimmed, with large messages, very large.
+/// One of every kind: presets, numbers of nodes, with and without an archive, trimmed, with large messages,
+/// very large.
 fn plans() -> Vec<Plan> {
     let preset = |name: &str| Workload::preset(name).unwrap();
     let mut workloads: Vec<Workload> = PRESETS.into_iter().map(preset).collect();

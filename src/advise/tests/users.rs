@@ -1,4 +1,5 @@
-//! What users ask, and what the plan must tell them: a founder with 300 users, an engineer who plans for 50,000.
+//! What users ask, and what the plan must tell them: a founder with 300 users, an engineer who plans for
+//! 50,000.
 
 use super::properties::plan;
 use crate::advise::document::{Block, COLUMNS};

@@ -1,8 +1,9 @@
-//! When to act: the one table of thresholds. `advise check`, `advise alerts` and the documentation are made from it.
+//! When to act: the one table of thresholds. `advise check`, `advise alerts` and the documentation are made
+//! from it.
 //!
-//! A threshold watches one figure of a node (or of the cluster) and has two levels: *soon*, when to plan a change, and
-//! *now*, when to make it. How a figure is computed is said once for people and Prometheus (`expr`) and once, as a
-//! [`Signal`], for a check that has nothing but two looks at `/metrics`.
+//! A threshold watches one figure of a node (or of the cluster) and has two levels: *soon*, when to plan a
+//! change, and *now*, when to make it. How a figure is computed is said once for people and Prometheus
+//! (`expr`) and once, as a [`Signal`], for a check that has nothing but two looks at `/metrics`.
 
 mod table;
 

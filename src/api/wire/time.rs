@@ -14,8 +14,8 @@ pub(crate) struct Timestamps {
     date: [u64; 2],
 }
 
-/// Puts a character into a word: eight characters at a time, the first in the lowest byte. The processor would
-/// have to wait for bytes that are written one by one and then copied together.
+/// Puts a character into a word: eight characters at a time, the first in the lowest byte. The processor
+/// would have to wait for bytes that are written one by one and then copied together.
 fn char(char: u8, at: u32) -> u64 {
     u64::from(char) << (8 * at)
 }

@@ -95,8 +95,8 @@ pub struct Fork {
     pub newest: Records,
     /// The first message of the log, if it is a system message.
     pub leading_system: Option<MessageMeta>,
-    /// What had been taken back before one of the summaries covered it, by position. If that summary is lifted
-    /// in the fork, it must not return.
+    /// What had been taken back before one of the summaries covered it, by position. If that summary is
+    /// lifted in the fork, it must not return.
     pub taken_back: Vec<Summary>,
     /// The summaries that stand, by position.
     pub summaries: Vec<Summary>,

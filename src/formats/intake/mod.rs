@@ -163,7 +163,8 @@ impl<'a> Message<'a> {
         }
     }
 
-    /// Passes the stored form to `piece`, one piece after the other. Readers rely on the order of its members.
+    /// Passes the stored form to `piece`, one piece after the other. Readers rely on the order of its
+    /// members.
     fn write(&self, mut piece: impl FnMut(&str)) {
         [r#""role":"#, self.role_json, r#","parts":"#].into_iter().for_each(&mut piece);
         self.write_parts(self.parts.len(), &mut piece);

@@ -73,11 +73,11 @@ impl Group {
         self.reads.confirm(&self.this, Self::ask_voters).await
     }
 
-    /// Whether the state here includes all that a read index would stand for. Asks no other node, so it is only
-    /// true for the only voter of a group.
+    /// Whether the state here includes all that a read index would stand for. Asks no other node, so it is
+    /// only true for the only voter of a group.
     ///
-    /// A listing asks this of all groups. So the answer is kept until the metrics change, unless another replica
-    /// was told of a commit, since that one may be ahead.
+    /// A listing asks this of all groups. So the answer is kept until the metrics change, unless another
+    /// replica was told of a commit, since that one may be ahead.
     pub(crate) fn is_current(&self) -> bool {
         let told = self.log.send_delays.highest_told();
         let version = self.metrics.version();

@@ -7,8 +7,8 @@ use parking_lot::Mutex;
 
 /// A clock that is this far from those of most nodes is wrong.
 const OFF_BY: Duration = Duration::from_secs(5);
-/// The clock of a node counts for this long after its last heartbeat. This node may have been out of reach for
-/// a moment, and must not trust its own clock alone after that.
+/// The clock of a node counts for this long after its last heartbeat. This node may have been out of reach
+/// for a moment, and must not trust its own clock alone after that.
 const KEPT: Duration = Duration::from_secs(60);
 
 /// The clocks of the other nodes.

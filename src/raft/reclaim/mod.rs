@@ -10,8 +10,8 @@
 //! 5. Remove the segments before the floor, oldest first.
 //!
 //! A turn may be cut short at any point, by a crash too. Until its last image is durable, the node can be
-//! rebuilt from the images of the turn before. After that, it leaves segments that are not needed, and a later
-//! pass finds them.
+//! rebuilt from the images of the turn before. After that, it leaves segments that are not needed, and a
+//! later pass finds them.
 //!
 //! Reading and writing are throttled, and there is no pass while nothing was appended. If there is no room
 //! for a single turn, the log, a metric and the node's health say how much is missing.
@@ -329,7 +329,8 @@ impl Reclaimer {
     /// Takes one turn. Returns how many segments were removed.
     async fn take_turn(self: &Arc<Self>, plan: Plan) -> Result<usize, ReclaimError> {
         let (room, reserve) = (self.room(), self.journal.stats().reserve_bytes);
-        // Clients may take all but the reserve meanwhile. That is no reason to give up a turn that fits there.
+        // Clients may take all but the reserve meanwhile. That is no reason to give up a turn that fits
+        // there.
         let counts_on = if plan.writes <= reserve / 2 { room.min(reserve) } else { room };
         let least_room = counts_on.saturating_sub(plan.writes) / 2;
         let turn = Turn { floor: plan.floor, least_room };

@@ -16,8 +16,9 @@ use crate::store::Survey;
 /// percent.
 const IMAGE_OVERHEAD_PERCENT: u64 = 15;
 
-/// One part in so many of the room is left free. What will be written is only estimated, and others write at
-/// the same time, for hours if there is much to write. And a turn that is cut short needs room to start over.
+/// The room is divided into this many parts, and one stays free. What will be written is only estimated, and
+/// others write at the same time, for hours if there is much to write. And a turn that is cut short needs
+/// room to start over.
 const ROOM_KEPT_PARTS: u64 = 4;
 
 /// The disk runs short once there is room for fewer turns than this, beyond the reserve. A turn counts as an
@@ -172,9 +173,9 @@ impl Journal {
         plans
     }
 
-    /// How much of the room one turn may count on. Clients can take all but the reserve while it writes. So it
-    /// needs at most half of the reserve, and a turn that is cut short leaves the other half to start over. On
-    /// a disk with plenty of room it may be larger, and is given up before it needs the reserve.
+    /// How much of the room one turn may count on. Clients can take all but the reserve while it writes. So
+    /// it needs at most half of the reserve, and a turn that is cut short leaves the other half to start
+    /// over. On a disk with plenty of room it may be larger, and is given up before it needs the reserve.
     fn room_of_turn(&self, room: u64) -> u64 {
         let within = room.min(room_for(self.reserve_bytes / 2));
         let safe = within.max(room.saturating_sub(self.reserve_bytes.saturating_mul(2)));

@@ -280,7 +280,7 @@ async fn a_summary_that_stands_again_during_a_turn_is_kept() {
     write(&node, 2, put()).await;
     write(&node, 2, append(&numbered("message", 150), None)).await;
     write(&node, 2, compact("older")).await;
-    // After so many changes, the summary has left the record.
+    // These changes push the summary out of the record.
     for n in 0..130 {
         let patch = format!(r#"{{"n":{n}}}"#);
         write(&node, 2, Action::PatchMetadata { patch: patch.into() }).await;

@@ -11,13 +11,13 @@
 //!    floor, the groups' state has all that is live there. A crash changes nothing.
 //! 3. Reclaim all segments before the floor, in turns as always, but whatever that gains. A crash leaves
 //!    some of the segments.
-//! 4. Write the lists of conversations again, and move the index to new files (`store/index/engines.rs`). A crash
-//!    leaves one whole index.
+//! 4. Write the lists of conversations again, and move the index to new files (`store/index/engines.rs`). A
+//!    crash leaves one whole index.
 //! 5. Empty the caches, and save what is wiped. A crash before that makes the next start wipe again.
 //!
 //! Wipes keep the pace of reclaiming, unless they would then take more than a quarter of the promised time. A
-//! pass under way, which a wipe has to wait for, goes faster, too. A wipe that is held up says by what, and is
-//! tried again after a pause. It writes nothing that it has no room to finish.
+//! pass under way, which a wipe has to wait for, goes faster, too. A wipe that is held up says by what, and
+//! is tried again after a pause. It writes nothing that it has no room to finish.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -45,8 +45,8 @@ const UNAPPLIED_MAX: u64 = 1_000;
 const ROLL_MAX: Duration = Duration::from_secs(10);
 /// Pauses between two attempts to purge the logs. The pause doubles.
 const PURGE_PAUSE: (Duration, Duration) = (Duration::from_millis(20), Duration::from_secs(30));
-/// After so many attempts the whole logs are purged. openraft forgets a purge if the replica stops leading
-/// before it is done, and then takes only orders that go further.
+/// After this many attempts, a wipe purges the whole logs. openraft forgets a purge if the replica stops
+/// leading before it is done, and then takes only orders that go further.
 const PATIENT_PURGES: u32 = 10;
 /// Pauses after a failed attempt. The pause doubles, up to a tenth of the promised time.
 const RETRY_PAUSE: (Duration, Duration) = (Duration::from_secs(5), Duration::from_secs(3_600));
@@ -246,13 +246,13 @@ impl Reclaimer {
     }
 }
 
-/// The pause after a failed wipe, if so many have failed before it.
+/// The pause after a failed wipe. `failures` counts the wipes that failed before it.
 pub(super) fn retry_pause(failures: u32, erase_within: Duration) -> Duration {
     let (first, longest) = RETRY_PAUSE;
     doubled((first, longest.min(erase_within / 10).max(POLL)), failures)
 }
 
-/// The pause after so many attempts.
+/// The first pause, doubled for each attempt, but no more than the longest.
 fn doubled((first, longest): (Duration, Duration), attempts: u32) -> Duration {
     longest.min(first * 2_u32.pow(attempts.min(16)))
 }

@@ -36,8 +36,8 @@ const QUIET_PARTS: u64 = 16;
 /// The entries in this many bytes at the end of the journal are kept for replicas that have fallen behind. A
 /// replica that needs older ones gets a snapshot.
 const RETAINED_BYTES: u64 = 128 << 20;
-/// On a small disk, fewer are kept: they take at most an eighth of the space that the journal takes and the disk
-/// has free. Otherwise nothing there could be reclaimed.
+/// On a small disk, fewer are kept: they take at most an eighth of the space that the journal takes and the
+/// disk has free. Otherwise nothing there could be reclaimed.
 const RETAINED_PARTS: u64 = 8;
 /// How long openraft may take to name the checkpoint as its snapshot, which needs no IO. A group that takes
 /// longer is purged the next time.

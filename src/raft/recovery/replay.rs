@@ -4,8 +4,8 @@
 //! purged positions only rise, and an entry at an existing index replaces that entry and all after it.
 //!
 //! The scan begins where the first group needs it. So it also meets frames of replicas that were removed, and
-//! whose state is no longer in the index. What the index lacks of a replica counts only if no later frame says
-//! that the group's log began again.
+//! whose state is no longer in the index. What the index lacks of a replica counts only if no later frame
+//! says that the group's log began again.
 //!
 //! If the journal's oldest segments were removed, a rebuild cannot begin with a group's first entry. The
 //! group then waits for an image (see [`super::image`]) that needs none of the missing segments, and
@@ -141,8 +141,8 @@ impl GroupReplay {
     }
 
     /// The group's log begins again for another replica. The index was emptied before this frame was written.
-    /// So a state that was found in the index is newer than the frame and stays, except in a rebuild. One that
-    /// was replayed since is that of the replica before.
+    /// So a state that was found in the index is newer than the frame and stays, except in a rebuild. One
+    /// that was replayed since is that of the replica before.
     fn adopt(&mut self, replica: ReplicaId, rebuilding: bool) -> Result<(), StoreError> {
         if rebuilding || !self.was_saved {
             self.store.reset()?;

@@ -21,11 +21,11 @@ use tokio::sync::Notify;
 use tokio::task::coop::poll_proceed;
 use tokio::task::yield_now;
 
-/// The capacity of the channel from a group's core to its state machine. No other channel has this capacity, and
-/// openraft does not say otherwise which one it creates.
+/// The capacity of the channel from a group's core to its state machine. No other channel has this capacity,
+/// and openraft does not say otherwise which one it creates.
 ///
-/// After sending a command there, the core lets the state machine run. That mostly answers at once. So the core
-/// finds the answer in the same step, and needs no further one for it.
+/// After sending a command there, the core lets the state machine run. That mostly answers at once. So the
+/// core finds the answer in the same step, and needs no further one for it.
 pub(in crate::raft) const TO_STATE_MACHINE: usize = 1_000;
 
 /// An empty channel keeps at most this many places. Memory of a longer queue is freed once the queue is
@@ -159,8 +159,8 @@ impl<T: OptionalSend> Future for Sending<'_, T> {
         if let Some(message) = this.message.take() {
             match shared.push(message, false) {
                 Ok(was_waiting) if was_waiting && shared.gives_way => {
-                    // The receiver runs next on this thread. A task that wakes itself instead would also wake an
-                    // idle thread, which takes it over.
+                    // The receiver runs next on this thread. A task that wakes itself instead would also wake
+                    // an idle thread, which takes it over.
                     this.rest = Some(Box::pin(yield_now().map(Ok)));
                 }
                 Ok(_) => {}

@@ -96,7 +96,7 @@ impl Attached {
         led
     }
 
-    /// Whether so many of a group's nodes are out of reach from here that it cannot commit anything.
+    /// Whether this node reaches too few of a group's nodes for the group to commit anything.
     pub(super) fn lacks_majority(&self, replica: &dyn LocalReplica) -> bool {
         let is_leader = replica.leader() == Some(self.local.node_id());
         let knows_members = is_leader || self.was_filled(replica);

@@ -86,7 +86,7 @@ struct Lives {
     store: Arc<GroupStore>,
     index: Arc<SlowIndex>,
     at: u64,
-    /// The number of this life. Each of its messages has so many tokens.
+    /// The number of this life, which is also the token count of each of its messages.
     life: u32,
     exists: bool,
     first_version: u64,

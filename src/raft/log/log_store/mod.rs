@@ -4,14 +4,15 @@
 //! everything before it in the journal is on disk. openraft asks for less.
 //!
 //! There is one exception. On a follower, openraft is told that new entries are on disk before they are. This
-//! saves a step of its core. **So an answer that tells a leader of entries must wait for [`LogStore::synced`].**
-//! Nothing else that openraft does on a follower relies on the disk:
+//! saves a step of its core. **So an answer that tells a leader of entries must wait for
+//! [`LogStore::synced`].** Nothing else that openraft does on a follower relies on the disk:
 //!
-//! - Before a replica grants a vote or becomes a candidate, its vote is synced, and so is everything before it
-//!   in the journal. So no vote and no new leader relies on entries that a power loss could take.
+//! - Before a replica grants a vote or becomes a candidate, its vote is synced, and so is everything before
+//!   it in the journal. So no vote and no new leader relies on entries that a power loss could take.
 //! - Committed entries are applied without waiting for the disk in any case. A checkpoint syncs the journal
 //!   before it writes the index.
-//! - Conflicting entries are removed by a frame behind theirs, which is synced before they are forgotten here.
+//! - Conflicting entries are removed by a frame behind theirs, which is synced before they are forgotten
+//!   here.
 //!
 //! A leader's own entries are reported when they are on disk, because commits count them.
 
@@ -85,8 +86,8 @@ impl LogStore {
     fn writing(&self) -> Writing<'_> {
         let mut state = self.state.lock();
         // Both steps happen under the lock. A checkpoint that reads the state after this sees `writing_from`,
-        // and one that has read it before makes recovery start before this frame. An earlier position will not
-        // do: recovery may already start after it, and then its segment may be gone.
+        // and one that has read it before makes recovery start before this frame. An earlier position will
+        // not do: recovery may already start after it, and then its segment may be gone.
         state.writing_from = Some(self.journal.end());
         Writing(self)
     }
@@ -144,8 +145,8 @@ impl LogStore {
         self.state.lock().installed_from = None;
     }
 
-    /// Tells the journal how far the log is committed, unless it knows. The frame waits for the next batch. If
-    /// it is lost in a crash, only the end of the log has to be committed again.
+    /// Tells the journal how far the log is committed, unless it knows. The frame waits for the next batch.
+    /// If it is lost in a crash, only the end of the log has to be committed again.
     pub(in crate::raft) fn note_commit(&self) {
         // The lock is held until the frame is queued. So the frame cannot come behind one with which the log
         // begins again for another replica.

@@ -1,5 +1,5 @@
-//! The log on a journal: openraft's own storage suite, when a leader hears of entries on a follower, and what a
-//! checkpoint sees while a frame is being written.
+//! The log on a journal: openraft's own storage suite, when a leader hears of entries on a follower, and what
+//! a checkpoint sees while a frame is being written.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -84,7 +84,8 @@ async fn recovery_begins_before_what_is_being_written() {
     let vote = Vote { leader_id: LeaderId { term: 2, node_id: REPLICA }, committed: true };
     for write in 0..3 {
         let (held, mut log) = (disk.hold_syncs(), log.clone());
-        // This frame is not on disk yet. An earlier checkpoint may say all the same that recovery starts after it.
+        // This frame is not on disk yet. An earlier checkpoint may say all the same that recovery starts
+        // after it.
         log.write(FrameKind::Committed, &codec::encode_log_id(None), None).await.unwrap();
         let (look, end) = (log.clone(), journal.end());
         let written = tokio::spawn(async move {
