@@ -12,6 +12,7 @@ use std::mem;
 use super::super::Format;
 use super::block::{Answer, Block, Call, Formats, MessagePart, Output};
 use super::cache_marks::drop_old_marks;
+use super::documents::name_old_documents;
 use super::ids::Ids;
 use super::json::{is_blank, literal};
 use super::read::{Content, Message, Speaker};
@@ -155,6 +156,9 @@ impl<'a> Arranger<'a> {
         let gone = tidy(&mut self.done.turns, messages, self.format, open);
         self.done.notes.extend(gone);
         drop_old_marks(&mut self.done, self.format);
+        if self.format == Format::Bedrock {
+            name_old_documents(&mut self.done, messages);
+        }
         self.done.turns.retain(|turn| !turn.is_empty());
         Ok(self.done)
     }

@@ -8,8 +8,8 @@
 //! 3. [`write`] writes them in the vendor's shape. Parts that came in that shape are copied.
 //!
 //! This is a pure function of linear cost. If messages are added to a window, the new request begins like the
-//! old one. There are two exceptions: a late result for a call that was shown as interrupted, and
-//! [`cache_marks`], which are no part of the prompt.
+//! old one. The exceptions are a late result for a call that was shown as interrupted, Bedrock's old
+//! [`documents`], and [`cache_marks`], which are no part of the prompt.
 //!
 //! Nothing is fetched: links are passed on as they are. The model that is asked is not known here, only the
 //! format.
@@ -17,6 +17,7 @@
 mod arrange;
 mod block;
 mod cache_marks;
+mod documents;
 mod ids;
 mod json;
 mod out;

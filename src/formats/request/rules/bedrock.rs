@@ -26,6 +26,7 @@ pub(super) fn check(request: &Value, faults: &mut Faults) {
     };
     faults.check(list(request, "system").iter().all(fits), "system: blocks of text");
     faults.check(count(request, "cachePoint") <= 4, "at most 4 cache points");
+    faults.check(count(request, "document") <= 5, "you can't include more than 5 documents in a request");
     let messages = list(request, "messages");
     let blocks = messages.iter().flat_map(|message| list(message, "content"));
     let documents = blocks.filter_map(|block| block["document"]["name"].as_str());

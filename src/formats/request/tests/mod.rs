@@ -5,10 +5,11 @@ mod sdk;
 
 use proptest::collection::vec;
 use proptest::prelude::*;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::super::Format;
 use super::super::erased::stand_in;
+use super::documents::DOCUMENTS_MAX;
 use super::{Shown, Unready, Window, request, rules};
 use crate::conversation::ERASED_PART;
 use odd::ODD;
@@ -48,6 +49,11 @@ fn made(messages: &[Shown<'_>], format: Format, rebound: bool) -> Result<Value, 
     let broken = rules::broken(format.name(), &value);
     assert!(broken.is_empty(), "{value:#}\n{}: {broken:#?}", format.name());
     Ok(value)
+}
+
+/// Whether the events may have more documents than a request of this format takes.
+fn may_lose_documents<'e>(format: Format, events: impl Iterator<Item = &'e Event>) -> bool {
+    format == Format::Bedrock && events.filter(|event| **event == Event::Show).count() > DOCUMENTS_MAX
 }
 
 /// The list of messages in a request of any format.
@@ -170,7 +176,11 @@ proptest! {
             let event = |(step, other): &(usize, usize)| {
                 STEPS[*step].iter().map(|event| (*event, if own { format } else { Format::ALL[*other] })).collect::<Vec<_>>()
             };
-            let bodies = bodies(&steps.iter().flat_map(event).collect::<Vec<_>>());
+            let events: Vec<_> = steps.iter().flat_map(event).collect();
+            if may_lose_documents(format, events.iter().map(|(event, _)| event)) {
+                continue;
+            }
+            let bodies = bodies(&events);
             let all = shown(&bodies);
             let mut before = Value::Null;
             for end in 1..=all.len() {
@@ -186,6 +196,9 @@ proptest! {
     fn an_sdk_gets_its_own_messages_back(steps in vec(0..ROUNDS.len(), 1..12)) {
         for format in Format::ALL {
             let events = steps.iter().flat_map(|step| ROUNDS[*step]).chain([&Event::Ask]);
+            if may_lose_documents(format, events.clone()) {
+                continue;
+            }
             let mut talk = Talk::default();
             let sent: Vec<Value> = events.flat_map(|event| talk.next(*event, format)).collect();
             let bodies: Vec<String> = sent.iter().map(|message| stored(message, None)).collect();
@@ -305,6 +318,34 @@ fn documents_for_bedrock_have_different_names() {
     assert_eq!(names, ["report", "report-2", "Report-3"], "{request:#}");
     // Only the name is another one.
     assert_eq!(blocks[2]["document"]["format"], "docx");
+}
+
+#[test]
+fn only_the_newest_documents_go_to_bedrock() {
+    let document =
+        |name: &str| json!({"document": {"format": "pdf", "name": name, "source": {"bytes": "AA=="}}});
+    let said = |role, content| json!({"role": role, "content": content});
+    let call = json!({"toolUse": {"toolUseId": "c1", "name": "read", "input": {}}});
+    let result = json!({"toolResult": {"toolUseId": "c1", "content": [document("b"), document("c")]}});
+    let link = json!({"type": "document", "source": {"type": "url", "url": "https://example.com/x.pdf"}});
+    let sent = [
+        said("user", json!([document("a"), {"text": "Compare."}])),
+        said("assistant", json!([call])),
+        said("user", json!([result])),
+        said("user", json!([document("d"), document("e"), document("f"), document("g")])),
+        // Bedrock fetches no links, so this one takes no room.
+        said("user", json!([link])),
+    ];
+    let bodies = sent.map(|message| stored(&message, None));
+    let shown = shown(&bodies);
+    let text = made(&shown, Format::Bedrock, false).unwrap().to_string();
+    let names = ["a", "b", "c", "d", "e", "f", "g"];
+    let attached = names.map(|name| text.contains(&format!(r#""name":"{name}""#)));
+    assert_eq!(attached, [false, false, true, true, true, true, true], "{text}");
+    assert!(text.contains("[file: a]") && text.contains("[file: b]"), "{text}");
+    let request = request(Window { messages: &shown, rebound: 0 }, Format::Bedrock).unwrap();
+    let noted = request.notes().iter().filter(|note| note.text.contains("five newest documents"));
+    assert_eq!(noted.map(|note| note.seq).collect::<Vec<_>>(), [3, 1]);
 }
 
 #[test]

@@ -126,29 +126,32 @@ fn copy_document(out: &mut Out, raw: &str, name: &str, names: &mut Names) {
 }
 
 fn media_block(media: &Media<'_>, names: &mut Names) -> Option<String> {
-    let format = media.mime.rsplit('/').next().unwrap_or_default();
     let source = match &media.body {
-        Body::Base64(data) => format!("{{\"bytes\":{}}}", literal(data)),
-        Body::Url(url) if url.starts_with("s3:") => {
-            format!("{{\"s3Location\":{{\"uri\":{}}}}}", literal(url))
-        }
         Body::Text(text) => return Some(format!("{{\"text\":{text}}}")),
-        _ => return None,
+        Body::Base64(data) => format!("{{\"bytes\":{}}}", literal(data)),
+        Body::Url(url) => format!("{{\"s3Location\":{{\"uri\":{}}}}}", literal(url)),
+        Body::Stored => return None,
     };
-    match (media.kind, format) {
-        (Kind::Image, "png" | "jpeg" | "gif" | "webp") => {
-            Some(format!("{{\"image\":{{\"format\":\"{format}\",\"source\":{source}}}}}"))
-        }
-        (Kind::Document, "pdf" | "csv" | "html" | "plain" | "markdown") => {
-            let format = match format {
-                "plain" => "txt",
-                "markdown" => "md",
-                format => format,
-            };
-            let name = document_name(media.name.as_deref().unwrap_or("document"));
-            let name = literal(&names.give(name));
-            Some(format!("{{\"document\":{{\"format\":\"{format}\",\"name\":{name},\"source\":{source}}}}}"))
-        }
+    let format = attached_format(media)?;
+    if media.kind == Kind::Image {
+        return Some(format!("{{\"image\":{{\"format\":\"{format}\",\"source\":{source}}}}}"));
+    }
+    let name = literal(&names.give(document_name(media.name.as_deref().unwrap_or("document"))));
+    Some(format!("{{\"document\":{{\"format\":\"{format}\",\"name\":{name},\"source\":{source}}}}}"))
+}
+
+/// Bedrock's name for the format of a picture or document. `None` if it cannot be attached.
+pub(in crate::formats::request) fn attached_format<'m>(media: &'m Media<'_>) -> Option<&'m str> {
+    let is_in_reach = match &media.body {
+        Body::Base64(_) => true,
+        Body::Url(url) => url.starts_with("s3:"),
+        Body::Text(_) | Body::Stored => false,
+    };
+    match (media.kind, media.mime.rsplit('/').next().filter(|_| is_in_reach)?) {
+        (Kind::Image, format @ ("png" | "jpeg" | "gif" | "webp"))
+        | (Kind::Document, format @ ("pdf" | "csv" | "html")) => Some(format),
+        (Kind::Document, "plain") => Some("txt"),
+        (Kind::Document, "markdown") => Some("md"),
         _ => None,
     }
 }

@@ -3,7 +3,7 @@
 
 mod ai_sdk;
 mod anthropic;
-mod bedrock;
+pub(super) mod bedrock;
 mod gemini;
 mod openai_chat;
 mod openai_responses;
