@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use clap::Args;
-use http::{Method, Request, Response, StatusCode, Uri, header};
+use http::{HeaderMap, Method, Request, Response, StatusCode, Uri, header};
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::Incoming;
 use hyper::client::conn::http1::SendRequest;
@@ -228,8 +228,8 @@ impl Client {
         let responded = timeout(self.answer_max, self.respond(Method::GET, path, accept, Bytes::new()));
         let late = format!("no answer within {} seconds", self.answer_max.as_secs());
         let (response, sender) = responded.await.unwrap_or_else(|_| Err(self.no_answer(&late)))?;
-        let (status, body) = (response.status(), response.into_body());
-        Ok(Lines { status, body, waiting: BytesMut::new(), from: self.name(), _sender: sender })
+        let (http::response::Parts { status, headers, .. }, body) = response.into_parts();
+        Ok(Lines { status, headers, body, waiting: BytesMut::new(), from: self.name(), _sender: sender })
     }
 
     /// Sends a request and returns the head of the answer. A status other than 2xx is an error.
@@ -359,6 +359,7 @@ impl Client {
 /// An answer that is read line by line while it arrives.
 pub(super) struct Lines {
     pub(super) status: StatusCode,
+    pub(super) headers: HeaderMap,
     body: Incoming,
     waiting: BytesMut,
     from: String,

@@ -11,13 +11,16 @@ use clap::Args;
 use indicatif::ProgressBar;
 use tokio::time::sleep;
 
-use super::answers::Described;
+use super::answers::{Conversation, Described};
 use super::client::{ATTEMPTS_APART, ATTEMPTS_MAX, Client, ClientError, NodeArgs, path_of};
 use super::events::{NDJSON, RANGE_PATIENCE};
 use super::listing::{Amount, Listing};
 use super::{Failed, progress, show};
 use crate::config::Config;
 use crate::files;
+
+/// The header that says at which version the exported conversation began. Nodes that cannot erase lack it.
+const FIRST_VERSION: &str = "fastpaca-first-version";
 
 #[derive(Debug, Args)]
 pub(super) struct ExportArgs {
@@ -74,8 +77,8 @@ async fn one(client: &Client, described: &Described, out: &mut Out, bar: &Progre
     let (mut next, mut attempts) = (1, 0);
     while next <= last_seq {
         let before = next;
-        match events(client, id, &mut next, last_seq, out, bar).await {
-            // The events that were there are gone. Another conversation may have the id by now.
+        match events(client, &described.conversation, &mut next, out, bar).await {
+            // The events that were there are gone, and another conversation has the id.
             Ok(()) if next == before => {
                 let id = show::on_one_line(id);
                 return Err(format!("{id}: the conversation was erased during the export"));
@@ -101,16 +104,20 @@ pub(super) enum FailedAt {
 }
 
 /// Exports the events from `next` on. `next` advances with each event, so that a retry continues after it.
+/// Exports nothing of a later conversation with the same id.
 async fn events(
     client: &Client,
-    id: &str,
+    Conversation { id, version, last_seq, .. }: &Conversation,
     next: &mut u64,
-    last_seq: u64,
     out: &mut Out,
     bar: &ProgressBar,
 ) -> Result<(), FailedAt> {
     let range = format!("{}/events?from_seq={next}&to_seq={last_seq}", path_of(id));
     let mut lines = client.lines(&range, NDJSON).await.map_err(FailedAt::Node)?;
+    let first_version = lines.headers.get(FIRST_VERSION).and_then(|value| value.to_str().ok()?.parse().ok());
+    if first_version > Some(*version) {
+        return Ok(());
+    }
     while let Some(line) = lines.next(RANGE_PATIENCE).await.map_err(FailedAt::Node)? {
         out.write(&[&line[..], b"\n"].concat()).map_err(FailedAt::Here)?;
         *next += 1;

@@ -300,6 +300,30 @@ fn an_import_does_not_go_on_in_another_conversation() {
     assert!(output.status.code() == Some(1) && said.contains("was erased meanwhile"), "{said}");
 }
 
+/// The export has listed both conversations, and waits for its reader while the second one starts over.
+#[tokio::test(flavor = "multi_thread")]
+async fn an_export_does_not_go_on_in_another_conversation() {
+    let dir = test_dir();
+    let server = small_node(&dir).start().unwrap();
+    let client = Client::of(&server);
+    let more_than_a_pipe_holds = "x".repeat(200_000);
+    for (id, text) in [("a", more_than_a_pipe_holds.as_str()), ("b", "I hate olives")] {
+        client.create(id).await;
+        client.append(id, text).await.expect(201);
+    }
+    let mut export = asking(&server, &["export", "--all"]);
+    let mut export = export.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+    std::io::Read::read_exact(export.stdout.as_mut().unwrap(), &mut [0]).unwrap();
+
+    succeeds(&mut asking(&server, &["erase", "b"]));
+    client.create("b").await;
+    client.append("b", "words of somebody else").await.expect(201);
+    let output = export.wait_with_output().unwrap();
+    let said = text(&output.stderr);
+    assert!(output.status.code() == Some(1) && said.contains("b: the conversation was erased"), "{said}");
+    assert!(!text(&output.stdout).contains("somebody else"));
+}
+
 /// A server, or a proxy in front of it, that answers something unexpected.
 #[test]
 fn an_unreadable_answer_is_not_taken_for_an_empty_one() {

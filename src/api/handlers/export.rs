@@ -10,7 +10,7 @@ use axum::body::Body;
 use axum::response::Response;
 use bytes::Bytes;
 use futures_util::stream;
-use http::{HeaderValue, header};
+use http::{HeaderName, HeaderValue, header};
 
 use super::event::check_life;
 use super::events::EventsRequest;
@@ -26,6 +26,9 @@ use crate::shards::{Consistency, EventPage, EventsQuery, ReadError, ReadOptions,
 const CHUNK_EVENTS: usize = 1_000;
 /// Bytes of message bodies that are read at once (at least one event).
 const CHUNK_BYTES: u64 = 256 << 10;
+
+/// The version at which the exported conversation began. A client that saw a lower one saw an earlier life.
+const FIRST_VERSION: HeaderName = HeaderName::from_static("fastpaca-first-version");
 
 /// Answers with a range of events as lines.
 pub(super) async fn lines(
@@ -50,6 +53,7 @@ pub(super) async fn lines(
     });
     let mut response = Response::new(Body::from_stream(chunks));
     response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(media_type::NDJSON));
+    response.headers_mut().insert(FIRST_VERSION, first_version.into());
     Ok(response)
 }
 
