@@ -28,8 +28,8 @@ pub const APPEND: Rule = Rule {
               cpu_peak_one_lost.append_cores = rate × us × factor / 1000000",
     inputs: "load.appends, --message-bytes, nodes, figures",
     source: "what arrives while a batch is written shares its fsync and its wake-ups, so a request costs less on a busy node: `cargo bench --bench advise -- points`. \
-              In a cluster three nodes do the work: 174 µs on all of them beside 44 µs on one alone (docs/benchmarks.md)",
-    departs: "on other machines a cluster took 3.8 to 5.3 times as much as one node.",
+              In a cluster three nodes do the work: `make bench-cluster` measures the CPU of all of them beside that of one alone",
+    departs: "the factor depends on the machine. It was up to 5.3 on others.",
 };
 
 pub const TOKENS: Rule = Rule {
@@ -72,7 +72,7 @@ pub const IDLE: Rule = Rule {
     title: "CPU of a node with nothing to do",
     formula: "cpu_peak_one_lost.idle_cores = if(nodes > 1, cluster_idle_cores, idle_cores)",
     inputs: "nodes, figures",
-    source: "docs/benchmarks.md: 0.6 to 0.7 % of a core in a cluster of three, 1.4 to 1.7 % on slower machines; 0.1 to 0.3 % alone",
+    source: "docs/benchmarks.md: `make bench` for one node, `make bench-cluster` for three",
     departs: "",
 };
 

@@ -76,7 +76,7 @@ pub const MESSAGE_CACHE: Rule = Rule {
     formula: "needed = conversations_active × min(window_messages, messages_per_conversation) × (message_bytes + 160); \
               limits.message_cache_bytes = min(doubling(min(needed, 4294967296), 50331648), 4294967296)",
     inputs: "load.active_users, --window-messages, --messages-per-conversation, --message-bytes",
-    source: "a window whose messages are cached is answered without reading the disk: 19 µs beside 160 µs (docs/benchmarks.md). 160 bytes are what the cache keeps beside a body",
+    source: "a window whose messages are cached is answered without reading the disk, for a fraction of the CPU (docs/benchmarks.md). 160 bytes are what the cache keeps beside a body",
     departs: "beyond 4 GiB the page cache serves as well.",
 };
 

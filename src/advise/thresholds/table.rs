@@ -125,7 +125,7 @@ pub static THRESHOLDS: &[Threshold] = &[
         minutes: 5,
         essential: false,
         action: "look for the cause: a machine that others keep busy, a slow disk, a busy CPU, or too many requests at once",
-        source: "soon: ten times what this server takes with both cores busy (docs/benchmarks.md: p99 of 8.5 ms); now: people notice a second",
+        source: "soon: several times the p99 of a server with both cores busy (docs/benchmarks.md); now: people notice a second",
     },
     Threshold {
         signal: Signal::WindowLatencyP95,
@@ -140,7 +140,7 @@ pub static THRESHOLDS: &[Threshold] = &[
         minutes: 5,
         essential: false,
         action: "raise FASTPACA_MESSAGE_CACHE_BYTES if reads miss it, then more CPU",
-        source: "as append_latency (docs/benchmarks.md: p99 of 13.7 ms with nothing cached)",
+        source: "as append_latency; windows that are not cached take about as long (docs/benchmarks.md)",
     },
     Threshold {
         signal: Signal::Overload,
