@@ -8,7 +8,7 @@
 //! hundreds of streams follow a conversation, some are a few versions behind the others. So the `window`
 //! frames of the last versions are kept.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
@@ -68,14 +68,19 @@ struct Page {
     after: u64,
     /// The version of the last change. 0 if there is none.
     version: u64,
-    changes: Arc<[Change]>,
+    changes: Vec<Change>,
 }
 
 impl Newest {
-    /// The changes that lead to `version`, if they include all after `position`. They may begin earlier.
-    pub(super) fn changes(&self, position: u64, version: u64) -> Option<Arc<[Change]>> {
+    /// Adds the changes after `position` up to `version` to a stream's own page, if all of them are here.
+    /// Returns whether they are.
+    pub(super) fn copy_changes(&self, position: u64, version: u64, to: &mut VecDeque<Change>) -> bool {
         let page = self.page.lock();
-        (page.after <= position && page.version == version).then(|| page.changes.clone())
+        let has_all = page.after <= position && page.version == version;
+        if has_all {
+            to.extend(page.changes.iter().filter(|change| change.version > position).cloned());
+        }
+        has_all
     }
 
     /// Replaces the changes by those after `after`.
@@ -118,14 +123,15 @@ mod tests {
     #[test]
     fn changes_are_for_streams_that_lack_no_others() {
         let newest = Followed::default().join(audience("a"));
-        assert_eq!(newest.changes(0, 1), None);
-        newest.set_changes(4, &[change(5), change(6)]);
         let versions = |position, version| {
-            let changes = newest.changes(position, version)?;
-            Some(changes.iter().map(|change| change.version).collect::<Vec<_>>())
+            let mut page = VecDeque::new();
+            let has_all = newest.copy_changes(position, version, &mut page);
+            has_all.then(|| page.iter().map(|change| change.version).collect::<Vec<_>>())
         };
+        assert_eq!(versions(0, 1), None);
+        newest.set_changes(4, &[change(5), change(6)]);
         assert_eq!(versions(4, 6), Some(vec![5, 6]));
-        assert_eq!(versions(5, 6), Some(vec![5, 6]), "the stream skips what it has");
+        assert_eq!(versions(5, 6), Some(vec![6]), "the stream has 5");
         assert_eq!(versions(3, 6), None, "4 is missing");
         assert_eq!(versions(4, 7), None, "7 is missing");
         assert_eq!(versions(4, 5), None);

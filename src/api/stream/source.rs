@@ -203,8 +203,7 @@ impl Source {
     async fn read(&mut self) -> Result<(), ReadError> {
         // While a stream catches up, it has little in common with others.
         let version = self.watcher.version().filter(|version| self.is_live && *version > self.position);
-        if let Some(changes) = version.and_then(|version| self.newest.changes(self.position, version)) {
-            self.page.extend(changes.iter().filter(|change| change.version > self.position).cloned());
+        if version.is_some_and(|version| self.newest.copy_changes(self.position, version, &mut self.page)) {
             self.is_last_page = true;
             return Ok(());
         }
@@ -296,6 +295,7 @@ impl Source {
     async fn wait(&mut self) {
         self.is_live = true;
         tokio::select! {
+            biased;
             () = self.watcher.beyond(self.position) => self.is_last_page = false,
             () = self.window_timer.as_mut(), if self.owes_window => {}
         }

@@ -18,9 +18,11 @@ use std::time::Duration;
 
 use axum::extract::ws::{CloseFrame, Message, Utf8Bytes, WebSocket, WebSocketUpgrade, close_code};
 use axum::response::Response;
-use futures_util::stream::{FuturesUnordered, SplitSink, SplitStream};
-use futures_util::{SinkExt, StreamExt};
-use tokio::time::{Interval, timeout};
+use futures_util::stream::{
+    BoxStream, FuturesUnordered, SelectAll, SplitSink, SplitStream, poll_fn, select_all,
+};
+use futures_util::{FutureExt, SinkExt, StreamExt, future};
+use tokio::time::timeout;
 use tokio_tungstenite::tungstenite;
 use tokio_util::sync::CancellationToken;
 
@@ -55,8 +57,7 @@ pub(super) fn respond(
     held: (StreamPermit, Option<Arc<ConnectionPermit>>),
     scope: &Scope,
 ) -> Response {
-    // A stream looks at its token at each frame, which takes a lock. So it has one of its own.
-    let closing = scope.app.closing.child_token();
+    let closing = scope.app.closing.clone();
     let ping_every = scope.app.config.ping_interval;
     upgrade
         .max_message_size(INBOUND_BYTES_MAX)
@@ -66,28 +67,27 @@ pub(super) fn respond(
         .max_write_buffer_size(WRITE_BUFFER_BYTES_MAX)
         .on_upgrade(async move |socket| {
             let _held = held;
-            let too_late = async {
-                closing.cancelled().await;
-                tokio::time::sleep(CLOSE_MAX).await;
-            };
-            tokio::select! {
-                () = session(socket, source, ping_every, &closing) => {}
-                () = too_late => {}
-            }
+            session(socket, source, ping_every, &closing).await;
         })
 }
 
+// All streams of a conversation wake for each of its frames. So what they wait for besides is in sets, which
+// poll a future only once it was woken itself. Otherwise each frame would read the socket, and take the locks
+// of timers and tokens.
 async fn session(socket: WebSocket, mut source: Source, ping_every: Duration, closing: &CancellationToken) {
     let silence_max = PINGS_UNANSWERED_MAX * ping_every;
     let (mut sink, mut stream) = socket.split();
+    let mut too_late = pin!(async {
+        closing.cancelled().await;
+        tokio::time::sleep(CLOSE_MAX).await;
+    });
     let close_frame = {
-        // In a set, a future is polled only once it was woken itself. Otherwise the socket would be read at
-        // each frame that is written.
-        let mut listening = FuturesUnordered::new();
-        listening.push(listen(&mut stream, silence_max));
+        let listening = pin!(listen(&mut stream, silence_max));
+        let mut dropped = FuturesUnordered::from_iter([future::select(listening, too_late.as_mut())]);
         tokio::select! {
-            close_frame = write(&mut sink, &mut source, pings(ping_every), closing) => close_frame,
-            _ = listening.next() => None,
+            biased;
+            _ = dropped.next() => None,
+            close_frame = write(&mut sink, &mut source, interruptions(ping_every, closing)) => close_frame,
         }
     };
     if let Some(frame) = close_frame {
@@ -97,30 +97,46 @@ async fn session(socket: WebSocket, mut source: Source, ping_every: Duration, cl
             }
         };
         // A client that does not answer is dropped.
-        let _ = timeout(CLOSE_MAX, closing_handshake).await;
+        future::select(pin!(timeout(CLOSE_MAX, closing_handshake)), too_late).await;
     }
+}
+
+/// What comes between two frames of the source.
+enum Interruption {
+    Shutdown,
+    Ping,
+}
+
+fn interruptions(
+    ping_every: Duration,
+    closing: &CancellationToken,
+) -> SelectAll<BoxStream<'_, Interruption>> {
+    let shutdown = closing.cancelled().map(|()| Interruption::Shutdown).into_stream();
+    let mut pings = pings(ping_every);
+    let pings = poll_fn(move |cx| pings.poll_tick(cx).map(|_| Some(Interruption::Ping)));
+    select_all([shutdown.boxed(), pings.boxed()])
 }
 
 /// Writes frames until there are no more, and returns why. `None` if the connection is gone.
 async fn write(
     sink: &mut SplitSink<WebSocket, Message>,
     source: &mut Source,
-    mut ping: Interval,
-    closing: &CancellationToken,
+    mut interruptions: SelectAll<BoxStream<'_, Interruption>>,
 ) -> Option<CloseFrame> {
-    // Made only once, since each new wait takes a lock.
-    let mut closed = pin!(closing.cancelled());
     loop {
         let cursor = source.position();
         tokio::select! {
-            () = &mut closed => return Some(close_frame(close_code::AWAY, source.position())),
-            _ = ping.tick() => {
-                // The frame is for clients that read frames, the control message for libraries that answer by
-                // themselves.
-                let frame = Frame::ping(source.position());
-                sink.feed(Message::Text(frame.text)).await.ok()?;
-                sink.send(Message::Ping(bytes::Bytes::new())).await.ok()?;
-            }
+            biased;
+            Some(interruption) = interruptions.next() => match interruption {
+                Interruption::Shutdown => return Some(close_frame(close_code::AWAY, source.position())),
+                Interruption::Ping => {
+                    // The frame is for clients that read frames, the control message for libraries that
+                    // answer by themselves.
+                    let frame = Frame::ping(source.position());
+                    sink.feed(Message::Text(frame.text)).await.ok()?;
+                    sink.send(Message::Ping(bytes::Bytes::new())).await.ok()?;
+                }
+            },
             frame = source.next() => match frame {
                 Ok(Some(frame)) => {
                     match sink.feed(Message::Text(frame.text)).await {

@@ -5,6 +5,8 @@
 
 use std::time::Duration;
 
+use futures_util::StreamExt;
+use futures_util::stream::{BoxStream, SelectAll, select_all};
 use tokio::sync::watch;
 use tokio::time::sleep;
 
@@ -36,15 +38,15 @@ enum News {
 pub struct Watcher {
     shards: Shards,
     id: ConversationId,
-    /// The version here, while the group is hosted here.
-    version: Option<watch::Receiver<u64>>,
+    /// Set while the group is hosted here.
+    local: Option<LocalWatch>,
 }
 
 impl Shards {
     /// Follows a conversation's version.
     pub fn watch(&self, id: &ConversationId) -> Result<Watcher, ReadError> {
-        let version = self.attached()?.watch_here(id);
-        Ok(Watcher { shards: self.clone(), id: id.clone(), version })
+        let local = self.attached()?.watch_here(id);
+        Ok(Watcher { shards: self.clone(), id: id.clone(), local })
     }
 }
 
@@ -52,7 +54,7 @@ impl Watcher {
     /// The conversation's newest version here, or more than any if it is erased. `None` if the group is
     /// hosted elsewhere.
     pub fn version(&self) -> Option<u64> {
-        self.version.as_ref().map(|version| *version.borrow())
+        self.local.as_ref().map(LocalWatch::version)
     }
 
     /// Whether the conversation was erased since this watcher last waited, as far as this node knows by
@@ -64,26 +66,20 @@ impl Watcher {
     /// Waits until there may be a version greater than `seen`. Always returns if there is one, and sometimes
     /// if there is none. Never returns if the node stops first.
     pub async fn beyond(&mut self, seen: u64) {
-        let shards = self.shards.clone();
-        let Ok(attached) = shards.attached() else { return std::future::pending().await };
+        let Ok(attached) = self.shards.attached() else { return std::future::pending().await };
         let group = group_of(&self.id);
         let mut search = Search::new(attached, group);
         let mut pause = PAUSE_MIN;
         if self.is_erased() {
             // This was told before. What is awaited may be a new life, which has another channel.
-            self.version = None;
+            self.local = None;
         }
         loop {
-            if self.version.is_none() {
-                self.version = attached.watch_here(&self.id);
+            if self.local.is_none() {
+                self.local = attached.watch_here(&self.id);
             }
-            let news = match &mut self.version {
-                Some(version) => tokio::select! {
-                    version = version.wait_for(|version| *version > seen) => {
-                        version.map_or(News::Failed, |_| News::Perhaps)
-                    }
-                    () = attached.placement_changed() => News::None,
-                },
+            let news = match &mut self.local {
+                Some(local) => local.beyond(seen).await,
                 None => attached.wait_beyond(&mut search, &self.id, seen).await,
             };
             match news {
@@ -91,12 +87,12 @@ impl Watcher {
                 // The group may have moved away meanwhile.
                 News::None if attached.readable(group).is_some() => {}
                 News::None => {
-                    self.version = None;
+                    self.local = None;
                     // This host may be cut off from the leader. The next one may have a newer version.
                     search.failed();
                 }
                 News::Failed => {
-                    self.version = None;
+                    self.local = None;
                     search.failed();
                     sleep(pause).await;
                     pause = (pause * 2).min(PAUSE_MAX);
@@ -106,9 +102,44 @@ impl Watcher {
     }
 }
 
+/// Follows the version of this node's replica.
+///
+/// Hundreds of streams on all cores may wake for one message. Each lock that they share moves between the
+/// cores, so this takes few of them.
+struct LocalWatch {
+    versions: watch::Receiver<u64>,
+    /// The version that was last marked as seen. Reading the channel takes its lock.
+    known: u64,
+    /// Says that groups may have moved. In a set, a stream is polled only once it was woken itself.
+    moves: SelectAll<BoxStream<'static, ()>>,
+}
+
+impl LocalWatch {
+    fn version(&self) -> u64 {
+        if matches!(self.versions.has_changed(), Ok(false)) { self.known } else { *self.versions.borrow() }
+    }
+
+    async fn beyond(&mut self, seen: u64) -> News {
+        while self.known <= seen {
+            tokio::select! {
+                biased;
+                changed = self.versions.changed() => match changed {
+                    Ok(()) => self.known = *self.versions.borrow_and_update(),
+                    Err(_) => return News::Failed,
+                },
+                Some(()) = self.moves.next() => return News::None,
+            }
+        }
+        News::Perhaps
+    }
+}
+
 impl Attached {
-    fn watch_here(&self, id: &ConversationId) -> Option<watch::Receiver<u64>> {
-        self.readable(group_of(id))?.store().watch(id).ok()
+    fn watch_here(&self, id: &ConversationId) -> Option<LocalWatch> {
+        let moves = select_all([self.placement_changes().boxed()]);
+        let mut versions = self.readable(group_of(id))?.store().watch(id).ok()?;
+        let known = *versions.borrow_and_update();
+        Some(LocalWatch { versions, known, moves })
     }
 
     /// Asks a host to answer once it has a version greater than `seen`, or after some time.

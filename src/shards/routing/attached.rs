@@ -4,6 +4,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use futures_util::{Stream, stream};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
@@ -62,13 +63,11 @@ impl Attached {
         self.placement.borrow().clone()
     }
 
-    /// Waits until groups may have moved.
-    pub(in crate::shards) async fn placement_changed(&self) {
+    /// Has an item whenever groups may have moved, from now on. Ends when the node stops.
+    pub(in crate::shards) fn placement_changes(&self) -> impl Stream<Item = ()> + use<> {
         let mut placement = self.placement.clone();
         placement.mark_unchanged();
-        if placement.changed().await.is_err() {
-            std::future::pending().await
-        }
+        stream::unfold(placement, async |mut placement| Some((placement.changed().await.ok()?, placement)))
     }
 
     /// The node to ask first if this one does not host the group.
