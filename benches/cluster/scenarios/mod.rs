@@ -110,7 +110,7 @@ impl Scale {
             rounds: common.rounds.into(),
             conversations: 1_000,
             connections: 64,
-            idle: Duration::from_secs(10),
+            idle: Duration::from_secs(30),
             written_conversations: 40_000,
             rest: Duration::from_secs(15),
             before_fault: Duration::from_secs_f64(common.seconds / 2.0),
