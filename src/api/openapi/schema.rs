@@ -356,7 +356,8 @@ struct Window {
     request: Option<Map<String, Value>>,
     /// With `format`: the first message after everything that was left out.
     cut_seq: Option<u64>,
-    /// With `format`: since this version, nothing that was shown has been removed or changed.
+    /// With `format`: since this version, nothing that was shown has been removed or changed. The
+    /// exception is a sixth document for Bedrock, which displaces the oldest one.
     cut_version: Option<u64>,
     /// With `explain=true`.
     left_out: Option<Vec<LeftOut>>,

@@ -57,6 +57,8 @@ pub(super) struct Arranged<'a> {
     pub(super) system: Vec<Turn<'a>>,
     pub(super) turns: Vec<Turn<'a>>,
     pub(super) notes: Vec<Note>,
+    /// The seq of the newest document, if older ones had to go for it. Otherwise 0.
+    pub(super) displaced_by: u64,
 }
 
 pub(super) struct Arranger<'a> {
@@ -73,7 +75,8 @@ pub(super) struct Arranger<'a> {
 impl<'a> Arranger<'a> {
     /// Begins a request of about this many messages.
     pub(super) fn new(format: Format, rebound: u64, messages: usize) -> Arranger<'a> {
-        let done = Arranged { system: Vec::new(), turns: Vec::with_capacity(messages), notes: Vec::new() };
+        let turns = Vec::with_capacity(messages);
+        let done = Arranged { system: Vec::new(), turns, notes: Vec::new(), displaced_by: 0 };
         Arranger { format, rebound, follows: true, ids: Ids::new(format), round: None, done }
     }
 

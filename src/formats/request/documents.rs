@@ -8,7 +8,7 @@ use std::borrow::Cow;
 use super::super::Format;
 use super::Note;
 use super::arrange::{Arranged, Said, Turn};
-use super::block::{Block, Formats, Kind, MessagePart, Output};
+use super::block::{Block, Formats, Kind, Media, MessagePart, Output};
 use super::json::literal;
 use super::read::{Message, Speaker};
 use super::write::bedrock::attached_format;
@@ -18,28 +18,39 @@ const WHY: &str = "Bedrock takes only the five newest documents: an older one is
 
 /// Replaces all documents but the newest ones.
 pub(super) fn name_old_documents(arranged: &mut Arranged<'_>, messages: &[Message<'_>]) {
-    let Arranged { turns, notes, .. } = arranged;
-    let mut room = DOCUMENTS_MAX;
-    let mut note = |at: usize| notes.push(Note { seq: messages[at].seq, text: WHY.into() });
+    let Arranged { turns, notes, displaced_by, .. } = arranged;
+    let (mut room, mut newest) = (DOCUMENTS_MAX, 0);
+    // Returns whether it has replaced any of these parts, which are of the message at this position.
+    let mut replace = |at: usize, pieces: &mut [MessagePart<'_>]| {
+        let (seq, mut has_replaced) = (messages[at].seq, false);
+        for piece in pieces.iter_mut().rev() {
+            let Some(document) = attached_document(piece) else { continue };
+            if room > 0 {
+                (room, newest) = (room - 1, seq.max(newest));
+            } else {
+                *piece = MessagePart::made(Block::Text(Cow::Owned(literal(&document.described()))));
+                has_replaced = true;
+            }
+        }
+        if has_replaced {
+            notes.push(Note { seq, text: WHY.into() });
+            *displaced_by = newest;
+        }
+        has_replaced
+    };
     // The assistant's documents are never attached.
     for Turn { at, said, .. } in turns.iter_mut().rev().filter(|turn| turn.speaker != Speaker::Assistant) {
         match said {
             Said::Text(_) => {}
-            Said::Pieces(pieces) => {
-                if name_beyond(&mut room, pieces, false) {
-                    note(*at);
-                }
-            }
+            Said::Pieces(pieces) => _ = replace(*at, pieces),
             Said::Results(results) => {
                 for (at, result) in results.iter_mut().rev().filter_map(|call| call.answer.as_mut()) {
-                    let is_copied = result.formats.has(Format::Bedrock);
                     if let Block::Answer(answer) = &mut result.block
                         && let Output::Pieces(pieces) = &mut answer.output
-                        && name_beyond(&mut room, pieces, is_copied)
+                        && replace(*at, pieces)
                     {
                         // Its JSON still has the document.
                         result.formats = Formats::NONE;
-                        note(*at);
                     }
                 }
             }
@@ -47,22 +58,9 @@ pub(super) fn name_old_documents(arranged: &mut Arranged<'_>, messages: &[Messag
     }
 }
 
-/// Takes room for the documents among these parts, the last one first, and replaces those that find none.
-/// Returns whether it replaced any. `is_copied`: the parts go into the request as they were sent.
-fn name_beyond(room: &mut usize, pieces: &mut [MessagePart<'_>], is_copied: bool) -> bool {
-    let mut has_replaced = false;
-    for piece in pieces.iter_mut().rev() {
-        let Block::Media(media) = &piece.block else { continue };
-        let is_attached = is_copied || piece.formats.has(Format::Bedrock) || attached_format(media).is_some();
-        if media.kind != Kind::Document || !is_attached {
-            continue;
-        }
-        if let Some(left) = room.checked_sub(1) {
-            *room = left;
-        } else {
-            *piece = MessagePart::made(Block::Text(Cow::Owned(literal(&media.described()))));
-            has_replaced = true;
-        }
-    }
-    has_replaced
+/// The document that this part attaches to a request for Bedrock, if any.
+fn attached_document<'p, 'a>(piece: &'p MessagePart<'a>) -> Option<&'p Media<'a>> {
+    let Block::Media(media) = &piece.block else { return None };
+    let is_attached = piece.formats.has(Format::Bedrock) || attached_format(media).is_some();
+    (media.kind == Kind::Document && is_attached).then_some(media)
 }

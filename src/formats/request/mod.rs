@@ -122,6 +122,10 @@ pub fn request(window: Window<'_>, format: Format) -> Result<Request<'_>, Unread
         messages.push(message);
     }
     let arranged = arranger.finish(&messages)?;
+    if arranged.displaced_by > window.rebound {
+        // Earlier reasoning is bound to a document that is not shown any more.
+        return request(Window { rebound: arranged.displaced_by, ..window }, format);
+    }
     let Some(last) = arranged.turns.last() else { return Err(Unready::Empty) };
     if last.speaker == Speaker::Assistant && !goes_on(last, format) {
         return Err(Unready::NothingToAnswer { seq: messages[last.at].seq });

@@ -83,7 +83,7 @@ fn output(content: &str) -> Output<'_> {
         let block = match kind {
             "text" => Block::Text(Cow::Borrowed(part.literal(&["text"])?)),
             "json" => Block::Text(Cow::Owned(super::super::json::literal(part.raw("json")?))),
-            kind => block(kind, &part.object(&[kind])?)?,
+            kind => return piece(raw, kind, &part),
         };
         Some(MessagePart::made(block))
     };

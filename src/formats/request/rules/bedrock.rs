@@ -29,6 +29,7 @@ pub(super) fn check(request: &Value, faults: &mut Faults) {
     faults.check(count(request, "document") <= 5, "you can't include more than 5 documents in a request");
     let messages = list(request, "messages");
     let blocks = messages.iter().flat_map(|message| list(message, "content"));
+    let blocks = blocks.flat_map(|block| list(&block["toolResult"], "content").iter().chain([block]));
     let documents = blocks.filter_map(|block| block["document"]["name"].as_str());
     let mut names = BTreeSet::new();
     let differ = documents.map(str::to_lowercase).all(|name| names.insert(name));

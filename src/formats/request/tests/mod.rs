@@ -320,19 +320,46 @@ fn documents_for_bedrock_have_different_names() {
     assert_eq!(blocks[2]["document"]["format"], "docx");
 }
 
+/// Only Bedrock's own shape can attach this format.
+fn docx(name: &str) -> Value {
+    json!({"document": {"format": "docx", "name": name, "source": {"bytes": "AA=="}}})
+}
+
+/// A call in Bedrock's shape, and a result with this content.
+fn tool_round(id: &str, content: Value) -> [Value; 2] {
+    [
+        json!({"role": "assistant", "content": [{"toolUse": {"toolUseId": id, "name": "read", "input": {}}}]}),
+        json!({"role": "user", "content": [{"toolResult": {"toolUseId": id, "content": content}}]}),
+    ]
+}
+
+#[test]
+fn documents_in_results_for_bedrock_have_different_names() {
+    let question = json!({"role": "user", "content": [{"text": "Read it twice."}]});
+    let rounds = ["c1", "c2"].map(|id| tool_round(id, json!([docx("report")])));
+    let sent = [question].into_iter().chain(rounds.into_iter().flatten());
+    let bodies: Vec<String> = sent.map(|message| stored(&message, None)).collect();
+    let request = made(&shown(&bodies), Format::Bedrock, false).unwrap();
+    let attached = [2, 4].map(|at| &messages(&request)[at]["content"][0]["toolResult"]["content"][0]);
+    assert_eq!(attached, [&docx("report"), &docx("report-2")], "{request:#}");
+}
+
 #[test]
 fn only_the_newest_documents_go_to_bedrock() {
-    let document =
-        |name: &str| json!({"document": {"format": "pdf", "name": name, "source": {"bytes": "AA=="}}});
-    let said = |role, content| json!({"role": role, "content": content});
-    let call = json!({"toolUse": {"toolUseId": "c1", "name": "read", "input": {}}});
-    let result = json!({"toolResult": {"toolUseId": "c1", "content": [document("b"), document("c")]}});
+    let said = |role: &str, content: Value| json!({"role": role, "content": content});
+    let thinks = |signature: &str| {
+        let thought = json!({"reasoningContent": {"reasoningText": {"text": "", "signature": signature}}});
+        said("assistant", json!([thought, {"text": "Go on."}]))
+    };
+    let [call, result] = tool_round("c1", json!([docx("b"), docx("c")]));
     let link = json!({"type": "document", "source": {"type": "url", "url": "https://example.com/x.pdf"}});
     let sent = [
-        said("user", json!([document("a"), {"text": "Compare."}])),
-        said("assistant", json!([call])),
-        said("user", json!([result])),
-        said("user", json!([document("d"), document("e"), document("f"), document("g")])),
+        said("user", json!([docx("a"), {"text": "Compare."}])),
+        call,
+        result,
+        thinks("saw-all"),
+        said("user", json!([docx("d"), docx("e"), docx("f"), docx("g")])),
+        thinks("saw-five"),
         // Bedrock fetches no links, so this one takes no room.
         said("user", json!([link])),
     ];
@@ -343,6 +370,7 @@ fn only_the_newest_documents_go_to_bedrock() {
     let attached = names.map(|name| text.contains(&format!(r#""name":"{name}""#)));
     assert_eq!(attached, [false, false, true, true, true, true, true], "{text}");
     assert!(text.contains("[file: a]") && text.contains("[file: b]"), "{text}");
+    assert!(!text.contains("saw-all") && text.contains("saw-five"), "{text}");
     let request = request(Window { messages: &shown, rebound: 0 }, Format::Bedrock).unwrap();
     let noted = request.notes().iter().filter(|note| note.text.contains("five newest documents"));
     assert_eq!(noted.map(|note| note.seq).collect::<Vec<_>>(), [3, 1]);

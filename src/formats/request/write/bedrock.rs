@@ -39,6 +39,21 @@ impl Names {
             name = format!("{name}-{count}");
         }
     }
+
+    /// Gives the documents of a result their own names, if all of these are free. Returns whether they are.
+    fn give_own(&mut self, output: &Output<'_>) -> bool {
+        let Output::Pieces(pieces) = output else { return true };
+        let mut names = pieces.iter().filter_map(|piece| match &piece.block {
+            Block::Media(Media { kind: Kind::Document, name, .. }) => Some(name.as_ref()?.to_lowercase()),
+            _ => None,
+        });
+        let mut own = BTreeMap::new();
+        let are_free = names.all(|name| !self.given.contains_key(&name) && own.insert(name, 1).is_none());
+        if are_free {
+            self.given.extend(own);
+        }
+        are_free
+    }
 }
 
 pub(super) fn write(out: &mut Out, arranged: &Arranged<'_>) {
@@ -171,6 +186,7 @@ fn write_result(out: &mut Out, result: &CallOutcome<'_>, names: &mut Names) {
         && answer.id.as_ref() == Some(&result.id)
         && !holds_blanks(&answer.output)
         && !matches!(&answer.output, Output::Pieces(pieces) if pieces.is_empty())
+        && names.give_own(&answer.output)
     {
         return copy_block(out, raw);
     }
