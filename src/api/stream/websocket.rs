@@ -83,9 +83,8 @@ async fn session(socket: WebSocket, mut source: Source, ping_every: Duration, cl
     });
     let close_frame = {
         let listening = pin!(listen(&mut stream, silence_max));
-        let mut dropped = FuturesUnordered::from_iter([future::select(listening, too_late.as_mut())]);
+        let mut dropped = FuturesUnordered::from_iter([future::select(too_late.as_mut(), listening)]);
         tokio::select! {
-            biased;
             _ = dropped.next() => None,
             close_frame = write(&mut sink, &mut source, interruptions(ping_every, closing)) => close_frame,
         }
