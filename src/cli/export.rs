@@ -19,7 +19,7 @@ use super::{Failed, progress, show};
 use crate::config::Config;
 use crate::files;
 
-/// The header that says at which version the exported conversation began. Nodes that cannot erase lack it.
+/// The header that says at which version the exported conversation began. Older nodes do not send it.
 const FIRST_VERSION: &str = "fastpaca-first-version";
 
 #[derive(Debug, Args)]

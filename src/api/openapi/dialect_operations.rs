@@ -6,6 +6,8 @@ use super::operation::{Kind, describe};
 use crate::api::dialect::Dialect;
 use crate::api::wire::media_type;
 
+const LINES: &str = "The whole range, one event per line. The header `Fastpaca-First-Version` is the version at \
+                     which the conversation began.";
 /// The additional error of reads that may need trimmed events.
 const TRIMMED: &str =
     "Service Unavailable. `archive_unavailable`: what was trimmed cannot be read from the archive.";
@@ -150,7 +152,7 @@ impl DialectOperations {
             .freshness()
             .conditional()
             .answers(200, "A page.", self.pick("EventPage", "MessagePage"))
-            .streams(200, media_type::NDJSON, "The whole range, one event per line.")
+            .streams(200, media_type::NDJSON, LINES)
             .answers(503, TRIMMED, "Error")
             .fails(&[400, 404])
     }

@@ -6,7 +6,7 @@
 //!   after [`DELAY_MAX`].
 //! - One follower may be *spare*: commits do not need it while the others keep up. It gets entries in
 //!   batches, either when [`GATHERED_MAX`] of them are waiting or when it is its group's turn, once per
-//!   [`TURN`].
+//!   [`TURN`]. `Group::is_spare` says which one it is.
 //! - Nothing is delayed for a follower whose node has clients that follow a conversation of the group.
 //! - All delays end early when some follower may be needed or read: when another follower cannot be reached,
 //!   when commits stall, when the members change, when a reader on another node needs the newest state, and
