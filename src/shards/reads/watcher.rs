@@ -8,6 +8,7 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use futures_util::stream::{BoxStream, SelectAll, select_all};
 use tokio::sync::watch;
+use tokio::task::coop::consume_budget;
 use tokio::time::sleep;
 
 use crate::conversation::ConversationId;
@@ -120,7 +121,10 @@ impl LocalWatch {
     }
 
     async fn beyond(&mut self, seen: u64) -> News {
-        while self.known <= seen {
+        // A caller that finds nothing new comes back at once. It must not keep its thread for ever.
+        consume_budget().await;
+        // Not `known`: the version falls if an erased id gets a new life.
+        while self.version() <= seen {
             tokio::select! {
                 biased;
                 changed = self.versions.changed() => match changed {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::fake::{CallFault, Cluster, FRESH, id};
 use crate::conversation::{Action, ConversationId, Refusal, Reply};
@@ -67,6 +67,22 @@ async fn no_reader_waits_for_a_version_that_was_erased() {
     let page = cluster.node(1).changes(&id, 1, 1 << 20).await.unwrap().unwrap();
     assert_eq!((page.first_version, page.version, page.changes.len()), (2, 2, 0));
     assert!(cluster.node(2).describe(&id, FRESH).await.unwrap().is_some());
+}
+
+/// A follower may learn of the new life only after a stream has begun there.
+#[tokio::test(start_paused = true)]
+async fn a_watcher_that_began_before_a_new_life_waits_for_its_versions() {
+    let id = id("chat");
+    let cluster = cluster_with(&id).await;
+    erase(&cluster, &id).await;
+    let mut watcher = cluster.node(1).watch(&id).unwrap();
+    assert!(watcher.is_erased());
+    cluster.create(&id).await;
+    assert_eq!(watcher.version(), Some(2));
+    assert!(timeout(Duration::from_secs(1), watcher.beyond(2)).await.is_err(), "there is nothing new");
+    cluster.say(1, &id, "a new life").await.unwrap();
+    watcher.beyond(2).await;
+    assert_eq!(watcher.version(), Some(3));
 }
 
 /// Without this, a client that erases an event by its own id could erase an event of the next conversation.

@@ -11,7 +11,7 @@ use crate::store::{ERASED, StoreError};
 impl GroupStore {
     /// Watches a conversation's version. The value is the newest version applied here. It is 0 if there is no
     /// conversation, and [`ERASED`] once it is erased. The channel closes then, and when a snapshot replaces
-    /// the state or the replica is removed.
+    /// the state or the replica is removed. A channel that begins with [`ERASED`] goes on with a new life.
     pub(crate) fn watch(&self, id: &ConversationId) -> Result<watch::Receiver<u64>, StoreError> {
         let mut state = self.lock_verified_for([id])?;
         // Load and subscribe under one lock, so that no change is missed in between.
