@@ -195,7 +195,9 @@ impl Load {
         let mut ends = Vec::new();
         for id in &self.run.ids {
             let read_at = self.run.history.now();
-            let described = client.get(&format!("/v1/conversations/{id}")).await.expect(200);
+            let described = client.get(&format!("/v1/conversations/{id}")).await;
+            assert_eq!(described.status, 200, "{id} is missing; found so far: {:?}", self.run.findings);
+            let described = described.body;
             let number = |key: &str| described[key].as_u64().expect("a conversation has versions");
             let events = client.log(id).await.iter().map(place_and_text).collect();
             ends.push(Final::new(read_at, number("version"), number("last_seq"), events));

@@ -42,10 +42,13 @@ const FORKED_MAX: u64 = 100;
 
 /// How many of the conversations are erased now and then, each by the client with its number.
 ///
-/// - Only this client forks it. If a source is erased before its fork is created, its id stays taken for
-///   minutes.
+/// - Only this client forks it. If a source is erased while it waits for a fork that never comes, its id stays
+///   taken for minutes. So the client does not erase it for [`LOAN_MAX`] after an attempt to fork has failed.
 /// - Its idempotency keys are erased, too. So only appends to the others are repeated later.
 const ERASED: usize = 4;
+
+/// Longest time for which a source waits for a fork. Each new leader begins its three minutes again.
+const LOAN_MAX: Duration = Duration::from_secs(900);
 
 /// How many of its newest appends a client may repeat. A conversation remembers the newest 1,000 keys, and
 /// forgets older ones after ten minutes, or when a clock jumps.
@@ -103,6 +106,8 @@ pub(crate) struct Worker {
     versions: HashMap<usize, u64>,
     acknowledged: VecDeque<Acknowledged>,
     clients: HashMap<(SocketAddr, Duration), Client>,
+    /// When a node last got a request to fork the conversation of this client, and did not carry it out.
+    fork_failed: Option<Instant>,
 }
 
 /// An acknowledged append, with the place in its answer.
@@ -131,6 +136,7 @@ impl Worker {
             versions: HashMap::new(),
             acknowledged: VecDeque::new(),
             clients: HashMap::new(),
+            fork_failed: None,
         }
     }
 
@@ -293,6 +299,9 @@ impl Worker {
             // It is still being copied when its source is erased.
             self.fork(conversation).await;
         }
+        if self.fork_failed.is_some_and(|at| at.elapsed() < LOAN_MAX) {
+            return;
+        }
         let Some(Outcome::Saw { version, last_seq }) = self.read(conversation, Request::Read).await else {
             return;
         };
@@ -323,7 +332,10 @@ impl Worker {
         match self.ask(operation, Method::PUT, path, Some(&settings())).await {
             Some(answer) if matches!(answer.status, 200 | 201) => Outcome::StartedOver { erased_at },
             Some(answer) => self.failed(operation, &answer),
-            None => Outcome::Unknown,
+            None => {
+                self.find(format!("{operation:?}: the id was not free again within {GIVE_UP:?}"));
+                Outcome::Unknown
+            }
         }
     }
 
@@ -454,6 +466,12 @@ impl Worker {
         let limit = if is_write { WRITTEN_MAX } else { READ_MAX };
         let client = self.clients.entry((address, limit)).or_insert_with(|| Client::at(address, limit));
         let answer = client.request(method, path, body).await;
+        let forks = is_write && matches!(operation.request, Request::Fork { .. });
+        let has_failed =
+            answer.as_ref().map_or_else(|error| !error.is_connect(), |answer| answer.status == 503);
+        if forks && has_failed && operation.conversation < ERASED {
+            self.fork_failed = Some(Instant::now());
+        }
         let counts = &self.run.counts;
         let (count, attempt) = match answer {
             Err(error) if error.is_connect() => (&counts.unreachable, Attempt::NotApplied),
