@@ -42,8 +42,8 @@ const FORKED_MAX: u64 = 100;
 
 /// How many of the conversations are erased now and then, each by the client with its number.
 ///
-/// - Only this client forks it. If a source is erased while it waits for a fork that never comes, its id stays
-///   taken for minutes. So the client does not erase it for [`LOAN_MAX`] after an attempt to fork has failed.
+/// - Only this client forks it. If a source is erased while it waits for a fork that never comes, its id
+///   stays taken for minutes. So the client does not erase it for [`LOAN_MAX`] after a fork has failed.
 /// - Its idempotency keys are erased, too. So only appends to the others are repeated later.
 const ERASED: usize = 4;
 
