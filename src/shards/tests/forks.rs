@@ -10,7 +10,7 @@ use futures_util::future::BoxFuture;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::fake::{Cluster, FRESH, WriteFault, id, put};
-use crate::conversation::{Action, ConversationId, Guard, Refusal, Reply, Revisions, WindowQuery};
+use crate::conversation::{Action, Borrower, ConversationId, Guard, Refusal, Reply, Revisions, WindowQuery};
 use crate::formats::erased::stand_in;
 use crate::peer::{KNOWS_LIVES, KNOWS_LOANS};
 use crate::shards::remote::transport::Method;
@@ -255,6 +255,27 @@ async fn a_fork_is_created_although_its_client_gives_up() {
     };
     assert!(timeout(Duration::from_secs(5), copied).await.is_ok(), "the source still waits for the fork");
     assert!(family.is_copied());
+}
+
+/// For example, the node that was to create the fork is killed right after the loan.
+#[tokio::test(start_paused = true)]
+async fn an_erased_source_is_freed_in_the_end_if_its_fork_never_comes() {
+    let family = Family::new().await;
+    let Family { cluster, source, fork } = &family;
+    let lend = Action::Lend { fork: Borrower::In(group_of(fork)), at_seq: EVENTS };
+    let lent = cluster.node(1).propose(source, lend).await.unwrap();
+    assert!(matches!(lent, Reply::Lent { .. }), "{lent:?}");
+    cluster.node(1).propose(source, Action::Erase).await.unwrap();
+
+    // It waits for six request timeouts, which are 10 s here.
+    sleep(Duration::from_secs(40)).await;
+    assert_eq!(cluster.node(1).describe(source, FRESH).await.unwrap(), None);
+    let early = cluster.node(1).propose(source, put()).await.unwrap();
+    assert_eq!(early, Reply::Refused(Refusal::BeingCopied));
+    sleep(Duration::from_secs(21)).await;
+    assert_eq!(family.loans(), 0);
+    cluster.create(source).await;
+    assert!(family.bodies(1, source).await.is_empty());
 }
 
 #[tokio::test(start_paused = true)]
