@@ -141,13 +141,14 @@ fn copy_document(out: &mut Out, raw: &str, name: &str, names: &mut Names) {
 }
 
 fn media_block(media: &Media<'_>, names: &mut Names) -> Option<String> {
-    let source = match &media.body {
-        Body::Text(text) => return Some(format!("{{\"text\":{text}}}")),
-        Body::Base64(data) => format!("{{\"bytes\":{}}}", literal(data)),
-        Body::Url(url) => format!("{{\"s3Location\":{{\"uri\":{}}}}}", literal(url)),
-        Body::Stored => return None,
+    let (format, source) = match (&media.body, attached_format(media)) {
+        (Body::Text(text), _) => return Some(format!("{{\"text\":{text}}}")),
+        (Body::Base64(data), Some(format)) => (format, format!("{{\"bytes\":{}}}", literal(data))),
+        (Body::Url(url), Some(format)) => {
+            (format, format!("{{\"s3Location\":{{\"uri\":{}}}}}", literal(url)))
+        }
+        (Body::Stored, _) | (_, None) => return None,
     };
-    let format = attached_format(media)?;
     if media.kind == Kind::Image {
         return Some(format!("{{\"image\":{{\"format\":\"{format}\",\"source\":{source}}}}}"));
     }
