@@ -22,6 +22,11 @@ pub(super) fn is_signed(kind: &str) -> bool {
     matches!(kind, "thinking" | "redacted_thinking" | "reasoningContent" | "reasoning-signed")
 }
 
+/// Whether this is the result of a tool that the vendor runs itself, such as `web_search_tool_result`.
+pub(super) fn is_served_result(kind: &str) -> bool {
+    kind.ends_with("_tool_result")
+}
+
 /// Last character of the kind of a user interface's call that has no result yet.
 pub(super) const UNANSWERED: char = '?';
 

@@ -12,6 +12,7 @@
 //! | `bare_content` | in `content`, each without a `type` (Bedrock) |
 //! | `bare_parts` | in `parts`, each without a `type` (Gemini) |
 //! | `item` | nowhere: it was an item, which is the only part (OpenAI Responses) |
+//! | `beside` | nowhere: the only part repeats its `refusal`, `audio` or `function_call` (OpenAI Chat) |
 //!
 //! Entries of `tool_calls` become parts after those of the content. A part without a `type` gets one as its
 //! first member. It is the name of the member that holds the content.

@@ -63,6 +63,7 @@ fn message(stored: &Stored<'_>, layout: PartsLayout<'_>, room: usize) -> String 
     }
     for member in &stored.beside {
         let is_written = match &*member.name {
+            _ if layout == PartsLayout::Beside => false,
             "content" => layout != PartsLayout::Parts,
             "tool_calls" => stored.parts.last().is_some_and(|part| is_call(part)),
             _ => false,
@@ -77,7 +78,7 @@ fn message(stored: &Stored<'_>, layout: PartsLayout<'_>, room: usize) -> String 
 
 fn write_parts(out: &mut String, stored: &Stored<'_>, layout: PartsLayout<'_>) {
     match layout {
-        PartsLayout::Item(_) => {}
+        PartsLayout::Item(_) | PartsLayout::Beside => {}
         PartsLayout::Parts => write_list(out, "parts", &stored.parts),
         PartsLayout::BareParts => {
             write_list(out, "parts", stored.parts.iter().map(|part| without_type(part).0))

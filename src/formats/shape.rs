@@ -176,6 +176,8 @@ pub(super) enum PartsLayout<'a> {
     Text(&'a str),
     /// In `content`. From this index on, in `tool_calls`.
     Content(usize),
+    /// Nowhere: other members say the same.
+    Beside,
 }
 
 /// Why a message does not have a format.
@@ -221,7 +223,7 @@ impl Misfit<'_> {
 
 /// Checks whether a message has a format. Returns where that format has the parts.
 pub(super) fn check<'a>(stored: &Stored<'a>, format: Format) -> Result<PartsLayout<'a>, Misfit<'a>> {
-    use SentAs::{BareContent, BareParts, Content, Item};
+    use SentAs::{BareContent, BareParts, Beside, Content, Item};
     let shape = match format {
         Format::OpenaiChat => &CHAT,
         Format::OpenaiResponses => &RESPONSES,
@@ -240,7 +242,7 @@ pub(super) fn check<'a>(stored: &Stored<'a>, format: Format) -> Result<PartsLayo
         (Format::Gemini, _) => return Err(Misfit::Typed("parts")),
         (Format::Bedrock, _) => return Err(Misfit::Typed("content")),
         (_, Some(BareParts | BareContent)) => return Err(Misfit::Untyped),
-        (_, None | Some(Content | Item)) => {}
+        (_, None | Some(Content | Item | Beside)) => {}
     }
     if !shape.roles.contains(&&*stored.role) {
         return Err(Misfit::Role(stored.role.clone()));
@@ -264,6 +266,7 @@ pub(super) fn check<'a>(stored: &Stored<'a>, format: Format) -> Result<PartsLayo
         {
             return Err(Misfit::Member("id".into()));
         }
+        Format::OpenaiChat if stored.sent_as == Some(Beside) => return Ok(PartsLayout::Beside),
         Format::Gemini => return Ok(PartsLayout::BareParts),
         Format::Bedrock if !stored.parts.is_empty() => return Ok(PartsLayout::BareContent),
         Format::OpenaiChat if stored.role == "tool" && stored.beside("tool_call_id").is_none() => {

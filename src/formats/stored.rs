@@ -13,10 +13,12 @@ pub enum SentAs {
     BareContent,
     BareParts,
     Item,
+    Beside,
 }
 
 impl SentAs {
-    const ALL: [SentAs; 4] = [SentAs::Content, SentAs::BareContent, SentAs::BareParts, SentAs::Item];
+    const ALL: [SentAs; 5] =
+        [SentAs::Content, SentAs::BareContent, SentAs::BareParts, SentAs::Item, SentAs::Beside];
 
     /// The name in the stored form.
     pub fn name(self) -> &'static str {
@@ -25,6 +27,7 @@ impl SentAs {
             SentAs::BareContent => "bare_content",
             SentAs::BareParts => "bare_parts",
             SentAs::Item => "item",
+            SentAs::Beside => "beside",
         }
     }
 

@@ -229,3 +229,25 @@ async fn a_window_that_is_too_large_is_refused_with_a_way_out() {
         assert_eq!(fits["messages"].as_array().unwrap().len(), 10);
     }
 }
+
+#[tokio::test]
+async fn a_request_has_refusals_and_late_results_of_the_vendors_tools() {
+    let client = Client::shared(CONVERSATIONS);
+    let id = fresh("late");
+    client.create(&id).await;
+    let said = |role, content| json!({"role": role, "content": content});
+    let search = json!({"type": "server_tool_use", "id": "s", "name": "web_search", "input": {}});
+    let found = json!({"type": "web_search_tool_result", "tool_use_id": "s", "content": []});
+    let mut sent = [
+        said("user", json!("Well?")),
+        said("assistant", json!([search, {"type": "tool_use", "id": "a", "name": "see", "input": {}}])),
+        said("user", json!([{"type": "tool_result", "tool_use_id": "a", "content": "41"}])),
+        said("assistant", json!([found, {"type": "text", "text": "41."}])),
+        said("user", json!("More?")),
+        json!({"role": "assistant", "content": null, "refusal": "No."}),
+        said("user", json!("Why?")),
+    ];
+    client.post(&id, json!({"events": sent})).await.expect(201);
+    sent[5] = said("assistant", json!("No."));
+    assert_eq!(window(&client, &id, "?format=anthropic").await["request"]["messages"], json!(sent));
+}

@@ -286,7 +286,7 @@ struct Message {
     #[schema(nullable = false)]
     metadata: Option<Map<String, Value>>,
     /// In which form the parts were sent, unless other members show it.
-    #[schema(nullable = false, pattern = "^(content|bare_content|bare_parts|item)$")]
+    #[schema(nullable = false, pattern = "^(content|bare_content|bare_parts|item|beside)$")]
     sent_as: Option<String>,
     /// Present (`true`) if what the message said was erased.
     #[schema(nullable = false)]

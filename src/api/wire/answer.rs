@@ -371,7 +371,7 @@ pub(crate) fn request(window: &Window, request: &Request<'_>, explain: bool) -> 
     json.raw(r#","request":"#).written(|out| request.write(out));
     if explain {
         json.left_out(&window.left_out);
-        json.raw(r#","notes":"#).list(request.notes(), |json, note| {
+        json.raw(r#","notes":"#).list(&request.notes(), |json, note| {
             json.raw(r#"{"seq":"#).number(note.seq).raw(r#","text":"#).string(&note.text).raw("}");
         });
     }

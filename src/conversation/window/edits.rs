@@ -4,6 +4,8 @@
 //!   it stays, and the request says that it was interrupted.
 //! - A result whose call is in an older round, or was taken back, becomes text. So it can be shown without
 //!   its call. If what the call said was erased, its results are left out.
+//! - The vendor's own tools may answer rounds later. For a request such a result stays as it is, and the
+//!   request leaves it out if the window lacks its call.
 //! - Reasoning is left out together with the call or answer after it. A message is left out if nothing
 //!   remains of it.
 //! - The policy's rules apply only to finished rounds.
@@ -14,7 +16,7 @@ use std::ops::Range;
 use super::rules::Rules;
 use super::turns::{Line, Round, Turns};
 use super::{CallPlace, Edit, PartEdit, Reason};
-use crate::conversation::kinds::{is_reasoning, is_signed, is_silent, is_whole_exchange};
+use crate::conversation::kinds::{is_reasoning, is_served_result, is_signed, is_silent, is_whole_exchange};
 use crate::conversation::message::{MessageMeta, RoleKind, StoredPart, ToolLink};
 use crate::conversation::runs::HistoryError;
 use crate::conversation::side::Side;
@@ -212,8 +214,10 @@ impl<'a> Editor<'a> {
         // A result that is silent was erased together with another call.
         let is_kept = edited.parts[index] != PartEdit::Drop && !is_silent(part.kind.as_str());
         // Within a round, only a call that was taken back is not shown.
-        if call.0 < known.oldest_seq || turns.view.covering(call.0).is_some() {
-            if !is_kept || is_whole_exchange(part.kind.as_str()) {
+        let is_replaced = turns.view.covering(call.0).is_some();
+        if call.0 < known.oldest_seq || is_replaced {
+            let is_served = self.for_request && !is_replaced && is_served_result(part.kind.as_str());
+            if !is_kept || is_served || is_whole_exchange(part.kind.as_str()) {
                 return Ok(0);
             }
             edited.parts[index] = PartEdit::Text;

@@ -140,7 +140,8 @@ impl<'a> Message<'a> {
 
     /// Texts beside the parts that a model is shown.
     pub fn words_beside(&self) -> impl Iterator<Item = Cow<'a, str>> {
-        self.beside.iter().filter_map(|member| {
+        // With `Beside`, the part has the words.
+        self.beside.iter().filter(|_| self.sent_as != Some(SentAs::Beside)).filter_map(|member| {
             let (name, value) = member.split_once(':')?;
             let is_shown = WORDS_BESIDE.contains(&name.trim_ascii_end());
             if is_shown { string(value.trim_ascii_start()) } else { None }

@@ -46,7 +46,33 @@ pub(super) fn find<'a>(sent: &Sent<'a>, role: &str) -> Result<Found<'a>, Refused
     if sent.sent_as.is_some() {
         return Err(must_be(".parts", "an array of objects, as it is given with `sent_as`"));
     }
-    let mut found = in_content(sent, role)?;
+    let mut found = with_calls(in_content(sent, role)?, sent)?;
+    let has_content = sent.content.as_ref().is_some_and(|content| content.value != "null");
+    if found.parts.is_empty()
+        && !has_content
+        && role == "assistant"
+        && let Some(part) = said_beside(sent)
+    {
+        found.parts.push(one(part.into(), "", 0)?);
+        found.sent_as = Some(SentAs::Beside);
+    }
+    Ok(found)
+}
+
+/// What a message without content says in other members, as a part. Windows leave out messages without parts.
+fn said_beside(sent: &Sent<'_>) -> Option<String> {
+    let object = |name| sent.beside(name).filter(|json| json.starts_with('{'));
+    if let Some(call) = object("function_call") {
+        return Some(format!(r#"{{"type":"function","function":{call}}}"#));
+    }
+    let transcript = object("audio").and_then(|audio| json::member(audio, "transcript"));
+    let text =
+        [sent.beside("refusal"), transcript].into_iter().flatten().find(|json| json.starts_with('"'))?;
+    Some(format!(r#"{{"type":"text","text":{text}}}"#))
+}
+
+/// Adds the entries of `tool_calls` as parts.
+fn with_calls<'a>(mut found: Found<'a>, sent: &Sent<'a>) -> Result<Found<'a>, Refused> {
     let Some(calls) = &sent.tool_calls else { return Ok(found) };
     if !calls.value.starts_with('[') && calls.value != "null" {
         return Err(must_be(".tool_calls", "an array"));
@@ -154,6 +180,7 @@ fn is_consistent(sent_as: SentAs, parts: &[Part<'_>], role: &str) -> bool {
     };
     match sent_as {
         SentAs::Content => true,
+        SentAs::Beside => role == "assistant" && parts.len() <= 1,
         SentAs::BareParts => named_by(bare::gemini),
         SentAs::BareContent => named_by(bare::bedrock),
         // A policy may have replaced the item by a text.

@@ -10,7 +10,7 @@ use std::borrow::Cow;
 use std::mem;
 
 use super::super::Format;
-use super::block::{Answer, Block, Call, Formats, MessagePart, Output};
+use super::block::{Answer, Block, Call, Decision, Formats, MessagePart, Output};
 use super::cache_marks::drop_old_marks;
 use super::documents::name_old_documents;
 use super::ids::Ids;
@@ -192,7 +192,7 @@ impl<'a> Arranger<'a> {
                 stepped = true;
                 continue;
             }
-            let call = matches!(piece.block, Block::Call(_) | Block::Exchange(_));
+            let call = matches!(piece.block, Block::Call(_) | Block::Exchange(_) | Block::Decided(_));
             if answered && (stepped || !call) {
                 // A `UIMessage` has the results within the assistant's message. What follows them was said
                 // later.
@@ -207,6 +207,7 @@ impl<'a> Arranger<'a> {
                     answered = true;
                     kept.extend(self.exchange(at, *exchange, place));
                 }
+                Block::Decided(decided) => kept.extend(self.decided(*decided, place)),
                 Block::Answer(_) => {
                     if let Taken::No(stray) = self.answer_now(at, piece) {
                         kept.extend(result_as_text(stray));
@@ -234,12 +235,31 @@ impl<'a> Arranger<'a> {
         Some(call)
     }
 
+    /// Adds a call that the user has allowed or denied, unless it came alone before. The AI SDK acts on the
+    /// decision if it finds the request for permission and the answer.
+    fn decided(
+        &mut self,
+        (call, decision): (Call<'a>, Decision<'a>),
+        place: (usize, usize),
+    ) -> Vec<MessagePart<'a>> {
+        let (mut kept, call_id) = (Vec::new(), call.id.clone());
+        if !call_id.as_ref().is_some_and(|id| self.current_round().has_call(id)) {
+            kept.push(self.call(MessagePart::made(Block::Call(call)), place));
+        }
+        if let (Format::AiSdk, Some(call)) = (self.format, call_id) {
+            let asked = Block::Permission { id: decision.id.clone(), call };
+            kept.extend(self.permission(MessagePart::of(Format::AiSdk, "", asked)));
+            self.current_round().permit(&decision.id, Cow::Owned(decision.json));
+        }
+        kept
+    }
+
     /// Adds a request for permission. It must have the id that the call has in the request.
     fn permission(&mut self, mut piece: MessagePart<'a>) -> Option<MessagePart<'a>> {
         let Block::Permission { id, call } = &piece.block else { return None };
         let (id, call) = (id.clone(), call.clone());
         let sent_id = self.current_round().permission(id.clone(), call.clone())?;
-        if sent_id != call {
+        if sent_id != call || piece.raw.is_empty() {
             let (id, call) = (literal(&id), literal(sent_id));
             let head = "{\"type\":\"tool-approval-request\",\"approvalId\":";
             piece.raw = Cow::Owned(format!("{head}{id},\"toolCallId\":{call}}}"));
@@ -317,6 +337,7 @@ impl<'a> Arranger<'a> {
                     }
                 }
                 Block::Call(call) => said.push(marker(&call.name)),
+                Block::Decided(decided) => said.push(marker(&decided.0.name)),
                 Block::Exchange(exchange) => {
                     said.push(marker(&exchange.0.name));
                     said.extend(result_as_text(MessagePart::made(Block::Answer(exchange.1))));

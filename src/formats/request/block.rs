@@ -5,8 +5,11 @@
 
 use std::borrow::Cow;
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+
 use super::super::Format;
-use super::json::is_blank;
+use super::json::{is_blank, literal};
 
 /// One part of a message.
 #[derive(Clone, Debug)]
@@ -42,6 +45,8 @@ pub(super) enum Block<'a> {
     Permitted {
         id: Cow<'a, str>,
     },
+    /// A call of a `UIMessage` that the user has allowed or denied. It has no result yet.
+    Decided(Box<(Call<'a>, Decision<'a>)>),
     /// Separates two steps of the assistant.
     Step,
     /// Only one vendor understands it.
@@ -82,6 +87,15 @@ pub(super) struct Call<'a> {
     pub(super) strict: bool,
     /// Its id in the request.
     pub(super) sent_id: Cow<'a, str>,
+}
+
+/// What the user has said to a request for permission.
+#[derive(Clone, Debug)]
+pub(super) struct Decision<'a> {
+    /// The id of that request.
+    pub(super) id: Cow<'a, str>,
+    /// The decision as a part of a `ModelMessage`.
+    pub(super) json: String,
 }
 
 #[derive(Clone, Debug)]
@@ -183,7 +197,7 @@ impl<'a> MessagePart<'a> {
 }
 
 impl Media<'_> {
-    /// A text that replaces the media if a vendor does not accept it.
+    /// Names the media, for example `[file: report.pdf]`.
     pub(super) fn described(&self) -> String {
         let kind = match self.kind {
             Kind::Image => "image",
@@ -196,6 +210,28 @@ impl Media<'_> {
             (Some(name), _) => format!("[{kind}: {name}]"),
             _ => format!("[{kind}]"),
         }
+    }
+
+    /// Whether it is a file of text, such as CSV, by its media type.
+    pub(super) fn is_text(&self) -> bool {
+        self.mime.starts_with("text/") || matches!(&*self.mime, "application/json" | "application/xml")
+    }
+
+    /// What a file of text says, after its name, as a JSON string.
+    pub(super) fn text(&self) -> Option<String> {
+        match &self.body {
+            Body::Text(text) => Some((*text).to_owned()),
+            Body::Base64(data) if self.is_text() => {
+                let bytes = STANDARD.decode(data.as_bytes()).ok()?;
+                Some(literal(&format!("{}\n{}", self.described(), String::from_utf8_lossy(&bytes))))
+            }
+            _ => None,
+        }
+    }
+
+    /// What a model reads if the media cannot be attached, as a JSON string.
+    pub(super) fn in_words(&self) -> String {
+        self.text().filter(|text| !is_blank(text)).unwrap_or_else(|| literal(&self.described()))
     }
 
     /// The media as a URL, if possible.

@@ -23,7 +23,9 @@ mod json;
 mod out;
 mod read;
 mod round;
+mod served;
 mod tidy;
+mod unattached;
 mod write;
 
 use std::borrow::Cow;
@@ -34,6 +36,7 @@ use arrange::{Arranged, Arranger, Said, Turn};
 use block::{Block, MessagePart, Served};
 use out::Out;
 use read::{Message, Reader, Speaker};
+use unattached::unattached;
 
 use super::Format;
 
@@ -68,8 +71,8 @@ pub struct Request<'a> {
 
 impl Request<'_> {
     /// What was translated, left out or made up.
-    pub fn notes(&self) -> &[Note] {
-        &self.arranged.notes
+    pub fn notes(&self) -> Vec<Note> {
+        [self.arranged.notes.clone(), unattached(&self.arranged, &self.messages, self.format)].concat()
     }
 
     /// The expected length of its JSON in bytes.

@@ -155,6 +155,10 @@ impl<'a> Round<'a> {
         }
     }
 
+    pub(super) fn has_call(&self, id: &Cow<'a, str>) -> bool {
+        self.known(true, id).next().is_some()
+    }
+
     /// Notes a request for permission to run a call. Returns the id that the call has in the request.
     pub(super) fn permission(&mut self, id: Cow<'a, str>, call: Cow<'a, str>) -> Option<&str> {
         let known = self.known(true, &call).next_back()?;

@@ -2,7 +2,7 @@
 //! results without their other half.
 
 use std::borrow::Cow;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use super::super::Format;
 use super::Note;
@@ -11,6 +11,7 @@ use super::block::{Block, MessagePart, Served, Thought};
 use super::json::{is_blank, member, scalar};
 use super::out::push_without;
 use super::read::{Message, Speaker};
+use super::served::keep_served_pairs;
 
 /// Why a part must be left out for this vendor, wherever it is. Empty if no note is needed. `beside` are the
 /// other members of its message. `rebound` says that something before the message has changed.
@@ -82,16 +83,12 @@ pub(super) fn tidy<'a>(
         return notes;
     }
     let is_assistant = |turn: &Turn<'_>| turn.speaker == Speaker::Assistant;
-    let mut stretches = turns.chunk_by_mut(|one, next| is_assistant(one) == is_assistant(next)).peekable();
-    while let Some(stretch) = stretches.next() {
-        if is_assistant(&stretch[0]) {
-            keep_served_pairs(stretch, open && stretches.peek().is_none());
-            drop_lost_reasoning(stretch);
-        }
-    }
+    let same_side = |one: &Turn<'_>, next: &Turn<'_>| is_assistant(one) == is_assistant(next);
+    keep_served_pairs(turns, format, open);
+    turns.chunk_by_mut(same_side).for_each(drop_lost_reasoning);
     if format == Format::OpenaiResponses {
         drop_stale_ids(turns, messages);
-        turns.chunk_by_mut(|one, next| is_assistant(one) == is_assistant(next)).for_each(drop_lost_reasoning);
+        turns.chunk_by_mut(same_side).for_each(drop_lost_reasoning);
     }
     for turn in turns {
         if let Said::Pieces(pieces) = &mut turn.said {
@@ -172,38 +169,4 @@ fn drop_stale_ids<'a>(turns: &mut [Turn<'a>], messages: &[Message<'a>]) {
         let id = member(messages[turn.at].beside, "id").and_then(scalar);
         turn.follows = (whole || led) && id.is_none_or(|id| seen.insert(id));
     }
-}
-
-/// For tools that the vendor runs itself: keeps calls and results only in pairs. If `open`, a call may still
-/// wait for its result.
-fn keep_served_pairs(turns: &mut [Turn<'_>], open: bool) {
-    let (mut waiting, mut kept) = (BTreeMap::new(), BTreeSet::new());
-    let served = |piece: &&mut MessagePart<'_>| {
-        matches!(piece.block, Block::Served(Served::Call(_) | Served::Answer(_)))
-    };
-    for (index, piece) in pieces(turns).filter(served).enumerate() {
-        match &piece.block {
-            Block::Served(Served::Call(id)) => {
-                waiting.entry(id.to_string()).or_insert(index);
-            }
-            Block::Served(Served::Answer(id)) => {
-                kept.extend(waiting.remove(&**id).into_iter().flat_map(|call| [call, index]));
-            }
-            _ => {}
-        }
-    }
-    if open {
-        kept.extend(waiting.into_values());
-    }
-    for (_, piece) in pieces(turns).filter(served).enumerate().filter(|(index, _)| !kept.contains(index)) {
-        piece.block = Block::Aside;
-    }
-}
-
-fn pieces<'t, 'a>(turns: &'t mut [Turn<'a>]) -> impl Iterator<Item = &'t mut MessagePart<'a>> {
-    let said = turns.iter_mut().filter_map(|turn| match &mut turn.said {
-        Said::Pieces(pieces) => Some(pieces),
-        _ => None,
-    });
-    said.flatten()
 }

@@ -71,7 +71,7 @@ const GOLDEN: [(&str, &str, &str); 22] = [
     (
         "openai-chat",
         r#"{"role":"assistant","content":null,"refusal":"No.","tool_calls":null}"#,
-        r#""role":"assistant","parts":[],"metadata":{},"content":null,"tool_calls":null,"refusal":"No.""#,
+        r#""role":"assistant","parts":[{"type":"text","text":"No."}],"metadata":{},"content":null,"tool_calls":null,"refusal":"No.","sent_as":"beside""#,
     ),
     (
         "openai-responses",

@@ -4,7 +4,9 @@
 use std::borrow::Cow;
 
 use super::super::super::Format;
-use super::super::block::{Answer, Block, Call, Formats, Input, Kind, MessagePart, Output, Served, Thought};
+use super::super::block::{
+    Answer, Block, Call, Decision, Formats, Input, Kind, MessagePart, Output, Served, Thought,
+};
 use super::super::json::{Object, items, literal};
 use super::media::{either, kind_of, named};
 
@@ -88,9 +90,20 @@ fn call_with_result<'a>(kind: &str, part: &Object<'a>) -> MessagePart<'a> {
             Block::Exchange(Box::new((call, Answer { output: text, ..answer(part, None) })))
         }
         (None, None) if part.is("state", "\"input-streaming\"") => Block::Aside,
-        (None, None) => Block::Call(call),
+        (None, None) => match decision(part) {
+            Some(decision) => Block::Decided(Box::new((call, decision))),
+            None => Block::Call(call),
+        },
     };
     MessagePart::made(block)
+}
+
+fn decision<'a>(call: &Object<'a>) -> Option<Decision<'a>> {
+    let approval = call.object(&["approval"])?;
+    let (id, approved) = (approval.text(&["id"])?, approval.raw("approved")?);
+    let reason = approval.literal(&["reason"]).map(|why| format!(r#","reason":{why}"#)).unwrap_or_default();
+    let head = r#""type":"tool-approval-response","approvalId":"#;
+    Some(Decision { json: format!(r#"{{{head}{},"approved":{approved}{reason}}}"#, literal(&id)), id })
 }
 
 fn answer<'a>(part: &Object<'a>, output: Option<&'a str>) -> Answer<'a> {

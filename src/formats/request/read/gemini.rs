@@ -4,7 +4,7 @@
 use std::borrow::Cow;
 
 use super::super::super::Format;
-use super::super::block::{Answer, Block, Call, Input, MessagePart, Output, Served, Thought};
+use super::super::block::{Answer, Block, Body, Call, Input, Media, MessagePart, Output, Served, Thought};
 use super::super::json::Object;
 use super::media::{kind_of, linked, named};
 
@@ -22,8 +22,9 @@ fn block<'a>(kind: &str, part: &Object<'a>) -> Option<Block<'a>> {
         "inlineData" | "inline_data" => {
             let data = part.object(&["inlineData", "inline_data"])?;
             let mime = data.text(&["mimeType", "mime_type"]).unwrap_or_default();
-            let url = format!("data:{mime};base64,{}", data.text(&["data"])?);
-            named(linked(kind_of(&mime), Cow::Owned(url), None), data.text(&["displayName", "display_name"]))
+            let body = Body::Base64(standard_base64(data.text(&["data"])?));
+            let media = Block::Media(Media { kind: kind_of(&mime), mime, name: None, body });
+            named(media, data.text(&["displayName", "display_name"]))
         }
         "fileData" | "file_data" => {
             let file = part.object(&["fileData", "file_data"])?;
@@ -52,6 +53,14 @@ fn block<'a>(kind: &str, part: &Object<'a>) -> Option<Block<'a>> {
         }
         _ => return None,
     })
+}
+
+/// Google's Python SDK writes base64 in the alphabet for URLs. Other vendors take only the standard one.
+fn standard_base64(data: Cow<'_, str>) -> Cow<'_, str> {
+    match memchr::memchr2(b'-', b'_', data.as_bytes()) {
+        Some(_) => Cow::Owned(data.replace('-', "+").replace('_', "/")),
+        None => data,
+    }
 }
 
 /// Reads a result, which is an object. If it only contains one text, that text is the result.

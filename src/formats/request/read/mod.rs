@@ -173,6 +173,10 @@ fn without_sent_as(members: &[u8]) -> (&[u8], bool) {
     if let Some(rest) = members.strip_suffix(br#","sent_as":"content""#) {
         return (rest, true);
     }
+    if members.ends_with(br#","sent_as":"beside""#) {
+        // The part says what they say. OpenAI refuses them without content, and forgets a recording soon.
+        return (&[], false);
+    }
     let rest = members.strip_suffix(br#","sent_as":"bare_parts""#);
     let rest = rest.or_else(|| members.strip_suffix(br#","sent_as":"bare_content""#));
     let rest = rest.or_else(|| members.strip_suffix(br#","sent_as":"item""#));

@@ -120,6 +120,8 @@ fn item<'a>(kind: &str, part: &Object<'a>) -> Option<Block<'a>> {
         | "image_generation_call"
         | "mcp_call"
         | "mcp_list_tools" => Block::Served(Served::Whole),
+        // That one is Anthropic's.
+        "compaction" if part.iter().any(|(name, _)| name == "content") => return None,
         "compaction" | "compaction_trigger" | "item_reference" | "configuration_update" => Block::Bound,
         _ => return None,
     })

@@ -50,9 +50,10 @@ pub(super) fn check(request: &Value, faults: &mut Faults) {
     for at in 0..turns.len() {
         check_calls(at.checked_sub(1).map_or(&[], |before| &turns[before].1), &turns[at].1, faults);
         if turns[at].0 == "assistant" {
-            check_assistant(&turns[at].1, at + 1 == turns.len(), faults);
+            check_assistant(&turns[at].1, faults);
         }
     }
+    check_served(&turns, faults);
     check_reasoning(&turns, "anthropic", faults);
     let mut ids: Vec<&str> = turns.iter().flat_map(|turn| calls(&turn.1)).collect();
     ids.sort_unstable();
@@ -102,16 +103,36 @@ fn check_calls(before: &[&Value], blocks: &[&Value], faults: &mut Faults) {
     );
 }
 
-fn check_assistant(blocks: &[&Value], last: bool, faults: &mut Faults) {
+fn check_assistant(blocks: &[&Value], faults: &mut Faults) {
     let thought = |block: &&Value| matches!(text(block, "type"), "thinking" | "redacted_thinking");
     faults.check(
         !blocks.last().is_some_and(thought),
         "the final block in an assistant message cannot be thinking",
     );
     faults.check(blocks.iter().all(|block| block["type"] != "image"), "images are not the assistant's");
-    let served = |block: &&&Value| matches!(text(block, "type"), "server_tool_use" | "mcp_tool_use");
-    let ids: Vec<&str> = blocks.iter().filter(served).map(|block| text(block, "id")).collect();
-    let result = |block: &&&Value| text(block, "type").ends_with("_tool_result");
-    let results: Vec<&str> = blocks.iter().filter(result).map(|block| text(block, "tool_use_id")).collect();
-    faults.check(last || same(&ids, &results), "a server tool use was found without its result");
+}
+
+/// A server tool may wait for the client's tools, but not beyond words of the user.
+fn check_served(turns: &[(&str, Vec<&Value>)], faults: &mut Faults) {
+    let mut waiting = Vec::new();
+    for (role, block) in turns.iter().flat_map(|(role, blocks)| blocks.iter().map(move |block| (role, block)))
+    {
+        match text(block, "type") {
+            "server_tool_use" | "mcp_tool_use" => waiting.push(text(block, "id")),
+            "tool_use" => {
+                let caller = text(&block["caller"], "tool_id");
+                faults.check(
+                    caller.is_empty() || waiting.contains(&caller),
+                    "the caller of a tool_use is missing",
+                );
+            }
+            "tool_result" => {}
+            kind if kind.ends_with("_tool_result") => {
+                let call = waiting.iter().position(|id| *id == text(block, "tool_use_id"));
+                faults.check(call.is_some(), "the result of a server tool was found without its use");
+                call.map(|call| waiting.remove(call));
+            }
+            _ => faults.check(*role != "user" || waiting.is_empty(), "a server tool use has no result"),
+        }
+    }
 }

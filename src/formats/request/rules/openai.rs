@@ -113,6 +113,8 @@ fn input_message(item: &Value, faults: &mut Faults) {
         only(item, &["type", "id", "status", "phase", "role", "content"]),
         "unknown parameter in input",
     );
+    let id = text(item, "id");
+    faults.check(id.is_empty() || id.starts_with("msg"), "expected an id that begins with 'msg'");
     let kinds: &[&str] = match text(item, "role") {
         "assistant" => &["output_text", "refusal"],
         "user" | "system" | "developer" => &["input_text", "input_image", "input_file"],

@@ -1,6 +1,7 @@
 //! Requests from generated conversations break no rule of any vendor.
 
 mod odd;
+mod rare;
 mod sdk;
 
 use proptest::collection::vec;
@@ -372,7 +373,7 @@ fn only_the_newest_documents_go_to_bedrock() {
     assert!(text.contains("[file: a]") && text.contains("[file: b]"), "{text}");
     assert!(!text.contains("saw-all") && text.contains("saw-five"), "{text}");
     let request = request(Window { messages: &shown, rebound: 0 }, Format::Bedrock).unwrap();
-    let noted = request.notes().iter().filter(|note| note.text.contains("five newest documents"));
+    let noted = request.notes().into_iter().filter(|note| note.text.contains("five newest documents"));
     assert_eq!(noted.map(|note| note.seq).collect::<Vec<_>>(), [3, 1]);
 }
 

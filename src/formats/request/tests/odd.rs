@@ -3,7 +3,7 @@
 
 /// Members of messages, without braces. Several share an id. So calls and results occur twice, late, or
 /// alone.
-pub(super) const ODD: [&str; 39] = [
+pub(super) const ODD: [&str; 45] = [
     r#""role":"tool","parts":[{"type":"text","text":"41 pieces"}],"metadata":{}"#,
     r#""role":"tool","parts":[{"type":"text","text":"41"}],"metadata":{"tool_call_id":"functions.stock:0"}"#,
     r#""role":"tool","parts":[],"metadata":{},"tool_call_id":"functions.stock:0""#,
@@ -43,4 +43,10 @@ pub(super) const ODD: [&str; 39] = [
     r#""role":"critic","parts":[{"type":"text","text":"\ud800 half"}],"metadata":{}"#,
     r#""role":"assistant","parts":[{"type":"refusal","refusal":"No."}],"metadata":{},"refusal":null,"audio":null"#,
     r#""role":"function","parts":[{"type":"text","text":"old"}],"metadata":{},"name":"stock""#,
+    r#""role":"user","parts":[{"type":"text","text":"Well?"}],"metadata":{},"id":"aB3xK9""#,
+    r#""role":"assistant","parts":[{"type":"server_tool_use","id":"s2","name":"code_execution","input":{}},{"type":"tool_use","id":"a","name":"see","input":{},"caller":{"type":"code_execution_20250825","tool_id":"s2"}}],"metadata":{},"sent_as":"content""#,
+    r#""role":"assistant","parts":[{"type":"code_execution_tool_result","tool_use_id":"s2","content":{}},{"type":"compaction","content":"Much."}],"metadata":{},"sent_as":"content""#,
+    r#""role":"assistant","parts":[{"type":"tool-pay","toolCallId":"p","state":"approval-responded","input":{},"approval":{"id":"ok2","approved":false}}],"metadata":{},"id":"m""#,
+    r#""role":"assistant","parts":[{"type":"function","function":{"name":"stock","arguments":"{}"}}],"metadata":{},"content":null,"function_call":{"name":"stock","arguments":"{}"},"sent_as":"beside""#,
+    r#""role":"user","parts":[{"type":"file","mediaType":"text/csv","data":"YSxi"},{"type":"file","mediaType":"text/plain","data":"?"}],"metadata":{},"sent_as":"content""#,
 ];

@@ -72,7 +72,7 @@ fn write_part(out: &mut Out, piece: &MessagePart<'_>, assistant: bool) {
         },
         // The assistant's media must be files, and a file needs a media type.
         (Block::Media(media), _) if assistant && media.mime.is_empty() => {
-            text_part(out, &literal(&media.described()));
+            text_part(out, &media.in_words());
         }
         (Block::Media(media), Some(raw)) if assistant && !raw.contains("\"file\"") => write_media(out, media),
         (_, Some(raw)) => entry(out, &[raw]),
@@ -83,21 +83,21 @@ fn write_part(out: &mut Out, piece: &MessagePart<'_>, assistant: bool) {
 }
 
 fn write_media(out: &mut Out, media: &Media<'_>) {
-    let content = match &media.body {
-        Body::Base64(content) | Body::Url(content) => literal(content),
-        Body::Text(text) => return text_part(out, text),
-        Body::Stored => return text_part(out, &literal(&media.described())),
-    };
-    let mime = match (&*media.mime, media.kind) {
-        ("", Kind::Image) => return entry(out, &["{\"type\":\"image\",\"image\":", &content, "}"]),
-        ("", _) => return text_part(out, &literal(&media.described())),
-        (mime, _) => literal(mime),
-    };
-    entry(out, &["{\"type\":\"file\",\"mediaType\":", &mime, ",\"data\":", &content]);
-    if let Some(name) = &media.name {
-        push(out, &[",\"filename\":", &literal(name)]);
+    match media_part(media) {
+        Some(part) => entry(out, &[&part]),
+        None => text_part(out, &media.in_words()),
     }
-    out.push(b'}');
+}
+
+pub(super) fn media_part(media: &Media<'_>) -> Option<String> {
+    let (Body::Base64(content) | Body::Url(content)) = &media.body else { return None };
+    let content = literal(content);
+    if media.mime.is_empty() {
+        return (media.kind == Kind::Image).then(|| format!(r#"{{"type":"image","image":{content}}}"#));
+    }
+    let name =
+        media.name.as_ref().map(|name| format!(r#","filename":{}"#, literal(name))).unwrap_or_default();
+    Some(format!(r#"{{"type":"file","mediaType":{},"data":{content}{name}}}"#, literal(&media.mime)))
 }
 
 fn write_result(out: &mut Out, result: &CallOutcome<'_>) {
@@ -146,7 +146,7 @@ fn write_content(out: &mut Out, piece: &MessagePart<'_>) {
             let (mime, data) = (literal(mime), literal(data));
             entry(out, &["{\"type\":\"media\",\"data\":", &data, ",\"mediaType\":", &mime, "}"]);
         }
-        Block::Media(media) => text_part(out, &literal(&media.described())),
+        Block::Media(media) => text_part(out, &media.in_words()),
         _ => {}
     }
 }

@@ -76,13 +76,13 @@ fn write_block(out: &mut Out, piece: &MessagePart<'_>, media: bool) {
                 push(out, &[",\"input\":", &input_object(&call.input), "}"]);
             }
         },
-        (Block::Media(found), _) if !media => text_part(out, &literal(&found.described())),
+        (Block::Media(found), _) if !media => text_part(out, &found.in_words()),
         (_, Some(raw)) if piece.plain => entry(out, &[raw]),
         (_, Some(raw)) => copy_block(out, raw),
         (Block::Text(text), None) => text_part(out, text),
         (Block::Media(found), None) => match media_block(found) {
             Some(block) => entry(out, &[&block]),
-            None => text_part(out, &literal(&found.described())),
+            None => text_part(out, &found.in_words()),
         },
         _ => {}
     }
@@ -98,7 +98,7 @@ fn copy_block(out: &mut Out, raw: &str) {
     }
 }
 
-fn media_block(media: &Media<'_>) -> Option<String> {
+pub(super) fn media_block(media: &Media<'_>) -> Option<String> {
     let mime = &*media.mime;
     let kind = match media.kind {
         Kind::Image

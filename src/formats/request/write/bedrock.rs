@@ -108,14 +108,14 @@ fn write_block(out: &mut Out, piece: &MessagePart<'_>, media: bool, names: &mut 
                 push(out, &[",\"input\":", &input_object(&call.input), "}}"]);
             }
         },
-        (Block::Media(found), _) if !media => untyped_text(out, literal(&found.described()).as_bytes()),
+        (Block::Media(found), _) if !media => untyped_text(out, found.in_words().as_bytes()),
         (Block::Media(Media { kind: Kind::Document, name: Some(name), .. }), Some(raw)) => {
             copy_document(out, raw, name, names);
         }
         (_, Some(raw)) => copy_block(out, raw),
         (Block::Media(found), None) => match media_block(found, names) {
             Some(block) => entry(out, &[&block]),
-            None => untyped_text(out, literal(&found.described()).as_bytes()),
+            None => untyped_text(out, found.in_words().as_bytes()),
         },
         _ => {}
     }

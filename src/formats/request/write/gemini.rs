@@ -107,8 +107,12 @@ fn write_part(out: &mut Out, piece: &MessagePart<'_>) {
 }
 
 fn media_part(media: &Media<'_>) -> String {
+    attached(media).unwrap_or_else(|| format!("{{\"text\":{}}}", media.in_words()))
+}
+
+pub(super) fn attached(media: &Media<'_>) -> Option<String> {
     let mime = literal(&media.mime);
-    match &media.body {
+    Some(match &media.body {
         Body::Base64(data) if !media.mime.is_empty() => {
             format!("{{\"inlineData\":{{\"mimeType\":{mime},\"data\":{}}}}}", literal(data))
         }
@@ -116,9 +120,8 @@ fn media_part(media: &Media<'_>) -> String {
             format!("{{\"fileData\":{{\"fileUri\":{}}}}}", literal(url))
         }
         Body::Url(url) => format!("{{\"fileData\":{{\"fileUri\":{},\"mimeType\":{mime}}}}}", literal(url)),
-        Body::Text(text) => format!("{{\"text\":{text}}}"),
-        _ => format!("{{\"text\":{}}}", literal(&media.described())),
-    }
+        _ => return None,
+    })
 }
 
 /// Writes all results of a round, and after them the media that they contain.

@@ -41,6 +41,18 @@ pub(super) fn write(out: &mut Out, format: Format, messages: &[Message<'_>], arr
     out.push(b'}');
 }
 
+/// Whether a request can have this picture or file of another vendor in a message of the user.
+pub(super) fn attaches(format: Format, media: &Media<'_>) -> bool {
+    match format {
+        Format::OpenaiChat => openai_chat::media_part(media).is_some(),
+        Format::OpenaiResponses => openai_responses::media_part(media).is_some(),
+        Format::Anthropic => anthropic::media_block(media).is_some(),
+        Format::Bedrock => bedrock::attached_format(media).is_some(),
+        Format::Gemini => gemini::attached(media).is_some(),
+        Format::AiSdk => ai_sdk::media_part(media).is_some(),
+    }
+}
+
 /// Appends several pieces of JSON.
 fn push(out: &mut Out, pieces: &[&str]) {
     pieces.iter().for_each(|piece| out.push_str(piece));
@@ -162,7 +174,7 @@ fn pieces<'t, 'a>(turns: &'t [Turn<'a>]) -> impl Iterator<Item = Cow<'t, Message
 fn all_text<'t, 'a: 't>(pieces: impl Iterator<Item = Cow<'t, MessagePart<'a>>>) -> String {
     joined(pieces.filter_map(|piece| match &piece.block {
         Block::Text(text) => Some(text.clone().into_owned()),
-        Block::Media(media) => Some(literal(&media.described())),
+        Block::Media(media) => Some(media.in_words()),
         _ => None,
     }))
 }

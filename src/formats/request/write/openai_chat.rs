@@ -103,14 +103,14 @@ fn write_part(out: &mut Out, piece: &MessagePart<'_>, assistant: bool) {
         (Block::Media(_), Some(raw)) if !assistant => entry(out, &[raw]),
         (Block::Media(media), _) => match media_part(media).filter(|_| !assistant) {
             Some(part) => entry(out, &[&part]),
-            None => text_part(out, &literal(&media.described())),
+            None => text_part(out, &media.in_words()),
         },
         _ => {}
     }
 }
 
 /// Media as a part of a user's message. Pictures may be URLs or content, PDFs and recordings only content.
-fn media_part(media: &Media<'_>) -> Option<String> {
+pub(super) fn media_part(media: &Media<'_>) -> Option<String> {
     match (media.kind, &media.body) {
         (Kind::Image, _) => {
             let url = literal(&media.url()?);
@@ -120,7 +120,6 @@ fn media_part(media: &Media<'_>) -> Option<String> {
             let (data, name) = (literal(&media.url()?), literal(media.name.as_deref().unwrap_or("file.pdf")));
             Some(format!("{{\"type\":\"file\",\"file\":{{\"filename\":{name},\"file_data\":{data}}}}}"))
         }
-        (Kind::Document, Body::Text(text)) => Some(format!("{{\"type\":\"text\",\"text\":{text}}}")),
         (Kind::Audio, Body::Base64(data)) => {
             let format = match &*media.mime {
                 "audio/wav" | "audio/x-wav" | "audio/wave" => "wav",
@@ -174,7 +173,7 @@ fn write_output(out: &mut Out, output: &Output<'_>, shown: &mut Out, tool: &str)
             let heading = literal(&format!("[result of {tool}]"));
             push(shown, &["{\"type\":\"text\",\"text\":", &heading, "}"]);
         }
-        let described = || format!("{{\"type\":\"text\",\"text\":{}}}", literal(&media.described()));
+        let described = || format!("{{\"type\":\"text\",\"text\":{}}}", media.in_words());
         push(shown, &[",", &media_part(media).unwrap_or_else(described)]);
     }
 }

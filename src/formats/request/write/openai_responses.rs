@@ -17,9 +17,6 @@ use super::{
 
 const FORMAT: Format = Format::OpenaiResponses;
 
-/// Members that a message may have beside its role and content.
-const BESIDE: [&str; 4] = ["type", "id", "status", "phase"];
-
 pub(super) fn write(out: &mut Out, messages: &[Message<'_>], turns: &[Turn<'_>]) {
     out.push_str("\"input\":[");
     for turn in turns {
@@ -80,11 +77,15 @@ fn write_said(out: &mut Out, message: &Message<'_>, turn: &Turn<'_>, text: &[u8]
 }
 
 /// Ends a message with the members that it had beside its content. Words of the assistant that are not an
-/// item as it came (`whole` is false) keep only their `phase`.
+/// item as it came (`whole` is false) keep only their `phase`. The vendor refuses ids that are not like its own,
+/// such as that of a `UIMessage`.
 fn end_message(out: &mut Out, message: &Message<'_>, turn: &Turn<'_>, whole: bool) {
-    let kept =
-        |key: &str| BESIDE.contains(&key) && (whole || key == "phase") && (turn.follows || key != "id");
-    write_beside(out, message, |name, value| kept(name) && value != "null");
+    write_beside(out, message, |name, value| match name {
+        "id" => whole && turn.follows && value.starts_with("\"msg"),
+        "type" | "status" => whole && value != "null",
+        "phase" => value != "null",
+        _ => false,
+    });
     out.push(b'}');
 }
 
@@ -92,7 +93,10 @@ fn write_part(out: &mut Out, piece: &MessagePart<'_>) {
     match (&piece.block, piece.native(FORMAT)) {
         (_, Some(raw)) => copy_without_nulls(out, raw),
         (Block::Text(text), None) => write_text(out, text),
-        (Block::Media(media), None) => write_media(out, media),
+        (Block::Media(media), None) => match media_part(media) {
+            Some(part) => entry(out, &[&part]),
+            None => write_text(out, &media.in_words()),
+        },
         _ => {}
     }
 }
@@ -130,22 +134,17 @@ fn write_item(out: &mut Out, piece: &MessagePart<'_>) {
     push(out, &[",\"", member, "\":", &given, "}"]);
 }
 
-fn write_media(out: &mut Out, media: &Media<'_>) {
-    let name = media.name.as_deref().unwrap_or("file.pdf");
-    match (media.kind, &media.body, media.url()) {
-        (Kind::Image, _, Some(url)) => {
-            entry(out, &["{\"type\":\"input_image\",\"image_url\":", &literal(&url), "}"]);
+pub(super) fn media_part(media: &Media<'_>) -> Option<String> {
+    let url = || media.url().map(|url| literal(&url));
+    Some(match (media.kind, &media.body) {
+        (Kind::Image, _) => format!(r#"{{"type":"input_image","image_url":{}}}"#, url()?),
+        (Kind::Document, Body::Url(_)) => format!(r#"{{"type":"input_file","file_url":{}}}"#, url()?),
+        (Kind::Document, Body::Base64(_)) if !media.is_text() => {
+            let name = literal(media.name.as_deref().unwrap_or("file.pdf"));
+            format!(r#"{{"type":"input_file","filename":{name},"file_data":{}}}"#, url()?)
         }
-        (Kind::Document, Body::Url(url), _) => {
-            entry(out, &["{\"type\":\"input_file\",\"file_url\":", &literal(url), "}"]);
-        }
-        (Kind::Document, Body::Base64(_), Some(url)) => {
-            entry(out, &["{\"type\":\"input_file\",\"filename\":", &literal(name)]);
-            push(out, &[",\"file_data\":", &literal(&url), "}"]);
-        }
-        (_, Body::Text(said), _) => write_text(out, said),
-        _ => write_text(out, &literal(&media.described())),
-    }
+        _ => return None,
+    })
 }
 
 fn write_result(out: &mut Out, result: &CallOutcome<'_>) {

@@ -1,0 +1,141 @@
+//! What the generated conversations lack, as SDKs have it: rare blocks, members and states.
+
+use serde_json::{Value, json};
+
+use super::super::super::Format;
+use super::super::super::original::original;
+use super::super::{Unready, Window, request};
+use super::sdk::stored;
+use super::{made, messages, shown};
+
+fn said(role: &str, content: Value) -> Value {
+    json!({"role": role, "content": content})
+}
+
+fn question() -> Value {
+    said("user", json!("Well?"))
+}
+
+fn bodies(sent: &[Value]) -> Vec<String> {
+    sent.iter().map(|message| stored(message, None)).collect()
+}
+
+/// The messages of the request that follows these.
+fn asked(sent: &[Value], format: Format) -> Result<Vec<Value>, Unready> {
+    made(&shown(&bodies(sent)), format, false).map(|request| messages(&request).to_vec())
+}
+
+#[test]
+fn openai_gets_no_id_of_a_ui_message() {
+    let sent = json!({"id": "aB3xK9", "role": "user", "parts": [{"type": "text", "text": "Well?"}]});
+    assert_eq!(asked(&[sent], Format::OpenaiResponses).unwrap(), [question()]);
+}
+
+#[test]
+fn pictures_of_googles_python_sdk_become_standard_base64() {
+    let picture = json!({"inlineData": {"mimeType": "image/png", "data": "a-b_"}});
+    let sent = [json!({"role": "user", "parts": [picture]})];
+    for format in Format::ALL {
+        let request = json!(asked(&sent, format).unwrap()).to_string();
+        assert!(request.contains(if format == Format::Gemini { "a-b_" } else { "a+b/" }), "{request}");
+    }
+}
+
+#[test]
+fn a_compaction_of_anthropic_is_not_one_of_openai() {
+    let sent =
+        [question(), said("assistant", json!([{"type": "compaction", "content": "Much."}])), question()];
+    assert_eq!(asked(&sent, Format::Anthropic).unwrap(), sent);
+    assert_eq!(asked(&sent, Format::OpenaiResponses).unwrap()[1], said("assistant", json!("Much.")));
+}
+
+#[test]
+fn a_tool_of_anthropic_waits_for_those_of_the_client() {
+    let caller = json!({"type": "code_execution_20250825", "tool_id": "s"});
+    let call = |id| json!({"type": "tool_use", "id": id, "name": "see", "input": {}, "caller": caller});
+    let result = |id| said("user", json!([{"type": "tool_result", "tool_use_id": id, "content": "41"}]));
+    let code = json!({"type": "server_tool_use", "id": "s", "name": "code_execution", "input": {}});
+    let done = json!({"type": "code_execution_tool_result", "tool_use_id": "s", "content": {}});
+    let sent = [
+        question(),
+        said("assistant", json!([code, call("a")])),
+        result("a"),
+        said("assistant", json!([call("b")])),
+        result("b"),
+        said("assistant", json!([done, {"type": "text", "text": "82."}])),
+        question(),
+    ];
+    for end in [3, 5, 7] {
+        assert_eq!(asked(&sent[..end], Format::Anthropic).unwrap(), sent[..end]);
+    }
+    // The user interrupts it, or the window has lost its call.
+    for sent in [[&sent[..5], &[question()]].concat(), [&sent[..1], &sent[3..]].concat()] {
+        let request = json!(asked(&sent, Format::Anthropic).unwrap()).to_string();
+        assert!(request.contains("tool_use") && !request.contains("code_execution"), "{request}");
+    }
+}
+
+#[test]
+fn the_ai_sdk_learns_what_the_user_has_decided() {
+    let answer = |state, approval| {
+        let call =
+            json!({"type": "tool-pay", "toolCallId": "c", "state": state, "input": {}, "approval": approval});
+        json!({"id": "2", "role": "assistant", "parts": [{"type": "step-start"}, call]})
+    };
+    let undecided = answer("approval-requested", json!({"id": "ok"}));
+    let decided = answer("approval-responded", json!({"id": "ok", "approved": false, "reason": "Dear."}));
+    let call = json!({"type": "tool-call", "toolCallId": "c", "toolName": "pay", "input": {}});
+    let asks = json!({"type": "tool-approval-request", "approvalId": "ok", "toolCallId": "c"});
+    let denies =
+        json!({"type": "tool-approval-response", "approvalId": "ok", "approved": false, "reason": "Dear."});
+    let expected = [question(), said("assistant", json!([call, asks])), said("tool", json!([denies]))];
+    let waits = Err(Unready::AwaitingResults { ids: vec!["c".into()] });
+
+    assert_eq!(asked(&[question(), undecided.clone()], Format::AiSdk), waits);
+    assert_eq!(asked(&[question(), decided.clone()], Format::AiSdk).unwrap(), expected);
+    let both = [question(), undecided, decided];
+    assert_eq!(asked(&both, Format::AiSdk).unwrap(), expected);
+    assert_eq!(asked(&both, Format::Anthropic), waits);
+}
+
+#[test]
+fn an_answer_without_content_is_shown_and_given_back() {
+    let audio = json!({"id": "audio_1", "data": "AA==", "expires_at": 1, "transcript": "No."});
+    let call = json!({"name": "see", "arguments": "{}"});
+    for (member, value) in [("refusal", json!("No.")), ("audio", audio), ("function_call", call.clone())] {
+        let answer = json!({"role": "assistant", "content": null, "tool_calls": null, member: value});
+        let body = stored(&answer, Some(Format::OpenaiChat));
+        assert_eq!(original(&body, Format::OpenaiChat), Some(answer.to_string()));
+        assert_eq!(stored(&serde_json::from_str(&format!("{{{body}}}")).unwrap(), None), body, "a copy");
+        if member == "function_call" {
+            let result = json!({"role": "function", "name": "see", "content": "41"});
+            let request = asked(&[question(), answer, result], Format::OpenaiChat).unwrap();
+            assert_eq!(
+                (&request[1]["tool_calls"][0]["function"], &request[2]["role"]),
+                (&call, &json!("tool"))
+            );
+            continue;
+        }
+        for format in [Format::OpenaiChat, Format::Anthropic] {
+            let request = asked(&[question(), answer.clone(), question()], format).unwrap();
+            assert_eq!(request[1], said("assistant", json!("No.")));
+        }
+    }
+}
+
+#[test]
+fn a_file_of_text_is_read_and_what_no_model_gets_is_noted() {
+    let file = |kind, name| json!({"type": "file", "mediaType": kind, "filename": name, "data": "YSxi"});
+    let sent = [said("user", json!([file("text/csv", "a.csv"), file("video/mp4", "b.mp4")]))];
+    let bodies = bodies(&sent);
+    for format in [Format::OpenaiChat, Format::OpenaiResponses, Format::Anthropic, Format::Gemini] {
+        let text = json!(asked(&sent, format).unwrap()).to_string();
+        let notes = request(Window { messages: &shown(&bodies), rebound: 0 }, format).unwrap().notes();
+        if format == Format::Gemini {
+            assert_eq!((text.matches("YSxi").count(), notes.len()), (2, 0), "{text}");
+        } else {
+            assert!(text.contains(r"[file: a.csv]\na,b"), "{text}");
+            assert!(matches!(&notes[..], [note] if note.text.contains("[video: b.mp4]")), "{notes:?}");
+        }
+    }
+}
