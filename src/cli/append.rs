@@ -49,7 +49,7 @@ pub(super) struct AppendArgs {
     /// Only if the conversation is at this version.
     #[arg(long, value_name = "VERSION")]
     if_version: Option<u64>,
-    /// Create the conversation if it does not exist.
+    /// Create the conversation if it does not exist, as `fastpaca put` does.
     #[arg(long)]
     create: bool,
     /// End the conversation for good with this message, as `fastpaca delete` does.

@@ -9,12 +9,14 @@ use std::path::PathBuf;
 
 use clap::Args;
 use indicatif::ProgressBar;
+use serde_json::json;
 use tokio::time::sleep;
 
 use super::answers::{Conversation, Described};
 use super::client::{ATTEMPTS_APART, ATTEMPTS_MAX, Client, ClientError, NodeArgs, path_of};
 use super::events::{NDJSON, RANGE_PATIENCE};
 use super::listing::{Amount, Listing};
+use super::taken_back::TakenBack;
 use super::{Failed, progress, show};
 use crate::config::Config;
 use crate::files;
@@ -71,9 +73,9 @@ pub(super) async fn run(args: &ExportArgs, config: &Config) -> Result<String, Fa
 
 /// Exports one conversation, up to the last event that it had when it was described.
 async fn one(client: &Client, described: &Described, out: &mut Out, bar: &ProgressBar) -> Result<(), String> {
-    let beginning = format!("{{\"conversation\":{}}}", described.text);
-    out.write(show::line(beginning.as_bytes()).as_bytes())?;
     let (id, last_seq) = (&described.conversation.id, described.conversation.last_seq);
+    let beginning = beginning(client, described).await.map_err(|error| error.about(id))?;
+    out.write(show::line(beginning.as_bytes()).as_bytes())?;
     let (mut next, mut attempts) = (1, 0);
     while next <= last_seq {
         let before = next;
@@ -94,6 +96,17 @@ async fn one(client: &Client, described: &Described, out: &mut Out, bar: &Progre
         }
     }
     Ok(())
+}
+
+/// The line that begins a conversation.
+async fn beginning(client: &Client, described: &Described) -> Result<String, ClientError> {
+    let Conversation { id, version, last_seq, .. } = &described.conversation;
+    // Most conversations have had no other change than their events.
+    let ranges = if version > last_seq { TakenBack::of(client, id, *version).await? } else { Vec::new() };
+    Ok(match described.text.get().strip_suffix('}').filter(|_| !ranges.is_empty()) {
+        Some(members) => format!(r#"{{"conversation":{members},"taken_back":{}}}}}"#, json!(ranges)),
+        None => format!(r#"{{"conversation":{}}}"#, described.text),
+    })
 }
 
 /// Which side caused a failure.

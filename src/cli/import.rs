@@ -19,6 +19,7 @@ use super::client::{ATTEMPTS_APART, ATTEMPTS_MAX, Client, ClientError, NodeArgs,
 use super::events::{NDJSON, RANGE_PATIENCE};
 use super::export::FailedAt;
 use super::input::{Input, Line};
+use super::taken_back::TakenBack;
 use super::{Failed, progress, recognise};
 use crate::config::Config;
 use crate::conversation::ConversationId;
@@ -55,7 +56,7 @@ impl Beginning<'_> {
     }
 }
 
-/// The members of a conversation that an import uses, as JSON text.
+/// The members of a conversation that an import uses.
 #[derive(Deserialize)]
 struct ConversationFields<'a> {
     #[serde(borrow)]
@@ -69,6 +70,8 @@ struct ConversationFields<'a> {
     updated_at: Option<&'a RawValue>,
     expires_in_seconds: Option<&'a RawValue>,
     expires_at: Option<&'a RawValue>,
+    #[serde(default)]
+    taken_back: Vec<TakenBack>,
 }
 
 impl<'a> ConversationFields<'a> {
@@ -201,8 +204,7 @@ struct Begun<'a> {
     life: Life,
     /// The last event that it had before the import.
     last_seq: u64,
-    /// Its version before its first event, as far as that is known: usually 0, the creation.
-    empty_at: u64,
+    taken_back: Vec<TakenBack>,
     /// What to set after the import, as members of a request: when it was last changed before it was
     /// exported, unless the server keeps no dates, and when it ends.
     times: Vec<String>,
@@ -226,14 +228,13 @@ impl<'a> Begun<'a> {
         };
         let answer = answer.map_err(|error| error.about(&id))?;
         let Conversation { version, last_seq, created_at, .. } = parse(&answer, &path)?;
-        let empty_at = if last_seq == 0 { version } else { 0 };
         // Nodes of version 0.1.0 ignore dates. So does a cluster that still has some.
         let keeps_dates = written(settings.created_at).is_none_or(|asked| format!("{created_at:?}") <= asked);
         let updated_at = written(settings.updated_at).filter(|_| keeps_dates && !is_deleted);
         let updated_at = updated_at.map(|at| format!(r#""updated_at":{at}"#));
         let times = updated_at.into_iter().chain(settings.expiry()).collect();
         let life = Life { created_at, version };
-        Ok(Begun { client, id, life, last_seq, empty_at, times, is_deleted })
+        Ok(Begun { client, id, life, last_seq, taken_back: settings.taken_back, times, is_deleted })
     }
 
     /// Appends the events that follow in the input, up to the next conversation.
@@ -255,8 +256,10 @@ impl<'a> Begun<'a> {
         if let Some(rest) = batches.end() {
             run.send(&rest).await?;
         }
-        if !self.times.is_empty() {
-            self.set_times(run.done.events).await?;
+        let version = self.take_back(known, self.life.version + run.done.events - known).await?;
+        // A conversation with events of its own has its own times.
+        if !self.times.is_empty() && known == self.last_seq {
+            self.set_times(version).await?;
         }
         if self.is_deleted {
             match self.client.patiently(Method::DELETE, &path_of(&self.id), Bytes::new()).await {
@@ -268,11 +271,34 @@ impl<'a> Begun<'a> {
         Ok(run.done)
     }
 
+    /// Takes back what the file names, unless an earlier import has. The conversation is at `version`, and its
+    /// log began with `known` events of the file. Returns its new version.
+    async fn take_back(&self, known: u64, mut version: u64) -> Result<u64, String> {
+        if self.taken_back.is_empty() {
+            return Ok(version);
+        }
+        let failed = |error: ClientError| {
+            format!("{}. What was taken back may be in its window: import it again", error.about(&self.id))
+        };
+        let done = TakenBack::of(self.client, &self.id, version).await.map_err(failed)?;
+        let before = if known == 0 { self.last_seq } else { 0 };
+        for range in self.taken_back.iter().map(|range| range.behind(before)) {
+            if done.iter().any(|done| done.contains(range)) {
+                continue;
+            }
+            match range.apply(self.client, &self.id, version).await {
+                Ok(()) => version += 1,
+                // A summary that was made here covers it.
+                Err(ClientError::Refused { status: 400, .. }) if range.to_seq <= known => {}
+                Err(error) => return Err(failed(error)),
+            }
+        }
+        Ok(version)
+    }
+
     /// Sets the time of the last change to that of before the export, so that lists keep their order, and
-    /// when the conversation ends. If anything but the import has changed the conversation, it has more
-    /// versions than events were imported, and its times stay.
-    async fn set_times(&self, events: u64) -> Result<(), String> {
-        let version = self.empty_at + events;
+    /// when the conversation ends. If another client has changed it since `version`, its times stay.
+    async fn set_times(&self, version: u64) -> Result<(), String> {
         let body = format!(r#"{{{},"if_version":{version}}}"#, self.times.join(","));
         match self.client.patiently(Method::PUT, &path_of(&self.id), body.into()).await {
             Ok(_) | Err(ClientError::Refused { status: 409, .. }) => Ok(()),
@@ -338,13 +364,18 @@ fn dated(event: String) -> String {
 }
 
 /// Whether an event of the log equals this one. Members that the server adds are ignored, and so are dates:
-/// those of the log may come from an earlier import.
+/// those of the log may come from an earlier import. If one of them was erased, only their roles are left to
+/// compare.
 fn is_logged_as(event: &str, logged: &[u8]) -> bool {
     let Ok(logged) = std::str::from_utf8(logged) else { return false };
+    let is_erased = [event, logged].iter().any(|line| member(line, "erased") == Some("true"));
     let (Ok(mut event), Ok(logged)) = (Message::read(event.trim_ascii(), None), Message::read(logged, None))
     else {
         return false;
     };
+    if is_erased {
+        return event.role == logged.role;
+    }
     event.token_count = event.token_count.or(logged.token_count);
     Digests::of(&[event.undated()]).whole == Digests::of(&[logged.undated()]).whole
 }

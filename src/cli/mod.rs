@@ -33,6 +33,7 @@ mod restoring;
 mod rewind;
 mod run_as;
 mod show;
+mod taken_back;
 #[cfg(test)]
 mod testing;
 mod welcome;

@@ -197,7 +197,7 @@ impl Applying<'_> {
             if put.policy.is_none() && settings == *default { default } else { Arc::new(settings) };
         let metadata = metadata.unwrap_or_else(|| Bytes::from_static(b"{}"));
         let mut created = self.new_conversation(settings, metadata)?;
-        created.set_expiry(put.expiry, self.command.now_ms);
+        created.set_expiry(put.expiry, super::times::last_write_ms(put.updated_at_ms, self.command.now_ms));
         created.date_back(put.created_at_ms, put.updated_at_ms);
         Ok(created)
     }

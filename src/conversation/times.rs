@@ -40,8 +40,11 @@ impl ChangeTo<'_> {
         let Effects { mut changed, mut sealed_changes, .. } = settled;
         // If the same command changes settings or metadata, that is the last change.
         let updated_at_ms = put.updated_at_ms.filter(|_| !changed);
-        if self.conversation.set_expiry(put.expiry, self.at_ms) && !changed {
+        let written_ms = last_write_ms(updated_at_ms, self.at_ms);
+        if self.conversation.set_expiry(put.expiry, written_ms) && !changed {
             sealed_changes = self.record(ChangeKind::Metadata);
+            // Recording a change has renewed it.
+            self.conversation.set_expiry(put.expiry, written_ms);
             changed = true;
         }
         if self.conversation.date_back(put.created_at_ms, updated_at_ms) {
@@ -50,6 +53,12 @@ impl ChangeTo<'_> {
         }
         self.settled(changed, sealed_changes)
     }
+}
+
+/// From when a sliding end counts. A conversation that comes from elsewhere has rested since its last change
+/// there, so a move does not make it live longer.
+pub(super) fn last_write_ms(updated_at_ms: Option<u64>, now_ms: u64) -> u64 {
+    updated_at_ms.map_or(now_ms, |updated_at_ms| updated_at_ms.min(now_ms))
 }
 
 impl Conversation {
@@ -62,7 +71,7 @@ impl Conversation {
         self.life.expiry.map(|expiry| expiry.due_ms)
     }
 
-    /// Sets when the conversation ends. `at_ms` is the time of this change. Returns whether anything changed.
+    /// Sets when the conversation ends. `at_ms` is the time of its last write. Returns whether anything changed.
     pub(super) fn set_expiry(&mut self, expiry: Option<NewExpiry>, at_ms: u64) -> bool {
         let Some(expiry) = expiry else { return false };
         let before = self.life.expiry;
@@ -233,6 +242,19 @@ mod tests {
             assert_eq!(real.current().due_ms(), Some(5));
             settled(&mut real, ending(NewExpiry::Never));
             assert_eq!(real.current().due_ms(), None);
+        }
+    }
+
+    #[test]
+    fn a_sliding_end_counts_from_the_last_change_elsewhere() {
+        let imported = |at_ms| Put { expiry: Some(NewExpiry::After { after_ms: 100 }), ..dated(10, at_ms) };
+        let mut real = Harness::new();
+        assert_eq!(settled(&mut real, imported(20)), (0, 10, 20));
+        assert_eq!(real.current().due_ms(), Some(120));
+        real.apply(append(vec![text(1)]));
+        for _ in 0..2 {
+            assert_eq!(settled(&mut real, imported(30)), (2, 10, 30));
+            assert_eq!(real.current().due_ms(), Some(130));
         }
     }
 

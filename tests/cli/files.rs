@@ -267,6 +267,47 @@ fn an_import_appends_only_missing_events() {
     assert_eq!(desk.log("a").len(), 11);
 }
 
+#[test]
+fn an_import_brings_back_nothing_that_was_erased_or_taken_back() {
+    let [from, to] = [Desk::new(), Desk::new()];
+    let export = || succeeds(&mut from.run(&["export", "a"]));
+    let said = |desk: &Desk| {
+        let window = json_of(&succeeds(&mut desk.run(&["window", "a", "--json"])));
+        let messages = window["messages"].as_array().unwrap().iter();
+        messages.map(|message| message["seq"].as_u64().unwrap()).collect::<Vec<_>>()
+    };
+    fed(from.run(&["append", "a", "--create", "--ndjson"]), lines(4).join("\n"));
+    let first = export();
+    fed(to.run(&["import"]), &first);
+    succeeds(&mut from.run(&["rewind", "a", "3"]));
+    succeeds(&mut from.run(&["append", "a", "corrected"]));
+    succeeds(&mut from.run(&["erase", "a", "--event", "2"]));
+
+    fed(from.run(&["import"]), &first);
+    assert_eq!(from.texts("a"), ["message 1", "", "message 3", "message 4", "corrected"]);
+    for _ in 0..2 {
+        fed(to.run(&["import"]), export());
+        assert_eq!((to.log("a").len(), said(&to)), (5, vec![1, 2, 3, 5]));
+    }
+}
+
+#[test]
+fn a_later_import_brings_new_settings_with_their_times() {
+    let desk = Desk::new();
+    let import = |conversation: Value, events| {
+        let text = format!("{}\n{}\n", json!({"conversation": conversation}), lines(events).join("\n"));
+        fed(desk.run(&["import"]), text);
+        json_of(&succeeds(&mut desk.run(&["get", "a", "--json"])))
+    };
+    let [created, updated, ends] = [2020, 2021, 2999].map(|year| format!("{year}-01-01T00:00:00.000Z"));
+    import(json!({"id": "a", "created_at": created}), 2);
+    let later = json!({"id": "a", "metadata": {"title": "Cats"}, "updated_at": updated, "expires_at": ends});
+    let described = import(later.clone(), 3);
+    for member in ["metadata", "updated_at", "expires_at"] {
+        assert_eq!(described[member], later[member], "{member}");
+    }
+}
+
 /// The commands that the documentation gives for files of other products produce a valid import.
 #[test]
 fn the_documented_ways_into_an_import_work() {

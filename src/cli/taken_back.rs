@@ -1,0 +1,58 @@
+//! The ranges of a log that were taken back. An export names them, and an import takes them back again.
+//! Otherwise the model would see questions that the user has corrected.
+
+use bytes::Bytes;
+use http::Method;
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+
+use super::answers::parse;
+use super::client::{Client, ClientError, path_of};
+
+#[derive(Clone, Copy, Debug, Deserialize, Serialize)]
+pub(super) struct TakenBack {
+    pub(super) from_seq: u64,
+    pub(super) to_seq: u64,
+}
+
+impl TakenBack {
+    /// What was taken back as of a version. A range that a summary covers is not among them.
+    pub(super) async fn of(client: &Client, id: &str, version: u64) -> Result<Vec<TakenBack>, ClientError> {
+        #[derive(Deserialize)]
+        struct Explained {
+            left_out: Vec<LeftOut>,
+        }
+        #[derive(Deserialize)]
+        struct LeftOut {
+            #[serde(flatten)]
+            range: TakenBack,
+            reason: String,
+        }
+        let path = format!("{}/window?explain=true&budget_tokens=1&at_version={version}", path_of(id));
+        let Explained { left_out } =
+            parse(&client.patiently(Method::GET, &path, Bytes::new()).await?, &path)?;
+        Ok(left_out.into_iter().filter(|out| out.reason == "taken_back").map(|out| out.range).collect())
+    }
+
+    pub(super) fn contains(&self, other: TakenBack) -> bool {
+        self.from_seq <= other.from_seq && other.to_seq <= self.to_seq
+    }
+
+    /// The same events in a log that has `before` others in front of them.
+    pub(super) fn behind(self, before: u64) -> TakenBack {
+        TakenBack {
+            from_seq: self.from_seq.saturating_add(before),
+            to_seq: self.to_seq.saturating_add(before),
+        }
+    }
+
+    /// Takes the range back if the conversation is at this version.
+    pub(super) async fn apply(self, client: &Client, id: &str, version: u64) -> Result<(), ClientError> {
+        let TakenBack { from_seq, to_seq } = self;
+        let body = json!({
+            "from_seq": from_seq, "to_seq": to_seq, "replacement": [], "system": "replace", "if_version": version,
+        });
+        let path = format!("{}/compact", path_of(id));
+        client.patiently(Method::POST, &path, body.to_string().into()).await.map(drop)
+    }
+}
