@@ -44,7 +44,8 @@ pub(crate) async fn patch_metadata(
     conditions: Preconditions,
     JsonBody(body): JsonBody,
 ) -> Result<Response, ApiError> {
-    let patch = request::metadata_patch(&body.bytes)?;
+    let (patch, in_body) = request::metadata_patch(&body.bytes)?;
+    let if_version = if_version.or(in_body);
     settled(&id, conditions.propose(&scope, &id, if_version, Action::PatchMetadata { patch }).await?)
 }
 

@@ -331,21 +331,23 @@ impl Settings {
 }
 
 /// `PATCH .../metadata`: a JSON object, as received. If its only member is an object called `metadata`, that
-/// object is the patch.
-pub(crate) fn metadata_patch(bytes: &[u8]) -> Result<Bytes, ApiError> {
+/// object is the patch. `if_version` may stand beside it, as in a `PUT`, and is returned with the patch.
+pub(crate) fn metadata_patch(bytes: &[u8]) -> Result<(Bytes, Option<u64>), ApiError> {
     #[derive(Deserialize)]
     #[serde(deny_unknown_fields)]
     struct Wrapped<'a> {
         #[serde(borrow)]
         metadata: &'a RawValue,
+        if_version: Option<u64>,
     }
     let raw: &RawValue = serde_json::from_str(checked(bytes, 0)?.0).map_err(syntax)?;
-    let wrapped = serde_json::from_str(raw.get()).ok().map(|Wrapped { metadata }| metadata);
-    let raw = wrapped.filter(|metadata| is_object(metadata)).unwrap_or(raw);
     if !is_object(raw) {
         return Err(must_be("The body", "an object"));
     }
-    bounded_metadata(raw.get())
+    let wrapped =
+        serde_json::from_str::<Wrapped>(raw.get()).ok().filter(|wrapped| is_object(wrapped.metadata));
+    let Wrapped { metadata, if_version } = wrapped.unwrap_or(Wrapped { metadata: raw, if_version: None });
+    Ok((bounded_metadata(metadata.get())?, if_version))
 }
 
 /// The messages of a batch or a replacement.

@@ -502,7 +502,9 @@ proptest! {
 
 #[test]
 fn metadata_may_come_wrapped() {
-    let patch = |text: &str| metadata_patch(text.as_bytes()).expect("accepted");
+    let guarded = metadata_patch(br#"{"metadata":{"a":1},"if_version":9}"#).expect("accepted");
+    assert_eq!(guarded, (r#"{"a":1}"#.into(), Some(9)));
+    let patch = |text: &str| metadata_patch(text.as_bytes()).expect("accepted").0;
     for (text, expected) in [
         (r#"{"metadata": {"a": 1, "metadata": {}}}"#, r#"{"a": 1, "metadata": {}}"#),
         (r#"{"a": 1}"#, r#"{"a": 1}"#),
