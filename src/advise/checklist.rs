@@ -61,7 +61,7 @@ pub(super) fn checklist(plan: &Plan) -> Vec<String> {
         "Prometheus scrapes /metrics of every node; `fastpaca advise alerts` loaded, one alert provoked and received",
     );
     items.push(format!(
-        "Load test at {} appends and {} windows, then `fastpaca advise check`",
+        "Load test at {} appends and {} windows: `fastpaca advise load --node URL`, with the options of this plan",
         super::units::rate(plan.load.appends_per_second_peak),
         super::units::rate(plan.load.windows_per_second_peak)
     ));

@@ -181,7 +181,7 @@ pub const DISK_SHARE_MAX: f64 = 0.8;
 
 /// Of the messages of a conversation, what trimming leaves. It goes by runs of 128 and never takes what a
 /// window shows.
-fn untrimmed_share(workload: &Workload) -> f64 {
+pub(super) fn untrimmed_share(workload: &Workload) -> f64 {
     let Some(keep) = workload.tail_keep else { return 1.0 };
     let messages = workload.messages_per_conversation;
     let trimmed = messages.saturating_sub(keep.max(workload.window_messages)) / EVENT_RUN * EVENT_RUN;

@@ -28,6 +28,7 @@ pub mod facts;
 pub mod figures;
 pub mod files;
 pub mod formula;
+mod found;
 pub mod kernel;
 pub mod load;
 pub mod memory;
@@ -178,15 +179,17 @@ impl Plan {
         let tiers = tiers::tiers(&workload, &figures, nodes);
         let limits = NodeLimits::of(&workload, &load, nodes);
         let postgres = workload.postgres.then(|| Postgres::of(&load, nodes));
+        let offers = offers::offers(&workload, &figures, &catalogue, nodes, &tiers[1]);
+        let bought = offers::priced(&offers).map_or(tiers[1].clone(), |offer| offer.in_place_of(&tiers[1]));
         let mut plan = Plan {
             schema_version: SCHEMA_VERSION,
             answer: Answer::default(),
-            offers: offers::offers(&workload, &figures, &catalogue, nodes, &tiers[1]),
-            topologies: topology::options(&workload, &figures, &catalogue, nodes),
+            offers,
+            topologies: topology::options(&workload, &figures, &catalogue, nodes, &bought),
             settings: settings::settings(&workload, nodes, &limits, known),
             kernel: Kernel::of(&workload, &load, nodes, &limits),
             container: Container::of(&tiers[1], node.memory.resident_bytes()),
-            growth: timeline::timeline(&workload, &figures, nodes, &tiers[1], &limits),
+            growth: timeline::timeline(&workload, &figures, nodes, &bought, &limits),
             checklist: Vec::new(),
             providers: catalogue.providers,
             workload,

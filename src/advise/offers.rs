@@ -88,7 +88,17 @@ fn of_provider(
     offers
 }
 
+/// The machine whose price the answer names. It is often larger than the recommended tier.
+pub fn priced(offers: &[Offer]) -> Option<&Offer> {
+    offers.iter().find(|offer| offer.nearest)
+}
+
 impl Offer {
+    /// The recommended tier with the sizes of this machine.
+    pub fn in_place_of(&self, tier: &Tier) -> Tier {
+        Tier { vcpu: self.vcpu, memory_gib: self.memory_gib, disk_gb: self.disk_gb, ..tier.clone() }
+    }
+
     pub fn amount(&self) -> String {
         amount(&self.currency, self.low, self.high)
     }

@@ -2,8 +2,9 @@
 //! in the files of `--write`, and worked out by `explain`.
 
 use super::Plan;
+use super::cost::{Cost, amount};
 use super::document::{Document, Section};
-use super::offers::shortlist;
+use super::offers::{priced, shortlist};
 use super::rule::Rule;
 use super::settings::PER_SITE;
 use super::topology::is_too_large;
@@ -140,22 +141,22 @@ fn topology_section(plan: &Plan) -> Section {
         [
             format!("{}{}", if option.chosen { "* " } else { "" }, option.name),
             format!("{} ({})", count(option.capacity_users), option.limited_by),
-            cost.map_or_else(|| "-".to_owned(), super::cost::Cost::amount),
+            cost.map_or_else(|| "-".to_owned(), Cost::amount),
             option.survives.to_owned(),
         ]
     });
     let section = Section::new("Other numbers of such nodes (* = this plan)")
         .table(["nodes", "users (limit)", "a month", "survives"], rows.collect());
-    let priced = provider.map_or_else(String::new, |provider| format!("Prices are those of {provider}. "));
-    section.paragraph(format!("{priced}When Postgres pays: `fastpaca advise explain postgres.when`."))
+    let whose = provider.map_or_else(String::new, |provider| format!("Prices are those of {provider}. "));
+    section.paragraph(format!("{whose}When Postgres pays: `fastpaca advise explain postgres.when`."))
 }
 
 fn growth_section(plan: &Plan) -> Section {
-    let section = Section::new(format!("Growth of {} a month", percent(plan.workload.growth_per_month)));
+    let on = priced(&plan.offers).map_or_else(String::new, |offer| format!(", on {}", offer.machine));
+    let section = Section::new(format!("Growth of {} a month{on}", percent(plan.workload.growth_per_month)));
     if plan.growth.is_empty() {
         let months = super::timeline::MONTHS;
-        return section
-            .paragraph(format!("No limit of the recommended node is crossed within {months} months."));
+        return section.paragraph(format!("No limit is crossed within {months} months."));
     }
     let rows = plan.growth.iter().map(|crossing| {
         [
@@ -180,7 +181,7 @@ fn postgres_section(plan: &Plan) -> Section {
             )
         },
     );
-    Section::new("Postgres").paragraph(format!(
+    let section = Section::new("Postgres").paragraph(format!(
         "{} vCPU, {} GiB, {} GB of disk; max_connections {} for {} × {} of the nodes, shared_buffers {}. {pooler} \
          Replicas for analytics: `fastpaca advise explain postgres.replicas`.",
         postgres.vcpu,
@@ -190,7 +191,13 @@ fn postgres_section(plan: &Plan) -> Section {
         plan.nodes,
         postgres.pool_per_node,
         setting_size(postgres.shared_buffers_bytes),
-    ))
+    ));
+    let costs = plan.chosen().into_iter().flat_map(|chosen| &chosen.costs);
+    let rows = costs.filter(|cost| cost.database_high > 0.0).map(|cost| {
+        let database = amount(&cost.currency, cost.database_low, cost.database_high);
+        [cost.provider.clone(), cost.of.clone(), database, cost.amount()]
+    });
+    section.table(["provider", "nodes and database", "database", "all"], rows.collect())
 }
 
 fn settings_section(plan: &Plan) -> Section {

@@ -9,6 +9,7 @@ use super::Plan;
 use super::document::{Document, Section};
 use super::facts::Facts;
 use super::formula::{FUNCTIONS, Worked, work_out};
+use super::found::found;
 use super::scaling;
 use super::units::{bytes, count, memory, number};
 
@@ -52,16 +53,16 @@ pub fn explain(rules: &[&Rule], id: Option<&str>, plan: &Plan) -> Option<Documen
         document.push(all.table(["rule", "answers"], rows));
         return Some(document);
     };
-    let found: Vec<&&Rule> = rules.iter().filter(|rule| rule.is_named(id)).collect();
+    let named: Vec<&&Rule> = rules.iter().filter(|rule| rule.is_named(id)).collect();
     let facts = Facts::of(plan);
-    let worked: Vec<Option<Worked>> = found.iter().map(|rule| rule.worked(&facts)).collect();
-    for (rule, worked) in found.iter().zip(&worked) {
-        document.push(section(rule, worked.as_ref()));
+    let worked: Vec<Option<Worked>> = named.iter().map(|rule| rule.worked(&facts)).collect();
+    for (rule, worked) in named.iter().zip(&worked) {
+        document.push(section(rule, worked.as_ref(), plan));
     }
     if worked.iter().any(Option::is_some) {
         document.push(legend(plan, worked.iter().flatten()));
     }
-    (!found.is_empty()).then_some(document)
+    (!named.is_empty()).then_some(document)
 }
 
 /// The same for programs: a list, of each rule what it says, and the figures it makes.
@@ -80,7 +81,7 @@ pub fn json(rules: &[&Rule], id: Option<&str>, plan: &Plan) -> Value {
     Value::Array(rules.collect())
 }
 
-fn section(rule: &Rule, worked: Option<&Worked>) -> Section {
+fn section(rule: &Rule, worked: Option<&Worked>, plan: &Plan) -> Section {
     let mut section = Section::new(format!("{}: {}", rule.id, rule.title));
     let mut items = Vec::new();
     if let Some(worked) = worked {
@@ -93,6 +94,7 @@ fn section(rule: &Rule, worked: Option<&Worked>) -> Section {
     } else {
         items.push(format!("Rule: {}", rule.formula));
         items.push(format!("Inputs: {}", rule.inputs));
+        items.extend(found(rule, plan).into_iter().map(|line| format!("Found: {line}")));
     }
     items.push(format!("Why: {}", rule.source));
     if !rule.departs.is_empty() {

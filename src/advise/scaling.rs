@@ -54,7 +54,7 @@ pub const THREE_NODES: Rule = Rule {
 
 pub const MORE_NODES: Rule = Rule {
     id: "scaling.more_nodes",
-    title: "from three nodes to five, or two more",
+    title: "more than three nodes",
     formula: "when a node would need more than 16 vCPU or 2,000 GB",
     inputs: "topology.nodes",
     source: "new nodes join and take over their share of groups and leaders by themselves, at most 8 groups at once",
@@ -103,7 +103,7 @@ pub const ALL: [Steps; 6] = [
             "Before the next, wait for exit code 0 of `fastpaca health`",
         ],
         kubernetes: &[
-            "All pods, one after the other: `kubectl set env statefulset/fastpaca FASTPACA_STREAM_MAX_CONNECTIONS=1024`",
+            "All pods, one after the other: `kubectl set env statefulset/fastpaca SETTING=VALUE`",
             "Wait: `kubectl rollout status statefulset/fastpaca`",
         ],
     },
@@ -120,8 +120,8 @@ pub const ALL: [Steps; 6] = [
             "The node sees it at once: `fastpaca advise check`",
         ],
         kubernetes: &[
-            "Each volume, of a StorageClass with allowVolumeExpansion: \
-             `kubectl patch pvc data-fastpaca-0 -p '{\"spec\":{\"resources\":{\"requests\":{\"storage\":\"160G\"}}}}'`",
+            "Each volume, of a StorageClass with allowVolumeExpansion, with a NEW_SIZE such as 160G: \
+             `kubectl patch pvc data-fastpaca-0 -p '{\"spec\":{\"resources\":{\"requests\":{\"storage\":\"NEW_SIZE\"}}}}'`",
             "For pods to come, put the same size into `kubernetes.yaml`, then `kubectl delete statefulset fastpaca --cascade=orphan` and `kubectl apply -f kubernetes.yaml`",
         ],
     },
@@ -139,7 +139,7 @@ pub const ALL: [Steps; 6] = [
             "Before the next, wait for exit code 0 of `fastpaca health`",
         ],
         kubernetes: &[
-            "With the sizes of the new plan: `kubectl set resources statefulset/fastpaca --requests=cpu=1,memory=2Gi --limits=cpu=4,memory=7680Mi`",
+            "With the sizes of the new plan: `kubectl set resources statefulset/fastpaca --requests=cpu=CORES,memory=SIZE --limits=cpu=CORES,memory=SIZE`",
             "Wait: `kubectl rollout status statefulset/fastpaca`",
         ],
     },
@@ -158,27 +158,30 @@ pub const ALL: [Steps; 6] = [
         rule: &MORE_NODES,
         compose: &NEW_MACHINE_COMPOSE,
         systemd: &NEW_MACHINE_SYSTEMD,
-        kubernetes: &["Start two more: `kubectl scale statefulset/fastpaca --replicas=5`", STATUS_KUBERNETES],
+        kubernetes: &[
+            "Start them, with ALL_NODES for the old and the new ones: `kubectl scale statefulset/fastpaca --replicas=ALL_NODES`",
+            STATUS_KUBERNETES,
+        ],
     },
     Steps {
         rule: &FEWER_NODES,
         compose: &[
-            "Have its replicas move: `docker compose exec fastpaca-1 fastpaca cluster drain fastpaca-4`",
+            "Have its replicas move: `docker compose exec fastpaca-1 fastpaca cluster drain fastpaca-N`",
             "Wait until it has 0 groups: `docker compose exec fastpaca-1 fastpaca cluster status`",
-            "Take it out: `docker compose exec fastpaca-1 fastpaca cluster remove fastpaca-4`",
+            "Take it out: `docker compose exec fastpaca-1 fastpaca cluster remove fastpaca-N`",
             "On its machine, with its data: `docker compose down -v`",
         ],
         systemd: &[
-            "Have its replicas move: `fastpaca cluster drain fastpaca-4`",
+            "Have its replicas move: `fastpaca cluster drain fastpaca-N`",
             "Wait until it has 0 groups: `fastpaca cluster status`",
-            "Take it out: `fastpaca cluster remove fastpaca-4`",
+            "Take it out: `fastpaca cluster remove fastpaca-N`",
             "On its machine: `systemctl disable --now fastpaca`",
         ],
         kubernetes: &[
-            "Have the replicas of the last pod move: `kubectl exec fastpaca-0 -- fastpaca cluster drain fastpaca-3`",
+            "Have the replicas of the last pod move, whose N is the number of pods less one: `kubectl exec fastpaca-0 -- fastpaca cluster drain fastpaca-N`",
             "Wait until it has 0 groups: `kubectl exec fastpaca-0 -- fastpaca cluster status`",
-            "Take it out: `kubectl exec fastpaca-0 -- fastpaca cluster remove fastpaca-3`",
-            "Then its pod and its volume: `kubectl scale statefulset/fastpaca --replicas=3` and `kubectl delete pvc data-fastpaca-3`",
+            "Take it out: `kubectl exec fastpaca-0 -- fastpaca cluster remove fastpaca-N`",
+            "Then its pod and its volume: `kubectl scale statefulset/fastpaca --replicas=N` and `kubectl delete pvc data-fastpaca-N`",
         ],
     },
 ];

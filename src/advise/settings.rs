@@ -5,6 +5,7 @@
 
 use serde::Serialize;
 
+use super::disk::untrimmed_share;
 use super::load::{Load, nodes_left};
 use super::rule::Rule;
 use super::units::{MIB, doubling, setting_size};
@@ -185,11 +186,12 @@ pub fn settings(workload: &Workload, nodes: u64, limits: &NodeLimits, known: &Kn
         all.add("FASTPACA_POSTGRES_URL", own(), "the archive's database, or PgBouncer in front of it".into());
     }
     if let Some(keep) = workload.tail_keep {
-        all.add(
-            "FASTPACA_TAIL_KEEP",
-            keep.to_string(),
-            "--tail-keep: the disks are sized for what stays of each conversation".into(),
-        );
+        let why = if untrimmed_share(workload) < 1.0 {
+            "--tail-keep: the disks are sized for what stays of each conversation"
+        } else {
+            "--tail-keep: it saves nothing here, as conversations this short are never trimmed"
+        };
+        all.add("FASTPACA_TAIL_KEEP", keep.to_string(), why.into());
     }
     all.settings
 }

@@ -1,4 +1,4 @@
-//! Growth: which month crosses which limit of the recommended size, and what to do then. Users become more
+//! Growth: which month crosses which limit of the priced machine, and what to do then. Users become more
 //! every month; what they write stays on the disks.
 
 use serde::Serialize;
@@ -12,12 +12,14 @@ use super::rule::Rule;
 use super::scaling;
 use super::settings::NodeLimits;
 use super::tiers::{CPU_SHARE_MAX, Demand, MEMORY_SHARE_MAX, Tier};
-use super::topology::NODE_DISK_GB_MAX;
+use super::topology::{NODE_DISK_GB_MAX, NODES_MAX};
 use super::units::{bytes, percent};
 use super::workload::Workload;
 
 /// How far ahead is looked.
 pub const MONTHS: u32 = 36;
+/// For how long added nodes must be enough. It takes a month or two to add the next ones.
+const RESPITE_MONTHS: u32 = 3;
 /// Of a month.
 const DAYS: u64 = 30;
 
@@ -38,7 +40,7 @@ pub const TIMELINE: Rule = Rule {
     title: "when growth crosses a limit",
     formula: "users × (1 + growth_per_month)^month, and the load of that many; on the disk, which begins empty, 30 days of messages for every month, by the users at its \
               beginning, and what reclaiming leaves of them; a limit is crossed in the first month at whose end CPU (one node lost) is above 70 %, memory or disk \
-              above 80 % of the recommended tier, reclaiming has no room left, or streams are above 80 % of their setting",
+              above 80 % of the machine that is priced, reclaiming has no room left, or streams are above 80 % of their setting",
     inputs: "--growth-per-month, load.day, disk.reclaiming, disk.index, tier.recommended, settings.streams",
     source: "the levels `soon` of the thresholds: in that month `advise check` begins to say so. Nothing leaves a disk for its age",
     departs: "it takes a month or two to order, move and try: begin in the month before.",
@@ -59,7 +61,8 @@ pub fn timeline(
         let grown = after(workload, month);
         for (limit, value) in crossed(&grown, stored, figures, nodes, tier, limits) {
             if !crossings.iter().any(|crossing| crossing.limit == limit) {
-                let (steps, action) = action(limit, workload, tier, nodes);
+                let more = || more_nodes(limit, month, workload, figures, nodes, tier, limits);
+                let (steps, action) = action(limit, workload, tier, more);
                 crossings.push(Crossing { month, users: grown.users, limit, value, action, steps });
             }
         }
@@ -135,19 +138,47 @@ fn crossed(
     crossed
 }
 
+/// How many nodes stay within a limit for [`RESPITE_MONTHS`] after the month in which `nodes` cross it.
+fn more_nodes(
+    limit: &str,
+    month: u32,
+    workload: &Workload,
+    figures: &Figures,
+    nodes: u64,
+    tier: &Tier,
+    limits: &NodeLimits,
+) -> String {
+    let until = month + RESPITE_MONTHS;
+    let are_enough = |nodes: &u64| {
+        let mut stored = Stored::default();
+        (0..until).for_each(|month| stored.add_month(&after(workload, month), figures, *nodes));
+        let crossed = crossed(&after(workload, until), stored, figures, *nodes, tier, limits);
+        crossed.iter().all(|(other, _)| *other != limit)
+    };
+    // Up to three nodes, each has everything.
+    match (nodes.max(3) + 2..NODES_MAX).step_by(2).find(are_enough) {
+        Some(nodes) => format!("{nodes} nodes, enough for {RESPITE_MONTHS} more months"),
+        None => format!("a second cluster, since one has at most {NODES_MAX} nodes"),
+    }
+}
+
 /// The rule with the steps, and what to do in a word.
-fn action(limit: &str, workload: &Workload, tier: &Tier, nodes: u64) -> (&'static str, String) {
+fn action(
+    limit: &str,
+    workload: &Workload,
+    tier: &Tier,
+    more: impl Fn() -> String,
+) -> (&'static str, String) {
     let trimming = match workload.tail_keep {
         _ if !could_trim_more(workload) => "",
         None => ", or FASTPACA_TAIL_KEEP with an archive (--tail-keep)",
         Some(_) => ", or a smaller FASTPACA_TAIL_KEEP",
     };
-    let more = if nodes < 3 { "five nodes, which share it" } else { "two more nodes" };
     match limit {
         STREAMS => (scaling::SETTING.id, "FASTPACA_STREAM_MAX_CONNECTIONS twice as high".to_owned()),
-        DISK if tier.disk_gb * 2 > NODE_DISK_GB_MAX => (scaling::MORE_NODES.id, format!("{more}{trimming}")),
+        DISK if tier.disk_gb * 2 > NODE_DISK_GB_MAX => (scaling::MORE_NODES.id, more() + trimming),
         DISK => (scaling::DISK.id, format!("a disk twice as large{trimming}")),
-        _ if tier.vcpu >= 16 => (scaling::MORE_NODES.id, more.to_owned()),
+        _ if tier.vcpu >= 16 => (scaling::MORE_NODES.id, more()),
         _ => (scaling::MACHINE.id, "a machine twice as large".to_owned()),
     }
 }

@@ -13,6 +13,7 @@ use super::workload::{BadInput, Workload};
 
 /// A node that has run for less has not seen the quiet hours of a day.
 const WHOLE_DAY_SECONDS: f64 = SECONDS_PER_DAY;
+const HOUR_SECONDS: f64 = 3_600.0;
 /// Bytes of English for each token, as in the presets.
 const BYTES_PER_TOKEN: f64 = 5.0;
 /// Share by which the planned load may differ from today's, because users are whole numbers.
@@ -79,6 +80,21 @@ pub fn options_in(file: &str) -> Vec<String> {
 }
 
 impl Today {
+    /// A warning if the plan rests on less than an hour.
+    pub fn doubt(&self) -> Option<String> {
+        let up_seconds = self.up_seconds();
+        (self.history.is_none() && up_seconds < HOUR_SECONDS).then(|| {
+            format!(
+                "this plan rests on only {} of traffic, and a load test counts as users: ask again after a day",
+                span(up_seconds)
+            )
+        })
+    }
+
+    fn up_seconds(&self) -> f64 {
+        self.looks.iter().filter_map(|look| look.up_seconds().ok()).fold(1.0, f64::max)
+    }
+
     /// Options for a plan. `base` has what was said and the preset for the rest; `said` names the former.
     pub fn inputs(&self, base: &Workload, said: &[String]) -> Result<Vec<Input>, BadInput> {
         let is_said = |option: &str| said.iter().any(|name| name == option);
@@ -155,7 +171,7 @@ impl Today {
 
     /// Messages a second in the busy hours, on average and at most.
     fn rates(&self, base: &Workload) -> Result<Rates, BadInput> {
-        let busy_seconds = base.busy_hours_per_day * 3_600.0;
+        let busy_seconds = base.busy_hours_per_day * HOUR_SECONDS;
         if let Some(history) = self.history.filter(|history| history.messages_per_day > 0.0) {
             let mean = history.messages_per_day / busy_seconds;
             let from = format!("{} messages a day in Prometheus", number(history.messages_per_day));
@@ -169,8 +185,7 @@ impl Today {
             return Err(BadInput::Impossible { option: "node", why: why.to_owned() });
         }
         let now: f64 = self.looks.iter().filter_map(|look| look.rate(appended).ok()).sum();
-        let up_seconds =
-            self.looks.iter().filter_map(|look| look.up_seconds().ok()).fold(0.0, f64::max).max(1.0);
+        let up_seconds = self.up_seconds();
         let overall = messages / up_seconds;
         let (mean, from) = if up_seconds >= WHOLE_DAY_SECONDS {
             let per_day = overall * SECONDS_PER_DAY;

@@ -22,7 +22,7 @@ pub struct Topology {
     pub pgbouncer: bool,
     /// The recommended tier of the advised topology.
     pub node: Tier,
-    /// Users that it carries before a threshold of CPU, memory or disk is crossed.
+    /// Users that it carries on the priced machine before a threshold of CPU, memory or disk is crossed.
     pub capacity_users: u64,
     /// Which of them that is.
     pub limited_by: &'static str,
@@ -95,8 +95,14 @@ pub fn is_too_large(node: &Tier) -> bool {
     node.vcpu > NODE_VCPU_MAX || node.disk_gb > NODE_DISK_GB_MAX
 }
 
-/// Every option, the chosen one marked.
-pub fn options(workload: &Workload, figures: &Figures, catalogue: &Catalogue, chosen: u64) -> Vec<Topology> {
+/// Every option, the chosen one marked. Their capacities are those of the machine that is `bought`.
+pub fn options(
+    workload: &Workload,
+    figures: &Figures,
+    catalogue: &Catalogue,
+    chosen: u64,
+    bought: &Tier,
+) -> Vec<Topology> {
     let node = tiers(workload, figures, chosen).swap_remove(1);
     let more = if chosen > 3 { chosen } else { 5 };
     let mut wanted = vec![(1, false), (3, false), (3, true), (more, workload.postgres)];
@@ -105,7 +111,7 @@ pub fn options(workload: &Workload, figures: &Figures, catalogue: &Catalogue, ch
     }
     let option = |(nodes, archive)| Topology {
         chosen: (nodes, archive) == (chosen, workload.postgres),
-        ..option(workload, figures, catalogue, &node, (nodes, archive))
+        ..option(workload, figures, catalogue, (&node, bought), (nodes, archive))
     };
     wanted.into_iter().map(option).collect()
 }
@@ -114,15 +120,18 @@ fn option(
     workload: &Workload,
     figures: &Figures,
     catalogue: &Catalogue,
-    node: &Tier,
+    (node, bought): (&Tier, &Tier),
     (nodes, archive): (u64, bool),
 ) -> Topology {
     let postgres = archive.then(|| Postgres::of(&Load::of(workload), nodes));
     let pgbouncer = postgres.as_ref().is_some_and(|postgres| postgres.pgbouncer.is_some());
     let need = Need { vcpu: node.vcpu, memory_gib: node.memory_gib, disk_gb: node.disk_gb };
     let database = postgres.as_ref().map(Postgres::need);
-    let machine =
-        Machine { vcpu: node.vcpu as f64, memory_bytes: node.memory_bytes(), disk_bytes: node.disk_bytes() };
+    let machine = Machine {
+        vcpu: bought.vcpu as f64,
+        memory_bytes: bought.memory_bytes(),
+        disk_bytes: bought.disk_bytes(),
+    };
     let Capacity { users, limited_by } = machine.capacity(workload, figures, nodes);
     let base = if nodes == 1 { "one node".to_owned() } else { format!("{nodes} nodes") };
     Topology {

@@ -1,9 +1,8 @@
 //! Numbers and words for people: sizes, rates, times, money, each with its unit and no more digits than it
 //! deserves.
 
-pub const KIB: u64 = 1 << 10;
-pub const MIB: u64 = 1 << 20;
-pub const GIB: u64 = 1 << 30;
+pub use crate::config::{GIB, KIB, MIB};
+
 /// Disks and networks are sold in powers of ten.
 pub const GB: u64 = 1_000_000_000;
 

@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use super::{CLUSTER_SECRETS_MAX, EstimatorSpec, INDEXED_KEYS_MAX, LogFormat, RunAs, Secret, spelling};
 
-pub(super) const KIB: u64 = 1 << 10;
-pub(super) const MIB: u64 = 1 << 20;
-pub(super) const GIB: u64 = 1 << 30;
+pub const KIB: u64 = 1 << 10;
+pub const MIB: u64 = 1 << 20;
+pub const GIB: u64 = 1 << 30;
 pub(super) const TIB: u64 = 1 << 40;
 
 /// Largest first: a size is printed in the largest unit that divides it.

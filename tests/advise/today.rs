@@ -67,6 +67,8 @@ async fn a_real_node_tells_what_it_does() {
     let today = plan(&["--node", &url]);
     assert_eq!(today["workload"]["messages_per_conversation"], 20);
     assert_eq!(today["workload"]["windows_per_message"], 1.0);
+    let warned = advise_with(&["plan", "--interval", "1", "--node", &url], &[]).stderr;
+    assert!(String::from_utf8(warned).unwrap().contains("rests on only"));
 }
 
 /// A window ends where its budget does, however many messages its policy allows.

@@ -63,7 +63,7 @@ pub struct Unknown {
 pub fn judge(observed: &Observed) -> Verdict {
     let mut verdict =
         Verdict { level: None, findings: Vec::new(), headroom: Vec::new(), unknown: Vec::new() };
-    verdict.findings.extend(observed.down.iter().map(lost));
+    verdict.findings.extend(observed.down.iter().map(|down| lost(down, observed.down.len())));
     verdict.unknown.extend(observed.silent.iter().map(silent));
     // If no node answers, one line for each says so.
     let thresholds: &[Threshold] =
@@ -157,14 +157,15 @@ fn finding(threshold: &Threshold, figure: &Seen, value: f64, observed: &Observed
     }
 }
 
-/// A member that is lost, and how it comes back.
-fn lost(down: &Down) -> Finding {
+/// One of `all_down` members that are lost, and how it comes back.
+fn lost(down: &Down, all_down: usize) -> Finding {
     let since = down.seconds.map_or(String::new(), |seconds| format!(" for {seconds} s"));
     let named = down.name.as_ref().map_or(String::new(), |name| format!(" ({name})"));
-    let left = down.members.saturating_sub(1);
-    let others = match down.members {
-        0 | 1 => String::new(),
-        _ => format!("; the cluster's other {left} may lose no further one meanwhile"),
+    let (members, left) = (down.members, down.members.saturating_sub(all_down));
+    let others = match (members, all_down) {
+        (0 | 1, _) => String::new(),
+        (_, 1) => format!("; the cluster's other {left} may lose no further one meanwhile"),
+        _ => format!("; with {left} of {members} nodes left, groups without a majority take no writes"),
     };
     let service = down.name.as_deref().unwrap_or("NAME");
     Finding {
@@ -182,8 +183,11 @@ fn lost(down: &Down) -> Finding {
     }
 }
 
+/// No other node says that it is down, so the fault may be on the way there.
 fn silent(node: &Down) -> Unknown {
-    unknown(of(Signal::NodeDown), &node.address, &node.why)
+    let action = "If the address is right and clients do not reach it either, start it now: \
+                  `systemctl start fastpaca`, or `docker compose up -d`";
+    unknown(of(Signal::NodeDown), &node.address, &format!("{}. {action}", node.why))
 }
 
 #[cfg(test)]
@@ -328,11 +332,14 @@ mod tests {
         let first = &verdict.findings[0];
         assert_eq!((first.threshold, first.of.as_str()), ("node_down", "node-3"));
         assert!(first.what.contains("10.0.0.3:4000") && first.action.contains("docker compose up -d node-3"));
+        let two = judge(&Observed { down: vec![down.clone(); 2], ..all_fine() });
+        assert!(two.findings[0].what.contains("with 1 of 3 nodes left"), "{two:?}");
         // There is no other node to ask. So the fault may be on the way there.
         let unreached =
             Observed { silent: vec![Down { name: None, members: 1, ..down }], ..Observed::default() };
         let verdict = judge(&unreached);
         assert_eq!((verdict.level, verdict.unknown.len()), (None, 1));
+        assert!(verdict.unknown[0].why.contains("start it now"), "{verdict:?}");
     }
 
     #[test]

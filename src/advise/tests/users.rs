@@ -4,7 +4,7 @@
 use super::properties::plan;
 use crate::advise::document::{Block, COLUMNS};
 use crate::advise::workload::{Nodes, PRESETS, Workload};
-use crate::advise::{Plan, RULES, report};
+use crate::advise::{Plan, RULES, offers, report, rule};
 
 fn preset(name: &str) -> Workload {
     Workload::preset(name).unwrap()
@@ -153,4 +153,20 @@ fn no_foreign_guide_is_named() {
             }
         }
     }
+}
+
+/// Growth and capacity are those of the machine that one pays for, and added nodes mend what they are for.
+#[test]
+fn growth_is_that_of_the_priced_machine() {
+    let plan = plan(preset("large")).unwrap();
+    let priced = offers::priced(&plan.offers).unwrap();
+    assert!(priced.vcpu > plan.recommended().vcpu, "{priced:?}");
+    assert_eq!(plan.chosen().unwrap().capacity_users, priced.capacity_users);
+    // Five nodes would each have three fifths of 2.57 TB in that month already.
+    let first = &plan.growth[0];
+    assert_eq!((first.limit, first.value.as_str()), ("disk", "2.57 TB of 1.3 TB, reclaiming"));
+    let nodes: u64 = first.action.split(' ').next().unwrap().parse().unwrap();
+    assert!(2.57 * 3.0 / (nodes as f64) < 1.3, "{first:?}");
+    let explained = rule::explain(RULES, Some("growth"), &plan).unwrap();
+    assert!(explained.text(false).contains("Found: month 2, 55,125 users: disk at 2.57 TB"));
 }

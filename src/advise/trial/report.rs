@@ -3,7 +3,7 @@
 use super::{Reached, Requests, Trial};
 use crate::advise::check;
 use crate::advise::document::{Document, Section};
-use crate::advise::thresholds::{Signal, of};
+use crate::advise::thresholds::{Level, Signal, of};
 use crate::advise::units::{number, percent};
 
 /// A load test that takes more of a core than this may itself be what is slow.
@@ -12,7 +12,8 @@ const OWN_CORES_MAX: f64 = 0.8;
 pub fn report(trial: &Trial) -> Document {
     let share = percent(trial.share);
     let title = if trial.holds {
-        format!("It holds: {share} of the planned peak")
+        let but = if trial.verdict.level == Some(Level::Now) { ", but act now" } else { "" };
+        format!("It holds: {share} of the planned peak{but}")
     } else {
         format!("It does not hold {share} of the planned peak")
     };

@@ -52,7 +52,9 @@ impl TodayArgs {
         let base = said.workload()?;
         let mut names: Vec<String> = said.options.iter().map(|(name, _)| (*name).to_owned()).collect();
         names.extend(said.file.iter().flat_map(|(_, text)| options_in(text)));
-        let inputs = self.look(&settings()?, &base)?.inputs(&base, &names)?;
+        let today = self.look(&settings()?, &base)?;
+        let inputs = today.inputs(&base, &names)?;
+        today.doubt().inspect(|doubt| remark(doubt));
         let read = inputs.iter().map(|input| (input.option, input.value.clone()));
         said.options = read.chain(said.options).collect();
         Ok((said, inputs))

@@ -1,0 +1,37 @@
+//! What a plan has found for the rules that have no formula, because their figures come from trying.
+
+use super::capacity::CAPACITY;
+use super::tiers::tiers;
+use super::timeline::TIMELINE;
+use super::topology::NODES;
+use super::units::count;
+use super::{Plan, Rule};
+
+/// A line for each figure that the rule has given this plan.
+pub(super) fn found(rule: &Rule, plan: &Plan) -> Vec<String> {
+    if *rule == NODES {
+        // Two less than the plan has, to show why these do not do.
+        let fewer = plan.nodes.checked_sub(2);
+        fewer.into_iter().chain([plan.nodes]).map(|nodes| size_of_each(plan, nodes)).collect()
+    } else if *rule == CAPACITY {
+        let line = |option: &super::Topology| {
+            let (users, limit) = (count(option.capacity_users), option.limited_by);
+            format!("{}: {users} users; with more, the {limit} is beyond its threshold", option.name)
+        };
+        plan.topologies.iter().map(line).collect()
+    } else if *rule == TIMELINE {
+        let line = |at: &super::Crossing| {
+            format!("month {}, {} users: {} at {}", at.month, count(at.users), at.limit, at.value)
+        };
+        plan.growth.iter().map(line).collect()
+    } else {
+        Vec::new()
+    }
+}
+
+fn size_of_each(plan: &Plan, nodes: u64) -> String {
+    let tier = tiers(&plan.workload, &plan.figures, nodes).swap_remove(1);
+    let (users, disk_gb) = (count(plan.workload.users), count(tier.disk_gb));
+    let each = if nodes == 1 { "one node needs".to_owned() } else { format!("each of {nodes} nodes needs") };
+    format!("for {users} users, {each} {} vCPU and {disk_gb} GB", tier.vcpu)
+}
