@@ -5,7 +5,7 @@ use crate::api::dialect::Dialect;
 use crate::shards::StreamedVersion;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Change {
+pub(super) struct FramedChange {
     pub version: u64,
     pub kind: Kind,
 }
@@ -19,14 +19,15 @@ pub(super) enum Kind {
     Tombstoned,
 }
 
-impl Change {
-    pub(super) fn new(change: StreamedVersion, dialect: Dialect, include_events: bool) -> Change {
-        let content = |frame: Frame| Change { version: frame.version, kind: Kind::Content(Some(frame)) };
+impl FramedChange {
+    pub(super) fn new(change: StreamedVersion, dialect: Dialect, include_events: bool) -> FramedChange {
+        let content =
+            |frame: Frame| FramedChange { version: frame.version, kind: Kind::Content(Some(frame)) };
         match change {
             StreamedVersion::Event { version, event } if include_events => {
                 content(Frame::event(dialect, version, &event))
             }
-            StreamedVersion::Event { version, .. } => Change { version, kind: Kind::Content(None) },
+            StreamedVersion::Event { version, .. } => FramedChange { version, kind: Kind::Content(None) },
             StreamedVersion::Compaction { version, from_seq, to_seq } => {
                 content(Frame::compaction(version, from_seq, to_seq))
             }
@@ -34,8 +35,8 @@ impl Change {
                 content(Frame::rewind(version, from_seq, to_seq))
             }
             StreamedVersion::EventErased { version, seq } => content(Frame::erased_event(version, seq)),
-            StreamedVersion::Settings { version } => Change { version, kind: Kind::Settings },
-            StreamedVersion::Tombstoned { version } => Change { version, kind: Kind::Tombstoned },
+            StreamedVersion::Settings { version } => FramedChange { version, kind: Kind::Settings },
+            StreamedVersion::Tombstoned { version } => FramedChange { version, kind: Kind::Tombstoned },
         }
     }
 }

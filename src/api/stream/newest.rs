@@ -13,7 +13,7 @@ use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
 
-use super::change::Change;
+use super::change::FramedChange;
 use super::frame::Frame;
 use crate::api::dialect::Dialect;
 use crate::conversation::ConversationId;
@@ -68,13 +68,13 @@ struct Page {
     after: u64,
     /// The version of the last change. 0 if there is none.
     version: u64,
-    changes: Vec<Change>,
+    changes: Vec<FramedChange>,
 }
 
 impl Newest {
     /// Adds the changes after `position` up to `version` to a stream's own page, if all of them are here.
     /// Returns whether they are.
-    pub(super) fn copy_changes(&self, position: u64, version: u64, to: &mut VecDeque<Change>) -> bool {
+    pub(super) fn copy_changes(&self, position: u64, version: u64, to: &mut VecDeque<FramedChange>) -> bool {
         let page = self.page.lock();
         let has_all = page.after <= position && page.version == version;
         if has_all {
@@ -84,7 +84,7 @@ impl Newest {
     }
 
     /// Replaces the changes by those after `after`.
-    pub(super) fn set_changes(&self, after: u64, changes: &[Change]) {
+    pub(super) fn set_changes(&self, after: u64, changes: &[FramedChange]) {
         let version = changes.last().map_or(0, |change| change.version);
         let page = Page { after, version, changes: changes.into() };
         // The old page is dropped after the lock is released.
@@ -116,8 +116,8 @@ mod tests {
         (ConversationId::parse(id).unwrap(), Dialect::Conversations, true)
     }
 
-    fn change(version: u64) -> Change {
-        Change { version, kind: Kind::Content(Some(Frame::erased_event(version, 1))) }
+    fn change(version: u64) -> FramedChange {
+        FramedChange { version, kind: Kind::Content(Some(Frame::erased_event(version, 1))) }
     }
 
     #[test]

@@ -18,7 +18,7 @@ use std::time::Duration;
 use prometheus::IntCounter;
 use tokio::time::{Instant, Sleep, sleep_until};
 
-use super::change::{Change, Kind};
+use super::change::{FramedChange, Kind};
 use super::frame::Frame;
 use super::newest::Newest;
 use crate::api::dialect::Dialect;
@@ -52,7 +52,7 @@ pub(super) struct Source {
     /// Shared with other streams.
     newest: Arc<Newest>,
     /// Changes after `position` that were read and not yet turned into frames.
-    page: VecDeque<Change>,
+    page: VecDeque<FramedChange>,
     /// Nothing followed the page when it was read.
     is_last_page: bool,
     /// Frames that were not yet taken.
@@ -211,8 +211,8 @@ impl Source {
         let Some(ChangePage { changes, version: current, status, .. }) = self.of_this_life(page) else {
             return Ok(());
         };
-        let encode = |change| Change::new(change, self.dialect, self.include_events);
-        let changes: Vec<Change> = changes.into_iter().map(encode).collect();
+        let encode = |change| FramedChange::new(change, self.dialect, self.include_events);
+        let changes: Vec<FramedChange> = changes.into_iter().map(encode).collect();
         let Some(last) = changes.last() else {
             self.on_no_changes(current, status);
             return Ok(());

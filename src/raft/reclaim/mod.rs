@@ -20,12 +20,8 @@
 
 mod plan;
 #[cfg(test)]
-mod sim_tests;
-#[cfg(test)]
 mod tests;
 mod wipe;
-#[cfg(test)]
-mod wipe_tests;
 
 use std::io;
 use std::sync::Arc;

@@ -20,8 +20,6 @@ mod checkpoint;
 mod digest;
 mod due;
 mod erase;
-#[cfg(test)]
-mod erase_tests;
 mod lists;
 mod overdue;
 mod read;

@@ -3,8 +3,8 @@
 pub(super) mod block;
 mod erasures;
 pub(super) mod export;
-#[cfg(test)]
-mod fork_tests;
 mod image;
 mod install;
 pub(super) mod survey;
+#[cfg(test)]
+mod tests;

@@ -1,5 +1,7 @@
 //! When a group caches new messages, what it counts as memory, and when it refuses to be read.
 
+mod erase;
+
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;

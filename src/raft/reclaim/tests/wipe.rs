@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 
-use super::ReclaimError;
-use super::tests::{churn, damage, settle};
-use super::wipe::retry_pause;
+use super::super::ReclaimError;
+use super::super::wipe::retry_pause;
+use super::{churn, damage, settle};
 use crate::clock::now_ms;
 use crate::conversation::{Action, Command, Reply};
 use crate::journal::segment_file;

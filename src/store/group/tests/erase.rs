@@ -7,7 +7,7 @@ use std::thread;
 
 use proptest::prelude::*;
 
-use super::*;
+use super::super::*;
 use crate::conversation::{
     Action, ArchiveMark, ArchiveMarks, Command, Conversation, EVENT_RUN, ErasuresDone, EventId,
     FrameLocation, History, Idempotency, NewMessage, Put, Refusal, Reply, RoleKind, StreamKind, Write,

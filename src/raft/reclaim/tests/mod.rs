@@ -1,5 +1,8 @@
 //! Reclaiming on real files: what is removed, what stays, and which readers it waits for.
 
+mod sim;
+mod wipe;
+
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::sync::Arc;

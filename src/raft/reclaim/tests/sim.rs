@@ -9,8 +9,8 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::ReclaimError;
-use super::tests::settle;
+use super::super::ReclaimError;
+use super::settle;
 use crate::conversation::{Action, Command, Reply};
 use crate::journal::sim::{Rng, SimDisk, Survival};
 use crate::journal::{Disk, Options};
