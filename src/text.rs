@@ -24,14 +24,20 @@ pub(crate) enum Encoding {
 impl Encoding {
     /// Detects the encoding from the first four bytes, or fewer if the text is shorter.
     pub(crate) fn of(start: &[u8]) -> Encoding {
-        // Only UTF-16 has zero bytes between ASCII letters.
-        let letter = |byte: u8| byte.is_ascii_graphic() || byte.is_ascii_whitespace();
+        // In UTF-16, the high byte is 0 for ASCII, and up to 6 for Greek, Cyrillic, Hebrew and Arabic. Text
+        // in UTF-8 has no such control characters.
+        let letter = |high: u8, low: u8| match high {
+            0 => low.is_ascii_graphic() || low.is_ascii_whitespace() || low >= 0xa0,
+            _ => high <= 6,
+        };
         match *start {
             [0xef, 0xbb, 0xbf, ..] => Encoding::Utf8 { mark: 3 },
             [0xff, 0xfe, ..] => Encoding::Utf16 { mark: 2, big_endian: false },
             [0xfe, 0xff, ..] => Encoding::Utf16 { mark: 2, big_endian: true },
-            [a, 0, b, 0, ..] if letter(a) && letter(b) => Encoding::Utf16 { mark: 0, big_endian: false },
-            [0, a, 0, b, ..] if letter(a) && letter(b) => Encoding::Utf16 { mark: 0, big_endian: true },
+            [a, b, c, d, ..] if letter(b, a) && letter(d, c) => {
+                Encoding::Utf16 { mark: 0, big_endian: false }
+            }
+            [a, b, c, d, ..] if letter(a, b) && letter(c, d) => Encoding::Utf16 { mark: 0, big_endian: true },
             _ => Encoding::Utf8 { mark: 0 },
         }
     }
@@ -86,6 +92,11 @@ mod tests {
             utf16(TEXT, u16::to_be_bytes),
         ] {
             assert_eq!(decode(bytes).as_deref(), Ok(TEXT));
+        }
+        for text in ["Привет мир\r\n", "Über", "שלום"] {
+            for unit in [u16::to_le_bytes, u16::to_be_bytes] {
+                assert_eq!(decode(utf16(text, unit)).as_deref(), Ok(text));
+            }
         }
         for short in ["", "a", "\u{feff}"] {
             assert_eq!(decode(short.into()).unwrap(), short.trim_start_matches('\u{feff}'));

@@ -12,6 +12,8 @@ use tempfile::SpooledTempFile;
 
 use crate::text::{self, Encoding, NotText};
 
+const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
+
 /// Most bytes of a copied input that are kept in memory.
 const MEMORY_BYTES_MAX: usize = 8 << 20;
 /// Number of bytes that are read to recognise the kind of a file.
@@ -83,6 +85,10 @@ impl Input {
                 return Ok(None);
             }
             self.at = InputPosition { offset: self.at.offset + read as u64, lines: number };
+            // Files that were joined each bring their byte-order mark.
+            if line.starts_with(BYTE_ORDER_MARK) {
+                line.drain(..BYTE_ORDER_MARK.len());
+            }
             let text = String::from_utf8(line).map_err(|_| NotText::Utf8 { line: number }.to_string())?;
             if !text.trim().is_empty() {
                 return Ok(Some(Line { number, text }));

@@ -105,6 +105,9 @@ impl Field<'_> {
                 **secrets = parse_variable_of_secrets(raw)?;
                 Ok(())
             }
+            Field::Hosts(_) | Field::WebOrigins(_) | Field::MetadataKeys(_) => {
+                self.parse(&spelling::meant_list(raw))
+            }
             _ => self.parse(spelling::meant(raw)),
         }
     }
@@ -120,7 +123,9 @@ impl Field<'_> {
             Field::Host(_) => format!("HOST:PORT, {HOSTS}"),
             Field::Hosts(_) => format!("comma-separated HOST:PORT, {HOSTS}"),
             Field::WebOrigins(_) => "comma-separated SCHEME://HOST or SCHEME://HOST:PORT, or *".to_owned(),
-            Field::MetadataKeys(_) => format!("1 to {INDEXED_KEYS_MAX} different keys, comma-separated"),
+            Field::MetadataKeys(_) => format!(
+                "1 to {INDEXED_KEYS_MAX} different keys, comma-separated, without brackets or a comment"
+            ),
             Field::Address(_) => "an IP address and port, such as 0.0.0.0:4000 or [::]:4000".to_owned(),
             Field::Estimator(_) => EstimatorSpec::accepted(),
             Field::Secrets(_) => "comma-separated keys of 1 to 256 visible ASCII characters".to_owned(),
@@ -229,7 +234,9 @@ fn parse_web_origin(raw: &str) -> Result<String, Rejected> {
 
 fn parse_metadata_keys(raw: &str) -> Result<Vec<String>, Rejected> {
     let keys: Vec<String> = raw.split(',').map(|key| key.trim().to_owned()).collect();
-    let different: BTreeSet<&String> = keys.iter().filter(|key| !key.is_empty()).collect();
+    // What is left of JSON or of a comment would be indexed in place of the key.
+    let is_plain = |key: &&String| !key.is_empty() && !key.contains('"') && !key.contains(" #");
+    let different: BTreeSet<&String> = keys.iter().filter(is_plain).collect();
     if different.len() == keys.len() && keys.len() <= INDEXED_KEYS_MAX { Ok(keys) } else { Err(Rejected) }
 }
 
@@ -293,8 +300,7 @@ fn parse_secrets(raw: &str) -> Result<Vec<Secret>, Rejected> {
 /// with their quotes. Version 0.1.0 kept the quotes as part of the keys, so clients may send them, and nodes
 /// of that version use them to authenticate.
 fn parse_variable_of_secrets(raw: &str) -> Result<Vec<Secret>, Rejected> {
-    let meant: Vec<&str> = spelling::meant(raw).split(',').map(spelling::meant).collect();
-    let mut secrets = parse_secrets(&meant.join(","))?;
+    let mut secrets = parse_secrets(&spelling::meant_list(raw))?;
     let room = CLUSTER_SECRETS_MAX.saturating_sub(secrets.len());
     let quoted: Vec<Secret> = parse_secrets(raw).unwrap_or_default();
     let quoted = quoted.into_iter().filter(|secret| !secrets.contains(secret)).take(room).collect::<Vec<_>>();

@@ -22,8 +22,17 @@ const TIMES: [(&str, u64); 7] = [
 /// Windows end in `\r`.
 pub(super) fn meant(raw: &str) -> &str {
     let text = raw.trim();
-    let inner = ['"', '\''].iter().find_map(|quote| text.strip_prefix(*quote)?.strip_suffix(*quote));
-    inner.map_or(text, str::trim)
+    let inner = |quote: char| {
+        let inner = text.strip_prefix(quote)?.strip_suffix(quote)?;
+        // In `"a","b"` the quotes are those of the items.
+        (!inner.contains(quote) || !inner.contains(',')).then_some(inner)
+    };
+    inner('"').or_else(|| inner('\'')).map_or(text, str::trim)
+}
+
+/// A list with commas, without quotes around it or around its items.
+pub(super) fn meant_list(raw: &str) -> String {
+    meant(raw).split(',').map(meant).collect::<Vec<_>>().join(",")
 }
 
 /// Whether a path contains something that a shell would have replaced or removed.

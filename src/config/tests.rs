@@ -141,7 +141,10 @@ fn an_error_names_the_setting_the_value_and_what_is_accepted() {
 
     for keys in ["", "user,", "user,user", "a,b,c,d,e,f,g,h,i"] {
         let text = message(None, [("FASTPACA_INDEXED_METADATA", keys)]);
-        assert!(text.ends_with("expected 1 to 8 different keys, comma-separated"), "{text}");
+        assert!(
+            text.ends_with("expected 1 to 8 different keys, comma-separated, without brackets or a comment"),
+            "{text}"
+        );
     }
     let settings = load(None, [("FASTPACA_INDEXED_METADATA", "user, tenant id")]).expect("loads");
     assert_eq!(settings.config().indexed_metadata, ["user", "tenant id"]);
@@ -285,6 +288,15 @@ fn quotes_and_blanks_around_a_variable_are_removed() {
     }
 }
 
+#[test]
+fn items_of_a_list_may_have_quotes() {
+    let settings = load(None, [("FASTPACA_INDEXED_METADATA", r#""user", "org""#)]).expect("loads");
+    assert_eq!(settings.config().indexed_metadata, ["user", "org"]);
+    for wrong in [r#"["user","org"]"#, "user # the owner"] {
+        message(None, [("FASTPACA_INDEXED_METADATA", wrong)]);
+    }
+}
+
 /// Version 0.1.0 kept the quotes as part of the key, so clients may send them, and nodes of that version use
 /// them to authenticate.
 #[test]
@@ -297,6 +309,7 @@ fn keys_are_accepted_without_their_quotes_and_with_them() {
     assert_eq!(keys("\"abc\""), ["abc", "\"abc\""]);
     assert_eq!(keys("\"a,b\""), ["a", "b", "\"a", "b\""]);
     assert_eq!(keys("\"a\", 'b'"), ["a", "b", "\"a\"", "'b'"]);
+    assert_eq!(keys(r#""a","b""#), ["a", "b", "\"a\"", "\"b\""]);
     message(None, [("FASTPACA_API_KEY", "\"\"")]);
     let most = format!("\"{}\"", vec!["a"; CLUSTER_SECRETS_MAX].join(","));
     load(None, [("FASTPACA_CLUSTER_SECRET", &most)])
