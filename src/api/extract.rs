@@ -40,6 +40,9 @@ pub(crate) struct JsonBody(pub Received);
 /// A JSON body that may carry a batch.
 pub(crate) struct BatchBody(pub Received);
 
+/// `if_version` in the body of a `DELETE`. Most have no body, and any other one is ignored.
+pub(crate) struct VersionInBody(pub Option<u64>);
+
 /// An encoded piece of a conversation that is being restored. Any media type is accepted.
 pub(crate) struct PieceBody(pub Received);
 
@@ -138,6 +141,17 @@ impl FromRequest<Scope> for BatchBody {
         let (head, body) = request.into_parts();
         let app = &scope.app;
         app.bodies.receive(&head.headers, body, app.limits.batch_bytes).await.map(BatchBody)
+    }
+}
+
+impl FromRequest<Scope> for VersionInBody {
+    type Rejection = ApiError;
+
+    async fn from_request(request: Request, scope: &Scope) -> Result<VersionInBody, ApiError> {
+        let (head, body) = request.into_parts();
+        let app = &scope.app;
+        let body = app.bodies.receive_any(&head.headers, body, app.limits.body_bytes).await?;
+        super::wire::request::if_version(&body.bytes).map(VersionInBody)
     }
 }
 

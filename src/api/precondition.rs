@@ -8,8 +8,6 @@
 //! under the same idempotency key still gets its first answer, although the first attempt has changed the
 //! version.
 
-use std::convert::Infallible;
-
 use axum::extract::FromRequestParts;
 use http::header;
 use http::request::Parts as Head;
@@ -18,38 +16,42 @@ use super::error::ApiError;
 use super::mixed_cluster;
 use super::scope::Scope;
 use super::wire::etag;
-use super::wire::query::{FromQuery, Query};
+use super::wire::query::Query;
 use super::wire::request::ForkOf;
 use crate::conversation::{Action, ConversationId, Guard, Refusal, Reply, Revision, Revisions};
 use crate::shards::ReadOptions;
 
-/// The conditions in the headers of a write.
+/// The conditions in the headers and the query of a write.
 pub(crate) struct Preconditions {
     if_match: Option<Revisions>,
     if_none_match: Option<Revisions>,
+    in_query: Option<u64>,
 }
 
-/// `?if_version=`, for writes whose bodies have no room for it.
-pub(crate) struct IfVersion(pub Option<u64>);
-
 impl<S: Send + Sync> FromRequestParts<S> for Preconditions {
-    type Rejection = Infallible;
+    type Rejection = ApiError;
 
-    async fn from_request_parts(head: &mut Head, _: &S) -> Result<Preconditions, Infallible> {
+    async fn from_request_parts(head: &mut Head, _: &S) -> Result<Preconditions, ApiError> {
         Ok(Preconditions {
             if_match: etag::revisions(&head.headers, header::IF_MATCH),
             if_none_match: etag::revisions(&head.headers, header::IF_NONE_MATCH),
+            in_query: Query::new(head.uri.query()).number("if_version", 0..=u64::MAX)?,
         })
     }
 }
 
-impl FromQuery for IfVersion {
-    fn from_query(query: &Query<'_>) -> Result<IfVersion, ApiError> {
-        query.number("if_version", 0..=u64::MAX).map(IfVersion)
-    }
-}
-
 impl Preconditions {
+    /// `if_version` of the body or the query. Every write takes it in both places, since a condition that is
+    /// ignored lets through what the client wanted to prevent.
+    pub(crate) fn if_version(&self, in_body: Option<u64>) -> Result<Option<u64>, ApiError> {
+        match (in_body, self.in_query) {
+            (Some(in_body), Some(in_query)) if in_body != in_query => {
+                Err(ApiError::InvalidRequest("if_version differs between the body and the query".into()))
+            }
+            _ => Ok(in_body.or(self.in_query)),
+        }
+    }
+
     /// What must hold for the conversation when the write is applied.
     fn guard(self, if_version: Option<u64>) -> Guard {
         Guard { version: if_version, one_of: self.if_match, none_of: self.if_none_match }

@@ -406,3 +406,32 @@ async fn ids(client: &Client, query: &str) -> Vec<String> {
         }
     }
 }
+
+#[tokio::test]
+async fn every_write_takes_if_version_in_the_body_and_in_the_query() {
+    let client = Client::shared(CONVERSATIONS);
+    let id = fresh("guarded");
+    client.create(&id).await;
+    client.say(&id, "a", 1).await;
+    let event = json!({"role": "user", "content": "b"});
+    for (method, path, mut body) in [
+        (Method::PUT, "?", json!({"token_budget": 5})),
+        (Method::PATCH, "/metadata?", json!({"metadata": {"a": 1}})),
+        (Method::POST, "/events?", json!({"event": event})),
+        (Method::POST, "/compact?", json!({"replacement": [event]})),
+        (Method::POST, "/rewind?", json!({"to_seq": 0})),
+        (Method::DELETE, "/events/1?", json!({})),
+        (Method::DELETE, "?", json!({})),
+        (Method::DELETE, "?erase=true&", json!({})),
+    ] {
+        let (path, guarded) = (format!("{id}{path}"), format!("{id}{path}if_version=7"));
+        client.send(method.clone(), &guarded, body.clone()).await.expect(409);
+        for (version, path, status) in
+            [(json!(7), &path, 409), (json!("7"), &path, 400), (json!(1), &guarded, 400)]
+        {
+            body["if_version"] = version;
+            client.send(method.clone(), path, body.clone()).await.expect(status);
+        }
+    }
+    assert_eq!(client.get(&id).await.expect(200).json["version"], 1);
+}

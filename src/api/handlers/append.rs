@@ -60,6 +60,7 @@ async fn apply(
     options: AppendOptions,
 ) -> Result<Appended, ApiError> {
     let AppendOptions { event_ids, idempotency, older_idempotency, if_version, extras, .. } = options;
+    let if_version = conditions.if_version(if_version)?;
     let has_ids = !event_ids.is_empty();
     if let Some(extras) = extras {
         let Extras { create, metadata, close } = *extras;

@@ -24,7 +24,7 @@ pub(crate) async fn compact(
     BatchBody(body): BatchBody,
 ) -> Result<Response, ApiError> {
     let expected = conditions.expected_version(&scope, &id).await?;
-    let (action, replaces_system) = parse(&scope, &body, expected).await?;
+    let (action, replaces_system) = parse(&scope, &body, conditions, expected).await?;
     match propose(&scope, &id, action, replaces_system).await? {
         Reply::Compacted { version } => {
             scope.app.metrics.compaction_requests_total.inc();
@@ -35,13 +35,18 @@ pub(crate) async fn compact(
 }
 
 /// Also returns whether the system message at the beginning of the log is to be replaced.
-async fn parse(scope: &Scope, body: &Received, expected: Option<u64>) -> Result<(Action, bool), ApiError> {
+async fn parse(
+    scope: &Scope,
+    body: &Received,
+    conditions: Preconditions,
+    expected: Option<u64>,
+) -> Result<(Action, bool), ApiError> {
     let one_bytes_max = scope.app.limits.body_bytes;
     let read = move |bytes: &[u8], counter: &Counter<'_>| {
         let Compact { range, replacement, if_version, replaces_system } =
             Compact::parse(bytes, one_bytes_max)?;
         let replacement = counter.count(replacement)?;
-        let if_version = precondition::agreed(if_version, expected)?;
+        let if_version = precondition::agreed(conditions.if_version(if_version)?, expected)?;
         Ok((Action::Compact { range, replacement, if_version }, replaces_system))
     };
     scope.app.body_parser.parse(body, read).await

@@ -5,9 +5,9 @@ use axum::response::{IntoResponse, Response};
 use http::StatusCode;
 
 use crate::api::error::ApiError;
-use crate::api::extract::{AcceptsJson, Id, JsonBody, Params};
+use crate::api::extract::{AcceptsJson, Id, JsonBody, Params, VersionInBody};
 use crate::api::mixed_cluster;
-use crate::api::precondition::{IfVersion, Preconditions};
+use crate::api::precondition::Preconditions;
 use crate::api::scope::Scope;
 use crate::api::wire::etag::ConditionalGet;
 use crate::api::wire::query::{FromQuery, Query};
@@ -27,6 +27,7 @@ pub(crate) async fn put(
     JsonBody(body): JsonBody,
 ) -> Result<Response, ApiError> {
     let request::Settings { put, fork_of, if_version } = request::Settings::parse(&body.bytes)?;
+    let if_version = conditions.if_version(if_version)?;
     if let Some(fork_of) = fork_of {
         // Boxed, since hardly any request is one.
         let forked = Box::pin(conditions.fork(&scope, &id, if_version, &fork_of)).await?;
@@ -40,12 +41,11 @@ pub(crate) async fn patch_metadata(
     State(scope): State<Scope>,
     Id(id): Id,
     _: AcceptsJson,
-    Params(IfVersion(if_version)): Params<IfVersion>,
     conditions: Preconditions,
     JsonBody(body): JsonBody,
 ) -> Result<Response, ApiError> {
     let (patch, in_body) = request::metadata_patch(&body.bytes)?;
-    let if_version = if_version.or(in_body);
+    let if_version = conditions.if_version(in_body)?;
     settled(&id, conditions.propose(&scope, &id, if_version, Action::PatchMetadata { patch }).await?)
 }
 
@@ -77,9 +77,11 @@ pub(crate) async fn get(
 pub(crate) async fn delete(
     State(scope): State<Scope>,
     Id(id): Id,
-    Params(Deletion { if_version, erase }): Params<Deletion>,
+    Params(Deletion { erase }): Params<Deletion>,
     conditions: Preconditions,
+    VersionInBody(in_body): VersionInBody,
 ) -> Result<Response, ApiError> {
+    let if_version = conditions.if_version(in_body)?;
     let action = if erase { Action::Erase } else { Action::Tombstone };
     match conditions.propose(&scope, &id, if_version, action).await? {
         Reply::Tombstoned { .. } => Ok(StatusCode::NO_CONTENT.into_response()),
@@ -90,15 +92,13 @@ pub(crate) async fn delete(
 
 /// The parameters of a deletion.
 pub(crate) struct Deletion {
-    if_version: Option<u64>,
     /// Nothing of the conversation remains, and its id is free again. Else reads go on.
     erase: bool,
 }
 
 impl FromQuery for Deletion {
     fn from_query(params: &Query<'_>) -> Result<Deletion, ApiError> {
-        let IfVersion(if_version) = IfVersion::from_query(params)?;
-        Ok(Deletion { if_version, erase: params.flag("erase", false)? })
+        Ok(Deletion { erase: params.flag("erase", false)? })
     }
 }
 

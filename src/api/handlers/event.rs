@@ -7,8 +7,8 @@ use axum::response::Response;
 
 use super::events::{mark, revision, unchanged};
 use crate::api::error::ApiError;
-use crate::api::extract::{AcceptsJson, EventName, Id, Params};
-use crate::api::precondition::{IfVersion, Preconditions};
+use crate::api::extract::{AcceptsJson, EventName, Id, Params, VersionInBody};
+use crate::api::precondition::Preconditions;
 use crate::api::scope::Scope;
 use crate::api::wire::answer;
 use crate::api::wire::etag::ConditionalGet;
@@ -40,9 +40,10 @@ pub(crate) async fn erase(
     name: EventName,
     Id(id): Id,
     _: AcceptsJson,
-    Params(IfVersion(if_version)): Params<IfVersion>,
     conditions: Preconditions,
+    VersionInBody(in_body): VersionInBody,
 ) -> Result<Response, ApiError> {
+    let if_version = conditions.if_version(in_body)?;
     let (event, version) = named(&scope, &id, name, ReadOptions::default()).await?;
     let StoredEvent { seq, body, .. } = event;
     let stand_in = std::str::from_utf8(&body).ok().and_then(stand_in);

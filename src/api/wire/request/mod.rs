@@ -338,7 +338,7 @@ pub(crate) fn metadata_patch(bytes: &[u8]) -> Result<(Bytes, Option<u64>), ApiEr
     struct Wrapped<'a> {
         #[serde(borrow)]
         metadata: &'a RawValue,
-        if_version: Option<u64>,
+        if_version: Option<&'a RawValue>,
     }
     let raw: &RawValue = serde_json::from_str(checked(bytes, 0)?.0).map_err(syntax)?;
     if !is_object(raw) {
@@ -347,7 +347,13 @@ pub(crate) fn metadata_patch(bytes: &[u8]) -> Result<(Bytes, Option<u64>), ApiEr
     let wrapped =
         serde_json::from_str::<Wrapped>(raw.get()).ok().filter(|wrapped| is_object(wrapped.metadata));
     let Wrapped { metadata, if_version } = wrapped.unwrap_or(Wrapped { metadata: raw, if_version: None });
-    Ok((bounded_metadata(metadata.get())?, if_version))
+    Ok((bounded_metadata(metadata.get())?, optional_number(if_version, "if_version")?))
+}
+
+/// `if_version` of a body that may be anything.
+pub(crate) fn if_version(bytes: &[u8]) -> Result<Option<u64>, ApiError> {
+    let given = serde_json::from_slice::<std::collections::BTreeMap<String, &RawValue>>(bytes).ok();
+    optional_number(given.and_then(|members| members.get("if_version").copied()), "if_version")
 }
 
 /// The messages of a batch or a replacement.
