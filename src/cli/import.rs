@@ -10,6 +10,7 @@ use clap::Args;
 use http::Method;
 use indicatif::ProgressBar;
 use serde::Deserialize;
+use serde::de::IgnoredAny;
 use serde_json::{json, value::RawValue};
 use tokio::time::sleep;
 
@@ -19,8 +20,9 @@ use super::client::{ATTEMPTS_APART, ATTEMPTS_MAX, Client, ClientError, NodeArgs,
 use super::events::{NDJSON, RANGE_PATIENCE};
 use super::export::FailedAt;
 use super::input::{Input, Line};
+use super::show::on_one_line;
 use super::taken_back::TakenBack;
-use super::{Failed, progress, recognise};
+use super::{Failed, progress, recognise, remark};
 use crate::config::Config;
 use crate::conversation::ConversationId;
 use crate::formats::date::date;
@@ -72,6 +74,9 @@ struct ConversationFields<'a> {
     expires_at: Option<&'a RawValue>,
     #[serde(default)]
     taken_back: Vec<TakenBack>,
+    /// Only read to refuse them.
+    #[serde(alias = "events")]
+    messages: Option<Vec<IgnoredAny>>,
 }
 
 impl<'a> ConversationFields<'a> {
@@ -79,7 +84,12 @@ impl<'a> ConversationFields<'a> {
         if !described.starts_with('{') {
             return Err("`conversation` must be an object".to_owned());
         }
-        serde_json::from_str(described).map_err(|error| error.to_string())
+        let fields: ConversationFields =
+            serde_json::from_str(described).map_err(|error| error.to_string())?;
+        match fields.messages {
+            Some(_) => Err("the messages must follow the line with `conversation`, a line each".to_owned()),
+            None => Ok(fields),
+        }
     }
 
     fn id(&self) -> Result<String, String> {
@@ -102,6 +112,19 @@ impl<'a> ConversationFields<'a> {
         let given = members.into_iter().filter_map(|(name, value)| Some(format!("\"{name}\":{}", value?)));
         let created_at = written(self.created_at).map(|at| format!(r#""created_at":{at}"#));
         format!("{{{}}}", given.chain(created_at).collect::<Vec<_>>().join(","))
+    }
+
+    /// Whether the server has this conversation, and something other than events has changed it since. An old
+    /// expiry must not end it then.
+    async fn is_outdated(&self, client: &Client, id: &str) -> Result<bool, ClientError> {
+        let Some(exported_at) = written(self.updated_at) else { return Ok(false) };
+        let path = path_of(id);
+        let Conversation { version, last_seq, updated_at, .. } =
+            match client.patiently(Method::GET, &path, Bytes::new()).await {
+                Err(ClientError::Refused { status: 404, .. }) => return Ok(false),
+                answer => parse(&answer?, &path)?,
+            };
+        Ok(version > last_seq && format!("{updated_at:?}") > exported_at)
     }
 
     /// When the conversation ends by itself, as a member of a request.
@@ -138,8 +161,12 @@ pub(super) async fn run(args: &ImportArgs, config: &Config) -> Result<String, Fa
         let described = Beginning::read(&line.text)
             .ok_or_else(|| "the input has changed while it was read".to_owned())?;
         let at = |error| format!("line {}: {error}", line.number);
-        let one = Begun::from(&client, described).await.map_err(at)?;
-        let done = one.import(&mut input, &bar).await?;
+        let so_far = |error| match conversations {
+            0 => error,
+            _ => format!("{error}. The {conversations} conversations before it are imported"),
+        };
+        let one = Begun::from(&client, described).await.map_err(at).map_err(so_far)?;
+        let done = one.import(&mut input, &bar).await.map_err(so_far)?;
         conversations += 1;
         sum.events += done.events;
         sum.known += done.known;
@@ -218,6 +245,7 @@ impl<'a> Begun<'a> {
         let settings = ConversationFields::read(described)?;
         let (id, is_deleted) = (settings.id()?, settings.is_deleted());
         let path = path_of(&id);
+        let is_newer_here = settings.is_outdated(client, &id).await.map_err(|error| error.about(&id))?;
         let answer = match client.patiently(Method::PUT, &path, settings.body().into()).await {
             // An earlier attempt has already deleted it at the end. If events are missing, appending them is
             // refused as well.
@@ -232,7 +260,13 @@ impl<'a> Begun<'a> {
         let keeps_dates = written(settings.created_at).is_none_or(|asked| format!("{created_at:?}") <= asked);
         let updated_at = written(settings.updated_at).filter(|_| keeps_dates && !is_deleted);
         let updated_at = updated_at.map(|at| format!(r#""updated_at":{at}"#));
-        let times = updated_at.into_iter().chain(settings.expiry()).collect();
+        let times = updated_at.into_iter().chain(settings.expiry()).filter(|_| !is_newer_here).collect();
+        if is_newer_here && settings.expiry().is_some() {
+            remark(&format!(
+                "{}: it was changed after the export, so it keeps its own expiry",
+                on_one_line(&id)
+            ));
+        }
         let life = Life { created_at, version };
         Ok(Begun { client, id, life, last_seq, taken_back: settings.taken_back, times, is_deleted })
     }
@@ -240,6 +274,12 @@ impl<'a> Begun<'a> {
     /// Appends the events that follow in the input, up to the next conversation.
     async fn import(&self, input: &mut Input, bar: &ProgressBar) -> Result<Appended, String> {
         let known = self.known(input).await?;
+        if known == 0 && self.last_seq > 0 && !self.taken_back.is_empty() {
+            let id = on_one_line(&self.id);
+            return Err(format!(
+                "{id}: it has other events, so the file's `taken_back` does not fit: change the id"
+            ));
+        }
         let mut run = Run::first(self.client, &self.id).only_in(self.life.clone());
         run.done = Appended { events: known, known };
         let mut batches = Batches::behind(known);
@@ -257,8 +297,11 @@ impl<'a> Begun<'a> {
             run.send(&rest).await?;
         }
         let version = self.take_back(known, self.life.version + run.done.events - known).await?;
-        // A conversation with events of its own has its own times.
-        if !self.times.is_empty() && known == self.last_seq {
+        if known < self.last_seq {
+            // It has events of its own, so its times and its end are its own too.
+            return Ok(run.done);
+        }
+        if !self.times.is_empty() {
             self.set_times(version).await?;
         }
         if self.is_deleted {
@@ -271,8 +314,8 @@ impl<'a> Begun<'a> {
         Ok(run.done)
     }
 
-    /// Takes back what the file names, unless an earlier import has. The conversation is at `version`, and its
-    /// log began with `known` events of the file. Returns its new version.
+    /// Takes back what the file names, unless an earlier import has. The conversation is at `version`, and
+    /// its log began with `known` events of the file. Returns its new version.
     async fn take_back(&self, known: u64, mut version: u64) -> Result<u64, String> {
         if self.taken_back.is_empty() {
             return Ok(version);
@@ -281,8 +324,7 @@ impl<'a> Begun<'a> {
             format!("{}. What was taken back may be in its window: import it again", error.about(&self.id))
         };
         let done = TakenBack::of(self.client, &self.id, version).await.map_err(failed)?;
-        let before = if known == 0 { self.last_seq } else { 0 };
-        for range in self.taken_back.iter().map(|range| range.behind(before)) {
+        for &range in &self.taken_back {
             if done.iter().any(|done| done.contains(range)) {
                 continue;
             }
@@ -364,11 +406,15 @@ fn dated(event: String) -> String {
 }
 
 /// Whether an event of the log equals this one. Members that the server adds are ignored, and so are dates:
-/// those of the log may come from an earlier import. If one of them was erased, only their roles are left to
-/// compare.
+/// those of the log may come from an earlier import. If one of them was erased, only their roles and first
+/// dates are left to compare.
 fn is_logged_as(event: &str, logged: &[u8]) -> bool {
     let Ok(logged) = std::str::from_utf8(logged) else { return false };
     let is_erased = [event, logged].iter().any(|line| member(line, "erased") == Some("true"));
+    let first_date = |line| ["created_at", "inserted_at"].iter().find_map(|name| date(member(line, name)?));
+    if is_erased && first_date(event).is_some_and(|at| Some(at) != first_date(logged)) {
+        return false;
+    }
     let (Ok(mut event), Ok(logged)) = (Message::read(event.trim_ascii(), None), Message::read(logged, None))
     else {
         return false;

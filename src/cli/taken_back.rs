@@ -38,14 +38,6 @@ impl TakenBack {
         self.from_seq <= other.from_seq && other.to_seq <= self.to_seq
     }
 
-    /// The same events in a log that has `before` others in front of them.
-    pub(super) fn behind(self, before: u64) -> TakenBack {
-        TakenBack {
-            from_seq: self.from_seq.saturating_add(before),
-            to_seq: self.to_seq.saturating_add(before),
-        }
-    }
-
     /// Takes the range back if the conversation is at this version.
     pub(super) async fn apply(self, client: &Client, id: &str, version: u64) -> Result<(), ClientError> {
         let TakenBack { from_seq, to_seq } = self;

@@ -71,7 +71,8 @@ impl Conversation {
         self.life.expiry.map(|expiry| expiry.due_ms)
     }
 
-    /// Sets when the conversation ends. `at_ms` is the time of its last write. Returns whether anything changed.
+    /// Sets when the conversation ends. `at_ms` is the time of its last write. Returns whether anything
+    /// changed.
     pub(super) fn set_expiry(&mut self, expiry: Option<NewExpiry>, at_ms: u64) -> bool {
         let Some(expiry) = expiry else { return false };
         let before = self.life.expiry;

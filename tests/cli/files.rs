@@ -308,6 +308,43 @@ fn a_later_import_brings_new_settings_with_their_times() {
     }
 }
 
+#[test]
+fn an_old_export_does_not_end_what_has_gone_on() {
+    let desk = Desk::new();
+    let import = |conversation: Value| {
+        let text = format!("{}\n{}\n", json!({"conversation": conversation}), event("old"));
+        given(desk.run(&["import"]), text.as_bytes())
+    };
+    let described = |id| json_of(&succeeds(&mut desk.run(&["get", id, "--json"])));
+    succeeds(&mut desk.run(&["append", "a", "old", "--create"]));
+    succeeds(&mut desk.run(&["put", "a", "--token-budget", "5"]));
+    let output = import(json!({"id": "a", "updated_at": "2020-01-01T00:00:00Z", "expires_in_seconds": 1}));
+    assert!(output.status.success() && text(&output.stderr).contains("keeps its own expiry"), "{output:?}");
+    assert_eq!(described("a")["expires_in_seconds"], Value::Null);
+
+    succeeds(&mut desk.run(&["append", "b", "new", "--create"]));
+    let refused = import(json!({"id": "b", "taken_back": [{"from_seq": 1, "to_seq": 1}]}));
+    assert!(text(&refused.stderr).contains("it has other events"), "{refused:?}");
+    assert!(import(json!({"id": "b", "status": "tombstoned"})).status.success());
+    assert_eq!(described("b")["status"], "active");
+    let refused = import(json!({"id": "c", "messages": [{"role": "user", "content": "lost"}]}));
+    assert!(text(&refused.stderr).contains("a line each"), "{refused:?}");
+}
+
+#[test]
+fn an_erased_event_does_not_pass_for_another_one() {
+    let desk = Desk::new();
+    succeeds(&mut desk.run(&["append", "a", "secret", "--create"]));
+    succeeds(&mut desk.run(&["erase", "a", "--event", "1"]));
+    let other = json!({"role": "user", "content": "other", "inserted_at": "2020-01-01T00:00:00Z"});
+    // Two files with byte-order marks, joined.
+    fed(
+        desk.run(&["import"]),
+        format!("\u{feff}{}\n\u{feff}{other}\n", json!({"conversation": {"id": "a"}})),
+    );
+    assert_eq!(desk.texts("a"), ["", "other"]);
+}
+
 /// The commands that the documentation gives for files of other products produce a valid import.
 #[test]
 fn the_documented_ways_into_an_import_work() {
