@@ -73,7 +73,7 @@ const ANTHROPIC: Shape = Shape {
         "context_management",
     ],
     parts: &[
-        Kind("text", "text", Some(&["cache_control", "citations"])),
+        Kind("text", "text", Some(&["cache_control", "citations", "parsed_output"])),
         Kind("image", "source", None),
         Kind("document", "source", None),
         Kind("search_result", "source", None),

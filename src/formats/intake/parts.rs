@@ -106,7 +106,8 @@ fn in_content<'a>(sent: &Sent<'a>, role: &str) -> Result<Found<'a>, Refused> {
     let calls = sent.tool_calls.as_ref().is_some_and(|calls| json::items(calls.value).next().is_some());
     let Some(content) = &sent.content else {
         let says = |name| sent.beside(name).is_some_and(|json| json != "null");
-        let is_said = calls || SAYING.into_iter().any(says);
+        // Gemini answers without parts if it has nothing to say.
+        let is_said = calls || role == "model" || SAYING.into_iter().any(says);
         return if is_said { Ok(nothing) } else { Err(must_be(".parts", "an array of objects")) };
     };
     match content.value.as_bytes()[0] {

@@ -10,7 +10,7 @@ use std::borrow::Cow;
 use std::mem;
 
 use super::super::Format;
-use super::block::{Answer, Block, Call, Decision, Formats, MessagePart, Output};
+use super::block::{Answer, Block, Call, DENIED, Decision, Formats, MessagePart, Output};
 use super::cache_marks::drop_old_marks;
 use super::documents::name_old_documents;
 use super::ids::Ids;
@@ -206,6 +206,12 @@ impl<'a> Arranger<'a> {
                 Block::Exchange(exchange) => {
                     answered = true;
                     kept.extend(self.exchange(at, *exchange, place));
+                }
+                Block::Decided(decided) if decided.1.is_denied && self.format != Format::AiSdk => {
+                    let (id, output) = (decided.0.id.clone(), Output::Text(Cow::Borrowed(DENIED)));
+                    let denial = Answer { id, name: None, output, failed: true };
+                    answered = true;
+                    kept.extend(self.exchange(at, (decided.0, denial), place));
                 }
                 Block::Decided(decided) => kept.extend(self.decided(*decided, place)),
                 Block::Answer(_) => {

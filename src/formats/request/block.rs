@@ -11,6 +11,9 @@ use base64::engine::general_purpose::STANDARD;
 use super::super::Format;
 use super::json::{is_blank, literal};
 
+/// The result of a call that the user has denied, as a JSON string.
+pub(super) const DENIED: &str = "\"The user did not allow this call.\"";
+
 /// One part of a message.
 #[derive(Clone, Debug)]
 pub(super) struct MessagePart<'a> {
@@ -94,6 +97,7 @@ pub(super) struct Call<'a> {
 pub(super) struct Decision<'a> {
     /// The id of that request.
     pub(super) id: Cow<'a, str>,
+    pub(super) is_denied: bool,
     /// The decision as a part of a `ModelMessage`.
     pub(super) json: String,
 }

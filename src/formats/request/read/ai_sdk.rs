@@ -5,7 +5,7 @@ use std::borrow::Cow;
 
 use super::super::super::Format;
 use super::super::block::{
-    Answer, Block, Call, Decision, Formats, Input, Kind, MessagePart, Output, Served, Thought,
+    Answer, Block, Call, DENIED, Decision, Formats, Input, Kind, MessagePart, Output, Served, Thought,
 };
 use super::super::json::{Object, items, literal};
 use super::media::{either, kind_of, named};
@@ -75,7 +75,7 @@ fn call_with_result<'a>(kind: &str, part: &Object<'a>) -> MessagePart<'a> {
     let call = call(kind, part);
     let output = part.any(&["output", "result"]);
     let failed = part.literal(&["errorText"]);
-    let denied = part.is("state", "\"output-denied\"").then_some("\"The user did not allow this call.\"");
+    let denied = part.is("state", "\"output-denied\"").then_some(DENIED);
     let block = match (failed.or(denied), output) {
         (Some(text), _) => {
             let answer = Answer { failed: true, ..answer(part, Some(text)) };
@@ -103,7 +103,11 @@ fn decision<'a>(call: &Object<'a>) -> Option<Decision<'a>> {
     let (id, approved) = (approval.text(&["id"])?, approval.raw("approved")?);
     let reason = approval.literal(&["reason"]).map(|why| format!(r#","reason":{why}"#)).unwrap_or_default();
     let head = r#""type":"tool-approval-response","approvalId":"#;
-    Some(Decision { json: format!(r#"{{{head}{},"approved":{approved}{reason}}}"#, literal(&id)), id })
+    Some(Decision {
+        json: format!(r#"{{{head}{},"approved":{approved}{reason}}}"#, literal(&id)),
+        id,
+        is_denied: approved == "false",
+    })
 }
 
 fn answer<'a>(part: &Object<'a>, output: Option<&'a str>) -> Answer<'a> {
@@ -122,7 +126,7 @@ fn read_output(output: &str) -> (Output<'_>, bool) {
         ("text" | "error-text" | "execution-denied", Some(text)) if text.starts_with('"') => {
             Output::Text(Cow::Borrowed(text))
         }
-        ("execution-denied", _) => Output::Text(Cow::Borrowed("\"The user did not allow this call.\"")),
+        ("execution-denied", _) => Output::Text(Cow::Borrowed(DENIED)),
         ("json" | "error-json", Some(json)) => Output::Json(json),
         ("content", Some(list)) => Output::Pieces(items(list).map(content).collect()),
         _ => untyped(),

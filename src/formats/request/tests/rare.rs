@@ -95,7 +95,39 @@ fn the_ai_sdk_learns_what_the_user_has_decided() {
     assert_eq!(asked(&[question(), decided.clone()], Format::AiSdk).unwrap(), expected);
     let both = [question(), undecided, decided];
     assert_eq!(asked(&both, Format::AiSdk).unwrap(), expected);
-    assert_eq!(asked(&both, Format::Anthropic), waits);
+    for (sent, format) in
+        [(both.to_vec(), Format::Anthropic), ([&both[..], &[question()]].concat(), Format::AiSdk)]
+    {
+        let request = json!(asked(&sent, format).unwrap()).to_string();
+        assert_eq!(request.matches("did not allow").count(), 1, "{request}");
+    }
+    let allowed = answer("approval-responded", json!({"id": "ok", "approved": true}));
+    assert_eq!(asked(&[question(), allowed], Format::Anthropic), waits);
+}
+
+#[test]
+fn what_an_sdk_has_parsed_does_not_go_back() {
+    let function = json!({"name": "see", "arguments": "{}", "parsed_arguments": {}});
+    let sent = [
+        question(),
+        json!({"role": "assistant", "tool_calls": [{"id": "a", "type": "function", "function": function}]}),
+        json!({"type": "function_call", "call_id": "b", "name": "see", "arguments": "{}", "parsed_arguments": {}}),
+        said("assistant", json!([{"type": "output_text", "text": "1", "parsed": 1}])),
+        said("assistant", json!([{"type": "text", "text": "1", "parsed_output": 1}])),
+        question(),
+    ];
+    for format in Format::ALL {
+        let request = json!(asked(&sent, format).unwrap()).to_string();
+        assert!(!request.contains("parsed"), "{request}");
+    }
+}
+
+#[test]
+fn an_empty_answer_of_gemini_is_taken_and_left_out() {
+    for empty in [json!({"role": "model"}), json!({"role": "model", "parts": null})] {
+        assert_eq!(stored(&empty, Some(Format::Gemini)), stored(&empty, None));
+        assert_eq!(asked(&[question(), empty], Format::Gemini).unwrap().len(), 1);
+    }
 }
 
 #[test]

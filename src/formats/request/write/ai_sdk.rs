@@ -3,7 +3,7 @@
 
 use super::super::super::Format;
 use super::super::arrange::{Arranged, Said, Turn};
-use super::super::block::{Block, Body, Kind, Media, MessagePart, Output};
+use super::super::block::{Block, Body, DENIED, Kind, Media, MessagePart, Output};
 use super::super::ids::tool_name;
 use super::super::json::{is_blank, literal, member};
 use super::super::out::Out;
@@ -113,7 +113,10 @@ fn write_result(out: &mut Out, result: &CallOutcome<'_>) {
     let head = ["{\"type\":\"tool-result\",\"toolCallId\":", &id, ",\"toolName\":", &name, ",\"output\":"];
     let Some((answer, raw)) = result.answer_in(FORMAT) else {
         push(out, &head);
-        return push(out, &["{\"type\":\"error-text\",\"value\":", INTERRUPTED, "}}"]);
+        let is_denied =
+            result.permitted.as_ref().is_some_and(|said| member(said, "approved") == Some("false"));
+        let why = if is_denied { DENIED } else { INTERRUPTED };
+        return push(out, &["{\"type\":\"error-text\",\"value\":", why, "}}"]);
     };
     match raw.filter(|raw| answer.id.as_ref() == Some(&result.id) && raw.contains("\"output\"")) {
         Some(raw) => out.push_str(raw),

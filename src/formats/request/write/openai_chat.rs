@@ -80,7 +80,8 @@ fn write_content(out: &mut Out, message: &Message<'_>, group: &[Turn<'_>], assis
 
 fn write_call(out: &mut Out, piece: &MessagePart<'_>) {
     let Block::Call(call) = &piece.block else { return };
-    if let Some(raw) = call_as_sent(piece, call, FORMAT) {
+    // The SDK's `parse` adds a member that the API does not know.
+    if let Some(raw) = call_as_sent(piece, call, FORMAT).filter(|raw| !raw.contains("\"parsed_arguments\"")) {
         return entry(out, &[raw]);
     }
     let (id, name) = (literal(&call.sent_id), literal(&tool_name(&call.name)));

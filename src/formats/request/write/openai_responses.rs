@@ -77,8 +77,8 @@ fn write_said(out: &mut Out, message: &Message<'_>, turn: &Turn<'_>, text: &[u8]
 }
 
 /// Ends a message with the members that it had beside its content. Words of the assistant that are not an
-/// item as it came (`whole` is false) keep only their `phase`. The vendor refuses ids that are not like its own,
-/// such as that of a `UIMessage`.
+/// item as it came (`whole` is false) keep only their `phase`. The vendor refuses ids that are not like its
+/// own, such as that of a `UIMessage`.
 fn end_message(out: &mut Out, message: &Message<'_>, turn: &Turn<'_>, whole: bool) {
     write_beside(out, message, |name, value| match name {
         "id" => whole && turn.follows && value.starts_with("\"msg"),
@@ -91,7 +91,7 @@ fn end_message(out: &mut Out, message: &Message<'_>, turn: &Turn<'_>, whole: boo
 
 fn write_part(out: &mut Out, piece: &MessagePart<'_>) {
     match (&piece.block, piece.native(FORMAT)) {
-        (_, Some(raw)) => copy_without_nulls(out, raw),
+        (_, Some(raw)) => copy_for_the_api(out, raw),
         (Block::Text(text), None) => write_text(out, text),
         (Block::Media(media), None) => match media_part(media) {
             Some(part) => entry(out, &[&part]),
@@ -106,11 +106,11 @@ fn write_text(out: &mut Out, text: &str) {
 }
 
 /// Copies a part or an item without members that are `null`: SDKs write them, but the API refuses them. Only
-/// the `result` of a picture may be `null`.
-fn copy_without_nulls(out: &mut Out, raw: &str) {
+/// the `result` of a picture may be `null`. The API also refuses what the SDK's `parse` has added.
+fn copy_for_the_api(out: &mut Out, raw: &str) {
     out.comma();
-    if raw.contains("null") {
-        push_without(out, raw, |key, value| value == "null" && key != "result");
+    if raw.contains("null") || raw.contains("\"parsed") {
+        push_without(out, raw, |key, value| value == "null" && key != "result" || key.starts_with("parsed"));
     } else {
         out.push_str(raw);
     }
@@ -122,7 +122,7 @@ fn write_item(out: &mut Out, piece: &MessagePart<'_>) {
         _ => piece.native(FORMAT),
     };
     if let Some(raw) = sent {
-        return copy_without_nulls(out, raw);
+        return copy_for_the_api(out, raw);
     }
     let Block::Call(call) = &piece.block else { return };
     let (id, name) = (literal(&call.sent_id), literal(&tool_name(&call.name)));
@@ -152,7 +152,7 @@ fn write_result(out: &mut Out, result: &CallOutcome<'_>) {
     if let Some((answer, Some(raw))) = answer
         && (answer.id.as_ref() == Some(&result.id) || result.strict)
     {
-        return copy_without_nulls(out, raw);
+        return copy_for_the_api(out, raw);
     }
     let kind = if result.free { "custom_tool_call_output" } else { "function_call_output" };
     entry(out, &["{\"type\":\"", kind, "\",\"call_id\":", &literal(&result.id), ",\"output\":"]);
