@@ -56,14 +56,11 @@ fn run(plan: &Plan) -> String {
     )
 }
 
-/// That of the first provider that has all of it.
 fn cost(plan: &Plan) -> String {
-    let costs = plan.chosen().into_iter().flat_map(|chosen| &chosen.costs);
-    let Some(cost) = costs.min_by_key(|cost| cost.without.len()) else {
+    let Some(cost) = plan.cost() else {
         return "no provider of the catalogue has such a machine: --catalog FILE takes yours".to_owned();
     };
-    let without = if cost.without.is_empty() { "" } else { ", but for some of it" };
-    let price = format!("{} a month{without} at {}, {}", cost.amount(), cost.provider, cost.date);
+    let price = format!("{} a month at {}, {}{}", cost.amount(), cost.provider, cost.date, cost.lacking());
     let whole = format!("{price}: {}", cost.of);
     if whole.chars().count() <= ROOM { whole } else { price }
 }

@@ -150,6 +150,11 @@ impl Cost {
     pub fn amount(&self) -> String {
         amount(&self.currency, self.low, self.high)
     }
+
+    /// What is not in the price, to follow it. Empty if everything is.
+    pub fn lacking(&self) -> String {
+        self.without.iter().map(|what| format!(", without {what}")).collect()
+    }
 }
 
 /// Whole units from 100 on.

@@ -10,8 +10,8 @@ use super::{Plan, Rule};
 /// A line for each figure that the rule has given this plan.
 pub(super) fn found(rule: &Rule, plan: &Plan) -> Vec<String> {
     if *rule == NODES {
-        // Two less than the plan has, to show why these do not do.
-        let fewer = plan.nodes.checked_sub(2);
+        // Beyond three, size decides. Two nodes fewer show why the plan has as many.
+        let fewer = (plan.nodes > 3).then(|| plan.nodes - 2);
         fewer.into_iter().chain([plan.nodes]).map(|nodes| size_of_each(plan, nodes)).collect()
     } else if *rule == CAPACITY {
         let line = |option: &super::Topology| {

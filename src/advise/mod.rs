@@ -55,6 +55,7 @@ use serde::Serialize;
 
 use answer::Answer;
 use catalogue::{Catalogue, Provider};
+use cost::Cost;
 use figures::Figures;
 use kernel::{Container, Kernel};
 use load::Load;
@@ -209,6 +210,11 @@ impl Plan {
     /// The size of node to take.
     pub fn recommended(&self) -> &Tier {
         &self.tiers[1]
+    }
+
+    /// Its price at the first provider that has all of it.
+    pub fn cost(&self) -> Option<&Cost> {
+        self.chosen()?.costs.iter().min_by_key(|cost| cost.without.len())
     }
 
     /// The topology that is advised.

@@ -2,7 +2,7 @@
 //! in the files of `--write`, and worked out by `explain`.
 
 use super::Plan;
-use super::cost::{Cost, amount};
+use super::cost::amount;
 use super::document::{Document, Section};
 use super::offers::{priced, shortlist};
 use super::rule::Rule;
@@ -141,7 +141,7 @@ fn topology_section(plan: &Plan) -> Section {
         [
             format!("{}{}", if option.chosen { "* " } else { "" }, option.name),
             format!("{} ({})", count(option.capacity_users), option.limited_by),
-            cost.map_or_else(|| "-".to_owned(), Cost::amount),
+            cost.map_or_else(|| "-".to_owned(), |cost| cost.amount() + &cost.lacking()),
             option.survives.to_owned(),
         ]
     });
@@ -192,12 +192,14 @@ fn postgres_section(plan: &Plan) -> Section {
         postgres.pool_per_node,
         setting_size(postgres.shared_buffers_bytes),
     ));
-    let costs = plan.chosen().into_iter().flat_map(|chosen| &chosen.costs);
-    let rows = costs.filter(|cost| cost.database_high > 0.0).map(|cost| {
-        let database = amount(&cost.currency, cost.database_low, cost.database_high);
-        [cost.provider.clone(), cost.of.clone(), database, cost.amount()]
-    });
-    section.table(["provider", "nodes and database", "database", "all"], rows.collect())
+    let Some(cost) = plan.cost() else { return section };
+    let (provider, database) =
+        (&cost.provider, amount(&cost.currency, cost.database_low, cost.database_high));
+    section.paragraph(if cost.database_high > 0.0 {
+        format!("The price is for {}. The database takes {database} of it.", cost.of)
+    } else {
+        format!("The price lacks it: the catalogue has no machine of {provider} that is as large.")
+    })
 }
 
 fn settings_section(plan: &Plan) -> Section {

@@ -170,3 +170,10 @@ fn growth_is_that_of_the_priced_machine() {
     let explained = rule::explain(RULES, Some("growth"), &plan).unwrap();
     assert!(explained.text(false).contains("Found: month 2, 55,125 users: disk at 2.57 TB"));
 }
+
+#[test]
+fn a_price_says_what_it_lacks() {
+    let plan = plan(Workload { users: 200_000, postgres: true, ..preset("small-team") }).unwrap();
+    assert!(plan.answer.cost.contains("without the database"), "{}", plan.answer.cost);
+    assert!(report::report(&plan).text(false).contains("The price lacks it"));
+}
