@@ -41,7 +41,7 @@ pub const TIMELINE: Rule = Rule {
     formula: "users × (1 + growth_per_month)^month, and the load of that many; on the disk, which begins empty, 30 days of messages for every month, by the users at its \
               beginning, and what reclaiming leaves of them; a limit is crossed in the first month at whose end CPU (one node lost) is above 70 %, memory or disk \
               above 80 % of the machine that is priced, reclaiming has no room left, or streams are above 80 % of their setting",
-    inputs: "--growth-per-month, load.day, disk.reclaiming, disk.index, tier.recommended, settings.streams",
+    inputs: "--growth-per-month, load.day, disk.reclaiming, disk.index, topology.cost, settings.streams",
     source: "the levels `soon` of the thresholds: in that month `advise check` begins to say so. Nothing leaves a disk for its age",
     departs: "it takes a month or two to order, move and try: begin in the month before.",
 };

@@ -3,17 +3,20 @@
 //! The events get seqs of the new log. The time at which an event was stored before becomes its own date,
 //! `created_at`. If a conversation is to end by itself, that is set after its last event.
 
+mod beginning;
+mod event;
+
 use std::path::PathBuf;
 
 use bytes::Bytes;
 use clap::Args;
 use http::Method;
 use indicatif::ProgressBar;
-use serde::Deserialize;
-use serde::de::IgnoredAny;
-use serde_json::{json, value::RawValue};
+use serde_json::json;
 use tokio::time::sleep;
 
+use self::beginning::{Beginning, ConversationFields, written};
+use self::event::{dated, is_logged_as};
 use super::answers::{Conversation, parse};
 use super::batches::{Appended, Batches, Life, Run};
 use super::client::{ATTEMPTS_APART, ATTEMPTS_MAX, Client, ClientError, NodeArgs, path_of};
@@ -25,9 +28,6 @@ use super::taken_back::TakenBack;
 use super::{Failed, progress, recognise, remark};
 use crate::config::Config;
 use crate::conversation::ConversationId;
-use crate::formats::date::date;
-use crate::formats::intake::{Digests, Message};
-use crate::formats::json::member;
 
 #[derive(Debug, Args)]
 pub(super) struct ImportArgs {
@@ -38,105 +38,6 @@ pub(super) struct ImportArgs {
     /// Print a summary in JSON.
     #[arg(long)]
     json: bool,
-}
-
-/// A line that begins a conversation. It has no other member: an event may also have a member `conversation`,
-/// but always has others.
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Beginning<'a> {
-    #[serde(borrow)]
-    conversation: &'a RawValue,
-}
-
-impl Beginning<'_> {
-    /// Returns the description of the conversation, or `None` if the line does not begin one.
-    fn read(line: &str) -> Option<&str> {
-        // serde also reads a struct from an array of its fields, which must not count here.
-        let object = line.trim_start().starts_with('{').then_some(line)?;
-        serde_json::from_str(object).ok().map(|Beginning { conversation }| conversation.get())
-    }
-}
-
-/// The members of a conversation that an import uses.
-#[derive(Deserialize)]
-struct ConversationFields<'a> {
-    #[serde(borrow)]
-    id: Option<&'a RawValue>,
-    status: Option<&'a RawValue>,
-    token_budget: Option<&'a RawValue>,
-    trigger_ratio: Option<&'a RawValue>,
-    policy: Option<&'a RawValue>,
-    metadata: Option<&'a RawValue>,
-    created_at: Option<&'a RawValue>,
-    updated_at: Option<&'a RawValue>,
-    expires_in_seconds: Option<&'a RawValue>,
-    expires_at: Option<&'a RawValue>,
-    #[serde(default)]
-    taken_back: Vec<TakenBack>,
-    /// Only read to refuse them.
-    #[serde(alias = "events")]
-    messages: Option<Vec<IgnoredAny>>,
-}
-
-impl<'a> ConversationFields<'a> {
-    fn read(described: &'a str) -> Result<ConversationFields<'a>, String> {
-        if !described.starts_with('{') {
-            return Err("`conversation` must be an object".to_owned());
-        }
-        let fields: ConversationFields =
-            serde_json::from_str(described).map_err(|error| error.to_string())?;
-        match fields.messages {
-            Some(_) => Err("the messages must follow the line with `conversation`, a line each".to_owned()),
-            None => Ok(fields),
-        }
-    }
-
-    fn id(&self) -> Result<String, String> {
-        let id = self.id.and_then(|id| serde_json::from_str(id.get()).ok());
-        id.ok_or_else(|| "the conversation has no `id` that is a string".to_owned())
-    }
-
-    fn is_deleted(&self) -> bool {
-        self.status.is_some_and(|status| status.get() == "\"tombstoned\"")
-    }
-
-    /// The body of the request that applies these settings.
-    fn body(&self) -> String {
-        let members = [
-            ("token_budget", self.token_budget),
-            ("trigger_ratio", self.trigger_ratio),
-            ("policy", self.policy),
-            ("metadata", self.metadata),
-        ];
-        let given = members.into_iter().filter_map(|(name, value)| Some(format!("\"{name}\":{}", value?)));
-        let created_at = written(self.created_at).map(|at| format!(r#""created_at":{at}"#));
-        format!("{{{}}}", given.chain(created_at).collect::<Vec<_>>().join(","))
-    }
-
-    /// Whether the server has this conversation, and something other than events has changed it since. An old
-    /// expiry must not end it then.
-    async fn is_outdated(&self, client: &Client, id: &str) -> Result<bool, ClientError> {
-        let Some(exported_at) = written(self.updated_at) else { return Ok(false) };
-        let path = path_of(id);
-        let Conversation { version, last_seq, updated_at, .. } =
-            match client.patiently(Method::GET, &path, Bytes::new()).await {
-                Err(ClientError::Refused { status: 404, .. }) => return Ok(false),
-                answer => parse(&answer?, &path)?,
-            };
-        Ok(version > last_seq && format!("{updated_at:?}") > exported_at)
-    }
-
-    /// When the conversation ends by itself, as a member of a request.
-    fn expiry(&self) -> Option<String> {
-        let members = [("expires_in_seconds", self.expires_in_seconds), ("expires_at", self.expires_at)];
-        members.into_iter().find_map(|(name, value)| Some(format!(r#""{name}":{}"#, value?)))
-    }
-}
-
-/// A date as JSON, in the form in which the server writes it. Other products also write seconds since 1970.
-fn written(value: Option<&RawValue>) -> Option<String> {
-    Some(format!(r#""{:.3}""#, date(value?.get())?))
 }
 
 pub(super) async fn run(args: &ImportArgs, config: &Config) -> Result<String, Failed> {
@@ -394,34 +295,4 @@ fn next_event(input: &mut Input) -> Result<Option<Line>, String> {
         input.go_to(before)?;
     }
     Ok(event)
-}
-
-/// Adds the time at which an event was stored as its own date, unless it has one.
-fn dated(event: String) -> String {
-    let stored_at = member(&event, "inserted_at").filter(|at| date(at).is_some());
-    match (stored_at, member(&event, "created_at"), event.trim_end().strip_suffix('}')) {
-        (Some(at), None, Some(members)) => format!(r#"{members},"created_at":{at}}}"#),
-        _ => event,
-    }
-}
-
-/// Whether an event of the log equals this one. Members that the server adds are ignored, and so are dates:
-/// those of the log may come from an earlier import. If one of them was erased, only their roles and first
-/// dates are left to compare.
-fn is_logged_as(event: &str, logged: &[u8]) -> bool {
-    let Ok(logged) = std::str::from_utf8(logged) else { return false };
-    let is_erased = [event, logged].iter().any(|line| member(line, "erased") == Some("true"));
-    let first_date = |line| ["created_at", "inserted_at"].iter().find_map(|name| date(member(line, name)?));
-    if is_erased && first_date(event).is_some_and(|at| Some(at) != first_date(logged)) {
-        return false;
-    }
-    let (Ok(mut event), Ok(logged)) = (Message::read(event.trim_ascii(), None), Message::read(logged, None))
-    else {
-        return false;
-    };
-    if is_erased {
-        return event.role == logged.role;
-    }
-    event.token_count = event.token_count.or(logged.token_count);
-    Digests::of(&[event.undated()]).whole == Digests::of(&[logged.undated()]).whole
 }

@@ -1,0 +1,111 @@
+//! The line that begins a conversation in an export: its id, settings and times.
+
+use bytes::Bytes;
+use http::Method;
+use serde::Deserialize;
+use serde::de::IgnoredAny;
+use serde_json::value::RawValue;
+
+use crate::cli::answers::{Conversation, parse};
+use crate::cli::client::{Client, ClientError, path_of};
+use crate::cli::taken_back::TakenBack;
+use crate::formats::date::date;
+
+/// A line that begins a conversation. It has no other member: an event may also have a member `conversation`,
+/// but always has others.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Beginning<'a> {
+    #[serde(borrow)]
+    conversation: &'a RawValue,
+}
+
+impl Beginning<'_> {
+    /// Returns the description of the conversation, or `None` if the line does not begin one.
+    pub(super) fn read(line: &str) -> Option<&str> {
+        // serde also reads a struct from an array of its fields, which must not count here.
+        let object = line.trim_start().starts_with('{').then_some(line)?;
+        serde_json::from_str(object).ok().map(|Beginning { conversation }| conversation.get())
+    }
+}
+
+/// The members of a conversation that an import uses.
+#[derive(Deserialize)]
+pub(super) struct ConversationFields<'a> {
+    #[serde(borrow)]
+    id: Option<&'a RawValue>,
+    status: Option<&'a RawValue>,
+    token_budget: Option<&'a RawValue>,
+    trigger_ratio: Option<&'a RawValue>,
+    policy: Option<&'a RawValue>,
+    metadata: Option<&'a RawValue>,
+    pub(super) created_at: Option<&'a RawValue>,
+    pub(super) updated_at: Option<&'a RawValue>,
+    expires_in_seconds: Option<&'a RawValue>,
+    expires_at: Option<&'a RawValue>,
+    #[serde(default)]
+    pub(super) taken_back: Vec<TakenBack>,
+    /// Only read to refuse them.
+    #[serde(alias = "events")]
+    messages: Option<Vec<IgnoredAny>>,
+}
+
+impl<'a> ConversationFields<'a> {
+    pub(super) fn read(described: &'a str) -> Result<ConversationFields<'a>, String> {
+        if !described.starts_with('{') {
+            return Err("`conversation` must be an object".to_owned());
+        }
+        let fields: ConversationFields =
+            serde_json::from_str(described).map_err(|error| error.to_string())?;
+        match fields.messages {
+            Some(_) => Err("the messages must follow the line with `conversation`, a line each".to_owned()),
+            None => Ok(fields),
+        }
+    }
+
+    pub(super) fn id(&self) -> Result<String, String> {
+        let id = self.id.and_then(|id| serde_json::from_str(id.get()).ok());
+        id.ok_or_else(|| "the conversation has no `id` that is a string".to_owned())
+    }
+
+    pub(super) fn is_deleted(&self) -> bool {
+        self.status.is_some_and(|status| status.get() == "\"tombstoned\"")
+    }
+
+    /// The body of the request that applies these settings.
+    pub(super) fn body(&self) -> String {
+        let members = [
+            ("token_budget", self.token_budget),
+            ("trigger_ratio", self.trigger_ratio),
+            ("policy", self.policy),
+            ("metadata", self.metadata),
+        ];
+        let given = members.into_iter().filter_map(|(name, value)| Some(format!("\"{name}\":{}", value?)));
+        let created_at = written(self.created_at).map(|at| format!(r#""created_at":{at}"#));
+        format!("{{{}}}", given.chain(created_at).collect::<Vec<_>>().join(","))
+    }
+
+    /// Whether the server has this conversation, and something other than events has changed it since. An old
+    /// expiry must not end it then.
+    pub(super) async fn is_outdated(&self, client: &Client, id: &str) -> Result<bool, ClientError> {
+        let Some(exported_at) = written(self.updated_at) else { return Ok(false) };
+        let path = path_of(id);
+        let Conversation { version, last_seq, updated_at, .. } =
+            match client.patiently(Method::GET, &path, Bytes::new()).await {
+                Err(ClientError::Refused { status: 404, .. }) => return Ok(false),
+                answer => parse(&answer?, &path)?,
+            };
+        Ok(version > last_seq && format!("{updated_at:?}") > exported_at)
+    }
+
+    /// When the conversation ends by itself, as a member of a request.
+    pub(super) fn expiry(&self) -> Option<String> {
+        let members = [("expires_in_seconds", self.expires_in_seconds), ("expires_at", self.expires_at)];
+        members.into_iter().find_map(|(name, value)| Some(format!(r#""{name}":{}"#, value?)))
+    }
+}
+
+/// A date as JSON, in the form in which the server writes it. Other products also write seconds since 1970.
+pub(super) fn written(value: Option<&RawValue>) -> Option<String> {
+    Some(format!(r#""{:.3}""#, date(value?.get())?))
+}

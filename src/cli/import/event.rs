@@ -1,0 +1,35 @@
+//! The line of an event in an export: what it becomes in the new log, and how it is recognised there.
+
+use crate::formats::date::date;
+use crate::formats::intake::{Digests, Message};
+use crate::formats::json::member;
+
+/// Adds the time at which an event was stored as its own date, unless it has one.
+pub(super) fn dated(event: String) -> String {
+    let stored_at = member(&event, "inserted_at").filter(|at| date(at).is_some());
+    match (stored_at, member(&event, "created_at"), event.trim_end().strip_suffix('}')) {
+        (Some(at), None, Some(members)) => format!(r#"{members},"created_at":{at}}}"#),
+        _ => event,
+    }
+}
+
+/// Whether an event of the log equals this one. Members that the server adds are ignored, and so are dates:
+/// those of the log may come from an earlier import. If one of them was erased, only their roles and first
+/// dates are left to compare.
+pub(super) fn is_logged_as(event: &str, logged: &[u8]) -> bool {
+    let Ok(logged) = std::str::from_utf8(logged) else { return false };
+    let is_erased = [event, logged].iter().any(|line| member(line, "erased") == Some("true"));
+    let first_date = |line| ["created_at", "inserted_at"].iter().find_map(|name| date(member(line, name)?));
+    if is_erased && first_date(event).is_some_and(|at| Some(at) != first_date(logged)) {
+        return false;
+    }
+    let (Ok(mut event), Ok(logged)) = (Message::read(event.trim_ascii(), None), Message::read(logged, None))
+    else {
+        return false;
+    };
+    if is_erased {
+        return event.role == logged.role;
+    }
+    event.token_count = event.token_count.or(logged.token_count);
+    Digests::of(&[event.undated()]).whole == Digests::of(&[logged.undated()]).whole
+}
