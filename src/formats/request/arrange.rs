@@ -249,7 +249,7 @@ impl<'a> Arranger<'a> {
         place: (usize, usize),
     ) -> Vec<MessagePart<'a>> {
         let (mut kept, call_id) = (Vec::new(), call.id.clone());
-        if !call_id.as_ref().is_some_and(|id| self.current_round().has_call(id)) {
+        if !call_id.clone().is_some_and(|id| self.current_round().has_call(id)) {
             kept.push(self.call(MessagePart::made(Block::Call(call)), place));
         }
         if let (Format::AiSdk, Some(call)) = (self.format, call_id) {

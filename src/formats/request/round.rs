@@ -155,8 +155,8 @@ impl<'a> Round<'a> {
         }
     }
 
-    pub(super) fn has_call(&self, id: &Cow<'a, str>) -> bool {
-        self.known(true, id).next().is_some()
+    pub(super) fn has_call(&self, id: Cow<'a, str>) -> bool {
+        self.known(true, &id).next().is_some()
     }
 
     /// Notes a request for permission to run a call. Returns the id that the call has in the request.
