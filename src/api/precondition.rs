@@ -53,8 +53,8 @@ impl Preconditions {
     }
 
     /// What must hold for the conversation when the write is applied.
-    fn guard(self, if_version: Option<u64>) -> Guard {
-        Guard { version: if_version, one_of: self.if_match, none_of: self.if_none_match }
+    fn guard(self, in_body: Option<u64>) -> Result<Guard, ApiError> {
+        Ok(Guard { version: self.if_version(in_body)?, one_of: self.if_match, none_of: self.if_none_match })
     }
 
     /// Replicates a write that is applied only if the conversation is as the client expects it.
@@ -66,12 +66,12 @@ impl Preconditions {
         action: Action,
     ) -> Result<Reply, ApiError> {
         let shards = &scope.app.shards;
-        let guard = self.guard(if_version);
+        let guard = self.guard(if_version)?;
         if guard.is_empty() {
             return Ok(shards.propose(id, action).await?);
         }
         // Such a cluster never took `if_version` here, so only the headers go on working.
-        if if_version.is_none() && !shards.knows_guards().await {
+        if guard.version.is_none() && !shards.knows_guards().await {
             return mixed_cluster::propose(scope, id, &guard, action).await;
         }
         Ok(shards.propose_if(id, guard, action).await?)
@@ -110,7 +110,7 @@ impl Preconditions {
         if let Some(fault) = id.new_id_fault() {
             return Err(ApiError::invalid_id(scope.dialect, fault));
         }
-        Ok(scope.app.shards.fork(id, self.guard(if_version), &fork_of.id, fork_of.at_seq).await?)
+        Ok(scope.app.shards.fork(id, self.guard(if_version)?, &fork_of.id, fork_of.at_seq).await?)
     }
 
     /// The version that `If-Match` requires before an append or a compaction. It is checked again when the

@@ -27,7 +27,6 @@ pub(crate) async fn put(
     JsonBody(body): JsonBody,
 ) -> Result<Response, ApiError> {
     let request::Settings { put, fork_of, if_version } = request::Settings::parse(&body.bytes)?;
-    let if_version = conditions.if_version(if_version)?;
     if let Some(fork_of) = fork_of {
         // Boxed, since hardly any request is one.
         let forked = Box::pin(conditions.fork(&scope, &id, if_version, &fork_of)).await?;
@@ -44,8 +43,7 @@ pub(crate) async fn patch_metadata(
     conditions: Preconditions,
     JsonBody(body): JsonBody,
 ) -> Result<Response, ApiError> {
-    let (patch, in_body) = request::metadata_patch(&body.bytes)?;
-    let if_version = conditions.if_version(in_body)?;
+    let (patch, if_version) = request::metadata_patch(&body.bytes)?;
     settled(&id, conditions.propose(&scope, &id, if_version, Action::PatchMetadata { patch }).await?)
 }
 
@@ -79,9 +77,8 @@ pub(crate) async fn delete(
     Id(id): Id,
     Params(Deletion { erase }): Params<Deletion>,
     conditions: Preconditions,
-    VersionInBody(in_body): VersionInBody,
+    VersionInBody(if_version): VersionInBody,
 ) -> Result<Response, ApiError> {
-    let if_version = conditions.if_version(in_body)?;
     let action = if erase { Action::Erase } else { Action::Tombstone };
     match conditions.propose(&scope, &id, if_version, action).await? {
         Reply::Tombstoned { .. } => Ok(StatusCode::NO_CONTENT.into_response()),

@@ -41,9 +41,8 @@ pub(crate) async fn erase(
     Id(id): Id,
     _: AcceptsJson,
     conditions: Preconditions,
-    VersionInBody(in_body): VersionInBody,
+    VersionInBody(if_version): VersionInBody,
 ) -> Result<Response, ApiError> {
-    let if_version = conditions.if_version(in_body)?;
     let (event, version) = named(&scope, &id, name, ReadOptions::default()).await?;
     let StoredEvent { seq, body, .. } = event;
     let stand_in = std::str::from_utf8(&body).ok().and_then(stand_in);

@@ -22,7 +22,6 @@ pub(crate) async fn rewind(
     JsonBody(body): JsonBody,
 ) -> Result<Response, ApiError> {
     let Rewind { to_seq, format, if_version } = Rewind::parse(&body.bytes)?;
-    let if_version = conditions.if_version(if_version)?;
     let reply = conditions.propose(&scope, &id, if_version, Action::Rewind { to_seq }).await?;
     let Reply::Rewound { version, from_seq, to_seq, earlier } = reply else {
         return Err(ApiError::unexpected(reply));

@@ -352,7 +352,7 @@ pub(crate) fn metadata_patch(bytes: &[u8]) -> Result<(Bytes, Option<u64>), ApiEr
 
 /// `if_version` of a body that may be anything.
 pub(crate) fn if_version(bytes: &[u8]) -> Result<Option<u64>, ApiError> {
-    let given = serde_json::from_slice::<std::collections::BTreeMap<String, &RawValue>>(bytes).ok();
+    let given = serde_json::from_slice::<BTreeMap<String, &RawValue>>(bytes).ok();
     optional_number(given.and_then(|members| members.get("if_version").copied()), "if_version")
 }
 
