@@ -5,6 +5,7 @@
 use serde::Serialize;
 
 use super::rule::Rule;
+use super::units::SECONDS_PER_HOUR;
 use super::workload::Workload;
 
 /// What a workload amounts to.
@@ -96,7 +97,7 @@ impl Load {
         let active_users = (workload.users as f64 * workload.peak_share).max(1.0);
         let mean = active_users * workload.messages_per_user_minute / 60.0;
         let peak = mean * workload.peak_factor;
-        let messages_per_day = mean * 3_600.0 * workload.busy_hours_per_day;
+        let messages_per_day = mean * SECONDS_PER_HOUR * workload.busy_hours_per_day;
         let messages_kept = messages_per_day * workload.retention_days as f64;
         let conversations = messages_kept / workload.messages_per_conversation as f64;
         Load {

@@ -8,12 +8,11 @@ use serde::Serialize;
 
 use super::check::{NodeLook, span};
 use super::topology::SINGLE_NODE_USERS_MAX;
-use super::units::{SECONDS_PER_DAY, count, number};
+use super::units::{SECONDS_PER_DAY, SECONDS_PER_HOUR, count, number};
 use super::workload::{BadInput, Workload};
 
 /// A node that has run for less has not seen the quiet hours of a day.
 const WHOLE_DAY_SECONDS: f64 = SECONDS_PER_DAY;
-const HOUR_SECONDS: f64 = 3_600.0;
 /// Bytes of English for each token, as in the presets.
 const BYTES_PER_TOKEN: f64 = 5.0;
 /// Share by which the planned load may differ from today's, because users are whole numbers.
@@ -83,7 +82,7 @@ impl Today {
     /// A warning if the plan rests on less than an hour.
     pub fn doubt(&self) -> Option<String> {
         let up_seconds = self.up_seconds();
-        (self.history.is_none() && up_seconds < HOUR_SECONDS).then(|| {
+        (self.history.is_none() && up_seconds < SECONDS_PER_HOUR).then(|| {
             format!(
                 "this plan rests on only {} of traffic, and a load test counts as users: ask again after a day",
                 span(up_seconds)
@@ -171,7 +170,7 @@ impl Today {
 
     /// Messages a second in the busy hours, on average and at most.
     fn rates(&self, base: &Workload) -> Result<Rates, BadInput> {
-        let busy_seconds = base.busy_hours_per_day * HOUR_SECONDS;
+        let busy_seconds = base.busy_hours_per_day * SECONDS_PER_HOUR;
         if let Some(history) = self.history.filter(|history| history.messages_per_day > 0.0) {
             let mean = history.messages_per_day / busy_seconds;
             let from = format!("{} messages a day in Prometheus", number(history.messages_per_day));

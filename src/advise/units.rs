@@ -6,6 +6,7 @@ pub use crate::config::{GIB, KIB, MIB};
 /// Disks and networks are sold in powers of ten.
 pub const GB: u64 = 1_000_000_000;
 
+pub const SECONDS_PER_HOUR: f64 = 3_600.0;
 pub const SECONDS_PER_DAY: f64 = 86_400.0;
 
 /// `1,234,567`.

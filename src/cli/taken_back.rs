@@ -6,7 +6,7 @@ use http::Method;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use super::answers::parse;
+use super::answers::{LeftOut, parse};
 use super::client::{Client, ClientError, path_of};
 
 #[derive(Clone, Copy, Debug, Deserialize, Serialize)]
@@ -22,16 +22,11 @@ impl TakenBack {
         struct Explained {
             left_out: Vec<LeftOut>,
         }
-        #[derive(Deserialize)]
-        struct LeftOut {
-            #[serde(flatten)]
-            range: TakenBack,
-            reason: String,
-        }
         let path = format!("{}/window?explain=true&budget_tokens=1&at_version={version}", path_of(id));
         let Explained { left_out } =
             parse(&client.patiently(Method::GET, &path, Bytes::new()).await?, &path)?;
-        Ok(left_out.into_iter().filter(|out| out.reason == "taken_back").map(|out| out.range).collect())
+        let ranges = left_out.into_iter().filter(|out| out.reason == "taken_back");
+        Ok(ranges.map(|LeftOut { from_seq, to_seq, .. }| TakenBack { from_seq, to_seq }).collect())
     }
 
     pub(super) fn contains(&self, other: TakenBack) -> bool {

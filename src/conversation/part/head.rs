@@ -9,6 +9,7 @@ use serde::de::{IgnoredAny, MapAccess, Visitor};
 use serde_json::value::RawValue;
 
 use super::{ERASED_PART, InvalidPart};
+use crate::conversation::kinds::is_served_result;
 
 pub(super) enum Role {
     Plain,
@@ -84,8 +85,7 @@ impl<'a> PartHead<'a> {
             other if matches!(other, "dynamic-tool" | ERASED_PART) || other.starts_with("tool-") => {
                 if self.has_result() { Role::Exchange } else { Role::Call }
             }
-            // `web_search_tool_result`, `mcp_tool_result`, ...
-            other if other.ends_with("_tool_result") => Role::Result,
+            other if is_served_result(other) => Role::Result,
             _ => Role::Plain,
         }
     }

@@ -72,7 +72,8 @@ pub struct Request<'a> {
 impl Request<'_> {
     /// What was translated, left out or made up.
     pub fn notes(&self) -> Vec<Note> {
-        [self.arranged.notes.clone(), unattached(&self.arranged, &self.messages, self.format)].concat()
+        let of_media = unattached(&self.arranged, &self.messages, self.format);
+        self.arranged.notes.iter().cloned().chain(of_media).collect()
     }
 
     /// The expected length of its JSON in bytes.
