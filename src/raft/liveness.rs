@@ -68,8 +68,9 @@ impl Liveness {
     pub(crate) fn set_linked(&self, node: u128, linked: bool) {
         let mut peers = self.peers.lock();
         let peer = peers.entry(node).or_default();
+        // An answer that came over the old link may be noted after that link broke. It says nothing of a new one.
+        peer.answered = None;
         if peer.linked && !linked {
-            peer.answered = None;
             peer.claims.clear();
             self.news.notify_one();
         }
@@ -205,5 +206,17 @@ mod tests {
             assert_eq!(answers, [true, false, false]);
             liveness.set_linked(NODE, false);
         }
+    }
+
+    /// Otherwise no leader here would contact the node when it is back, and tell it the commits that it missed.
+    #[test]
+    fn the_last_answer_of_a_node_that_stops_is_not_the_first_after_its_restart() {
+        let (liveness, start) = (linked(), Instant::now());
+        liveness.answered(NODE, start);
+        liveness.set_linked(NODE, false);
+        liveness.answered(NODE, start);
+        liveness.set_linked(NODE, true);
+        assert!(!liveness.answers(NODE));
+        assert!(liveness.answered(NODE, start));
     }
 }
