@@ -50,6 +50,8 @@ pub(crate) const REFUSALS: [&str; 10] = [
     "full",
     "outdated_data",
 ];
+/// What a leader sends again, by the numbers of [`Retried`].
+const RETRIED: [&str; 3] = ["entries", "commits", "snapshot"];
 /// Why the archive was not written, by the kinds' numbers.
 const ARCHIVE_FAILURES: [&str; 12] = [
     "other",
@@ -67,6 +69,20 @@ const ARCHIVE_FAILURES: [&str; 12] = [
 ];
 const FLUSH_SECONDS: &[f64] = &[0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, 30.0, 60.0];
 const CHECKPOINT_SECONDS: &[f64] = &[0.01, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, 30.0, 60.0];
+
+/// What a leader sends to a replica again.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Retried {
+    Entries,
+    Commits,
+    Snapshot,
+}
+
+impl Metrics {
+    pub(crate) fn retries_of(&self, what: Retried) -> &IntCounter {
+        self.replication_retries.of(what as usize)
+    }
+}
 
 macro_rules! metrics {
     ($( $(#[doc = $help:literal])+ $field:ident: $kind:ident $args:tt = $name:literal, )+) => {
@@ -97,10 +113,8 @@ macro_rules! metrics {
     (@type Histogram) => { Histogram };
     (@type StatusClasses) => { StatusClasses };
     (@type BuildInfo) => { IntGauge };
-    (@type LaneCounters) => { Children<IntCounter> };
     (@type LaneHistograms) => { Children<Histogram> };
-    (@type ArchiveFailures) => { Children<IntCounter> };
-    (@type RefusalCounters) => { Children<IntCounter> };
+    (@type Counters) => { Children<IntCounter> };
     (@make Counter () $name:literal, $help:expr) => { valid(IntCounter::new($name, $help)) };
     (@make Gauge () $name:literal, $help:expr) => { valid(IntGauge::new($name, $help)) };
     (@make Float () $name:literal, $help:expr) => { valid(Gauge::new($name, $help)) };
@@ -111,19 +125,13 @@ macro_rules! metrics {
     (@make StatusClasses () $name:literal, $help:expr) => {
         valid(IntCounterVec::new(Opts::new($name, $help), &["status"]))
     };
-    (@make LaneCounters () $name:literal, $help:expr) => {
-        Family::new(valid(IntCounterVec::new(Opts::new($name, $help), &["lane"])), &LANES)
+    (@make Counters ($label:literal, $values:expr) $name:literal, $help:expr) => {
+        Family::new(valid(IntCounterVec::new(Opts::new($name, $help), &[$label])), &$values)
     };
     (@make LaneHistograms ($buckets:expr) $name:literal, $help:expr) => {{
         let options = HistogramOpts::new($name, $help).buckets($buckets.to_vec());
         Family::new(valid(HistogramVec::new(options, &["lane"])), &LANES)
     }};
-    (@make ArchiveFailures () $name:literal, $help:expr) => {
-        Family::new(valid(IntCounterVec::new(Opts::new($name, $help), &["kind"])), &ARCHIVE_FAILURES)
-    };
-    (@make RefusalCounters () $name:literal, $help:expr) => {
-        Family::new(valid(IntCounterVec::new(Opts::new($name, $help), &["reason"])), &REFUSALS)
-    };
 }
 
 metrics! {
@@ -152,7 +160,7 @@ metrics! {
     /// Rows in committed batches that the archive did not have yet.
     archive_rows_inserted_total: Counter() = "fastpaca_archive_rows_inserted_total",
     /// Failures to write the archive, by kind.
-    archive_failures: ArchiveFailures() = "fastpaca_archive_failures_total",
+    archive_failures: Counters("kind", ARCHIVE_FAILURES) = "fastpaca_archive_failures_total",
     /// Conversations that are not archived any further because the archive has different data for them, of
     /// the groups that this node leads.
     archive_stopped_conversations: Gauge() = "fastpaca_archive_stopped_conversations",
@@ -213,6 +221,8 @@ metrics! {
     /// Log entries that replicas lost after they had acknowledged them to this node, because their disks
     /// failed. They were sent again.
     lost_entries_total: Counter() = "fastpaca_lost_entries_total",
+    /// Calls to other replicas that failed and are made again after a pause, by what they carried.
+    replication_retries: Counters("of", RETRIED) = "fastpaca_replication_retries_total",
     /// Commands proposed and not yet answered.
     proposals_inflight: Gauge() = "fastpaca_proposals_inflight",
     /// Bytes of commands proposed and not yet answered.
@@ -298,13 +308,13 @@ metrics! {
     /// Connections to other nodes that broke and were dialled again.
     peer_reconnects_total: Counter() = "fastpaca_peer_reconnects_total",
     /// Frames sent to other nodes, by lane.
-    peer_frames_sent: LaneCounters() = "fastpaca_peer_frames_sent_total",
+    peer_frames_sent: Counters("lane", LANES) = "fastpaca_peer_frames_sent_total",
     /// Bytes of frames sent to other nodes, by lane.
-    peer_bytes_sent: LaneCounters() = "fastpaca_peer_bytes_sent_total",
+    peer_bytes_sent: Counters("lane", LANES) = "fastpaca_peer_bytes_sent_total",
     /// Time from a call of another node to its answer, in seconds, by lane.
     peer_call_seconds: LaneHistograms(CALL_SECONDS) = "fastpaca_peer_call_seconds",
     /// Connections between nodes that one of them refused, by reason.
-    peer_refusals: RefusalCounters() = "fastpaca_peer_refusals_total",
+    peer_refusals: Counters("reason", REFUSALS) = "fastpaca_peer_refusals_total",
 }
 
 impl Metrics {

@@ -18,10 +18,11 @@ use std::time::Duration;
 
 use openraft::raft::AppendEntriesRequest;
 use parking_lot::Mutex;
-use tracing::warn;
+use tracing::info;
 
 use super::network::RaftTransport;
 use super::rpc::{self, Address, method};
+use crate::metrics::{Metrics, Retried};
 use crate::peer::{CallError, Lane};
 use crate::raft::types::{Host, LogId, TypeConfig, Vote};
 
@@ -45,11 +46,12 @@ pub(crate) struct Commit {
 pub(crate) struct Commits {
     transport: Arc<dyn RaftTransport>,
     nodes: Arc<Mutex<HashMap<u128, HashMap<Address, Commit>>>>,
+    metrics: Metrics,
 }
 
 impl Commits {
-    pub(crate) fn new(transport: Arc<dyn RaftTransport>) -> Self {
-        Self { transport, nodes: Arc::default() }
+    pub(crate) fn new(transport: Arc<dyn RaftTransport>, metrics: Metrics) -> Self {
+        Self { transport, nodes: Arc::default(), metrics }
     }
 
     /// Sends a commit to a replica on another node, soon. Must be called within a tokio runtime.
@@ -77,11 +79,13 @@ impl Commits {
             let pause = match told {
                 Err(CallError::Lost(_) | CallError::NotSent(_)) if retries < RETRIES_MAX => {
                     retries += 1;
+                    self.metrics.retries_of(Retried::Commits).inc();
                     self.put_back(node, commits);
                     RETRY
                 }
+                // A node that is starting refuses them. It is contacted once it answers heartbeats.
                 Err(CallError::Refused(reason)) => {
-                    warn!(event = "commits_refused", node = %Host { node_id: node }, reason);
+                    info!(event = "commits_refused", node = %Host { node_id: node }, reason);
                     RETRY
                 }
                 _ => {
@@ -225,6 +229,7 @@ mod tests {
         // There are no heartbeats in this test. Without calls for commits, no follower would learn of the
         // last commit.
         cluster.agree(3).await;
+        assert!(cluster.leader().shared.metrics.retries_of(Retried::Commits).get() > 0);
         let are_without_entries = cluster.net.seen(method::APPEND, |call, _| call.entries().is_empty());
         // The first request of a stream may have no entries.
         let without = are_without_entries.iter().filter(|is_without| **is_without).count();

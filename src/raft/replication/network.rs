@@ -29,7 +29,7 @@ use super::log_ends::LogEnds;
 use super::losses::{Acknowledged, Refusals};
 use super::rpc::{self, Address, Appended, method};
 use super::send_snapshot;
-use crate::metrics::Metrics;
+use crate::metrics::{Metrics, Retried};
 use crate::peer::{CallError, Lane, Peers};
 use crate::raft::log::codec::RecordError;
 use crate::raft::log::log_store::LogStore;
@@ -118,7 +118,7 @@ impl Network {
         snapshot_bytes_per_second: u64,
         metrics: Metrics,
     ) -> Self {
-        let commits = Commits::new(transport.clone());
+        let commits = Commits::new(transport.clone(), metrics.clone());
         Self { transport, commits, pace: Arc::new(Pace::new(snapshot_bytes_per_second)), metrics }
     }
 
@@ -281,6 +281,7 @@ impl Client {
                 Ok(answer)
             }
             Err(error) => {
+                self.count_retry(Retried::Entries);
                 // Commits may need the other followers now.
                 self.log.send_delays.end_all();
                 Err(error)
@@ -319,7 +320,15 @@ impl Client {
                 self.tell(Commit { vote: rpc.vote, upto: committed.min(upto) });
             }
         }
-        tokio::time::sleep(self.refusals.pause(lacking)).await;
+        let pause = self.refusals.pause(lacking);
+        if !pause.is_zero() {
+            self.count_retry(Retried::Entries);
+        }
+        tokio::time::sleep(pause).await;
+    }
+
+    fn count_retry(&self, what: Retried) {
+        self.network.metrics.retries_of(what).inc();
     }
 
     /// openraft gives up on a vote after its hard limit. A voter syncs its vote before it answers.
@@ -445,8 +454,9 @@ impl RaftNetworkV2<TypeConfig> for Client {
         let upto = snapshot.meta.last_log_id;
         let sent = tokio::select! {
             closed = cancel => return Err(closed.into()),
-            sent = send_snapshot::snapshot(self, vote, snapshot) => sent?,
+            sent = send_snapshot::snapshot(self, vote, snapshot) => sent,
         };
+        let sent = sent.inspect_err(|_| self.count_retry(Retried::Snapshot))?;
         self.acknowledges(vote, &Ok(upto));
         Ok(sent)
     }
@@ -480,6 +490,9 @@ mod tests {
         cluster.agree(3).await;
         cluster.cut(2);
         cluster.fill(2..5).await;
+        while cluster.leader().shared.metrics.retries_of(Retried::Entries).get() == 0 {
+            tokio::task::yield_now().await;
+        }
         cluster.heal(2);
         cluster.agree(5).await;
         assert!(cluster.net.seen(method::SNAPSHOT_BEGIN, |_, _| ()).is_empty(), "no snapshot was needed");
