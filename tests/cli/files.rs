@@ -268,6 +268,21 @@ fn an_import_appends_only_missing_events() {
 }
 
 #[test]
+fn a_corrected_file_does_not_double_the_conversation() {
+    let desk = Desk::new();
+    let file =
+        |texts: [&str; 3]| format!("{{\"conversation\":{{\"id\":\"a\"}}}}\n{}", texts.map(event).join("\n"));
+    fed(desk.run(&["import"]), file(["hello", "a tpyo", "bye"]));
+    let said = desk.refuses(&["import"], file(["hello", "a typo", "bye"]));
+    assert!(
+        said.contains("a: it has 2 of these events already, but line 3 differs from its event #2"),
+        "{said}"
+    );
+    fed(desk.run(&["import"]), file(["hello", "another", "day"]));
+    assert_eq!(desk.texts("a"), ["hello", "a tpyo", "bye", "hello", "another", "day"]);
+}
+
+#[test]
 fn an_import_brings_back_nothing_that_was_erased_or_taken_back() {
     let [from, to] = [Desk::new(), Desk::new()];
     let export = || succeeds(&mut from.run(&["export", "a"]));

@@ -272,18 +272,30 @@ impl<'a> Begun<'a> {
         }
     }
 
+    /// Refuses a file that has most events of the log at their places, but not all. It is a corrected copy, and
+    /// appending it would double the conversation. A few equal events are chance: "hello", or a system prompt.
     async fn compare(&self, input: &mut Input) -> Result<u64, FailedAt> {
         let range = format!("{}/events?from_seq=1&to_seq={}", path_of(&self.id), self.last_seq);
         let mut log = self.client.lines(&range, NDJSON).await.map_err(FailedAt::Node)?;
-        let mut known = 0;
+        let (mut compared, mut equal, mut first_different) = (0, 0, None);
         while let Some(event) = next_event(input).map_err(FailedAt::Here)? {
-            match log.next(RANGE_PATIENCE).await.map_err(FailedAt::Node)? {
-                None => break,
-                Some(logged) if is_logged_as(&event.text, &logged) => known += 1,
-                Some(_) => return Ok(0),
+            let Some(logged) = log.next(RANGE_PATIENCE).await.map_err(FailedAt::Node)? else { break };
+            compared += 1;
+            if is_logged_as(&event.text, &logged) {
+                equal += 1;
+            } else {
+                first_different.get_or_insert((event.number, compared));
             }
         }
-        Ok(known)
+        match first_different {
+            None => Ok(equal),
+            Some((line, seq)) if equal * 2 > compared => Err(FailedAt::Here(format!(
+                "{}: it has {equal} of these events already, but line {line} differs from its event #{seq}. A log \
+                 cannot be changed: erase the conversation first, or change the id",
+                on_one_line(&self.id)
+            ))),
+            Some(_) => Ok(0),
+        }
     }
 }
 
