@@ -43,12 +43,15 @@ pub(super) fn options(url: &str) -> Result<PgConnectOptions, sqlx::Error> {
     let mut known = Serializer::new(String::new());
     let mut names_authority =
         ProcessEnvironment.variables().iter().any(|(name, _)| name == AUTHORITY_VARIABLE);
+    // With a `?` in a password that is not encoded, the rest of the password looks like parameters.
+    let may_be_password = parameters.contains('@');
     for (name, value) in form_urlencoded::parse(parameters.as_bytes()) {
         if KNOWN.contains(&&*name) || name.starts_with("options[") {
             known.append_pair(&name, &value);
             names_authority |= AUTHORITY.contains(&&*name);
         } else {
-            warn!(event = "postgres_parameter_ignored", %name);
+            let name = if may_be_password { "(not shown)" } else { &name };
+            warn!(event = "postgres_parameter_ignored", name);
         }
     }
     let options = PgConnectOptions::from_str(&format!("{server}?{}", known.finish()))?;

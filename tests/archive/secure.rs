@@ -3,6 +3,7 @@
 use crate::support::create_conversations;
 use crate::support::postgres::Postgres;
 use crate::support::process::program;
+use crate::support::{small_node, test_dir};
 use crate::world::{World, fastpaca, text};
 
 #[tokio::test(flavor = "multi_thread")]
@@ -53,4 +54,13 @@ fn only_verify_full_asks_for_the_name() {
         let migrated = fastpaca(&["migrate"], &url);
         assert_eq!(migrated.status.code(), Some(code), "{mode}: {migrated:?}");
     }
+}
+
+/// Without encoding, what follows the `?` looks like a parameter that the server does not know.
+#[test]
+fn a_password_with_a_question_mark_stays_out_of_the_log() {
+    let dir = test_dir();
+    let url = "postgres://fastpaca:top?secret-tail@127.0.0.1/chats";
+    let said = small_node(&dir).with_env("FASTPACA_POSTGRES_URL", url).start().unwrap_err().to_string();
+    assert!(said.contains("postgres_parameter_ignored") && !said.contains("secret-tail"), "{said}");
 }
