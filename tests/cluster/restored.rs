@@ -56,6 +56,34 @@ async fn a_volume_from_the_past_is_refused_until_it_is_replaced() {
     lag_becomes(&cluster, &[0, 1, 2], |lag| lag == 0.0).await;
 }
 
+/// No mark gives such a copy away. The node is let in, and lacks entries that it has acknowledged.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_copy_made_since_the_last_start_gets_back_what_it_lacks() {
+    let _alone = ONE_AT_A_TIME.lock().await;
+    let mut cluster = Cluster::start(Shape::of(NODES)).expect("loopback needs nothing special");
+    let (client, restored) = (cluster.client(1), cluster.client(2));
+    let events_there = async |version: u64| {
+        let path = format!("/v1/conversations/kept/events?consistency=local&min_version={version}");
+        restored.ask_until(Method::GET, &path, None, |answer| answer.status == 200).await
+    };
+    client.create("kept").await;
+    client.append("kept", "before the copy").await.expect(201);
+    events_there(1).await;
+    cluster.back_up(2);
+    client.append("kept", "after the copy").await.expect(201);
+    events_there(2).await;
+
+    cluster.kill(2);
+    cluster.restore(2);
+    cluster.spawn(2);
+    cluster.wait_ready();
+    assert_eq!(cluster.compare_digests().await, Vec::<String>::new());
+    // From here on, no append is committed without the restored node.
+    cluster.terminate(0);
+    client.append("kept", "with two nodes").await.expect(201);
+    assert_eq!(events_there(3).await.body["events"].as_array().unwrap().len(), 3);
+}
+
 /// The node missed its own removal, and no leader sends it log entries any more.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_that_was_removed_in_its_absence_stops() {

@@ -293,13 +293,12 @@ impl Cluster {
         std::fs::remove_dir_all(self.members[index].node.data_dir()).expect("the data is there");
     }
 
-    /// Copies all data of a node, which must not run.
-    pub(crate) fn back_up(&mut self, index: usize) {
-        assert!(
-            self.members[index].process.is_none(),
-            "what a running node writes meanwhile would be missing"
-        );
-        copy_dir(self.members[index].node.data_dir(), &self.backup(index));
+    /// Copies the data of a node. If it runs, it stands still meanwhile, as for a snapshot of its volume.
+    pub(crate) fn back_up(&self, index: usize) {
+        let Member { process, node, .. } = &self.members[index];
+        process.iter().for_each(Process::pause);
+        copy_dir(node.data_dir(), &self.backup(index));
+        process.iter().for_each(Process::resume);
     }
 
     /// Replaces the data of a node, which must not run, by the copy.

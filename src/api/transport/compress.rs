@@ -60,3 +60,20 @@ async fn compress_on_blocking_pool(response: Response) -> Response {
         _ => StatusCode::INTERNAL_SERVER_ERROR.into_response(),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A body whose size is known is compressed already. Any other is compressed by the thread that sends it.
+    #[tokio::test]
+    async fn only_small_answers_are_compressed_by_the_thread_that_sends_them() {
+        for (size, is_compressed_already) in [(LARGE - 1, false), (LARGE, true)] {
+            let text = "a".repeat(size as usize);
+            let answer = compress(text.clone().into_response(), &HeaderValue::from_static("zstd")).await;
+            assert_eq!(answer.body().size_hint().exact().is_some(), is_compressed_already);
+            let compressed = answer.into_body().collect().await.unwrap().to_bytes();
+            assert_eq!(zstd::decode_all(&*compressed).unwrap(), text.as_bytes());
+        }
+    }
+}
