@@ -17,6 +17,7 @@ services:
     environment:
       # Taken from the environment of docker compose, if they are set there.
       - FASTPACA_API_KEY
+      - FASTPACA_CLUSTER_SECRET
       - FASTPACA_POSTGRES_URL
     ports:
       - "4000:4000"
