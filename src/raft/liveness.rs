@@ -68,7 +68,7 @@ impl Liveness {
     pub(crate) fn set_linked(&self, node: u128, linked: bool) {
         let mut peers = self.peers.lock();
         let peer = peers.entry(node).or_default();
-        // An answer that came over the old link may be noted after that link broke. It says nothing of a new one.
+        // An answer over the old link may be noted after that link broke. It says nothing of a new one.
         peer.answered = None;
         if peer.linked && !linked {
             peer.claims.clear();
@@ -208,7 +208,7 @@ mod tests {
         }
     }
 
-    /// Otherwise no leader here would contact the node when it is back, and tell it the commits that it missed.
+    /// Otherwise no leader here would contact the node when it is back, and tell it what it missed.
     #[test]
     fn the_last_answer_of_a_node_that_stops_is_not_the_first_after_its_restart() {
         let (liveness, start) = (linked(), Instant::now());

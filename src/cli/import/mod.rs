@@ -272,8 +272,8 @@ impl<'a> Begun<'a> {
         }
     }
 
-    /// Refuses a file that has most events of the log at their places, but not all. It is a corrected copy, and
-    /// appending it would double the conversation. A few equal events are chance: "hello", or a system prompt.
+    /// Refuses a file that has most events of the log at their places, but not all. It is a corrected copy,
+    /// and would double the conversation. A few equal events are chance: "hello", or a system prompt.
     async fn compare(&self, input: &mut Input) -> Result<u64, FailedAt> {
         let range = format!("{}/events?from_seq=1&to_seq={}", path_of(&self.id), self.last_seq);
         let mut log = self.client.lines(&range, NDJSON).await.map_err(FailedAt::Node)?;
