@@ -5,6 +5,7 @@ use crate::fault::{NEXT_PROTOCOLS, protocol_of, speak};
 use crate::support::cluster::{Cluster, Shape};
 use crate::support::create_conversations;
 use crate::support::ledger::{Counts, Ledger};
+use crate::support::process::Node;
 use fastpaca::peer::{KNOWS_LIVES, PROTOCOLS};
 use serde_json::json;
 use std::fs;
@@ -132,16 +133,18 @@ async fn what_older_nodes_cannot_read_waits_until_they_are_upgraded() {
     cluster.wait_logged(2, &["join_refused", "node-3", &speaks]).await;
 }
 
-/// Clients of the other nodes do not notice it.
+/// Clients of the other nodes do not notice it. The way back is open, because they ask for nothing that the
+/// last release lacks.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "it compiles the last release, which takes minutes: `make soak` runs it"]
-async fn the_last_release_is_upgraded_under_load() {
+async fn the_last_release_is_upgraded_and_put_back_under_load() {
     let _alone = ONE_AT_A_TIME.lock().await;
-    let released = block_in_place(last_release);
+    let program = block_in_place(last_release);
     let mut cluster = prepared();
-    let upgraded: Vec<_> = cluster.members.iter().map(|member| member.node.clone()).collect();
-    for member in &mut cluster.members {
-        member.node = member.node.clone().with_server(&released);
+    let upgraded: Vec<Node> = cluster.members.iter().map(|member| member.node.clone()).collect();
+    let released: Vec<Node> = upgraded.iter().map(|node| node.clone().with_server(&program)).collect();
+    for (member, node) in cluster.members.iter_mut().zip(&released) {
+        member.node = node.clone();
     }
     block_in_place(|| {
         cluster.start_all();
@@ -149,22 +152,30 @@ async fn the_last_release_is_upgraded_under_load() {
     });
     let ids = create_conversations(&cluster.client(0), "kept", 8).await;
     let ledger = Ledger::default();
-    for (node, upgraded) in upgraded.into_iter().enumerate() {
-        let writers = ledger.write(&cluster.client((node + 1) % NODES), &ids, 4);
+    for (way, nodes) in [("upgraded", &upgraded), ("put back", &released), ("upgraded again", &upgraded)] {
+        replace_under_load(&mut cluster, nodes, &ledger, &ids).await;
+        let Counts { acknowledged, not_applied, unknown, lost } = ledger.counts();
+        assert_eq!((not_applied, unknown, lost), (0, 0, 0), "{way}: every append is acknowledged");
+        ledger.check(&cluster.client(0)).await;
+        assert_eq!(cluster.compare_digests().await, Vec::<String>::new(), "{way}");
+        eprintln!("{way}: {acknowledged} appends so far, none refused or lost");
+    }
+}
+
+/// Restarts one member after the other as its entry of `nodes`, while clients append at the next member.
+async fn replace_under_load(cluster: &mut Cluster, nodes: &[Node], ledger: &Ledger, ids: &[String]) {
+    for (index, node) in nodes.iter().enumerate() {
+        let writers = ledger.write(&cluster.client((index + 1) % NODES), ids, 4);
         ledger.acknowledged_more(&writers, 200).await;
         block_in_place(|| {
-            cluster.terminate(node);
-            cluster.members[node].node = upgraded;
-            cluster.spawn(node);
+            cluster.terminate(index);
+            cluster.members[index].node = node.clone();
+            cluster.spawn(index);
             cluster.wait_ready();
         });
         ledger.acknowledged_more(&writers, 200).await;
         writers.stop().await;
     }
-    let Counts { not_applied, unknown, lost, .. } = ledger.counts();
-    assert_eq!((not_applied, unknown, lost), (0, 0, 0), "every append is acknowledged");
-    ledger.check(&cluster.client(0)).await;
-    assert_eq!(cluster.compare_digests().await, Vec::<String>::new());
 }
 
 /// Compiles the last release. Returns the path of its program.
