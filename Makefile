@@ -32,9 +32,8 @@ sbom: ## Write target/fastpaca.cdx.json: what a release is made of, with licence
 	@mkdir -p target
 	.ci/sbom >target/fastpaca.cdx.json
 
-soak: tools ## The long fault suite: 30 kill cycles, as many of every other fault, and an upgrade of the last release.
-	printf -- '--test=%s -- --include-ignored --nocapture\n' cluster faults archive providers | \
-		FASTPACA_TEST_CYCLES=30 xargs --max-lines=1 --max-procs=2 .ci/tests
+soak: tools ## The long fault suite: 30 kill cycles, as many of every other fault, and an upgrade of the last release and back.
+	.ci/soak
 
 tools: ## Install what the tests call: strace, promtool, curl, ip, nft, faketime, Postgres, PgBouncer, nginx, docker-compose, kubectl, chromium, python3, node, tsc, java.
 	@.ci/tools
