@@ -298,4 +298,21 @@ mod tests {
         assert!(describe(&fixture, &places[0]).is_some() && describe(&fixture, &places[1]).is_none());
         assert_eq!(fixture.listed(Label::ALL, 10), fixture.scanned(None));
     }
+
+    /// Such a place would keep the id on the disk after the conversation is erased.
+    #[test]
+    fn no_old_place_stays_when_recovery_repeats_what_the_saved_lists_have() {
+        let mut fixture = Fixture::new(0);
+        fixture.open_lists("user");
+        fixture.put(1);
+        fixture.save();
+        // This is applied between the checkpoint of the group and the save of the lists.
+        fixture.put(0);
+        fixture.store.lists().save().unwrap();
+        assert!(fixture.reopen("user"));
+        fixture.put(0);
+        fixture.now_ms += 1;
+        fixture.append(0, 1);
+        assert_eq!(fixture.listed(Label::ALL, 10), fixture.scanned(None));
+    }
 }

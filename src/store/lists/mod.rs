@@ -67,6 +67,9 @@ struct State {
     fresh: Changes,
     /// Those of them that were removed and added again. So a run may have them, too.
     readded: BTreeSet<ListEntry>,
+    /// The newest time in the runs of an earlier process. They may be ahead of its checkpoints, and then
+    /// recovery adds again what they have.
+    inherited_upto_ms: Option<u64>,
     /// What a running save is writing.
     saving: Arc<Changes>,
     /// Newest first.
@@ -93,6 +96,7 @@ impl Lists {
             completeness: Completeness::Complete,
             fresh: Changes::new(),
             readded: BTreeSet::new(),
+            inherited_upto_ms: None,
             saving: Arc::default(),
             runs: Arc::default(),
             gaps: Gaps::default(),
@@ -245,8 +249,8 @@ impl State {
     fn remove(&mut self, entry: ListEntry) {
         // What was added since the last save is in no run, so nothing needs to hide it there. Everything else
         // must be hidden: the index would keep the name of a conversation that is erased.
-        let is_in_no_run = self.fresh.remove(&entry) == Some(true) && !self.readded.remove(&entry);
-        if !is_in_no_run {
+        let is_new = self.fresh.remove(&entry) == Some(true) && !self.readded.remove(&entry);
+        if !is_new || entry::time_of(&entry) <= self.inherited_upto_ms {
             self.fresh.insert(entry, false);
         }
     }

@@ -95,6 +95,7 @@ impl Lists {
         state.completeness = if is_new {
             Completeness::Complete
         } else if header.fingerprint == state.fingerprint(self.keys()) {
+            state.inherited_upto_ms = header.runs.iter().map(|run| run.newest_ms).max();
             state.runs = Arc::new(header.runs);
             Completeness::Unchecked
         } else {
