@@ -72,3 +72,23 @@ fn a_small_budget_takes_few_messages_to_fill() {
     // Messages are read once to select them, and again to put the window together.
     assert!(runs <= 2 * (1_000 / EVENT_RUN + 2), "{runs} runs");
 }
+
+/// An agent leaves thousands of such messages in a turn. Only the newest round is always read in full.
+#[test]
+fn messages_that_a_policy_skips_are_not_read() {
+    let mut harness = Harness::new();
+    harness.apply(put());
+    let policy = Policy::parse(Bytes::from_static(br#"{"strategy":"skip_parts"}"#)).unwrap();
+    harness.apply(Action::Put(Put { policy: Some(policy), ..Put::default() }));
+    let mut skipped = text(1);
+    skipped.parts[0].kind = PartKind::new("reasoning").unwrap();
+    let question = NewMessage { role: RoleKind::User, ..text(1) };
+    harness.apply(append(vec![question.clone()]));
+    for _ in 0..20 {
+        harness.apply(append(vec![skipped.clone(); 1_000]));
+    }
+    harness.apply(append(vec![text(1), question, text(1)]));
+    let (plan, runs) = runs_read(&harness, &WindowQuery::default(), 1_280);
+    assert_eq!(plan.unwrap().messages.len(), 4);
+    assert!(runs <= 8, "{runs} runs");
+}
