@@ -121,17 +121,28 @@ async fn everything(client: &Client, conversations: &[String]) -> Vec<serde_json
     everything
 }
 
+/// Most kills on one data directory. The more it holds, the later a server reclaims, and the more is appended
+/// until then.
+const KILLS_MAX: usize = 6;
+
 /// Kills the server at these points of these calls, while segments are reclaimed.
 async fn killed_at(calls: &str, points: &[u64]) {
     if !can_trace() {
         return;
     }
+    let all: Vec<u64> = points.iter().copied().cycle().take(cycles(points.len() as u64) as usize).collect();
+    for points in all.chunks(KILLS_MAX) {
+        killed_once_at_each(calls, points).await;
+    }
+}
+
+async fn killed_once_at_each(calls: &str, points: &[u64]) {
     let dir = test_dir();
     let (node, ledger) = (reclaiming_node(&dir), Ledger::default());
     let conversations =
         create_conversations(&Client::of(&node.start().unwrap()), "point", CONVERSATIONS).await;
     let mut kills = 0;
-    for (life, point) in points.iter().cycle().take(cycles(points.len() as u64) as usize).enumerate() {
+    for (life, point) in points.iter().enumerate() {
         let mut process = node.start().unwrap();
         let client = Client::of(&process);
         let (writers, churning) = (ledger.write(&client, &conversations, 2), churn(&client));
@@ -158,7 +169,7 @@ async fn killed_at(calls: &str, points: &[u64]) {
     let process = node.start().unwrap();
     ledger.replay_keys(&Client::of(&process), 3).await;
     eprintln!("{calls}: {kills} kills, {:?}, {:?}", ledger.counts(), segments(&node));
-    assert_eq!(kills as u64, cycles(points.len() as u64), "a kill did not come");
+    assert_eq!(kills, points.len(), "a kill did not come");
 }
 
 #[tokio::test(flavor = "multi_thread")]
