@@ -20,7 +20,7 @@ use fastpaca::journal::{Draft, FrameKind, Journal, Options, RealDisk, ScanFrom};
 use fastpaca::metrics::Metrics;
 use fastpaca::peer::{PeerSettings, Peers};
 use fastpaca::raft::{NoPeers, Node, NodeSettings, RecoverySettings};
-use fastpaca::shards::placement::GROUPS;
+use fastpaca::shards::placement::{GROUPS, group_of};
 use fastpaca::shards::{Placement, Shards};
 use fastpaca::store::{CacheSizes, Failure, ListSettings};
 use tokio::runtime::Handle;
@@ -140,6 +140,7 @@ async fn start(dir: &Path) -> (Arc<Node>, Shards) {
             dead_percent: 100,
             interval: Duration::from_secs(60),
             erase_within: Duration::from_secs(24 * 3_600),
+            group_of,
         },
         snapshot_bytes_per_second: 64 << 20,
     };

@@ -27,7 +27,7 @@ use crate::journal::{self, OnBatch, Options, RealDisk};
 use crate::metrics::Metrics;
 use crate::peer::{self, KNOWS_PLANNED_TRIMS, KNOWS_TRIMS, PeerSettings, Peers};
 use crate::raft::{Node, NodeSettings, ReclaimSettings, RecoverySettings, request_rebuild};
-use crate::shards::placement::GROUPS;
+use crate::shards::placement::{GROUPS, group_of};
 use crate::shards::{Placement, Shards};
 use crate::store::{CacheSizes, Failure, ListSettings};
 use crate::tokens::Estimator;
@@ -315,6 +315,7 @@ async fn start_node(
             dead_percent: config.reclaim_dead_percent as u64,
             interval: config.reclaim_interval,
             erase_within: config.erase_within,
+            group_of,
         },
     };
     note_failures(failure.clone(), index_dir);

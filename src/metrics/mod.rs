@@ -78,12 +78,6 @@ pub(crate) enum Retried {
     Snapshot,
 }
 
-impl Metrics {
-    pub(crate) fn retries_of(&self, what: Retried) -> &IntCounter {
-        self.replication_retries.of(what as usize)
-    }
-}
-
 macro_rules! metrics {
     ($( $(#[doc = $help:literal])+ $field:ident: $kind:ident $args:tt = $name:literal, )+) => {
         /// The registry and a handle to each metric. Clones share them.
@@ -335,6 +329,10 @@ impl Metrics {
         if let Some(counter) = self.0.http_requests.0.get(usize::from(status / 100)) {
             counter.inc();
         }
+    }
+
+    pub(crate) fn retries_of(&self, what: Retried) -> &IntCounter {
+        self.replication_retries.of(what as usize)
     }
 }
 

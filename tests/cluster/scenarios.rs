@@ -23,7 +23,7 @@ pub(crate) async fn scenario(name: &'static str, shape: Shape, faults: &[Fault])
 }
 
 const ON_LOOPBACK: Shape =
-    Shape { size: NODES, hosts: false, clocks: false, disks: false, slow_syncs: false };
+    Shape { size: NODES, hosts: false, clocks: false, disks: false, more_disk_bytes: 0, slow_syncs: false };
 const ON_HOSTS: Shape = Shape { hosts: true, ..ON_LOOPBACK };
 
 #[tokio::test(flavor = "multi_thread")]
@@ -145,6 +145,7 @@ async fn random_faults() {
     ];
     let faults: Vec<Fault> = (0..4 * cycles(1)).map(|_| *rng.pick(&kinds)).collect();
     let operations = SHARE * (faults.len() + 1);
-    let shape = Shape { clocks: true, disks: true, ..ON_HOSTS };
+    let shape =
+        Shape { clocks: true, disks: true, more_disk_bytes: (cycles(1) - 1) * (16 << 20), ..ON_HOSTS };
     run(seed, Plan { name: "everything", shape, faults, operations }).await;
 }

@@ -10,7 +10,7 @@ use super::files::copy_dir;
 use super::netns::{self, Network};
 use super::ports::free_port;
 use super::process::{Node, Process, START_MAX};
-use super::{cycles, small_settings, test_dir};
+use super::{small_settings, test_dir};
 use reqwest::Method;
 use serde_json::Value;
 use std::collections::HashMap;
@@ -38,9 +38,8 @@ const VIEW_MAX: Duration = Duration::from_secs(5);
 /// Longest wait until all replicas have applied the same entries after the last write.
 const ALIKE_MAX: Duration = Duration::from_secs(60);
 
-/// Size of a disk that can be filled, and what is added for the data of each cycle of faults.
-const DISK_BYTES: u64 = 80 << 20;
-const CYCLE_BYTES: u64 = 16 << 20;
+/// Size of a disk that can be filled.
+const DISK_BYTES: u64 = 96 << 20;
 
 /// The reserve on such a disk, in which the server refuses appends.
 const DISK_RESERVE_BYTES: u64 = 8 << 20;
@@ -58,6 +57,8 @@ pub(crate) struct Shape {
     pub(crate) clocks: bool,
     /// The disks can be filled.
     pub(crate) disks: bool,
+    /// Is added to [`DISK_BYTES`], for runs whose own data would fill the disks.
+    pub(crate) more_disk_bytes: u64,
     /// Each sync takes [`SLOW_SYNC`]. Not possible together with `hosts`.
     pub(crate) slow_syncs: bool,
 }
@@ -161,7 +162,7 @@ impl Cluster {
         }
         let mut disk = None;
         if self.shape.disks {
-            let small = SmallDisk::mount(&dir.join("disk"), DISK_BYTES + CYCLE_BYTES * cycles(1))?;
+            let small = SmallDisk::mount(&dir.join("disk"), DISK_BYTES + self.shape.more_disk_bytes)?;
             node = node
                 .with_data_dir(&small.path().join("data"))
                 .with_env("FASTPACA_DISK_RESERVE_BYTES", DISK_RESERVE_BYTES.to_string());

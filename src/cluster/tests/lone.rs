@@ -21,7 +21,7 @@ use crate::metrics::Metrics;
 use crate::peer::{PeerSettings, Peers};
 use crate::raft::testing::{PATIENCE, journal_options, open_disk, recovery_settings};
 use crate::raft::{NoPeers, Node, NodeSettings, ReclaimSettings, RecoverySettings};
-use crate::shards::{Placement, Shards};
+use crate::shards::{Placement, Shards, placement};
 use crate::store::Failure;
 
 /// The node, which is a member of the cluster of [`super::found`]. That has no state yet.
@@ -79,6 +79,7 @@ async fn start_node(me: NodeId, dir: &Path, failure: Failure) -> Node {
             dead_percent: 50,
             interval: hour,
             erase_within: 24 * hour,
+            group_of: placement::group_of,
         },
     };
     let node = Node::start(settings, open_disk(dir), NoPeers, Metrics::new(), failure).await.unwrap();

@@ -41,6 +41,7 @@ use super::recovery::checkpoint::Checkpointer;
 use super::recovery::image::{self, Imaging};
 use super::slots::{Slot, Slots};
 use super::snapshots::snapshot;
+use crate::conversation::ConversationId;
 use crate::journal::{FrameKind, Journal, Position};
 use crate::logging::Retried;
 use crate::store::{Failure, GroupStore, SharedStore, StoreError, Survey};
@@ -77,6 +78,8 @@ pub struct ReclaimSettings {
     pub interval: Duration,
     /// Within this time, what was erased must be gone from all files.
     pub erase_within: Duration,
+    /// The group that has a conversation. A wipe asks it whether the lists may still name the conversation.
+    pub group_of: fn(&ConversationId) -> u16,
 }
 
 /// What was freed.

@@ -11,8 +11,8 @@
 //!    floor, the groups' state has all that is live there. A crash changes nothing.
 //! 3. Reclaim all segments before the floor, in turns as always, but whatever that gains. A crash leaves
 //!    some of the segments.
-//! 4. Write the lists of conversations again, and move the index to new files (`store/index/engines.rs`). A
-//!    crash leaves one whole index.
+//! 4. Write the lists of conversations again without stale places, and move the index to new files
+//!    (`store/index/engines.rs`). A crash leaves one whole index.
 //! 5. Empty the caches, and save what is wiped. A crash before that makes the next start wipe again.
 //!
 //! Wipes keep the pace of reclaiming, unless they would then take more than a quarter of the promised time. A
@@ -180,7 +180,26 @@ impl Reclaimer {
     async fn rewrite(self: &Arc<Self>, floor: u32) -> Result<(), ReclaimError> {
         let _one_at_a_time = self.passing.lock().await;
         self.remove_before(floor).await?;
+        self.forget_stale_places().await?;
         self.renew_index().await
+    }
+
+    /// A place that a crash has left in the lists would keep the id of an erased conversation.
+    async fn forget_stale_places(self: &Arc<Self>) -> Result<(), ReclaimError> {
+        let this = self.clone();
+        let forgotten = self.blocking(move || {
+            this.shared.lists.for_each_saved(|label, place| {
+                if this.is_stopping() {
+                    return Err(IndexError::Denied("the node is stopping".into()).into());
+                }
+                let slot = this.slots.get((this.settings.group_of)(place.id()));
+                slot.map_or(Ok(()), |slot| slot.store.forget_if_stale(label, place))
+            })
+        });
+        forgotten.await.map_err(|error| match error {
+            ReclaimError::Store(StoreError::Installing { group }) => ReclaimError::Installing(group),
+            other => other,
+        })
     }
 
     /// Does a step that waits for the pass under way, and has both keep the pace of a wipe.

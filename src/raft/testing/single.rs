@@ -47,6 +47,7 @@ pub(crate) async fn start_on(
         dead_percent: 50,
         interval,
         erase_within: Duration::from_secs(24 * 3_600),
+        group_of: |id| id.as_str().rsplit('-').next().unwrap().parse::<u16>().unwrap() % GROUPS,
     };
     let settings = NodeSettings {
         node_id: 7,

@@ -33,6 +33,25 @@ impl GroupStore {
         Ok(description)
     }
 
+    /// Has a list forget a place unless a conversation of this group has it. Keeps no record in memory, so a
+    /// look at all places does not push out those that clients use.
+    pub(crate) fn forget_if_stale(&self, label: Label, place: &Place) -> Result<(), StoreError> {
+        let state = self.state.lock();
+        match state.condition.check(self.group()) {
+            Ok(()) | Err(StoreError::Retired { .. }) => {}
+            Err(error) => return Err(error),
+        }
+        let updated_at_ms = match state.records.get(place.id()) {
+            Some(conversation) => Some(conversation.updated_at_ms()),
+            None if state.unsaved.is_erased(place.id()) => None,
+            None => self.index.conversation(place.id())?.map(|conversation| conversation.updated_at_ms()),
+        };
+        if updated_at_ms != Some(place.updated_at_ms()) {
+            self.shared.lists.forget(label, place);
+        }
+        Ok(())
+    }
+
     /// Adds all conversations to the lists.
     pub(crate) fn list_all(&self) -> Result<(), StoreError> {
         // Nothing else may write records to the index meanwhile.
@@ -299,20 +318,26 @@ mod tests {
         assert_eq!(fixture.listed(Label::ALL, 10), fixture.scanned(None));
     }
 
-    /// Such a place would keep the id on the disk after the conversation is erased.
+    /// They would keep the id on the disk after the conversation is erased.
     #[test]
-    fn no_old_place_stays_when_recovery_repeats_what_the_saved_lists_have() {
+    fn the_places_that_a_crash_leaves_are_found_in_all_lists() {
         let mut fixture = Fixture::new(0);
         fixture.open_lists("user");
-        fixture.put(1);
+        (2..9).for_each(|name| fixture.set_user(name, Some(1)));
         fixture.save();
-        // This is applied between the checkpoint of the group and the save of the lists.
-        fixture.put(0);
+        // These are applied between the checkpoint of the group and the save of the lists.
+        (0..2).for_each(|name| fixture.set_user(name, Some(1)));
         fixture.store.lists().save().unwrap();
         assert!(fixture.reopen("user"));
-        fixture.put(0);
+        // One comes back and moves on. The other never does, as if a snapshot had taken the replay's place.
+        fixture.set_user(0, Some(1));
         fixture.now_ms += 1;
         fixture.append(0, 1);
+        assert_eq!(fixture.listed(Label::ALL, 10).len(), fixture.scanned(None).len() + 2);
+
+        let lists = fixture.store.lists();
+        lists.for_each_saved(|label, place| fixture.store.forget_if_stale(label, place)).unwrap();
         assert_eq!(fixture.listed(Label::ALL, 10), fixture.scanned(None));
+        assert_eq!(fixture.listed(lists.label("user", "1").unwrap(), 10), fixture.scanned(Some("1")));
     }
 }

@@ -7,6 +7,7 @@ use std::cmp::Reverse;
 use xxhash_rust::xxh3::Xxh3;
 
 use crate::conversation::ConversationId;
+use crate::store::index::IndexError;
 
 pub(super) type ListEntry = Box<[u8]>;
 
@@ -78,10 +79,14 @@ pub(super) fn time_of(entry: &[u8]) -> Option<u64> {
     entry.get(8..)?.first_chunk::<8>().map(|time| !u64::from_be_bytes(*time))
 }
 
-/// The place that an entry stands for. `None` if the entry is malformed.
-pub(super) fn place_of(entry: &[u8]) -> Option<Place> {
-    let id = std::str::from_utf8(entry.get(16..)?).ok()?;
-    Some(Place::new(time_of(entry)?, ConversationId::parse(id).ok()?))
+/// The list and the place that an entry stands for.
+pub(super) fn decode(entry: &[u8]) -> Result<(Label, Place), IndexError> {
+    let decoded = || {
+        let label = Label(u64::from_be_bytes(*entry.first_chunk()?));
+        let id = std::str::from_utf8(entry.get(16..)?).ok()?;
+        Some((label, Place::new(time_of(entry)?, ConversationId::parse(id).ok()?)))
+    };
+    decoded().ok_or_else(|| IndexError::corrupt(entry, "undecodable entry of a list"))
 }
 
 #[cfg(test)]
@@ -100,12 +105,12 @@ mod tests {
             let (a, b) = (place(a), place(b));
             let entry = |place: &Place| Label(7).entry(place.updated_at_ms(), place.id());
             prop_assert_eq!(entry(&a).cmp(&entry(&b)), a.cmp(&b));
-            prop_assert_eq!(place_of(&entry(&a)), Some(a));
+            prop_assert_eq!(decode(&entry(&a)).ok(), Some((Label(7), a)));
         }
 
         #[test]
         fn arbitrary_bytes_never_panic(entry in proptest::collection::vec(any::<u8>(), 0..24)) {
-            let _ = (place_of(&entry), time_of(&entry));
+            let _ = (decode(&entry), time_of(&entry));
         }
     }
 

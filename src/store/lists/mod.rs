@@ -1,7 +1,8 @@
 //! Lists of conversations, newest first: one of all, and one for each value of an indexed metadata key.
 //!
 //! They tell where to look, and the records tell what is so. A place counts only if the conversation still
-//! has that time, see [`super::GroupStore::describe_at`].
+//! has that time, see [`super::GroupStore::describe_at`]. A crash can leave stale places, since the saved
+//! lists may be ahead of a group's checkpoint. Reads forget those that they meet, and a wipe forgets all.
 //!
 //! An append moves a conversation to the top of its lists. Each of them would cost the index a write and a
 //! removal. So the lists are a small log-structured merge tree, which all groups of the node share:
@@ -36,7 +37,7 @@ pub(in crate::store) use self::listed::{KnownLabels, Listed};
 use self::merge::Merge;
 use self::run::{ListChange, Run};
 use super::StoreError;
-use super::index::{Applied, Index, IndexError};
+use super::index::{Applied, Index};
 use crate::conversation::ConversationId;
 
 /// Added (true) and removed (false) entries.
@@ -67,9 +68,6 @@ struct State {
     fresh: Changes,
     /// Those of them that were removed and added again. So a run may have them, too.
     readded: BTreeSet<ListEntry>,
-    /// The newest time in the runs of an earlier process. They may be ahead of its checkpoints, and then
-    /// recovery adds again what they have.
-    inherited_upto_ms: Option<u64>,
     /// What a running save is writing.
     saving: Arc<Changes>,
     /// Newest first.
@@ -96,7 +94,6 @@ impl Lists {
             completeness: Completeness::Complete,
             fresh: Changes::new(),
             readded: BTreeSet::new(),
-            inherited_upto_ms: None,
             saving: Arc::default(),
             runs: Arc::default(),
             gaps: Gaps::default(),
@@ -114,6 +111,14 @@ impl Lists {
     #[cfg(test)]
     pub(crate) fn make_incomplete(&self) {
         self.state.lock().completeness = Completeness::Partial;
+    }
+
+    /// Saves a place that no conversation has, as a crash may leave one.
+    #[cfg(test)]
+    pub(crate) fn add_stale(&self, id: &ConversationId) {
+        self.state.lock().add(Label::ALL.entry(1, id));
+        self.save().unwrap();
+        self.engine.sync().unwrap();
     }
 
     fn keys(&self) -> &[String] {
@@ -200,8 +205,7 @@ impl Lists {
                 break;
             }
             if is_added {
-                let place = entry::place_of(&entry);
-                found.push(place.ok_or_else(|| IndexError::corrupt(&entry, "undecodable entry of a list"))?);
+                found.push(entry::decode(&entry)?.1);
                 steps.listed(entry);
             } else {
                 steps.removed(entry);
@@ -247,10 +251,9 @@ impl State {
     }
 
     fn remove(&mut self, entry: ListEntry) {
-        // What was added since the last save is in no run, so nothing needs to hide it there. Everything else
-        // must be hidden: the index would keep the name of a conversation that is erased.
-        let is_new = self.fresh.remove(&entry) == Some(true) && !self.readded.remove(&entry);
-        if !is_new || entry::time_of(&entry) <= self.inherited_upto_ms {
+        // What was added since the last save is in no run, so nothing needs to hide it there.
+        let is_in_no_run = self.fresh.remove(&entry) == Some(true) && !self.readded.remove(&entry);
+        if !is_in_no_run {
             self.fresh.insert(entry, false);
         }
     }

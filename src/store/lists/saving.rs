@@ -10,11 +10,12 @@ use std::sync::Arc;
 
 use xxhash_rust::xxh3::Xxh3;
 
-use super::entry::ListEntry;
+use super::entry::{self, Label, Place};
 use super::gaps::Gaps;
 use super::merge::Merge;
-use super::run::{self, Run, RunWriter};
+use super::run::{self, ListChange, Run, RunWriter};
 use super::{Completeness, ListSettings, Lists, State};
+use crate::store::StoreError;
 use crate::store::index::records::{self, Tally};
 use crate::store::index::{Applied, Batch, IndexError, value};
 
@@ -22,6 +23,8 @@ use crate::store::index::{Applied, Batch, IndexError, value};
 const RUNS_MAX: usize = 6;
 /// Changes in memory at which [`Lists::save_if_large`] saves them.
 const FRESH_MAX: usize = if cfg!(test) { 16 } else { 1 << 16 };
+/// How many changes [`Lists::for_each_saved`] reads while a save has to wait.
+const CHANGES_AT_A_TIME: usize = if cfg!(test) { 3 } else { 4_096 };
 
 /// The key of the header. See [`run`] for the prefix.
 const HEADER: [u8; 3] = [0xFF, 0xFF, 0];
@@ -95,7 +98,6 @@ impl Lists {
         state.completeness = if is_new {
             Completeness::Complete
         } else if header.fingerprint == state.fingerprint(self.keys()) {
-            state.inherited_upto_ms = header.runs.iter().map(|run| run.newest_ms).max();
             state.runs = Arc::new(header.runs);
             Completeness::Unchecked
         } else {
@@ -158,6 +160,36 @@ impl Lists {
         self.save_and_merge(runs_to_merge)
     }
 
+    /// Shows `look` every place of every saved list. It may miss what is saved meanwhile.
+    pub(crate) fn for_each_saved(
+        &self,
+        mut look: impl FnMut(Label, &Place) -> Result<(), StoreError>,
+    ) -> Result<(), StoreError> {
+        self.check()?;
+        let mut changes = self.saved_after(&[])?;
+        while let Some((last, _)) = changes.last() {
+            for (entry, _) in changes.iter().filter(|(_, is_added)| *is_added) {
+                let (label, place) = entry::decode(entry)?;
+                look(label, &place)?;
+            }
+            changes = self.saved_after(last)?;
+        }
+        Ok(())
+    }
+
+    /// The next few changes that the runs have after this entry.
+    fn saved_after(&self, from: &[u8]) -> Result<Vec<ListChange>, IndexError> {
+        let _next_run = self.next_run.lock();
+        let runs = self.state.lock().runs.clone();
+        self.read_runs(&runs, from).take(CHANGES_AT_A_TIME).collect()
+    }
+
+    fn read_runs<'a>(&'a self, runs: &'a [Run], from: &'a [u8]) -> Merge<'a> {
+        let mut merge = Merge::new();
+        runs.iter().for_each(|run| merge.add(from.into(), run.read(&*self.engine, from)));
+        merge
+    }
+
     /// As [`Self::save`], but writes the whole lists again. Until then a removed entry still names its
     /// conversation.
     pub(crate) fn renew(&self) -> Result<(), IndexError> {
@@ -196,14 +228,10 @@ impl Lists {
 
     /// Writes the newest `count` runs as one. `None` if nothing is left of them.
     fn merge(&self, number: u32, runs: &[Run], count: usize) -> Result<Option<Run>, IndexError> {
-        let mut merge = Merge::new();
-        for run in &runs[..count] {
-            merge.add(ListEntry::default(), run.read(&*self.engine, &[]));
-        }
         // A removed entry hides the same one in older runs.
         let has_older = count < runs.len();
         let mut writer = RunWriter::new(&*self.engine, number);
-        for change in merge {
+        for change in self.read_runs(&runs[..count], &[]) {
             let (entry, is_added) = change?;
             if is_added || has_older {
                 writer.push(&entry, is_added)?;

@@ -120,6 +120,20 @@ async fn what_was_erased_is_in_no_file_and_stays_erased() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_place_that_a_crash_has_left_in_the_lists_is_in_no_file() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = filled(dir.path()).await;
+    let erased = id(777);
+    node.shared.lists.add_stale(&erased);
+    node.checkpoint().await;
+    assert!(is_in_a_file(dir.path(), erased.as_str()));
+    node.wipe().await.unwrap();
+    assert!(!is_in_a_file(dir.path(), erased.as_str()));
+    check_lists(&node).await;
+    stop(node).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_wipe_writes_no_more_than_it_frees() {
     let dir = tempfile::tempdir().unwrap();
     let node = filled(dir.path()).await;
