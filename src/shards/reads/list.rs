@@ -276,3 +276,23 @@ pub(super) fn matches(query: &ListQuery, description: &Description) -> bool {
     let found = member_texts(&description.metadata, query.metadata.iter().map(|(key, _)| key.as_str()));
     found.iter().zip(&query.metadata).all(|(found, (_, wanted))| found.as_deref() == Some(wanted.as_str()))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_page_reads_ids_by_its_limit_and_is_full() {
+        let ids = (0..20_000).map(|n| ConversationId::parse(&format!("chat-{n:05}")).unwrap());
+        let groups: Vec<u16> = ids.map(|id| group_of(&id)).collect();
+        for (limit, read_max) in [(1, 1_280), (20, 1_280), (100, 2_048), (1_000, 5_888)] {
+            let per_group = ids_per_group(&ListQuery { limit, ..ListQuery::default() });
+            assert!(per_group * usize::from(GROUPS) <= read_max, "limit {limit}");
+            for page in groups.chunks(limit) {
+                let mut counts = BTreeMap::<u16, usize>::new();
+                page.iter().for_each(|group| *counts.entry(*group).or_default() += 1);
+                assert!(counts.values().all(|count| *count <= per_group), "a page of {limit} ends early");
+            }
+        }
+    }
+}
