@@ -277,16 +277,13 @@ async fn an_idle_node_leaves_the_archive_alone() {
             .postgres
             .sql("SELECT max(query_start) FROM pg_stat_activity WHERE application_name = 'fastpaca'")
     };
-    // Five times as long as the interval between two scans.
-    let looks = Duration::from_millis(20) * 12 * 5;
+    // Fifteen intervals between two scans. A shorter silence may be a pause within the first scan.
+    let silence = Duration::from_millis(20) * 12 * 15;
     world
         .until("it falls silent", async || {
             let before = last_asked();
-            sleep(looks).await;
-            last_asked() == before
+            sleep(silence).await;
+            !before.is_empty() && last_asked() == before
         })
         .await;
-    let before = last_asked();
-    sleep(3 * looks).await;
-    assert_eq!(last_asked(), before);
 }
