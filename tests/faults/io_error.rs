@@ -13,10 +13,24 @@ const EXIT_MAX: Duration = Duration::from_secs(30);
 /// The thread that writes and syncs the journal.
 const JOURNAL_WRITER: &str = "journal-writer";
 
+/// The journal also writes without an append. On a busy machine such a write may be the one that fails, while
+/// no client waits.
+const ATTEMPTS: usize = 3;
+
 async fn broken_under_load(calls: &str, error: &str) {
     if !can_trace() {
         return;
     }
+    for _ in 0..ATTEMPTS {
+        if break_and_check(calls, error).await > 0 {
+            return;
+        }
+    }
+    panic!("no pending append was answered in {ATTEMPTS} attempts");
+}
+
+/// Returns how many appends were answered as unknown.
+async fn break_and_check(calls: &str, error: &str) -> usize {
     let dir = test_dir();
     let node = small_node(&dir);
     let ledger = Ledger::default();
@@ -32,15 +46,11 @@ async fn broken_under_load(calls: &str, error: &str) {
     drop(injected);
     writers.ended().await;
     assert!(status.code().is_some_and(|code| code != 0), "it ended with {status}");
-    let counts = ledger.counts();
-    assert!(
-        counts.unknown > 0,
-        "no pending append was answered: {counts:?}; the log ends:\n{}",
-        process.log_end()
-    );
+    let unknown = ledger.counts().unknown;
 
     let process = node.start().unwrap();
     ledger.check(&Client::of(&process)).await;
+    unknown
 }
 
 #[tokio::test(flavor = "multi_thread")]
