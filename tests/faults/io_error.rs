@@ -13,24 +13,14 @@ const EXIT_MAX: Duration = Duration::from_secs(30);
 /// The thread that writes and syncs the journal.
 const JOURNAL_WRITER: &str = "journal-writer";
 
-/// The journal also writes without an append. On a busy machine such a write may be the one that fails, while
-/// no client waits.
-const ATTEMPTS: usize = 3;
+/// The call hangs for this long before it fails. The journal also writes without an append, so otherwise no
+/// client might be waiting.
+const HANG: Duration = Duration::from_secs(1);
 
 async fn broken_under_load(calls: &str, error: &str) {
     if !can_trace() {
         return;
     }
-    for _ in 0..ATTEMPTS {
-        if break_and_check(calls, error).await > 0 {
-            return;
-        }
-    }
-    panic!("no pending append was answered in {ATTEMPTS} attempts");
-}
-
-/// Returns how many appends were answered as unknown.
-async fn break_and_check(calls: &str, error: &str) -> usize {
     let dir = test_dir();
     let node = small_node(&dir);
     let ledger = Ledger::default();
@@ -39,18 +29,19 @@ async fn break_and_check(calls: &str, error: &str) -> usize {
     let conversations = create_conversations(&client, "broken", 16).await;
     let writers = ledger.write(&client, &conversations, 16);
     ledger.acknowledged_more(&writers, 50).await;
-    let injected = Injected::into_thread(&process, JOURNAL_WRITER, calls, &format!("error={error}:when=20+"));
+    let fault = format!("error={error}:delay_enter={}:when=20+", HANG.as_micros());
+    let injected = Injected::into_thread(&process, JOURNAL_WRITER, calls, &fault);
     let Some(status) = process.wait_exit(EXIT_MAX) else {
         panic!("a server whose disk broke still runs; its log ends:\n{}", process.log_end());
     };
     drop(injected);
     writers.ended().await;
     assert!(status.code().is_some_and(|code| code != 0), "it ended with {status}");
-    let unknown = ledger.counts().unknown;
+    let (counts, log) = (ledger.counts(), process.log_end());
 
     let process = node.start().unwrap();
     ledger.check(&Client::of(&process)).await;
-    unknown
+    assert!(counts.unknown > 0, "no pending append was answered: {counts:?}; the log ends:\n{log}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
