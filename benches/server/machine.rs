@@ -18,7 +18,7 @@ pub(crate) fn introduce(common: &Common) -> Result<(), Error> {
         kernel.trim(),
         commit().unwrap_or_else(|| "unknown".into())
     );
-    eprintln!("data in {}", dir.display());
+    eprintln!("the server is {}, with its data in {}", crate::process::server(), dir.display());
     if *quick {
         eprintln!(
             "--quick: that everything runs is all this shows; neither figures nor verdicts mean anything"

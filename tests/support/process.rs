@@ -41,7 +41,7 @@ impl Node {
     /// A node with its data in `dir/data` and one log for each start in `dir/logs`.
     pub(crate) fn in_dir(dir: &Path) -> Node {
         Node {
-            server: env!("CARGO_BIN_EXE_fastpaca").to_owned(),
+            server: server(),
             data_dir: dir.join("data"),
             log_dir: dir.join("logs"),
             env: Vec::new(),
@@ -111,6 +111,11 @@ impl Node {
         command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
         Ok(Process { child: command.spawn()?, log_path, address: None, reached_at: self.reached_at })
     }
+}
+
+/// The program that nodes run: `FASTPACA_TEST_SERVER`, or else the one that cargo has built.
+pub(crate) fn server() -> String {
+    std::env::var("FASTPACA_TEST_SERVER").unwrap_or_else(|_| env!("CARGO_BIN_EXE_fastpaca").to_owned())
 }
 
 /// A command without the variables that control the tests, because fastpaca would refuse them as unknown

@@ -10,7 +10,7 @@ use super::{Bench, Fresh, MESSAGE_BYTES};
 use crate::Error;
 use crate::load::{Extent, Load, Order, Request};
 use crate::nodes::Cluster;
-use crate::process::Node;
+use crate::process::{self, Node};
 use crate::run::measure_over;
 use fastpaca::formats::Format;
 use std::iter;
@@ -34,7 +34,8 @@ type Turn = [f64; 2];
 impl Bench {
     /// Compares this build with `other`, the path of another one's program.
     pub(super) fn compare(&mut self, other: &str) -> Result<(), Error> {
-        let programs = [env!("CARGO_BIN_EXE_fastpaca"), other];
+        let this = process::server();
+        let programs = [this.as_str(), other];
         self.report.title("CPU per request: this build, the other one, and their ratio (quartiles)");
         for (label, own_token_count) in [("append, tokens counted", false), ("append, own token count", true)]
         {
