@@ -99,11 +99,12 @@ impl Flusher {
                     Err(error) => warn!(event = "archive_task_failed", %error),
                 },
                 () = wait_until(retry_at), if retry_at.is_some() => self.not_before = None,
+                // Before the tick, which is always due if a look takes longer than the interval.
+                Some(lost) = self.lost.recv(), if has_room => self.lags(lost),
                 _ = tick.tick() => {
                     self.planner.release(now_ms());
                     self.look().await;
                 }
-                Some(lost) = self.lost.recv(), if has_room => self.lags(lost),
                 () = tokio::task::yield_now(), if has_room && self.more => self.look().await,
             }
             self.dispatch();

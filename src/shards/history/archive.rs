@@ -106,7 +106,9 @@ impl Shards {
     /// since the last call, then the next records, until all were scanned once since this node became the
     /// leader.
     pub async fn look_for_unarchived(&self, group: u16, limit: usize) -> Result<LaggingPage, ReadError> {
-        let Some(replica) = self.led(group)? else { return Ok(LaggingPage::default()) };
+        // Most groups have nothing new, and waking a thread for each would cost more than the look.
+        let replica = self.led(group)?.filter(|replica| replica.store().may_find_unarchived());
+        let Some(replica) = replica else { return Ok(LaggingPage::default()) };
         let look = move || {
             let store = replica.store();
             let mut found = store.take_unarchived(limit);

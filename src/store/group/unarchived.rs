@@ -37,6 +37,11 @@ impl GroupStore {
         self.state.lock().unarchived.lag()
     }
 
+    /// Whether taking or scanning could find something. Reads no file.
+    pub(crate) fn may_find_unarchived(&self) -> bool {
+        self.state.lock().unarchived.may_find()
+    }
+
     /// Takes up to `limit` conversations that changed since they were last taken.
     pub(crate) fn take_unarchived(&self, limit: usize) -> Vec<Behind> {
         let mut state = self.state.lock();
@@ -180,6 +185,27 @@ mod tests {
             let expected = [("a", 2), ("c", 1), ("d", 3), ("e", 1)].map(|(id, n)| (id.to_owned(), n));
             assert_eq!(fixture.scan_all(limit), expected, "{limit} at a time");
             assert_eq!(fixture.store.unarchived_versions(), 7);
+        }
+    }
+
+    #[test]
+    fn nothing_is_to_find_once_all_is_scanned_and_taken() {
+        let mut fixture = Fixture::new(0);
+        fixture.store.track_unarchived(true);
+        assert!(fixture.store.may_find_unarchived(), "the records are not scanned");
+        fixture.scan_all(100);
+        assert!(!fixture.store.may_find_unarchived());
+        for changes in [1, CHANGED_MAX + 1] {
+            (0..changes).for_each(|n| fixture.change(&format!("c{n}")));
+            assert!(fixture.store.may_find_unarchived());
+            fixture.changed();
+            assert_eq!(
+                fixture.store.may_find_unarchived(),
+                changes > CHANGED_MAX,
+                "an overflow needs a scan"
+            );
+            fixture.scan_all(100);
+            assert!(!fixture.store.may_find_unarchived());
         }
     }
 

@@ -97,6 +97,13 @@ impl Unarchived {
         }
     }
 
+    /// Whether a conversation has changed, or records are left to scan.
+    pub(in crate::store) fn may_find(&self) -> bool {
+        self.tracking.as_ref().is_some_and(|tracking| {
+            !tracking.changed.is_empty() || tracking.has_overflowed || tracking.scan != ScanProgress::End
+        })
+    }
+
     /// Takes up to `limit` conversations that changed since they were last taken.
     pub(in crate::store) fn take_changed(&mut self, limit: usize) -> Vec<ConversationId> {
         let Some(tracking) = &mut self.tracking else { return Vec::new() };
