@@ -17,7 +17,8 @@
 //!
 //! Wipes keep the pace of reclaiming, unless they would then take more than a quarter of the promised time. A
 //! pass under way, which a wipe has to wait for, goes faster, too. A wipe that is held up says by what, and
-//! is tried again after a pause. It writes nothing that it has no room to finish.
+//! is tried again after a pause. It writes nothing that it has no room to finish. Only the search for stale
+//! places keeps no pace: it reads one record for each place, on one thread.
 
 use std::collections::BTreeMap;
 use std::io;
