@@ -20,9 +20,13 @@ async fn a_volume_from_the_past_is_refused_until_it_is_replaced() {
 
     cluster.terminate(2);
     cluster.back_up(2);
-    cluster.spawn(2);
-    cluster.wait_ready();
-    cluster.wait_view("told of the second start", |view| starts(view, "node-3") == Some(2)).await;
+    // The second start may only tell the cluster the mark that the copy has. The third tells a newer one.
+    for life in 2..=3 {
+        cluster.terminate(2);
+        cluster.spawn(2);
+        cluster.wait_ready();
+        cluster.wait_view("told of the start", |view| starts(view, "node-3") == Some(life)).await;
+    }
     client.append("kept", "after the copy").await.expect(201);
 
     cluster.kill(2);
@@ -58,7 +62,7 @@ async fn a_volume_from_the_past_is_refused_until_it_is_replaced() {
 
 /// No mark gives such a copy away. The node is let in, and lacks entries that it has acknowledged.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_copy_made_since_the_last_start_gets_back_what_it_lacks() {
+async fn a_copy_made_since_the_last_mark_gets_back_what_it_lacks() {
     let _alone = ONE_AT_A_TIME.lock().await;
     let mut cluster = Cluster::start(Shape::of(NODES)).expect("loopback needs nothing special");
     let (client, restored) = (cluster.client(1), cluster.client(2));
@@ -69,6 +73,8 @@ async fn a_copy_made_since_the_last_start_gets_back_what_it_lacks() {
     client.create("kept").await;
     client.append("kept", "before the copy").await.expect(201);
     events_there(1).await;
+    // A node may be ready before it writes its mark, and a copy without the mark is refused.
+    until("the node has written its mark", async || has_mark(&cluster, 2)).await;
     cluster.back_up(2);
     client.append("kept", "after the copy").await.expect(201);
     events_there(2).await;
@@ -154,6 +160,14 @@ async fn lag_becomes(cluster: &Cluster, nodes: &[usize], wanted: impl Fn(f64) ->
         wanted(lag)
     })
     .await;
+}
+
+/// Whether a node has a mark on its disk.
+fn has_mark(cluster: &Cluster, node: usize) -> bool {
+    let path = cluster.members[node].node.data_dir().join("cluster.json");
+    let file = std::fs::read(path).expect("a member has the file");
+    let saved: Value = serde_json::from_slice(&file).expect("the file is replaced in one step");
+    !saved["marks"][0].is_null()
 }
 
 /// How often a node was started, as far as the cluster knows.
