@@ -1,5 +1,5 @@
 //! The documentation: its links lead to existing places, the index lists every page, generated tables are up
-//! to date, and the commands and clients in it work. `BLESS=1 cargo test --test docs` updates the tables.
+//! to date, and its examples and clients work. `BLESS=1 cargo test --test docs` updates the tables.
 #![allow(clippy::unwrap_used, reason = "a test fails where it fails")]
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,16 +12,16 @@ use fastpaca::config;
 use fastpaca::metrics::Metrics;
 use serde_json::{Value, json};
 
-#[path = "support/golden.rs"]
-mod golden;
+#[path = "docs/examples.rs"]
+mod examples;
 #[path = "docs/lossy.rs"]
 mod lossy;
-#[path = "support/process.rs"]
-#[allow(dead_code, reason = "shared with tests that need more of it")]
-mod process;
+#[path = "support/mod.rs"]
+mod support;
 
 use self::lossy::Lossy;
-use self::process::{Node, Process};
+use self::support::golden;
+use self::support::process::{Node, Process};
 
 fn root() -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR"))
@@ -205,35 +205,6 @@ fn run(command: &mut Command) -> String {
     let (out, err) = (String::from_utf8_lossy(&stdout), String::from_utf8_lossy(&stderr));
     assert!(status.success(), "{command:?} ends with {status}:\n{out}\n{err}");
     out.into_owned()
-}
-
-/// All blocks marked `sh`, joined to one script.
-fn script(page: &str) -> String {
-    let blocks = page.split("```sh\n").skip(1).filter_map(|rest| rest.split_once("```"));
-    blocks.map(|(block, _)| format!("{block}echo\n")).collect()
-}
-
-#[test]
-fn the_commands_of_the_quick_start_and_of_the_clients_work() {
-    let dir = tempfile::tempdir().unwrap();
-    let server = start(dir.path());
-    let pages = pages();
-    let scripts =
-        ["docs/quickstart.md", "docs/clients/README.md"].map(|page| script(&pages[Path::new(page)]));
-    let said = run(Command::new("bash").args(["-euc", &scripts.concat()]).env("URL", server.url("")));
-    for expected in [
-        r#"{"status":"ok"}"#,
-        r#""token_budget":100"#,
-        r#"{"seq":1,"version":1,"token_estimate":9}"#,
-        r#"{"seq":1,"version":1,"token_estimate":9,"deduped":true}"#,
-        r#""first_seq":2,"last_seq":4"#,
-        r#""segments":[{"type":"summary","from_seq":1,"to_seq":3},{"type":"live","from_seq":4,"to_seq":5}]"#,
-        r#""request":{"messages":[{"role":"user","content":"Is A-19 in stock?"}"#,
-        r#"{"seq":6,"version":7,"#,
-        "id: 7\ndata: {\"type\":\"event\",\"version\":7,",
-    ] {
-        assert!(said.contains(expected), "{expected} is not in\n{said}");
-    }
 }
 
 /// The policy of each request, and the budget if it differs from the conversation's.

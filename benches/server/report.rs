@@ -1,5 +1,5 @@
-//! Prints results as tables of `docs/benchmarks.md`, each row when it is measured. Details that the page does
-//! not have go to standard error, and so do the limits that were missed, at the end.
+//! Prints results as Markdown tables, each row when it is measured. `docs/benchmarks.md` has a selection of
+//! them. Details go to standard error, and so do the limits that were missed, at the end.
 
 use crate::run::Measured;
 use std::fmt::Display;

@@ -446,7 +446,7 @@ async fn an_event_source_outlives_a_refusal() {
     let server = TestServer::start(|config| config.stream_max_connections = 1);
     let client = Client::new(CONVERSATIONS, server.address);
     client.create("a").await;
-    let documentation = include_str!("../../docs/api/streaming.md");
+    let documentation = include_str!("../../docs/guides/follow.md");
     let (_, follow) = documentation.split_once("```js\n").unwrap();
     let (follow, _) = follow.split_once("```").unwrap();
 
