@@ -64,6 +64,8 @@ async fn an_operator_sees_the_cluster_a_log_its_window_and_new_events() {
     let base = format!("http://{}/", client.address);
 
     page.go(&format!("{base}console")).await;
+    page.until("document.querySelector('h1')?.textContent === 'Conversations'").await;
+    page.click("nav a", "Cluster").await;
     page.until("document.querySelector('.verdict h2')?.textContent === 'All is well'").await;
     page.until("document.querySelector('.said')?.textContent.endsWith('leads all 256 groups.')").await;
     page.until("document.querySelector('.tiles')?.textContent.includes('B/s of messages')").await;
@@ -72,13 +74,16 @@ async fn an_operator_sees_the_cluster_a_log_its_window_and_new_events() {
     page.click("nav a", "Conversations").await;
     page.until("document.querySelector('[name=metadata]')").await;
     page.eval("document.querySelector('[name=metadata]').value = 'topic=console'").await;
-    page.click("form button", "List").await;
-    page.until("document.querySelectorAll('td a').length === 1").await;
-    page.click("td a", "console/é").await;
+    page.click("form button", "Filter").await;
+    page.until("document.querySelectorAll('.conversations a').length === 1").await;
+    page.until("document.querySelector('.preview').textContent.includes('<script>')").await;
+    fits_a_phone(&mut page).await;
+    page.click(".conversations a", "console/é").await;
     page.until("document.querySelectorAll('.message').length === 22").await;
     let is_at_end = "(({scrollTop, clientHeight, scrollHeight}) => scrollTop + clientHeight > scrollHeight - 2)\
         (document.querySelector('.messages'))";
     page.until(is_at_end).await;
+    page.click(".message:last-child .more", "").await;
     let last = page.eval("[...document.querySelectorAll('.message')].at(-1).textContent").await;
     assert!(last.as_str().unwrap().matches("<script>window.hacked=1</script>").count() >= 4, "{last}");
     fits_a_phone(&mut page).await;
@@ -118,6 +123,102 @@ async fn an_operator_sees_the_cluster_a_log_its_window_and_new_events() {
     assert!(foreign.is_empty() && page.requested.len() > 20, "{foreign:?}");
 }
 
+/// A PNG of one pixel.
+const PNG: &str =
+    "iVBORw0KGgoAAAANSUhEUgAAAAEAAAABCAYAAAAfFcSJAAAADUlEQVR42mNk+M9QDwADhgGAWjR9awAAAABJRU5ErkJggg==";
+
+#[tokio::test]
+async fn messages_of_every_provider_read_as_a_chat() {
+    let Some(mut page) = Browser::open().await else { return };
+    let client = Client::shared(CONVERSATIONS);
+    let id = fresh("providers");
+    let inline = format!("data:image/png;base64,{PNG}");
+    let link = format!("http://{}/linked.png", client.address);
+    let user = |part: Value| json!({"role": "user", "content": [part]});
+    let assistant = |part: Value| json!({"role": "assistant", "content": [part]});
+    let image =
+        json!({"type": "image", "source": {"type": "base64", "media_type": "image/png", "data": PNG}});
+    let input = json!({"sku": 19});
+    let function = json!({"name": "find", "arguments": input.to_string()});
+    let called = r#"Calls find {"sku":19}"#;
+    // Each message, and how it reads. `[1]` stands for an image that was decoded and is one pixel wide.
+    let cases = [
+        (user(json!({"type": "image_url", "image_url": {"url": inline}})), "[1]"),
+        (user(json!({"type": "input_image", "image_url": inline})), "[1]"),
+        (user(image.clone()), "[1]"),
+        (user(json!({"image": {"format": "png", "source": {"bytes": PNG}}})), "[1]"),
+        (json!({"role": "user", "parts": [{"inlineData": {"mimeType": "image/png", "data": PNG}}]}), "[1]"),
+        (user(json!({"type": "image_url", "image_url": {"url": link}})), &format!("File image_url: {link}")),
+        (
+            user(json!({"type": "image_url", "image_url": {"url": "data:image/svg+xml;base64,PHN2Zy8+"}})),
+            "File image_url: 6 B",
+        ),
+        (
+            json!({"role": "assistant", "tool_calls": [{"id": "a", "type": "function", "function": function}]}),
+            called,
+        ),
+        (json!({"role": "tool", "tool_call_id": "a", "content": "7"}), "Result 7"),
+        (
+            json!({"type": "function_call", "call_id": "b", "name": "find", "arguments": input.to_string()}),
+            called,
+        ),
+        (json!({"type": "function_call_output", "call_id": "b", "output": "7"}), "Result 7"),
+        (assistant(json!({"type": "tool_use", "id": "c", "name": "find", "input": input})), called),
+        (user(json!({"type": "tool_result", "tool_use_id": "c", "content": [image]})), "Result [1]"),
+        (assistant(json!({"toolUse": {"toolUseId": "d", "name": "find", "input": input}})), called),
+        (
+            user(json!({"toolResult": {"toolUseId": "d", "status": "error", "content": [{"text": "no"}]}})),
+            "Failed no",
+        ),
+        (json!({"role": "model", "parts": [{"functionCall": {"name": "find", "args": input}}]}), called),
+        (
+            json!({"role": "assistant", "parts": [
+                {"type": "tool-find", "toolCallId": "e", "state": "output-available", "input": input, "output": 7},
+            ]}),
+            &format!("{called} Result 7"),
+        ),
+        (json!({"role": "user", "parts": [{"type": "image", "source": null}]}), r#"image {"source":null}"#),
+    ];
+    let (events, expected): (Vec<Value>, Vec<&str>) = cases.into_iter().unzip();
+    client.post(&id, json!({"events": events, "create": {}})).await.expect(201);
+
+    page.go(&format!("http://{}/console#/conversations/{id}", client.address)).await;
+    page.until("document.querySelector('.message')").await;
+    let read = "Promise.all([...document.querySelectorAll('.message .body')].map(async (body) => {
+        for (const image of body.querySelectorAll('img')) {
+            image.loading = 'eager';
+            await image.decode();
+            image.after(`[${image.naturalWidth}]`);
+        }
+        return body.innerText.replace(/\\s+/g, ' ').trim();
+    }))";
+    assert_eq!(page.eval(read).await, json!(expected));
+    assert!(!page.requested.contains(&link));
+    assert_eq!(page.complaints, [""; 0]);
+}
+
+#[tokio::test]
+async fn a_rewind_shows_in_the_open_log_and_in_the_list() {
+    let Some(mut page) = Browser::open().await else { return };
+    let client = Client::shared(CONVERSATIONS);
+    let id = fresh("rewound");
+    client.put(&id, json!({"metadata": {"title": "A day in Rome", "user": 42}})).await.expect(201);
+    client.say_all(&id, ["kept", "regretted"].map(String::from)).await;
+    page.go(&format!("http://{}/console#/conversations/{id}", client.address)).await;
+    page.until("document.querySelectorAll('.message').length === 2").await;
+    client.send(Method::POST, &format!("{id}/rewind"), json!({"to_seq": 1})).await.expect(200);
+    page.until("document.querySelectorAll('.message')[1].innerText.includes('rewound')").await;
+    assert_eq!(page.eval("document.querySelector('.message .body').innerText").await, "kept");
+
+    page.click("nav a", "Conversations").await;
+    page.until("document.querySelector('[name=prefix]')").await;
+    page.eval(&format!("document.querySelector('[name=prefix]').value = {id:?}")).await;
+    page.click("form button", "Filter").await;
+    page.until("document.querySelector('.preview')?.textContent === 'user: kept'").await;
+    let row = page.eval("document.querySelector('.conversations').innerText").await.to_string();
+    assert!(["A day in Rome", &id, "user=42"].iter().all(|text| row.contains(text)), "{row}");
+}
+
 #[tokio::test]
 async fn an_operator_erases_a_conversation_by_its_id() {
     let Some(mut page) = Browser::open().await else { return };
@@ -127,7 +228,8 @@ async fn an_operator_erases_a_conversation_by_its_id() {
     client.say(&id, "my passport is X1234567", 1).await;
     page.go(&format!("http://{}/console#/conversations/{id}", client.address)).await;
     page.until("document.querySelector('.message')").await;
-    page.click(".view > details > summary", "Erase").await;
+    page.click("[role=tab]", "Settings").await;
+    page.click(".panel summary", "Erase").await;
     let type_id = |id: &str| {
         format!(
             "{{ const typed = document.querySelector('form[aria-label=Erase] input'); typed.value = {id:?}; \
@@ -149,7 +251,7 @@ async fn an_operator_erases_a_conversation_by_its_id() {
 }
 
 #[tokio::test]
-async fn an_operator_erases_what_one_message_said() {
+async fn an_operator_redacts_a_message() {
     let Some(mut page) = Browser::open().await else { return };
     let client = Client::shared(CONVERSATIONS);
     let id = fresh("partly-erased");
@@ -157,15 +259,17 @@ async fn an_operator_erases_what_one_message_said() {
     client.say_all(&id, ["one", "my passport is X1234567", "three"].map(String::from)).await;
     let conversation = format!("http://{}/console#/conversations/{id}", client.address);
     page.go(&conversation).await;
-    page.click(".message:nth-child(2) summary", "Erase what it said").await;
-    page.click(".message:nth-child(2) button", "Erase").await;
+    page.click(".message:nth-child(2) .more", "").await;
+    page.click(".message:nth-child(2) summary", "Redact").await;
+    page.click(".message:nth-child(2) button", "Redact").await;
     page.until("document.querySelector('.card [role=status]')?.textContent.includes('By ')").await;
     let log = client.get(&client.log(&id)).await.expect(200);
     assert!(log.json["events"][1]["erased"] == true && !log.text.contains("X1234567"), "{}", log.text);
     page.eval("history.back()").await;
-    page.until("document.querySelector('.message:nth-child(2) .chip')?.textContent === 'erased'").await;
+    page.until("document.querySelector('.message:nth-child(2) .body')?.innerText === 'redacted'").await;
     // Nothing is left to erase there.
-    let forms = "document.querySelectorAll('.message form[aria-label=\"Erase what it said\"]').length";
+    page.eval("document.querySelectorAll('.more').forEach((button) => button.click())").await;
+    let forms = "document.querySelectorAll('.message form[aria-label=Redact]').length";
     assert_eq!(page.eval(forms).await, 2);
 }
 
@@ -177,6 +281,7 @@ async fn an_operator_forks_a_conversation_from_a_message() {
     client.create(&source).await;
     client.say_all(&source, ["one", "two", "three"].map(String::from)).await;
     page.go(&format!("http://{}/console#/conversations/{source}", client.address)).await;
+    page.click(".message:nth-child(2) .more", "").await;
     page.click(".message:nth-child(2) summary", "Fork from here").await;
     let name = "document.querySelector('.message:nth-child(2) form input').value";
     page.eval(&format!("{name} = {source:?}")).await;
@@ -209,14 +314,14 @@ async fn a_key_is_asked_for_and_stays_out_of_urls() {
     page.go(&format!("http://{}/console#/conversations/a", server.address)).await;
     page.until(&format!(
         "document.querySelector('dialog')?.open && {}",
-        says("This server wants an API key.")
+        says("This server requires an API key.")
     ))
     .await;
     page.eval(&enter("wrong-key")).await;
     page.click("#key-form button", "Use this key").await;
     page.until(&format!(
         "document.querySelector('dialog')?.open && {}",
-        says("The server refuses this key.")
+        says("The server rejected this key.")
     ))
     .await;
     page.eval(&enter("right-key")).await;

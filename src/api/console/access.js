@@ -18,7 +18,7 @@ export function authorization() {
 /** Asks for a key, because the server refused a request without one or with the present one. */
 export function demand() {
   const refused = key !== null;
-  ask(refused ? "The server refuses this key." : "This server wants an API key.");
+  ask(refused ? "The server rejected this key." : "This server requires an API key.");
 }
 
 function ask(why) {

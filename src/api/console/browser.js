@@ -1,35 +1,53 @@
-// The conversations of the whole cluster, the newest change first.
+// The conversations of the whole cluster, the most recently changed first.
 
-import { conversationPath, getLocal } from "./client.js";
+import { conversationPath, getLocal, rewoundRanges } from "./client.js";
 import { field, h, problem } from "./dom.js";
-import { count, time } from "./format.js";
+import { count, plural, time } from "./format.js";
+import { gist } from "./parts.js";
 
 const PAGE = 50;
-const COLUMNS = ["Conversation", "Events", "Version", "Budget", "Policy", "Status", "Changed"];
+const TITLE_CHARS_MAX = 200;
+const CHIPS_MAX = 6;
+const CHIP_CHARS_MAX = 60;
 
 export function showBrowser(root, signal) {
   const prefix = h("input", { type: "search", name: "prefix", autocomplete: "off", spellcheck: "false", placeholder: "any" });
   const status = h("select", { name: "status" },
-    [["", "any"], ["active", "active"], ["tombstoned", "tombstoned"]].map(([value, text]) => h("option", { value }, text)));
+    [["", "any"], ["active", "active"], ["tombstoned", "deleted"]].map(([value, text]) => h("option", { value }, text)));
   const metadata = h("input", {
     type: "search", name: "metadata", autocomplete: "off", spellcheck: "false", placeholder: "key=value",
     pattern: "[^=]+=.+", title: "key=value",
   });
-  const exact = h("input", { type: "text", name: "id", autocomplete: "off", spellcheck: "false", required: true });
-  const rows = h("tbody");
+  const rows = h("ul", { class: "conversations" });
   const more = h("button", { type: "button", hidden: true }, "More");
   const said = h("p", { class: "muted", role: "status" });
-  const heads = COLUMNS.map((name) => h("th", { scope: "col" }, name));
   root.append(
-    h("h1", {}, "Conversations"),
-    h("div", { class: "row spread" },
-      h("form", { class: "row", role: "search", "aria-label": "List", onsubmit: (event) => (event.preventDefault(), list()) },
-        field("Id begins with", prefix), field("Status", status), field("Metadata", metadata), h("button", { type: "submit", class: "primary" }, "List")),
-      h("form", { class: "row", "aria-label": "Open", onsubmit: (event) => (event.preventDefault(), open(exact.value)) },
-        field("Exact id", exact), h("button", { type: "submit" }, "Open"))),
-    h("section", { class: "card" },
-      h("div", { class: "scroll" }, h("table", { class: "stacking" }, h("thead", {}, h("tr", {}, heads)), rows)), said, more),
+    h("div", { class: "row spread" }, h("h1", {}, "Conversations"),
+      h("form", { class: "row filters", role: "search", onsubmit: (event) => (event.preventDefault(), list()) },
+        field("ID or prefix", prefix), field("Metadata", metadata), field("Status", status),
+        h("button", { type: "submit", class: "primary" }, "Filter"),
+        h("button", { type: "button", onclick: () => prefix.value && (location.hash = linkTo(prefix.value)) }, "Open ID"))),
+    rows, said, more,
   );
+
+  // Each preview costs a request and may be large, so it is loaded when its row comes into view.
+  const previews = new WeakMap();
+  const visible = new IntersectionObserver((entries) => {
+    for (const { target } of entries.filter((entry) => entry.isIntersecting)) {
+      visible.unobserve(target);
+      lastMessage(previews.get(target), signal).then((line) => target.append(...line), () => {});
+    }
+  });
+  signal.addEventListener("abort", () => visible.disconnect());
+  function row(conversation) {
+    const preview = h("p", { class: "preview muted" });
+    previews.set(preview, conversation);
+    visible.observe(preview);
+    return h("li", {},
+      h("a", { href: linkTo(conversation.id), dir: "auto" }, titleOf(conversation)),
+      h("time", { class: "muted", datetime: conversation.updated_at }, time(conversation.updated_at)),
+      preview, about(conversation));
+  }
 
   let cursor = null;
   let asked = 0;
@@ -45,16 +63,17 @@ export function showBrowser(root, signal) {
       cursor = page.next_cursor;
       rows.append(...page.conversations.map(row));
       const shown = rows.children.length;
-      said.textContent = shown === 0 && cursor === null ? "No conversation is like that." : `${count(shown)} shown${cursor === null ? ", that is all" : ""}`;
+      said.textContent = cursor !== null ? `${count(shown)} so far` : shown === 0 ? "No conversations found." : plural(shown, "conversation");
       more.hidden = cursor === null;
     } catch (error) {
-      if (!signal.aborted) said.replaceChildren(problem(error));
+      if (!signal.aborted) said.replaceChildren(problem(error), h("a", { href: "#/cluster" }, "Check the cluster"));
     } finally {
       more.disabled = false;
     }
   }
   function list() {
     cursor = null;
+    visible.disconnect();
     rows.replaceChildren();
     load();
   }
@@ -63,21 +82,36 @@ export function showBrowser(root, signal) {
   list();
 }
 
-function open(id) {
-  location.hash = `#/conversations/${encodeURIComponent(id)}`;
+function linkTo(id) {
+  return `#/conversations/${encodeURIComponent(id)}`;
 }
 
-function row(conversation) {
-  const cells = [
-    h("a", { href: `#/conversations/${encodeURIComponent(conversation.id)}` }, conversation.id),
-    count(conversation.last_seq), count(conversation.version), count(conversation.token_budget), conversation.policy.strategy,
-    h("span", { class: "chip", "data-level": conversation.status === "active" ? "ok" : "warn" }, conversation.status),
-    time(conversation.updated_at),
-  ];
-  return h("tr", {}, cells.map((cell, at) => h("td", { "data-name": COLUMNS[at] }, cell)));
+/** The role and gist of the newest message that was not rewound. */
+async function lastMessage({ id, last_seq, version }, signal) {
+  // If every version is an event, nothing was rewound.
+  const rewound = version === last_seq ? [] : await rewoundRanges(id, signal);
+  const seq = rewound.reduceRight((at, { from_seq, to_seq }) => (from_seq <= at && at <= to_seq ? from_seq - 1 : at), last_seq);
+  if (seq === 0) return [];
+  const event = await getLocal(conversationPath(id, `/events/${seq}`), signal);
+  return [h("b", {}, `${event.role}: `), h("bdi", {}, gist(event))];
 }
 
-/** The settings and state of one conversation. */
-export function describe(id, signal) {
-  return getLocal(conversationPath(id), signal);
+/** The `title` in a conversation's metadata, or else its ID. */
+export function titleOf({ id, metadata: { title } }) {
+  return typeof title === "string" && title.trim() !== "" ? title.slice(0, TITLE_CHARS_MAX) : id;
+}
+
+/** One line with what the title does not say: ID, size, status and metadata. */
+export function about(conversation) {
+  const { id, metadata, last_seq, status } = conversation;
+  const hasTitle = titleOf(conversation) !== id;
+  const entries = Object.entries(metadata).filter(([key]) => key !== "title" || !hasTitle);
+  const chip = ([key, value]) => {
+    const text = `${key}=${typeof value === "string" ? value : JSON.stringify(value)}`;
+    return h("bdi", { class: "chip" }, text.length > CHIP_CHARS_MAX ? `${text.slice(0, CHIP_CHARS_MAX)}…` : text);
+  };
+  return h("p", { class: "about muted" },
+    hasTitle && h("bdi", { class: "id" }, id), h("span", {}, plural(last_seq, "message")),
+    status !== "active" && h("span", { class: "chip", "data-level": "warn" }, "deleted"),
+    entries.slice(0, CHIPS_MAX).map(chip), entries.length > CHIPS_MAX && h("span", {}, `and ${entries.length - CHIPS_MAX} more`));
 }

@@ -26,6 +26,13 @@ export function getLocal(path, signal, params = {}) {
   return getJson(path, signal, { ...params, consistency: "local" });
 }
 
+/** The ranges of a log that were rewound and that no summary covers, in order. */
+export async function rewoundRanges(id, signal) {
+  // With a budget of 0, the response has no messages.
+  const { left_out } = await getLocal(conversationPath(id, "/window"), signal, { explain: "true", budget_tokens: 0 });
+  return left_out.filter(({ reason }) => reason === "taken_back");
+}
+
 /** The text of an answer. */
 export async function getText(path, signal) {
   return (await get(path, signal, {}, "text/plain")).text();
@@ -39,7 +46,7 @@ export async function erase(id) {
   return (await response.json()).erasure;
 }
 
-/** Erases what one event said. Returns the number of the erasure. */
+/** Redacts one message. Returns the number of the erasure. */
 export async function eraseEvent(id, seq) {
   const response = await ask("DELETE", conversationPath(id, `/events/${seq}`), null, {}, "application/json");
   return (await response.json()).erasure;
@@ -66,12 +73,12 @@ async function ask(method, path, signal, params, accept, body) {
     response = await fetch(url, { method, signal, body, headers: { accept, ...type, ...authorization() }, cache: "no-store" });
   } catch (error) {
     if (signal?.aborted) throw error;
-    throw new Refused(0, "unreachable", "The server does not answer.");
+    throw new Refused(0, "unreachable", "The server does not respond.");
   }
   if (response.ok) return response;
   if (response.status === 401) demand();
   const said = await response.json().catch(() => ({}));
-  throw new Refused(response.status, said.error ?? "", said.message ?? said.reason ?? `The server answers ${response.status}.`);
+  throw new Refused(response.status, said.error ?? "", said.message ?? said.reason ?? `The server responded with ${response.status}.`);
 }
 
 /**

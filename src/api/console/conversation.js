@@ -1,6 +1,7 @@
-// One conversation: its settings, and its log, window and stream under tabs.
+// One conversation: its log, window, stream and settings under tabs.
 
-import { describe } from "./browser.js";
+import { about, titleOf } from "./browser.js";
+import { conversationPath, getLocal } from "./client.js";
 import { h, problem } from "./dom.js";
 import { eraseForm } from "./erase.js";
 import { count, seconds, time } from "./format.js";
@@ -8,22 +9,32 @@ import { live } from "./live.js";
 import { log } from "./log.js";
 import { windowView } from "./window.js";
 
-const TABS = [["Log", log], ["Window", windowView], ["Live", live]];
+const TABS = [["Log", log], ["Window", windowView], ["Live", live], ["Settings", settings]];
 
 export async function showConversation(root, signal, id) {
-  root.append(h("p", { class: "back" }, h("a", { href: "#/conversations" }, "All conversations")), h("h1", { class: "id", dir: "auto" }, id));
-  const about = h("div");
-  root.append(about);
+  const heading = h("div", { class: "heading" }, h("h1", { dir: "auto" }, id));
+  root.append(heading);
+  let drawn = null;
+  /** Reads the conversation, and updates the heading if it has changed. */
   const load = async () => {
-    const conversation = await describe(id, signal);
-    about.replaceChildren(facts(conversation));
+    const conversation = await getLocal(conversationPath(id), signal);
+    if (conversation.version !== drawn) heading.replaceChildren(h("h1", { dir: "auto" }, titleOf(conversation)), about(conversation));
+    drawn = conversation.version;
     return conversation;
   };
   try {
     await load();
-    root.append(tabs((panel, leaving, show) => show({ root: panel, id, signal: leaving, load }), signal), eraseForm(id));
+    root.append(tabs((panel, leaving, show) => show({ root: panel, id, signal: leaving, load }), signal));
   } catch (error) {
-    if (!signal.aborted) about.replaceChildren(problem(error));
+    if (!signal.aborted) root.append(problem(error));
+  }
+}
+
+async function settings({ root, id, signal, load }) {
+  try {
+    root.append(facts(await load()), eraseForm(id));
+  } catch (error) {
+    if (!signal.aborted) root.append(problem(error));
   }
 }
 
@@ -33,17 +44,13 @@ function facts(conversation) {
   const { expires_at: end, expires_in_seconds: after } = conversation;
   return h("div", { class: "card" },
     h("dl", { class: "facts" },
-      fact("Status", h("span", { class: "chip", "data-level": conversation.status === "active" ? "ok" : "warn" }, conversation.status)),
-      fact("Events", count(conversation.last_seq)),
       fact("Version", count(conversation.version)),
       fact("Token budget", count(conversation.token_budget)),
-      fact("Compaction from", `${conversation.trigger_ratio * 100} %`),
-      fact("Policy", conversation.policy.strategy),
+      fact("Compaction from", `${count(conversation.trigger_ratio * 100)} %`),
       fact("Created", time(conversation.created_at)),
-      fact("Changed", time(conversation.updated_at)),
-      (end || after) && fact("To be erased", end ? time(end) : `${seconds(after)} after its last write`)),
-    h("details", {}, h("summary", {}, "Policy and metadata"), h("h3", {}, "Policy"), json(conversation.policy),
-      h("h3", {}, "Metadata"), json(conversation.metadata)));
+      fact("Updated", time(conversation.updated_at)),
+      (end || after) && fact("Expires", end ? time(end) : `${seconds(after)} after its last write`)),
+    h("h3", {}, "Policy"), json(conversation.policy), h("h3", {}, "Metadata"), json(conversation.metadata));
 }
 
 /**

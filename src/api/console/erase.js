@@ -1,4 +1,4 @@
-// Erasing a conversation, which asks for its id first, or what one message said.
+// Erasing a conversation, which asks for its ID first, and redacting a message.
 
 import { erase, eraseEvent, getJson } from "./client.js";
 import { field, h, problem, repeat, say } from "./dom.js";
@@ -24,14 +24,14 @@ export function eraseForm(id) {
       button.disabled = false;
     }
   }
-  return h("details", {}, h("summary", {}, "Erase"),
-    h("p", {}, "Nothing of the conversation remains, and its id is free again. There is no way back."),
-    h("form", { class: "row", "aria-label": "Erase", onsubmit: submit }, field("Type its id", typed), button), said);
+  return h("details", {}, h("summary", {}, "Erase this conversation"),
+    h("p", {}, "This removes the conversation from every node and the archive. It cannot be undone."),
+    h("form", { class: "row", "aria-label": "Erase", onsubmit: submit }, field("Type its ID to confirm", typed), button), said);
 }
 
-/** A form that erases what one message said, and then shows how far that is. */
+/** A form that redacts a message, and then shows how far that is. */
 export function eraseEventForm(id, seq) {
-  const button = h("button", { type: "submit" }, "Erase");
+  const button = h("button", { type: "submit" }, "Redact");
   const said = h("div");
   async function submit(event) {
     event.preventDefault();
@@ -43,13 +43,13 @@ export function eraseEventForm(id, seq) {
       button.disabled = false;
     }
   }
-  return h("details", {}, h("summary", {}, "Erase what it said"), h("p", {}, "Its place in the log stays. There is no way back."),
-    h("form", { class: "row", "aria-label": "Erase what it said", onsubmit: submit }, button), said);
+  return h("details", {}, h("summary", {}, "Redact"), h("p", {}, "This erases the content. The event keeps its seq. It cannot be undone."),
+    h("form", { class: "row", "aria-label": "Redact", onsubmit: submit }, button), said);
 }
 
 /** Tells how far an erasure is, until it is done. */
 export function showErasure(root, signal, number) {
-  const said = h("p", { role: "status" }, "Nobody can read it any more.");
+  const said = h("p", { role: "status" }, "The data can no longer be read.");
   const obstacles = h("ul");
   root.replaceChildren(
     h("p", { class: "back" }, h("a", { href: "#/conversations" }, "All conversations")), h("h1", {}, `Erasure ${number}`),
@@ -58,8 +58,8 @@ export function showErasure(root, signal, number) {
   async function look() {
     const { due_at, done_at, waits_for } = await getJson(`v1/erasures/${number}`, signal);
     isDone = done_at !== null;
-    say(said, isDone ? `Done: nothing was left on any node and in the archive at ${time(done_at)}.`
-      : `Nobody can read it any more. By ${time(due_at)} nothing of it will be left in any file.`);
+    say(said, isDone ? `Done: wiped from every node and the archive at ${time(done_at)}.`
+      : `The data can no longer be read. By ${time(due_at)} it will be wiped from every file.`);
     obstacles.replaceChildren(...waits_for.map(({ node, why, archive, forks }) => h("li", {}, node ? `${node}: ${why}` : archive ? `the archive: ${archive}` : `forks: ${forks}`)));
   }
   // Errors are ignored: the next round tries again.

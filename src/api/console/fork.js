@@ -20,5 +20,5 @@ export function forkForm(id, seq) {
     }
   }
   return h("details", {}, h("summary", {}, "Fork from here"),
-    h("form", { class: "row", "aria-label": "Fork", onsubmit: submit }, field("Id of the new conversation", name), button), said);
+    h("form", { class: "row", "aria-label": "Fork", onsubmit: submit }, field("ID of the new conversation", name), button), said);
 }

@@ -17,7 +17,7 @@ export function live({ root, id, signal, load }) {
   root.append(
     h("div", { class: "row" }, h("label", { class: "field" }, h("span", {}, "Begin"), from), button), said, list);
 
-  // The facts above the tabs are updated when frames come, but at most once per second.
+  // The heading is updated when frames come, but at most once per second.
   let telling = null;
   const tell = () => {
     telling ??= setTimeout(() => ((telling = null), load().catch(() => {})), AGAIN_MS);
@@ -34,7 +34,7 @@ export function live({ root, id, signal, load }) {
     const onFrame = (frame) => {
       if (frame.type === "ping") return;
       cursor = frame.version;
-      // With a seq, only what one event said is erased.
+      // With a seq, only one message is redacted.
       const isErased = frame.type === "erased" && frame.seq === undefined;
       if (isErased || frame.type === "reset") list.replaceChildren();
       ended = isErased || frame.type === "tombstoned";
@@ -45,7 +45,7 @@ export function live({ root, id, signal, load }) {
     };
     while (!mine.aborted && !ended) {
       try {
-        await follow(id, cursor, mine, () => say(said, "Connected, waiting for what comes"), onFrame);
+        await follow(id, cursor, mine, () => say(said, "Connected, waiting for changes"), onFrame);
         // An orderly end: the node shuts down, or the conversation is deleted and everything was sent.
         if (!ended) say(said, "The stream ended, connecting again");
       } catch (error) {
@@ -77,12 +77,12 @@ export function live({ root, id, signal, load }) {
 function shown(frame) {
   if (frame.type === "event") return message(frame.event);
   const text = {
-    window: () => `window: ${plural(frame.used_tokens, "token")}${frame.needs_compaction ? ", compaction wanted" : ""}`,
+    window: () => `window: ${plural(frame.used_tokens, "token")}${frame.needs_compaction ? ", needs compaction" : ""}`,
     compaction: () => `compaction of ${range(frame.range.from_seq, frame.range.to_seq)}`,
-    rewind: () => `taken back: ${range(frame.range.from_seq, frame.range.to_seq)}`,
+    rewind: () => `rewind of ${range(frame.range.from_seq, frame.range.to_seq)}`,
     tombstoned: () => "deleted",
-    erased: () => (frame.seq === undefined ? "erased" : `erased what ${count(frame.seq)} said`),
-    reset: () => "reset: the cursor was of another life of this conversation",
+    erased: () => (frame.seq === undefined ? "erased" : `redaction of ${count(frame.seq)}`),
+    reset: () => "reset: the cursor predates an erasure or a restore",
     gap: () => `gap: versions ${count(frame.expected)} up to ${count(frame.actual)} cannot be delivered`,
   }[frame.type];
   return h("p", { class: "frame" }, h("b", {}, `v${count(frame.version)}`), ` ${text ? text() : frame.type}`);

@@ -1,8 +1,8 @@
 // The log, from its end backwards, or from any seq in both directions. While its end is shown, new messages
 // are added.
 
-import { conversationPath, getLocal } from "./client.js";
-import { field, h, problem, repeat } from "./dom.js";
+import { conversationPath, getLocal, rewoundRanges } from "./client.js";
+import { h, problem, repeat } from "./dom.js";
 import { eraseEventForm } from "./erase.js";
 import { forkForm } from "./fork.js";
 import { range } from "./format.js";
@@ -21,18 +21,23 @@ export function log({ root, id, signal, load }) {
   const said = h("p", { class: "muted", role: "status" });
   const older = h("button", { type: "button" }, "Older");
   const newer = h("button", { type: "button" }, "Newer");
-  const seq = h("input", { type: "number", min: "1", step: "1", required: true, inputmode: "numeric" });
+  const seq = h("input", { type: "number", min: "1", step: "1", required: true, inputmode: "numeric", placeholder: "seq", "aria-label": "Go to seq" });
   root.append(
-    h("div", { class: "row spread" },
-      h("form", { class: "row", onsubmit: (event) => (event.preventDefault(), jump(Number(seq.value))) },
-        field("From seq", seq), h("button", { type: "submit" }, "Go")),
-      h("button", { type: "button", onclick: () => newest() }, "Newest")),
-    said, older, list, newer);
+    h("div", { class: "toolbar" }, said, older, newer, h("button", { type: "button", onclick: () => newest() }, "Newest"),
+      h("form", { onsubmit: (event) => (event.preventDefault(), jump(Number(seq.value))) }, seq, h("button", { type: "submit" }, "Go"))),
+    list);
+  // An image has no height until it is decoded, and would then push the end out of view.
+  list.addEventListener("load", ({ target }) => {
+    if (belowView() - target.height < AT_END) list.scrollTop = list.scrollHeight;
+  }, { capture: true });
+  const belowView = () => list.scrollHeight - list.scrollTop - list.clientHeight;
 
   /** The messages on the page, in order and without gaps. */
   let shown = [];
   let hasEnd = false;
-  const withForms = (event) => message(event, forkForm(id, event.seq), event.erased !== true && eraseEventForm(id, event.seq));
+  /** The version up to which the page has followed the conversation. */
+  let version = null;
+  const withForms = (event) => message(event, () => [forkForm(id, event.seq), event.erased !== true && eraseEventForm(id, event.seq)]);
   const pageOf = (params) => getLocal(conversationPath(id, "/events"), signal, { limit: PAGE, ...params });
   const attempt = async (work) => {
     older.disabled = newer.disabled = true;
@@ -44,7 +49,7 @@ export function log({ root, id, signal, load }) {
       const [first, last] = [shown.at(0), shown.at(-1)];
       said.textContent = first ? `Showing ${range(first.seq, last.seq)}` : "The log is empty here.";
       older.disabled = !first || first.seq <= 1;
-      newer.disabled = !first;
+      newer.disabled = !first || hasEnd;
       mark();
     } catch (error) {
       if (!signal.aborted) said.replaceChildren(problem(error));
@@ -54,7 +59,6 @@ export function log({ root, id, signal, load }) {
   const newest = () => attempt(async () => {
     shown = (await pageOf({ order: "desc" })).events.reverse();
     hasEnd = true;
-    await load();
   }).then(() => (list.scrollTop = list.scrollHeight));
   const jump = (from) => attempt(async () => {
     const page = await pageOf({ from_seq: from });
@@ -73,33 +77,31 @@ export function log({ root, id, signal, load }) {
     hasEnd = !has_more;
   }));
 
-  /** Marks the messages that were taken back. If that fails, the next change of the page tries again. */
+  /** Marks the messages that were rewound. If that fails, the next change of the page tries again. */
   async function mark() {
-    // Without a budget, the answer has no messages.
-    const params = { explain: "true", budget_tokens: 0 };
-    const window = await getLocal(conversationPath(id, "/window"), signal, params).catch(() => ({ left_out: [] }));
-    const ranges = window.left_out.filter(({ reason }) => reason === "taken_back");
+    const ranges = await rewoundRanges(id, signal).catch(() => []);
     shown.forEach(({ seq }, at) => {
-      const isTakenBack = ranges.some(({ from_seq, to_seq }) => from_seq <= seq && seq <= to_seq);
-      list.children[at]?.classList.toggle("taken-back", isTakenBack);
+      list.children[at]?.classList.toggle("rewound", ranges.some(({ from_seq, to_seq }) => from_seq <= seq && seq <= to_seq));
     });
   }
 
-  /** Adds new messages. The rest of the page stays as it is, because somebody may be reading it. */
+  /** Adds new messages and marks. The rest of the page stays as it is, because somebody may be reading it. */
   async function follow() {
+    const conversation = await load();
+    if (conversation.version === version) return;
     const last = shown.at(-1)?.seq ?? 0;
-    const { events, reset } = await pageOf({ cursor: last });
-    // The conversation was erased, and another one has its id.
+    const { events, has_more, reset } = await pageOf({ cursor: last });
+    // The conversation was erased, and another one has its ID.
     if (reset) return newest();
-    if (!hasEnd || events.length === 0 || (shown.at(-1)?.seq ?? 0) !== last) return;
-    const isAtEnd = list.scrollHeight - list.scrollTop - list.clientHeight < AT_END;
+    if (!hasEnd || (shown.at(-1)?.seq ?? 0) !== last) return;
+    if (!has_more) version = conversation.version;
+    const isAtEnd = belowView() < AT_END;
     shown = [...shown, ...events].slice(-SHOWN_MAX);
     list.append(...events.map(withForms));
     while (list.children.length > shown.length) list.firstChild.remove();
-    said.textContent = `Showing ${range(shown[0].seq, shown.at(-1).seq)}`;
+    if (events.length > 0) said.textContent = `Showing ${range(shown[0].seq, shown.at(-1).seq)}`;
+    await mark();
     if (isAtEnd) list.scrollTop = list.scrollHeight;
-    mark();
-    await load();
   }
   /** Shows nothing more of a conversation that was erased. Other errors are ignored: the next round tries again. */
   function missed(error) {

@@ -1,6 +1,6 @@
 // Chooses the view by the fragment of the URL, which the server never sees.
 //
-// Reading order: this file, a view (`cluster`, `browser`, `conversation`), `client` for requests, `dom` for
+// Reading order: this file, a view (`browser`, `conversation`, `cluster`), `client` for requests, `dom` for
 // elements.
 
 import * as access from "./access.js";
@@ -39,7 +39,8 @@ function show(event) {
 function route() {
   const [, view, id] = location.hash.split("/");
   if (view === "erasures" && /^\d+$/.test(id)) return [view, id];
-  if (view !== "conversations") return ["cluster"];
+  if (view === "cluster") return [view];
+  if (view !== "conversations") return ["conversations"];
   try {
     return id ? [view, decodeURIComponent(id)] : [view];
   } catch {

@@ -1,40 +1,70 @@
 // Shows a message of the log or of a window.
 
 import { h } from "./dom.js";
-import { count, dateOf, range, time } from "./format.js";
+import { count, dateOf, plural, range, time } from "./format.js";
+import { blocksOf, json } from "./parts.js";
 
 /** Longer texts are folded until the user unfolds them. */
 const LINES_MAX = 12;
+const TOOL_LINES_MAX = 6;
 const LINE_CHARS = 80;
 const ROLES = ["system", "user", "assistant", "tool"];
 
 /** The role for use in styles. Clients may send any role, so unknown ones become `other`. */
 export function roleClass(role) {
-  return ROLES.includes(role) ? role : "other";
+  return ROLES.includes(role) ? role : role === "model" ? "assistant" : "other";
 }
 
-/** `more` follows below the message. */
-export function message(event, ...more) {
+/** `actions` returns more elements for the message's details, which are built when they are first opened. */
+export function message(event, actions = () => []) {
   const isSummary = event.to_seq !== undefined;
+  const blocks = blocksOf(event);
+  // Anthropic, Gemini and Bedrock send tool results in the user's role.
+  const isResult = event.role === "user" && blocks.length > 0 && blocks.every(({ kind }) => kind === "result");
+  const role = isResult ? "tool" : event.role;
   const seq = range(event.seq, event.to_seq ?? event.seq);
-  const hasMetadata = Object.keys(event.metadata).length > 0;
   const date = dateOf(event);
-  return h("article", { class: "message", "data-role": isSummary ? "summary" : roleClass(event.role) },
-    h("header", {},
-      h("b", {}, `#${seq}`), h("span", { class: "role" }, isSummary ? `summary (${event.role})` : event.role),
-      h("span", { class: "muted" }, `${count(event.token_count)} tokens`),
-      h("time", { class: "muted", datetime: date }, time(date)),
-      event.erased === true && h("span", { class: "chip" }, "erased")),
-    event.parts.map(part),
-    event.parts.length === 0 && h("p", { class: "muted" }, "no parts"),
-    hasMetadata && h("details", {}, h("summary", {}, "Metadata"), cut(JSON.stringify(event.metadata, null, 2), "pre")),
-    more);
+  const tokens = plural(event.token_count, "token");
+  const details = h("div", { class: "details", hidden: true });
+  const toggle = h("button", { type: "button", class: "more", "aria-label": `Details of message ${seq}`, "aria-expanded": "false" }, "⋯");
+  toggle.addEventListener("click", () => {
+    if (details.children.length === 0) {
+      details.append(h("div", {}, h("p", { class: "muted" }, tokens), actions(),
+        h("details", {}, h("summary", {}, "JSON"), cut(json(event), "pre", 40))));
+    }
+    details.hidden = !details.hidden;
+    toggle.setAttribute("aria-expanded", String(!details.hidden));
+    details.scrollIntoView({ block: "nearest" });
+  });
+  return h("article", { class: "message", "data-role": isSummary ? "summary" : roleClass(role) },
+    h("header", {}, h("span", { class: "muted" }, `#${seq}`), h("b", { class: "role" }, isSummary ? "summary" : role),
+      h("span", { class: "muted tokens" }, tokens)),
+    h("div", { class: "body" },
+      h("span", { class: "chip if-rewound" }, "rewound"),
+      event.erased === true ? h("span", { class: "chip" }, "redacted") : blocks.map(draw),
+      event.erased !== true && blocks.length === 0 && h("p", { class: "muted" }, "No content")),
+    h("time", { class: "muted", datetime: date }, time(date)), toggle, details);
 }
 
-function part(part) {
-  if (part.type === "text" && typeof part.text === "string") return cut(part.text, "p");
-  const { type, ...rest } = part;
-  return h("div", { class: "part" }, h("span", { class: "chip" }, type), cut(JSON.stringify(rest, null, 2), "pre"));
+function draw(block) {
+  const labelled = (label, ...content) => h("div", { class: `part ${block.kind}` }, h("span", { class: "label" }, label), content);
+  switch (block.kind) {
+    case "text":
+      return cut(block.text, "p");
+    case "reasoning":
+      return h("details", { class: "muted" }, h("summary", {}, "Reasoning"), cut(block.text || "Not readable.", "p"));
+    case "image":
+      return h("img", { src: block.src, alt: "Image in the message", loading: "lazy" });
+    case "file":
+      return labelled("File", cut(block.text, "pre", 2));
+    case "call":
+      return labelled(["Calls ", h("b", {}, block.name)], cut(block.input, "pre", TOOL_LINES_MAX));
+    case "result":
+      return labelled(block.failed ? h("b", { class: "problem" }, "Failed") : "Result",
+        ...block.blocks.map((each) => (each.kind === "text" ? cut(each.text, "pre", TOOL_LINES_MAX) : draw(each))));
+    default:
+      return labelled(block.name, cut(block.input, "pre", TOOL_LINES_MAX));
+  }
 }
 
 /** A text, folded if it is long. The direction of people's text is detected; JSON has none. */
@@ -45,7 +75,7 @@ export function cut(text, tag, linesMax = LINES_MAX) {
     shown.append(text);
     return shown;
   }
-  const button = h("button", { type: "button", onclick: () => fold(shown.textContent === text) });
+  const button = h("button", { type: "button", class: "link", onclick: () => fold(shown.textContent === text) });
   const fold = (isFolded) => {
     shown.textContent = isFolded ? beginning : text;
     button.textContent = isFolded ? `Show all ${count(text.length)} characters` : "Show less";

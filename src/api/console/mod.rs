@@ -1,4 +1,4 @@
-//! The operators' page at `/console`. Its files are part of the binary.
+//! The web console at `/console`. Its files are part of the binary.
 //!
 //! The files are the same for everybody and say nothing about the cluster, so they need no key. The page asks
 //! for one and sends it with every request. It loads nothing from elsewhere, and its policy makes the browser
@@ -14,8 +14,8 @@ use xxhash_rust::xxh3::xxh3_64;
 
 /// The path of the page.
 const PAGE_PATH: &str = "/console";
-const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; \
-                      base-uri 'none'; form-action 'none'; frame-ancestors 'none'; \
+const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' data:; \
+                      connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'; \
                       require-trusted-types-for 'script'; trusted-types 'none'";
 const HTML: &str = "text/html; charset=utf-8";
 const CSS: &str = "text/css; charset=utf-8";
@@ -54,6 +54,7 @@ static ASSETS: &[Asset] = assets![
     "/console/map.js" JS "map.js",
     "/console/message.js" JS "message.js",
     "/console/metrics.js" JS "metrics.js",
+    "/console/parts.js" JS "parts.js",
     "/console/rates.js" JS "rates.js",
     "/console/theme.js" JS "theme.js",
     "/console/window.js" JS "window.js",

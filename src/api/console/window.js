@@ -5,6 +5,7 @@ import { conversationPath, getLocal } from "./client.js";
 import { field, h, problem } from "./dom.js";
 import { count, plural, range } from "./format.js";
 import { cut, message, roleClass } from "./message.js";
+import { json } from "./parts.js";
 
 const ROWS_MAX = 200;
 const MESSAGES_MAX = 50;
@@ -21,7 +22,7 @@ const REASONS = {
   message_skipped: "nothing of it is for a model: empty, of skipped kinds, or an interrupted call",
   parts_skipped: "some of its parts are not for a model, the rest is in",
   result_compacted: "a tool call whose result was compacted away",
-  taken_back: "it was taken back; the log keeps it",
+  taken_back: "rewound; the log keeps it",
 };
 
 export function windowView({ root, id, signal, load }) {
@@ -52,8 +53,8 @@ function nextRequest(found, budget) {
   const notes = found.notes.map(({ seq, text }) => h("tr", {}, h("td", {}, `#${seq}`), h("td", {}, text)));
   return h("div", {},
     h("p", { class: "lead", role: "status" }, h("strong", {}, `${count(found.used_tokens)} of ${count(budget)} tokens`),
-      ` at version ${count(found.version)}. The log as it is begins at #${found.cut_seq}; the beginning stands since version ${count(found.cut_version)}.`),
-    cut(JSON.stringify(found.request, null, 2), "pre", REQUEST_LINES_MAX),
+      ` at version ${count(found.version)}. Verbatim messages start at #${found.cut_seq}, and the prefix has been stable since version ${count(found.cut_version)}.`),
+    cut(json(found.request), "pre", REQUEST_LINES_MAX),
     notes.length > 0 && h("table", {}, h("thead", {}, h("tr", {}, h("th", { scope: "col" }, "Seq"), h("th", { scope: "col" }, "What became of it"))),
       h("tbody", {}, notes)));
 }
@@ -64,8 +65,8 @@ function picture(found, budget, conversation) {
     h("p", { class: "lead", role: "status" },
       h("strong", {}, `${count(found.used_tokens)} of ${count(budget)} tokens`), ` at version ${count(found.version)}. `,
       found.needs_compaction
-        ? h("span", { class: "chip", "data-level": "warn" }, "compaction wanted")
-        : h("span", { class: "chip", "data-level": "ok" }, "no compaction wanted")),
+        ? h("span", { class: "chip", "data-level": "warn" }, "needs compaction")
+        : h("span", { class: "chip", "data-level": "ok" }, "needs no compaction")),
     budgetBar(found, budget, conversation), logBar(rows), tableOfFates(rows), messages(found.messages));
 }
 
@@ -87,7 +88,7 @@ function budgetBar(found, budget, conversation) {
   }
   bar.append(slice("free", Math.max(0, budget - found.used_tokens), `${count(budget - found.used_tokens)} tokens free`));
   const trigger = conversation.trigger_ratio * conversation.token_budget;
-  const mark = h("span", { class: "mark", title: `compaction is wanted from ${count(Math.round(trigger))} tokens on` });
+  const mark = h("span", { class: "mark", title: `needs compaction from ${count(Math.round(trigger))} tokens` });
   mark.style.insetInlineStart = `${(100 * trigger) / budget}%`;
   const kinds = ["summary", "system", "user", "assistant", "tool", "other", "free"];
   const tokens = new Map(kinds.map((kind) => [kind, 0]));
@@ -101,7 +102,7 @@ function budgetBar(found, budget, conversation) {
   return h("figure", {}, h("figcaption", {}, "The budget, in tokens"),
     h("div", { class: "barbox" }, bar, trigger <= budget && mark),
     h("ul", { class: "keys" }, legend,
-      trigger <= budget && h("li", {}, h("span", { class: "swatch line" }), ` compaction wanted from ${count(Math.round(trigger))}`)));
+      trigger <= budget && h("li", {}, h("span", { class: "swatch line" }), ` needs compaction from ${count(Math.round(trigger))}`)));
 }
 
 /** What happened to each stretch of the log, in order. */
@@ -112,7 +113,7 @@ function fates(found) {
   const leftOut = found.left_out.map(({ from_seq, to_seq, reason }) => {
     const inPart = reason === "parts_skipped";
     const tokens = inPart ? tokensIn(from_seq, to_seq, false) : null;
-    const fate = inPart ? "in part" : reason === "taken_back" ? "taken back" : "left out";
+    const fate = inPart ? "in part" : reason === "taken_back" ? "rewound" : "left out";
     return { fate, from: from_seq, to: to_seq, tokens, why: REASONS[reason] ?? reason };
   }).sort((a, b) => a.from - b.from);
   const kept = found.segments.flatMap(({ type, from_seq, to_seq }) => {
