@@ -38,7 +38,7 @@ pgo: ## Build target/pgo/fastpaca, the fastest server: `dist`, optimised by a pr
 soak: tools ## The long fault suite: 30 kill cycles, as many of every other fault, and an upgrade of the last release and back.
 	.ci/soak
 
-tools: ## Install what the tests call: strace, promtool, curl, ip, nft, faketime, Postgres, PgBouncer, nginx, docker-compose, kubectl, chromium, python3, node, tsc, java.
+tools: ## Install what the tests call: strace, promtool, curl, ip, nft, faketime, Postgres, PgBouncer, nginx, docker-compose, kubectl, chromium, python3, node, tsc, java, jq.
 	@.ci/tools
 
 bench: ## Measure one node, each figure beside its floor.
