@@ -107,9 +107,9 @@ fn the_python_examples_print_what_the_pages_show() {
     for (page, text) in pages() {
         for example in examples(&text.replace(DOCUMENTED_URL, &server.url("")), "python") {
             let output = run(Command::new(&python)
-                .arg("-B")
                 .arg(root().join("tests/docs/model.py"))
                 .arg(example.code)
+                .env("PYTHONPYCACHEPREFIX", dir.path().join("bytecode"))
                 .env("PYTHONPATH", root().join("docs/clients")));
             example.check(&page, &output);
             checked += 1;
