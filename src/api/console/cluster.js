@@ -68,28 +68,28 @@ function findings(cluster, history, unready) {
   const found = [];
   const note = (level, text) => found.push({ level, text });
   if (cluster.groups_without_leader > 0) {
-    note("bad", `${plural(cluster.groups_without_leader, "group")} of ${cluster.groups} without a leader within reach: their conversations take no appends.`);
+    note("bad", `${plural(cluster.groups_without_leader, "group")} of ${cluster.groups} without a reachable leader: appends to their conversations fail.`);
   }
   const reached = cluster.nodes.filter((node) => node.link === "up").length;
   if (reached <= cluster.nodes.length / 2) {
-    note("bad", `${reached} of ${plural(cluster.nodes.length, "node")} within reach: where that is no majority of a group, nothing is appended.`);
+    note("bad", `${reached} of ${plural(cluster.nodes.length, "node")} reachable: groups without a majority reject appends.`);
   }
   if (cluster.leaders_by_group[cluster.groups] === undefined) {
     note("bad", "The group of the cluster state has no leader: members cannot be changed.");
   }
-  if (history.gauge("fastpaca_disk_full") > 0) note("bad", `The disk of ${cluster.answered_by} is full: it refuses appends.`);
+  if (history.gauge("fastpaca_disk_full") > 0) note("bad", `The disk of ${cluster.answered_by} is full: it rejects appends.`);
   for (const node of cluster.nodes) {
     if (node.link === "down") {
       const since = node.link_seconds === null ? "" : ` for ${seconds(node.link_seconds)}`;
-      note("bad", `${node.name} is out of reach${since}${node.link_error ? `: ${node.link_error}` : "."}`);
+      note("bad", `${node.name} is unreachable${since}${node.link_error ? `: ${node.link_error}` : "."}`);
     }
     if (node.state !== "active") note("warn", `${node.name} is ${node.state}.`);
     if (node.lag >= LAG_NOTED) note("warn", `${node.name} has ${count(node.lag)} committed entries still to apply.`);
   }
   if (unready !== null) note("warn", `${cluster.answered_by} is not ready: ${unready}.`);
-  if (cluster.moving > 0) note("warn", `${plural(cluster.moving, "group")} not yet where they shall be.`);
+  if (cluster.moving > 0) note("warn", `${plural(cluster.moving, "group")} moving between nodes.`);
   const stopped = history.gauge("fastpaca_archive_stopped_conversations");
-  if (stopped > 0) note("warn", `${plural(stopped, "conversation")} not archived: the archive holds something else for them.`);
+  if (stopped > 0) note("warn", `${plural(stopped, "conversation")} not archived: the archive has conflicting rows.`);
   return found.sort((a, b) => (a.level === b.level ? 0 : a.level === "bad" ? -1 : 1));
 }
 
@@ -105,7 +105,7 @@ function judgement(verdict, found, cluster) {
   verdict.replaceChildren(
     h("h2", {}, words[level]),
     found.length === 0
-      ? h("p", {}, `${nodes} within reach, ${cluster.groups} of ${cluster.groups} groups have a leader, nothing is moving.`)
+      ? h("p", {}, `${nodes} reachable, ${cluster.groups} of ${cluster.groups} groups have a leader, nothing is moving.`)
       : h("ul", {}, found.map((finding) => h("li", { "data-level": finding.level }, finding.text))),
   );
 }

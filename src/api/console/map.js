@@ -15,7 +15,7 @@ export function groupMap() {
 
   const tell = (group) => {
     const leader = state.leaders[group];
-    say(said, `Group ${group}: ${leader ? `led by ${leader}` : "no leader within reach"}`);
+    say(said, `Group ${group}: ${leader ? `led by ${leader}` : "no reachable leader"}`);
   };
   const move = (to) => {
     state.cells[state.at]?.classList.remove("at");
