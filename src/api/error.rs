@@ -30,6 +30,8 @@ pub(crate) enum ApiError {
         message: String,
         covering: Option<(u64, u64)>,
     },
+    /// The handshake asks for a websocket version other than 13.
+    WebSocketVersion,
     Unauthorized,
     /// A web page of this origin sent the request.
     ForeignOrigin(String),
@@ -89,6 +91,10 @@ pub(crate) enum ApiError {
     WindowTooLarge {
         limit_bytes: u64,
     },
+    /// The summaries and message records that a fork starts with take more than `limit_bytes`.
+    ForkTooLarge {
+        limit_bytes: u64,
+    },
     UnsupportedMediaType(&'static str),
     /// Over the rate limit. Nothing was done.
     RateLimited {
@@ -128,7 +134,9 @@ impl ApiError {
     fn class(&self) -> (StatusCode, &'static str) {
         match self {
             ApiError::InvalidJson(_) => (StatusCode::BAD_REQUEST, "invalid_json"),
-            ApiError::InvalidRequest(_) => (StatusCode::BAD_REQUEST, "invalid_request"),
+            ApiError::InvalidRequest(_) | ApiError::WebSocketVersion => {
+                (StatusCode::BAD_REQUEST, "invalid_request")
+            }
             ApiError::InvalidId(_) => (StatusCode::BAD_REQUEST, "invalid_id"),
             ApiError::InvalidRange { .. } => (StatusCode::BAD_REQUEST, "invalid_range"),
             ApiError::Unauthorized => (StatusCode::UNAUTHORIZED, "unauthorized"),
@@ -151,7 +159,7 @@ impl ApiError {
             ApiError::EventIdTaken { .. } => (StatusCode::CONFLICT, "event_id_taken"),
             ApiError::Exists => (StatusCode::CONFLICT, "exists"),
             ApiError::IdempotencyConflict => (StatusCode::CONFLICT, "idempotency_conflict"),
-            ApiError::TooLarge { .. } | ApiError::WindowTooLarge { .. } => {
+            ApiError::TooLarge { .. } | ApiError::WindowTooLarge { .. } | ApiError::ForkTooLarge { .. } => {
                 (StatusCode::PAYLOAD_TOO_LARGE, "too_large")
             }
             ApiError::UnsupportedMediaType(_) => {
@@ -196,6 +204,7 @@ impl ApiError {
             | ApiError::NoSuchNode(text)
             | ApiError::ClusterRefuses(text)
             | ApiError::NothingToAnswer(text) => text.clone(),
+            ApiError::WebSocketVersion => "Sec-WebSocket-Version must be 13".into(),
             ApiError::Unauthorized => "A known API key is required: Authorization: Bearer KEY".into(),
             ApiError::ForeignOrigin(origin) => {
                 format!(
@@ -244,6 +253,10 @@ impl ApiError {
                  policy, or compact",
                 dialect.window()
             ),
+            ApiError::ForkTooLarge { limit_bytes } => format!(
+                "The summaries and message records that this fork starts with take more than {limit_bytes} \
+                 bytes: compact the source into fewer or shorter summaries, or fork at a lower at_seq"
+            ),
             ApiError::RateLimited { message, .. } => (*message).into(),
             ApiError::Internal(_) => "Internal error; the log has the details under this request_id".into(),
             ApiError::Unavailable(why) => format!("Not applied, safe to retry: {why}"),
@@ -278,7 +291,9 @@ impl ApiError {
             ApiError::Erased { retry_after_ms } => json!({"retry_after_ms": retry_after_ms}),
             ApiError::EventIdTaken { seq } => json!({"seq": seq}),
             ApiError::TooLarge { limit_bytes, .. } => json!({"limit_bytes": limit_bytes}),
-            ApiError::WindowTooLarge { limit_bytes } => json!({"limit_bytes": limit_bytes}),
+            ApiError::WindowTooLarge { limit_bytes } | ApiError::ForkTooLarge { limit_bytes } => {
+                json!({"limit_bytes": limit_bytes})
+            }
             ApiError::RateLimited { retry_after_ms, .. } => json!({"retry_after_ms": retry_after_ms}),
             ApiError::Internal(_) | ApiError::UnknownOutcome(_) => json!({"request_id": request_id}),
             _ => Value::Null,
@@ -295,6 +310,10 @@ impl ApiError {
         match self {
             ApiError::Unauthorized => {
                 set(header::WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
+            }
+            // RFC 6455, section 4.4: the client learns which version to retry with.
+            ApiError::WebSocketVersion => {
+                set(header::SEC_WEBSOCKET_VERSION, HeaderValue::from_static("13"));
             }
             ApiError::RateLimited { retry_after_ms, .. } => {
                 set(header::RETRY_AFTER, HeaderValue::from(retry_after_ms.div_ceil(1_000).max(1)));
@@ -382,6 +401,10 @@ impl From<ReadError> for ApiError {
 impl From<ForkError> for ApiError {
     fn from(error: ForkError) -> ApiError {
         match error {
+            // Between nodes, an oversized fork is reported with the same error as an oversized window.
+            ForkError::Read(ReadError::WindowTooLarge { bytes_max }) => {
+                ApiError::ForkTooLarge { limit_bytes: bytes_max }
+            }
             ForkError::Read(error) => error.into(),
             ForkError::Write(error) => error.into(),
         }

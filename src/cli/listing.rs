@@ -42,9 +42,7 @@ impl<'a> Listing<'a> {
 
     /// Begins after this id.
     pub(super) fn after(mut self, id: Option<&str>) -> Listing<'a> {
-        // Version 0.1.0 knows only ids as they are.
-        let after = |id: &str| if id.contains(cursor::MARK) { cursor::encoded(id) } else { id.to_owned() };
-        self.cursor = id.map(after);
+        self.cursor = id.map(cursor::after_id);
         self
     }
 

@@ -378,6 +378,8 @@ async fn the_newest_conversations_come_first() {
         let moved = expected(&|_| true)[8].clone();
         client.say(&moved, "meanwhile", 1).await;
         let cursor = page["next_cursor"].as_str().unwrap();
+        let other_order = list(&client, &format!("?cursor={cursor}")).await;
+        assert!(other_order.fails(400, "invalid_request").contains("same order"));
         let rest = list(&client, &format!("{query}&cursor={cursor}")).await.expect(200).json;
         let rest = rest[words.resources].as_array().unwrap().iter();
         let rest: Vec<&str> = rest.map(|conversation| conversation["id"].as_str().unwrap()).collect();

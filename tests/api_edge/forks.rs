@@ -135,3 +135,20 @@ async fn a_fork_knows_the_messages_of_its_source() {
     let shown = [message(0), message(899), message(900)];
     assert_eq!(append(&id, &shown).await.expect(201).json["seqs"], json!([1, 900, 901]));
 }
+
+#[tokio::test]
+async fn a_fork_with_too_large_summaries_is_told_so() {
+    let server = crate::support::TestServer::start(|config| {
+        (config.body_max_bytes, config.batch_body_max_bytes) = (256 << 10, 256 << 10);
+    });
+    let client = Client::new(CONVERSATIONS, server.address);
+    client.create("source").await;
+    for seq in 1..=3 {
+        client.say("source", "hello", 1).await;
+        let summary = json!({"role": "user", "content": "x".repeat(200 << 10), "token_count": 1});
+        let range = json!({"from_seq": seq, "to_seq": seq, "replacement": [summary]});
+        client.send(Method::POST, "source/compact", range).await.expect(200);
+    }
+    let message = fork(&client, "source", 3, "fork").await.fails(413, "too_large");
+    assert!(message.contains("summaries") && !message.contains("window"), "{message}");
+}

@@ -546,3 +546,18 @@ async fn an_event_above_the_current_limit_is_delivered() {
     let frame = socket.next_change(CONVERSATIONS).await;
     assert_eq!(frame["event"]["parts"][0]["text"], text);
 }
+
+#[tokio::test]
+async fn an_unknown_websocket_version_is_told_the_supported_one() {
+    let (client, id) = (Client::shared(CONVERSATIONS), fresh("version"));
+    client.create(&id).await;
+    let handshake = client
+        .request(Method::GET, &format!("{id}/stream"))
+        .header("connection", "upgrade")
+        .header("upgrade", "websocket")
+        .header("sec-websocket-key", "dGhlIHNhbXBsZSBub25jZQ==")
+        .header("sec-websocket-version", "8");
+    let rejected = crate::support::Answer::of(handshake).await;
+    assert_eq!(rejected.fails(400, "invalid_request"), "Sec-WebSocket-Version must be 13");
+    assert_eq!(rejected.header("sec-websocket-version"), "13");
+}

@@ -116,8 +116,7 @@ impl FromQuery for ListQuery {
         let order = params.choice("order", &orders)?.unwrap_or_default();
         let place = |text| {
             let wrong = "cursor must be a next_cursor of an earlier page in the same order";
-            let place = cursor::decoded(text).and_then(|place| order.place_at(&place));
-            place.ok_or_else(|| ApiError::InvalidRequest(wrong.into()))
+            cursor::place(order, text).ok_or_else(|| ApiError::InvalidRequest(wrong.into()))
         };
         Ok(ListQuery {
             order,

@@ -14,6 +14,7 @@ mod websocket;
 use std::sync::Arc;
 
 use axum::extract::ws::WebSocketUpgrade;
+use axum::extract::ws::rejection::WebSocketUpgradeRejection;
 use axum::extract::{FromRequestParts, Request, State};
 use axum::response::{IntoResponse, Response};
 use http::request::Parts as Head;
@@ -57,8 +58,12 @@ pub(super) async fn open(
         Transport::WebSocket => {
             let connection = head.extensions.remove::<Arc<ConnectionPermit>>();
             let upgrade = WebSocketUpgrade::from_request_parts(&mut head, &scope).await;
-            let upgrade =
-                upgrade.map_err(|_| ApiError::InvalidRequest("Not a websocket handshake".into()))?;
+            let upgrade = upgrade.map_err(|rejection| match rejection {
+                WebSocketUpgradeRejection::InvalidWebSocketVersionHeader(_) => ApiError::WebSocketVersion,
+                other => {
+                    ApiError::InvalidRequest(format!("Not a websocket handshake: {}", other.body_text()))
+                }
+            })?;
             Ok(websocket::respond(upgrade, source, (permit, connection), &scope))
         }
     }

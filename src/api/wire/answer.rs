@@ -196,20 +196,20 @@ pub(crate) fn erasure(number: u64, status: &ErasureStatus) -> Response {
 pub(crate) fn listing(dialect: Dialect, page: &ListPage) -> Response {
     let mut json = Json::with_capacity(page.conversations.len() * 512 + 64);
     json.raw(r#"{""#).raw(dialect.resources()).raw(r#"":["#);
-    let mut next_cursor = page.next_cursor.as_ref().map(|place| page.order.cursor(place));
+    let mut next_cursor = page.next_cursor.as_ref().map(|place| cursor::after(page.order, place));
     for (index, (id, description)) in page.conversations.iter().enumerate() {
         if index > 0 {
             json.raw(",");
         }
         json.conversation(id, description);
         if json.len() > LISTING_BYTES_MAX && index + 1 < page.conversations.len() {
-            next_cursor = Some(page.order.cursor(&page.order.place(id, description)));
+            next_cursor = Some(cursor::after(page.order, &page.order.place(id, description)));
             break;
         }
     }
     json.raw(r#"],"next_cursor":"#);
     match next_cursor {
-        Some(place) => json.string(&cursor::encoded(&place)),
+        Some(cursor) => json.string(&cursor),
         None => json.raw("null"),
     };
     json.raw("}");

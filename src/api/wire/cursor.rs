@@ -1,32 +1,75 @@
-//! Cursors of listings as clients get them: the place after which the next page begins, safe in a URL as it
-//! is.
+//! Listing cursors: the position after which the next page starts, safe to put in a URL unescaped.
 //!
-//! Letters, digits and `._:~@-` stand for themselves, every other byte is `*` and two hexadecimal digits. So
-//! most ids are their own cursors. Version 0.1.0 refuses a `*`, instead of going on somewhere else.
+//! In id order a cursor is an id. Letters, digits and `._:~@-` stand for themselves, and every other byte is
+//! `*` and two hexadecimal digits. Version 0.1.0 rejects a `*` instead of continuing somewhere else.
+//!
+//! In update order a cursor is `TIME.ID`. The time is padded with zeros, which tells the two kinds apart and
+//! which older nodes still parse. In the rare id that starts the same way, the dot is escaped.
 
 use std::borrow::Cow;
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 
+use crate::conversation::ConversationId;
+use crate::shards::{ListOrder, Place};
+
 /// Begins an encoded byte.
-pub(crate) const MARK: char = '*';
+const MARK: char = '*';
 
 const ENCODED: &AsciiSet =
     &NON_ALPHANUMERIC.remove(b'.').remove(b'_').remove(b':').remove(b'~').remove(b'@').remove(b'-');
 
-/// The cursor for a place that is written like this.
-pub(crate) fn encoded(place: &str) -> String {
-    utf8_percent_encode(place, ENCODED).to_string().replace('%', "*")
+/// Wider than any 64-bit number, so ids that start with a timestamp or a counter remain their own cursors.
+const TIME_DIGITS: usize = 21;
+/// Older nodes do not pad the time.
+const UNPADDED_TIME_DIGITS: usize = 13;
+
+/// The cursor that continues a listing after `place`.
+pub(crate) fn after(order: ListOrder, place: &Place) -> String {
+    let id = encoded(place.id().as_str());
+    match order {
+        ListOrder::Id => id,
+        ListOrder::Updated => format!("{:0TIME_DIGITS$}.{id}", place.updated_at_ms()),
+    }
 }
 
-/// The opposite of [`encoded`]. `None` for a text that is no cursor. A place without [`MARK`] may also stand
-/// as it is, as clients of version 0.1.0 have it.
-pub(crate) fn decoded(cursor: &str) -> Option<Cow<'_, str>> {
+/// The cursor that continues in id order after this id. Version 0.1.0 understands it if the id is one of its
+/// own, but it needs URL encoding.
+pub(crate) fn after_id(id: &str) -> String {
+    if id.contains(MARK) || split_time(id, TIME_DIGITS).is_some() { encoded(id) } else { id.to_owned() }
+}
+
+/// The opposite of [`after`]. `None` if the text is not a cursor of this order.
+pub(crate) fn place(order: ListOrder, cursor: &str) -> Option<Place> {
+    let (time, id) = match (order, split_time(cursor, TIME_DIGITS)) {
+        (ListOrder::Id, Some(_)) => return None,
+        (ListOrder::Id, None) => ("0", cursor),
+        (ListOrder::Updated, padded) => padded.or_else(|| split_time(cursor, UNPADDED_TIME_DIGITS))?,
+    };
+    Some(Place::new(time.parse().ok()?, ConversationId::parse(&decoded(id)?).ok()?))
+}
+
+fn split_time(text: &str, digits: usize) -> Option<(&str, &str)> {
+    let is_time = |time: &str| time.len() == digits && time.bytes().all(|byte| byte.is_ascii_digit());
+    text.split_once('.').filter(|(time, _)| is_time(time))
+}
+
+fn encoded(id: &str) -> String {
+    let encoded = utf8_percent_encode(id, ENCODED).to_string().replace('%', "*");
+    match split_time(&encoded, TIME_DIGITS) {
+        Some((digits, rest)) => format!("{digits}*2E{rest}"),
+        None => encoded,
+    }
+}
+
+/// The opposite of [`encoded`]. An id without [`MARK`] may also be unescaped, as clients of version 0.1.0
+/// send it.
+fn decoded(cursor: &str) -> Option<Cow<'_, str>> {
     if !cursor.contains(MARK) {
         return Some(Cow::Borrowed(cursor));
     }
-    let place = percent_decode_str(&cursor.replace(MARK, "%")).decode_utf8().ok()?.into_owned();
-    (encoded(&place) == cursor).then_some(Cow::Owned(place))
+    let id = percent_decode_str(&cursor.replace(MARK, "%")).decode_utf8().ok()?.into_owned();
+    (encoded(&id) == cursor).then_some(Cow::Owned(id))
 }
 
 #[cfg(test)]
@@ -51,6 +94,27 @@ mod tests {
         for other in ["*", "a*b", "*c3*a9", "*FF", "*61", "é*2A"] {
             assert_eq!(decoded(other), None, "{other}");
         }
+    }
+
+    #[test]
+    fn a_cursor_belongs_to_one_order() {
+        let at = |time, id| Place::new(time, ConversationId::parse(id).unwrap());
+        for id in ["chat", "17.a", "1700000000.123456", "users/7", "000000001700000000000.chat"] {
+            let (by_id, by_time) = (at(0, id), at(1_700_000_000_000, id));
+            let cursors = [after(ListOrder::Id, &by_id), after_id(id), after(ListOrder::Updated, &by_time)];
+            let read = |order| cursors.each_ref().map(|cursor| place(order, cursor));
+            assert_eq!(read(ListOrder::Id), [Some(by_id.clone()), Some(by_id), None], "{id}");
+            assert_eq!(read(ListOrder::Updated), [None, None, Some(by_time)], "{id}");
+        }
+    }
+
+    /// A client may get its pages from old and new nodes in turn.
+    #[test]
+    fn cursors_work_across_a_rolling_upgrade() {
+        let at = Place::new(1_700_000_000_000, ConversationId::parse("a.b").unwrap());
+        assert_eq!(place(ListOrder::Updated, "1700000000000.a.b").as_ref(), Some(&at));
+        assert_eq!(ListOrder::Updated.place_at(&after(ListOrder::Updated, &at)), Some(at));
+        assert!(place(ListOrder::Id, "1700000000000.a.b").is_some(), "it may be an id");
     }
 
     proptest! {

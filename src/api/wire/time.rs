@@ -3,9 +3,24 @@
 //! Every event of a page has one, so they are formatted by hand, which is fast. The calendar arithmetic is
 //! Howard Hinnant's `civil_from_days` (<https://howardhinnant.github.io/date_algorithms.html>).
 
+use jiff::civil::DateTime;
+use jiff::fmt::temporal::Pieces;
+
 const DAY_MS: u64 = 86_400_000;
 /// The last instant with a year of four digits. Later ones are written as this one.
 const LAST_MS: u64 = 253_402_300_799_999;
+
+/// Parses an RFC 3339 timestamp into milliseconds since 1970, clamped to what can be formatted again.
+///
+/// `jiff::Timestamp` ends a day before the year 9999 does, so it rejects `9999-12-31T23:59:59Z`, a common way
+/// to write "never".
+pub(crate) fn parse(text: &str) -> Option<u64> {
+    let pieces = Pieces::parse(text).ok().filter(|pieces| pieces.date().year() >= 0)?;
+    let local = pieces.date().to_datetime(pieces.time()?);
+    let since_1970 = local.duration_since(DateTime::constant(1970, 1, 1, 0, 0, 0, 0));
+    let ms = since_1970.as_millis() - i128::from(pieces.to_numeric_offset()?.seconds()) * 1_000;
+    Some(ms.clamp(0, LAST_MS.into()) as u64)
+}
 
 /// Formats timestamps. Those of one answer are mostly of one day, so it keeps the date of the last one.
 pub(crate) struct Timestamps {
@@ -90,6 +105,19 @@ mod tests {
         assert_eq!(text(951_782_400_001), "2000-02-29T00:00:00.001Z");
         assert_eq!(text(LAST_MS), "9999-12-31T23:59:59.999Z");
         assert_eq!(text(u64::MAX), "9999-12-31T23:59:59.999Z");
+    }
+
+    #[test]
+    fn the_whole_range_of_rfc_3339_is_parsed() {
+        assert_eq!(parse("9999-12-31T23:59:59Z"), Some(LAST_MS - 999));
+        assert_eq!(parse("9999-12-31T23:59:59.9999999-08:00"), Some(LAST_MS));
+        assert_eq!(parse("0001-01-01T00:00:00Z"), Some(0));
+        assert_eq!(parse("1970-01-01T02:00:00.250+02:00"), Some(250));
+        for other in
+            ["", "2029-05-11", "2029-05-11T08:00:01", "2029-02-30T00:00:00Z", "-009999-01-02T00:00:00Z"]
+        {
+            assert_eq!(parse(other), None, "{other}");
+        }
     }
 
     #[test]

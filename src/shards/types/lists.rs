@@ -24,7 +24,7 @@ impl ListOrder {
         Place::new(time, id.clone())
     }
 
-    /// A place as text, for clients and other nodes: `ID` or `TIME.ID`.
+    /// A place as text, for other nodes: `ID` or `TIME.ID`.
     pub fn cursor(self, place: &Place) -> String {
         match self {
             Self::Id => place.id().to_string(),

@@ -20,12 +20,12 @@ use sha2::{Digest, Sha256};
 use super::shape::{Items, List, Object, is_object, must_be, string, whole_number};
 use crate::api::dialect::Dialect;
 use crate::api::error::ApiError;
+use crate::api::wire::time;
 use crate::conversation::{
     CompactRange, ConversationId, EventId, Idempotency, MAX_METADATA_BYTES, MAX_PARTS, NewExpiry, Policy,
     Put, valid_trigger_ratio,
 };
 use crate::formats::Format;
-use crate::formats::date::date;
 pub(crate) use crate::formats::intake::Message;
 use crate::formats::intake::{Digests, Refused};
 use crate::formats::json_check::{self, KEPT_DEPTH_MAX};
@@ -506,10 +506,8 @@ fn ratio(raw: &RawValue) -> Option<f64> {
     serde_json::from_str(raw.get()).ok().filter(|ratio| valid_trigger_ratio(*ratio))
 }
 
-/// A date as milliseconds since 1970. Any earlier one counts as the beginning of that year.
 fn date_ms(raw: &RawValue) -> Option<u64> {
-    let date = date(raw.get()).filter(|_| string(raw).is_some())?;
-    Some(u64::try_from(date.as_millisecond()).unwrap_or(0))
+    time::parse(&string(raw)?)
 }
 
 fn key(raw: &RawValue) -> Option<Cow<'_, str>> {

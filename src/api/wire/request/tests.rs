@@ -402,6 +402,7 @@ fn a_conversation_ends_after_a_while_or_at_a_date() {
         (json!({"expires_in_seconds": 60}), Some(after)),
         (json!({"expires_in_seconds": 60, "expires_at": null}), Some(after)),
         (json!({"expires_at": "2029-05-11T10:00:01+02:00"}), Some(at)),
+        (json!({"expires_at": "9999-12-31T23:59:59Z"}), Some(NewExpiry::At { due_ms: 253_402_300_799_000 })),
     ] {
         assert_eq!(expiry(body.clone()), Ok(expected), "{body}");
     }
