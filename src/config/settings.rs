@@ -416,7 +416,7 @@ pub(super) static SETTINGS: &[Setting] = &[
         default: Some("256MiB"),
         example: "",
         doc: "Free space below which appends are refused (503 unavailable) while reads go on; what is left \
-              is for the node's own bookkeeping.",
+              is for erasures, expiry and the node's own bookkeeping.",
         field: |c| Field::Size(&mut c.disk_reserve_bytes, MIB..=TIB),
     },
     Setting {

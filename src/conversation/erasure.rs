@@ -86,6 +86,11 @@ impl ErasureRecord {
         ErasureRecord { id: id.digest(), seq, erasure, named_ms: at_ms, is_archived: false }
     }
 
+    /// Whether the entry erased nothing, and only wrote a redacted message to the log again.
+    pub fn is_repeated_event(&self) -> bool {
+        self.erasure.index == 0
+    }
+
     pub fn encode(&self) -> Bytes {
         let mut out = Writer::new(RECORD_FORMAT, 48);
         out.raw(&self.id);

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use super::codec::CodecError;
-use super::command::{Command, FrameLocation};
+use super::command::{Action, Command, FrameLocation};
 use super::command_codec::FORMAT_GUARDED;
 use super::erasure::{self, ErasuresDone};
 use super::marks::{self, ArchiveMarks};
@@ -29,6 +29,19 @@ impl GroupCommand {
         let first = encoded.first();
         let newer = [FORMAT_GUARDED, overdue::FORMAT, overdue::FORMAT_ERASING, erasure::FORMAT_DONE];
         first.is_some_and(|first| newer.contains(first))
+    }
+
+    /// Whether this encoded entry is a step of an erasure, a redaction or an expiry.
+    pub fn erases(encoded: &Bytes) -> bool {
+        match GroupCommand::decode(encoded.clone(), FrameLocation::default()) {
+            Ok(GroupCommand::Overdue(_) | GroupCommand::ErasuresDone(_)) => true,
+            // An erased conversation is removed when its last fork unpins it.
+            Ok(GroupCommand::Command(command, _)) => matches!(
+                command.action,
+                Action::Erase | Action::Expire | Action::EraseEvent { .. } | Action::Repay(_)
+            ),
+            _ => false,
+        }
     }
 
     /// Reads an entry back. `base` is where its encoding begins in the journal.

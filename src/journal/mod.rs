@@ -116,6 +116,9 @@ pub fn oldest_segment(disk: &dyn Disk) -> io::Result<Option<u32>> {
     Ok(disk.list()?.iter().filter_map(|name| format::parse_segment_file(name)).min())
 }
 
+/// The most that [`Journal::can_spare_reserve`] holds back, however large the reserve is.
+const RESERVE_KEPT_MAX: u64 = 128 << 20;
+
 /// The state of the journal at one moment.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Stats {
@@ -405,6 +408,14 @@ impl Journal {
             shared.set_free_bytes(free);
         }
         Ok(removed)
+    }
+
+    /// Whether a small entry that leads to free space may use the reserve. Part of the reserve always stays
+    /// for votes and for reclaiming, so no number of such entries can stop the node.
+    pub fn can_spare_reserve(&self) -> bool {
+        let options = &self.inner.shared.options;
+        let (_, space, free_bytes) = self.inner.shared.levels();
+        space != Space::Exhausted && free_bytes >= (options.reserve_bytes / 2).min(RESERVE_KEPT_MAX)
     }
 
     /// Every segment, oldest first.

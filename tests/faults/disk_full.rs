@@ -54,6 +54,46 @@ async fn refuses_appends_reads_on_and_recovers() {
     assert_eq!(log.iter().map(text_of).collect::<Vec<_>>(), texts);
 }
 
+/// Erasure and expiry are what frees space, so they use the reserve, but never all of it.
+#[tokio::test(flavor = "multi_thread")]
+async fn erasure_and_expiry_use_half_of_the_reserve() {
+    let dir = test_dir();
+    let Some(disk) = SmallDisk::mount(&dir.path().join("disk"), DISK_BYTES) else { return };
+    let node = small_node(&dir)
+        .with_data_dir(&disk.path().join("data"))
+        .with_env("FASTPACA_DISK_RESERVE_BYTES", (DISK_BYTES / 2).to_string());
+    let process = node.start().unwrap();
+    let client = Client::of(&process);
+    for id in ["erased", "redacted", "kept"] {
+        client.create(id).await;
+        client.append(id, "hello").await.expect(201);
+    }
+    let leave_free = |name: &str, bytes: u64| {
+        fs::write(disk.path().join(name), vec![0; (disk.free_bytes() - bytes) as usize]).unwrap();
+    };
+    let delete = async |path: &str| {
+        client.request(Method::DELETE, &format!("/v1/conversations/{path}"), None).await.unwrap()
+    };
+
+    // No earlier request has made the cluster require the protocol that erasing needs.
+    leave_free("filler", DISK_BYTES * 3 / 8);
+    client.readiness_becomes(200, "degraded").await;
+    assert_eq!(client.append("kept", "while full").await.status, 503);
+    delete("erased?erase=true").await.expect(202);
+    delete("redacted/events/1").await.expect(202);
+
+    fs::remove_file(disk.path().join("filler")).unwrap();
+    client.readiness_becomes(200, "ok").await;
+    client.put("/v1/conversations/brief", &json!({"expires_in_seconds": 3})).await.expect(201);
+    leave_free("filler", DISK_BYTES * 3 / 8);
+    client.ask_until(Method::GET, "/v1/conversations/brief", None, |answer| answer.status == 404).await;
+
+    leave_free("more", DISK_BYTES / 8);
+    let again = "/v1/conversations/redacted/events/1";
+    client.ask_until(Method::DELETE, again, None, |answer| answer.status == 503).await;
+    assert_eq!(client.log("kept").await.len(), 1);
+}
+
 /// Appends fill the disk themselves. The refusal names the reason, and no acknowledged event is lost.
 #[tokio::test(flavor = "multi_thread")]
 async fn filled_by_its_own_appends() {

@@ -143,3 +143,32 @@ async fn a_wipe_that_was_cut_short_is_made_up_for() {
         }
     }
 }
+
+/// A repeated request is deduplicated, but the journal has all of it.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_redacted_message_that_is_sent_again_reopens_its_erasure() {
+    let dir = test_dir();
+    let node = wiping_node(&dir);
+    let process = node.start().unwrap();
+    let client = Client::of(&process);
+    let said =
+        |id: &str, text: &str| json!({"id": id, "role": "user", "parts": [{"type": "text", "text": text}]});
+    let events = [said("a", "hello"), said("b", ERASED[0])];
+    let by_key = json!({"create": {}, "events": events, "idempotency_key": "k", "format": "ai-sdk"});
+    let by_id = json!({"events": [said("b", ERASED[0]), said("c", "new")], "format": "ai-sdk"});
+    let log = "/v1/conversations/chat/events";
+    client.post(log, &by_key).await.expect(201);
+    let erased = client.request(Method::DELETE, &format!("{log}/2"), None).await.unwrap().expect(202);
+    let erasure = format!("/v1/erasures/{}", erased["erasure"]);
+    let mut done_before = json!(null);
+    for repeat in [None, Some(&by_key), Some(&by_id)] {
+        if let Some(request) = repeat {
+            assert!(client.post(log, request).await.status < 300);
+        }
+        let done = client.ask_until(Method::GET, &erasure, None, |status| status.body["done_at"].is_string());
+        let done = done.await.expect(200)["done_at"].take();
+        assert_ne!(done, done_before);
+        assert_eq!(words_in(node.data_dir(), &ERASED), [""; 0]);
+        done_before = done;
+    }
+}

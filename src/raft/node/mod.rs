@@ -285,6 +285,11 @@ impl Node {
         self.journal.has_space()
     }
 
+    /// Whether erasures may use the disk's reserve.
+    pub fn can_spare_reserve(&self) -> bool {
+        self.journal.can_spare_reserve()
+    }
+
     /// How many more bytes must be free on the disk before the journal can shrink. 0 if that is not what it
     /// lacks.
     pub fn missing_to_reclaim(&self) -> u64 {

@@ -3,6 +3,7 @@
 
 use crate::clock::now_ms;
 use crate::conversation::ErasureRecord;
+use crate::shards::blocking::run_blocking;
 use crate::shards::routing::attached::Attached;
 use crate::shards::routing::attempt::{Deadline, Missed};
 use crate::shards::routing::links::ErasureOutcome;
@@ -61,7 +62,8 @@ impl Shards {
         if let Err(missed) = attached.confirm_leader(&*replica, deadline).await {
             return ErasureOutcome::Missed(missed);
         }
-        match replica.store().known_erasure(index) {
+        let reader = replica.clone();
+        match run_blocking(move || reader.store().known_erasure(index)).await {
             Ok(None) => ErasureOutcome::Known(None),
             Ok(Some(known)) => ErasureOutcome::Known(Some(self.status_of(&*replica, known).await)),
             Err(error) => ErasureOutcome::Failed(error.to_string()),

@@ -56,8 +56,7 @@ impl Attached {
 fn page(store: &GroupStore, query: ErasuresQuery) -> Result<ErasurePage, StoreError> {
     let ErasuresQuery { after, since_ms, .. } = query;
     let records = store.erasures_from(after.saturating_add(1), PAGE)?;
-    // The others are for entries that only named an erased event once more.
-    let erased = records.iter().filter(|(_, record)| record.erasure.index > 0);
+    let erased = records.iter().filter(|(_, record)| !record.is_repeated_event());
     let erased = erased.map(|(_, record)| Erased::from(record));
     Ok(ErasurePage {
         next: records.last().map(|(at, _)| *at),

@@ -24,6 +24,8 @@ pub(in crate::shards) trait Local: Send + Sync + 'static {
     fn earlier_ends(&self) -> watch::Receiver<()>;
     /// Whether there is disk space for appends.
     fn has_space(&self) -> bool;
+    /// Whether erasures may use the disk's reserve.
+    fn can_spare_reserve(&self) -> bool;
     /// Whether another node is in reach that takes the appends of clients.
     fn others_take_appends(&self) -> bool;
     /// Tells other nodes whether this one is ready, or would be if its disk had space.

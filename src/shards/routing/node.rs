@@ -38,6 +38,10 @@ impl Local for Node {
         Node::has_space(self)
     }
 
+    fn can_spare_reserve(&self) -> bool {
+        Node::can_spare_reserve(self)
+    }
+
     fn others_take_appends(&self) -> bool {
         Node::others_take_appends(self)
     }

@@ -9,9 +9,10 @@ use super::attached::Attached;
 use super::attempt::Deadline;
 use super::links::{ForwardedWrite, WriteOutcome};
 use super::local::LocalReplica;
+use super::placement::META_GROUP;
 use super::route::Route;
 use super::search::Search;
-use crate::conversation::Reply;
+use crate::conversation::{GroupCommand, Reply};
 use crate::peer::CallError;
 use crate::raft::WriteFailure;
 use crate::shards::{Unanswered, Unavailable, WriteError};
@@ -66,7 +67,7 @@ impl Attached {
         if !self.leads(&replica) {
             return self.not_leading(&replica, replica.leader());
         }
-        if !self.local.has_space() {
+        if !self.local.has_space() && !self.may_use_reserve(group, &command) {
             return WriteOutcome::Full;
         }
         if let Err(why) = self.check_size(&command) {
@@ -84,6 +85,13 @@ impl Attached {
             Ok(Err(WriteFailure::Unknown(why))) => WriteOutcome::Unknown(Unanswered::Reported(why)),
             Err(_) => WriteOutcome::Unknown(Unanswered::Late),
         }
+    }
+
+    /// Whether a command is accepted on a full disk. Erasures are, because they free space. So are changes of
+    /// the cluster state: an erasure may first have to raise the required protocol, or wait for a lost node
+    /// to be removed.
+    fn may_use_reserve(&self, group: u16, command: &Bytes) -> bool {
+        self.local.can_spare_reserve() && (group == META_GROUP || GroupCommand::erases(command))
     }
 
     /// Refuses a command that is too large for the log. A node that does not accept it would be sent the

@@ -239,6 +239,10 @@ impl Local for FakeLocal {
         !*self.full.read()
     }
 
+    fn can_spare_reserve(&self) -> bool {
+        true
+    }
+
     fn others_take_appends(&self) -> bool {
         self.others_take_appends.load(Ordering::Relaxed)
     }

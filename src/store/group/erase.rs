@@ -16,6 +16,9 @@ use crate::store::state::GroupState;
 use crate::store::state::erasures::ErasureLog;
 use crate::store::state::records::LiveRecord;
 
+/// Erasure records read while the group's lock is held once.
+const RECORDS_PER_LOCK: usize = 1_000;
+
 /// Erasures of a group that are not done.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct OpenErasures {
@@ -172,26 +175,42 @@ impl GroupStore {
     }
 
     /// What is known of the erasure that the entry at this log index has made. `None` if there is none that
-    /// is remembered.
+    /// is remembered. May read all later erasure records of the group.
     pub(crate) fn known_erasure(&self, index: u64) -> Result<Option<KnownErasure>, StoreError> {
-        let state = self.lock_readable()?;
-        let erasures = &state.erasures;
-        let first = erasures.records_from(index, 1, &self.index)?.pop();
+        let first = self.lock_readable()?.erasures.records_from(index, 1, &self.index)?.pop();
         let Some((_, mut record)) =
             first.filter(|(at, record)| (*at, record.erasure.index) == (index, index))
         else {
             return Ok(None);
         };
         let mut named_at = index;
-        if record.seq == 0
-            && let Some((at, newest)) = erasures.newest_of_digest(&record.id, &self.index)?
-            && newest.erasure.index == index
-        {
-            // A late entry may have named it again.
+        if let Some((at, again)) = self.last_named_again(&record)? {
             named_at = at;
-            record = ErasureRecord { is_archived: record.is_archived || newest.is_archived, ..newest };
+            record.named_ms = again.named_ms;
+            record.is_archived |= again.is_archived;
         }
-        Ok(Some(KnownErasure { record, named_at, done: erasures.done().portion_of(named_at).cloned() }))
+        let done = self.lock_readable()?.erasures.done().portion_of(named_at).cloned();
+        Ok(Some(KnownErasure { record, named_at, done }))
+    }
+
+    /// The newest entry that wrote erased data to the log again: the conversation's id, or the redacted
+    /// message. The erasure is open until that entry is wiped, too.
+    fn last_named_again(&self, erased: &ErasureRecord) -> Result<Option<(u64, ErasureRecord)>, StoreError> {
+        if erased.seq == 0 {
+            let newest = self.lock_readable()?.erasures.newest_of_digest(&erased.id, &self.index)?;
+            return Ok(newest.filter(|(_, newest)| newest.erasure.index == erased.erasure.index));
+        }
+        // A request can repeat several messages, and its record names only one. So any repeat in the
+        // conversation counts.
+        let (mut after, mut newest) = (erased.erasure.index, None);
+        loop {
+            let page = self.erasures_from(after + 1, RECORDS_PER_LOCK)?;
+            let Some((last, _)) = page.last() else { return Ok(newest) };
+            after = *last;
+            let is_repeat =
+                |(_, record): &(u64, ErasureRecord)| record.id == erased.id && record.is_repeated_event();
+            newest = page.into_iter().rfind(is_repeat).or(newest);
+        }
     }
 
     /// Records of erasures by entries from this log index on, oldest first. At least `limit`, if there are as
