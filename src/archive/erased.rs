@@ -11,13 +11,12 @@ use std::collections::BTreeSet;
 
 use sqlx::postgres::{PgArguments, PgConnection, PgRow};
 use sqlx::query::Query;
-use sqlx::{Connection, Executor, Row};
-use tokio::time::timeout;
+use sqlx::{Executor, Row};
 use uuid::Uuid;
 
-use super::postgres::{WRITE_MAX, WriteError};
+use super::postgres::{WriteError, within};
 use super::rows::ReadState;
-use super::write;
+use super::{copies, transaction};
 use crate::conversation::ErasureRecord;
 
 /// Rows deleted in one transaction.
@@ -113,7 +112,7 @@ const IDS: &str = "SELECT known.id, r.n
     ) AS known (id)";
 
 /// An erasure with the log index of its entry.
-type LoggedErasure = (u64, ErasureRecord);
+pub(super) type LoggedErasure = (u64, ErasureRecord);
 
 /// Notes what a group has erased. Returns what the archive may still have of it.
 pub(super) async fn note(
@@ -138,7 +137,7 @@ async fn open(
 ) -> Result<Vec<LoggedErasure>, sqlx::Error> {
     let Columns { digest, seq, log_index, .. } = Columns::of(erasures);
     let query = sqlx::query(OPEN).persistent(false).bind(cluster).bind(digest).bind(seq).bind(log_index);
-    let mut transaction = connection.begin().await?;
+    let mut transaction = transaction::read(connection).await?;
     let rows = query.fetch_all(&mut *transaction).await?;
     transaction.rollback().await?;
     // A newer erasure of the same covers the older ones.
@@ -157,7 +156,7 @@ async fn note_open(
     group: u16,
     open: &[LoggedErasure],
 ) -> Result<(), sqlx::Error> {
-    let mut transaction = write::begin(connection).await?;
+    let mut transaction = transaction::write(connection).await?;
     transaction.execute(LOCK_TIMEOUT).await?;
     let lock = sqlx::query("SELECT pg_advisory_xact_lock($1)").persistent(false);
     lock.bind(lock_of(cluster)).execute(&mut *transaction).await?;
@@ -173,7 +172,7 @@ async fn find(
     cluster: Uuid,
     open: Vec<LoggedErasure>,
 ) -> Result<Vec<Doomed>, sqlx::Error> {
-    let mut transaction = connection.begin().await?;
+    let mut transaction = transaction::read(connection).await?;
     let query = sqlx::query(IDS).persistent(false).bind(cluster).bind(Columns::of(&open).digest);
     let rows = query.fetch_all(&mut *transaction).await?;
     transaction.rollback().await?;
@@ -211,31 +210,51 @@ pub(super) async fn delete(
     cluster: Uuid,
     doomed: &[Doomed],
 ) -> Result<u64, WriteError> {
+    if doomed.is_empty() {
+        return Ok(0);
+    }
+    let ids: Vec<String> = doomed.iter().map(|doomed| doomed.id.clone()).collect();
+    within(copies::relate(connection, cluster, &ids)).await?;
     let whole = doomed.iter().filter(|doomed| doomed.erased.seq == 0);
     let below = |doomed: &Doomed| (doomed.id.clone(), doomed.erased.erasure.next_version as i64);
     let (ids, below): (Vec<String>, Vec<i64>) = whole.map(below).unzip();
     if ids.is_empty() {
         return Ok(0);
     }
+    delete_below(connection, cluster, &ids, &below).await
+}
+
+/// Deletes each conversation's rows below a version, in many short transactions. Returns how many there were.
+pub(super) async fn delete_below(
+    connection: &mut PgConnection,
+    cluster: Uuid,
+    ids: &[String],
+    below: &[i64],
+) -> Result<u64, WriteError> {
     let mut deleted = 0;
     for sql in DELETE_ROWS {
         loop {
-            let query = sqlx::query(sql).persistent(false).bind(cluster).bind(&ids).bind(&below);
+            let query = sqlx::query(sql).persistent(false).bind(cluster).bind(ids).bind(below);
             match within(execute(connection, query.bind(ROWS_AT_A_TIME))).await? {
                 0 => break,
                 rows => deleted += rows,
             }
         }
     }
-    let query = sqlx::query(DELETE_CONVERSATIONS).persistent(false).bind(cluster).bind(&ids).bind(&below);
+    let query = sqlx::query(DELETE_CONVERSATIONS).persistent(false).bind(cluster).bind(ids).bind(below);
     Ok(deleted + within(execute(connection, query)).await?)
 }
 
-const GONE: &str = "UPDATE fastpaca.erased AS e SET rows_gone = true
-    FROM unnest($2::bytea[], $3::bigint[], $4::bigint[]) AS r (digest, seq, log_index)
-    WHERE e.cluster_id = $1 AND e.digest = r.digest AND e.seq = r.seq AND e.log_index <= r.log_index";
+const GONE: &str = "WITH gone AS (
+        UPDATE fastpaca.erased AS e SET rows_gone = true
+        FROM unnest($2::bytea[], $3::bigint[], $4::bigint[]) AS r (digest, seq, log_index)
+        WHERE e.cluster_id = $1 AND e.digest = r.digest AND e.seq = r.seq AND e.log_index <= r.log_index
+            AND NOT e.rows_gone
+        RETURNING 1)
+    INSERT INTO fastpaca.pending_vacuum (cluster_id) SELECT $1 WHERE EXISTS (SELECT FROM gone)
+    ON CONFLICT (cluster_id) DO UPDATE SET last_deleted_at = clock_timestamp()";
 
-/// Notes that nothing is left of these erasures.
+/// Notes that no rows are left of these erasures, and that their space has to be vacuumed.
 pub(super) async fn gone(
     connection: &mut PgConnection,
     cluster: Uuid,
@@ -267,27 +286,22 @@ async fn execute(
     connection: &mut PgConnection,
     query: Query<'_, sqlx::Postgres, PgArguments>,
 ) -> Result<u64, sqlx::Error> {
-    let mut transaction = write::begin(connection).await?;
+    let mut transaction = transaction::write(connection).await?;
     let done = query.execute(&mut *transaction).await?;
     transaction.commit().await?;
     Ok(done.rows_affected())
 }
 
-/// Limits the time for a step. All rows of a conversation may take many of them.
-async fn within<T>(step: impl Future<Output = Result<T, sqlx::Error>>) -> Result<T, WriteError> {
-    Ok(timeout(WRITE_MAX, step).await.map_err(|_| WriteError::Timeout)??)
-}
-
 /// Erasures by column.
-struct Columns {
-    digest: Vec<Vec<u8>>,
-    seq: Vec<i64>,
-    below_version: Vec<i64>,
-    log_index: Vec<i64>,
+pub(super) struct Columns {
+    pub(super) digest: Vec<Vec<u8>>,
+    pub(super) seq: Vec<i64>,
+    pub(super) below_version: Vec<i64>,
+    pub(super) log_index: Vec<i64>,
 }
 
 impl Columns {
-    fn of(erasures: &[LoggedErasure]) -> Self {
+    pub(super) fn of(erasures: &[LoggedErasure]) -> Self {
         let number = |of: fn(&LoggedErasure) -> u64| erasures.iter().map(|entry| of(entry) as i64).collect();
         Self {
             digest: erasures.iter().map(|(_, record)| record.id.to_vec()).collect(),

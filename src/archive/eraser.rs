@@ -8,12 +8,12 @@
 //! While Postgres is down or refuses, the eraser tries again and again. The erasures stay open meanwhile, and
 //! `GET /v1/erasures/{n}` gives the reason.
 //!
-//! Postgres keeps the bytes of deleted rows until their space is used again. Once in a while the eraser has
-//! it clear that space. Its backups, replicas and write-ahead logs are out of reach here.
+//! Deleting the cluster's own rows is not enough for an erasure to be done: the database must also have no
+//! [copies](super::copies) under other clusters' ids and no [statistics](super::statistics) with samples of
+//! content. A [`vacuum`] follows later. Backups, replicas and write-ahead logs of Postgres are out of reach.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -22,12 +22,14 @@ use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
 use super::backoff::Backoff;
+use super::copies::ForeignCopy;
 use super::erased::Doomed;
 use super::gaps::GapError;
 use super::pace::IDLE_INTERVALS;
 use super::postgres::{Postgres, WriteError};
 use super::rows::{EventRows, Rows};
-use super::service::ClusterView;
+use super::service::{ArchiveSettings, ClusterView};
+use super::vacuum;
 use crate::conversation::{ConversationId, ErasureRecord};
 use crate::logging::Retried;
 use crate::metrics::Metrics;
@@ -35,17 +37,13 @@ use crate::shards::{AskArchive, ErasuresHere, SettledErasures, Shards};
 
 /// About how many erasures to handle at a time.
 const ERASURES_AT_A_TIME: usize = 500;
-/// If clearing space fails, it is tried again after this part of [`Eraser::clear_after`].
-const CLEAR_RETRY_PART: u32 = 10;
 
 pub(super) struct Eraser {
     shards: Shards,
     postgres: Postgres,
     metrics: Metrics,
     cluster: Arc<dyn ClusterView>,
-    flush_interval: Duration,
-    /// How long after rows were deleted their space is cleared.
-    clear_after: Duration,
+    settings: ArchiveSettings,
     progress: Arc<Progress>,
     /// Whether the schema was checked since the start.
     prepared: bool,
@@ -56,33 +54,30 @@ pub(super) struct Eraser {
     /// The group at which the last pass failed. The next one begins behind it, so that it does not hold up
     /// the others.
     failed: Option<u16>,
-    /// Told whenever rows were deleted or replaced.
-    deleted: Arc<Notify>,
+    /// Notified whenever a `VACUUM` may be pending, including one from before the start.
+    erased: Arc<Notify>,
 }
 
 impl Eraser {
-    /// `erase_within` is the time after which nothing that was erased may be left.
     pub(super) fn new(
+        settings: ArchiveSettings,
         shards: Shards,
         postgres: Postgres,
         metrics: Metrics,
         cluster: Arc<dyn ClusterView>,
-        flush_interval: Duration,
-        erase_within: Duration,
     ) -> Self {
         Self {
             shards,
             postgres,
             metrics,
             cluster,
-            flush_interval,
-            clear_after: erase_within / 2,
+            settings,
             progress: Arc::default(),
             prepared: false,
             database: None,
             forgotten: BTreeMap::new(),
             failed: None,
-            deleted: Arc::default(),
+            erased: Arc::default(),
         }
     }
 
@@ -92,7 +87,10 @@ impl Eraser {
     }
 
     pub(super) async fn run(mut self, stop: CancellationToken) {
-        let clearing = clear(self.postgres.clone(), self.deleted.clone(), self.clear_after);
+        let delay = self.settings.erase_within / 2;
+        let vacuuming = vacuum::run(self.postgres.clone(), self.cluster.clone(), self.erased.clone(), delay);
+        let statistics =
+            remove_statistics(self.postgres.clone(), self.progress.clone(), self.settings.migrate);
         let erasing = async {
             let (mut backoff, failures) = (Backoff::default(), Retried::default());
             loop {
@@ -103,7 +101,7 @@ impl Eraser {
                         if failures.succeeded() {
                             info!(event = "archive_erase_recovered");
                         }
-                        self.flush_interval
+                        self.settings.flush_interval
                     }
                     Err(error) => {
                         self.metrics.archive_failures.of(error.kind() as usize).inc();
@@ -118,11 +116,7 @@ impl Eraser {
                 sleep(pause).await;
             }
         };
-        tokio::select! {
-            () = stop.cancelled() => {}
-            () = clearing => {}
-            () = erasing => {}
-        }
+        stop.run_until_cancelled(async { tokio::join!(erasing, vacuuming, statistics) }).await;
     }
 
     /// Removes everything that was erased since the last pass. Without erasures, Postgres is not asked.
@@ -137,6 +131,7 @@ impl Eraser {
         for here in &led {
             self.failed = Some(here.group);
             while self.erase_some(cluster, here).await? {}
+            while self.look_for_copies(cluster, here).await? {}
         }
         self.failed = None;
         self.forget(cluster, &led).await?;
@@ -148,7 +143,7 @@ impl Eraser {
     async fn notice_another_database(&mut self) -> Result<(), WriteError> {
         let uses = self.postgres.uses();
         let is_due = |(_, at, uses_before): &(String, Instant, u64)| {
-            uses != *uses_before && at.elapsed() >= self.flush_interval * IDLE_INTERVALS
+            uses != *uses_before && at.elapsed() >= self.settings.flush_interval * IDLE_INTERVALS
         };
         if !self.database.as_ref().is_none_or(is_due) {
             return Ok(());
@@ -159,7 +154,7 @@ impl Eraser {
         }
         let database = self.postgres.instance().await?;
         if self.database.as_ref().is_some_and(|(before, ..)| *before != database) {
-            self.progress.0.lock().upto.clear();
+            self.progress.0.lock().groups.clear();
             self.forgotten.clear();
         }
         self.database = Some((database, Instant::now(), uses));
@@ -170,7 +165,7 @@ impl Eraser {
     /// group is not led here any more.
     async fn erase_some(&self, cluster: u128, here: &ErasuresHere) -> Result<bool, GapError> {
         let ErasuresHere { group, newest, .. } = *here;
-        let after = self.progress.upto(group);
+        let after = self.progress.of(group).deleted;
         if after >= newest {
             return Ok(false);
         }
@@ -178,13 +173,12 @@ impl Eraser {
         let Some(SettledErasures { erasures: mut found, upto }) = settled else { return Ok(false) };
         let Some((last, _)) = found.last().copied() else {
             // The cluster has forgotten the rest, or forks still need it.
-            self.progress.reached(group, upto);
+            self.progress.update(group, |progress| progress.deleted = upto);
             return Ok(false);
         };
-        // Other records are for entries that only brought an erased message once more, and changed nothing.
-        // The archive must not know them: it would refuse all that is read of the conversation as older than
-        // they are.
-        found.retain(|(_, record)| record.erasure.index > 0);
+        // A repeated message changed nothing. If the archive knew of it, it would reject everything that is
+        // read of the conversation as older than that entry.
+        found.retain(|(_, record)| !record.is_repeated_event());
         let doomed = self.postgres.note_erased(cluster, group, &found).await?;
         let rows = self.postgres.delete_erased(cluster, &doomed).await?;
         for event in doomed.iter().filter(|doomed| doomed.erased.seq > 0) {
@@ -193,10 +187,31 @@ impl Eraser {
         self.postgres.erased_is_gone(cluster, &found).await?;
         if !doomed.is_empty() {
             info!(event = "archive_erased", group, erasures = doomed.len(), rows);
-            self.deleted.notify_one();
         }
-        self.progress.reached(group, last);
+        self.erased.notify_one();
+        self.progress.update(group, |progress| progress.deleted = last);
         Ok(true)
+    }
+
+    /// Checks the next open erasures whose own rows are gone for copies under other clusters' ids. Returns
+    /// false if all are checked, or if one has to wait.
+    async fn look_for_copies(&self, cluster: u128, here: &ErasuresHere) -> Result<bool, GapError> {
+        let ErasuresHere { group, done, .. } = *here;
+        let GroupProgress { deleted, clear, .. } = self.progress.of(group);
+        let after = clear.max(done);
+        if after >= deleted {
+            return Ok(false);
+        }
+        let settled = self.shards.look_for_erased(group, after, ERASURES_AT_A_TIME).await?;
+        let Some(SettledErasures { erasures: mut found, upto }) = settled else { return Ok(false) };
+        let last = found.last().map_or(upto, |(at, _)| *at).min(deleted);
+        found.retain(|(at, record)| *at <= last && !record.is_repeated_event());
+        let copy = if found.is_empty() { None } else { self.postgres.first_copy(cluster, &found).await? };
+        self.progress.update(group, |progress| {
+            progress.clear = copy.map_or(last, |copy| copy.index - 1);
+            progress.copy = copy;
+        });
+        Ok(copy.is_none() && last > after)
     }
 
     /// Replaces the row of an erased event by what stands in its place in the log.
@@ -238,50 +253,71 @@ fn reason(error: &GapError) -> String {
     }
 }
 
-/// Has Postgres clear the space of deleted rows, this long after they were deleted. Repeats what fails, since
-/// the next erasure may be far away.
-async fn clear(postgres: Postgres, deleted: Arc<Notify>, delay: Duration) {
-    let failures = Retried::default();
+/// Returns once `pg_stats` has no samples of content. No erasure is done before that.
+async fn remove_statistics(postgres: Postgres, progress: Arc<Progress>, may_alter: bool) {
+    let (mut backoff, failures) = (Backoff::default(), Retried::default());
     loop {
-        deleted.notified().await;
-        sleep(delay).await;
-        while let Err(error) = postgres.vacuum().await {
-            if failures.failed() {
-                warn!(event = "archive_vacuum_failed", kind = ?error.kind(), %error);
-            }
-            sleep(delay / CLEAR_RETRY_PART).await;
+        let removed = match postgres.prepare(false).await {
+            Ok(_) => postgres.remove_statistics(may_alter).await,
+            Err(error) => Err(error),
+        };
+        let Err(error) = removed else { break };
+        // The flusher logs what is wrong with the connection or the schema.
+        if matches!(error, WriteError::Statistics(_)) && failures.failed() {
+            warn!(event = "archive_statistics_remain", %error);
         }
-        failures.succeeded();
+        progress.0.lock().statistics = Some(error.reason());
+        sleep(backoff.failed(getrandom::u32().unwrap_or(0))).await;
     }
+    progress.0.lock().statistics = None;
 }
 
 /// How far the archive has nothing left of what was erased.
-#[derive(Default)]
 pub(super) struct Progress(Mutex<ProgressState>);
 
-#[derive(Default)]
 struct ProgressState {
-    /// Nothing is left of what entries up to this log index have erased, by group.
-    upto: BTreeMap<u16, u64>,
+    groups: BTreeMap<u16, GroupProgress>,
     /// Why the last attempt failed.
     failure: Option<String>,
+    /// Why `pg_stats` may still have samples of content.
+    statistics: Option<String>,
+}
+
+#[derive(Clone, Copy, Default)]
+struct GroupProgress {
+    /// The cluster's own rows are gone for erasures up to this log index.
+    deleted: u64,
+    /// Up to this log index, no other cluster has a copy either.
+    clear: u64,
+    /// The copy that holds up the next erasure.
+    copy: Option<ForeignCopy>,
+}
+
+impl Default for Progress {
+    fn default() -> Self {
+        let statistics = Some("pg_stats has not been checked yet".to_owned());
+        Self(Mutex::new(ProgressState { groups: BTreeMap::new(), failure: None, statistics }))
+    }
 }
 
 impl Progress {
-    fn reached(&self, group: u16, index: u64) {
-        self.0.lock().upto.insert(group, index);
+    fn of(&self, group: u16) -> GroupProgress {
+        self.0.lock().groups.get(&group).copied().unwrap_or_default()
     }
 
-    fn upto(&self, group: u16) -> u64 {
-        self.0.lock().upto.get(&group).copied().unwrap_or(0)
+    fn update(&self, group: u16, change: impl FnOnce(&mut GroupProgress)) {
+        change(self.0.lock().groups.entry(group).or_default());
     }
 }
 
 impl AskArchive for Progress {
     fn oldest_with_rows(&self, group: u16, erased: &[(u64, ErasureRecord)]) -> Option<(u64, String)> {
-        let upto = self.upto(group);
-        let (at, _) = erased.iter().find(|(at, _)| *at > upto)?;
-        let failure = self.0.lock().failure.clone();
-        Some((*at, failure.unwrap_or_else(|| "its rows are being deleted".to_owned())))
+        let GroupProgress { clear, copy, .. } = self.of(group);
+        let state = self.0.lock();
+        let clear = if state.statistics.is_some() { 0 } else { clear };
+        let (at, _) = erased.iter().find(|(at, _)| *at > clear)?;
+        let why =
+            state.failure.clone().or_else(|| state.statistics.clone()).or(copy.map(|copy| copy.reason()));
+        Some((*at, why.unwrap_or_else(|| "its rows are being deleted".to_owned())))
     }
 }

@@ -15,11 +15,13 @@
 //! lacking and runs the batches. `reconciler` finds out what the archive has lost. `read` reads the archive
 //! back, for `verify` and `restore`. `trimmer` trims from the log what the archive holds, `gaps` checks first
 //! that it does, and `cold` reads trimmed messages back for clients. `eraser` removes what was erased, and
-//! `erased` keeps batches that are under way from bringing it back. `service` starts and stops all of them.
+//! `erased` keeps batches that are under way from bringing it back. `copies`, `statistics` and `vacuum` deal
+//! with what deleting a cluster's own rows leaves behind. `service` starts and stops all of them.
 
 mod backoff;
 mod batch;
 mod cold;
+mod copies;
 mod erased;
 mod eraser;
 mod flusher;
@@ -34,20 +36,42 @@ mod reconciler;
 mod restore;
 mod rows;
 mod service;
+mod statistics;
+mod transaction;
 mod trimmer;
 mod url;
+mod vacuum;
 mod verify;
 mod write;
 
+use self::backoff::Backoff;
+pub use self::copies::retire;
 pub use self::migrations::SchemaError;
+use self::postgres::WriteError;
 pub use self::restore::{Restored, Target, restore};
 pub use self::service::{Archive, ArchiveSettings, ClusterView, InvalidUrl};
 pub use self::verify::{Findings, Log, verify};
 
-/// Brings the schema of the archive up to date. Returns a line for people that says what was applied.
-pub async fn migrate(url: &str) -> Result<String, String> {
+/// How often [`migrate`] tries to get its locks, which takes about two minutes in all.
+const MIGRATE_ATTEMPTS: u32 = 10;
+
+/// Brings the schema of the archive up to date. Tells `waiting` why, each time it has to try again. Returns a
+/// line for people that says what was applied.
+pub async fn migrate(url: &str, waiting: impl Fn(&SchemaError)) -> Result<String, String> {
     let postgres = postgres::Postgres::new(url, 1).map_err(|error| error.to_string())?;
-    let done = postgres.prepare(true).await.map_err(|error| error.to_string())?;
+    let (mut backoff, mut attempts) = (Backoff::default(), 1);
+    let done = loop {
+        match postgres.prepare(true).await {
+            Err(WriteError::Schema(locked @ SchemaError::Locked { .. })) if attempts < MIGRATE_ATTEMPTS => {
+                waiting(&locked);
+                attempts += 1;
+                tokio::time::sleep(backoff.failed(u32::MAX)).await;
+            }
+            done => break done.map_err(|error| error.to_string())?,
+        }
+    };
+    let removed = postgres.remove_statistics(true).await;
+    removed.map_err(|error| format!("the schema is up to date, but {error}"))?;
     postgres.close().await;
     if done.is_empty() {
         Ok("the archive's schema is up to date\n".to_owned())

@@ -11,17 +11,19 @@ use std::time::Duration;
 use bytes::Bytes;
 use sqlx::pool::PoolConnection;
 use sqlx::postgres::{PgConnectOptions, PgConnection, PgPool, PgPoolOptions, PgRow};
-use sqlx::{ConnectOptions, Connection, Executor, Row};
+use sqlx::{ConnectOptions, Row};
 use tokio::time::error::Elapsed;
 use tokio::time::timeout;
 use tracing::warn;
 use uuid::Uuid;
 
+use super::copies::{self, ForeignCopy};
 use super::erased::{self, Doomed};
 use super::migrations::{self, SchemaError};
 use super::rows::Rows;
-use super::url;
+use super::vacuum::{self, Pending};
 use super::write::{self, Written};
+use super::{statistics, transaction, url};
 use crate::conversation::{ConversationId, ErasureRecord};
 
 /// Longest wait for a connection from the pool, including the time to open one.
@@ -31,7 +33,7 @@ const DIAGNOSIS_MAX: Duration = Duration::from_secs(2);
 /// Longest wait for connections to close.
 const GOODBYE_MAX: Duration = Duration::from_secs(2);
 /// Longest time for writing a batch. After it, the connection is closed.
-pub(super) const WRITE_MAX: Duration = Duration::from_secs(60);
+const WRITE_MAX: Duration = Duration::from_secs(60);
 /// Longest time for changing the schema, which may build an index of all conversations.
 const MIGRATE_MAX: Duration = Duration::from_secs(3_600);
 /// Longest time for clearing the space of deleted rows.
@@ -88,16 +90,21 @@ pub(super) enum WriteError {
     /// An erasure was not noted.
     #[error("rows are still being written that were read before the erasure")]
     Writing,
+    /// With why they could not be removed.
+    #[error("pg_stats still has samples of archived content: {0}")]
+    Statistics(String),
 }
 
 impl WriteError {
     pub(super) fn kind(&self) -> FailureKind {
         let error = match self {
-            Self::Timeout | Self::Writing => return FailureKind::Timeout,
+            Self::Timeout | Self::Writing | Self::Schema(SchemaError::Locked { .. }) => {
+                return FailureKind::Timeout;
+            }
             Self::Conflict(_) => return FailureKind::Conflict,
             Self::Lost(_) | Self::Erased(_) => return FailureKind::Other,
             Self::Schema(SchemaError::Database(error)) | Self::Database(error) => error,
-            Self::Schema(_) => return FailureKind::Schema,
+            Self::Schema(_) | Self::Statistics(_) => return FailureKind::Schema,
         };
         match error {
             sqlx::Error::PoolTimedOut => FailureKind::PoolExhausted,
@@ -111,8 +118,7 @@ impl WriteError {
 
     /// Whether another transaction has held a lock for too long.
     pub(super) fn is_lock_timeout(&self) -> bool {
-        let Self::Database(sqlx::Error::Database(error)) = self else { return false };
-        error.code().as_deref() == Some("55P03")
+        matches!(self, Self::Database(error) if transaction::is_lock_timeout(error))
     }
 
     /// What went wrong, without saying that it came from a database.
@@ -132,7 +138,7 @@ fn of_state(code: &str) -> FailureKind {
         ("53300", _) => FailureKind::PoolExhausted,
         ("42501", _) | (_, "28") => FailureKind::Denied,
         (_, "3D" | "3F" | "42") => FailureKind::Schema,
-        ("57014", _) => FailureKind::Timeout,
+        ("57014" | "55P03" | "25P03", _) => FailureKind::Timeout,
         (_, "22" | "54") => FailureKind::Data,
         (_, "08" | "57") => FailureKind::Connection,
         _ => FailureKind::Other,
@@ -281,12 +287,42 @@ impl Postgres {
         keep_or_close(connection, Ok(done))
     }
 
+    /// The oldest of these erasures of which another cluster has a copy.
+    pub(super) async fn first_copy(
+        &self,
+        cluster: u128,
+        erasures: &[(u64, ErasureRecord)],
+    ) -> Result<Option<ForeignCopy>, WriteError> {
+        let mut connection = self.connection().await?;
+        let done = within(copies::first(&mut connection, Uuid::from_u128(cluster), erasures)).await;
+        keep_or_close(connection, Ok(done))
+    }
+
+    /// Succeeds if `pg_stats` has no samples of content. Removes them first if `may_alter`.
+    pub(super) async fn remove_statistics(&self, may_alter: bool) -> Result<(), WriteError> {
+        let mut connection = self.connection().await?;
+        let done = timeout(MIGRATE_MAX, statistics::remove(&mut connection, may_alter)).await;
+        keep_or_close(connection, done)
+    }
+
+    pub(super) async fn pending_vacuum(&self, cluster: u128) -> Result<Option<Pending>, WriteError> {
+        let mut connection = self.connection().await?;
+        let done = within(vacuum::pending(&mut connection, Uuid::from_u128(cluster))).await;
+        keep_or_close(connection, Ok(done))
+    }
+
+    pub(super) async fn finish_vacuum(&self, cluster: u128, vacuumed: &Pending) -> Result<(), WriteError> {
+        let mut connection = self.connection().await?;
+        let done = within(vacuum::finish(&mut connection, Uuid::from_u128(cluster), vacuumed)).await;
+        keep_or_close(connection, Ok(done))
+    }
+
     /// Has Postgres clear the space of deleted rows. Without the right to do that, it does nothing.
     pub(super) async fn vacuum(&self) -> Result<(), WriteError> {
         // This may take hours. The pool may have no other connection.
         let connected = timeout(CONNECT_MAX, self.options.connect()).await;
         let mut connection = connected.map_err(|_| WriteError::Timeout)??;
-        let done = timeout(VACUUM_MAX, connection.execute(VACUUM)).await;
+        let done = timeout(VACUUM_MAX, vacuum::now(&mut connection)).await;
         done.map_err(|_| WriteError::Timeout)??;
         Ok(())
     }
@@ -312,6 +348,11 @@ impl Postgres {
     }
 }
 
+/// Limits the time for one step of longer work.
+pub(super) async fn within<T>(step: impl Future<Output = Result<T, sqlx::Error>>) -> Result<T, WriteError> {
+    Ok(timeout(WRITE_MAX, step).await.map_err(|_| WriteError::Timeout)??)
+}
+
 /// After an error the connection is closed instead of going back to the pool: it may be broken, or lead to a
 /// database that has become a read-only replica. Conflicts and refused rows say nothing about the connection,
 /// so it is kept.
@@ -335,8 +376,10 @@ fn keep_or_close<T>(
     }
 }
 
-const ARCHIVED: &str = "SELECT id, archived_version FROM fastpaca.conversations
-    WHERE cluster_id = $1 AND id = ANY ($2)";
+/// With `id = ANY ($2)` Postgres would read all conversations of the cluster, having no statistics on ids.
+const ARCHIVED: &str = "SELECT r.id, c.archived_version FROM unnest($2::text[]) AS r (id)
+    CROSS JOIN LATERAL (
+        SELECT archived_version FROM fastpaca.conversations WHERE cluster_id = $1 AND id = r.id LIMIT 1) AS c";
 
 async fn archived(
     connection: &mut PgConnection,
@@ -344,7 +387,7 @@ async fn archived(
     ids: &[&ConversationId],
 ) -> Result<HashMap<String, u64>, sqlx::Error> {
     let ids: Vec<String> = ids.iter().map(|id| id.as_str().to_owned()).collect();
-    let mut transaction = connection.begin().await?;
+    let mut transaction = transaction::read(connection).await?;
     let held = held(&mut transaction, cluster, &ids).await?;
     transaction.rollback().await?;
     Ok(held)
@@ -365,21 +408,21 @@ pub(super) async fn held(
     rows.iter().map(archived).collect()
 }
 
-const VACUUM: &str = "VACUUM fastpaca.events, fastpaca.changes, fastpaca.conversations";
-
 const INSTANCE: &str = "SELECT concat_ws('/', extract(epoch FROM pg_postmaster_start_time()), d.oid,
         'fastpaca.conversations'::regclass::oid)
     FROM pg_database AS d WHERE d.datname = current_database()";
 
 async fn instance(connection: &mut PgConnection) -> Result<String, sqlx::Error> {
-    let mut transaction = connection.begin().await?;
+    let mut transaction = transaction::read(connection).await?;
     let row = sqlx::query(INSTANCE).persistent(false).fetch_one(&mut *transaction).await?;
     transaction.rollback().await?;
     row.try_get(0)
 }
 
-const BODIES: &str = "SELECT seq, body FROM fastpaca.events
-    WHERE cluster_id = $1 AND conversation_id = $2 AND seq = ANY ($3)";
+const BODIES: &str = "SELECT r.seq, e.body FROM unnest($3::bigint[]) AS r (seq)
+    CROSS JOIN LATERAL (
+        SELECT body FROM fastpaca.events WHERE cluster_id = $1 AND conversation_id = $2 AND seq = r.seq LIMIT 1
+    ) AS e";
 
 async fn bodies(
     connection: &mut PgConnection,
@@ -388,7 +431,7 @@ async fn bodies(
     seqs: &[u64],
 ) -> Result<Vec<(u64, Bytes)>, sqlx::Error> {
     let seqs: Vec<i64> = seqs.iter().map(|seq| *seq as i64).collect();
-    let mut transaction = connection.begin().await?;
+    let mut transaction = transaction::read(connection).await?;
     let query = sqlx::query(BODIES).persistent(false).bind(cluster).bind(id.as_str()).bind(seqs);
     let rows = query.fetch_all(&mut *transaction).await?;
     transaction.rollback().await?;
@@ -414,6 +457,7 @@ mod tests {
             ("42P01", FailureKind::Schema),
             ("22P05", FailureKind::Data),
             ("57P01", FailureKind::Connection),
+            ("55P03", FailureKind::Timeout),
             ("40P01", FailureKind::Other),
             ("", FailureKind::Other),
         ];

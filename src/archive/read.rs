@@ -5,11 +5,12 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use serde_json::value::RawValue;
+use sqlx::Row;
 use sqlx::postgres::{PgConnection, PgRow};
-use sqlx::{Connection, Row};
 use uuid::Uuid;
 
 use super::rows::AFTER_BODY;
+use super::transaction;
 use crate::conversation::{ConversationId, EventId, Expiry, IdDigest, Policy, Settings};
 use crate::shards::{StoredKind, StoredMessage, StoredVersion};
 
@@ -45,13 +46,25 @@ pub(super) struct ArchivedVersion {
     pub(super) digest: u128,
 }
 
+/// One index lookup per cluster, where `DISTINCT` would read every conversation.
+const CLUSTERS: &str = "WITH RECURSIVE clusters (id) AS (
+        (SELECT cluster_id FROM fastpaca.conversations ORDER BY cluster_id LIMIT 1)
+        UNION ALL
+        SELECT next.cluster_id FROM clusters CROSS JOIN LATERAL (
+            SELECT cluster_id FROM fastpaca.conversations WHERE cluster_id > clusters.id
+            ORDER BY cluster_id LIMIT 1) AS next)
+    SELECT id FROM clusters";
+
+/// The clusters that have conversations in the archive. Call it within a transaction.
+pub(super) async fn clusters(connection: &mut PgConnection) -> Result<Vec<Uuid>, sqlx::Error> {
+    sqlx::query_scalar(CLUSTERS).persistent(false).fetch_all(connection).await
+}
+
 /// Returns the cluster asked for, or the only one in the archive.
 pub(super) async fn cluster(connection: &mut PgConnection, wanted: Option<u128>) -> Result<u128, ReadError> {
-    let mut transaction = connection.begin().await?;
-    let rows = sqlx::query("SELECT DISTINCT cluster_id FROM fastpaca.conversations ORDER BY cluster_id");
-    let rows = rows.persistent(false).fetch_all(&mut *transaction).await?;
+    let mut transaction = transaction::read(connection).await?;
+    let known = clusters(&mut transaction).await?;
     transaction.rollback().await?;
-    let known = rows.iter().map(|row| row.try_get::<Uuid, _>(0)).collect::<Result<Vec<_>, _>>()?;
     match (wanted, known.as_slice()) {
         (Some(wanted), known) if known.contains(&Uuid::from_u128(wanted)) => Ok(wanted),
         (None, [only]) => Ok(only.as_u128()),
@@ -80,7 +93,7 @@ pub(super) async fn erasing(
     connection: &mut PgConnection,
     cluster: u128,
 ) -> Result<Vec<PendingErasure>, ReadError> {
-    let mut transaction = connection.begin().await?;
+    let mut transaction = transaction::read(connection).await?;
     // Archives of older versions have no such table.
     let knows = sqlx::query("SELECT to_regclass('fastpaca.erased') IS NOT NULL").persistent(false);
     let rows = if knows.fetch_one(&mut *transaction).await?.try_get::<bool, _>(0)? {
@@ -114,7 +127,7 @@ pub(super) async fn conversations(
     cluster: u128,
     after: &str,
 ) -> Result<Vec<Archived>, ReadError> {
-    let mut transaction = connection.begin().await?;
+    let mut transaction = transaction::read(connection).await?;
     let query = sqlx::query(CONVERSATIONS).persistent(false).bind(Uuid::from_u128(cluster));
     let rows = query.bind(after).bind(CONVERSATIONS_AT_A_TIME).fetch_all(&mut *transaction).await?;
     transaction.rollback().await?;
@@ -170,7 +183,7 @@ pub(super) async fn versions(
     after_seq: u64,
     limit: i64,
 ) -> Result<Vec<(u64, Result<ArchivedVersion, ReadError>)>, ReadError> {
-    let mut transaction = connection.begin().await?;
+    let mut transaction = transaction::read(connection).await?;
     let query = sqlx::query(VERSIONS).persistent(false).bind(Uuid::from_u128(cluster)).bind(id.as_str());
     let query = query.bind(first as i64).bind(after_seq as i64 + 1).bind(limit);
     let rows = query.fetch_all(&mut *transaction).await?;

@@ -89,14 +89,8 @@ impl Archive {
             asked_at_use: 0,
         };
         tasks.push(tokio::spawn(reconciler.run(stop.clone())));
-        let eraser = Eraser::new(
-            shards.clone(),
-            postgres.clone(),
-            metrics.clone(),
-            cluster.clone(),
-            settings.flush_interval,
-            settings.erase_within,
-        );
+        let eraser =
+            Eraser::new(settings.clone(), shards.clone(), postgres.clone(), metrics.clone(), cluster.clone());
         shards.ask_archive_by(eraser.progress());
         tasks.push(tokio::spawn(eraser.run(stop.clone())));
         if let Some(keep) = settings.tail_keep {

@@ -10,13 +10,13 @@
 
 use std::collections::BTreeSet;
 
+use sqlx::Row;
 use sqlx::postgres::PgConnection;
-use sqlx::{Connection, Executor, Row, Transaction};
 use uuid::Uuid;
 
-use super::erased;
 use super::postgres::{WriteError, held};
 use super::rows::{ChangeRows, ConversationRows, EventRows, Rows};
+use super::{erased, transaction};
 
 /// Number of rows sent, and number of rows that were new.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -25,28 +25,13 @@ pub(super) struct Written {
     pub(super) inserted: u64,
 }
 
-/// Each statement must see what was committed before.
-const BEGIN: &str = "BEGIN ISOLATION LEVEL READ COMMITTED";
-/// What is marked as archived may be trimmed from the log, so a commit must be on disk when it returns.
-const DURABLE: &str = "SELECT set_config('synchronous_commit', 'on', true)
-    WHERE current_setting('synchronous_commit') = 'off'";
-
-/// Begins a transaction that writes.
-pub(super) async fn begin(
-    connection: &mut PgConnection,
-) -> Result<Transaction<'_, sqlx::Postgres>, sqlx::Error> {
-    let mut transaction = connection.begin_with(BEGIN).await?;
-    transaction.execute(DURABLE).await?;
-    Ok(transaction)
-}
-
 /// Writes a batch of rows that belong to `cluster`.
 pub(super) async fn batch(
     connection: &mut PgConnection,
     cluster: Uuid,
     rows: &Rows,
 ) -> Result<Written, WriteError> {
-    let mut transaction = begin(connection).await?;
+    let mut transaction = transaction::write(connection).await?;
     let refused = erased::refused(&mut transaction, cluster, &rows.states).await?;
     if !refused.is_empty() {
         transaction.rollback().await?;

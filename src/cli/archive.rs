@@ -1,5 +1,5 @@
 //! `fastpaca migrate`, `fastpaca archive` and `fastpaca restore --from-postgres`: updates the archive's
-//! schema, compares the archive with the cluster, and fills a cluster from the archive.
+//! schema, compares the archive with the cluster, retires a cluster, and fills a cluster from the archive.
 
 use bytes::Bytes;
 use clap::{Args, Subcommand};
@@ -34,21 +34,41 @@ enum ArchiveCommand {
         #[arg(long, value_name = "ID")]
         conversation: Option<String>,
     },
+    /// Delete all rows of a cluster that is gone for good, such as the one that the node's cluster was
+    /// restored from.
+    Retire {
+        /// The id of the cluster that is gone.
+        #[arg(value_parser = cluster_id)]
+        cluster: u128,
+        /// Also delete history that the node's cluster has not archived.
+        #[arg(long)]
+        force: bool,
+    },
 }
 
 /// Brings the archive's schema up to date. Returns the text to print.
 pub(super) async fn migrate(config: &Config) -> Result<String, String> {
-    archive::migrate(postgres(config)?).await
+    archive::migrate(postgres(config)?, |why| anstream::eprintln!("{why}; retrying")).await
+}
+
+/// Returns the text to print.
+pub(super) async fn run(args: &ArchiveArgs, config: &Config) -> Result<String, Failed> {
+    let node = Node(args.node.client(config)?);
+    match &args.command {
+        ArchiveCommand::Verify { conversation } => verify(&node, conversation.as_deref(), config).await,
+        ArchiveCommand::Retire { cluster, force } => {
+            let successor = node.cluster().await?;
+            let deleted = archive::retire(postgres(config)?, *cluster, successor, *force).await?;
+            Ok(format!("deleted {deleted} conversations of cluster {cluster:032x}\n"))
+        }
+    }
 }
 
 /// Compares the cluster with the archive. Returns the text to print, as an error if anything differs.
-pub(super) async fn run(args: &ArchiveArgs, config: &Config) -> Result<String, Failed> {
-    let ArchiveCommand::Verify { conversation } = &args.command;
-    let only = conversation.as_deref().map(ConversationId::parse).transpose();
-    let only = only.map_err(|error| error.to_string())?;
-    let node = Node(args.node.client(config)?);
+async fn verify(node: &Node, conversation: Option<&str>, config: &Config) -> Result<String, Failed> {
+    let only = conversation.map(ConversationId::parse).transpose().map_err(|error| error.to_string())?;
     let cluster = node.cluster().await?;
-    let findings = archive::verify(postgres(config)?, cluster, &node, only.as_ref()).await?;
+    let findings = archive::verify(postgres(config)?, cluster, node, only.as_ref()).await?;
     match findings.different {
         0 => Ok(findings.to_string()),
         _ => Err(findings.to_string().trim_end().to_owned().into()),

@@ -132,7 +132,7 @@ enum Command {
     Health(HealthArgs),
     /// Bring the schema of the archive in FASTPACA_POSTGRES_URL up to date.
     Migrate,
-    /// Compare a cluster with its archive.
+    /// Compare a cluster with its archive, or delete the archive of a cluster that is gone.
     Archive(ArchiveArgs),
     /// Write everything that a cluster holds to a file, while it serves.
     Backup(BackupArgs),

@@ -24,7 +24,7 @@ fn rows_with(world: &World, word: &str) -> u64 {
 }
 
 /// Erases a conversation. Returns the number of the erasure.
-async fn erase(world: &World, id: &str) -> u64 {
+pub(crate) async fn erase(world: &World, id: &str) -> u64 {
     let path = format!("/v1/conversations/{id}?erase=true");
     let answer = world.client.request(Method::DELETE, &path, None).await.unwrap().expect(202);
     assert_eq!(world.client.get(&format!("/v1/conversations/{id}")).await.status, 404);
@@ -38,12 +38,12 @@ async fn obstacle(world: &World, erasure: u64) -> Option<String> {
     obstacles.iter().find_map(|obstacle| Some(obstacle["archive"].as_str()?.to_owned()))
 }
 
-async fn waits_for(world: &World, erasure: u64, reason: &str) {
+pub(crate) async fn waits_for(world: &World, erasure: u64, reason: &str) {
     let is_so = async || obstacle(world, erasure).await.is_some_and(|why| why.contains(reason));
     world.until(&format!("it waits for {reason:?}"), is_so).await;
 }
 
-async fn archive_has_erased(world: &World, erasure: u64) {
+pub(crate) async fn archive_has_erased(world: &World, erasure: u64) {
     world.until("the archive has erased it", async || obstacle(world, erasure).await.is_none()).await;
 }
 
@@ -96,6 +96,24 @@ async fn no_row_of_an_erased_conversation_stays() {
     for id in [id.as_str(), "kept"] {
         assert_eq!(restored.everything(id).await, world.client.everything(id).await);
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_pending_vacuum_survives_a_restart() {
+    let Some(mut world) = World::start() else { return };
+    world.client.create("chat").await;
+    world.archive_is_the_log().await;
+    let erasure = erase(&world, "chat").await;
+    archive_has_erased(&world, erasure).await;
+    world.process.kill();
+    let vacuums = "SELECT vacuum_count FROM pg_stat_user_tables WHERE relname = 'events'";
+    assert_eq!(world.postgres.sql(vacuums), "0");
+
+    world.node = world.node.clone().with_env("FASTPACA_ERASE_WITHIN_MS", "2000");
+    world.restart();
+    world.until("Postgres clears the space", async || world.postgres.sql(vacuums) == "1").await;
+    let pending = "SELECT count(*) FROM fastpaca.pending_vacuum";
+    world.until("nothing more is pending", async || world.postgres.sql(pending) == "0").await;
 }
 
 /// The batch has read the conversation before the erasure, and commits after it.

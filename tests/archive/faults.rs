@@ -3,14 +3,20 @@
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use memchr::memmem;
+use tokio::io::{AsyncReadExt, AsyncWriteExt, copy};
+use tokio::net::{TcpListener, TcpStream};
 use tokio::time::sleep;
 
+use crate::erasing::{archive_has_erased, erase};
 use crate::support::create_conversations;
 use crate::support::cycles;
 use crate::support::faults::SmallDisk;
-use crate::support::postgres::{PASSWORD, ROLE};
+use crate::support::postgres::{PASSWORD, Postgres, ROLE};
 use crate::world::{World, failures, fill, text};
 
 #[tokio::test(flavor = "multi_thread")]
@@ -160,6 +166,60 @@ async fn killed_between_the_rows_and_the_mark() {
             "some were there"
         );
     }
+}
+
+/// Relays a connection to Postgres. While `cut` is set, the first batch loses its link before `COMMIT`: the
+/// node sees it close, and Postgres sees nothing at all.
+async fn relay(mut node: TcpStream, postgres_port: u16, cut: Arc<AtomicBool>) {
+    let mut postgres = TcpStream::connect(("127.0.0.1", postgres_port)).await.unwrap();
+    let ((mut from_node, mut to_node), (mut from_postgres, mut to_postgres)) =
+        (node.split(), postgres.split());
+    let upwards = async {
+        let (mut buffer, mut is_batch) = (vec![0; 1 << 16], false);
+        while let Ok(read @ 1..) = from_node.read(&mut buffer).await {
+            let has = |text: &str| memmem::find(&buffer[..read], text.as_bytes()).is_some();
+            is_batch = has("INSERT INTO fastpaca.conversations") || is_batch && !has("BEGIN");
+            if is_batch && has("COMMIT\0") && cut.swap(false, Ordering::SeqCst) {
+                return true;
+            }
+            to_postgres.write_all(&buffer[..read]).await.ok();
+        }
+        false
+    };
+    let is_cut = tokio::select! {
+        is_cut = upwards => is_cut,
+        _ = copy(&mut from_postgres, &mut to_node) => false,
+    };
+    drop(node);
+    if is_cut {
+        std::future::pending::<()>().await;
+    }
+}
+
+/// The abandoned transaction holds the cluster's advisory lock and the locks of its rows.
+#[tokio::test(flavor = "multi_thread")]
+async fn postgres_ends_a_transaction_whose_link_died() {
+    let Some(postgres) = Postgres::start() else { return };
+    let (listener, port) = (TcpListener::bind("127.0.0.1:0").await.unwrap(), postgres.port());
+    let url =
+        postgres.url().replace(&format!("127.0.0.1:{port}"), &listener.local_addr().unwrap().to_string());
+    let cut = Arc::new(AtomicBool::new(false));
+    let relayed = cut.clone();
+    tokio::spawn(async move {
+        while let Ok((node, _)) = listener.accept().await {
+            tokio::spawn(relay(node, port, relayed.clone()));
+        }
+    });
+    let world = World::over(postgres, url, |node| node);
+    let ids = create_conversations(&world.client, "cut", 2).await;
+    world.caught_up().await;
+
+    cut.store(true, Ordering::SeqCst);
+    world.append(&ids, "never committed at first").await;
+    world.failed("connection").await;
+    let erasure = erase(&world, &ids[0]).await;
+    archive_has_erased(&world, erasure).await;
+    world.archive_is_the_log().await;
 }
 
 /// Postgres does not answer: appends and reads continue, and nothing is lost.

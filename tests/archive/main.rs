@@ -4,9 +4,11 @@
 
 mod commands;
 mod contents;
+mod copies;
 mod erasing;
 mod faults;
 mod leaders;
+mod schema;
 mod secure;
 #[path = "../support/mod.rs"]
 mod support;

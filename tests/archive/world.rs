@@ -26,7 +26,7 @@ pub(crate) struct World {
 
 /// Settings for a server that archives to `url`. It scans all the time, and its batches are smaller than what
 /// it finds.
-fn archive_settings(url: &str) -> [(&'static str, String); 3] {
+pub(crate) fn archive_settings(url: &str) -> [(&'static str, String); 3] {
     [
         ("FASTPACA_POSTGRES_URL", url.to_owned()),
         ("FASTPACA_FLUSH_INTERVAL_MS", "20".to_owned()),

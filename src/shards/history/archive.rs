@@ -38,6 +38,8 @@ pub struct ErasuresHere {
     pub group: u16,
     /// No erasure has a greater log index.
     pub newest: u64,
+    /// Erasures up to this log index are done.
+    pub done: u64,
     /// Erasures up to this log index are forgotten.
     pub forgotten: u64,
 }
@@ -180,8 +182,8 @@ impl Shards {
         let remembered = led.filter_map(|replica| {
             let (group, store) = (replica.group(), replica.store());
             // A replica that cannot be read at present has nothing to tell.
-            let forgotten = store.done_erasures().ok()?.forgotten();
-            Some(ErasuresHere { group, newest: store.newest_erasure().ok()?, forgotten })
+            let (done, newest) = (store.done_erasures().ok()?, store.newest_erasure().ok()?);
+            Some(ErasuresHere { group, newest, done: done.upto(), forgotten: done.forgotten() })
         });
         remembered.collect()
     }
