@@ -121,9 +121,10 @@ impl Group {
         let view = self.leader_view()?;
         // Once an entry of this leadership is applied here, so is everything that earlier leaders
         // acknowledged. This leader applies a write before it acknowledges it. Without such an entry the
-        // reader must wait for the whole log.
-        let index =
-            self.applied_in(&view).map_or(view.last, |at| at.index.max(self.log.send_delays.highest_told()));
+        // reader must wait for the whole log. The view comes from metrics, which may lag behind even the
+        // commits that followers were told of.
+        let known = self.applied_in(&view).map_or(view.last, |at| at.index);
+        let index = known.max(self.log.send_delays.highest_told());
         Some(Round { index, view, confirmed: BTreeSet::from([self.replica]) })
     }
 

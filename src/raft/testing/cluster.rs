@@ -12,7 +12,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use openraft::Config;
-use openraft::async_runtime::WatchReceiver;
 use openraft::raft::{TransferLeaderRequest, VoteRequest};
 use openraft::storage::RaftLogStorage;
 use parking_lot::Mutex;
@@ -281,8 +280,9 @@ impl TestNode {
         }
     }
 
+    /// The end of the log. Not from openraft's metrics: a write may be answered before they show its entry.
     pub(crate) fn last_index(&self) -> u64 {
-        self.group.metrics().borrow_watched().last_log_index.unwrap()
+        self.group.log.with(|log| log.last()).unwrap().index
     }
 
     /// Waits until this node leads and accepts writes.
