@@ -254,13 +254,12 @@ impl Client {
     /// Sends one request of a stream. Returns its answer, and whether the stream continues after it.
     async fn append_of_stream(&self, rpc: AppendEntriesRequest<TypeConfig>, told: &Mutex<Told>) -> Streamed {
         let last = rpc.entries.last().map(|entry| entry.log_id).or(rpc.prev_log_id);
-        if let Some(known) = self.ends.known_answer(self.to.replica, &rpc) {
-            let answer = known.into_stream_result(rpc.prev_log_id, last);
-            self.acknowledges(rpc.vote, &answer);
-            let flow = if answer.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) };
-            return (Ok(answer), flow);
-        }
         let asked = Instant::now();
+        if let Some(known) = self.ends.known_answer(self.to.replica, &rpc) {
+            let answer = self.acknowledged(rpc.vote, known.into_stream_result(rpc.prev_log_id, last), asked);
+            let is_success = matches!(answer, Ok(Ok(_)));
+            return (answer, if is_success { ControlFlow::Continue(()) } else { ControlFlow::Break(()) });
+        }
         let answer = match self.append(&rpc).await {
             Ok(Appended { answer: AppendEntriesResponse::Conflict, .. }) if rpc.prev_log_id.is_none() => {
                 let reason = "a conflict without a log id to conflict with";
@@ -276,9 +275,7 @@ impl Client {
                 if let (AppendEntriesResponse::Conflict, Some(lacking)) = (&answer, rpc.prev_log_id) {
                     self.lacks(lacking, next, &rpc).await;
                 }
-                let answer = answer.into_stream_result(rpc.prev_log_id, last);
-                self.acknowledges(rpc.vote, &answer);
-                Ok(answer)
+                self.acknowledged(rpc.vote, answer.into_stream_result(rpc.prev_log_id, last), asked)
             }
             Err(error) => {
                 self.count_retry(Retried::Entries);
@@ -298,10 +295,18 @@ impl Client {
         }
     }
 
-    fn acknowledges(&self, leader: Vote, answer: &StreamAppendResult<TypeConfig>) {
+    /// Notes what an answer acknowledges. One that is stale becomes an error, so that openraft asks again.
+    fn acknowledged(
+        &self,
+        leader: Vote,
+        answer: StreamAppendResult<TypeConfig>,
+        asked: Instant,
+    ) -> StreamItem {
         if let Ok(Some(upto)) = answer {
-            self.acknowledged.has(leader, self.to.replica, *upto);
+            let noted = self.acknowledged.has(leader, self.to.replica, upto, asked);
+            noted.map_err(|stale| NetworkError::new(&stale))?;
         }
+        Ok(answer)
     }
 
     /// The replica lacks an entry. Either the leader is still searching for where the logs agree, or the
@@ -451,14 +456,13 @@ impl RaftNetworkV2<TypeConfig> for Client {
         _option: RPCOption,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
         self.ends.forget(self.to.replica, vote.leader_id.term);
-        let upto = snapshot.meta.last_log_id;
+        let (upto, asked) = (snapshot.meta.last_log_id, Instant::now());
         let sent = tokio::select! {
             closed = cancel => return Err(closed.into()),
             sent = send_snapshot::snapshot(self, vote, snapshot) => sent,
         };
-        let sent = sent.inspect_err(|_| self.count_retry(Retried::Snapshot))?;
-        self.acknowledges(vote, &Ok(upto));
-        Ok(sent)
+        let sent = sent.and_then(|sent| self.acknowledged(vote, Ok(upto), asked).map(|_| sent));
+        Ok(sent.inspect_err(|_| self.count_retry(Retried::Snapshot))?)
     }
 
     async fn transfer_leader(

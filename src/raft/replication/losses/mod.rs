@@ -18,7 +18,9 @@
 //!   with the longest log may be unable to lead. If it has only its vote left, it neither votes nor is a
 //!   candidate (`group/doubt.rs`).
 //! - **An acknowledgement counts once.** The leader knows how far each voter has come. When it finds a loss,
-//!   it takes that back. Entries that the voter acknowledges again count for that voter only.
+//!   it takes that back. Entries that the voter acknowledges again count for that voter only. An answer to a
+//!   request from before the loss was found does not count: openraft 0.10.0-alpha.37 would accept it, and
+//!   take the lost entries for replicated again.
 //!
 //! Why no acknowledged write is lost when one replica loses data:
 //!
@@ -36,7 +38,7 @@
 //! One case is left: no voter in reach has the entry, and `v` was not told that it exists. Then the entry
 //! can be lost for good, as if a majority of the disks had lost it. `docs/cluster.md` says so.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
@@ -54,26 +56,44 @@ struct State {
     /// The leadership in which the entries were acknowledged.
     leader: Option<Vote>,
     upto: Vec<(ReplicaId, LogId)>,
+    /// When each follower was last found to have lost entries.
+    losses: Vec<(ReplicaId, Instant)>,
 }
+
+/// An acknowledgement that must not count.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[error("the replica has lost entries since it was asked")]
+pub(in crate::raft) struct Stale;
 
 impl State {
     fn of(&mut self, leader: Vote) -> &mut Vec<(ReplicaId, LogId)> {
         if self.leader != Some(leader) {
-            *self = Self { leader: Some(leader), upto: Vec::new() };
+            *self = Self { leader: Some(leader), ..Self::default() };
         }
         &mut self.upto
     }
 }
 
 impl Acknowledged {
-    /// A follower has acknowledged everything up to this entry.
-    pub(in crate::raft) fn has(&self, leader: Vote, follower: ReplicaId, upto: LogId) {
+    /// A follower has acknowledged everything up to this entry, in answer to a request sent at `asked`. Fails
+    /// if a loss was found since then: the follower may no longer have what it acknowledged.
+    pub(in crate::raft) fn has(
+        &self,
+        leader: Vote,
+        follower: ReplicaId,
+        upto: LogId,
+        asked: Instant,
+    ) -> Result<(), Stale> {
         let mut state = self.0.lock();
+        if state.losses.iter().any(|(known, found)| *known == follower && asked < *found) {
+            return Err(Stale);
+        }
         let all = state.of(leader);
         match all.iter_mut().find(|(known, _)| *known == follower) {
             Some((_, known)) => *known = upto.max(*known),
             None => all.push((follower, upto)),
         }
+        Ok(())
     }
 
     /// A follower lacks an entry. If it had acknowledged that entry, returns the last entry that it had
@@ -82,7 +102,10 @@ impl Acknowledged {
         let mut state = self.0.lock();
         let all = state.of(leader);
         let place = all.iter().position(|(known, upto)| *known == follower && lacking.index <= upto.index)?;
-        Some(all.swap_remove(place).1)
+        let (_, upto) = all.swap_remove(place);
+        state.losses.retain(|(known, _)| *known != follower);
+        state.losses.push((follower, Instant::now()));
+        Some(upto)
     }
 }
 

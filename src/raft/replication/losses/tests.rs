@@ -1,6 +1,7 @@
 //! Followers that lost data get it again, and do not help to elect a leader that lacks it too.
 
 use super::*;
+use crate::metrics::Retried;
 use crate::raft::replication::rpc::method;
 use crate::raft::testing::{Cluster, Fate, append, lose_from, put};
 use crate::raft::types::LeaderId;
@@ -86,19 +87,58 @@ async fn a_replica_that_owes_an_entry_votes_for_no_candidate_without_it() {
     cluster.stop().await;
 }
 
+/// The follower installs a snapshot and then loses its disk. Its answer arrives after the leader found that.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_acknowledgement_from_before_a_loss_does_not_count() {
+    let mut cluster = Cluster::start().await;
+    cluster.leader().write(0, put()).await;
+    cluster.agree(1).await;
+    let leader = cluster.leader().group.clone();
+    while leader.lag_of(2) != Some(0) {
+        tokio::task::yield_now().await;
+    }
+    cluster.cut(1);
+    cluster.leader().write(1, put()).await;
+    cluster.leader().purge().await;
+    cluster.net.judge(|_, call| if call.method == method::SNAPSHOT_END { Fate::Late } else { Fate::Served });
+    cluster.heal(1);
+    cluster.agree(2).await;
+
+    let vote = cluster.node(1).group.log.with(|log| log.vote).unwrap();
+    cluster.kill(1).await;
+    cluster.lose_all_but_vote(1, vote).await;
+    cluster.launch(1).await;
+    while leader.lag_of(2).is_some() {
+        leader.contact(2).await;
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+    cluster.cut(1);
+    let retries = cluster.leader().shared.metrics.retries_of(Retried::Snapshot).clone();
+    let before = retries.get();
+    cluster.net.deliver();
+    while retries.get() == before {
+        assert_eq!(leader.lag_of(2), None, "the leader counts entries that the follower has lost");
+        tokio::task::yield_now().await;
+    }
+    cluster.heal(1);
+    cluster.agree(2).await;
+    drop(leader);
+    cluster.stop().await;
+}
+
 #[test]
 fn a_loss_is_reported_once_and_a_search_is_no_loss() {
     let at = |index| LogId { leader_id: LeaderId { term: 1, node_id: 1 }, index };
     let leader = |term| Vote { leader_id: LeaderId { term, node_id: 1 }, committed: true };
     let acknowledged = Acknowledged::default();
     assert_eq!(acknowledged.lost(leader(1), 2, at(5)), None, "the leader does not know yet what it has");
-    acknowledged.has(leader(1), 2, at(7));
-    acknowledged.has(leader(1), 2, at(6));
+    acknowledged.has(leader(1), 2, at(7), Instant::now()).unwrap();
+    acknowledged.has(leader(1), 2, at(6), Instant::now()).unwrap();
     assert_eq!(acknowledged.lost(leader(1), 2, at(8)), None);
     assert_eq!(acknowledged.lost(leader(1), 3, at(7)), None, "another one");
     assert_eq!(acknowledged.lost(leader(1), 2, at(7)), Some(at(7)));
     assert_eq!(acknowledged.lost(leader(1), 2, at(3)), None);
-    acknowledged.has(leader(1), 2, at(7));
+    acknowledged.has(leader(1), 2, at(7), Instant::now()).unwrap();
     assert_eq!(acknowledged.lost(leader(2), 2, at(7)), None, "another leader");
 }
 
