@@ -27,7 +27,7 @@ use crate::journal::{self, OnBatch, Options, RealDisk};
 use crate::metrics::Metrics;
 use crate::peer::{self, KNOWS_PLANNED_TRIMS, KNOWS_TRIMS, PeerSettings, Peers};
 use crate::raft::{Node, NodeSettings, ReclaimSettings, RecoverySettings, request_rebuild};
-use crate::shards::placement::{GROUPS, group_of};
+use crate::shards::placement::{GROUPS, META_GROUP, group_of};
 use crate::shards::{Placement, Shards};
 use crate::store::{CacheSizes, Failure, ListSettings};
 use crate::tokens::Estimator;
@@ -225,6 +225,9 @@ impl Server {
         let peers = Peers::start(settings, links.handle(), Handle::current(), metrics.clone());
         app.set_peer_acceptor(Arc::new(AcceptPeers(peers.clone())));
         let node = Arc::new(start_node(&config, node_id, journal, peers.clone(), &metrics, &failure).await?);
+        if node.is_halted_on(node_id, META_GROUP) {
+            return Err(StartError::ClusterState(cluster::STATE_HALTED.into()));
+        }
         cluster::remember_marks(&node, &peers).await.map_err(StartError::ClusterState)?;
         node.meet_peers(&peers, &links.handle());
         tokio::spawn(forget_windows(app.clone(), node.wiped(), stop.clone()));

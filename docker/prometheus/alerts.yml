@@ -304,6 +304,14 @@ groups:
           summary: "{{ $labels.instance }}: seconds that an erasure is overdue above 0"
           description: "Is {{ $value | humanize }}. `GET /v1/erasures/N` says what it waits for: bring that node back or remove it, or let the archive delete."
           runbook_url: "docs/operations.md#erasure_late"
+      - alert: FastpacaGroupsHaltedCritical
+        expr: "(fastpaca_groups_halted) > 0"
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }}: Raft groups that could not apply a committed log entry above 0"
+          description: "Is {{ $value | humanize }}. `group_halted` in the log names the group and the cause: restart the node; if the group halts again, report the bug and upgrade to the fix."
+          runbook_url: "docs/operations.md#groups_halted"
       - alert: FastpacaGroupsWithoutLeaderCritical
         expr: "(257 - sum by (job, cluster, namespace) (fastpaca_group_leaders)) > 0"
         for: 1m

@@ -38,6 +38,10 @@ const HAND_OVER_POLL: Duration = Duration::from_millis(10);
 /// How long a node that shuts down waits for others to take its leaderships.
 const HAND_OVER_MAX: Duration = Duration::from_secs(10);
 
+/// Why a node stops if the meta group halts. Without it, the node could not tell where any group is hosted.
+pub(crate) const STATE_HALTED: &str =
+    "a log entry of the cluster state could not be applied: see group_halted in the log";
+
 pub(super) struct Keeper {
     me: NodeId,
     node: Arc<Node>,
@@ -85,6 +89,9 @@ impl Keeper {
     pub(super) async fn keep(self: Arc<Self>) {
         let mut documents = self.known.subscribe();
         loop {
+            if self.node.is_halted_on(self.me.0, META_GROUP) {
+                return self.failure.raise(STATE_HALTED.to_owned(), false);
+            }
             let document = documents.borrow_and_update().clone();
             // A replica may be dropped only once this node is durably a member.
             let busy = match document {
@@ -217,7 +224,8 @@ impl Keeper {
                 }
             }
         }
-        let missing = wanted.iter().filter(|(group, _)| self.node.group(**group).is_none());
+        let is_here = |group| self.node.group(group).is_some() || self.node.is_halted_on(self.me.0, group);
+        let missing = wanted.iter().filter(|(group, _)| !is_here(**group));
         let hosting = join_all(missing.map(|(group, replica)| async move {
             match self.node.host(*group, *replica).await {
                 Ok(_) => info!(event = "replica_hosted", group, replica),

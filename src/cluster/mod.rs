@@ -46,6 +46,7 @@ pub mod state;
 mod tests;
 mod wiped;
 
+pub(crate) use self::keeper::STATE_HALTED;
 pub use self::own::file::DurableFile;
 pub use self::own::marks::remember as remember_marks;
 pub use self::service::Cluster;

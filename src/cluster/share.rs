@@ -17,6 +17,7 @@ pub(super) fn lacking(me: NodeId, node: &Node, known: &KnownState) -> Option<Str
     let placed = placed_on(&document.state, me)?;
     let is_here = |(group, replica): &(u16, u64)| {
         node.group(*group).is_some_and(|group| group.voters().contains_key(replica))
+            || node.is_halted_on(me.0, *group)
     };
     let planned = known.age() > PLANNED_AFTER;
     let wanted = if planned { placed.len() } else { placed.len().max(share(&document.state)) };

@@ -207,6 +207,8 @@ metrics! {
     slow_streams_closed_total: Counter() = "fastpaca_slow_streams_closed_total",
     /// Raft groups with a replica on this node, including the group of the cluster state (256).
     groups_hosted: Gauge() = "fastpaca_groups_hosted",
+    /// Raft groups whose replica on this node has halted, because it could not apply a committed log entry.
+    groups_halted: Gauge() = "fastpaca_groups_halted",
     /// Raft groups that this node leads, including the group of the cluster state (256). All nodes together
     /// lead 257.
     group_leaders: Gauge() = "fastpaca_group_leaders",

@@ -1,5 +1,5 @@
-//! What this node knows about the other nodes: which are linked, which answer, and which groups they claim to
-//! lead.
+//! What this node knows about the other nodes: which are linked, which answer, which groups they claim to
+//! lead, and which of their replicas are halted.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -16,8 +16,11 @@ pub(crate) const ELECTION_TIMEOUT: Duration = Duration::from_millis(1_200);
 /// late on an overloaded machine, and elections would add to the load.
 const LOST_AFTER: Duration = Duration::from_secs(5);
 
-/// The groups that a node claims to lead, with their terms.
+/// The groups that a node claims to lead, with their terms, and those with the [`HALTED`] bit.
 pub(crate) type Claims = BTreeMap<u16, u64>;
+/// In the group number of a claim: the node's replica of this group is halted. Older versions ignore the
+/// claim, since no group has such a number.
+pub(crate) const HALTED: u16 = 1 << 15;
 
 /// What this node knows about the other nodes.
 #[derive(Default)]
@@ -56,6 +59,10 @@ impl Peer {
     fn may_lead(&self) -> bool {
         let is_heard = self.heard.is_some_and(|heard| heard.elapsed() < ELECTION_TIMEOUT);
         self.answers() && is_heard && !self.condition.leaving
+    }
+
+    fn is_halted(&self, group: u16) -> bool {
+        self.claims.contains_key(&(group | HALTED))
     }
 
     fn takes_appends(&self) -> bool {
@@ -119,6 +126,16 @@ impl Liveness {
     /// Whether a node has answered recently enough to count on it.
     pub(crate) fn answers(&self, node: u128) -> bool {
         self.peers.lock().get(&node).is_some_and(Peer::answers)
+    }
+
+    /// Whether a node answers, and its replica of the group is not halted.
+    pub(crate) fn serves(&self, node: u128, group: u16) -> bool {
+        self.peers.lock().get(&node).is_some_and(|peer| peer.answers() && !peer.is_halted(group))
+    }
+
+    /// Whether a linked node has reported that its replica of the group is halted.
+    pub(crate) fn is_halted(&self, node: u128, group: u16) -> bool {
+        self.peers.lock().get(&node).is_some_and(|peer| peer.is_halted(group))
     }
 
     /// Whether a node is out of reach and not just slow: its link is down, or it has been silent for

@@ -42,20 +42,30 @@ impl Slots {
     pub(crate) fn running(&self) -> impl Iterator<Item = Arc<Group>> {
         self.0.iter().filter_map(Slot::group)
     }
+
+    /// The groups whose replica here failed to apply a committed entry.
+    pub(crate) fn halted(&self) -> impl Iterator<Item = u16> {
+        self.0.iter().filter(|slot| slot.store.is_halted()).map(|slot| slot.store.group())
+    }
 }
 
 impl Slot {
-    /// The replica, if one is running.
+    /// The replica, if one is running. A halted one is not.
     pub(crate) fn group(&self) -> Option<Arc<Group>> {
-        self.running.read().clone()
+        self.running.read().clone().filter(|_| !self.store.is_halted())
     }
 
     /// Whether a replica is running that needs to ask no other one before it is read.
     pub(super) fn is_current(&self) -> bool {
-        self.running.read().as_ref().is_some_and(|group| group.is_current())
+        !self.store.is_halted() && self.running.read().as_ref().is_some_and(|group| group.is_current())
     }
 
-    pub(super) fn set(&self, group: Option<Arc<Group>>) {
-        *self.running.write() = group;
+    pub(super) fn set(&self, group: Arc<Group>) {
+        *self.running.write() = Some(group);
+    }
+
+    /// Takes out the replica, also a halted one.
+    pub(super) fn take(&self) -> Option<Arc<Group>> {
+        self.running.write().take()
     }
 }

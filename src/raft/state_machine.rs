@@ -36,10 +36,13 @@ impl StateMachine {
         self.ended.token().clone()
     }
 
-    /// Reports an error after which the group cannot continue. This stops the node.
+    /// Reports an error after which the group cannot continue. openraft stops the replica on it. The node
+    /// stops too, unless the store has halted the group.
     fn fatal(&self, error: StoreError) -> io::Error {
         let text = error.to_string();
-        self.failure.raise_store_error(&error);
+        if !self.store.is_halted() {
+            self.failure.raise_store_error(&error);
+        }
         io::Error::other(text)
     }
 }
@@ -55,7 +58,7 @@ pub(crate) fn apply_entry(store: &GroupStore, entry: Entry) -> Result<Option<Rep
         }
         EntryPayload::Normal(proposal) => {
             let frame = proposal.at.expect("entries read from the log carry their position");
-            return store.apply(at, proposal.command, frame.into());
+            return store.apply_or_halt(at, proposal.command, frame.into());
         }
     }
     Ok(None)

@@ -1,10 +1,13 @@
 //! The handle by which the rest of the node uses its shards, and the state behind it.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::sync::Semaphore;
+use tokio::time::Instant;
 
 use super::bodies::archive::{Archive, ColdStore};
 use super::bodies::memory::AnswerMemory;
@@ -46,6 +49,8 @@ pub(super) struct ShardsState {
     /// The process is about to stop. Requests that have arrived are still served.
     pub leaving: AtomicBool,
     pub was_ready: AtomicBool,
+    /// The groups that had no leader at the last check of readiness, and since when.
+    pub electing: Mutex<BTreeMap<u16, Instant>>,
     /// Returns what this node still has to get from the cluster before it is ready for the first time.
     pub lacking_share: OnceLock<Box<dyn Fn() -> Option<String> + Send + Sync>>,
     pub failure: Failure,
@@ -71,6 +76,7 @@ impl Shards {
             digesting: Arc::default(),
             leaving: AtomicBool::new(false),
             was_ready: AtomicBool::new(false),
+            electing: Mutex::default(),
             lacking_share: OnceLock::new(),
             failure,
         }))

@@ -1,8 +1,11 @@
 //! Whether this node should get traffic, and the task that lets its replicas catch up and tells other nodes.
 
+use std::mem;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
+
+use tokio::time::Instant;
 
 use super::handle::{Shards, ShardsState};
 use super::routing::attached::Attached;
@@ -15,13 +18,16 @@ use crate::peer::Beats;
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// How long a round may take. Replicas that are far behind are tried again in the next one.
 const ROUND_MAX: Duration = Duration::from_secs(2);
+/// How long a group may be without a leader before a ready node becomes unready. All nodes of a group see its
+/// election at once, so a load balancer would drop them together. Requests wait for the new leader meanwhile.
+const ELECTION_MAX: Duration = Duration::from_secs(5);
 
 /// Whether this node should get traffic.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Readiness {
     Ready,
-    /// It should get traffic, although it cannot take appends: no other node can either, and reads go on.
-    OnlyReads(String),
+    /// It should get traffic, although some requests may fail: they would fail at the other nodes too.
+    Limited(String),
     Starting(String),
     Draining,
     Degraded(String),
@@ -31,8 +37,9 @@ impl Shards {
     /// Whether this node should get traffic.
     ///
     /// It becomes ready once it has all the groups that it should have, and each of them has a leader and has
-    /// caught up. If a leader is lost later, the node is degraded. Replicas that it gets later count only
-    /// once they have caught up; until then, other nodes serve their groups.
+    /// caught up. Later it is degraded if a group has no majority in reach, or no leader for longer than an
+    /// election takes. Replicas that it gets later count only once they have caught up; until then, other
+    /// nodes serve their groups. Groups with a halted replica do not count.
     ///
     /// A node without disk space is degraded while another one is ready and has space. If there is none, that
     /// would only keep reads out.
@@ -42,14 +49,17 @@ impl Shards {
             return readiness;
         }
         self.0.was_ready.store(true, Ordering::Relaxed);
-        match self.attached() {
-            Ok(attached) if !attached.local.has_space() => {
-                let reason = no_space(&*attached.local);
-                let others = attached.local.others_take_appends();
-                if others { Readiness::Degraded(reason) } else { Readiness::OnlyReads(reason) }
-            }
-            _ => readiness,
+        let Ok(Attached { local, .. }) = self.attached() else { return readiness };
+        if !local.has_space() {
+            let reason = no_space(&**local);
+            let others = local.others_take_appends();
+            return if others { Readiness::Degraded(reason) } else { Readiness::Limited(reason) };
         }
+        let halted: Vec<String> = local.halted().iter().map(u16::to_string).collect();
+        if halted.is_empty() {
+            return readiness;
+        }
+        Readiness::Limited(format!("groups halted on this node: {}", halted.join(", ")))
     }
 
     /// What [`Shards::readiness`] would be if this node's disk had space. Other nodes are told this. If they
@@ -71,7 +81,7 @@ impl Shards {
         }
         let was_ready = self.0.was_ready.load(Ordering::Relaxed);
         let share = || self.0.lacking_share.get().filter(|_| !was_ready).and_then(|lacking| lacking());
-        match share().or_else(|| attached.lack(was_ready)) {
+        match share().or_else(|| self.lack(attached, was_ready)) {
             None => Readiness::Ready,
             Some(lack) if was_ready => Readiness::Degraded(lack),
             Some(lack) => Readiness::Starting(lack),
@@ -88,35 +98,54 @@ fn no_space(local: &dyn Local) -> String {
     }
 }
 
-impl Attached {
+impl Shards {
     /// Why the replicas here cannot serve, if so. Checks all replicas or, if the node was ready before, those
     /// that have caught up once.
-    fn lack(&self, was_ready: bool) -> Option<String> {
-        let mut hosted = self.local.hosted();
+    fn lack(&self, attached: &Attached, was_ready: bool) -> Option<String> {
+        let hosted = attached.local.hosted();
         if hosted.is_empty() {
             return Some("the node has not joined a cluster yet".into());
         }
-        if self.placement().is_empty() {
+        if attached.placement().is_empty() {
             return Some("the node does not know yet which nodes host what".into());
         }
-        hosted.retain(|replica| !was_ready || self.is_caught_up(&**replica));
-        let (mut cut_off, mut behind) = (None, None);
-        // Each replica is asked for its leader only once. This is most of what the check costs.
+        let mut electing = self.0.electing.lock();
+        let was_electing = mem::take(&mut *electing);
+        let (mut leaderless, mut cut_off, mut behind) = (None, None, None);
         for replica in &hosted {
-            let group = replica.group();
-            let Some(leader) = replica.leader() else { return Some(format!("group {group} has no leader")) };
-            if cut_off.is_none() && leader == self.local.node_id() && !replica.has_majority() {
-                cut_off = Some(group);
+            let (group, is_caught_up) = (replica.group(), attached.is_caught_up(&**replica));
+            if was_ready && !is_caught_up {
+                continue;
             }
-            if behind.is_none() && !self.is_caught_up(&**replica) {
-                behind = Some(group);
+            // Each replica is asked for its leader only once. This is most of what the check costs.
+            let first = match replica.leader() {
+                None => {
+                    let since = was_electing.get(&group).copied().unwrap_or_else(Instant::now);
+                    electing.insert(group, since);
+                    if was_ready && since.elapsed() < ELECTION_MAX && replica.has_majority() {
+                        continue;
+                    }
+                    &mut leaderless
+                }
+                Some(leader) if leader == attached.local.node_id() && !replica.has_majority() => &mut cut_off,
+                Some(_) if !is_caught_up => &mut behind,
+                Some(_) => continue,
+            };
+            // A halted group fails alike on all nodes. It must not keep clients away from the other groups.
+            if first.is_none() && attached.halted_replicas(group) == 0 {
+                *first = Some(group);
             }
         }
-        let cut_off = cut_off
-            .map(|group| format!("group {group} is led here, and most of its nodes cannot be reached"));
-        cut_off.or_else(|| behind.map(|group| format!("group {group} has not caught up yet")))
+        let lacks = [
+            (leaderless, "has no leader"),
+            (cut_off, "is led here, and most of its nodes cannot be reached"),
+            (behind, "has not caught up yet"),
+        ];
+        lacks.into_iter().find_map(|(group, what)| Some(format!("group {} {what}", group?)))
     }
+}
 
+impl Attached {
     /// Replicas that have a leader and are not known to have caught up.
     fn unproven(&self) -> Vec<Arc<dyn LocalReplica>> {
         let mut hosted = self.local.hosted();

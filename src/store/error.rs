@@ -17,13 +17,15 @@ pub enum StoreError {
     Disagrees { group: u16, expected: u64, found: u64 },
     #[error("group {group}: the command at log index {index} does not decode: {reason}")]
     Command { group: u16, index: u64, reason: String },
+    #[error("group {group}: applying the command at log index {index} panicked")]
+    Panicked { group: u16, index: u64 },
     #[error("message bytes in {file} at offset {offset} are damaged", file = segment_file(*segment))]
     Damaged { segment: u32, offset: u32 },
     #[error("group {group} is being replaced by a snapshot")]
     Installing { group: u16 },
     #[error("group {group} is no longer hosted here")]
     Retired { group: u16 },
-    #[error("group {group}: an entry was left half applied")]
+    #[error("group {group}: a committed log entry could not be applied")]
     Broken { group: u16 },
     #[error("group {group}: a block of a snapshot is malformed")]
     Block { group: u16 },
@@ -37,7 +39,7 @@ pub enum StoreError {
 
 impl StoreError {
     /// Whether the state cannot be read here at present: a snapshot is replacing it, its replica was removed,
-    /// an entry was left half applied, or the lists lack conversations.
+    /// an entry could not be applied, or the lists lack conversations.
     pub(crate) fn is_unreadable(&self) -> bool {
         matches!(
             self,

@@ -60,7 +60,7 @@ impl Fixture {
     fn try_apply(&mut self, encoded: Bytes) -> Result<Reply, StoreError> {
         self.index += 1;
         let at = Applied { term: 1, leader: 1, index: self.index };
-        Ok(self.store.apply(at, encoded, FrameLocation::default())?.unwrap())
+        Ok(self.store.apply_or_halt(at, encoded, FrameLocation::default())?.unwrap())
     }
 
     pub(super) fn command(&mut self, name: &str, action: Action) -> Reply {

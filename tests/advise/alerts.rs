@@ -47,6 +47,7 @@ const FINE: &[(&str, &str)] = &[
     ("fastpaca_trims_refused_total", "3x60"),
     ("fastpaca_lost_entries_total", "2x60"),
     ("fastpaca_erasure_late_seconds", "0x60"),
+    ("fastpaca_groups_halted", "0x60"),
     ("fastpaca_peer_links_up", "2x60"),
 ];
 
@@ -87,6 +88,7 @@ const CASES: &[(&str, &str, &[&str])] = &[
     ("fastpaca_trims_refused_total", "3x30 4x30", &["TrimsRefused"]),
     ("fastpaca_lost_entries_total", "2x30 9x30", &["EntriesLost"]),
     ("fastpaca_erasure_late_seconds", "0x30 60x30", &["ErasureLate"]),
+    ("fastpaca_groups_halted", "0x30 1x30", &["GroupsHaltedCritical"]),
     ("fastpaca_group_leaders", "60x60", &["GroupsWithoutLeaderCritical"]),
     ("fastpaca_peer_links_up", "1x60", &["Links"]),
 ];

@@ -15,6 +15,7 @@ mod fault;
 mod follower;
 mod forks;
 mod full;
+mod halted;
 mod history;
 mod hosts;
 mod links;

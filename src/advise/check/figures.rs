@@ -47,6 +47,7 @@ fn value(node: &NodeLook, signal: Signal) -> Option<Result<f64, Unseen>> {
         // Disks lose data when they lose power: hours may lie between two losses.
         Signal::EntriesLost => after.get("fastpaca_lost_entries_total"),
         Signal::ErasureLate => after.get("fastpaca_erasure_late_seconds"),
+        Signal::GroupsHalted => after.get("fastpaca_groups_halted"),
         Signal::Errors => errors(node),
         Signal::Overload => overload(node),
         Signal::DiskDays

@@ -33,6 +33,7 @@ pub enum Signal {
     TrimsRefused,
     EntriesLost,
     ErasureLate,
+    GroupsHalted,
     LeaderImbalance,
     GroupsWithoutLeader,
     LinksMissing,

@@ -28,7 +28,7 @@ fn state(scope: &Scope) -> (StatusCode, &'static str, String) {
     }
     match scope.app.shards.readiness() {
         Readiness::Ready => (StatusCode::OK, "ok", String::new()),
-        Readiness::OnlyReads(reason) => (StatusCode::OK, "degraded", reason),
+        Readiness::Limited(reason) => (StatusCode::OK, "degraded", reason),
         Readiness::Starting(reason) => (UNREADY, "starting", reason),
         Readiness::Draining => (UNREADY, "draining", "an operator is draining the node".into()),
         Readiness::Degraded(reason) => (UNREADY, "degraded", reason),

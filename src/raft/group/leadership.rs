@@ -88,7 +88,7 @@ impl Group {
 
     /// Whether enough voters answer this node for a proposal to be committed.
     pub(crate) fn has_quorum_in_reach(&self) -> bool {
-        self.has_quorum(|node| self.node.liveness.answers(node))
+        self.has_quorum(|node| self.node.liveness.serves(node, self.number()))
     }
 
     /// Whether this replica and the voters on nodes for which `counts` is true are a majority.
@@ -132,7 +132,7 @@ impl Group {
         let host = || self.voters().get(&replica).copied();
         replica != self.replica
             && host().is_some_and(|node| self.node.liveness.may_lead(node))
-            && self.is_near(replica)
+            && self.has_caught_up(replica)
     }
 
     /// The voter that is the best one to take over the lead right now.

@@ -92,11 +92,8 @@ impl Group {
             metrics.membership_config.membership().get_node(&replica).map(|host| host.node_id)
         };
         replica == self.replica
-            || host().is_some_and(|node| self.node.liveness.answers(node)) && self.is_near(replica)
-    }
-
-    pub(super) fn is_near(&self, replica: ReplicaId) -> bool {
-        self.lag_of(replica).is_some_and(|lag| lag <= CAUGHT_UP_LAG_MAX)
+            || host().is_some_and(|node| self.node.liveness.serves(node, self.number()))
+                && self.lag_of(replica).is_some_and(|lag| lag <= CAUGHT_UP_LAG_MAX)
     }
 
     /// On the leader: adds replicas that receive the log but do not vote.

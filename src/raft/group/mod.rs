@@ -213,6 +213,11 @@ impl Group {
                         return Err(WriteFailure::NotLeader);
                     }
                 }
+                Err(_) if self.store.is_halted() => {
+                    let why =
+                        format!("group {} halted on a log entry that it could not apply", self.number());
+                    return Err(WriteFailure::Unknown(why));
+                }
                 Err(error) => return Err(WriteFailure::Unknown(error.to_string())),
             }
         }
@@ -246,11 +251,11 @@ impl Group {
         &self.metrics
     }
 
-    /// Why the core has stopped. `None` if it is running or was asked to stop.
+    /// Why the core has stopped. `None` if it is running, was asked to stop, or its group is halted.
     pub(crate) fn broken(&self) -> Option<String> {
         match &self.metrics.borrow_watched().running_state {
             Ok(()) | Err(Fatal::Stopped) => None,
-            Err(fatal) => Some(fatal.to_string()),
+            Err(fatal) => (!self.store.is_halted()).then(|| fatal.to_string()),
         }
     }
 

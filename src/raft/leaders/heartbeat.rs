@@ -1,5 +1,5 @@
 //! Heartbeats: several times a second each node tells every other node that it is alive, which groups it
-//! leads, and what time it is there.
+//! leads, which of its replicas are halted, and what time it is there.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use crate::clock::now_ms;
 use crate::journal::Journal;
 use crate::metrics::Metrics;
 use crate::peer::{Answer, Beats, Lane, Peers, Refused, Remote, Service};
-use crate::raft::liveness::{Claims, Condition, ELECTION_TIMEOUT, HEARTBEAT, Liveness};
+use crate::raft::liveness::{Claims, Condition, ELECTION_TIMEOUT, HALTED, HEARTBEAT, Liveness};
 use crate::raft::slots::Slots;
 
 /// The number of the method that carries heartbeats.
@@ -203,11 +203,12 @@ impl Heartbeats {
         let unready = !self.ready.load(Ordering::Relaxed);
         let flags = (u8::from(wants_none) * LEAVING) | (u8::from(unready) * UNREADY);
         let mut out = vec![VERSION, flags];
-        out.extend_from_slice(&CLOCK.to_le_bytes());
-        out.extend_from_slice(&now_ms().to_le_bytes());
-        for group in self.slots.running().filter(|group| !is_stuck && group.claims_lead()) {
-            out.extend_from_slice(&group.number().to_le_bytes());
-            out.extend_from_slice(&group.term().to_le_bytes());
+        let led = self.slots.running().filter(|group| !is_stuck && group.claims_lead());
+        let led = led.map(|group| (group.number(), group.term()));
+        let halted = self.slots.halted().map(|group| (group | HALTED, 0));
+        for (group, term) in [(CLOCK, now_ms())].into_iter().chain(led).chain(halted) {
+            out.extend_from_slice(&group.to_le_bytes());
+            out.extend_from_slice(&term.to_le_bytes());
         }
         out.into()
     }

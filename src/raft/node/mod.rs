@@ -69,6 +69,8 @@ pub enum HostError {
     NoSuchGroup(u16),
     #[error("group {group}: replica {held} is here, {wanted} was asked for")]
     Occupied { group: u16, held: ReplicaId, wanted: ReplicaId },
+    #[error("group {0} is halted")]
+    Halted(u16),
     #[error(transparent)]
     Start(#[from] NodeStartError),
     #[error("group {group}: {source}")]
@@ -172,14 +174,20 @@ impl Node {
         }
     }
 
-    /// Starts every replica that this node holds. Returns once those that are the only voter of their group
-    /// lead it.
+    /// Starts every replica that this node holds, unless recovery has halted it. Returns once those that are
+    /// the only voter of their group lead it, or have halted.
     async fn run_held(&self) -> Result<(), NodeStartError> {
-        for slot in self.slots.iter().filter(|slot| slot.log.with(|log| log.replica) != 0) {
-            self.run(slot).await?;
+        for slot in self.slots.iter() {
+            if slot.log.with(|log| log.replica) != 0 && !slot.store.is_halted() {
+                self.run(slot).await?;
+            }
         }
         for group in self.slots.running().filter(|group| group.is_sole_voter()) {
-            group.led().await?;
+            if let Err(error) = group.led().await
+                && !group.store.is_halted()
+            {
+                return Err(error.into());
+            }
         }
         Ok(())
     }
@@ -221,6 +229,20 @@ impl Node {
         self.slots.running().collect()
     }
 
+    /// The groups whose replica here failed to apply a committed entry. These replicas do not run.
+    pub fn halted(&self) -> Vec<u16> {
+        self.slots.halted().collect()
+    }
+
+    /// Whether the replica of a group on this node or another one is known to be halted.
+    pub fn is_halted_on(&self, node: u128, group: u16) -> bool {
+        if node == self.node_id() {
+            self.slots.get(group).is_some_and(|slot| slot.store.is_halted())
+        } else {
+            self.context.liveness.is_halted(node, group)
+        }
+    }
+
     /// Whether this node is the only voter of all these groups, and has their newest state. Then no other
     /// node needs to be asked before they are read.
     pub fn is_alone_in(&self, groups: &[u16]) -> bool {
@@ -252,6 +274,7 @@ impl Node {
         slot.store.begin();
         match slot.group() {
             Some(running) => Ok(running),
+            None if slot.store.is_halted() => Err(HostError::Halted(group)),
             None => Ok(self.run(slot).await?),
         }
     }
@@ -266,8 +289,7 @@ impl Node {
         noted
             .unwrap_or_else(|e| Err(std::io::Error::other(e)))
             .map_err(|source| HostError::Journal { group, source })?;
-        if let Some(running) = slot.group() {
-            slot.set(None);
+        if let Some(running) = slot.take() {
             running.shutdown().await;
         }
         // The index must be emptied first: what it still contains when the frame is written would count for
@@ -370,7 +392,7 @@ impl Node {
 
     async fn run(&self, slot: &Slot) -> Result<Arc<Group>, NodeStartError> {
         let group = Group::start(slot.store.clone(), slot.log.clone(), &self.context).await?;
-        slot.set(Some(group.clone()));
+        slot.set(group.clone());
         Ok(group)
     }
 
@@ -457,6 +479,7 @@ async fn sample(
     loop {
         let stats = journal.stats();
         metrics.groups_hosted.set(slots.running().count() as i64);
+        metrics.groups_halted.set(slots.halted().count() as i64);
         metrics.group_leaders.set(slots.running().filter(|group| group.leads_majority()).count() as i64);
         let lags = slots.running().filter_map(|group| group.largest_lag());
         metrics.replica_lag_entries.set(lags.max().unwrap_or(0) as i64);

@@ -16,6 +16,8 @@
 //! Reading and writing are throttled, and there is no pass while nothing was appended. If there is no room
 //! for a single turn, the log, a metric and the node's health say how much is missing.
 //!
+//! Nothing is reclaimed while a group is halted: it has neither an image nor a checkpoint of its newest state.
+//!
 //! A [`wipe`] goes further, whatever that gains: to where nothing is left that may hold erased data.
 
 mod plan;
@@ -96,6 +98,8 @@ pub(crate) enum ReclaimError {
     Stopped,
     #[error("a snapshot is being installed in group {0}")]
     Installing(u16),
+    #[error("group {0} is halted")]
+    Halted(u16),
     /// Nothing was written for it.
     #[error("{missing_bytes} more bytes must be free on the disk")]
     NoRoom { missing_bytes: u64 },
@@ -193,7 +197,7 @@ impl Reclaimer {
                     }
                     0
                 }
-                Err(ReclaimError::Installing(_)) => {
+                Err(ReclaimError::Installing(_) | ReclaimError::Halted(_)) => {
                     seen = Position::ZERO;
                     0
                 }
@@ -342,12 +346,20 @@ impl Reclaimer {
         if self.failure.is_raised() {
             return Err(ReclaimError::Stopped);
         }
+        // The checkpoint leaves out a group that has failed since its image was written. The index then still
+        // points into the segments before the floor.
+        self.check_none_halted()?;
         self.earlier_readers_gone().await?;
         let journal = self.journal.clone();
         let removed = tokio::task::spawn_blocking(move || journal.remove_segments_before(turn.floor)).await;
         let segments = removed.map_err(io::Error::other)??;
         self.shared.metrics.reclaimed_bytes_total.inc_by(plan.frees);
         Ok(segments)
+    }
+
+    fn check_none_halted(&self) -> Result<(), ReclaimError> {
+        let halted = self.slots.iter().find(|slot| slot.store.is_broken());
+        halted.map_or(Ok(()), |slot| Err(ReclaimError::Halted(slot.store.group())))
     }
 
     /// Remembers which segment must stay because a message in it cannot be read.
@@ -359,6 +371,7 @@ impl Reclaimer {
 
     /// Surveys the index and the disk.
     async fn look(self: &Arc<Self>) -> Result<plan::Journal, ReclaimError> {
+        self.check_none_halted()?;
         // Without a checkpoint, recovery needs all segments.
         let needed_from = self.journal.stats().checkpoint.map_or(0, |scan_from| scan_from.segment);
         // This must be read before the survey. Frames that are appended later then lie in segments that are

@@ -89,6 +89,7 @@ impl Reclaimer {
                     match error {
                         ReclaimError::HeldUp(_)
                         | ReclaimError::Installing(_)
+                        | ReclaimError::Halted(_)
                         | ReclaimError::NoRoom { .. } => info!(event = "wipe_waits", %error),
                         _ => self.report(&error),
                     }
@@ -105,6 +106,7 @@ impl Reclaimer {
 
     /// Begins a wipe, or continues one that has failed. If it fails again, it stays in `wipe`.
     pub(in crate::raft) async fn wipe(self: &Arc<Self>, wipe: &mut Option<Wipe>) -> Result<(), ReclaimError> {
+        self.check_none_halted()?;
         let started = Instant::now();
         self.shared.wipes.wait_for(None);
         let Wipe { floor, wiped, covered } = match wipe {
@@ -147,6 +149,7 @@ impl Reclaimer {
         let is_needed = || self.journal.stats().checkpoint.is_none_or(|scan_from| scan_from < floor);
         let mut purges = 0;
         while is_needed() {
+            self.check_none_halted()?;
             let obstacle = self.obstacle_before(floor);
             let is_held_up = obstacle.is_some();
             self.shared.wipes.wait_for(obstacle);

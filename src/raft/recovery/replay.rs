@@ -10,6 +10,9 @@
 //! If the journal's oldest segments were removed, a rebuild cannot begin with a group's first entry. The
 //! group then waits for an image (see [`super::image`]) that needs none of the missing segments, and
 //! continues from there.
+//!
+//! A group that halts on an entry applies nothing more, but its log is still restored. So the checkpoints of
+//! this run keep the entries for a version that can apply them.
 
 use std::sync::Arc;
 
@@ -134,8 +137,9 @@ impl GroupReplay {
 
     fn entry(&mut self, frame: &Frame) -> Result<(), RecordError> {
         // Until its image is read, a waiting group keeps no payloads in memory (`u64::MAX`): it can apply
-        // nothing yet, and the image covers most entries. A group that lacks something applies nothing more.
-        let is_stuck = self.is_waiting || self.lack.is_some();
+        // nothing yet, and the image covers most entries. A group that lacks something or has halted
+        // applies nothing more.
+        let is_stuck = self.is_waiting || self.lack.is_some() || self.store.is_halted();
         let applied = if is_stuck { Some(u64::MAX) } else { self.applied() };
         self.log.replay_entry(frame.position, &frame.payload, applied)
     }
@@ -144,7 +148,7 @@ impl GroupReplay {
     /// So a state that was found in the index is newer than the frame and stays, except in a rebuild. One
     /// that was replayed since is that of the replica before.
     fn adopt(&mut self, replica: ReplicaId, rebuilding: bool) -> Result<(), StoreError> {
-        if rebuilding || !self.was_saved {
+        if rebuilding || !self.was_saved || self.store.is_halted() {
             self.store.reset()?;
         }
         *self = Self { log: GroupLog::of(replica), is_begun: true, ..Self::new(self.store.clone(), false) };
@@ -155,7 +159,7 @@ impl GroupReplay {
     fn install(&mut self, at: Applied, membership: Bytes, payloads: &Payloads) -> Result<(), ReplayError> {
         let import = self.import.take();
         let here = self.applied();
-        if here < Some(at.index) {
+        if here < Some(at.index) && !self.store.is_halted() {
             let Some(UncommittedSnapshot { base, frames }) = import else { return Ok(()) };
             // An index that lacks something will be emptied, by a later frame or a rebuild. A waiting group
             // cannot use changes alone, but an image with the whole state will follow.
@@ -209,7 +213,7 @@ impl GroupReplay {
     /// Checks that index and log agree, once everything up to `committed` should be applied.
     fn check(&self, committed: Option<LogId>) -> Result<(), ReplayError> {
         let (group, applied) = (self.store.group(), self.applied());
-        if committed.map(|id| id.index) > applied {
+        if committed.map(|id| id.index) > applied && !self.store.is_halted() {
             return Err(ReplayError::Rebuild(lacks(group, applied.map_or(0, |index| index + 1))));
         }
         let last = self.log.last().map(|id| id.index);
@@ -337,7 +341,7 @@ impl Replay {
     fn commit(&mut self, at: usize, committed: Option<LogId>) -> Result<(), ReplayError> {
         let group = &mut self.groups[at];
         group.log.committed = group.log.committed.max(committed);
-        if group.lack.is_some() {
+        if group.lack.is_some() || group.store.is_halted() {
             return Ok(());
         }
         let mut next = group.applied().map_or(0, |index| index + 1);
@@ -351,12 +355,20 @@ impl Replay {
             }
         }
         group.is_waiting = false;
-        while let Some(rest) = self.groups[at].apply_some(next, &self.payloads)? {
+        loop {
+            let group = &mut self.groups[at];
+            next = match group.apply_some(next, &self.payloads) {
+                Ok(Some(rest)) => rest,
+                Ok(None) => return Ok(()),
+                // If a record was wrong in the index, a rebuild may get further.
+                Err(error) if group.store.is_halted() && (self.rebuilding || !error.wants_rebuild()) => {
+                    return Ok(());
+                }
+                Err(error) => return Err(error.into()),
+            };
             // There is more only after a full portion.
             self.flush_if_due(COMMIT_BYTES)?;
-            next = rest;
         }
-        Ok(())
     }
 
     fn checkpoint(&mut self, checkpoint: Checkpoint) -> Result<(), ReplayError> {

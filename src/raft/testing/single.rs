@@ -65,7 +65,7 @@ pub(crate) async fn start_on(
         let index = group.read_index().await.unwrap();
         group.wait_applied(index).await.unwrap();
     }
-    for group in 0..GROUPS {
+    for group in (0..GROUPS).filter(|group| !node.halted().contains(group)) {
         let replica_id = if group == 1 { replica_of_1 } else { REPLICA };
         let replica = node.host(group, replica_id).await.unwrap();
         replica.found(&[(replica_id, 7)].into()).await.unwrap();

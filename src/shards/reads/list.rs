@@ -83,6 +83,7 @@ impl Shards {
             if open.is_empty() {
                 break;
             }
+            open.iter().try_for_each(|group| attached.check_not_halted(*group))?;
             if !search.wait_to_retry(None, &deadline).await {
                 return Err(missed.into());
             }

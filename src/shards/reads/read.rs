@@ -255,6 +255,7 @@ impl Shards {
                     }
                 }
             };
+            attached.check_not_halted(group)?;
             if !search.wait_to_retry(missed.leader, &deadline).await {
                 return Err(missed.why.into());
             }

@@ -102,6 +102,19 @@ impl Attached {
         knows_members && !replica.has_majority()
     }
 
+    /// How many replicas of a group are known to be halted.
+    pub(in crate::shards) fn halted_replicas(&self, group: u16) -> usize {
+        self.placement().hosts(group).iter().filter(|node| self.local.is_halted_on(**node, group)).count()
+    }
+
+    /// Fails if so many replicas of a group are halted that the others are no majority. Retrying is then of
+    /// no use. Only called after a failed attempt, so that ordinary requests do not pay for it.
+    pub(in crate::shards) fn check_not_halted(&self, group: u16) -> Result<(), Unavailable> {
+        let halted = self.halted_replicas(group);
+        let is_halted = halted > 0 && halted * 2 >= self.placement().hosts(group).len();
+        if is_halted { Err(Unavailable::Halted { group }) } else { Ok(()) }
+    }
+
     /// Why no leader of a group is known, as far as this node can tell.
     pub(in crate::shards) fn why_no_leader(&self, group: u16) -> Unavailable {
         let replica = self.local.replica(group);

@@ -40,6 +40,10 @@ pub(in crate::shards) trait Local: Send + Sync + 'static {
     /// This node's replica of a group, if it has one and it is running.
     fn replica(&self, group: u16) -> Option<Arc<dyn LocalReplica>>;
     fn hosted(&self) -> Vec<Arc<dyn LocalReplica>>;
+    /// The groups whose replica here failed to apply a committed entry. These replicas do not run.
+    fn halted(&self) -> Vec<u16>;
+    /// Whether the replica of a group on this node or another one is known to be halted.
+    fn is_halted_on(&self, node: u128, group: u16) -> bool;
     /// Whether this node has the newest state of all these groups and needs to ask no other one for that.
     fn is_alone_in(&self, groups: &[u16]) -> bool;
     /// On the leader of these groups: as [`LocalReplica::read_index`], for all of them together. `None` for a

@@ -70,6 +70,14 @@ impl Local for Node {
         Node::hosted(self).into_iter().map(|group| group as Arc<dyn LocalReplica>).collect()
     }
 
+    fn halted(&self) -> Vec<u16> {
+        Node::halted(self)
+    }
+
+    fn is_halted_on(&self, node: u128, group: u16) -> bool {
+        Node::is_halted_on(self, node, group)
+    }
+
     fn is_alone_in(&self, groups: &[u16]) -> bool {
         Node::is_alone_in(self, groups)
     }

@@ -50,6 +50,7 @@ impl Attached {
                 WriteOutcome::NotLeader(leader) => (Unavailable::NotLeader, leader),
                 WriteOutcome::NotApplied(why) => (why, None),
             };
+            self.check_not_halted(group)?;
             if !search.wait_to_retry(leader, deadline).await {
                 return Err(WriteError::NotApplied(why));
             }

@@ -212,6 +212,8 @@ pub(super) struct FakeLocal {
     /// What this node last told the others.
     pub shown_ready: AtomicBool,
     pub replicas: RwLock<BTreeMap<u16, Arc<FakeReplica>>>,
+    /// The nodes and groups of the replicas that are known to be halted.
+    halted: RwLock<BTreeSet<(u128, u16)>>,
 }
 
 impl Local for FakeLocal {
@@ -269,6 +271,14 @@ impl Local for FakeLocal {
 
     fn hosted(&self) -> Vec<Arc<dyn LocalReplica>> {
         self.replicas.read().values().map(|replica| replica.clone() as Arc<dyn LocalReplica>).collect()
+    }
+
+    fn halted(&self) -> Vec<u16> {
+        (0..GROUPS).filter(|group| self.is_halted_on(self.node, *group)).collect()
+    }
+
+    fn is_halted_on(&self, node: u128, group: u16) -> bool {
+        self.halted.read().contains(&(node, group))
     }
 
     fn is_alone_in(&self, _: &[u16]) -> bool {
@@ -396,6 +406,7 @@ impl Cluster {
             has_wrong_clock: AtomicBool::new(false),
             shown_ready: AtomicBool::new(false),
             replicas: RwLock::default(),
+            halted: RwLock::default(),
         });
         self.locals.push(local.clone());
         let placement = self.placement.borrow().clone();
@@ -421,6 +432,14 @@ impl Cluster {
             cut_off: AtomicBool::new(false),
         };
         local.replicas.write().insert(group, Arc::new(replica));
+    }
+
+    /// Halts a replica, and tells all nodes.
+    pub(super) fn halt(&self, node: u128, group: u16) {
+        self.local(node).replicas.write().remove(&group);
+        for local in &self.locals {
+            local.halted.write().insert((node, group));
+        }
     }
 
     pub(super) fn node(&self, node: u128) -> &Shards {

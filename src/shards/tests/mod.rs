@@ -4,6 +4,7 @@ mod erasures;
 mod expiry;
 mod fake;
 mod forks;
+mod halted;
 mod lists;
 mod protocol;
 mod reads;

@@ -277,10 +277,30 @@ async fn a_node_is_ready_once_its_replicas_are() {
     cluster.say(2, &id("chat"), "served on").await.unwrap();
     cluster.node(2).set_moving_out(false);
     assert_eq!(cluster.node(2).readiness(), Readiness::Ready);
-    cluster.group(&id("chat")).is_led_by(None);
-    assert!(matches!(cluster.node(2).readiness(), Readiness::Degraded(_)));
     cluster.node(2).refuse_writes(true);
     assert_eq!(cluster.node(2).readiness(), Readiness::Draining);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_stays_ready_during_ordinary_elections() {
+    let cluster = Cluster::of_three();
+    cluster.ready(2).await;
+    // The elections overlap, so for a long time there is always a group without a leader.
+    for groups in cluster.groups[..10].windows(2) {
+        groups[1].is_led_by(None);
+        groups[0].is_led_by(1);
+        sleep(Duration::from_secs(3)).await;
+        assert_eq!(cluster.node(2).readiness(), Readiness::Ready);
+    }
+    sleep(Duration::from_secs(3)).await;
+    assert_eq!(cluster.node(2).readiness(), Readiness::Degraded("group 9 has no leader".into()));
+    cluster.groups[9].is_led_by(1);
+    assert_eq!(cluster.node(2).readiness(), Readiness::Ready);
+
+    let id = id("chat");
+    cluster.group(&id).is_led_by(None);
+    cluster.replica(2, &id).cut_off.store(true, Ordering::Relaxed);
+    assert!(matches!(cluster.node(2).readiness(), Readiness::Degraded(_)), "no election can end this");
 }
 
 #[tokio::test(start_paused = true)]
@@ -304,9 +324,9 @@ async fn a_full_node_is_ready_unless_another_one_takes_appends() {
     *local.full.write() = true;
     assert!(matches!(node.readiness(), Readiness::Degraded(_)));
     local.others_take_appends.store(false, Ordering::Relaxed);
-    assert!(matches!(node.readiness(), Readiness::OnlyReads(_)));
+    assert!(matches!(node.readiness(), Readiness::Limited(_)));
     local.missing_to_reclaim.store(100 << 20, Ordering::Relaxed);
-    assert!(matches!(node.readiness(), Readiness::OnlyReads(why) if why.contains("100 MiB more")));
+    assert!(matches!(node.readiness(), Readiness::Limited(why) if why.contains("100 MiB more")));
     *local.full.write() = false;
     assert_eq!(node.readiness(), Readiness::Ready);
 }

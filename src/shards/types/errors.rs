@@ -61,6 +61,10 @@ pub enum Unavailable {
     NoLeader,
     #[error("a majority of the group's nodes is out of reach")]
     NoMajority,
+    #[error(
+        "group {group} is halted, because it could not apply a committed log entry: an operator must repair it (see groups_halted in docs/operations.md)"
+    )]
+    Halted { group: u16 },
     #[error("no node that hosts the group can be reached")]
     NoHost,
     #[error("no node that hosts some of the groups can be reached")]

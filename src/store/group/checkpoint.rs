@@ -51,11 +51,16 @@ impl GroupStore {
 
     /// Makes a checkpoint of each of these groups, and saves the lists that they share. Returns false if
     /// nothing changed. The caller syncs the index.
+    ///
+    /// Leaves out a group that failed to apply an entry. The index keeps its earlier state, and the journal
+    /// keeps the entries since then.
     pub(crate) fn checkpoint_all<'a>(groups: impl Iterator<Item = &'a Self>) -> Result<bool, StoreError> {
         let mut changed = None;
         for group in groups {
-            if group.checkpoint()? {
-                changed = Some(&group.shared.lists);
+            match group.checkpoint() {
+                Ok(true) => changed = Some(&group.shared.lists),
+                Ok(false) | Err(StoreError::Broken { .. }) => {}
+                Err(error) => return Err(error),
             }
         }
         changed.map_or(Ok(()), Lists::save)?;

@@ -20,6 +20,7 @@ mod checkpoint;
 mod digest;
 mod due;
 mod erase;
+mod halt;
 mod lists;
 mod overdue;
 mod read;
@@ -65,6 +66,8 @@ pub struct GroupStore {
     next_end_ms: AtomicU64,
     /// False if no erasure is remembered, so that nothing needs to be looked up.
     may_have_erased: AtomicBool,
+    /// See [`halt`].
+    is_halted: AtomicBool,
 }
 
 impl GroupStore {
@@ -83,6 +86,7 @@ impl GroupStore {
             may_lend: AtomicBool::new(true),
             next_end_ms: AtomicU64::new(0),
             may_have_erased: AtomicBool::new(false),
+            is_halted: AtomicBool::new(false),
         };
         store.state.lock().erasures = store.load_erasures()?;
         Ok(store)

@@ -1,5 +1,7 @@
 //! Deleting and replacing a group's whole state.
 
+use std::sync::atomic::Ordering;
+
 use super::GroupStore;
 use crate::store::StoreError;
 use crate::store::index::group_index::GroupIndex;
@@ -13,6 +15,7 @@ impl GroupStore {
         let mut state = self.state.lock();
         self.unlist_all(&state);
         state.reset(&self.shared.record_memory);
+        self.is_halted.store(false, Ordering::Release);
         // Otherwise a later replica would not tell of its ends that come after the last known one.
         self.look_for_due();
         self.shared.wipes.forget(self.group());

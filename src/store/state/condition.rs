@@ -6,12 +6,14 @@ use crate::store::StoreError;
 /// to exist.
 #[derive(Default)]
 pub(in crate::store) struct Condition {
-    /// Set while an entry is applied. If it is set when the lock is taken, an earlier apply failed half-way.
+    /// Set while an entry is applied. If it is set when the lock is taken, an earlier apply failed.
     is_applying: bool,
     /// A snapshot is replacing the whole state.
     is_installing: bool,
     /// The replica was removed, and the next one has not started.
     is_retired: bool,
+    #[cfg(test)]
+    pub(in crate::store) panics: bool,
 }
 
 impl Condition {
@@ -27,7 +29,7 @@ impl Condition {
         Ok(())
     }
 
-    /// Fails if an entry was left half applied.
+    /// Fails if an entry could not be applied.
     pub(in crate::store) fn check_applied(&self, group: u16) -> Result<(), StoreError> {
         if self.is_applying { Err(StoreError::Broken { group }) } else { Ok(()) }
     }
@@ -37,7 +39,14 @@ impl Condition {
     }
 
     pub(in crate::store) fn end_entry(&mut self) {
+        #[cfg(test)]
+        assert!(!self.panics, "as the test wants");
         self.is_applying = false;
+    }
+
+    /// An entry has failed, possibly before it began to change the state.
+    pub(in crate::store) fn set_broken(&mut self) {
+        self.is_applying = true;
     }
 
     pub(in crate::store) fn is_installing(&self) -> bool {

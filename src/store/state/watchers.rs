@@ -65,7 +65,7 @@ impl Watchers {
     }
 
     /// Closes all channels.
-    pub(super) fn close(&mut self) {
+    pub(in crate::store) fn close(&mut self) {
         self.senders.clear();
     }
 }

@@ -26,7 +26,7 @@ impl Driver {
     fn start(node: &TestNode, stop: &CancellationToken) -> Self {
         let (group, liveness) = (&node.group, node.liveness.clone());
         let slots = Arc::new(Slots::new([(group.store.clone(), group.log.clone())].into_iter()));
-        slots.get(0).unwrap().set(Some(group.clone()));
+        slots.get(0).unwrap().set(group.clone());
         let elections = Arc::new(Elections::new(slots.clone(), liveness.clone(), Failure::default()));
         let running = Running { slots: slots.clone(), elections: elections.clone() };
         node.net.serve(node.id, RaftService::new(Arc::new(running)));

@@ -1,5 +1,6 @@
 //! Reclaiming on real files: what is removed, what stays, and which readers it waits for.
 
+mod halted;
 mod sim;
 mod wipe;
 

@@ -228,6 +228,32 @@ fn a_half_applied_entry_blocks_reads_and_checkpoints() {
     assert!(fixture.store.read(&id("c0"), |_, _| ()).unwrap().is_none());
 }
 
+/// A rebuild repairs a damaged index, so that must stop the node. It would not help against a bug.
+#[test]
+fn a_group_halts_on_a_missing_record_only_if_its_index_is_intact() {
+    for is_damaged in [true, false] {
+        let mut fixture = Fixture::new(0);
+        fixture.put(0);
+        fixture.append(0, 1);
+        fixture.store.checkpoint().unwrap();
+        let (store, keys) = (&fixture.store, keys::numbered(0, keys::Kind::KeyRun, &id("c0"), 0));
+        if is_damaged {
+            let mut batch = Batch::default();
+            batch.put(value::chunk_key(&keys, 0), b"damaged".to_vec());
+            store.shared.index.write(batch).unwrap();
+        } else {
+            let meta = store.state.lock().progress.saved().clone();
+            let mut writer = store.index.writer(meta.tally);
+            writer.put(&keys, b"written wrongly").unwrap();
+            store.index.commit(writer, meta).unwrap();
+        }
+        fixture.restart();
+        let refused = fixture.try_append(0, 2);
+        assert!(matches!(refused, Err(StoreError::History(_))), "{refused:?}");
+        assert_eq!(fixture.store.is_halted(), !is_damaged);
+    }
+}
+
 /// After a start, many may need that at once.
 #[test]
 fn an_index_is_not_read_again_if_it_was_verified_meanwhile() {

@@ -1,0 +1,113 @@
+//! A committed entry that no replica can apply halts its group, and nothing else.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use fastpaca::conversation::ConversationId;
+use fastpaca::journal::{Draft, FrameKind, Journal, Options, RealDisk, ScanFrom};
+use fastpaca::shards::placement::group_of;
+use reqwest::Method;
+use serde_json::json;
+
+use crate::ONE_AT_A_TIME;
+use crate::support::client::{Answer, message};
+use crate::support::cluster::{Cluster, Shape};
+
+/// The term, leader and index of an entry, as its frame has them after the version and the kind.
+type LogId = [u8; 24];
+
+/// Opens the journal of a stopped node. Also returns the last entry of a group.
+fn open(data_dir: &Path, group: u16) -> (Journal, LogId) {
+    let node_id = std::fs::read_to_string(data_dir.join("node-id")).unwrap();
+    let options = Options::new(uuid::Uuid::parse_str(node_id.trim()).unwrap().as_u128());
+    let disk = Arc::new(RealDisk::open(&data_dir.join("journal")).unwrap());
+    let mut last = None;
+    let opened = Journal::open(options, disk, ScanFrom::Beginning, &mut |frame| {
+        if (frame.kind, frame.group) == (FrameKind::Entry, group) {
+            last = frame.payload[2..26].try_into().ok();
+        }
+        Ok(())
+    });
+    (opened.unwrap().0, last.unwrap())
+}
+
+/// Appends a command that does not decode to all logs of a group, as if its leader had just replicated it. No
+/// request can do that. Returns false if the logs do not end alike.
+async fn append_undecodable(cluster: &Cluster, group: u16) -> bool {
+    let journals: Vec<_> = cluster.members.iter().map(|member| open(member.node.data_dir(), group)).collect();
+    let last = journals[0].1;
+    if journals.iter().any(|(_, own)| *own != last) {
+        return false;
+    }
+    let (leader, index) = last.split_at(16);
+    let next = (u64::from_le_bytes(index.try_into().unwrap()) + 1).to_le_bytes();
+    let entry = Draft { kind: FrameKind::Entry, group, payload: &[&[1, 1], leader, &next, &[0xFF; 9]] };
+    for (journal, _) in journals {
+        journal.append(&[entry], None).await.unwrap();
+        journal.shutdown();
+    }
+    true
+}
+
+async fn only_its_group_halts(size: usize) {
+    let _alone = ONE_AT_A_TIME.lock().await;
+    let Some(mut cluster) = Cluster::start(Shape::of(size)) else { return };
+    let group = group_of(&ConversationId::parse("halted").unwrap());
+    for id in ["halted", "served"] {
+        cluster.client(0).create(id).await;
+    }
+    loop {
+        assert_eq!(cluster.compare_digests().await, [""; 0]);
+        (0..size).for_each(|node| cluster.kill(node));
+        let is_appended = append_undecodable(&cluster, group).await;
+        cluster.start_all();
+        cluster.wait_ready();
+        if is_appended {
+            break;
+        }
+    }
+
+    // First the group halts while it runs, then during recovery.
+    for is_restarted in [false, true] {
+        if is_restarted {
+            (0..size).for_each(|node| cluster.terminate(node));
+            cluster.start_all();
+            cluster.wait_ready();
+        }
+        let event = json!({"event": message("hello")});
+        let names_group = |answer: &Answer| {
+            let text = answer.body["message"].as_str().unwrap_or_default();
+            assert_eq!(answer.status, 503, "{answer:?}");
+            answer.error() == "unavailable" && text.contains(&format!("group {group} is halted"))
+        };
+        let mut halted = 0;
+        for client in (0..size).map(|node| cluster.client(node)) {
+            client.ask_until(Method::GET, "/v1/conversations/halted", None, names_group).await;
+            client
+                .ask_until(Method::POST, "/v1/conversations/halted/events", Some(&event), names_group)
+                .await;
+            let is_stored = |answer: &Answer| answer.status == 201;
+            client.ask_until(Method::POST, "/v1/conversations/served/events", Some(&event), is_stored).await;
+            let health =
+                client.ask_until(Method::GET, "/health/ready", None, |answer| answer.status == 200).await;
+            if health.body["reason"] == format!("groups halted on this node: {group}") {
+                halted += 1;
+                while client.metric("fastpaca_groups_halted").await != 1.0 {
+                    tokio::time::sleep(std::time::Duration::from_millis(50)).await;
+                }
+            }
+        }
+        // The last replica may never learn that the entry is committed.
+        assert!(halted * 2 > size, "{halted} replicas are halted");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_undecodable_entry_halts_only_its_group_on_one_node() {
+    only_its_group_halts(1).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_undecodable_entry_halts_only_its_group_on_three_nodes() {
+    only_its_group_halts(3).await;
+}
