@@ -192,6 +192,7 @@ impl Server {
         shards.bound_windows(peer::body_bytes_max(&config).into());
         // A segment of the journal has room for two batches, on every node.
         shards.bound_forks(config.batch_body_max_bytes);
+        shards.bound_commands(config.segment_bytes as usize);
         let stop = CancellationToken::new();
         let listener = TcpListener::bind(config.listen)
             .await

@@ -37,7 +37,10 @@ const REQUIRED: Series = Series {
 
 const COMPATIBLE: Series = Series {
     ledger: "fastpaca.compatible_migrations",
-    scripts: &[(1, "erasure", include_str!("../../migrations/compatible/0001_erasure.sql"))],
+    scripts: &[
+        (1, "erasure", include_str!("../../migrations/compatible/0001_erasure.sql")),
+        (2, "tool_links", include_str!("../../migrations/compatible/0002_tool_links.sql")),
+    ],
     allows_newer: true,
 };
 
@@ -182,6 +185,7 @@ mod tests {
             "5 event_ids 43ad582fd5ac1a40",
             "6 expiry 1d7f3f7cf9708554",
             "1 erasure e2cd762b2d029cce",
+            "2 tool_links f54bc956ec2b8564",
         ];
         assert_eq!(sums, released);
     }

@@ -11,7 +11,7 @@ use uuid::Uuid;
 
 use super::rows::AFTER_BODY;
 use super::transaction;
-use crate::conversation::{ConversationId, EventId, Expiry, IdDigest, Policy, Settings};
+use crate::conversation::{ConversationId, EventId, Expiry, IdDigest, Policy, Settings, ToolLinks};
 use crate::shards::{StoredKind, StoredMessage, StoredVersion};
 
 /// Conversations read in one query.
@@ -157,17 +157,17 @@ fn archived(row: &PgRow) -> Result<Archived, ReadError> {
 
 /// Each table is read with its own limit, so that Postgres reads neither of them to the end.
 ///
-/// Archives of older versions lack the column `event_id`. Then Postgres takes the one of `older`, which is
-/// the next table around.
+/// Archives of older versions lack the columns `event_id` and `tool_links`. Then Postgres takes those of
+/// `older`, which is the next table around.
 const VERSIONS: &str = "(SELECT found.*, NULL AS kind, NULL AS payload
-        FROM (SELECT NULL::bytea AS event_id) AS older CROSS JOIN LATERAL (
+        FROM (SELECT NULL::bytea AS event_id, NULL::bytea AS tool_links) AS older CROSS JOIN LATERAL (
             SELECT version, digest, seq, body, token_count,
                 (extract(epoch FROM inserted_at) * 1000)::bigint AS inserted_at, part_tokens, marker_tokens,
-                event_id
+                event_id, tool_links
             FROM fastpaca.events WHERE cluster_id = $1 AND conversation_id = $2 AND version >= $3 AND seq >= $4
             ORDER BY seq LIMIT $5) AS found)
     UNION ALL
-    (SELECT version, digest, NULL, NULL, NULL, NULL, NULL, NULL, NULL, kind, payload_text
+    (SELECT version, digest, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, kind, payload_text
         FROM fastpaca.changes WHERE cluster_id = $1 AND conversation_id = $2 AND version >= $3
         ORDER BY version LIMIT $5)
     ORDER BY version LIMIT $5";
@@ -224,6 +224,7 @@ fn event_of(row: &PgRow) -> Result<StoredKind, sqlx::Error> {
             inserted_at_ms: row.try_get::<i64, _>("inserted_at")?.unsigned_abs(),
             part_tokens,
         },
+        links: row.try_get::<Option<Vec<u8>>, _>("tool_links")?.map(|links| ToolLinks(links.into())),
     })
 }
 

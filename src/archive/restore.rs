@@ -1,5 +1,5 @@
 //! Rebuilds a fresh cluster from an archive: reads the conversations version by version, and sends commands
-//! that write them again as they were.
+//! that write them again as they were. A conversation that cannot be restored does not stop the others.
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
@@ -7,11 +7,26 @@ use sqlx::postgres::PgConnection;
 
 use super::postgres::Postgres;
 use super::read::{self, Archived, PendingErasure};
-use crate::conversation::{Action, Command, ConversationId, IdDigest, RestoreEnd};
-use crate::shards::{Pieces, StoredKind};
+use crate::conversation::{Action, Command, ConversationId, Expiry, IdDigest, Lookahead, RestoreEnd};
+use crate::shards::{Piece, Pieces, StoredKind};
 
 /// Versions read in one query.
 const VERSIONS_AT_A_TIME: i64 = 1_000;
+
+/// Why a conversation was not restored.
+#[derive(Debug)]
+pub enum RestoreError {
+    /// The cause lies in this conversation. The restore continues with the next one.
+    Rejected(String),
+    /// The archive or the cluster does not respond. The restore stops.
+    Fatal(String),
+}
+
+impl From<String> for RestoreError {
+    fn from(why: String) -> RestoreError {
+        RestoreError::Fatal(why)
+    }
+}
 
 /// Receives the commands: a node of the fresh cluster.
 pub trait Target: Send + Sync {
@@ -19,23 +34,29 @@ pub trait Target: Send + Sync {
     fn is_empty(&self) -> BoxFuture<'_, Result<bool, String>>;
     /// Replicates an encoded command. Returns the resulting version, or the current one if the conversation
     /// is already further.
-    fn restore(&self, command: Bytes) -> BoxFuture<'_, Result<u64, String>>;
+    fn restore(&self, command: Bytes) -> BoxFuture<'_, Result<u64, RestoreError>>;
     /// Names something that was erased and that the archive still has in lower versions: a conversation or,
     /// if `seq` is not 0, what that event said. It must not come back.
     fn leave_out(&mut self, id: IdDigest, seq: u64, below_version: u64);
     /// Whether the conversation that was created at this version was erased. Then it is not restored.
     fn is_erased(&self, id: &ConversationId, first_version: u64) -> bool;
-    /// A conversation is restored up to its last version.
+    /// The expiry that a conversation gets in the cluster. `None` if it has expired. Then it is not restored.
+    fn renew(&self, expiry: Expiry) -> Option<Expiry>;
+    /// A conversation is restored up to this version, and gets no more.
     fn complete<'a>(&'a self, id: &'a ConversationId, version: u64) -> BoxFuture<'a, Result<(), String>>;
 }
 
 /// Number of restored conversations and versions.
-#[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Default)]
 pub struct Restored {
     pub conversations: u64,
     pub versions: u64,
     /// Conversations that were not restored, because they were erased.
-    pub left_out: u64,
+    pub erased: u64,
+    /// The same, because they have expired.
+    pub expired: u64,
+    /// Conversations that could not be restored, or only in part, each with the reason.
+    pub failed: Vec<String>,
 }
 
 /// Restores everything that the archive holds of one cluster and that was not erased. Calls `progress` after
@@ -44,7 +65,7 @@ pub async fn restore(
     url: &str,
     cluster: Option<u128>,
     target: &mut dyn Target,
-    progress: &mut (dyn FnMut(Restored) + Send),
+    progress: &mut (dyn FnMut(&Restored) + Send),
 ) -> Result<Restored, String> {
     if !target.is_empty().await? {
         return Err("the cluster holds conversations already: restore into an empty one".to_owned());
@@ -64,71 +85,136 @@ pub async fn restore(
         let Some(last) = page.last() else { return Ok(sum) };
         after = last.id.as_str().to_owned();
         for archived in &page {
-            match one(&mut connection, cluster, archived, target).await? {
-                Some(versions) => {
-                    sum.versions += versions;
-                    sum.conversations += 1;
-                }
-                None => sum.left_out += 1,
+            let rows = Rows { connection: &mut connection, cluster, archived, position: Position::default() };
+            match one(rows, target, &mut sum).await {
+                Ok(()) => {}
+                Err(RestoreError::Rejected(why)) => sum.failed.push(format!("{}: {why}", archived.id)),
+                Err(RestoreError::Fatal(why)) => return Err(format!("{}: {why}", archived.id)),
             }
-            progress(sum);
+            progress(&sum);
         }
     }
 }
 
-/// Restores one conversation and returns the number of its versions. `None` if it was erased.
-async fn one(
-    connection: &mut PgConnection,
-    cluster: u128,
-    archived: &Archived,
+/// Restores one conversation, and counts it.
+async fn one(mut rows: Rows<'_>, target: &dyn Target, sum: &mut Restored) -> Result<(), RestoreError> {
+    let Archived { id, expiry, .. } = rows.archived;
+    let first_page = rows.next_page().await;
+    // Checked first, since an erasure that is under way may have deleted some of the rows.
+    let first_version = rows.position.first_version.unwrap_or(0);
+    if !matches!(first_page, Err(RestoreError::Fatal(_))) && target.is_erased(id, first_version) {
+        sum.erased += 1;
+        return Ok(());
+    }
+    let expiry = expiry.map(|expiry| target.renew(expiry));
+    if expiry == Some(None) {
+        sum.expired += 1;
+        return Ok(());
+    }
+    let mut reached = None;
+    let sent = send(&mut rows, first_page?, expiry.flatten(), target, &mut reached).await;
+    // Redactions also apply to a conversation that was restored only in part.
+    if let (Some(version), Ok(()) | Err(RestoreError::Rejected(_))) = (reached, &sent) {
+        target.complete(id, version).await?;
+    }
+    sent?;
+    sum.conversations += 1;
+    sum.versions += rows.position.next - first_version;
+    Ok(())
+}
+
+/// Sends the first page and all that follow. `reached` is the version up to which the cluster has them.
+async fn send(
+    rows: &mut Rows<'_>,
+    mut page: Vec<Piece>,
+    expiry: Option<Expiry>,
     target: &dyn Target,
-) -> Result<Option<u64>, String> {
-    let id = &archived.id;
-    let (mut first, mut next, mut after_seq) = (None, 0, 0);
+    reached: &mut Option<u64>,
+) -> Result<(), RestoreError> {
+    let Archived { id, created_at_ms, .. } = rows.archived;
+    let mut replay = rows.look_ahead(&page).await?.finish().unwrap_or_default();
     loop {
-        let rows = read::versions(connection, cluster, id, next, after_seq, VERSIONS_AT_A_TIME).await;
-        let rows = rows.map_err(|error| error.to_string())?;
-        let ends = (rows.len() as i64) < VERSIONS_AT_A_TIME;
-        // The first row is the creation, whatever its number.
-        let first_version = *first.get_or_insert(rows.first().map_or(0, |(version, _)| *version));
-        next = next.max(first_version);
-        if next == first_version && target.is_erased(id, first_version) {
-            return Ok(None);
+        for Piece { upto, mut restore, links, .. } in page {
+            replay.complete(&mut restore, &links);
+            restore.expiry = expiry.filter(|_| restore.end.is_some());
+            let command = Command::new(id.clone(), *created_at_ms, Action::Restore(restore));
+            let version = target.restore(command.encode()).await?;
+            if version != upto {
+                return Err(
+                    format!("it is at version {version} in the cluster, which was to be empty").into()
+                );
+            }
+            *reached = Some(version);
         }
-        let mut pieces = Pieces::new(first_version, next);
+        if rows.position.is_at_end {
+            return Ok(());
+        }
+        page = rows.next_page().await?;
+    }
+}
+
+/// Reads the versions of one conversation, page by page.
+struct Rows<'a> {
+    connection: &'a mut PgConnection,
+    cluster: u128,
+    archived: &'a Archived,
+    position: Position,
+}
+
+#[derive(Clone, Copy, Default)]
+struct Position {
+    /// The version of the creation, once it was read.
+    first_version: Option<u64>,
+    /// The next version to read.
+    next: u64,
+    /// The last event that was read.
+    after_seq: u64,
+    is_at_end: bool,
+}
+
+impl Rows<'_> {
+    async fn next_page(&mut self) -> Result<Vec<Piece>, RestoreError> {
+        use RestoreError::Rejected;
+        let (Archived { id, metadata, updated_at_ms, .. }, at) = (self.archived, &mut self.position);
+        let rows =
+            read::versions(self.connection, self.cluster, id, at.next, at.after_seq, VERSIONS_AT_A_TIME);
+        let rows = rows.await.map_err(|error| error.to_string())?;
+        at.is_at_end = (rows.len() as i64) < VERSIONS_AT_A_TIME;
+        // The first row is the creation, whatever its number.
+        let first_version = *at.first_version.get_or_insert(rows.first().map_or(0, |(version, _)| *version));
+        at.next = at.next.max(first_version);
+        let mut pieces = Pieces::new(first_version, at.next);
         for (_, row) in rows {
-            let row = row.map_err(|error| error.to_string())?;
+            let row = row.map_err(|error| Rejected(error.to_string()))?;
             if row.version.digest() != row.digest {
-                return Err(format!("{id}: version {} in the archive is damaged", row.version.version));
+                return Err(Rejected(format!("version {} in the archive is damaged", row.version.version)));
             }
-            if row.version.version != next {
-                return Err(format!("{id}: version {next} is not in the archive"));
+            if row.version.version != at.next {
+                return Err(Rejected(format!("version {} is not in the archive", at.next)));
             }
-            if next == first_version && !matches!(row.version.kind, StoredKind::Created(_)) {
-                return Err(format!("{id}: its creation is not in the archive"));
+            if at.next == first_version && !matches!(row.version.kind, StoredKind::Created(_)) {
+                return Err(Rejected("its creation is not in the archive".to_owned()));
             }
             if let StoredKind::Event { seq, .. } = row.version.kind {
-                after_seq = seq;
+                at.after_seq = seq;
             }
-            next += 1;
-            pieces.add(row.version).map_err(|error| format!("{id}: {error}"))?;
+            at.next += 1;
+            pieces.add(row.version).map_err(Rejected)?;
         }
-        let end = RestoreEnd { metadata: archived.metadata.clone(), updated_at_ms: archived.updated_at_ms };
-        let mut pieces = pieces.finish(None, ends.then_some(end));
-        if let Some(last) = pieces.last_mut().filter(|_| ends) {
-            last.restore.expiry = archived.expiry;
+        let end = RestoreEnd { metadata: metadata.clone(), updated_at_ms: *updated_at_ms };
+        Ok(pieces.finish(None, at.is_at_end.then_some(end)))
+    }
+
+    /// Reads as far as the lookahead needs, and returns to the position after `first_page`. Only the pages of
+    /// long forks are read twice.
+    async fn look_ahead(&mut self, first_page: &[Piece]) -> Result<Lookahead, RestoreError> {
+        let (created_at_ms, position) = (self.archived.created_at_ms, self.position);
+        let mut lookahead = Lookahead::default();
+        first_page.iter().for_each(|piece| lookahead.read(created_at_ms, &piece.restore));
+        while !lookahead.is_done() && !self.position.is_at_end {
+            self.next_page().await?.iter().for_each(|piece| lookahead.read(created_at_ms, &piece.restore));
         }
-        for piece in pieces {
-            let action = Action::Restore(piece.restore);
-            let command = Command::new(id.clone(), archived.created_at_ms, action);
-            let reached = target.restore(command.encode()).await?;
-            if reached > next {
-                return Err(format!("{id} is at version {reached} in the cluster, which was to be empty"));
-            }
-        }
-        if ends {
-            target.complete(id, next.saturating_sub(1)).await?;
-            return Ok(Some(next - first_version));
-        }
+        self.position = position;
+        Ok(lookahead)
     }
 }

@@ -49,6 +49,8 @@ pub(super) struct EventRows {
     pub(super) digest: Vec<Vec<u8>>,
     /// `None` if the message brought no id.
     pub(super) event_id: Vec<Option<Vec<u8>>>,
+    /// `None` for a single text part.
+    pub(super) tool_links: Vec<Option<Vec<u8>>>,
 }
 
 /// Rows of table `changes`, by column.
@@ -168,7 +170,7 @@ impl Rows {
 
 impl EventRows {
     fn add(&mut self, id: &ConversationId, version: &StoredVersion, digest: Vec<u8>) -> Result<(), String> {
-        let StoredKind::Event { seq, event_id, message } = &version.kind else {
+        let StoredKind::Event { seq, event_id, message, links } = &version.kind else {
             return Err("it is no event".to_owned());
         };
         let body = text(&message.body)?;
@@ -195,6 +197,7 @@ impl EventRows {
         self.body.push(body.to_owned());
         self.digest.push(digest);
         self.event_id.push(event_id.map(|own| own.to_bytes().to_vec()));
+        self.tool_links.push(links.as_ref().map(|links| links.0.to_vec()));
         Ok(())
     }
 }

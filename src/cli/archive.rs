@@ -9,10 +9,11 @@ use http::Method;
 use super::backup::erased::Erased;
 use super::client::{Client, NodeArgs};
 use super::listing::Listing;
-use super::{Failed, backup, digests, progress, restoring};
-use crate::archive::{self, Log, Restored, Target};
+use super::restoring::{Expiries, Omitted};
+use super::{Failed, digests, progress, restoring};
+use crate::archive::{self, Log, RestoreError, Restored, Target};
 use crate::config::Config;
-use crate::conversation::{ConversationId, IdDigest};
+use crate::conversation::{ConversationId, Expiry, IdDigest};
 use crate::shards::DigestPage;
 
 const NO_URL: &str = "FASTPACA_POSTGRES_URL is not set";
@@ -80,16 +81,17 @@ pub(super) async fn restore(
     client: Client,
     cluster: Option<u128>,
     erased: Erased,
+    expiries: Expiries,
     config: &Config,
 ) -> Result<String, String> {
     let bar = progress::counting("restoring", None);
-    let mut progress = |restored: Restored| bar.set_position(restored.versions);
-    let mut target = Filled { node: Node(client), erased };
+    let mut progress = |restored: &Restored| bar.set_position(restored.versions);
+    let mut target = Filled { node: Node(client), erased, expiries };
     let restored = archive::restore(postgres(config)?, cluster, &mut target, &mut progress).await?;
     bar.finish_and_clear();
-    let Restored { conversations, versions, left_out } = restored;
-    let left_out = backup::left_out(left_out);
-    Ok(format!("restored {conversations} conversations with {versions} versions{left_out}\n"))
+    let Restored { conversations, versions, erased, expired, failed } = restored;
+    let restored = format!("{conversations} conversations with {versions} versions");
+    Omitted { erased, expired, failed }.report(&restored, expiries)
 }
 
 fn postgres(config: &Config) -> Result<&str, String> {
@@ -137,6 +139,7 @@ impl Log for Node {
 struct Filled {
     node: Node,
     erased: Erased,
+    expiries: Expiries,
 }
 
 impl Target for Filled {
@@ -152,11 +155,15 @@ impl Target for Filled {
         self.erased.has(id, first_version)
     }
 
+    fn renew(&self, expiry: Expiry) -> Option<Expiry> {
+        (!self.expiries.is_over(expiry)).then(|| self.expiries.renew(expiry))
+    }
+
     fn complete<'a>(&'a self, id: &'a ConversationId, version: u64) -> BoxFuture<'a, Result<(), String>> {
         Box::pin(self.erased.erase_events(&self.node.0, id, version))
     }
 
-    fn restore(&self, command: Bytes) -> BoxFuture<'_, Result<u64, String>> {
+    fn restore(&self, command: Bytes) -> BoxFuture<'_, Result<u64, RestoreError>> {
         Box::pin(async move { Ok(restoring::send_piece(&self.node.0, &command, false).await?) })
     }
 }

@@ -65,7 +65,7 @@ impl Batches {
         full
     }
 
-    /// Returns the last batch, if it has any events.
+    /// Ends the current batch and returns it, if it has any events.
     pub(super) fn end(&mut self) -> Option<Batch> {
         (!self.0.lines.is_empty()).then(|| self.next())
     }
@@ -159,6 +159,11 @@ impl<'a> Run<'a> {
         }
         self.line = batch.lines.last().copied().unwrap_or(self.line);
         Ok(())
+    }
+
+    /// Notes a version that the caller has written between two batches.
+    pub(super) fn skip_version(&mut self) {
+        self.life.iter_mut().for_each(|life| life.version += 1);
     }
 
     /// Says how to continue after a failure, as a text that follows the reason. `last` is the last batch of

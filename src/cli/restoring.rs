@@ -1,4 +1,7 @@
-//! Sends the pieces of restored conversations, from a backup or from the archive.
+//! Sends the pieces of restored conversations, from a backup or from the archive, and reports the
+//! outcome.
+
+use std::fmt::Write as _;
 
 use bytes::Bytes;
 use http::Method;
@@ -7,8 +10,79 @@ use tokio::time::sleep;
 
 use super::answers::parse;
 use super::client::{ATTEMPTS_APART, ATTEMPTS_MAX, Client, ClientError};
+use crate::archive::RestoreError;
+use crate::clock::now_ms;
+use crate::conversation::Expiry;
 
 const PATH: &str = "/internal/restore";
+/// Most failed conversations that a report names.
+const NAMED_MAX: usize = 100;
+
+/// What becomes of conversations that expire.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Expiries {
+    /// Whether the restore counts as a write, from which `expires_in_seconds` starts again.
+    pub(super) restart: bool,
+}
+
+impl Expiries {
+    /// The expiry that a conversation is restored with.
+    pub(super) fn renew(self, expiry: Expiry) -> Expiry {
+        if self.restart { expiry.renewed(now_ms()) } else { expiry }
+    }
+
+    /// Whether the cluster would erase the conversation at once. It is then left out: the cluster would
+    /// remember the erasure, and no later restore could bring the conversation back.
+    pub(super) fn is_over(self, expiry: Expiry) -> bool {
+        let now_ms = now_ms();
+        self.renew(expiry).due_ms <= now_ms
+    }
+}
+
+/// The conversations that a restore has not restored.
+#[derive(Debug, Default)]
+pub(super) struct Omitted {
+    pub(super) erased: u64,
+    pub(super) expired: u64,
+    /// Each with the reason.
+    pub(super) failed: Vec<String>,
+}
+
+impl Omitted {
+    /// The text to print, as an error if a conversation has failed.
+    pub(super) fn report(mut self, restored: &str, expiries: Expiries) -> Result<String, String> {
+        let mut text = format!("restored {restored}");
+        for (why, count) in [("erased", self.erased), ("expired", self.expired)] {
+            if count > 0 {
+                let _ = write!(text, "; left out as {why}: {count}");
+            }
+        }
+        if self.expired > 0 && !expiries.restart {
+            text.push_str(" (--restart-expiry restores those with expires_in_seconds)");
+        }
+        if self.failed.is_empty() {
+            return Ok(text + "\n");
+        }
+        self.failed.sort();
+        Err(format!("{text}; missing or incomplete: {}", listed(&self.failed)))
+    }
+}
+
+/// The number of failures, and a line for each.
+pub(super) fn listed(failed: &[String]) -> String {
+    let lines = failed.iter().take(NAMED_MAX).map(|why| format!("\n  {}", super::show::on_one_line(why)));
+    let more = if failed.len() > NAMED_MAX { "\n  ..." } else { "" };
+    format!("{}{}{more}", failed.len(), lines.collect::<String>())
+}
+
+impl From<ClientError> for RestoreError {
+    fn from(error: ClientError) -> RestoreError {
+        match error {
+            ClientError::Refused { status: 400 | 404 | 409 | 413, said, .. } => RestoreError::Rejected(said),
+            error => RestoreError::Fatal(error.to_string()),
+        }
+    }
+}
 
 #[derive(Deserialize)]
 struct Restored {

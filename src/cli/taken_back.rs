@@ -33,6 +33,14 @@ impl TakenBack {
         self.from_seq <= other.from_seq && other.to_seq <= self.to_seq
     }
 
+    /// Rewinds the range, with which the log must end, if the conversation is at this version. Unlike
+    /// [`TakenBack::apply`], this keeps later results from being paired with its tool calls.
+    pub(super) async fn rewind(self, client: &Client, id: &str, version: u64) -> Result<(), ClientError> {
+        let body = json!({"to_seq": self.from_seq.saturating_sub(1), "if_version": version});
+        let path = format!("{}/rewind", path_of(id));
+        client.patiently(Method::POST, &path, body.to_string().into()).await.map(drop)
+    }
+
     /// Takes the range back if the conversation is at this version.
     pub(super) async fn apply(self, client: &Client, id: &str, version: u64) -> Result<(), ClientError> {
         let TakenBack { from_seq, to_seq } = self;

@@ -13,8 +13,9 @@ use super::command::{Action, Command, Idempotency, Put};
 use super::erasure::{self, Erasure, ErasureRecord, Erasures};
 use super::event_ids::{EventId, EventIds};
 use super::idempotency::{IdempotencyIndex, IdempotencyRecord};
-use super::message::{Location, MessageMeta, NewMessage, RoleKind};
+use super::message::{Location, MessageMeta, NewMessage, Parts, RoleKind};
 use super::metadata;
+use super::pairing::RecentCalls;
 use super::policy::Settings;
 use super::reply::{Refusal, Reply, Status};
 use super::runs::{
@@ -97,6 +98,8 @@ impl Stopped {
     pub(super) fn effects(self) -> Result<Effects, HistoryError> {
         match self {
             Stopped::Refused(refusal) => Ok(Effects::reply(Reply::Refused(refusal))),
+            // The record says what a fork lacks, so all replicas refuse alike.
+            Stopped::History(HistoryError::NotCopied) => Stopped::Refused(Refusal::BeingCopied).effects(),
             Stopped::History(error) => Err(error),
         }
     }
@@ -329,6 +332,16 @@ impl ChangeTo<'_> {
         messages: &[NewMessage],
         locations: &[Location],
     ) -> Vec<EventRun> {
+        self.append_linked(messages, locations, RecentCalls::link)
+    }
+
+    /// Appends messages. `link` pairs the tool results of the message at a seq with their calls.
+    pub(super) fn append_linked(
+        &mut self,
+        messages: &[NewMessage],
+        locations: &[Location],
+        link: impl Fn(&mut RecentCalls, u64, &NewMessage) -> Parts,
+    ) -> Vec<EventRun> {
         assert_eq!(messages.len(), locations.len(), "a location for every message");
         let Some(last) = messages.len().checked_sub(1) else { return Vec::new() };
         let conversation = &mut *self.conversation;
@@ -338,7 +351,7 @@ impl ChangeTo<'_> {
             let meta = MessageMeta {
                 location: *location,
                 inserted_at_ms: self.at_ms,
-                parts: conversation.calls.link(conversation.last_seq, message),
+                parts: link(&mut conversation.calls, conversation.last_seq, message),
                 token_count: message.token_count,
                 role: message.role,
             };

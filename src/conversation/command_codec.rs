@@ -54,6 +54,8 @@ const FILL: u8 = 15;
 const RESTORE_OF_LIFE: u8 = 16;
 const EXPIRE: u8 = 17;
 const ERASE_EVENT_AS_READ: u8 = 18;
+const FORK_WITH_SUPERSEDED: u8 = 19;
+const RESTORE_AS_RECORDED: u8 = 20;
 
 impl Action {
     fn ordinal(&self) -> u8 {
@@ -64,6 +66,7 @@ impl Action {
             Action::Append { .. } => APPEND,
             Action::Compact { .. } => COMPACT,
             Action::Tombstone => TOMBSTONE,
+            Action::Restore(Restore { recorded: Some(_), .. }) => RESTORE_AS_RECORDED,
             Action::Restore(restore) if restore.is_of_life() => RESTORE_OF_LIFE,
             Action::Restore(Restore { keys: Some(_), .. }) => RESTORE_WITH_KEYS,
             Action::Restore(_) => RESTORE,
@@ -75,7 +78,8 @@ impl Action {
             Action::Rewind { .. } => REWIND,
             Action::Lend { .. } => LEND,
             Action::Repay(_) => REPAY,
-            Action::Fork(_) => FORK,
+            Action::Fork(fork) if fork.superseded.is_empty() => FORK,
+            Action::Fork(_) => FORK_WITH_SUPERSEDED,
             Action::Fill(_) => FILL,
         }
     }
@@ -84,6 +88,15 @@ impl Action {
     fn needs_format_2(&self) -> bool {
         let takes_out = matches!(self, Action::Compact { replacement, .. } if replacement.is_empty());
         takes_out || self.ordinal() > LAST_OF_FORMAT_1
+    }
+
+    /// Whether nodes up to protocol 5 cannot read it.
+    pub(super) fn needs_protocol_6(&self) -> bool {
+        match self {
+            Action::Fork(fork) => fork.needs_protocol_6(),
+            Action::Restore(restore) => restore.recorded.is_some(),
+            _ => false,
+        }
     }
 
     /// Writes everything but the ordinal.
@@ -151,6 +164,7 @@ impl Action {
             RESTORE => Action::Restore(Restore::read(input, false, base, locations)?),
             RESTORE_WITH_KEYS => Action::Restore(Restore::read(input, true, base, locations)?),
             RESTORE_OF_LIFE => Action::Restore(Restore::read_of_life(input, base, locations)?),
+            RESTORE_AS_RECORDED => Action::Restore(Restore::read_as_recorded(input, base, locations)?),
             WRITE => Action::Write(Box::new(Write::read_from(input, base, locations)?)),
             ERASE => Action::Erase,
             EXPIRE => Action::Expire,
@@ -162,7 +176,9 @@ impl Action {
             REWIND => Action::Rewind { to_seq: rewind::decoded(input.varint()?) },
             LEND => Action::Lend { fork: Borrower::read_from(input)?, at_seq: input.varint()? },
             REPAY => Action::Repay(Loan::read_from(input)?),
-            FORK => Action::Fork(Box::new(Fork::read_from(input, base, locations)?)),
+            FORK | FORK_WITH_SUPERSEDED => {
+                Action::Fork(Box::new(Fork::read_from(input, ordinal != FORK, base, locations)?))
+            }
             FILL => Action::Fill(Fill::read_from(input, base, locations)?),
             other => return Err(CodecError::UnknownOrdinal { what: "action", value: other.into() }),
         })

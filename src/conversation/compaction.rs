@@ -60,6 +60,24 @@ impl ChangeTo<'_> {
         self.record(ChangeKind::Compaction(summary))
     }
 
+    /// Splits a rewound range so that a restored summary can begin at `seq`, or end before it. Refuses if a
+    /// summary with messages reaches across.
+    pub(super) fn split_before(&mut self, seq: u64) -> Result<(), Refusal> {
+        let summaries = &mut self.conversation.summaries;
+        let at = summaries.partition_point(|summary| summary.to_seq < seq);
+        let Some(across) = summaries.get_mut(at).filter(|summary| summary.from_seq < seq) else {
+            return Ok(());
+        };
+        let (from, to) = (across.from_seq, across.to_seq);
+        if !across.is_taken_back() {
+            let message = format!("a restored summary cuts through the summary of {from} to {to}");
+            return Err(Refusal::InvalidRange { message, covering: Some((from, to)) });
+        }
+        across.to_seq = seq - 1;
+        summaries.insert(at + 1, Summary::taken_back(seq, to));
+        Ok(())
+    }
+
     /// The range that is compacted, if that is allowed: with its defaults filled in, and widened.
     pub(super) fn compactable(
         &self,

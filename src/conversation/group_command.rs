@@ -44,6 +44,11 @@ impl GroupCommand {
         }
     }
 
+    /// Whether nodes up to protocol 5 would stop at this entry, because they cannot read it.
+    pub fn needs_protocol_6(&self) -> bool {
+        matches!(self, GroupCommand::Command(command, _) if command.action.needs_protocol_6())
+    }
+
     /// Reads an entry back. `base` is where its encoding begins in the journal.
     pub fn decode(bytes: Bytes, base: FrameLocation) -> Result<GroupCommand, CodecError> {
         match bytes.first() {

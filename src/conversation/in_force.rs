@@ -38,11 +38,19 @@ impl InForce {
         }
     }
 
+    /// Whether a summary of the next older change would be in force if no newer one covered it.
+    pub(super) fn has_replaced(&self, summary: &Summary) -> bool {
+        summary.to_seq <= self.upto_seq && self.covers(summary)
+    }
+
     /// A newer summary never covers only a part of an older one.
-    fn insert_unless_covered(&mut self, summary: &Summary) {
+    pub(super) fn covers(&self, summary: &Summary) -> bool {
         let later = self.found.range(..=summary.to_seq).next_back();
-        let covered = later.is_some_and(|(_, later)| summary.from_seq <= later.to_seq);
-        if !covered {
+        later.is_some_and(|(_, later)| summary.from_seq <= later.to_seq)
+    }
+
+    fn insert_unless_covered(&mut self, summary: &Summary) {
+        if !self.covers(summary) {
             self.found.insert(summary.from_seq, summary.clone());
         }
     }

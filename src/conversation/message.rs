@@ -260,12 +260,9 @@ const LINK_CALL: u8 = 1;
 const LINK_RESULT: u8 = 2;
 const LINK_RESULT_OF: u8 = 3;
 
-fn write_parts(out: &mut Writer, parts: &[StoredPart]) {
-    out.count(parts.len());
-    for part in parts {
-        write_kind(out, &part.kind);
-        out.varint(part.tokens.into());
-        match part.tool {
+impl ToolLink {
+    pub(super) fn write_to(self, out: &mut Writer) {
+        match self {
             ToolLink::None => out.u8(LINK_NONE),
             ToolLink::Call => out.u8(LINK_CALL),
             ToolLink::Result(None) => out.u8(LINK_RESULT),
@@ -275,6 +272,27 @@ fn write_parts(out: &mut Writer, parts: &[StoredPart]) {
                 out.varint(call.part.into());
             }
         }
+    }
+
+    pub(super) fn read_from(input: &mut Reader) -> Result<ToolLink, CodecError> {
+        Ok(match input.u8()? {
+            LINK_NONE => ToolLink::None,
+            LINK_CALL => ToolLink::Call,
+            LINK_RESULT => ToolLink::Result(None),
+            LINK_RESULT_OF => {
+                ToolLink::Result(Some(CallRef { back: input.varint_u32()?, part: input.varint_u32()? }))
+            }
+            other => return Err(CodecError::UnknownOrdinal { what: "tool link", value: other.into() }),
+        })
+    }
+}
+
+fn write_parts(out: &mut Writer, parts: &[StoredPart]) {
+    out.count(parts.len());
+    for part in parts {
+        write_kind(out, &part.kind);
+        out.varint(part.tokens.into());
+        part.tool.write_to(out);
         out.varint(part.marker_tokens.into());
     }
 }
@@ -285,15 +303,7 @@ fn read_parts(input: &mut Reader) -> Result<Vec<StoredPart>, CodecError> {
     for _ in 0..count {
         let kind = read_kind(input)?;
         let tokens = input.varint_u32()?;
-        let tool = match input.u8()? {
-            LINK_NONE => ToolLink::None,
-            LINK_CALL => ToolLink::Call,
-            LINK_RESULT => ToolLink::Result(None),
-            LINK_RESULT_OF => {
-                ToolLink::Result(Some(CallRef { back: input.varint_u32()?, part: input.varint_u32()? }))
-            }
-            other => return Err(CodecError::UnknownOrdinal { what: "tool link", value: other.into() }),
-        };
+        let tool = ToolLink::read_from(input)?;
         parts.push(StoredPart { kind, tokens, tool, marker_tokens: input.varint_u32()? });
     }
     Ok(parts)

@@ -36,7 +36,6 @@ mod render;
 mod reply;
 mod reply_codec;
 mod restore;
-mod restore_codec;
 mod rewind;
 mod runs;
 mod side;
@@ -82,7 +81,9 @@ pub use policy::{
 };
 pub use render::render_edited;
 pub use reply::{Description, Refusal, Reply, Status, Written};
-pub use restore::{Restore, RestoreEnd, RestoredKeys, RestoredVersion};
+pub use restore::{
+    DryRun, Lookahead, Recorded, Replay, Restore, RestoreEnd, RestoredKeys, RestoredVersion, ToolLinks,
+};
 pub use runs::{Change, ChangeKind, ChangeRun, EVENT_RUN, EventRun, History, HistoryError, Summary, run_of};
 pub use state::{
     Conversation, MAX_METADATA_BYTES, MAX_SUMMARIES, MAX_SUMMARY_MESSAGES, MAX_SUMMARY_PARTS, PROGRESS_BYTES,

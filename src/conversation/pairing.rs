@@ -86,6 +86,43 @@ impl RecentCalls {
         Parts::new(parts)
     }
 
+    /// Like [`Self::link`], for a restored message whose `links` were recorded, one for each part.
+    pub(super) fn relink(&mut self, seq: u64, message: &NewMessage, links: &[ToolLink]) -> Parts {
+        let uses_tools = links.iter().any(|link| *link != ToolLink::None);
+        if !uses_tools && message.role == RoleKind::User && !self.calls.is_empty() {
+            self.exchange += 1;
+        }
+        let mut parts = Vec::with_capacity(links.len());
+        for (part, (meta, &tool)) in (0..).zip(message.parts.iter().zip(links)) {
+            match tool {
+                ToolLink::Call => {
+                    let digest = match meta.tool {
+                        ToolRef::Call(digest) | ToolRef::Exchange(digest) => digest,
+                        ToolRef::Result(_) | ToolRef::None => None,
+                    };
+                    let answered = matches!(meta.tool, ToolRef::Exchange(_));
+                    self.calls.push(RecentCall { seq, part, exchange: self.exchange, digest, answered });
+                }
+                ToolLink::Result(Some(call)) => self.mark_answered(seq, call),
+                ToolLink::Result(None) | ToolLink::None => {}
+            }
+            let PartMeta { tokens, marker_tokens, .. } = *meta;
+            parts.push(StoredPart { kind: meta.kind.clone(), tokens, marker_tokens, tool });
+        }
+        if uses_tools {
+            self.forget(seq);
+        }
+        Parts::new(parts)
+    }
+
+    /// Marks the call that a result at `seq` is linked to as answered, if it is remembered.
+    fn mark_answered(&mut self, seq: u64, CallRef { back, part }: CallRef) {
+        let of = (seq.saturating_sub(back.into()), part);
+        if let Ok(at) = self.calls.binary_search_by_key(&of, |call| (call.seq, call.part)) {
+            self.calls[at].answered = true;
+        }
+    }
+
     fn link_part(&mut self, index: &mut CallIndex, seq: u64, part: u32, tool: ToolRef) -> ToolLink {
         match tool {
             ToolRef::None => ToolLink::None,
@@ -244,11 +281,7 @@ impl RecentCalls {
                         digest: None,
                         answered: is_whole_exchange(stored.kind.as_str()),
                     }),
-                    ToolLink::Result(Some(CallRef { back, part })) => {
-                        let of = (seq.saturating_sub(back.into()), part);
-                        let call = recent.calls.iter_mut().find(|call| (call.seq, call.part) == of);
-                        call.into_iter().for_each(|call| call.answered = true);
-                    }
+                    ToolLink::Result(Some(call)) => recent.mark_answered(seq, call),
                     ToolLink::Result(None) | ToolLink::None => {}
                 }
             }

@@ -452,7 +452,7 @@ fn read_current_settings(input: &mut Reader, changes: &[Change]) -> Result<Arc<S
     }
 }
 
-fn read_summaries(input: &mut Reader) -> Result<Vec<Summary>, CodecError> {
+pub(super) fn read_summaries(input: &mut Reader) -> Result<Vec<Summary>, CodecError> {
     let count = input.count()?;
     let mut summaries = Vec::new();
     for _ in 0..count {

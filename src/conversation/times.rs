@@ -88,9 +88,7 @@ impl Conversation {
 
     /// Moves the end of the conversation if it depends on the last write, which was made at this time.
     pub(super) fn renew_expiry(&mut self, at_ms: u64) {
-        if let Some(Expiry { due_ms, after_ms: Some(after_ms) }) = &mut self.life.expiry {
-            *due_ms = at_ms.saturating_add(*after_ms).max(*due_ms);
-        }
+        self.life.expiry = self.life.expiry.map(|expiry| expiry.renewed(at_ms));
     }
 
     /// Sets those of the given dates that are earlier. Returns whether anything changed.
@@ -151,6 +149,12 @@ impl NewExpiry {
 }
 
 impl Expiry {
+    /// The expiry after a write at `at_ms`.
+    pub fn renewed(self, at_ms: u64) -> Expiry {
+        let renewed_ms = self.after_ms.map_or(0, |after_ms| at_ms.saturating_add(after_ms));
+        Expiry { due_ms: self.due_ms.max(renewed_ms), ..self }
+    }
+
     pub(super) fn write_to(&self, out: &mut Writer) {
         out.varint(self.due_ms);
         write_some(out, &self.after_ms, |out, after_ms| out.varint(*after_ms));

@@ -23,7 +23,7 @@ use crate::metrics::REFUSALS;
 pub(crate) const HANDSHAKE_BYTES_MAX: usize = 4 << 10;
 /// The lowest and the highest protocol version that this build speaks. A build that raises the highest still
 /// speaks the one before, so that nodes can be upgraded one after the other.
-pub const PROTOCOLS: (u16, u16) = (1, 5);
+pub const PROTOCOLS: (u16, u16) = (1, 6);
 /// From this version on, a node understands trimmed conversations, in logs, snapshots and answers.
 pub const KNOWS_TRIMS: u16 = 2;
 /// From this version on, a node understands trims that say what they were planned from.
@@ -35,6 +35,9 @@ pub const KNOWS_LIVES: u16 = 4;
 /// From this version on, a node understands forks and sources that know each other by their loan instead of
 /// their ids.
 pub const KNOWS_LOANS: u16 = 5;
+/// From this version on, a node understands the commands that
+/// [`GroupCommand::needs_protocol_6`](crate::conversation::GroupCommand::needs_protocol_6) names.
+pub const KNOWS_EXACT_COPIES: u16 = 6;
 
 const MAGIC: &[u8; 4] = b"FPCP";
 const FORMAT: u8 = 1;

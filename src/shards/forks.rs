@@ -99,6 +99,8 @@ impl Shards {
             }
             None => return Ok(Reply::Refused(Refusal::NotFound)),
         };
+        // The host has done the same, but may have heard of an upgrade before this node.
+        self.fit_to_cluster(&mut fork).await.map_err(WriteError::from)?;
         let Some(lender) = lender else { return Ok(self.propose_if(id, guard, Action::Fork(fork)).await?) };
         fork.source.lender = lender;
         match self.propose_if(id, guard, Action::Fork(fork)).await? {

@@ -20,6 +20,8 @@ use crate::store::Failure;
 
 /// Most bytes of commands that are proposed here and not answered yet. More proposals wait.
 pub(super) const PROPOSED_BYTES_MAX: usize = 64 << 20;
+/// Upper bound of what the headers of a segment, a batch, a frame and an entry add to a command.
+const SEGMENT_OVERHEAD_BYTES: usize = 8 << 10;
 
 /// The shards of a node. Cheap to clone.
 #[derive(Clone)]
@@ -35,6 +37,7 @@ pub(super) struct ShardsState {
     pub answer_memory: AnswerMemory,
     window_bytes_max: OnceLock<u64>,
     fork_bytes_max: OnceLock<u64>,
+    command_bytes_max: OnceLock<usize>,
     /// Limits of what is served for other nodes.
     pub served: ServedLimits,
     pub protocol: RequiredProtocol,
@@ -67,6 +70,7 @@ impl Shards {
             answer_memory: AnswerMemory::new(request_timeout),
             window_bytes_max: OnceLock::new(),
             fork_bytes_max: OnceLock::new(),
+            command_bytes_max: OnceLock::new(),
             served: ServedLimits::new(),
             protocol: RequiredProtocol::default(),
             erasing: ErasureUpkeep::default(),
@@ -97,6 +101,15 @@ impl Shards {
     /// call counts.
     pub fn bound_forks(&self, bytes_max: u64) {
         let _ = self.0.fork_bytes_max.set(bytes_max);
+    }
+
+    /// Rejects commands that do not fit into a journal segment of this size. Only the first call counts.
+    pub fn bound_commands(&self, segment_bytes: usize) {
+        let _ = self.0.command_bytes_max.set(segment_bytes.saturating_sub(SEGMENT_OVERHEAD_BYTES));
+    }
+
+    pub(super) fn command_bytes_max(&self) -> usize {
+        self.0.command_bytes_max.get().copied().unwrap_or(usize::MAX)
     }
 
     pub(super) fn fork_bytes_max(&self) -> u64 {

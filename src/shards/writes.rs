@@ -11,11 +11,11 @@ use super::routing::placement::group_of;
 use super::types::errors::{Unavailable, WriteError};
 use crate::clock::now_ms;
 use crate::conversation::{
-    Action, ArchiveMarks, Command, ConversationId, ErasuresDone, GroupCommand, Guard, OverdueConversations,
-    Refusal, Reply, Trims,
+    Action, ArchiveMarks, Command, ConversationId, ErasuresDone, FrameLocation, GroupCommand, Guard,
+    OverdueConversations, Refusal, Reply, Trims,
 };
 use crate::metrics::Metrics;
-use crate::peer::KNOWS_LIVES;
+use crate::peer::{KNOWS_EXACT_COPIES, KNOWS_LIVES};
 
 impl Shards {
     /// Replicates a command and returns its reply once it is applied.
@@ -94,14 +94,33 @@ impl Shards {
         self.replicate(group_of(&command.id), command.encode()).await
     }
 
+    /// Checks that replicas can store a command and read it back. A committed entry that they cannot would stop
+    /// them all, so every proposal passes here, and the decoder itself is the judge: no bound of it can be
+    /// unknown to the proposer. Returns the command, and the protocol that all nodes must speak for it.
+    pub(super) fn admit(&self, command: &Bytes) -> Result<(GroupCommand, Option<u16>), WriteError> {
+        let bytes_max = self.command_bytes_max();
+        if command.len() > bytes_max {
+            return Err(WriteError::TooLarge { bytes_max });
+        }
+        let entry = GroupCommand::decode(command.clone(), FrameLocation::default());
+        let entry = entry.map_err(WriteError::Undecodable)?;
+        let protocol = if entry.needs_protocol_6() {
+            Some(KNOWS_EXACT_COPIES)
+        } else {
+            GroupCommand::stops_older_nodes(command).then_some(KNOWS_LIVES)
+        };
+        Ok((entry, protocol))
+    }
+
     async fn replicate(&self, group: u16, command: Bytes) -> Result<Reply, WriteError> {
         if self.0.failure.is_raised() {
             return Err(Unavailable::Failed.into());
         }
         let attached = self.attached()?;
-        if GroupCommand::stops_older_nodes(&command) {
+        let protocol = self.admit(&command)?.1;
+        if let Some(protocol) = protocol {
             // Boxed, since nearly all writes do without it and should not take memory for it.
-            Box::pin(self.require_protocol(KNOWS_LIVES)).await?;
+            Box::pin(self.require_protocol(protocol)).await?;
         }
         let deadline = Deadline::after(self.0.request_timeout);
         let weight = command.len().min(PROPOSED_BYTES_MAX) as u32;

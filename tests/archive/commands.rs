@@ -21,7 +21,7 @@ async fn the_schema_may_be_left_to_a_command() {
     let migrated = fastpaca(&["migrate"], &world.url);
     assert_eq!(
         text(&migrated.stdout),
-        "applied: archive, summarize, dates, erased, event_ids, expiry, erasure\n",
+        "applied: archive, summarize, dates, erased, event_ids, expiry, erasure, tool_links\n",
         "{migrated:?}"
     );
     world.archive_is_the_log().await;
@@ -128,7 +128,7 @@ async fn an_archive_of_an_older_version_is_restored() {
     world.archive_is_the_log().await;
     // As 0.1.0 has left it.
     world.postgres.sql(
-        "ALTER TABLE fastpaca.events DROP COLUMN created_at, DROP COLUMN event_id;
+        "ALTER TABLE fastpaca.events DROP COLUMN created_at, DROP COLUMN event_id, DROP COLUMN tool_links;
          ALTER TABLE fastpaca.conversations DROP COLUMN expires_at, DROP COLUMN expires_after_ms;
          DROP TABLE fastpaca.erased",
     );
@@ -137,6 +137,81 @@ async fn an_archive_of_an_older_version_is_restored() {
     let restored = fastpaca(&["restore", "--from-postgres", "--url", &fresh.url("")], &world.url);
     assert_eq!(text(&restored.stdout), "restored 1 conversations with 2 versions\n", "{restored:?}");
     assert_eq!(Client::of(&fresh).everything("chat").await, world.client.everything("chat").await);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn damaged_and_expired_conversations_do_not_stop_a_restore() {
+    let Some(mut world) = World::start() else { return };
+    let ids = ["damaged", "expired", "whole"].map(String::from);
+    for id in &ids {
+        world
+            .client
+            .put(&format!("/v1/conversations/{id}"), &json!({"expires_in_seconds": 600}))
+            .await
+            .expect(201);
+    }
+    world.append(&ids, "hello").await;
+    world.archive_is_the_log().await;
+    world.process.kill();
+    world.postgres.sql(
+        "UPDATE fastpaca.events SET token_count = 99 WHERE conversation_id = 'damaged';
+         UPDATE fastpaca.conversations SET expires_at = now() - interval '1 day' WHERE id = 'expired'",
+    );
+    for (options, counts, expired) in [
+        (&[][..], "restored 1 conversations with 2 versions; left out as expired: 1", 404),
+        (&["--restart-expiry"], "restored 2 conversations with 4 versions; missing", 200),
+    ] {
+        let dir = test_dir();
+        let fresh = small_node(&dir).start().unwrap();
+        let restore = ["restore", "--from-postgres", "--url", &fresh.url("")];
+        let restored = fastpaca(&[&restore, options].concat(), &world.url);
+        let said = text(&restored.stderr);
+        assert_eq!(restored.status.code(), Some(1));
+        assert!(
+            said.contains(counts) && said.contains("damaged: version 1 in the archive is damaged"),
+            "{said}"
+        );
+        let statuses = ids.each_ref().map(|id| fresh.probe(&format!("/v1/conversations/{id}")));
+        assert_eq!(statuses, [404, expired, 200].map(Some));
+    }
+}
+
+/// The rows of a long fork, as versions without the column `tool_links` wrote them.
+#[tokio::test(flavor = "multi_thread")]
+async fn results_in_a_fork_find_their_calls_without_archived_links() {
+    let Some(world) = World::start() else { return };
+    let function = json!({"name": "stock", "arguments": "{}"});
+    let call =
+        json!({"role": "assistant", "tool_calls": [{"id": "c", "type": "function", "function": function}]});
+    let result = json!({"role": "tool", "tool_call_id": "c", "content": "41"});
+    let text = json!({"role": "user", "content": "hello"});
+    let path = "/v1/conversations/source";
+    world
+        .client
+        .put(path, &json!({"policy": {"strategy": "manual"}, "token_budget": 100_000}))
+        .await
+        .expect(201);
+    for (route, body) in [
+        ("events", json!({"events": [text, call]})),
+        ("rewind", json!({"to_seq": 1})),
+        ("events", json!({"events": [call, result]})),
+        ("events", json!({"events": vec![&text; 1_000]})),
+    ] {
+        assert!(world.client.post(&format!("{path}/{route}"), &body).await.status < 300);
+    }
+    let fork = json!({"fork_of": {"id": "source", "at_seq": 1_004}});
+    world.client.put("/v1/conversations/fork", &fork).await.expect(201);
+    world.archive_is_the_log().await;
+    world.postgres.sql("UPDATE fastpaca.events SET tool_links = NULL");
+    let dir = test_dir();
+    let fresh = small_node(&dir).start().unwrap();
+    let restored = fastpaca(&["restore", "--from-postgres", "--url", &fresh.url("")], &world.url);
+    assert!(restored.status.success(), "{restored:?}");
+    let request = "/v1/conversations/fork/window?format=openai-chat";
+    assert_eq!(
+        Client::of(&fresh).get(request).await.expect(200),
+        world.client.get(request).await.expect(200)
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]

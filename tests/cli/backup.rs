@@ -237,16 +237,56 @@ async fn large_messages_and_summaries_are_restored() {
     let summary = json!({"from_seq": 1, "to_seq": 1, "replacement": [large("b")]});
     client.post("/v1/conversations/large/compact", &summary).await.expect(200);
 
+    // Enough that some share a worker of the restore with the large one.
+    let others = create_conversations(&client, "other", 60).await;
+
     let path = dirs[0].path().join("backup");
     succeeds(&mut back_up(&old, &path));
     succeeds(&mut restore(&new, &path));
     is_the_same("large", &old, &new).await;
     // A command that does not fit in the other server's segments is refused, and does no harm.
     let small = small_node(&dirs[2]).start().unwrap();
+    let said = fails(&mut restore(&small, &path), 1);
     assert!(
-        fails(&mut restore(&small, &path), 1).contains("large: The request body is larger than 983040 bytes")
+        said.contains("restored 60 conversations") && said.contains("missing or incomplete: 1"),
+        "{said}"
     );
+    assert!(said.contains("large: The request body is larger than 983040 bytes"), "{said}");
+    assert_eq!(listed(&Client::of(&small)).await.len(), others.len() + 1);
     Client::of(&small).append("large", "goes on").await.expect(201);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn expired_conversations_are_restored_only_if_their_clocks_restart() {
+    let dirs = [(); 2].map(|()| test_dir());
+    let [old, new] = [0, 1].map(|at| small_node(&dirs[at]).start().unwrap());
+    let [client, restored] = [&old, &new].map(Client::of);
+    let (chat, path) = ("/v1/conversations/chat", dirs[0].path().join("backup"));
+    // Its last write was nearly an hour ago.
+    let written = jiff::Timestamp::now() - jiff::SignedDuration::from_secs(3_595);
+    client.put(chat, &json!({"expires_in_seconds": 3_600, "created_at": written.to_string(), "updated_at": written.to_string()})).await.expect(201);
+    succeeds(&mut back_up(&old, &path));
+    client.ask_until(Method::GET, chat, None, |answer| answer.status == 404).await;
+
+    let said = succeeds(&mut restore(&new, &path));
+    assert!(said.starts_with("restored 0 ") && said.contains("left out as expired: 1"), "{said}");
+    assert!(succeeds(restore(&new, &path).arg("--restart-expiry")).starts_with("restored 1 "));
+    let expires_at = restored.get(chat).await.expect(200)["expires_at"].as_str().unwrap().to_owned();
+    let left = expires_at.parse::<jiff::Timestamp>().unwrap().duration_since(jiff::Timestamp::now());
+    assert!((3_000..=3_600).contains(&left.as_secs()), "{expires_at}");
+}
+
+/// Intake adds a `type` to each of these parts, so the command is more than twice as large as the request.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_command_that_fits_into_no_segment_is_rejected() {
+    let dir = test_dir();
+    let server = small_node(&dir).with_env("FASTPACA_BATCH_BODY_MAX_BYTES", "512KiB").start().unwrap();
+    let events = vec![json!({"role": "model", "parts": vec![json!({"text": "a"}); 1_000]}); 40];
+    let client = Client::of(&server);
+    let rejected =
+        client.post("/v1/conversations/chat/events", &json!({"create": {}, "events": events})).await;
+    assert!(rejected.expect(413)["message"].as_str().unwrap().contains("as it is stored"));
+    client.create("chat").await;
 }
 
 /// Appends with keys to the conversations in turn, and compacts sometimes, until `stop` is set.

@@ -307,6 +307,27 @@ fn an_import_brings_back_nothing_that_was_erased_or_taken_back() {
 }
 
 #[test]
+fn an_import_pairs_results_with_the_same_calls() {
+    let [from, to] = [Desk::new(), Desk::new()];
+    let function = json!({"name": "stock", "arguments": "{}"});
+    let call =
+        json!({"role": "assistant", "tool_calls": [{"id": "c", "type": "function", "function": function}]});
+    let result = json!({"role": "tool", "tool_call_id": "c", "content": "41"});
+    let question = json!({"role": "user", "content": "in stock?"});
+    fed(from.run(&["append", "a", "--create", "--ndjson"]), format!("{question}\n{call}"));
+    succeeds(&mut from.run(&["rewind", "a", "1"]));
+    fed(from.run(&["append", "a", "--ndjson"]), format!("{call}\n{result}"));
+    let left_out = |desk: &Desk| {
+        let mut window = json_of(&succeeds(&mut desk.run(&["window", "a", "--explain", "--json"])));
+        (window["used_tokens"].take(), window["left_out"].take(), window["messages"][2]["parts"].take())
+    };
+    for _ in 0..2 {
+        fed(to.run(&["import"]), succeeds(&mut from.run(&["export", "a"])));
+        assert_eq!(left_out(&to), left_out(&from));
+    }
+}
+
+#[test]
 fn a_later_import_brings_new_settings_with_their_times() {
     let desk = Desk::new();
     let import = |conversation: Value, events| {

@@ -1,9 +1,9 @@
 //! The faults of a cluster under load, and how each is repaired.
 
-use crate::rng::Rng;
 use crate::run::group_of;
 use crate::support::cluster::Cluster;
 use crate::support::faults::Injected;
+use crate::support::rng::Rng;
 use fastpaca::peer::PROTOCOLS;
 use reqwest::Method;
 use serde_json::Value;

@@ -2,8 +2,8 @@
 //! it takes.
 
 use crate::history::{History, Time};
-use crate::rng::Rng;
 use crate::support::cluster::Addresses;
+use crate::support::rng::Rng;
 use crate::support::stream::{Next, Received, Stream};
 use serde_json::{Value, json};
 use std::time::Duration;

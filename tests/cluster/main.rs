@@ -20,7 +20,6 @@ mod history;
 mod hosts;
 mod links;
 mod restored;
-mod rng;
 mod run;
 mod scenarios;
 mod settings;

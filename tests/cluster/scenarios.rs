@@ -130,7 +130,7 @@ async fn membership_changes_while_killing() {
 async fn random_faults() {
     let _alone = ONE_AT_A_TIME.lock().await;
     let seed = seed();
-    let mut rng = crate::rng::Rng::new(seed);
+    let mut rng = crate::support::rng::Rng::new(seed);
     let kinds = [
         Fault::Kill(Target::Any),
         Fault::Kill(Target::Leader),

@@ -3,9 +3,9 @@
 //! version that it was told.
 
 use crate::history::{History, Operation, Outcome, Request, Time};
-use crate::rng::Rng;
 use crate::support::client::{Answer, Client, message, text_of};
 use crate::support::cluster::Addresses;
+use crate::support::rng::Rng;
 use reqwest::Method;
 use serde_json::{Value, json};
 use std::collections::{HashMap, VecDeque};

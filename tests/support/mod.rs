@@ -18,6 +18,7 @@ pub(crate) mod process;
 pub(crate) mod python;
 pub(crate) mod recording;
 pub(crate) mod rich;
+pub(crate) mod rng;
 pub(crate) mod stream;
 
 use process::{Node, START_MAX};

@@ -15,7 +15,8 @@ pub(crate) async fn fill(client: &Client, name: &str) -> Vec<String> {
     for id in &ids {
         let path = format!("/v1/conversations/{id}");
         let metadata = json!({"project": "support", "n": 1.50});
-        let settings = json!({"token_budget": 5_000, "metadata": metadata, "expires_in_seconds": 31_536_000});
+        let settings =
+            json!({"token_budget": 5_000, "metadata": metadata, "expires_in_seconds": 3_000_000_000_u64});
         client.put(&path, &settings).await.expect(201);
         for batch in 0..3 {
             let events: Vec<Value> = (0..60).map(|n| message(&format!("{batch}.{n}"))).collect();

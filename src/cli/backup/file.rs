@@ -397,7 +397,8 @@ mod tests {
         let id = ConversationId::parse(id).unwrap();
         let command = Command::new(id.clone(), 5, Action::Restore(restore)).encode();
         let (digest, keys, first_version) = ((0, 0), keys.len() as u64, 0);
-        let command = RestoringCommand { after, upto: 0, digest, keys, command, first_version };
+        let command =
+            RestoringCommand { after, upto: 0, digest, keys, command, first_version, links: Vec::new() };
         Excerpt { id: id.as_str().to_owned(), commands: vec![command], next }
     }
 

@@ -7,6 +7,7 @@
 pub(super) mod erased;
 mod file;
 mod restore;
+mod survey;
 mod take;
 mod walk;
 
@@ -17,8 +18,10 @@ use serde_json::{Value, json};
 
 use self::erased::Erased;
 use self::file::Reader;
+use self::survey::Survey;
 use self::walk::{Sum, Walk};
 use super::client::NodeArgs;
+use super::restoring::{self, Expiries};
 use super::{Failed, progress};
 use crate::config::Config;
 
@@ -40,7 +43,8 @@ pub(super) struct BackupArgs {
 
 #[derive(Debug, Subcommand)]
 enum BackupCommand {
-    /// Read a whole backup and check it. Asks no node.
+    /// Check a backup, and restore each conversation in memory to prove that a restore will succeed. Needs no
+    /// server.
     Verify {
         /// The backup to check.
         path: PathBuf,
@@ -64,6 +68,9 @@ pub(super) struct RestoreArgs {
     /// Leave out what was erased later. `fastpaca erasures --since` writes such a file. May be repeated.
     #[arg(long, value_name = "FILE")]
     erasures: Vec<PathBuf>,
+    /// Count `expires_in_seconds` from now. Without this, conversations that have expired are left out.
+    #[arg(long)]
+    restart_expiry: bool,
 }
 
 /// Returns the text to print.
@@ -79,21 +86,30 @@ pub(super) async fn run(args: &BackupArgs, config: &Config) -> Result<String, Fa
 pub(super) async fn restore(args: &RestoreArgs, config: &Config) -> Result<String, Failed> {
     let client = args.node.client(config)?;
     let erased = Erased::gather(&client, &args.erasures).await?;
+    let expiries = Expiries { restart: args.restart_expiry };
     Ok(match &args.from_backup {
-        Some(path) => restore::run(client, path, erased).await?,
-        None => super::archive::restore(client, args.cluster, erased, config).await?,
+        Some(path) => restore::run(client, path, erased, expiries).await?,
+        None => super::archive::restore(client, args.cluster, erased, expiries, config).await?,
     })
 }
 
 fn verify(path: &Path, json: bool) -> Result<String, String> {
     let mut reader = Reader::open(path)?;
     let bar = progress::bytes("verifying", reader.size());
-    let mut walk = Walk::default();
+    let (mut walk, mut survey) = (Walk::default(), Survey::new(Expiries { restart: false }));
     while let Some(excerpts) = reader.next(&mut walk)? {
-        drop(excerpts);
+        excerpts.iter().for_each(|excerpt| survey.take(excerpt));
         bar.set_position(reader.offset());
     }
     bar.finish_and_clear();
+    if !survey.rejected.is_empty() {
+        let rejected: Vec<_> = survey.rejected.iter().map(|(id, why)| format!("{id}: {why}")).collect();
+        return Err(format!(
+            "{}: conversations that cannot be restored: {}",
+            path.display(),
+            restoring::listed(&rejected)
+        ));
+    }
     let (header, sum) = (reader.header(), walk.sum());
     if json {
         let more = json!({"cluster_id": header.cluster_id, "begun_at": header.begun_at});
@@ -118,14 +134,6 @@ fn summary(path: &Path, sum: Sum, bytes: u64, more: Value) -> String {
         summary.append(&mut more);
     }
     format!("{summary}\n")
-}
-
-/// What a restore adds to its answer if it has left out erased conversations.
-pub(super) fn left_out(conversations: u64) -> String {
-    match conversations {
-        0 => String::new(),
-        count => format!("; left out as erased: {count}"),
-    }
 }
 
 impl std::fmt::Display for Sum {

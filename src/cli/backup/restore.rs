@@ -1,8 +1,8 @@
 //! Restores a backup into a cluster that is empty, or holds only what an interrupted restore of the same
 //! backup wrote.
 //!
-//! Erased conversations are left out. What single events said is erased again, once their conversation is
-//! there.
+//! Erased and expired conversations are left out. Redacted messages are redacted again, once their
+//! conversation is there. A conversation that cannot be restored does not stop the others.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -12,12 +12,15 @@ use tokio::task::{JoinError, JoinSet};
 
 use super::erased::Erased;
 use super::file::Reader;
+use super::survey::{Survey, edited};
 use super::walk::{Sum, Walk};
+use crate::archive::RestoreError;
 use crate::cli::answers::Described;
 use crate::cli::client::Client;
 use crate::cli::listing::Listing;
+use crate::cli::restoring::{Expiries, Omitted};
 use crate::cli::{digests, progress, restoring};
-use crate::conversation::ConversationId;
+use crate::conversation::{ConversationId, Replay};
 use crate::shards::placement::group_of;
 use crate::shards::{DigestPage, Excerpt, RestoringCommand, digest_of_digests};
 
@@ -68,11 +71,17 @@ impl Selection<'_> {
 }
 
 /// Returns the text to print. `erased` is what was erased after the backup had ended.
-pub(super) async fn run(client: Client, path: &Path, mut erased: Erased) -> Result<String, String> {
+pub(super) async fn run(
+    client: Client,
+    path: &Path,
+    mut erased: Erased,
+    expiries: Expiries,
+) -> Result<String, String> {
     erased.extend(Reader::open(path)?.erased());
     let target = Arc::new(Target { client, erased });
     // A damaged backup, or a cluster with other contents, is refused before anything is written.
-    let is_empty = check_contents(&target, path).await?;
+    let mut survey = Survey::new(expiries);
+    let is_empty = check_contents(&target, path, &mut survey).await?;
     let (mut senders, mut workers) = (Vec::new(), JoinSet::new());
     for _ in 0..WORKERS {
         let (sender, receiver) = mpsc::channel(WAITING);
@@ -83,15 +92,32 @@ pub(super) async fn run(client: Client, path: &Path, mut erased: Erased) -> Resu
     let bar = progress::bytes("restoring", reader.size());
     let mut walk = Walk::default();
     let mut selection = Selection { erased: &target.erased, is_erased: false };
-    let (mut restored, mut left_out) = (Sum::default(), 0);
+    let (mut omitted, mut replay) = (Omitted::default(), Replay::default());
     'all: while let Some(excerpts) = reader.next(&mut walk)? {
-        for excerpt in excerpts {
+        for mut excerpt in excerpts {
             let id = ConversationId::parse(&excerpt.id).map_err(|error| error.to_string())?;
+            let is_last = excerpt.next.is_none();
             if selection.leaves_out(&id, &excerpt) {
-                left_out += Sum::of(&excerpt).conversations;
+                omitted.erased += u64::from(is_last);
                 continue;
             }
-            restored += Sum::of(&excerpt);
+            if let Some(why) = survey.rejected.get(&excerpt.id) {
+                omitted.failed.extend(is_last.then(|| format!("{id}: {why}")));
+                continue;
+            }
+            if survey.expired.contains(&excerpt.id) {
+                omitted.expired += u64::from(is_last);
+                continue;
+            }
+            for stored in &mut excerpt.commands {
+                if stored.after.is_none() {
+                    replay = survey.replays.remove(&excerpt.id).unwrap_or_default();
+                }
+                stored.command = edited(stored, |_, piece| {
+                    replay.complete(piece, &stored.links);
+                    piece.expiry = piece.expiry.map(|expiry| expiries.renew(expiry));
+                })?;
+            }
             let sender = &senders[usize::from(group_of(&id)) % WORKERS];
             for job in jobs(id, excerpt) {
                 if sender.send(job).await.is_err() {
@@ -103,17 +129,20 @@ pub(super) async fn run(client: Client, path: &Path, mut erased: Erased) -> Resu
         bar.set_position(reader.offset());
     }
     drop(senders);
+    let mut restored = Sum::default();
     while let Some(worked) = workers.join_next().await {
-        ended(worked)?;
+        let (sum, failed) = ended(worked)?;
+        restored += sum;
+        omitted.failed.extend(failed);
     }
     bar.finish_and_clear();
-    Ok(format!("restored {restored}{}\n", super::left_out(left_out)))
+    omitted.report(&restored.to_string(), expiries)
 }
 
-/// Reads the whole backup and compares the cluster's contents with it. Returns whether the cluster is empty.
+/// Surveys the whole backup and compares the cluster's contents with it. Returns whether the cluster is empty.
 /// It is an error if the cluster holds conversations that are not in the backup, or other versions of those
 /// that are.
-async fn check_contents(target: &Arc<Target>, path: &Path) -> Result<bool, String> {
+async fn check_contents(target: &Arc<Target>, path: &Path, survey: &mut Survey) -> Result<bool, String> {
     let mut reader = Reader::open(path)?;
     let bar = progress::bytes("verifying", reader.size());
     let mut selection = Selection { erased: &target.erased, is_erased: false };
@@ -126,6 +155,7 @@ async fn check_contents(target: &Arc<Target>, path: &Path) -> Result<bool, Strin
     let mut walk = Walk::default();
     while let Some(excerpts) = reader.next(&mut walk)? {
         for excerpt in excerpts {
+            survey.take(&excerpt);
             // Both are ordered by id.
             if expected.as_ref() == Some(&excerpt.id) {
                 let mut next = there.next();
@@ -139,6 +169,8 @@ async fn check_contents(target: &Arc<Target>, path: &Path) -> Result<bool, Strin
             if present.as_ref() != Some(&excerpt.id) {
                 continue;
             }
+            // An interrupted restore has begun it. It gets its expiry only with the last piece.
+            survey.expired.remove(&excerpt.id);
             let id = ConversationId::parse(&excerpt.id).map_err(|error| error.to_string())?;
             if selection.leaves_out(&id, &excerpt) {
                 let instead = "erase it there, or restore into an empty one";
@@ -169,7 +201,7 @@ async fn check_contents(target: &Arc<Target>, path: &Path) -> Result<bool, Strin
 }
 
 /// The result of a task. A panic is an error.
-fn ended(task: Result<Result<(), String>, JoinError>) -> Result<(), String> {
+fn ended<T>(task: Result<Result<T, String>, JoinError>) -> Result<T, String> {
     task.map_err(|error| error.to_string())?
 }
 
@@ -177,18 +209,40 @@ fn id_of(described: Option<Described>) -> Option<String> {
     described.map(|described| described.conversation.id)
 }
 
-/// Writes the commands in the order in which they arrive.
-async fn work(target: Arc<Target>, mut jobs: mpsc::Receiver<Job>, is_empty: bool) -> Result<(), String> {
+/// Writes the commands in the order in which they arrive. Those of a conversation follow each other. Returns
+/// the totals of the restored conversations, and the rejected ones with their reasons.
+async fn work(
+    target: Arc<Target>,
+    mut jobs: mpsc::Receiver<Job>,
+    is_empty: bool,
+) -> Result<(Sum, Vec<String>), String> {
+    let (mut restored, mut failed) = (Sum::default(), Vec::new());
+    let (mut current, mut rejected) = (Sum::default(), None);
     while let Some(job) = jobs.recv().await {
-        if is_empty || !is_there(&target, &job).await? {
-            let sent = send(&target.client, &job.command, is_empty).await;
-            sent.map_err(|error| format!("{}: {error}", job.id))?;
+        let Job { id, command, is_last } = &job;
+        if rejected.as_ref() == Some(id) {
+            continue;
         }
-        if job.is_last {
-            target.erased.erase_events(&target.client, &job.id, job.command.upto).await?;
+        let is_missing = is_empty || !is_there(&target, &job).await?;
+        match if is_missing { send(&target.client, command, is_empty).await } else { Ok(()) } {
+            Ok(()) => current += Sum::of_command(command),
+            Err(RestoreError::Fatal(why)) => return Err(format!("{id}: {why}")),
+            Err(RestoreError::Rejected(why)) => {
+                // Redactions also apply to a conversation that was restored only in part.
+                if let Some(reached) = command.after {
+                    target.erased.erase_events(&target.client, id, reached).await?;
+                }
+                failed.push(format!("{id}: {why}"));
+                (current, rejected) = (Sum::default(), Some(id.clone()));
+                continue;
+            }
+        }
+        if *is_last {
+            target.erased.erase_events(&target.client, id, command.upto).await?;
+            restored += Sum { conversations: 1, ..std::mem::take(&mut current) };
         }
     }
-    Ok(())
+    Ok((restored, failed))
 }
 
 /// Whether an earlier attempt already wrote these versions. It is an error, which names the conversation, if
@@ -219,9 +273,9 @@ async fn compare(target: &Target, Job { id, command, is_last }: &Job) -> Result<
 }
 
 /// Writes versions. `is_empty`: no earlier restore can have written them.
-async fn send(client: &Client, command: &RestoringCommand, is_empty: bool) -> Result<(), String> {
+async fn send(client: &Client, command: &RestoringCommand, is_empty: bool) -> Result<(), RestoreError> {
     let reached = restoring::send_piece(client, &command.command, !is_empty).await?;
-    if reached == command.upto { Ok(()) } else { Err(others(reached)) }
+    if reached == command.upto { Ok(()) } else { Err(RestoreError::Rejected(others(reached))) }
 }
 
 /// The error for a conversation that has other versions in the cluster.

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use super::erased::{Erased, Erasure};
 use crate::conversation::{Action, Command, ConversationId, FrameLocation};
-use crate::shards::{Cursor, Excerpt};
+use crate::shards::{Cursor, Excerpt, RestoringCommand};
 
 /// Totals of a backup.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -30,13 +30,13 @@ pub(super) struct Sum {
 impl Sum {
     /// What an excerpt adds.
     pub(super) fn of(excerpt: &Excerpt) -> Sum {
-        let commands = excerpt.commands.iter();
-        Sum {
-            conversations: u64::from(excerpt.next.is_none()),
-            versions: commands.clone().map(|command| command.upto + 1 - command.first()).sum(),
-            keys: commands.map(|command| command.keys).sum(),
-            erasures: 0,
-        }
+        let mut sum = Sum { conversations: u64::from(excerpt.next.is_none()), ..Sum::default() };
+        excerpt.commands.iter().for_each(|command| sum += Sum::of_command(command));
+        sum
+    }
+
+    pub(super) fn of_command(command: &RestoringCommand) -> Sum {
+        Sum { versions: command.upto + 1 - command.first(), keys: command.keys, ..Sum::default() }
     }
 }
 

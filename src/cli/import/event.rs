@@ -1,7 +1,8 @@
 //! The line of an event in an export: what it becomes in the new log, and how it is recognised there.
 
+use crate::conversation::ToolRef;
 use crate::formats::date::date;
-use crate::formats::intake::{Digests, Message};
+use crate::formats::intake::{Digests, Message, Part};
 use crate::formats::json::member;
 
 /// Adds the time at which an event was stored as its own date, unless it has one.
@@ -11,6 +12,12 @@ pub(super) fn dated(event: String) -> String {
         (Some(at), None, Some(members)) => format!(r#"{members},"created_at":{at}}}"#),
         _ => event,
     }
+}
+
+/// Whether an event has the result of a tool call.
+pub(super) fn is_result(event: &str) -> bool {
+    let is_result = |part: &mut Part<'_>| matches!(part.as_mut().tool, ToolRef::Result(_));
+    Message::read(event.trim_ascii(), None).is_ok_and(|mut message| message.parts.iter_mut().any(is_result))
 }
 
 /// Whether an event of the log equals this one. Members that the server adds are ignored, and so are dates:

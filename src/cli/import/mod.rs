@@ -16,7 +16,7 @@ use serde_json::json;
 use tokio::time::sleep;
 
 use self::beginning::{Beginning, ConversationFields, written};
-use self::event::{dated, is_logged_as};
+use self::event::{dated, is_logged_as, is_result};
 use super::answers::{Conversation, parse};
 use super::batches::{Appended, Batches, Life, Run};
 use super::client::{ATTEMPTS_APART, ATTEMPTS_MAX, Client, ClientError, NodeArgs, path_of};
@@ -187,7 +187,26 @@ impl<'a> Begun<'a> {
         for _ in 0..known {
             next_event(input)?;
         }
-        while let Some(Line { number, text }) = next_event(input)? {
+        let mut version = self.life.version;
+        let new_ranges = self.taken_back.iter().filter(|range| range.from_seq > known);
+        let mut new_ranges = new_ranges.peekable();
+        for last_seq in known.. {
+            let next = next_event(input)?;
+            // Each range is rewound while the log ends with it, so that its tool calls get no later results.
+            // If a result follows directly, the range was more likely compacted away, and may have its call.
+            if let Some(range) = new_ranges.next_if(|range| range.to_seq == last_seq)
+                && !next.as_ref().is_some_and(|next| is_result(&next.text))
+            {
+                if let Some(rest) = batches.end() {
+                    run.send(&rest).await?;
+                }
+                let rewound = range.rewind(self.client, &self.id, version).await;
+                rewound.map_err(|error| self.not_taken_back(error))?;
+                run.skip_version();
+                version += 1;
+            }
+            let Some(Line { number, text }) = next else { break };
+            version += 1;
             let event = Line { number, text: dated(text) };
             if let Some(full) = batches.add(&event) {
                 run.send(&full).await?;
@@ -197,7 +216,7 @@ impl<'a> Begun<'a> {
         if let Some(rest) = batches.end() {
             run.send(&rest).await?;
         }
-        let version = self.take_back(known, self.life.version + run.done.events - known).await?;
+        let version = self.take_back(known, version).await?;
         if known < self.last_seq {
             // It has events of its own, so its times and its end are its own too.
             return Ok(run.done);
@@ -215,15 +234,13 @@ impl<'a> Begun<'a> {
         Ok(run.done)
     }
 
-    /// Takes back what the file names, unless an earlier import has. The conversation is at `version`, and
+    /// Takes back the ranges of the file that are still in the window. The conversation is at `version`, and
     /// its log began with `known` events of the file. Returns its new version.
     async fn take_back(&self, known: u64, mut version: u64) -> Result<u64, String> {
         if self.taken_back.is_empty() {
             return Ok(version);
         }
-        let failed = |error: ClientError| {
-            format!("{}. What was taken back may be in its window: import it again", error.about(&self.id))
-        };
+        let failed = |error| self.not_taken_back(error);
         let done = TakenBack::of(self.client, &self.id, version).await.map_err(failed)?;
         for &range in &self.taken_back {
             if done.iter().any(|done| done.contains(range)) {
@@ -237,6 +254,10 @@ impl<'a> Begun<'a> {
             }
         }
         Ok(version)
+    }
+
+    fn not_taken_back(&self, error: ClientError) -> String {
+        format!("{}. What was taken back may be in its window: import it again", error.about(&self.id))
     }
 
     /// Sets the time of the last change to that of before the export, so that lists keep their order, and

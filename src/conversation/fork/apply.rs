@@ -7,7 +7,7 @@ use crate::conversation::Conversation;
 use crate::conversation::apply::{Applying, ChangeTo, Effects, Stopped};
 use crate::conversation::message::RoleKind;
 use crate::conversation::reply::{Refusal, Reply};
-use crate::conversation::runs::{ChangeKind, EVENT_RUN, EventRun, HistoryError, run_of};
+use crate::conversation::runs::{ChangeKind, EVENT_RUN, EventRun, HistoryError, Summary, run_of};
 use crate::conversation::times::Expiry;
 
 /// Creates a fork. If it exists, nothing changes.
@@ -47,21 +47,23 @@ pub(in crate::conversation) fn begin(
         Uncopied { records_before: *first_seq, bodies_before: at_seq + 1, erased_after: fork.version };
     forked.life.origin = Some(Box::new(Origin::new(&fork.source, uncopied)));
 
-    let mut change = entry.change_to(&mut forked);
-    let (mut places, mut sealed_changes) = (entry.locations.iter(), Vec::new());
-    for range in &fork.taken_back {
-        sealed_changes.extend(change.record(ChangeKind::Compaction(range.clone())));
-    }
-    for summary in &fork.summaries {
+    let mut places = entry.locations.iter();
+    let mut placed = |summary: &Summary| {
         let mut summary = summary.clone();
         summary.visit_locations(&mut |location| {
             if let Some(place) = places.next() {
                 *location = *place;
             }
         });
-        change.conversation.summaries.push(summary.clone());
-        sealed_changes.extend(change.record(ChangeKind::Compaction(summary)));
-    }
+        summary
+    };
+    let summaries: Vec<Summary> = fork.summaries.iter().map(&mut placed).collect();
+    let superseded = fork.superseded.iter().map(placed);
+    forked.summaries.clone_from(&summaries);
+    // In this order, each one covers those before it that it overlaps.
+    let history = fork.taken_back.iter().cloned().chain(superseded).chain(summaries);
+    let mut change = entry.change_to(&mut forked);
+    let sealed_changes = history.flat_map(|summary| change.record(ChangeKind::Compaction(summary))).collect();
     let sealed_events = fork.newest.runs();
     Ok(Effects { sealed_events, sealed_changes, event_ids, ..Effects::created(forked) })
 }

@@ -13,11 +13,15 @@ use crate::conversation::message::{Location, read_metas, write_metas};
 use crate::conversation::pairing::RecentCalls;
 use crate::conversation::policy::{read_settings, write_settings};
 use crate::conversation::runs::{MAX_COUNT, Summary, run_of};
-use crate::conversation::state::MAX_SUMMARIES;
+use crate::conversation::state::read_summaries;
 use crate::conversation::times::Expiry;
 
 /// First byte of a fork that another node has planned.
 const FORMAT: u8 = 1;
+/// The same for a fork with superseded summaries.
+const FORMAT_WITH_SUPERSEDED: u8 = 2;
+/// Nodes up to protocol 5 stop at a fork with more summaries and rewound ranges than this.
+const SUMMARIES_OF_PROTOCOL_5: usize = 1_000;
 
 impl ForkSource {
     fn write_to(&self, out: &mut Writer) {
@@ -56,17 +60,24 @@ impl Fork {
     /// Encodes the fork for the node that was asked for it.
     pub fn encode(&self) -> Bytes {
         let bodies: usize = self.bodies.iter().map(Bytes::len).sum();
+        let format = if self.superseded.is_empty() { FORMAT } else { FORMAT_WITH_SUPERSEDED };
         let mut out =
-            Writer::new(FORMAT, 1024 + 40 * self.newest.events.len() + self.metadata.len() + bodies);
+            Writer::new(format, 1024 + 40 * self.newest.events.len() + self.metadata.len() + bodies);
         self.write_to(&mut out);
         out.finish()
     }
 
     pub fn decode(bytes: Bytes) -> Result<Fork, CodecError> {
-        let mut input = Reader::new(bytes, FORMAT)?;
-        let fork = Fork::read_from(&mut input, FrameLocation::default(), &mut Vec::new())?;
+        let (mut input, format) = Reader::up_to(bytes, FORMAT_WITH_SUPERSEDED)?;
+        let has_superseded = format == FORMAT_WITH_SUPERSEDED;
+        let fork = Fork::read_from(&mut input, has_superseded, FrameLocation::default(), &mut Vec::new())?;
         input.expect_end()?;
         Ok(fork)
+    }
+
+    /// Whether nodes up to protocol 5 cannot read the fork.
+    pub(in crate::conversation) fn needs_protocol_6(&self) -> bool {
+        !self.superseded.is_empty() || self.summaries.len() > SUMMARIES_OF_PROTOCOL_5
     }
 
     pub(in crate::conversation) fn write_to(&self, out: &mut Writer) {
@@ -79,13 +90,19 @@ impl Fork {
         write_metas(out, 0, self.leading_system.as_slice());
         out.count(self.taken_back.len() + self.summaries.len());
         self.taken_back.iter().chain(&self.summaries).for_each(|summary| summary.write(out));
+        if !self.superseded.is_empty() {
+            out.count(self.superseded.len());
+            self.superseded.iter().for_each(|summary| summary.write(out));
+        }
         write_bodies(out, &self.bodies);
         self.calls.write(out);
     }
 
-    /// Checks what would otherwise make a record that cannot be read.
+    /// Checks what would otherwise make a record that cannot be read, and nothing else. In particular, the
+    /// number of summaries is not limited: a fork that ends inside a summary gets all that it had covered.
     pub(in crate::conversation) fn read_from(
         input: &mut Reader,
+        has_superseded: bool,
         base: FrameLocation,
         locations: &mut Vec<Location>,
     ) -> Result<Fork, CodecError> {
@@ -99,28 +116,22 @@ impl Fork {
         if leading.len() > 1 || newest.first_seq + newest.events.len() as u64 != source.at_seq + 1 {
             return Err(CodecError::Invalid("events of a fork"));
         }
-        let count = input.count()?;
-        let mut taken_back = (0..count).map(|_| Summary::read(input)).collect::<Result<Vec<_>, _>>()?;
+        let mut taken_back = read_summaries(input)?;
         // The first summary begins before the end of whatever was taken back.
         let are_sorted = |pair: &[Summary]| pair[0].to_seq < pair[1].from_seq;
         let first = taken_back.windows(2).position(|pair| !are_sorted(pair)).map_or(0, |last| last + 1);
         let summaries = taken_back.split_off(first);
-        let is_beyond = |summary: &Summary| summary.to_seq > source.at_seq;
-        if summaries.len() > MAX_SUMMARIES
-            || !summaries.windows(2).all(are_sorted)
+        let superseded = if has_superseded { read_summaries(input)? } else { Vec::new() };
+        if !summaries.windows(2).all(are_sorted)
             || !taken_back.iter().all(Summary::is_taken_back)
-            || taken_back.last().is_some_and(is_beyond)
-            || summaries.last().is_some_and(is_beyond)
+            || taken_back.iter().chain(&summaries).chain(&superseded).any(|of| of.to_seq > source.at_seq)
         {
             return Err(CodecError::Invalid("summaries of a fork"));
         }
         let bodies = read_bodies(input, base, locations)?;
-        if bodies.len() != summaries.iter().map(|summary| summary.replacement.len()).sum::<usize>() {
-            return Err(CodecError::Invalid("number of bodies"));
-        }
         let calls = RecentCalls::read(input, source.at_seq)?;
         let leading_system = leading.pop();
-        Ok(Fork {
+        let fork = Fork {
             source,
             version,
             settings,
@@ -130,9 +141,14 @@ impl Fork {
             leading_system,
             taken_back,
             summaries,
+            superseded,
             bodies,
             calls,
-        })
+        };
+        if fork.bodies.len() != fork.summary_messages().count() {
+            return Err(CodecError::Invalid("number of bodies"));
+        }
+        Ok(fork)
     }
 }
 

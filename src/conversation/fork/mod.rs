@@ -1,8 +1,7 @@
 //! Forks: conversations that begin as a copy of another one's first events.
 //!
 //! A fork is there at once, however long its source is. It begins with the records of the newest events, and
-//! with the summaries that stand. Then it gets the older records, and after them all bodies, the newest
-//! first:
+//! with the summaries. Then it gets the older records, and after them all bodies, the newest first:
 //!
 //! ```text
 //! 1 ............ records_before ........... bodies_before ........ at_seq ........
@@ -16,12 +15,13 @@
 //! If the source's copy of an event is erased in that time, that of the fork is erased, too. Its record
 //! names a body that does not exist any more.
 //!
-//! - `plan` makes the command that creates a fork.
+//! - `plan` makes the command that creates a fork. `summaries` selects the summaries for it.
 //! - `apply` creates it and fills it in.
 
 mod apply;
 mod codec;
 mod plan;
+mod summaries;
 
 use std::iter::StepBy;
 use std::ops::Range;
@@ -100,10 +100,26 @@ pub struct Fork {
     pub taken_back: Vec<Summary>,
     /// The summaries that stand, by position.
     pub summaries: Vec<Summary>,
-    /// The bodies of all their messages, in order.
+    /// Summaries that those have replaced, oldest first. A rewind in the fork may bring them back.
+    pub superseded: Vec<Summary>,
+    /// The bodies of the messages of `summaries` and then of `superseded`, in order.
     pub bodies: Vec<Bytes>,
     /// The calls that later results may answer.
     pub(super) calls: RecentCalls,
+}
+
+impl Fork {
+    /// Leaves out the superseded summaries. A rewind then shows the events in their place.
+    pub fn drop_superseded(&mut self) {
+        self.superseded.clear();
+        self.bodies.truncate(self.summary_messages().count());
+    }
+
+    /// The messages that `bodies` belong to, each with the seq at which its summary begins.
+    fn summary_messages(&self) -> impl Iterator<Item = (u64, &MessageMeta)> {
+        let summaries = self.summaries.iter().chain(&self.superseded);
+        summaries.flat_map(|summary| summary.replacement.iter().map(|meta| (summary.from_seq, meta)))
+    }
 }
 
 /// Brings a part of what a fork lacks.

@@ -4,12 +4,12 @@ use std::ops::Range;
 
 use bytes::Bytes;
 
+use super::summaries::Inherited;
 use super::{Fork, ForkSource, Lender, Records};
 use crate::conversation::history::{Changes, Events};
-use crate::conversation::in_force::summaries_upto;
 use crate::conversation::message::{Location, MessageMeta, NewMessage};
 use crate::conversation::pairing::RecentCalls;
-use crate::conversation::runs::{ChangeKind, History, HistoryError, Summary, run_of};
+use crate::conversation::runs::{ChangeKind, History, HistoryError, run_of};
 use crate::conversation::{ApplyContext, Conversation, ConversationId};
 
 /// A fork begins with the records of this many events, if its source has as many. The default window needs
@@ -27,11 +27,13 @@ pub struct ForkPlan {
 impl ForkPlan {
     /// The messages of all summaries, each with the seq at which its summary begins.
     pub fn summaries(&self) -> Vec<(u64, Location)> {
-        let mut messages = Vec::new();
-        for summary in &self.fork.summaries {
-            messages.extend(summary.replacement.iter().map(|meta| (summary.from_seq, meta.location)));
-        }
-        messages
+        self.fork.summary_messages().map(|(from_seq, meta)| (from_seq, meta.location)).collect()
+    }
+
+    /// The size of the bodies of the summaries in force. The fork cannot do without them.
+    pub fn required_bytes(&self) -> u64 {
+        let messages = self.fork.summaries.iter().flat_map(|summary| summary.replacement.iter());
+        messages.map(|meta| u64::from(meta.location.len)).sum()
     }
 
     /// The messages with calls, and their seqs.
@@ -46,7 +48,7 @@ impl ForkPlan {
             fork.calls.name(*seq, message);
         }
         fork.calls.forget(fork.source.at_seq);
-        for summary in &mut fork.summaries {
+        for summary in fork.summaries.iter_mut().chain(&mut fork.superseded) {
             summary.visit_locations(&mut Location::forget_place);
         }
         Fork { bodies, ..fork }
@@ -62,8 +64,7 @@ impl Conversation {
         at_seq: u64,
     ) -> Result<ForkPlan, HistoryError> {
         let first_seq = run_of(at_seq.saturating_sub(EVENTS_AT_ONCE - 1).max(1));
-        let summaries = self.summaries_of_fork(id, outside, at_seq)?;
-        let taken_back = self.taken_back_within(id, outside, &summaries)?;
+        let Inherited { taken_back, superseded, summaries } = Inherited::of(self, id, outside, at_seq)?;
         let mut calls = Vec::new();
         let recent = if at_seq == self.last_seq {
             self.calls.clone()
@@ -90,6 +91,7 @@ impl Conversation {
             leading_system,
             taken_back,
             summaries,
+            superseded,
             bodies: Vec::new(),
             calls: recent,
         };
@@ -147,51 +149,5 @@ impl Conversation {
             }
         }
         Ok(None)
-    }
-
-    /// The summaries that are in force if the log ends at `at_seq`. What was taken back stays so.
-    fn summaries_of_fork(
-        &self,
-        id: &ConversationId,
-        history: &dyn History,
-        at_seq: u64,
-    ) -> Result<Vec<Summary>, HistoryError> {
-        let reaches_beyond = |summary: &Summary| (summary.from_seq..summary.to_seq).contains(&at_seq);
-        let is_lifted = |summary: &Summary| !summary.is_taken_back() && reaches_beyond(summary);
-        let mut summaries = if self.summaries.iter().any(is_lifted) {
-            summaries_upto(at_seq, self, id, history)?
-        } else {
-            self.summaries.clone()
-        };
-        summaries.retain(|summary| summary.from_seq <= at_seq);
-        if let Some(last) = summaries.last_mut() {
-            last.to_seq = last.to_seq.min(at_seq);
-        }
-        Ok(summaries)
-    }
-
-    /// The ranges that had been taken back before one of these summaries covered them.
-    fn taken_back_within(
-        &self,
-        id: &ConversationId,
-        history: &dyn History,
-        summaries: &[Summary],
-    ) -> Result<Vec<Summary>, HistoryError> {
-        let mut within = Vec::new();
-        if summaries.iter().all(Summary::is_taken_back) {
-            return Ok(within);
-        }
-        let taken_back = summaries_upto(0, self, id, history)?;
-        for summary in summaries.iter().filter(|summary| !summary.is_taken_back()) {
-            for range in &taken_back {
-                // Ranges that follow each other are one here, also if the summary covers only some of them.
-                let from_seq = range.from_seq.max(summary.from_seq);
-                let to_seq = range.to_seq.min(summary.to_seq);
-                if from_seq <= to_seq {
-                    within.push(Summary::taken_back(from_seq, to_seq));
-                }
-            }
-        }
-        Ok(within)
     }
 }

@@ -144,8 +144,20 @@ fn commands_of_lives() -> Vec<(&'static str, Command)> {
     ]
 }
 
+/// Commands that nodes up to protocol 5 cannot read.
+fn commands_of_protocol_6() -> Vec<(&'static str, Command)> {
+    let superseded = vec![Summary { from_seq: 1, to_seq: 1, replacement: vec![meta()].into() }];
+    let fork = Fork { superseded, bodies: vec![tool_message().body; 2], ..fork() };
+    let links = [(1, ToolLinks(Bytes::from_static(b"\x01\x01")))].into();
+    let recorded = Some(Recorded { links, rewound: [(2, 1)].into() });
+    vec![
+        ("fork_superseded", command(Action::Fork(Box::new(fork)))),
+        ("restore_as_recorded", command(Action::Restore(Restore { recorded, ..restored() }))),
+    ]
+}
+
 fn all_commands() -> Vec<(&'static str, Command)> {
-    commands().into_iter().chain(commands_of_lives()).collect()
+    commands().into_iter().chain(commands_of_lives()).chain(commands_of_protocol_6()).collect()
 }
 
 /// A `Put` of times alone.
@@ -203,6 +215,7 @@ fn fork() -> Fork {
         leading_system: Some(MessageMeta { role: RoleKind::System, ..meta() }),
         taken_back: Vec::new(),
         summaries: vec![summary],
+        superseded: Vec::new(),
         bodies: vec![tool_message().body],
         calls: RecentCalls::default(),
     }
@@ -394,6 +407,13 @@ fn only_what_needs_it_is_written_in_a_new_format() {
     for (name, command) in commands_of_lives() {
         let encoded = command.encode();
         assert!(encoded[0] == 2 && GroupCommand::stops_older_nodes(&encoded), "{name}");
+    }
+    let needs_6 = |command| GroupCommand::Command(command, Vec::new()).needs_protocol_6();
+    assert!(!commands().into_iter().chain(commands_of_lives()).any(|(_, command)| needs_6(command)));
+    assert!(commands_of_protocol_6().into_iter().all(|(_, command)| needs_6(command)));
+    for (ranges, needs) in [(1_000, false), (1_001, true)] {
+        let summaries = (1..=ranges).map(|n| Summary::taken_back(2 * n, 2 * n)).collect();
+        assert_eq!(needs_6(command(Action::Fork(Box::new(Fork { summaries, ..fork() })))), needs);
     }
     let any_id = Command { id: ConversationId::parse("users/7").unwrap(), ..command(Action::Tombstone) };
     assert!(GroupCommand::stops_older_nodes(&any_id.encode()));

@@ -308,6 +308,73 @@ fn what_was_taken_back_does_not_return_in_a_fork() {
     check_same(&fork, &source, true);
 }
 
+/// Appends events, and after each makes the change that `changes` has for it, if the rules allow that.
+fn amended(changes: &[(u8, u64, u64)]) -> (Harness, Vec<NewMessage>) {
+    let (mut chat, mut messages) = (created(0), Vec::new());
+    for (last_seq, &(which, back, length)) in (1..).zip(changes) {
+        messages.push(message(last_seq, 0, 0));
+        chat.apply(append(messages[messages.len() - 1..].to_vec()));
+        let to_seq = last_seq.saturating_sub(back).max(1);
+        let from_seq = to_seq.saturating_sub(length).max(1);
+        let range = CompactRange { from: Some(from_seq), to: Some(to_seq) };
+        chat.apply(match which {
+            0..3 => Action::Compact { range, replacement: vec![text(last_seq as u32)], if_version: None },
+            3 => Action::Compact { range, replacement: Vec::new(), if_version: None },
+            4..6 => Action::Rewind { to_seq: to_seq as i64 - 1 },
+            _ => continue,
+        });
+    }
+    (chat, messages)
+}
+
+fn forked(source: &Harness, messages: &[NewMessage], at_seq: u64) -> Harness {
+    let mut fork = Harness { id: id("fork"), now_ms: source.now_ms, ..Harness::new() };
+    fork.apply(Action::Fork(Box::new(fork_of(source, messages, at_seq))));
+    fork
+}
+
+/// The summaries in force, each with the token count by which it is told from others.
+fn in_force(chat: &Harness, upto_seq: u64) -> Vec<(u64, u64, Option<u32>)> {
+    let summaries = in_force::summaries_upto(upto_seq, chat.current(), &chat.id, &chat.store).unwrap();
+    let shown = summaries.iter().filter(|summary| summary.from_seq <= upto_seq);
+    let tokens = |summary: &Summary| summary.replacement.first().map(|meta| meta.token_count);
+    shown.map(|summary| (summary.from_seq, summary.to_seq.min(upto_seq), tokens(summary))).collect()
+}
+
+proptest! {
+    #[test]
+    fn a_rewind_uncovers_the_same_in_source_and_forks(
+        changes in vec((0..9u8, 0..3u64, prop_oneof![0..4u64, 0..60u64]), 1..60), at in 0..=100u64,
+    ) {
+        let (source, messages) = amended(&changes);
+        let at_seq = messages.len() as u64 * at / 100;
+        let fork = forked(&source, &messages, messages.len() as u64);
+        let of_fork = forked(&fork, &messages, at_seq);
+        for upto_seq in 0..=at_seq {
+            let expected = in_force(&source, upto_seq);
+            assert_eq!([in_force(&fork, upto_seq), in_force(&of_fork, upto_seq)], [expected.clone(), expected]);
+        }
+        let from_history = in_force::summaries_upto(at_seq, of_fork.current(), &of_fork.id, &of_fork.store);
+        assert_eq!(of_fork.current().summaries(), from_history.unwrap());
+    }
+}
+
+#[test]
+fn a_fork_inherits_only_the_newest_superseded_summaries() {
+    let (mut source, mut messages) = long(9);
+    for to in 1..=6 {
+        let replacement = vec![NewMessage { body: vec![b'x'; 300 << 10].into(), ..text(1) }];
+        let range = CompactRange { from: Some(1), to: Some(to) };
+        source.apply(Action::Compact { range, replacement, if_version: None });
+    }
+    let inherited = |source: &Harness, messages: &[NewMessage]| -> Vec<u64> {
+        fork_of(source, messages, 9).superseded.iter().map(|summary| summary.to_seq).collect()
+    };
+    assert_eq!(inherited(&source, &messages), [3, 4, 5]);
+    erase(&mut source, &mut messages, 4);
+    assert_eq!(inherited(&source, &messages), [3], "the others may repeat what was redacted");
+}
+
 #[test]
 fn the_source_of_an_erased_fork_learns_of_it() {
     let (source, messages) = long(20);

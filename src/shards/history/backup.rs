@@ -63,12 +63,12 @@ fn excerpt(
 }
 
 fn restoring(piece: Piece, id: &ConversationId, created_at_ms: u64) -> RestoringCommand {
-    let Piece { upto, digest, restore } = piece;
+    let Piece { upto, digest, restore, links } = piece;
     let (after, first_version) = (restore.after, restore.first_version);
     let keys = restore.keys.as_ref().map_or(0, |keys| keys.keys.len() as u64);
     let command = Command::new(id.clone(), created_at_ms, Action::Restore(restore));
     let digest = ((digest >> 64) as u64, digest as u64);
-    RestoringCommand { after, upto, digest, keys, command: command.encode(), first_version }
+    RestoringCommand { after, upto, digest, keys, command: command.encode(), first_version, links }
 }
 
 /// What follows the versions of an excerpt.

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use super::version::{StoredKind, StoredMessage, StoredVersion};
 use crate::conversation::{
     ApplyContext, ChangeKind, Conversation, ConversationId, Description, EventId, HistoryError, Location,
-    MessageMeta, Version, VersionKind, version_after_event, versions_from,
+    MessageMeta, ToolLinks, Version, VersionKind, version_after_event, versions_from,
 };
 use crate::shards::bodies::BodyReader;
 use crate::shards::{DigestPage, ReadError};
@@ -206,9 +206,12 @@ fn stored(
         StoredMessage::new(meta, body.unwrap_or(NOT_THERE))
     };
     let kind = match version.kind {
-        VersionKind::Event { seq, meta } => {
-            StoredKind::Event { seq, event_id: event_ids.get(&seq).copied(), message: message(&meta) }
-        }
+        VersionKind::Event { seq, meta } => StoredKind::Event {
+            seq,
+            event_id: event_ids.get(&seq).copied(),
+            message: message(&meta),
+            links: ToolLinks::of(&meta),
+        },
         VersionKind::Change(ChangeKind::Created(settings)) => StoredKind::Created(settings),
         VersionKind::Change(ChangeKind::Settings(settings)) => StoredKind::Settings(settings),
         VersionKind::Change(ChangeKind::Metadata) => StoredKind::Metadata,

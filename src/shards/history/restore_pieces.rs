@@ -10,7 +10,7 @@ use xxhash_rust::xxh3::Xxh3;
 use super::version::{StoredKind, StoredMessage, StoredVersion};
 use crate::conversation::{
     EventId, NewMessage, PartFacts, PartKind, PartMeta, Restore, RestoreEnd, RestoredKeys, RestoredVersion,
-    RoleKind, Settings, ToolRef, inspect_part,
+    RoleKind, Settings, ToolLinks, ToolRef, inspect_part,
 };
 
 /// About how many bytes one piece has, unless a single version is larger. With keys and metadata, its
@@ -18,7 +18,7 @@ use crate::conversation::{
 const PIECE_BYTES: usize = 256 << 10;
 /// What a message or another version takes besides its JSON.
 const VERSION_BYTES: usize = 32;
-/// What the token counts of a part add to that.
+/// What the token counts and the tool link of a part add to that.
 const PART_BYTES: usize = 24;
 /// What the id of an event adds to that.
 const EVENT_ID_BYTES: usize = 24;
@@ -31,6 +31,8 @@ pub struct Piece {
     /// [`digest_of_digests`] of the versions.
     pub digest: u128,
     pub restore: Restore,
+    /// The tool links of its events, by seq. See [`Replay`](crate::conversation::Replay).
+    pub links: Vec<(u64, ToolLinks)>,
 }
 
 /// Collects consecutive versions into pieces of limited size.
@@ -48,6 +50,7 @@ pub struct Pieces {
     /// One for each version. `versions` has fewer entries, since events with the same time share one.
     digests: Vec<u128>,
     event_ids: Vec<(u64, EventId)>,
+    links: Vec<(u64, ToolLinks)>,
     bytes: usize,
 }
 
@@ -63,6 +66,7 @@ impl Pieces {
             versions: Vec::new(),
             digests: Vec::new(),
             event_ids: Vec::new(),
+            links: Vec::new(),
             bytes: 0,
         }
     }
@@ -80,9 +84,11 @@ impl Pieces {
         let next = self.first() + self.digests.len() as u64;
         debug_assert_eq!(version.version, next, "versions are consecutive");
         let digest = version.digest();
-        let event_id = match &version.kind {
-            StoredKind::Event { seq, event_id: Some(own), .. } => Some((*seq, *own)),
-            _ => None,
+        let (event_id, links) = match &version.kind {
+            StoredKind::Event { seq, event_id, links, .. } => {
+                (event_id.map(|own| (*seq, own)), links.clone().map(|links| (*seq, links)))
+            }
+            _ => (None, None),
         };
         let (restored, mut bytes) = restored(version.kind)?;
         bytes += if event_id.is_some() { EVENT_ID_BYTES } else { 0 };
@@ -92,6 +98,7 @@ impl Pieces {
         self.bytes += bytes;
         self.digests.push(digest);
         self.event_ids.extend(event_id);
+        self.links.extend(links);
         match (restored, self.versions.last_mut()) {
             (
                 RestoredVersion::Events { inserted_at_ms, messages },
@@ -117,7 +124,8 @@ impl Pieces {
             event_ids,
             ..Restore::default()
         };
-        self.done.push(Piece { upto, digest: digest_of_digests(digests), restore });
+        let links = std::mem::take(&mut self.links);
+        self.done.push(Piece { upto, digest: digest_of_digests(digests), restore, links });
         (self.after, self.bytes) = (Some(upto), 0);
     }
 
@@ -256,7 +264,10 @@ mod tests {
         );
         let message =
             StoredMessage { body: body.into(), token_count: 5, inserted_at_ms: at, part_tokens: None };
-        StoredVersion { version, kind: StoredKind::Event { seq: version, event_id: None, message } }
+        StoredVersion {
+            version,
+            kind: StoredKind::Event { seq: version, event_id: None, message, links: None },
+        }
     }
 
     #[test]
@@ -333,7 +344,12 @@ mod tests {
                 0 => StoredKind::Settings(settings.clone()),
                 _ => {
                     let event_id = Some(EventId { id: version, content: u64::MAX });
-                    StoredKind::Event { seq: version / 2 + 1, event_id, message: message.clone() }
+                    StoredKind::Event {
+                        seq: version / 2 + 1,
+                        event_id,
+                        message: message.clone(),
+                        links: None,
+                    }
                 }
             };
             pieces.add(StoredVersion { version, kind }).unwrap();

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use xxhash_rust::xxh3::Xxh3;
 
-use crate::conversation::{EventId, MessageMeta, Settings, StoredPart};
+use crate::conversation::{EventId, MessageMeta, Settings, StoredPart, ToolLinks};
 
 /// First byte of the input of [`StoredVersion::digest`]. Archives keep these digests, so they must not
 /// change.
@@ -54,6 +54,8 @@ pub enum StoredKind {
         /// The id that the message brought.
         event_id: Option<EventId>,
         message: StoredMessage,
+        /// `None` for a single text part, and in rows that older versions archived.
+        links: Option<ToolLinks>,
     },
     Settings(Arc<Settings>),
     /// Old metadata is not kept. The conversation has the newest.
@@ -76,14 +78,14 @@ pub enum StoredKind {
 }
 
 impl StoredVersion {
-    /// A digest of the version. It covers every byte that a restore writes back.
+    /// A digest of the version. It covers every byte that a restore writes back, except for tool links.
     pub fn digest(&self) -> u128 {
         let mut hasher = Digest(Xxh3::new());
         hasher.0.update(&[DIGEST_FORMAT]);
         hasher.number(self.version);
         match &self.kind {
             StoredKind::Created(settings) => hasher.tag(0).settings(settings),
-            StoredKind::Event { seq, event_id, message } => {
+            StoredKind::Event { seq, event_id, message, .. } => {
                 hasher.tag(1).number(*seq);
                 hasher.message(message);
                 // Without an id, the digest is that of versions which knew none.
@@ -171,9 +173,14 @@ mod tests {
         let plain = StoredMessage { part_tokens: None, ..message.clone() };
         let kinds = [
             StoredKind::Created(Arc::default()),
-            StoredKind::Event { seq: 1, event_id: None, message: message.clone() },
-            StoredKind::Event { seq: 1, event_id: None, message: plain.clone() },
-            StoredKind::Event { seq: 1, event_id: Some(EventId { id: 1, content: 2 }), message: plain },
+            StoredKind::Event { seq: 1, event_id: None, message: message.clone(), links: None },
+            StoredKind::Event { seq: 1, event_id: None, message: plain.clone(), links: None },
+            StoredKind::Event {
+                seq: 1,
+                event_id: Some(EventId { id: 1, content: 2 }),
+                message: plain,
+                links: None,
+            },
             StoredKind::Settings(Arc::default()),
             StoredKind::Metadata,
             StoredKind::Compaction { from_seq: 1, to_seq: 1, replacement: vec![message] },

@@ -58,7 +58,11 @@ impl Shards {
             Question::Excerpt(from) => backup::read_excerpt(bodies(), from).await?.map(Answer::Excerpt),
             Question::FindEvent { event_id } => find(store, id, event_id).await?.map(Answer::FoundEvent),
             Question::Fork { at_seq } => {
-                fork(bodies().within(memory), at_seq, self.fork_bytes_max()).await?.map(Answer::Fork)
+                let mut fork = fork(bodies().within(memory), at_seq, self.fork_bytes_max()).await?;
+                if let Some(fork) = &mut fork {
+                    self.fit_to_cluster(fork).await?;
+                }
+                fork.map(Answer::Fork)
             }
             Question::Bodies(ref seqs) => {
                 lent_bodies(bodies().within(memory), seqs).await?.map(Answer::Bodies)

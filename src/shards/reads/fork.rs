@@ -4,6 +4,7 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 
 use crate::conversation::{Fork, ForkSource, HistoryError, Lender, place_of_source};
+use crate::peer::KNOWS_EXACT_COPIES;
 use crate::shards::bodies::BodyReader;
 use crate::shards::bodies::source::Sources;
 use crate::shards::history::restore_pieces::new_message;
@@ -21,7 +22,7 @@ pub(super) async fn fork(
     let Some(planned) = planned else { return Ok(None) };
     let plan = planned?;
     let summaries = plan.summaries();
-    if summaries.iter().map(|(_, at)| u64::from(at.len)).sum::<u64>() > bytes_max {
+    if plan.required_bytes() > bytes_max {
         return Err(ReadError::WindowTooLarge { bytes_max });
     }
     let of_calls = plan.calls().iter().map(|(seq, meta)| (*seq, meta.location));
@@ -31,10 +32,13 @@ pub(super) async fn fork(
     let calls = plan.calls().iter().zip(of_calls);
     let calls = calls.map(|((_, meta), body)| new_message(StoredMessage::new(meta, body)));
     let calls = calls.collect::<Result<Vec<_>, _>>().map_err(ReadError::Internal)?;
-    let fork = Box::new(plan.finish(bodies, &calls));
+    let mut fork = Box::new(plan.finish(bodies, &calls));
     // Records of messages with very many parts are large, too.
-    let is_too_large = fork.encode().len() as u64 > bytes_max;
-    if is_too_large { Err(ReadError::WindowTooLarge { bytes_max }) } else { Ok(Some(fork)) }
+    let is_too_large = |fork: &Fork| fork.encode().len() as u64 > bytes_max;
+    if !fork.superseded.is_empty() && is_too_large(&fork) {
+        fork.drop_superseded();
+    }
+    if is_too_large(&fork) { Err(ReadError::WindowTooLarge { bytes_max }) } else { Ok(Some(fork)) }
 }
 
 /// Returns the bodies of events, for a fork that lacks them. There are none if this replica does not have all
@@ -52,6 +56,20 @@ pub(super) async fn lent_bodies(
     })?;
     let Some(locations) = planned.transpose()? else { return Ok(None) };
     bodies.read(seqs.iter().copied().zip(locations)).await.map(Some)
+}
+
+impl Shards {
+    /// Drops the superseded summaries of a fork while the cluster has a node that cannot read them. So forks
+    /// keep working during an upgrade.
+    pub(in crate::shards) async fn fit_to_cluster(&self, fork: &mut Fork) -> Result<(), Unavailable> {
+        if !fork.superseded.is_empty() {
+            match self.require_protocol(KNOWS_EXACT_COPIES).await {
+                Err(Unavailable::OlderNode { .. }) => fork.drop_superseded(),
+                required => required?,
+            }
+        }
+        Ok(())
+    }
 }
 
 impl Sources for Shards {

@@ -12,8 +12,9 @@ use super::calls;
 use super::codec;
 use super::transport::{Method, unknown_method};
 use super::wire::{ErasureAnswer, ErasuresAnswer, ListAnswer, ListCall, ReadAnswer, ReadCall, WaitCall};
-use crate::conversation::{ConversationId, FrameLocation, GroupCommand};
+use crate::conversation::{ConversationId, GroupCommand};
 use crate::guarded_bytes::hold;
+use crate::peer::KNOWS_EXACT_COPIES;
 use crate::shards::routing::attached::Attached;
 use crate::shards::routing::attempt::{Deadline, Missed};
 use crate::shards::routing::freshness::await_version;
@@ -110,7 +111,14 @@ impl Shards {
         group: u16,
         command: Bytes,
     ) -> Result<WriteOutcome, String> {
-        check(group, &command)?;
+        let (entry, protocol) = self.admit(&command).map_err(|error| error.to_string())?;
+        check(group, entry)?;
+        // A node of protocol 5 forwards forks that it cannot read itself.
+        if protocol == Some(KNOWS_EXACT_COPIES)
+            && let Err(why) = Box::pin(self.require_protocol(KNOWS_EXACT_COPIES)).await
+        {
+            return Ok(WriteOutcome::NotApplied(why));
+        }
         let deadline = Deadline::after(self.0.request_timeout);
         let _permit = match self.0.served.acquire_write(command.len(), self.0.request_timeout).await {
             Ok(permit) => permit,
@@ -221,8 +229,7 @@ fn hold_permit(answer: Bytes, permit: Option<OwnedSemaphorePermit>) -> Bytes {
 }
 
 /// Checks a command before it gets into the log. If replicas could not apply it, it would stop them all.
-fn check(group: u16, command: &Bytes) -> Result<(), String> {
-    let entry = GroupCommand::decode(command.clone(), FrameLocation::default()).map_err(|e| e.to_string())?;
+fn check(group: u16, entry: GroupCommand) -> Result<(), String> {
     let belongs = |id: &ConversationId| group == META_GROUP || group == group_of(id);
     let all_belong = match &entry {
         GroupCommand::Command(command, _) => belongs(&command.id),

@@ -9,8 +9,10 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::fake::{Cluster, FRESH, WriteFault, id, put};
-use crate::conversation::{Action, Borrower, ConversationId, Guard, Refusal, Reply, Revisions, WindowQuery};
+use super::fake::{Cluster, FRESH, WriteFault, id, put, say};
+use crate::conversation::{
+    Action, Borrower, CompactRange, ConversationId, Guard, Refusal, Reply, Revisions, WindowQuery,
+};
 use crate::formats::erased::stand_in;
 use crate::peer::{KNOWS_LIVES, KNOWS_LOANS};
 use crate::shards::remote::transport::Method;
@@ -164,6 +166,22 @@ impl RequireProtocol for Mixed {
         let is_known = protocol <= KNOWS_LIVES || self.is_upgraded.load(Ordering::Relaxed);
         let older = || Unavailable::OlderNode { name: "node-3".into(), protocol: KNOWS_LIVES };
         Box::pin(async move { if is_known { Ok(()) } else { Err(older()) } })
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn forks_inherit_superseded_summaries_once_all_nodes_can_read_them() {
+    for (is_upgraded, summaries) in [(false, 1), (true, 2)] {
+        let (family, mixed) = (Family::new().await, Arc::new(Mixed { is_upgraded: is_upgraded.into() }));
+        family.cluster.nodes.iter().for_each(|node| node.require_protocol_by(mixed.clone()));
+        for to in [2, 4] {
+            let Action::Append { messages, .. } = say("summary") else { unreachable!("it appends") };
+            let range = CompactRange { from: None, to: Some(to) };
+            let compact = Action::Compact { range, replacement: messages, if_version: None };
+            family.cluster.node(1).propose(&family.source, compact).await.unwrap();
+        }
+        let Reply::Settled { description, .. } = family.fork(4, EVENTS).await else { panic!("no fork") };
+        assert_eq!(description.version, EVENTS + summaries);
     }
 }
 

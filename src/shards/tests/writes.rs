@@ -7,7 +7,7 @@ use tokio::time::{Instant, sleep};
 
 use super::fake::{CallFault, Cluster, FRESH, WriteFault, id, put, say};
 use crate::clock::now_ms;
-use crate::conversation::{Command, FrameLocation, Reply};
+use crate::conversation::{Action, Command, FrameLocation, Put, Reply};
 use crate::shards::WriteError;
 use crate::shards::remote::codec::forward_write;
 use crate::shards::remote::transport::Method;
@@ -192,6 +192,15 @@ async fn a_write_that_is_never_answered_has_an_unknown_outcome() {
         let reply = cluster.say(node, &id, "hello").await;
         assert!(matches!(reply, Err(WriteError::UnknownOutcome(_))), "{reply:?}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_leader_proposes_nothing_that_replicas_could_not_read() {
+    let (cluster, id) = (Cluster::of_three(), id("chat"));
+    let invalid = Action::Put(Put { trigger_ratio: Some(2.0), ..Put::default() });
+    let reply = cluster.node(1).propose(&id, invalid).await;
+    assert!(matches!(reply, Err(WriteError::Undecodable(_))), "{reply:?}");
+    assert_eq!(cluster.group(&id).commands(), 0);
 }
 
 #[tokio::test(start_paused = true)]

@@ -5,6 +5,7 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use crate::conversation::ToolLinks;
 use crate::shards::message_pack;
 
 /// A part of a conversation's history, as commands that write it again.
@@ -32,6 +33,9 @@ pub struct RestoringCommand {
     /// If it creates the conversation, the version of that. Left out if it is 0, as without an earlier life.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub first_version: u64,
+    /// The tool links of its events, by seq. They are not in the command, so that older versions can read it.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub links: Vec<(u64, ToolLinks)>,
 }
 
 /// A position in a conversation's history.
@@ -97,6 +101,7 @@ mod tests {
             keys: 3,
             command: Bytes::from_static(b"c"),
             first_version: 0,
+            links: Vec::new(),
         };
         let next = Some(Cursor { version: 8, key: 9, keys: 10 });
         let excerpt = Excerpt { id: "a".to_owned(), commands: vec![command], next };
@@ -104,7 +109,12 @@ mod tests {
             b"\x83\xa2id\xa1a\xa8commands\x91\x85\xa5after\xc0\xa4upto\x07\xa6digest\x92\x01\x02\
             \xa4keys\x03\xa7command\xc4\x01c\xa4next\x83\xa7version\x08\xa3key\x09\xa4keys\x0a";
         assert_eq!(excerpt.encode(), golden);
-        assert_eq!(Excerpt::decode(golden), Ok(excerpt));
+        assert_eq!(Excerpt::decode(golden).as_ref(), Ok(&excerpt));
+        let mut linked = excerpt;
+        linked.commands[0].links.push((4, ToolLinks(Bytes::from_static(b"\x01\x03\x01\x00"))));
+        let links: &[u8] = b"\xa5links\x91\x92\x04\xc4\x04\x01\x03\x01\x00";
+        assert!(linked.encode().windows(links.len()).any(|bytes| bytes == links));
+        assert_eq!(Excerpt::decode(&linked.encode()), Ok(linked));
         for len in 0..golden.len() {
             assert!(Excerpt::decode(&golden[..len]).is_err(), "{len}");
         }

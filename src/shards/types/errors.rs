@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use crate::conversation::{HistoryError, PlanError};
+use crate::conversation::{CodecError, HistoryError, PlanError};
 use crate::peer::CallError;
 use crate::raft::ReadFailure;
 use crate::store::StoreError;
@@ -25,6 +25,12 @@ pub enum WriteError {
     /// Not applied: no disk space is left for data.
     #[error("no disk space is left for appends")]
     Full,
+    /// Not applied: no segment of the journal has room for the command.
+    #[error("the command takes more than {bytes_max} bytes")]
+    TooLarge { bytes_max: usize },
+    /// Not applied: replicas could not read the command. That is a bug in the node that encoded it.
+    #[error("the command cannot be decoded: {0}")]
+    Undecodable(CodecError),
 }
 
 /// Why a read has no answer.

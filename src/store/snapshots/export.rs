@@ -14,8 +14,8 @@ use crate::store::group::Contents;
 use crate::store::{GroupStore, StoreError};
 
 /// Bytes of message bodies to collect into one block before it is sent. A larger message gets a block of its
-/// own.
-const BODIES_BLOCK_BYTES: usize = 1 << 20;
+/// own. With one more message, a block must still fit into the smallest segment of a journal.
+const BODIES_BLOCK_BYTES: usize = 256 << 10;
 
 /// Called with each block of an export.
 pub(super) type Emit<'a> = &'a mut dyn FnMut(Block) -> Result<(), StoreError>;

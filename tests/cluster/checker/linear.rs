@@ -16,7 +16,7 @@
 //! everything that was seen.
 
 use crate::history::Time;
-use crate::rng::mix;
+use crate::support::rng::mix;
 use std::collections::HashSet;
 use std::hash::Hash;
 

@@ -4,7 +4,7 @@ use super::linear::{Interval, Model, check as check_order};
 use super::log_model::{Log, Step};
 use super::{Final, check};
 use crate::history::{Operation, Outcome, Request, Shown, Time};
-use crate::rng::Rng;
+use crate::support::rng::Rng;
 
 fn at(called: Time, returned: Time, operation: Step) -> Interval<Step> {
     Interval { called, returned: Some(returned), operation }

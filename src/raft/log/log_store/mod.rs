@@ -108,12 +108,13 @@ impl LogStore {
 
     /// Appends blocks of a snapshot. Together they must fit into one append.
     pub(crate) async fn write_import(&self, blocks: &[Bytes]) -> io::Result<Vec<Position>> {
-        let parts: Vec<[&[u8]; 1]> = blocks.iter().map(|block| [&block[..]]).collect();
-        let drafts: Vec<Draft<'_>> = parts
-            .iter()
-            .map(|payload| Draft { kind: FrameKind::Import, group: self.group, payload })
-            .collect();
-        self.journal.append(&drafts, None).await.map_err(io::Error::other)
+        let mut positions = Vec::with_capacity(blocks.len());
+        // One append for each, since they may not fit into one segment together.
+        for block in blocks {
+            let draft = Draft { kind: FrameKind::Import, group: self.group, payload: &[block] };
+            positions.extend(self.journal.append(&[draft], None).await.map_err(io::Error::other)?);
+        }
+        Ok(positions)
     }
 
     /// The snapshot whose frames begin at `from` will not be installed.

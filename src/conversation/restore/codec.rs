@@ -1,15 +1,15 @@
 //! Encodes restored versions within a command.
 
-use super::codec::{CodecError, Reader, Writer};
-use super::command::FrameLocation;
-use super::command_codec::{read_messages, read_some, write_messages, write_some};
-use super::event_ids::EventId;
-use super::idempotency::IdempotencyRecord;
-use super::message::Location;
-use super::policy::{read_settings, write_settings};
-use super::restore::{Restore, RestoreEnd, RestoredKeys, RestoredVersion};
-use super::runs::MAX_COUNT;
-use super::times::Expiry;
+use super::{Recorded, Restore, RestoreEnd, RestoredKeys, RestoredVersion, ToolLinks};
+use crate::conversation::codec::{CodecError, Reader, Writer};
+use crate::conversation::command::FrameLocation;
+use crate::conversation::command_codec::{read_messages, read_some, write_messages, write_some};
+use crate::conversation::event_ids::EventId;
+use crate::conversation::idempotency::IdempotencyRecord;
+use crate::conversation::message::Location;
+use crate::conversation::policy::{read_settings, write_settings};
+use crate::conversation::runs::MAX_COUNT;
+use crate::conversation::times::Expiry;
 
 const CREATED: u8 = 0;
 const EVENTS: u8 = 1;
@@ -21,8 +21,11 @@ const REWOUND: u8 = 6;
 const EVENT_ERASED: u8 = 7;
 
 impl Restore {
-    pub(super) fn write(&self, out: &mut Writer) {
-        if self.is_of_life() {
+    pub(in crate::conversation) fn write(&self, out: &mut Writer) {
+        if let Some(recorded) = &self.recorded {
+            recorded.write(out);
+        }
+        if self.recorded.is_some() || self.is_of_life() {
             self.write_life(out);
         }
         out.optional(self.after);
@@ -76,7 +79,7 @@ impl Restore {
         }
     }
 
-    /// What came with lives of ids. It comes before everything else.
+    /// What came with lives of ids. It comes before the versions.
     fn write_life(&self, out: &mut Writer) {
         out.varint(self.first_version);
         write_some(out, &self.expiry, |out, expiry| expiry.write_to(out));
@@ -88,8 +91,18 @@ impl Restore {
         out.flag(self.keys.is_some());
     }
 
+    /// Reads a piece that begins with its [`Recorded`].
+    pub(in crate::conversation) fn read_as_recorded(
+        input: &mut Reader,
+        base: FrameLocation,
+        locations: &mut Vec<Location>,
+    ) -> Result<Restore, CodecError> {
+        let recorded = Some(Recorded::read(input)?);
+        Ok(Restore { recorded, ..Restore::read_of_life(input, base, locations)? })
+    }
+
     /// Reads a piece that begins with what [`Restore::write_life`] writes.
-    pub(super) fn read_of_life(
+    pub(in crate::conversation) fn read_of_life(
         input: &mut Reader,
         base: FrameLocation,
         locations: &mut Vec<Location>,
@@ -109,7 +122,7 @@ impl Restore {
     }
 
     /// `has_keys`: the piece was written with idempotency keys.
-    pub(super) fn read(
+    pub(in crate::conversation) fn read(
         input: &mut Reader,
         has_keys: bool,
         base: FrameLocation,
@@ -145,6 +158,32 @@ impl Restore {
         })?;
         let keys = if has_keys { Some(RestoredKeys::read(input)?) } else { None };
         Ok(Restore { after, versions, keys, end, ..Restore::default() })
+    }
+}
+
+impl Recorded {
+    fn write(&self, out: &mut Writer) {
+        out.count(self.links.len());
+        for (seq, links) in &self.links {
+            out.varint(*seq);
+            out.bytes(&links.0);
+        }
+        out.count(self.rewound.len());
+        for (to_seq, from_seq) in &self.rewound {
+            out.varint(*to_seq);
+            out.varint(*from_seq);
+        }
+    }
+
+    fn read(input: &mut Reader) -> Result<Recorded, CodecError> {
+        let mut recorded = Recorded::default();
+        for _ in 0..input.count()? {
+            recorded.links.insert(input.varint()?, ToolLinks(input.bytes()?));
+        }
+        for _ in 0..input.count()? {
+            recorded.rewound.insert(input.varint()?, input.varint()?);
+        }
+        Ok(recorded)
     }
 }
 

@@ -4,12 +4,21 @@
 //! A piece names the version that it follows. A piece with idempotency keys also names how many keys come
 //! before them. A piece is refused if it does not fit, so sending one twice does no harm. Archives contain no
 //! idempotency keys. Only the newest metadata can be restored, because no older one is kept anywhere.
+//!
+//! - `replay` makes the pieces that are sent from those that are stored.
+//! - `dry_run` applies pieces without a cluster, to prove that they can be restored.
+
+mod codec;
+mod dry_run;
+mod replay;
 
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use bytes::Bytes;
 
+pub use self::dry_run::DryRun;
+pub use self::replay::{Lookahead, Recorded, Replay, ToolLinks};
 use super::apply::{ApplyContext, Applying, ChangeTo, Effects, Stopped};
 use super::command::CompactRange;
 use super::event_ids::EventId;
@@ -38,6 +47,9 @@ pub struct Restore {
     pub event_ids: Vec<(u64, EventId)>,
     /// Only in the last piece.
     pub expiry: Option<Expiry>,
+    /// If set, the versions are written as they were recorded. Otherwise they are judged again like commands of
+    /// clients, which fails for some forks. Stored pieces and those in logs up to protocol 5 lack it.
+    pub recorded: Option<Recorded>,
 }
 
 /// One version, or several messages with the same time.
@@ -142,7 +154,7 @@ pub(super) fn apply(
     Ok(effects)
 }
 
-/// The conversation after the piece. The rules are the same as for commands of clients.
+/// The conversation after the piece.
 fn restored(
     conversation: Option<Conversation>,
     restore: &Restore,
@@ -165,7 +177,7 @@ fn restored(
     for version in versions {
         let at_ms = conversation.updated_at_ms;
         let mut change = ChangeTo { conversation: &mut conversation, entry, at_ms };
-        change.restore(version, &mut locations, effects)?;
+        change.restore(version, restore.recorded.as_ref(), &mut locations, effects)?;
     }
     check_event_ids(&restore.event_ids, before + 1..=conversation.last_seq)?;
     conversation.life.events_with_id += restore.event_ids.len() as u64;
@@ -258,6 +270,7 @@ impl ChangeTo<'_> {
     fn restore(
         &mut self,
         version: &RestoredVersion,
+        recorded: Option<&Recorded>,
         locations: &mut &[Location],
         effects: &mut Effects,
     ) -> Result<(), Stopped> {
@@ -270,7 +283,13 @@ impl ChangeTo<'_> {
             RestoredVersion::Created(_) => return Err(misplaced().into()),
             RestoredVersion::Events { inserted_at_ms, messages } => {
                 self.at_ms = *inserted_at_ms;
-                effects.sealed_events.extend(self.append_messages(messages, take(messages.len())));
+                let locations = take(messages.len());
+                effects.sealed_events.extend(match recorded {
+                    None => self.append_messages(messages, locations),
+                    Some(recorded) => self.append_linked(messages, locations, |calls, seq, message| {
+                        recorded.link(calls, seq, message)
+                    }),
+                });
             }
             RestoredVersion::Settings(settings) => {
                 self.conversation.settings = settings.clone();
@@ -284,8 +303,13 @@ impl ChangeTo<'_> {
                 if !replacement.is_empty() {
                     self.at_ms = *inserted_at_ms;
                 }
-                let range = CompactRange { from: Some(*from_seq), to: Some(*to_seq) };
-                let range = self.compactable(range, replacement)?;
+                let range = match recorded {
+                    None => self.compactable(
+                        CompactRange { from: Some(*from_seq), to: Some(*to_seq) },
+                        replacement,
+                    )?,
+                    Some(_) => self.recorded_range(*from_seq, *to_seq)?,
+                };
                 let sealed = self.summarise(range, replacement, take(replacement.len()));
                 effects.sealed_changes.extend(sealed);
             }
@@ -309,6 +333,17 @@ impl ChangeTo<'_> {
             }
         }
         Ok(())
+    }
+
+    /// The range of a summary as it was recorded. Unlike a client's, it is neither widened nor counted against
+    /// the limits: a fork's history has all rewound ranges first, and the summaries that cover them afterwards.
+    fn recorded_range(&mut self, from_seq: u64, to_seq: u64) -> Result<(u64, u64), Refusal> {
+        if from_seq == 0 || from_seq > to_seq || to_seq > self.conversation.last_seq {
+            return Err(invalid("a restored summary covers events that are not there"));
+        }
+        self.split_before(from_seq)?;
+        self.split_before(to_seq + 1)?;
+        Ok((from_seq, to_seq))
     }
 }
 

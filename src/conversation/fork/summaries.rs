@@ -1,0 +1,105 @@
+//! Selects the summaries and rewound ranges that a fork inherits.
+//!
+//! A rewind lifts the summaries that reach beyond it and uncovers what they had replaced. So a fork needs more
+//! than the summaries in force to give the same window as its source after the same rewind.
+
+use std::collections::BTreeSet;
+
+use crate::conversation::history::Changes;
+use crate::conversation::in_force::InForce;
+use crate::conversation::message::metas_encoded_len;
+use crate::conversation::runs::{ChangeKind, History, HistoryError, Summary};
+use crate::conversation::{Conversation, ConversationId};
+
+/// Most bytes of superseded summaries that a fork inherits. A long chat has any number of them, and creating
+/// a fork must stay cheap.
+const SUPERSEDED_BYTES_MAX: usize = 1 << 20;
+
+/// The fields of the same names in [`Fork`](super::Fork).
+#[derive(Default)]
+pub(super) struct Inherited {
+    pub(super) taken_back: Vec<Summary>,
+    pub(super) superseded: Vec<Summary>,
+    pub(super) summaries: Vec<Summary>,
+}
+
+impl Inherited {
+    /// What a fork with the first `at_seq` events of `source` inherits.
+    pub(super) fn of(
+        source: &Conversation,
+        id: &ConversationId,
+        history: &dyn History,
+        at_seq: u64,
+    ) -> Result<Inherited, HistoryError> {
+        if source.summaries.iter().all(|summary| summary.is_taken_back() || summary.from_seq > at_seq) {
+            let summaries = cut_off(source.summaries.clone(), at_seq);
+            return Ok(Inherited { summaries, ..Inherited::default() });
+        }
+        let (mut in_force, mut rewound) = (InForce::upto(at_seq), InForce::upto(0));
+        let (mut superseded, mut bytes, mut redacted) = (Vec::new(), 0, BTreeSet::new());
+        let changes = Changes::new(source, id, history);
+        for number in (0..=changes.last_chunk()).rev() {
+            for change in changes.chunk(number)?.changes().iter().rev() {
+                match &change.kind {
+                    // A summary inside a rewound range never returns.
+                    ChangeKind::Compaction(summary)
+                        if !summary.is_taken_back()
+                            && in_force.has_replaced(summary)
+                            && !rewound.covers(summary) =>
+                    {
+                        bytes += bytes_of(summary);
+                        if bytes <= SUPERSEDED_BYTES_MAX {
+                            superseded.push(summary.clone());
+                        }
+                    }
+                    ChangeKind::EventErased { seq } => drop(redacted.insert(*seq)),
+                    _ => {}
+                }
+                in_force.read(&change.kind);
+                rewound.read(&change.kind);
+            }
+        }
+        // These may repeat what was redacted, and no response would name them in the fork.
+        superseded.retain(|summary| redacted.range(summary.from_seq..=summary.to_seq).next().is_none());
+        superseded.reverse();
+        let summaries = cut_off(in_force.finish(), at_seq);
+        let taken_back = covered_parts(&rewound.finish(), &summaries, &superseded);
+        Ok(Inherited { taken_back, superseded, summaries })
+    }
+}
+
+fn bytes_of(summary: &Summary) -> usize {
+    let bodies: usize = summary.replacement.iter().map(|meta| meta.location.len as usize).sum();
+    bodies + metas_encoded_len(&summary.replacement)
+}
+
+/// Removes what lies after `at_seq`. Only a rewound range may reach across it.
+fn cut_off(mut summaries: Vec<Summary>, at_seq: u64) -> Vec<Summary> {
+    summaries.retain(|summary| summary.from_seq <= at_seq);
+    if let Some(last) = summaries.last_mut() {
+        last.to_seq = last.to_seq.min(at_seq);
+    }
+    summaries
+}
+
+/// The parts of the `rewound` ranges that one of `summaries` covers. Adjacent ranges have been joined, so they
+/// are split again wherever a summary begins or ends: no summary may cover only a part of a range.
+fn covered_parts(rewound: &[Summary], summaries: &[Summary], superseded: &[Summary]) -> Vec<Summary> {
+    let edges = summaries.iter().chain(superseded).flat_map(|summary| [summary.from_seq, summary.to_seq + 1]);
+    let edges: BTreeSet<u64> = edges.collect();
+    let is_covered = |seq: u64| {
+        let next = summaries.get(summaries.partition_point(|summary| summary.to_seq < seq));
+        next.is_some_and(|summary| summary.from_seq <= seq && !summary.is_taken_back())
+    };
+    let mut parts = Vec::new();
+    for range in rewound {
+        let (mut from_seq, end) = (range.from_seq, range.to_seq + 1);
+        for next in edges.range(from_seq + 1..end).copied().chain([end]) {
+            if is_covered(from_seq) {
+                parts.push(Summary::taken_back(from_seq, next - 1));
+            }
+            from_seq = next;
+        }
+    }
+    parts
+}

@@ -1,0 +1,165 @@
+//! Whatever the server accepts survives every form that it is stored in.
+//!
+//! A node gets random sequences of all commands. Then its responses are compared with those after a rebuild
+//! from images, those of a restored backup and a restored archive, and those of a node that joins and gets
+//! snapshots. `FASTPACA_SEED=N` runs other sequences, and `FASTPACA_TEST_CYCLES=N` runs N times as many.
+
+mod steps;
+
+use std::collections::BTreeMap;
+
+use futures_util::future::join_all;
+use reqwest::Method;
+use serde_json::json;
+
+use self::steps::{Family, call, crowd, result};
+use crate::support::client::Client;
+use crate::support::postgres::Postgres;
+use crate::support::process::Node;
+use crate::support::rng::Rng;
+use crate::support::{cycles, small_node, test_dir};
+use crate::world::{World, fastpaca};
+
+const FAMILIES: u64 = 8;
+const STEPS: usize = 60;
+
+/// The responses to reads, by path. Those that fail have their status.
+type Responses = BTreeMap<String, Result<String, u16>>;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn random_commands_survive_snapshots_images_backups_and_archives() {
+    let seed = std::env::var("FASTPACA_SEED").map_or(1, |seed| seed.parse().unwrap());
+    eprintln!("FASTPACA_SEED={seed} replays this run");
+    let Some(postgres) = Postgres::start() else { return };
+    let url = postgres.url();
+    let mut world =
+        World::over(postgres, url, |node| of_cluster(node, "first").with_env("FASTPACA_TAIL_KEEP", "20"));
+    let client = world.client.clone();
+    let families = (0..FAMILIES * cycles(1))
+        .map(|n| Family::new(&client, format!("family-{n}"), Rng::new(seed).split(n)).run(STEPS));
+    tokio::join!(join_all(families), crowd(&client));
+    world.caught_up().await;
+    world
+        .until("events are trimmed", async || client.metric("fastpaca_trimmed_events_total").await > 0.0)
+        .await;
+    let original = responses(&client, "").await;
+    assert!(original.len() > 100, "only {} responses", original.len());
+
+    rebuild_from_images(&mut world).await;
+    compare(&original, &responses(&world.client, "").await, "images");
+
+    let dirs = [(); 2].map(|()| test_dir());
+    let [from_backup, from_archive] = [0, 1].map(|at| small_node(&dirs[at]).start().unwrap());
+    let file = dirs[0].path().join("backup");
+    let file = file.to_str().unwrap();
+    for arguments in [
+        &["backup", "--url", &world.process.url(""), file][..],
+        &["backup", "verify", file],
+        &["restore", "--url", &from_backup.url(""), "--from-backup", file],
+        &["restore", "--url", &from_archive.url(""), "--from-postgres"],
+    ] {
+        let output = fastpaca(arguments, &world.url);
+        assert!(output.status.success(), "{arguments:?}: {output:?}");
+    }
+    let continued = continue_all(&world.client).await;
+    for (restored, what) in [(from_backup, "the backup"), (from_archive, "the archive")] {
+        let client = Client::of(&restored);
+        compare(&original, &responses(&client, "").await, what);
+        compare(&continued, &continue_all(&client).await, what);
+    }
+
+    check_snapshots(&world).await;
+}
+
+fn of_cluster(node: Node, name: &str) -> Node {
+    node.with_env("FASTPACA_NODE_NAME", name).with_env("FASTPACA_CLUSTER_SECRET", "shared-by-both-nodes")
+}
+
+/// Has a wipe replace the logs by images, and restarts the node without its index.
+async fn rebuild_from_images(world: &mut World) {
+    world.client.create("erased").await;
+    let erased = world.client.request(Method::DELETE, "/v1/conversations/erased?erase=true", None).await;
+    let erasure = format!("/v1/erasures/{}", erased.unwrap().expect(202)["erasure"]);
+    world.process.kill();
+    world.node = world.node.clone().with_env("FASTPACA_ERASE_WITHIN_MS", "1000");
+    world.restart();
+    world
+        .until("the wipe is done", async || world.client.get(&erasure).await.body["done_at"].is_string())
+        .await;
+    world.process.kill();
+    std::fs::write(world.node.data_dir().join("index.rebuild"), "").unwrap();
+    world.restart();
+    assert_eq!(world.client.metric("fastpaca_index_rebuilds_total").await, 1.0);
+}
+
+/// Adds a node. The logs were purged, so it gets snapshots.
+async fn check_snapshots(world: &World) {
+    let expected = responses(&world.client, "").await;
+    let dir = test_dir();
+    let node = of_cluster(small_node(&dir), "second").with_env("FASTPACA_POSTGRES_URL", &world.url);
+    let joined = node.with_env("FASTPACA_CLUSTER_SEED", world.process.address().to_string()).start().unwrap();
+    let client = Client::of(&joined);
+    let digests = async |client: &Client| client.get("/internal/digests").await.body["groups"].take();
+    world
+        .until("both nodes have the same state", async || {
+            digests(&client).await == digests(&world.client).await
+        })
+        .await;
+    assert!(joined.log().contains("snapshot_begins"));
+    compare(&expected, &responses(&client, "consistency=local&").await, "snapshots");
+}
+
+fn compare(expected: &Responses, found: &Responses, what: &str) {
+    for (path, response) in expected {
+        assert_eq!(found.get(path), Some(response), "{path} from {what}");
+    }
+    assert_eq!(found.len(), expected.len(), "from {what}");
+}
+
+/// The path and the version of each conversation.
+async fn conversations(client: &Client) -> Vec<(String, u64)> {
+    let listing = client.get("/v1/conversations?limit=1000").await.expect(200);
+    let listed = listing["conversations"].as_array().unwrap().iter();
+    let path = |id: &str| format!("/v1/conversations/{id}");
+    listed.map(|one| (path(one["id"].as_str().unwrap()), one["version"].as_u64().unwrap())).collect()
+}
+
+/// Reads every conversation in several ways. `options` begins each query.
+async fn responses(client: &Client, options: &str) -> Responses {
+    let mut responses = Responses::new();
+    for (path, version) in conversations(client).await {
+        let windows = ["explain=true", "format=openai-chat", "format=anthropic&budget_tokens=150"];
+        let earlier =
+            [version / 2, version.saturating_sub(2)].map(|at| format!("explain=true&at_version={at}"));
+        let windows = windows.map(str::to_owned).into_iter().chain(earlier);
+        let reads = windows.map(|query| ("/window", query, "application/json"));
+        let others = [("", "", "application/json"), ("/events", "from_seq=1", "application/x-ndjson")];
+        for (read, query, accept) in
+            reads.chain(others.map(|(read, query, accept)| (read, query.into(), accept)))
+        {
+            let response = client.bytes(&format!("{path}{read}?{options}{query}"), accept).await;
+            assert!(!matches!(response, Err(500..)), "{path}{read}?{query}: {response:?}");
+            responses.insert(
+                format!("{path}{read}?{query}"),
+                response.map(|body| String::from_utf8(body).unwrap()),
+            );
+        }
+    }
+    responses
+}
+
+/// Continues every conversation, and returns the requests for a model after each step. They depend on what no
+/// read shows: the calls that wait for a result, and the summaries that a rewind brings back.
+async fn continue_all(client: &Client) -> Responses {
+    let mut requests = Responses::new();
+    for (path, _) in conversations(client).await {
+        let events = json!({"events": [call(0), result(0)]});
+        for (step, body) in [("events", events), ("rewind", json!({"to_seq": -6}))] {
+            let (write, window) = (format!("{path}/{step}"), format!("{path}/window?format=openai-chat"));
+            let status = client.post(&write, &body).await.status;
+            let request = client.get(&window).await.body["request"].to_string();
+            requests.insert(write, Ok(format!("{status} {request}")));
+        }
+    }
+    requests
+}

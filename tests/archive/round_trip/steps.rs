@@ -1,0 +1,271 @@
+//! Random requests. Ids of calls and messages are few, and sizes and positions lie on both sides of their limits,
+//! so that rare combinations occur often.
+
+use fastpaca::conversation::{
+    Action, EVENT_RUN, GroupCommand, MAX_METADATA_BYTES, MAX_PARTS, MAX_PENDING_CALLS, MAX_SUMMARIES,
+};
+use futures_util::{StreamExt, stream};
+use reqwest::Method;
+use serde_json::{Value, json};
+
+use crate::support::client::{Answer, Client, message};
+use crate::support::rng::Rng;
+
+#[derive(Clone, Copy, Debug)]
+enum Step {
+    Put,
+    Patch,
+    Append,
+    /// An append with ids of messages, which may also create the conversation and change its metadata.
+    Write,
+    /// An append that comes near a limit.
+    Burst,
+    Summarise,
+    TakeOut,
+    Rewind,
+    Redact,
+    Fork,
+    Delete,
+    Erase,
+    Expire,
+}
+
+/// Each step, and how often it is picked.
+const WEIGHTS: [(Step, usize); 13] = [
+    (Step::Put, 4),
+    (Step::Patch, 3),
+    (Step::Append, 24),
+    (Step::Write, 8),
+    (Step::Burst, 4),
+    (Step::Summarise, 14),
+    (Step::TakeOut, 5),
+    (Step::Rewind, 16),
+    (Step::Redact, 5),
+    (Step::Fork, 10),
+    (Step::Delete, 1),
+    (Step::Erase, 1),
+    (Step::Expire, 1),
+];
+
+/// The step that leads to each command. A new command does not compile here until it has one. `None` is for
+/// those that the test itself causes, by archiving, trimming, wiping and restoring.
+const _: fn(&GroupCommand) -> Option<Step> = |entry| match entry {
+    GroupCommand::Command(command, _) => match command.action {
+        Action::Put(_) => Some(Step::Put),
+        Action::PatchMetadata { .. } => Some(Step::Patch),
+        Action::Append { .. } => Some(Step::Append),
+        Action::Write(_) => Some(Step::Write),
+        Action::Compact { .. } => Some(Step::Summarise),
+        Action::Rewind { .. } => Some(Step::Rewind),
+        Action::EraseEvent { .. } => Some(Step::Redact),
+        Action::Lend { .. } | Action::Fork(_) | Action::Fill(_) | Action::Repay(_) => Some(Step::Fork),
+        Action::Tombstone => Some(Step::Delete),
+        Action::Erase => Some(Step::Erase),
+        Action::Expire => Some(Step::Expire),
+        Action::Restore(_) => None,
+    },
+    GroupCommand::Overdue(_) => Some(Step::Expire),
+    GroupCommand::Marks(_) | GroupCommand::Trims(_) | GroupCommand::ErasuresDone(_) => None,
+};
+
+/// A conversation, its forks, and theirs.
+pub(super) struct Family<'a> {
+    client: &'a Client,
+    name: String,
+    members: usize,
+    rng: Rng,
+}
+
+impl<'a> Family<'a> {
+    pub(super) fn new(client: &'a Client, name: String, rng: Rng) -> Family<'a> {
+        Family { client, name, members: 1, rng }
+    }
+
+    pub(super) async fn run(mut self, steps: usize) {
+        let all: Vec<Step> = WEIGHTS.iter().flat_map(|(step, weight)| vec![*step; *weight]).collect();
+        for _ in 0..steps {
+            let step = *self.rng.pick(&all);
+            // Newer members are picked more often, so that there are forks of forks.
+            let member = self.rng.below(self.members).max(self.rng.below(self.members));
+            self.take(step, format!("{}-{member}", self.name)).await;
+        }
+    }
+
+    async fn take(&mut self, step: Step, id: String) {
+        let client = self.client;
+        let described = send(client, Method::GET, &id, Value::Null).await;
+        if described.status == 404 {
+            let events = json!({"events": self.events(12)});
+            send(client, Method::PUT, &id, json!({})).await.expect(201);
+            send(client, Method::POST, &format!("{id}/events"), events).await.expect(201);
+            return;
+        }
+        let last_seq = described.body["last_seq"].as_u64().unwrap();
+        let (method, path, body) = match step {
+            Step::Put => (Method::PUT, id.clone(), self.settings()),
+            Step::Patch => {
+                let bytes = *self.rng.pick(&[1, MAX_METADATA_BYTES - 8, MAX_METADATA_BYTES - 7]);
+                (Method::PATCH, format!("{id}/metadata"), json!({"a": "x".repeat(bytes)}))
+            }
+            Step::Append => {
+                let key = format!("key-{}", self.rng.below(40));
+                (
+                    Method::POST,
+                    format!("{id}/events"),
+                    json!({"events": self.events(6), "idempotency_key": key}),
+                )
+            }
+            Step::Write => {
+                let named = |n| json!({"id": format!("m{n}"), "role": "user", "parts": [{"type": "text", "text": "hi"}]});
+                let events = [named(self.rng.below(4)), named(4 + self.rng.below(4))];
+                let metadata = json!({"a": self.rng.below(3)});
+                let body = json!({"events": events, "format": "ai-sdk", "create": {}, "metadata": metadata});
+                (Method::POST, format!("{id}/events"), body)
+            }
+            Step::Burst => (Method::POST, format!("{id}/events"), json!({"events": self.burst(last_seq)})),
+            Step::Summarise => {
+                let from_seq = if self.rng.below(2) == 0 { 1 } else { self.seq(last_seq) };
+                let to_seq = self.seq(last_seq).max(from_seq);
+                let body = json!({"from_seq": from_seq, "to_seq": to_seq, "replacement": self.events(2)});
+                (Method::POST, format!("{id}/compact"), body)
+            }
+            Step::TakeOut => {
+                let from_seq = self.seq(last_seq);
+                let to_seq = from_seq + self.rng.below(3) as u64;
+                let body = json!({"from_seq": from_seq, "to_seq": to_seq, "replacement": []});
+                (Method::POST, format!("{id}/compact"), body)
+            }
+            Step::Rewind => {
+                let to_seq = if self.rng.below(4) == 0 {
+                    self.seq(last_seq) as i64
+                } else {
+                    -1 - self.rng.below(3) as i64
+                };
+                (Method::POST, format!("{id}/rewind"), json!({"to_seq": to_seq}))
+            }
+            Step::Redact => (Method::DELETE, format!("{id}/events/{}", self.seq(last_seq)), Value::Null),
+            Step::Fork => {
+                let body = json!({"fork_of": {"id": id, "at_seq": self.seq(last_seq)}});
+                self.members += 1;
+                (Method::PUT, format!("{}-{}", self.name, self.members - 1), body)
+            }
+            Step::Delete => (Method::DELETE, id.clone(), Value::Null),
+            Step::Erase => (Method::DELETE, format!("{id}?erase=true"), Value::Null),
+            Step::Expire => (Method::PUT, id.clone(), json!({"expires_at": "2001-01-01T00:00:00Z"})),
+        };
+        let answer = send(client, method, &path, body).await;
+        if matches!(step, Step::Expire) && answer.status == 200 {
+            let path = format!("/v1/conversations/{id}");
+            client.ask_until(Method::GET, &path, None, |answer| answer.status == 404).await;
+        }
+    }
+
+    /// A seq of the log, often one of the last. Sometimes it is just outside.
+    fn seq(&mut self, last_seq: u64) -> u64 {
+        match self.rng.below(16) {
+            0 => *self.rng.pick(&[0, last_seq + 1]),
+            1..5 => last_seq,
+            5..10 => last_seq.saturating_sub(self.rng.below(8) as u64),
+            _ => 1 + self.rng.below(last_seq.max(1) as usize) as u64,
+        }
+    }
+
+    fn settings(&mut self) -> Value {
+        let policies = [
+            json!({"strategy": "last_n", "config": {"limit": 12}}),
+            json!({"strategy": "last_n", "config": {"limit": 30, "pairing": "off"}}),
+            json!({"strategy": "last_n", "config": {"limit": 40, "cut_to": 0.5}}),
+            json!({"strategy": "skip_parts"}),
+            json!({"strategy": "strip_tool_results"}),
+            json!({"strategy": "manual"}),
+        ];
+        let budget = *self.rng.pick(&[300, 8_000, (1_u64 << 53) - 1, 1 << 53]);
+        let expires = *self.rng.pick(&[None, Some(86_400)]);
+        json!({"policy": self.rng.pick(&policies), "token_budget": budget, "expires_in_seconds": expires})
+    }
+
+    fn events(&mut self, most: usize) -> Vec<Value> {
+        (0..=self.rng.below(most)).map(|_| self.event()).collect()
+    }
+
+    fn event(&mut self) -> Value {
+        let (n, text) = (self.rng.below(2), format!("text {}", self.rng.below(1_000)));
+        let id = format!("call_{n}");
+        let of_assistant = |parts: Value| json!({"role": "assistant", "parts": parts});
+        match self.rng.below(16) {
+            0..3 => message(&text),
+            3..5 => json!({"role": "assistant", "content": text}),
+            5 => json!({"role": "system", "content": text}),
+            6..9 => call(n),
+            9..12 => result(n),
+            12 => of_assistant(json!([{"type": "tool_call", "name": "unnamed"}])),
+            13 => json!({"role": "tool", "content": text}),
+            14 => of_assistant(json!([{"type": "tool-find", "toolCallId": id, "input": {}, "output": text}])),
+            _ => of_assistant(json!([
+                {"type": "server_tool_use", "id": id, "name": "web_search", "input": {}},
+                {"type": "web_search_tool_result", "tool_use_id": id, "content": []},
+            ])),
+        }
+    }
+
+    fn burst(&mut self, last_seq: u64) -> Vec<Value> {
+        let around = self.rng.below(3);
+        let rest_of_run = (2 * EVENT_RUN - last_seq % EVENT_RUN) as usize;
+        match self.rng.below(5) {
+            0 => vec![message("many"); 999 + around],
+            1 => (0..MAX_PENDING_CALLS - 1 + around).map(|n| call(2 + n)).collect(),
+            2 => vec![
+                json!({"role": "user", "parts": vec![json!({"type": "data-x"}); MAX_PARTS - 1 + around]}),
+            ],
+            _ => (1..rest_of_run + around).map(|_| self.event()).collect(),
+        }
+    }
+}
+
+pub(super) fn call(n: usize) -> Value {
+    let function = json!({"name": "stock", "arguments": "{}"});
+    let call = json!({"id": format!("call_{n}"), "type": "function", "function": function});
+    json!({"role": "assistant", "content": null, "tool_calls": [call]})
+}
+
+pub(super) fn result(n: usize) -> Value {
+    json!({"role": "tool", "tool_call_id": format!("call_{n}"), "content": "41"})
+}
+
+/// What chance does not reach: a conversation with more rewound ranges than may be in force at once, a fork of
+/// it, and a fork of that which ends inside their summary. Its bodies are larger than a journal segment.
+pub(super) async fn crowd(client: &Client) {
+    let (ranges, events) = (MAX_SUMMARIES as u64 / 2 + 2, vec![message(&"x".repeat(600)); 260]);
+    send(client, Method::PUT, "crowd", json!({})).await.expect(201);
+    for first_seq in [1, 1_041] {
+        for _ in 0..4 {
+            send(client, Method::POST, "crowd/events", json!({"events": events})).await.expect(201);
+        }
+        let take_out = |n| {
+            let seq = first_seq + 2 * n;
+            send(
+                client,
+                Method::POST,
+                "crowd/compact",
+                json!({"from_seq": seq, "to_seq": seq, "replacement": []}),
+            )
+        };
+        let answers = stream::iter(0..ranges).map(take_out).buffer_unordered(16);
+        answers.for_each(async |answer| drop(answer.expect(200))).await;
+        // No fork inherits the first summary, since it covers an event that is redacted below.
+        let summary = json!({"replacement": [message("summary")]});
+        send(client, Method::POST, "crowd/compact", summary).await.expect(200);
+    }
+    send(client, Method::DELETE, "crowd/events/2", Value::Null).await.expect(202);
+    for (id, source, at_seq) in [("crowd-1", "crowd", 2_080), ("crowd-2", "crowd-1", 2_078)] {
+        send(client, Method::PUT, id, json!({"fork_of": {"id": source, "at_seq": at_seq}})).await.expect(201);
+    }
+}
+
+/// Sends a request below `/v1/conversations/`. It may be rejected, but must not fail.
+async fn send(client: &Client, method: Method, path: &str, body: Value) -> Answer {
+    let (path, body) = (format!("/v1/conversations/{path}"), Some(&body).filter(|body| !body.is_null()));
+    let answer = client.ask_until(method, &path, body, |answer| answer.body["error"] != "unavailable").await;
+    assert!(answer.status < 500, "{path}: {answer:?}");
+    answer
+}
