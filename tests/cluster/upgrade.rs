@@ -2,20 +2,24 @@
 
 use crate::ONE_AT_A_TIME;
 use crate::fault::{NEXT_PROTOCOLS, protocol_of, speak};
+use crate::support::client::{Client, message};
 use crate::support::cluster::{Cluster, Shape};
-use crate::support::create_conversations;
 use crate::support::ledger::{Counts, Ledger};
 use crate::support::process::Node;
+use crate::support::{create_conversations, word};
 use fastpaca::peer::{KNOWS_LIVES, PROTOCOLS};
-use serde_json::json;
+use reqwest::Method;
+use serde_json::{Value, json};
 use std::fs;
 use std::path::Path;
 use std::process::Command;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::task::block_in_place;
 
 const NODES: usize = 3;
 /// The commit of the last release.
-const LAST_RELEASE: &str = "dfc9853";
+const LAST_RELEASE: &str = "36387b45";
 
 #[tokio::test(flavor = "multi_thread")]
 async fn links_speak_the_newest_version_that_both_ends_know() {
@@ -133,8 +137,8 @@ async fn what_older_nodes_cannot_read_waits_until_they_are_upgraded() {
     cluster.wait_logged(2, &["join_refused", "node-3", &speaks]).await;
 }
 
-/// Clients of the other nodes do not notice it. The way back is open, because they ask for nothing that the
-/// last release lacks.
+/// Clients of the other nodes do not notice it. The way back is open until they ask for something that the
+/// last release lacks: here, forks with superseded summaries.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "it compiles the last release, which takes minutes: `make soak` runs it"]
 async fn the_last_release_is_upgraded_and_put_back_under_load() {
@@ -152,20 +156,34 @@ async fn the_last_release_is_upgraded_and_put_back_under_load() {
     });
     let ids = create_conversations(&cluster.client(0), "kept", 8).await;
     let ledger = Ledger::default();
-    for (way, nodes) in [("upgraded", &upgraded), ("put back", &released), ("upgraded again", &upgraded)] {
-        replace_under_load(&mut cluster, nodes, &ledger, &ids).await;
+    let ways = [("upgraded", &upgraded, 1), ("put back", &released, 1), ("upgraded again", &upgraded, 2)];
+    for (way, nodes, summaries) in ways {
+        let forks = replace_under_load(&mut cluster, nodes, &ledger, &ids, summaries).await;
+        for (id, log) in &forks {
+            assert_eq!(&cluster.client(0).log(id).await, log, "{way}: {id}");
+        }
         let Counts { acknowledged, not_applied, unknown, lost } = ledger.counts();
         assert_eq!((not_applied, unknown, lost), (0, 0, 0), "{way}: every append is acknowledged");
         ledger.check(&cluster.client(0)).await;
         assert_eq!(cluster.compare_digests().await, Vec::<String>::new(), "{way}");
-        eprintln!("{way}: {acknowledged} appends so far, none refused or lost");
+        eprintln!("{way}: {acknowledged} appends so far and {} forks, none rejected or lost", forks.len());
     }
 }
 
-/// Restarts one member after the other as its entry of `nodes`, while clients append at the next member.
-async fn replace_under_load(cluster: &mut Cluster, nodes: &[Node], ledger: &Ledger, ids: &[String]) {
+/// Restarts one member after the other as its entry of `nodes`, while clients append, fork and erase at the
+/// next member. Returns the forks with their logs.
+async fn replace_under_load(
+    cluster: &mut Cluster,
+    nodes: &[Node],
+    ledger: &Ledger,
+    ids: &[String],
+    summaries: u64,
+) -> Vec<(String, Vec<Value>)> {
+    let mut forks = Vec::new();
     for (index, node) in nodes.iter().enumerate() {
-        let writers = ledger.write(&cluster.client((index + 1) % NODES), ids, 4);
+        let (client, stop) = (cluster.client((index + 1) % NODES), Arc::new(AtomicBool::new(false)));
+        let writers = ledger.write(&client, ids, 4);
+        let forking = tokio::spawn(fork_and_erase(client, summaries, stop.clone()));
         ledger.acknowledged_more(&writers, 200).await;
         block_in_place(|| {
             cluster.terminate(index);
@@ -175,11 +193,41 @@ async fn replace_under_load(cluster: &mut Cluster, nodes: &[Node], ledger: &Ledg
         });
         ledger.acknowledged_more(&writers, 200).await;
         writers.stop().await;
+        stop.store(true, Ordering::Relaxed);
+        forks.extend(forking.await.unwrap());
     }
+    forks
 }
 
-/// Compiles the last release. Returns the path of its program.
+/// Until `stop` is set: creates a conversation with this many nested summaries and a redacted message, forks
+/// it, and erases it. Every request must succeed. Returns the forks with the logs of their sources.
+async fn fork_and_erase(client: Client, summaries: u64, stop: Arc<AtomicBool>) -> Vec<(String, Vec<Value>)> {
+    let erase = async |path: &str| client.request(Method::DELETE, path, None).await.unwrap().expect(202);
+    let mut forks = Vec::new();
+    while !stop.load(Ordering::Relaxed) {
+        let (source, fork) = (word(), word());
+        let path = format!("/v1/conversations/{source}");
+        let events = json!({"create": {}, "events": vec![message("hello"); 5]});
+        client.post(&format!("{path}/events"), &events).await.expect(201);
+        for to_seq in 1..=summaries {
+            let summary = json!({"to_seq": to_seq, "replacement": [message("summary")]});
+            client.post(&format!("{path}/compact"), &summary).await.expect(200);
+        }
+        erase(&format!("{path}/events/5")).await;
+        let log = client.log(&source).await;
+        let fork_of = json!({"fork_of": {"id": source, "at_seq": 5}});
+        client.put(&format!("/v1/conversations/{fork}"), &fork_of).await.expect(201);
+        erase(&format!("{path}?erase=true")).await;
+        forks.push((fork, log));
+    }
+    forks
+}
+
+/// The path of the last release's program: `FASTPACA_TEST_LAST_RELEASE`, or else it is compiled.
 fn last_release() -> String {
+    if let Ok(program) = std::env::var("FASTPACA_TEST_LAST_RELEASE") {
+        return program;
+    }
     let run = |command: &mut Command| {
         let status = command.status().unwrap();
         assert!(status.success(), "{command:?} ended with {status}");

@@ -3,22 +3,26 @@
 //! ```text
 //! cargo test --test released keep_this_version -- --ignored
 //! ```
+//!
+//! With `FASTPACA_TEST_SERVER`, it keeps data of that build instead. Rename the folder to its commit then.
 
 use std::fs::{self, File};
 use std::io::Write;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
+use reqwest::Method;
 use serde_json::{Value, json};
 
-use crate::client::Client;
+use crate::client::{Client, message};
 use crate::folder;
-use crate::process::{Node, program};
+use crate::process::{self, Node, program};
 use crate::rich::fill;
 
 /// What is read of each conversation, after its path.
-const READS: [&str; 7] = [
+const READS: [&str; 8] = [
     "",
+    "/window?format=openai-chat",
     "/window",
     "/window?budget_tokens=90&explain=true",
     "/window?at_version=4",
@@ -38,6 +42,56 @@ fn policies() -> [Value; 8] {
         json!({"strategy": "strip_tool_results"}),
         json!({"strategy": "manual"}),
     ]
+}
+
+/// Creates conversations with rewinds, redactions and forks, and erases one. Returns the ids of the others.
+async fn branch(client: &Client) -> Vec<String> {
+    let function = json!({"name": "stock", "arguments": "{}"});
+    let call =
+        json!({"role": "assistant", "tool_calls": [{"id": "c", "type": "function", "function": function}]});
+    let result = json!({"role": "tool", "tool_call_id": "c", "content": "41"});
+    let events = |events: &[&Value]| ("events", json!({"create": {}, "events": events}));
+    let rewind = |to_seq: i64| ("rewind", json!({"to_seq": to_seq}));
+    let summary =
+        |from_seq: u64| ("compact", json!({"from_seq": from_seq, "replacement": [message("summary")]}));
+    let text = message("hello");
+    let regenerate = [events(&[&text, &text]), rewind(-1)];
+    let crowd = [vec![regenerate.clone(); 502].concat(), vec![events(&[&text]), summary(1)]].concat();
+    let histories = [
+        // Two summaries meet between two rewound ranges.
+        (
+            "kept-adjacent",
+            [&regenerate[..], &[summary(1), events(&[&text]), rewind(2), events(&[&text]), summary(3)]]
+                .concat(),
+        ),
+        // The id of a rewound call is used again.
+        ("kept-called-again", vec![events(&[&text, &call]), rewind(1), events(&[&call, &result])]),
+        ("kept-late-result", vec![events(&[&text, &call]), rewind(1), events(&[&result, &text])]),
+        // A summary covers more rewound ranges than may be in force.
+        ("kept-crowd", [&crowd[..], &crowd[..]].concat()),
+    ];
+    let mut ids = Vec::new();
+    for (id, history) in histories {
+        let path = format!("/v1/conversations/{id}");
+        for (route, body) in history {
+            let answer = client.post(&format!("{path}/{route}"), &body).await;
+            assert!(answer.status < 300, "{id}: {answer:?}");
+        }
+        client.request(Method::DELETE, &format!("{path}/events/1"), None).await.unwrap().expect(202);
+        let at_seq = client.get(&path).await.expect(200)["last_seq"].take();
+        client
+            .put(&format!("{path}-fork"), &json!({"fork_of": {"id": id, "at_seq": at_seq}}))
+            .await
+            .expect(201);
+        ids.extend([id.to_owned(), format!("{id}-fork")]);
+    }
+    client.create("kept-erased").await;
+    client
+        .request(Method::DELETE, "/v1/conversations/kept-erased?erase=true", None)
+        .await
+        .unwrap()
+        .expect(202);
+    ids
 }
 
 /// The commit that is checked out. Ends with `-dirty` if files were changed since.
@@ -64,14 +118,16 @@ async fn keep_this_version() {
     let mut server = Node::in_dir(dir.path()).with_data_dir(&dir.path().join("one")).start().unwrap();
     let client = Client::of(&server);
 
-    let mut paths = vec!["/v1/conversations?limit=1000".to_owned()];
+    let mut ids = branch(&client).await;
     for (n, policy) in policies().into_iter().enumerate() {
-        let ids = fill(&client, &format!("kept-{n}")).await;
-        client.put(&format!("/v1/conversations/{}", ids[0]), &json!({"policy": policy})).await.expect(200);
-        for id in ids {
-            paths.extend(READS.map(|read| format!("/v1/conversations/{id}{read}")));
-            paths.push(format!("/v1/contexts/{id}/context"));
-        }
+        let filled = fill(&client, &format!("kept-{n}")).await;
+        client.put(&format!("/v1/conversations/{}", filled[0]), &json!({"policy": policy})).await.expect(200);
+        ids.extend(filled);
+    }
+    let mut paths = vec!["/v1/conversations?prefix=kept&limit=1000".to_owned()];
+    for id in ids {
+        paths.extend(READS.map(|read| format!("/v1/conversations/{id}{read}")));
+        paths.push(format!("/v1/contexts/{id}/context"));
     }
     let answers = File::create(kept.join("answers.jsonl.zst")).unwrap();
     let mut answers = zstd::Encoder::new(answers, 19).unwrap();
@@ -81,9 +137,12 @@ async fn keep_this_version() {
     }
     answers.finish().unwrap();
 
-    let mut backup = program(env!("CARGO_BIN_EXE_fastpaca"));
+    let mut backup = program(&process::server());
     backup.args(["backup", "--url", &server.url("")]).arg(kept.join("backup.fastpaca"));
     assert!(backup.status().unwrap().success());
+    // This fork has more than 1,000 rewound ranges in force. 36387b45 commits it, and then stops for good.
+    let fork = json!({"fork_of": {"id": "kept-crowd-fork", "at_seq": 2_008}});
+    let _ = client.request(Method::PUT, "/v1/conversations/uncovered", Some(&fork)).await;
     server.kill();
     pack(dir.path(), "one", &kept.join("node.tar.zst"));
 }

@@ -93,6 +93,19 @@ async fn the_data_of_a_killed_node_opens() {
     }
 }
 
+/// That version committed a fork which it could not decode, and never started again.
+#[tokio::test]
+async fn the_fork_that_stopped_36387b45_is_completed() {
+    let dir = tempfile::tempdir().unwrap();
+    unpack(&folder().join("36387b45/node.tar.zst"), dir.path());
+    let server = Node::in_dir(dir.path()).with_data_dir(&dir.path().join("one")).start().unwrap();
+    let client = client::Client::of(&server);
+    assert_eq!(client.log("uncovered").await, client.log("kept-crowd-fork").await[..2_008]);
+    let window = client.get("/v1/conversations/uncovered/window?explain=true").await.expect(200);
+    let rewound = window["left_out"].as_array().unwrap().iter().filter(|out| out["reason"] == "taken_back");
+    assert!(rewound.count() > 1_000);
+}
+
 #[tokio::test]
 async fn a_backup_is_restored() {
     for version in versions() {
