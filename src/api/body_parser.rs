@@ -14,6 +14,9 @@ use crate::conversation::{NewMessage, PartMeta, RoleKind};
 use crate::metrics::Metrics;
 use crate::tokens::{Estimator, LARGE_TEXT_BYTES};
 
+/// Larger bodies are not even parsed on the thread of the request. That takes about a millisecond.
+const INLINE_BYTES_MAX: usize = 256 << 10;
+
 /// Parses bodies with the node's token estimator. Long texts are counted on other threads, at most as many as
 /// there are cores.
 #[derive(Clone)]
@@ -56,10 +59,12 @@ impl BodyParser {
         T: Send + 'static,
         F: Fn(&[u8], &Counter<'_>) -> Result<T, NotParsed> + Send + 'static,
     {
-        match read(&body.bytes, &self.counter(false)) {
-            Ok(value) => return Ok(value),
-            Err(NotParsed::Refused(error)) => return Err(error),
-            Err(NotParsed::TooLong) => {}
+        if body.bytes.len() <= INLINE_BYTES_MAX {
+            match read(&body.bytes, &self.counter(false)) {
+                Ok(value) => return Ok(value),
+                Err(NotParsed::Refused(error)) => return Err(error),
+                Err(NotParsed::TooLong) => {}
+            }
         }
         let thread = self.threads.clone().acquire_owned().await.map_err(|_| ApiError::Draining)?;
         let (parser, body) = (self.clone(), body.clone());
@@ -83,23 +88,27 @@ impl BodyParser {
 }
 
 impl Counter<'_> {
-    /// Counts the tokens of messages and converts them to their stored form.
-    pub(crate) fn count(&self, messages: Vec<Message<'_>>) -> Result<Vec<NewMessage>, NotParsed> {
+    /// Counts the tokens of messages and converts them to their stored form. Uses the node's estimator unless
+    /// the request names one.
+    pub(crate) fn count(
+        &self,
+        messages: Vec<Message<'_>>,
+        named: Option<Estimator>,
+    ) -> Result<Vec<NewMessage>, NotParsed> {
         let text_bytes: usize = messages.iter().map(Message::countable_bytes).sum();
         if text_bytes > LARGE_TEXT_BYTES && !self.may_block {
             return Err(NotParsed::TooLong);
         }
-        let started = Instant::now();
+        let (estimator, started) = (named.as_ref().unwrap_or(&self.parser.estimator), Instant::now());
         // `collect` would reuse the memory of `messages` and shrink it, which takes longer.
         let mut counted = Vec::with_capacity(messages.len());
-        counted.extend(messages.into_iter().map(|message| self.count_one(message)));
+        counted.extend(messages.into_iter().map(|message| Counter::count_one(message, estimator)));
         self.parser.metrics.token_count_seconds.observe(started.elapsed().as_secs_f64());
         Ok(counted)
     }
 
-    fn count_one(&self, message: Message<'_>) -> NewMessage {
+    fn count_one(message: Message<'_>, estimator: &Estimator) -> NewMessage {
         let parts: Vec<&str> = message.parts.iter().map(|part| &*part.json).collect();
-        let BodyParser { estimator, .. } = self.parser;
         let mut measured = estimator.measure(&message.role, &parts, message.token_count);
         if message.token_count.is_none() {
             let other_text = message.words_beside().map(|words| estimator.count(&words));
@@ -138,7 +147,9 @@ mod tests {
     fn text_beside_the_parts_counts() {
         let count = |event: &str| {
             let message = Message::read(event, None).unwrap_or_else(|error| panic!("{error}"));
-            let Ok(counted) = body_parser().counter(true).count(vec![message]) else { panic!("put off") };
+            let Ok(counted) = body_parser().counter(true).count(vec![message], None) else {
+                panic!("put off")
+            };
             counted[0].token_count
         };
         let said =
@@ -156,7 +167,7 @@ mod tests {
             let body = json!({"event": event}).to_string();
             let append = Append::parse(body.as_bytes(), Dialect::Conversations, 1 << 20);
             let messages = append.unwrap_or_else(|error| panic!("{error:?}")).messages;
-            matches!(parser.counter(false).count(messages), Err(NotParsed::TooLong))
+            matches!(parser.counter(false).count(messages, None), Err(NotParsed::TooLong))
         };
         let (long, text) = ("x".repeat(LARGE_TEXT_BYTES), json!({"type": "text", "text": "a"}));
         let call = json!({"type": "tool_call", "name": long});

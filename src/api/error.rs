@@ -76,6 +76,8 @@ pub(crate) enum ApiError {
     TooLarge {
         what: Cow<'static, str>,
         limit_bytes: usize,
+        /// Names the setting that raises the limit, if there is one.
+        setting: Option<&'static str>,
     },
     /// A message that must be in the request to a model takes more tokens than the budget leaves.
     OverBudget {
@@ -247,7 +249,10 @@ impl ApiError {
             }
             ApiError::Exists => format!("{subject} exists, and is another one"),
             ApiError::IdempotencyConflict => "idempotency_key was used before with another body".into(),
-            ApiError::TooLarge { what, limit_bytes } => format!("{what} is larger than {limit_bytes} bytes"),
+            ApiError::TooLarge { what, limit_bytes, setting } => {
+                let setting = setting.map(|setting| format!(" ({setting})")).unwrap_or_default();
+                format!("{what} is larger than {limit_bytes} bytes{setting}")
+            }
             ApiError::WindowTooLarge { limit_bytes } => format!(
                 "The {} takes more than {limit_bytes} bytes: ask for less by budget_tokens, set a lower limit in the \
                  policy, or compact",
@@ -351,7 +356,7 @@ impl From<Refusal> for ApiError {
             },
             // The patch was checked to be an object before, so merging has made the metadata too long.
             Refusal::InvalidMetadata { .. } => {
-                ApiError::TooLarge { what: "metadata".into(), limit_bytes: MAX_METADATA_BYTES }
+                ApiError::TooLarge { what: "metadata".into(), limit_bytes: MAX_METADATA_BYTES, setting: None }
             }
             Refusal::PreconditionFailed { current } => ApiError::PreconditionFailed { current },
             Refusal::Erased { retry_after_ms } => ApiError::Erased { retry_after_ms },

@@ -7,6 +7,7 @@ use http::request::Parts as Head;
 use super::error::ApiError;
 use super::scope::Scope;
 use super::transport::body::Received;
+use super::transport::limits::{BATCH_SETTING, BODY_SETTING};
 use super::wire::media_type;
 use super::wire::query::{FromQuery, Query, whole_number};
 use crate::conversation::{ConversationId, InvalidId, MAX_ID_BYTES};
@@ -130,7 +131,7 @@ impl FromRequest<Scope> for JsonBody {
     async fn from_request(request: Request, scope: &Scope) -> Result<JsonBody, ApiError> {
         let (head, body) = request.into_parts();
         let app = &scope.app;
-        app.bodies.receive(&head.headers, body, app.limits.body_bytes).await.map(JsonBody)
+        app.bodies.receive(&head.headers, body, app.limits.body_bytes, Some(BODY_SETTING)).await.map(JsonBody)
     }
 }
 
@@ -140,7 +141,10 @@ impl FromRequest<Scope> for BatchBody {
     async fn from_request(request: Request, scope: &Scope) -> Result<BatchBody, ApiError> {
         let (head, body) = request.into_parts();
         let app = &scope.app;
-        app.bodies.receive(&head.headers, body, app.limits.batch_bytes).await.map(BatchBody)
+        app.bodies
+            .receive(&head.headers, body, app.limits.batch_bytes, Some(BATCH_SETTING))
+            .await
+            .map(BatchBody)
     }
 }
 
@@ -150,7 +154,8 @@ impl FromRequest<Scope> for VersionInBody {
     async fn from_request(request: Request, scope: &Scope) -> Result<VersionInBody, ApiError> {
         let (head, body) = request.into_parts();
         let app = &scope.app;
-        let body = app.bodies.receive_any(&head.headers, body, app.limits.body_bytes).await?;
+        let body =
+            app.bodies.receive_any(&head.headers, body, app.limits.body_bytes, Some(BODY_SETTING)).await?;
         super::wire::request::if_version(&body.bytes).map(VersionInBody)
     }
 }
@@ -161,6 +166,6 @@ impl FromRequest<Scope> for PieceBody {
     async fn from_request(request: Request, scope: &Scope) -> Result<PieceBody, ApiError> {
         let (head, body) = request.into_parts();
         let app = &scope.app;
-        app.bodies.receive_any(&head.headers, body, app.limits.piece_bytes).await.map(PieceBody)
+        app.bodies.receive_any(&head.headers, body, app.limits.piece_bytes, None).await.map(PieceBody)
     }
 }

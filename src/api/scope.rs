@@ -13,6 +13,7 @@ use super::stream::Followed;
 use super::transport::admission::AnswerBudget;
 use super::transport::body::Bodies;
 use super::transport::limits::Limits;
+use super::transport::uploads::Uploads;
 use super::window_cache::WindowCache;
 use crate::config::Config;
 use crate::metrics::{Counted, Metrics};
@@ -41,6 +42,7 @@ pub(crate) struct AppState {
     /// Memory for complete answers.
     pub answers: AnswerBudget,
     pub bodies: Bodies,
+    pub uploads: Uploads,
     /// Cancelled when the node shuts down: streams end, long polls answer.
     pub closing: CancellationToken,
     streams: Arc<Semaphore>,
@@ -65,6 +67,7 @@ impl AppState {
             closing: CancellationToken::new(),
             answers: AnswerBudget::new(),
             bodies: Bodies::new(config.body_timeout, limits.piece_bytes),
+            uploads: Uploads::new(config.upload_bytes_per_second, config.request_timeout),
             streams: Arc::new(Semaphore::new(limits.streams)),
             streams_open: TaskTracker::new(),
             limits,

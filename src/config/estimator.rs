@@ -25,9 +25,6 @@ const ENCODINGS: [(&str, Tokenizer); 7] = [
 /// Prefixes of OpenAI models that tiktoken-rs does not know. All of them use o200k_base.
 const NEWER_MODELS: [&str; 6] = ["gpt-4.5", "gpt-6", "gpt-audio", "gpt-realtime", "o4", "computer-use"];
 
-/// Claude model families. Their names are accepted without `claude-`.
-const CLAUDE_FAMILIES: [&str; 5] = ["opus", "sonnet", "haiku", "fable", "mythos"];
-
 /// A valid token estimator, with the name as it was given.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct EstimatorSpec {
@@ -40,6 +37,8 @@ pub struct EstimatorSpec {
 pub(crate) enum Method {
     /// With the byte-pair vocabulary of this encoding.
     Tiktoken(Tokenizer),
+    /// As the newest OpenAI models, for one whose name is not known.
+    NewestGpt,
     /// One token per N characters, rounded up.
     Chars(u32),
     /// An estimate for the Claude model of this version.
@@ -50,6 +49,9 @@ pub(crate) enum Method {
 
 /// Major and minor version. Later versions compare as greater.
 pub(crate) type Version = (u32, u32);
+
+/// Stands for the version of a model whose name has none, such as `gemini-flash-latest`.
+const NEWEST: Version = (u32::MAX, 0);
 
 /// The name is not a known estimator.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -109,16 +111,19 @@ impl fmt::Display for EstimatorSpec {
     }
 }
 
-/// Parses a name in lower case.
+/// Parses a name in lower case. A model that is not known yet counts as its provider's newest.
 fn method(name: &str) -> Option<Method> {
     match name.split_once(':') {
-        Some((vendor, model)) if is_openai(vendor) => openai(model),
-        Some(("anthropic" | "claude", model)) => claude(model),
-        Some(("gemini" | "google", model)) => gemini(model),
+        Some((_, "")) => None,
+        Some(("tiktoken", model)) => openai(model),
+        Some(("openai", model)) => openai(model).or(Some(Method::NewestGpt)),
+        Some(("anthropic" | "claude", model)) => Some(claude(model)),
+        Some(("gemini" | "google", model)) => Some(gemini(model)),
         Some(("chars", n)) => n.parse().ok().filter(|n| CHARS_PER_TOKEN.contains(n)).map(Method::Chars),
         // Without a vendor, the model's name tells whose it is.
-        _ if name.contains("claude-") => claude(name),
-        _ if bare(name).starts_with("gemini-") => gemini(name),
+        _ if name.ends_with('-') => None,
+        _ if name.contains("claude-") => Some(claude(name)),
+        _ if bare(name).starts_with("gemini-") => Some(gemini(name)),
         _ => openai(name),
     }
 }
@@ -136,32 +141,27 @@ fn openai(model: &str) -> Option<Method> {
     let model = bare(model);
     let encoding = ENCODINGS.iter().find(|(known, _)| *known == model).map(|(_, tokenizer)| *tokenizer);
     let newest = || NEWER_MODELS.iter().any(|known| model.starts_with(known)).then_some(Tokenizer::O200kBase);
-    encoding.or_else(|| get_tokenizer(model)).or_else(newest).map(Method::Tiktoken)
+    let is_of_series = model.starts_with("gpt-")
+        || model.strip_prefix('o').is_some_and(|rest| rest.starts_with(|first: char| first.is_ascii_digit()));
+    // An underscore marks a misspelt encoding, such as `o200k_bas`.
+    let unknown = (is_of_series && !model.contains('_')).then_some(Method::NewestGpt);
+    encoding.or_else(|| get_tokenizer(model)).or_else(newest).map(Method::Tiktoken).or(unknown)
 }
 
 /// The version stands before or after the family, and there may be a date or a cloud's prefix and suffix:
 /// `claude-3-5-sonnet-20241022`, `us.anthropic.claude-opus-4-7-v1:0`.
-fn claude(model: &str) -> Option<Method> {
-    let named = model.split_once("claude-").map(|(_, rest)| rest);
-    let rest =
-        named.or_else(|| CLAUDE_FAMILIES.iter().any(|family| model.starts_with(family)).then_some(model))?;
-    version(rest).map(Method::Claude)
+fn claude(model: &str) -> Method {
+    Method::Claude(version(model.split_once("claude-").map_or(model, |(_, rest)| rest)))
 }
 
-fn gemini(model: &str) -> Option<Method> {
-    let model = bare(model);
-    let named = model.strip_prefix("gemini-");
-    let rest = named.or_else(|| model.starts_with(|first: char| first.is_ascii_digit()).then_some(model))?;
-    // `gemini-flash-latest` counts as newer than every version.
-    let latest = || rest.ends_with("-latest").then_some((u32::MAX, 0));
-    version(rest).or_else(latest).map(Method::Gemini)
+fn gemini(model: &str) -> Method {
+    Method::Gemini(version(bare(model)))
 }
 
-/// The first number of one digit is the major version. A number of up to two digits right after it is the
-/// minor version. Longer numbers are dates.
-fn version(model: &str) -> Option<Version> {
-    let number = |word: &str, digits: usize| word.parse::<u32>().ok().filter(|_| word.len() <= digits);
-    let mut words = model.split(['-', '.', '@', ':']);
-    let major = words.find_map(|word| number(word, 1)).filter(|major| *major > 0)?;
-    Some((major, words.next().and_then(|word| number(word, 2)).unwrap_or(0)))
+/// The first number of up to two digits is the major version, and another right after it the minor version.
+/// Longer numbers are dates. What follows a colon is the revision of a cloud's deployment.
+fn version(model: &str) -> Version {
+    let number = |word: &str| word.parse::<u32>().ok().filter(|_| word.len() <= 2 && !word.starts_with('0'));
+    let mut words = model.split(':').next().unwrap_or(model).split(['-', '.', '@']);
+    words.find_map(number).map_or(NEWEST, |major| (major, words.next().and_then(number).unwrap_or(0)))
 }

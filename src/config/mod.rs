@@ -149,6 +149,7 @@ pub struct Config {
     pub stream_max_connections: usize,
     pub body_max_bytes: u64,
     pub batch_body_max_bytes: u64,
+    pub upload_bytes_per_second: u64,
     pub max_connections: usize,
     pub max_connections_per_address: usize,
     pub max_inflight_requests: usize,
@@ -224,6 +225,7 @@ impl Config {
             stream_max_connections: 0,
             body_max_bytes: 0,
             batch_body_max_bytes: 0,
+            upload_bytes_per_second: 0,
             max_connections: 0,
             max_connections_per_address: 0,
             max_inflight_requests: 0,
@@ -461,6 +463,9 @@ impl LoadedConfig {
                 return Err(ConfigError::bad_value(setting, raw, origin, field.accepts()));
             }
             origins.push(origin);
+        }
+        if origins[settings::position("body_max_bytes")] == Origin::Default {
+            config.body_max_bytes = config.body_max_bytes.min(config.batch_body_max_bytes);
         }
         config.check()?;
         config.peer_protocols = source::test_protocols(environment);

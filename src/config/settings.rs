@@ -288,9 +288,10 @@ pub(super) static SETTINGS: &[Setting] = &[
     Setting {
         section: LIMITS,
         key: "body_max_bytes",
-        default: Some("1MiB"),
+        default: Some("8MiB"),
         example: "",
-        doc: "Largest request body; beyond it 413 too_large.",
+        doc: "Largest message, and largest request body other than a batch; beyond it 413 too_large. The \
+              default is lowered to batch_body_max_bytes if that is less.",
         field: |c| Field::Size(&mut c.body_max_bytes, KIB..=BODY_BYTES_MAX),
     },
     Setting {
@@ -302,6 +303,15 @@ pub(super) static SETTINGS: &[Setting] = &[
               body_max_bytes. Set the same on all nodes of a cluster: what a group's leader accepts \
               and another node does not is answered with 503 unavailable.",
         field: |c| Field::Size(&mut c.batch_body_max_bytes, KIB..=256 * MIB),
+    },
+    Setting {
+        section: LIMITS,
+        key: "upload_bytes_per_second",
+        default: Some("8MiB"),
+        example: "",
+        doc: "How many bytes of messages larger than 1 MiB this node appends per second; more wait their \
+              turn. A higher value speeds up uploads and slows down small appends meanwhile.",
+        field: |c| Field::Size(&mut c.upload_bytes_per_second, MIB..=64 * GIB),
     },
     Setting {
         section: LIMITS,

@@ -53,12 +53,19 @@ fn the_environment_wins_over_the_file_and_the_file_over_the_default() {
     assert_eq!(config.stream_max_connections, 9);
     assert_eq!(config.segment_bytes, 128 << 20);
     assert!(!config.metrics_public);
-    assert_eq!(config.body_max_bytes, 1 << 20);
+    assert_eq!(config.body_max_bytes, 8 << 20);
     let text = settings.render();
     let line = |key: &str| text.lines().find(|line| line.starts_with(key)).expect("every setting is shown");
     assert!(line("stream_max_connections = 9 ").ends_with("# environment: FASTPACA_STREAM_MAX_CONNECTIONS"));
     assert!(line("segment_bytes = \"128MiB\" ").ends_with("# file"));
-    assert!(line("body_max_bytes = \"1MiB\" ").ends_with("# default"));
+    assert!(line("body_max_bytes = \"8MiB\" ").ends_with("# default"));
+}
+
+#[test]
+fn the_default_limit_of_a_message_follows_a_lower_limit_of_batches() {
+    let batch = ("FASTPACA_BATCH_BODY_MAX_BYTES", "2MiB");
+    assert_eq!(load(None, [batch]).expect("loads").config().body_max_bytes, 2 << 20);
+    assert!(message(None, [batch, ("FASTPACA_BODY_MAX_BYTES", "8MiB")]).contains("at least body_max_bytes"));
 }
 
 #[test]
@@ -114,9 +121,9 @@ fn too_many_secrets_are_refused() {
 
 #[test]
 fn an_error_names_the_setting_the_value_and_what_is_accepted() {
-    let text = message(None, [("FASTPACA_TOKEN_ESTIMATOR", "tiktoken:gpt-99")]);
+    let text = message(None, [("FASTPACA_TOKEN_ESTIMATOR", "tiktoken:llama")]);
     assert!(
-        text.starts_with("FASTPACA_TOKEN_ESTIMATOR = \"tiktoken:gpt-99\": expected tiktoken:MODEL"),
+        text.starts_with("FASTPACA_TOKEN_ESTIMATOR = \"tiktoken:llama\": expected tiktoken:MODEL"),
         "{text}"
     );
     assert!(text.contains("o200k_base") && text.contains("chars:N"), "{text}");

@@ -27,6 +27,12 @@ pub(super) fn is_served_result(kind: &str) -> bool {
     kind.ends_with("_tool_result")
 }
 
+/// Whether a provider rejects this result unless it is whole: it is sealed, or cannot be a text.
+pub(super) fn is_indivisible(kind: &str) -> bool {
+    is_served_result(kind)
+        || matches!(kind, "computer_call_output" | "tool_search_output" | "mcp_approval_response")
+}
+
 /// Last character of the kind of a user interface's call that has no result yet.
 pub(super) const UNANSWERED: char = '?';
 

@@ -93,7 +93,7 @@ pub use times::{Expiry, NewExpiry};
 pub use trims::{ArchiveProgress, MAX_TRIMS, Trim, Trims};
 pub use window::{
     CallPlace, Cut, Edit, LeftOut, MADE_UP_TOKENS, OverBudget, PartEdit, PlanError, PlannedMessage, Reason,
-    Segment, WindowPlan, WindowQuery, plan_usage, plan_window,
+    Segment, Shortened, WindowPlan, WindowQuery, plan_changed_window, plan_usage, plan_window,
 };
 pub use write::Write;
 

@@ -85,6 +85,7 @@ pub struct Policy {
     pairing: bool,
     trigger_ratio: Option<f64>,
     cut_to: Option<f64>,
+    shortens_results: bool,
 }
 
 /// Why a JSON value is not a policy. The client reads this text, which names the field.
@@ -106,6 +107,7 @@ impl Default for Policy {
             pairing: true,
             trigger_ratio: None,
             cut_to: None,
+            shortens_results: true,
         }
     }
 }
@@ -143,7 +145,9 @@ impl Policy {
         let beside_config = trigger_ratio(policy, "policy.trigger_ratio")?;
         // Stored policies may contain anything here, so an invalid value is ignored.
         let cut_to = cut_to(config).unwrap_or(None);
-        Ok(Policy { json, strategy, pairing, trigger_ratio: within_config.or(beside_config), cut_to })
+        let shortens_results = shortens_results(policy).unwrap_or(true);
+        let trigger_ratio = within_config.or(beside_config);
+        Ok(Policy { json, strategy, pairing, trigger_ratio, cut_to, shortens_results })
     }
 
     /// Reads a policy from a client's request. Unlike [`Policy::parse`], checks also the members that the
@@ -156,6 +160,7 @@ impl Policy {
             skip_kinds(config)?;
             cut_to(config)?;
         }
+        value.as_object().map(shortens_results).transpose()?;
         Ok(policy)
     }
 
@@ -183,6 +188,11 @@ impl Policy {
     /// beginning until it is full again. `None`: each window leaves out only what does not fit.
     pub fn cut_to(&self) -> Option<f64> {
         self.cut_to
+    }
+
+    /// Whether tool results that cannot fit the budget are shortened.
+    pub(super) fn shortens_results(&self) -> bool {
+        self.shortens_results
     }
 
     /// The policy with its defaults written out. Never `None` for a parsed policy.
@@ -310,6 +320,17 @@ fn cut_to(config: &Map<String, Value>) -> Result<Option<f64>, InvalidPolicy> {
     }
 }
 
+/// Reads `oversized_results`, which may be in `config` or next to it, as the trigger ratio may.
+fn shortens_results(policy: &Map<String, Value>) -> Result<bool, InvalidPolicy> {
+    let within_config = policy.get("config").and_then(|config| config.get("oversized_results"));
+    match within_config.or(policy.get("oversized_results")) {
+        None | Some(Value::Null) => Ok(true),
+        Some(value) if value == "shorten" => Ok(true),
+        Some(value) if value == "reject" => Ok(false),
+        Some(_) => Err(invalid("policy.config.oversized_results", "\"shorten\" or \"reject\"")),
+    }
+}
+
 fn trigger_ratio(object: &Map<String, Value>, field: &'static str) -> Result<Option<f64>, InvalidPolicy> {
     match object.get("trigger_ratio") {
         None | Some(Value::Null) => Ok(None),
@@ -393,6 +414,17 @@ mod tests {
         for good in [DEFAULT_POLICY, "{}", r#"{"config":{"skip_kinds":["tool"]}}"#, r#"{"config":null}"#] {
             assert!(Policy::parse_new(Bytes::copy_from_slice(good.as_bytes())).is_ok(), "{good}");
         }
+    }
+
+    #[test]
+    fn oversized_results_are_shortened_unless_the_policy_rejects_them() {
+        let shortens = |json| parse(json).unwrap().shortens_results();
+        assert!(shortens("{}") && shortens(r#"{"config":{"oversized_results":"shorten"}}"#));
+        assert!(!shortens(r#"{"config":{"oversized_results":"reject"}}"#));
+        assert!(!shortens(r#"{"oversized_results":"reject"}"#));
+        let misspelt = r#"{"config":{"oversized_results":"refuse"}}"#;
+        assert!(shortens(misspelt), "an earlier release may have stored it");
+        assert!(Policy::parse_new(Bytes::from_static(misspelt.as_bytes())).is_err());
     }
 
     #[test]

@@ -23,6 +23,7 @@
 //! - [`intake`] reads a message into the stored form.
 //! - [`erased`] makes what stands in for a message whose words were erased.
 //! - [`original`] gives a stored message back as it was sent.
+//! - [`reduce`] makes a stored message smaller for a window.
 //! - [`request`] makes a request to a model from a window.
 
 mod bare;
@@ -34,6 +35,7 @@ pub mod json;
 pub(crate) mod json_check;
 mod json_digest;
 pub mod original;
+pub mod reduce;
 pub mod request;
 mod shape;
 pub mod stored;

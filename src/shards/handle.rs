@@ -12,6 +12,7 @@ use tokio::time::Instant;
 use super::bodies::archive::{Archive, ColdStore};
 use super::bodies::memory::AnswerMemory;
 use super::protocol::RequiredProtocol;
+use super::reads::reduced::PlaceholderCache;
 use super::routing::attached::Attached;
 use super::routing::limits::ServedLimits;
 use super::types::errors::Unavailable;
@@ -35,6 +36,7 @@ pub(super) struct ShardsState {
     pub archive: Archive,
     /// For bodies that are read from the disk for answers in progress.
     pub answer_memory: AnswerMemory,
+    pub placeholders: PlaceholderCache,
     window_bytes_max: OnceLock<u64>,
     fork_bytes_max: OnceLock<u64>,
     command_bytes_max: OnceLock<usize>,
@@ -68,6 +70,7 @@ impl Shards {
             proposed_bytes: Semaphore::new(PROPOSED_BYTES_MAX),
             archive: Archive::new(),
             answer_memory: AnswerMemory::new(request_timeout),
+            placeholders: PlaceholderCache::new(),
             window_bytes_max: OnceLock::new(),
             fork_bytes_max: OnceLock::new(),
             command_bytes_max: OnceLock::new(),
@@ -95,6 +98,11 @@ impl Shards {
     /// counts.
     pub fn bound_windows(&self, bytes_max: u64) {
         let _ = self.0.window_bytes_max.set(bytes_max);
+    }
+
+    /// Empties the cache of reduced messages, which may still have what was erased.
+    pub fn forget_placeholders(&self) {
+        self.0.placeholders.clear();
     }
 
     /// Refuses forks that begin with more than `bytes_max`, which is one entry of the log. Only the first

@@ -5,11 +5,13 @@ use serde_json::{Map, Value};
 
 use super::base64::Base64;
 use super::models::{Detail, Model};
-use super::pdf;
 use super::pictures::{self, Size};
+use super::{mp4, pdf, sealed};
 
 /// Base64 text of at least this length counts as binary content wherever it appears.
 const BLOB_CHARS_MIN: usize = 512;
+/// Encoders that wrap base64 write lines of at least this length. A list of words has shorter ones.
+const BLOB_LINE_MIN: usize = 60;
 /// In a part that is declared binary, this length is enough.
 const DECLARED_BLOB_CHARS_MIN: usize = 32;
 
@@ -45,9 +47,11 @@ impl Class {
     fn of_kind(kind: &str) -> Option<Class> {
         match kind {
             "image" | "image_url" | "input_image" | "image-url" | "image-data" => Some(Class::Image),
+            "image-file-id" | "computer_screenshot" => Some(Class::Image),
             "audio" | "audio_url" | "input_audio" => Some(Class::Audio),
             "video" | "video_url" | "input_video" => Some(Class::Video),
             "file" | "input_file" | "document" | "media" | "file-url" | "file-data" => Some(Class::Pdf),
+            "file-id" | "document_url" | "reasoning-file" => Some(Class::Pdf),
             "inlineData" | "inline_data" | "fileData" | "file_data" => Some(Class::Pdf),
             _ => None,
         }
@@ -93,7 +97,7 @@ impl Class {
 /// What a part costs if its `type` declares it binary; `None` for other parts.
 pub(super) fn part_tokens(part: &Map<String, Value>, model: &Model) -> Option<u32> {
     let declared = Class::of_kind(part.get("type")?.as_str()?)?;
-    let mut content = Content::default();
+    let mut content = Content { is_citable: is_citable(part), ..Content::default() };
     part.iter().for_each(|(key, value)| content.look_at(key, value));
     if content.class.is_none() && content.file.is_none() && content.text_bytes > 0 && declared != Class::Image
     {
@@ -101,6 +105,12 @@ pub(super) fn part_tokens(part: &Map<String, Value>, model: &Model) -> Option<u3
     }
     let class = content.class.or_else(|| Class::of_content(content.file?)).unwrap_or(declared);
     Some(content.tokens(class, model))
+}
+
+/// Whether a document has citations enabled, in the shape of Anthropic or of Bedrock.
+pub(super) fn is_citable(part: &Map<String, Value>) -> bool {
+    let citations = part.get("citations").or_else(|| part.get("document")?.get("citations"));
+    citations.is_some_and(|citations| citations["enabled"] == true)
 }
 
 /// What an object inside a payload costs if it is a binary part, as in the content of a tool result; `None`
@@ -121,7 +131,9 @@ pub(super) fn nested_tokens(object: &Map<String, Value>, model: &Model) -> Optio
 pub(super) fn string_tokens(text: &str, model: &Model) -> Option<u32> {
     let (class, file) = match Base64::of_data_url(text) {
         Some((media_type, file)) => (Class::of_media_type(media_type), file),
-        None if text.len() < BLOB_CHARS_MIN => return None,
+        None if text.len() < BLOB_CHARS_MIN || text.as_bytes()[..BLOB_LINE_MIN].contains(&b'\n') => {
+            return None;
+        }
         None => {
             let file = Base64::of(text).filter(|file| file.is_mixed())?;
             (Class::of_content(file).unwrap_or(Class::Other), file)
@@ -143,11 +155,13 @@ struct Content<'a> {
     height: Option<u32>,
     size_in_name: Option<Size>,
     pages: Option<u64>,
+    is_citable: bool,
 }
 
 impl<'a> Content<'a> {
     fn look_at(&mut self, key: &str, value: &'a Value) {
         match value {
+            Value::String(_) if sealed::is_sealed(key) => {}
             Value::String(text) => self.look_at_text(key, text),
             Value::Number(number) if key == "width" => self.width = number.as_f64().map(|side| side as u32),
             Value::Number(number) if key == "height" => self.height = number.as_f64().map(|side| side as u32),
@@ -173,9 +187,11 @@ impl<'a> Content<'a> {
                 "original" => Detail::Original,
                 _ => Detail::Auto,
             };
-        } else if let Some(file) = Base64::of(text).filter(|_| text.len() >= DECLARED_BLOB_CHARS_MIN) {
+        } else if let Some(file) = Base64::of(text).filter(|_| text.len() >= DECLARED_BLOB_CHARS_MIN)
+            && (file.is_mixed() || !matches!(key, "text" | "content"))
+        {
             self.take(file);
-        } else if matches!(key, "data" | "text") {
+        } else if matches!(key, "data" | "text" | "content") {
             self.text_bytes += text.len() as u64;
         } else {
             self.size_in_name = self.size_in_name.or_else(|| pictures::size_in_name(text));
@@ -188,17 +204,22 @@ impl<'a> Content<'a> {
     }
 
     fn tokens(&self, class: Class, model: &Model) -> u32 {
-        let seconds = |bytes_per_second: u64, tokens_per_second: u64| match self.bytes {
-            Some(bytes) => (bytes * tokens_per_second).div_ceil(bytes_per_second),
-            None => UNKNOWN_SECONDS * tokens_per_second,
+        let seconds = |bytes_per_second: u64, tokens_per_second: u64| match (
+            self.file.and_then(mp4::seconds),
+            self.bytes,
+        ) {
+            (Some(seconds), _) => seconds * tokens_per_second,
+            (None, Some(bytes)) => (bytes * tokens_per_second).div_ceil(bytes_per_second),
+            (None, None) => UNKNOWN_SECONDS * tokens_per_second,
         };
+        let text = |bytes: u64| (bytes * u64::from(model.text_percent)).div_ceil(4 * 100);
         let tokens = match class {
             Class::Image => u64::from(model.picture(self.size(), self.detail)),
             Class::Audio => seconds(AUDIO_BYTES_PER_SECOND, model.audio_tokens_per_second),
             Class::Video => seconds(VIDEO_BYTES_PER_SECOND, model.video_tokens_per_second),
-            Class::Text if self.text_bytes > 0 => self.text_bytes.div_ceil(4),
-            Class::Text => self.bytes.map_or(1_500, |bytes| bytes.div_ceil(4)),
-            Class::Pdf => self.pages().saturating_mul(u64::from(model.page_tokens)),
+            Class::Text if self.text_bytes > 0 => text(self.text_bytes),
+            Class::Text => self.bytes.map_or(1_500, text),
+            Class::Pdf => model.pdf(self.pages(), self.is_citable),
             Class::Other => self.bytes.map_or(1_500, |bytes| bytes.div_ceil(50)),
         };
         u32::try_from(tokens.max(1)).unwrap_or(u32::MAX)

@@ -13,8 +13,10 @@ mod bpe;
 mod chunks;
 mod media;
 mod models;
+mod mp4;
 mod pdf;
 mod pictures;
+mod sealed;
 mod visible;
 
 use std::panic::catch_unwind;
@@ -32,6 +34,9 @@ pub const LARGE_TEXT_BYTES: usize = 16 << 10;
 
 /// What every message costs besides its role and parts: the delimiters around it that a chat model sees.
 pub const MESSAGE_OVERHEAD_TOKENS: u32 = 3;
+
+/// The instructions that Claude is given if a document has citations enabled. Counted once per message.
+const CITATIONS_TOKENS: u32 = 590;
 
 /// A rough estimate for weights, which need not be exact.
 const BYTES_PER_TOKEN: usize = 4;
@@ -73,7 +78,7 @@ impl Estimator {
     pub fn new(spec: &EstimatorSpec) -> Result<Estimator, LoadError> {
         let method = match spec.method() {
             Method::Chars(per_token) => Loaded::Chars(per_token),
-            Method::Claude(_) | Method::Gemini(_) => Loaded::Bpe(&bpe::O200K),
+            Method::NewestGpt | Method::Claude(_) | Method::Gemini(_) => Loaded::Bpe(&bpe::O200K),
             Method::Tiktoken(Tokenizer::O200kBase | Tokenizer::O200kHarmony) => Loaded::Bpe(&bpe::O200K),
             Method::Tiktoken(Tokenizer::Cl100kBase) => Loaded::Bpe(&bpe::CL100K),
             Method::Tiktoken(encoding) => {
@@ -106,15 +111,18 @@ impl Estimator {
         if let Some(total) = given {
             return Measured { total, parts: self.spread(total, parts) };
         }
-        let parts: Vec<u32> = parts.iter().map(|part| self.count_part(part)).collect();
-        let framing = MESSAGE_OVERHEAD_TOKENS.saturating_add(self.count(role));
+        let mut overhead = MESSAGE_OVERHEAD_TOKENS;
+        let count = |part: &&str| {
+            let visible = Visible::of(part, &self.model);
+            if visible.is_citable {
+                overhead = MESSAGE_OVERHEAD_TOKENS + CITATIONS_TOKENS;
+            }
+            self.count(&visible.text).saturating_add(visible.other_tokens)
+        };
+        let parts: Vec<u32> = parts.iter().map(count).collect();
+        let framing = overhead.saturating_add(self.count(role));
         let total = parts.iter().fold(framing, |sum, part| sum.saturating_add(*part));
         Measured { total, parts }
-    }
-
-    fn count_part(&self, json: &str) -> u32 {
-        let Visible { text, other_tokens } = Visible::of(json, &self.model);
-        self.count(&text).saturating_add(other_tokens)
     }
 
     /// Splits `total` over the parts. The shares add up to `total`.
@@ -138,7 +146,7 @@ impl Estimator {
     /// The relative size of a part. It is at least 1, so that every part counts and the weights never add up
     /// to 0.
     fn weight(&self, json: &str) -> u64 {
-        let Visible { text, other_tokens } = Visible::of(json, &self.model);
+        let Visible { text, other_tokens, .. } = Visible::of(json, &self.model);
         1 + (text.len() / BYTES_PER_TOKEN) as u64 + u64::from(other_tokens)
     }
 }

@@ -11,6 +11,9 @@ const PAGE_SIZE: Size = (1224, 1584);
 /// The text of a full page, counted with the vocabulary of GPT-4o.
 const PAGE_TEXT_TOKENS: u32 = 750;
 
+/// The family whose prices apply to OpenAI models that are not known yet.
+const NEWEST_GPT: &str = "gpt-6";
+
 /// What one model charges.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Model {
@@ -18,8 +21,9 @@ pub(super) struct Model {
     pub(super) text_percent: u32,
     pictures: Pictures,
     /// One page of a PDF: its text and its picture.
-    pub(super) page_tokens: u32,
+    page_tokens: u32,
     pub(super) audio_tokens_per_second: u64,
+    /// For Gemini, frames and sound.
     pub(super) video_tokens_per_second: u64,
 }
 
@@ -32,8 +36,8 @@ enum Pictures {
     Patches { high: Limits, original: Limits, auto: Detail, percent: u32 },
     /// Anthropic: patches of 28 pixels.
     Claude(Limits),
-    /// Google, up to Gemini 2.5: tiles, whose size follows from the shorter side. A small picture is one
-    /// tile.
+    /// Google, up to Gemini 2.5: tiles, whose size follows from the shorter side, and one for the whole
+    /// picture. A small picture is only that one.
     Gemini2,
     /// Every picture costs the same.
     Fixed(u32),
@@ -71,10 +75,11 @@ impl Model {
     pub(super) fn of(method: Method, name: &str) -> Model {
         match method {
             Method::Tiktoken(_) | Method::Chars(_) => Model::openai(name),
+            Method::NewestGpt => Model::openai(NEWEST_GPT),
             Method::Claude(version) if version >= (4, 7) => Model::claude(150, CLAUDE_SINCE_4_7),
             Method::Claude(_) => Model::claude(115, CLAUDE),
-            Method::Gemini((..=2, _)) => Model::gemini(Pictures::Gemini2, 258, 263),
-            Method::Gemini(_) => Model::gemini(Pictures::Fixed(1_120), 560, 70),
+            Method::Gemini((..=2, _)) => Model::gemini(Pictures::Gemini2, 258, 263 + 32),
+            Method::Gemini(_) => Model::gemini(Pictures::Fixed(1_120), 560, 70 + 32),
         }
     }
 
@@ -107,6 +112,18 @@ impl Model {
             page_tokens,
             audio_tokens_per_second: 32,
             video_tokens_per_second,
+        }
+    }
+
+    /// Tokens of a PDF.
+    pub(super) fn pdf(&self, pages: u64, is_citable: bool) -> u64 {
+        // For citations, the text is split into numbered chunks, which about doubles it.
+        let chunks = if is_citable { PAGE_TEXT_TOKENS * self.text_percent / 100 } else { 0 };
+        let tokens = pages.saturating_mul(u64::from(self.page_tokens + chunks));
+        match self.pictures {
+            // A single page is sometimes billed in tiles, as a picture.
+            Pictures::Gemini2 => tokens.max(self.picture(None, Detail::Auto).into()),
+            _ => tokens,
         }
     }
 
@@ -167,7 +184,7 @@ impl Pictures {
             Pictures::Gemini2 if size.0.max(size.1) <= 384 => 258,
             Pictures::Gemini2 => {
                 let tile = (size.0.min(size.1) * 2 / 3).clamp(256, 768);
-                258 * size.0.div_ceil(tile) * size.1.div_ceil(tile)
+                258 * (1 + size.0.div_ceil(tile) * size.1.div_ceil(tile))
             }
             Pictures::Fixed(tokens) => tokens,
         }
@@ -228,9 +245,9 @@ mod tests {
             ("anthropic:claude-sonnet-4-5", (960, 540), 700),
             ("anthropic:claude-opus-4-7", (2356, 1530), 4_675),
             ("gemini-2.5-pro", (384, 300), 258),
-            ("gemini-2.5-pro", (960, 540), 258 * 6),
-            ("gemini-2.5-pro", (1600, 900), 258 * 6),
-            ("gemini-2.5-pro", (4032, 3024), 258 * 24),
+            ("gemini-2.5-pro", (960, 540), 258 * 7),
+            ("gemini-2.5-pro", (1600, 900), 258 * 7),
+            ("gemini-2.5-pro", (4032, 3024), 258 * 25),
             ("gemini-3-pro", (4032, 3024), 1_120),
         ] {
             assert_eq!(picture(name, size, Detail::Auto), expected, "{name} {size:?}");

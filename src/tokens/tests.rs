@@ -14,7 +14,11 @@ fn letters() -> Estimator {
 }
 
 fn part(estimator: Estimator, part: serde_json::Value) -> u32 {
-    estimator.measure("", &[&part.to_string()], None).parts[0]
+    raw_part(estimator, &part.to_string())
+}
+
+fn raw_part(estimator: Estimator, json: &str) -> u32 {
+    estimator.measure("", &[json], None).parts[0]
 }
 
 #[test]
@@ -47,13 +51,10 @@ fn only_models_encodings_and_characters_are_estimators() {
         "tiktoken",
         "tiktoken:",
         "tiktoken:llama",
-        "tiktoken:gpt-99",
+        "tiktoken:o200k_bas",
         "anthropic:",
-        "anthropic:gpt-4",
         "claude-",
-        "claude-20250929",
         "gemini:",
-        "gemini:pro",
         "gemini-",
         "chars:0",
         "chars:x",
@@ -61,6 +62,27 @@ fn only_models_encodings_and_characters_are_estimators() {
         "llama-3",
     ] {
         assert!(matches!(Estimator::parse(name), Err(LoadError::Unknown(_))), "{name}");
+    }
+}
+
+#[test]
+fn an_unknown_model_counts_as_the_newest_of_its_provider() {
+    let photo = json!({"type": "image", "url": "https://example.org/a", "width": 4032, "height": 3024});
+    let counts = |name: &str| {
+        let estimator = Estimator::parse(name).expect("accepted");
+        (estimator.count(&"hello world ".repeat(50)), part(estimator, photo.clone()))
+    };
+    for (unknown, newest) in [
+        ("tiktoken:gpt-99", "gpt-6"),
+        ("o9-mini", "gpt-6"),
+        ("openai:aurora", "gpt-6"),
+        ("anthropic:ballad", "claude-opus-5-5"),
+        ("claude-opus-10-1", "claude-opus-5-5"),
+        ("us.anthropic.claude-next-v1:1", "claude-opus-5-5"),
+        ("gemini:pro", "gemini-3-pro"),
+        ("gemini-exp-1206", "gemini-3-pro"),
+    ] {
+        assert_eq!(counts(unknown), counts(newest), "{unknown}");
     }
 }
 
@@ -99,15 +121,15 @@ fn a_text_part_costs_only_its_text() {
     assert_eq!(part(estimator, json!({"text": "a\nb\"", "type": "text", "state": "done", "n": [1]})), 4);
     assert_eq!(part(estimator, json!({"type": "thinking", "thinking": "hmm", "signature": "EqQBCg=="})), 3);
     // Duplicate members: the last one counts, as for other readers.
-    assert_eq!(estimator.count_part(r#"{"type":"text","text":"long","text":"x"}"#), 1);
-    assert_eq!(estimator.count_part(r#"{"type":"text","text":"\u00e9\ud83d\ude00"}"#), 2);
+    assert_eq!(raw_part(estimator, r#"{"type":"text","text":"long","text":"x"}"#), 1);
+    assert_eq!(raw_part(estimator, r#"{"type":"text","text":"\u00e9\ud83d\ude00"}"#), 2);
 }
 
 #[test]
 fn a_tool_part_costs_its_compact_json() {
     let estimator = letters();
     let pretty = "{ \"type\": \"tool_call\",\n \"name\": \"lookup\", \"payload\": { \"sku\": \"A-19\" } }";
-    assert_eq!(estimator.count_part(pretty), "name:lookup,payload:{\"sku\":\"A-19\"}".len() as u32);
+    assert_eq!(raw_part(estimator, pretty), "name:lookup,payload:{\"sku\":\"A-19\"}".len() as u32);
     // A model sees JSON in a string without the escapes of the JSON around it.
     let call = json!({"type": "tool-call", "arguments": "{\"a\":\"b\"}"});
     assert_eq!(part(estimator, call), "arguments:{\"a\":\"b\"}".len() as u32);
@@ -226,6 +248,7 @@ fn reasoning_that_only_its_vendor_can_read_costs_by_its_length() {
     for reasoning in [
         json!({"type": "reasoning", "id": "rs_3", "summary": [], "encrypted_content": sealed}),
         json!({"type": "thinking", "thinking": "", "signature": sealed}),
+        json!({"type": "reasoningContent", "reasoningContent": {"reasoningText": {"text": "", "signature": sealed}}}),
         json!({"type": "redacted_thinking", "data": sealed}),
         json!({"type": "reasoningContent", "reasoningContent": {"redactedContent": sealed}}),
         json!({"type": "reasoning", "text": "", "providerMetadata": {"openai": {"reasoningEncryptedContent": sealed}}}),
@@ -235,6 +258,80 @@ fn reasoning_that_only_its_vendor_can_read_costs_by_its_length() {
     let bedrock = json!({"reasoningText": {"text": "hmm", "signature": sealed}});
     assert_eq!(part(letters(), json!({"type": "reasoningContent", "reasoningContent": bedrock})), 3);
     assert_eq!(part(letters(), json!({"type": "text", "text": "four", "thoughtSignature": sealed})), 4);
+}
+
+#[test]
+fn sealed_content_in_other_parts_costs_by_its_length() {
+    let sealed = "Z0FB".repeat(600);
+    let call = json!({"name": "f"});
+    for (mut sent, at, tokens) in [
+        (
+            json!({"type": "web_search_tool_result", "content": [{"encrypted_content": null}]}),
+            "/content/0/encrypted_content",
+            800,
+        ),
+        (
+            json!({"type": "tool-result", "output": [{"encryptedContent": null}]}),
+            "/output/0/encryptedContent",
+            800,
+        ),
+        (
+            json!({"type": "functionCall", "functionCall": call, "thoughtSignature": null}),
+            "/thoughtSignature",
+            450,
+        ),
+        (
+            json!({"type": "function", "function": call, "extra_content": {"google": {"thought_signature": null}}}),
+            "/extra_content/google/thought_signature",
+            450,
+        ),
+        (
+            json!({"type": "toolResponse", "toolResponse": {}, "thoughtSignature": null}),
+            "/thoughtSignature",
+            0,
+        ),
+        (json!({"type": "not_invented_yet", "signature": null}), "/signature", 450),
+    ] {
+        let without = part(letters(), sent.clone());
+        *sent.pointer_mut(at).expect("a field") = json!(sealed);
+        assert_eq!(part(letters(), sent), without + tokens, "{at}");
+    }
+}
+
+#[test]
+fn an_unknown_part_costs_its_content() {
+    let unknown = json!({"type": "program", "code": "print(1)", "caller": null});
+    assert_eq!(part(letters(), unknown), "code:print(1)".len() as u32);
+    let drawn = json!({"type": "sketch", "png": "iVBORw0KGgo".repeat(1_000)});
+    assert_eq!(part(letters(), drawn), "png:null".len() as u32 + 765);
+    let ids = "Order1\n".repeat(200);
+    assert_eq!(part(letters(), json!({"type": "list", "ids": ids})), 4 + 1_400, "not base64");
+}
+
+#[test]
+fn a_document_costs_its_text_and_its_citations() {
+    let text = "plain words ".repeat(100);
+    for content in [json!(text), json!("x".repeat(1_200)), json!([{"type": "text", "text": text}])] {
+        let document = json!({"type": "document", "source": {"type": "content", "content": content}});
+        assert_eq!(part(letters(), document.clone()), 300);
+        assert_eq!(part(Estimator::parse("claude-opus-4-7").expect("known"), document), 450);
+    }
+    let cited =
+        json!({"type": "document", "source": {"data": text}, "citations": {"enabled": true}}).to_string();
+    let total = letters().measure("", &[&cited, &cited], None).total;
+    assert_eq!(total, MESSAGE_OVERHEAD_TOKENS + CITATIONS_TOKENS + 2 * 300);
+}
+
+#[test]
+fn a_video_costs_by_the_duration_in_its_header() {
+    let boxed = |name: &str, content: &[u8]| {
+        [&(content.len() as u32 + 8).to_be_bytes(), name.as_bytes(), content].concat()
+    };
+    let header = [[0; 4], [0; 4], [0; 4], 1_000u32.to_be_bytes(), 13_500u32.to_be_bytes()].concat();
+    let file =
+        [boxed("ftyp", b"isom"), boxed("mdat", &[7; 5_000]), boxed("moov", &boxed("mvhd", &header))].concat();
+    let video = json!({"type": "inlineData", "inlineData": {"mimeType": "video/mp4", "data": encode(&file)}});
+    assert_eq!(part(Estimator::parse("gemini-2.5-flash").expect("known"), video), 14 * (263 + 32));
 }
 
 #[test]
@@ -314,7 +411,7 @@ proptest! {
 
     #[test]
     fn any_text_is_a_part_that_can_be_counted(text in "\\PC{0,60}") {
-        letters().count_part(&text);
-        letters().count_part(&json!({"type": "tool_result", "content": [text, {"type": "image", "data": text}]}).to_string());
+        raw_part(letters(), &text);
+        raw_part(letters(), &json!({"type": "tool_result", "content": [text, {"type": "image", "data": text}]}).to_string());
     }
 }

@@ -5,8 +5,8 @@ use std::borrow::Cow;
 use serde::Deserialize;
 use serde_json::{Map, Value};
 
-use super::media;
 use super::models::Model;
+use super::{media, sealed};
 
 /// Members that hold the text of a text or reasoning part. A model does not see the other members of such a
 /// part.
@@ -41,21 +41,16 @@ const ENVELOPES: [&str; 9] = [
 /// Members inside an envelope that link a call to its result.
 const ENVELOPE_IDS: [&str; 2] = ["id", "toolUseId"];
 
-/// Members that hold sealed reasoning: only its vendor can read it.
-const SEALED_KEYS: [&str; 6] = [
-    "encrypted_content",
-    "reasoningEncryptedContent",
-    "signature",
-    "data",
-    "redactedData",
-    "redactedContent",
-];
+/// Fields that hold the call or result of a tool that Google ran.
+const GOOGLE_TOOL_KEYS: [&str; 4] = ["toolCall", "tool_call", "toolResponse", "tool_response"];
 
 /// What a model sees of a part.
 pub(super) struct Visible<'a> {
     pub(super) text: Cow<'a, str>,
     /// What the binary or sealed content costs that the text leaves out.
     pub(super) other_tokens: u32,
+    /// Whether it is a document with citations enabled.
+    pub(super) is_citable: bool,
 }
 
 impl<'a> Visible<'a> {
@@ -74,14 +69,14 @@ impl<'a> Visible<'a> {
     }
 
     fn text(text: Cow<'a, str>) -> Visible<'a> {
-        Visible { text, other_tokens: 0 }
+        Visible { text, other_tokens: 0, is_citable: false }
     }
 
     fn tokens(other_tokens: u32) -> Visible<'a> {
-        Visible { text: Cow::Borrowed(""), other_tokens }
+        Visible { other_tokens, ..Visible::text(Cow::Borrowed("")) }
     }
 
-    fn of_object(part: Map<String, Value>, model: &Model) -> Visible<'static> {
+    fn of_object(mut part: Map<String, Value>, model: &Model) -> Visible<'static> {
         let kind = part.get("type").and_then(Value::as_str).unwrap_or_default();
         if is_never_sent(kind) {
             return Visible::tokens(0);
@@ -89,25 +84,35 @@ impl<'a> Visible<'a> {
         if let Some(visible) = Visible::of_words(kind, &part) {
             return visible;
         }
+        let is_citable = media::is_citable(&part);
         if let Some(tokens) = media::part_tokens(&part, model) {
-            return Visible::tokens(tokens);
+            return Visible { is_citable, ..Visible::tokens(tokens) };
         }
+        // Google does not bill the signatures of the tools that it ran itself.
+        if GOOGLE_TOOL_KEYS.iter().any(|key| part.get(*key).is_some_and(Value::is_object)) {
+            part.retain(|key, _| !sealed::is_sealed(key));
+        }
+        let sealed =
+            part.iter_mut().map(|(key, value)| sealed::take(key, value)).fold(0, u32::saturating_add);
         let mut shown = out_of_envelope(part);
-        shown.retain(|key, _| !HIDDEN_KEYS.contains(&key.as_str()));
-        let tokens = shown.values_mut().map(|value| take_binaries(value, model)).fold(0, u32::saturating_add);
-        Visible { text: Cow::Owned(members_text(&shown)), other_tokens: tokens }
+        // SDKs dump unset fields as null.
+        shown.retain(|key, value| !HIDDEN_KEYS.contains(&key.as_str()) && !value.is_null());
+        let binaries = shown.values_mut().map(|value| take_binaries(value, model));
+        let other_tokens = binaries.fold(sealed, u32::saturating_add);
+        Visible { text: Cow::Owned(members_text(&shown)), other_tokens, is_citable }
     }
 
     /// For a part of text or reasoning; `None` for other parts, and if the part has none of those members.
     fn of_words(kind: &str, part: &Map<String, Value>) -> Option<Visible<'static>> {
         let texts = || TEXT_KEYS.iter().filter_map(|key| part.get(*key)?.as_str()).filter(|_| is_text(kind));
         let inner = || part.get(kind)?.pointer("/reasoningText/text")?.as_str();
-        if let Some(text) = texts().find(|text| !text.is_empty()).or_else(inner) {
+        if let Some(text) = texts().chain(inner()).find(|text| !text.is_empty()) {
             return Some(Visible::text(Cow::Owned(text.to_owned())));
         }
-        let sealed: usize = part.iter().map(|(key, value)| sealed_chars(key, value)).sum();
+        let sealed =
+            part.iter().map(|(key, value)| sealed::reasoning_tokens(key, value)).fold(0, u32::saturating_add);
         if sealed > 0 && is_reasoning(kind) {
-            return Some(Visible::tokens(sealed_tokens(sealed)));
+            return Some(Visible::tokens(sealed));
         }
         // All texts are empty.
         texts().next().map(|_| Visible::tokens(0))
@@ -152,21 +157,6 @@ fn out_of_envelope(mut part: Map<String, Value>) -> Map<String, Value> {
         }
         _ => part,
     }
-}
-
-/// The total length of the sealed reasoning in a member, at any depth.
-fn sealed_chars(key: &str, value: &Value) -> usize {
-    match value {
-        Value::String(text) if SEALED_KEYS.contains(&key) => text.len(),
-        Value::Object(members) => members.iter().map(|(key, value)| sealed_chars(key, value)).sum(),
-        Value::Array(items) => items.iter().map(|item| sealed_chars(key, item)).sum(),
-        _ => 0,
-    }
-}
-
-/// The base64 characters hold three bytes in four. Four bytes count as one token, as for text.
-fn sealed_tokens(chars: usize) -> u32 {
-    u32::try_from((chars * 3).div_ceil(16)).unwrap_or(u32::MAX)
 }
 
 /// Compact JSON without the outer braces. A string member appears as its content, without quotes and escapes:

@@ -21,6 +21,7 @@ mod origins;
 #[path = "../support/process.rs"]
 #[allow(dead_code, reason = "shared with tests that need more of it")]
 mod process;
+mod reduced;
 mod rewinds;
 mod secure;
 mod streams;

@@ -130,7 +130,7 @@ fn a_file_with_an_error_is_refused_completely() {
 fn errors_of_the_server_name_the_line() {
     let desk = Desk::new();
     let mut long = lines(700);
-    long[600] = event(&"x".repeat(2 << 20));
+    long[600] = event(&"x".repeat(9 << 20));
     let said = desk.refuses(&APPEND, format!("\n\n{}", long.join("\n")));
     assert!(
         said.contains("line 603: The request body is larger than") && said.contains("--from-line "),

@@ -88,6 +88,7 @@ impl App {
     /// Empties the cache of windows, which may still have what was erased.
     pub fn forget_windows(&self) {
         self.0.state.windows.clear();
+        self.0.state.shards.forget_placeholders();
     }
 
     /// Sets what runs connections from other nodes. Until then they are refused.

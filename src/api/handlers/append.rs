@@ -5,6 +5,7 @@ use std::time::Instant;
 
 use axum::extract::State;
 use axum::response::Response;
+use bytes::Bytes;
 
 use crate::api::body_parser::Counter;
 use crate::api::error::ApiError;
@@ -22,9 +23,12 @@ pub(crate) async fn append(
     Id(id): Id,
     _: AcceptsJson,
     conditions: Preconditions,
-    BatchBody(body): BatchBody,
+    BatchBody(mut body): BatchBody,
 ) -> Result<Response, ApiError> {
     let (messages, options) = parse(&scope, &body).await?;
+    // The messages are copies. They take over the body's share of the memory limit.
+    body.bytes = Bytes::new();
+    scope.app.uploads.admit(&messages).await?;
     let is_batch = options.is_batch;
     let body_bytes: usize = messages.iter().map(|message| message.body.len()).sum();
     let started = Instant::now();
@@ -46,8 +50,9 @@ pub(crate) async fn append(
 async fn parse(scope: &Scope, body: &Received) -> Result<(Vec<NewMessage>, AppendOptions), ApiError> {
     let (dialect, one_bytes_max) = (scope.dialect, scope.app.limits.body_bytes);
     let read = move |bytes: &[u8], counter: &Counter<'_>| {
-        let request::Append { messages, options } = request::Append::parse(bytes, dialect, one_bytes_max)?;
-        Ok((counter.count(messages)?, options))
+        let request::Append { messages, estimator, options } =
+            request::Append::parse(bytes, dialect, one_bytes_max)?;
+        Ok((counter.count(messages, estimator)?, options))
     };
     scope.app.body_parser.parse(body, read).await
 }

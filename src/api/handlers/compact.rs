@@ -43,9 +43,9 @@ async fn parse(
 ) -> Result<(Action, bool), ApiError> {
     let one_bytes_max = scope.app.limits.body_bytes;
     let read = move |bytes: &[u8], counter: &Counter<'_>| {
-        let Compact { range, replacement, if_version, replaces_system } =
+        let Compact { range, replacement, estimator, if_version, replaces_system } =
             Compact::parse(bytes, one_bytes_max)?;
-        let replacement = counter.count(replacement)?;
+        let replacement = counter.count(replacement, estimator)?;
         let if_version = precondition::agreed(conditions.if_version(if_version)?, expected)?;
         Ok((Action::Compact { range, replacement, if_version }, replaces_system))
     };

@@ -155,6 +155,9 @@ struct PolicyConfig {
     /// turns. By default, only what does not fit is left out.
     #[schema(exclusive_minimum = 0, exclusive_maximum = 1)]
     cut_to: Option<f64>,
+    /// What happens to a tool result that cannot fit the budget. `shorten` by default.
+    #[schema(pattern = "^(shorten|reject)$")]
+    oversized_results: Option<String>,
     #[schema(exclusive_minimum = 0, maximum = 1)]
     trigger_ratio: Option<f64>,
 }
@@ -229,6 +232,9 @@ macro_rules! append {
             #[schema(min_items = 1, max_items = 1000)]
             $events: Option<Vec<NewMessage>>,
             format: Option<Format>,
+            /// Counts the tokens of these messages in place of the node's estimator.
+            #[schema(example = "anthropic:claude-sonnet-4-5")]
+            estimator: Option<String>,
             /// 1 to 128 bytes.
             #[schema(min_length = 1, max_length = 128)]
             idempotency_key: Option<String>,
@@ -429,6 +435,9 @@ struct Compact {
     /// The messages of the summary. An empty list takes the range out of the window.
     #[schema(max_items = 1000)]
     replacement: Vec<NewMessage>,
+    /// Counts the tokens of these messages in place of the node's estimator.
+    #[schema(example = "anthropic:claude-sonnet-4-5")]
+    estimator: Option<String>,
     format: Option<Format>,
     if_version: Option<u64>,
     /// `replace`: the summary may also replace a system message that begins the log. `keep` by default.

@@ -42,15 +42,16 @@ impl Bodies {
         Bodies { allowance: Arc::new(Semaphore::new(BODIES_BYTES_MAX.max(largest_bytes))), time_max }
     }
 
-    /// Receives a JSON body of at most `limit_bytes`.
+    /// Receives a JSON body of at most `limit_bytes`. The error for a larger one names `setting`.
     pub(crate) async fn receive(
         &self,
         headers: &HeaderMap,
         body: Body,
         limit_bytes: usize,
+        setting: Option<&'static str>,
     ) -> Result<Received, ApiError> {
         require_json(headers)?;
-        let mut received = self.receive_any(headers, body, limit_bytes).await?;
+        let mut received = self.receive_any(headers, body, limit_bytes, setting).await?;
         // Editors on Windows begin a file with a byte-order mark, and people send the file as it is.
         if received.bytes.starts_with(BYTE_ORDER_MARK) {
             received.bytes.advance(BYTE_ORDER_MARK.len());
@@ -64,8 +65,9 @@ impl Bodies {
         headers: &HeaderMap,
         body: Body,
         limit_bytes: usize,
+        setting: Option<&'static str>,
     ) -> Result<Received, ApiError> {
-        let too_large = ApiError::TooLarge { what: "The request body".into(), limit_bytes };
+        let too_large = ApiError::TooLarge { what: "The request body".into(), limit_bytes, setting };
         if content_length(headers).is_some_and(|length| length > limit_bytes as u64) {
             return Err(too_large);
         }
@@ -183,7 +185,7 @@ mod tests {
     }
 
     async fn received(body: Body, limit_bytes: usize) -> Result<Bytes, ApiError> {
-        bodies().receive(&HeaderMap::new(), body, limit_bytes).await.map(|received| received.bytes)
+        bodies().receive(&HeaderMap::new(), body, limit_bytes, None).await.map(|received| received.bytes)
     }
 
     #[tokio::test]
@@ -192,7 +194,8 @@ mod tests {
         assert_eq!(received(chunks(&[b"abc"]), 3).await, Ok(Bytes::from_static(b"abc")));
         assert_eq!(received(chunks(&[b"\xef\xbb", b"\xbf{}"]), 6).await, Ok(Bytes::from_static(b"{}")));
         assert_eq!(received(chunks(&[b"abc", b"def"]), 6).await, Ok(Bytes::from_static(b"abcdef")));
-        let too_large = Err(ApiError::TooLarge { what: "The request body".into(), limit_bytes: 5 });
+        let too_large =
+            Err(ApiError::TooLarge { what: "The request body".into(), limit_bytes: 5, setting: None });
         assert_eq!(received(chunks(&[b"abc", b"def", b"ghi"]), 5).await, too_large);
         assert_eq!(received(chunks(&[b"abcdef"]), 5).await, too_large);
     }
@@ -200,8 +203,8 @@ mod tests {
     #[tokio::test]
     async fn memory_is_given_back() {
         let bodies = Bodies { allowance: Arc::new(Semaphore::new(4)), ..bodies() };
-        let body = bodies.receive(&HeaderMap::new(), chunks(&[b"abc"]), 9).await.expect("fits");
-        let refused = bodies.receive(&HeaderMap::new(), chunks(&[b"abc"]), 9).await.err();
+        let body = bodies.receive(&HeaderMap::new(), chunks(&[b"abc"]), 9, None).await.expect("fits");
+        let refused = bodies.receive(&HeaderMap::new(), chunks(&[b"abc"]), 9, None).await.err();
         assert!(matches!(refused, Some(ApiError::Unavailable(_))));
         drop(body);
         assert_eq!(bodies.allowance.available_permits(), 4);

@@ -18,6 +18,11 @@ const PIECE_ENVELOPE_BYTES: u64 = 64 << 10;
 /// How long a peer may take none of the bytes that are sent to it.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
 
+/// The settings that a `413` names.
+pub(crate) const BODY_SETTING: &str = "FASTPACA_BODY_MAX_BYTES";
+pub(crate) const BATCH_SETTING: &str =
+    "FASTPACA_BATCH_BODY_MAX_BYTES; for one message also FASTPACA_BODY_MAX_BYTES";
+
 /// The limits of a node, from its settings.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Limits {

@@ -14,4 +14,5 @@ pub(super) mod peer_upgrades;
 pub(super) mod rate_limit;
 pub(super) mod unread_body;
 mod unsent_chunks;
+pub(super) mod uploads;
 pub(super) mod watchdog;

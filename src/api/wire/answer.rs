@@ -356,6 +356,14 @@ pub(crate) fn window(window: &Window, explain: bool) -> Json {
         }
         None => {}
     }
+    if !window.notes.is_empty() {
+        json.raw(r#","omitted":"#).number(window.notes.len() as u64);
+        if explain {
+            json.raw(r#","notes":"#).list(&window.notes, |json, note| {
+                json.raw(r#"{"seq":"#).number(note.seq).raw(r#","text":"#).string(&note.text).raw("}");
+            });
+        }
+    }
     json.raw("}");
     json
 }
@@ -371,8 +379,11 @@ pub(crate) fn request(window: &Window, request: &Request<'_>, explain: bool) -> 
     json.raw(r#","request":"#).written(|out| request.write(out));
     if explain {
         json.left_out(&window.left_out);
-        json.raw(r#","notes":"#).list(&request.notes(), |json, note| {
-            json.raw(r#"{"seq":"#).number(note.seq).raw(r#","text":"#).string(&note.text).raw("}");
+        let of_request = request.notes();
+        let notes = window.notes.iter().map(|note| (note.seq, &*note.text));
+        let notes: Vec<_> = notes.chain(of_request.iter().map(|note| (note.seq, &*note.text))).collect();
+        json.raw(r#","notes":"#).list(&notes, |json, (seq, text)| {
+            json.raw(r#"{"seq":"#).number(*seq).raw(r#","text":"#).string(text).raw("}");
         });
     }
     json.raw("}");

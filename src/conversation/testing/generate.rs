@@ -60,7 +60,7 @@ pub(super) enum Op {
     Erase,
 }
 
-const POLICIES: [&str; 10] = [
+const POLICIES: [&str; 11] = [
     r#"{"strategy":"last_n","config":{"limit":400}}"#,
     r#"{"strategy":"last_n","config":{"limit":7}}"#,
     r#"{"strategy":"last_n","config":{"limit":30,"max_tokens":200}}"#,
@@ -69,6 +69,7 @@ const POLICIES: [&str; 10] = [
     r#"{"strategy":"skip_parts","config":{"skip_kinds":["tool_result"],"limit":20}}"#,
     r#"{"strategy":"skip_parts","config":{"skip_kinds":["tool_call","te"]}}"#,
     r#"{"strategy":"strip_tool_results","config":{"limit":15}}"#,
+    r#"{"strategy":"last_n","config":{"oversized_results":"reject"}}"#,
     r#"{"strategy":"manual"}"#,
     r#"{"strategy":"budget","config":{"x":1}}"#,
 ];
@@ -87,7 +88,9 @@ fn part() -> impl Strategy<Value = PartMeta> {
         _ => PartMeta { marker_tokens: 3, tool: ToolRef::Exchange(id), ..plain(kind("tool-search")) },
     });
     let other = select(vec![PartKind::TEXT, kind("reasoning"), kind("x-custom")]).prop_map(plain);
-    (prop_oneof![3 => tool, 2 => other], 0..30u32).prop_map(|(part, tokens)| PartMeta { tokens, ..part })
+    // The large ones exceed some budgets.
+    let tokens = prop_oneof![20 => 0..30u32, 1 => 100..400u32, 1 => 1_500..2_500u32];
+    (prop_oneof![3 => tool, 2 => other], tokens).prop_map(|(part, tokens)| PartMeta { tokens, ..part })
 }
 
 pub(super) fn message() -> impl Strategy<Value = NewMessage> {

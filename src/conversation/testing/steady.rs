@@ -259,3 +259,26 @@ fn what_was_taken_back_leaves_no_trace() {
         }
     }
 }
+
+#[test]
+fn a_task_outlasts_its_oversized_result() {
+    for policy in [r#"{"config":{"cut_to":0.6}}"#, "{}"] {
+        let mut chat = begun(policy);
+        let mut requests = Requests { count: 0, steady: 0, before: None };
+        let says = |role, tokens| spoken(role, "text", ToolRef::None, tokens);
+        let round = |id, tokens| {
+            let call = spoken(RoleKind::Other, "tool_use", ToolRef::Call(Some(id)), 20);
+            vec![call, spoken(RoleKind::User, "tool_result", ToolRef::Result(Some(id)), tokens)]
+        };
+        let task = vec![says(RoleKind::User, 50)];
+        for step in [task, round(1, 40_000), round(2, 100), vec![says(RoleKind::User, 3)], round(3, 90_000)] {
+            chat.apply(append(step));
+            requests.ask(&chat);
+        }
+        assert_eq!((requests.steady, requests.count), (4, 4), "{policy}");
+        let plan = requests.before.unwrap();
+        assert_eq!((plan.messages.len(), plan.over_budget, plan.needs_compaction), (9, None, true));
+        let shortened = |seq, whole| Shortened { seq, part: 0, tokens: 7_900 / 4, whole };
+        assert_eq!(plan.shortened, [shortened(4, 40_000), shortened(9, 90_000)]);
+    }
+}

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use super::super::kinds::{is_reasoning, is_signed, is_silent, is_whole_exchange};
+use super::super::window::SKIPPED_MAX;
 use super::super::*;
 use super::model::{Model, ModelWindow, PartAt, Shown};
 
@@ -23,6 +24,9 @@ struct Said {
     plain: bool,
     edits: Vec<PartEdit>,
     tokens: u64,
+    /// Tokens of its results that may be shortened.
+    results: Vec<u64>,
+    is_shortened: bool,
     gone: bool,
 }
 
@@ -35,6 +39,8 @@ struct Piece {
     open: bool,
     /// Signed reasoning is left in it.
     signed: bool,
+    /// Its tokens before it was shortened to fit beside its question.
+    tokens_alone: u64,
 }
 
 struct Log<'m> {
@@ -80,12 +86,19 @@ impl Model {
         let leads = summaries.first().is_some_and(|(from, _, replacement)| {
             *from == 1 && replacement.first().is_some_and(|message| message.role == RoleKind::System)
         });
-        join_first_rounds(&mut pieces);
         let system = system.map(|message| u64::from(message.token_count));
         let budget = budget.unwrap_or(settings.token_budget);
         let mut choice = Choice::new(&settings.policy, budget);
+        if settings.policy.shortens_results() {
+            shorten(&mut pieces, budget.saturating_sub(system.unwrap_or(0)), choice.max_tokens);
+        } else {
+            pieces.iter_mut().for_each(|piece| piece.tokens_alone = size(&[piece]).0);
+        }
+        join_first_rounds(&mut pieces);
         choice.run(system, &pieces, &blocks, leads, for_request);
         let trigger = settings.trigger_ratio * settings.token_budget as f64;
+        let is_shortened = |said: &Said| said.is_shortened && choice.live.contains(&said.seq);
+        choice.forced |= pieces.iter().flat_map(|piece| &piece.said).any(is_shortened);
         let shown = choice.shown(system, &log, pieces, blocks);
         let used = shown.iter().map(|shown| shown.tokens).sum::<u64>();
         ModelWindow { used, needs_compaction: choice.forced || used > budget || used as f64 > trigger, shown }
@@ -155,6 +168,8 @@ impl Log<'_> {
             plain: self.parts(seq).iter().all(plain),
             edits: vec![PartEdit::Keep; self.parts(seq).len()],
             tokens: self.messages[seq as usize - 1].token_count.into(),
+            results: Vec::new(),
+            is_shortened: false,
             gone: false,
         })
     }
@@ -199,7 +214,8 @@ impl Log<'_> {
                     || speaks(said) && (!speaks(&stretch[at - 1]) || said.plain && stretch[at - 1].plain);
                 if begins {
                     let (question, first) = (asks[at], at == 0);
-                    pieces.push(Piece { said: Vec::new(), question, first, open: false, signed: false });
+                    let said = Vec::new();
+                    pieces.push(Piece { said, question, first, open: false, signed: false, tokens_alone: 0 });
                 }
                 pieces.last_mut().unwrap().said.push(said.clone());
             }
@@ -326,6 +342,13 @@ impl Log<'_> {
                 if !matches!(edit, PartEdit::Keep | PartEdit::Text) {
                     said.tokens = said.tokens.saturating_sub(part.tokens.into());
                 }
+                let is_result = matches!(part.tool, ToolRef::Result(_) | ToolRef::Exchange(_));
+                if is_result
+                    && matches!(edit, PartEdit::Keep | PartEdit::Text)
+                    && !is_silent(part.kind.as_str())
+                {
+                    said.results.push(part.tokens.into());
+                }
                 if *edit == PartEdit::Marker {
                     said.tokens += u64::from(part.marker_tokens);
                 }
@@ -409,7 +432,7 @@ impl Choice {
 
     fn skip(&mut self) -> bool {
         self.skipped += 1;
-        self.skipped < 4
+        self.skipped < SKIPPED_MAX
     }
 
     fn take(&mut self, pieces: &[&Piece]) {
@@ -516,12 +539,14 @@ impl Choice {
         }
         let all: Vec<&Piece> = turn.iter().collect();
         // A turn is read backwards, so the first bound that it exceeds decides.
-        let mut read = (1..all.len()).map(|newest| size(&all[all.len() - newest..]));
+        let as_read =
+            |rounds: &[&Piece]| (rounds.iter().map(|round| round.tokens_alone).sum(), size(rounds).1);
+        let mut read = (1..all.len()).map(|newest| as_read(&all[all.len() - newest..]));
         let never = read.find(|read| self.is_never(*read));
         match self.fit(never.unwrap_or_else(|| size(&all))) {
             Fit::Yes => self.take(&all),
             Fit::No => return false,
-            Fit::Never if turn.len() > 2 => {
+            Fit::Never if turn.len() > 1 => {
                 let ends = [&turn[0], &turn[turn.len() - 1]];
                 // The bound that keeps the whole turn out tells whether the window needs compaction.
                 if self.is_never(size(&ends)) {
@@ -563,6 +588,45 @@ impl Choice {
 fn size(pieces: &[&Piece]) -> (u64, u64) {
     let left = pieces.iter().flat_map(|piece| piece.said.iter()).filter(|said| !said.gone);
     left.fold((0, 0), |(tokens, count), said| (tokens + said.tokens, count + 1))
+}
+
+/// Shortens the results of rounds that exceed `room`, alone or as the last of a turn with its question.
+fn shorten(pieces: &mut [Piece], room: u64, max_tokens: u64) {
+    let mut question = None;
+    for at in 0..pieces.len() {
+        let is_last = pieces.get(at + 1).is_none_or(|next| next.question || next.first);
+        let piece = &mut pieces[at];
+        if piece.question || piece.first {
+            question = piece.question.then(|| size(&[piece]).0);
+        }
+        shorten_round(piece, room, max_tokens);
+        piece.tokens_alone = size(&[piece]).0;
+        if let Some(question) = question.filter(|_| is_last) {
+            shorten_round(piece, room.saturating_sub(question), max_tokens);
+        }
+    }
+}
+
+fn shorten_round(piece: &mut Piece, room: u64, max_tokens: u64) {
+    let tokens = size(&[piece]).0;
+    if piece.question || tokens <= room {
+        return;
+    }
+    let shown = piece.said.iter().filter(|said| !said.gone);
+    let results: Vec<u64> = shown.flat_map(|said| said.results.clone()).collect();
+    let capped = |cap: u64| results.iter().map(|tokens| cap.min(*tokens)).sum::<u64>();
+    let others = tokens - capped(u64::MAX);
+    let is_small = |cap: &u64| capped(*cap) <= room.min(max_tokens) / 4 && others + capped(*cap) <= room;
+    let cap = (64..=room).take_while(is_small).last().unwrap_or(64);
+    if others + capped(cap) > room {
+        return;
+    }
+    for said in piece.said.iter_mut().filter(|said| !said.gone) {
+        for result in said.results.iter_mut().filter(|tokens| **tokens > cap) {
+            said.tokens -= std::mem::replace(result, cap) - cap;
+            said.is_shortened = true;
+        }
+    }
 }
 
 /// In the newest turn, what comes between the question and the assistant's first words belongs to these,

@@ -5,7 +5,7 @@ use super::selection::{Choice, Selection};
 use super::summaries::PlannedSummary;
 use super::turns::{Line, Turns};
 use super::view::View;
-use super::{Edit, LeftOut, PlannedMessage, Reason, Segment, WindowPlan};
+use super::{Edit, LeftOut, PlannedMessage, Reason, Segment, Shortened, WindowPlan};
 use crate::conversation::message::MessageMeta;
 
 /// The parts that a window is put together from.
@@ -16,6 +16,7 @@ pub(super) struct WindowParts<'p, 'a> {
     pub(super) summaries: Vec<PlannedSummary>,
     pub(super) selection: Selection,
     pub(super) system: Option<&'p MessageMeta>,
+    pub(super) shortened: Vec<Shortened>,
 }
 
 /// A window while it is put together, from the oldest message to the newest.
@@ -30,7 +31,7 @@ pub(super) struct Assembly {
 
 /// Puts the window together. The caller fills in `needs_compaction` and `cut`.
 pub(super) fn assemble(parts: WindowParts<'_, '_>, explain: bool) -> WindowPlan {
-    let WindowParts { view, turns, mut editor, summaries, selection, system } = parts;
+    let WindowParts { view, turns, mut editor, summaries, selection, system, shortened } = parts;
     let mut out = Assembly::new(selection.taken.messages, explain);
     if let Some(meta) = system {
         out.system(meta, selection.system);
@@ -72,6 +73,8 @@ pub(super) fn assemble(parts: WindowParts<'_, '_>, explain: bool) -> WindowPlan 
         segments: out.segments,
         messages: out.messages,
         left_out: merged(left_out),
+        shortened,
+        cut_to_percent: view.settings.policy.cut_to().map(|share| (share * 100.0).round() as u8),
     }
 }
 

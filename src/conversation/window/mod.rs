@@ -9,12 +9,14 @@
 //! - Everything counts towards the budget. Summaries do not count towards a policy's `limit`, but the leading
 //!   system message does.
 //! - A summary is shown whole or not at all.
+//! - Tool results that cannot fit the budget are shortened, see `oversized`.
 //! - `max_tokens` is a wish of the policy. What it leaves out does not call for compaction.
 //! - With `"pairing": "off"`, a window is the newest messages that fit, by `first_rules`.
 
 mod assemble;
 mod edits;
 mod first_rules;
+mod oversized;
 mod rules;
 mod select;
 mod selection;
@@ -26,8 +28,11 @@ mod view;
 use self::assemble::{WindowParts, assemble};
 use self::edits::Editor;
 pub use self::edits::MADE_UP_TOKENS;
+use self::oversized::{Room, Shortener};
 use self::rules::Rules;
 use self::select::Selector;
+#[cfg(test)]
+pub(super) use self::selection::SKIPPED_MAX;
 use self::selection::{Caps, Choice, Selection, Size};
 use self::steady::{SteadyBounds, SteadyCut};
 use self::summaries::{PlannedSummary, plan_summaries};
@@ -86,9 +91,32 @@ pub struct WindowPlan {
     /// Sorted by position. Empty unless `explain` was asked for. Then every seq is in a summary segment, in
     /// `messages` or here.
     pub left_out: Vec<LeftOut>,
+    /// Sorted by seq.
+    pub shortened: Vec<Shortened>,
+    /// The policy's `cut_to`, for limits that are applied after planning.
+    pub cut_to_percent: Option<u8>,
+}
+
+/// A tool result of which a window shows only the beginning and the end.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Shortened {
+    pub seq: u64,
+    /// Its position among the parts of the stored message.
+    pub part: u32,
+    /// The tokens that it keeps.
+    pub tokens: u32,
+    /// The tokens that it has in the log.
+    pub whole: u32,
 }
 
 impl WindowPlan {
+    /// The shortened results in one of its messages.
+    pub fn shortened_in(&self, message: &PlannedMessage) -> &[Shortened] {
+        let from = self.shortened.partition_point(|result| result.seq < message.seq);
+        let rest = &self.shortened[from..];
+        &rest[..rest.partition_point(|result| result.seq == message.seq)]
+    }
+
     /// See [`first_shown`]. If there is no such message, the seq after the last one.
     fn first_shown(&self, conversation: &Conversation) -> u64 {
         let kept_apart = |seq: u64| seq == 1 && conversation.leading_system.is_some();
@@ -254,10 +282,23 @@ pub fn plan_window(
     query: &WindowQuery,
     messages_max: u64,
 ) -> Result<WindowPlan, PlanError> {
+    plan_changed_window(conversation, id, history, query, messages_max, 0)
+}
+
+/// As [`plan_window`], for a caller that changes the bodies of older messages because of the message at
+/// `changed_by`. The cut and signed reasoning take that into account.
+pub fn plan_changed_window(
+    conversation: &Conversation,
+    id: &ConversationId,
+    history: &dyn History,
+    query: &WindowQuery,
+    messages_max: u64,
+    changed_by: u64,
+) -> Result<WindowPlan, PlanError> {
     let view = View::at(query.at_version, conversation, id, history)?;
     let mut plan = if view.settings.policy.pairing() {
         let rules = Rules::of(&view.settings.policy);
-        let planner = Planner { view: &view, conversation, id, history };
+        let planner = Planner { view: &view, conversation, id, history, changed_by };
         let planned = planner.plan(&rules, query, messages_max)?;
         let Planned { parts, needs_compaction, dropped } = planned;
         let mut plan = assemble(parts, query.explain);
@@ -323,7 +364,7 @@ pub fn plan_usage(
         return first_rules::usage(&view, conversation, id, history);
     }
     let rules = Rules::of(&view.settings.policy);
-    let planner = Planner { view: &view, conversation, id, history };
+    let planner = Planner { view: &view, conversation, id, history, changed_by: 0 };
     let planned = planner.plan(&rules, &WindowQuery::default(), u64::MAX)?;
     Ok((planned.parts.selection.taken.tokens, planned.needs_compaction))
 }
@@ -334,6 +375,8 @@ struct Planner<'p, 'a> {
     conversation: &'p Conversation,
     id: &'p ConversationId,
     history: &'p dyn History,
+    /// See [`plan_changed_window`].
+    changed_by: u64,
 }
 
 /// A planned window before it is put together.
@@ -357,7 +400,7 @@ impl<'p, 'a> Planner<'p, 'a> {
         query: &WindowQuery,
         messages_max: u64,
     ) -> Result<Planned<'p, 'a>, PlanError> {
-        let Planner { view, conversation, id, history } = *self;
+        let Planner { view, conversation, id, history, .. } = *self;
         let bounds = view.settings.policy.strategy().bounds();
         let caps = Caps {
             budget: query.budget_tokens.unwrap_or(view.settings.token_budget),
@@ -368,8 +411,13 @@ impl<'p, 'a> Planner<'p, 'a> {
         let summaries = plan_summaries(view, |meta| Side::of(meta).is_some())?;
         let system = self.leading_system();
         let first_seq = 1 + u64::from(system.is_some());
+        let room = Room {
+            tokens: if view.settings.policy.shortens_results() { caps.budget } else { u64::MAX },
+            max_tokens: caps.max_tokens,
+        };
+        let room = room.beside(system.map_or(0, |meta| meta.token_count.into()));
         let steady = match view.settings.policy.cut_to() {
-            Some(share) => Some(self.steady_cut(share, caps, &summaries, system, query.for_request)?),
+            Some(share) => Some(self.steady_cut(share, caps, room, &summaries, system, query.for_request)?),
             None => None,
         };
         let read_max = caps.limit.saturating_add(turns::BATCH as u64);
@@ -377,9 +425,12 @@ impl<'p, 'a> Planner<'p, 'a> {
         let events = Events::new(conversation, id, history);
         let mut turns = Turns::new(view, events, first_seq, expected);
         let mut editor = Editor::new(rules, query.for_request);
-        let selection = Selector {
+        let mut shortener = Shortener::default();
+        let mut selection = Selector {
             turns: &mut turns,
             editor: &mut editor,
+            shortener: &mut shortener,
+            room,
             summaries: &summaries,
             system: system.map(|meta| meta.token_count),
             steady,
@@ -387,7 +438,10 @@ impl<'p, 'a> Planner<'p, 'a> {
             selection: Selection::new(caps, summaries.len(), expected),
         }
         .select()?;
-        let mut parts = WindowParts { view, turns, editor, summaries, selection, system };
+        let shown = shortener.0.into_iter().rev().filter(|((position, _), _)| selection.has(*position));
+        let shortened: Vec<Shortened> = shown.map(|(_, result)| result).collect();
+        selection.forced |= !shortened.is_empty();
+        let mut parts = WindowParts { view, turns, editor, summaries, selection, system, shortened };
         parts.editor.signed.retain(|position| parts.selection.has(*position));
         let dropped = if query.for_request || !parts.editor.signed.is_empty() {
             let dropped = self.unbind(&mut parts, steady)?;
@@ -413,6 +467,7 @@ impl<'p, 'a> Planner<'p, 'a> {
         &self,
         share: f64,
         caps: Caps,
+        round_room: Room,
         summaries: &[PlannedSummary],
         system: Option<&MessageMeta>,
         for_request: bool,
@@ -430,6 +485,7 @@ impl<'p, 'a> Planner<'p, 'a> {
             step: Size { tokens: step(tokens), messages: step(caps.limit) },
             tokens_reason: if tokens == caps.budget { Reason::OverBudget } else { Reason::OverMaxTokens },
             for_request,
+            round_room,
         };
         let events = Events::new(self.conversation, self.id, self.history);
         let mut turns = Turns::new(self.view, events, first_seq, 0);
@@ -445,9 +501,11 @@ impl<'p, 'a> Planner<'p, 'a> {
     ) -> Result<Dropped, PlanError> {
         let view = self.view;
         let WindowParts { turns, editor, selection, .. } = parts;
-        let dropped_by = selection.dropped_by(turns, editor, steady).min(view.last_seq);
+        let dropped_by = selection.dropped_by(turns, editor, steady).max(self.changed_by).min(view.last_seq);
         let changed = view.last_change(self.conversation, self.id, self.history)?;
-        let appended = match dropped_by.max(selection.answered_by(turns)) {
+        // These change only what comes after the reasoning of their round.
+        let within_rounds = selection.answered_by(turns).max(selection.shortened_by.min(view.last_seq));
+        let appended = match dropped_by.max(within_rounds) {
             0 => 0,
             seq => version_of_event(self.conversation, self.id, self.history, seq)?,
         };

@@ -15,11 +15,15 @@
 //! calls. So if need be, the first round of the turn comes before the summaries. Other windows have no signed
 //! reasoning of finished rounds, so it would not help there.
 //!
-//! Something that would not even fit into an empty window is skipped. If it is an older turn, its question
-//! and its answer are tried without the rounds between them. After [`SKIPPED_MAX`] the window ends, so that a
-//! tiny budget does not lead through the whole log.
+//! A round that cannot fit beside the system message has its tool results shortened (`oversized`). The last
+//! round of a turn must also fit beside its question.
+//!
+//! Anything else that would not even fit into an empty window is skipped. If it is an older turn, its
+//! question and its answer are tried without the rounds between them. After [`SKIPPED_MAX`] the window
+//! ends, so that a tiny budget does not lead through the whole log.
 
 use super::edits::{Editor, RoundPosition};
+use super::oversized::{Room, Shortener};
 use super::rules::Rules;
 use super::selection::{Caps, Choice, Fit, SKIPPED_MAX, Selection, Size};
 use super::steady::SteadyCut;
@@ -33,6 +37,9 @@ use crate::conversation::side::Side;
 pub(super) struct Selector<'s, 'a> {
     pub(super) turns: &'s mut Turns<'a>,
     pub(super) editor: &'s mut Editor<'a>,
+    pub(super) shortener: &'s mut Shortener,
+    /// What a round may have beside the system message.
+    pub(super) room: Room,
     pub(super) summaries: &'s [PlannedSummary],
     /// Tokens of the system message that begins the log.
     pub(super) system: Option<u32>,
@@ -61,6 +68,9 @@ impl Selector<'_, '_> {
             self.turns.skip_by(self.rules);
         }
         let (finished, question) = self.read_turn(&newest)?;
+        if let Some(question) = &question {
+            self.shorten(&mut newest, self.room.beside(question.size.tokens))?;
+        }
         // Claude's tool rounds since the question are one turn, and older models want back what they thought
         // in it. Newer ones refuse that if anything before it has changed. Only a request can tell them
         // apart, so other windows keep only the reasoning of the newest round.
@@ -141,8 +151,36 @@ impl Selector<'_, '_> {
             let lines = self.turns.lines[round.lines.clone()].iter();
             let left = lines.filter(|line| !self.editor.is_emptied(line));
             round.size = left.map(Line::size).fold(Size::default(), Size::plus);
+            self.shorten(round, self.room)?;
         }
         Ok(())
+    }
+
+    /// Shortens the results of a round if it exceeds `room`.
+    fn shorten(&mut self, round: &mut Round, room: Room) -> Result<(), HistoryError> {
+        if !room.is_exceeded_by(round) {
+            return Ok(());
+        }
+        let Some(oldest) = self.shortener.shorten(self.turns, self.editor, round, room)? else {
+            return Ok(());
+        };
+        // Whatever a round gains after a result takes from that result's share.
+        let newest = round.lines.start;
+        let changed_by = if self.editor.interrupted.iter().any(|(position, _)| round.lines.contains(position))
+        {
+            self.next_after(round)
+        } else if oldest > newest {
+            self.turns.lines[newest].seq
+        } else {
+            0
+        };
+        self.selection.shortened_by = self.selection.shortened_by.max(changed_by);
+        Ok(())
+    }
+
+    /// Seq of the message after a round. `u64::MAX` if there is none.
+    fn next_after(&self, round: &Round) -> u64 {
+        round.lines.start.checked_sub(1).map_or(u64::MAX, |next| self.turns.lines[next].seq)
     }
 
     fn edit_parts(&mut self, round: &Round, is_newest: bool, is_open: bool) -> Result<(), HistoryError> {
@@ -325,8 +363,7 @@ impl Selector<'_, '_> {
 
     /// Notes that something was shown until the next message came. `newest` is its newest round.
     fn drop_after(&mut self, newest: &Round) {
-        let next = newest.lines.start.checked_sub(1).map_or(u64::MAX, |next| self.turns.lines[next].seq);
-        self.selection.dropped_by = self.selection.dropped_by.max(next);
+        self.selection.dropped_by = self.selection.dropped_by.max(self.next_after(newest));
     }
 
     fn is_behind_steady_cut(&mut self, round: &Round) -> bool {
@@ -364,7 +401,7 @@ impl Selector<'_, '_> {
                 continue;
             }
             turn.clear();
-            let mut size = Size::default();
+            let (mut size, mut is_whole) = (Size::default(), true);
             while let Some(mut round) = self.turns.next_round()? {
                 self.edit(&mut round, false, false)?;
                 size = size.plus(round.size);
@@ -374,11 +411,21 @@ impl Selector<'_, '_> {
                     break;
                 }
                 if matches!(self.selection.room(size), Fit::Never(_)) {
+                    is_whole = false;
                     if let Some(mut question) = self.turns.find_question()? {
                         self.edit(&mut question, false, false)?;
                         turn.push(question);
                     }
                     break;
+                }
+            }
+            if let [last, .., question] = &mut turn[..]
+                && question.is_question
+            {
+                let before = last.size;
+                self.shorten(last, self.room.beside(question.size.tokens))?;
+                if is_whole {
+                    size = size.minus(before).plus(last.size);
                 }
             }
             let Some(oldest) = turn.last() else { return Ok(()) };

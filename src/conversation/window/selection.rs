@@ -9,7 +9,7 @@ use super::{OverBudget, Reason};
 use crate::conversation::side::Side;
 
 /// Most rounds and turns that are skipped because they are too large for any window.
-pub(super) const SKIPPED_MAX: u32 = if cfg!(test) { 4 } else { 16 };
+pub(in crate::conversation) const SKIPPED_MAX: u32 = 16;
 
 /// The bounds of a window.
 #[derive(Clone, Copy)]
@@ -74,6 +74,8 @@ pub(super) struct Selection {
     /// The newest message whose arrival removed something that was shown, other than by moving the cut.
     /// `u64::MAX` stands for the newest message of all.
     pub(super) dropped_by: u64,
+    /// The newest message whose arrival may have changed how far an earlier result is shortened.
+    pub(super) shortened_by: u64,
     /// Positions of the lines that keep their signed reasoning, because the model has to continue them. Empty
     /// if it has nothing to continue.
     pub(super) open: Range<usize>,
@@ -103,6 +105,7 @@ impl Selection {
             forced: false,
             over_budget: None,
             dropped_by: 0,
+            shortened_by: 0,
             open: 0..0,
         }
     }

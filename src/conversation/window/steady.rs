@@ -14,8 +14,11 @@
 //! 101 to 140            40
 //! 141 to 180            80
 //! ```
+//!
+//! The marks count tokens as they were appended. What is cut from oversized tool results makes room for more.
 
 use super::Reason;
+use super::oversized::Room;
 use super::selection::Size;
 use super::turns::{Line, Round, Turns};
 use super::view::View;
@@ -44,6 +47,8 @@ pub(super) struct SteadyBounds {
     pub(super) tokens_reason: Reason,
     /// For requests: the first round of the newest turn may have to stay, see `select`.
     pub(super) for_request: bool,
+    /// Larger rounds are shortened.
+    pub(super) round_room: Room,
 }
 
 /// A place where a window may begin, and the size of everything from there to the end of the log.
@@ -51,6 +56,8 @@ pub(super) struct SteadyBounds {
 struct Start {
     seq: u64,
     behind: Size,
+    /// How many of these tokens are cut from oversized results.
+    saved: u64,
 }
 
 /// The cut of the window that ends with the newest message. Nothing may have been read from `turns` before.
@@ -67,17 +74,20 @@ pub(super) fn cut(
         messages: view.standing_between(origin + 1, newest),
     };
     let marks = CutMarks { view, total, bounds: *bounds, origin };
-    let mut starts = vec![start_of(turns, &round)];
+    let mut starts = vec![start_of(turns, &round, 0, bounds)?];
     while !round.begins_turn() && !marks.exclude(&starts[starts.len() - 1]) {
         let Some(older) = turns.next_round()? else { break };
-        starts.push(start_of(turns, &older));
+        starts.push(start_of(turns, &older, starts[starts.len() - 1].saved, bounds)?);
         round = older;
     }
     let oldest = starts[starts.len() - 1];
     if marks.exclude(&oldest) {
         // The newest turn alone is too long. It is cut between its rounds.
         let question = if round.begins_turn() { Some(round) } else { turns.find_question()? };
-        let whole = question.as_ref().map_or(oldest, |question| start_of(turns, question));
+        let whole = match &question {
+            Some(question) if question.is_question => start_of(turns, question, oldest.saved, bounds)?,
+            _ => oldest,
+        };
         let too_long_since = marks.cut(&turns.lines, whole, whole).moved_by;
         let mut marks = marks;
         marks.bounds.room = marks.bounds.room.minus(kept_of(turns, question.as_ref(), bounds)?);
@@ -88,7 +98,7 @@ pub(super) fn cut(
         return Ok(SteadyCut { moved_by: cut.moved_by.max(too_long_since), ..cut });
     }
     let mut first = oldest;
-    while let Some(older) = next_turn(turns, &marks)? {
+    while let Some(older) = next_turn(turns, &marks, first.saved)? {
         if marks.exclude(&older) {
             return Ok(marks.cut(&turns.lines, first, older));
         }
@@ -116,27 +126,42 @@ fn kept_of(
     Ok(if first.is_signed && gets_half { kept.plus(first.size) } else { kept })
 }
 
-/// The beginning of the next older turn.
-fn next_turn(turns: &mut Turns<'_>, marks: &CutMarks<'_>) -> Result<Option<Start>, HistoryError> {
+/// The beginning of the next older turn. `saved` is that of the turn after it.
+fn next_turn(
+    turns: &mut Turns<'_>,
+    marks: &CutMarks<'_>,
+    mut saved: u64,
+) -> Result<Option<Start>, HistoryError> {
     let mut start = None;
     while let Some(round) = turns.next_round()? {
-        let here = start_of(turns, &round);
-        start = Some(here);
+        let here = start_of(turns, &round, saved, &marks.bounds)?;
+        (start, saved) = (Some(here), here.saved);
         if round.begins_turn() {
             break;
         }
         if marks.exclude(&here) {
-            let question = turns.find_question()?;
-            return Ok(question.map(|question| start_of(turns, &question)).or(start));
+            let Some(question) = turns.find_question()? else { break };
+            return start_of(turns, &question, saved, &marks.bounds).map(Some);
         }
     }
     Ok(start)
 }
 
-fn start_of(turns: &Turns<'_>, round: &Round) -> Start {
+/// The place before a round. `saved` is that of the place after it.
+fn start_of(
+    turns: &mut Turns<'_>,
+    round: &Round,
+    saved: u64,
+    bounds: &SteadyBounds,
+) -> Result<Start, HistoryError> {
+    let saved = saved + bounds.round_room.saved_of(turns, round)?;
     let oldest = &turns.lines[round.lines.end - 1];
     let messages = turns.view.standing_between(oldest.seq, turns.lines[0].seq);
-    Start { seq: oldest.seq, behind: Size { tokens: tokens_since(oldest, &turns.lines), messages } }
+    Ok(Start {
+        seq: oldest.seq,
+        behind: Size { tokens: tokens_since(oldest, &turns.lines), messages },
+        saved,
+    })
 }
 
 /// Tokens of the messages from this line to the newest one. Messages after the newest line are not for a
@@ -198,7 +223,7 @@ impl CutMarks<'_> {
     fn tokens(&self, start: &Start) -> Position {
         Position::new(
             self.total.tokens,
-            self.bounds.room.tokens,
+            self.bounds.room.tokens.saturating_add(start.saved),
             self.bounds.step.tokens,
             start.behind.tokens,
         )

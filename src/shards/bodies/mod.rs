@@ -20,6 +20,7 @@ use crate::store::{GroupStore, Reading, StoreError};
 /// Reads bodies of one conversation, once they are located.
 ///
 /// Create it before looking up the locations. Until it has read them, the journal keeps their segments.
+#[derive(Clone)]
 pub(in crate::shards) struct BodyReader<'a> {
     pub store: &'a Arc<GroupStore>,
     pub id: &'a ConversationId,

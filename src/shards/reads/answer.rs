@@ -43,7 +43,8 @@ impl Shards {
             Question::Describe => store.read(id, |c, _| c.describe())?.map(Answer::Description),
             Question::Version => store.read(id, |c, _| c.version())?.map(Answer::Version),
             Question::Window(ref query) => {
-                window(bodies().within(memory), query, self.window_bytes_max()).await?.map(Answer::Window)
+                let (placeholders, bytes_max) = (&self.0.placeholders, self.window_bytes_max());
+                window(bodies().within(memory), placeholders, query, bytes_max).await?.map(Answer::Window)
             }
             Question::Usage { at_version } => usage(store, id, at_version).await?.map(Answer::Usage),
             Question::Events(ref query) => events(bodies().within(memory), query).await?.map(Answer::Events),

@@ -8,5 +8,6 @@ mod fork;
 mod list;
 mod newest;
 mod read;
+pub(super) mod reduced;
 pub(super) mod watcher;
 mod window;

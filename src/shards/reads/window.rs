@@ -3,8 +3,10 @@
 
 use std::sync::Arc;
 
+use super::reduced::{PlaceholderCache, Reduced, SizeLimits};
 use crate::conversation::{
-    self, Conversation, ConversationId, Edit, History, PlanError, WindowQuery, plan_usage, plan_window,
+    self, Conversation, ConversationId, Edit, History, PlanError, WindowPlan, WindowQuery,
+    plan_changed_window, plan_usage,
 };
 use crate::shards::blocking::run_blocking;
 use crate::shards::bodies::BodyReader;
@@ -12,40 +14,82 @@ use crate::shards::{ReadError, Usage, Window, WindowMessage};
 use crate::store::{GroupStore, UnlockedRead};
 
 /// Upper bound of what one entry of a window takes besides its body, both between nodes and in JSON. An entry
-/// is a message, a segment or a stretch that was left out.
-const WINDOW_ENTRY_BYTES: u64 = 128;
+/// is a message, a segment, a note or a stretch that was left out.
+pub(super) const WINDOW_ENTRY_BYTES: u64 = 128;
 /// Upper bound of what a window takes besides its entries.
-const WINDOW_FRAME_BYTES: u64 = 256;
+pub(super) const WINDOW_FRAME_BYTES: u64 = 256;
+/// The smallest limit that providers set for a whole request.
+const REQUEST_BYTES_MAX: u64 = 20_000_000;
 /// Sealed runs to read on the thread of a request, which takes well under a millisecond.
 const RUNS_READ_MAX: usize = 8;
 
-/// Returns the window, unless it takes more than `bytes_max` in an answer between nodes.
+/// Returns the window, unless it takes more than `bytes_max` in an answer between nodes even without media.
 pub(super) async fn window(
     bodies: BodyReader<'_>,
+    placeholders: &PlaceholderCache,
     query: &WindowQuery,
     bytes_max: u64,
 ) -> Result<Option<Window>, ReadError> {
-    let messages_max = bytes_max / WINDOW_ENTRY_BYTES;
+    let Some(mut plan) = planned(&bodies, query, bytes_max, 0).await? else { return Ok(None) };
+    // The rest is for segments, notes and `left_out`: the messages must not depend on `explain`.
+    let with_media = bytes_max - bytes_max / 32;
+    let with_media = if query.for_request { with_media.min(REQUEST_BYTES_MAX) } else { with_media };
+    let stored = plan.messages.iter().map(|message| WINDOW_ENTRY_BYTES + u64::from(message.location.len));
+    let mut reduced = Reduced::default();
+    if WINDOW_FRAME_BYTES + stored.sum::<u64>() > with_media || !plan.shortened.is_empty() {
+        // Boxed, since most windows do without it and should not take memory for it.
+        let limits = SizeLimits { with_media, max: bytes_max };
+        reduced = Box::pin(Reduced::of(&plan, &bodies, placeholders, limits)).await?;
+    }
+    if reduced.displaced_by > 0 && plan.cut.is_some() {
+        let same = WindowQuery { at_version: Some(plan.version), ..*query };
+        let Some(again) = Box::pin(planned(&bodies, &same, bytes_max, reduced.displaced_by)).await? else {
+            return Ok(None);
+        };
+        plan = again;
+    }
+    fetch(bodies, plan, reduced, bytes_max).await.map(Some)
+}
+
+/// See [`plan_changed_window`] for `changed_by`.
+async fn planned(
+    bodies: &BodyReader<'_>,
+    query: &WindowQuery,
+    bytes_max: u64,
+    changed_by: u64,
+) -> Result<Option<WindowPlan>, ReadError> {
     let plan = move |c: &Conversation, id: &_, history: &dyn History, query: &_| {
-        plan_window(c, id, history, query, messages_max)
+        plan_changed_window(c, id, history, query, bytes_max / WINDOW_ENTRY_BYTES, changed_by)
     };
-    let plan = match look(bodies.store, bodies.id, query, plan).await? {
-        None => return Ok(None),
-        Some(Err(PlanError::TooManyMessages { .. })) => return Err(ReadError::WindowTooLarge { bytes_max }),
-        Some(plan) => plan?,
-    };
-    let entries = (plan.messages.len() + plan.segments.len() + plan.left_out.len()) as u64;
+    match look(bodies.store, bodies.id, query, plan).await? {
+        Some(Err(PlanError::TooManyMessages { .. })) => Err(ReadError::WindowTooLarge { bytes_max }),
+        plan => Ok(plan.transpose()?),
+    }
+}
+
+/// Reads the bodies that were not reduced, and edits the parts of all.
+async fn fetch(
+    bodies: BodyReader<'_>,
+    plan: WindowPlan,
+    reduced: Reduced,
+    bytes_max: u64,
+) -> Result<Window, ReadError> {
+    let entries =
+        (plan.messages.len() + plan.segments.len() + plan.left_out.len() + reduced.notes.len()) as u64;
     let check = |bodies_bytes: u64| {
         let bytes = WINDOW_FRAME_BYTES + entries * WINDOW_ENTRY_BYTES + bodies_bytes;
         if bytes > bytes_max { Err(ReadError::WindowTooLarge { bytes_max }) } else { Ok(()) }
     };
-    check(plan.messages.iter().map(|message| u64::from(message.location.len)).sum())?;
-    let shown = plan.messages.iter().map(|m| (m.seq, m.location));
+    check(plan.messages.iter().map(|message| reduced.bytes(message)).sum())?;
+    let stored = plan.messages.iter().filter(|m| reduced.body(m).is_none()).map(|m| (m.seq, m.location));
     let calls = plan.messages.iter().flat_map(|m| m.edit.calls()).map(|call| (call.seq, call.location));
-    let mut bodies = bodies.read(shown.chain(calls)).await?;
-    let mut calls = bodies.split_off(plan.messages.len()).into_iter();
+    let stored_count = stored.clone().count();
+    let mut stored = bodies.read(stored.chain(calls)).await?;
+    let mut calls = stored.split_off(stored_count).into_iter();
+    let mut stored = stored.into_iter();
     let mut messages = Vec::with_capacity(plan.messages.len());
-    for (message, body) in plan.messages.into_iter().zip(bodies) {
+    for message in plan.messages {
+        let Some(body) = reduced.body(&message).cloned().or_else(|| stored.next()) else { break };
         let body = match message.edit {
             Edit::Whole => body,
             Edit::Parts { parts, calls: of } => {
@@ -64,7 +108,7 @@ pub(super) async fn window(
     }
     // A marker may be longer than the call that it replaces, so check again.
     check(messages.iter().map(|message| message.body.len() as u64).sum())?;
-    Ok(Some(Window {
+    Ok(Window {
         version: plan.version,
         used_tokens: plan.used_tokens,
         needs_compaction: plan.needs_compaction,
@@ -73,7 +117,8 @@ pub(super) async fn window(
         segments: plan.segments,
         messages,
         left_out: plan.left_out,
-    }))
+        notes: reduced.notes,
+    })
 }
 
 pub(super) async fn usage(

@@ -2,7 +2,7 @@
 
 use super::wire::{
     ChangePage, Cut, Description, DigestPage, Event, EventPage, EventsAsked, LeftOut, OverBudget, Reason,
-    Segment, Status, StreamedVersion, Window, WindowAsked, WindowMessage,
+    Segment, Status, StreamedVersion, Window, WindowAsked, WindowMessage, WindowNote,
 };
 use crate::conversation as domain;
 use crate::shards;
@@ -49,6 +49,7 @@ same_members! {
     domain::OverBudget, OverBudget { seq, token_count, budget_tokens };
     domain::Cut, Cut { seq, version, rebound };
     shards::WindowMessage, WindowMessage { seq, to_seq, body, token_count, inserted_at_ms };
+    shards::WindowNote, WindowNote { seq, text };
     shards::StoredEvent, Event { seq, body, token_count, inserted_at_ms };
 }
 
@@ -94,6 +95,7 @@ impl From<shards::Window> for Window {
             segments: all(window.segments),
             messages: all(window.messages),
             left_out: all(window.left_out),
+            notes: all(window.notes),
         }
     }
 }
@@ -109,6 +111,7 @@ impl From<Window> for shards::Window {
             segments: all(window.segments),
             messages: all(window.messages),
             left_out: all(window.left_out),
+            notes: all(window.notes),
         }
     }
 }

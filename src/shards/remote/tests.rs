@@ -301,6 +301,7 @@ prop_compose! {
         left_out in vec((any::<u64>(), any::<u64>(), reason()), 0..3),
         over_budget in option::of(any::<(u64, u32, u64)>()),
         cut in option::of(any::<(u64, u64, u64)>()),
+        notes in vec(any::<(u64, String)>(), 0..3),
     ) -> Window {
         let segment = |(is_summary, from_seq, to_seq)| Segment { is_summary, from_seq, to_seq };
         let message = |(event, to_seq): (Event, _)| WindowMessage {
@@ -316,6 +317,7 @@ prop_compose! {
             segments: segments.into_iter().map(segment).collect(),
             messages: messages.into_iter().map(message).collect(),
             left_out: left_out.into_iter().map(left).collect(),
+            notes: notes.into_iter().map(|(seq, text)| WindowNote { seq, text }).collect(),
         }
     }
 }

@@ -167,6 +167,14 @@ pub(in crate::shards) struct Window {
     pub segments: Vec<Segment>,
     pub messages: Vec<WindowMessage>,
     pub left_out: Vec<LeftOut>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub notes: Vec<WindowNote>,
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub(in crate::shards) struct WindowNote {
+    pub seq: u64,
+    pub text: String,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]

@@ -41,6 +41,14 @@ pub struct Window {
     pub messages: Vec<WindowMessage>,
     /// Only if the query asked for an explanation.
     pub left_out: Vec<LeftOut>,
+    pub notes: Vec<WindowNote>,
+}
+
+/// Says how a message was reduced to fit the window.
+#[derive(Debug, Clone)]
+pub struct WindowNote {
+    pub seq: u64,
+    pub text: String,
 }
 
 /// How full a window is.

@@ -107,7 +107,8 @@ async fn wrong_types_for_every_field_are_named() {
 #[tokio::test]
 async fn bodies_over_the_limit_are_refused_whole() {
     // A segment of the default size, into which the largest batch fits.
-    let server = TestServer::start(|config| config.segment_bytes = 64 << 20);
+    let server =
+        TestServer::start(|config| (config.segment_bytes, config.body_max_bytes) = (64 << 20, 1 << 20));
     let client = Client::new(CONVERSATIONS, server.address);
     let id = fresh("large");
     client.create(&id).await;
@@ -116,14 +117,14 @@ async fn bodies_over_the_limit_are_refused_whole() {
     };
     post_text(&client, &id, event((1 << 20) - 100)).await.expect(201);
     let message = post_text(&client, &id, event(1 << 20)).await.fails(413, "too_large");
-    assert!(message.contains("1048576"), "{message}");
+    assert!(message.contains("1048576 bytes (FASTPACA_BODY_MAX_BYTES)"), "{message}");
     let batch = |count: usize, bytes: usize| {
         let one = json!({"role": "user", "content": "x".repeat(bytes), "token_count": 1});
         json!({"events": vec![one; count]}).to_string()
     };
     post_text(&client, &id, batch(7, 1_000_000)).await.expect(201);
     let message = post_text(&client, &id, batch(9, 1_000_000)).await.fails(413, "too_large");
-    assert!(message.contains("8388608"), "{message}");
+    assert!(message.contains("8388608 bytes (FASTPACA_BATCH_BODY_MAX_BYTES"), "{message}");
     let message = post_text(&client, &id, batch(2, 1 << 20)).await.fails(413, "too_large");
     assert!(message.starts_with("events[0]"), "{message}");
     let put =

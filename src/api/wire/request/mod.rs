@@ -20,7 +20,9 @@ use sha2::{Digest, Sha256};
 use super::shape::{Items, List, Object, is_object, must_be, string, whole_number};
 use crate::api::dialect::Dialect;
 use crate::api::error::ApiError;
+use crate::api::transport::limits::BODY_SETTING;
 use crate::api::wire::time;
+use crate::config::EstimatorSpec;
 use crate::conversation::{
     CompactRange, ConversationId, EventId, Idempotency, MAX_METADATA_BYTES, MAX_PARTS, NewExpiry, Policy,
     Put, valid_trigger_ratio,
@@ -29,6 +31,7 @@ use crate::formats::Format;
 pub(crate) use crate::formats::intake::Message;
 use crate::formats::intake::{Digests, Refused};
 use crate::formats::json_check::{self, KEPT_DEPTH_MAX};
+use crate::tokens::Estimator;
 
 /// Most events of one batch, and most messages of one replacement.
 pub(crate) const BATCH_MAX: usize = 1_000;
@@ -51,6 +54,8 @@ const EXACT_MAX: u64 = (1 << 53) - 1;
 /// `POST .../events`.
 pub(crate) struct Append<'a> {
     pub messages: Vec<Message<'a>>,
+    /// Replaces the node's estimator for these messages.
+    pub estimator: Option<Estimator>,
     pub options: AppendOptions,
 }
 
@@ -82,6 +87,8 @@ pub(crate) struct Extras {
 pub(crate) struct Compact<'a> {
     pub range: CompactRange,
     pub replacement: Vec<Message<'a>>,
+    /// Replaces the node's estimator for these messages.
+    pub estimator: Option<Estimator>,
     pub if_version: Option<u64>,
     /// Whether the system message at the beginning of the log is replaced too.
     pub replaces_system: bool,
@@ -102,6 +109,7 @@ impl<'a> Append<'a> {
             message: Option<&'a RawValue>,
             messages: Option<Messages<'a>>,
             format: Option<&'a RawValue>,
+            estimator: Option<&'a RawValue>,
             idempotency_key: Option<&'a RawValue>,
             if_version: Option<&'a RawValue>,
             create: Option<&'a RawValue>,
@@ -126,7 +134,7 @@ impl<'a> Append<'a> {
             checked(bytes, ALONE)?;
         }
         if !is_batch && bytes.len() > one_bytes_max {
-            return Err(ApiError::TooLarge { what: "The request body".into(), limit_bytes: one_bytes_max });
+            return Err(too_large("The request body".into(), one_bytes_max));
         }
         let event_ids = event_ids(&messages, events)?;
         let if_version = optional_number(fields.if_version, "if_version")?;
@@ -141,7 +149,7 @@ impl<'a> Append<'a> {
         let older_idempotency = older_idempotency.flatten();
         let options =
             AppendOptions { event_ids, is_batch, idempotency, older_idempotency, if_version, extras };
-        Ok(Append { messages, options })
+        Ok(Append { messages, estimator: named_estimator(fields.estimator)?, options })
     }
 }
 
@@ -191,6 +199,7 @@ impl<'a> Compact<'a> {
             format: Option<&'a RawValue>,
             if_version: Option<&'a RawValue>,
             system: Option<&'a RawValue>,
+            estimator: Option<&'a RawValue>,
         }
         let (fields, _): (Fields<'a>, _) = members(bytes, IN_LIST)?;
         let system = |raw: &'a RawValue| match &*string(raw)? {
@@ -209,7 +218,8 @@ impl<'a> Compact<'a> {
         let format = named_format(fields.format)?;
         let too_many = |message| ApiError::InvalidRange { message, covering: None };
         let replacement = read_list(replacement, 0, format, "replacement", one_bytes_max, too_many)?;
-        Ok(Compact { range, replacement, if_version, replaces_system })
+        let estimator = named_estimator(fields.estimator)?;
+        Ok(Compact { range, replacement, estimator, if_version, replaces_system })
     }
 }
 
@@ -379,7 +389,7 @@ fn read_list<'a>(
         let place = Place::Item(field, index);
         let message = read(json, format, place)?;
         if message.body_bytes() > one_bytes_max {
-            return Err(ApiError::TooLarge { what: place.to_string().into(), limit_bytes: one_bytes_max });
+            return Err(too_large(place.to_string().into(), one_bytes_max));
         }
         parts += message.parts.len();
         if parts > BATCH_PARTS_MAX {
@@ -388,6 +398,11 @@ fn read_list<'a>(
         messages.push(message);
     }
     Ok(messages)
+}
+
+/// The error for a message above the limit.
+fn too_large(what: Cow<'static, str>, limit_bytes: usize) -> ApiError {
+    ApiError::TooLarge { what, limit_bytes, setting: Some(BODY_SETTING) }
 }
 
 fn read<'a>(json: &'a RawValue, format: Option<Format>, place: Place) -> Result<Message<'a>, ApiError> {
@@ -422,6 +437,12 @@ fn named_format(raw: Option<&RawValue>) -> Result<Option<Format>, ApiError> {
         let names = Format::ALL.map(Format::name).join(", ");
         must_be("format", &format!("one of {names}"))
     })
+}
+
+fn named_estimator(raw: Option<&RawValue>) -> Result<Option<Estimator>, ApiError> {
+    let Some(raw) = raw else { return Ok(None) };
+    let estimator = string(raw).and_then(|name| Estimator::parse(&name).ok());
+    estimator.map(Some).ok_or_else(|| must_be("estimator", &EstimatorSpec::accepted()))
 }
 
 /// Where a message is in the body, for errors.
@@ -520,7 +541,11 @@ fn object(raw: &RawValue) -> Option<&str> {
 
 fn bounded_metadata(json: &str) -> Result<Bytes, ApiError> {
     if json.len() > MAX_METADATA_BYTES {
-        return Err(ApiError::TooLarge { what: "metadata".into(), limit_bytes: MAX_METADATA_BYTES });
+        return Err(ApiError::TooLarge {
+            what: "metadata".into(),
+            limit_bytes: MAX_METADATA_BYTES,
+            setting: None,
+        });
     }
     Ok(Bytes::copy_from_slice(json.as_bytes()))
 }

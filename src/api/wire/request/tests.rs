@@ -202,8 +202,7 @@ fn sizes_are_bounded() {
         json!({"events": [{"role": "user", "content": "a"}, {"role": "user", "content": long}]}).to_string();
     let parse = |text: &str, limit| Append::parse(text.as_bytes(), Dialect::Conversations, limit).map(drop);
     assert!(parse(&one, one.len()).is_ok());
-    let too_large =
-        |what: &str, limit_bytes| Err(ApiError::TooLarge { what: what.to_owned().into(), limit_bytes });
+    let too_large = |what: &str, limit_bytes| Err(super::too_large(what.to_owned().into(), limit_bytes));
     assert_eq!(parse(&one, 99), too_large("The request body", 99));
     assert!(parse(&many, 200).is_ok());
     assert_eq!(parse(&many, 99), too_large("events[1]", 99));

@@ -58,10 +58,13 @@ impl Pair {
         if before.messages.iter().any(|message| self.is_signed(message)) {
             return;
         }
+        let shortened = (before, request);
         let stays = |(before, now): (&PlannedMessage, &PlannedMessage)| {
             // A call that was waiting for its result may be shown as interrupted, which takes more tokens.
             let is_same = before.edit == now.edit && before.token_count <= now.token_count;
-            before.seq == now.seq && is_same
+            before.seq == now.seq
+                && is_same
+                && shortened.0.shortened_in(before) == shortened.1.shortened_in(now)
         };
         let is_longer = before.messages.len() <= request.messages.len();
         let stay = before.messages.iter().zip(&request.messages).all(stays);

@@ -50,6 +50,8 @@ pub(super) fn assemble(
             version: view.version,
             rebound: u64::MAX,
         }),
+        shortened: Vec::new(),
+        cut_to_percent: None,
         segments: out.segments,
         messages: out.messages,
         left_out: merged(left_out),

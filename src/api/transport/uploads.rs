@@ -1,0 +1,77 @@
+//! Paces appends of large messages, so that they leave time for small ones.
+//!
+//! A message is one log entry. While a large one is sent to the replicas and synced, the appends of all other
+//! conversations wait behind it, on the link and in the journal. Pacing keeps these stalls short and rare.
+
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::time::{Instant, sleep_until};
+
+use crate::api::error::ApiError;
+use crate::conversation::NewMessage;
+
+/// Larger messages are paced.
+const UPLOAD_BYTES_MIN: usize = 1 << 20;
+/// How far uploads may run ahead of the pace, so that occasional ones do not wait.
+const BURST: Duration = Duration::from_millis(500);
+
+/// The pace of large messages on this node.
+pub(crate) struct Uploads {
+    bytes_per_second: u64,
+    wait_max: Duration,
+    /// When the uploads that were admitted so far are paid for.
+    due: Mutex<Instant>,
+}
+
+impl Uploads {
+    /// An upload waits for at most two thirds of `request_timeout`. The rest is for replicating it.
+    pub(crate) fn new(bytes_per_second: u64, request_timeout: Duration) -> Uploads {
+        Uploads { bytes_per_second, wait_max: request_timeout * 2 / 3, due: Mutex::new(Instant::now()) }
+    }
+
+    /// Waits until these messages may be proposed. Fails immediately if that would take too long.
+    pub(crate) async fn admit(&self, messages: &[NewMessage]) -> Result<(), ApiError> {
+        let sizes = messages.iter().map(|message| message.body.len());
+        let bytes: usize = sizes.filter(|bytes| *bytes > UPLOAD_BYTES_MIN).sum();
+        if bytes > 0 {
+            // Boxed, since nearly all appends do without it and should not take memory for it.
+            Box::pin(sleep_until(self.reserve(bytes)?)).await;
+        }
+        Ok(())
+    }
+
+    /// Returns when an upload of this size may begin.
+    fn reserve(&self, bytes: usize) -> Result<Instant, ApiError> {
+        let (mut due, now) = (self.due.lock(), Instant::now());
+        let wait = due.saturating_duration_since(now + BURST);
+        if wait > self.wait_max {
+            let why = "too many large messages are waiting (FASTPACA_UPLOAD_BYTES_PER_SECOND)";
+            return Err(ApiError::Unavailable(why.into()));
+        }
+        *due = now.max(*due) + Duration::from_secs_f64(bytes as f64 / self.bytes_per_second as f64);
+        Ok(now + wait)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt;
+
+    use super::*;
+    use crate::conversation::RoleKind;
+
+    #[tokio::test(start_paused = true)]
+    async fn large_messages_take_turns_and_small_ones_never_wait() {
+        let uploads = Uploads::new(8 << 20, Duration::from_secs(3));
+        let waits = [4, 8, 8, 8, 8].map(|mib: usize| {
+            uploads.reserve(mib << 20).ok().map(|start| (start - Instant::now()).as_millis())
+        });
+        assert_eq!(waits, [Some(0), Some(0), Some(1_000), Some(2_000), None]);
+        let body = vec![0; UPLOAD_BYTES_MIN].into();
+        let small = NewMessage { body, token_count: 0, role: RoleKind::User, parts: Vec::new() };
+        assert_eq!(uploads.admit(&vec![small; 8]).now_or_never(), Some(Ok(())));
+        tokio::time::sleep(Duration::from_secs(3)).await;
+        assert_eq!(uploads.reserve(8 << 20), Ok(Instant::now()), "a rejected upload costs nothing");
+    }
+}

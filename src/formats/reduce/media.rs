@@ -1,0 +1,193 @@
+//! Replaces inline images and files with placeholders.
+//!
+//! Media is recognised by its base64 content, so parts of unknown types are covered too. A part that is a
+//! file becomes a text part. Elsewhere only the base64 string is replaced.
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+
+use super::{DEPTH_MAX, Patch, literal};
+use crate::formats::json::{items, member, members, string};
+use crate::formats::stored::kind;
+
+/// Shorter base64 is not worth replacing, and may be an id.
+const BASE64_BYTES_MIN: usize = 512;
+/// Encoders that wrap base64 write lines of at least this length. A list of words has shorter ones.
+const BASE64_LINE_MIN: usize = 60;
+/// A PNG of one pixel, for places where a provider accepts only an image.
+const BLANK_IMAGE: &str = "\"data:image/png;base64,\
+    iVBORw0KGgoAAAANSUhEUgAAAAEAAAABCAYAAAAfFcSJAAAADUlEQVR42mNkYPhfDwAChwGA60e6kgAAAABJRU5ErkJggg==\"";
+/// Gemini's signature of a reply with a generated image contains that image, and is larger than this.
+const IMAGE_SIGNATURE_BYTES_MIN: usize = 256 << 10;
+/// What Google accepts in place of a signature.
+const NO_SIGNATURE: &str = r#""skip_thought_signature_validator""#;
+/// Longest file name that a placeholder repeats.
+const NAME_BYTES_MAX: usize = 256;
+
+/// A stored message without its inline media, and the number of files that it had. `None` if it has none.
+pub fn without_media(body: &str) -> Option<(String, usize)> {
+    let mut finder = Finder { patch: Patch::new(body), links: false };
+    for field in members(body) {
+        if field.name == "parts" {
+            items(field.value).for_each(|part| finder.item(part, 0));
+        } else {
+            finder.value(&field.name, field.value, 0);
+        }
+    }
+    let files = finder.patch.edits.len();
+    (files > 0).then(|| (finder.patch.apply(), files))
+}
+
+/// A part without its media, whether inline or linked: both take tokens.
+pub(super) fn part_without_media(part: &str) -> String {
+    let mut finder = Finder { patch: Patch::new(part), links: true };
+    finder.item(part, 0);
+    finder.patch.apply()
+}
+
+struct Finder<'a> {
+    patch: Patch<'a>,
+    /// Whether media behind a link or an id is replaced too.
+    links: bool,
+}
+
+impl<'a> Finder<'a> {
+    /// Visits a part, or an item of another list, such as the content of a tool result.
+    fn item(&mut self, item: &'a str, depth: usize) {
+        if !item.starts_with('{') {
+            return self.value("", item, depth);
+        }
+        let (before, kind) = (self.patch.edits.len(), kind(item));
+        self.value("", item, depth);
+        // Bedrock names the kind by the only field.
+        let bare = members(item).next().filter(|first| kind.is_empty() && first.value.starts_with('{'));
+        let Some(noun) = noun(bare.as_ref().map_or(&*kind, |first| &*first.name)) else { return };
+        let is_linked = self.links && (noun == "image" || depth == 0);
+        // Gemini allows no text among the files of a function response.
+        let stays_a_file = bare.as_ref().is_some_and(|first| is_inline_data(&first.name));
+        if stays_a_file || self.patch.edits.len() == before && !is_linked {
+            return;
+        }
+        self.patch.edits.truncate(before);
+        let typed = match &*kind {
+            "" => "",
+            kind if kind.starts_with("input_") && member(item, kind).is_none() => r#""type":"input_text","#,
+            _ => r#""type":"text","#,
+        };
+        let breakpoint = members(item).find(|field| field.name == "cache_control");
+        let breakpoint = breakpoint.map(|field| format!(",{}", field.text)).unwrap_or_default();
+        let text = literal(&placeholder(noun, item));
+        self.patch.replace(item, format!(r#"{{{typed}"text":{text}{breakpoint}}}"#));
+    }
+
+    fn value(&mut self, name: &str, value: &'a str, depth: usize) {
+        if value.len() >= IMAGE_SIGNATURE_BYTES_MIN
+            && matches!(name, "thoughtSignature" | "thought_signature")
+        {
+            return self.patch.replace(value, NO_SIGNATURE.to_owned());
+        }
+        if value.len() < BASE64_BYTES_MIN && !self.links || depth > DEPTH_MAX || is_sealed(name) {
+            return;
+        }
+        match value.as_bytes().first() {
+            Some(b'"') if name != "text" && is_base64(name, value) => {
+                self.patch.replace(value, literal(&placeholder("file", "")));
+            }
+            Some(b'[') => items(value).for_each(|item| self.item(item, depth + 1)),
+            Some(b'{') => self.object(name, value, depth),
+            _ => {}
+        }
+    }
+
+    fn object(&mut self, name: &str, object: &'a str, depth: usize) {
+        let (before, kind) = (self.patch.edits.len(), kind(object));
+        if is_sealed(&kind) {
+            return;
+        }
+        members(object).for_each(|field| self.value(&field.name, field.value, depth + 1));
+        if self.patch.edits.len() == before {
+            return;
+        }
+        // In these places, providers reject a placeholder that stands where base64 is expected.
+        let text = placeholder("file", object);
+        let valid = match (name, &*kind) {
+            (_, "computer_screenshot") => {
+                format!(r#"{{"type":"computer_screenshot","image_url":{BLANK_IMAGE}}}"#)
+            }
+            ("source", "base64") => {
+                format!(r#"{{"type":"text","media_type":"text/plain","data":{}}}"#, literal(&text))
+            }
+            (name, _) if is_inline_data(name) => {
+                let named = members(object).find(|field| field.name.starts_with("display"));
+                let named = named.map(|field| format!(",{}", field.text)).unwrap_or_default();
+                format!(r#"{{"mimeType":"text/plain","data":"{}"{named}}}"#, STANDARD.encode(text))
+            }
+            _ => return,
+        };
+        self.patch.edits.truncate(before);
+        self.patch.replace(object, valid);
+    }
+}
+
+fn is_inline_data(name: &str) -> bool {
+    matches!(name, "inlineData" | "inline_data")
+}
+
+/// What a placeholder calls a part of this type. `None` if such a part is not a file.
+fn noun(kind: &str) -> Option<&'static str> {
+    // After these prefixes comes a name that the application chose.
+    if ["tool-", "data-", "source-", "file_search"].iter().any(|prefix| kind.starts_with(prefix)) {
+        return None;
+    }
+    kind.split(['_', '-']).find_map(|word| match word {
+        "image" => Some("image"),
+        "audio" => Some("audio"),
+        "video" => Some("video"),
+        "file" | "document" | "media" | "inline" | "inlineData" => Some("file"),
+        _ => None,
+    })
+}
+
+/// `[image omitted]` or `[file omitted: report.pdf]`.
+fn placeholder(noun: &str, part: &str) -> String {
+    let nested =
+        members(part).filter(|field| field.value.starts_with('{')).flat_map(|field| members(field.value));
+    let (mut noun, mut name) = (noun, String::new());
+    for field in members(part).chain(nested).filter(|field| field.value.len() <= NAME_BYTES_MAX) {
+        let Some(text) = string(field.value) else { continue };
+        match &*field.name {
+            "filename" | "title" | "name" | "displayName" | "display_name" => name = format!(": {text}"),
+            "mediaType" | "media_type" | "mimeType" | "mime_type" => {
+                noun = text.split('/').next().and_then(self::noun).unwrap_or(noun);
+            }
+            _ => {}
+        }
+    }
+    format!("[{noun} omitted{name}]")
+}
+
+/// Whether a field or type with this name holds content that a provider has signed or encrypted. It looks
+/// like a file, but must go back unchanged.
+fn is_sealed(name: &str) -> bool {
+    ["ignature", "ncrypted", "redacted", "fingerprint"].iter().any(|word| name.contains(word))
+}
+
+/// Whether a JSON string is a base64 data URL, or base64 itself.
+fn is_base64(name: &str, json: &str) -> bool {
+    if json.len() < BASE64_BYTES_MIN {
+        return false;
+    }
+    let text = &json.as_bytes()[1..json.len() - 1];
+    let has =
+        |within: usize, needle: &str| memchr::memmem::find(&text[..within], needle.as_bytes()).is_some();
+    if text.starts_with(b"data:") {
+        return has(BASE64_BYTES_MIN / 2, ";base64,");
+    }
+    let is_digit = |byte: &u8| byte.is_ascii_alphanumeric() || b"+/-_=\\".contains(byte);
+    let is_mixed = [u8::is_ascii_uppercase, u8::is_ascii_lowercase, u8::is_ascii_digit]
+        .iter()
+        .all(|is| text.iter().any(is));
+    (is_mixed || matches!(name, "data" | "bytes"))
+        && !has(BASE64_LINE_MIN, "\\n")
+        && text.iter().all(is_digit)
+}

@@ -1,0 +1,55 @@
+//! Makes a stored message smaller for a window. The log keeps the original.
+//!
+//! - [`without_media`] replaces inline images and files with placeholders.
+//! - [`with_shortened`] cuts the middle out of tool results.
+//!
+//! The result is again a stored message, with as many parts, in the shape of the same provider. Everything
+//! else in it stays byte for byte.
+
+mod media;
+mod results;
+
+use std::ops::Range;
+
+pub use self::media::without_media;
+pub use self::results::with_shortened;
+
+/// Values that are nested deeper are left alone. Each level scans its content again.
+const DEPTH_MAX: usize = 16;
+
+/// Replacements of values in a JSON text.
+struct Patch<'a> {
+    text: &'a str,
+    edits: Vec<(Range<usize>, String)>,
+}
+
+impl<'a> Patch<'a> {
+    fn new(text: &'a str) -> Patch<'a> {
+        Patch { text, edits: Vec::new() }
+    }
+
+    /// `value` must be a slice of the text, and must not overlap another replaced value.
+    fn replace(&mut self, value: &'a str, with: String) {
+        let start = value.as_ptr().addr() - self.text.as_ptr().addr();
+        self.edits.push((start..start + value.len(), with));
+    }
+
+    fn apply(mut self) -> String {
+        self.edits.sort_by_key(|(range, _)| range.start);
+        let (mut out, mut kept) = (String::new(), 0);
+        for (range, with) in &self.edits {
+            out.push_str(&self.text[kept..range.start]);
+            out.push_str(with);
+            kept = range.end;
+        }
+        out + &self.text[kept..]
+    }
+}
+
+/// A text as a JSON string.
+fn literal(text: &str) -> String {
+    serde_json::Value::from(text).to_string()
+}
+
+#[cfg(test)]
+mod tests;

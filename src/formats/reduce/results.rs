@@ -1,0 +1,112 @@
+//! Shortens tool results to their beginning and end, with a marker that says how much is missing.
+//!
+//! The size is proportional to the token counts: the estimator that counted the message is not known here.
+//! If one string makes up most of a result, only that string is cut, and the structure stays. Otherwise the
+//! result's JSON becomes a text, which is cut.
+
+use std::borrow::Cow;
+
+use super::media::part_without_media;
+use super::{DEPTH_MAX, Patch, literal};
+use crate::conversation::Shortened;
+use crate::formats::json::{items, member, members, string};
+use crate::formats::stored::kind;
+
+/// Tokens of a shortened result that are not its text: the id of the call, and the marker.
+const OVERHEAD_TOKENS: u32 = 40;
+/// Fields that wrap a result.
+const ENVELOPES: [&str; 4] = ["toolResult", "functionResponse", "function_response", "toolInvocation"];
+/// Fields that hold the output of a tool.
+const OUTPUTS: [&str; 7] = ["content", "payload", "output", "result", "response", "errorText", "text"];
+/// Fields that hold the arguments, in a part that has both a call and its result.
+const INPUTS: [&str; 2] = ["input", "args"];
+
+/// A stored message with these of its results shortened.
+pub fn with_shortened(body: &str, results: &[Shortened]) -> String {
+    let mut patch = Patch::new(body);
+    for (part, index) in items(member(body, "parts").unwrap_or_default()).zip(0..) {
+        if let Some(result) = results.iter().find(|result| result.part == index) {
+            patch.replace(part, shortened(&part_without_media(part), result));
+        }
+    }
+    patch.apply()
+}
+
+fn shortened(part: &str, result: &Shortened) -> String {
+    let is_envelope = |json: &&str| json.starts_with('{');
+    let holder = ENVELOPES.iter().find_map(|name| member(part, name).filter(is_envelope)).unwrap_or(part);
+    let largest = |names: &[&str]| {
+        let named = members(holder).filter(|field| names.contains(&&*field.name));
+        named.map(|field| field.value).max_by_key(|value| value.len())
+    };
+    let output = largest(&OUTPUTS);
+    let input = largest(&INPUTS);
+    let whole_bytes = output.map_or(0, str::len) + input.map_or(0, str::len);
+    let tokens = u64::from(result.tokens.saturating_sub(OVERHEAD_TOKENS));
+    // A token has at least one byte. That bound is the better one if the tokens were those of images.
+    let mut bytes = (whole_bytes as u64 * tokens / u64::from(result.whole.max(1))).max(tokens) as usize;
+    let mut patch = Patch::new(part);
+    if let Some(input) = input {
+        let own = input.len().min(bytes - output.map_or(0, str::len).min(bytes / 2));
+        shorten(&mut patch, input, own, |text| format!(r#"{{"input":{text}}}"#));
+        bytes -= own;
+    }
+    if let Some(output) = output {
+        shorten(&mut patch, output, bytes, |text| as_output(&kind(part), output, text));
+    }
+    patch.apply()
+}
+
+/// Shortens a value to about `bytes`. `wrap` makes a replacement for it from a JSON string.
+fn shorten<'a>(patch: &mut Patch<'a>, value: &'a str, bytes: usize, wrap: impl Fn(&str) -> String) {
+    if value.len() <= bytes {
+        return;
+    }
+    let longest = longest_string(value, 0);
+    let others = value.len() - longest.len();
+    if others <= bytes / 2 {
+        // A string with half a surrogate pair cannot be decoded. Its JSON serves as the text.
+        let text = string(longest).unwrap_or(Cow::Borrowed(longest));
+        let kept = (bytes - others) as u64 * text.len() as u64 / longest.len() as u64;
+        patch.replace(longest, literal(&ends(&text, kept as usize)));
+    } else {
+        patch.replace(value, wrap(&literal(&ends(value, bytes))));
+    }
+}
+
+fn longest_string(value: &str, depth: usize) -> &str {
+    let longest = |values: &mut dyn Iterator<Item = _>| {
+        values.map(|value| longest_string(value, depth + 1)).max_by_key(|text| text.len()).unwrap_or_default()
+    };
+    match value.as_bytes().first() {
+        Some(b'"') => value,
+        Some(b'[') if depth < DEPTH_MAX => longest(&mut items(value)),
+        Some(b'{') if depth < DEPTH_MAX => longest(&mut members(value).map(|field| field.value)),
+        _ => "",
+    }
+}
+
+/// A text in the shape that a result of this kind has for its output.
+fn as_output(kind: &str, output: &str, text: &str) -> String {
+    match kind {
+        "toolResult" => format!(r#"[{{"text":{text}}}]"#),
+        "functionResponse" | "function_response" => format!(r#"{{"output":{text}}}"#),
+        "tool-result" => {
+            let has_failed = self::kind(output).starts_with("error");
+            format!(r#"{{"type":"{}","value":{text}}}"#, if has_failed { "error-text" } else { "text" })
+        }
+        "shell_call_output" => {
+            let outcome = items(output).last().and_then(|last| member(last, "outcome"));
+            let outcome = outcome.unwrap_or(r#"{"type":"exit","exit_code":0}"#);
+            format!(r#"[{{"stdout":{text},"stderr":"","outcome":{outcome}}}]"#)
+        }
+        _ => text.to_owned(),
+    }
+}
+
+/// The beginning and end of a text, together at most `bytes`, with a marker between them.
+fn ends(text: &str, bytes: usize) -> String {
+    let (head, rest) = text.split_at(text.floor_char_boundary(bytes / 2));
+    let (omitted, tail) = rest.split_at(rest.ceil_char_boundary(rest.len().saturating_sub(bytes / 2)));
+    format!("{head}\n[... {} characters omitted ...]\n{tail}", omitted.chars().count())
+}

@@ -1,0 +1,205 @@
+//! Reduces the messages of a planned window: shortens oversized tool results, and replaces the oldest media
+//! with placeholders until the window fits its size limit.
+//!
+//! Bodies are read one at a time and only their reduced form is kept. So memory is bounded by what the window
+//! sends, plus one message.
+
+use std::collections::HashMap;
+
+use bytes::Bytes;
+use quick_cache::Weighter;
+use quick_cache::sync::Cache;
+
+use super::window::{WINDOW_ENTRY_BYTES, WINDOW_FRAME_BYTES};
+use crate::conversation::{ConversationId, PlannedMessage, Shortened, WindowPlan};
+use crate::formats::reduce::{with_shortened, without_media};
+use crate::shards::blocking::run_blocking;
+use crate::shards::bodies::BodyReader;
+use crate::shards::{ReadError, WindowNote};
+
+/// Smaller messages are not searched for media. Reading them one by one would cost more than it frees.
+const MEDIA_BYTES_MIN: u32 = 4 << 10;
+/// Size of the [`PlaceholderCache`].
+const CACHE_BYTES: u64 = 4 << 20;
+/// What an entry of that cache takes besides its id and body.
+const CACHE_ENTRY_BYTES: u64 = 160;
+
+/// Identifies a body within its conversation, also after it has moved in the journal.
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+struct BodyKey {
+    seq: u64,
+    inserted_at_ms: u64,
+    len: u32,
+    crc: u32,
+}
+
+impl BodyKey {
+    fn of(message: &PlannedMessage) -> BodyKey {
+        let PlannedMessage { seq, inserted_at_ms, location, .. } = *message;
+        BodyKey { seq, inserted_at_ms, len: location.len, crc: location.crc }
+    }
+}
+
+/// Messages without their media, each with its number of files. Without it, every window would read all the
+/// media that it leaves out.
+pub(in crate::shards) struct PlaceholderCache(Cache<(ConversationId, BodyKey), (Bytes, usize), Weight>);
+
+impl PlaceholderCache {
+    pub(in crate::shards) fn new() -> PlaceholderCache {
+        let entries = CACHE_BYTES / (2 * CACHE_ENTRY_BYTES);
+        PlaceholderCache(Cache::with_weighter(entries as usize, CACHE_BYTES, Weight))
+    }
+
+    pub(in crate::shards) fn clear(&self) {
+        self.0.clear();
+    }
+}
+
+#[derive(Clone)]
+struct Weight;
+
+impl Weighter<(ConversationId, BodyKey), (Bytes, usize)> for Weight {
+    fn weight(&self, (id, _): &(ConversationId, BodyKey), (body, _): &(Bytes, usize)) -> u64 {
+        CACHE_ENTRY_BYTES + (id.as_str().len() + body.len()) as u64
+    }
+}
+
+/// The size limits of a window, in bytes.
+#[derive(Clone, Copy)]
+pub(super) struct SizeLimits {
+    /// Above this, media is replaced.
+    pub(super) with_media: u64,
+    /// Above this, the window is rejected.
+    pub(super) max: u64,
+}
+
+/// The bodies that a window shows in place of the stored ones.
+#[derive(Default)]
+pub(super) struct Reduced {
+    bodies: HashMap<BodyKey, Bytes>,
+    pub(super) notes: Vec<WindowNote>,
+    /// The newest message whose arrival displaced media. 0 if none did.
+    pub(super) displaced_by: u64,
+}
+
+impl Reduced {
+    pub(super) async fn of(
+        plan: &WindowPlan,
+        reader: &BodyReader<'_>,
+        cache: &PlaceholderCache,
+        limits: SizeLimits,
+    ) -> Result<Reduced, ReadError> {
+        let mut reduced = Reduced::default();
+        for message in &plan.messages {
+            let results = plan.shortened_in(message);
+            if results.is_empty() {
+                continue;
+            }
+            reduced.keep(message, read(reader, message).await?, results).await?;
+            for Shortened { whole, tokens, .. } in results {
+                let text =
+                    format!("a tool result of {whole} tokens is shortened to {tokens} to fit the budget");
+                reduced.notes.push(WindowNote { seq: message.seq, text });
+            }
+        }
+        reduced.replace_media(plan, reader, cache, limits).await?;
+        reduced.notes.sort_by_key(|note| note.seq);
+        Ok(reduced)
+    }
+
+    pub(super) fn body(&self, message: &PlannedMessage) -> Option<&Bytes> {
+        if self.bodies.is_empty() { None } else { self.bodies.get(&BodyKey::of(message)) }
+    }
+
+    /// Size of the body that is shown for a message, before its parts are edited.
+    pub(super) fn bytes(&self, message: &PlannedMessage) -> u64 {
+        self.body(message).map_or(message.location.len.into(), |body| body.len() as u64)
+    }
+
+    /// Replays how the window grew. Whenever a message takes it over the limit, the oldest media goes: as much
+    /// as necessary, or with `cut_to` down to that share of the limit. So a longer window repeats the
+    /// decisions of a shorter one with the same beginning, and nothing has to be stored.
+    async fn replace_media(
+        &mut self,
+        plan: &WindowPlan,
+        reader: &BodyReader<'_>,
+        cache: &PlaceholderCache,
+        limits: SizeLimits,
+    ) -> Result<(), ReadError> {
+        let after_cut = limits.with_media / 100 * u64::from(plan.cut_to_percent.unwrap_or(100));
+        let (mut bytes, mut oldest) = (WINDOW_FRAME_BYTES, 0);
+        for (index, newest) in plan.messages.iter().enumerate() {
+            bytes += WINDOW_ENTRY_BYTES + self.bytes(newest);
+            if bytes <= limits.with_media {
+                continue;
+            }
+            // The message that has just arrived keeps its media unless nothing else helps.
+            while oldest < index && bytes > after_cut || oldest == index && bytes > limits.with_media {
+                let message = &plan.messages[oldest];
+                oldest += 1;
+                let Some((body, files)) = read_without_media(reader, cache, message).await? else { continue };
+                bytes -= self.bytes(message);
+                self.keep(message, body, plan.shortened_in(message)).await?;
+                bytes += self.bytes(message);
+                self.displaced_by = newest.seq;
+                let what = if files == 1 { "a file is".to_owned() } else { format!("{files} files are") };
+                let text =
+                    format!("{what} replaced with a placeholder to keep the window within its size limit");
+                self.notes.push(WindowNote { seq: message.seq, text });
+            }
+            if bytes > limits.max {
+                return Err(ReadError::WindowTooLarge { bytes_max: limits.max });
+            }
+        }
+        Ok(())
+    }
+
+    /// Shows `body` for a message, with these results shortened.
+    async fn keep(
+        &mut self,
+        message: &PlannedMessage,
+        body: Bytes,
+        results: &[Shortened],
+    ) -> Result<(), ReadError> {
+        let body = if results.is_empty() {
+            body
+        } else {
+            let results = results.to_vec();
+            compute(move || with_shortened(&String::from_utf8_lossy(&body), &results)).await?.into()
+        };
+        self.bodies.insert(BodyKey::of(message), body);
+        Ok(())
+    }
+}
+
+/// Scanning megabytes would hold up other requests.
+async fn compute<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, ReadError> {
+    run_blocking(move || Ok::<_, ReadError>(work())).await
+}
+
+async fn read(reader: &BodyReader<'_>, message: &PlannedMessage) -> Result<Bytes, ReadError> {
+    let mut bodies = reader.clone().read(std::iter::once((message.seq, message.location))).await?;
+    bodies.pop().ok_or_else(|| ReadError::Internal(format!("message {} has no body", message.seq)))
+}
+
+/// A message without its media, and the number of files that it had. `None` if it has none.
+async fn read_without_media(
+    reader: &BodyReader<'_>,
+    cache: &PlaceholderCache,
+    message: &PlannedMessage,
+) -> Result<Option<(Bytes, usize)>, ReadError> {
+    if message.location.len < MEDIA_BYTES_MIN {
+        return Ok(None);
+    }
+    let key = (reader.id.clone(), BodyKey::of(message));
+    if let Some(cached) = cache.0.get(&key) {
+        return Ok(Some(cached));
+    }
+    let body = read(reader, message).await?;
+    let reduced = compute(move || std::str::from_utf8(&body).ok().and_then(without_media)).await?;
+    let reduced = reduced.map(|(body, files)| (Bytes::from(body), files));
+    if let Some(reduced) = &reduced {
+        cache.0.insert(key, reduced.clone());
+    }
+    Ok(reduced)
+}
