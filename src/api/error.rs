@@ -376,9 +376,11 @@ impl From<WriteError> for ApiError {
             WriteError::UnknownOutcome(why) => ApiError::UnknownOutcome(why.to_string()),
             WriteError::Draining => ApiError::Draining,
             WriteError::Full => ApiError::Unavailable(WriteError::Full.to_string()),
-            WriteError::TooLarge { bytes_max } => {
-                ApiError::TooLarge { what: "The request, as it is stored,".into(), limit_bytes: bytes_max }
-            }
+            WriteError::TooLarge { bytes_max } => ApiError::TooLarge {
+                what: "The request, as it is stored,".into(),
+                limit_bytes: bytes_max,
+                setting: None,
+            },
             error @ WriteError::Undecodable(_) => ApiError::Internal(error.to_string()),
         }
     }
