@@ -67,6 +67,11 @@ pub enum StartError {
          empty the directory: a node beside others then starts with FASTPACA_REPLACE=true, a lone one is restored from a backup"
     )]
     JournalGone { dir: String },
+    #[error(
+        "FASTPACA_REPLACE is set, but FASTPACA_CLUSTER_SEED is not, so this empty node cannot find its cluster: set it to the \
+         addresses of the other nodes. To bootstrap a new cluster instead, unset FASTPACA_REPLACE"
+    )]
+    ReplaceWithoutSeeds,
     #[error(transparent)]
     Journal(#[from] crate::journal::OpenError),
     #[error(transparent)]
@@ -212,6 +217,9 @@ impl Server {
         let in_data_dir = |source| StartError::DataDir { dir: config.data_dir.display().to_string(), source };
         let node_id = node_id(&config.data_dir).map_err(in_data_dir)?;
         let (file, membership) = DurableFile::open(&config.data_dir).map_err(in_data_dir)?;
+        if config.replace && config.cluster_seeds.is_empty() && membership.cluster().is_none() {
+            return Err(StartError::ReplaceWithoutSeeds);
+        }
         let journal = RealDisk::open(&config.data_dir.join("journal"))?;
         if membership.cluster().is_some() && journal::oldest_segment(&journal).map_err(in_data_dir)?.is_none()
         {

@@ -57,6 +57,11 @@ pub(crate) fn decode(mut bytes: Vec<u8>) -> Result<String, NotText> {
     }
 }
 
+/// Converts CRLF and CR line ends to LF. For files with a syntax, never for the text of a message.
+pub(crate) fn with_line_feeds(text: &str) -> String {
+    text.replace("\r\n", "\n").replace('\r', "\n")
+}
+
 fn decode_utf16(bytes: &[u8], big_endian: bool) -> Result<String, NotText> {
     let (pairs, rest) = bytes.as_chunks::<2>();
     let unit =

@@ -151,6 +151,7 @@ fn router(app: &Arc<AppState>) -> Router {
         .route("/internal/digests", get(handlers::internal::replica_digests).with_state(scope.clone()))
         .route("/internal/versions", get(handlers::internal::version_digests).with_state(scope.clone()))
         .route("/internal/history", get(handlers::internal::history).with_state(scope.clone()))
+        .route("/internal/conversations", get(handlers::internal::conversations).with_state(scope.clone()))
         .route("/internal/erasures", get(handlers::internal::erasures).with_state(scope.clone()))
         .route("/internal/restore", post(handlers::internal::restore).with_state(scope));
     let undocumented =

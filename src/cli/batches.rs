@@ -206,7 +206,8 @@ impl<'a> Run<'a> {
             let there: Conversation = self.client.read(&path_of(&self.id)).await?;
             if there.created_at != *created_at {
                 let said = "the conversation was erased meanwhile, and another one has its id".to_owned();
-                return Err(ClientError::Refused { status: 409, current_version: Some(there.version), said });
+                let (code, current_version) = ("conflict".to_owned(), Some(there.version));
+                return Err(ClientError::Refused { status: 409, code, current_version, said });
             }
             version = there.version;
             attempts += 1;

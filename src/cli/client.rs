@@ -18,10 +18,10 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::answers::parse;
-use super::{EXIT_USAGE, Failed, show};
+use super::{EXIT_USAGE, Failed, quorum, remark, show};
 use crate::config::Config;
 use crate::tls::{self, Dialler};
 
@@ -39,6 +39,10 @@ const ENCODED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_');
 /// attempts.
 pub(super) const ATTEMPTS_MAX: usize = 30;
 pub(super) const ATTEMPTS_APART: Duration = Duration::from_secs(1);
+/// The error code of a request that had no effect and may be retried.
+pub(super) const UNAVAILABLE: &str = "unavailable";
+/// A request that has been failing for this long is reported. An ordinary election ends sooner.
+const QUIET_MAX: Duration = Duration::from_secs(4);
 
 /// Which node is asked: the options of every command that asks one.
 #[derive(Debug, Args)]
@@ -83,18 +87,20 @@ pub(super) enum ClientError {
     HasNoTls { to: String },
     #[error("the answer to {what} cannot be read: {why}")]
     Unreadable { what: String, why: String },
+    #[error("{0}")]
+    NoQuorum(String),
     /// The server answered with an error. `said` is its message.
     #[error("{said}")]
-    Refused { status: u16, current_version: Option<u64>, said: String },
+    Refused { status: u16, code: String, current_version: Option<u64>, said: String },
 }
 
 impl ClientError {
     /// Adds the conversation's id to a server's message, which does not name it.
     pub(super) fn about(self, id: &str) -> ClientError {
         match self {
-            ClientError::Refused { status, current_version, said } => {
+            ClientError::Refused { status, code, current_version, said } => {
                 let said = format!("{}: {said}", show::on_one_line(id));
-                ClientError::Refused { status, current_version, said }
+                ClientError::Refused { status, code, current_version, said }
             }
             error => error,
         }
@@ -127,8 +133,8 @@ impl Client {
     pub(super) fn new(url: Option<&str>, ca: Option<&Path>, config: &Config) -> Result<Client, ClientError> {
         let url = url.or(config.url.as_deref());
         let given = url.map_or_else(|| url_of(config), str::to_owned);
-        let (https, host, port) = split(&given).ok_or_else(|| ClientError::Url(given.clone()))?;
         let authority = ca.or(config.tls_ca.as_deref()).or(config.tls_cert.as_deref());
+        let (https, host, port) = split(&given, authority.is_some()).ok_or(ClientError::Url(given))?;
         let tls = match (https, authority) {
             (false, _) => None,
             (true, None) => return Err(ClientError::NoAuthority),
@@ -175,18 +181,26 @@ impl Client {
     }
 
     /// Returns the answer's bytes. Retries while the node is temporarily unable to answer, so use it only for
-    /// requests that may be sent twice.
+    /// requests that may be sent twice. A command that is under way also waits for a lost quorum to return,
+    /// but its first request does not.
     pub(super) async fn patiently(
         &self,
         method: Method,
         path: &str,
         body: Bytes,
     ) -> Result<Bytes, ClientError> {
-        let mut attempts = 1;
+        let is_first = !self.was_reached.load(Ordering::Relaxed);
+        let (mut attempts, mut report_at) = (1, Some(Instant::now() + QUIET_MAX));
         loop {
-            match self.exchange(method.clone(), path, body.clone()).await {
-                Err(error) if attempts < ATTEMPTS_MAX && self.may_pass(&error) => {}
+            let error = match self.exchange(method.clone(), path, body.clone()).await {
+                Err(error) if attempts < ATTEMPTS_MAX && self.may_pass(&error) => error,
                 answer => return answer,
+            };
+            if report_at.take_if(|at| Instant::now() >= *at).is_some() {
+                if is_first && matches!(&error, ClientError::Refused { code, .. } if code == UNAVAILABLE) {
+                    quorum::require(self).await.map_err(ClientError::NoQuorum)?;
+                }
+                remark(&format!("{error}; retrying"));
             }
             attempts += 1;
             sleep(ATTEMPTS_APART).await;
@@ -303,7 +317,8 @@ impl Client {
             _ => said.unwrap_or_else(|| format!("{} answered {status}", self.name())),
         };
         let current_version = value["current_version"].as_u64();
-        ClientError::Refused { status: status.as_u16(), current_version, said }
+        let code = value["error"].as_str().unwrap_or_default().to_owned();
+        ClientError::Refused { status: status.as_u16(), code, current_version, said }
     }
 
     fn no_answer(&self, why: &dyn std::fmt::Display) -> ClientError {
@@ -423,12 +438,14 @@ pub(super) fn url_of(config: &Config) -> String {
 }
 
 /// Splits a URL into whether it is https, the host and the port. Returns `None` for other URLs, and for those
-/// with a path or a query.
-fn split(url: &str) -> Option<(bool, String, u16)> {
-    let uri: Uri = url.parse().ok()?;
-    let (https, default_port) = match uri.scheme_str()? {
-        "http" => (false, 80),
-        "https" => (true, 443),
+/// with a path or a query. `HOST:PORT` without a scheme means https if TLS is configured.
+fn split(url: &str, has_tls: bool) -> Option<(bool, String, u16)> {
+    let url = url.trim();
+    let uri: Uri = if url.contains("://") { url } else { url.trim_end_matches('/') }.parse().ok()?;
+    let (https, default_port) = match uri.scheme_str() {
+        None => (has_tls, uri.port_u16()?),
+        Some("http") => (false, 80),
+        Some("https") => (true, 443),
         _ => return None,
     };
     let is_bare = matches!(uri.path(), "" | "/") && uri.query().is_none();
@@ -448,12 +465,17 @@ mod tests {
 
     #[test]
     fn urls_name_a_scheme_and_a_host() {
+        assert_eq!(split("a.example:4000", true), Some((true, "a.example".to_owned(), 4000)));
+        let split = |url| split(url, false);
         let http = |host: &str, port| Some((false, host.to_owned(), port));
         assert_eq!(split("http://a.example:4000"), http("a.example", 4000));
         assert_eq!(split("http://a.example/"), http("a.example", 80));
         assert_eq!(split("http://[::1]:4000"), http("::1", 4000));
         assert_eq!(split("https://10.0.0.1"), Some((true, "10.0.0.1".to_owned(), 443)));
-        for bad in ["", "a.example:4000", "localhost", "ftp://a", "http://", "http://a/v1", "http://a?b"] {
+        for short in ["localhost:4000", "localhost:4000/", " HTTP://localhost:4000\r"] {
+            assert_eq!(split(short), http("localhost", 4000), "{short:?}");
+        }
+        for bad in ["", "a:4000/v1", "localhost", "ftp://a", "http://", "http://a/v1", "http://a?b"] {
             assert_eq!(split(bad), None, "{bad}");
         }
     }
@@ -506,7 +528,7 @@ mod tests {
         ] {
             config.listen = listen.parse().expect("an address");
             assert_eq!(url_of(&config), url);
-            assert!(split(url).is_some());
+            assert!(split(url, false).is_some());
         }
         config.tls_cert = Some("cert.pem".into());
         assert_eq!(url_of(&config), "https://10.0.0.1:80");

@@ -3,14 +3,14 @@
 use bytes::Bytes;
 use clap::{Args, Subcommand};
 use http::Method;
+use serde::Deserialize;
 use serde_json::Value;
 
 use super::client::{NodeArgs, encoded};
+use super::quorum::{Availability, STATUS_PATH as PATH};
 use super::show::on_one_line;
 use super::{Failed, show};
 use crate::config::Config;
-
-const PATH: &str = "/v1/cluster";
 
 /// What is asked, and of whom.
 #[derive(Debug, Args)]
@@ -116,6 +116,9 @@ fn table(status: &Value) -> String {
         if let Some(why) = node["link_error"].as_str() {
             out.push_str(&format!("\n{}: {}\n", text(&node["name"]), on_one_line(why)));
         }
+    }
+    if let Some(problem) = Availability::deserialize(status).ok().and_then(|status| status.problem()) {
+        out.push_str(&format!("\n{problem}\n"));
     }
     out
 }

@@ -17,7 +17,7 @@ use super::client::{ATTEMPTS_APART, ATTEMPTS_MAX, Client, ClientError, NodeArgs,
 use super::events::{NDJSON, RANGE_PATIENCE};
 use super::listing::{Amount, Listing};
 use super::taken_back::TakenBack;
-use super::{Failed, progress, show};
+use super::{Failed, progress, quorum, show};
 use crate::config::Config;
 use crate::files;
 
@@ -44,6 +44,9 @@ pub(super) struct ExportArgs {
 
 pub(super) async fn run(args: &ExportArgs, config: &Config) -> Result<String, Failed> {
     let client = args.node.client(config)?;
+    if args.ids.is_empty() {
+        quorum::require(&client).await?;
+    }
     let mut out = Out::to(args.output.as_ref())?;
     if !args.ids.is_empty() {
         let bar = progress::counting("exporting", None);

@@ -10,6 +10,7 @@ const PAGE: usize = 500;
 /// A position in the listing.
 pub(super) struct Listing<'a> {
     client: &'a Client,
+    path: &'static str,
     /// Parameters that restrict the listing, encoded for a query.
     filter: String,
     /// Conversations to ask for at a time.
@@ -20,7 +21,15 @@ pub(super) struct Listing<'a> {
 
 impl<'a> Listing<'a> {
     pub(super) fn of(client: &'a Client) -> Listing<'a> {
-        Listing { client, filter: String::new(), page: PAGE, cursor: None, ended: false }
+        let path = "/v1/conversations";
+        Listing { client, path, filter: String::new(), page: PAGE, cursor: None, ended: false }
+    }
+
+    /// Lists only these groups. The `stale` ones have no leader, and are read from any replica.
+    pub(super) fn of_groups(client: &'a Client, current: &[u16], stale: &[u16]) -> Listing<'a> {
+        let list = |groups: &[u16]| groups.iter().map(u16::to_string).collect::<Vec<_>>().join(",");
+        let listing = Listing { path: "/internal/conversations", ..Listing::of(client) };
+        listing.with("current", &list(current)).with("stale", &list(stale))
     }
 
     /// Does not ask for more than this many at a time.
@@ -51,7 +60,7 @@ impl<'a> Listing<'a> {
         while !self.ended {
             let cursor = self.cursor.as_deref().map(|id| format!("&cursor={}", encoded(id)));
             let (limit, cursor) = (self.page, cursor.unwrap_or_default());
-            let path = format!("/v1/conversations?limit={limit}{}{cursor}", self.filter);
+            let path = format!("{}?limit={limit}{}{cursor}", self.path, self.filter);
             let Page { conversations, next_cursor } = self.client.read(&path).await?;
             self.cursor = next_cursor;
             self.ended = self.cursor.is_none();

@@ -27,6 +27,7 @@ mod list;
 mod listing;
 mod progress;
 mod put;
+mod quorum;
 mod recognise;
 mod reference;
 mod restoring;
@@ -91,7 +92,11 @@ pub struct Cli {
 #[derive(Debug, Subcommand)]
 enum Command {
     /// Run the server (the default).
-    Serve,
+    Serve {
+        /// Listen on this port instead of the one in FASTPACA_LISTEN.
+        #[arg(long)]
+        port: Option<u16>,
+    },
     /// Print the settings in force, where each comes from, with secrets masked.
     Config {
         /// Print the commented sample file with every setting instead.
@@ -156,9 +161,9 @@ pub fn reference() -> String {
 /// Runs the command.
 pub fn run(cli: Cli) -> ExitCode {
     let settings = || LoadedConfig::load(cli.config.as_deref(), &ProcessEnvironment);
-    match cli.command.unwrap_or(Command::Serve) {
-        Command::Serve => match settings() {
-            Ok(settings) => serve(settings),
+    match cli.command.unwrap_or(Command::Serve { port: None }) {
+        Command::Serve { port } => match settings() {
+            Ok(settings) => serve(settings.with_port(port)),
             Err(error) => refuse(&error),
         },
         Command::Config { sample: true } => answer(&config::sample()),
@@ -198,7 +203,7 @@ fn ask_with(command: Command, settings: &LoadedConfig) -> ExitCode {
         Command::Backup(args) => ask(backup::run(&args, config)),
         Command::Restore(args) => ask(backup::restore(&args, config)),
         Command::Cluster(args) => ask(cluster::run(&args, config)),
-        Command::Serve | Command::Advise(_) | Command::Completions(_) | Command::Man(_) => {
+        Command::Serve { .. } | Command::Advise(_) | Command::Completions(_) | Command::Man(_) => {
             unreachable!("they were run without settings, or look at them in their own way")
         }
     }

@@ -113,6 +113,8 @@ impl Durable {
 pub struct Founding {
     me: NodeId,
     cluster_size: usize,
+    /// Whether this node may take part in a new founding. If not, it can only join an existing cluster.
+    may_found: bool,
     durable: Durable,
     view: View,
     /// Nodes that have promised the current founding. Not durable: they are asked again after a restart.
@@ -126,7 +128,16 @@ impl Founding {
     pub fn restore(me: NodeId, cluster_size: Option<usize>, durable: Durable) -> Founding {
         let view = View { complete: cluster_size.is_none(), nodes: BTreeMap::new() };
         let (cluster_size, granted, actions) = (cluster_size.unwrap_or(1), BTreeSet::new(), Vec::new());
-        Founding { me, cluster_size, durable, view, granted, actions }
+        Founding { me, cluster_size, may_found: true, durable, view, granted, actions }
+    }
+
+    /// For a node that replaces a lost one. Its cluster exists, even if no member is reachable right now.
+    pub fn join_only(self) -> Founding {
+        Founding { may_found: false, ..self }
+    }
+
+    pub fn may_found(&self) -> bool {
+        self.may_found
     }
 
     pub fn durable(&self) -> &Durable {
@@ -177,6 +188,7 @@ impl Founding {
         }
         let members = self.members_in_sight();
         match &self.durable {
+            Durable::Nothing if !self.may_found => {}
             Durable::Nothing if members.len() >= self.cluster_size && self.is_founder_of(&members) => {
                 self.persist(Durable::Founding { founding: new_id, members });
                 self.granted.clear();
@@ -254,6 +266,9 @@ impl Founding {
             Durable::Founding { .. } => return Err("it is founding a cluster itself"),
             Durable::Founded { .. } | Durable::Member { .. } => return Err("it belongs to a cluster"),
             Durable::Nothing => {}
+        }
+        if !self.may_found {
+            return Err("it replaces a node of an existing cluster");
         }
         if self.cluster_in_sight().is_some() {
             return Err("it sees a cluster that it is going to join");

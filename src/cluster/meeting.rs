@@ -15,7 +15,7 @@ use super::known_state::KnownState;
 use super::leading::state_writer::StateWriter;
 use super::own::record::OwnRecord;
 use super::settings::NodeParts;
-use super::state::NodeId;
+use super::state::{ClusterState, NodeId};
 use crate::logging::Retried;
 use crate::peer::Peers;
 use crate::store::Failure;
@@ -26,6 +26,8 @@ const MEET_INTERVAL: Duration = Duration::from_millis(500);
 const WAIT_LOG_INTERVAL: Duration = Duration::from_secs(20);
 /// How often a node asks others whether it was removed.
 const REMOVAL_CHECK_INTERVAL: Duration = Duration::from_secs(10);
+/// How often a member without seeds warns about it.
+const SEEDS_WARNING_INTERVAL: Duration = Duration::from_secs(3_600);
 
 pub(super) struct Meeting {
     me: NodeId,
@@ -37,6 +39,7 @@ pub(super) struct Meeting {
     known: Arc<KnownState>,
     writer: Arc<StateWriter>,
     updates: Retried,
+    warned_of_seeds: Option<Instant>,
 }
 
 impl Meeting {
@@ -61,6 +64,7 @@ impl Meeting {
             known: known.clone(),
             writer: writer.clone(),
             updates: Retried::default(),
+            warned_of_seeds: None,
         }
     }
 
@@ -72,6 +76,7 @@ impl Meeting {
             let document = self.known.document();
             let state = document.as_deref().map(|document| &document.state);
             let lacks_links = self.discovery.refresh(state).await;
+            self.warn_without_seeds(state);
             // Whether this node can rest until something changes or the next check is due.
             let may_rest = if self.bootstrap.is_member().await {
                 let is_current = self.update_own_record().await;
@@ -101,6 +106,19 @@ impl Meeting {
                 changed = inbound.changed(), if may_rest => if changed.is_err() { return },
                 changed = documents.changed(), if may_rest => if changed.is_err() { return },
             }
+        }
+    }
+
+    /// The first node of a cluster that grew may still have no seeds. It works until it loses its disk.
+    fn warn_without_seeds(&mut self, state: Option<&ClusterState>) {
+        let is_at_risk = !self.discovery.has_seeds() && state.is_some_and(|state| !state.has_one_member());
+        if is_at_risk && self.warned_of_seeds.is_none_or(|at| at.elapsed() >= SEEDS_WARNING_INTERVAL) {
+            self.warned_of_seeds = Some(Instant::now());
+            warn!(
+                event = "seeds_missing",
+                "set FASTPACA_CLUSTER_SEED to the addresses of all nodes and restart this one: without seeds, \
+                 it would bootstrap a second cluster if it lost its disk"
+            );
         }
     }
 

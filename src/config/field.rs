@@ -131,7 +131,7 @@ impl Field<'_> {
             Field::Secrets(_) => "comma-separated keys of 1 to 256 visible ASCII characters".to_owned(),
             Field::Url(_) => "postgres://USER:PASSWORD@HOST:PORT/DATABASE".to_owned(),
             Field::Collector(_) => format!("http://HOST:PORT, {HOSTS}"),
-            Field::NodeUrl(_) => "http://HOST:PORT or https://HOST:PORT".to_owned(),
+            Field::NodeUrl(_) => "http://HOST:PORT, https://HOST:PORT or HOST:PORT".to_owned(),
             Field::Flag(_) => "true or false".to_owned(),
             Field::Filter(_) => {
                 format!("comma-separated LEVEL or MODULE=LEVEL, with LEVEL one of {}", LEVELS.join(", "))
@@ -275,7 +275,7 @@ fn parse_peer(raw: &str) -> Result<String, Rejected> {
 fn parse_host(raw: &str) -> Result<String, Rejected> {
     let raw = raw.trim();
     let (host, port) = raw.rsplit_once(':').ok_or(Rejected)?;
-    parse_number(port, &(1..=65_535))?;
+    within(spelling::digits(port), &(1..=65_535))?;
     let is_name = |host: &str| {
         (1..=200).contains(&host.len())
             && host.bytes().all(|b| b.is_ascii_alphanumeric() || matches!(b, b'.' | b'_' | b'-'))
@@ -320,10 +320,14 @@ fn parse_collector(raw: &str) -> Result<String, Rejected> {
     parse_host(host.strip_suffix('/').unwrap_or(host)).map(|host| format!("http://{host}"))
 }
 
-/// The port is optional. The client reports other errors.
+/// A URL, whose port is optional, or `host:port`. The client reports other errors.
 fn parse_node_url(raw: &str) -> Result<String, Rejected> {
     let is_url = ["http://", "https://"].iter().any(|scheme| raw.starts_with(scheme));
-    if is_url && raw.bytes().all(|b| b.is_ascii_graphic()) { Ok(raw.to_owned()) } else { Err(Rejected) }
+    if is_url && raw.bytes().all(|b| b.is_ascii_graphic()) {
+        Ok(raw.to_owned())
+    } else {
+        parse_host(raw.trim_end_matches('/'))
+    }
 }
 
 /// Stricter than the logging library, which would take a misspelt level for a module's name and then log

@@ -12,7 +12,7 @@ mod field;
 mod render;
 mod settings;
 mod source;
-mod spelling;
+pub(crate) mod spelling;
 
 use std::fmt;
 use std::fs;
@@ -472,6 +472,12 @@ impl LoadedConfig {
         let mut loaded = LoadedConfig { config, origins };
         loaded.recall_node_name();
         Ok(loaded)
+    }
+
+    /// Overrides the port to listen on, if one is given.
+    pub fn with_port(mut self, port: Option<u16>) -> LoadedConfig {
+        self.config.listen.set_port(port.unwrap_or(self.config.listen.port()));
+        self
     }
 
     /// The configuration as TOML: the origin of each value is a comment, and secrets are masked.

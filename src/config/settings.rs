@@ -238,7 +238,8 @@ pub(super) static SETTINGS: &[Setting] = &[
         key: "replace",
         default: Some("false"),
         example: "",
-        doc: "Let this empty node replace a lost node of the same name.",
+        doc: "Let this empty node replace a lost node of the same name. Requires cluster_seed. Such a node \
+              never bootstraps a new cluster.",
         field: |c| Field::Flag(&mut c.replace),
     },
     Setting {

@@ -7,6 +7,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use super::settings::{self, PREFIX, SETTINGS, Setting};
+use super::spelling;
 use crate::text;
 
 /// Longest part of an invalid value that an error message repeats.
@@ -110,8 +111,8 @@ pub(super) fn read_file(path: Option<&Path>) -> Result<BTreeMap<&'static str, St
     let Some(path) = path else { return Ok(BTreeMap::new()) };
     let unreadable = |error| ConfigError::FileUnreadable { path: path.to_owned(), error };
     let text = fs::read(path).and_then(|bytes| text::decode(bytes).map_err(io::Error::other));
-    let text = text.map_err(unreadable)?;
-    let table: toml::Table = text.parse().map_err(|error| syntax_error(path, &text, &error))?;
+    let text = text::with_line_feeds(&text.map_err(unreadable)?);
+    let table = spelling::toml_table(&text).map_err(|error| syntax_error(path, &text, &error))?;
     let mut values = BTreeMap::new();
     for (key, value) in &table {
         let Some(setting) = settings::find(key) else {

@@ -1,6 +1,7 @@
 //! `fastpaca health` as a container's health check runs it.
 
 use crate::run::{asking, command, fails, succeeds};
+use crate::support::ports::free_port;
 use crate::support::process::START_MAX;
 use crate::support::{small_node, test_dir};
 
@@ -21,6 +22,22 @@ fn health_is_told_by_the_exit_code() {
             .contains("--url: \"here\" is no http://HOST:PORT")
     );
     assert!(fails(command(&["health"]).env("FASTPACA_URL", "here"), 2).contains("FASTPACA_URL"));
+}
+
+#[test]
+fn a_node_listens_on_the_port_given_and_shows_an_address_that_works() {
+    let (dir, port) = (test_dir(), free_port().to_string());
+    let serve = format!(r#"exec "$0" serve --port {port}"#);
+    let node = small_node(&dir).with_program(["sh", "-c", &serve].map(str::to_owned).into());
+    let address = format!("127.0.0.1:{port}");
+    let server = node
+        .with_env("FASTPACA_LISTEN", "0.0.0.0:0")
+        .with_env("FASTPACA_API_KEY", "secret")
+        .with_reached_at(address.parse().unwrap())
+        .start()
+        .unwrap();
+    let status = succeeds(asking(&server, &["cluster", "status"]).env("FASTPACA_API_KEY", "secret"));
+    assert!(status.trim_end().ends_with(&format!("  {address}")), "{status}");
 }
 
 /// It serves reads, so it must not be restarted, nor cut off from clients.

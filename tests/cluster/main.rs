@@ -9,6 +9,7 @@
 
 mod bootstrap;
 mod checker;
+mod disaster;
 mod erased;
 mod expiry;
 mod fault;

@@ -199,11 +199,16 @@ impl Cluster {
 
     /// Starts an additional node, whose seeds are the first nodes.
     pub(crate) fn add(&mut self) -> usize {
-        let (seeds, index) = (self.seeds(), self.members.len());
-        self.prepare_member().expect("the first members could be prepared");
+        let (seeds, index) = (self.seeds(), self.prepare_another());
         self.give_seeds(index, &seeds);
         self.spawn(index);
         index
+    }
+
+    /// Prepares an additional node, without seeds, and returns its index.
+    pub(crate) fn prepare_another(&mut self) -> usize {
+        self.prepare_member().expect("the first members could be prepared");
+        self.members.len() - 1
     }
 
     pub(crate) fn dir(&self) -> &Path {

@@ -1,8 +1,11 @@
 //! For operators: the status of the cluster, and draining and removing nodes.
 
+use std::net::SocketAddr;
+
 use axum::extract::{FromRequest, Request, State};
 use axum::response::Response;
-use http::StatusCode;
+use http::uri::Authority;
+use http::{HeaderMap, StatusCode, header};
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
@@ -13,10 +16,28 @@ use crate::api::wire::cluster_status;
 use crate::api::wire::query::Query;
 use crate::api::wire::shape::{Object, must_be, string};
 use crate::formats::json_check::check;
-use crate::shards::ClusterControl;
+use crate::shards::{ClusterControl, LinkStatus};
 
-pub(crate) async fn status(State(scope): State<Scope>, _: AcceptsJson) -> Result<Response, ApiError> {
-    answer_status(&scope, control(&scope)?).await
+pub(crate) async fn status(
+    State(scope): State<Scope>,
+    _: AcceptsJson,
+    headers: HeaderMap,
+) -> Result<Response, ApiError> {
+    let mut status = control(&scope)?.status().await;
+    for node in status.nodes.iter_mut().filter(|node| node.link == LinkStatus::Here) {
+        if let Some(address) = reached_at(&node.address, &headers) {
+            node.address = address;
+        }
+    }
+    Ok(cluster_status::answer(&scope.app.config.node_name, &status))
+}
+
+/// A node that listens on all interfaces learns its address from other nodes. Until then, the only address
+/// known to work is the one that this request was sent to.
+fn reached_at(known: &str, headers: &HeaderMap) -> Option<String> {
+    let listen = known.parse::<SocketAddr>().ok().filter(|address| address.ip().is_unspecified())?;
+    let host: Authority = headers.get(header::HOST)?.to_str().ok()?.parse().ok()?;
+    Some(format!("{}:{}", host.host(), host.port_u16().unwrap_or(listen.port())))
 }
 
 /// Moves a node's replicas to other nodes. A node that is alone stops accepting writes instead. Either way

@@ -1,6 +1,8 @@
 //! `/internal/...`: for the commands that compare replicas, and that compare a cluster with its archive, back
 //! it up and restore it. Not in the API document: only a node's own command line uses these.
 
+use std::collections::BTreeSet;
+
 use axum::extract::State;
 use axum::response::{IntoResponse, Response};
 use http::{HeaderValue, StatusCode, header};
@@ -11,10 +13,10 @@ use crate::api::extract::{AcceptsJson, Params, PieceBody};
 use crate::api::scope::Scope;
 use crate::api::wire::answer;
 use crate::api::wire::json_writer::Json;
-use crate::api::wire::query::{FromQuery, Query};
+use crate::api::wire::query::{FromQuery, Query, whole_number};
 use crate::conversation::{Action, Command, ConversationId, FrameLocation, Reply};
 use crate::shards::placement::GROUPS;
-use crate::shards::{Cursor, DigestPage, Erased, ErasurePage, ErasuresQuery};
+use crate::shards::{Cursor, DigestPage, Erased, ErasurePage, ErasuresQuery, ListQuery, ReadOptions};
 
 /// Digests of the replicas on this node.
 pub(crate) async fn replica_digests(
@@ -51,10 +53,21 @@ pub(crate) async fn version_digests(
 pub(crate) async fn history(
     State(scope): State<Scope>,
     Params(HistoryFrom { cursor, id }): Params<HistoryFrom>,
+    Params(options): Params<ReadOptions>,
 ) -> Result<Response, ApiError> {
-    let excerpt = scope.app.shards.excerpt(&id, cursor).await?.ok_or(ApiError::NotFound)?;
+    let excerpt = scope.app.shards.excerpt(&id, cursor, options).await?.ok_or(ApiError::NotFound)?;
     let media = HeaderValue::from_static("application/vnd.msgpack");
     Ok(([(header::CONTENT_TYPE, media)], excerpt.encode()).into_response())
+}
+
+/// A page of the conversations of some groups, for backups of a cluster that has lost its quorum.
+pub(crate) async fn conversations(
+    State(scope): State<Scope>,
+    Params(Groups { current, stale }): Params<Groups>,
+    Params(query): Params<ListQuery>,
+) -> Result<Response, ApiError> {
+    let page = scope.app.shards.list_groups(current, stale, query).await?;
+    Ok(answer::listing(scope.dialect, &page))
 }
 
 /// What was erased in a group, for restores of what was saved before that.
@@ -118,6 +131,23 @@ impl FromQuery for HistoryFrom {
         let (version, key, keys) =
             (number(params, "version")?, number(params, "key")?, number(params, "keys")?);
         Ok(HistoryFrom { cursor: Cursor { version, key, keys }, id: id(params)? })
+    }
+}
+
+/// `?current=&stale=`: group numbers, comma-separated.
+pub(crate) struct Groups {
+    current: Vec<u16>,
+    stale: Vec<u16>,
+}
+
+impl FromQuery for Groups {
+    fn from_query(params: &Query<'_>) -> Result<Groups, ApiError> {
+        let groups = |name| -> Result<BTreeSet<u16>, ApiError> {
+            let numbers = params.text(name)?.unwrap_or_default().split_terminator(',');
+            numbers.map(|number| whole_number(name, number, 0..=GROUPS - 1)).collect()
+        };
+        let (current, stale) = (groups("current")?, groups("stale")?);
+        Ok(Groups { stale: stale.difference(&current).copied().collect(), current: Vec::from_iter(current) })
     }
 }
 

@@ -66,6 +66,10 @@ pub(super) struct Cluster {
     groups: u64,
     /// Groups that no node in reach leads.
     groups_without_leader: u64,
+    /// The numbers of the groups that cannot elect a leader, because most of their nodes are unreachable.
+    groups_without_quorum: Vec<u16>,
+    /// The numbers of the groups of which no node is reachable.
+    groups_without_replica: Vec<u16>,
     /// Groups that do not have all the members they should have.
     moving: u64,
     /// For each group number, the name of the node that leads it. 256 is the group of the cluster state.

@@ -20,6 +20,8 @@ pub(crate) fn answer(answered_by: &str, status: &ClusterStatus) -> Response {
         "version": status.version,
         "groups": GROUPS,
         "groups_without_leader": status.groups_without_leader,
+        "groups_without_quorum": status.groups_without_quorum,
+        "groups_without_replica": status.groups_without_replica,
         "moving": status.moving,
         "leaders_by_group": leaders,
         "nodes": status.nodes.iter().map(describe_node).collect::<Vec<_>>(),

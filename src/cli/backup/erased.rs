@@ -65,8 +65,18 @@ struct Page {
 /// # Errors
 /// Also if the cluster has forgotten some of it.
 pub(in crate::cli) async fn since(client: &Client, since: Timestamp) -> Result<Vec<Erasure>, String> {
+    since_in(client, 0..GROUPS, since).await
+}
+
+/// As [`since`], for some groups.
+pub(super) async fn since_in(
+    client: &Client,
+    groups: impl IntoIterator<Item = u16>,
+    since: Timestamp,
+) -> Result<Vec<Erasure>, String> {
     let since_ms = since.as_millisecond().max(0) as u64;
-    let (erasures, forgotten_ms) = remembered(client, since_ms.saturating_sub(CLOCKS_DIFFER_MS)).await?;
+    let (erasures, forgotten_ms) =
+        remembered(client, groups, since_ms.saturating_sub(CLOCKS_DIFFER_MS)).await?;
     if forgotten_ms > since_ms {
         let forgotten =
             Timestamp::from_millisecond(forgotten_ms as i64).map_err(|error| error.to_string())?;
@@ -79,8 +89,12 @@ pub(in crate::cli) async fn since(client: &Client, since: Timestamp) -> Result<V
 
 /// Returns what the cluster remembers of erasures since then, and up to which time it may have forgotten
 /// some.
-pub(super) async fn remembered(client: &Client, since_ms: u64) -> Result<(Vec<Erasure>, u64), ClientError> {
-    let groups = stream::iter(0..GROUPS).map(|group| of_group(client, group, since_ms));
+pub(super) async fn remembered(
+    client: &Client,
+    groups: impl IntoIterator<Item = u16>,
+    since_ms: u64,
+) -> Result<(Vec<Erasure>, u64), ClientError> {
+    let groups = stream::iter(groups).map(|group| of_group(client, group, since_ms));
     let groups: Vec<(Vec<Erasure>, u64)> = groups.buffered(AT_ONCE).try_collect().await?;
     let forgotten_ms = groups.iter().map(|(_, forgotten_ms)| *forgotten_ms).max();
     Ok((groups.into_iter().flat_map(|(erasures, _)| erasures).collect(), forgotten_ms.unwrap_or(0)))
@@ -121,7 +135,7 @@ pub(in crate::cli) fn file_of(erasures: &[Erasure]) -> String {
 /// Reads such a file.
 fn read(path: &Path) -> Result<Vec<Erasure>, String> {
     let text = fs::read(path).map_err(|error| error.to_string())?;
-    let text = text::decode(text).map_err(|error| error.to_string())?;
+    let text = text::with_line_feeds(&text::decode(text).map_err(|error| error.to_string())?);
     let lines = text.trim_end();
     let (lines, last) = lines.rsplit_once('\n').unwrap_or(("", lines));
     let end: End = serde_json::from_str(last)
@@ -154,7 +168,7 @@ impl Erased {
             let read = read(file).and_then(|erasures| erased.add(&erasures));
             read.map_err(|error| format!("{}: {error}", file.display()))?;
         }
-        erased.add(&remembered(client, 0).await?.0)?;
+        erased.add(&remembered(client, 0..GROUPS, 0).await?.0)?;
         Ok(erased)
     }
 

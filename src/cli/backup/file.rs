@@ -26,6 +26,7 @@ use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::Xxh3;
 
 use super::erased::{self, Erased, Erasure};
+use super::local::Gaps;
 use super::walk::{Sum, Walk};
 use crate::files;
 use crate::shards::Excerpt;
@@ -54,6 +55,9 @@ pub(super) struct Header {
     pub(super) cluster_id: String,
     pub(super) begun_at: String,
     pub(super) written_by: String,
+    /// What a backup made with `--local` may lack.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) local: Option<Gaps>,
 }
 
 impl Header {
@@ -64,6 +68,7 @@ impl Header {
             cluster_id: cluster_id.to_owned(),
             begun_at: jiff::Timestamp::now().strftime("%FT%TZ").to_string(),
             written_by: format!("fastpaca {}", version::text()),
+            local: None,
         }
     }
 }
@@ -268,7 +273,7 @@ impl Reader {
     }
 
     /// Skips other blocks.
-    fn next_erased(&mut self) -> Result<Option<Vec<Erasure>>, String> {
+    pub(super) fn next_erased(&mut self) -> Result<Option<Vec<Erasure>>, String> {
         let failed = |error: io::Error| error.to_string();
         loop {
             let mut head = [0; HEAD_BYTES];

@@ -3,9 +3,11 @@
 //!
 //! Reading order: `file` is the format on disk, `walk` checks that the contents are complete and in order,
 //! `take` writes a backup, `restore` reads one. `erased` keeps a restore from bringing back what was erased.
+//! `local` writes a backup of a cluster that has lost its quorum.
 
 pub(super) mod erased;
 mod file;
+mod local;
 mod restore;
 mod survey;
 mod take;
@@ -34,6 +36,12 @@ pub(super) struct BackupArgs {
     /// command goes on with that.
     #[arg(required = true)]
     path: Option<PathBuf>,
+    /// After a lost majority: save what the reachable nodes still have, and report what may be missing.
+    #[arg(long)]
+    local: bool,
+    /// Take the groups that have no replica left from this earlier backup.
+    #[arg(long, value_name = "BACKUP", requires = "local")]
+    fill_from: Option<PathBuf>,
     #[command(subcommand)]
     command: Option<BackupCommand>,
     /// Print a summary in JSON.
@@ -77,6 +85,9 @@ pub(super) struct RestoreArgs {
 pub(super) async fn run(args: &BackupArgs, config: &Config) -> Result<String, Failed> {
     Ok(match (&args.command, &args.path) {
         (Some(BackupCommand::Verify { path }), _) => verify(path, args.json)?,
+        (None, Some(path)) if args.local => {
+            local::run(&args.node.client(config)?, path, args.fill_from.as_deref(), args.json).await?
+        }
         (None, Some(path)) => take::run(&args.node.client(config)?, path, args.json).await?,
         (None, None) => return Err("PATH is missing".to_owned().into()),
     })
@@ -112,14 +123,16 @@ fn verify(path: &Path, json: bool) -> Result<String, String> {
     }
     let (header, sum) = (reader.header(), walk.sum());
     if json {
-        let more = json!({"cluster_id": header.cluster_id, "begun_at": header.begun_at});
+        let more =
+            json!({"cluster_id": header.cluster_id, "begun_at": header.begun_at, "local": header.local});
         return Ok(summary(path, sum, reader.size(), more));
     }
     Ok(format!(
-        "{} is whole: {sum}, of cluster {}, begun at {}\n",
+        "{} is whole: {sum}, of cluster {}, begun at {}\n{}",
         path.display(),
         header.cluster_id,
-        header.begun_at
+        header.begun_at,
+        header.local.as_ref().map(ToString::to_string).unwrap_or_default()
     ))
 }
 

@@ -16,18 +16,19 @@ use super::walk::Walk;
 use crate::cli::answers::Described;
 use crate::cli::client::{Client, ClientError, encoded};
 use crate::cli::listing::{Amount, Listing};
-use crate::cli::progress;
+use crate::cli::{progress, quorum};
 use crate::files;
-use crate::shards::{Cursor, Excerpt};
+use crate::shards::{Consistency, Cursor, Excerpt};
 
 /// Number of conversations whose first excerpts are fetched at once. Each excerpt is held in memory.
-const AT_ONCE: usize = 8;
+pub(super) const AT_ONCE: usize = 8;
 
 /// Returns the text to print.
 pub(super) async fn run(client: &Client, path: &Path, json: bool) -> Result<String, String> {
     if path.exists() {
         return Err(format!("{}: exists already, and is left as it is", path.display()));
     }
+    quorum::require(client).await?;
     let status: serde_json::Value = client.read("/v1/cluster").await?;
     let cluster = status["cluster_id"].as_str().ok_or("the node belongs to no cluster yet")?;
     let partial = PathBuf::from(format!("{}.partial", path.display()));
@@ -58,21 +59,21 @@ async fn fetch(client: &Client, walk: &mut Walk, writer: &mut Writer) -> Result<
     let (last_id, next) = walk.position();
     let last_id = last_id.map(str::to_owned);
     if let (Some(id), Some(next)) = (&last_id, next) {
-        whole(client, id, Some(next), walk, writer).await?;
+        whole(client, id, Consistency::Linearizable, Some(next), walk, writer).await?;
     }
     let pages = stream::try_unfold(Listing::of(client).after(last_id.as_deref()), async |mut listing| {
         Ok::<_, ClientError>(listing.next().await?.map(|page| (page, listing)))
     });
     let ids = pages.map_ok(|page| stream::iter(page.into_iter().map(Ok))).try_flatten();
     let beginnings = ids.map_ok(async |Described { conversation, .. }| {
-        excerpt(client, &conversation.id, Cursor::default()).await
+        excerpt(client, &conversation.id, Consistency::Linearizable, Cursor::default()).await
     });
     let mut beginnings = pin!(beginnings.try_buffered(AT_ONCE));
     while let Some(beginning) = beginnings.try_next().await? {
         // One that was erased since it was listed has none.
         if let Some(beginning) = beginning {
             let next = keep(&beginning, walk, writer)?;
-            whole(client, &beginning.id, next, walk, writer).await?;
+            whole(client, &beginning.id, Consistency::Linearizable, next, walk, writer).await?;
         }
         bar.set_position(walk.sum().versions);
     }
@@ -81,9 +82,10 @@ async fn fetch(client: &Client, walk: &mut Walk, writer: &mut Writer) -> Result<
 }
 
 /// Fetches the remaining excerpts of a conversation.
-async fn whole(
+pub(super) async fn whole(
     client: &Client,
     id: &str,
+    consistency: Consistency,
     mut next: Option<Cursor>,
     walk: &mut Walk,
     writer: &mut Writer,
@@ -92,26 +94,52 @@ async fn whole(
         let goes_on = |excerpt: &Excerpt| excerpt.commands.iter().all(|command| command.after.is_some());
         // Erased meanwhile. A new conversation may have begun under the same id.
         let broken_off = || Excerpt { id: id.to_owned(), commands: Vec::new(), next: None };
-        let excerpt = excerpt(client, id, from).await?.filter(goes_on).unwrap_or_else(broken_off);
+        let excerpt =
+            excerpt(client, id, consistency, from).await?.filter(goes_on).unwrap_or_else(broken_off);
         next = keep(&excerpt, walk, writer)?;
     }
     Ok(())
 }
 
 /// Returns where the next excerpt begins.
-fn keep(excerpt: &Excerpt, walk: &mut Walk, writer: &mut Writer) -> Result<Option<Cursor>, String> {
+pub(super) fn keep(
+    excerpt: &Excerpt,
+    walk: &mut Walk,
+    writer: &mut Writer,
+) -> Result<Option<Cursor>, String> {
     walk.take(excerpt)?;
     writer.add(&excerpt.encode())?;
     Ok(excerpt.next)
 }
 
 /// Returns `None` if the conversation does not exist.
-async fn excerpt(client: &Client, id: &str, from: Cursor) -> Result<Option<Excerpt>, ClientError> {
-    let Cursor { version, key, keys } = from;
-    let path = format!("/internal/history?id={}&version={version}&key={key}&keys={keys}", encoded(id));
-    match client.patiently(Method::GET, &path, Bytes::new()).await {
+async fn excerpt(
+    client: &Client,
+    id: &str,
+    consistency: Consistency,
+    from: Cursor,
+) -> Result<Option<Excerpt>, ClientError> {
+    let path = excerpt_path(id, consistency, from);
+    excerpt_in(client.patiently(Method::GET, &path, Bytes::new()).await, &path)
+}
+
+pub(super) fn excerpt_path(
+    id: &str,
+    consistency: Consistency,
+    Cursor { version, key, keys }: Cursor,
+) -> String {
+    let local = if consistency == Consistency::Local { "&consistency=local" } else { "" };
+    format!("/internal/history?id={}&version={version}&key={key}&keys={keys}{local}", encoded(id))
+}
+
+/// Decodes the response to a request for `path`.
+pub(super) fn excerpt_in(
+    response: Result<Bytes, ClientError>,
+    path: &str,
+) -> Result<Option<Excerpt>, ClientError> {
+    match response {
         Ok(bytes) => {
-            let unreadable = |why| ClientError::Unreadable { what: path.clone(), why };
+            let unreadable = |why| ClientError::Unreadable { what: path.to_owned(), why };
             Excerpt::decode(&bytes).map(Some).map_err(unreadable)
         }
         Err(ClientError::Refused { status: 404, .. }) => Ok(None),

@@ -43,6 +43,10 @@ impl Discovery {
         }
     }
 
+    pub(in crate::cluster) fn has_seeds(&self) -> bool {
+        !self.seeds.is_empty()
+    }
+
     /// Updates the addresses to dial, from the seeds, the cluster state and the nodes that have dialled this
     /// one. Returns whether a link is missing. Then names have to be resolved again after a while.
     pub(in crate::cluster) async fn refresh(&mut self, state: Option<&ClusterState>) -> bool {

@@ -54,6 +54,7 @@ impl Bootstrap {
         if let Some(ClusterId(cluster)) = cluster {
             parts.peers.set_cluster(cluster);
         }
+        let founding = Founding::restore(me, size, durable);
         Bootstrap {
             me,
             peers: parts.peers.clone(),
@@ -61,7 +62,7 @@ impl Bootstrap {
             file: file.clone(),
             joining: Joining::new(me, settings.replace, parts, own),
             new_cluster: NewCluster::new(me, parts, own),
-            founding: tokio::sync::Mutex::new(Founding::restore(me, size, durable)),
+            founding: tokio::sync::Mutex::new(if settings.replace { founding.join_only() } else { founding }),
             cluster: Mutex::new(cluster),
         }
     }
@@ -129,6 +130,10 @@ impl Bootstrap {
         let (reason, members) = match founding.durable() {
             // `joining` logs why the cluster does not admit this node.
             Durable::Nothing if view.nodes.values().any(Option::is_some) => return,
+            Durable::Nothing if !founding.may_found() => (
+                "FASTPACA_REPLACE is set, and no seed belongs to a cluster. Unset it to bootstrap a new one",
+                None,
+            ),
             Durable::Nothing if !view.complete => ("not every seed answers", None),
             Durable::Nothing => ("fewer nodes than FASTPACA_CLUSTER_SIZE are there, or see the same", None),
             Durable::Promised { members, .. } => {

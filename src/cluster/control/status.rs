@@ -10,7 +10,7 @@ use crate::cluster::known_state::KnownState;
 use crate::cluster::leading::reports::Reports;
 use crate::cluster::own::record::OwnRecord;
 use crate::cluster::settings::NodeParts;
-use crate::cluster::state::{ClusterState, META_GROUP, NodeId, NodeRecord, NodeState, Role};
+use crate::cluster::state::{ClusterState, GroupPlacement, META_GROUP, NodeId, NodeRecord, NodeState, Role};
 use crate::peer::{LinkInfo, LinkState, Peers};
 use crate::raft::Node;
 use crate::shards::placement::GROUPS;
@@ -74,10 +74,17 @@ impl StatusView {
         };
         let mut nodes: Vec<NodeStatus> = state.members().map(node).collect();
         nodes.sort_by(|a, b| a.name.cmp(&b.name));
+        let leaderless = || (0..GROUPS).filter(|group| !leaders.contains_key(group));
+        let is_up = |node: NodeId| node == self.me || self.peers.is_up(node.0);
+        let lacking = |has: fn(&GroupPlacement, &dyn Fn(NodeId) -> bool) -> bool| {
+            leaderless().filter(|group| !has(&state.groups[usize::from(*group)], &is_up)).collect()
+        };
         ClusterStatus {
             cluster: Some(state.cluster.0),
             version: document.version,
-            groups_without_leader: (0..GROUPS).filter(|group| !leaders.contains_key(group)).count(),
+            groups_without_leader: leaderless().count(),
+            groups_without_quorum: lacking(has_quorum),
+            groups_without_replica: lacking(has_replica),
             moving: moving(state, &reports),
             leaders: named(&leaders, state),
             nodes,
@@ -133,6 +140,16 @@ impl StatusView {
         }
         leaders
     }
+}
+
+fn has_quorum(group: &GroupPlacement, is_up: &dyn Fn(NodeId) -> bool) -> bool {
+    let voters = || group.replicas.iter().filter(|replica| replica.role == Role::Voter);
+    2 * voters().filter(|replica| is_up(replica.node)).count() > voters().count()
+}
+
+/// Learners do not count: they may still be empty.
+fn has_replica(group: &GroupPlacement, is_up: &dyn Fn(NodeId) -> bool) -> bool {
+    group.replicas.iter().any(|replica| replica.role != Role::Learner && is_up(replica.node))
 }
 
 fn named(leaders: &BTreeMap<u16, NodeId>, state: &ClusterState) -> BTreeMap<u16, String> {

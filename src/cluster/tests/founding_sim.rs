@@ -48,6 +48,27 @@ fn a_node_with_seeds_waits_for_all_of_them() {
     assert!(matches!(actions[0], Action::Persist(Durable::Founding { .. })), "{actions:?}");
 }
 
+#[test]
+fn a_replacement_only_joins() {
+    let (founding, lowest, me) = (ClusterId(9), NodeId(1), NodeId(2));
+    let seeing =
+        |node, cluster| Event::Saw(View { complete: true, nodes: BTreeMap::from([(node, cluster)]) });
+    for size in [None, Some(1), Some(2)] {
+        let mut node = Founding::restore(me, size, Durable::Nothing).join_only();
+        assert_eq!(node.on(Event::Tick, founding), []);
+        assert_eq!(node.on(seeing(NodeId(3), None), founding), [], "it would be the founder");
+        node.on(seeing(lowest, None), founding);
+        let ask = FoundingMessage::Ask { founding, members: BTreeSet::from([lowest, me]) };
+        let actions = node.on(Event::Received(lowest, ask), founding);
+        assert!(matches!(actions[..], [Action::Send(_, FoundingMessage::Refuse { .. })]), "{actions:?}");
+        let cluster = ClusterId(7);
+        assert_eq!(
+            node.on(seeing(lowest, Some(cluster)), founding),
+            [Action::Join { through: lowest, cluster }]
+        );
+    }
+}
+
 struct World {
     rng: Rng,
     size: Option<usize>,

@@ -41,13 +41,31 @@ struct Parts {
 impl Shards {
     /// Returns the conversations after the cursor that match the query, in the order that it names.
     pub async fn list(&self, query: ListQuery) -> Result<ListPage, ReadError> {
+        Ok(merge(self.shares((0..GROUPS).collect(), &query).await?, &query))
+    }
+
+    /// Lists what is left of a cluster that has lost nodes: the `current` groups as the query says, the
+    /// `stale` ones from any reachable replica, and no others.
+    pub async fn list_groups(
+        &self,
+        current: Vec<u16>,
+        stale: Vec<u16>,
+        query: ListQuery,
+    ) -> Result<ListPage, ReadError> {
+        let local = ListQuery { consistency: Consistency::Local, ..query.clone() };
+        let mut shares = self.shares(current, &query).await?;
+        shares.extend(self.shares(stale, &local).await?);
+        Ok(merge(shares, &query))
+    }
+
+    /// Collects the parts of a page from the nodes that host these groups.
+    async fn shares(&self, mut open: Vec<u16>, query: &ListQuery) -> Result<Vec<ListShare>, ReadError> {
         let attached = self.attached()?;
-        let mut open: Vec<u16> = (0..GROUPS).collect();
         if attached.local.is_alone_in(&open) {
-            match attached.share(open.clone(), &query).await {
+            match attached.share(open.clone(), query).await {
                 // It is tried again below.
                 Err(ReadError::Unavailable(_)) => {}
-                share => return Ok(merge(vec![share?], &query)),
+                share => return Ok(vec![share?]),
             }
         }
         let limit = self.0.request_timeout;
@@ -62,11 +80,11 @@ impl Shards {
             let Parts { here, elsewhere, nowhere } = attached.parts(&open, attempt, query.order);
             open = nowhere;
             let listed_here = async {
-                let share = attached.list_here(&here, &query, &deadline).await;
+                let share = attached.list_here(&here, query, &deadline).await;
                 (here, share)
             };
             let elsewhere = elsewhere.into_iter().map(async |(node, groups)| {
-                let share = attached.list_at(node, &groups, &query, &deadline).await;
+                let share = attached.list_at(node, &groups, query, &deadline).await;
                 (groups, share)
             });
             let (listed_here, elsewhere) = tokio::join!(listed_here, join_all(elsewhere));
@@ -88,7 +106,7 @@ impl Shards {
                 return Err(missed.into());
             }
         }
-        Ok(merge(shares, &query))
+        Ok(shares)
     }
 }
 

@@ -157,8 +157,13 @@ impl Shards {
     }
 
     /// Returns a part of a conversation's history, from a cursor on, as commands that restore it.
-    pub async fn excerpt(&self, id: &ConversationId, from: Cursor) -> Result<Option<Excerpt>, ReadError> {
-        match self.ask(id, ReadOptions::default(), Question::Excerpt(from)).await? {
+    pub async fn excerpt(
+        &self,
+        id: &ConversationId,
+        from: Cursor,
+        options: ReadOptions,
+    ) -> Result<Option<Excerpt>, ReadError> {
+        match self.ask(id, options, Question::Excerpt(from)).await? {
             Some(Answer::Excerpt(excerpt)) => Ok(Some(excerpt)),
             other => none(other),
         }

@@ -44,6 +44,10 @@ pub struct ClusterStatus {
     pub version: u64,
     /// Conversation groups that no node in reach leads.
     pub groups_without_leader: usize,
+    /// The leaderless groups that cannot elect a leader, because too few of their voters are reachable.
+    pub groups_without_quorum: Vec<u16>,
+    /// The leaderless groups of which no node with the data is reachable.
+    pub groups_without_replica: Vec<u16>,
     /// Conversation groups that do not have all the members they should have.
     pub moving: usize,
     /// The name of the node that leads each group, including the meta group.

@@ -1,0 +1,64 @@
+//! Detects that a cluster has lost its quorum, so that commands fail with the reason instead of retrying for
+//! minutes.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use http::Method;
+use serde::Deserialize;
+use tokio::time::{Instant, sleep};
+
+use super::answers::parse;
+use super::client::{ATTEMPTS_APART, Client};
+use super::show::on_one_line;
+
+pub(super) const STATUS_PATH: &str = "/v1/cluster";
+
+/// A node that has just started needs a moment to connect to the others.
+const GRACE: Duration = Duration::from_secs(3);
+
+/// The fields of the cluster status that say which groups are available. Older nodes omit the lists.
+#[derive(Debug, Deserialize)]
+pub(super) struct Availability {
+    #[serde(default)]
+    groups_without_quorum: Vec<u16>,
+    nodes: Vec<Node>,
+}
+
+#[derive(Debug, Deserialize)]
+struct Node {
+    name: String,
+    link: String,
+}
+
+impl Availability {
+    /// What is wrong and what to do, on one line. `None` if every group has a quorum.
+    pub(super) fn problem(&self) -> Option<String> {
+        let down = self.nodes.iter().filter(|node| node.link == "down");
+        let down: Vec<String> = down.map(|node| on_one_line(&node.name)).collect();
+        (!self.groups_without_quorum.is_empty()).then(|| {
+            format!(
+                "{} groups have no quorum, because these nodes are unreachable: {}. Start them again. If their disks \
+                 are lost, save the remaining data with `fastpaca backup --local` (docs/cluster.md, \"Recover from a \
+                 lost majority\")",
+                self.groups_without_quorum.len(),
+                down.join(", ")
+            )
+        })
+    }
+}
+
+/// Fails if some groups have no quorum. If the node does not report its status, the caller's own request
+/// will show why.
+pub(super) async fn require(client: &Client) -> Result<(), String> {
+    let deadline = Instant::now() + GRACE;
+    loop {
+        let status = client.exchange(Method::GET, STATUS_PATH, Bytes::new()).await;
+        let status = status.and_then(|status| parse::<Availability>(&status, STATUS_PATH));
+        match status.ok().and_then(|status| status.problem()) {
+            None => return Ok(()),
+            Some(problem) if Instant::now() >= deadline => return Err(problem),
+            Some(_) => sleep(ATTEMPTS_APART).await,
+        }
+    }
+}
