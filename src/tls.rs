@@ -167,7 +167,7 @@ fn read(file: &Path) -> Result<Vec<u8>, TlsError> {
     let bytes = std::fs::read(file).map_err(|error| bad(file, error))?;
     // Decoding removes a byte-order mark, which would hide the PEM line it stands on. If decoding fails, the
     // bytes are used as they are: comments between certificates may be in any encoding.
-    Ok(text::decode(bytes.clone()).map_or(bytes, String::into_bytes))
+    Ok(text::decode(bytes.clone()).map_or(bytes, |text| text::with_line_feeds(&text).into_bytes()))
 }
 
 fn bad(file: &Path, why: impl std::fmt::Display) -> TlsError {

@@ -6,12 +6,13 @@ use clap::Args;
 use http::Method;
 use serde_json::{Value, json};
 
-use super::arguments::object;
+use super::arguments::{MetadataArgs, number};
 use super::batches::{Appended, Batch, Batches, Run, refused};
 use super::client::{Client, NodeArgs, path_of};
 use super::input::{Input, read_text, standard_input};
-use super::{Failed, progress, recognise, show};
+use super::{Failed, progress, recognise, remark, show};
 use crate::config::Config;
+use crate::text::with_line_feeds;
 
 #[derive(Debug, Args)]
 pub(super) struct AppendArgs {
@@ -32,16 +33,15 @@ pub(super) struct AppendArgs {
     #[arg(long, requires = "ndjson")]
     once: bool,
     /// Begin with this line.
-    #[arg(long, value_name = "LINE", requires = "ndjson", default_value_t = 1)]
+    #[arg(long, value_name = "LINE", requires = "ndjson", default_value_t = 1, value_parser = number)]
     from_line: u64,
-    /// Role of the message.
-    #[arg(long, default_value = "user")]
-    role: String,
-    /// Metadata of the message, a JSON object.
-    #[arg(long, value_name = "JSON", value_parser = object)]
-    metadata: Option<String>,
+    /// Role of the message [default: user].
+    #[arg(long)]
+    role: Option<String>,
+    #[command(flatten)]
+    metadata: MetadataArgs,
     /// Number of tokens of the message [default: counted by the server].
-    #[arg(long, value_name = "TOKENS")]
+    #[arg(long, value_name = "TOKENS", value_parser = number)]
     token_count: Option<u64>,
     /// Idempotency key: the same message under the same key is appended once [default: a new key].
     #[arg(long)]
@@ -82,6 +82,8 @@ async fn one(args: &AppendArgs, client: &Client) -> Result<String, String> {
     if content.trim().is_empty() {
         return Err("the message is empty, and was not appended: what is in the log stays there".to_owned());
     }
+    check_is_one_message(args, &content)?;
+    let (role, metadata) = (args.role.as_deref().unwrap_or("user"), args.metadata.object());
     // With --close, one request does it all. So it may be repeated, although nothing can be created or
     // appended afterwards. Without it, nodes of older versions can serve the command too.
     let extras = match (args.close, args.create) {
@@ -93,8 +95,8 @@ async fn one(args: &AppendArgs, client: &Client) -> Result<String, String> {
         }
     };
     // Built as text, so that JSON from the user is sent exactly as it was given.
-    let mut event = format!(r#""role":{},"content":{}"#, json!(args.role), json!(content));
-    if let Some(metadata) = &args.metadata {
+    let mut event = format!(r#""role":{},"content":{}"#, json!(role), json!(content));
+    if let Some(metadata) = metadata {
         event.push_str(&format!(r#","metadata":{metadata}"#));
     }
     if let Some(count) = args.token_count {
@@ -115,6 +117,38 @@ async fn one(args: &AppendArgs, client: &Client) -> Result<String, String> {
     })?)
 }
 
+/// Catches a forgotten `--ndjson`, since an append cannot be undone. A message may well quote such JSON, so
+/// it is rejected only if the file's name agrees, and never if `--role` says that it is one message.
+fn check_is_one_message(args: &AppendArgs, content: &str) -> Result<(), String> {
+    let is_json_file = |path: &Path| {
+        let extension = path.extension().unwrap_or_default();
+        ["ndjson", "jsonl", "json"].iter().any(|json| extension.eq_ignore_ascii_case(json))
+    };
+    if args.role.is_some() {
+        return Ok(());
+    }
+    if args.text.is_some() {
+        if is_json_file(Path::new(content)) && Path::new(content).is_file() {
+            remark("warning: the message is the name of a file; --ndjson --file appends the events in it");
+        }
+        return Ok(());
+    }
+    let Some(way) = recognise::way_to_load(&with_line_feeds(content)) else { return Ok(()) };
+    match args.file.as_deref().filter(|path| is_json_file(path)) {
+        Some(path) => Err(format!(
+            "{} holds events, not the text of one message. Nothing was appended: use `{way}`, or add --role to \
+             store the file as one message",
+            path.display()
+        )),
+        None => {
+            remark(&format!(
+                "warning: the input looks like events, but is stored as one message; `{way}` loads events"
+            ));
+            Ok(())
+        }
+    }
+}
+
 async fn many(args: &AppendArgs, client: &Client) -> Result<String, String> {
     let mut input = Input::open(args.file.as_deref())?;
     let last = match check(&mut input, args.from_line) {
@@ -124,7 +158,10 @@ async fn many(args: &AppendArgs, client: &Client) -> Result<String, String> {
     create(args, client).await?;
     let Appended { events, known } = match last {
         Some(last) => send(args, client, &mut input, &last).await?,
-        None => Appended::default(),
+        None => {
+            remark("warning: the input has no events");
+            Appended::default()
+        }
     };
     Ok(match (args.json, events, known) {
         (true, ..) => format!("{}\n", json!({"events": events, "deduped": known})),
@@ -153,8 +190,7 @@ fn explained(error: String, input: &mut Input) -> String {
         return format!("{error}. Nothing was appended");
     }
     let seems = recognise::seems(&beginning);
-    let way = if recognise::is_array(&beginning) { "; `jq -c '.[]'` makes lines of an array" } else { "" };
-    format!("{error}{seems}{way}. Nothing was appended: every line must be an event such as {EXAMPLE}")
+    format!("{error}{seems}. Nothing was appended: every line must be an event such as {EXAMPLE}")
 }
 
 const EXAMPLE: &str = r#"{"role":"user","content":"hello"}"#;

@@ -1,6 +1,41 @@
 //! Checks the values of options that several commands have.
 
+use std::collections::BTreeMap;
+
+use clap::Args;
+use serde_json::json;
 use serde_json::value::RawValue;
+
+use crate::config::spelling;
+
+/// Metadata to write.
+#[derive(Debug, Args)]
+pub(super) struct MetadataArgs {
+    /// Metadata: a JSON object, or KEY=VALUE with a string value. May be repeated. With `put`, it replaces
+    /// all old metadata.
+    #[arg(long, value_name = "JSON|KEY=VALUE", value_parser = object_or_pair)]
+    metadata: Vec<String>,
+}
+
+impl MetadataArgs {
+    /// The text of one JSON object. If a key is repeated, its last value wins.
+    pub(super) fn object(&self) -> Option<String> {
+        if self.metadata.len() <= 1 {
+            return self.metadata.first().cloned();
+        }
+        let fields = |object| serde_json::from_str::<BTreeMap<String, &RawValue>>(object).unwrap_or_default();
+        let merged: BTreeMap<_, _> = self.metadata.iter().map(String::as_str).flat_map(fields).collect();
+        serde_json::to_string(&merged).ok()
+    }
+}
+
+fn object_or_pair(given: &str) -> Result<String, String> {
+    if given.trim_start().starts_with(['{', '[']) {
+        return object(given);
+    }
+    let (key, value) = pair(given).map_err(|_| "it must be a JSON object or KEY=VALUE")?;
+    Ok(json!({key: value}).to_string())
+}
 
 /// Accepts the text of a JSON object and returns it unchanged.
 pub(super) fn object(given: &str) -> Result<String, String> {
@@ -16,4 +51,27 @@ pub(super) fn object(given: &str) -> Result<String, String> {
 pub(super) fn pair(given: &str) -> Result<(String, String), String> {
     let (key, value) = given.split_once('=').ok_or("it must be KEY=VALUE")?;
     Ok((key.to_owned(), value.to_owned()))
+}
+
+/// Accepts a whole number, also with separators.
+pub(super) fn number(given: &str) -> Result<u64, String> {
+    let number = spelling::number(given.trim().trim_start_matches('+'));
+    number.ok_or_else(|| "it must be a whole number, such as 4000 or 4,000".to_owned())
+}
+
+/// Accepts a number of seconds, or a duration with a unit.
+pub(super) fn seconds(given: &str) -> Result<u64, String> {
+    let given = given.trim().trim_start_matches('+').to_ascii_lowercase();
+    // Somebody who means six months must not lose a conversation after six minutes.
+    if given.ends_with('m') {
+        return Err("m could be minutes or months: write min, or d for days".to_owned());
+    }
+    spelling::seconds(&given)
+        .ok_or_else(|| "it must be seconds, or a duration such as 15min, 12h or 30d".to_owned())
+}
+
+/// Accepts how long to measure.
+pub(super) fn measuring_seconds<const LEAST: u64>(given: &str) -> Result<u64, String> {
+    let seconds = Some(seconds(given)?).filter(|seconds| (LEAST..=3_600).contains(seconds));
+    seconds.ok_or_else(|| format!("it must be from {LEAST} to 3600 seconds"))
 }

@@ -26,6 +26,8 @@ pub(super) struct Input {
     begin: InputPosition,
     /// The end of the file when it was opened. Lines that are appended later are not read.
     end: u64,
+    /// The byte that ends a line.
+    line_end: u8,
     at: InputPosition,
 }
 
@@ -69,9 +71,13 @@ impl Input {
         };
         let end = source.seek(SeekFrom::End(0))?;
         let begin = InputPosition { offset, lines: 0 };
-        let mut input = Input { source: BufReader::new(source), begin, end, at: begin };
-        input.source.seek(SeekFrom::Start(offset))?;
-        Ok(input)
+        let mut source = BufReader::new(source);
+        source.seek(SeekFrom::Start(offset))?;
+        // Within a line of JSON, CR is whitespace. So it ends lines only if no LF comes before the last byte.
+        let has_line_feeds = offset + (source.skip_until(b'\n')? as u64) < end;
+        let line_end = if has_line_feeds { b'\n' } else { b'\r' };
+        source.seek(SeekFrom::Start(offset))?;
+        Ok(Input { source, begin, end, line_end, at: begin })
     }
 
     /// Returns the next line that is not blank.
@@ -79,7 +85,7 @@ impl Input {
         loop {
             let number = self.at.lines + 1;
             let (mut line, left) = (Vec::new(), self.end.saturating_sub(self.at.offset));
-            let read = self.source.by_ref().take(left).read_until(b'\n', &mut line);
+            let read = self.source.by_ref().take(left).read_until(self.line_end, &mut line);
             let read = read.map_err(|error| format!("line {number}: {error}"))?;
             if read == 0 {
                 return Ok(None);
@@ -129,7 +135,7 @@ impl Input {
             .take(BEGINNING_BYTES)
             .read_to_end(&mut bytes)
             .map_err(|error| error.to_string())?;
-        Ok(String::from_utf8_lossy(&bytes).into_owned())
+        Ok(text::with_line_feeds(&String::from_utf8_lossy(&bytes)))
     }
 }
 
@@ -207,6 +213,8 @@ mod tests {
         assert_eq!(lines(text.as_bytes()), expected);
         assert_eq!(lines(&text.encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<_>>()), expected);
         assert_eq!(lines("\n\na\n\në".as_bytes()), expected);
+        assert_eq!(lines("\r\ra\r\rë\r".as_bytes()), expected);
+        assert_eq!(lines("\r\ra\r\rë\n".as_bytes()), expected);
         assert_eq!(lines(b""), []);
     }
 

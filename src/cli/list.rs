@@ -4,7 +4,7 @@ use std::io::{self, IsTerminal};
 
 use clap::{Args, ValueEnum};
 
-use super::arguments::pair;
+use super::arguments::{number, pair};
 use super::client::NodeArgs;
 use super::listing::Listing;
 use super::{Failed, show};
@@ -27,7 +27,7 @@ pub(super) struct ListArgs {
     #[arg(long, value_name = "KEY=VALUE", value_parser = pair)]
     metadata: Vec<(String, String)>,
     /// Print at most this many.
-    #[arg(long, value_name = "COUNT")]
+    #[arg(long, value_name = "COUNT", value_parser = |given: &str| number(given).map(|count| count as usize))]
     limit: Option<usize>,
     /// Print one JSON object per line.
     #[arg(long)]

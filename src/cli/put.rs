@@ -4,7 +4,7 @@ use clap::Args;
 use http::Method;
 use serde_json::json;
 
-use super::arguments::object;
+use super::arguments::{MetadataArgs, number, object, seconds};
 use super::client::{NodeArgs, path_of};
 use super::{Failed, show};
 use crate::config::Config;
@@ -16,7 +16,7 @@ pub(super) struct PutArgs {
     /// Id of the conversation.
     id: String,
     /// Token budget of its windows.
-    #[arg(long, value_name = "TOKENS")]
+    #[arg(long, value_name = "TOKENS", value_parser = number)]
     token_budget: Option<u64>,
     /// How full the window gets before it asks for compaction, from 0 to 1.
     #[arg(long, value_name = "RATIO")]
@@ -24,11 +24,10 @@ pub(super) struct PutArgs {
     /// What the window keeps: a strategy such as last_n, or {"strategy": ..., "config": {...}}.
     #[arg(long, value_name = "NAME|JSON", value_parser = policy)]
     policy: Option<String>,
-    /// New metadata, a JSON object. It replaces the old metadata.
-    #[arg(long, value_name = "JSON", value_parser = object)]
-    metadata: Option<String>,
-    /// Erase the conversation this long after its last write. `never` keeps it.
-    #[arg(long, value_name = "SECONDS|never", value_parser = seconds, conflicts_with = "expires_at")]
+    #[command(flatten)]
+    metadata: MetadataArgs,
+    /// Erase the conversation this long after its last write: seconds, or such as 15min, 12h, 30d. `never` keeps it.
+    #[arg(long, value_name = "DURATION|never", value_parser = lifetime, conflicts_with = "expires_at")]
     expires_in: Option<String>,
     /// Erase the conversation at this time, even if it is still written to.
     #[arg(long, value_name = "DATE")]
@@ -47,7 +46,7 @@ pub(super) async fn run(args: &PutArgs, config: &Config) -> Result<String, Faile
         ("token_budget", args.token_budget.map(|tokens| tokens.to_string())),
         ("trigger_ratio", args.trigger_ratio.map(|ratio| ratio.to_string())),
         ("policy", args.policy.clone()),
-        ("metadata", args.metadata.clone()),
+        ("metadata", args.metadata.object()),
         ("expires_in_seconds", args.expires_in.clone()),
         ("expires_at", args.expires_at.as_ref().map(|date| json!(date).to_string())),
         ("if_version", args.if_version.map(|version| version.to_string())),
@@ -74,10 +73,10 @@ fn policy(given: &str) -> Result<String, String> {
     Ok(json!({"strategy": given}).to_string())
 }
 
-/// Accepts a number of seconds, or `never`, and returns the JSON for it.
-fn seconds(given: &str) -> Result<String, String> {
-    if given == "never" {
+/// Accepts a duration, or `never`, and returns the JSON for it.
+fn lifetime(given: &str) -> Result<String, String> {
+    if given.eq_ignore_ascii_case("never") {
         return Ok("null".to_owned());
     }
-    given.parse::<u64>().map(|seconds| seconds.to_string()).map_err(|error| error.to_string())
+    seconds(given).map(|seconds| seconds.to_string())
 }

@@ -7,6 +7,9 @@ use crate::formats::intake::Message;
 use crate::formats::json::{items, members};
 use crate::formats::json_check;
 
+const EXPORT: &str = "an export of fastpaca";
+const MESSAGES: &str = "a list of messages";
+
 /// Top-level members that identify the files of other tools, with a description. The first match in this
 /// order wins.
 const KNOWN: [(&str, &str); 8] = [
@@ -14,10 +17,10 @@ const KNOWN: [(&str, &str); 8] = [
     ("chat_messages", "an export of Claude"),
     ("messages", "a list of conversations, as for fine-tuning"),
     ("conversations", "a list of conversations, as ShareGPT has them"),
-    ("conversation", "an export of fastpaca, which `fastpaca import` takes"),
-    ("role", "a list of messages"),
+    ("conversation", EXPORT),
+    ("role", MESSAGES),
     ("ts", "an export of Slack"),
-    ("parts", "a list of messages"),
+    ("parts", MESSAGES),
 ];
 
 /// Checks that a line is an event that the server accepts. The error is a text that follows the line's
@@ -37,8 +40,7 @@ pub(super) fn json(line: &str) -> Result<&str, String> {
     let value: Result<&RawValue, _> = serde_json::from_str(line);
     let value = value.map(RawValue::get).map_err(|error| match error.classify() {
         _ if line.trim_end().contains('\r') => {
-            "lines end in a carriage return alone: `tr '\\r' '\\n'` gives them ends that are common"
-                .to_owned()
+            "the file mixes CR and LF line ends: `tr '\\r' '\\n'` converts them".to_owned()
         }
         Category::Eof => "the JSON does not end on its line".to_owned(),
         _ => {
@@ -54,7 +56,25 @@ pub(super) fn json(line: &str) -> Result<&str, String> {
 
 /// Describes the file that begins like this, as a text that follows an error; empty if it is not recognised.
 pub(super) fn seems(beginning: &str) -> String {
-    known(beginning).map(|what| format!("; this seems to be {what}")).unwrap_or_default()
+    let Some(what) = known(beginning) else { return String::new() };
+    let way = way_to_load(beginning).map(|way| format!(": use `{way}`")).unwrap_or_default();
+    format!("; this seems to be {what}{way}")
+}
+
+/// The command that loads a file of messages or an export that begins like this.
+pub(super) fn way_to_load(beginning: &str) -> Option<String> {
+    let command = match known(beginning)? {
+        EXPORT => "fastpaca import",
+        MESSAGES => "fastpaca append ID --ndjson",
+        _ => return None,
+    };
+    Some(if beginning.trim_start().starts_with('[') {
+        format!("jq -c '.[]' FILE | {command}")
+    } else if serde_json::from_str::<&RawValue>(first_line(beginning)).is_err_and(|error| error.is_eof()) {
+        format!("jq -c . FILE | {command}")
+    } else {
+        format!("{command} < FILE")
+    })
 }
 
 fn known(beginning: &str) -> Option<&'static str> {
@@ -67,11 +87,6 @@ fn known(beginning: &str) -> Option<&'static str> {
 /// Returns the first line that is not blank.
 pub(super) fn first_line(beginning: &str) -> &str {
     beginning.lines().find(|line| !line.trim().is_empty()).unwrap_or_default()
-}
-
-/// Whether the text is one JSON array instead of lines.
-pub(super) fn is_array(beginning: &str) -> bool {
-    beginning.trim_start().starts_with('[')
 }
 
 #[cfg(test)]
@@ -90,14 +105,23 @@ mod tests {
                 r"The escape \ud83d at byte 26 is half of a surrogate pair",
             ),
             ("hello", "expected value at column 1"),
-            (
-                "{}\r{}\r",
-                "lines end in a carriage return alone: `tr '\\r' '\\n'` gives them ends that are common",
-            ),
+            ("{}\r{}\r", "the file mixes CR and LF line ends: `tr '\\r' '\\n'` converts them"),
             (r#"{"content":"a"}"#, "role must be a non-empty string"),
         ] {
             assert_eq!(check_event(line), Err(said.to_owned()), "{line}");
         }
+    }
+
+    #[test]
+    fn the_way_to_load_a_file_fits_its_layout() {
+        for (text, way) in [
+            ("[{\"conversation\":{\"id\":\"a\"}}]", "jq -c '.[]' FILE | fastpaca import"),
+            ("{\n \"conversation\": {}\n}", "jq -c . FILE | fastpaca import"),
+            ("{\"role\":\"user\"}\n{}", "fastpaca append ID --ndjson < FILE"),
+        ] {
+            assert_eq!(way_to_load(text).as_deref(), Some(way), "{text}");
+        }
+        assert_eq!(["{\"ts\":1}", "hello", "[1]"].map(way_to_load), [None, None, None]);
     }
 
     #[test]

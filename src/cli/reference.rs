@@ -91,6 +91,8 @@ fn row(argument: &clap::Arg) -> Option<String> {
         String::new()
     };
     let short = argument.get_short().map_or_else(String::new, |short| format!("-{short}, "));
-    let shown = format!("{short}{argument}").replace('|', "\\|");
+    let aliases = argument.get_visible_aliases().into_iter().flatten();
+    let aliases: String = aliases.map(|alias| format!("--{alias}, ")).collect();
+    let shown = format!("{short}{aliases}{argument}").replace('|', "\\|");
     Some(format!("| `{shown}` | {help}{default} |\n"))
 }

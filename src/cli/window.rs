@@ -2,11 +2,14 @@
 
 use bytes::Bytes;
 use clap::Args;
+use clap::builder::PossibleValuesParser;
 use http::Method;
 
+use super::arguments::number;
 use super::client::{NodeArgs, path_of};
 use super::{Failed, show};
 use crate::config::Config;
+use crate::formats::Format;
 
 #[derive(Debug, Args)]
 pub(super) struct WindowArgs {
@@ -15,11 +18,20 @@ pub(super) struct WindowArgs {
     /// Id of the conversation.
     id: String,
     /// Token budget of this window [default: that of the conversation].
-    #[arg(long, value_name = "TOKENS")]
+    #[arg(long, value_name = "TOKENS", value_parser = number)]
     budget: Option<u64>,
     /// The window as it was at this version [default: the current one].
     #[arg(long, value_name = "VERSION")]
     at_version: Option<u64>,
+    /// Print the next request for a provider's API, as JSON.
+    #[arg(long, ignore_case = true, value_parser = PossibleValuesParser::new(Format::ALL.map(Format::name)))]
+    format: Option<String>,
+    /// Also satisfy strict chat templates, such as those of vLLM and llama.cpp.
+    #[arg(long, requires = "format")]
+    strict: bool,
+    /// Put each message's `name` in front of its text if the format has no field for it.
+    #[arg(long, requires = "format")]
+    names: bool,
     /// Say what was left out, and why.
     #[arg(long)]
     explain: bool,
@@ -33,7 +45,11 @@ pub(super) async fn run(args: &WindowArgs, config: &Config) -> Result<String, Fa
     for (name, value) in [("budget_tokens", args.budget), ("at_version", args.at_version)] {
         path.extend(value.map(|value| format!("&{name}={value}")));
     }
+    path.extend(args.format.as_ref().map(|format| format!("&format={}", format.to_ascii_lowercase())));
+    for (name, is_set) in [("strict", args.strict), ("names", args.names)] {
+        path.extend(is_set.then(|| format!("&{name}=true")));
+    }
     let answer = args.node.client(config)?.patiently(Method::GET, &path, Bytes::new()).await;
     let answer = answer.map_err(|error| error.about(&args.id))?;
-    Ok(show::answered(&answer, &path, args.json, |answer| show::window(&answer))?)
+    Ok(show::answered(&answer, &path, args.json || args.format.is_some(), |answer| show::window(&answer))?)
 }

@@ -45,6 +45,12 @@ pub fn member<'a>(object: &'a str, name: &str) -> Option<&'a str> {
     found
 }
 
+/// The value of a JSON integer. JSON Schema counts `7.0` as one, and data frames write them that way.
+pub fn integer<T: std::str::FromStr>(json: &str) -> Option<T> {
+    let whole = || json.trim_end_matches('0').strip_suffix('.')?.parse().ok();
+    json.parse().ok().or_else(whole)
+}
+
 /// The content of a JSON string. `None` for any other value.
 pub fn string(json: &str) -> Option<Cow<'_, str>> {
     let inner = json.strip_prefix('"')?.strip_suffix('"')?;

@@ -106,6 +106,78 @@ fn empty_input_is_refused() {
 }
 
 #[test]
+fn events_are_not_silently_stored_as_one_message() {
+    let desk = Desk::new();
+    let path = desk.dir.path().join("events.ndjson");
+    let events = lines(2).join("\n");
+    fs::write(&path, &events).unwrap();
+    let said = fails(desk.run(&["append", "a", "--create", "--file"]).arg(&path), 1);
+    assert!(said.contains("holds events") && said.contains("--ndjson"), "{said}");
+    assert!(fails(&mut desk.run(&["get", "a"]), 1).contains("not found"));
+    // These may be meant, so they are stored.
+    succeeds(desk.run(&["append", "a", "--create", "--role", "user", "--file"]).arg(&path));
+    let piped = given(desk.run(&["append", "a"]), events.as_bytes());
+    let named = desk.run(&["append", "a"]).arg(&path).output().unwrap();
+    for output in [piped, named] {
+        assert!(output.status.success() && text(&output.stderr).contains("--ndjson"), "{output:?}");
+    }
+    assert_eq!(desk.texts("a"), [&events, &events, path.to_str().unwrap()]);
+}
+
+#[test]
+fn input_without_events_gets_a_warning_and_an_array_the_way_to_load_it() {
+    let desk = Desk::new();
+    for command in [&["import"][..], &["append", "a", "--ndjson", "--json"]] {
+        let output = given(desk.run(command), b"\n");
+        assert!(output.status.success() && text(&output.stderr).contains("warning: the input"), "{output:?}");
+    }
+    let said = desk.refuses(&["import"], format!(r#"[{{"conversation":{{"id":"a"}}}},{}]"#, event("a")));
+    assert!(said.contains("jq -c '.[]' FILE | fastpaca import"), "{said}");
+}
+
+#[test]
+fn lines_may_end_in_a_carriage_return() {
+    let desk = Desk::new();
+    succeeds(desk.run(&APPEND).arg(desk.file(lines(2).join("\r"))));
+    fed(desk.run(&["import"]), format!("{{\"conversation\":{{\"id\":\"a\"}}}}\r{}\r", lines(2).join("\r")));
+    for id in ["bulk", "a"] {
+        assert_eq!(desk.texts(id), ["message 1", "message 2"]);
+    }
+    let settings = desk.file("# old\rcluster_size = 5\rmax_connections = 40000.0\r");
+    let shown = succeeds(desk.run(&["config", "--config"]).arg(settings));
+    assert!(shown.contains("cluster_size = 5") && shown.contains("max_connections = 40000 "), "{shown}");
+    let ambiguous = desk.file("cluster_size = 5.000");
+    assert!(
+        fails(desk.run(&["config", "--config"]).arg(ambiguous), 2).contains("\"5.000\": expected a whole")
+    );
+}
+
+#[test]
+fn options_are_accepted_as_people_type_them() {
+    let desk = Desk::new();
+    let url = desk.server.address().to_string();
+    let mut put =
+        desk.run(&["put", "a", "--json", "--url", &url, "--expires-in", "30d", "--token-budget", "4,000"]);
+    let put = json_of(&succeeds(put.args(["--metadata", "user=42", "--metadata", r#"{"n":1}"#])));
+    assert_eq!(
+        (&put["expires_in_seconds"], &put["token_budget"], &put["metadata"]),
+        (&json!(2_592_000), &json!(4_000), &json!({"user": "42", "n": 1}))
+    );
+    let months = desk.run(&["put", "a", "--expires-in", "6m"]).output().unwrap();
+    assert!(text(&months.stderr).contains("minutes or months"), "{months:?}");
+
+    let from_a_data_frame = r#"{"conversation":{"id":"b","token_budget":4000.0}}
+        {"role":"user","content":"a","token_count":1200.0}"#;
+    fed(desk.run(&["import"]), from_a_data_frame);
+    assert_eq!(desk.log("b")[0]["token_count"], 1_200);
+
+    succeeds(desk.run(&["append", "a", "hello", "--metadata", "q=a=b"]).env("FASTPACA_URL", &url));
+    assert_eq!(desk.log("a")[0]["metadata"], json!({"q": "a=b"}));
+    let request = succeeds(&mut desk.run(&["window", "a", "--format", "Gemini", "--strict", "--names"]));
+    assert!(request.contains(r#""contents":["#) && request.contains("hello"), "{request}");
+}
+
+#[test]
 fn a_file_with_an_error_is_refused_completely() {
     let desk = Desk::new();
     let mut faulty = lines(1_200);

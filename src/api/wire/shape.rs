@@ -13,6 +13,8 @@ use serde::de::value::MapAccessDeserializer;
 use serde::de::{Deserialize, Deserializer, IgnoredAny, MapAccess, SeqAccess, Visitor};
 use serde_json::value::RawValue;
 
+use crate::formats::json::integer;
+
 use crate::api::error::ApiError;
 
 /// An array of `T`, or any other value. At most `MAX` of its items are kept.
@@ -53,9 +55,9 @@ pub(crate) fn string(raw: &RawValue) -> Option<Cow<'_, str>> {
     serde_json::from_str::<Text<'_>>(raw.get()).ok().map(|text| text.0)
 }
 
-/// A whole number written without sign, fraction or exponent; `None` for any other value.
+/// A whole number written without sign or exponent; `None` for any other value.
 pub(crate) fn whole_number(raw: &RawValue) -> Option<u64> {
-    raw.get().parse().ok()
+    integer(raw.get())
 }
 
 /// Whether a value is an object. It is known to be valid JSON.
@@ -187,7 +189,9 @@ mod tests {
         for (text, number) in [
             ("7", Some(7)),
             ("-7", None),
-            ("7.0", None),
+            ("7.0", Some(7)),
+            ("70.00", Some(70)),
+            ("7.50", None),
             ("7e0", None),
             ("\"7\"", None),
             ("18446744073709551616", None),

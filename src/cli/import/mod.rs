@@ -73,6 +73,9 @@ pub(super) async fn run(args: &ImportArgs, config: &Config) -> Result<String, Fa
         sum.known += done.known;
     }
     bar.finish_and_clear();
+    if conversations == 0 {
+        remark("warning: the input is empty");
+    }
     let Appended { events, known } = sum;
     Ok(if args.json {
         format!("{}\n", json!({"conversations": conversations, "events": events, "deduped": known}))

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use super::{EMPTY_METADATA, Format, NO_METADATA, NULL_METADATA, Refused, string};
 use crate::formats::date::is_date;
-use crate::formats::json::{Member, members};
+use crate::formats::json::{Member, integer, members};
 use crate::formats::shape;
 
 /// Most members that a message may have beside its parts and its date.
@@ -120,7 +120,7 @@ impl<'a> Sent<'a> {
 
     pub(super) fn token_count(&self) -> Result<Option<u32>, Refused> {
         let expected = || must_be(".token_count", &format!("a whole number from 0 to {}", u32::MAX));
-        self.token_count.map(|json| json.parse().map_err(|_| expected())).transpose()
+        self.token_count.map(|json| integer(json).ok_or_else(expected)).transpose()
     }
 
     /// The `type` of an item. Empty if it has none.

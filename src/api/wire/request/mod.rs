@@ -30,6 +30,7 @@ use crate::conversation::{
 use crate::formats::Format;
 pub(crate) use crate::formats::intake::Message;
 use crate::formats::intake::{Digests, Refused};
+use crate::formats::json::integer;
 use crate::formats::json_check::{self, KEPT_DEPTH_MAX};
 use crate::tokens::Estimator;
 
@@ -243,7 +244,7 @@ impl Rewind {
             if_version: Option<&'a RawValue>,
         }
         let (fields, _): (Fields<'_>, _) = members(bytes, ALONE)?;
-        let to_seq = fields.to_seq.and_then(|raw| raw.get().parse().ok());
+        let to_seq = fields.to_seq.and_then(|raw| integer(raw.get()));
         Ok(Rewind {
             to_seq: to_seq.ok_or_else(|| must_be("to_seq", "a whole number, which may be negative"))?,
             format: named_format(fields.format)?,
