@@ -1,4 +1,4 @@
-# Made by `fastpaca advise alerts`; what each threshold means and where it comes from is in docs/advise.md,
+# Made by `fastpaca advise alerts`; what each threshold means and where it comes from is in docs/advise-reference.md,
 # what to do in docs/operations.md.
 # Scrape every node's /metrics as job "fastpaca". severity: warning = act soon, critical = act now.
 # Several clusters in one job need a label `cluster`, or a `namespace` each.

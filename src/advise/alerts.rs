@@ -19,7 +19,7 @@ const LEADERS_MAX: u64 = 300;
 /// that any process has. `runbooks` is where the page with what to do lies; it has a heading for each id.
 pub fn rules(job: &str, runbooks: &str) -> String {
     let mut text = format!(
-        "# Made by `fastpaca advise alerts`; what each threshold means and where it comes from is in docs/advise.md,\n\
+        "# Made by `fastpaca advise alerts`; what each threshold means and where it comes from is in docs/advise-reference.md,\n\
          # what to do in docs/operations.md.\n\
          # Scrape every node's /metrics as job {job:?}. severity: warning = act soon, critical = act now.\n\
          # Several clusters in one job need a label `cluster`, or a `namespace` each.\n\

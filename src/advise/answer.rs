@@ -1,4 +1,4 @@
-//! The answer in five lines: what to run, what it costs, what decides it, what it survives, when to change.
+//! The answer in six lines: what it assumes, what to run, what it costs, what decides it, what it survives, when to change.
 
 use serde::Serialize;
 
@@ -9,6 +9,7 @@ use super::units::{bytes, count, memory, number, percent};
 /// Each is one line of text.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 pub struct Answer {
+    pub assumes: String,
     pub run: String,
     pub cost: String,
     pub decided_by: String,
@@ -19,6 +20,7 @@ pub struct Answer {
 impl Answer {
     pub fn of(plan: &Plan) -> Answer {
         Answer {
+            assumes: assumes(plan),
             run: run(plan),
             cost: cost(plan),
             decided_by: decided_by(plan),
@@ -30,6 +32,7 @@ impl Answer {
     /// With the questions.
     pub fn lines(&self) -> Vec<(&'static str, String)> {
         vec![
+            ("It assumes", self.assumes.clone()),
             ("What to run", self.run.clone()),
             ("What it costs", self.cost.clone()),
             ("What decides", self.decided_by.clone()),
@@ -42,9 +45,26 @@ impl Answer {
 /// What is left of a line beside the question.
 const ROOM: usize = COLUMNS - 16;
 
+/// The two inputs that decide the price most, and that a preset can only guess.
+fn assumes(plan: &Plan) -> String {
+    let workload = &plan.workload;
+    let kept = match workload.expires_in_days {
+        Some(days) if days < workload.retention_days => format!("expiry after {days} days"),
+        _ => format!("{} days on disk", workload.retention_days),
+    };
+    format!(
+        "{} messages per user and day (--messages-per-day), {kept}",
+        number(workload.messages_per_user_day())
+    )
+}
+
 fn run(plan: &Plan) -> String {
     let tier = plan.recommended();
-    let nodes = if plan.nodes == 1 { "one node:".to_owned() } else { format!("{} nodes, each", plan.nodes) };
+    let nodes = match (plan.clusters, plan.nodes) {
+        (1, 1) => "one node:".to_owned(),
+        (1, nodes) => format!("{nodes} nodes, each"),
+        (clusters, nodes) => format!("{clusters} clusters of {nodes} nodes, each"),
+    };
     let postgres = plan.postgres.as_ref().map_or_else(String::new, |postgres| {
         format!("; Postgres: {} vCPU, {} GiB", postgres.vcpu, postgres.memory_gib)
     });
@@ -60,9 +80,10 @@ fn cost(plan: &Plan) -> String {
     let Some(cost) = plan.cost() else {
         return "no provider of the catalogue has such a machine: --catalog FILE takes yours".to_owned();
     };
-    let price = format!("{} a month at {}, {}{}", cost.amount(), cost.provider, cost.date, cost.lacking());
+    let amount = cost.amount_of(plan.clusters);
+    let price = format!("{amount} a month at {}, {}{}", cost.provider, cost.date, cost.lacking());
     let whole = format!("{price}: {}", cost.of);
-    if whole.chars().count() <= ROOM { whole } else { price }
+    if plan.clusters == 1 && whole.chars().count() <= ROOM { whole } else { price }
 }
 
 /// What is furthest above the smallest size that is advised.
@@ -94,7 +115,7 @@ fn change(plan: &Plan) -> String {
         Some(next) => format!(
             "month {}, at {} users, for more {}: advise explain {}",
             next.month,
-            count(next.users),
+            count(next.users * plan.clusters),
             next.limit,
             next.steps
         ),

@@ -63,7 +63,7 @@ impl Catalogue {
     /// From the text of a file.
     pub fn parse(file: &str, text: &str) -> Result<Catalogue, BadInput> {
         let refuse = |why: String| BadInput::File { file: file.to_owned(), why };
-        let catalogue: Catalogue = toml::from_str(text).map_err(|error| refuse(toml_fault(&error)))?;
+        let catalogue: Catalogue = toml::from_str(text).map_err(|error| refuse(toml_fault(text, &error)))?;
         if catalogue.version != VERSION {
             return Err(refuse(format!("version {}: expected {VERSION}", catalogue.version)));
         }
@@ -89,7 +89,7 @@ impl Catalogue {
     pub fn only(mut self, provider: Option<&str>) -> Result<Catalogue, BadInput> {
         let Some(name) = provider else { return Ok(self) };
         let known: Vec<String> = self.providers.iter().map(|provider| provider.name.clone()).collect();
-        self.providers.retain(|provider| provider.name == name);
+        self.providers.retain(|provider| provider.name.eq_ignore_ascii_case(name));
         if self.providers.is_empty() {
             return Err(BadInput::value("provider", name, format!("one of {}", known.join(", "))));
         }
@@ -183,7 +183,7 @@ mod tests {
         let unknown_disk = OWN.replace("disk_gb_month = 0.1\n", "").replace("disk_gb = 10\n", "");
         assert_eq!(cost(&unknown_disk, None).without, ["30 GB of disk a node"]);
         let catalogue = Catalogue::parse("c.toml", OWN).unwrap();
-        let refusal = catalogue.only(Some("y")).unwrap_err().to_string();
+        let refusal = catalogue.only(Some("X")).unwrap().only(Some("y")).unwrap_err().to_string();
         assert!(refusal.contains("--provider y: expected one of x"), "{refusal}");
     }
 

@@ -20,6 +20,8 @@ pub struct Cost {
     pub currency: String,
     pub low: f64,
     pub high: f64,
+    /// The machine of a node.
+    pub machine: String,
     /// What it is made of, such as `3 × CAX21`.
     pub of: String,
     /// What the catalogue has no price for.
@@ -132,6 +134,7 @@ impl Provider {
             currency: self.currency.clone(),
             low: node.low() * nodes as f64 + database_low,
             high: node.high() * nodes as f64 + database_high,
+            machine: node.plan.name.clone(),
             of,
             without,
             date: self.date.clone(),
@@ -145,10 +148,21 @@ impl Provider {
     }
 }
 
+/// The cost that a plan names: that of the first provider that lacks the fewest prices. The plan's capacity
+/// and growth are those of the same machine.
+pub fn preferred(costs: &[Cost]) -> Option<&Cost> {
+    costs.iter().min_by_key(|cost| cost.without.len())
+}
+
 impl Cost {
     /// `EUR 13.50`, `USD 150 to 200`.
     pub fn amount(&self) -> String {
-        amount(&self.currency, self.low, self.high)
+        self.amount_of(1)
+    }
+
+    /// The amount for this many clusters.
+    pub fn amount_of(&self, clusters: u64) -> String {
+        amount(&self.currency, self.low * clusters as f64, self.high * clusters as f64)
     }
 
     /// What is not in the price, to follow it. Empty if everything is.

@@ -62,10 +62,10 @@ pub const RECLAIMING: Rule = Rule {
               disk.live_bytes = share × (messages_kept × (bodies + live_bytes_per_message) + conversations_kept × live_bytes_per_conversation); \
               newest = if(nodes > 1, 134217728, 0); \
               disk.journal_bytes = min(disk.written_bytes, 2 × disk.live_bytes + newest); \
-              disk.reclaim_bytes = min(disk.written_bytes - disk.journal_bytes, disk.live_bytes)",
-    inputs: "disk.journal, load.kept, --tail-keep, --window-messages, figures",
+              disk.reclaim_bytes = if(retention_days > expires_in_days, disk.live_bytes, min(disk.written_bytes - disk.journal_bytes, disk.live_bytes))",
+    inputs: "disk.journal, load.kept, --expires-in, --tail-keep, --window-messages, figures",
     source: "a node removes old segments once half of the journal is dead (FASTPACA_RECLAIM_DEAD_PERCENT); in a cluster the newest 128 MiB stay, which \
-             other nodes may still ask for. First it copies what is live in them, so that it needs that much free space",
+             other nodes may still ask for. First it copies what is live in them, so that it needs that much free space. Once conversations expire, it copies everything daily",
     departs: "with less room it goes in turns, and writes all records again in each. Without room for one turn the journal grows until the disk is full, \
               and fastpaca_reclaim_missing_bytes says how much is missing",
 };
@@ -98,8 +98,8 @@ pub const PROJECTION: Rule = Rule {
               disk.bytes_per_day = (disk.journal_bytes + disk.index_bytes) / retention_days",
     inputs: "disk.reclaiming, disk.index, --retention-days",
     source: "beside journal and index there are two segments of 64 MiB made ahead, and FASTPACA_DISK_RESERVE_BYTES (256 MiB), below which appends are refused",
-    departs: "nothing is deleted for its age: when the days are over, the disk fills further (growth.timeline). Only FASTPACA_TAIL_KEEP with an archive takes \
-              messages away, by their number.",
+    departs: "when the days are over, the disk fills further (growth.timeline), unless conversations expire (--expires-in). FASTPACA_TAIL_KEEP with an \
+              archive removes messages by their number.",
 };
 
 /// What is prepared ahead and kept free.
@@ -122,11 +122,14 @@ pub struct Fullest {
 }
 
 impl Fullest {
-    /// Of the journal of one of `nodes`, to which so much was written, of which so much is needed.
-    pub fn of(written_bytes: f64, live_bytes: f64, nodes: u64) -> Fullest {
+    /// Of the journal of one of `nodes`, to which so much was written, of which so much is needed. Once
+    /// conversations expire, the daily wipes copy all live data, however little is dead.
+    pub fn of(written_bytes: f64, live_bytes: f64, nodes: u64, is_expiring: bool) -> Fullest {
         let newest = if nodes > 1 { RETAINED_BYTES } else { 0.0 };
         let journal_bytes = written_bytes.min(live_bytes / DEAD_SHARE + newest);
-        Fullest { journal_bytes, reclaim_bytes: (written_bytes - journal_bytes).min(live_bytes) }
+        let reclaim_bytes =
+            if is_expiring { live_bytes } else { (written_bytes - journal_bytes).min(live_bytes) };
+        Fullest { journal_bytes, reclaim_bytes }
     }
 }
 
@@ -144,7 +147,9 @@ impl Disk {
         let live_bytes = share
             * (load.messages_kept * live_each
                 + load.conversations_kept * figures.live_bytes_per_conversation);
-        let Fullest { journal_bytes, reclaim_bytes } = Fullest::of(written_bytes, live_bytes, nodes);
+        let is_expiring = workload.expires_in_days.is_some_and(|days| workload.retention_days > days);
+        let Fullest { journal_bytes, reclaim_bytes } =
+            Fullest::of(written_bytes, live_bytes, nodes, is_expiring);
         let index_bytes = share
             * (load.conversations_kept * figures.index_bytes_per_conversation
                 + load.messages_kept * figures.index_bytes_per_message);
@@ -226,13 +231,14 @@ mod tests {
     #[test]
     fn reclaiming_leaves_twice_what_is_live() {
         let fullest = |written, live| {
-            let Fullest { journal_bytes, reclaim_bytes } = Fullest::of(written, live, 1);
+            let Fullest { journal_bytes, reclaim_bytes } = Fullest::of(written, live, 1, false);
             (journal_bytes, reclaim_bytes)
         };
         assert_eq!(fullest(9e9, 1e9), (2e9, 1e9));
         assert_eq!(fullest(2.5e9, 1e9), (2e9, 0.5e9), "no more than was written");
         assert_eq!(fullest(1.5e9, 1e9), (1.5e9, 0.0), "most of it is live: nothing goes");
-        assert_eq!(Fullest::of(9e9, 1e9, 3).journal_bytes, 2e9 + RETAINED_BYTES);
+        assert_eq!(Fullest::of(9e9, 1e9, 3, false).journal_bytes, 2e9 + RETAINED_BYTES);
+        assert_eq!(Fullest::of(1.5e9, 1e9, 1, true).reclaim_bytes, 1e9, "a wipe copies it all the same");
     }
 
     /// The reclaiming that is reckoned with is that of the defaults.

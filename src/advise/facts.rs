@@ -25,7 +25,7 @@ impl Facts {
         }
         if let Some(chosen) = plan.chosen() {
             facts.add("chosen", &json(chosen));
-            if let Some(cost) = chosen.costs.first() {
+            if let Some(cost) = plan.cost() {
                 facts.add("cost", &json(cost));
             }
         }

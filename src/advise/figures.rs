@@ -89,7 +89,7 @@ pub const FIGURES: Rule = Rule {
     title: "what work costs on a machine",
     formula: "most are measured, some are estimates (see below); `fastpaca advise plan --format json` shows all of them, `fastpaca advise calibrate` measures those that depend on the machine",
     inputs: "--calibration",
-    source: "`cargo bench --bench advise -- points`, held to the server by `make advise-proof` (docs/advise.md), on two cores of an AMD EPYC or an Intel Xeon. \
+    source: "`cargo bench --bench advise -- points`, held to the server by `make advise-proof` (docs/advise-reference.md), on two cores of an AMD EPYC or an Intel Xeon. \
               Of a cluster: docs/benchmarks.md, on two cores of an Intel Xeon; its reads: docs/benchmarks.md, brought to that machine by what an append took on either. \
               Estimates, not measured: stream_bytes, connection_bytes, work_bytes, checkpoint_bytes_per_append_second, and fsync_p50_ms and fsync_p99_ms until a calibration",
     departs: "an append at 20 a second costs ten times what it costs at 20,000: figures of a server under full load, which is what benchmarks usually give, \
@@ -230,7 +230,8 @@ impl Calibration {
 
     pub fn parse(file: &str, text: &str) -> Result<Calibration, BadInput> {
         let refuse = |why: String| BadInput::File { file: file.to_owned(), why };
-        let calibration: Calibration = toml::from_str(text).map_err(|error| refuse(toml_fault(&error)))?;
+        let calibration: Calibration =
+            toml::from_str(text).map_err(|error| refuse(toml_fault(text, &error)))?;
         if calibration.version != Calibration::VERSION {
             return Err(refuse(format!(
                 "version {}: expected {}",

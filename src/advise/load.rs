@@ -72,7 +72,7 @@ pub const DAY: Rule = Rule {
     title: "messages and bytes of a day",
     formula: "load.messages_per_day = appends_per_second_mean × 3600 × busy_hours_per_day; \
               load.message_bytes_per_day = messages_per_day × message_bytes",
-    inputs: "load.appends, --busy-hours-per-day, --message-bytes",
+    inputs: "load.appends, --messages-per-day, --busy-hours-per-day, --message-bytes",
     source: "8 busy hours are a working day",
     departs: "quiet hours count as nothing: raise --busy-hours-per-day for a service that is used round the clock.",
 };
@@ -82,9 +82,9 @@ pub const KEPT: Rule = Rule {
     title: "messages and conversations that the disks are sized for",
     formula: "load.messages_kept = messages_per_day × retention_days; \
               load.conversations_kept = max(messages_kept / messages_per_conversation, active_users)",
-    inputs: "load.day, --retention-days, --messages-per-conversation",
-    source: "no message leaves a disk for its age, so the disks hold all that came since they were empty",
-    departs: "when these days are over the disks fill further: growth.timeline says when they are full.",
+    inputs: "load.day, --retention-days, --expires-in, --messages-per-conversation",
+    source: "unless conversations expire, the disks hold all messages since they were empty. With --expires-in they hold that many days, and one more until physical deletion",
+    departs: "without expiry the disks fill further when these days are over: growth.timeline says when they are full. A conversation that is written to does not expire.",
 };
 
 /// Nodes that share the load while one of several is lost.

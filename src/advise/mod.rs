@@ -75,8 +75,12 @@ pub const SCHEMA_VERSION: u64 = 1;
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct Plan {
     pub schema_version: u64,
-    /// In five lines.
+    /// In six lines.
     pub answer: Answer,
+    /// Of all clusters together.
+    pub total_users: u64,
+    /// More than one if the largest cluster is too small. Everything below describes one of them.
+    pub clusters: u64,
     pub workload: Workload,
     pub figures: Figures,
     pub load: Load,
@@ -174,17 +178,21 @@ impl Plan {
     ) -> Result<Plan, BadInput> {
         workload.check()?;
         let catalogue = catalogue.only(workload.provider.as_deref())?;
-        let nodes = topology::nodes(&workload, &figures)?;
+        let (clusters, nodes) = topology::clusters_and_nodes(&workload, &figures)?;
+        let (total_users, workload) = (workload.users, topology::share_of_one(&workload, clusters));
         let load = Load::of(&workload);
         let node = Demand::of(&workload, &figures, nodes);
         let tiers = tiers::tiers(&workload, &figures, nodes);
         let limits = NodeLimits::of(&workload, &load, nodes);
         let postgres = workload.postgres.then(|| Postgres::of(&load, nodes));
         let offers = offers::offers(&workload, &figures, &catalogue, nodes, &tiers[1]);
-        let bought = offers::priced(&offers).map_or(tiers[1].clone(), |offer| offer.in_place_of(&tiers[1]));
+        let costs = topology::costs(&workload, &catalogue, &tiers[1], (nodes, workload.postgres));
+        let bought = bought(&offers, cost::preferred(&costs), &tiers[1]);
         let mut plan = Plan {
             schema_version: SCHEMA_VERSION,
             answer: Answer::default(),
+            total_users,
+            clusters,
             offers,
             topologies: topology::options(&workload, &figures, &catalogue, nodes, &bought),
             settings: settings::settings(&workload, nodes, &limits, known),
@@ -212,13 +220,32 @@ impl Plan {
         &self.tiers[1]
     }
 
-    /// Its price at the first provider that has all of it.
+    /// The price of one cluster.
     pub fn cost(&self) -> Option<&Cost> {
-        self.chosen()?.costs.iter().min_by_key(|cost| cost.without.len())
+        cost::preferred(&self.chosen()?.costs)
+    }
+
+    /// The size of the machine that is priced.
+    pub fn bought(&self) -> Tier {
+        bought(&self.offers, self.cost(), self.recommended())
+    }
+
+    /// When this many nodes of a size reach their first limit, as the plan's own growth is calculated.
+    pub fn first_limit(&self, nodes: u64, size: &Tier) -> String {
+        let limits = NodeLimits::of(&self.workload, &self.load, nodes);
+        match timeline::timeline(&self.workload, &self.figures, nodes, size, &limits).first() {
+            Some(first) => format!("month {} ({})", first.month, first.limit),
+            None => format!("after month {}", timeline::MONTHS),
+        }
     }
 
     /// The topology that is advised.
     pub fn chosen(&self) -> Option<&Topology> {
         self.topologies.iter().find(|topology| topology.chosen)
     }
+}
+
+fn bought(offers: &[Offer], cost: Option<&Cost>, recommended: &Tier) -> Tier {
+    let priced = cost.and_then(|cost| offers::priced(offers, cost));
+    priced.map_or_else(|| recommended.clone(), |offer| offer.in_place_of(recommended))
 }

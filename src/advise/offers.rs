@@ -4,7 +4,7 @@ use serde::Serialize;
 
 use super::capacity::{Capacity, Machine};
 use super::catalogue::{Catalogue, Provider};
-use super::cost::{Need, amount};
+use super::cost::{Cost, Need, amount};
 use super::figures::Figures;
 use super::tiers::Tier;
 use super::units::{GB, GIB};
@@ -49,6 +49,7 @@ fn of_provider(
     nodes: u64,
     tier: &Tier,
 ) -> Vec<Offer> {
+    let nearest = provider.cost(nodes, tier.need(), None).map(|cost| cost.machine);
     let mut offers: Vec<Offer> = provider
         .plans
         .iter()
@@ -76,21 +77,17 @@ fn of_provider(
                 low: cost.low,
                 high: cost.high,
                 date: cost.date.clone(),
-                nearest: false,
+                nearest: nearest.as_ref() == Some(&plan.name),
             })
         })
         .collect();
     offers.sort_by(|one, other| one.high.total_cmp(&other.high));
-    let is_whole = |offer: &&mut Offer| offer.vcpu >= tier.vcpu && offer.memory_gib >= tier.memory_gib;
-    if let Some(nearest) = offers.iter_mut().find(is_whole) {
-        nearest.nearest = true;
-    }
     offers
 }
 
-/// The machine whose price the answer names. It is often larger than the recommended tier.
-pub fn priced(offers: &[Offer]) -> Option<&Offer> {
-    offers.iter().find(|offer| offer.nearest)
+/// The machine that this cost is for. It is often larger than the recommended tier.
+pub fn priced<'a>(offers: &'a [Offer], cost: &Cost) -> Option<&'a Offer> {
+    offers.iter().find(|offer| offer.nearest && offer.provider == cost.provider)
 }
 
 impl Offer {

@@ -4,17 +4,25 @@
 use super::Plan;
 use super::cost::amount;
 use super::document::{Document, Section};
-use super::offers::{priced, shortlist};
+use super::offers::shortlist;
 use super::rule::Rule;
 use super::settings::PER_SITE;
-use super::topology::is_too_large;
+use super::topology::{NODES_MAX, is_too_large};
 use super::units::{bits_per_second, bytes, count, memory, number, percent, setting_size};
+use super::workload::{PRESETS, Workload};
 
 /// The whole plan.
 pub fn report(plan: &Plan) -> Document {
-    let mut document =
-        Document::new(format!("{} users ({})", count(plan.workload.users), plan.workload.preset));
+    let mut document = Document::new(title(plan));
     document.push(Section::new("").answers(plan.answer.lines()));
+    if plan.clusters > 1 {
+        document.push(Section::new("Several clusters").paragraph(format!(
+            "One cluster has at most {NODES_MAX} nodes, so your application must assign each user to one of {}. The rest of \
+             this plan describes one cluster with {} users. Fewer --messages-per-day or --expires-in may make one enough.",
+            plan.clusters,
+            count(plan.workload.users),
+        )));
+    }
     document.push(load_section(plan));
     document.push(size_section(plan));
     document.push(offer_section(plan));
@@ -29,6 +37,13 @@ pub fn report(plan: &Plan) -> Document {
     document
 }
 
+/// Names the preset only if the number of users is the preset's.
+fn title(plan: &Plan) -> String {
+    let (users, preset) = (count(plan.total_users), &plan.workload.preset);
+    let is_as_preset = Workload::preset(preset).is_some_and(|preset| preset.users == plan.total_users);
+    if is_as_preset { format!("{users} users ({preset})") } else { format!("{users} users") }
+}
+
 fn load_section(plan: &Plan) -> Section {
     let (w, l) = (&plan.workload, &plan.load);
     let read = match w.windows_per_message {
@@ -36,9 +51,17 @@ fn load_section(plan: &Plan) -> Section {
         1.0 => "a window".to_owned(),
         windows => format!("{} windows", number(windows)),
     };
+    let is_alike = |other: &Workload| other.users == plan.total_users && other.preset != w.preset;
+    let other = PRESETS.into_iter().filter_map(Workload::preset).find(is_alike);
+    let other = other.filter(|other| other.retention_days != w.retention_days).map(|other| {
+        format!(
+            " `--preset {}` has as many users, but disks for {} days (--retention-days).",
+            other.preset, other.retention_days
+        )
+    });
     Section::new("The load").paragraph(format!(
         "{} of the users are active at once. They write {} messages a second in the busy hours and {} at the peak, {} bytes each, \
-         read {read} for each, and keep {} streams open. A day adds {} messages, and {} to {} disk.",
+         read {read} for each, and keep {} streams open. A day adds {} messages, and {} to {} disk.{}",
         count(l.active_users.ceil() as u64),
         number(l.appends_per_second_mean),
         number(l.appends_per_second_peak),
@@ -47,6 +70,7 @@ fn load_section(plan: &Plan) -> Section {
         number(l.messages_per_day),
         bytes(plan.node.disk.bytes_per_day),
         if plan.nodes == 1 { "the" } else { "each node's" },
+        other.unwrap_or_default(),
     ))
 }
 
@@ -127,32 +151,31 @@ fn offer_section(plan: &Plan) -> Section {
             format!("{} vCPU, {} GiB, {} GB", offer.vcpu, offer.memory_gib, count(offer.disk_gb)),
             offer.amount(),
             offer.date.clone(),
-            format!("{} ({})", count(offer.capacity_users), offer.limited_by),
+            plan.first_limit(plan.nodes, &offer.in_place_of(plan.recommended())),
         ]
     });
-    section.table(["provider", "machine", "each", "all nodes", "prices of", "users (limit)"], rows.collect())
+    section.table(["provider", "machine", "each", "all nodes", "prices of", "first limit"], rows.collect())
 }
 
 fn topology_section(plan: &Plan) -> Section {
-    let provider =
-        plan.topologies.iter().flat_map(|option| &option.costs).next().map(|cost| cost.provider.clone());
+    let (provider, size) = (plan.cost().map(|cost| cost.provider.clone()), plan.bought());
     let rows = plan.topologies.iter().map(|option| {
         let cost = option.costs.iter().find(|cost| Some(&cost.provider) == provider.as_ref());
         [
             format!("{}{}", if option.chosen { "* " } else { "" }, option.name),
-            format!("{} ({})", count(option.capacity_users), option.limited_by),
+            plan.first_limit(option.nodes, &size),
             cost.map_or_else(|| "-".to_owned(), |cost| cost.amount() + &cost.lacking()),
             option.survives.to_owned(),
         ]
     });
     let section = Section::new("Other numbers of such nodes (* = this plan)")
-        .table(["nodes", "users (limit)", "a month", "survives"], rows.collect());
+        .table(["nodes", "first limit", "a month", "survives"], rows.collect());
     let whose = provider.map_or_else(String::new, |provider| format!("Prices are those of {provider}. "));
     section.paragraph(format!("{whose}When Postgres pays: `fastpaca advise explain postgres.when`."))
 }
 
 fn growth_section(plan: &Plan) -> Section {
-    let on = priced(&plan.offers).map_or_else(String::new, |offer| format!(", on {}", offer.machine));
+    let on = plan.cost().map_or_else(String::new, |cost| format!(", on {}", cost.machine));
     let section = Section::new(format!("Growth of {} a month{on}", percent(plan.workload.growth_per_month)));
     if plan.growth.is_empty() {
         let months = super::timeline::MONTHS;

@@ -75,17 +75,22 @@ const STATUS_SYSTEMD: &str =
     "Look until every node has its groups and none is without a leader: `fastpaca cluster status`";
 const STATUS_KUBERNETES: &str = "Look until every node has its groups and none is without a leader: `kubectl exec fastpaca-0 -- fastpaca cluster status`";
 
-const NEW_MACHINE_COMPOSE: [&str; 4] = [
+const SEEDS_COMPOSE: &str = "So that any node can be replaced later, put FASTPACA_CLUSTER_SEED=ALL_MACHINES, comma-separated with ports, into every `.env`, and restart one node at a time: `docker compose up -d`";
+const SEEDS_SYSTEMD: &str = "So that any node can be replaced later, set FASTPACA_CLUSTER_SEED=ALL_MACHINES, comma-separated with ports, on every machine, and restart one node at a time: `systemctl restart fastpaca`";
+
+const NEW_MACHINE_COMPOSE: [&str; 5] = [
     "Copy `.env` and `compose.yaml` to the new machine, and rename the service, host and node in the latter (fastpaca-2 for fastpaca-1)",
     "Add to its `.env`, and leave out other seeds: FASTPACA_CLUSTER_SEED=OLD_MACHINE:4000",
     "Start it: `docker compose up -d`",
     STATUS_COMPOSE,
+    SEEDS_COMPOSE,
 ];
-const NEW_MACHINE_SYSTEMD: [&str; 4] = [
+const NEW_MACHINE_SYSTEMD: [&str; 5] = [
     "Copy the binary, `fastpaca.service` and `/etc/fastpaca/fastpaca.env` to the new machine",
     "Change two lines of that file: FASTPACA_NODE_NAME=NEW_NAME and FASTPACA_CLUSTER_SEED=OLD_MACHINE:4000",
     "Start it: `systemctl enable --now fastpaca`",
     STATUS_SYSTEMD,
+    SEEDS_SYSTEMD,
 ];
 
 /// Every way, the gentlest first.

@@ -3,6 +3,7 @@
 
 use serde::Serialize;
 
+use super::cost::Need;
 use super::cpu::{At, Cpu};
 use super::disk::{DISK_SHARE_MAX, Disk};
 use super::figures::Figures;
@@ -147,6 +148,10 @@ pub const MEMORY_SHARE_MAX: f64 = 0.8;
 const GROWTH_MONTHS_MAX: f64 = 6.0;
 
 impl Tier {
+    pub fn need(&self) -> Need {
+        Need { vcpu: self.vcpu, memory_gib: self.memory_gib, disk_gb: self.disk_gb }
+    }
+
     pub fn memory_bytes(&self) -> f64 {
         self.memory_gib as f64 * GIB as f64
     }

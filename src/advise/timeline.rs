@@ -1,5 +1,5 @@
 //! Growth: which month crosses which limit of the priced machine, and what to do then. Users become more
-//! every month; what they write stays on the disks.
+//! every month; what they write stays on the disks until it expires.
 
 use serde::Serialize;
 
@@ -39,10 +39,10 @@ pub const TIMELINE: Rule = Rule {
     id: "growth.timeline",
     title: "when growth crosses a limit",
     formula: "users × (1 + growth_per_month)^month, and the load of that many; on the disk, which begins empty, 30 days of messages for every month, by the users at its \
-              beginning, and what reclaiming leaves of them; a limit is crossed in the first month at whose end CPU (one node lost) is above 70 %, memory or disk \
+              beginning, less what has expired, and what reclaiming leaves of them; a limit is crossed in the first month at whose end CPU (one node lost) is above 70 %, memory or disk \
               above 80 % of the machine that is priced, reclaiming has no room left, or streams are above 80 % of their setting",
-    inputs: "--growth-per-month, load.day, disk.reclaiming, disk.index, topology.cost, settings.streams",
-    source: "the levels `soon` of the thresholds: in that month `advise check` begins to say so. Nothing leaves a disk for its age",
+    inputs: "--growth-per-month, --expires-in, load.day, disk.reclaiming, disk.index, topology.cost, settings.streams",
+    source: "the levels `soon` of the thresholds: in that month `advise check` begins to say so",
     departs: "it takes a month or two to order, move and try: begin in the month before.",
 };
 
@@ -55,9 +55,8 @@ pub fn timeline(
     limits: &NodeLimits,
 ) -> Vec<Crossing> {
     let mut crossings: Vec<Crossing> = Vec::new();
-    let mut stored = Stored::default();
     for month in 1..=MONTHS {
-        stored.add_month(&after(workload, month - 1), figures, nodes);
+        let stored = Stored::after(month, workload, figures, nodes);
         let grown = after(workload, month);
         for (limit, value) in crossed(&grown, stored, figures, nodes, tier, limits) {
             if !crossings.iter().any(|crossing| crossing.limit == limit) {
@@ -77,21 +76,31 @@ fn after(workload: &Workload, months: u32) -> Workload {
     Workload { users, ..workload.clone() }
 }
 
-/// Bytes that have come to a node's disk since it was empty.
+/// Bytes that have come to a node's disk since it was empty, and have not expired.
 #[derive(Debug, Clone, Copy, Default)]
 struct Stored {
     written_bytes: f64,
     live_bytes: f64,
     index_bytes: f64,
+    is_expiring: bool,
 }
 
 impl Stored {
-    fn add_month(&mut self, workload: &Workload, figures: &Figures, nodes: u64) {
-        let month = Workload { retention_days: DAYS, ..workload.clone() };
-        let disk = Disk::of(&month, &Load::of(&month), figures, nodes);
-        self.written_bytes += disk.written_bytes;
-        self.live_bytes += disk.live_bytes;
-        self.index_bytes += disk.index_bytes;
+    fn after(months: u32, workload: &Workload, figures: &Figures, nodes: u64) -> Stored {
+        let mut days_left = workload.days_on_disk().unwrap_or(u64::MAX);
+        let mut stored = Stored { is_expiring: days_left <= u64::from(months) * DAYS, ..Stored::default() };
+        for month in (0..months).rev() {
+            let month = Workload { retention_days: days_left.min(DAYS), ..after(workload, month) };
+            let disk = Disk::of(&month, &Load::of(&month), figures, nodes);
+            stored.written_bytes += disk.written_bytes;
+            stored.live_bytes += disk.live_bytes;
+            stored.index_bytes += disk.index_bytes;
+            days_left -= month.retention_days;
+            if days_left == 0 {
+                break;
+            }
+        }
+        stored
     }
 }
 
@@ -109,7 +118,7 @@ fn crossed(
     let (demand, load) = (Demand::of(workload, figures, nodes), Load::of(workload));
     let memory = Memory::of(workload, &load, figures, nodes, stored.index_bytes);
     let Fullest { journal_bytes, reclaim_bytes } =
-        Fullest::of(stored.written_bytes, stored.live_bytes, nodes);
+        Fullest::of(stored.written_bytes, stored.live_bytes, nodes, stored.is_expiring);
     let disk = Disk { journal_bytes, reclaim_bytes, index_bytes: stored.index_bytes, ..demand.disk };
     let left = nodes_left(nodes);
     let shares = [
@@ -150,8 +159,7 @@ fn more_nodes(
 ) -> String {
     let until = month + RESPITE_MONTHS;
     let are_enough = |nodes: &u64| {
-        let mut stored = Stored::default();
-        (0..until).for_each(|month| stored.add_month(&after(workload, month), figures, *nodes));
+        let stored = Stored::after(until, workload, figures, *nodes);
         let crossed = crossed(&after(workload, until), stored, figures, *nodes, tier, limits);
         crossed.iter().all(|(other, _)| *other != limit)
     };
@@ -174,10 +182,12 @@ fn action(
         None => ", or FASTPACA_TAIL_KEEP with an archive (--tail-keep)",
         Some(_) => ", or a smaller FASTPACA_TAIL_KEEP",
     };
+    let expiry = if workload.expires_in_days.is_some() { "earlier expiry" } else { "expiry" };
+    let less_data = format!(", or {expiry} (--expires-in){trimming}");
     match limit {
         STREAMS => (scaling::SETTING.id, "FASTPACA_STREAM_MAX_CONNECTIONS twice as high".to_owned()),
-        DISK if tier.disk_gb * 2 > NODE_DISK_GB_MAX => (scaling::MORE_NODES.id, more() + trimming),
-        DISK => (scaling::DISK.id, format!("a disk twice as large{trimming}")),
+        DISK if tier.disk_gb * 2 > NODE_DISK_GB_MAX => (scaling::MORE_NODES.id, more() + &less_data),
+        DISK => (scaling::DISK.id, format!("a disk twice as large{less_data}")),
         _ if tier.vcpu >= 16 => (scaling::MORE_NODES.id, more()),
         _ => (scaling::MACHINE.id, "a machine twice as large".to_owned()),
     }
@@ -245,6 +255,20 @@ mod tests {
         // there are 1,464.
         let value = "83.9 GB of 100 GB";
         assert_only(&disk_of_100_gb(|workload| workload.growth_per_month = 0.1), 4, 1_464, value);
+    }
+
+    #[test]
+    fn expiry_bounds_the_disk() {
+        assert!(disk_of_100_gb(|_| {})[0].action.contains("or expiry (--expires-in)"));
+        // 60 days are 36 GB, and a wipe copies 27 of them.
+        assert_eq!(disk_of_100_gb(|workload| workload.expires_in_days = Some(59)), []);
+        // 120 days are 72 GB, and a wipe copies 54.
+        assert_only(
+            &disk_of_100_gb(|workload| workload.expires_in_days = Some(119)),
+            4,
+            1_000,
+            "126 GB of 100 GB, reclaiming",
+        );
     }
 
     #[test]

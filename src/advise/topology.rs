@@ -5,7 +5,7 @@ use serde::Serialize;
 
 use super::capacity::{Capacity, Machine};
 use super::catalogue::Catalogue;
-use super::cost::{Cost, Need};
+use super::cost::Cost;
 use super::figures::Figures;
 use super::load::Load;
 use super::postgres::Postgres;
@@ -35,7 +35,7 @@ pub struct Topology {
 pub const NODES: Rule = Rule {
     id: "topology.nodes",
     title: "how many nodes",
-    formula: "auto: one up to 500 users, else three; then two more at a time, while a node would need more than 16 vCPU or a disk of more than 2,000 GB",
+    formula: "auto: one up to 500 users, else three; then two more at a time, while a node would need more than 16 vCPU or a disk of more than 2,000 GB; beyond 63 nodes, the fewest clusters that can share the users",
     inputs: "--nodes, --users, tier.recommended",
     source: "one node stops for each of its restarts, and is lost with its disk; for some hundred people who work with it, two small machines more are cheap against that. \
              16 vCPU: a node that is lost takes its share along, so many middling ones lose less at once than a few large ones. \
@@ -55,6 +55,8 @@ pub const CONCURRENCY: Rule = Rule {
 
 /// The most nodes of a cluster (docs/cluster.md).
 pub const NODES_MAX: u64 = 64;
+/// A workload that needs more clusters is taken for a mistake.
+const CLUSTERS_MAX: u64 = 100;
 /// The most vCPU of a node before nodes are added ...
 const NODE_VCPU_MAX: u64 = 16;
 /// ... and the largest disk.
@@ -62,32 +64,50 @@ pub const NODE_DISK_GB_MAX: u64 = 2_000;
 /// Up to how many users one node is enough for `auto`.
 pub const SINGLE_NODE_USERS_MAX: u64 = 500;
 
-/// How many nodes the workload asks for, or amounts to.
-pub fn nodes(workload: &Workload, figures: &Figures) -> Result<u64, BadInput> {
+/// How many clusters the workload needs, and how many nodes each of them has.
+pub fn clusters_and_nodes(workload: &Workload, figures: &Figures) -> Result<(u64, u64), BadInput> {
     match workload.nodes {
-        Nodes::One => return Ok(1),
-        Nodes::Three => return Ok(3),
+        Nodes::One => return Ok((1, 1)),
+        Nodes::Three => return Ok((1, 3)),
         Nodes::Auto => {}
     }
-    let node = |nodes: u64| tiers(workload, figures, nodes).swap_remove(1);
-    let fits = |nodes: &u64| !is_too_large(&node(*nodes));
-    let single = (workload.users <= SINGLE_NODE_USERS_MAX).then_some(1);
-    if let Some(nodes) = single.into_iter().chain((3..NODES_MAX).step_by(2)).find(fits) {
-        return Ok(nodes);
+    let node =
+        |clusters: u64, nodes: u64| tiers(&share_of_one(workload, clusters), figures, nodes).swap_remove(1);
+    let fits = |clusters: u64, nodes: u64| !is_too_large(&node(clusters, nodes));
+    if let Some(clusters) = (1..=CLUSTERS_MAX).find(|clusters| fits(*clusters, NODES_MAX - 1)) {
+        let single = (workload.users <= SINGLE_NODE_USERS_MAX && clusters == 1).then_some(1);
+        let nodes = single.into_iter().chain((3..NODES_MAX).step_by(2)).find(|nodes| fits(clusters, *nodes));
+        return Ok((clusters, nodes.unwrap_or(NODES_MAX - 1)));
     }
-    Err(if node(NODES_MAX - 1).vcpu > NODE_VCPU_MAX {
+    Err(if node(CLUSTERS_MAX, NODES_MAX - 1).vcpu > NODE_VCPU_MAX {
         let peak = super::units::rate(Load::of(workload).appends_per_second_peak);
         let why = format!(
-            "the peak of {peak} appends is more than {NODES_MAX} nodes of {NODE_VCPU_MAX} vCPU carry: split it over several clusters"
+            "the peak of {peak} appends is more than {CLUSTERS_MAX} clusters carry: check --messages-per-day"
         );
         BadInput::Impossible { option: "users", why }
     } else {
         let days = workload.retention_days;
         let why = format!(
-            "the messages of {days} days are more than {NODES_MAX} nodes of {NODE_DISK_GB_MAX} GB hold: keep fewer days, or split it over several clusters"
+            "the messages of {days} days are more than {CLUSTERS_MAX} clusters hold: check --messages-per-day, or use --expires-in"
         );
         BadInput::Impossible { option: "retention-days", why }
     })
+}
+
+/// The workload of one of several clusters that share the users evenly.
+pub fn share_of_one(workload: &Workload, clusters: u64) -> Workload {
+    Workload { users: workload.users.div_ceil(clusters), ..workload.clone() }
+}
+
+/// What these nodes cost at each provider, with the database of an archive if there is one.
+pub fn costs(
+    workload: &Workload,
+    catalogue: &Catalogue,
+    node: &Tier,
+    (nodes, archive): (u64, bool),
+) -> Vec<Cost> {
+    let database = archive.then(|| Postgres::of(&Load::of(workload), nodes).need());
+    catalogue.providers.iter().filter_map(|provider| provider.cost(nodes, node.need(), database)).collect()
 }
 
 /// Whether several smaller nodes would be better than one of this size.
@@ -125,8 +145,6 @@ fn option(
 ) -> Topology {
     let postgres = archive.then(|| Postgres::of(&Load::of(workload), nodes));
     let pgbouncer = postgres.as_ref().is_some_and(|postgres| postgres.pgbouncer.is_some());
-    let need = Need { vcpu: node.vcpu, memory_gib: node.memory_gib, disk_gb: node.disk_gb };
-    let database = postgres.as_ref().map(Postgres::need);
     let machine = Machine {
         vcpu: bought.vcpu as f64,
         memory_bytes: bought.memory_bytes(),
@@ -148,11 +166,7 @@ fn option(
         limited_by,
         requests_at_once: nodes * crate::config::defaults().max_inflight_requests as u64,
         survives: survives(nodes, archive),
-        costs: catalogue
-            .providers
-            .iter()
-            .filter_map(|provider| provider.cost(nodes, need, database))
-            .collect(),
+        costs: costs(workload, catalogue, node, (nodes, archive)),
         chosen: false,
     }
 }

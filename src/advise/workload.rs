@@ -8,6 +8,7 @@
 use serde::Serialize;
 
 use super::rule::Rule;
+use crate::config::spelling;
 
 /// What a plan is for. Shares are of 1, not of 100.
 #[derive(Debug, Clone, PartialEq, Serialize)]
@@ -24,8 +25,10 @@ pub struct Workload {
     pub windows_per_message: f64,
     pub window_messages: u64,
     pub streams_share: f64,
-    /// What the disks are sized for. Nothing is deleted when they are over.
+    /// What the disks are sized for. Nothing is deleted when they are over, unless conversations expire.
     pub retention_days: u64,
+    /// Conversations expire this long after their last write.
+    pub expires_in_days: Option<u64>,
     /// All stay, if `None`.
     pub tail_keep: Option<u64>,
     pub nodes: Nodes,
@@ -67,8 +70,13 @@ impl BadInput {
 }
 
 /// What is wrong with TOML, on one line.
-pub(super) fn toml_fault(error: &toml::de::Error) -> String {
-    error.message().lines().collect::<Vec<_>>().join(" ")
+pub(super) fn toml_fault(text: &str, error: &toml::de::Error) -> String {
+    let before = text.get(..error.span().map_or(0, |span| span.start)).unwrap_or(text);
+    format!(
+        "line {}: {}",
+        1 + before.matches('\n').count(),
+        error.message().lines().collect::<Vec<_>>().join(" ")
+    )
 }
 
 /// The names of the presets.
@@ -87,9 +95,18 @@ pub const SIZES: Rule = Rule {
 /// What is planned for when nothing is said.
 pub const DEFAULT_PRESET: &str = "small-team";
 
+/// The one option that is not a field: it sets others, once they are all known.
+const PER_DAY: &str = "messages-per-day";
+
+const DAYS_MAX: u64 = 36_500;
+
 /// The options that say a number or a word about the workload, with what they mean.
-pub const OPTIONS: [(&str, &str); 17] = [
+pub const OPTIONS: [(&str, &str); 19] = [
     ("users", "Users in all"),
+    (
+        PER_DAY,
+        "Messages per user and day, replies included, averaged over all users; sets --peak-share, or the rate per minute if that is given",
+    ),
     ("peak-share", "Share of the users that is active at once in the busy hours"),
     ("messages-per-user-minute", "Messages appended for each active user in a minute, by both sides"),
     ("peak-factor", "How many times the mean of the busy hours the highest rate is"),
@@ -103,6 +120,10 @@ pub const OPTIONS: [(&str, &str); 17] = [
     (
         "retention-days",
         "Days of messages that the disks are sized for; nothing is deleted when they are over",
+    ),
+    (
+        "expires-in",
+        "Conversations expire this long after their last write, such as 30d; this bounds the disks",
     ),
     (
         "tail-keep",
@@ -131,6 +152,7 @@ impl Workload {
             window_messages: 50,
             streams_share: 0.5,
             retention_days: 90,
+            expires_in_days: None,
             tail_keep: None,
             nodes: Nodes::Auto,
             postgres: false,
@@ -161,7 +183,11 @@ impl Workload {
             }
             "peak-factor" => self.peak_factor = parse_from("peak-factor", value, (1.0, 1e6))?,
             "busy-hours-per-day" => self.busy_hours_per_day = number("busy-hours-per-day", (0.0, 24.0))?,
-            "message-bytes" => self.message_bytes = count("message-bytes", 1, 64 << 20)?,
+            "message-bytes" => {
+                let bytes =
+                    spelling::size(value.trim()).map_or_else(|| value.to_owned(), |bytes| bytes.to_string());
+                self.message_bytes = parse_count("message-bytes", &bytes, 1, 64 << 20)?;
+            }
             "tokens-per-message" => self.tokens_per_message = count("tokens-per-message", 0, 64 << 20)?,
             "messages-per-conversation" => {
                 self.messages_per_conversation = count("messages-per-conversation", 1, 1_000_000_000)?;
@@ -171,15 +197,42 @@ impl Workload {
             }
             "window-messages" => self.window_messages = count("window-messages", 1, 100_000)?,
             "streams-share" => self.streams_share = parse_from("streams-share", value, (0.0, 1.0))?,
-            "retention-days" => self.retention_days = count("retention-days", 1, 36_500)?,
+            "retention-days" => self.retention_days = parse_days("retention-days", value)?,
+            "expires-in" => self.expires_in_days = parse_expiry(value)?,
             "tail-keep" => self.tail_keep = Some(count("tail-keep", 0, 1_000_000_000)?),
             "nodes" => self.nodes = parse_nodes(value)?,
             "postgres" => self.postgres = parse_flag("postgres", value)?,
-            "provider" => self.provider = Some(value.to_owned()),
+            "provider" => self.provider = Some(value.trim().to_owned()),
             "growth-per-month" => self.growth_per_month = parse_from("growth-per-month", value, (0.0, 10.0))?,
             _ => unreachable!("asked for options of the table only"),
         }
         Ok(())
+    }
+
+    /// Averaged over all users, active or not.
+    pub fn messages_per_user_day(&self) -> f64 {
+        self.active_share() * self.messages_per_user_minute * 60.0 * self.busy_hours_per_day
+    }
+
+    /// At least one user is active.
+    fn active_share(&self) -> f64 {
+        self.peak_share.max(1.0 / self.users as f64)
+    }
+
+    /// People chat at much the same pace, so fewer messages a day mean fewer users at once, unless that share
+    /// is known.
+    fn set_messages_per_day(&mut self, messages: f64, keeps_share: bool) {
+        let per_minute = messages / (60.0 * self.busy_hours_per_day);
+        if !keeps_share {
+            self.peak_share =
+                (per_minute / self.messages_per_user_minute).clamp(1.0 / self.users as f64, 1.0);
+        }
+        self.messages_per_user_minute = per_minute / self.active_share();
+    }
+
+    /// How long a message stays on disk. An expired one is physically deleted within a day.
+    pub fn days_on_disk(&self) -> Option<u64> {
+        self.expires_in_days.map(|days| days + 1)
     }
 
     /// Rules that span several options; the option named is the one to change.
@@ -219,12 +272,26 @@ impl Said {
             in_file.clone().find(|(key, _)| *key == "preset").map(|(_, value)| value.as_str());
         let preset = self.preset.as_deref().or(preset_in_file).unwrap_or(DEFAULT_PRESET);
         let unknown = || BadInput::value("preset", preset, format!("one of {}", PRESETS.join(", ")));
-        let mut workload = Workload::preset(preset).ok_or_else(unknown)?;
-        for (key, value) in in_file.filter(|(key, _)| *key != "preset") {
-            workload.set(key, value)?;
-        }
-        for (option, value) in &self.options {
+        let mut workload = Workload::preset(&preset.trim().to_ascii_lowercase()).ok_or_else(unknown)?;
+        let given: Vec<_> = in_file.chain(&self.options).collect();
+        for (option, value) in given.iter().filter(|(option, _)| !["preset", PER_DAY].contains(option)) {
             workload.set(option, value)?;
+        }
+        let last = |name: &str| given.iter().rfind(|(option, _)| *option == name).map(|(_, value)| value);
+        if let Some(messages) = last(PER_DAY) {
+            let has_share = last("peak-share").is_some();
+            let is_option = |name: &str| self.options.iter().any(|(option, _)| *option == name);
+            let overrides_rate = is_option(PER_DAY) && !is_option("messages-per-user-minute");
+            if has_share && last("messages-per-user-minute").is_some() && !overrides_rate {
+                let why =
+                    "it follows from --peak-share and --messages-per-user-minute: give two of the three";
+                return Err(BadInput::Impossible { option: PER_DAY, why: why.to_owned() });
+            }
+            workload.set_messages_per_day(parse_number(PER_DAY, messages, (0.0, 1e6))?, has_share);
+        }
+        if let Some(days) = workload.days_on_disk() {
+            workload.retention_days =
+                if last("retention-days").is_some() { workload.retention_days.min(days) } else { days };
         }
         workload.check()?;
         Ok(workload)
@@ -234,14 +301,15 @@ impl Said {
 /// The file's options and their values.
 fn read_file(name: &str, text: &str) -> Result<Vec<(&'static str, String)>, BadInput> {
     let file = name.to_owned();
-    let table: toml::Table = text.parse().map_err(|error: toml::de::Error| {
-        let why = format!("{}: expected TOML, `users = 1000`", toml_fault(&error));
+    let table = spelling::toml_table(text).map_err(|error| {
+        let why = format!("{}: expected TOML, `users = 1000`", toml_fault(text, &error));
         BadInput::File { file: file.clone(), why }
     })?;
     let mut said = Vec::new();
     for (key, value) in &table {
         let names = OPTIONS.iter().map(|(name, _)| *name).chain(["preset"]);
-        let Some(option) = names.into_iter().find(|name| *name == key.replace('_', "-")) else {
+        let Some(option) = names.into_iter().find(|name| name.eq_ignore_ascii_case(&key.replace('_', "-")))
+        else {
             let hint = format!("; there are preset, {}", OPTIONS.map(|(name, _)| name).join(", "));
             return Err(BadInput::UnknownKey { file, key: key.clone(), hint });
         };
@@ -254,26 +322,57 @@ fn read_file(name: &str, text: &str) -> Result<Vec<(&'static str, String)>, BadI
     Ok(said)
 }
 
+/// Parses `0.3`, `30%` or `1,500`.
+pub fn decimal(value: &str) -> Option<f64> {
+    let value = value.trim();
+    if let Some(percent) = value.strip_suffix('%') {
+        return percent.trim().parse().ok().map(|percent: f64| percent / 100.0);
+    }
+    value.replace('_', "").parse().ok().or_else(|| spelling::number(value).map(|whole| whole as f64))
+}
+
 /// Above `low`, up to `high`.
 fn parse_number(option: &'static str, value: &str, (low, high): (f64, f64)) -> Result<f64, BadInput> {
-    let number = value.trim().parse::<f64>().ok().filter(|number| *number > low && *number <= high);
+    let number = decimal(value).filter(|number| *number > low && *number <= high);
     number.ok_or_else(|| BadInput::value(option, value, format!("a number above {low} and up to {high}")))
 }
 
 /// From `low` to `high`.
 fn parse_from(option: &'static str, value: &str, (low, high): (f64, f64)) -> Result<f64, BadInput> {
-    let number = value.trim().parse::<f64>().ok().filter(|number| (low..=high).contains(number));
+    let number = decimal(value).filter(|number| (low..=high).contains(number));
     number.ok_or_else(|| BadInput::value(option, value, format!("a number from {low} to {high}")))
 }
 
 fn parse_count(option: &'static str, value: &str, low: u64, high: u64) -> Result<u64, BadInput> {
     let count =
-        value.trim().replace('_', "").parse::<u64>().ok().filter(|count| (low..=high).contains(count));
+        spelling::number(value.trim().trim_start_matches('+')).filter(|count| (low..=high).contains(count));
     count.ok_or_else(|| BadInput::value(option, value, format!("a whole number from {low} to {high}")))
 }
 
+/// Parses `90` or `90d`.
+fn parse_days(option: &'static str, value: &str) -> Result<u64, BadInput> {
+    parse_count(option, value, 1, DAYS_MAX).or_else(|error| days(value).ok_or(error))
+}
+
+/// A unit is required, since a bare number means seconds to `fastpaca put --expires-in`.
+fn parse_expiry(value: &str) -> Result<Option<u64>, BadInput> {
+    if value.trim().eq_ignore_ascii_case("never") {
+        return Ok(None);
+    }
+    days(value)
+        .map(Some)
+        .ok_or_else(|| BadInput::value("expires-in", value, "a duration such as 12h or 30d, or never"))
+}
+
+/// Parses hours, days or weeks, and rounds up to days.
+fn days(value: &str) -> Option<u64> {
+    let value = value.trim().to_ascii_lowercase();
+    let seconds = value.contains(['h', 'd', 'w']).then(|| spelling::seconds(&value)).flatten()?;
+    Some(seconds.div_ceil(86_400)).filter(|days| (1..=DAYS_MAX).contains(days))
+}
+
 fn parse_nodes(value: &str) -> Result<Nodes, BadInput> {
-    match value {
+    match value.trim().trim_end_matches(".0").to_ascii_lowercase().as_str() {
         "1" => Ok(Nodes::One),
         "3" => Ok(Nodes::Three),
         "auto" => Ok(Nodes::Auto),
@@ -287,7 +386,7 @@ fn parse_nodes(value: &str) -> Result<Nodes, BadInput> {
 }
 
 fn parse_flag(option: &'static str, value: &str) -> Result<bool, BadInput> {
-    value.parse().map_err(|_| BadInput::value(option, value, "true or false"))
+    spelling::flag(value.trim()).ok_or_else(|| BadInput::value(option, value, "true or false"))
 }
 
 #[cfg(test)]
@@ -321,6 +420,43 @@ mod tests {
     }
 
     #[test]
+    fn values_are_read_as_people_type_them() {
+        let file =
+            |text: &str| Said { file: Some(("w.toml".into(), text.into())), ..Said::default() }.workload();
+        let typed = "Preset = 'Medium'\nusers = '50,000'\nwindow_messages = 40.0\npeak-share = '25%'\n\
+                     message-bytes = '2KB'\nretention-days = '2w'\nnodes = 'AUTO'\npostgres = 'Yes'";
+        let clean = "preset = 'medium'\nusers = 50000\nwindow-messages = 40\npeak-share = 0.25\n\
+                     message-bytes = 2000\nretention-days = 14\npostgres = true";
+        assert_eq!(file(typed).unwrap(), file(clean).unwrap());
+        assert!(
+            file("users = 50.000").unwrap_err().to_string().starts_with("--users 50.000: expected a whole")
+        );
+    }
+
+    #[test]
+    fn messages_per_day_are_what_the_load_comes_to() {
+        for (users, per_day, more) in [
+            ("50000", 20.0, None),
+            ("50000", 20.0, Some(("peak-share", "0.5"))),
+            ("50000", 20.0, Some(("busy-hours-per-day", "24"))),
+            ("50000", 5_000.0, None),
+            ("3", 20.0, None),
+        ] {
+            let text = per_day.to_string();
+            let options: Vec<_> =
+                [(PER_DAY, text.as_str()), ("users", users)].into_iter().chain(more).collect();
+            let workload = said(&options).unwrap();
+            let load = crate::advise::load::Load::of(&workload);
+            for figure in [load.messages_per_day / workload.users as f64, workload.messages_per_user_day()] {
+                assert!((figure / per_day - 1.0).abs() < 1e-9 && workload.peak_share <= 1.0, "{workload:?}");
+            }
+            assert_eq!(workload.peak_share == 0.5, more == Some(("peak-share", "0.5")));
+        }
+        let all_three = said(&[(PER_DAY, "20"), ("peak-share", "0.5"), ("messages-per-user-minute", "1")]);
+        assert!(all_three.unwrap_err().to_string().contains("give two of the three"));
+    }
+
+    #[test]
     fn what_is_absurd_is_refused_by_name() {
         let cases = [
             ("users", "0"),
@@ -328,6 +464,10 @@ mod tests {
             ("users", "1.5"),
             ("users", "99999999999999999999"),
             ("users", ""),
+            ("users", "50.000"),
+            ("messages-per-day", "0"),
+            ("expires-in", "30"),
+            ("expires-in", "6m"),
             ("peak-share", "1.1"),
             ("peak-share", "0"),
             ("peak-share", "NaN"),
@@ -369,7 +509,7 @@ mod tests {
         };
         assert!(file("users = 0").starts_with("--users 0: expected"), "{}", file("users = 0"));
         assert!(file("user = 1").starts_with("w.toml: user: no such option"), "{}", file("user = 1"));
-        assert!(file("users = ").starts_with("w.toml: "), "{}", file("users = "));
+        assert!(file("\nusers = ").starts_with("w.toml: line 2: "), "{}", file("users = "));
         assert!(file("preset = \"huge\"").starts_with("--preset huge: expected one of"));
         assert!(file("peak-share = nan").starts_with("--peak-share nan"));
     }

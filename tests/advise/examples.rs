@@ -1,4 +1,4 @@
-//! Tests what `advise check` says in three situations, which docs/advise.md shows. The figures were recorded
+//! Tests what `advise check` says in three situations. The documentation shows two. The figures were recorded
 //! from servers. Times and names in them are replaced, so that the output is always the same.
 
 use std::fs;
@@ -8,7 +8,7 @@ use fastpaca::advise::check::{
 };
 use serde_json::{Value, json};
 
-use super::golden::{part_of_the_page, root};
+use super::golden::{GUIDE, REFERENCE, part_of_the_page, root};
 
 /// Time between the two recorded readings.
 const SECONDS: f64 = 10.0;
@@ -70,12 +70,12 @@ fn cluster(nodes: &[Value]) -> Value {
 
 /// Checks an example on the page, with its command.
 #[track_caller]
-fn example(name: &str, command: &str, said: &str) {
+fn example(page: &str, name: &str, command: &str, said: &str) {
     let text = format!("```\n$ {command}\n{}\n```\n", said.trim_end());
-    part_of_the_page(&format!("example: {name}"), "example", &text);
+    part_of_the_page(page, &format!("example: {name}"), "example", &text);
 }
 
-/// The part before the headroom, which only one example shows.
+/// The part before the headroom.
 fn what_to_do(said: &str) -> &str {
     said.split_once("\nHeadroom\n").expect("some of it is fine").0
 }
@@ -85,17 +85,18 @@ fn the_examples_of_the_documentation_are_what_is_said() {
     let alone = cluster(&[node(1, "up")]);
     let busy = said(&[("node-1:4000", Some("busy"))], &alone);
     assert!(busy.contains("Because: CPU of all processes on the machine"), "{busy}");
-    example("operator", "fastpaca advise check --node http://node-1:4000", what_to_do(&busy));
+    example(GUIDE, "operator", "fastpaca advise check --url http://node-1:4000", what_to_do(&busy));
 
     let two_of_three = cluster(&[node(1, "up"), node(2, "up"), node(3, "down")]);
     let nodes = [("node-1:4000", Some("idle")), ("node-2:4000", Some("idle")), ("node-3:4000", None)];
     let lost = said(&nodes, &two_of_three);
     assert!(lost.starts_with("Act now\n") && lost.matches("Connection refused").count() == 1, "{lost}");
     let command =
-        "fastpaca advise check --node http://node-1:4000 --node http://node-2:4000 --node http://node-3:4000";
-    example("lost", command, what_to_do(&lost));
+        "fastpaca advise check --url http://node-1:4000 --url http://node-2:4000 --url http://node-3:4000";
+    example(REFERENCE, "lost", command, what_to_do(&lost));
 
     let idle = said(&[("node-1:4000", Some("idle"))], &alone);
-    assert!(idle.contains("no traffic: cannot tell"), "{idle}");
-    example("idle", "fastpaca advise check --node http://node-1:4000", &idle);
+    for part in ["No scaling needed\n", "is full in 33.8 days", "no traffic: cannot tell"] {
+        assert!(idle.contains(part), "{idle}");
+    }
 }

@@ -11,6 +11,9 @@ use serde_json::Value;
 
 use super::said;
 
+pub(super) const GUIDE: &str = "docs/advise.md";
+pub(super) const REFERENCE: &str = "docs/advise-reference.md";
+
 #[test]
 fn the_presets_give_these_plans() {
     for preset in PRESETS {
@@ -33,9 +36,9 @@ fn the_presets_give_these_plans() {
 fn the_json_form_is_documented() {
     let plan: Value = serde_json::from_str(&said(&["plan", "--format", "json"])).unwrap();
     assert_eq!(plan["schema_version"], SCHEMA_VERSION);
-    let page = fs::read_to_string(root("docs/advise.md")).unwrap();
+    let page = fs::read_to_string(root(REFERENCE)).unwrap();
     for member in plan.as_object().unwrap().keys() {
-        assert!(page.contains(&format!("| `{member}` |")), "docs/advise.md does not tell of {member}");
+        assert!(page.contains(&format!("| `{member}` |")), "{REFERENCE} does not tell of {member}");
     }
 }
 
@@ -110,6 +113,7 @@ fn all_workloads_stand_side_by_side() {
 #[test]
 fn the_documentation_of_thresholds_is_made_from_the_table() {
     part_of_the_page(
+        REFERENCE,
         "thresholds: generated, see tests/advise/golden.rs",
         "thresholds",
         &thresholds::markdown_table(),
@@ -119,29 +123,29 @@ fn the_documentation_of_thresholds_is_made_from_the_table() {
 /// Questions of users, each with the command that answers it, and its answer.
 #[test]
 fn the_examples_of_the_documentation_are_what_is_said() {
-    example("founder", &["plan", "--users", "300"], ANSWER_LINES);
-    example("engineer", &["plan", "--users", "50000"], usize::MAX);
-    example("all", &["plan", "--all"], usize::MAX);
-    example("explain", &["explain", "disk.reclaiming", "--users", "300"], usize::MAX);
-    example("steps", &["explain", "scaling.more_nodes"], usize::MAX);
+    example(GUIDE, "founder", &["plan", "--users", "300", "--messages-per-day", "40"], ANSWER_LINES);
+    let expiring = ["plan", "--users", "1,000,000", "--messages-per-day", "20", "--expires-in", "30d"];
+    example(GUIDE, "engineer", &expiring, ANSWER_LINES);
+    example(REFERENCE, "all", &["plan", "--all"], usize::MAX);
+    example(REFERENCE, "explain", &["explain", "load.day", "--users", "300"], usize::MAX);
 }
 
-/// A title, an empty line, and the five lines of the answer.
-const ANSWER_LINES: usize = 7;
+/// A title, an empty line, and the six lines of the answer.
+const ANSWER_LINES: usize = 8;
 
 /// Checks a command and the first lines of its output on the page.
-pub(super) fn example(name: &str, arguments: &[&str], lines_max: usize) {
+fn example(page: &str, name: &str, arguments: &[&str], lines_max: usize) {
     let said = said(arguments);
     let shown: Vec<&str> = said.trim_matches('\n').lines().take(lines_max).collect();
     let text = format!("```\n$ fastpaca advise {}\n{}\n```\n", arguments.join(" "), shown.join("\n"));
-    part_of_the_page(&format!("example: {name}"), "example", &text);
+    part_of_the_page(page, &format!("example: {name}"), "example", &text);
 }
 
-/// Checks the text between two marks in docs/advise.md.
+/// Checks the text between two marks on a page.
 #[track_caller]
-pub(super) fn part_of_the_page(begin: &str, end: &str, part: &str) {
+pub(super) fn part_of_the_page(page: &str, begin: &str, end: &str, part: &str) {
     let (begin, end) = (format!("<!-- {begin} -->\n"), format!("\n<!-- end of {end} -->"));
-    check("docs/advise.md", |text| {
+    check(page, |text| {
         let (before, rest) = text.split_once(&begin).unwrap_or_else(|| panic!("the page has no {begin}"));
         let (_, after) = rest.split_once(&end).expect("the page marks where it ends");
         format!("{before}{begin}\n{part}{end}{after}")

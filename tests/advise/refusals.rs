@@ -75,6 +75,6 @@ fn files_to_be_written_for_the_wrong_hosts() {
 #[test]
 fn rules_and_nodes_that_do_not_exist() {
     refused(&["explain", "nonsense"], "nonsense");
-    refused(&["check", "--node", "127.0.0.1:1"], "--node");
+    refused(&["check", "--url", "127.0.0.1:1/v1"], "--node");
     refused(&["check", "--node", "http://127.0.0.1:1", "--prometheus", "ftp://x"], "--prometheus");
 }

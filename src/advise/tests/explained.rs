@@ -44,6 +44,7 @@ fn plans() -> Vec<Plan> {
     let long = Workload { messages_per_conversation: 1_000, windows_per_message: 2.5, ..preset("1k-users") };
     workloads.push(Workload { tail_keep: Some(200), postgres: true, ..long.clone() });
     workloads.push(Workload { message_bytes: 2_500, tokens_per_message: 0, growth_per_month: 0.3, ..long });
+    workloads.push(Workload { expires_in_days: Some(30), retention_days: 31, ..preset("large") });
     let huge = Workload { users: 400_000, postgres: true, ..preset("large") };
     assert!(plan(huge.clone()).unwrap().nodes >= 9);
     workloads.push(huge);
@@ -128,7 +129,7 @@ fn nodes_are_added_for_cores_and_for_disks() {
     assert!(many_days.tiers[1].vcpu <= 4, "it was the disk");
     let fewer = Workload { nodes: Nodes::Three, ..many_days.workload.clone() };
     assert!(plan(fewer).unwrap().tiers[1].disk_gb > NODE_DISK_GB_MAX, "no more nodes than are needed");
-    let too_many = Workload { retention_days: 36_500, ..nodes(10_000, 90).workload };
+    let too_many = Workload { retention_days: 36_500, users: 1_000_000, ..nodes(10_000, 90).workload };
     let line = plan(too_many).unwrap_err().to_string();
     assert!(line.starts_with("--retention-days: the messages of 36500 days"), "{line}");
 }

@@ -2,8 +2,11 @@
 //! 50,000.
 
 use super::properties::plan;
+use crate::advise::catalogue::Catalogue;
 use crate::advise::document::{Block, COLUMNS};
-use crate::advise::workload::{Nodes, PRESETS, Workload};
+use crate::advise::figures::Figures;
+use crate::advise::settings::Known;
+use crate::advise::workload::{Nodes, PRESETS, Said, Workload};
 use crate::advise::{Plan, RULES, offers, report, rule};
 
 fn preset(name: &str) -> Workload {
@@ -117,17 +120,18 @@ fn sizes_are_those_that_machines_have() {
 }
 
 #[test]
-fn the_answer_comes_first_in_five_lines() {
+fn the_answer_comes_first_in_six_lines() {
     for name in PRESETS {
         for (nodes, postgres) in [(Nodes::Auto, false), (Nodes::One, true), (Nodes::Three, true)] {
             let plan = plan(Workload { nodes, postgres, ..preset(name) }).unwrap();
             let document = report::report(&plan);
             assert!(
-                matches!(document.sections[0].blocks.as_slice(), [Block::Answers(answers)] if answers.len() == 5)
+                matches!(document.sections[0].blocks.as_slice(), [Block::Answers(answers)] if answers.len() == 6)
             );
             let text = document.text(false);
-            let lines: Vec<&str> = text.lines().skip(2).take(6).collect();
+            let lines: Vec<&str> = text.lines().skip(2).take(7).collect();
             for (line, question) in lines.iter().zip([
+                "It assumes",
                 "What to run",
                 "What it costs",
                 "What decides",
@@ -137,7 +141,7 @@ fn the_answer_comes_first_in_five_lines() {
             ]) {
                 assert!(line.starts_with(question) && line.chars().count() <= COLUMNS, "{name}: {text}");
             }
-            assert_eq!(lines[5], "", "no answer takes two lines: {text}");
+            assert_eq!(lines[6], "", "no answer takes two lines: {text}");
             assert!(text.lines().count() <= 100, "{name}: {} lines", text.lines().count());
         }
     }
@@ -159,7 +163,7 @@ fn no_foreign_guide_is_named() {
 #[test]
 fn growth_is_that_of_the_priced_machine() {
     let plan = plan(preset("large")).unwrap();
-    let priced = offers::priced(&plan.offers).unwrap();
+    let priced = offers::priced(&plan.offers, plan.cost().unwrap()).unwrap();
     assert!(priced.vcpu > plan.recommended().vcpu, "{priced:?}");
     assert_eq!(plan.chosen().unwrap().capacity_users, priced.capacity_users);
     // Five nodes would each have three fifths of 2.57 TB in that month already.
@@ -176,4 +180,64 @@ fn a_price_says_what_it_lacks() {
     let plan = plan(Workload { users: 200_000, postgres: true, ..preset("small-team") }).unwrap();
     assert!(plan.answer.cost.contains("without the database"), "{}", plan.answer.cost);
     assert!(report::report(&plan).text(false).contains("The price lacks it"));
+}
+
+fn asked(options: &[(&'static str, &str)]) -> Plan {
+    let options = options.iter().map(|(option, value)| (*option, (*value).to_owned())).collect();
+    plan(Said { options, ..Said::default() }.workload().unwrap()).unwrap()
+}
+
+#[test]
+fn a_plan_says_what_it_assumes_and_how_a_preset_differs() {
+    let guessed = asked(&[("users", "50000")]);
+    assert_eq!(guessed.answer.assumes, "432 messages per user and day (--messages-per-day), 90 days on disk");
+    let text = report::report(&guessed).text(false).replace('\n', " ");
+    assert!(text.contains("`--preset large` has as many users, but disks for 30 days"), "{text}");
+    let told = asked(&[("users", "50000"), ("messages-per-day", "20")]);
+    assert!(
+        told.answer.assumes.starts_with("20 messages") && told.cost().unwrap().high < 50.0,
+        "{:?}",
+        told.answer
+    );
+}
+
+#[test]
+fn a_million_users_get_several_clusters_or_one_with_expiry() {
+    let several = asked(&[("users", "1000000")]);
+    assert!(several.clusters > 1 && several.clusters * several.workload.users >= 1_000_000);
+    assert!(
+        several.answer.run.starts_with(&format!("{} clusters of {} nodes", several.clusters, several.nodes))
+    );
+    assert!(several.answer.cost.starts_with(&several.cost().unwrap().amount_of(several.clusters)));
+    let expiring = asked(&[("users", "1000000"), ("expires-in", "7d")]);
+    assert_eq!((expiring.clusters, expiring.workload.retention_days), (1, 8));
+    assert!(expiring.answer.assumes.ends_with("expiry after 7 days"), "{:?}", expiring.answer);
+}
+
+#[test]
+fn a_report_has_one_limit_for_its_machine() {
+    let plan = founder();
+    let text = report::report(&plan).text(false);
+    let month = format!("month {}", plan.growth[0].month);
+    for row in ["When to change", "hetzner       CAX11", "* one node"] {
+        assert!(text.lines().any(|line| line.starts_with(row) && line.contains(&month)), "{row}: {text}");
+    }
+    assert!(!text.contains(&format!(" {} ", plan.chosen().unwrap().capacity_users)), "{text}");
+}
+
+/// The first provider has no machine for this database, so another one is priced.
+#[test]
+fn price_and_growth_are_of_one_provider() {
+    let mut catalogue = Catalogue::built_in();
+    catalogue.providers[0].plans.truncate(2);
+    let workload = Workload { postgres: true, ..preset("large") };
+    let plan = Plan::of(workload, Figures::built_in(), catalogue, &Known::this_build()).unwrap();
+    let cost = plan.cost().unwrap();
+    assert_eq!((plan.offers[0].provider.as_str(), cost.provider.as_str()), ("hetzner", "aws"));
+    let offer = plan.offers.iter().find(|offer| offer.provider == cost.provider && offer.nearest).unwrap();
+    assert_eq!(plan.chosen().unwrap().capacity_users, offer.capacity_users);
+    let text = report::report(&plan).text(false);
+    for said in [format!("a month, on {}", offer.machine), format!("Prices are those of {}", cost.provider)] {
+        assert!(text.contains(&said), "{said}: {text}");
+    }
 }

@@ -118,7 +118,7 @@ pub const THRESHOLD: Rule = Rule {
     title: "when to act, and how soon",
     formula: "a figure beyond `soon` or `now` for as long as the table says",
     inputs: "/metrics, /v1/cluster, Prometheus; of an older node on this machine, /proc",
-    source: "the table of thresholds in docs/advise.md, each with its reason",
+    source: "the table of thresholds in docs/advise-reference.md, each with its reason",
     departs: "",
 };
 

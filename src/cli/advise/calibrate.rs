@@ -24,6 +24,7 @@ use tokio::runtime::{Builder, Runtime};
 use super::{Failed, Outcome};
 use crate::advise::figures::Calibration;
 use crate::advise::workload::BadInput;
+use crate::cli::arguments::measuring_seconds;
 use crate::config::Config;
 use crate::journal::{Draft, FrameKind, Journal, OnBatch, Options, RealDisk, ScanFrom};
 use crate::server::Server;
@@ -52,7 +53,7 @@ pub(super) struct CalibrateArgs {
     #[arg(long, value_name = "DIR", default_value = ".")]
     dir: PathBuf,
     /// About how long to measure in total.
-    #[arg(long, default_value_t = 60, value_parser = clap::value_parser!(u64).range(5..=3600))]
+    #[arg(long, default_value_t = 60, value_parser = measuring_seconds::<5>)]
     seconds: u64,
 }
 

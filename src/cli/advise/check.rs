@@ -11,6 +11,7 @@ use super::nodes::{Nodes, look};
 use super::{Failed, Format, Outcome, history, written};
 use crate::advise::check::{Lasting, Observed, Seen, Unseen, judge, report};
 use crate::advise::thresholds::{Level, Scope, Signal, of};
+use crate::cli::arguments::measuring_seconds;
 use crate::cli::client::Client;
 use crate::config::Config;
 
@@ -20,7 +21,7 @@ const COULD_NOT_TELL: u8 = 3;
 pub(super) struct CheckArgs {
     /// Check this node. Repeat it for every node [default: FASTPACA_URL, or the one of FASTPACA_LISTEN on
     /// this machine].
-    #[arg(long = "node", value_name = "URL")]
+    #[arg(long = "node", visible_alias = "url", value_name = "URL")]
     nodes: Vec<String>,
     /// A Prometheus that scrapes the nodes. It tells what lasts.
     #[arg(long, value_name = "URL")]
@@ -29,7 +30,7 @@ pub(super) struct CheckArgs {
     #[arg(long, value_name = "FILE")]
     ca: Option<PathBuf>,
     /// Seconds between the two readings of each node.
-    #[arg(long, default_value_t = 10, value_name = "SECONDS", value_parser = clap::value_parser!(u64).range(1..=3600))]
+    #[arg(long, default_value_t = 10, value_name = "SECONDS", value_parser = measuring_seconds::<1>)]
     interval: u64,
     /// Print the result as text, JSON or Markdown.
     #[arg(long, value_enum, default_value_t = Format::Text)]

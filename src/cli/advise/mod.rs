@@ -126,7 +126,11 @@ fn written(document: &Document, format: Format) -> String {
 fn read(path: &Path) -> Result<(String, String), Failed> {
     let name = path.display().to_string();
     match super::input::read_text(Some(path)) {
-        Ok(text) => Ok((name, text)),
+        Ok(text) if text.trim().is_empty() => {
+            super::remark(&format!("warning: {name} is empty"));
+            Ok((name, text))
+        }
+        Ok(text) => Ok((name, crate::text::with_line_feeds(&text))),
         Err(why) => Err(Failed { why, code: EXIT_USAGE }),
     }
 }

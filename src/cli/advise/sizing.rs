@@ -83,7 +83,11 @@ impl Args for WorkloadOptions {
     fn augment_args(command: Command) -> Command {
         OPTIONS.iter().fold(command, |command, (name, help)| {
             let option = Arg::new(*name).long(*name).help(*help).help_heading("Workload");
-            let value = if matches!(*name, "nodes" | "provider") { "WHICH" } else { "N" };
+            let value = match *name {
+                "nodes" | "provider" => "WHICH",
+                "expires-in" => "DURATION",
+                _ => "N",
+            };
             command.arg(match *name {
                 "postgres" => option.value_name("BOOL").num_args(0..=1).default_missing_value("true"),
                 _ => option.value_name(value).allow_hyphen_values(true),

@@ -12,6 +12,7 @@ use crate::advise::document::{Document, Section};
 use crate::advise::today::{Input, Sample, Today, message_tokens, options_in};
 use crate::advise::workload::{Said, Workload};
 use crate::cli::answers::Page;
+use crate::cli::arguments::measuring_seconds;
 use crate::cli::client::Client;
 use crate::cli::remark;
 use crate::config::LoadedConfig;
@@ -25,7 +26,7 @@ const SAMPLE: usize = 500;
 pub(super) struct TodayArgs {
     /// Plan for the load of this running node. Repeat it for every node of its cluster. Other options take
     /// precedence.
-    #[arg(long = "node", value_name = "URL")]
+    #[arg(long = "node", visible_alias = "url", value_name = "URL")]
     node_urls: Vec<String>,
     /// A Prometheus that scrapes the nodes. It tells peaks and growth.
     #[arg(long, value_name = "URL", requires = "node_urls")]
@@ -34,7 +35,7 @@ pub(super) struct TodayArgs {
     #[arg(long, value_name = "FILE", requires = "node_urls")]
     ca: Option<PathBuf>,
     /// Seconds between the two readings of each node, which tell the current rate.
-    #[arg(long, default_value_t = 10, value_name = "SECONDS", value_parser = clap::value_parser!(u64).range(1..=3600))]
+    #[arg(long, default_value_t = 10, value_name = "SECONDS", value_parser = measuring_seconds::<1>)]
     interval: u64,
 }
 

@@ -18,7 +18,8 @@ use super::{Failed, Format, Outcome, read, written};
 use crate::advise::check::judge;
 use crate::advise::trial::{Reached, Traffic, Trial, report};
 use crate::advise::units::rate;
-use crate::advise::workload::{BadInput, Said, Workload};
+use crate::advise::workload::{BadInput, Said, Workload, decimal};
+use crate::cli::arguments::measuring_seconds;
 use crate::cli::remark;
 use crate::config::Config;
 use crate::server;
@@ -32,7 +33,7 @@ const SHARE_MAX: f64 = 10.0;
 pub(super) struct LoadArgs {
     /// Send the load to this node. Repeat it for every node [default: FASTPACA_URL, or the one of
     /// FASTPACA_LISTEN on this machine].
-    #[arg(long = "node", value_name = "URL")]
+    #[arg(long = "node", visible_alias = "url", value_name = "URL")]
     node_urls: Vec<String>,
     /// Read the workload from this TOML file, as `advise plan` does.
     #[arg(long, value_name = "FILE")]
@@ -46,7 +47,7 @@ pub(super) struct LoadArgs {
     #[arg(long, default_value = "1", value_name = "SHARE", allow_hyphen_values = true)]
     share: String,
     /// How long to measure.
-    #[arg(long, default_value_t = 60, value_name = "SECONDS", value_parser = clap::value_parser!(u64).range(1..=3600))]
+    #[arg(long, default_value_t = 60, value_name = "SECONDS", value_parser = measuring_seconds::<1>)]
     seconds: u64,
     /// Run the test although the nodes hold other conversations. Their users will have to wait.
     #[arg(long)]
@@ -85,12 +86,7 @@ pub(super) fn run(args: &LoadArgs, config: &Config) -> Result<Outcome, Failed> {
 
 /// Parses a share as people write it: `0.5`, `50%`.
 fn share(text: &str) -> Result<f64, BadInput> {
-    let trimmed = text.trim();
-    let number = match trimmed.strip_suffix('%') {
-        Some(percent) => percent.trim().parse::<f64>().map(|percent| percent / 100.0),
-        None => trimmed.parse(),
-    };
-    let share = number.ok().filter(|share| *share > 0.0 && *share <= SHARE_MAX);
+    let share = decimal(text).filter(|share| *share > 0.0 && *share <= SHARE_MAX);
     share.ok_or_else(|| {
         BadInput::value(
             "share",
