@@ -9,10 +9,10 @@ use quick_cache::Weighter;
 use quick_cache::sync::Cache;
 
 use crate::conversation::ConversationId;
-use crate::formats::Format;
+use crate::formats::request::Target;
 
-/// What a request for a current window asks for: the conversation, `budget_tokens` and `format`.
-pub(crate) type Key = (ConversationId, Option<u64>, Option<Format>);
+/// What a request for a current window asks for: the conversation, `budget_tokens` and whom it is for.
+pub(crate) type Key = (ConversationId, Option<u64>, Option<Target>);
 
 /// Bytes that an entry takes besides the answer.
 const ENTRY_OVERHEAD_BYTES: u64 = 256;

@@ -40,7 +40,7 @@ pub enum RoleKind {
     /// `system`, or `developer`, as some vendors call it. If the first message of a log has this role, it
     /// stays in the window.
     System,
-    /// `user`. Such a message begins a new exchange, which matters for tool results without an id.
+    /// `user` or `human`. Such a message begins a new exchange, which matters for tool results without an id.
     User,
     #[default]
     Other,
@@ -50,7 +50,10 @@ impl RoleKind {
     pub fn of(role: &str) -> RoleKind {
         match role {
             "system" | "developer" => RoleKind::System,
-            "user" => RoleKind::User,
+            "user" | "human" => RoleKind::User,
+            _ if role.bytes().any(|byte| byte.is_ascii_uppercase()) => {
+                RoleKind::of(&role.to_ascii_lowercase())
+            }
             _ => RoleKind::Other,
         }
     }

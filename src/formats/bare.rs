@@ -1,64 +1,64 @@
-//! Parts without a `type`, as in Gemini and Bedrock. Their kind is the name of the member that holds the
-//! content.
+//! Gives a `type` to parts that were sent without one, and removes it again. Stored parts always have one.
 //!
-//! Stored parts always have a `type`. It is added as the first member, so that removing it restores exactly
-//! the bytes that were sent.
+//! - In Gemini and Bedrock no part has a `type`. Its kind is the name of the field that holds the content.
+//!   That is added as the first field, so that removing it restores exactly the bytes that were sent.
+//! - In the other formats, servers that imitate an API may omit the `type` or use their own. Such a part gets
+//!   the usual one, and keeps what it had in [`SENT_TYPE`].
 
 use std::borrow::Cow;
 
-use super::json::{Member, members, string};
+use super::fields::{is_spelling, with_field};
+use super::json::{Member, member, members, string};
+use crate::conversation::MAX_KIND_BYTES;
 
-/// Members that hold the content of a part in Gemini, each with its spelling in the Python SDK.
-const GEMINI: [(&str, &str); 7] = [
-    ("text", "text"),
-    ("inlineData", "inline_data"),
-    ("fileData", "file_data"),
-    ("functionCall", "function_call"),
-    ("functionResponse", "function_response"),
-    ("executableCode", "executable_code"),
-    ("codeExecutionResult", "code_execution_result"),
-];
+/// The `type` that a part was sent with, or `null`.
+pub(super) const SENT_TYPE: &str = "sent_type";
 
-/// Members that hold the content of a part in Bedrock Converse.
-const BEDROCK: [&str; 12] = [
+/// Fields that hold the content of a part in Gemini. They decide if a part has several.
+const GEMINI: [&str; 9] = [
     "text",
-    "image",
-    "document",
-    "video",
-    "audio",
-    "toolUse",
-    "toolResult",
-    "reasoningContent",
-    "cachePoint",
-    "guardContent",
-    "citationsContent",
-    "searchResult",
+    "inlineData",
+    "fileData",
+    "functionCall",
+    "functionResponse",
+    "executableCode",
+    "codeExecutionResult",
+    "toolCall",
+    "toolResponse",
 ];
 
 /// The type for a part of Gemini. Thoughts are texts with `"thought": true`.
-pub(super) fn gemini(part: &str) -> Option<&'static str> {
-    let mut found = None;
-    let mut thought = false;
-    for member in members(part) {
-        let known = GEMINI.iter().find(|(name, other)| *name == member.name || *other == member.name);
-        match known {
-            Some((name, _)) if member.value != "null" => found = found.or(Some(*name)),
-            _ => thought |= member.name == "thought" && member.value == "true",
-        }
+pub(super) fn gemini(part: &str) -> Cow<'_, str> {
+    let given = || members(part).filter(|field| field.value != "null");
+    let known = given().find_map(|field| GEMINI.into_iter().find(|name| is_spelling(name, &field.name)));
+    let unknown = || given().find(|field| !field.name.starts_with("thought")).map(|field| field.name);
+    match known.map(Cow::Borrowed).or_else(unknown) {
+        Some(kind) if kind != "text" => usable(kind),
+        _ if member(part, "thought") == Some("true") => Cow::Borrowed("thought"),
+        Some(text) => text,
+        None => Cow::Borrowed("thoughtSignature"),
     }
-    if thought && found == Some("text") { Some("thought") } else { found }
 }
 
-/// The type for a part of Bedrock.
-pub(super) fn bedrock(part: &str) -> Option<&'static str> {
-    let known = |member: Member<'_>| BEDROCK.into_iter().find(|name| *name == member.name);
-    members(part).find_map(known)
+/// The type for a part of Bedrock, which has only one field.
+pub(super) fn bedrock(part: &str) -> Cow<'_, str> {
+    let mut given = members(part).filter(|field| field.value != "null").map(|field| field.name);
+    let first = given.next().unwrap_or_default();
+    // Other programs add fields of their own, such as an index.
+    given.find(|name| name == "text").unwrap_or_else(|| usable(first))
 }
 
-/// Adds a type as the first member. The part must be an object with at least one member.
+/// The name of a field, if it can be written as a `type` without escapes.
+fn usable(name: Cow<'_, str>) -> Cow<'_, str> {
+    let is_plain = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_');
+    if is_plain && (1..=MAX_KIND_BYTES).contains(&name.len()) { name } else { Cow::Borrowed("unknown") }
+}
+
+/// Adds a type as the first field of an object.
 pub(super) fn with_type(part: &str, kind: &str) -> String {
     let rest = part.trim_start().strip_prefix('{').unwrap_or(part);
-    format!(r#"{{"type":"{kind}",{rest}"#)
+    let comma = if rest.trim_start().starts_with('}') { "" } else { "," };
+    format!(r#"{{"type":"{kind}"{comma}{rest}"#)
 }
 
 /// Undoes [`with_type`]. Returns the part and its type.
@@ -67,13 +67,21 @@ pub(super) fn without_type(part: &str) -> (Cow<'_, str>, Cow<'_, str>) {
     let Some(kind) = members(part).find(is_type) else { return (part.into(), Cow::Borrowed("")) };
     let said = string(kind.value).unwrap_or_default();
     let rest = part.strip_prefix('{').and_then(|rest| rest.strip_prefix(kind.text)?.strip_prefix(','));
-    if let Some(rest) = rest {
-        return (format!("{{{rest}").into(), said);
-    }
-    // Another program has reordered the members, so the type is not the first one.
-    let others: Vec<&str> =
-        members(part).filter(|member| !is_type(member)).map(|member| member.text).collect();
-    (format!("{{{}}}", others.join(",")).into(), said)
+    // If another program has reordered the fields, the type is not the first one.
+    (rest.map_or_else(|| with_field(part, &["type"], None), |rest| format!("{{{rest}")).into(), said)
+}
+
+/// Gives a part another type, and records the one that it had.
+pub(super) fn retyped(part: &str, kind: &str) -> String {
+    let sent = member(part, "type").unwrap_or("null");
+    with_type(&with_field(&with_field(part, &["type"], None), &[SENT_TYPE], Some(sent)), kind)
+}
+
+/// Undoes [`retyped`]. Any other part is returned as it is.
+pub(super) fn as_sent(part: &str) -> Cow<'_, str> {
+    let Some(sent) = member(part, SENT_TYPE) else { return Cow::Borrowed(part) };
+    let sent = Some(sent).filter(|sent| *sent != "null");
+    Cow::Owned(with_field(&with_field(part, &[SENT_TYPE], None), &["type"], sent))
 }
 
 #[cfg(test)]
@@ -83,27 +91,31 @@ mod tests {
     #[test]
     fn the_content_gives_the_type() {
         for (part, kind) in [
-            (r#"{"text":"a"}"#, Some("text")),
-            (r#"{"thought":true,"text":"a"}"#, Some("thought")),
-            (r#"{"thoughtSignature":"c2ln","functionCall":{}}"#, Some("functionCall")),
-            (r#"{"text":null,"function_call":{"name":"f"},"thought":null}"#, Some("functionCall")),
-            (r#"{"thoughtSignature":"c2ln"}"#, None),
-            ("{}", None),
+            (r#"{"text":"a"}"#, "text"),
+            (r#"{"thought":true,"text":"a"}"#, "thought"),
+            (r#"{"thought":true,"thoughtSignature":"c2ln"}"#, "thought"),
+            (r#"{"thoughtSignature":"c2ln","functionCall":{}}"#, "functionCall"),
+            (r#"{"text":null,"video_metadata":{},"tool_call":{"id":"a"},"thought":null}"#, "toolCall"),
+            (r#"{"thoughtSignature":"c2ln","hologram":{}}"#, "hologram"),
+            (r#"{"a\"b":1}"#, "unknown"),
+            (r#"{"thoughtSignature":"c2ln"}"#, "thoughtSignature"),
         ] {
             assert_eq!(gemini(part), kind, "{part}");
         }
-        assert_eq!(bedrock(r#"{"toolUse":{"text":"a"}}"#), Some("toolUse"));
-        assert_eq!(bedrock(r#"{"functionCall":{}}"#), None);
+        assert_eq!([r#"{"toolUse":{"text":"a"}}"#, r#"{"n":0,"text":""}"#].map(bedrock), ["toolUse", "text"]);
     }
 
     #[test]
     fn an_added_type_is_removed_again() {
-        for part in [r#"{"text":"a"}"#, "{ \"text\" : \"a\", \"n\":1.50 }"] {
+        for part in [r#"{"text":"a"}"#, "{ \"text\" : \"a\", \"n\":1.50 }", "{}"] {
             let typed = with_type(part, "text");
-            assert!(typed.starts_with(r#"{"type":"text","#));
+            assert!(typed.starts_with(r#"{"type":"text""#));
             assert_eq!(without_type(&typed), (part.into(), "text".into()));
         }
         let sorted = r#"{"functionCall":{}, "type":"functionCall","z":1}"#;
         assert_eq!(without_type(sorted), (r#"{"functionCall":{},"z":1}"#.into(), "functionCall".into()));
+        for call in [r#"{"id":"a","function":{}}"#, r#"{"type":"builtin","id":"a","function":{}}"#] {
+            assert_eq!(as_sent(&retyped(call, "function")), call);
+        }
     }
 }

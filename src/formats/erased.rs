@@ -35,10 +35,11 @@ pub fn stand_in(body: &str) -> Option<NewMessage> {
     let tools = stored.parts.iter().map(|part| inspect_part(part).map_or(ToolRef::None, |facts| facts.tool));
     let tools: Vec<ToolRef> = tools.collect();
     // The parts of such a message are together the result of the call that it names.
-    let is_result = matches!(&*stored.role, "tool" | "function")
+    let role = stored.role.to_ascii_lowercase();
+    let is_result = matches!(&*role, "tool" | "function")
         && tools.iter().all(|tool| *tool == ToolRef::None)
         && !stored.parts.iter().any(|part| kind(part) == "tool-approval-response");
-    let speaks = !matches!(&*stored.role, "tool" | "function" | "user");
+    let speaks = !matches!(&*role, "tool" | "function" | "user" | "human");
     let parts = stored.parts.iter().zip(tools).map(|(part, tool)| match tool {
         ToolRef::None if is_result => format!(r#"{{"type":"text","text":{SAID}}}"#),
         // The vendor has run this tool. What stands for its call is not shown either.

@@ -12,10 +12,12 @@
 //! | `bare_content` | in `content`, each without a `type` (Bedrock) |
 //! | `bare_parts` | in `parts`, each without a `type` (Gemini) |
 //! | `item` | nowhere: it was an item, which is the only part (OpenAI Responses) |
-//! | `beside` | nowhere: the only part repeats its `refusal`, `audio` or `function_call` (OpenAI Chat) |
+//! | `beside` | nowhere: the first part repeats another field, such as a `refusal` or a `content` that is no text |
 //!
-//! Entries of `tool_calls` become parts after those of the content. A part without a `type` gets one as its
-//! first member. It is the name of the member that holds the content.
+//! Entries of `tool_calls` become parts after those of the content. A part without a `type` gets one.
+//!
+//! Formats are open: unknown parts and fields are stored, and go back to their own format. If the client named
+//! a format that the shape of the message does not show, `sent_format` records it, directly before `sent_as`.
 //!
 //! A [`date`] that came with a message belongs to the server, as metadata and the token count do: every
 //! format admits it, and no model is shown it. The same holds for the member `erased`.
@@ -30,6 +32,7 @@ mod bare;
 pub mod date;
 pub mod erased;
 mod event_id;
+mod fields;
 pub mod intake;
 pub mod json;
 pub(crate) mod json_check;

@@ -1,10 +1,10 @@
 //! Gives stored messages back as they were sent.
 
 use super::Format;
-use super::bare::without_type;
+use super::bare::{as_sent, without_type};
 use super::json::members;
-use super::shape::{self, PartsLayout};
-use super::stored::{EMPTY_METADATA, NO_METADATA, NULL_METADATA, Stored, is_call};
+use super::shape::{Shape, is_item_alone};
+use super::stored::{EMPTY_METADATA, NO_METADATA, NULL_METADATA, SentAs, Stored, is_call, text_alone};
 
 /// The message in the shape of `format`, as JSON. If it was sent in that shape, the result is what was sent,
 /// with the same bytes every time. `None` if it does not have that shape, so that it must be translated.
@@ -32,12 +32,15 @@ impl<'a> Original<'a> {
     /// `None` if the message does not have this format.
     pub fn of(body: &'a str, format: Format) -> Option<Original<'a>> {
         let stored = Stored::read(body)?;
-        let layout = shape::check(&stored, format).ok()?;
-        let is_hidden = |json: &&str| layout != PartsLayout::Parts && members(json).next().is_some();
+        if !stored.sent_format.map_or_else(|| Shape::of(&stored).fits(format), |sent| sent == format) {
+            return None;
+        }
+        let is_ui = format == Format::AiSdk && stored.sent_as.is_none() && stored.beside("id").is_some();
+        let is_hidden = |json: &&str| !is_ui && members(json).next().is_some();
         Some(Original {
-            message: match layout {
-                PartsLayout::Item(item) => item.to_owned(),
-                _ => message(&stored, layout, body.len()),
+            message: match stored.parts.as_slice() {
+                [item] if is_item_alone(&stored) => as_sent(item).into_owned(),
+                _ => message(&stored, format, is_ui, body.len()),
             },
             metadata: Some(stored.metadata).filter(is_hidden),
             created_at: stored.created_at,
@@ -47,25 +50,40 @@ impl<'a> Original<'a> {
 }
 
 /// A message that is not an item. `room` is about the number of its bytes.
-fn message(stored: &Stored<'_>, layout: PartsLayout<'_>, room: usize) -> String {
+fn message(stored: &Stored<'_>, format: Format, is_ui: bool, room: usize) -> String {
     let mut out = String::with_capacity(room + 16);
     out.push_str(r#"{"role":"#);
     out.push_str(stored.role_json);
-    write_parts(&mut out, stored, layout);
-    if layout == PartsLayout::Parts {
-        let metadata = match stored.metadata {
-            NO_METADATA => None,
-            EMPTY_METADATA => Some("{}"),
-            NULL_METADATA => Some("null"),
-            given => Some(given),
-        };
-        write_member(&mut out, "metadata", metadata);
+    let untyped = stored.parts.iter().map(|part| without_type(part).0);
+    let (mut has_content, mut calls) = (false, &[][..]);
+    match (format, stored.sent_as) {
+        _ if is_ui => {
+            write_list(&mut out, "parts", stored.parts.iter().map(|part| as_sent(part)));
+            let metadata = match stored.metadata {
+                NO_METADATA => None,
+                EMPTY_METADATA => Some("{}"),
+                NULL_METADATA => Some("null"),
+                given => Some(given),
+            };
+            write_member(&mut out, "metadata", metadata);
+        }
+        (Format::Gemini, _) => write_list(&mut out, "parts", untyped),
+        (_, Some(SentAs::BareContent)) => write_list(&mut out, "content", untyped),
+        (_, Some(SentAs::Beside)) => calls = stored.parts.get(1..).unwrap_or_default(),
+        _ => {
+            let count = stored.parts.iter().rev().take_while(|part| is_call(part)).count();
+            let content;
+            (content, calls) = stored.parts.split_at(stored.parts.len() - count);
+            has_content = write_content(&mut out, stored, content);
+        }
+    }
+    if !calls.is_empty() {
+        write_list(&mut out, "tool_calls", calls.iter().map(|call| as_sent(call)));
     }
     for member in &stored.beside {
         let is_written = match &*member.name {
-            _ if layout == PartsLayout::Beside => false,
-            "content" => layout != PartsLayout::Parts,
-            "tool_calls" => stored.parts.last().is_some_and(|part| is_call(part)),
+            "content" => has_content,
+            "tool_calls" => !calls.is_empty(),
             _ => false,
         };
         if !is_written {
@@ -76,38 +94,17 @@ fn message(stored: &Stored<'_>, layout: PartsLayout<'_>, room: usize) -> String 
     out
 }
 
-fn write_parts(out: &mut String, stored: &Stored<'_>, layout: PartsLayout<'_>) {
-    match layout {
-        PartsLayout::Item(_) | PartsLayout::Beside => {}
-        PartsLayout::Parts => write_list(out, "parts", &stored.parts),
-        PartsLayout::BareParts => {
-            write_list(out, "parts", stored.parts.iter().map(|part| without_type(part).0))
+/// Writes these parts as `content`. Returns false if the message has none.
+fn write_content(out: &mut String, stored: &Stored<'_>, content: &[&str]) -> bool {
+    match content {
+        // If there are neither parts nor other members, an empty list keeps the message valid.
+        [] if !stored.parts.is_empty() || !stored.beside.is_empty() => return false,
+        [text] if stored.sent_as != Some(SentAs::Content) && text_alone(text).is_some() => {
+            write_member(out, "content", text_alone(text));
         }
-        PartsLayout::BareContent => {
-            write_list(out, "content", stored.parts.iter().map(|part| without_type(part).0))
-        }
-        PartsLayout::Text(text) => {
-            write_member(out, "content", Some(text));
-            write_calls(out, &stored.parts[1..]);
-        }
-        PartsLayout::Content(0) => {
-            let given = stored.beside("content");
-            // If there are neither parts nor other members, an empty list keeps the message valid.
-            let empty = (stored.parts.is_empty() && stored.beside.is_empty()).then_some("[]");
-            write_member(out, "content", given.or(empty));
-            write_calls(out, &stored.parts);
-        }
-        PartsLayout::Content(end) => {
-            write_list(out, "content", &stored.parts[..end]);
-            write_calls(out, &stored.parts[end..]);
-        }
+        _ => write_list(out, "content", content.iter().map(|part| as_sent(part))),
     }
-}
-
-fn write_calls(out: &mut String, calls: &[&str]) {
-    if !calls.is_empty() {
-        write_list(out, "tool_calls", calls);
-    }
+    true
 }
 
 fn write_member(out: &mut String, name: &str, json: Option<&str>) {

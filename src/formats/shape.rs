@@ -1,334 +1,324 @@
-//! What a message may have in each format: its roles, its members, and its parts and their place.
+//! Recognises the format of a message by its shape.
 //!
-//! If only one vendor has a kind of part, it may have any members. So members that the vendor adds later are
-//! accepted. If several vendors have the same kind, such as `text`, its members tell them apart.
+//! The tables here list what *shows* a format, not what a format allows. A part or a field that they lack is
+//! no error: it belongs to the format that the client named, or that the rest of the message shows. So they
+//! do not have to follow each release of an SDK.
 
-use std::borrow::Cow;
+use std::ops::{BitAnd, BitOr};
 
 use super::Format;
-use super::json::{items, members};
+use super::fields::Object;
+use super::json::items;
 use super::stored::{SentAs, Stored, is_call, kind, text_alone};
 use crate::conversation::ERASED_PART;
 
-/// A kind of part: its `type`, where `*` stands for any text, the member that it must have, and other members
-/// that it may have. `None` allows any.
-struct Kind(&'static str, &'static str, Option<&'static [&'static str]>);
-
-/// The roles, members and parts of a format. Metadata and the token count belong to the server and are always
-/// allowed.
-struct Shape {
-    roles: &'static [&'static str],
-    members: &'static [&'static str],
-    parts: &'static [Kind],
-}
-
-const CHAT: Shape = Shape {
-    roles: &["system", "developer", "user", "assistant", "tool", "function"],
-    members: &[
-        "name",
-        "tool_calls",
-        "tool_call_id",
-        "refusal",
-        "audio",
-        "annotations",
-        "function_call",
-        "parsed",
-        // Members of other servers with the same API.
-        "reasoning",
-        "reasoning_content",
-        "reasoning_details",
-    ],
-    parts: &[
-        Kind("text", "text", Some(&[])),
-        Kind("image_url", "image_url", None),
-        Kind("input_audio", "input_audio", None),
-        Kind("file", "file", None),
-        Kind("refusal", "refusal", None),
-        Kind("video_url", "video_url", None),
-    ],
-};
-
-const RESPONSES: Shape = Shape {
-    roles: &["system", "developer", "user", "assistant"],
-    members: &["type", "id", "status", "phase"],
-    parts: &[
-        Kind("input_*", "type", None),
-        Kind("output_text", "text", None),
-        Kind("refusal", "refusal", None),
-    ],
-};
-
-const ANTHROPIC: Shape = Shape {
-    roles: &["system", "user", "assistant"],
-    // Members of a whole response from the API.
-    members: &[
-        "id",
-        "type",
-        "model",
-        "stop_reason",
-        "stop_sequence",
-        "stop_details",
-        "usage",
-        "container",
-        "context_management",
-    ],
-    parts: &[
-        Kind("text", "text", Some(&["cache_control", "citations", "parsed_output"])),
-        Kind("image", "source", None),
-        Kind("document", "source", None),
-        Kind("search_result", "source", None),
-        Kind("thinking", "thinking", None),
-        Kind("redacted_thinking", "data", None),
-        Kind("tool_use", "id", None),
-        Kind("tool_result", "tool_use_id", None),
-        Kind("server_tool_use", "id", None),
-        Kind("mcp_tool_use", "id", None),
-        Kind("*_tool_result", "tool_use_id", None),
-        Kind("container_upload", "type", None),
-        Kind("compaction", "type", None),
-    ],
-};
-
-const GEMINI: Shape = Shape { roles: &["user", "model", "function", "system"], members: &[], parts: &[] };
-
-const BEDROCK: Shape = Shape { roles: &["user", "assistant", "system"], members: &[], parts: &[] };
-
-const UI_MESSAGE: Shape = Shape {
-    roles: &["system", "user", "assistant", "data"],
-    // All except `id` are from version 4 of the AI SDK.
-    members: &[
-        "id",
-        "createdAt",
-        "content",
-        "annotations",
-        "data",
-        "experimental_attachments",
-        "reasoning",
-        "revisionId",
-        "toolInvocations",
-    ],
-    parts: &[
-        Kind("text", "text", Some(&["state", "providerMetadata"])),
-        Kind("reasoning", "type", None),
-        Kind("file", "type", None),
-        Kind("source*", "type", None),
-        Kind("step-start", "type", None),
-        Kind("dynamic-tool", "toolCallId", None),
-        Kind("tool-invocation", "toolInvocation", None),
-        Kind("tool-*", "toolCallId", None),
-        Kind(ERASED_PART, "type", None),
-        Kind("data-*", "data", None),
-        Kind("reasoning-file", "type", None),
-        Kind("custom", "kind", None),
-    ],
-};
-
-const MODEL_MESSAGE: Shape = Shape {
-    roles: &["system", "user", "assistant", "tool"],
-    members: &["providerOptions", "experimental_providerMetadata"],
-    parts: &[
-        Kind("text", "text", Some(&["providerOptions", "experimental_providerMetadata"])),
-        Kind("image", "image", None),
-        Kind("file", "data", None),
-        Kind("reasoning", "text", None),
-        Kind("reasoning-file", "data", None),
-        Kind("redacted-reasoning", "data", None),
-        Kind("tool-call", "toolCallId", None),
-        Kind("tool-result", "toolCallId", None),
-        Kind("tool-approval-*", "approvalId", None),
-        Kind("custom", "kind", None),
-    ],
-};
-
-/// Items of OpenAI Responses that [`is_item`] does not find by the end of their name.
-const ITEMS: [&str; 10] = [
-    "reasoning",
-    "compaction",
-    "compaction_trigger",
-    "configuration_update",
-    "item_reference",
-    "mcp_approval_request",
-    "mcp_approval_response",
-    "mcp_list_tools",
-    "program",
-    "tool_search_output",
-];
-
-/// Whether this is the `type` of an item that is not a message.
-pub(super) fn is_item(kind: &str) -> bool {
-    kind.ends_with("_call") && kind != "tool_call" || kind.ends_with("_call_output") || ITEMS.contains(&kind)
-}
-
-/// The role of the message for an item.
-pub(super) fn role_of_item(kind: &str) -> &'static str {
-    if kind.ends_with("_output") || kind == "mcp_approval_response" { "tool" } else { "assistant" }
-}
-
-/// Where a format has the parts of a message.
+/// A set of formats. The AI SDK has two kinds of messages, so it counts twice.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum PartsLayout<'a> {
-    /// The message is this item.
-    Item(&'a str),
-    Parts,
-    BareParts,
-    BareContent,
-    /// In `content`, as a text.
-    Text(&'a str),
-    /// In `content`. From this index on, in `tool_calls`.
-    Content(usize),
-    /// Nowhere: other members say the same.
-    Beside,
+pub(super) struct Formats(u8);
+
+const NONE: Formats = Formats(0);
+const CHAT: Formats = Formats::of(Format::OpenaiChat);
+const RESPONSES: Formats = Formats::of(Format::OpenaiResponses);
+const ANTHROPIC: Formats = Formats::of(Format::Anthropic);
+const GEMINI: Formats = Formats::of(Format::Gemini);
+const BEDROCK: Formats = Formats::of(Format::Bedrock);
+/// The AI SDK's `ModelMessage`, which requests have.
+const MODEL: Formats = Formats::of(Format::AiSdk);
+/// The AI SDK's `UIMessage`, which applications store.
+const UI: Formats = Formats(1 << Format::ALL.len());
+const ALL: Formats = Formats(u8::MAX >> 1);
+/// The formats whose parts have a `type`.
+const TYPED: Formats = Formats(ALL.0 & !GEMINI.0 & !BEDROCK.0);
+
+impl Formats {
+    pub(super) const fn of(format: Format) -> Formats {
+        Formats(1 << format as u8)
+    }
+
+    /// Whether a request of this format is among them.
+    pub(super) fn has(self, format: Format) -> bool {
+        self & Formats::of(format) != NONE
+    }
+
+    /// Whether a message of this format is among them.
+    pub(super) fn admits(self, format: Format) -> bool {
+        self.has(format) || format == Format::AiSdk && self & UI != NONE
+    }
+
+    /// The format, if there is exactly one.
+    pub(super) fn only(self) -> Option<Format> {
+        let mut formats = Format::ALL.into_iter().filter(|format| self.admits(*format));
+        formats.next().filter(|_| formats.next().is_none())
+    }
 }
 
-/// Why a message does not have a format.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) enum Misfit<'a> {
-    Role(Cow<'a, str>),
-    Member(Cow<'a, str>),
-    Missing(&'static str),
-    Kind {
-        field: &'static str,
-        index: usize,
-        kind: Cow<'a, str>,
-    },
-    PartMember {
-        field: &'static str,
-        index: usize,
-        member: Cow<'a, str>,
-    },
-    /// Its parts have a `type`, which this format does not have.
-    Typed(&'static str),
-    Untyped,
+impl BitOr for Formats {
+    type Output = Formats;
+
+    fn bitor(self, other: Formats) -> Formats {
+        Formats(self.0 | other.0)
+    }
 }
 
-impl Misfit<'_> {
-    /// The reason as text. It begins with a member's name, so that it can follow the name of the message.
-    pub(super) fn text(&self, format: Format) -> String {
-        let format = format.name();
-        match self {
-            Misfit::Role(role) => format!(".role {role:?} is unknown to {format}"),
-            Misfit::Member(name) => format!(".{name} is unknown to {format}"),
-            Misfit::Missing(name) => format!(".{name} is required by {format}"),
-            Misfit::Kind { field, index, kind } => {
-                format!(".{field}[{index}] is unknown to {format}, with type {kind:?} and its members")
+impl BitAnd for Formats {
+    type Output = Formats;
+
+    fn bitand(self, other: Formats) -> Formats {
+        Formats(self.0 & other.0)
+    }
+}
+
+/// The formats that have such a part. `None` if it is unknown. Where providers share a `type`, a field tells
+/// them apart.
+pub(super) fn of_part(kind: &str, part: &Object<'_>) -> Option<Formats> {
+    let has = |name| part.has(name);
+    Some(match kind {
+        "text" if has("text") => return of_text(part),
+        "function" | "custom" | "file" | "input_audio" if has(kind) => CHAT,
+        "image_url" | "video_url" | "audio_url" | "file_url" | "document_url" if has(kind) => CHAT,
+        "refusal" => CHAT | RESPONSES,
+        "input_text" | "output_text" | "input_image" | "input_file" | "input_audio" => RESPONSES,
+        "image" | "document" | "search_result" if has("source") && !has(kind) => ANTHROPIC,
+        // Mistral has a list of texts here.
+        "thinking" if part.iter().any(|(name, value)| name == kind && value.starts_with('[')) => CHAT,
+        "thinking" | "redacted_thinking" | "container_upload" | "fallback" => ANTHROPIC,
+        "tool_addition" | "tool_removal" | "mcp_tool_listing" | "output_config" => ANTHROPIC,
+        "tool_use" | "server_tool_use" | "mcp_tool_use" if has("id") && has("name") => ANTHROPIC,
+        "compaction" if has("content") || !has("encrypted_content") => ANTHROPIC,
+        _ if kind.ends_with("tool_result") && has("tool_use_id") => ANTHROPIC,
+        "reasoning" if has("summary") || has("encrypted_content") => RESPONSES,
+        "reasoning" | "reasoning-file" | "redacted-reasoning" | "custom" => MODEL | UI,
+        "image" if part.iter().any(|(name, value)| name == kind && value.starts_with('"')) => MODEL,
+        "file" if has("mediaType") || has("mimeType") => (if has("data") { MODEL } else { NONE }) | UI,
+        "tool-call" | "tool-result" if has("toolCallId") && !has("state") => MODEL,
+        "tool-approval-request" | "tool-approval-response" if has("approvalId") => MODEL,
+        "step-start" | "dynamic-tool" | ERASED_PART => UI,
+        _ if ["tool-", "data-", "source"].iter().any(|prefix| kind.starts_with(prefix)) => UI,
+        // These got their `type` when they were stored.
+        "thought" | "functionCall" | "functionResponse" | "inlineData" | "fileData" => GEMINI,
+        "executableCode" | "codeExecutionResult" => GEMINI,
+        "toolUse" | "toolResult" | "reasoningContent" | "cachePoint" | "guardContent" => BEDROCK,
+        "image" | "document" | "video" | "audio" | "citationsContent" if has(kind) => BEDROCK,
+        // The server's own calls and results, and those of LangChain.
+        "tool_call" | "tool_use" | "tool_result" => NONE,
+        "function_call" if !has("call_id") => NONE,
+        _ if is_item(kind) => RESPONSES,
+        _ => return None,
+    })
+}
+
+fn of_text(part: &Object<'_>) -> Option<Formats> {
+    part.iter().try_fold(CHAT | ANTHROPIC | MODEL | UI, |formats, (name, value)| {
+        let of_field = match name {
+            "type" | "text" => ALL,
+            "citations" | "parsed_output" => ANTHROPIC,
+            // Gateways take Anthropic's cache breakpoints in Chat Completions.
+            "cache_control" => ANTHROPIC | CHAT,
+            "prompt_cache_breakpoint" => CHAT,
+            "providerOptions" | "experimental_providerMetadata" => MODEL,
+            "providerMetadata" | "state" => UI,
+            _ if value == "null" => ALL,
+            _ => return None,
+        };
+        Some(formats & of_field)
+    })
+}
+
+/// What a field beside the content of a message is for.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Purpose {
+    /// The provider reads it.
+    Request,
+    /// It identifies an item of OpenAI Responses.
+    Envelope,
+    /// It says something, but no request has a place for it.
+    Unsendable,
+    /// It repeats the parts, or describes a response.
+    Bookkeeping,
+}
+
+/// The formats that have such a field beside the content, and its purpose. `None` if it is unknown.
+pub(super) fn of_field(name: &str, value: &str) -> Option<(Formats, Purpose)> {
+    use Purpose::{Bookkeeping, Envelope, Request, Unsendable};
+    Some(match name {
+        "name" | "refusal" | "audio" | "reasoning_content" | "reasoning_details" | "extra_content" => {
+            (CHAT, Request)
+        }
+        "annotations" | "reasoning" => (CHAT | UI, Request),
+        "clear_at" | "output_config" => (ANTHROPIC, Request),
+        "providerOptions" => (MODEL, Request),
+        "type" if value == r#""message""# => (RESPONSES | ANTHROPIC, Envelope),
+        "id" => (RESPONSES | ANTHROPIC | UI, Envelope),
+        "phase" => (RESPONSES, Envelope),
+        "status" if matches!(value, r#""completed""# | r#""incomplete""# | r#""in_progress""# | "null") => {
+            (RESPONSES, Envelope)
+        }
+        "function_call" | "executed_tools" => (CHAT, Unsendable),
+        "experimental_providerMetadata" => (MODEL, Unsendable),
+        "data" | "experimental_attachments" | "toolInvocations" => (UI, Unsendable),
+        "tool_calls" | "tool_call_id" | "parsed" | "finish_reason" | "logprobs" => (CHAT, Bookkeeping),
+        "content" if value == "null" => (CHAT | UI, Bookkeeping),
+        "content" if items(value).next().is_none() && value.starts_with('[') => {
+            (TYPED | BEDROCK, Bookkeeping)
+        }
+        "content" | "createdAt" | "revisionId" => (UI, Bookkeeping),
+        "model" | "stop_reason" | "stop_sequence" | "stop_details" | "usage" => (ANTHROPIC, Bookkeeping),
+        "container" | "context_management" => (ANTHROPIC, Bookkeeping),
+        _ => return None,
+    })
+}
+
+/// Whether these fields are those of a whole response of Anthropic. All of them describe the response.
+pub(super) fn is_response<'a>(field: impl Fn(&str) -> Option<&'a str>) -> bool {
+    field("type") == Some(r#""message""#)
+        && ["model", "stop_reason", "usage"].iter().any(|name| field(name).is_some())
+}
+
+fn of_role(role: &str) -> Option<Formats> {
+    Some(match role {
+        "user" | "system" => ALL,
+        "assistant" => TYPED | BEDROCK,
+        "developer" => CHAT | RESPONSES,
+        "tool" => CHAT | MODEL,
+        "function" => CHAT | GEMINI,
+        "model" => GEMINI,
+        "data" => UI,
+        _ => return None,
+    })
+}
+
+/// Whether this is the `type` of a known item of OpenAI Responses that is not a message.
+pub(super) fn is_item(kind: &str) -> bool {
+    const OTHERS: [&str; 12] = [
+        "additional_tools",
+        "compaction",
+        "compaction_trigger",
+        "configuration_update",
+        "item_reference",
+        "mcp_approval_request",
+        "mcp_approval_response",
+        "mcp_list_tools",
+        "program",
+        "program_output",
+        "reasoning",
+        "tool_search_output",
+    ];
+    kind.ends_with("_call") && kind != "tool_call" || kind.ends_with("_call_output") || OTHERS.contains(&kind)
+}
+
+/// What a message shows about its format.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Shape {
+    /// The formats that have all of its known parts and fields.
+    formats: Formats,
+    has_unknown_part: bool,
+    /// An unknown role counts too.
+    has_unknown_field: bool,
+}
+
+impl Shape {
+    pub(super) fn of(stored: &Stored<'_>) -> Shape {
+        let mut shape =
+            Shape { formats: of_layout(stored), has_unknown_part: false, has_unknown_field: false };
+        if is_item_alone(stored) {
+            return shape;
+        }
+        let mut narrow =
+            |known: Option<Formats>| known.map(|formats| shape.formats = shape.formats & formats).is_none();
+        let is_text = stored.sent_as != Some(SentAs::Content) && is_text_and_calls(&stored.parts);
+        let typed = stored.parts.iter().filter(|_| !stored.sent_as.is_some_and(SentAs::is_bare));
+        let mut has_unknown_part = false;
+        for part in typed.skip(usize::from(is_text)) {
+            has_unknown_part |= narrow(of_part(&kind(part), &Object::read(part).unwrap_or_default()));
+        }
+        let mut has_unknown_field = narrow(of_role(&stored.role));
+        if is_response(|name| stored.beside(name)) {
+            narrow(Some(ANTHROPIC));
+        } else if stored.sent_as != Some(SentAs::Beside) {
+            for field in &stored.beside {
+                let known = of_field(&field.name, field.value).map(|(formats, _)| formats);
+                has_unknown_field |= narrow(known) && field.value != "null";
             }
-            Misfit::PartMember { field, index, member } => {
-                format!(".{field}[{index}].{member} is unknown to {format}")
-            }
-            Misfit::Typed(field) => format!(".{field}[0].type is unknown to {format}"),
-            Misfit::Untyped => format!(".content[0].type is required by {format}"),
         }
+        Shape { has_unknown_part, has_unknown_field, ..shape }
+    }
+
+    /// The format, if the message can be of only one.
+    pub(super) fn only(self) -> Option<Format> {
+        self.formats.only()
+    }
+
+    pub(super) fn admits(self, format: Format) -> bool {
+        self.formats.admits(format)
+    }
+
+    /// Whether the shape alone shows that the message is valid in this format.
+    pub(super) fn fits(self, format: Format) -> bool {
+        let has_known_parts = !self.has_unknown_part || self.only() == Some(format);
+        self.formats.admits(format) && has_known_parts && !self.has_unknown_field
     }
 }
 
-/// Checks whether a message has a format. Returns where that format has the parts.
-pub(super) fn check<'a>(stored: &Stored<'a>, format: Format) -> Result<PartsLayout<'a>, Misfit<'a>> {
-    use SentAs::{BareContent, BareParts, Beside, Content, Item};
-    let shape = match format {
-        Format::OpenaiChat => &CHAT,
-        Format::OpenaiResponses => &RESPONSES,
-        Format::Anthropic => &ANTHROPIC,
-        Format::Gemini => &GEMINI,
-        Format::Bedrock => &BEDROCK,
-        Format::AiSdk if is_ui_message(stored) => &UI_MESSAGE,
-        Format::AiSdk => &MODEL_MESSAGE,
-    };
-    match (format, stored.sent_as) {
-        (Format::OpenaiResponses, Some(Item) | None) if is_item_alone(stored) => {
-            return Ok(PartsLayout::Item(stored.parts[0]));
-        }
-        (Format::Gemini, Some(BareParts)) | (Format::Bedrock, Some(BareContent)) => {}
-        (Format::Gemini | Format::Bedrock, None) if stored.parts.is_empty() => {}
-        (Format::Gemini, _) => return Err(Misfit::Typed("parts")),
-        (Format::Bedrock, _) => return Err(Misfit::Typed("content")),
-        (_, Some(BareParts | BareContent)) => return Err(Misfit::Untyped),
-        (_, None | Some(Content | Item | Beside)) => {}
+/// The formats that keep the parts of a message where this one had them.
+fn of_layout(stored: &Stored<'_>) -> Formats {
+    // An item or a whole response has `"type": "message"` beside its id. Without that it is a `UIMessage`.
+    let has_own_id = stored.beside("id").is_some() && stored.beside("type").is_none();
+    match stored.sent_as {
+        _ if is_item_alone(stored) => RESPONSES,
+        Some(SentAs::BareParts) => GEMINI,
+        Some(SentAs::BareContent) => BEDROCK,
+        Some(SentAs::Beside) if stored.role == "system" => ANTHROPIC,
+        Some(SentAs::Beside) => CHAT,
+        None if has_own_id => UI,
+        Some(_) if has_own_id => NONE,
+        None if stored.parts.is_empty() => Formats(ALL.0 & !UI.0),
+        // Each of the two formats with this role needs more than a text.
+        _ if stored.role == "tool" && stored.beside("tool_call_id").is_some() => CHAT,
+        _ if stored.role == "tool" && is_text_and_calls(&stored.parts) => NONE,
+        _ => Formats(TYPED.0 & !UI.0),
     }
-    if !shape.roles.contains(&&*stored.role) {
-        return Err(Misfit::Role(stored.role.clone()));
-    }
-    for member in &stored.beside {
-        // An empty `content` beside calls, or in place of them.
-        let is_silent = member.name == "content"
-            && match member.value {
-                "null" => format == Format::OpenaiChat,
-                list => format != Format::Gemini && list.starts_with('[') && items(list).next().is_none(),
-            };
-        if !is_silent && !shape.members.contains(&&*member.name) {
-            return Err(Misfit::Member(member.name.clone()));
-        }
-    }
-    match format {
-        // Only whole responses have an `id` here, and they also have `"type": "message"`. Without that it is
-        // a `UIMessage`.
-        Format::OpenaiResponses | Format::Anthropic
-            if stored.beside("id").is_some() && stored.beside("type") != Some(r#""message""#) =>
-        {
-            return Err(Misfit::Member("id".into()));
-        }
-        Format::OpenaiChat if stored.sent_as == Some(Beside) => return Ok(PartsLayout::Beside),
-        Format::Gemini => return Ok(PartsLayout::BareParts),
-        Format::Bedrock if !stored.parts.is_empty() => return Ok(PartsLayout::BareContent),
-        Format::OpenaiChat if stored.role == "tool" && stored.beside("tool_call_id").is_none() => {
-            return Err(Misfit::Missing("tool_call_id"));
-        }
-        _ => {}
-    }
-    let is_ui = format == Format::AiSdk && is_ui_message(stored);
-    let calls = match format {
-        Format::OpenaiChat => stored.parts.iter().rev().take_while(|part| is_call(part)).count(),
-        _ => 0,
-    };
-    let content = &stored.parts[..stored.parts.len() - calls];
-    if let ([part], None | Some(Item), false) = (content, stored.sent_as, is_ui)
-        && let Some(text) = text_alone(part)
-        && !(format == Format::AiSdk && stored.role == "tool")
-    {
-        return Ok(PartsLayout::Text(text));
-    }
-    let field = if is_ui { "parts" } else { "content" };
-    for (index, part) in content.iter().enumerate() {
-        check_part(part, shape.parts, field, index)?;
-    }
-    Ok(if is_ui { PartsLayout::Parts } else { PartsLayout::Content(content.len()) })
 }
 
-/// A message of the AI SDK with an `id` is a `UIMessage`. One without is a `ModelMessage`.
-fn is_ui_message(stored: &Stored<'_>) -> bool {
-    stored.sent_as.is_none() && stored.beside("id").is_some()
+/// Whether the parts are one plain text, followed by nothing but entries of `tool_calls`.
+fn is_text_and_calls(parts: &[&str]) -> bool {
+    parts
+        .split_first()
+        .is_some_and(|(text, calls)| text_alone(text).is_some() && calls.iter().all(|part| is_call(part)))
 }
 
-fn is_item_alone(stored: &Stored<'_>) -> bool {
+/// Whether the message is an item of OpenAI Responses. A policy may have replaced the item by a text.
+pub(super) fn is_item_alone(stored: &Stored<'_>) -> bool {
     let [item] = stored.parts.as_slice() else { return false };
-    let kind = kind(item);
-    let is_item = if stored.sent_as.is_some() { kind != "text" } else { is_item(&kind) };
-    is_item && stored.beside.is_empty() && stored.role == role_of_item(&kind)
+    stored.beside.is_empty()
+        && match stored.sent_as {
+            Some(SentAs::Item) => kind(item) != "text",
+            None => matches!(&*stored.role, "assistant" | "tool") && is_item(&kind(item)),
+            Some(_) => false,
+        }
 }
 
-fn check_part<'a>(
-    part: &'a str,
-    kinds: &[Kind],
-    field: &'static str,
-    index: usize,
-) -> Result<(), Misfit<'a>> {
-    let found = kind(part);
-    let matches = |Kind(name, ..): &&Kind| match name.split_once('*') {
-        Some((start, end)) => found.starts_with(start) && found.ends_with(end),
-        None => found == *name,
-    };
-    let Some(Kind(_, needed, others)) = kinds.iter().find(matches) else {
-        return Err(Misfit::Kind { field, index, kind: found });
-    };
-    let mut has_needed = false;
-    for member in members(part) {
-        let is_needed = member.name == *needed;
-        has_needed |= is_needed;
-        let is_known =
-            is_needed || member.name == "type" || others.is_none_or(|others| others.contains(&&*member.name));
-        if !is_known {
-            return Err(Misfit::PartMember { field, index, member: member.name });
+/// The first part or field that clearly belongs to another format than this one, as a path.
+pub(super) fn foreign(stored: &Stored<'_>, format: Format) -> Option<String> {
+    if format != Format::OpenaiChat {
+        let has_calls = stored.parts.last().is_some_and(|part| is_call(part));
+        let answers = stored.beside("tool_call_id").is_some_and(|id| id != "null");
+        if has_calls || answers {
+            return Some(if has_calls { "tool_calls" } else { "tool_call_id" }.to_owned());
         }
     }
-    // If the member is missing, it is another vendor's part with the same `type`.
-    if has_needed { Ok(()) } else { Err(Misfit::Kind { field, index, kind: found }) }
+    match stored.sent_as {
+        None | Some(SentAs::Content) => {}
+        Some(SentAs::Beside) => return None,
+        Some(SentAs::Item) => return (format != Format::OpenaiResponses).then(|| "type".to_owned()),
+        Some(_) => return (!of_layout(stored).has(format)).then(|| "parts[0]".to_owned()),
+    }
+    let is_foreign = |part: &&str| {
+        let kind = kind(part);
+        // Servers that imitate an API borrow these from the others.
+        let is_borrowed = matches!(&*kind, "text" | "thinking" | "reasoning" | "refusal" | "input_audio");
+        let formats = of_part(&kind, &Object::read(part).unwrap_or_default());
+        !is_borrowed && formats.is_some_and(|formats| !formats.admits(format))
+    };
+    let field = if stored.sent_as.is_some() { "content" } else { "parts" };
+    stored.parts.iter().position(is_foreign).map(|index| format!("{field}[{index}]"))
 }

@@ -2,6 +2,8 @@
 
 use std::borrow::Cow;
 
+use super::Format;
+use super::bare::SENT_TYPE;
 use super::date::is_date;
 use super::json::{Member, items, members, string};
 
@@ -57,6 +59,8 @@ pub struct Stored<'a> {
     pub parts: Vec<&'a str>,
     pub metadata: &'a str,
     pub sent_as: Option<SentAs>,
+    /// The format that the client named, if the shape of the message does not show it.
+    pub sent_format: Option<Format>,
     /// The message's own date, as JSON.
     pub created_at: Option<&'a str>,
     /// Whether it stands in for a message whose words were erased.
@@ -70,7 +74,7 @@ impl<'a> Stored<'a> {
     pub fn read(body: &'a str) -> Option<Stored<'a>> {
         let (mut role_json, mut parts, mut sent_as, mut created_at) = (None, None, None, None);
         let mut metadata = NO_METADATA;
-        let mut is_erased = false;
+        let (mut is_erased, mut sent_format) = (false, None);
         let mut beside = Vec::new();
         for member in members(body) {
             match &*member.name {
@@ -78,6 +82,7 @@ impl<'a> Stored<'a> {
                 "parts" => parts = Some(member.value),
                 "metadata" => metadata = member.value,
                 "sent_as" => sent_as = Some(SentAs::parse(&string(member.value)?)?),
+                "sent_format" if format_in(member.value).is_some() => sent_format = format_in(member.value),
                 "erased" if member.value == "true" => is_erased = true,
                 _ if is_date(&member) => created_at = Some(member.value),
                 _ => beside.push(member),
@@ -86,13 +91,18 @@ impl<'a> Stored<'a> {
         let role_json = role_json?;
         let parts = items(parts?).collect();
         let role = string(role_json)?;
-        Some(Stored { role, role_json, parts, metadata, sent_as, created_at, is_erased, beside })
+        Some(Stored { role, role_json, parts, metadata, sent_as, sent_format, created_at, is_erased, beside })
     }
 
     /// The value of a member beside the parts.
     pub fn beside(&self, name: &str) -> Option<&'a str> {
         self.beside.iter().find(|member| member.name == name).map(|member| member.value)
     }
+}
+
+/// The format that a JSON value names.
+pub(super) fn format_in(json: &str) -> Option<Format> {
+    Format::parse(&string(json)?)
 }
 
 /// The `type` of a part. Empty if it has none.
@@ -113,5 +123,6 @@ pub fn text_alone(part: &str) -> Option<&str> {
 /// Whether a part comes from `tool_calls`. Such parts are after those of the content.
 pub fn is_call(part: &str) -> bool {
     let kind = kind(part);
-    matches!(&*kind, "function" | "custom") && members(part).any(|member| member.name == kind)
+    matches!(&*kind, "function" | "custom")
+        && members(part).any(|member| member.name == kind || member.name == SENT_TYPE)
 }

@@ -2,7 +2,7 @@
 
 /// Base64 text of binary content, from a data URL or on its own.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Base64<'a>(&'a str);
+pub(super) struct Base64<'a>(pub(super) &'a str);
 
 impl<'a> Base64<'a> {
     /// `None` if the text has other characters than the standard and URL-safe alphabets and line breaks.

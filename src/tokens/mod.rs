@@ -32,6 +32,11 @@ use visible::Visible;
 /// prose, 0.5 ms for code or Chinese, and up to 5 ms for text made to be slow.
 pub const LARGE_TEXT_BYTES: usize = 16 << 10;
 
+/// Width and height of an image in base64. Only its header is decoded.
+pub(crate) fn image_size(base64: &str) -> Option<(u32, u32)> {
+    pictures::size(base64::Base64(base64))
+}
+
 /// What every message costs besides its role and parts: the delimiters around it that a chat model sees.
 pub const MESSAGE_OVERHEAD_TOKENS: u32 = 3;
 

@@ -1,5 +1,4 @@
-//! Checks that the vendors' own Python packages accept what `window?format=` returns. `check.py` describes
-//! how.
+//! Tests the server against the providers' own Python packages. Each script describes how.
 //!
 //! `FASTPACA_TEST_SEED` selects other conversations, and `FASTPACA_TEST_CYCLES` sets their number.
 
@@ -14,16 +13,27 @@ use std::process::Command;
 use self::support::process::Node;
 use self::support::python::python;
 
-#[test]
-fn the_packages_of_vendors_accept_windows() {
+/// Runs a script against a new server.
+fn passes(script: &str, arguments: &[&str]) {
     let Some(python) = python() else { return };
     let dir = support::test_dir();
     let server = Node::in_dir(dir.path()).start().unwrap();
-    let given = |name, default: &str| env::var(name).unwrap_or_else(|_| default.into());
     let status = Command::new(python)
-        .args(["-B", "check.py", &server.url(""), "--turns", "6"])
-        .args(["--seed", &given("FASTPACA_TEST_SEED", "1"), "--talks", &given("FASTPACA_TEST_CYCLES", "1")])
+        .args(["-B", script, &server.url("")])
+        .args(arguments)
         .current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/providers"))
         .status();
     assert!(status.unwrap().success());
+}
+
+#[test]
+fn the_packages_of_providers_accept_requests() {
+    let [seed, talks] = ["FASTPACA_TEST_SEED", "FASTPACA_TEST_CYCLES"]
+        .map(|name| env::var(name).unwrap_or_else(|_| "1".into()));
+    passes("check.py", &["--turns", "6", "--seed", &seed, "--talks", &talks]);
+}
+
+#[test]
+fn every_member_of_their_message_unions_round_trips() {
+    passes("unions.py", &[]);
 }

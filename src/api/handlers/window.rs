@@ -1,4 +1,4 @@
-//! The window of a conversation, also as a request to a vendor's model.
+//! The window of a conversation, also as a request to a provider's model.
 
 use std::time::Instant;
 
@@ -14,8 +14,9 @@ use crate::api::window_cache::Rendered;
 use crate::api::wire::answer;
 use crate::api::wire::etag::ConditionalGet;
 use crate::api::wire::query::{FromQuery, Query};
-use crate::conversation::{ConversationId, OverBudget, Revision, WindowQuery};
-use crate::formats::{Format, request};
+use crate::conversation::{ConversationId, Description, OverBudget, Policy, Revision, WindowQuery};
+use crate::formats::Format;
+use crate::formats::request::{self, Target};
 use crate::shards::{Consistency, ReadOptions, Window};
 
 pub(crate) async fn read(
@@ -35,9 +36,9 @@ pub(crate) async fn read(
     }
     let is_current = asked.query.at_version.is_none();
     let rendered = if is_current && !asked.query.explain {
-        current_window(&scope, &id, asked, current).await?
+        current_window(&scope, &id, asked, &described).await?
     } else {
-        render(&scope, &id, asked, current).await?
+        render(&scope, &id, asked, &described).await?
     };
     if is_current {
         // The conversation may have changed since the guard was checked.
@@ -56,8 +57,8 @@ pub(crate) async fn read(
 pub(crate) struct WindowRequest {
     query: WindowQuery,
     options: ReadOptions,
-    /// If set, the answer is a request to this vendor's model instead of the window.
-    format: Option<Format>,
+    /// If set, the answer is a request to this provider's model instead of the window.
+    target: Option<Target>,
     /// A guard, as for writes: the answer is `409` unless this is the current version. A client that wants to
     /// skip an unchanged window sends `If-None-Match` instead.
     if_version: Option<u64>,
@@ -66,6 +67,14 @@ pub(crate) struct WindowRequest {
 impl FromQuery for WindowRequest {
     fn from_query(params: &Query<'_>) -> Result<WindowRequest, ApiError> {
         let format = params.format()?;
+        let (strict, names) = (params.flag("strict", false)?, params.flag("names", false)?);
+        if strict && format != Some(Format::OpenaiChat) {
+            return Err(ApiError::InvalidRequest("strict=true requires format=openai-chat".into()));
+        }
+        if names && format.is_none() {
+            return Err(ApiError::InvalidRequest("names=true requires a format".into()));
+        }
+        let target = format.map(|format| Target { format, strict, names });
         let query = WindowQuery {
             budget_tokens: params.number("budget_tokens", 0..=u64::MAX)?,
             at_version: params.number("at_version", 0..=u64::MAX)?,
@@ -73,7 +82,7 @@ impl FromQuery for WindowRequest {
             for_request: format.is_some(),
         };
         let if_version = params.number("if_version", 0..=u64::MAX)?;
-        Ok(WindowRequest { query, options: ReadOptions::from_query(params)?, format, if_version })
+        Ok(WindowRequest { query, options: ReadOptions::from_query(params)?, target, if_version })
     }
 }
 
@@ -91,10 +100,10 @@ async fn current_window(
     scope: &Scope,
     id: &ConversationId,
     asked: WindowRequest,
-    current: u64,
+    current: &Description,
 ) -> Result<Rendered, ApiError> {
-    let key = (id.clone(), asked.query.budget_tokens, asked.format);
-    if let Some(rendered) = scope.app.windows.get(&key, current) {
+    let key = (id.clone(), asked.query.budget_tokens, asked.target);
+    if let Some(rendered) = scope.app.windows.get(&key, current.version) {
         return Ok(rendered);
     }
     let rendered = render(scope, id, asked, current).await?;
@@ -102,31 +111,31 @@ async fn current_window(
     Ok(rendered)
 }
 
-/// Renders the window of a conversation whose version was `current` a moment ago.
+/// Renders the window of a conversation that was as `current` describes it a moment ago.
 async fn render(
     scope: &Scope,
     id: &ConversationId,
     asked: WindowRequest,
-    current: u64,
+    current: &Description,
 ) -> Result<Rendered, ApiError> {
-    let WindowRequest { query, options, format, .. } = asked;
+    let WindowRequest { query, options, target, .. } = asked;
     let shards = &scope.app.shards;
     let window = match options.consistency {
         // The leader has just confirmed `current`. A state with that version has every write that was
         // acknowledged before this request, whichever replica it is on, so one confirmation is enough.
-        Consistency::Linearizable => shards.window_since(id, query, current).await?,
+        Consistency::Linearizable => shards.window_since(id, query, current.version).await?,
         Consistency::Local => shards.window(id, query, options).await?,
     };
     let window = window.ok_or(ApiError::NotFound)?;
-    let body = match format {
+    let body = match target {
         None => answer::window(&window, query.explain).finish().into(),
-        Some(format) => request_of(&window, format, query.explain)?,
+        Some(target) => request_of(&window, target, &current.policy, query.explain)?,
     };
     Ok(Rendered { version: window.version, used_tokens: window.used_tokens, body })
 }
 
-/// The window as the next request to a vendor's model.
-fn request_of(window: &Window, format: Format, explain: bool) -> Result<Bytes, ApiError> {
+/// The window as the next request to a provider's model.
+fn request_of(window: &Window, target: Target, policy: &Bytes, explain: bool) -> Result<Bytes, ApiError> {
     if let Some(OverBudget { seq, token_count, budget_tokens }) = window.over_budget {
         return Err(ApiError::OverBudget { seq, token_count, budget_tokens });
     }
@@ -136,7 +145,12 @@ fn request_of(window: &Window, format: Format, explain: bool) -> Result<Bytes, A
     });
     let messages: Vec<_> = shown.collect();
     let rebound = window.cut.map_or(u64::MAX, |cut| cut.rebound);
-    let made = request::request(request::Window { messages: &messages, rebound }, format);
+    let make = |cut_to| request::request(request::Window { messages: &messages, rebound, cut_to }, target);
+    // The policy is parsed only in the rare case that it matters.
+    let made = make(None).and_then(|made| {
+        let cut_to = || Policy::parse(policy.clone()).ok()?.cut_to();
+        (made.displaced_by > 0).then(cut_to).flatten().map_or(Ok(made), |share| make(Some(share)))
+    });
     let made = made.map_err(|unready| match unready {
         request::Unready::AwaitingResults { ids } => ApiError::AwaitingResults(ids),
         damaged @ request::Unready::Damaged { .. } => ApiError::Internal(damaged.to_string()),

@@ -294,6 +294,9 @@ struct Message {
     /// In which form the parts were sent, unless other members show it.
     #[schema(nullable = false, pattern = "^(content|bare_content|bare_parts|item|beside)$")]
     sent_as: Option<String>,
+    /// The `format` that the append named, unless the shape of the message shows it.
+    #[schema(nullable = false)]
+    sent_format: Option<Format>,
     /// Present (`true`) if what the message said was erased.
     #[schema(nullable = false)]
     erased: Option<bool>,
@@ -362,12 +365,13 @@ struct Window {
     request: Option<Map<String, Value>>,
     /// With `format`: the first message after everything that was left out.
     cut_seq: Option<u64>,
-    /// With `format`: since this version, nothing that was shown has been removed or changed. The
-    /// exception is a sixth document for Bedrock, which displaces the oldest one.
+    /// With `format`: since this version, nothing that was shown has been removed or changed.
     cut_version: Option<u64>,
     /// With `explain=true`.
     left_out: Option<Vec<LeftOut>>,
-    /// With `format` and `explain=true`: what was translated, left out or added, by message.
+    /// The number of `notes`. Absent if there are none.
+    omitted: Option<u64>,
+    /// With `explain=true`: what was left out or changed, by message.
     notes: Option<Vec<RequestNote>>,
 }
 

@@ -14,7 +14,7 @@ use crate::api::dialect::Dialect;
 use crate::conversation::{ConversationId, Cut, Description, LeftOut, OverBudget, Reason, Segment};
 use crate::formats::Format;
 use crate::formats::original::Original;
-use crate::formats::request::Request;
+use crate::formats::request::{Note, Request};
 use crate::shards::{ErasureStatus, EventPage, ListPage, Obstacle, StoredEvent, Window, WindowMessage};
 
 /// Bytes that an event takes in an answer besides its body: seq, token count, time and their keys.
@@ -90,6 +90,23 @@ impl Json {
             json.raw("{").range(left_out.from_seq..=left_out.to_seq);
             json.raw(r#","reason":""#).raw(left_out.reason.as_str()).raw(r#""}"#);
         });
+    }
+
+    /// Appends the number of notes, if there are any. With `explain`, also the notes.
+    fn notes(&mut self, window: &Window, of_request: &[Note<'_>], explain: bool) {
+        let count = window.notes.len() + of_request.len();
+        if count > 0 {
+            self.raw(r#","omitted":"#).number(count as u64);
+        }
+        if explain {
+            let of_window = window.notes.iter().map(|note| (note.seq, note.text.clone()));
+            let mut notes: Vec<_> =
+                of_window.chain(of_request.iter().map(|note| (note.seq, note.text()))).collect();
+            notes.sort_by_key(|(seq, _)| *seq);
+            self.raw(r#","notes":"#).list(&notes, |json, (seq, text)| {
+                json.raw(r#"{"seq":"#).number(*seq).raw(r#","text":"#).string(text).raw("}");
+            });
+        }
     }
 
     /// A conversation with its settings and state.
@@ -356,14 +373,7 @@ pub(crate) fn window(window: &Window, explain: bool) -> Json {
         }
         None => {}
     }
-    if !window.notes.is_empty() {
-        json.raw(r#","omitted":"#).number(window.notes.len() as u64);
-        if explain {
-            json.raw(r#","notes":"#).list(&window.notes, |json, note| {
-                json.raw(r#"{"seq":"#).number(note.seq).raw(r#","text":"#).string(&note.text).raw("}");
-            });
-        }
-    }
+    json.notes(window, &[], explain && !window.notes.is_empty());
     json.raw("}");
     json
 }
@@ -375,17 +385,22 @@ pub(crate) fn request(window: &Window, request: &Request<'_>, explain: bool) -> 
     json.raw(r#","used_tokens":"#).number(window.used_tokens);
     json.raw(r#","needs_compaction":"#).bool(window.needs_compaction);
     let cut = window.cut.unwrap_or(Cut { seq: 1, version: window.version, rebound: u64::MAX });
-    json.raw(r#","cut_seq":"#).number(cut.seq).raw(r#","cut_version":"#).number(cut.version);
+    json.raw(r#","cut_seq":"#)
+        .number(cut.seq)
+        .raw(r#","cut_version":"#)
+        .number(cut.version.max(version_of(window, request.displaced_by)));
     json.raw(r#","request":"#).written(|out| request.write(out));
     if explain {
         json.left_out(&window.left_out);
-        let of_request = request.notes();
-        let notes = window.notes.iter().map(|note| (note.seq, &*note.text));
-        let notes: Vec<_> = notes.chain(of_request.iter().map(|note| (note.seq, &*note.text))).collect();
-        json.raw(r#","notes":"#).list(&notes, |json, (seq, text)| {
-            json.raw(r#"{"seq":"#).number(*seq).raw(r#","text":"#).string(text).raw("}");
-        });
     }
+    json.notes(window, &request.notes, explain);
     json.raw("}");
     json
+}
+
+/// The version that appended an event of the window, or a later one if the conversation was changed in other
+/// ways since. 0 for seq 0.
+fn version_of(window: &Window, seq: u64) -> u64 {
+    let newest = window.messages.last().map_or(0, |message| message.to_seq.unwrap_or(message.seq));
+    if seq == 0 { 0 } else { window.version.saturating_sub(newest.saturating_sub(seq)) }
 }

@@ -202,7 +202,7 @@ impl PartFacts {
             let PartFacts { kind, tool, .. } = part.as_mut();
             *tool != ToolRef::None || kind.as_str() == "tool-approval-response"
         };
-        if role != "tool" || parts.iter_mut().any(is_answer) {
+        if !role.eq_ignore_ascii_case("tool") || parts.iter_mut().any(is_answer) {
             return;
         }
         let id = tool_call_id.and_then(scalar).or_else(|| {

@@ -220,6 +220,10 @@ impl<'a> Editor<'a> {
             if !is_kept || is_served || is_whole_exchange(part.kind.as_str()) {
                 return Ok(0);
             }
+            if self.for_request && !is_replaced {
+                // The request decides: some providers accept a late result, and the others get its images too.
+                return Ok(MADE_UP_TOKENS);
+            }
             edited.parts[index] = PartEdit::Text;
             edited.calls.push(CallPlace { seq: call.0, part: call.1, location: message.location });
             return Ok(MADE_UP_TOKENS);

@@ -5,13 +5,24 @@ use std::borrow::Cow;
 use super::{EMPTY_METADATA, Format, NO_METADATA, NULL_METADATA, Refused, string};
 use crate::formats::date::is_date;
 use crate::formats::json::{Member, integer, members};
-use crate::formats::shape;
+use crate::formats::stored::format_in;
+use crate::formats::{bare, shape};
 
 /// Most members that a message may have beside its parts and its date.
 const BESIDE_MAX: usize = 64;
 
 /// Members that the server adds when a message is read. They are ignored when it is sent again.
 const STAMPS: [&str; 3] = ["seq", "to_seq", "inserted_at"];
+
+/// A field by which a whole response of a provider is known, and what to append instead.
+const RESPONSES: [(&str, &str); 6] = [
+    ("choices", "`choices[0].message`"),
+    ("candidates", "`candidates[0].content`"),
+    ("stopReason", "`output.message`"),
+    ("output", "the items of `output`"),
+    ("finish_reason", "`message`"),
+    ("finishReason", "`content`"),
+];
 
 /// The members of a message. `role`, `parts`, `sent_as` and `token_count` count as absent if they are `null`.
 /// SDKs do write `null` in `content`, `tool_calls` and `metadata`.
@@ -22,6 +33,7 @@ pub(super) struct Sent<'a> {
     pub(super) content: Option<Member<'a>>,
     pub(super) tool_calls: Option<Member<'a>>,
     pub(super) sent_as: Option<&'a str>,
+    pub(super) sent_format: Option<Format>,
     metadata: Option<&'a str>,
     token_count: Option<&'a str>,
     /// Whether the message was read from a conversation: it has members that the server adds.
@@ -43,6 +55,10 @@ impl<'a> Sent<'a> {
                 "sent_as" => (&mut sent.sent_as, 4),
                 "metadata" => (&mut sent.metadata, 8),
                 "token_count" => (&mut sent.token_count, 16),
+                "sent_format" if format_in(member.value).is_some() => {
+                    sent.sent_format = format_in(member.value);
+                    continue;
+                }
                 name if STAMPS.contains(&name) => {
                     sent.is_stamped = true;
                     continue;
@@ -99,9 +115,19 @@ impl<'a> Sent<'a> {
     }
 
     /// The role as JSON and as text.
-    pub(super) fn role(&self) -> Result<(&'a str, Cow<'a, str>), Refused> {
+    pub(super) fn role(&self, format: Option<Format>) -> Result<(&'a str, Cow<'a, str>), Refused> {
         let role = self.role.and_then(|json| Some((json, string(json)?)));
-        role.filter(|(_, role)| !role.is_empty()).ok_or_else(|| must_be(".role", "a non-empty string"))
+        if let Some(role) = role.filter(|(_, role)| !role.is_empty()) {
+            return Ok(role);
+        }
+        if format == Some(Format::Gemini) && self.parts.is_some() && self.role.is_none() {
+            // Gemini's default.
+            return Ok((r#""user""#, Cow::Borrowed("user")));
+        }
+        Err(match RESPONSES.iter().find(|(field, _)| self.beside(field).is_some()) {
+            Some((_, message)) => Refused(format!(" is a response, not a message: append {message}")),
+            None => must_be(".role", "a non-empty string"),
+        })
     }
 
     /// The metadata to store. For a `UIMessage`, white space in the stored object tells whether it was sent
@@ -128,14 +154,20 @@ impl<'a> Sent<'a> {
         self.beside("type").and_then(string).unwrap_or_default()
     }
 
-    /// Whether this is an item of OpenAI Responses that is not a message. Only such items have no role.
+    /// Whether this is an item of OpenAI Responses that is not a message.
     pub(super) fn is_item(&self, format: Option<Format>) -> bool {
-        if self.role.is_some() || self.parts.is_some() {
-            return false;
+        let is_message = self.parts.is_some() || self.role.is_some() && self.content.is_some();
+        let is_named = format == Some(Format::OpenaiResponses);
+        match &*self.kind() {
+            _ if is_message => false,
+            "message" => false,
+            // The `type` of a reference is optional.
+            "" => is_named && self.role.is_none() && self.beside.len() == 1 && self.beside("id").is_some(),
+            kind => {
+                let has_id = self.beside("id").or(self.beside("call_id")).is_some();
+                is_named || shape::is_item(kind) || has_id && self.role.is_none() && self.content.is_none()
+            }
         }
-        let kind = self.kind();
-        let named = format == Some(Format::OpenaiResponses) && !matches!(&*kind, "" | "message");
-        named || shape::is_item(&kind)
     }
 
     /// Checks that the parts are where the format has them. A message that was read from a conversation has
@@ -144,17 +176,13 @@ impl<'a> Sent<'a> {
         let Some(format) = format.filter(|_| !self.is_stamped && self.sent_as.is_none()) else {
             return Ok(());
         };
-        let name = format.name();
         match (format, self.parts, &self.content) {
-            (Format::Gemini, _, Some(_)) => Err(Refused(format!(".content is unknown to {name}"))),
+            (Format::Gemini, _, Some(_)) => Err(foreign("content", format)),
             (Format::AiSdk, Some(_), _) if self.beside("id").is_none() => {
-                Err(Refused(format!(".id is required by {name} beside `parts`")))
+                Err(Refused(".id is required by ai-sdk beside `parts`".to_owned()))
             }
             (Format::Gemini | Format::AiSdk, ..) => Ok(()),
-            (_, Some(_), _) => Err(Refused(format!(".parts is unknown to {name}"))),
-            (Format::Bedrock, _, Some(content)) if !content.value.starts_with('[') => {
-                Err(Refused(format!(".content must be an array for {name}")))
-            }
+            (_, Some(_), _) => Err(foreign("parts", format)),
             _ => Ok(()),
         }
     }
@@ -167,20 +195,27 @@ impl<'a> Sent<'a> {
     /// The item without the members that belong to the server.
     pub(super) fn item(&self, json: &'a str) -> Cow<'a, str> {
         let own = |member: &Member<'_>| {
-            matches!(&*member.name, "metadata" | "token_count" | "role")
+            matches!(&*member.name, "metadata" | "token_count")
+                || member.name == "role" && member.value == "null"
                 || STAMPS.contains(&&*member.name)
                 || is_date(member)
         };
-        if !members(json).any(|member| own(&member)) {
+        let is_typed = !self.kind().is_empty();
+        if is_typed && !members(json).any(|member| own(&member)) {
             return Cow::Borrowed(json);
         }
         let kept: Vec<&str> = members(json).filter(|member| !own(member)).map(|member| member.text).collect();
-        Cow::Owned(format!("{{{}}}", kept.join(",")))
+        let item = format!("{{{}}}", kept.join(","));
+        Cow::Owned(if is_typed { item } else { bare::retyped(&item, "item_reference") })
     }
 }
 
 pub(super) fn must_be(field: &str, expected: &str) -> Refused {
     Refused(format!("{field} must be {expected}"))
+}
+
+pub(super) fn foreign(path: &str, format: Format) -> Refused {
+    Refused(format!(".{path} belongs to another format than {}", format.name()))
 }
 
 fn twice(member: &Member<'_>) -> Refused {

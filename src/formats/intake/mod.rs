@@ -1,7 +1,9 @@
 //! Reads a message in the shape of any SDK and turns it into the stored form.
 //!
 //! The members of a message show which SDK it comes from. Nothing is dropped: members without a place in the
-//! stored form are kept as they were sent. What cannot be kept is refused, and the refusal names the member.
+//! stored form are kept as they were sent. A message is rejected only if it cannot be stored, or clearly
+//! belongs to another format than the one named. The error names the member.
+//!
 //! The text is not parsed into a tree, and it is copied only where a part needs a `type`.
 
 mod digest;
@@ -14,13 +16,15 @@ use bytes::Bytes;
 
 pub use self::digest::Digests;
 use self::members::Sent;
+pub(super) use self::parts::CONFIG_ALONE;
 use self::parts::Found;
 pub use self::parts::Part;
+use super::Format;
 use super::date::is_date;
 use super::event_id::event_id;
 use super::json::{self, string};
-use super::stored::{EMPTY_METADATA, NO_METADATA, NULL_METADATA, SentAs, Stored};
-use super::{Format, shape};
+use super::shape::{self, Shape};
+use super::stored::{EMPTY_METADATA, NO_METADATA, NULL_METADATA, SentAs, Stored, text_alone};
 use crate::conversation::{EventId, PartFacts};
 
 /// Members beside the parts that hold words of a model, as they are written.
@@ -48,13 +52,14 @@ pub struct Message<'a> {
     /// All other members, each with name and value.
     beside: Vec<&'a str>,
     sent_as: Option<SentAs>,
+    sent_format: Option<Format>,
     /// How many of the parts a node of version 0.1.0 would keep. `None` if it would refuse the message.
     kept_by_first: Option<usize>,
 }
 
 impl<'a> Message<'a> {
-    /// Reads a message from the text of one valid JSON value. If `format` is given, the message must have
-    /// that shape.
+    /// Reads a message from the text of one valid JSON value. If `format` is given, the message must not have
+    /// the shape of another one.
     pub fn read(json: &'a str, format: Option<Format>) -> Result<Message<'a>, Refused> {
         let sent = Sent::read(json)?;
         let mut message = if sent.is_item(format) {
@@ -65,16 +70,18 @@ impl<'a> Message<'a> {
         message.token_count = sent.token_count()?;
         let call = sent.beside("tool_call_id");
         PartFacts::answer_call(&mut message.parts, &message.role, call, message.metadata);
-        if let Some(format) = format {
-            message.event_id = message.must_be(format)?;
+        match format {
+            Some(format) => message.name_format(format)?,
+            // A copy of a stored message keeps its format.
+            None => message.sent_format = sent.sent_format,
         }
         Ok(message)
     }
 
     fn of_members(sent: &Sent<'a>, format: Option<Format>) -> Result<Message<'a>, Refused> {
-        let (role_json, role) = sent.role()?;
+        let (role_json, role) = sent.role(format)?;
         sent.check_place(format)?;
-        let Found { parts, json, sent_as, kept_by_first, mut beside } = parts::find(sent, &role)?;
+        let Found { parts, json, sent_as, kept_by_first, mut beside } = parts::find(sent, &role, format)?;
         let metadata = sent.metadata()?;
         beside.extend(sent.beside.iter().map(|member| member.text));
         Ok(Message {
@@ -87,36 +94,56 @@ impl<'a> Message<'a> {
             metadata,
             beside,
             sent_as,
+            sent_format: None,
             kept_by_first,
         })
     }
 
-    /// An item of OpenAI Responses is the only part of its message. Results have the role `tool`, all other
-    /// items `assistant`.
+    /// An item of OpenAI Responses is the only part of its message. If it has no role of its own, a result
+    /// gets `tool`, and any other item `assistant`.
     fn of_item(json: &'a str, sent: &Sent<'a>) -> Result<Message<'a>, Refused> {
         let part = parts::one(sent.item(json), "", 0)?;
-        let role = shape::role_of_item(&sent.kind());
+        let kind = sent.kind();
+        let is_result = kind.ends_with("_output") || kind == "mcp_approval_response";
+        let given =
+            if is_result { (r#""tool""#, "tool".into()) } else { (r#""assistant""#, "assistant".into()) };
+        let (role_json, role) = sent.role(None).unwrap_or(given);
         Ok(Message {
-            role: Cow::Borrowed(role),
+            role,
             parts: vec![part],
             token_count: None,
             event_id: None,
-            role_json: if role == "tool" { r#""tool""# } else { r#""assistant""# },
+            role_json,
             parts_json: None,
             metadata: sent.metadata()?,
             beside: sent.date().into_iter().collect(),
             sent_as: Some(SentAs::Item),
+            sent_format: None,
             kept_by_first: None,
         })
     }
 
-    /// Checks that the message has this format. Returns its own id.
-    fn must_be(&self, format: Format) -> Result<Option<EventId>, Refused> {
+    /// Checks that the message can have this format, and records the format unless the shape shows it. Also
+    /// finds the message's own id.
+    fn name_format(&mut self, format: Format) -> Result<(), Refused> {
         let mut body = String::with_capacity(self.body_bytes());
         self.write(|piece| body.push_str(piece));
         let stored = Stored::read(&body).ok_or_else(|| Refused(" cannot be read".to_owned()))?;
-        shape::check(&stored, format).map_err(|misfit| Refused(misfit.text(format)))?;
-        Ok(event_id(&stored))
+        let shape = Shape::of(&stored);
+        let is_plain = || stored.parts.iter().all(|part| text_alone(part).is_some());
+        if !shape.fits(format) || shape.only().is_none() && !is_plain() {
+            if let Some(path) = shape::foreign(&stored, format) {
+                return Err(members::foreign(&path, format));
+            }
+            self.sent_format = Some(format);
+        }
+        self.event_id = event_id(&stored);
+        Ok(())
+    }
+
+    /// Whether this is an item of OpenAI Responses that is not a message.
+    pub fn is_item(&self) -> bool {
+        self.sent_as == Some(SentAs::Item)
     }
 
     /// The message without its own date.
@@ -172,6 +199,9 @@ impl<'a> Message<'a> {
         [r#","metadata":"#, self.metadata].into_iter().for_each(&mut piece);
         for member in &self.beside {
             [",", member].into_iter().for_each(&mut piece);
+        }
+        if let Some(format) = self.sent_format {
+            [r#","sent_format":""#, format.name(), "\""].into_iter().for_each(&mut piece);
         }
         if let Some(sent_as) = self.sent_as {
             [r#","sent_as":""#, sent_as.name(), "\""].into_iter().for_each(&mut piece);

@@ -2,11 +2,12 @@
 
 use std::borrow::Cow;
 
-use super::members::{Sent, must_be};
-use super::{Refused, string};
+use super::members::{Sent, foreign, must_be};
+use super::{Format, Refused, string};
 use crate::conversation::{MAX_PARTS, PartFacts, inspect_part};
-use crate::formats::stored::{SentAs, is_call, kind};
-use crate::formats::{bare, json, shape};
+use crate::formats::fields::json_as_text;
+use crate::formats::stored::{SentAs, is_call};
+use crate::formats::{bare, json};
 
 /// The JSON of a part, and what planning needs to know about it.
 #[derive(Clone, Debug)]
@@ -33,42 +34,56 @@ pub(super) struct Found<'a> {
     pub(super) beside: Vec<&'a str>,
 }
 
+/// The part of a system message of Anthropic that has no content, and only changes settings.
+pub(in crate::formats) const CONFIG_ALONE: &str = r#"{"type":"output_config"}"#;
+
 /// Finds the type for a part that has none.
-type Namer = fn(&str) -> Option<&'static str>;
+type Namer = fn(&str) -> Cow<'_, str>;
 
-/// Members with which an assistant's message may say something without `content`.
-const SAYING: [&str; 3] = ["function_call", "refusal", "audio"];
-
-pub(super) fn find<'a>(sent: &Sent<'a>, role: &str) -> Result<Found<'a>, Refused> {
+pub(super) fn find<'a>(sent: &Sent<'a>, role: &str, format: Option<Format>) -> Result<Found<'a>, Refused> {
     if let Some(parts) = sent.parts {
-        return in_parts(sent, parts, role);
+        return in_parts(sent, parts, format);
     }
     if sent.sent_as.is_some() {
         return Err(must_be(".parts", "an array of objects, as it is given with `sent_as`"));
     }
-    let mut found = with_calls(in_content(sent, role)?, sent)?;
-    let has_content = sent.content.as_ref().is_some_and(|content| content.value != "null");
-    if found.parts.is_empty()
-        && !has_content
-        && role == "assistant"
-        && let Some(part) = said_beside(sent)
-    {
+    // Calls beside the content show the format.
+    let has_calls = sent.tool_calls.as_ref().is_some_and(|calls| json::items(calls.value).next().is_some());
+    let mut found = with_calls(in_content(sent, has_calls.then_some(Format::OpenaiChat).or(format))?, sent)?;
+    let has_content = sent.content.as_ref().is_some_and(|content| !matches!(content.value, "null" | "[]"));
+    if !found.parts.is_empty() || has_content {
+        return Ok(found);
+    }
+    if let Some(part) = said_beside(sent, role) {
         found.parts.push(one(part.into(), "", 0)?);
         found.sent_as = Some(SentAs::Beside);
+    } else if sent.content.is_none() && !matches!(role, "assistant" | "model") {
+        // A model may have nothing to say. Anybody else has put the words into a field that nobody reads.
+        return Err(must_be(".parts", "an array of objects"));
     }
     Ok(found)
 }
 
 /// What a message without content says in other members, as a part. Windows leave out messages without parts.
-fn said_beside(sent: &Sent<'_>) -> Option<String> {
+fn said_beside(sent: &Sent<'_>, role: &str) -> Option<String> {
     let object = |name| sent.beside(name).filter(|json| json.starts_with('{'));
-    if let Some(call) = object("function_call") {
-        return Some(format!(r#"{{"type":"function","function":{call}}}"#));
-    }
-    let transcript = object("audio").and_then(|audio| json::member(audio, "transcript"));
-    let text =
-        [sent.beside("refusal"), transcript].into_iter().flatten().find(|json| json.starts_with('"'))?;
-    Some(format!(r#"{{"type":"text","text":{text}}}"#))
+    let text = match role {
+        "system" => return object("output_config").map(|_| CONFIG_ALONE.to_owned()),
+        "tool" | "function" if sent.content.is_some() => "\"\"",
+        "assistant" => {
+            if let Some(call) = object("function_call") {
+                return Some(format!(r#"{{"type":"function","function":{call}}}"#));
+            }
+            let transcript = object("audio").and_then(|audio| json::member(audio, "transcript"));
+            [sent.beside("refusal"), transcript].into_iter().flatten().find(|json| json.starts_with('"'))?
+        }
+        _ => return None,
+    };
+    Some(text_part(text))
+}
+
+fn text_part(text: &str) -> String {
+    [r#"{"type":"text","text":"#, text, "}"].concat()
 }
 
 /// Adds the entries of `tool_calls` as parts.
@@ -85,12 +100,9 @@ fn with_calls<'a>(mut found: Found<'a>, sent: &Sent<'a>) -> Result<Found<'a>, Re
                 &format!("an array of at most {MAX_PARTS}, content included"),
             ));
         }
-        let part = one(call.into(), ".tool_calls", index)?;
-        if !is_call(&part.json) {
-            let text = format!(".tool_calls[{index}].type must be \"function\" or \"custom\"");
-            return Err(Refused(text));
-        }
-        found.parts.push(part);
+        let is_usual = is_call(call) || !call.starts_with('{');
+        let call = if is_usual { call.into() } else { bare::retyped(call, "function").into() };
+        found.parts.push(one(call, ".tool_calls", index)?);
     }
     if found.parts.len() > before {
         found.json = None;
@@ -100,24 +112,15 @@ fn with_calls<'a>(mut found: Found<'a>, sent: &Sent<'a>) -> Result<Found<'a>, Re
     Ok(found)
 }
 
-fn in_content<'a>(sent: &Sent<'a>, role: &str) -> Result<Found<'a>, Refused> {
+fn in_content<'a>(sent: &Sent<'a>, format: Option<Format>) -> Result<Found<'a>, Refused> {
     let nothing =
         Found { parts: Vec::new(), json: None, sent_as: None, kept_by_first: None, beside: Vec::new() };
-    let calls = sent.tool_calls.as_ref().is_some_and(|calls| json::items(calls.value).next().is_some());
-    let Some(content) = &sent.content else {
-        let says = |name| sent.beside(name).is_some_and(|json| json != "null");
-        // Gemini answers without parts if it has nothing to say.
-        let is_said = calls || role == "model" || SAYING.into_iter().any(says);
-        return if is_said { Ok(nothing) } else { Err(must_be(".parts", "an array of objects")) };
-    };
+    let Some(content) = &sent.content else { return Ok(nothing) };
+    let text = |text: &str| vec![Part { json: text_part(text).into(), facts: PartFacts::of_text(text) }];
     match content.value.as_bytes()[0] {
-        b'"' => {
-            let json = [r#"{"type":"text","text":"#, content.value, "}"].concat();
-            let parts = vec![Part { json: json.into(), facts: PartFacts::of_text(content.value) }];
-            Ok(Found { parts, kept_by_first: Some(1), ..nothing })
-        }
+        b'"' => Ok(Found { parts: text(content.value), kept_by_first: Some(1), ..nothing }),
         b'[' => {
-            let (parts, is_bare) = list(content.value, ".content", bare::bedrock)?;
+            let (parts, is_bare) = list(content.value, Format::Bedrock, format)?;
             if let Some(last) = parts.last().filter(|last| !is_bare && is_call(&last.json)) {
                 let (index, kind) = (parts.len() - 1, last.facts.kind.as_str());
                 return Err(Refused(format!(
@@ -128,15 +131,23 @@ fn in_content<'a>(sent: &Sent<'a>, role: &str) -> Result<Found<'a>, Refused> {
                 return Ok(Found { beside: vec![content.text], ..nothing });
             }
             let sent_as = Some(if is_bare { SentAs::BareContent } else { SentAs::Content });
-            Ok(Found { parts, json: (!is_bare).then_some(content.value), sent_as, ..nothing })
+            Ok(Found { json: unchanged(content.value, &parts), parts, sent_as, ..nothing })
         }
-        // `null`: the assistant said nothing, or only made calls.
-        b'n' if calls || role == "assistant" => Ok(Found { beside: vec![content.text], ..nothing }),
-        _ => Err(must_be(".content", "a string or an array")),
+        b'n' => Ok(Found { beside: vec![content.text], ..nothing }),
+        // Structured output that a server has parsed, or the value that a tool returned. Models read its JSON.
+        _ => {
+            let parts = text(&json_as_text(content.value));
+            Ok(Found { parts, sent_as: Some(SentAs::Beside), beside: vec![content.text], ..nothing })
+        }
     }
 }
 
-fn in_parts<'a>(sent: &Sent<'a>, json: &'a str, role: &str) -> Result<Found<'a>, Refused> {
+/// The list as it was sent, if none of its parts had to be changed.
+fn unchanged<'a>(list: &'a str, parts: &[Part<'_>]) -> Option<&'a str> {
+    parts.iter().all(|part| matches!(part.json, Cow::Borrowed(_))).then_some(list)
+}
+
+fn in_parts<'a>(sent: &Sent<'a>, json: &'a str, format: Option<Format>) -> Result<Found<'a>, Refused> {
     if !json.starts_with('[') {
         return Err(must_be(".parts", "an array"));
     }
@@ -146,12 +157,12 @@ fn in_parts<'a>(sent: &Sent<'a>, json: &'a str, role: &str) -> Result<Found<'a>,
             ".tool_calls must stand beside `content`: beside `parts` its entries are parts".into(),
         ));
     }
-    let (mut parts, is_bare) = list(json, ".parts", bare::gemini)?;
-    let mut json = (!is_bare).then_some(json);
+    let (mut parts, is_bare) = list(json, Format::Gemini, format)?;
+    let mut json = unchanged(json, &parts);
     let mut sent_as = is_bare.then_some(SentAs::BareParts);
     if let Some(given) = sent.sent_as {
         let named = string(given).and_then(|name| SentAs::parse(&name)).filter(|_| !is_bare);
-        let fits = |sent_as: &SentAs| is_consistent(*sent_as, &parts, role);
+        let fits = |sent_as: &SentAs| is_consistent(*sent_as, &parts);
         let Some(named) = named.filter(fits) else {
             return Err(must_be(
                 ".sent_as",
@@ -164,6 +175,12 @@ fn in_parts<'a>(sent: &Sent<'a>, json: &'a str, role: &str) -> Result<Found<'a>,
         }
         sent_as = Some(named);
     }
+    let is_untyped = |format| matches!(format, Format::Gemini | Format::Bedrock);
+    if let Some(format) = format.filter(|format| !parts.is_empty() && is_untyped(*format))
+        && !sent_as.is_some_and(SentAs::is_bare)
+    {
+        return Err(foreign("parts[0]", format));
+    }
     let content = sent.content.as_ref();
     let is_known = content.is_none_or(|content| content.value.starts_with(['"', 'n']));
     let kept_by_first = (json.is_some() && is_known).then_some(parts.len());
@@ -172,24 +189,18 @@ fn in_parts<'a>(sent: &Sent<'a>, json: &'a str, role: &str) -> Result<Found<'a>,
 }
 
 /// Whether these parts can have been sent as `sent_as` says.
-fn is_consistent(sent_as: SentAs, parts: &[Part<'_>], role: &str) -> bool {
+fn is_consistent(sent_as: SentAs, parts: &[Part<'_>]) -> bool {
     let named_by = |name: Namer| {
         parts.iter().all(|part| {
             let (bare, kind) = bare::without_type(&part.json);
-            name(&bare) == Some(&*kind)
+            name(&bare) == kind
         })
     };
     match sent_as {
-        SentAs::Content => true,
-        SentAs::Beside => role == "assistant" && parts.len() <= 1,
+        SentAs::Content | SentAs::Beside => true,
         SentAs::BareParts => named_by(bare::gemini),
         SentAs::BareContent => named_by(bare::bedrock),
-        // A policy may have replaced the item by a text.
-        SentAs::Item => match parts {
-            [] => true,
-            [item] => kind(&item.json) == "text" || shape::role_of_item(&kind(&item.json)) == role,
-            _ => false,
-        },
+        SentAs::Item => parts.len() <= 1,
     }
 }
 
@@ -198,20 +209,30 @@ fn type_first(part: &str) -> String {
     bare::with_type(&bare, &kind)
 }
 
-/// Reads the parts of a list. Also returns whether they were sent without a `type`.
-fn list<'a>(json: &'a str, field: &str, name: Namer) -> Result<(Vec<Part<'a>>, bool), Refused> {
-    let mut parts = Vec::new();
-    let mut is_bare = false;
+/// Reads the parts of a list. `untyped` is the format that has parts without a `type` in this place. Also
+/// returns whether the list is of that format.
+fn list(json: &str, untyped: Format, format: Option<Format>) -> Result<(Vec<Part<'_>>, bool), Refused> {
+    let (field, name): (_, Namer) =
+        if untyped == Format::Gemini { (".parts", bare::gemini) } else { (".content", bare::bedrock) };
+    let is_named = format == Some(untyped);
+    let (mut parts, mut is_bare) = (Vec::new(), false);
     for (index, item) in json::items(json).enumerate() {
+        let has_no_type = || item.starts_with('{') && json::member(item, "type").is_none();
+        // An empty object shows no format.
+        let may_be_bare = || is_bare || index == 0 && (is_named || format.is_none() && item != "{}");
         let part = match one(item.into(), field, index) {
             _ if index == MAX_PARTS => Err(Refused(String::new())),
-            Err(_) if (index == 0 || is_bare) && kind(item).is_empty() && name(item).is_some() => {
+            Err(_) if may_be_bare() && has_no_type() => {
                 is_bare = true;
-                one(bare::with_type(item, name(item).unwrap_or_default()).into(), field, index)
+                one(bare::with_type(item, &name(item)).into(), field, index)
+            }
+            Err(_) if format.is_some() && has_no_type() && name(item) == "text" => {
+                one(bare::retyped(item, "text").into(), field, index)
             }
             Ok(_) if is_bare => {
                 Err(Refused(format!("{field}[{index}] must have no `type`, as those before it")))
             }
+            Ok(_) if is_named && untyped == Format::Bedrock => Err(foreign("content[0]", untyped)),
             part => part,
         };
         match part {

@@ -15,7 +15,7 @@ const BASE64_BYTES_MIN: usize = 512;
 /// Encoders that wrap base64 write lines of at least this length. A list of words has shorter ones.
 const BASE64_LINE_MIN: usize = 60;
 /// A PNG of one pixel, for places where a provider accepts only an image.
-const BLANK_IMAGE: &str = "\"data:image/png;base64,\
+pub(in crate::formats) const BLANK_IMAGE: &str = "\"data:image/png;base64,\
     iVBORw0KGgoAAAANSUhEUgAAAAEAAAABCAYAAAAfFcSJAAAADUlEQVR42mNkYPhfDwAChwGA60e6kgAAAABJRU5ErkJggg==\"";
 /// Gemini's signature of a reply with a generated image contains that image, and is larger than this.
 const IMAGE_SIGNATURE_BYTES_MIN: usize = 256 << 10;

@@ -11,6 +11,7 @@ mod results;
 
 use std::ops::Range;
 
+pub(super) use self::media::BLANK_IMAGE;
 pub use self::media::without_media;
 pub use self::results::with_shortened;
 

@@ -4,27 +4,31 @@
 //! - Each call has exactly one result. It comes directly after the assistant's words, in the order of the
 //!   calls.
 //! - No result is anywhere else. One that came too late becomes text at its own place. So the beginning of a
-//!   request does not change when messages are added.
+//!   request does not change when messages are added. Only Anthropic has calls that stay open for more results.
 
 use std::borrow::Cow;
+use std::collections::BTreeMap;
 use std::mem;
 
-use super::super::Format;
-use super::block::{Answer, Block, Call, DENIED, Decision, Formats, MessagePart, Output};
-use super::cache_marks::drop_old_marks;
-use super::documents::name_old_documents;
-use super::ids::Ids;
-use super::json::{is_blank, literal};
+use super::block::{Answer, Block, CallKind, MessagePart, Output};
+use super::note::{Change, Notes};
 use super::read::{Content, Message, Speaker};
+use super::repair::Calls;
 use super::round::{CallOutcome, Round, Taken};
-use super::tidy::{misplaced, tidy};
-use super::{Note, Unready};
+use super::{Target, Unready};
+use crate::formats::Format;
+use crate::formats::fields::{is_blank, json_as_text, literal};
+use crate::formats::json::members;
+
+/// How many turns, and calls in each, are searched for the call of a late result. This keeps the cost linear.
+const LATE_TURNS_MAX: usize = 32;
 
 /// What one speaker said without interruption in one message, or the results of a round.
 #[derive(Clone, Debug)]
 pub(super) struct Turn<'a> {
     /// Position of the message that it comes from.
     pub(super) at: usize,
+    /// The role that it has in the request. Only results have that of a tool.
     pub(super) speaker: Speaker,
     /// Whether everything directly before it is in the request too.
     pub(super) follows: bool,
@@ -40,63 +44,81 @@ pub(super) enum Said<'a> {
     Results(Vec<CallOutcome<'a>>),
 }
 
-impl Turn<'_> {
-    fn is_empty(&self) -> bool {
+impl<'a> Turn<'a> {
+    pub(super) fn is_empty(&self) -> bool {
         match &self.said {
             Said::Text(_) => false,
             Said::Pieces(pieces) => pieces.is_empty(),
             Said::Results(results) => results.is_empty(),
         }
     }
+
+    /// Its parts or its results, each with the position of its message.
+    pub(super) fn parts(&mut self) -> impl Iterator<Item = (usize, &mut MessagePart<'a>)> {
+        let (pieces, results): (&mut [MessagePart<'a>], &mut [CallOutcome<'a>]) = match &mut self.said {
+            Said::Text(_) => (&mut [], &mut []),
+            Said::Pieces(pieces) => (pieces, &mut []),
+            Said::Results(results) => (&mut [], results),
+        };
+        let answers = results.iter_mut().filter_map(|result| result.answer.as_mut());
+        let at = self.at;
+        pieces.iter_mut().map(move |piece| (at, piece)).chain(answers.map(|(at, piece)| (*at, piece)))
+    }
 }
 
 /// The conversation in the order of the request.
 #[derive(Debug)]
 pub(super) struct Arranged<'a> {
-    /// System messages for the vendor's separate system prompt, if it has one.
+    /// What becomes the system prompt. Empty for OpenAI Responses, where system messages keep their places.
     pub(super) system: Vec<Turn<'a>>,
     pub(super) turns: Vec<Turn<'a>>,
-    pub(super) notes: Vec<Note>,
-    /// The seq of the newest document, if older ones had to go for it. Otherwise 0.
-    pub(super) displaced_by: u64,
+    /// Whether the provider may continue the assistant's last words.
+    pub(super) is_open: bool,
 }
 
 pub(super) struct Arranger<'a> {
-    format: Format,
-    /// See [`Window`](super::Window).
-    rebound: u64,
+    target: Target,
     /// Whether everything between the last turn and the current message is shown.
     follows: bool,
-    ids: Ids<'a>,
+    calls: Calls<'a>,
     round: Option<Round<'a>>,
+    /// Calls whose first result said that more would follow: their ids as sent, and in the request.
+    running: BTreeMap<Cow<'a, str>, Cow<'a, str>>,
     done: Arranged<'a>,
 }
 
 impl<'a> Arranger<'a> {
     /// Begins a request of about this many messages.
-    pub(super) fn new(format: Format, rebound: u64, messages: usize) -> Arranger<'a> {
-        let turns = Vec::with_capacity(messages);
-        let done = Arranged { system: Vec::new(), turns, notes: Vec::new(), displaced_by: 0 };
-        Arranger { format, rebound, follows: true, ids: Ids::new(format), round: None, done }
+    pub(super) fn new(target: Target, messages: usize) -> Arranger<'a> {
+        let done = Arranged { system: Vec::new(), turns: Vec::with_capacity(messages), is_open: false };
+        Arranger {
+            target,
+            follows: true,
+            calls: Calls::new(target),
+            round: None,
+            running: BTreeMap::new(),
+            done,
+        }
     }
 
     /// Adds the next message. `at` is its position.
-    pub(super) fn message(&mut self, at: usize, message: &Message<'a>, content: Content<'a>) {
+    pub(super) fn message(
+        &mut self,
+        at: usize,
+        message: &Message<'a>,
+        content: Content<'a>,
+        notes: &mut Notes<'a>,
+    ) {
         self.follows &= message.follows;
         match (message.speaker, content) {
-            (_, Content::Blank) => self.note(message.seq, "An empty message is left out."),
             (Speaker::Assistant, Content::Text(text)) => {
                 self.current_round();
                 self.push(at, Speaker::Assistant, Said::Text(text));
             }
-            (speaker, Content::Text(text)) => self.say_as_other(at, message, speaker, Said::Text(text)),
-            (Speaker::Assistant, Content::Pieces(pieces)) => self.assistant(at, message, pieces),
-            (speaker, Content::Pieces(pieces)) => self.pieces(at, message, speaker, pieces),
+            (Speaker::Assistant, Content::Pieces(pieces)) => self.assistant(at, message.seq, pieces, notes),
+            (_, Content::Text(text)) => self.say_as_other(at, message, Said::Text(text), notes),
+            (_, Content::Pieces(pieces)) => self.other(at, message, pieces, notes),
         }
-    }
-
-    fn note(&mut self, seq: u64, text: impl Into<Cow<'static, str>>) {
-        self.done.notes.push(Note { seq, text: text.into() });
     }
 
     fn push(&mut self, at: usize, speaker: Speaker, said: Said<'a>) {
@@ -131,18 +153,22 @@ impl<'a> Arranger<'a> {
         let Some(mut round) = self.round.take() else { return };
         for call in round.calls.iter().filter(|call| call.is_hopeless()) {
             if let Some(Turn { said: Said::Pieces(pieces), .. }) = self.done.turns.get_mut(call.place.0) {
-                pieces[call.place.1].block = Block::Aside;
+                pieces[call.place.1].block = Block::Removed;
             }
         }
         let end = round.end.and_then(|end| self.done.turns.get_mut(end));
         if let Some(Turn { said: Said::Results(results), .. }) = end {
             round.calls.retain(|call| !call.is_hopeless());
+            round.calls.iter_mut().for_each(|call| self.calls.repair_result(call));
             *results = round.calls;
         }
     }
 
-    pub(super) fn finish(mut self, messages: &[Message<'a>]) -> Result<Arranged<'a>, Unready> {
-        let mut open = false;
+    pub(super) fn finish(
+        mut self,
+        messages: &[Message<'a>],
+        notes: &mut Notes<'a>,
+    ) -> Result<Arranged<'a>, Unready> {
         if let Some(round) = &mut self.round {
             let since = round.end.is_some_and(|end| end + 1 < self.done.turns.len());
             let ids = round.waits_for(since);
@@ -152,260 +178,206 @@ impl<'a> Arranger<'a> {
             if !round.calls.is_empty() {
                 self.place_results(self.done.turns.last().map_or(0, |turn| turn.at));
             }
-            open = self.round.as_ref().is_some_and(|round| round.end.is_none());
+            self.done.is_open = self.round.as_ref().is_some_and(|round| round.end.is_none());
             self.end_round();
         }
-        self.tell_interrupted(messages);
-        let gone = tidy(&mut self.done.turns, messages, self.format, open);
-        self.done.notes.extend(gone);
-        drop_old_marks(&mut self.done, self.format);
-        if self.format == Format::Bedrock {
-            name_old_documents(&mut self.done, messages);
+        let turns = &self.done.turns;
+        for turn in turns {
+            let Said::Results(results) = &turn.said else { continue };
+            for call in results.iter().filter(|call| call.answer.is_none() && !call.runs) {
+                notes.about(messages[turns[call.place.0].at].seq, Change::Interrupted, call.name.clone());
+            }
         }
-        self.done.turns.retain(|turn| !turn.is_empty());
         Ok(self.done)
     }
 
-    fn tell_interrupted(&mut self, messages: &[Message<'_>]) {
-        let Arranged { turns, notes, .. } = &mut self.done;
-        for turn in turns.iter() {
-            let Said::Results(results) = &turn.said else { continue };
-            for call in results.iter().filter(|call| call.answer.is_none() && !call.runs) {
-                let seq = messages[turns[call.place.0].at].seq;
-                let text = format!(
-                    "Its call of {} never got a result: the request says that it was interrupted.",
-                    call.name
-                );
-                notes.push(Note { seq, text: text.into() });
-            }
-        }
-    }
-
-    fn assistant(&mut self, at: usize, message: &Message<'a>, pieces: Vec<MessagePart<'a>>) {
+    fn assistant(&mut self, at: usize, seq: u64, pieces: Vec<MessagePart<'a>>, notes: &mut Notes<'a>) {
         let mut kept = Vec::with_capacity(pieces.len());
         let (mut answered, mut stepped) = (false, false);
-        for piece in pieces {
-            if !self.keeps(message, &piece) {
-                continue;
-            }
-            if let Block::Step = piece.block {
-                stepped = true;
-                continue;
-            }
-            let call = matches!(piece.block, Block::Call(_) | Block::Exchange(_) | Block::Decided(_));
-            if answered && (stepped || !call) {
+        for mut piece in pieces {
+            let is_of_call = match piece.block {
+                Block::Step => {
+                    stepped = true;
+                    continue;
+                }
+                Block::Call(_) | Block::Answer(_) | Block::Permission { .. } | Block::Permitted { .. } => {
+                    true
+                }
+                _ => false,
+            };
+            if answered && (stepped || !is_of_call) {
                 // A `UIMessage` has the results within the assistant's message. What follows them was said
                 // later.
-                self.say(at, Speaker::Assistant, mem::take(&mut kept));
+                self.say(at, mem::take(&mut kept));
                 self.place_results(at);
                 answered = false;
             }
             stepped = false;
-            let place = (self.next_turn(), kept.len());
-            match piece.block {
-                Block::Exchange(exchange) => {
-                    answered = true;
-                    kept.extend(self.exchange(at, *exchange, place));
+            self.current_round();
+            let place = (self.done.turns.len(), kept.len());
+            let Some(round) = &mut self.round else { continue };
+            match &piece.block {
+                Block::Call(call) if call.kind == CallKind::Repeatable && round.awaits(call.id.clone()) => {}
+                Block::Call(_) => {
+                    round.call(self.calls.repair(&mut piece, place, seq, notes));
+                    kept.push(piece);
                 }
-                Block::Decided(decided) if decided.1.is_denied && self.format != Format::AiSdk => {
-                    let (id, output) = (decided.0.id.clone(), Output::Text(Cow::Borrowed(DENIED)));
-                    let denial = Answer { id, name: None, output, failed: true };
-                    answered = true;
-                    kept.extend(self.exchange(at, (decided.0, denial), place));
-                }
-                Block::Decided(decided) => kept.extend(self.decided(*decided, place)),
-                Block::Answer(_) => {
-                    if let Taken::No(stray) = self.answer_now(at, piece) {
-                        kept.extend(result_as_text(stray));
+                Block::Answer(_) => match round.answer(at, piece) {
+                    Taken::Yes(_) => answered = true,
+                    Taken::Again => notes.add(seq, Change::RepeatedResult),
+                    Taken::No(stray) => kept.extend(result_as_text(stray, seq, notes)),
+                },
+                Block::Permission { id, call } => match round.permission(id.clone(), call.clone()) {
+                    Some(sent_id) => {
+                        piece.set(&["toolCallId"], Some(&literal(sent_id)));
+                        kept.push(piece);
                     }
-                }
-                Block::Permission { .. } => kept.extend(self.permission(piece)),
-                Block::Call(_) => kept.push(self.call(piece, place)),
+                    None => notes.add(seq, Change::Unpaired),
+                },
+                Block::Permitted { id } => _ = round.permit(id, piece.raw.clone()),
                 _ => kept.push(piece),
             }
         }
-        self.say(at, Speaker::Assistant, kept);
+        self.say(at, kept);
     }
 
-    /// Adds a part that holds a call and its result. If the call came alone before, this is only its result.
-    fn exchange(
-        &mut self,
-        at: usize,
-        (call, answer): (Call<'a>, Answer<'a>),
-        place: (usize, usize),
-    ) -> Option<MessagePart<'a>> {
-        let answer = MessagePart::made(Block::Answer(answer));
-        let Taken::No(answer) = self.answer_now(at, answer) else { return None };
-        let call = self.call(MessagePart::made(Block::Call(call)), place);
-        self.answer_now(at, answer);
-        Some(call)
-    }
-
-    /// Adds a call that the user has allowed or denied, unless it came alone before. The AI SDK acts on the
-    /// decision if it finds the request for permission and the answer.
-    fn decided(
-        &mut self,
-        (call, decision): (Call<'a>, Decision<'a>),
-        place: (usize, usize),
-    ) -> Vec<MessagePart<'a>> {
-        let (mut kept, call_id) = (Vec::new(), call.id.clone());
-        if !call_id.clone().is_some_and(|id| self.current_round().has_call(id)) {
-            kept.push(self.call(MessagePart::made(Block::Call(call)), place));
-        }
-        if let (Format::AiSdk, Some(call)) = (self.format, call_id) {
-            let asked = Block::Permission { id: decision.id.clone(), call };
-            kept.extend(self.permission(MessagePart::of(Format::AiSdk, "", asked)));
-            self.current_round().permit(&decision.id, Cow::Owned(decision.json));
-        }
-        kept
-    }
-
-    /// Adds a request for permission. It must have the id that the call has in the request.
-    fn permission(&mut self, mut piece: MessagePart<'a>) -> Option<MessagePart<'a>> {
-        let Block::Permission { id, call } = &piece.block else { return None };
-        let (id, call) = (id.clone(), call.clone());
-        let sent_id = self.current_round().permission(id.clone(), call.clone())?;
-        if sent_id != call || piece.raw.is_empty() {
-            let (id, call) = (literal(&id), literal(sent_id));
-            let head = "{\"type\":\"tool-approval-request\",\"approvalId\":";
-            piece.raw = Cow::Owned(format!("{head}{id},\"toolCallId\":{call}}}"));
-        }
-        Some(piece)
-    }
-
-    /// Position that the assistant's next turn will have.
-    fn next_turn(&mut self) -> usize {
-        self.current_round();
-        self.done.turns.len()
-    }
-
-    /// Gives a result to its call, if the result is in the assistant's own message.
-    fn answer_now(&mut self, at: usize, piece: MessagePart<'a>) -> Taken<'a> {
-        let format = self.format;
-        self.current_round().answer(at, piece, format)
-    }
-
-    fn call(&mut self, mut piece: MessagePart<'a>, place: (usize, usize)) -> MessagePart<'a> {
-        if let Block::Call(call) = &mut piece.block {
-            call.sent_id = self.ids.give(call.id.clone());
-            if call.strict && call.id.as_ref() != Some(&call.sent_id) {
-                // The vendor accepts no other id for such a call. So it is written like a call of any other
-                // vendor.
-                call.strict = false;
-                piece.formats = Formats::NONE;
-            }
-            let native = piece.formats.has(self.format);
-            self.current_round().call(call, native, place);
-        }
-        piece
-    }
-
-    fn say(&mut self, at: usize, speaker: Speaker, pieces: Vec<MessagePart<'a>>) {
+    /// Adds what the assistant says.
+    fn say(&mut self, at: usize, pieces: Vec<MessagePart<'a>>) {
         if !pieces.is_empty() {
-            if speaker == Speaker::Assistant {
-                self.current_round();
-            }
-            self.push(at, speaker, Said::Pieces(pieces));
+            self.current_round();
+            self.push(at, Speaker::Assistant, Said::Pieces(pieces));
         }
     }
 
     /// Adds what the user, the system or a tool says.
-    fn say_as_other(&mut self, at: usize, message: &Message<'a>, speaker: Speaker, said: Said<'a>) {
-        let system = speaker == Speaker::System;
-        let prompt = !matches!(self.format, Format::OpenaiChat | Format::OpenaiResponses);
-        if system && prompt && (message.summary || self.done.turns.is_empty()) {
-            self.done.system.push(Turn { at, speaker, follows: true, said });
-            return;
+    fn say_as_other(&mut self, at: usize, message: &Message<'a>, said: Said<'a>, notes: &mut Notes<'a>) {
+        let (format, is_system) = (self.target.format, message.speaker == Speaker::System);
+        let may_be_directive = matches!(format, Format::Anthropic | Format::Bedrock);
+        let is_prompt = message.summary || self.done.turns.is_empty();
+        if is_system
+            && is_prompt
+            && format != Format::OpenaiResponses
+            && !(may_be_directive && message.is_directive)
+        {
+            if !matches!(format, Format::OpenaiChat | Format::AiSdk) {
+                members(&message.fields).for_each(|field| {
+                    notes.about(message.seq, Change::ForeignField, field.name.into_owned());
+                });
+            }
+            return self.done.system.push(Turn { at, speaker: Speaker::System, follows: true, said });
         }
-        if system && prompt {
-            self.note(message.seq, "This system message is shown to the model as a message of the user.");
+        // Older models of Anthropic and Bedrock reject the role here, so it stays only where it is needed.
+        let keeps_role = match format {
+            Format::OpenaiChat | Format::OpenaiResponses => !self.target.strict,
+            _ => may_be_directive && (message.is_directive || !message.fields.is_empty()),
+        };
+        if is_system && !keeps_role {
+            notes.add(message.seq, Change::SystemAsUser);
         }
         self.place_results(at);
         if let Some(round) = &mut self.round {
-            round.asked |= !system;
+            round.asked |= !is_system;
         }
-        self.push(at, speaker, said);
+        self.push(at, if is_system && keeps_role { Speaker::System } else { Speaker::User }, said);
     }
 
-    fn pieces(&mut self, at: usize, message: &Message<'a>, speaker: Speaker, pieces: Vec<MessagePart<'a>>) {
+    /// Adds the parts of a message that is not the assistant's.
+    fn other(
+        &mut self,
+        at: usize,
+        message: &Message<'a>,
+        pieces: Vec<MessagePart<'a>>,
+        notes: &mut Notes<'a>,
+    ) {
         let (mut said, mut strays) = (Vec::new(), Vec::new());
         for piece in pieces {
-            if !self.keeps(message, &piece) {
-                continue;
-            }
-            match piece.block {
-                Block::Answer(_) => strays.extend(self.answer(at, message.seq, piece)),
-                Block::Permitted { ref id } => {
-                    let id = id.clone();
+            match &piece.block {
+                Block::Answer(_) => strays.extend(self.answer(at, message.seq, piece, notes)),
+                Block::Permitted { id } => {
                     self.place_results(at);
-                    if let Some(round) = &mut self.round {
-                        round.permit(&id, piece.raw);
+                    if !self.round.as_mut().is_some_and(|round| round.permit(id, piece.raw.clone())) {
+                        notes.add(message.seq, Change::Unpaired);
                     }
                 }
-                Block::Call(call) => said.push(marker(&call.name)),
-                Block::Decided(decided) => said.push(marker(&decided.0.name)),
-                Block::Exchange(exchange) => {
-                    said.push(marker(&exchange.0.name));
-                    said.extend(result_as_text(MessagePart::made(Block::Answer(exchange.1))));
+                Block::Call(call) => {
+                    notes.add(message.seq, Change::Unpaired);
+                    said.push(MessagePart::text(&format!("[tool call: {}]", call.name)));
                 }
-                Block::Step | Block::Thought(_) | Block::Served(_) | Block::Permission { .. } => {}
+                Block::Step => {}
+                Block::Thought(_) | Block::Served(_) | Block::Permission { .. } => {
+                    notes.add(message.seq, Change::Unpaired);
+                }
                 _ => said.push(piece),
             }
         }
         if !strays.is_empty() {
-            self.place_results(at);
-            self.say(at, Speaker::User, strays);
+            self.push(at, Speaker::User, Said::Pieces(strays));
         }
         if !said.is_empty() {
-            self.say_as_other(at, message, speaker, Said::Pieces(said));
+            self.say_as_other(at, message, Said::Pieces(said), notes);
         }
     }
 
-    /// Gives a result to its call. If it came too late or its call is missing, returns it as text.
-    fn answer(&mut self, at: usize, seq: u64, piece: MessagePart<'a>) -> Vec<MessagePart<'a>> {
+    /// Gives a result to its call. If it came too late or its call is missing, returns what stands for it.
+    fn answer(
+        &mut self,
+        at: usize,
+        seq: u64,
+        piece: MessagePart<'a>,
+        notes: &mut Notes<'a>,
+    ) -> Vec<MessagePart<'a>> {
         self.place_results(at);
+        let Block::Answer(Answer { id, is_running, .. }) = &piece.block else { return Vec::new() };
+        let open = id.clone().filter(|_| piece.is_native && self.target.format == Format::Anthropic);
+        let is_running = *is_running;
         let taken = match &mut self.round {
-            Some(round) => round.answer(at, piece, self.format),
+            Some(round) => round.answer(at, piece),
             None => Taken::No(piece),
         };
         match taken {
-            Taken::Yes => Vec::new(),
-            Taken::Again => {
-                self.note(seq, "A tool result that came twice is shown once.");
-                Vec::new()
-            }
-            Taken::No(piece) => {
-                self.note(seq, "A tool result without a call that waits for it is shown as text.");
-                result_as_text(piece)
+            Taken::Yes(sent_id) => self.running.extend(open.filter(|_| is_running).map(|id| (id, sent_id))),
+            Taken::Again => notes.add(seq, Change::RepeatedResult),
+            Taken::No(mut piece) => {
+                let Some((id, sent_id)) = open.and_then(|id| self.running.remove_entry(&id)) else {
+                    self.name_tool(&mut piece);
+                    return result_as_text(piece, seq, notes);
+                };
+                piece.set(&["tool_use_id"], Some(&literal(&sent_id)));
+                self.running.extend(is_running.then_some((id, sent_id)));
+                return vec![piece];
             }
         }
+        Vec::new()
     }
 
-    /// Whether this vendor accepts a part. If not, notes why.
-    fn keeps(&mut self, message: &Message<'a>, piece: &MessagePart<'a>) -> bool {
-        let rebound = message.seq <= self.rebound;
-        let why = misplaced(piece, self.format, message.beside, rebound);
-        if let Some(why) = why.filter(|why| !why.is_empty()) {
-            self.note(message.seq, why);
-        }
-        why.is_none()
+    /// Gives a late result the name of its tool, if its call was made in one of the last turns.
+    fn name_tool(&self, piece: &mut MessagePart<'a>) {
+        let Block::Answer(answer @ Answer { id: Some(_), name: None, .. }) = &mut piece.block else { return };
+        let rounds = self.done.turns.iter().rev().take(LATE_TURNS_MAX).filter_map(|turn| match &turn.said {
+            Said::Results(calls) => Some(calls.iter().take(LATE_TURNS_MAX)),
+            _ => None,
+        });
+        answer.name =
+            rounds.flatten().find(|call| call.known_as.0 == answer.id).map(|call| call.name.clone());
     }
-}
-
-fn marker<'a>(name: &str) -> MessagePart<'a> {
-    MessagePart::made(Block::Text(Cow::Owned(literal(&format!("[tool call: {name}]")))))
 }
 
 /// Turns a result into text.
-fn result_as_text(piece: MessagePart<'_>) -> Vec<MessagePart<'_>> {
+fn result_as_text<'a>(piece: MessagePart<'a>, seq: u64, notes: &mut Notes<'a>) -> Vec<MessagePart<'a>> {
     let Block::Answer(Answer { name, output, .. }) = piece.block else { return Vec::new() };
-    let of = name.map_or_else(|| "an earlier tool call".to_owned(), |name| name.into_owned());
-    let heading = MessagePart::made(Block::Text(Cow::Owned(literal(&format!("[result of {of}]")))));
+    notes.add(seq, Change::StrayResult);
+    let heading =
+        MessagePart::text(&format!("[result of {}]", name.as_deref().unwrap_or("an earlier tool call")));
     let said = match output {
         Output::Text(text) if is_blank(&text) => Vec::new(),
         Output::Text(text) => vec![MessagePart::made(Block::Text(text))],
-        Output::Json(json) => vec![MessagePart::made(Block::Text(Cow::Owned(literal(json))))],
-        Output::Pieces(pieces) => pieces,
+        Output::Json(json) => vec![MessagePart::made(Block::Text(json_as_text(json).into()))],
+        // The parts of a result have other shapes than those of a message.
+        Output::Pieces(pieces) => {
+            let is_content =
+                |piece: &MessagePart<'_>| matches!(piece.block, Block::Text(_) | Block::Media(_));
+            pieces.into_iter().filter(is_content).map(|piece| MessagePart::made(piece.block)).collect()
+        }
     };
-    std::iter::once(heading).chain(said.into_iter().filter(|piece| !piece.is_blank())).collect()
+    std::iter::once(heading).chain(said).collect()
 }

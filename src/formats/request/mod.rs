@@ -1,42 +1,38 @@
 //! Makes the next request to a model from a window.
 //!
-//! The request obeys the vendor's rules, whatever the messages are. If none can be made yet, the error says
-//! why.
+//! The request obeys the provider's rules, whatever the messages are. If none can be made yet, the error says
+//! why. Whatever it leaves out or changes has a [`Note`].
 //!
 //! 1. [`read`] turns the messages into one neutral form, which [`block`] describes.
 //! 2. [`arrange`] brings them into the order that models expect.
-//! 3. [`write`] writes them in the vendor's shape. Parts that came in that shape are copied.
+//! 3. [`repair`] changes what the provider would reject.
+//! 4. [`write`] writes them in the provider's shape. Parts that came in that shape are copied.
 //!
 //! This is a pure function of linear cost. If messages are added to a window, the new request begins like the
-//! old one. The exceptions are a late result for a call that was shown as interrupted, Bedrock's old
-//! [`documents`], and [`cache_marks`], which are no part of the prompt.
+//! old one. The exceptions are a late result for a call that was shown as interrupted, media that newer media
+//! displace, and cache breakpoints, which are no part of the prompt.
 //!
 //! Nothing is fetched: links are passed on as they are. The model that is asked is not known here, only the
 //! format.
 
 mod arrange;
 mod block;
-mod cache_marks;
-mod documents;
-mod ids;
-mod json;
+mod media;
+mod note;
 mod out;
 mod read;
+mod repair;
 mod round;
-mod served;
-mod tidy;
-mod unattached;
 mod write;
 
-use std::borrow::Cow;
 use std::mem;
 use std::str::Utf8Error;
 
 use arrange::{Arranged, Arranger, Said, Turn};
 use block::{Block, MessagePart, Served};
+pub use note::{Change, Note};
 use out::Out;
 use read::{Message, Reader, Speaker};
-use unattached::unattached;
 
 use super::Format;
 
@@ -58,44 +54,51 @@ pub struct Window<'a> {
     /// Up to this seq, something that the reasoning is bound to has been removed or changed since. Newer
     /// models refuse such reasoning if it is signed. 0 if there is none.
     pub rebound: u64,
+    /// The policy's `cut_to`: media over a provider's limit are cut down to this share of it in one step.
+    pub cut_to: Option<f64>,
+}
+
+/// Whom a request is for.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub struct Target {
+    pub format: Format,
+    /// Also obey chat templates that are stricter than OpenAI. Only for Chat Completions.
+    pub strict: bool,
+    /// Put the `name` of a speaker before the text, where the request has no field for it.
+    pub names: bool,
+}
+
+impl From<Format> for Target {
+    fn from(format: Format) -> Target {
+        Target { format, strict: false, names: false }
+    }
 }
 
 /// A request, ready to be written.
 #[derive(Debug)]
 pub struct Request<'a> {
-    format: Format,
+    pub notes: Vec<Note<'a>>,
+    /// The seq of the last message for which older media had to become placeholders. 0 if there is none.
+    pub displaced_by: u64,
+    target: Target,
     messages: Vec<Message<'a>>,
     arranged: Arranged<'a>,
-    bytes: usize,
 }
 
 impl Request<'_> {
-    /// What was translated, left out or made up.
-    pub fn notes(&self) -> Vec<Note> {
-        let of_media = unattached(&self.arranged, &self.messages, self.format);
-        self.arranged.notes.iter().cloned().chain(of_media).collect()
-    }
-
     /// The expected length of its JSON in bytes.
     pub fn bytes(&self) -> usize {
-        self.bytes
+        self.messages.iter().map(|message| message.bytes).sum()
     }
 
-    /// Appends the request: a JSON object that can be sent to the vendor as it is.
+    /// Appends the request: a JSON object that can be sent to the provider as it is.
     pub fn write(&self, out: &mut Vec<u8>) {
         let start = out.len();
         let mut json = Out::after(mem::take(out));
-        write::write(&mut json, self.format, &self.messages, &self.arranged);
+        write::write(&mut json, self.target, &self.messages, &self.arranged);
         json.mend(start);
         *out = json.finish();
     }
-}
-
-/// What was changed about a message, for `explain`.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Note {
-    pub seq: u64,
-    pub text: Cow<'static, str>,
 }
 
 /// Why there is no request to make now.
@@ -104,7 +107,7 @@ pub enum Unready {
     /// Calls of the newest round have no result yet.
     #[error("these tool calls have no result yet: {}", ids.join(", "))]
     AwaitingResults { ids: Vec<String> },
-    /// The conversation ends with a finished answer. This vendor accepts no request after that.
+    /// The conversation ends with a finished answer. This provider accepts no request after that.
     #[error("the conversation ends with a finished answer (seq {seq}): there is nothing to answer")]
     NothingToAnswer { seq: u64 },
     /// No message is left to send.
@@ -116,38 +119,44 @@ pub enum Unready {
 }
 
 /// Makes the next request.
-pub fn request(window: Window<'_>, format: Format) -> Result<Request<'_>, Unready> {
+pub fn request(window: Window<'_>, target: Target) -> Result<Request<'_>, Unready> {
     let count = window.messages.len();
-    let (mut reader, mut messages) = (Reader::default(), Vec::with_capacity(count));
-    let mut arranger = Arranger::new(format, window.rebound, count);
+    let (mut reader, mut messages) = (Reader::new(target, window.rebound), Vec::with_capacity(count));
+    let mut arranger = Arranger::new(target, count);
     for shown in window.messages {
         let (message, content) = reader.next(shown)?;
-        arranger.message(messages.len(), &message, content);
+        arranger.message(messages.len(), &message, content, &mut reader.notes);
         messages.push(message);
     }
-    let arranged = arranger.finish(&messages)?;
-    if arranged.displaced_by > window.rebound {
-        // Earlier reasoning is bound to a document that is not shown any more.
-        return request(Window { rebound: arranged.displaced_by, ..window }, format);
+    let mut notes = reader.notes;
+    let mut arranged = arranger.finish(&messages, &mut notes)?;
+    let displaced_by = repair::all(&mut arranged, &messages, target, window.cut_to, &mut notes);
+    if displaced_by > window.rebound && reader.has_sealed {
+        // Earlier reasoning is bound to media that are not shown any more.
+        return request(Window { rebound: displaced_by, ..window }, target);
     }
-    let Some(last) = arranged.turns.last() else { return Err(Unready::Empty) };
-    if last.speaker == Speaker::Assistant && !goes_on(last, format) {
-        return Err(Unready::NothingToAnswer { seq: messages[last.at].seq });
+    match arranged.turns.last() {
+        // OpenAI accepts a request of nothing but instructions.
+        None if target.format == Format::OpenaiChat && !target.strict && !arranged.system.is_empty() => {}
+        None => return Err(Unready::Empty),
+        Some(last) if last.speaker == Speaker::Assistant && !goes_on(last, target) => {
+            return Err(Unready::NothingToAnswer { seq: messages[last.at].seq });
+        }
+        Some(_) => {}
     }
-    let bytes = window.messages.iter().map(|shown| shown.body.len()).sum();
-    Ok(Request { format, messages, arranged, bytes })
+    Ok(Request { notes: notes.finish(), displaced_by, target, messages, arranged })
 }
 
-/// Whether the vendor accepts a request that ends with these words of the assistant. All vendors do if the
-/// model has paused for a tool that they run themselves.
-fn goes_on(last: &Turn<'_>, format: Format) -> bool {
+/// Whether the provider accepts a request that ends with these words of the assistant. All providers do if
+/// the model has paused for a tool that they run themselves.
+fn goes_on(last: &Turn<'_>, target: Target) -> bool {
     let paused = match &last.said {
         Said::Pieces(pieces) => {
             matches!(pieces.last(), Some(MessagePart { block: Block::Served(Served::Call(_)), .. }))
         }
         _ => false,
     };
-    paused || matches!(format, Format::OpenaiChat | Format::OpenaiResponses)
+    paused || matches!(target.format, Format::OpenaiChat | Format::OpenaiResponses) && !target.strict
 }
 
 #[cfg(test)]

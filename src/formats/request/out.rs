@@ -1,10 +1,6 @@
 //! The JSON of a request while it is being written.
 
-use std::borrow::Cow;
-
 use memchr::{memchr, memmem};
-
-use super::json::{Member, literal, members};
 
 /// Bytes and not a `String`, so that stored texts are copied without checking their UTF-8 again.
 #[derive(Default, Debug)]
@@ -37,12 +33,9 @@ impl Out {
         self.0.extend_from_slice(text);
     }
 
-    pub(super) fn append(&mut self, other: &Out) {
-        self.0.extend_from_slice(&other.0);
-    }
-
-    pub(super) fn is_empty(&self) -> bool {
-        self.0.is_empty()
+    /// Takes back what was written after the first `len` bytes, and returns it.
+    pub(super) fn split_off(&mut self, len: usize) -> String {
+        String::from_utf8_lossy(&self.0.split_off(len)).into_owned()
     }
 
     pub(super) fn len(&self) -> usize {
@@ -82,33 +75,6 @@ impl Out {
     }
 }
 
-impl<'a> Extend<&'a str> for Out {
-    fn extend<I: IntoIterator<Item = &'a str>>(&mut self, pieces: I) {
-        pieces.into_iter().for_each(|piece| self.push_str(piece));
-    }
-}
-
-/// Appends an object without the members for which `goes` is true. If there are none, it is copied as it is.
-pub(super) fn push_without(
-    out: &mut impl for<'s> Extend<&'s str>,
-    raw: &str,
-    goes: impl Fn(&str, &str) -> bool,
-) {
-    let goes = |member: &Member<'_>| goes(&member.name, member.value);
-    if !members(raw).any(|member| goes(&member)) {
-        return out.extend([raw]);
-    }
-    let mut before = "{";
-    for Member { name, value, .. } in members(raw).filter(|member| !goes(member)) {
-        match name {
-            Cow::Borrowed(name) => out.extend([before, "\"", name, "\":", value]),
-            Cow::Owned(name) => out.extend([before, &literal(&name), ":", value]),
-        }
-        before = ",";
-    }
-    out.extend([if before == "{" { "{}" } else { "}" }]);
-}
-
 /// Whether the byte at `at` is escaped by a backslash.
 fn is_escaped(json: &[u8], at: usize) -> bool {
     json[..at].iter().rev().take_while(|byte| **byte == b'\\').count() % 2 == 1
@@ -132,15 +98,6 @@ fn surrogate(json: &[u8], at: usize) -> Option<Half> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn members_are_left_out() {
-        let mut out = String::new();
-        push_without(&mut out, r#"{"a":1,"b":2,"\n":3}"#, |key, _| key == "a");
-        push_without(&mut out, r#"{"a": 1}"#, |_, value| value == "null");
-        push_without(&mut out, r#"{"a":null}"#, |_, value| value == "null");
-        assert_eq!(out, r#"{"b":2,"\n":3}{"a": 1}{}"#);
-    }
 
     #[test]
     fn halves_of_surrogate_pairs_are_replaced() {

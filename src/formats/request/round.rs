@@ -3,15 +3,14 @@
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::super::Format;
-use super::block::{Answer, Block, Call, Input, MessagePart};
+use super::block::{Answer, Block, MessagePart};
 
 /// A call and what happened to it.
 #[derive(Clone, Debug)]
 pub(super) struct CallOutcome<'a> {
-    /// How the sender knows the call: by its id, or else by the name of its tool.
-    pub(super) known_as: Cow<'a, str>,
-    /// Its id in the request.
+    /// Its id and the name of its tool as they were sent, by which a result finds it.
+    pub(super) known_as: (Option<Cow<'a, str>>, Cow<'a, str>),
+    /// Its id and the name of its tool in the request.
     pub(super) id: Cow<'a, str>,
     pub(super) name: Cow<'a, str>,
     /// Whether the call is copied into the request as it was sent.
@@ -26,16 +25,16 @@ pub(super) struct CallOutcome<'a> {
     pub(super) runs: bool,
     /// Position of the call: its turn, and its place in that turn.
     pub(super) place: (usize, usize),
-    /// Whether only a result in the vendor's own shape can answer it.
+    /// Whether only a result in the provider's own shape can answer it.
     pub(super) strict: bool,
 }
 
 impl<'a> CallOutcome<'a> {
-    /// The result. Also its JSON, if it was sent in the shape of `format`.
-    pub(super) fn answer_in(&self, format: Format) -> Option<(&Answer<'a>, Option<&str>)> {
+    /// The result, and its JSON if that is to be copied.
+    pub(super) fn answer(&self) -> Option<(&Answer<'a>, Option<&str>)> {
         let (_, piece) = self.answer.as_ref()?;
         let Block::Answer(answer) = &piece.block else { return None };
-        Some((answer, piece.native(format)))
+        Some((answer, piece.native()))
     }
 
     /// Whether the call must be left out: it has no result, and none can be made up.
@@ -63,7 +62,8 @@ pub(super) struct Round<'a> {
 
 /// What happened to a result.
 pub(super) enum Taken<'a> {
-    Yes,
+    /// With the id that its call has in the request.
+    Yes(Cow<'a, str>),
     /// The same result came before.
     Again,
     /// Its call is not in this round, or has another result already.
@@ -77,37 +77,23 @@ impl<'a> Round<'a> {
         (self.end, self.asked) = (None, false);
     }
 
-    pub(super) fn call(&mut self, call: &Call<'a>, native: bool, place: (usize, usize)) {
-        let index = self.calls.len();
-        for (by_id, key) in [(true, call.id.clone()), (false, Some(call.name.clone()))] {
-            if let Some(key) = key {
-                self.by_key.insert((by_id, key, index));
-            }
-        }
-        self.calls.push(CallOutcome {
-            known_as: call.id.as_ref().unwrap_or(&call.name).clone(),
-            id: call.sent_id.clone(),
-            name: call.name.clone(),
-            native,
-            free: matches!(call.input, Input::Free(_)),
-            answer: None,
-            permitted: None,
-            runs: false,
-            place,
-            strict: call.strict && native,
-        });
+    pub(super) fn call(&mut self, call: CallOutcome<'a>) {
+        let ((id, name), index) = (call.known_as.clone(), self.calls.len());
+        self.by_key.extend(id.map(|id| (true, id, index)));
+        self.by_key.insert((false, name, index));
+        self.calls.push(call);
     }
 
     /// Gives a result to its call. If it has an id, that is the call with this id. If not, it is the next
     /// unanswered call of the same tool, or else the next unanswered call.
-    pub(super) fn answer(&mut self, at: usize, piece: MessagePart<'a>, format: Format) -> Taken<'a> {
+    pub(super) fn answer(&mut self, at: usize, piece: MessagePart<'a>) -> Taken<'a> {
         let Block::Answer(answer) = &piece.block else { return Taken::No(piece) };
         let Some(index) = self.waiting(answer) else { return self.second(piece) };
-        if self.calls[index].strict && !piece.formats.has(format) {
+        if self.calls[index].strict && !piece.is_native {
             return Taken::No(piece);
         }
         self.calls[index].answer = Some((at, piece));
-        Taken::Yes
+        Taken::Yes(self.calls[index].id.clone())
     }
 
     fn waiting(&mut self, answer: &Answer<'a>) -> Option<usize> {
@@ -155,8 +141,9 @@ impl<'a> Round<'a> {
         }
     }
 
-    pub(super) fn has_call(&self, id: Cow<'a, str>) -> bool {
-        self.known(true, &id).next().is_some()
+    /// Whether a call with this id waits for its result.
+    pub(super) fn awaits(&mut self, id: Option<Cow<'a, str>>) -> bool {
+        id.is_some_and(|id| self.next_of(true, id).is_some())
     }
 
     /// Notes a request for permission to run a call. Returns the id that the call has in the request.
@@ -179,6 +166,9 @@ impl<'a> Round<'a> {
     pub(super) fn waits_for(&mut self, since: bool) -> Vec<String> {
         self.calls.iter_mut().for_each(|call| call.runs = call.permitted.is_some() && !since);
         let waiting = |call: &&CallOutcome<'_>| call.answer.is_none() && !call.runs;
-        self.calls.iter().filter(waiting).map(|call| call.known_as.to_string()).collect()
+        let known_as = |CallOutcome { known_as: (id, name), .. }: &CallOutcome<'_>| {
+            id.as_ref().unwrap_or(name).to_string()
+        };
+        self.calls.iter().filter(waiting).map(known_as).collect()
     }
 }

@@ -412,22 +412,26 @@ fn read<'a>(json: &'a RawValue, format: Option<Format>, place: Place) -> Result<
 }
 
 /// The own ids of messages, for [`AppendOptions::event_ids`]. Refuses two different messages with the same
-/// id.
+/// id, unless they are items: some servers with the API of OpenAI Responses repeat ids within a response.
 fn event_ids(messages: &[Message<'_>], field: &'static str) -> Result<Vec<Option<EventId>>, ApiError> {
     if messages.iter().all(|message| message.event_id.is_none()) {
         return Ok(Vec::new());
     }
     let mut known = BTreeMap::new();
-    for (index, message) in messages.iter().enumerate() {
-        let Some(own) = message.event_id else { continue };
+    let unique = |(index, message): (usize, &Message<'_>)| {
+        let Some(own) = message.event_id else { return Ok(None) };
         let (first, content) = *known.entry(own.id).or_insert((index, own.content));
-        if own.content != content {
+        if own.content == content {
+            Ok(Some(own))
+        } else if message.is_item() {
+            // A repeated delivery gets the same id again.
+            Ok(Some(EventId { id: own.id ^ own.content, ..own }))
+        } else {
             let (one, other) = (Place::Item(field, index), Place::Item(field, first));
-            let message = format!("{one} has the id of {other}, and another content");
-            return Err(ApiError::InvalidRequest(message));
+            Err(ApiError::InvalidRequest(format!("{one} has the id of {other}, and another content")))
         }
-    }
-    Ok(messages.iter().map(|message| message.event_id).collect())
+    };
+    messages.iter().enumerate().map(unique).collect()
 }
 
 /// `format`: the format in which the client says that it sends messages.

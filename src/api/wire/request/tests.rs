@@ -56,8 +56,8 @@ fn each_dialect_has_its_keys() {
         append_bytes(message, Dialect::Conversations),
         Err("either event or events is required".into())
     );
-    let batch = br#"{"messages": [{"role":"user","content":1}]}"#;
-    let refusal = "messages[0].content must be a string or an array";
+    let batch = br#"{"messages": [{"role":"user","parts":1}]}"#;
+    let refusal = "messages[0].parts must be an array";
     assert_eq!(append_bytes(batch, Dialect::Contexts), Err(refusal.into()));
     assert_eq!(
         refused(json!({"event": {"role": "u", "content": ""}, "events": []})),
@@ -87,10 +87,6 @@ fn wrong_types_are_named() {
             "event.token_count must be a whole number from 0 to 4294967295"
         );
     }
-    for wrong in [json!(1), json!({}), json!(false)] {
-        let event = json!({"role": "user", "content": wrong});
-        assert_eq!(refused(json!({"event": event})), "event.content must be a string or an array");
-    }
     assert_eq!(event("parts", json!([1])), "event.parts[0] must be an object");
     assert_eq!(
         event("parts", json!([{"type": "text"}, {"type": 1}])),
@@ -115,7 +111,7 @@ fn a_format_may_be_named() {
     let with = |format: Value, message: &Value| append(&json!({"events": [message], "format": format}));
     assert_eq!(with(json!("openai-chat"), &message), append(&json!({"event": message})));
     assert_eq!(with(Value::Null, &message), append(&json!({"event": message})));
-    let refusal = "events[0].content[1] is unknown to anthropic, with type \"function\" and its members";
+    let refusal = "events[0].tool_calls belongs to another format than anthropic";
     assert_eq!(with(json!("anthropic"), &message), Err(refusal.into()));
     for wrong in [json!("openai"), json!(1), json!([])] {
         let names = "openai-chat, openai-responses, anthropic, gemini, bedrock, ai-sdk";
@@ -123,7 +119,7 @@ fn a_format_may_be_named() {
     }
     let compact = json!({"replacement": [message], "format": "gemini"}).to_string();
     let refusal = Compact::parse(compact.as_bytes(), LIMIT).err().map(text);
-    assert_eq!(refusal.as_deref(), Some("replacement[0].content is unknown to gemini"));
+    assert_eq!(refusal.as_deref(), Some("replacement[0].content belongs to another format than gemini"));
 }
 
 #[test]

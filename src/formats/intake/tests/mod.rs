@@ -178,8 +178,6 @@ fn messages_of_every_format_may_bring_a_date() {
     let expected = r#""role":"tool","parts":[{"type":"function_call_output","call_id":"c","output":"41"}],"metadata":{},"created_at":"2029-05-11T08:00:01Z","sent_as":"item""#;
     assert_eq!(stored(item, None).as_deref(), Ok(expected));
     let vague = r#"{"role":"user","content":"a","created_at":"yesterday"}"#;
-    let refusal = Err(".created_at is unknown to openai-chat".to_owned());
-    assert_eq!(stored(vague, Some(Format::OpenaiChat)), refusal);
     assert!(stored(vague, None).is_ok_and(|body| body.ends_with(r#""created_at":"yesterday""#)));
 }
 
@@ -195,12 +193,13 @@ fn refusals_name_the_member() {
         (r#"{"role":7,"content":"a"}"#, ".role must be a non-empty string"),
         (r#"{"type":"ai","content":"a"}"#, ".role must be a non-empty string"),
         (r#"{"role":"user"}"#, ".parts must be an array of objects"),
-        (r#"{"role":"user","content":null}"#, ".content must be a string or an array"),
-        (r#"{"role":"user","content":7}"#, ".content must be a string or an array"),
+        (r#"{"id":"c","choices":[]}"#, " is a response, not a message: append `choices[0].message`"),
+        (r#"{"id":"r","output":[]}"#, " is a response, not a message: append the items of `output`"),
+        (r#"{"candidates":[]}"#, " is a response, not a message: append `candidates[0].content`"),
         (r#"{"role":"user","parts":{}}"#, ".parts must be an array"),
         (r#"{"role":"user","parts":["a"]}"#, ".parts[0] must be an object"),
         (r#"{"role":"user","parts":[{"type":"text"},{"text":"a"}]}"#, ".parts[1] must have a string `type`"),
-        (r#"{"role":"user","content":[{"functionCall":{}}]}"#, ".content[0] must have a string `type`"),
+        (r#"{"role":"user","content":[{}]}"#, ".content[0] must have a string `type`"),
         (
             r#"{"role":"user","parts":[{"text":"a"},{"type":"text"}]}"#,
             ".parts[1] must have no `type`, as those before it",
@@ -208,16 +207,7 @@ fn refusals_name_the_member() {
         (r#"{"role":"user","content":"a","metadata":[]}"#, ".metadata must be an object"),
         (r#"{"role":"user","content":"a","id":1,"i\u0064":2}"#, ".id is given twice"),
         (r#"{"role":"user","content":"a","content":"b"}"#, ".content is given twice"),
-        (r#"{"role":"assistant","tool_calls":{}}"#, ".parts must be an array of objects"),
         (r#"{"role":"assistant","content":"","tool_calls":{}}"#, ".tool_calls must be an array"),
-        (
-            r#"{"role":"assistant","content":"","tool_calls":[{"function":{}}]}"#,
-            ".tool_calls[0] must have a string `type`",
-        ),
-        (
-            r#"{"role":"assistant","content":"","tool_calls":[{"type":"text"}]}"#,
-            ".tool_calls[0].type must be \"function\" or \"custom\"",
-        ),
         (
             r#"{"role":"assistant","parts":[],"tool_calls":[{"type":"function"}]}"#,
             ".tool_calls must stand beside `content`: beside `parts` its entries are parts",
@@ -246,49 +236,45 @@ fn refusals_name_the_member() {
 }
 
 #[test]
-fn messages_must_have_the_named_format() {
-    for (format, sent, refusal) in [
-        (
-            Format::Anthropic,
-            r#"{"role":"assistant","content":"a","tool_calls":[{"type":"function","id":"x","function":{}}]}"#,
-            ".content[1] is unknown to anthropic, with type \"function\" and its members",
-        ),
-        (
-            Format::Anthropic,
-            r#"{"role":"user","content":"a","tool_calls":null}"#,
-            ".tool_calls is unknown to anthropic",
-        ),
-        (Format::OpenaiChat, r#"{"role":"user","parts":[]}"#, ".parts is unknown to openai-chat"),
-        (Format::OpenaiChat, r#"{"role":"tool","content":"41"}"#, ".tool_call_id is required by openai-chat"),
-        (
-            Format::OpenaiChat,
-            r#"{"role":"model","content":"a"}"#,
-            ".role \"model\" is unknown to openai-chat",
-        ),
-        (
-            Format::OpenaiChat,
-            r#"{"role":"user","content":[{"type":"text","text":"a","cache_control":{}}]}"#,
-            ".content[0].cache_control is unknown to openai-chat",
-        ),
-        (
-            Format::OpenaiChat,
-            r#"{"role":"user","content":[{"type":"file","url":"a"}]}"#,
-            ".content[0] is unknown to openai-chat, with type \"file\" and its members",
-        ),
-        (Format::Gemini, r#"{"role":"user","content":"a"}"#, ".content is unknown to gemini"),
-        (
-            Format::Gemini,
-            r#"{"role":"user","parts":[{"type":"text","text":"a"}]}"#,
-            ".parts[0].type is unknown to gemini",
-        ),
-        (Format::Bedrock, r#"{"role":"user","content":"a"}"#, ".content must be an array for bedrock"),
-        (Format::AiSdk, r#"{"role":"user","parts":[]}"#, ".id is required by ai-sdk beside `parts`"),
+fn a_message_of_another_format_than_the_named_one_is_rejected() {
+    let call =
+        r#"{"role":"assistant","content":"a","tool_calls":[{"type":"function","id":"x","function":{}}]}"#;
+    for (format, sent, path) in [
+        (Format::Anthropic, call, "tool_calls"),
+        (Format::Anthropic, r#"{"role":"tool","content":"41","tool_call_id":"x"}"#, "tool_call_id"),
+        (Format::Anthropic, r#"{"type":"function_call","call_id":"x"}"#, "type"),
+        (Format::OpenaiChat, r#"{"role":"user","parts":[]}"#, "parts"),
+        (Format::OpenaiChat, r#"{"role":"user","content":[{"type":"image","source":{}}]}"#, "content[0]"),
+        (Format::Gemini, r#"{"role":"user","content":"a"}"#, "content"),
+        (Format::Gemini, r#"{"role":"user","parts":[{"type":"text","text":"a"}]}"#, "parts[0]"),
+        (Format::Bedrock, r#"{"role":"user","content":[{"type":"text","text":"a"}]}"#, "content[0]"),
     ] {
-        assert_eq!(stored(sent, Some(format)), Err(refusal.to_owned()), "{sent}");
+        let refusal = format!(".{path} belongs to another format than {}", format.name());
+        assert_eq!(stored(sent, Some(format)), Err(refusal), "{sent}");
     }
-    let newer = r#"{"type":"hologram","id":"h1"}"#;
-    assert_eq!(stored(newer, None), Err(".role must be a non-empty string".to_owned()));
-    assert!(stored(newer, Some(Format::OpenaiResponses)).is_ok_and(|body| read_back(&body) == Ok(body)));
+}
+
+#[test]
+fn what_imitations_of_an_api_send_comes_back_as_it_was_sent() {
+    for (format, sent) in [
+        (Format::OpenaiChat, r#"{"role":"assistant","content":"","tool_calls":[{"id":"a","function":{}}]}"#),
+        (Format::OpenaiChat, r#"{"role":"assistant","tool_calls":[{"type":"mcp","id":"a","mcp":{}}]}"#),
+        (Format::OpenaiChat, r#"{"role":"assistant","content":{"title":"a"},"refusal":null}"#),
+        (Format::OpenaiChat, r#"{"role":"tool","content":null,"tool_call_id":"a"}"#),
+        (Format::OpenaiChat, r#"{"role":"Human","content":[{"text":"a"}],"id":"m1"}"#),
+        (Format::OpenaiResponses, r#"{"type":"additional_tools","role":"developer","tools":[]}"#),
+        (Format::OpenaiResponses, r#"{"id":"rs_1"}"#),
+        (Format::Anthropic, r#"{"role":"system","output_config":{"effort":"low"}}"#),
+        (
+            Format::Anthropic,
+            r#"{"type":"message","id":"m","role":"assistant","content":[],"usage":{},"new":1}"#,
+        ),
+        (Format::Gemini, r#"{"role":"model","parts":[{"thoughtSignature":"c2ln"},{},{"tool_call":{}}]}"#),
+    ] {
+        let body = stored(sent, Some(format)).unwrap_or_else(|refused| panic!("{refused}: {sent}"));
+        assert_eq!(original(&body, format).as_deref().map(value), Some(value(sent)), "{body}");
+        assert_eq!(read_back(&body), Ok(body));
+    }
 }
 
 #[test]

@@ -1,57 +1,114 @@
-//! Reads pictures and files. Their media type gives the kind.
+//! Reads images and files of any provider.
 
 use std::borrow::Cow;
 
-use super::super::block::{Block, Body, Kind, Media};
+use super::super::media::{Body, Kind, Media, type_of_content, type_of_extension};
+use crate::formats::fields::Object;
 
-/// The kind for a media type.
-pub(super) fn kind_of(mime: &str) -> Kind {
-    match mime.split('/').next().unwrap_or_default() {
-        "image" => Kind::Image,
+/// Fields that hold a link or base64.
+const CONTENT: [&str; 14] = [
+    "data",
+    "url",
+    "image_url",
+    "bytes",
+    "file_data",
+    "file_url",
+    "fileUri",
+    "file_uri",
+    "uri",
+    "image",
+    "base64",
+    "document_url",
+    "audio_url",
+    "video_url",
+];
+
+/// The kind of media that a part of this type holds, as far as the type says. `None` if it holds none.
+pub(super) fn kind_of_part(kind: &str) -> Option<Kind> {
+    let kind = kind.strip_prefix("input_").unwrap_or(kind);
+    let noun = ["_url", "-url", "-data", "-file-id", "-id"].iter().find_map(|end| kind.strip_suffix(end));
+    Some(match noun.unwrap_or(kind) {
+        "image" | "computer_screenshot" => Kind::Image,
         "audio" => Kind::Audio,
         "video" => Kind::Video,
-        _ => Kind::Document,
-    }
-}
-
-/// Media from a URL. A `data:` URL contains the content itself.
-pub(super) fn linked<'a>(kind: Kind, url: Cow<'a, str>, mime: Option<Cow<'a, str>>) -> Block<'a> {
-    let (mime, body) = match within(&url) {
-        Some((found, data)) => {
-            let mime = if found.is_empty() { mime.unwrap_or_default() } else { Cow::Owned(found.to_owned()) };
-            (mime, Body::Base64(Cow::Owned(data.to_owned())))
+        "file" | "document" | "media" | "inlineData" | "inline_data" | "fileData" | "file_data" => {
+            Kind::Document
         }
-        None => (mime.unwrap_or_default(), Body::Url(url)),
+        _ => return None,
+    })
+}
+
+/// Reads the media of a part whose nested objects were opened.
+pub(super) fn media<'a>(kind: Kind, part: &Object<'a>) -> Media<'a> {
+    let name = part.text(&["filename", "title", "name", "displayName", "display_name"]);
+    let mut declared = part.text(&["media_type", "mediaType", "mimeType", "mime_type"]);
+    let body = match part.literal(&["text"]) {
+        Some(text) => Body::Text(text),
+        None if part.is("type", r#""text""#) => part.literal(&["data"]).map_or(Body::Stored, Body::Text),
+        None => part.text(&CONTENT).map_or(Body::Stored, |content| body(content, &mut declared)),
     };
-    Block::Media(Media { kind, mime, name: None, body })
-}
-
-/// Media type and content of a `data:` URL.
-fn within(url: &str) -> Option<(&str, &str)> {
-    let (head, data) = url.strip_prefix("data:")?.split_once(',')?;
-    Some((head.strip_suffix(";base64")?.split(';').next()?, data))
-}
-
-/// Media from a text that is either a URL or base64. Some SDKs accept both in one member.
-pub(super) fn either<'a>(kind: Kind, content: Cow<'a, str>, mime: Option<Cow<'a, str>>) -> Block<'a> {
-    let link =
-        ["data:", "http:", "https:", "gs:", "s3:", "file:"].iter().any(|scheme| content.starts_with(scheme));
-    if link {
-        return linked(kind, content, mime);
+    let of_format = || {
+        let format = part.text(&["format"])?;
+        // Sound comes in the containers of video, too.
+        let mime =
+            type_of_extension(&format).filter(|mime| kind != Kind::Audio || mime.starts_with("audio/"));
+        mime.map(Cow::Borrowed).or_else(|| (kind == Kind::Audio).then(|| format!("audio/{format}").into()))
+    };
+    let declared = declared.filter(|mime| !mime.is_empty()).or_else(of_format);
+    let (found, link) = match &body {
+        Body::Base64(data) if matches!(kind, Kind::Image | Kind::Document) => (type_of_content(data), None),
+        Body::Url(url) => (None, url.split(['?', '#']).next()),
+        _ => (None, None),
+    };
+    let of_name =
+        || [name.as_deref(), link].into_iter().find_map(|path| type_of_extension(path?.rsplit_once('.')?.1));
+    let mime = found
+        .map(Cow::Borrowed)
+        .or_else(|| usual(declared.clone()?))
+        .or_else(|| of_name().map(Cow::Borrowed));
+    let kind = match mime.as_ref().or(declared.as_ref()).and_then(|mime| mime.split('/').next()) {
+        Some("image") => Kind::Image,
+        Some("audio") => Kind::Audio,
+        Some("video") => Kind::Video,
+        _ => kind,
+    };
+    Media {
+        kind,
+        is_mislabelled: found.is_some() && found != declared.as_deref(),
+        mime: mime.unwrap_or_default(),
+        name: name.filter(|name| !name.is_empty()),
+        detail: part.literal(&["detail"]),
+        body,
     }
-    let mime = mime.unwrap_or(Cow::Borrowed(if kind == Kind::Image { "image/png" } else { "" }));
-    Block::Media(Media { kind, mime, name: None, body: Body::Base64(content) })
 }
 
-/// Media in the vendor's own store.
-pub(super) fn stored<'a>(kind: Kind) -> Block<'a> {
-    Block::Media(Media { kind, mime: Cow::Borrowed(""), name: None, body: Body::Stored })
+/// The usual spelling of a media type. `None` if it does not name a type, as `image` and `image/*` do not.
+fn usual(mime: Cow<'_, str>) -> Option<Cow<'_, str>> {
+    let is_plain = mime.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"/.+-_".contains(&byte));
+    Some(match &*mime {
+        "image/jpg" => Cow::Borrowed("image/jpeg"),
+        "audio/mp3" => Cow::Borrowed("audio/mpeg"),
+        "audio/x-wav" | "audio/wave" => Cow::Borrowed("audio/wav"),
+        "application/octet-stream" => return None,
+        other if other.contains(';') => return usual(Cow::Owned(other.split(';').next()?.to_owned())),
+        other if is_plain && other.contains('/') => mime,
+        _ => return None,
+    })
 }
 
-/// Gives a file its name.
-pub(super) fn named<'a>(mut block: Block<'a>, name: Option<Cow<'a, str>>) -> Block<'a> {
-    if let Block::Media(media) = &mut block {
-        media.name = name.filter(|name| !name.is_empty());
+/// Reads a link, a `data:` URL or base64. The type in a `data:` URL replaces the `declared` one.
+fn body<'a>(content: Cow<'a, str>, declared: &mut Option<Cow<'a, str>>) -> Body<'a> {
+    let head = content.strip_prefix("data:").and_then(|rest| rest.split_once(',')).map(|(head, _)| head);
+    let Some(mime) = head.and_then(|head| head.strip_suffix(";base64")) else {
+        let is_link = content.bytes().take(16).any(|byte| byte == b':');
+        return if is_link { Body::Url(content) } else { Body::Base64(content) };
+    };
+    let start = "data:".len() + mime.len() + ";base64,".len();
+    if !mime.is_empty() {
+        *declared = Some(Cow::Owned(mime.to_owned()));
     }
-    block
+    Body::Base64(match content {
+        Cow::Borrowed(url) => Cow::Borrowed(&url[start..]),
+        Cow::Owned(url) => Cow::Owned(url[start..].to_owned()),
+    })
 }

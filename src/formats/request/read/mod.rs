@@ -1,19 +1,28 @@
 //! Reads stored messages into the neutral form, in one pass over each.
+//!
+//! There is one reader for all formats, since providers differ in names more than in meaning. It knows the
+//! format of the request: what that format cannot carry is left out here, with a note.
 
-mod ai_sdk;
-mod anthropic;
-mod bedrock;
-mod gemini;
+mod beside;
 mod media;
-mod openai;
-mod plain;
+mod native;
+mod part;
+mod reasoning;
+mod tools;
+mod ui;
 
 use std::borrow::Cow;
+use std::collections::BTreeSet;
 use std::mem;
 
-use super::block::{Answer, Block, MessagePart, Output};
-use super::json::{Object, Walk, is_blank, member, scalar, string_len};
-use super::{Shown, Unready};
+use super::block::{Block, MessagePart};
+use super::note::{Change, Notes};
+use super::{Shown, Target, Unready};
+use crate::formats::Format;
+use crate::formats::fields::{Object, inner, is_blank, scalar};
+use crate::formats::json::{Walk, member, string_len};
+use crate::formats::shape::Shape;
+use crate::formats::stored::{SentAs, Stored};
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Speaker {
@@ -24,12 +33,16 @@ pub(super) enum Speaker {
 }
 
 /// What a request needs to know about a message besides its content.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct Message<'a> {
     pub(super) seq: u64,
+    /// The length of its stored form.
+    pub(super) bytes: usize,
     pub(super) speaker: Speaker,
     /// Whether the system speaks in the role `developer`.
     pub(super) developer: bool,
+    /// Whether it is a system message that only works in that role, such as one that adds a tool.
+    pub(super) is_directive: bool,
     /// Whether it is from a summary.
     pub(super) summary: bool,
     /// Whether the message directly before it is shown too. False if this one was erased and nothing is left
@@ -39,92 +52,244 @@ pub(super) struct Message<'a> {
     pub(super) listed: bool,
     /// Whether its parts begin with an empty text.
     pub(super) begins_empty: bool,
-    /// All members after its metadata, as stored, without the server's own `sent_as`.
-    pub(super) beside: &'a str,
+    /// The fields beside its content that go into the request, each after a comma.
+    pub(super) fields: Cow<'a, str>,
 }
 
 #[derive(Clone, Debug)]
 pub(super) enum Content<'a> {
     /// Only a text, which is not blank. As a JSON string, whose UTF-8 was checked when it came.
     Text(&'a [u8]),
-    /// Only a blank text, and nothing beside it. It is left out with a note.
-    Blank,
     Pieces(Vec<MessagePart<'a>>),
 }
 
-/// Reads the messages of a window, one after the other.
+/// The message that is being read.
 #[derive(Default, Debug)]
+struct Source<'a> {
+    seq: u64,
+    /// Its stored form. Empty for a message of one text.
+    body: &'a str,
+    /// All fields after its metadata, without the server's own `sent_format` and `sent_as`.
+    beside: &'a str,
+    sent_as: Option<SentAs>,
+    sent_format: Option<Format>,
+    /// Found when it is first needed, which is seldom.
+    shape: Option<Shape>,
+    is_directive: bool,
+}
+
+/// Reads the messages of a window, one after the other.
+#[derive(Debug)]
 pub(super) struct Reader<'a> {
+    pub(super) notes: Notes<'a>,
+    /// Whether the request has reasoning that is bound to what comes before it.
+    pub(super) has_sealed: bool,
+    target: Target,
+    /// See [`Window`](super::Window).
+    rebound: u64,
     /// Seq of the last message. 0 if the next one does not follow it directly.
     end: u64,
-    /// Memory for the members of a part.
+    source: Source<'a>,
+    /// The ids of calls that a provider ran itself. They tell their results from those of the client.
+    served: BTreeSet<Cow<'a, str>>,
+    /// Memory for the fields of a part.
     part: Object<'a>,
 }
 
 impl<'a> Reader<'a> {
+    pub(super) fn new(target: Target, rebound: u64) -> Reader<'a> {
+        let (notes, source, served, part) = Default::default();
+        Reader { notes, has_sealed: false, target, rebound, end: 0, source, served, part }
+    }
+
     pub(super) fn next(&mut self, shown: &Shown<'a>) -> Result<(Message<'a>, Content<'a>), Unready> {
-        let follows = shown.seq == self.end + 1;
+        let mut message = Message {
+            seq: shown.seq,
+            bytes: shown.body.len(),
+            speaker: Speaker::User,
+            developer: false,
+            is_directive: false,
+            summary: shown.to_seq.is_some(),
+            follows: shown.seq == self.end + 1,
+            listed: false,
+            begins_empty: false,
+            fields: Cow::Borrowed(""),
+        };
         // The messages that a summary replaces are not shown. So the next message does not follow directly.
-        self.end = if shown.to_seq.is_some() { 0 } else { shown.seq };
-        let (mut message, content) = match one_text(shown.body) {
-            Some(read) => read,
+        self.end = if message.summary { 0 } else { shown.seq };
+        let mut content = match self.one_text(shown.body, &mut message) {
+            Some(content) => content,
             None => {
                 let body = std::str::from_utf8(shown.body);
                 let body = body.map_err(|error| Unready::Damaged { seq: shown.seq, error })?;
-                any_parts(body, &mut self.part)
+                Content::Pieces(self.any_parts(body, &mut message))
             }
         };
-        message.seq = shown.seq;
-        message.summary = shown.to_seq.is_some();
-        message.follows &= follows;
+        if !self.source.beside.is_empty() {
+            self.beside(&mut message, &mut content);
+        }
+        message.listed = self.source.sent_as == Some(SentAs::Content);
+        message.is_directive = self.source.is_directive && message.speaker == Speaker::System;
         Ok((message, content))
     }
-}
 
-fn speaker(role: &[u8]) -> Speaker {
-    match role {
-        b"system" | b"developer" => Speaker::System,
-        b"assistant" | b"model" | b"ai" => Speaker::Assistant,
-        b"tool" | b"function" => Speaker::Tool,
-        _ => Speaker::User,
+    /// Reads a message that says one text, as most do. `None` for any other one, which [`Self::any_parts`]
+    /// reads.
+    fn one_text(&mut self, body: &'a [u8], message: &mut Message<'a>) -> Option<Content<'a>> {
+        let rest = body.strip_prefix(br#""role":""#)?;
+        let (role, rest) = rest.split_at(rest.iter().position(|byte| matches!(byte, b'"' | b'\\'))?);
+        let rest = rest.strip_prefix(br#"","parts":[{"type":""#)?;
+        let input = rest.strip_prefix(br#"input_text","text":"#);
+        let rest = input.or_else(|| rest.strip_prefix(br#"text","text":"#))?;
+        let (text, rest) = rest.split_at(string_len(rest).filter(|_| rest[0] == b'"')?);
+        let tail = std::str::from_utf8(rest.strip_prefix(br#"}],"metadata":{}"#)?).ok()?;
+        self.source = Source::new(message.seq, "", tail);
+        (message.speaker, message.developer) = speaker(role)?;
+        let fits = match message.speaker {
+            Speaker::Tool => false,
+            Speaker::Assistant => input.is_none(),
+            // In a list of OpenAI Responses, their texts have the type `input_text`.
+            Speaker::System | Speaker::User => {
+                input.is_none() || self.source.sent_as == Some(SentAs::Content)
+            }
+        };
+        let says = fits && (is_visible(text[1]) || !is_blank(std::str::from_utf8(text).ok()?));
+        says.then_some(Content::Text(text))
     }
-}
 
-/// Reads a message that says one text, as most do. `None` for any other one, which [`any_parts`] reads.
-fn one_text(body: &[u8]) -> Option<(Message<'_>, Content<'_>)> {
-    let rest = body.strip_prefix(br#""role":""#)?;
-    let (role, rest) = rest.split_at(rest.iter().position(|byte| matches!(byte, b'"' | b'\\'))?);
-    let rest = rest.strip_prefix(br#"","parts":[{"type":""#)?;
-    let input = rest.strip_prefix(br#"input_text","text":"#);
-    let rest = input.or_else(|| rest.strip_prefix(br#"text","text":"#))?;
-    let (text, rest) = rest.split_at(string_len(rest).filter(|_| rest[0] == b'"')?);
-    let tail = rest.strip_prefix(br#"}],"metadata":{}"#)?;
-    let (beside, listed) = match tail {
-        [] => ("", false),
-        tail => {
-            let (beside, listed) = without_sent_as(tail);
-            (std::str::from_utf8(beside).ok()?, listed)
+    /// Reads any message.
+    fn any_parts(&mut self, body: &'a str, message: &mut Message<'a>) -> Vec<MessagePart<'a>> {
+        // The order of members in the stored form is fixed, so no names have to be compared.
+        let mut walk = Walk::new(body);
+        let role = walk.member(r#""role":"#).and_then(scalar).unwrap_or_default();
+        (message.speaker, message.developer) = speaker(role.as_bytes()).unwrap_or_else(|| {
+            self.notes.about(message.seq, Change::UnknownRole, role.clone());
+            (Speaker::User, false)
+        });
+        walk.pass(r#","parts":"#);
+        message.begins_empty = walk.rest().starts_with(r#"[{"type":"text","text":""}"#);
+        // The end of the message says how to read its parts.
+        self.source = Source::new(message.seq, body, body);
+        let own_bytes = body.len() - self.source.beside.len();
+        self.source.beside = "";
+        let mut pieces = self.pieces(&mut walk);
+        let metadata = walk.member(r#","metadata":"#).unwrap_or_default();
+        self.source.beside =
+            walk.rest().get(..walk.rest().len().saturating_sub(own_bytes)).unwrap_or_default();
+        let has_blank = self.drop_blanks(&mut pieces);
+        if pieces.is_empty() && member(self.source.beside, "erased") == Some("true") {
+            // Only windows with `"pairing": "off"` have such a message. It counts as left out.
+            message.follows = false;
+        } else if message.speaker == Speaker::Tool {
+            self.tool_message(&mut pieces, metadata, message);
+        } else if has_blank && pieces.is_empty() {
+            self.notes.add(message.seq, Change::EmptyMessage);
         }
-    };
-    let message = Message::new(role, beside, listed);
-    let fits = match message.speaker {
-        Speaker::Tool => false,
-        Speaker::Assistant => input.is_none(),
-        // In a list of OpenAI Responses, their texts have the type `input_text`.
-        Speaker::System | Speaker::User => input.is_none() || message.listed,
-    };
-    if !fits {
-        return None;
+        pieces
     }
-    let content = if is_visible(text[1]) || !is_blank(std::str::from_utf8(text).ok()?) {
-        Content::Text(text)
-    } else if tail.is_empty() {
-        Content::Blank
-    } else {
-        // SDKs send an empty text beside something else, such as a refusal. That needs no note.
-        Content::Pieces(Vec::new())
+
+    /// Reads the list of parts that is next.
+    fn pieces(&mut self, walk: &mut Walk<'a>) -> Vec<MessagePart<'a>> {
+        let mut pieces = Vec::new();
+        if !walk.enter(b'[') {
+            walk.value();
+            return pieces;
+        }
+        let mut part = mem::take(&mut self.part);
+        while walk.has_item() {
+            let start = walk.next_start();
+            if let Some(text) = plain_text(walk) {
+                pieces.push(MessagePart::made(Block::Text(Cow::Borrowed(text))));
+            } else if part.refill(walk) {
+                self.part(walk.since(start), &mut part, &mut pieces);
+            } else {
+                walk.value();
+            }
+        }
+        self.part = part;
+        pieces
+    }
+
+    /// Removes blank texts, which providers reject. Returns whether there were any. White space between two
+    /// texts is part of what was said: Claude writes it between citations, and accepts it back.
+    fn drop_blanks(&mut self, pieces: &mut Vec<MessagePart<'a>>) -> bool {
+        fn text<'p>(piece: Option<&'p MessagePart<'_>>) -> Option<&'p str> {
+            if let Block::Text(text) = &piece?.block { Some(text) } else { None }
+        }
+        if !pieces.iter().any(|piece| text(Some(piece)).is_some_and(is_blank)) {
+            return false;
+        }
+        let mut rest = mem::take(pieces).into_iter().peekable();
+        while let Some(piece) = rest.next() {
+            let Some(blank) = text(Some(&piece)).filter(|text| is_blank(text)) else {
+                pieces.push(piece);
+                continue;
+            };
+            let Some(before) = text(pieces.last()).filter(|_| blank != "\"\"" && text(rest.peek()).is_some())
+            else {
+                continue;
+            };
+            let joined = format!("\"{}{}\"", inner(before), inner(blank));
+            if self.source.only_format() == Some(self.target.format) {
+                pieces.push(piece);
+            } else if let Some(last) = pieces.last_mut() {
+                last.set(&["text"], Some(&joined));
+                last.block = Block::Text(Cow::Owned(joined));
+            }
+        }
+        true
+    }
+}
+
+impl<'a> Source<'a> {
+    /// `end` is the end of the stored form. What is before the server's own fields becomes `beside`.
+    fn new(seq: u64, body: &'a str, end: &'a str) -> Source<'a> {
+        let (end, sent_as) = last_field(end, r#","sent_as":"#, SentAs::parse);
+        let (beside, sent_format) = last_field(end, r#","sent_format":"#, Format::parse);
+        Source { seq, body, beside, sent_as, sent_format, shape: None, is_directive: false }
+    }
+
+    /// The format of the message, if the client named it or the place of its parts shows it.
+    fn format(&self) -> Option<Format> {
+        self.sent_format.or(match self.sent_as {
+            Some(SentAs::BareParts) => Some(Format::Gemini),
+            Some(SentAs::BareContent) => Some(Format::Bedrock),
+            Some(SentAs::Item) => Some(Format::OpenaiResponses),
+            _ => None,
+        })
+    }
+
+    fn shape(&mut self) -> Option<Shape> {
+        self.shape = self.shape.or_else(|| Some(Shape::of(&Stored::read(self.body)?)));
+        self.shape
+    }
+
+    /// The format of the message, if it can be of only one.
+    fn only_format(&mut self) -> Option<Format> {
+        self.format().or_else(|| self.shape()?.only())
+    }
+}
+
+/// Splits off the last field, if it has this name and a string that `parse` accepts.
+fn last_field<'a, T>(fields: &'a str, name: &str, parse: fn(&str) -> Option<T>) -> (&'a str, Option<T>) {
+    let split = || {
+        let open = fields.strip_suffix('"')?;
+        let (before, value) = open.split_at(memchr::memrchr(b'"', open.as_bytes())?);
+        Some((before.strip_suffix(name)?, Some(parse(&value[1..])?)))
     };
-    Some((message, content))
+    split().unwrap_or((fields, None))
+}
+
+/// Who speaks in this role, and whether that is the role `developer`. `None` for an unknown role.
+fn speaker(role: &[u8]) -> Option<(Speaker, bool)> {
+    Some(match role {
+        b"user" | b"human" => (Speaker::User, false),
+        b"assistant" | b"model" | b"ai" | b"bot" | b"gpt" => (Speaker::Assistant, false),
+        b"system" | b"developer" => (Speaker::System, role == b"developer"),
+        b"tool" | b"function" => (Speaker::Tool, false),
+        _ if role.iter().any(u8::is_ascii_uppercase) => return speaker(&role.to_ascii_lowercase()),
+        _ => return None,
+    })
 }
 
 /// Whether a text that begins with this byte cannot be blank: it begins neither white space nor an escape.
@@ -132,85 +297,8 @@ fn is_visible(byte: u8) -> bool {
     matches!(byte, b'!' | b'#'..=b'[' | b']'..=b'~' | 0xc3..=0xe0 | 0xe4..)
 }
 
-/// Reads any message. `part` is memory for its parts, one after the other.
-fn any_parts<'a>(body: &'a str, part: &mut Object<'a>) -> (Message<'a>, Content<'a>) {
-    // The order of members in the stored form is fixed, so no names have to be compared.
-    let mut walk = Walk::new(body);
-    let role = walk.member(r#""role":"#).and_then(scalar).unwrap_or_default();
-    walk.pass(r#","parts":"#);
-    let begins_empty = walk.rest().starts_with(r#"[{"type":"text","text":""}"#);
-    let mut pieces = pieces_of(&mut walk, part);
-    let metadata = walk.member(r#","metadata":"#).unwrap_or_default();
-    let (beside, listed) = without_sent_as(walk.rest().as_bytes());
-    let beside = &walk.rest()[..beside.len()];
-    let message = Message { begins_empty, ..Message::new(role.as_bytes(), beside, listed) };
-    // Only windows with `"pairing": "off"` have such a message. It counts as left out.
-    let is_gone = pieces.iter().all(is_aside) && member(message.beside, "erased") == Some("true");
-    if message.speaker == Speaker::Tool && !is_gone {
-        pieces = answered(pieces, metadata, &message);
-    }
-    (Message { follows: !is_gone, ..message }, Content::Pieces(pieces))
-}
-
-impl<'a> Message<'a> {
-    fn new(role: &[u8], beside: &'a str, listed: bool) -> Message<'a> {
-        Message {
-            seq: 0,
-            speaker: speaker(role),
-            developer: role == b"developer",
-            summary: false,
-            follows: true,
-            listed,
-            begins_empty: false,
-            beside,
-        }
-    }
-}
-
-/// Removes the last member if it is `sent_as`, which says where the parts were. Also returns whether they
-/// were a list in `content`.
-fn without_sent_as(members: &[u8]) -> (&[u8], bool) {
-    if let Some(rest) = members.strip_suffix(br#","sent_as":"content""#) {
-        return (rest, true);
-    }
-    if members.ends_with(br#","sent_as":"beside""#) {
-        // The part says what they say. OpenAI refuses them without content, and forgets a recording soon.
-        return (&[], false);
-    }
-    let rest = members.strip_suffix(br#","sent_as":"bare_parts""#);
-    let rest = rest.or_else(|| members.strip_suffix(br#","sent_as":"bare_content""#));
-    let rest = rest.or_else(|| members.strip_suffix(br#","sent_as":"item""#));
-    (rest.unwrap_or(members), false)
-}
-
-fn is_aside(piece: &MessagePart<'_>) -> bool {
-    matches!(piece.block, Block::Aside)
-}
-
-/// Reads the list of parts that is next.
-fn pieces_of<'a>(walk: &mut Walk<'a>, part: &mut Object<'a>) -> Vec<MessagePart<'a>> {
-    let mut pieces = Vec::new();
-    if !walk.enter(b'[') {
-        walk.value();
-        return pieces;
-    }
-    while walk.has_item() {
-        let start = walk.next_start();
-        if let Some(text) = plain_text(walk) {
-            let text = MessagePart::made(Block::Text(Cow::Borrowed(text)));
-            let raw = Cow::Borrowed(walk.since(start));
-            pieces.push(MessagePart { raw, formats: anthropic::PLAIN_TEXT, ..text });
-        } else if part.refill(walk) {
-            pieces.push(piece(walk.since(start), part));
-        } else {
-            walk.value();
-        }
-    }
-    pieces
-}
-
-/// Passes the part that is next, if it is only a text, as most are. Returns the text. [`piece`] would read
-/// the same, but takes longer.
+/// Passes the part that is next, if it is only a text, as most are. Returns the text. [`Reader::part`] would
+/// read the same, but takes longer.
 fn plain_text<'a>(walk: &mut Walk<'a>) -> Option<&'a str> {
     let mut ahead = walk.clone();
     let text = ahead.pass(r#"{"type":"text","text":"#).then(|| ahead.value())?;
@@ -219,49 +307,6 @@ fn plain_text<'a>(walk: &mut Walk<'a>) -> Option<&'a str> {
         *walk = ahead;
         text
     })
-}
-
-/// Reads a part of any vendor.
-fn piece<'a>(raw: &'a str, part: &Object<'a>) -> MessagePart<'a> {
-    let kind = part.text(&["type"]).unwrap_or_default();
-    let piece = openai::piece(raw, &kind, part)
-        .or_else(|| anthropic::piece(raw, &kind, part))
-        .or_else(|| gemini::piece(raw, &kind, part))
-        .or_else(|| bedrock::piece(raw, &kind, part))
-        .or_else(|| ai_sdk::piece(raw, &kind, part))
-        .unwrap_or_else(|| plain::piece(&kind, part));
-    match piece.raw {
-        Cow::Borrowed("") | Cow::Owned(_) => piece,
-        Cow::Borrowed(_) => {
-            MessagePart { id: part.text(&["id"]), plain: part.only(&["type", "text"]), ..piece }
-        }
-    }
-}
-
-/// The results in a `tool` message. If none of its parts is one, together they are the result of the call
-/// that is named beside them.
-fn answered<'a>(
-    mut pieces: Vec<MessagePart<'a>>,
-    metadata: &'a str,
-    message: &Message<'a>,
-) -> Vec<MessagePart<'a>> {
-    let result = |piece: &MessagePart<'_>| matches!(piece.block, Block::Answer(_) | Block::Permitted { .. });
-    if pieces.iter().any(result) {
-        return pieces;
-    }
-    let output = match pieces.as_slice() {
-        [] => Output::Text(Cow::Borrowed("\"\"")),
-        [MessagePart { block: Block::Text(text), .. }] if !message.listed => Output::Text(text.clone()),
-        _ => Output::Pieces(mem::take(&mut pieces)),
-    };
-    let beside = Object::bare(message.beside);
-    let keys = ["tool_call_id", "toolCallId", "tool_use_id", "call_id"];
-    let id = beside.text(&keys).or_else(|| Object::read(metadata)?.text(&keys));
-    let name = beside.text(&["name", "tool_name", "toolName"]);
-    let failed = beside.is("status", "\"error\"") || beside.is("is_error", "true");
-    pieces.clear();
-    pieces.push(MessagePart::made(Block::Answer(Answer { id, name, output, failed })));
-    pieces
 }
 
 #[cfg(test)]
@@ -273,7 +318,7 @@ mod tests {
         let text = |parts: &str, beside: &str| {
             let body = format!(r#""role":"user","parts":{parts},"metadata":{{}}{beside}"#);
             let shown = Shown { seq: 1, to_seq: None, body: body.as_bytes() };
-            match Reader::default().next(&shown).unwrap() {
+            match Reader::new(Format::OpenaiChat.into(), 0).next(&shown).unwrap() {
                 (_, Content::Text(text)) => Some(String::from_utf8(text.to_vec()).unwrap()),
                 _ => None,
             }

@@ -4,12 +4,15 @@ use std::collections::BTreeSet;
 
 use serde_json::Value;
 
-use super::{Faults, is_blank, list, only, same, text};
+use super::{Faults, is_blank, is_id, list, only, same, text};
 
 pub(super) fn chat(request: &Value, faults: &mut Faults) {
     faults.check(only(request, &["messages"]), "unknown members of the request");
     let messages = list(request, "messages");
     faults.check(!messages.is_empty(), "messages: too short");
+    let leading =
+        messages.iter().take_while(|message| matches!(text(message, "role"), "system" | "developer"));
+    faults.check(leading.count() <= 1, "chat templates take one system message");
     let mut at = 0;
     while let Some(message) = messages.get(at) {
         at += 1;
@@ -29,6 +32,11 @@ pub(super) fn chat(request: &Value, faults: &mut Faults) {
     }
 }
 
+/// Servers such as SGLang parse the arguments of old calls too.
+fn has_object(call: &Value) -> bool {
+    serde_json::from_str::<Value>(text(call, "arguments")).is_ok_and(|arguments| arguments.is_object())
+}
+
 fn chat_message(message: &Value, faults: &mut Faults) {
     let role = text(message, "role");
     faults.check(matches!(role, "system" | "developer" | "user" | "assistant" | "tool"), "unexpected role");
@@ -39,8 +47,7 @@ fn chat_message(message: &Value, faults: &mut Faults) {
     for call in list(message, "tool_calls") {
         faults.check(!text(call, "id").is_empty() && text(call, "id").len() <= 40, "tool_calls.id: too long");
         let function = &call["function"];
-        let fits =
-            call["type"] == "custom" || (function["arguments"].is_string() && !is_blank(&function["name"]));
+        let fits = call["type"] == "custom" || (has_object(function) && is_id(text(function, "name"), 64));
         faults.check(fits, "tool_calls.function: name and arguments");
     }
     let kinds: &[&str] = match role {

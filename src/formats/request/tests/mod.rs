@@ -1,7 +1,9 @@
 //! Requests from generated conversations break no rule of any vendor.
 
 mod odd;
+mod open;
 mod rare;
+mod repairs;
 mod sdk;
 
 use proptest::collection::vec;
@@ -10,8 +12,7 @@ use serde_json::{Value, json};
 
 use super::super::Format;
 use super::super::erased::stand_in;
-use super::documents::DOCUMENTS_MAX;
-use super::{Shown, Unready, Window, request, rules};
+use super::{Change, Shown, Target, Unready, Window, request, rules};
 use crate::conversation::ERASED_PART;
 use odd::ODD;
 use sdk::{EVENTS, Event, Talk, stored};
@@ -36,10 +37,23 @@ fn shown(bodies: &[String]) -> Vec<Shown<'_>> {
     numbered.map(|(body, seq)| Shown { seq, to_seq: None, body: body.as_bytes() }).collect()
 }
 
-fn written(messages: &[Shown<'_>], format: Format, rebound: bool) -> Result<Value, Unready> {
+/// Bedrock accepts no more in one request.
+const DOCUMENTS_MAX: usize = 5;
+
+fn window<'a>(messages: &'a [Shown<'a>]) -> Window<'a> {
+    Window { messages, rebound: 0, cut_to: None }
+}
+
+/// What the notes of a request say, by seq.
+fn changes(messages: &[Shown<'_>], target: impl Into<Target>) -> Vec<(u64, Change)> {
+    let notes = request(window(messages), target.into()).unwrap().notes;
+    notes.iter().map(|note| (note.seq, note.change)).collect()
+}
+
+fn written(messages: &[Shown<'_>], target: impl Into<Target>, rebound: bool) -> Result<Value, Unready> {
     let mut json = Vec::new();
     let rebound = if rebound { u64::MAX } else { 0 };
-    request(Window { messages, rebound }, format)?.write(&mut json);
+    request(Window { rebound, ..window(messages) }, target.into())?.write(&mut json);
     let json = String::from_utf8(json).expect("UTF-8");
     Ok(serde_json::from_str(&json).unwrap_or_else(|error| panic!("{error}: {json}")))
 }
@@ -77,6 +91,9 @@ proptest! {
             let _ = made(&all, format, false);
             let _ = made(&some, format, rebound);
         }
+        for messages in [&all, &some] {
+            let _ = repairs::strict(messages);
+        }
     }
 
     /// The same with unusual stored messages, some of them from summaries.
@@ -98,6 +115,7 @@ proptest! {
         for format in Format::ALL {
             let _ = made(&all, format, rebound);
         }
+        let _ = repairs::strict(&all);
     }
 
     /// A message that is only a text is read and written by a shorter way. A space in the JSON of its part
@@ -205,6 +223,7 @@ proptest! {
             let bodies: Vec<String> = sent.iter().map(|message| stored(message, None)).collect();
             let request = made(&shown(&bodies), format, false).unwrap();
             prop_assert_eq!(messages(&request), sent, "{}", format.name());
+            prop_assert_eq!(changes(&shown(&bodies), format), []);
         }
     }
 }
@@ -245,7 +264,7 @@ fn a_text_from_any_place_is_the_same_by_both_ways() {
 #[test]
 fn a_message_that_is_not_text_is_named() {
     let damaged = Shown { seq: 7, to_seq: None, body: b"\"role\":\"user\",\"parts\":[\"\xff\"]" };
-    let refused = request(Window { messages: &[damaged], rebound: 0 }, Format::Anthropic).unwrap_err();
+    let refused = request(window(&[damaged]), Format::Anthropic.into()).unwrap_err();
     assert!(matches!(refused, Unready::Damaged { seq: 7, .. }), "{refused}");
 }
 
@@ -372,9 +391,8 @@ fn only_the_newest_documents_go_to_bedrock() {
     assert_eq!(attached, [false, false, true, true, true, true, true], "{text}");
     assert!(text.contains("[file: a]") && text.contains("[file: b]"), "{text}");
     assert!(!text.contains("saw-all") && text.contains("saw-five"), "{text}");
-    let request = request(Window { messages: &shown, rebound: 0 }, Format::Bedrock).unwrap();
-    let noted = request.notes().into_iter().filter(|note| note.text.contains("five newest documents"));
-    assert_eq!(noted.map(|note| note.seq).collect::<Vec<_>>(), [3, 1]);
+    let noted = changes(&shown, Format::Bedrock);
+    assert_eq!(noted[..2], [(1, Change::DisplacedMedia), (3, Change::DisplacedMedia)]);
 }
 
 #[test]

@@ -4,24 +4,24 @@ use serde_json::{Value, json};
 
 use super::super::super::Format;
 use super::super::super::original::original;
-use super::super::{Unready, Window, request};
+use super::super::{Unready, request};
 use super::sdk::stored;
-use super::{made, messages, shown};
+use super::{made, messages, shown, window};
 
-fn said(role: &str, content: Value) -> Value {
+pub(super) fn said(role: &str, content: Value) -> Value {
     json!({"role": role, "content": content})
 }
 
-fn question() -> Value {
+pub(super) fn question() -> Value {
     said("user", json!("Well?"))
 }
 
-fn bodies(sent: &[Value]) -> Vec<String> {
+pub(super) fn bodies(sent: &[Value]) -> Vec<String> {
     sent.iter().map(|message| stored(message, None)).collect()
 }
 
 /// The messages of the request that follows these.
-fn asked(sent: &[Value], format: Format) -> Result<Vec<Value>, Unready> {
+pub(super) fn asked(sent: &[Value], format: Format) -> Result<Vec<Value>, Unready> {
     made(&shown(&bodies(sent)), format, false).map(|request| messages(&request).to_vec())
 }
 
@@ -162,12 +162,13 @@ fn a_file_of_text_is_read_and_what_no_model_gets_is_noted() {
     let bodies = bodies(&sent);
     for format in [Format::OpenaiChat, Format::OpenaiResponses, Format::Anthropic, Format::Gemini] {
         let text = json!(asked(&sent, format).unwrap()).to_string();
-        let notes = request(Window { messages: &shown(&bodies), rebound: 0 }, format).unwrap().notes();
+        let shown = shown(&bodies);
+        let notes = request(window(&shown), format.into()).unwrap().notes;
         if format == Format::Gemini {
             assert_eq!((text.matches("YSxi").count(), notes.len()), (2, 0), "{text}");
         } else {
             assert!(text.contains(r"[file: a.csv]\na,b"), "{text}");
-            assert!(matches!(&notes[..], [note] if note.text.contains("[video: b.mp4]")), "{notes:?}");
+            assert!(matches!(&notes[..], [note] if note.text().contains("[video: b.mp4]")), "{notes:?}");
         }
     }
 }

@@ -165,7 +165,7 @@ fn reply(n: usize, format: Format) -> Vec<Value> {
     let text = format!("Answer {n}.");
     match format {
         Format::OpenaiChat => {
-            vec![json!({"role": "assistant", "content": text, "refusal": null, "annotations": []})]
+            vec![json!({"role": "assistant", "content": text, "annotations": []})]
         }
         Format::OpenaiResponses => vec![
             thought(n, format),
@@ -191,7 +191,7 @@ fn silence(format: Format) -> Vec<Value> {
 fn called(n: usize, calls: &[(String, String)], format: Format) -> Vec<Value> {
     let part = |(at, (id, name)): (usize, &(String, String))| match format {
         Format::OpenaiChat => {
-            json!({"id": id, "type": "function", "function": {"name": name, "arguments": if at == 0 { "{\"n\":1}" } else { "{\"n" }}})
+            json!({"id": id, "type": "function", "function": {"name": name, "arguments": if at < 2 { "{\"n\":1}" } else { "{\"n" }}})
         }
         Format::OpenaiResponses => {
             json!({"type": "function_call", "id": format!("fc_{id}-by-rs_{n}"), "call_id": id,
@@ -249,7 +249,7 @@ fn searched(n: usize, format: Format) -> Vec<Value> {
             vec![
                 json!({"type": "server_tool_use", "id": format!("srvtoolu_{n}"), "name": "web_search", "input": {}}),
                 json!({"type": "web_search_tool_result", "tool_use_id": format!("srvtoolu_{n}"), "content": []}),
-                json!({"type": "text", "text": "Found.", "citations": null}),
+                json!({"type": "text", "text": "Found.", "citations": []}),
             ],
             format,
         )],

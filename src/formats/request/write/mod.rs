@@ -1,56 +1,43 @@
-//! Writes an arranged conversation as a request for one vendor. Parts that came in the vendor's shape are
-//! copied.
+//! Writes an arranged and repaired conversation as a request for one provider. Native parts are copied.
 
 mod ai_sdk;
 mod anthropic;
-pub(super) mod bedrock;
+mod bedrock;
 mod gemini;
 mod openai_chat;
 mod openai_responses;
 
 use std::borrow::Cow;
 
-use super::super::Format;
+use super::Target;
 use super::arrange::{Arranged, Said, Turn};
-use super::block::{Block, Call, Input, Media, MessagePart, Output};
-use super::json::{Member, content, is_blank, joined, literal, members, object_in};
+use super::block::{Answer, Block, Call, Input, MessagePart, Output};
+use super::media::{Body, Media};
 use super::out::Out;
 use super::read::{Message, Speaker};
 use super::round::CallOutcome;
+use crate::formats::Format;
+use crate::formats::bare::without_type;
+use crate::formats::fields::{joined, json_as_text, literal, with_field};
+use crate::formats::json::{member, members};
 
 /// The result of a call that was interrupted.
 const INTERRUPTED: &str = "\"Interrupted: there is no result.\"";
-/// Begins a conversation if the assistant speaks first. Some vendors require that the user begins.
+/// Begins a conversation if the assistant speaks first. Most providers require that the user begins.
 const OPENING: &str = "\"(The assistant speaks first.)\"";
 
-/// Begins a message of the assistant in the formats that have a `content`, and one of the user.
-const ASSISTANT: &str = r#"{"role":"assistant","content":"#;
-const USER: &str = r#"{"role":"user","content":"#;
-
 /// Appends the request as JSON.
-pub(super) fn write(out: &mut Out, format: Format, messages: &[Message<'_>], arranged: &Arranged<'_>) {
+pub(super) fn write(out: &mut Out, target: Target, messages: &[Message<'_>], arranged: &Arranged<'_>) {
     out.push(b'{');
-    match format {
-        Format::OpenaiChat => openai_chat::write(out, messages, &arranged.turns),
+    match target.format {
+        Format::OpenaiChat => openai_chat::write(out, messages, arranged, target.strict),
         Format::OpenaiResponses => openai_responses::write(out, messages, &arranged.turns),
         Format::Anthropic => anthropic::write(out, messages, arranged),
-        Format::Bedrock => bedrock::write(out, arranged),
-        Format::Gemini => gemini::write(out, arranged),
+        Format::Bedrock => bedrock::write(out, messages, arranged),
+        Format::Gemini => gemini::write(out, messages, arranged),
         Format::AiSdk => ai_sdk::write(out, messages, arranged),
     }
     out.push(b'}');
-}
-
-/// Whether a request can have this picture or file of another vendor in a message of the user.
-pub(super) fn attaches(format: Format, media: &Media<'_>) -> bool {
-    match format {
-        Format::OpenaiChat => openai_chat::media_part(media).is_some(),
-        Format::OpenaiResponses => openai_responses::media_part(media).is_some(),
-        Format::Anthropic => anthropic::media_block(media).is_some(),
-        Format::Bedrock => bedrock::attached_format(media).is_some(),
-        Format::Gemini => gemini::attached(media).is_some(),
-        Format::AiSdk => ai_sdk::media_part(media).is_some(),
-    }
 }
 
 /// Appends several pieces of JSON.
@@ -64,12 +51,12 @@ fn entry(out: &mut Out, pieces: &[&str]) {
     push(out, pieces);
 }
 
-/// Appends a part that has only a text, in the shape that several vendors share.
+/// Appends a part that has only a text, in the shape that several providers share.
 fn text_part(out: &mut Out, text: &str) {
     entry(out, &[r#"{"type":"text","text":"#, text, "}"]);
 }
 
-/// Appends a part that has only a text, in the shape of vendors whose parts have no `type`.
+/// Appends a part that has only a text, in the shape of providers whose parts have no `type`.
 fn untyped_text(out: &mut Out, text: &[u8]) {
     out.comma();
     out.push_str(r#"{"text":"#);
@@ -77,39 +64,89 @@ fn untyped_text(out: &mut Out, text: &[u8]) {
     out.push(b'}');
 }
 
-/// Begins a message in OpenAI's formats, which tell the roles of the system.
-fn head(speaker: Speaker, message: &Message<'_>) -> &'static str {
-    match speaker {
-        Speaker::Assistant => ASSISTANT,
-        Speaker::System if message.developer => r#"{"role":"developer","content":"#,
-        Speaker::System => r#"{"role":"system","content":"#,
-        Speaker::User | Speaker::Tool => USER,
+/// Copies a part without the `type` that was added to store it.
+fn copy_untyped(out: &mut Out, raw: &str) {
+    match raw.strip_prefix(r#"{"type":""#).and_then(|rest| rest.split_once("\",")) {
+        Some((_, fields)) => entry(out, &["{", fields]),
+        None => entry(out, &[&without_type(raw).0]),
     }
 }
 
-/// Appends the members beside the content that `keeps` accepts by name and value.
-fn write_beside(out: &mut Out, message: &Message<'_>, keeps: impl Fn(&str, &str) -> bool) {
-    // Most messages have none.
-    if message.beside.is_empty() {
-        return;
-    }
-    for Member { name, value, .. } in members(message.beside) {
-        if keeps(&name, value) {
-            push(out, &[",\"", &name, "\":", value]);
+/// Begins a message in the formats that have a `content`.
+fn begin(out: &mut Out, speaker: Speaker, is_developer: bool) {
+    out.comma();
+    out.push_str(match speaker {
+        Speaker::Assistant => r#"{"role":"assistant","content":"#,
+        Speaker::System if is_developer => r#"{"role":"developer","content":"#,
+        Speaker::System => r#"{"role":"system","content":"#,
+        Speaker::User | Speaker::Tool => r#"{"role":"user","content":"#,
+    });
+}
+
+/// Ends a message with the fields that these turns had beside their content. Of fields with the same name, the
+/// first one stays.
+fn end(out: &mut Out, messages: &[Message<'_>], turns: &[Turn<'_>]) {
+    let mut written: Vec<&str> = Vec::new();
+    let mut add = |at: usize| match &*messages[at].fields {
+        "" => {}
+        fields if turns.len() == 1 && !matches!(turns[0].said, Said::Results(_)) => out.push_str(fields),
+        fields => {
+            for field in members(fields) {
+                if written.iter().all(|text| member(text, &field.name).is_none()) {
+                    push(out, &[",", field.text]);
+                    written.push(field.text);
+                }
+            }
+        }
+    };
+    for turn in turns {
+        match &turn.said {
+            Said::Results(results) => {
+                let answers = results.iter().filter_map(|result| Some(result.answer.as_ref()?.0));
+                // The fields of a `UIMessage` that holds its results are the assistant's.
+                answers.filter(|at| messages[*at].speaker != Speaker::Assistant).for_each(&mut add);
+            }
+            _ => add(turn.at),
         }
     }
+    out.push(b'}');
 }
 
-/// Splits turns into messages. Consecutive turns of the assistant become one message if the vendor wants that
-/// (`together`), or if the first one has calls or ends with reasoning, which must stay with what follows.
-fn grouped<'t, 'a>(turns: &'t [Turn<'a>], together: bool) -> impl Iterator<Item = &'t [Turn<'a>]> {
+/// Whether the assistant has the first word.
+fn needs_opening(turns: &[Turn<'_>]) -> bool {
+    turns.first().is_some_and(|turn| turn.speaker == Speaker::Assistant)
+}
+
+/// Which consecutive turns become one message.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Join {
+    /// Those of the assistant, if the first one has calls or ends with reasoning.
+    OpenReplies,
+    /// Those of the assistant. Also results, and what the user said in the same message.
+    Replies,
+    /// All of the same speaker.
+    Speakers,
+}
+
+/// Splits turns into messages.
+fn grouped<'t, 'a>(turns: &'t [Turn<'a>], join: Join) -> impl Iterator<Item = &'t [Turn<'a>]> {
     let mut rest = turns;
     std::iter::from_fn(move || {
         let first = rest.first()?;
-        let joins = first.speaker == Speaker::Assistant && (together || is_open(first));
-        let others = rest.iter().take_while(|turn| turn.speaker == Speaker::Assistant).count();
-        let (group, after) = rest.split_at(if joins { others } else { 1 });
-        rest = after;
+        let joins = |next: &&Turn<'_>| match (&first.said, first.speaker) {
+            (_, Speaker::Assistant) => {
+                next.speaker == first.speaker && (join != Join::OpenReplies || is_open(first))
+            }
+            (Said::Results(results), _) => {
+                join == Join::Replies && next.speaker == Speaker::User && came_with(results, next)
+            }
+            _ => {
+                next.speaker == first.speaker
+                    && (join == Join::Speakers || join == Join::Replies && next.at == first.at)
+            }
+        };
+        let group;
+        (group, rest) = rest.split_at(1 + rest[1..].iter().take_while(joins).count());
         Some(group)
     })
 }
@@ -120,11 +157,9 @@ fn is_open(turn: &Turn<'_>) -> bool {
     thought || pieces.iter().any(|piece| matches!(piece.block, Block::Call(_)))
 }
 
-/// Whether the next turn came in the same message as one of these results.
-fn came_with(results: &[CallOutcome<'_>], next: Option<&Turn<'_>>) -> bool {
-    let Some(next) = next else { return false };
-    let with = |result: &CallOutcome<'_>| result.answer.as_ref().is_some_and(|(at, _)| *at == next.at);
-    next.speaker != Speaker::Assistant && results.iter().any(with)
+/// Whether a turn came in the same message as one of these results.
+fn came_with(results: &[CallOutcome<'_>], turn: &Turn<'_>) -> bool {
+    results.iter().any(|result| result.answer.as_ref().is_some_and(|(at, _)| *at == turn.at))
 }
 
 /// Appends the text of these turns, if they have nothing else. Returns whether that is so. A text that was
@@ -138,19 +173,21 @@ fn wrote_text(out: &mut Out, turns: &[Turn<'_>], listed: bool) -> bool {
             out.push_str("}]");
         }
         Said::Text(text) => out.push_text(text),
-        Said::Pieces(pieces) => match plain_text(pieces).filter(|_| !listed) {
-            Some(text) => out.push_str(text),
-            None => return false,
+        Said::Pieces(pieces) => match pieces.as_slice() {
+            [only] if !listed && plain_text(only).is_some() => {
+                out.push_str(plain_text(only).unwrap_or_default())
+            }
+            _ => return false,
         },
         Said::Results(_) => return false,
     }
     true
 }
 
-/// The text of these parts, if they have nothing else.
-fn plain_text<'t>(pieces: &'t [MessagePart<'_>]) -> Option<&'t str> {
-    match pieces {
-        [MessagePart { block: Block::Text(text), plain: true, .. }] => Some(text),
+/// The text of a part that has nothing else for the request.
+fn plain_text<'t>(piece: &'t MessagePart<'_>) -> Option<&'t str> {
+    match &piece.block {
+        Block::Text(text) if !piece.is_native => Some(text),
         _ => None,
     }
 }
@@ -170,68 +207,67 @@ fn pieces<'t, 'a>(turns: &'t [Turn<'a>]) -> impl Iterator<Item = Cow<'t, Message
     })
 }
 
-/// All texts of these parts as one literal. Media are described in words.
+/// The results of these turns, in order.
+fn results<'t, 'a>(turns: &'t [Turn<'a>]) -> &'t [CallOutcome<'a>] {
+    if let Some(Turn { said: Said::Results(results), .. }) = turns.first() { results } else { &[] }
+}
+
+/// All texts of these parts as one literal.
 fn all_text<'t, 'a: 't>(pieces: impl Iterator<Item = Cow<'t, MessagePart<'a>>>) -> String {
-    joined(pieces.filter_map(|piece| match &piece.block {
-        Block::Text(text) => Some(text.clone().into_owned()),
-        Block::Media(media) => Some(media.in_words()),
-        _ => None,
-    }))
+    joined(
+        pieces.filter_map(
+            |piece| if let Block::Text(text) = &piece.block { Some(text.to_string()) } else { None },
+        ),
+    )
 }
 
-/// The call as it was sent, if it came in this vendor's shape and still fits.
-fn call_as_sent<'t>(piece: &'t MessagePart<'_>, call: &Call<'_>, format: Format) -> Option<&'t str> {
-    let fits = match &call.input {
-        Input::Json(json) => json.starts_with('{'),
-        Input::Encoded(_) | Input::Free(_) => true,
+/// The id and the name of a call as literals, and its input as JSON.
+fn call_values<'t>(call: &'t Call<'_>) -> (String, String, &'t str) {
+    let input = match &call.input {
+        Input::Json(json) => &**json,
+        Input::Encoded(text) | Input::Free(text) => text,
     };
-    piece.native(format).filter(|_| call.strict || (fits && call.id.as_ref() == Some(&call.sent_id)))
+    (literal(call.id.as_deref().unwrap_or_default()), literal(&call.name), input)
 }
 
-/// Whether a result contains blank texts, which most vendors refuse.
-fn holds_blanks(output: &Output<'_>) -> bool {
-    matches!(output, Output::Pieces(pieces) if pieces.iter().any(MessagePart::is_blank))
-}
-
-/// The input of a tool as an object.
-fn input_object<'a>(input: &'a Input<'_>) -> Cow<'a, str> {
-    let text = match input {
-        Input::Json(json) if json.starts_with('{') => return Cow::Borrowed(json),
-        Input::Json(json) if !json.starts_with('"') => return Cow::Owned(format!("{{\"input\":{json}}}")),
-        Input::Free(text) => return Cow::Owned(format!("{{\"input\":{text}}}")),
-        Input::Json(text) => text,
-        Input::Encoded(text) => *text,
-    };
-    if is_blank(text) {
-        return Cow::Borrowed("{}");
-    }
-    let object = content(text).and_then(|text| object_in(&text).map(str::to_owned));
-    Cow::Owned(object.unwrap_or_else(|| format!("{{\"input\":{text}}}")))
-}
-
-/// The input of a tool as a literal that contains JSON.
-fn input_text(input: &Input<'_>) -> String {
-    match input {
-        Input::Encoded(text) if !is_blank(text) => (*text).to_owned(),
-        input => literal(&input_object(input)),
-    }
-}
-
-/// The text of a result as a literal, and the media in it.
-fn output_text<'t>(output: &'t Output<'_>) -> (Cow<'t, str>, Vec<&'t Media<'t>>) {
+/// The texts of a result as one literal.
+fn output_text<'t>(output: &'t Output<'_>) -> Cow<'t, str> {
     match output {
-        Output::Text(text) => (Cow::Borrowed(text), Vec::new()),
-        Output::Json(json) => (Cow::Owned(literal(json)), Vec::new()),
-        Output::Pieces(pieces) => {
-            let text = |piece: &'t MessagePart<'_>| match &piece.block {
-                Block::Text(text) => Some(&**text),
-                _ => None,
-            };
-            let media = |piece: &'t MessagePart<'_>| match &piece.block {
-                Block::Media(media) => Some(media),
-                _ => None,
-            };
-            (Cow::Owned(joined(pieces.iter().filter_map(text))), pieces.iter().filter_map(media).collect())
-        }
+        Output::Text(text) => Cow::Borrowed(text),
+        Output::Json(json) => Cow::Owned(json_as_text(json)),
+        Output::Pieces(pieces) => Cow::Owned(all_text(pieces.iter().map(Cow::Borrowed))),
     }
+}
+
+/// The JSON of a native result. If a repair has changed its output, `write` gives the new value for `path`.
+fn native_result<'t>(
+    out: &mut Out,
+    answer: &Answer<'_>,
+    raw: &'t str,
+    path: &[&str],
+    write: impl FnOnce(&mut Out),
+) -> Cow<'t, str> {
+    if !answer.is_edited {
+        return Cow::Borrowed(raw);
+    }
+    let start = out.len();
+    write(out);
+    Cow::Owned(with_field(raw, path, Some(&out.split_off(start))))
+}
+
+/// Appends the link to media, or their base64, as a JSON string. `as_url` puts base64 into a `data:` URL.
+fn write_location(out: &mut Out, media: &Media<'_>, as_url: bool) {
+    match &media.body {
+        Body::Base64(data) if as_url => push(out, &["\"data:", &media.mime, ";base64,", data, "\""]),
+        Body::Base64(data) => push(out, &["\"", data, "\""]),
+        Body::Url(url) => out.push_str(&literal(url)),
+        Body::Text(text) => out.push_str(text),
+        Body::Stored => out.push_str("null"),
+    }
+}
+
+/// The name of a file as a literal. OpenAI requires one.
+fn file_name(media: &Media<'_>) -> String {
+    let made_up = || format!("file.{}", media.extension().unwrap_or("pdf"));
+    literal(&media.name.as_deref().map_or_else(made_up, str::to_owned))
 }

@@ -3,19 +3,19 @@
 
 use std::borrow::Cow;
 
-use super::super::super::Format;
 use super::super::arrange::{Said, Turn};
-use super::super::block::{Answer, Block, Body, Input, Kind, Media, MessagePart, Output};
-use super::super::ids::tool_name;
-use super::super::json::literal;
-use super::super::out::{Out, push_without};
+use super::super::block::{Block, Input, MessagePart, Output};
+use super::super::media::{Body, Kind, Media};
+use super::super::out::Out;
 use super::super::read::{Message, Speaker};
 use super::super::round::CallOutcome;
 use super::{
-    INTERRUPTED, all_text, call_as_sent, entry, head, input_text, output_text, plain_text, push, write_beside,
+    INTERRUPTED, all_text, begin, call_values, entry, file_name, native_result, output_text, plain_text,
+    push, write_location,
 };
-
-const FORMAT: Format = Format::OpenaiResponses;
+use crate::formats::fields::literal;
+use crate::formats::json::members;
+use crate::formats::reduce::BLANK_IMAGE;
 
 pub(super) fn write(out: &mut Out, messages: &[Message<'_>], turns: &[Turn<'_>]) {
     out.push_str("\"input\":[");
@@ -30,41 +30,44 @@ pub(super) fn write(out: &mut Out, messages: &[Message<'_>], turns: &[Turn<'_>])
     out.push(b']');
 }
 
-/// Consecutive texts and media become one message. Everything else is an item of its own.
+/// Consecutive parts of a message become one message. Everything else is an item of its own.
 fn write_pieces(out: &mut Out, message: &Message<'_>, turn: &Turn<'_>, pieces: &[MessagePart<'_>]) {
-    let is_content = |piece: &MessagePart<'_>| matches!(piece.block, Block::Text(_) | Block::Media(_));
+    let is_content = |piece: &MessagePart<'_>| !piece.is_item && !matches!(piece.block, Block::Call(_));
     for group in pieces.chunk_by(|one, next| is_content(one) && is_content(next)) {
         if is_content(&group[0]) {
             write_message(out, message, turn, group);
         } else {
-            write_item(out, &group[0]);
+            write_part(out, &group[0], false);
         }
     }
 }
 
 fn write_message(out: &mut Out, message: &Message<'_>, turn: &Turn<'_>, pieces: &[MessagePart<'_>]) {
-    out.comma();
-    out.push_str(head(turn.speaker, message));
+    begin(out, turn.speaker, message.developer);
     // The assistant's words may only be a list of parts if the item keeps the id that it came with. If not,
-    // they are written as one text.
-    let native = || turn.follows && pieces.iter().all(|piece| piece.formats.has(FORMAT));
-    let whole = turn.speaker != Speaker::Assistant || native();
-    match plain_text(pieces).filter(|_| !message.listed || !whole) {
-        Some(text) => out.push_str(text),
-        None if !whole => out.push_str(&all_text(pieces.iter().map(Cow::Borrowed))),
-        None => {
+    // they are written as one text, unless that would lose a part.
+    let is_assistant = turn.speaker == Speaker::Assistant;
+    let whole = !is_assistant || turn.follows && pieces.iter().all(|piece| piece.is_native);
+    let is_text = |piece: &MessagePart<'_>| matches!(piece.block, Block::Text(_));
+    match pieces {
+        [only] if !message.listed && plain_text(only).is_some() => {
+            out.push_str(plain_text(only).unwrap_or_default())
+        }
+        _ if !whole && pieces.iter().all(is_text) => {
+            out.push_str(&all_text(pieces.iter().map(Cow::Borrowed)))
+        }
+        _ => {
             out.push(b'[');
-            pieces.iter().for_each(|piece| write_part(out, piece));
+            pieces.iter().for_each(|piece| write_part(out, piece, is_assistant));
             out.push(b']');
         }
     }
-    end_message(out, message, turn, whole);
+    end_message(out, message, whole && turn.follows);
 }
 
 /// Writes a message that is only a text, as [`write_message`] would.
 fn write_said(out: &mut Out, message: &Message<'_>, turn: &Turn<'_>, text: &[u8]) {
-    out.comma();
-    out.push_str(head(turn.speaker, message));
+    begin(out, turn.speaker, message.developer);
     let whole = turn.speaker != Speaker::Assistant;
     if whole && message.listed {
         out.push_str(r#"[{"type":"input_text","text":"#);
@@ -73,103 +76,90 @@ fn write_said(out: &mut Out, message: &Message<'_>, turn: &Turn<'_>, text: &[u8]
     } else {
         out.push_text(text);
     }
-    end_message(out, message, turn, whole);
+    end_message(out, message, whole && turn.follows);
 }
 
-/// Ends a message with the members that it had beside its content. Words of the assistant that are not an
-/// item as it came (`whole` is false) keep only their `phase`. The vendor refuses ids that are not like its
-/// own, such as that of a `UIMessage`.
-fn end_message(out: &mut Out, message: &Message<'_>, turn: &Turn<'_>, whole: bool) {
-    write_beside(out, message, |name, value| match name {
-        "id" => whole && turn.follows && value.starts_with("\"msg"),
-        "type" | "status" => whole && value != "null",
-        "phase" => value != "null",
-        _ => false,
-    });
+/// Ends a message with the fields that it had beside its content. If it is not the item as it came (`whole`
+/// is false), it goes without those that identify the item.
+fn end_message(out: &mut Out, message: &Message<'_>, whole: bool) {
+    if whole || message.fields.is_empty() {
+        out.push_str(&message.fields);
+    } else {
+        let kept = members(&message.fields).filter(|field| !matches!(&*field.name, "id" | "type" | "status"));
+        kept.for_each(|field| push(out, &[",", field.text]));
+    }
     out.push(b'}');
 }
 
-fn write_part(out: &mut Out, piece: &MessagePart<'_>) {
-    match (&piece.block, piece.native(FORMAT)) {
-        (_, Some(raw)) => copy_for_the_api(out, raw),
-        (Block::Text(text), None) => write_text(out, text),
-        (Block::Media(media), None) => match media_part(media) {
-            Some(part) => entry(out, &[&part]),
-            None => write_text(out, &media.in_words()),
-        },
+fn write_part(out: &mut Out, piece: &MessagePart<'_>, is_assistant: bool) {
+    match &piece.block {
+        _ if piece.is_native => entry(out, &[&piece.raw]),
+        Block::Text(text) if is_assistant => {
+            entry(out, &[r#"{"type":"output_text","annotations":[],"text":"#, text, "}"])
+        }
+        Block::Text(text) => entry(out, &[r#"{"type":"input_text","text":"#, text, "}"]),
+        Block::Media(media) => write_media(out, media),
+        Block::Call(call) => {
+            let (id, name, input) = call_values(call);
+            let (kind, field, input) = match call.input {
+                Input::Free(_) => ("custom_tool_call", "input", input.to_owned()),
+                Input::Encoded(_) => ("function_call", "arguments", input.to_owned()),
+                Input::Json(_) => ("function_call", "arguments", literal(input)),
+            };
+            entry(out, &["{\"type\":\"", kind, "\",\"call_id\":", &id, ",\"name\":", &name]);
+            push(out, &[",\"", field, "\":", &input, "}"]);
+        }
         _ => {}
     }
 }
 
-fn write_text(out: &mut Out, text: &str) {
-    entry(out, &["{\"type\":\"input_text\",\"text\":", text, "}"]);
-}
-
-/// Copies a part or an item without members that are `null`: SDKs write them, but the API refuses them. Only
-/// the `result` of a picture may be `null`. The API also refuses what the SDK's `parse` has added.
-fn copy_for_the_api(out: &mut Out, raw: &str) {
-    out.comma();
-    if raw.contains("null") || raw.contains("\"parsed") {
-        push_without(out, raw, |key, value| value == "null" && key != "result" || key.starts_with("parsed"));
-    } else {
-        out.push_str(raw);
-    }
-}
-
-fn write_item(out: &mut Out, piece: &MessagePart<'_>) {
-    let sent = match &piece.block {
-        Block::Call(call) => call_as_sent(piece, call, FORMAT),
-        _ => piece.native(FORMAT),
-    };
-    if let Some(raw) = sent {
-        return copy_for_the_api(out, raw);
-    }
-    let Block::Call(call) = &piece.block else { return };
-    let (id, name) = (literal(&call.sent_id), literal(&tool_name(&call.name)));
-    let (kind, member, given) = match call.input {
-        Input::Free(text) => ("custom_tool_call", "input", Cow::Borrowed(text)),
-        _ => ("function_call", "arguments", Cow::Owned(input_text(&call.input))),
-    };
-    entry(out, &["{\"type\":\"", kind, "\",\"call_id\":", &id, ",\"name\":", &name]);
-    push(out, &[",\"", member, "\":", &given, "}"]);
-}
-
-pub(super) fn media_part(media: &Media<'_>) -> Option<String> {
-    let url = || media.url().map(|url| literal(&url));
-    Some(match (media.kind, &media.body) {
-        (Kind::Image, _) => format!(r#"{{"type":"input_image","image_url":{}}}"#, url()?),
-        (Kind::Document, Body::Url(_)) => format!(r#"{{"type":"input_file","file_url":{}}}"#, url()?),
-        (Kind::Document, Body::Base64(_)) if !media.is_text() => {
-            let name = literal(media.name.as_deref().unwrap_or("file.pdf"));
-            format!(r#"{{"type":"input_file","filename":{name},"file_data":{}}}"#, url()?)
+fn write_media(out: &mut Out, media: &Media<'_>) {
+    match (media.kind, &media.body) {
+        (Kind::Image, _) => {
+            entry(
+                out,
+                &[
+                    r#"{"type":"input_image","detail":"#,
+                    media.detail.unwrap_or("\"auto\""),
+                    r#","image_url":"#,
+                ],
+            );
         }
-        _ => return None,
-    })
+        (_, Body::Url(_)) => entry(out, &[r#"{"type":"input_file","file_url":"#]),
+        _ => entry(out, &[r#"{"type":"input_file","filename":"#, &file_name(media), r#","file_data":"#]),
+    }
+    write_location(out, media, true);
+    out.push(b'}');
 }
 
 fn write_result(out: &mut Out, result: &CallOutcome<'_>) {
-    let answer = result.answer_in(FORMAT);
-    if let Some((answer, Some(raw))) = answer
-        && (answer.id.as_ref() == Some(&result.id) || result.strict)
-    {
-        return copy_for_the_api(out, raw);
+    let answer = result.answer();
+    if let Some((answer, Some(raw))) = answer {
+        let json = native_result(out, answer, raw, &["output"], |out| match &*result.name {
+            // Only a screenshot can answer this tool.
+            "computer" if result.strict => {
+                push(out, &[r#"{"type":"computer_screenshot","image_url":"#, BLANK_IMAGE, "}"])
+            }
+            _ => write_output(out, &answer.output),
+        });
+        return entry(out, &[&json]);
     }
     let kind = if result.free { "custom_tool_call_output" } else { "function_call_output" };
     entry(out, &["{\"type\":\"", kind, "\",\"call_id\":", &literal(&result.id), ",\"output\":"]);
     match answer {
-        Some((answer, _)) => write_output(out, answer),
+        Some((answer, _)) => write_output(out, &answer.output),
         None => out.push_str(INTERRUPTED),
     }
     out.push(b'}');
 }
 
-fn write_output(out: &mut Out, answer: &Answer<'_>) {
-    let (text, media) = output_text(&answer.output);
-    let Output::Pieces(pieces) = &answer.output else { return out.push_str(&text) };
-    if media.is_empty() {
-        return out.push_str(&text);
+fn write_output(out: &mut Out, output: &Output<'_>) {
+    match output {
+        Output::Pieces(pieces) if pieces.iter().any(|piece| plain_text(piece).is_none()) => {
+            out.push(b'[');
+            pieces.iter().for_each(|piece| write_part(out, piece, false));
+            out.push(b']');
+        }
+        _ => out.push_str(&output_text(output)),
     }
-    out.push(b'[');
-    pieces.iter().filter(|piece| !piece.is_blank()).for_each(|piece| write_part(out, piece));
-    out.push(b']');
 }

@@ -1,0 +1,200 @@
+//! Images and files in the neutral form, their media types, and which of them each provider accepts.
+
+use std::borrow::Cow;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+
+use crate::formats::Format;
+use crate::formats::fields::{inner, literal};
+
+/// File extensions with their media types. Where several have the same type, the first is Bedrock's name.
+const TYPES: [(&str, &str); 33] = [
+    ("png", "image/png"),
+    ("jpeg", "image/jpeg"),
+    ("jpg", "image/jpeg"),
+    ("gif", "image/gif"),
+    ("webp", "image/webp"),
+    ("heic", "image/heic"),
+    ("svg", "image/svg+xml"),
+    ("pdf", "application/pdf"),
+    ("txt", "text/plain"),
+    ("md", "text/markdown"),
+    ("csv", "text/csv"),
+    ("html", "text/html"),
+    ("doc", "application/msword"),
+    ("docx", "application/vnd.openxmlformats-officedocument.wordprocessingml.document"),
+    ("xls", "application/vnd.ms-excel"),
+    ("xlsx", "application/vnd.openxmlformats-officedocument.spreadsheetml.sheet"),
+    ("pptx", "application/vnd.openxmlformats-officedocument.presentationml.presentation"),
+    ("json", "application/json"),
+    ("mp3", "audio/mpeg"),
+    ("wav", "audio/wav"),
+    ("flac", "audio/flac"),
+    ("ogg", "audio/ogg"),
+    ("aac", "audio/aac"),
+    ("m4a", "audio/mp4"),
+    ("opus", "audio/opus"),
+    ("mp4", "video/mp4"),
+    ("mov", "video/quicktime"),
+    ("mkv", "video/x-matroska"),
+    ("webm", "video/webm"),
+    ("mpeg", "video/mpeg"),
+    ("flv", "video/x-flv"),
+    ("wmv", "video/x-ms-wmv"),
+    ("three_gp", "video/3gpp"),
+];
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Kind {
+    Image,
+    Document,
+    Audio,
+    Video,
+}
+
+/// An image, file, recording or video.
+#[derive(Clone, Debug)]
+pub(super) struct Media<'a> {
+    pub(super) kind: Kind,
+    /// Such as `image/png`. Empty if unknown.
+    pub(super) mime: Cow<'a, str>,
+    /// Whether the part declared a media type that its content contradicts.
+    pub(super) is_mislabelled: bool,
+    pub(super) name: Option<Cow<'a, str>>,
+    /// OpenAI's resolution for an image, as a JSON string.
+    pub(super) detail: Option<&'a str>,
+    pub(super) body: Body<'a>,
+}
+
+#[derive(Clone, Debug)]
+pub(super) enum Body<'a> {
+    /// As it was sent. See [`Media::normalise`].
+    Base64(Cow<'a, str>),
+    Url(Cow<'a, str>),
+    /// As a JSON string.
+    Text(&'a str),
+    /// The content is in the provider's own store.
+    Stored,
+}
+
+/// The media type for a file extension.
+pub(super) fn type_of_extension(extension: &str) -> Option<&'static str> {
+    TYPES.iter().find(|(known, _)| known.eq_ignore_ascii_case(extension)).map(|(_, mime)| *mime)
+}
+
+/// The media type that the first bytes of base64 content show.
+pub(super) fn type_of_content(base64: &str) -> Option<&'static str> {
+    let starts = |prefix| base64.starts_with(prefix);
+    type_of_extension(match () {
+        () if starts("iVBORw0KGgo") => "png",
+        () if starts("/9j/") || starts("_9j_") => "jpeg",
+        () if starts("R0lGOD") => "gif",
+        () if starts("UklGR") && base64.get(11..16) == Some("XRUJQ") => "webp",
+        () if starts("JVBERi") => "pdf",
+        () => return None,
+    })
+}
+
+impl Media<'_> {
+    /// Names the media, for example `[file: report.pdf]`.
+    pub(super) fn described(&self) -> String {
+        let kind = match self.kind {
+            Kind::Image => "image",
+            Kind::Document => "file",
+            Kind::Audio => "recording",
+            Kind::Video => "video",
+        };
+        match (&self.name, &self.body) {
+            (_, Body::Url(url)) => format!("[{kind}: {url}]"),
+            (Some(name), _) => format!("[{kind}: {name}]"),
+            _ => format!("[{kind}]"),
+        }
+    }
+
+    /// Whether it is a file of text, such as CSV, by its media type.
+    fn is_text(&self) -> bool {
+        self.mime.starts_with("text/") || matches!(&*self.mime, "application/json" | "application/xml")
+    }
+
+    /// The name and content of a file of text, as a JSON string.
+    pub(super) fn text(&self) -> Option<String> {
+        let name = || literal(&self.described());
+        let content = match &self.body {
+            Body::Text(text) => Cow::Borrowed(*text),
+            Body::Base64(data) if self.is_text() => {
+                Cow::Owned(literal(&String::from_utf8_lossy(&STANDARD.decode(data.as_bytes()).ok()?)))
+            }
+            _ => return None,
+        };
+        Some(format!("\"{}\\n{}\"", inner(&name()), inner(&content)))
+    }
+
+    /// Brings base64 into the standard alphabet, without line breaks: Google's Python SDK uses the alphabet
+    /// for URLs. Returns false if the content is no base64. Otherwise it needs no escapes in JSON.
+    pub(super) fn normalise(&mut self) -> bool {
+        let Body::Base64(data) = &mut self.body else { return true };
+        // Without an early exit, the compiler checks many bytes at once.
+        let is_digit =
+            |byte: u8| byte.is_ascii_alphanumeric() | (byte == b'+') | (byte == b'/') | (byte == b'=');
+        let is_standard = |data: &str| data.bytes().fold(true, |is, byte| is & is_digit(byte));
+        if is_standard(data) {
+            return true;
+        }
+        *data = Cow::Owned(data.replace(['\r', '\n'], "").replace('-', "+").replace('_', "/"));
+        is_standard(data)
+    }
+
+    /// The length of its content in the request.
+    pub(super) fn bytes(&self) -> usize {
+        if let Body::Base64(data) = &self.body { data.len() } else { 0 }
+    }
+
+    /// Its usual file extension, which is also Bedrock's name for the format.
+    pub(super) fn extension(&self) -> Option<&'static str> {
+        TYPES.iter().find(|(_, mime)| *mime == self.mime).map(|(extension, _)| *extension)
+    }
+
+    /// Whether it is an image of a type that every provider reads.
+    pub(super) fn is_common_image(&self) -> bool {
+        matches!(self.extension(), Some("png" | "jpeg" | "gif" | "webp"))
+    }
+
+    /// Whether a request of this format can have it, if it came in another format.
+    pub(super) fn translates_to(&self, format: Format) -> bool {
+        let is_inline = match &self.body {
+            Body::Base64(_) if !self.mime.is_empty() => true,
+            Body::Url(url) if can_open(format, url) => false,
+            Body::Text(_) => return format == Format::Anthropic,
+            _ => return false,
+        };
+        // A link without a known type may well be of the usual one.
+        let is = |is_usual: bool| is_usual || self.mime.is_empty();
+        let extension = self.extension().unwrap_or_default();
+        match (format, self.kind) {
+            (Format::Gemini, _) => !self.mime.starts_with("application/vnd.") && extension != "doc",
+            (Format::AiSdk, _) => true,
+            (Format::Bedrock, Kind::Image) => self.is_common_image(),
+            (Format::Bedrock, Kind::Document) => !matches!(extension, "" | "pptx" | "json"),
+            (Format::Bedrock, Kind::Audio | Kind::Video) => !extension.is_empty(),
+            (_, Kind::Image) => is(self.is_common_image()),
+            (Format::Anthropic, Kind::Document) => is(extension == "pdf"),
+            (Format::OpenaiResponses, Kind::Document) => {
+                !is_inline || !self.is_text() && !extension.is_empty()
+            }
+            (Format::OpenaiChat, Kind::Document) => is_inline && extension == "pdf",
+            (Format::OpenaiChat, Kind::Audio) => is_inline && matches!(extension, "wav" | "mp3"),
+            _ => false,
+        }
+    }
+}
+
+/// Whether the provider can download from this link.
+fn can_open(format: Format, url: &str) -> bool {
+    let is_googles = url.starts_with("gs:") || url.starts_with("https://generativelanguage.googleapis.com/");
+    match format {
+        Format::Bedrock => url.starts_with("s3:"),
+        _ if is_googles => format == Format::Gemini,
+        _ => url.starts_with("http:") || url.starts_with("https:"),
+    }
+}

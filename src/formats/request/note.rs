@@ -1,0 +1,107 @@
+//! Everything that a request may leave out or change, and how a note says so.
+//!
+//! `docs/api/requests.md` has the same table for users.
+
+use std::borrow::Cow;
+
+/// What a request has left out of a message, or changed about it.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub struct Note<'a> {
+    pub seq: u64,
+    pub change: Change,
+    /// The name of the field, the part or the tool. Empty if the text has no place for one.
+    subject: Cow<'a, str>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum Change {
+    // What a translation cannot carry.
+    ForeignField,
+    UnnamedField,
+    ForeignPart,
+    ForeignReasoning,
+    ForeignTool,
+    InterfacePart,
+    SpeakerName,
+    UnknownRole,
+    SystemAsUser,
+    // Repairs, which apply in the message's own format too.
+    EmptyMessage,
+    Arguments,
+    CallId,
+    Name,
+    MediaType,
+    UnsupportedMedia,
+    DisplacedMedia,
+    Unpaired,
+    UnsignedReasoning,
+    ReboundReasoning,
+    Interrupted,
+    RepeatedResult,
+    StrayResult,
+    CacheBreakpoint,
+}
+
+impl Change {
+    /// The text of a note. `{}` stands for its subject.
+    fn text(self) -> &'static str {
+        match self {
+            Change::ForeignField => "The field `{}` is left out: this format has no place for it.",
+            Change::UnnamedField => "The field `{}` is left out: the append did not name a `format`.",
+            Change::ForeignPart => {
+                "A part of type `{}` is left out: it is not known to belong to this format."
+            }
+            Change::ForeignReasoning => "Reasoning of another provider's model is left out.",
+            Change::ForeignTool => "A tool that another provider ran itself is left out.",
+            Change::InterfacePart => "A part of type `{}` is left out: it is for the user interface.",
+            Change::SpeakerName => "The speaker's `name` is left out. `names=true` puts it before the text.",
+            Change::UnknownRole => "The role `{}` is unknown: the message is sent as the user's.",
+            Change::SystemAsUser => "This system message is sent as a message of the user.",
+            Change::EmptyMessage => "An empty message is left out.",
+            Change::Arguments => "The arguments for `{}` are not a JSON object: they are wrapped in one.",
+            Change::CallId => "The call id `{}` is replaced: the provider would reject it.",
+            Change::Name => "The name `{}` is replaced: the provider would reject it.",
+            Change::MediaType => "The media type is corrected to `{}`.",
+            Change::UnsupportedMedia => "The provider does not accept this file here, so it becomes {}.",
+            Change::DisplacedMedia => {
+                "The request has more media than the provider accepts, so this becomes {}."
+            }
+            Change::Unpaired => "Something is left out that the provider accepts only with a missing item.",
+            Change::UnsignedReasoning => "Reasoning without a signature is left out.",
+            Change::ReboundReasoning => "Reasoning is left out: it is bound to messages that have changed.",
+            Change::Interrupted => {
+                "The call of `{}` has no result: the request says that it was interrupted."
+            }
+            Change::RepeatedResult => "A tool result that was appended twice is sent once.",
+            Change::StrayResult => "A tool result without a waiting call is sent as text.",
+            Change::CacheBreakpoint => "An old cache breakpoint is left out: providers accept only four.",
+        }
+    }
+}
+
+impl Note<'_> {
+    pub fn text(&self) -> String {
+        self.change.text().replacen("{}", &self.subject, 1)
+    }
+}
+
+/// The notes of a request. Their texts are only made if a client asks for them.
+#[derive(Default, Debug)]
+pub(super) struct Notes<'a>(Vec<Note<'a>>);
+
+impl<'a> Notes<'a> {
+    pub(super) fn add(&mut self, seq: u64, change: Change) {
+        self.about(seq, change, "");
+    }
+
+    pub(super) fn about(&mut self, seq: u64, change: Change, subject: impl Into<Cow<'a, str>>) {
+        self.0.push(Note { seq, change, subject: subject.into() });
+    }
+
+    /// The notes in the order of the messages, each once.
+    pub(super) fn finish(mut self) -> Vec<Note<'a>> {
+        self.0.sort_unstable();
+        self.0.dedup();
+        self.0
+    }
+}

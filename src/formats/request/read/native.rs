@@ -1,0 +1,95 @@
+//! Decides whether a part is copied into the request, and removes from such a part what belongs only to a
+//! response.
+
+use std::borrow::Cow;
+
+use super::Reader;
+use super::media::kind_of_part;
+use crate::formats::bare::SENT_TYPE;
+use crate::formats::fields::{Object, literal, with_field};
+use crate::formats::json::member;
+use crate::formats::stored::SentAs;
+use crate::formats::{Format, shape};
+
+impl<'a> Reader<'a> {
+    /// Whether a part has the shape of the request's format.
+    pub(super) fn is_native(&mut self, kind: &str, part: &Object<'a>) -> bool {
+        let (source, format) = (&mut self.source, self.target.format);
+        // Version 4 of the AI SDK has `args` and `result`, which later ones reject.
+        if kind == "tool-call" && !part.has("input") || kind == "tool-result" && !part.has("output") {
+            return false;
+        }
+        if let Some(sent) = source.format() {
+            return sent == format;
+        }
+        match shape::of_part(kind, part) {
+            // A cache breakpoint in a message of Anthropic is not one for a gateway.
+            Some(_) if format == Format::OpenaiChat && kind == "text" && part.has("cache_control") => {
+                source.shape().is_some_and(|shape| shape.admits(format))
+            }
+            Some(formats) => formats.admits(format),
+            // Other programs have files in shapes of their own, which are translated.
+            None if source.sent_as != Some(SentAs::Content) || kind_of_part(kind).is_some() => false,
+            None => source.only_format() == Some(format),
+        }
+    }
+
+    /// The JSON of a native part without what SDKs add to a response, which providers reject in a request.
+    pub(super) fn for_request(&self, raw: &'a str, kind: &str, part: &Object<'a>) -> Cow<'a, str> {
+        let format = self.target.format;
+        let is_plain = |(name, value): (&str, &str)| name_in_request(format, kind, name, value) == Some(name);
+        let field = |name: &str| part.any(&[name]);
+        let mut raw = Cow::Borrowed(raw);
+        if !part.iter().all(is_plain) {
+            let kept = part.iter().filter_map(|(name, value)| {
+                Some(format!("{}:{value}", literal(name_in_request(format, kind, name, value)?)))
+            });
+            raw = Cow::Owned(format!("{{{}}}", kept.collect::<Vec<_>>().join(",")));
+        }
+        // Chat templates need the `type` of a call, so only they get one that was added.
+        if part.has(SENT_TYPE) && (field(SENT_TYPE).is_some() || !self.target.strict) {
+            raw = Cow::Owned(with_field(&raw, &["type"], field(SENT_TYPE)));
+        }
+        let edit = match (format, kind) {
+            (Format::OpenaiChat, "function") if raw.contains("\"parsed_arguments\"") => {
+                Some((&["function", "parsed_arguments"][..], None))
+            }
+            // Mistral also accepts the URL alone, OpenAI does not.
+            (Format::OpenaiChat, "image_url") => field(kind)
+                .filter(|url| url.starts_with('"'))
+                .map(|url| (&["image_url"][..], Some(format!(r#"{{"url":{url}}}"#)))),
+            // In its tagged form, the AI SDK wants an instance of `URL`, which JSON cannot express.
+            (Format::AiSdk, "file" | "reasoning-file") => match (field("providerReference"), field("data")) {
+                (Some(reference), _) => Some((&["data"][..], Some(reference.to_owned()))),
+                (_, Some(data)) if data.starts_with('{') => {
+                    member(data, "url").map(|url| (&["data"][..], Some(url.to_owned())))
+                }
+                _ => None,
+            },
+            _ => None,
+        };
+        match edit {
+            Some((path, value)) => Cow::Owned(with_field(&raw, path, value.as_deref())),
+            None => raw,
+        }
+    }
+}
+
+/// The name under which a field of a native part goes into a request. `None` if it stays out.
+fn name_in_request<'n>(format: Format, kind: &str, name: &'n str, value: &str) -> Option<&'n str> {
+    match (format, name) {
+        // OpenAI requires these of some items, even if they are empty.
+        (Format::OpenaiResponses, "result" | "outputs" | "code") => Some(name),
+        (Format::AiSdk, "input") => Some(name),
+        _ if value == "null" => None,
+        (_, SENT_TYPE | "created_by" | "parsed" | "parsed_output" | "parsed_arguments") => None,
+        // Python's SDKs dump keywords so.
+        (_, "async_" | "from_") => name.strip_suffix('_'),
+        // From a `UIMessage` to a `ModelMessage`.
+        (Format::AiSdk, "providerMetadata" | "experimental_providerMetadata") => Some("providerOptions"),
+        (Format::AiSdk, "url") if kind.ends_with("file") => Some("data"),
+        (Format::AiSdk, "mimeType") => Some("mediaType"),
+        (Format::AiSdk, "state" | "providerReference") => None,
+        _ => Some(name),
+    }
+}

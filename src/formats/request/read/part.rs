@@ -1,0 +1,190 @@
+//! Reads one part of a message: what it means, and whether it can be copied into the request.
+
+use std::borrow::Cow;
+
+use super::super::block::{Block, MessagePart};
+use super::super::note::Change;
+use super::Reader;
+use super::media::{kind_of_part, media};
+use super::reasoning::is_reasoning;
+use crate::conversation::ERASED_PART;
+use crate::formats::bare::{self, SENT_TYPE};
+use crate::formats::fields::{Object, is_blank, json_as_text};
+use crate::formats::json::{items, member};
+use crate::formats::stored::SentAs;
+use crate::formats::{Format, shape};
+
+/// Fields that say nothing to a model, so that a translation drops them without a note.
+const ENVELOPE: [&str; 8] = ["type", SENT_TYPE, "id", "status", "state", "index", "caller", "created_by"];
+/// Wrappers that are nested deeper are shown as JSON. Each level scans its content again.
+const DEPTH_MAX: u8 = 4;
+
+/// Where a text or a file is.
+#[derive(Clone, Copy)]
+pub(super) struct Nesting {
+    /// Whether the part around it is copied.
+    pub(super) is_native: bool,
+    pub(super) depth: u8,
+}
+
+impl<'a> Reader<'a> {
+    /// Reads a part, and adds what the request has of it: nothing, one piece, or the content of a wrapper.
+    pub(super) fn part(&mut self, raw: &'a str, part: &mut Object<'a>, out: &mut Vec<MessagePart<'a>>) {
+        let (seq, kind) = (self.source.seq, part.text(&["type"]).unwrap_or_default());
+        let is_item = self.source.sent_as == Some(SentAs::Item) && kind != "text"
+            || self.source.sent_as.is_none() && shape::is_item(&kind);
+        if !is_item && self.interface_part(&kind, part, out) {
+            return;
+        }
+        let is_native = self.is_native(&kind, part);
+        let raw = if is_native { self.for_request(raw, &kind, part) } else { Cow::Borrowed(raw) };
+        let sent_type = part.text(&[SENT_TYPE]);
+        part.open(&kind);
+        let block = match self.tool(&kind, sent_type, part, is_native, is_item) {
+            Some(block) => block,
+            None if is_reasoning(&kind, part) => match self.thought(&kind, part, is_native) {
+                Ok(thought) => Block::Thought(thought),
+                Err(change) => return self.notes.add(seq, change),
+            },
+            // Gemini signs empty texts too, so they must stay.
+            None if is_native && kind == "text" && is_signed_blank(part) => Block::Opaque,
+            None if is_native && is_wrapper(&kind, part) => Block::Opaque,
+            None => match self.content(&kind, part, Nesting { is_native, depth: 0 }, out) {
+                Ok(Some(block)) => block,
+                Ok(None) => return,
+                Err(Unknown) if is_native => {
+                    self.source.is_directive |= kind != "cachePoint";
+                    Block::Opaque
+                }
+                Err(Unknown) => return self.notes.about(seq, Change::ForeignPart, kind),
+            },
+        };
+        match block {
+            _ if is_native => {}
+            Block::Served(_) => return self.notes.add(seq, Change::ForeignTool),
+            Block::Permission { .. } | Block::Permitted { .. } => {
+                return self.notes.about(seq, Change::ForeignPart, kind);
+            }
+            _ => self.note_unread(part),
+        }
+        let is_plain = kind == "text" && part.iter().count() == 2;
+        out.push(MessagePart {
+            raw,
+            is_native: is_native && !is_plain,
+            is_item: is_item && is_native,
+            block,
+        });
+    }
+
+    /// Reads the parts that only a `UIMessage` has. Returns whether this is one.
+    fn interface_part(
+        &mut self,
+        kind: &Cow<'a, str>,
+        part: &mut Object<'a>,
+        out: &mut Vec<MessagePart<'a>>,
+    ) -> bool {
+        match &**kind {
+            "step-start" => out.push(MessagePart::made(Block::Step)),
+            ERASED_PART => {}
+            "tool-call" | "tool-result" | "tool-approval-request" | "tool-approval-response"
+                if !part.has("state") =>
+            {
+                return false;
+            }
+            tool if tool == "dynamic-tool" || tool.starts_with("tool-") => self.ui_tool(tool, part, out),
+            other if other == "source" || other.starts_with("data-") || other.starts_with("source-") => {
+                self.notes.about(self.source.seq, Change::InterfacePart, kind.clone());
+            }
+            _ => return false,
+        }
+        true
+    }
+
+    /// Reads a text or a file. The content of a wrapper is added to `out` instead.
+    fn content(
+        &mut self,
+        kind: &str,
+        part: &mut Object<'a>,
+        nesting: Nesting,
+        out: &mut Vec<MessagePart<'a>>,
+    ) -> Result<Option<Block<'a>>, Unknown> {
+        if is_wrapper(kind, part) && nesting.depth < DEPTH_MAX {
+            part.open("source");
+            let (before, inside) = (out.len(), Nesting { is_native: false, depth: nesting.depth + 1 });
+            if let Some(guarded) = part.any(&["guardContent"]) {
+                self.nested(guarded, inside, out);
+            } else if let Some(content) = part.any(&["content"]) {
+                let alone = content.starts_with('"').then_some(content);
+                alone.into_iter().chain(items(content)).for_each(|item| _ = self.nested(item, inside, out));
+                if !nesting.is_native {
+                    self.note_unread(part);
+                }
+            }
+            return if out.len() > before { Ok(None) } else { Err(Unknown) };
+        }
+        if let Some(media_kind) = kind_of_part(kind) {
+            ["source", "s3Location", "data"].into_iter().for_each(|name| _ = part.open(name));
+            return Ok(Some(Block::Media(Box::new(media(media_kind, part)))));
+        }
+        let text = part.literal(if kind == "refusal" { &["refusal"] } else { &["text"] });
+        text.map(|text| Some(Block::Text(Cow::Borrowed(text)))).ok_or(Unknown)
+    }
+
+    /// Reads an item of a result or a wrapper. Anything but a text or a file is shown as its JSON. Returns
+    /// whether it is a text or a file.
+    pub(super) fn nested(&mut self, raw: &'a str, nesting: Nesting, out: &mut Vec<MessagePart<'a>>) -> bool {
+        let Some(mut part) = Object::read(raw) else {
+            let text = if raw.starts_with('"') { Cow::Borrowed(raw) } else { Cow::Owned(json_as_text(raw)) };
+            out.push(MessagePart::made(Block::Text(text)));
+            return false;
+        };
+        let kind = part.text(&["type"]).unwrap_or_else(|| bare::bedrock(raw));
+        // The AI SDK no longer accepts `media`, nor a tagged link from JSON.
+        let is_outdated = kind == "media" || kind == "file" && raw.contains("\"url\"");
+        let is_native = nesting.is_native && !(is_outdated && self.target.format == Format::AiSdk);
+        part.open(&kind);
+        let (block, is_known) = match self.content(&kind, &mut part, nesting, out) {
+            Ok(Some(block)) => (block, true),
+            Ok(None) => return true,
+            Err(Unknown) => {
+                let json = part.any(&["json"]).filter(|_| kind == "json");
+                (Block::Text(Cow::Owned(json_as_text(json.unwrap_or(raw)))), json.is_some())
+            }
+        };
+        if is_known && !nesting.is_native && kind != "json" {
+            self.note_unread(&part);
+        }
+        out.push(MessagePart { raw: Cow::Borrowed(raw), is_native, is_item: false, block });
+        is_known
+    }
+
+    /// Notes the fields of a translated part that the reader has not used.
+    pub(super) fn note_unread(&mut self, part: &Object<'a>) {
+        for name in
+            part.unread().filter(|name| !ENVELOPE.contains(&name.as_ref()) && !name.starts_with("parsed"))
+        {
+            self.notes.about(self.source.seq, Change::ForeignField, name.clone());
+        }
+    }
+}
+
+/// A part is neither a text nor a file.
+struct Unknown;
+
+/// Whether a part holds texts and files as its content.
+fn is_wrapper(kind: &str, part: &Object<'_>) -> bool {
+    match kind {
+        "search_result" | "searchResult" | "citationsContent" | "guardContent" => true,
+        "compaction" => part.has("content"),
+        "document" => {
+            let source = part.iter().find(|(name, _)| *name == "source").map_or("", |(_, source)| source);
+            member(source, "content").is_some()
+        }
+        _ => false,
+    }
+}
+
+fn is_signed_blank(part: &Object<'_>) -> bool {
+    part.literal(&["text"]).is_some_and(is_blank)
+        && part.any(&["thoughtSignature", "thought_signature"]).is_some()
+}

@@ -1,0 +1,94 @@
+//! Reads the reasoning of a model, which only goes back to its own provider.
+
+use super::super::block::Thought;
+use super::super::note::Change;
+use super::Reader;
+use crate::formats::Format;
+use crate::formats::fields::{Object, is_empty, scalar};
+use crate::formats::json::member;
+
+pub(super) fn is_reasoning(kind: &str, part: &Object<'_>) -> bool {
+    match kind {
+        "text" => part.is("thought", "true"),
+        "reasoning" | "reasoning-file" | "redacted-reasoning" | "reasoningContent" => true,
+        _ => matches!(kind, "thinking" | "redacted_thinking" | "thought"),
+    }
+}
+
+impl<'a> Reader<'a> {
+    /// Reads reasoning. The error says why it is left out.
+    pub(super) fn thought(
+        &mut self,
+        kind: &str,
+        part: &mut Object<'a>,
+        is_native: bool,
+    ) -> Result<Thought, Change> {
+        if !is_native {
+            return Err(Change::ForeignReasoning);
+        }
+        part.open("reasoningText");
+        let is_signed = match self.target.format {
+            Format::OpenaiChat | Format::Gemini => return Ok(Thought::Free),
+            Format::OpenaiResponses => return Ok(item_thought(part)),
+            Format::AiSdk => {
+                let options = part.any(&["providerOptions", "providerMetadata"]);
+                if !options.is_some_and(|options| options.contains("\"signature\"")) {
+                    return Ok(Thought::Free);
+                }
+                true
+            }
+            // An interrupted stream leaves reasoning without a signature.
+            Format::Anthropic | Format::Bedrock => {
+                kind == "redacted_thinking"
+                    || part.has("redactedContent")
+                    || part.literal(&["signature"]).is_some_and(|signature| signature != "\"\"")
+            }
+        };
+        let is_blank = part.literal(&["thinking", "text"]) == Some("\"\"");
+        if !is_signed {
+            Err(Change::UnsignedReasoning)
+        } else if self.source.seq <= self.rebound && is_bound(self.source.body, is_blank) {
+            Err(Change::ReboundReasoning)
+        } else {
+            self.has_sealed = true;
+            Ok(Thought::Free)
+        }
+    }
+}
+
+/// Reads an item of reasoning of OpenAI Responses.
+fn item_thought(item: &Object<'_>) -> Thought {
+    let has = |name| item.any(&[name]).is_some_and(|json| !is_empty(json));
+    // Other servers with this API have ids of another shape, and no rule for what must follow.
+    let is_of_openai = item.text(&["id"]).is_some_and(|id| id.starts_with("rs_") && !id.contains('-'));
+    match (has("encrypted_content"), has("content")) {
+        // It only refers to what OpenAI has stored. With `store: false` that is nothing, and an error.
+        (false, false) => Thought::Lost,
+        (true, _) if is_of_openai => Thought::Leading,
+        _ => Thought::Free,
+    }
+}
+
+/// Whether Claude refuses this reasoning once anything before it has changed. Its models since 5.1 do, and
+/// take the request without it. Those up to 4.5 refuse an open tool round without its reasoning.
+///
+/// With `thinking.block_binding`, the provider would decide itself. But only its newest models accept that
+/// field, and only with an extra header, so the request could not be sent as it is.
+///
+/// The message names the model if the SDK's response was appended whole. Those of Bedrock never name it.
+/// Without a name, the text of the reasoning decides: newer models hold it back unless they are asked for it,
+/// older ones never do. In doubt, the reasoning stays: a client can send `block_binding` to a newer model,
+/// but nothing like it to an older one.
+fn is_bound(message: &str, is_blank: bool) -> bool {
+    let model = member(message, "model").and_then(scalar);
+    model.and_then(|model| claude_version(&model)).map_or(is_blank, |version| version > (5, 0))
+}
+
+/// Major and minor version in names such as `claude-3-7-sonnet-20250219` and
+/// `us.anthropic.claude-opus-5-5-v1:0`.
+fn claude_version(model: &str) -> Option<(u8, u8)> {
+    let (_, name) = model.split_once("claude-")?;
+    let mut words = name.split(['-', '.', '@', ':']).map(|word| word.parse().ok());
+    let major = words.find_map(|number| number)?;
+    Some((major, words.next().flatten().unwrap_or(0)))
+}

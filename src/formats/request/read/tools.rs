@@ -1,0 +1,246 @@
+//! Reads tool calls and their results, of the client and of the provider.
+
+use std::borrow::Cow;
+
+use super::super::block::{Answer, Block, Call, CallKind, DENIED, Input, MessagePart, Output, Served};
+use super::part::Nesting;
+use super::{Message, Reader, Speaker};
+use crate::formats::Format;
+use crate::formats::fields::{Object, is_blank, json_as_text};
+use crate::formats::json::{items, member, members};
+use crate::formats::stored::SentAs;
+
+/// Fields that hold the id of a call, most specific first.
+const IDS: &[&str] =
+    &["call_id", "tool_use_id", "tool_call_id", "toolCallId", "toolUseId", "approval_request_id", "id"];
+const NAMES: &[&str] = &["name", "toolName", "tool_name"];
+/// Fields beside the content of a `tool` message that describe its result.
+pub(super) const RESULT_FIELDS: [&[&str]; 3] = [IDS, NAMES, &["status", "is_error"]];
+const NO_TEXT: &str = "\"\"";
+
+impl<'a> Reader<'a> {
+    /// Reads a part that has to do with a tool. `None` for any other part.
+    pub(super) fn tool(
+        &mut self,
+        kind: &str,
+        sent_type: Option<Cow<'a, str>>,
+        part: &mut Object<'a>,
+        is_native: bool,
+        is_item: bool,
+    ) -> Option<Block<'a>> {
+        let is_servers = || part.is("execution", r#""server""#);
+        Some(match kind {
+            "tool-approval-request" => {
+                Block::Permission { id: part.text(&["approvalId"])?, call: part.text(&["toolCallId"])? }
+            }
+            "tool-approval-response" => Block::Permitted { id: part.text(&["approvalId"])? },
+            "server_tool_use" | "mcp_tool_use" | "server_tool_call" => self.served_call(part.text(IDS)),
+            "tool-call" if part.is("providerExecuted", "true") => self.served_call(part.text(IDS)),
+            "toolUse" if part.is("type", r#""server_tool_use""#) => self.served_call(part.text(IDS)),
+            "executableCode" | "codeExecutionResult" | "toolCall" | "toolResponse" | "mcp_list_tools" => {
+                Block::Served(Served::Whole)
+            }
+            "function" if !part.has(kind) => {
+                part.open(&sent_type.unwrap_or_default());
+                self.call(kind, part, CallKind::Other, is_native)
+            }
+            "custom" if !part.has(kind) => return None,
+            "function" | "custom" | "function_call" | "custom_tool_call" | "functionCall" => {
+                self.call(kind, part, CallKind::Function, is_native)
+            }
+            "tool_use" | "toolUse" | "tool_call" | "tool-call" => {
+                self.call(kind, part, CallKind::Function, is_native)
+            }
+            "computer_call"
+            | "local_shell_call"
+            | "shell_call"
+            | "apply_patch_call"
+            | "mcp_approval_request" => self.call(kind, part, CallKind::Builtin, is_native),
+            _ if is_item && (kind.ends_with("_call") || kind == "program") => {
+                let id = part.text(&["call_id"]);
+                let is_clients =
+                    part.is("execution", r#""client""#) || kind == "tool_search_call" && !is_servers();
+                if is_clients && id.is_some() {
+                    self.call(kind, part, CallKind::Builtin, is_native)
+                } else {
+                    self.served_call(id)
+                }
+            }
+            "tool_search_output" if is_servers() || part.any(&["call_id"]).is_none() => {
+                Block::Served(part.text(&["call_id"]).map_or(Served::Whole, Served::Answer))
+            }
+            "tool_result" | "tool-result" | "toolResult" | "functionResponse" | "function_response" => {
+                self.result(kind, part, is_native)
+            }
+            "mcp_approval_response" => self.result(kind, part, is_native),
+            _ if kind.ends_with("_call_output")
+                || is_item && kind.ends_with("_output") && part.has("call_id") =>
+            {
+                self.result(kind, part, is_native)
+            }
+            _ if kind.ends_with("_tool_result") => Block::Served(Served::Answer(part.text(IDS)?)),
+            _ => return None,
+        })
+    }
+
+    fn served_call(&mut self, id: Option<Cow<'a, str>>) -> Block<'a> {
+        self.served.extend(id.clone());
+        Block::Served(id.map_or(Served::Whole, Served::Call))
+    }
+
+    fn call(&mut self, kind: &str, part: &Object<'a>, call_kind: CallKind, is_native: bool) -> Block<'a> {
+        let id = part.text(if kind == "function_call" && part.has("call_id") { &["call_id"] } else { IDS });
+        if let Some(id) = &id {
+            self.served.remove(id);
+        }
+        let given = part.any(&["arguments", "input", "args", "payload", "action", "actions", "operation"]);
+        let input = match given {
+            Some(text) if kind.starts_with("custom") && text.starts_with('"') => Input::Free(text),
+            Some(text) if text.starts_with('"') => Input::Encoded(text),
+            Some(json) => Input::Json(Cow::Borrowed(json)),
+            // Only Gemini accepts a call without arguments.
+            None if kind == "functionCall" => Input::Json(Cow::Borrowed("{}")),
+            None => Input::Encoded(NO_TEXT),
+        };
+        let of_kind =
+            || kind.strip_suffix("_call").filter(|_| call_kind == CallKind::Builtin).map(str::to_owned);
+        let name = part.text(NAMES).or_else(|| of_kind().map(Cow::Owned)).unwrap_or_default();
+        let signature = if is_native { None } else { self.signature(part) };
+        Block::Call(Call { id, name, input, kind: call_kind, signature })
+    }
+
+    /// Gemini's signature of a call, wherever a gateway or an SDK has put it. Only two formats can carry it.
+    pub(super) fn signature(&self, call: &Object<'a>) -> Option<&'a str> {
+        if !matches!(self.target.format, Format::Gemini | Format::AiSdk) {
+            return None;
+        }
+        let names = ["thoughtSignature", "thought_signature"];
+        let within = |(name, options): (&str, &'a str)| {
+            let is_options = matches!(name, "extra_content" | "providerOptions" | "callProviderMetadata");
+            let mut providers = members(options).filter(|_| is_options);
+            let found = providers.find_map(|provider| Object::read(provider.value)?.literal(&names))?;
+            call.any(&[name]).and(Some(found))
+        };
+        call.literal(&names).or_else(|| call.iter().find_map(within))
+    }
+
+    fn result(&mut self, kind: &str, part: &mut Object<'a>, is_native: bool) -> Block<'a> {
+        // The `id` of an item is its own, except where the provider names the call by it.
+        let has_own_id = kind.ends_with("_output") && kind != "local_shell_call_output";
+        let id = part.text(if has_own_id { &["call_id"] } else { IDS });
+        if let Some(id) = id.clone().filter(|id| self.served.contains(id)) {
+            return Block::Served(Served::Answer(id));
+        }
+        let mut failed = part.is("is_error", "true")
+            || matches!(part.any(&["status"]), Some(r#""error""# | r#""failed""#));
+        let given = part.any(&["content", "output", "response", "result", "payload", "tools", "text"]);
+        let (mut output, mut list) = (Output::of(given.unwrap_or(NO_TEXT)), given);
+        let object = given.and_then(Object::read).unwrap_or_default();
+        match kind {
+            "mcp_approval_response" => {
+                output =
+                    Output::of(if part.is("approve", "true") { "\"Allowed.\"" } else { "\"Not allowed.\"" });
+            }
+            // Gemini's result is an object. If that has only one text, the text is the result.
+            "functionResponse" | "function_response" => {
+                let text =
+                    object.literal(&["result", "output", "error"]).filter(|_| object.iter().count() == 1);
+                (failed, list) = (object.any(&["error"]).is_some(), part.any(&["parts"]));
+                output = text.map_or(output, Output::of);
+            }
+            // The AI SDK tags its results. Up to version 4 they were any JSON.
+            "tool-result" => {
+                let tag = object.text(&["type"]).unwrap_or_default();
+                let value = object.any(&["value", "reason"]);
+                failed = tag.starts_with("error") || tag == "execution-denied";
+                list = value.filter(|_| tag == "content");
+                match &*tag {
+                    "text" | "json" | "error-text" | "error-json" => {
+                        output = Output::of(value.unwrap_or("null"))
+                    }
+                    "execution-denied" => output = Output::of(value.unwrap_or(DENIED)),
+                    _ => {}
+                }
+            }
+            "toolResult" => {
+                let mut blocks = items(given.unwrap_or_default());
+                if let Some(json) =
+                    blocks.next().filter(|_| blocks.next().is_none()).and_then(|only| member(only, "json"))
+                {
+                    (output, list) = (Output::of(json), None);
+                }
+            }
+            _ => {}
+        }
+        let mut answer = Answer::new(id, output, failed);
+        (answer.name, answer.is_running) = (part.text(NAMES), part.is("status", r#""running""#));
+        // Only here is a list certain to hold parts. Elsewhere it may be what a tool has returned.
+        let is_certain =
+            matches!(kind, "toolResult" | "tool-result" | "functionResponse" | "function_response");
+        if let Some(list) = list.filter(|list| list.starts_with(['[', '{'])) {
+            self.result_content(list, is_certain, is_native, &mut answer);
+        }
+        if matches!(kind, "functionResponse" | "function_response")
+            && let (Output::Pieces(pieces), Some(response)) = (&mut answer.output, given)
+        {
+            pieces.insert(0, MessagePart::made(Block::Text(Cow::Owned(json_as_text(response)))));
+        }
+        Block::Answer(answer)
+    }
+
+    /// Reads a list of texts and files, or one of them, as the output of a result.
+    fn result_content(&mut self, list: &'a str, is_certain: bool, is_native: bool, answer: &mut Answer<'a>) {
+        let all = || list.starts_with('{').then_some(list).into_iter().chain(items(list));
+        let is_typed = |item: &str| item.starts_with('{') && members(item).any(|field| field.name == "type");
+        if !is_certain && !all().next().is_some_and(is_typed) {
+            return;
+        }
+        let (mut pieces, mut is_content) = (Vec::new(), is_certain);
+        all().for_each(|item| is_content |= self.nested(item, Nesting { is_native, depth: 1 }, &mut pieces));
+        if is_content {
+            let count = pieces.len();
+            pieces.retain(|piece| !matches!(&piece.block, Block::Text(text) if is_blank(text)));
+            answer.is_edited = pieces.len() < count
+                || self.target.format == Format::Bedrock && count == 0
+                || self.target.format == Format::AiSdk && pieces.iter().any(|piece| !piece.is_native);
+            answer.output = Output::Pieces(pieces);
+        }
+    }
+
+    /// Reads a message with the role `tool`. If none of its parts is a result, together they are the result of
+    /// the call that is named beside them.
+    pub(super) fn tool_message(
+        &self,
+        pieces: &mut Vec<MessagePart<'a>>,
+        metadata: &'a str,
+        message: &mut Message<'a>,
+    ) {
+        if pieces.iter().any(|piece| matches!(piece.block, Block::Answer(_) | Block::Permitted { .. })) {
+            return;
+        }
+        if pieces.iter().any(|piece| piece.is_item || matches!(piece.block, Block::Served(_))) {
+            // The provider has run the tool, in the middle of the assistant's turn.
+            message.speaker = Speaker::Assistant;
+            return;
+        }
+        let beside = Object::bare(self.source.beside);
+        let ids = &IDS[..IDS.len() - 1];
+        let id = beside.text(ids).or_else(|| Object::read(metadata)?.text(ids));
+        if pieces.is_empty() && id.is_none() && !message.begins_empty {
+            // All its parts were left out.
+            return;
+        }
+        let output = match pieces.as_slice() {
+            [] => Output::of(NO_TEXT),
+            [MessagePart { block: Block::Text(text), .. }]
+                if self.source.sent_as != Some(SentAs::Content) =>
+            {
+                Output::Text(text.clone())
+            }
+            _ => Output::Pieces(std::mem::take(pieces)),
+        };
+        let failed = beside.is("status", "\"error\"") || beside.is("is_error", "true");
+        let answer = Answer { name: beside.text(NAMES), ..Answer::new(id, output, failed) };
+        *pieces = vec![MessagePart::made(Block::Answer(answer))];
+    }
+}

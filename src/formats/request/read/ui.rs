@@ -1,0 +1,105 @@
+//! Reads a tool part of a `UIMessage` of Vercel's AI SDK. It holds a call, the user's decision and the result
+//! at once. They become separate parts, as in the SDK's `convertToModelMessages`.
+
+use std::borrow::Cow;
+
+use super::super::block::{Answer, Block, Call, CallKind, DENIED, Input, MessagePart, Output, Served};
+use super::super::note::Change;
+use super::Reader;
+use crate::formats::Format;
+use crate::formats::fields::{Object, joined, literal};
+
+impl<'a> Reader<'a> {
+    pub(super) fn ui_tool(&mut self, kind: &str, part: &mut Object<'a>, out: &mut Vec<MessagePart<'a>>) {
+        // Version 4 of the SDK nests the fields.
+        part.open("toolInvocation");
+        let is_native = self.target.format == Format::AiSdk;
+        let (id, state) = (part.text(&["toolCallId"]), part.text(&["state"]).unwrap_or_default());
+        let name =
+            part.text(&["toolName"]).unwrap_or_else(|| kind.trim_start_matches("tool-").to_owned().into());
+        let input = part.any(&["input", "args", "rawInput"]).unwrap_or("{}");
+        let approval = part.any(&["approval"]).and_then(Object::read).unwrap_or_default();
+        let is_denied = state == "output-denied" || !is_native && approval.is("approved", "false");
+        let (result, failed) = match (part.literal(&["errorText"]), part.any(&["output", "result"])) {
+            (Some(error), _) => (Some(Output::of(error)), true),
+            _ if is_denied => {
+                let words = [Some(DENIED), approval.literal(&["reason"])];
+                (Some(Output::Text(Cow::Owned(joined(words.into_iter().flatten())))), true)
+            }
+            (_, output) => {
+                (output.or((state == "output-available").then_some("null")).map(Output::of), false)
+            }
+        };
+        let is_served = part.is("providerExecuted", "true") && (result.is_some() || !approval.has("id"));
+        match &*state {
+            "input-streaming" => return self.notes.add(self.source.seq, Change::Unpaired),
+            _ if is_served && !is_native => return self.notes.add(self.source.seq, Change::ForeignTool),
+            _ => {}
+        }
+        // Only the SDK's own format needs the JSON of the parts.
+        let mut add = |block, fields: &dyn Fn() -> String| {
+            let raw = if is_native { format!("{{{}}}", fields()) } else { String::new() };
+            out.push(MessagePart { raw: Cow::Owned(raw), is_native, is_item: false, block });
+        };
+        let call_id = literal(id.as_deref().unwrap_or_default());
+        let head =
+            |kind| format!(r#""type":"tool-{kind}","toolCallId":{call_id},"toolName":{}"#, literal(&name));
+        let call = match id.clone() {
+            Some(id) if is_served => Block::Served(Served::Call(id)),
+            id => Block::Call(Call {
+                id,
+                name: name.clone(),
+                input: if input.starts_with('"') { Input::Encoded(input) } else { Input::Json(input.into()) },
+                kind: CallKind::Repeatable,
+                signature: if is_native { None } else { self.signature(part) },
+            }),
+        };
+        add(call, &|| {
+            let options = field(part, &["callProviderMetadata"], "providerOptions");
+            let executed = field(part, &["providerExecuted"], "providerExecuted");
+            format!(r#"{},"input":{input}{executed}{options}"#, head("call"))
+        });
+        if let Some(result) = result {
+            let output = || match (&result, failed) {
+                (Output::Text(text), true) if is_served => format!(r#""error-json","value":{text}"#),
+                (Output::Text(text), true) => format!(r#""error-text","value":{text}"#),
+                (Output::Text(text), false) => format!(r#""text","value":{text}"#),
+                (Output::Json(json), _) => format!(r#""json","value":{json}"#),
+                (Output::Pieces(_), _) => String::new(),
+            };
+            let block = match id {
+                Some(id) if is_served => Block::Served(Served::Answer(id)),
+                id => Block::Answer(Answer {
+                    name: Some(name.clone()),
+                    ..Answer::new(id, result.clone(), failed)
+                }),
+            };
+            add(block, &|| {
+                let options =
+                    field(part, &["resultProviderMetadata", "callProviderMetadata"], "providerOptions");
+                format!(r#"{},"output":{{"type":{}}}{options}"#, head("result"), output())
+            });
+        } else if let (true, Some(call), Some(id), Some(approved)) =
+            (is_native, id, approval.text(&["id"]), approval.any(&["approved"]))
+        {
+            // The SDK acts on the user's decision if it finds the request for permission and the response.
+            let head = |kind| format!(r#""type":"tool-approval-{kind}","approvalId":{}"#, literal(&id));
+            add(Block::Permission { id: id.clone(), call }, &|| {
+                let [automatic, signature] =
+                    ["isAutomatic", "signature"].map(|name| field(&approval, &[name], name));
+                format!(r#"{},"toolCallId":{call_id}{automatic}{signature}"#, head("request"))
+            });
+            add(Block::Permitted { id: id.clone() }, &|| {
+                let reason = field(&approval, &["reason"], "reason");
+                let executed = field(part, &["providerExecuted"], "providerExecuted");
+                format!(r#"{},"approved":{approved}{reason}{executed}"#, head("response"))
+            });
+        }
+        self.note_unread(part);
+    }
+}
+
+/// The first of these fields under a new name, after a comma. Empty if there is none.
+fn field(object: &Object<'_>, names: &[&str], name: &str) -> String {
+    object.any(names).map(|value| format!(r#","{name}":{value}"#)).unwrap_or_default()
+}

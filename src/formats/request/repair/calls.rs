@@ -1,0 +1,249 @@
+//! Gives tool calls an id, a name and arguments that the provider accepts.
+//!
+//! What fits stays as it is. A replacement depends only on the original and on earlier calls, so that later
+//! messages do not change it.
+
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::super::Target;
+use super::super::block::{Block, CallKind, Input, MessagePart};
+use super::super::note::{Change, Notes};
+use super::super::round::CallOutcome;
+use crate::formats::Format;
+use crate::formats::fields::{content, is_blank, is_object, literal};
+
+/// Longest name of a tool that every provider accepts, in bytes.
+const NAME_BYTES_MAX: usize = 64;
+/// Mistral and its chat templates accept only ids of this many letters and digits.
+const STRICT_ID_LEN: usize = 9;
+/// LiteLLM carries Gemini's signature in the id of a call, after this.
+const SIGNATURE_IN_ID: &str = "__thought__";
+
+type Path = &'static [&'static str];
+
+/// Where a format has the id, the name and the arguments of a call.
+fn paths(format: Format, is_free: bool) -> [Path; 3] {
+    match format {
+        Format::OpenaiChat if is_free => [&["id"], &["custom", "name"], &["custom", "input"]],
+        Format::OpenaiChat => [&["id"], &["function", "name"], &["function", "arguments"]],
+        Format::OpenaiResponses => [&["call_id"], &["name"], &["arguments"]],
+        Format::Anthropic => [&["id"], &["name"], &["input"]],
+        Format::Gemini => [&["functionCall", "id"], &["functionCall", "name"], &["functionCall", "args"]],
+        Format::Bedrock => [&["toolUse", "toolUseId"], &["toolUse", "name"], &["toolUse", "input"]],
+        Format::AiSdk => [&["toolCallId"], &["toolName"], &["input"]],
+    }
+}
+
+/// Repairs the calls of one request. Each gets an id that is unique in it.
+#[derive(Debug)]
+pub(in crate::formats::request) struct Calls<'a> {
+    target: Target,
+    /// How often each id was requested.
+    given: BTreeMap<Cow<'a, str>, u32>,
+}
+
+impl<'a> Calls<'a> {
+    pub(in crate::formats::request) fn new(target: Target) -> Calls<'a> {
+        Calls { target, given: BTreeMap::new() }
+    }
+
+    /// Repairs the next call, which is at `place`. Afterwards its block has what the request says.
+    pub(in crate::formats::request) fn repair(
+        &mut self,
+        piece: &mut MessagePart<'a>,
+        place: (usize, usize),
+        seq: u64,
+        notes: &mut Notes<'a>,
+    ) -> CallOutcome<'a> {
+        let format = self.target.format;
+        let Block::Call(mut call) = std::mem::replace(&mut piece.block, Block::Removed) else {
+            unreachable!("only calls are repaired as calls");
+        };
+        let known_as = (call.id.clone(), call.name.clone());
+        let [id_path, name_path, input_path] = paths(format, matches!(call.input, Input::Free(_)));
+        // Gemini pairs by order and name, so its ids are passed on as they are.
+        let id = if format == Format::Gemini {
+            call.id.clone().unwrap_or_default()
+        } else {
+            self.give(call.id.clone())
+        };
+        if format != Format::Gemini && call.id.as_ref() != Some(&id) {
+            // The provider accepts no other id for its built-in tools, so the call becomes one of a function.
+            piece.is_native &= call.kind != CallKind::Builtin;
+            piece.set(id_path, Some(&literal(&id)));
+            if let Some(sent) = call.id.replace(id.clone()) {
+                notes.about(seq, Change::CallId, sent);
+            }
+        }
+        if !piece.is_native || matches!(call.kind, CallKind::Function | CallKind::Repeatable) {
+            if let Cow::Owned(name) = tool_name(&call.name, format) {
+                piece.set(name_path, Some(&literal(&name)));
+                notes.about(seq, Change::Name, std::mem::replace(&mut call.name, Cow::Owned(name)));
+            }
+            let is_encoded = matches!(format, Format::OpenaiChat | Format::OpenaiResponses);
+            if let Some((object, is_wrapped)) = as_object(&call.input, is_encoded) {
+                if piece.is_native {
+                    piece.set(input_path, Some(&if is_encoded { literal(&object) } else { object.clone() }));
+                }
+                if is_wrapped || piece.is_native {
+                    notes.about(seq, Change::Arguments, call.name.clone());
+                }
+                call.input = Input::Json(Cow::Owned(object));
+            }
+        }
+        let outcome = CallOutcome {
+            known_as,
+            id,
+            name: call.name.clone(),
+            native: piece.is_native,
+            free: matches!(call.input, Input::Free(_)),
+            answer: None,
+            permitted: None,
+            runs: false,
+            place,
+            strict: call.kind == CallKind::Builtin && piece.is_native,
+        };
+        piece.block = Block::Call(call);
+        outcome
+    }
+
+    /// Makes a native result name its call as the request does.
+    pub(in crate::formats::request) fn repair_result(&self, call: &mut CallOutcome<'a>) {
+        let Some((_, piece)) = call.answer.as_mut().filter(|(_, piece)| piece.is_native && !call.strict)
+        else {
+            return;
+        };
+        let Block::Answer(answer) = &piece.block else { return };
+        let (has_id, has_name) =
+            (answer.id.as_ref() == Some(&call.id), answer.name.as_ref() == Some(&call.name));
+        let (id_path, name_path): (Path, Path) = match self.target.format {
+            Format::OpenaiChat => return,
+            // Only the output of a function can answer a call that was translated.
+            Format::OpenaiResponses if !call.native => return piece.is_native = false,
+            Format::OpenaiResponses => (&["call_id"], &[]),
+            Format::Anthropic => (&["tool_use_id"], &[]),
+            Format::Bedrock => (&["toolResult", "toolUseId"], &[]),
+            Format::AiSdk => (&["toolCallId"], &["toolName"]),
+            Format::Gemini if call.native => (&[], &["functionResponse", "name"]),
+            Format::Gemini => return piece.is_native = false,
+        };
+        for (is_right, path, value) in [(has_id, id_path, &call.id), (has_name, name_path, &call.name)] {
+            if !is_right && !path.is_empty() {
+                piece.set(path, Some(&literal(value)));
+            }
+        }
+    }
+
+    /// The id for the next call in the request.
+    fn give(&mut self, id: Option<Cow<'a, str>>) -> Cow<'a, str> {
+        let id = id.filter(|id| !id.is_empty()).unwrap_or(Cow::Borrowed("call"));
+        let mut candidate = self.fitted(id);
+        loop {
+            let count = self.given.entry(candidate.clone()).or_insert(0);
+            *count += 1;
+            if *count == 1 {
+                return candidate;
+            }
+            let next = match candidate.split_once(SIGNATURE_IN_ID) {
+                Some((id, signature)) => format!("{id}_{count}{SIGNATURE_IN_ID}{signature}"),
+                None => format!("{candidate}_{count}"),
+            };
+            candidate = self.fitted(Cow::Owned(next));
+        }
+    }
+
+    fn fitted(&self, id: Cow<'a, str>) -> Cow<'a, str> {
+        let (longest, is_plain) = match self.target.format {
+            _ if self.target.strict => return strict_id(id),
+            Format::OpenaiChat | Format::OpenaiResponses | Format::AiSdk if id.contains(SIGNATURE_IN_ID) => {
+                return id;
+            }
+            Format::OpenaiChat => (40, false),
+            Format::OpenaiResponses => (64, false),
+            Format::Bedrock => (64, true),
+            Format::Anthropic => (256, true),
+            Format::Gemini | Format::AiSdk => (256, false),
+        };
+        fitted(id, longest, |char| !is_plain || plain(char))
+    }
+}
+
+fn plain(char: char) -> bool {
+    char.is_ascii_alphanumeric() || matches!(char, '_' | '-')
+}
+
+/// Makes a text fit: only `allowed` characters and at most `longest` bytes. If it has to be changed, it ends
+/// with a digest of the original.
+fn fitted(text: Cow<'_, str>, longest: usize, allowed: impl Fn(char) -> bool) -> Cow<'_, str> {
+    if text.len() <= longest && text.chars().all(&allowed) {
+        return text;
+    }
+    let digest = format!("_{:08x}", xxh3_64(text.as_bytes()) as u32);
+    let kept = text.chars().map(|char| if plain(char) { char } else { '_' });
+    Cow::Owned(kept.take(longest - digest.len()).chain(digest.chars()).collect())
+}
+
+fn strict_id(id: Cow<'_, str>) -> Cow<'_, str> {
+    if id.len() == STRICT_ID_LEN && id.bytes().all(|byte| byte.is_ascii_alphanumeric()) {
+        return id;
+    }
+    Cow::Owned(format!("{:016x}", xxh3_64(id.as_bytes()))[..STRICT_ID_LEN].to_owned())
+}
+
+/// A name for the tool that the provider accepts. It is borrowed if it needs no change.
+fn tool_name(name: &str, format: Format) -> Cow<'_, str> {
+    let is_lenient = matches!(format, Format::Gemini | Format::AiSdk);
+    match name {
+        "" => Cow::Owned("tool".to_owned()),
+        _ => fitted(Cow::Borrowed(name), NAME_BYTES_MAX, |char| {
+            plain(char) || is_lenient && ".:".contains(char)
+        }),
+    }
+}
+
+/// The input of a tool as an object, and whether it had to be wrapped in one. `None` if it can stay as it is.
+/// `is_encoded` says that the format has arguments within a string, and tools that take free text.
+fn as_object(input: &Input<'_>, is_encoded: bool) -> Option<(String, bool)> {
+    let wrapped = |json: &str| format!("{{\"input\":{json}}}");
+    match input {
+        Input::Json(json) => (!json.starts_with('{')).then(|| (wrapped(json), true)),
+        Input::Free(text) => (!is_encoded).then(|| (wrapped(text), false)),
+        Input::Encoded(text) if is_blank(text) => Some(("{}".to_owned(), false)),
+        Input::Encoded(text) => match content(text).filter(|json| is_object(json)) {
+            Some(json) => (!is_encoded).then(|| (json.trim().to_owned(), false)),
+            None => Some((wrapped(text), true)),
+        },
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn ids_that_fit_stay_and_none_is_given_twice() {
+        let mut ids = Calls::new(Format::Anthropic.into());
+        assert_eq!(ids.give(Some("toolu_1".into())), "toolu_1");
+        assert_eq!(ids.give(Some("toolu_1".into())), "toolu_1_2");
+        assert_eq!(ids.give(Some("toolu_1_2".into())), "toolu_1_2_2");
+        assert_eq!(ids.give(Some("toolu_1".into())), "toolu_1_3");
+        assert_eq!(ids.give(None), "call");
+        assert_eq!(ids.give(Some("".into())), "call_2");
+        let odd = ids.give(Some("functions.stock:0".into()));
+        assert!(odd.starts_with("functions_stock_0_") && odd.chars().all(plain), "{odd}");
+    }
+
+    #[test]
+    fn long_ids_are_told_apart_by_their_digest() {
+        let mut ids = Calls::new(Format::OpenaiChat.into());
+        let mut long = |end| ids.give(Some(format!("{}{end}", "x".repeat(300)).into()));
+        let (one, two, again) = (long(1), long(2), long(2));
+        assert!(one != two && two != again && [&one, &two, &again].iter().all(|id| id.len() <= 40));
+        assert_eq!(ids.give(Some("a.b:1".into())), "a.b:1");
+        let digest = xxh3_64("näher".as_bytes()) as u32;
+        assert_eq!(tool_name("näher", Format::Anthropic), format!("n_her_{digest:08x}"));
+    }
+}

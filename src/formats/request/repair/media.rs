@@ -1,0 +1,290 @@
+//! Keeps the images and files of a request within what the provider accepts.
+//!
+//! One that the provider would reject becomes a text that names it. If there are too many, the oldest do.
+//! Afterwards a writer can attach every one that is left. The window has already limited their total size.
+
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+
+use super::super::arrange::{Arranged, Said, Turn};
+use super::super::block::{Block, MessagePart, Output};
+use super::super::media::{Body, Kind, Media};
+use super::super::note::{Change, Notes};
+use super::super::read::{Message, Speaker};
+use crate::formats::Format;
+use crate::formats::fields::literal;
+use crate::formats::json::member;
+use crate::formats::stored::kind;
+use crate::tokens::image_size;
+
+/// Claude accepts no image with a longer side.
+const SIDE_MAX: u32 = 8_000;
+/// If one image has a longer side, Claude accepts only [`FEW_IMAGES`].
+const SIDE_OF_MANY_MAX: u32 = 2_000;
+const FEW_IMAGES: usize = 20;
+
+/// What a provider accepts in one request. Sizes are lengths of base64.
+struct Limits {
+    images: usize,
+    documents: usize,
+    image_bytes: usize,
+    document_bytes: usize,
+}
+
+impl Limits {
+    fn of(format: Format) -> Limits {
+        let any = usize::MAX;
+        let (images, documents, image_bytes, document_bytes) = match format {
+            Format::Anthropic => (100, any, 10_000_000, any),
+            Format::Bedrock => (FEW_IMAGES, 5, 5 << 20, 6 << 20),
+            Format::OpenaiChat | Format::OpenaiResponses => (500, any, any, any),
+            Format::Gemini => (3_000, any, any, any),
+            Format::AiSdk => (any, any, any, any),
+        };
+        Limits { images, documents, image_bytes, document_bytes }
+    }
+}
+
+/// An image or a file in the request.
+struct Attached {
+    /// Position of its message.
+    at: usize,
+    kind: Kind,
+    is_large: bool,
+    is_displaced: bool,
+}
+
+/// Returns the seq of the last message for which older media had to go, or 0.
+pub(super) fn fit<'a>(
+    arranged: &mut Arranged<'a>,
+    messages: &[Message<'a>],
+    format: Format,
+    cut_to: Option<f64>,
+    notes: &mut Notes<'a>,
+) -> u64 {
+    let (limits, mut attached) = (Limits::of(format), Vec::new());
+    each_media(arranged, |at, speaker, piece| {
+        let seq = messages[at].seq;
+        let Block::Media(media) = &mut piece.block else { return false };
+        let (kind, bytes) = (media.kind, media.bytes());
+        let side = match &media.body {
+            Body::Base64(data)
+                if matches!(format, Format::Anthropic | Format::Bedrock) && kind == Kind::Image =>
+            {
+                image_size(data).map_or(0, |(width, height)| width.max(height))
+            }
+            _ => 0,
+        };
+        let fits = match kind {
+            Kind::Image => bytes <= limits.image_bytes && side <= SIDE_MAX,
+            Kind::Document => bytes <= limits.document_bytes,
+            Kind::Audio | Kind::Video => true,
+        };
+        if !(is_accepted(media, piece.is_native, speaker, format) && fits) {
+            match media.text() {
+                Some(text) => *piece = MessagePart::made(Block::Text(Cow::Owned(text))),
+                None => replace(piece, seq, Change::UnsupportedMedia, notes),
+            }
+            return true;
+        }
+        attached.push(Attached { at, kind, is_large: side > SIDE_OF_MANY_MAX, is_displaced: false });
+        correct_type(piece, speaker, format, seq, notes)
+    });
+    if attached.is_empty() {
+        return 0;
+    }
+    let share = cut_to.unwrap_or(1.0);
+    let displaced_by = displace(&mut attached, Kind::Image, limits.images, share).max(displace(
+        &mut attached,
+        Kind::Document,
+        limits.documents,
+        share,
+    ));
+    let (mut attached, mut names) = (attached.iter(), Names::default());
+    each_media(arranged, |at, _, piece| {
+        if attached.next().is_some_and(|media| media.is_displaced) {
+            replace(piece, messages[at].seq, Change::DisplacedMedia, notes);
+            return true;
+        }
+        format == Format::Bedrock && names.give(piece, messages[at].seq, notes)
+    });
+    if format == Format::OpenaiChat {
+        move_out_of_results(&mut arranged.turns);
+    }
+    displaced_by.map_or(0, |at| messages[at].seq)
+}
+
+/// Visits all media, also those within results. `visit` returns whether it has changed the part.
+fn each_media<'a>(
+    arranged: &mut Arranged<'a>,
+    mut visit: impl FnMut(usize, Speaker, &mut MessagePart<'a>) -> bool,
+) {
+    let is_media = |piece: &MessagePart<'_>| matches!(piece.block, Block::Media(_));
+    for turn in arranged.system.iter_mut().chain(&mut arranged.turns) {
+        let speaker = turn.speaker;
+        for (at, piece) in turn.parts() {
+            if is_media(piece) {
+                visit(at, speaker, piece);
+            } else if let Block::Answer(answer) = &mut piece.block
+                && let Output::Pieces(pieces) = &mut answer.output
+            {
+                for inner in pieces.iter_mut().filter(|inner| is_media(inner)) {
+                    // The parts of a result that is translated are translated too.
+                    inner.is_native &= piece.is_native || piece.raw.is_empty();
+                    answer.is_edited |= visit(at, Speaker::Tool, inner);
+                }
+            }
+        }
+    }
+}
+
+/// Whether the provider accepts such media from this speaker.
+fn is_accepted(media: &mut Media<'_>, is_native: bool, speaker: Speaker, format: Format) -> bool {
+    let has_any_media = matches!(format, Format::Gemini | Format::AiSdk);
+    let has_place = match speaker {
+        Speaker::User => true,
+        Speaker::Tool => format != Format::Bedrock || media.kind != Kind::Audio,
+        Speaker::Assistant => has_any_media,
+        Speaker::System => format == Format::OpenaiResponses,
+    };
+    let is_odd_image =
+        media.kind == Kind::Image && media.bytes() > 0 && !media.mime.is_empty() && !media.is_common_image();
+    let is_readable = if is_native {
+        has_any_media || !is_odd_image
+    } else {
+        media.normalise() && media.translates_to(format)
+    };
+    has_place && is_readable
+}
+
+/// Corrects the media type of a native part, where the provider checks it against the content. Returns whether
+/// it has changed the part.
+fn correct_type<'a>(
+    piece: &mut MessagePart<'a>,
+    speaker: Speaker,
+    format: Format,
+    seq: u64,
+    notes: &mut Notes<'a>,
+) -> bool {
+    let Block::Media(media) = &mut piece.block else { return false };
+    let (mime, extension) = (media.mime.clone(), media.extension().unwrap_or_default());
+    let is_wrong = piece.is_native && media.is_mislabelled && media.kind == Kind::Image;
+    let is_image_part = || kind(&piece.raw) == "image" || member(&piece.raw, "image").is_some();
+    match format {
+        // The AI SDK accepts the assistant's images only as files.
+        Format::AiSdk
+            if speaker == Speaker::Assistant && piece.is_native && !piece.raw.contains("\"file\"") =>
+        {
+            piece.is_native = !media.normalise();
+            return false;
+        }
+        Format::Anthropic | Format::Bedrock if is_wrong && !is_image_part() => {
+            piece.is_native = !media.normalise()
+        }
+        Format::Anthropic if is_wrong => piece.set(&["source", "media_type"], Some(&literal(&mime))),
+        Format::Bedrock if is_wrong => piece.set(&["image", "format"], Some(&literal(extension))),
+        // OpenAI only checks that a type of image is named.
+        Format::OpenaiChat | Format::OpenaiResponses if is_wrong && !piece.raw.contains("\"data:image") => {
+            piece.is_native = !media.normalise();
+        }
+        _ => return false,
+    }
+    notes.about(seq, Change::MediaType, mime);
+    true
+}
+
+fn replace<'a>(piece: &mut MessagePart<'a>, seq: u64, change: Change, notes: &mut Notes<'a>) {
+    let Block::Media(media) = &piece.block else { return };
+    let placeholder = media.described();
+    *piece = MessagePart::text(&placeholder);
+    notes.about(seq, change, placeholder);
+}
+
+/// Marks the media of one kind that must go. Returns the position of the last message for which some had to.
+///
+/// It goes through the messages as they arrived. Whenever the limit is exceeded, the oldest media go until only
+/// `share` of it is used. So the same media stay away as the window grows, and go in batches.
+fn displace(attached: &mut [Attached], kind: Kind, limit: usize, share: f64) -> Option<usize> {
+    let mut all: Vec<&mut Attached> = attached.iter_mut().filter(|media| media.kind == kind).collect();
+    all.sort_by_key(|media| media.at);
+    let (mut oldest, mut large, mut displaced_by) = (0, 0, None);
+    let most = |large: usize| if large > 0 { FEW_IMAGES } else { limit } as f64;
+    for end in 1..=all.len() {
+        let at = all[end - 1].at;
+        large += usize::from(all[end - 1].is_large);
+        if (end - oldest) as f64 <= most(large) {
+            continue;
+        }
+        // What has just arrived goes only if it must.
+        while (end - oldest) as f64 > most(large) * if all[oldest].at == at { 1.0 } else { share } {
+            all[oldest].is_displaced = true;
+            large -= usize::from(all[oldest].is_large);
+            (oldest, displaced_by) = (oldest + 1, Some(at));
+        }
+    }
+    displaced_by
+}
+
+/// In Chat Completions, results can only have text. Their media follow in a message of the user.
+fn move_out_of_results(turns: &mut Vec<Turn<'_>>) {
+    for mut turn in std::mem::take(turns) {
+        let mut moved = Vec::new();
+        let results = if let Said::Results(results) = &mut turn.said { &mut results[..] } else { &mut [] };
+        for result in results {
+            if let Some((_, MessagePart { block: Block::Answer(answer), .. })) = &mut result.answer
+                && let Output::Pieces(pieces) = &mut answer.output
+                && pieces.iter().any(|piece| matches!(piece.block, Block::Media(_)))
+            {
+                moved.push(MessagePart::text(&format!("[result of {}]", result.name)));
+                moved.extend(pieces.extract_if(.., |piece| matches!(piece.block, Block::Media(_))));
+                if pieces.is_empty() {
+                    answer.output = Output::of("\"The result is shown below.\"");
+                }
+            }
+        }
+        let at = turn.at;
+        turns.push(turn);
+        if !moved.is_empty() {
+            turns.push(Turn { at, speaker: Speaker::User, follows: false, said: Said::Pieces(moved) });
+        }
+    }
+}
+
+/// The names of documents for Bedrock, which rejects a request in which two have the same one.
+#[derive(Default)]
+struct Names {
+    /// How often each name was requested, in lower case.
+    given: BTreeMap<String, u32>,
+}
+
+impl Names {
+    /// Gives a document a name that Bedrock accepts. Returns whether that is another than it had.
+    fn give<'a>(&mut self, piece: &mut MessagePart<'a>, seq: u64, notes: &mut Notes<'a>) -> bool {
+        let Block::Media(media) = &mut piece.block else { return false };
+        if media.kind != Kind::Document {
+            return false;
+        }
+        // It allows single spaces and at most 200 characters. Some of these are left for a number.
+        let fits = |char: char| char.is_ascii_alphanumeric() || "-_()[]".contains(char);
+        let sent = media.name.as_deref().unwrap_or_default();
+        let words: String = sent.chars().take(180).map(|char| if fits(char) { char } else { ' ' }).collect();
+        let mut name = words.split_whitespace().collect::<Vec<_>>().join(" ");
+        if name.is_empty() {
+            name.push_str("document");
+        }
+        while let count @ 2.. =
+            *self.given.entry(name.to_lowercase()).and_modify(|count| *count += 1).or_insert(1)
+        {
+            name = format!("{name}-{count}");
+        }
+        if name == sent {
+            return false;
+        }
+        let json = literal(&name);
+        if let Some(sent) = media.name.replace(Cow::Owned(name)) {
+            notes.about(seq, Change::Name, sent);
+        }
+        piece.set(&["document", "name"], Some(&json));
+        true
+    }
+}

@@ -1,0 +1,88 @@
+//! Changes what a provider would reject, so that one bad message never blocks a conversation.
+//!
+//! Repairs apply in a message's own format too. Each changes as little as it can, and has a note:
+//! [`Change`] lists them.
+
+mod cache_marks;
+mod calls;
+mod media;
+mod reasoning;
+mod served;
+
+pub(super) use self::calls::Calls;
+use super::Target;
+use super::arrange::{Arranged, Said, Turn};
+use super::block::{Block, Thought};
+use super::note::{Change, Notes};
+use super::read::{Message, Speaker};
+use crate::formats::Format;
+use crate::formats::stored::kind;
+
+/// Makes the repairs that depend on several messages. Returns the seq of the last message for which older
+/// media had to go, or 0.
+pub(super) fn all<'a>(
+    arranged: &mut Arranged<'a>,
+    messages: &[Message<'a>],
+    target: Target,
+    cut_to: Option<f64>,
+    notes: &mut Notes<'a>,
+) -> u64 {
+    let format = target.format;
+    let has_id = |turn: &Turn<'_>| format == Format::OpenaiResponses && !messages[turn.at].fields.is_empty();
+    let is_plain = |turn: &Turn<'_>| matches!(turn.said, Said::Text(_)) && !has_id(turn);
+    if matches!(format, Format::Anthropic | Format::Bedrock) {
+        place_directives(&mut arranged.turns, messages, notes);
+    }
+    if arranged.system.iter().chain(&arranged.turns).all(is_plain) {
+        return 0;
+    }
+    served::keep_pairs(&mut arranged.turns, format, arranged.is_open);
+    reasoning::drop_stranded(&mut arranged.turns, messages, format);
+    if format == Format::OpenaiResponses {
+        drop_old_triggers(&mut arranged.turns);
+        reasoning::drop_stale_ids(&mut arranged.turns, messages, notes);
+        served::keep_pairs(&mut arranged.turns, format, arranged.is_open);
+        reasoning::drop_stranded(&mut arranged.turns, messages, format);
+    }
+    for turn in &mut arranged.turns {
+        if let Said::Pieces(pieces) = &mut turn.said {
+            let count = pieces.len();
+            pieces.retain(|piece| !matches!(piece.block, Block::Removed | Block::Thought(Thought::Lost)));
+            if pieces.len() < count {
+                notes.add(messages[turn.at].seq, Change::Unpaired);
+            }
+        }
+    }
+    let displaced_by = media::fit(arranged, messages, format, cut_to, notes);
+    cache_marks::drop_old(arranged, messages, format, notes);
+    arranged.turns.retain(|turn| !turn.is_empty());
+    displaced_by
+}
+
+/// Claude accepts a system message only between the user's words and its own. So one that came earlier moves
+/// there, and one between two of its own messages is left out.
+fn place_directives<'a>(turns: &mut Vec<Turn<'a>>, messages: &[Message<'a>], notes: &mut Notes<'a>) {
+    let is = |turn: &Turn<'_>, speaker| turn.speaker == speaker;
+    if !turns.iter().any(|turn| is(turn, Speaker::System)) {
+        return;
+    }
+    for run in turns.chunk_by_mut(|one, next| is(one, Speaker::Assistant) == is(next, Speaker::Assistant)) {
+        run.sort_by_key(|turn| is(turn, Speaker::System));
+        if is(&run[0], Speaker::System) {
+            for turn in run {
+                notes.add(messages[turn.at].seq, Change::Unpaired);
+                turn.said = Said::Pieces(Vec::new());
+            }
+        }
+    }
+    turns.retain(|turn| !is(turn, Speaker::System) || !turn.is_empty());
+}
+
+/// OpenAI accepts a `compaction_trigger` only as the last item.
+fn drop_old_triggers(turns: &mut [Turn<'_>]) {
+    for (_, piece) in turns.iter_mut().rev().skip(1).flat_map(Turn::parts) {
+        if matches!(piece.block, Block::Opaque) && kind(&piece.raw) == "compaction_trigger" {
+            piece.block = Block::Removed;
+        }
+    }
+}

@@ -1,0 +1,98 @@
+//! Pairs the calls and results of tools that the provider runs itself. Providers reject one without the other.
+//!
+//! Both are in the assistant's words. Such a tool may wait for the client's tools or call them. Its result
+//! then comes some rounds later:
+//!
+//! ```text
+//! assistant  server_tool_use s, tool_use a (its caller is s)
+//! user       tool_result a
+//! assistant  code_execution_tool_result s, text
+//! ```
+
+use std::borrow::Cow;
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::super::arrange::{Said, Turn};
+use super::super::block::{Block, MessagePart, Served};
+use super::super::read::Speaker;
+use crate::formats::Format;
+use crate::formats::fields::Object;
+use crate::formats::json::member;
+
+/// Removes calls and results that lack their other half. `open` says whether the provider may continue the
+/// assistant's last words. A call may still wait for its result then, or if results of the client come last.
+pub(super) fn keep_pairs(turns: &mut [Turn<'_>], format: Format, open: bool) {
+    let is_concerned =
+        |piece: &MessagePart<'_>| matches!(piece.block, Block::Served(_)) || caller_of(piece).is_some();
+    if !pieces(turns).any(|piece| is_concerned(piece)) {
+        return;
+    }
+    if format == Format::OpenaiResponses {
+        // There, most such calls have no result of their own.
+        return remove_others(turns, |_| true);
+    }
+    let is_at_work = |turn: &Turn<'_>| matches!(turn.speaker, Speaker::Assistant | Speaker::Tool);
+    let mut stretches = turns.chunk_by_mut(|one, next| is_at_work(one) == is_at_work(next)).peekable();
+    while let Some(stretch) = stretches.next() {
+        if is_at_work(&stretch[0]) {
+            let may_wait = stretches.peek().is_none() && (open || stretch.last().is_some_and(is_results));
+            let kept = kept_calls(stretch, may_wait);
+            remove_others(stretch, |index| kept.contains(&index));
+        }
+    }
+}
+
+fn is_results(turn: &Turn<'_>) -> bool {
+    matches!(turn.said, Said::Results(_))
+}
+
+/// The positions of the calls that stay, among all parts of these turns. A call can only wait if it is in the
+/// last round, or has made a call there.
+fn kept_calls(turns: &mut [Turn<'_>], may_wait: bool) -> BTreeSet<usize> {
+    let last_round = turns[..turns.len() - 1].iter().rposition(is_results).map_or(0, |at| at + 1);
+    let older = pieces(&mut turns[..last_round]).count();
+    let (mut waiting, mut callers, mut kept) = (BTreeMap::new(), BTreeSet::new(), BTreeSet::new());
+    for (index, piece) in pieces(turns).enumerate() {
+        match &piece.block {
+            Block::Served(Served::Call(id)) => _ = waiting.entry(id.to_string()).or_insert(index),
+            Block::Served(Served::Answer(id)) => kept.extend(waiting.remove(&**id)),
+            Block::Call(_) if index >= older => callers.extend(caller_of(piece)),
+            _ => {}
+        }
+    }
+    waiting.retain(|id, index| may_wait && (*index >= older || callers.contains(id)));
+    kept.extend(waiting.into_values());
+    kept
+}
+
+/// Removes the calls that are not kept, and results without a call. A call of the client's tool stays if its
+/// caller goes, but does not name it any more.
+fn remove_others(turns: &mut [Turn<'_>], keeps_call: impl Fn(usize) -> bool) {
+    let mut open = BTreeSet::new();
+    for (index, piece) in pieces(turns).enumerate() {
+        match &piece.block {
+            Block::Served(Served::Call(id)) if keeps_call(index) => _ = open.insert(id.to_string()),
+            Block::Served(Served::Answer(id)) if open.remove(&**id) => {}
+            Block::Served(Served::Call(_) | Served::Answer(_)) => piece.block = Block::Removed,
+            _ if caller_of(piece).is_some_and(|caller| !open.contains(&caller)) => {
+                piece.set(&["caller"], None)
+            }
+            _ => {}
+        }
+    }
+}
+
+/// The id of the provider's own call that has made this call, or the call of this result.
+fn caller_of(piece: &MessagePart<'_>) -> Option<String> {
+    let may_have_one = match &piece.block {
+        Block::Call(_) => true,
+        Block::Answer(_) => piece.is_item,
+        _ => false,
+    };
+    let raw = piece.native().filter(|raw| may_have_one && raw.contains("\"caller\""))?;
+    Object::read(member(raw, "caller")?)?.text(&["tool_id", "caller_id"]).map(Cow::into_owned)
+}
+
+fn pieces<'t, 'a>(turns: &'t mut [Turn<'a>]) -> impl Iterator<Item = &'t mut MessagePart<'a>> {
+    turns.iter_mut().flat_map(Turn::parts).map(|(_, piece)| piece)
+}
