@@ -10,13 +10,13 @@ use tokio::time::sleep;
 
 use super::answers::parse;
 use super::client::{ATTEMPTS_APART, ATTEMPTS_MAX, Client, ClientError};
+use super::remark;
+use super::show::on_one_line;
 use crate::archive::RestoreError;
 use crate::clock::now_ms;
 use crate::conversation::Expiry;
 
 const PATH: &str = "/internal/restore";
-/// Most failed conversations that a report names.
-const NAMED_MAX: usize = 100;
 
 /// What becomes of conversations that expire.
 #[derive(Debug, Clone, Copy)]
@@ -49,7 +49,7 @@ pub(super) struct Omitted {
 }
 
 impl Omitted {
-    /// The text to print, as an error if a conversation has failed.
+    /// Names each conversation that has failed. Returns the text to print, as an error if there is one.
     pub(super) fn report(mut self, restored: &str, expiries: Expiries) -> Result<String, String> {
         let mut text = format!("restored {restored}");
         for (why, count) in [("erased", self.erased), ("expired", self.expired)] {
@@ -64,15 +64,9 @@ impl Omitted {
             return Ok(text + "\n");
         }
         self.failed.sort();
-        Err(format!("{text}; missing or incomplete: {}", listed(&self.failed)))
+        self.failed.iter().for_each(|why| remark(&on_one_line(why)));
+        Err(format!("{text}; missing or incomplete: {}", self.failed.len()))
     }
-}
-
-/// The number of failures, and a line for each.
-pub(super) fn listed(failed: &[String]) -> String {
-    let lines = failed.iter().take(NAMED_MAX).map(|why| format!("\n  {}", super::show::on_one_line(why)));
-    let more = if failed.len() > NAMED_MAX { "\n  ..." } else { "" };
-    format!("{}{}{more}", failed.len(), lines.collect::<String>())
 }
 
 impl From<ClientError> for RestoreError {

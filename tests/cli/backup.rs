@@ -246,7 +246,9 @@ async fn large_messages_and_summaries_are_restored() {
     is_the_same("large", &old, &new).await;
     // A command that does not fit in the other server's segments is refused, and does no harm.
     let small = small_node(&dirs[2]).start().unwrap();
-    let said = fails(&mut restore(&small, &path), 1);
+    let output = restore(&small, &path).output().unwrap();
+    let said = String::from_utf8(output.stderr).unwrap();
+    assert_eq!(output.status.code(), Some(1), "{said}");
     assert!(
         said.contains("restored 60 conversations") && said.contains("missing or incomplete: 1"),
         "{said}"
@@ -271,9 +273,11 @@ async fn expired_conversations_are_restored_only_if_their_clocks_restart() {
     let said = succeeds(&mut restore(&new, &path));
     assert!(said.starts_with("restored 0 ") && said.contains("left out as expired: 1"), "{said}");
     assert!(succeeds(restore(&new, &path).arg("--restart-expiry")).starts_with("restored 1 "));
-    let expires_at = restored.get(chat).await.expect(200)["expires_at"].as_str().unwrap().to_owned();
-    let left = expires_at.parse::<jiff::Timestamp>().unwrap().duration_since(jiff::Timestamp::now());
-    assert!((3_000..=3_600).contains(&left.as_secs()), "{expires_at}");
+    // Once a conversation that expires later is gone, the old time has had its effect, if any.
+    let later = "/v1/conversations/later";
+    restored.put(later, &json!({"expires_in_seconds": 1})).await.expect(201);
+    restored.ask_until(Method::GET, later, None, |answer| answer.status == 404).await;
+    assert_eq!(restored.get(chat).await.expect(200)["expires_in_seconds"], 3_600);
 }
 
 /// Intake adds a `type` to each of these parts, so the command is more than twice as large as the request.

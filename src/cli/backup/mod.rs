@@ -23,8 +23,9 @@ use self::file::Reader;
 use self::survey::Survey;
 use self::walk::{Sum, Walk};
 use super::client::NodeArgs;
-use super::restoring::{self, Expiries};
-use super::{Failed, progress};
+use super::restoring::Expiries;
+use super::show::on_one_line;
+use super::{Failed, progress, remark};
 use crate::config::Config;
 
 #[derive(Debug, Args)]
@@ -114,12 +115,9 @@ fn verify(path: &Path, json: bool) -> Result<String, String> {
     }
     bar.finish_and_clear();
     if !survey.rejected.is_empty() {
-        let rejected: Vec<_> = survey.rejected.iter().map(|(id, why)| format!("{id}: {why}")).collect();
-        return Err(format!(
-            "{}: conversations that cannot be restored: {}",
-            path.display(),
-            restoring::listed(&rejected)
-        ));
+        survey.rejected.iter().for_each(|(id, why)| remark(&on_one_line(&format!("{id}: {why}"))));
+        let count = survey.rejected.len();
+        return Err(format!("{}: {count} of its conversations cannot be restored", path.display()));
     }
     let (header, sum) = (reader.header(), walk.sum());
     if json {
