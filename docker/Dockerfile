@@ -18,6 +18,7 @@ WORKDIR /src
 # Dependencies are built first, with an empty crate. This layer is reused until Cargo.lock changes.
 COPY Cargo.toml Cargo.lock build.rs ./
 COPY benches benches
+COPY patches patches
 RUN mkdir src && echo 'fn main() {}' > src/main.rs && touch src/lib.rs && \
     cargo build --profile dist --locked --bin fastpaca
 COPY migrations migrations

@@ -2,6 +2,8 @@
 
 use std::str::FromStr;
 
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
 use form_urlencoded::Serializer;
 use sqlx::postgres::{PgConnectOptions, PgSslMode};
 use tracing::warn;
@@ -58,8 +60,22 @@ pub(super) fn options(url: &str) -> Result<PgConnectOptions, sqlx::Error> {
     Ok(match options.get_ssl_mode() {
         // If an authority is named, the certificate is meant to be checked.
         PgSslMode::Require if names_authority => options.ssl_mode(PgSslMode::VerifyCa),
+        PgSslMode::VerifyCa | PgSslMode::VerifyFull if !names_authority => {
+            options.ssl_root_cert_from_pem(public_authorities())
+        }
         _ => options,
     })
+}
+
+/// Mozilla's root certificates as PEM. sqlx is built with none of its own: see `patches/webpki-roots`.
+fn public_authorities() -> Vec<u8> {
+    let mut pem = String::new();
+    for certificate in webpki_root_certs::TLS_SERVER_ROOT_CERTS {
+        pem.push_str("-----BEGIN CERTIFICATE-----\n");
+        BASE64_STANDARD.encode_string(certificate, &mut pem);
+        pem.push_str("\n-----END CERTIFICATE-----\n");
+    }
+    pem.into_bytes()
 }
 
 #[cfg(test)]

@@ -56,6 +56,35 @@ fn only_verify_full_asks_for_the_name() {
     }
 }
 
+/// No test can have a certificate from a public authority. But for one that merely names such an authority as
+/// its issuer, the error tells whether that authority is trusted: only then is the signature checked.
+#[test]
+fn public_authorities_are_trusted_only_if_none_is_named() {
+    use rcgen::{CertificateParams, DistinguishedName, DnType, DnValue, Issuer, KeyPair};
+    let mut public = CertificateParams::default();
+    public.distinguished_name = DistinguishedName::new();
+    for (part, name) in [
+        (DnType::CountryName, "US"),
+        (DnType::OrganizationName, "Amazon"),
+        (DnType::CommonName, "Amazon Root CA 3"),
+    ] {
+        public.distinguished_name.push(part, DnValue::PrintableString(name.try_into().unwrap()));
+    }
+    let (issuer, key) = (Issuer::new(public, KeyPair::generate().unwrap()), KeyPair::generate().unwrap());
+    let claimed = CertificateParams::new(["127.0.0.1".to_owned()]).unwrap().signed_by(&key, &issuer).unwrap();
+    let Some(postgres) = Postgres::start_secured(&claimed.pem(), &key.serialize_pem()) else { return };
+    let dir = tempfile::tempdir().unwrap();
+    let own = dir.path().join("own.pem");
+    std::fs::write(&own, rcgen::generate_simple_self_signed([]).unwrap().cert.pem()).unwrap();
+    let named = format!("&sslrootcert={}", own.display());
+    for mode in ["verify-ca", "verify-full"] {
+        for (authority, error) in [("", "BadSignature"), (&named, "UnknownIssuer")] {
+            let refused = fastpaca(&["migrate"], &format!("{}?sslmode={mode}{authority}", postgres.url()));
+            assert!(text(&refused.stderr).contains(error), "{mode}{authority}: {refused:?}");
+        }
+    }
+}
+
 /// Without encoding, what follows the `?` looks like a parameter that the server does not know.
 #[test]
 fn a_password_with_a_question_mark_stays_out_of_the_log() {
