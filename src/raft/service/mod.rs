@@ -176,6 +176,11 @@ impl RaftService {
         let answer = if self.hosted.may_grant_pre_vote(group.number()) && supports(group, &request).await {
             group.raft.pre_vote(request).await.map_err(refused)?
         } else {
+            if group.is_leader() {
+                // The replica may have lost an election in a later term. An idle leader sends it nothing, so
+                // it would never know a leader again. An error means that the group has stopped.
+                let _ = group.raft.trigger().heartbeat().await;
+            }
             denied(group)?
         };
         Ok(rpc::encode_vote_answer(&answer))

@@ -140,6 +140,39 @@ async fn a_replica_that_lost_data_waits_for_one_that_has_it() {
     cluster.stop().await;
 }
 
+/// On a starved machine, a pre-vote can be granted just before another replica wins. No client writes here.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_replica_that_lost_a_later_election_finds_a_leader_again() {
+    let cluster = Cluster::of(3, group::config()).await;
+    cluster.agree(0).await;
+    let stop = CancellationToken::new();
+    let drivers: Vec<Driver> = (0..3).map(|i| Driver::start(cluster.node(i), &stop)).collect();
+    leader_of(&drivers, |_, _| true).await;
+
+    let mut votes = 0;
+    cluster.net.judge(move |_, call| {
+        votes += usize::from(call.method == method::VOTE);
+        if call.method == method::VOTE && votes <= 2 { Fate::Refused } else { Fate::Served }
+    });
+    let loser = &cluster.node(2).group;
+    let (term, deadline) = (loser.term(), Instant::now() + PATIENCE / 3);
+    while loser.term() == term || loser.leader().is_none() {
+        assert!(Instant::now() < deadline, "no leader is known in term {}", loser.term());
+        if loser.term() == term {
+            loser.raft.trigger().elect(false).await.unwrap();
+        }
+        for one in &drivers {
+            for other in drivers.iter().filter(|other| other.node != one.node) {
+                one.beat(other).await;
+            }
+        }
+        tokio::time::sleep(ROUND).await;
+    }
+    stop.cancel();
+    drop(drivers);
+    cluster.stop().await;
+}
+
 /// Otherwise a node with a learner could never rest.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_election_is_near_while_a_learner_is_linked_to_its_leader() {
