@@ -123,6 +123,8 @@ pub(super) struct Client {
     idle: Mutex<Vec<Sender>>,
     /// Whether the node has answered before. If it has, it is worth retrying.
     was_reached: AtomicBool,
+    /// Concurrent requests fail together, and one line is enough for all of them.
+    has_reported_retries: AtomicBool,
 }
 
 type Sender = SendRequest<Full<Bytes>>;
@@ -144,7 +146,16 @@ impl Client {
         };
         let key = config.api_keys.first().map(|key| key.expose().to_owned());
         let (answer_max, idle, was_reached) = (ANSWER_MAX, Mutex::default(), AtomicBool::new(false));
-        Ok(Client { host, port, tls, key, answer_max, idle, was_reached })
+        Ok(Client {
+            host,
+            port,
+            tls,
+            key,
+            answer_max,
+            idle,
+            was_reached,
+            has_reported_retries: AtomicBool::new(false),
+        })
     }
 
     pub(super) fn is_to_this_machine(&self) -> bool {
@@ -190,6 +201,26 @@ impl Client {
         body: Bytes,
     ) -> Result<Bytes, ClientError> {
         let is_first = !self.was_reached.load(Ordering::Relaxed);
+        // A node may take its whole request timeout to reject a read. Only reads are abandoned, since the outcome
+        // of a write would be unknown.
+        let lost_quorum = async {
+            sleep(QUIET_MAX).await;
+            quorum::require(self).await
+        };
+        tokio::select! {
+            biased;
+            Err(problem) = lost_quorum, if is_first && method == Method::GET => Err(ClientError::NoQuorum(problem)),
+            answer = self.retrying(&method, path, body, is_first) => answer,
+        }
+    }
+
+    async fn retrying(
+        &self,
+        method: &Method,
+        path: &str,
+        body: Bytes,
+        is_first: bool,
+    ) -> Result<Bytes, ClientError> {
         let (mut attempts, mut report_at) = (1, Some(Instant::now() + QUIET_MAX));
         loop {
             let error = match self.exchange(method.clone(), path, body.clone()).await {
@@ -200,7 +231,9 @@ impl Client {
                 if is_first && matches!(&error, ClientError::Refused { code, .. } if code == UNAVAILABLE) {
                     quorum::require(self).await.map_err(ClientError::NoQuorum)?;
                 }
-                remark(&format!("{error}; retrying"));
+                if !self.has_reported_retries.swap(true, Ordering::Relaxed) {
+                    remark(&format!("{error}; retrying"));
+                }
             }
             attempts += 1;
             sleep(ATTEMPTS_APART).await;

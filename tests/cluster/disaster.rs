@@ -93,7 +93,7 @@ async fn the_last_of_three_disks_leads_back_to_three_nodes() {
     }
     lose(&mut cluster, &[1, 2]).await;
 
-    for command in [&["backup", "ordinary"][..], &["export", "--all"], &["get", "chat-000"]] {
+    for command in [&["backup", "ordinary"][..], &["export", "--all"], &["list"]] {
         let output = run(&cluster, 0, command);
         let said = String::from_utf8_lossy(&output.stderr);
         assert_eq!((output.status.code(), said.lines().count()), (Some(1), 1), "{command:?}: {said}");
