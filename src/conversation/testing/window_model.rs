@@ -302,7 +302,9 @@ impl Log<'_> {
             let whole = is_whole_exchange(self.parts(at.0)[at.1].kind.as_str());
             let apart = call.0 < first || self.is_taken_back(call.0);
             if apart && kept(piece, at) && !whole {
-                set(piece, at, PartEdit::Text);
+                if !self.for_request || self.covering_any(call.0) {
+                    set(piece, at, PartEdit::Text);
+                }
                 *made_up.entry(at.0).or_default() += u64::from(MADE_UP_TOKENS);
             }
             let skips = matches!(self.policy.strategy(), Strategy::SkipParts { .. });

@@ -177,10 +177,12 @@ impl<'a> Reader<'a> {
         self.source.beside =
             walk.rest().get(..walk.rest().len().saturating_sub(own_bytes)).unwrap_or_default();
         let has_blank = self.drop_blanks(&mut pieces);
-        if pieces.is_empty() && member(self.source.beside, "erased") == Some("true") {
+        let beside = self.source.beside;
+        let names_call = || [beside, metadata].iter().any(|fields| member(fields, "tool_call_id").is_some());
+        if pieces.is_empty() && member(beside, "erased") == Some("true") {
             // Only windows with `"pairing": "off"` have such a message. It counts as left out.
             message.follows = false;
-        } else if message.speaker == Speaker::Tool {
+        } else if message.speaker == Speaker::Tool && (has_blank || !pieces.is_empty() || names_call()) {
             self.tool_message(&mut pieces, metadata, message);
         } else if has_blank && pieces.is_empty() {
             self.notes.add(message.seq, Change::EmptyMessage);

@@ -226,10 +226,6 @@ impl<'a> Reader<'a> {
         let beside = Object::bare(self.source.beside);
         let ids = &IDS[..IDS.len() - 1];
         let id = beside.text(ids).or_else(|| Object::read(metadata)?.text(ids));
-        if pieces.is_empty() && id.is_none() && !message.begins_empty {
-            // All its parts were left out.
-            return;
-        }
         let output = match pieces.as_slice() {
             [] => Output::of(NO_TEXT),
             [MessagePart { block: Block::Text(text), .. }]
