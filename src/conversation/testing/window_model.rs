@@ -50,6 +50,8 @@ struct Log<'m> {
     policy: &'m Policy,
     /// Ranges of messages that were taken back.
     taken_back: Vec<(u64, u64)>,
+    /// Those ranges, and the ones that were summarised.
+    replaced: Vec<std::ops::RangeInclusive<u64>>,
     for_request: bool,
 }
 
@@ -69,6 +71,7 @@ impl Model {
             messages,
             policy: &settings.policy,
             taken_back: taken_back.map(|(from, to, _)| (*from, *to)).collect(),
+            replaced: summaries.iter().map(|(from, to, _)| *from..=*to).collect(),
             for_request,
         };
         let covered = |seq: u64| summaries.iter().any(|(from, to, _)| (*from..=*to).contains(&seq));
@@ -302,7 +305,7 @@ impl Log<'_> {
             let whole = is_whole_exchange(self.parts(at.0)[at.1].kind.as_str());
             let apart = call.0 < first || self.is_taken_back(call.0);
             if apart && kept(piece, at) && !whole {
-                if !self.for_request || self.covering_any(call.0) {
+                if !self.for_request || self.replaced.iter().any(|range| range.contains(&call.0)) {
                     set(piece, at, PartEdit::Text);
                 }
                 *made_up.entry(at.0).or_default() += u64::from(MADE_UP_TOKENS);
