@@ -1,6 +1,6 @@
 //! The documentation: its links lead to existing places, the index lists every page, generated tables are up
 //! to date, and its examples and clients work. `BLESS=1 cargo test --test docs` updates the tables.
-#![allow(clippy::unwrap_used, reason = "a test fails where it fails")]
+#![allow(clippy::unwrap_used, clippy::print_stderr)] // Tests panic on failure and print what they did.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
