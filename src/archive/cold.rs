@@ -43,8 +43,9 @@ impl ColdRows {
             Err(_) => return Err(self.note(format!("it did not answer within {READ_MAX:?}"))),
         };
         self.metrics.archive_reads_total.inc_by(found.len() as u64);
-        let mut found: HashMap<u64, Bytes> = found.into_iter().collect();
-        Ok(seqs.iter().map(|seq| found.remove(seq)).collect())
+        let found: HashMap<u64, Bytes> = found.into_iter().collect();
+        // A window asks for a call once for each result that it turns into text.
+        Ok(seqs.iter().map(|seq| found.get(seq).cloned()).collect())
     }
 
     fn note(&self, why: String) -> String {
