@@ -134,7 +134,7 @@ fn disk_when_fullest(workload: &Workload, conversations: f64, messages: f64) -> 
     let figures = Figures::built_in();
     let live = messages * (workload.message_bytes as f64 + figures.live_bytes_per_message)
         + conversations * figures.live_bytes_per_conversation;
-    let journal = disk::Fullest::of(f64::INFINITY, live, 1);
+    let journal = disk::Fullest::of(f64::INFINITY, live, 1, false);
     let index =
         conversations * figures.index_bytes_per_conversation + messages * figures.index_bytes_per_message;
     journal.journal_bytes + journal.reclaim_bytes + index + PREPARED_BYTES

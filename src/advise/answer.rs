@@ -1,4 +1,5 @@
-//! The answer in six lines: what it assumes, what to run, what it costs, what decides it, what it survives, when to change.
+//! The answer in six lines: what it assumes, what to run, what it costs, what decides it, what it survives,
+//! when to change.
 
 use serde::Serialize;
 

@@ -201,8 +201,8 @@ impl Client {
         body: Bytes,
     ) -> Result<Bytes, ClientError> {
         let is_first = !self.was_reached.load(Ordering::Relaxed);
-        // A node may take its whole request timeout to reject a read. Only reads are abandoned, since the outcome
-        // of a write would be unknown.
+        // A node may take its whole request timeout to reject a read. Only reads are abandoned, since the
+        // outcome of a write would be unknown.
         let lost_quorum = async {
             sleep(QUIET_MAX).await;
             quorum::require(self).await

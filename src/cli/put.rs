@@ -26,7 +26,8 @@ pub(super) struct PutArgs {
     policy: Option<String>,
     #[command(flatten)]
     metadata: MetadataArgs,
-    /// Erase the conversation this long after its last write: seconds, or such as 15min, 12h, 30d. `never` keeps it.
+    /// Erase the conversation this long after its last write: seconds, or such as 15min, 12h, 30d. `never`
+    /// keeps it.
     #[arg(long, value_name = "DURATION|never", value_parser = lifetime, conflicts_with = "expires_at")]
     expires_in: Option<String>,
     /// Erase the conversation at this time, even if it is still written to.

@@ -1,6 +1,7 @@
 //! Parses values as people write them: with quotes, blanks, units, capitals or separators.
 //!
-//! Ambiguous spellings are refused: `1.000` (a thousand to some, one to others), `1,500MiB`, `64M` (a million to some, 2^20 to others) and `64Mb` (bits).
+//! Ambiguous spellings are refused: `1.000` (a thousand to some, one to others), `1,500MiB`, `64M` (a million
+//! to some, 2^20 to others) and `64Mb` (bits).
 
 use std::collections::BTreeMap;
 use std::path::Path;

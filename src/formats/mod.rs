@@ -16,8 +16,9 @@
 //!
 //! Entries of `tool_calls` become parts after those of the content. A part without a `type` gets one.
 //!
-//! Formats are open: unknown parts and fields are stored, and go back to their own format. If the client named
-//! a format that the shape of the message does not show, `sent_format` records it, directly before `sent_as`.
+//! Formats are open: unknown parts and fields are stored, and go back to their own format. If the client
+//! named a format that the shape of the message does not show, `sent_format` records it, directly before
+//! `sent_as`.
 //!
 //! A [`date`] that came with a message belongs to the server, as metadata and the token count do: every
 //! format admits it, and no model is shown it. The same holds for the member `erased`.

@@ -94,9 +94,9 @@ impl Shards {
         self.replicate(group_of(&command.id), command.encode()).await
     }
 
-    /// Checks that replicas can store a command and read it back. A committed entry that they cannot would stop
-    /// them all, so every proposal passes here, and the decoder itself is the judge: no bound of it can be
-    /// unknown to the proposer. Returns the command, and the protocol that all nodes must speak for it.
+    /// Checks that replicas can store a command and read it back. A committed entry that they cannot would
+    /// stop them all, so every proposal passes here, and the decoder itself is the judge: no bound of it can
+    /// be unknown to the proposer. Returns the command, and the protocol that all nodes must speak for it.
     pub(super) fn admit(&self, command: &Bytes) -> Result<(GroupCommand, Option<u16>), WriteError> {
         let bytes_max = self.command_bytes_max();
         if command.len() > bytes_max {

@@ -16,14 +16,13 @@ from typing import Annotated, Any, Literal, Union, get_args, get_origin
 import botocore.session
 from anthropic.types import ContentBlock, ContentBlockParam
 from anthropic.types.beta import BetaContentBlock, BetaContentBlockParam
+from check import Server
 from google.genai import types as google
 from openai.types.chat import ChatCompletionContentPartParam, ChatCompletionMessageParam
 from openai.types.responses import ResponseInputContentParam, ResponseInputItemParam, ResponseOutputItem
 from pydantic import BaseModel
-from typing_extensions import get_type_hints, is_typeddict
-
-from check import Server
 from sdks import question
+from typing_extensions import get_type_hints, is_typeddict
 
 Json = Any
 FORMATS = ["openai-chat", "openai-responses", "anthropic", "gemini", "bedrock", "ai-sdk"]
@@ -60,12 +59,12 @@ def build(hint: Any, name: str = "", depth: int = 0) -> Json:
         return {
             key: build(kind, key, depth + 1)
             for key, kind in fields
-            if "Required" in str(kind) or depth < DEPTH_MAX and key in needed
+            if "Required" in str(kind) or (depth < DEPTH_MAX and key in needed)
         }
     if isinstance(hint, type) and issubclass(hint, BaseModel):
-        needed = ("content", "call_id", "encrypted_content", "name", "data", "mime_type", "file_uri", "async_")
+        given = ("content", "call_id", "encrypted_content", "name", "data", "mime_type", "file_uri", "async_")
         return {
-            key: build(field.annotation, key, depth + 1) if field.is_required() or key in needed else None
+            key: build(field.annotation, key, depth + 1) if field.is_required() or key in given else None
             for key, field in hint.model_fields.items()
         }
     if isinstance(hint, type) and issubclass(hint, enum.Enum):
@@ -101,7 +100,12 @@ def responses() -> Iterator[tuple[Json, list[Json]]]:
     for union in (ResponseInputItemParam, ResponseOutputItem):
         items = [build(member) for member in members(union)]
         by_type = {item.get("type"): item for item in items}
-        reply = {"type": "message", "id": "msg_2", "role": "assistant", "content": [{"type": "output_text", "text": "A"}]}
+        reply = {
+            "type": "message",
+            "id": "msg_2",
+            "role": "assistant",
+            "content": [{"type": "output_text", "text": "A"}],
+        }
         for item in items:
             kind = item.get("type", "")
             stem = kind.removesuffix("_output").replace("_response", "_request")
@@ -156,7 +160,13 @@ def gemini() -> Iterator[tuple[Json, list[Json]]]:
         if key == "thought":
             part["text"] = "A"
         said = {"function_call": [part, result], "function_response": [call, part]}.get(key, [part])
-        yield part, [{"role": role, "parts": [part, {"text": "A"}]} for role, part in zip(["model", "user"], said, strict=False)]
+        yield (
+            part,
+            [
+                {"role": role, "parts": [part, {"text": "A"}]}
+                for role, part in zip(["model", "user"], said, strict=False)
+            ],
+        )
 
 
 def bedrock() -> Iterator[tuple[Json, list[Json]]]:

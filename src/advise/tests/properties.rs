@@ -111,7 +111,8 @@ proptest! {
     fn reports_fit_and_are_finite(workload in workload()) {
         let Ok(plan) = plan(workload) else { return Ok(()) };
         let text = report::report(&plan).text(false);
-        // With a fixed number of nodes, sizes can have more digits than any machine, and than the table has room for.
+        // With a fixed number of nodes, sizes can have more digits than any machine, and than the table has
+        // room for.
         for line in text.lines().filter(|_| plan.recommended().vcpu <= 1_000) {
             prop_assert!(line.chars().count() <= COLUMNS, "{}", line);
         }

@@ -139,9 +139,9 @@ pub(super) async fn run(
     omitted.report(&restored.to_string(), expiries)
 }
 
-/// Surveys the whole backup and compares the cluster's contents with it. Returns whether the cluster is empty.
-/// It is an error if the cluster holds conversations that are not in the backup, or other versions of those
-/// that are.
+/// Surveys the whole backup and compares the cluster's contents with it. Returns whether the cluster is
+/// empty. It is an error if the cluster holds conversations that are not in the backup, or other versions of
+/// those that are.
 async fn check_contents(target: &Arc<Target>, path: &Path, survey: &mut Survey) -> Result<bool, String> {
     let mut reader = Reader::open(path)?;
     let bar = progress::bytes("verifying", reader.size());

@@ -1,7 +1,7 @@
 //! Selects the summaries and rewound ranges that a fork inherits.
 //!
-//! A rewind lifts the summaries that reach beyond it and uncovers what they had replaced. So a fork needs more
-//! than the summaries in force to give the same window as its source after the same rewind.
+//! A rewind lifts the summaries that reach beyond it and uncovers what they had replaced. So a fork needs
+//! more than the summaries in force to give the same window as its source after the same rewind.
 
 use std::collections::BTreeSet;
 
@@ -82,8 +82,8 @@ fn cut_off(mut summaries: Vec<Summary>, at_seq: u64) -> Vec<Summary> {
     summaries
 }
 
-/// The parts of the `rewound` ranges that one of `summaries` covers. Adjacent ranges have been joined, so they
-/// are split again wherever a summary begins or ends: no summary may cover only a part of a range.
+/// The parts of the `rewound` ranges that one of `summaries` covers. Adjacent ranges have been joined, so
+/// they are split again wherever a summary begins or ends: no summary may cover only a part of a range.
 fn covered_parts(rewound: &[Summary], summaries: &[Summary], superseded: &[Summary]) -> Vec<Summary> {
     let edges = summaries.iter().chain(superseded).flat_map(|summary| [summary.from_seq, summary.to_seq + 1]);
     let edges: BTreeSet<u64> = edges.collect();

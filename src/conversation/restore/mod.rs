@@ -47,8 +47,8 @@ pub struct Restore {
     pub event_ids: Vec<(u64, EventId)>,
     /// Only in the last piece.
     pub expiry: Option<Expiry>,
-    /// If set, the versions are written as they were recorded. Otherwise they are judged again like commands of
-    /// clients, which fails for some forks. Stored pieces and those in logs up to protocol 5 lack it.
+    /// If set, the versions are written as they were recorded. Otherwise they are judged again like commands
+    /// of clients, which fails for some forks. Stored pieces and those in logs up to protocol 5 lack it.
     pub recorded: Option<Recorded>,
 }
 
@@ -335,8 +335,9 @@ impl ChangeTo<'_> {
         Ok(())
     }
 
-    /// The range of a summary as it was recorded. Unlike a client's, it is neither widened nor counted against
-    /// the limits: a fork's history has all rewound ranges first, and the summaries that cover them afterwards.
+    /// The range of a summary as it was recorded. Unlike a client's, it is neither widened nor counted
+    /// against the limits: a fork's history has all rewound ranges first, and the summaries that cover them
+    /// afterwards.
     fn recorded_range(&mut self, from_seq: u64, to_seq: u64) -> Result<(u64, u64), Refusal> {
         if from_seq == 0 || from_seq > to_seq || to_seq > self.conversation.last_seq {
             return Err(invalid("a restored summary covers events that are not there"));

@@ -5,8 +5,8 @@
 //! longer says what it answered. Two things help:
 //!
 //! - Backups and archives keep the [`ToolLinks`] of each event, and a restore writes them back.
-//! - A [`Lookahead`] finds the ranges that a fork inherited, so that their calls are forgotten in time. That is
-//!   for results that are appended after the restore, and for backups and archives that have no links.
+//! - A [`Lookahead`] finds the ranges that a fork inherited, so that their calls are forgotten in time. That
+//!   is for results that are appended after the restore, and for backups and archives that have no links.
 
 use std::collections::BTreeMap;
 

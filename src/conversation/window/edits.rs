@@ -221,7 +221,8 @@ impl<'a> Editor<'a> {
                 return Ok(0);
             }
             if self.for_request && !is_replaced {
-                // The request decides: some providers accept a late result, and the others get its images too.
+                // The request decides: some providers accept a late result, and the others get its images
+                // too.
                 return Ok(MADE_UP_TOKENS);
             }
             edited.parts[index] = PartEdit::Text;

@@ -134,7 +134,8 @@ fn in_content<'a>(sent: &Sent<'a>, format: Option<Format>) -> Result<Found<'a>, 
             Ok(Found { json: unchanged(content.value, &parts), parts, sent_as, ..nothing })
         }
         b'n' => Ok(Found { beside: vec![content.text], ..nothing }),
-        // Structured output that a server has parsed, or the value that a tool returned. Models read its JSON.
+        // Structured output that a server has parsed, or the value that a tool returned. Models read its
+        // JSON.
         _ => {
             let parts = text(&json_as_text(content.value));
             Ok(Found { parts, sent_as: Some(SentAs::Beside), beside: vec![content.text], ..nothing })

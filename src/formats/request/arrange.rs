@@ -4,7 +4,8 @@
 //! - Each call has exactly one result. It comes directly after the assistant's words, in the order of the
 //!   calls.
 //! - No result is anywhere else. One that came too late becomes text at its own place. So the beginning of a
-//!   request does not change when messages are added. Only Anthropic has calls that stay open for more results.
+//!   request does not change when messages are added. Only Anthropic has calls that stay open for more
+//!   results.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;

@@ -16,7 +16,8 @@
 //! Reading and writing are throttled, and there is no pass while nothing was appended. If there is no room
 //! for a single turn, the log, a metric and the node's health say how much is missing.
 //!
-//! Nothing is reclaimed while a group is halted: it has neither an image nor a checkpoint of its newest state.
+//! Nothing is reclaimed while a group is halted: it has neither an image nor a checkpoint of its newest
+//! state.
 //!
 //! A [`wipe`] goes further, whatever that gains: to where nothing is left that may hold erased data.
 

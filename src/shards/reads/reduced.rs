@@ -116,8 +116,8 @@ impl Reduced {
         self.body(message).map_or(message.location.len.into(), |body| body.len() as u64)
     }
 
-    /// Replays how the window grew. Whenever a message takes it over the limit, the oldest media goes: as much
-    /// as necessary, or with `cut_to` down to that share of the limit. So a longer window repeats the
+    /// Replays how the window grew. Whenever a message takes it over the limit, the oldest media goes: as
+    /// much as necessary, or with `cut_to` down to that share of the limit. So a longer window repeats the
     /// decisions of a shorter one with the same beginning, and nothing has to be stored.
     async fn replace_media(
         &mut self,

@@ -46,7 +46,8 @@ impl GroupStore {
 
     fn is_fault_of_entry(&self, error: &StoreError) -> bool {
         if error.wants_rebuild() {
-            // A missing or undecodable record is a bug, not damage, if the index is exactly as it was written.
+            // A missing or undecodable record is a bug, not damage, if the index is exactly as it was
+            // written.
             return self.verify().is_ok();
         }
         matches!(error, StoreError::Command { .. } | StoreError::Panicked { .. } | StoreError::History(_))

@@ -28,7 +28,7 @@ type Responses = BTreeMap<String, Result<String, u16>>;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn random_commands_survive_snapshots_images_backups_and_archives() {
-    let seed = std::env::var("FASTPACA_SEED").map_or(1, |seed| seed.parse().unwrap());
+    let seed = std::env::var("FASTPACA_SEED").map_or(2, |seed| seed.parse().unwrap());
     eprintln!("FASTPACA_SEED={seed} replays this run");
     let Some(postgres) = Postgres::start() else { return };
     let url = postgres.url();

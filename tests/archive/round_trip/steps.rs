@@ -1,5 +1,5 @@
-//! Random requests. Ids of calls and messages are few, and sizes and positions lie on both sides of their limits,
-//! so that rare combinations occur often.
+//! Random requests. Ids of calls and messages are few, and sizes and positions lie on both sides of their
+//! limits, so that rare combinations occur often.
 
 use fastpaca::conversation::{
     Action, EVENT_RUN, GroupCommand, MAX_METADATA_BYTES, MAX_PARTS, MAX_PENDING_CALLS, MAX_SUMMARIES,
@@ -232,8 +232,8 @@ pub(super) fn result(n: usize) -> Value {
     json!({"role": "tool", "tool_call_id": format!("call_{n}"), "content": "41"})
 }
 
-/// What chance does not reach: a conversation with more rewound ranges than may be in force at once, a fork of
-/// it, and a fork of that which ends inside their summary. Its bodies are larger than a journal segment.
+/// What chance does not reach: a conversation with more rewound ranges than may be in force at once, a fork
+/// of it, and a fork of that which ends inside their summary. Its bodies are larger than a journal segment.
 pub(super) async fn crowd(client: &Client) {
     let (ranges, events) = (MAX_SUMMARIES as u64 / 2 + 2, vec![message(&"x".repeat(600)); 260]);
     send(client, Method::PUT, "crowd", json!({})).await.expect(201);

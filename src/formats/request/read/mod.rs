@@ -227,7 +227,8 @@ impl<'a> Reader<'a> {
                 pieces.push(piece);
                 continue;
             };
-            let Some(before) = text(pieces.last()).filter(|_| blank != "\"\"" && text(rest.peek()).is_some())
+            let Some(before) = text(pieces.last())
+                .filter(|_| blank != "\"\"" && text(rest.peek()).is_some_and(|next| !is_blank(next)))
             else {
                 continue;
             };

@@ -3,14 +3,15 @@
 use std::borrow::Cow;
 
 use super::super::block::{Block, MessagePart};
+use super::super::media::Body;
 use super::super::note::Change;
 use super::Reader;
 use super::media::{kind_of_part, media};
 use super::reasoning::is_reasoning;
 use crate::conversation::ERASED_PART;
 use crate::formats::bare::{self, SENT_TYPE};
-use crate::formats::fields::{Object, is_blank, json_as_text};
-use crate::formats::json::{items, member};
+use crate::formats::fields::{Object, is_blank, is_spelling, json_as_text};
+use crate::formats::json::{items, member, members};
 use crate::formats::stored::SentAs;
 use crate::formats::{Format, shape};
 
@@ -33,7 +34,7 @@ impl<'a> Reader<'a> {
         let (seq, kind) = (self.source.seq, part.text(&["type"]).unwrap_or_default());
         let is_item = self.source.sent_as == Some(SentAs::Item) && kind != "text"
             || self.source.sent_as.is_none() && shape::is_item(&kind);
-        if !is_item && self.interface_part(&kind, part, out) {
+        if !is_item && self.interface_part(kind.clone(), part, out) {
             return;
         }
         let is_native = self.is_native(&kind, part);
@@ -46,8 +47,16 @@ impl<'a> Reader<'a> {
                 Ok(thought) => Block::Thought(thought),
                 Err(change) => return self.notes.add(seq, change),
             },
+            // Gemini sometimes sends a part with nothing in it, but rejects one.
+            None if kind == "thoughtSignature" && !is_signed(part) => return,
             // Gemini signs empty texts too, so they must stay.
-            None if is_native && kind == "text" && is_signed_blank(part) => Block::Opaque,
+            None if is_native
+                && kind == "text"
+                && is_signed(part)
+                && part.literal(&["text"]).is_some_and(is_blank) =>
+            {
+                Block::Opaque
+            }
             None if is_native && is_wrapper(&kind, part) => Block::Opaque,
             None => match self.content(&kind, part, Nesting { is_native, depth: 0 }, out) {
                 Ok(Some(block)) => block,
@@ -67,7 +76,8 @@ impl<'a> Reader<'a> {
             }
             _ => self.note_unread(part),
         }
-        let is_plain = kind == "text" && part.iter().count() == 2;
+        let fields = || if let Cow::Owned(raw) = &raw { members(raw).count() } else { part.iter().count() };
+        let is_plain = kind == "text" && fields() == 2;
         out.push(MessagePart {
             raw,
             is_native: is_native && !is_plain,
@@ -79,11 +89,11 @@ impl<'a> Reader<'a> {
     /// Reads the parts that only a `UIMessage` has. Returns whether this is one.
     fn interface_part(
         &mut self,
-        kind: &Cow<'a, str>,
+        kind: Cow<'a, str>,
         part: &mut Object<'a>,
         out: &mut Vec<MessagePart<'a>>,
     ) -> bool {
-        match &**kind {
+        match &*kind {
             "step-start" => out.push(MessagePart::made(Block::Step)),
             ERASED_PART => {}
             "tool-call" | "tool-result" | "tool-approval-request" | "tool-approval-response"
@@ -93,7 +103,7 @@ impl<'a> Reader<'a> {
             }
             tool if tool == "dynamic-tool" || tool.starts_with("tool-") => self.ui_tool(tool, part, out),
             other if other == "source" || other.starts_with("data-") || other.starts_with("source-") => {
-                self.notes.about(self.source.seq, Change::InterfacePart, kind.clone());
+                self.notes.about(self.source.seq, Change::InterfacePart, kind);
             }
             _ => return false,
         }
@@ -124,7 +134,10 @@ impl<'a> Reader<'a> {
         }
         if let Some(media_kind) = kind_of_part(kind) {
             ["source", "s3Location", "data"].into_iter().for_each(|name| _ = part.open(name));
-            return Ok(Some(Block::Media(Box::new(media(media_kind, part)))));
+            let media = media(media_kind, part);
+            // A tool may also return a list of files without their content, which is data like any other.
+            let is_data = matches!(media.body, Body::Stored) && nesting.depth > 0 && !part.has("file_id");
+            return if is_data { Err(Unknown) } else { Ok(Some(Block::Media(Box::new(media)))) };
         }
         let text = part.literal(if kind == "refusal" { &["refusal"] } else { &["text"] });
         text.map(|text| Some(Block::Text(Cow::Borrowed(text)))).ok_or(Unknown)
@@ -184,7 +197,6 @@ fn is_wrapper(kind: &str, part: &Object<'_>) -> bool {
     }
 }
 
-fn is_signed_blank(part: &Object<'_>) -> bool {
-    part.literal(&["text"]).is_some_and(is_blank)
-        && part.any(&["thoughtSignature", "thought_signature"]).is_some()
+fn is_signed(part: &Object<'_>) -> bool {
+    part.iter().any(|(name, value)| is_spelling(name, "thoughtSignature") && value != "null")
 }

@@ -207,8 +207,8 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Reads a message with the role `tool`. If none of its parts is a result, together they are the result of
-    /// the call that is named beside them.
+    /// Reads a message with the role `tool`. If none of its parts is a result, together they are the result
+    /// of the call that is named beside them.
     pub(super) fn tool_message(
         &self,
         pieces: &mut Vec<MessagePart<'a>>,

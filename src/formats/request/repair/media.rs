@@ -157,8 +157,8 @@ fn is_accepted(media: &mut Media<'_>, is_native: bool, speaker: Speaker, format:
     has_place && is_readable
 }
 
-/// Corrects the media type of a native part, where the provider checks it against the content. Returns whether
-/// it has changed the part.
+/// Corrects the media type of a native part, where the provider checks it against the content. Returns
+/// whether it has changed the part.
 fn correct_type<'a>(
     piece: &mut MessagePart<'a>,
     speaker: Speaker,
@@ -202,8 +202,8 @@ fn replace<'a>(piece: &mut MessagePart<'a>, seq: u64, change: Change, notes: &mu
 
 /// Marks the media of one kind that must go. Returns the position of the last message for which some had to.
 ///
-/// It goes through the messages as they arrived. Whenever the limit is exceeded, the oldest media go until only
-/// `share` of it is used. So the same media stay away as the window grows, and go in batches.
+/// It goes through the messages as they arrived. Whenever the limit is exceeded, the oldest media go until
+/// only `share` of it is used. So the same media stay away as the window grows, and go in batches.
 fn displace(attached: &mut [Attached], kind: Kind, limit: usize, share: f64) -> Option<usize> {
     let mut all: Vec<&mut Attached> = attached.iter_mut().filter(|media| media.kind == kind).collect();
     all.sort_by_key(|media| media.at);

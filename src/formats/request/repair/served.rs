@@ -1,4 +1,5 @@
-//! Pairs the calls and results of tools that the provider runs itself. Providers reject one without the other.
+//! Pairs the calls and results of tools that the provider runs itself. Providers reject one without the
+//! other.
 //!
 //! Both are in the assistant's words. Such a tool may wait for the client's tools or call them. Its result
 //! then comes some rounds later:

@@ -8,6 +8,7 @@ mod openai_chat;
 mod openai_responses;
 
 use std::borrow::Cow;
+use std::collections::BTreeSet;
 
 use super::Target;
 use super::arrange::{Arranged, Said, Turn};
@@ -19,7 +20,7 @@ use super::round::CallOutcome;
 use crate::formats::Format;
 use crate::formats::bare::without_type;
 use crate::formats::fields::{joined, json_as_text, literal, with_field};
-use crate::formats::json::{member, members};
+use crate::formats::json::members;
 
 /// The result of a call that was interrupted.
 const INTERRUPTED: &str = "\"Interrupted: there is no result.\"";
@@ -83,20 +84,16 @@ fn begin(out: &mut Out, speaker: Speaker, is_developer: bool) {
     });
 }
 
-/// Ends a message with the fields that these turns had beside their content. Of fields with the same name, the
-/// first one stays.
+/// Ends a message with the fields that these turns had beside their content. Of fields with the same name,
+/// the first one stays.
 fn end(out: &mut Out, messages: &[Message<'_>], turns: &[Turn<'_>]) {
-    let mut written: Vec<&str> = Vec::new();
+    let mut written = BTreeSet::new();
     let mut add = |at: usize| match &*messages[at].fields {
         "" => {}
         fields if turns.len() == 1 && !matches!(turns[0].said, Said::Results(_)) => out.push_str(fields),
         fields => {
-            for field in members(fields) {
-                if written.iter().all(|text| member(text, &field.name).is_none()) {
-                    push(out, &[",", field.text]);
-                    written.push(field.text);
-                }
-            }
+            let new = members(fields).filter(|field| written.insert(field.name.to_string()));
+            new.for_each(|field| push(out, &[",", field.text]));
         }
     };
     for turn in turns {
