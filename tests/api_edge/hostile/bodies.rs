@@ -67,13 +67,14 @@ async fn wrong_types_for_every_field_are_named() {
         let event_fields = [
             ("role", "string"),
             ("parts", "array of objects"),
-            ("content", "string"),
+            ("content", "any but a list of lists"),
             ("metadata", "object"),
             ("token_count", "number"),
         ];
         let body_fields = [("idempotency_key", "string"), ("if_version", "number")];
         let fits = |kind: &str, value: &Value| match kind {
             "string" => value.is_string(),
+            "any but a list of lists" => !value.is_array(),
             "object" => value.is_object(),
             "number" => value.is_u64(),
             _ => false,
