@@ -17,7 +17,8 @@
 //! raft
 //! store, peer
 //! journal
-//! formats, tokens
+//! formats
+//! tokens
 //! conversation
 //! logging
 //! config, metrics, trace
