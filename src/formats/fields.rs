@@ -164,6 +164,10 @@ pub(super) fn content(json: &str) -> Option<Cow<'_, str>> {
 
 /// A text as a literal.
 pub(super) fn literal(text: &str) -> String {
+    // Ids and names need no escapes.
+    if text.len() <= 64 && text.bytes().all(|byte| byte >= b' ' && byte != b'"' && byte != b'\\') {
+        return ["\"", text, "\""].concat();
+    }
     serde_json::to_string(text).expect("writing text to memory cannot fail")
 }
 

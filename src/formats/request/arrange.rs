@@ -103,6 +103,7 @@ impl<'a> Arranger<'a> {
     }
 
     /// Adds the next message. `at` is its position.
+    #[inline]
     pub(super) fn message(
         &mut self,
         at: usize,

@@ -16,6 +16,7 @@ impl Out {
         self.0
     }
 
+    #[inline]
     pub(super) fn push(&mut self, byte: u8) {
         self.0.push(byte);
     }
@@ -24,11 +25,13 @@ impl Out {
         self.0.pop();
     }
 
+    #[inline]
     pub(super) fn push_str(&mut self, json: &str) {
         self.0.extend_from_slice(json.as_bytes());
     }
 
     /// Copies a text as it is stored, with its quotes.
+    #[inline]
     pub(super) fn push_text(&mut self, text: &[u8]) {
         self.0.extend_from_slice(text);
     }
@@ -43,6 +46,7 @@ impl Out {
     }
 
     /// Writes a comma, unless this is the first entry of a list or an object.
+    #[inline]
     pub(super) fn comma(&mut self) {
         if !matches!(self.0.last(), Some(b'[' | b'{')) {
             self.0.push(b',');

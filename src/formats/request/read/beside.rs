@@ -16,7 +16,10 @@ use crate::formats::stored::SentAs;
 impl<'a> Reader<'a> {
     pub(super) fn beside(&mut self, message: &mut Message<'a>, said: &mut Content<'a>) {
         let beside = self.source.beside;
-        if beside.contains(r#""message""#) && shape::is_response(|name| member(beside, name)) {
+        if message.speaker == Speaker::Assistant
+            && self.source.sent_as == Some(SentAs::Content)
+            && shape::is_response(|name| member(beside, name))
+        {
             return;
         }
         let mut kept = String::new();
@@ -35,6 +38,7 @@ impl<'a> Reader<'a> {
         let (source, format) = (&mut self.source, self.target.format);
         let name = &*field.name;
         let is_part = match name {
+            "content" | "tool_call_id" => true,
             // OpenAI rejects these without content, and forgets a recording soon.
             "refusal" | "audio" | "function_call" => source.sent_as == Some(SentAs::Beside),
             _ => speaker == Speaker::Tool && RESULT_FIELDS.iter().any(|names| names.contains(&name)),

@@ -102,6 +102,7 @@ impl<'a> Reader<'a> {
         Reader { notes, has_sealed: false, target, rebound, end: 0, source, served, part }
     }
 
+    #[inline]
     pub(super) fn next(&mut self, shown: &Shown<'a>) -> Result<(Message<'a>, Content<'a>), Unready> {
         let mut message = Message {
             seq: shown.seq,
@@ -142,8 +143,10 @@ impl<'a> Reader<'a> {
         let input = rest.strip_prefix(br#"input_text","text":"#);
         let rest = input.or_else(|| rest.strip_prefix(br#"text","text":"#))?;
         let (text, rest) = rest.split_at(string_len(rest).filter(|_| rest[0] == b'"')?);
-        let tail = std::str::from_utf8(rest.strip_prefix(br#"}],"metadata":{}"#)?).ok()?;
-        self.source = Source::new(message.seq, "", tail);
+        self.source = match rest.strip_prefix(br#"}],"metadata":{}"#)? {
+            [] => Source { seq: message.seq, ..Source::default() },
+            tail => Source::new(message.seq, "", std::str::from_utf8(tail).ok()?),
+        };
         (message.speaker, message.developer) = speaker(role)?;
         let fits = match message.speaker {
             Speaker::Tool => false,
@@ -284,15 +287,20 @@ fn last_field<'a, T>(fields: &'a str, name: &str, parse: fn(&str) -> Option<T>) 
 }
 
 /// Who speaks in this role, and whether that is the role `developer`. `None` for an unknown role.
+#[inline]
 fn speaker(role: &[u8]) -> Option<(Speaker, bool)> {
     Some(match role {
         b"user" | b"human" => (Speaker::User, false),
         b"assistant" | b"model" | b"ai" | b"bot" | b"gpt" => (Speaker::Assistant, false),
         b"system" | b"developer" => (Speaker::System, role == b"developer"),
         b"tool" | b"function" => (Speaker::Tool, false),
-        _ if role.iter().any(u8::is_ascii_uppercase) => return speaker(&role.to_ascii_lowercase()),
-        _ => return None,
+        _ => return speaker_in_capitals(role),
     })
+}
+
+#[cold]
+fn speaker_in_capitals(role: &[u8]) -> Option<(Speaker, bool)> {
+    role.iter().any(u8::is_ascii_uppercase).then(|| speaker(&role.to_ascii_lowercase()))?
 }
 
 /// Whether a text that begins with this byte cannot be blank: it begins neither white space nor an escape.

@@ -210,7 +210,7 @@ impl<'a> Reader<'a> {
     /// Reads a message with the role `tool`. If none of its parts is a result, together they are the result
     /// of the call that is named beside them.
     pub(super) fn tool_message(
-        &self,
+        &mut self,
         pieces: &mut Vec<MessagePart<'a>>,
         metadata: &'a str,
         message: &mut Message<'a>,
@@ -224,6 +224,16 @@ impl<'a> Reader<'a> {
             return;
         }
         let beside = Object::bare(self.source.beside);
+        // Most such messages have no other field, so none has to be looked for.
+        if let (1, [MessagePart { block: Block::Text(text), .. }], None) =
+            (beside.iter().count(), pieces.as_slice(), self.source.sent_as)
+            && let Some(id) = beside.text(&["tool_call_id"])
+        {
+            pieces[0] =
+                MessagePart::made(Block::Answer(Answer::new(Some(id), Output::Text(text.clone()), false)));
+            self.source.beside = "";
+            return;
+        }
         let ids = &IDS[..IDS.len() - 1];
         let id = beside.text(ids).or_else(|| Object::read(metadata)?.text(ids));
         let output = match pieces.as_slice() {

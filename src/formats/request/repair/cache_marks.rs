@@ -33,7 +33,10 @@ pub(super) fn drop_old<'a>(
     for (turns, most) in [(&mut arranged.system, IN_SYSTEM), (&mut arranged.turns, in_messages)] {
         let mut marked = Vec::new();
         let is_marked = |piece: &MessagePart<'_>| {
-            piece.native().is_some_and(|raw| raw.contains(name) && member(raw, name).is_some())
+            let may_have_one =
+                format == Format::Anthropic || !matches!(piece.block, Block::Call(_) | Block::Answer(_));
+            may_have_one
+                && piece.native().is_some_and(|raw| raw.contains(name) && member(raw, name).is_some())
         };
         for (at, piece) in turns.iter_mut().flat_map(Turn::parts) {
             if is_marked(piece) {

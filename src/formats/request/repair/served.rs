@@ -25,7 +25,9 @@ use crate::formats::json::member;
 pub(super) fn keep_pairs(turns: &mut [Turn<'_>], format: Format, open: bool) {
     let is_concerned =
         |piece: &MessagePart<'_>| matches!(piece.block, Block::Served(_)) || caller_of(piece).is_some();
-    if !pieces(turns).any(|piece| is_concerned(piece)) {
+    if matches!(format, Format::OpenaiChat | Format::Gemini)
+        || !pieces(turns).any(|piece| is_concerned(piece))
+    {
         return;
     }
     if format == Format::OpenaiResponses {

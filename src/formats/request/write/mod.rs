@@ -42,11 +42,13 @@ pub(super) fn write(out: &mut Out, target: Target, messages: &[Message<'_>], arr
 }
 
 /// Appends several pieces of JSON.
+#[inline]
 fn push(out: &mut Out, pieces: &[&str]) {
     pieces.iter().for_each(|piece| out.push_str(piece));
 }
 
 /// Appends an entry of a list, made of several pieces.
+#[inline]
 fn entry(out: &mut Out, pieces: &[&str]) {
     out.comma();
     push(out, pieces);
@@ -58,6 +60,7 @@ fn text_part(out: &mut Out, text: &str) {
 }
 
 /// Appends a part that has only a text, in the shape of providers whose parts have no `type`.
+#[inline]
 fn untyped_text(out: &mut Out, text: &[u8]) {
     out.comma();
     out.push_str(r#"{"text":"#);
@@ -74,6 +77,7 @@ fn copy_untyped(out: &mut Out, raw: &str) {
 }
 
 /// Begins a message in the formats that have a `content`.
+#[inline]
 fn begin(out: &mut Out, speaker: Speaker, is_developer: bool) {
     out.comma();
     out.push_str(match speaker {
@@ -86,15 +90,20 @@ fn begin(out: &mut Out, speaker: Speaker, is_developer: bool) {
 
 /// Ends a message with the fields that these turns had beside their content. Of fields with the same name,
 /// the first one stays.
+#[inline]
 fn end(out: &mut Out, messages: &[Message<'_>], turns: &[Turn<'_>]) {
+    match turns {
+        [turn] if !matches!(turn.said, Said::Results(_)) => out.push_str(&messages[turn.at].fields),
+        _ => write_fields(out, messages, turns),
+    }
+    out.push(b'}');
+}
+
+fn write_fields(out: &mut Out, messages: &[Message<'_>], turns: &[Turn<'_>]) {
     let mut written = BTreeSet::new();
-    let mut add = |at: usize| match &*messages[at].fields {
-        "" => {}
-        fields if turns.len() == 1 && !matches!(turns[0].said, Said::Results(_)) => out.push_str(fields),
-        fields => {
-            let new = members(fields).filter(|field| written.insert(field.name.to_string()));
-            new.for_each(|field| push(out, &[",", field.text]));
-        }
+    let mut add = |at: usize| {
+        let new = members(&messages[at].fields).filter(|field| written.insert(field.name.to_string()));
+        new.for_each(|field| push(out, &[",", field.text]));
     };
     for turn in turns {
         match &turn.said {
@@ -106,7 +115,6 @@ fn end(out: &mut Out, messages: &[Message<'_>], turns: &[Turn<'_>]) {
             _ => add(turn.at),
         }
     }
-    out.push(b'}');
 }
 
 /// Whether the assistant has the first word.
@@ -130,6 +138,10 @@ fn grouped<'t, 'a>(turns: &'t [Turn<'a>], join: Join) -> impl Iterator<Item = &'
     let mut rest = turns;
     std::iter::from_fn(move || {
         let first = rest.first()?;
+        // Speakers mostly take turns.
+        if first.speaker != Speaker::Tool && rest.get(1).is_none_or(|next| next.speaker != first.speaker) {
+            return rest.split_off(..1);
+        }
         let joins = |next: &&Turn<'_>| match (&first.said, first.speaker) {
             (_, Speaker::Assistant) => {
                 next.speaker == first.speaker && (join != Join::OpenReplies || is_open(first))
