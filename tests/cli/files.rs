@@ -173,8 +173,10 @@ fn options_are_accepted_as_people_type_them() {
 
     succeeds(desk.run(&["append", "a", "hello", "--metadata", "q=a=b"]).env("FASTPACA_URL", &url));
     assert_eq!(desk.log("a")[0]["metadata"], json!({"q": "a=b"}));
-    let request = succeeds(&mut desk.run(&["window", "a", "--format", "Gemini", "--strict", "--names"]));
+    let request = succeeds(&mut desk.run(&["window", "a", "--format", "Gemini", "--names"]));
     assert!(request.contains(r#""contents":["#) && request.contains("hello"), "{request}");
+    let request = succeeds(&mut desk.run(&["window", "a", "--format", "openai-chat", "--strict"]));
+    assert!(request.contains(r#""content":"hello""#), "{request}");
 }
 
 #[test]

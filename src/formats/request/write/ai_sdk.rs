@@ -26,10 +26,17 @@ pub(super) fn write(out: &mut Out, messages: &[Message<'_>], arranged: &Arranged
     if needs_opening(&arranged.turns) {
         push(out, &["{\"role\":\"user\",\"content\":", OPENING, "}"]);
     }
-    for group in grouped(&arranged.turns, Join::OpenReplies) {
+    let mut groups = grouped(&arranged.turns, Join::OpenReplies).peekable();
+    while let Some(group) = groups.next() {
         if let Said::Results(results) = &group[0].said {
             entry(out, &["{\"role\":\"tool\",\"content\":["]);
             results.iter().for_each(|result| write_result(out, result));
+            // Unknown parts of a `tool` message stay in it.
+            let belongs = |next: &&[Turn<'_>]| {
+                messages[next[0].at].speaker == Speaker::Tool
+                    && pieces(next).all(|piece| matches!(piece.block, Block::Opaque))
+            };
+            pieces(groups.next_if(belongs).unwrap_or_default()).for_each(|piece| write_part(out, &piece));
             out.push(b']');
         } else {
             begin(out, group[0].speaker, false);
