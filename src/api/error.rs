@@ -13,7 +13,7 @@ use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use serde_json::{Map, Value, json};
 
 use super::dialect::Dialect;
-use crate::conversation::{MAX_METADATA_BYTES, Refusal, Reply};
+use crate::conversation::{MAX_METADATA_BYTES, Outcome, Refusal};
 use crate::shards::{ControlError, ForkError, ReadError, WriteError};
 
 /// Why a request was not served.
@@ -125,9 +125,9 @@ impl ApiError {
 
     /// The error for a reply that is not a success: its refusal, or a fault if the reply does not fit the
     /// command.
-    pub(crate) fn unexpected(reply: Reply) -> ApiError {
+    pub(crate) fn unexpected(reply: Outcome) -> ApiError {
         match reply {
-            Reply::Refused(refusal) => refusal.into(),
+            Outcome::Refused(refusal) => refusal.into(),
             other => ApiError::Internal(format!("reply does not answer the command: {other:?}")),
         }
     }

@@ -8,7 +8,7 @@
 use super::error::ApiError;
 use super::precondition::current;
 use super::scope::Scope;
-use crate::conversation::{Action, ConversationId, Guard, Put, Reply, Revisions, Write};
+use crate::conversation::{Action, ConversationId, Guard, Outcome, Put, Revisions, Write};
 
 /// Replicates a write if the conversation is as `guard` requires it. Its `version` does not count.
 pub(super) async fn propose(
@@ -16,7 +16,7 @@ pub(super) async fn propose(
     id: &ConversationId,
     guard: &Guard,
     action: Action,
-) -> Result<Reply, ApiError> {
+) -> Result<Outcome, ApiError> {
     guard.check_revision(current(scope, id).await?)?;
     match action {
         Action::Put(settings) if guard.none_of == Some(Revisions::Any) => create(scope, id, settings).await,
@@ -40,7 +40,7 @@ pub(super) async fn append_new(
     id: &ConversationId,
     write: Box<Write>,
     if_version: Option<u64>,
-) -> Result<Reply, ApiError> {
+) -> Result<Outcome, ApiError> {
     let shards = &scope.app.shards;
     if shards.has_older_nodes().await {
         let Write { messages, idempotency, .. } = *write;
@@ -52,18 +52,18 @@ pub(super) async fn append_new(
 
 /// Creates a conversation. Fails if it exists. The settings are written after the creation: if several
 /// clients create it at once, only the one that succeeds may write its settings.
-async fn create(scope: &Scope, id: &ConversationId, settings: Put) -> Result<Reply, ApiError> {
+async fn create(scope: &Scope, id: &ConversationId, settings: Put) -> Result<Outcome, ApiError> {
     let shards = &scope.app.shards;
     let reply = shards.propose(id, Action::Put(Put::default())).await?;
     match reply {
-        Reply::Settled { created: false, description, .. } => {
+        Outcome::Settled { created: false, description, .. } => {
             Err(ApiError::PreconditionFailed { current: Some(description.version) })
         }
-        Reply::Settled { .. } if settings != Put::default() => {
+        Outcome::Settled { .. } if settings != Put::default() => {
             let reply = shards.propose(id, Action::Put(settings)).await?;
             Ok(match reply {
-                Reply::Settled { changed, description, .. } => {
-                    Reply::Settled { created: true, changed, description }
+                Outcome::Settled { changed, description, .. } => {
+                    Outcome::Settled { created: true, changed, description }
                 }
                 other => other,
             })

@@ -18,7 +18,7 @@ use super::scope::Scope;
 use super::wire::etag;
 use super::wire::query::Query;
 use super::wire::request::ForkOf;
-use crate::conversation::{Action, ConversationId, Guard, Refusal, Reply, Revision, Revisions};
+use crate::conversation::{Action, ConversationId, Guard, Outcome, Refusal, Revision, Revisions};
 use crate::shards::ReadOptions;
 
 /// The conditions in the headers and the query of a write.
@@ -64,7 +64,7 @@ impl Preconditions {
         id: &ConversationId,
         if_version: Option<u64>,
         action: Action,
-    ) -> Result<Reply, ApiError> {
+    ) -> Result<Outcome, ApiError> {
         let shards = &scope.app.shards;
         let guard = self.guard(if_version)?;
         if guard.is_empty() {
@@ -85,13 +85,13 @@ impl Preconditions {
         id: &ConversationId,
         if_version: Option<u64>,
         action: Action,
-    ) -> Result<Reply, ApiError> {
+    ) -> Result<Outcome, ApiError> {
         let Some(fault) = id.new_id_fault() else {
             return self.propose(scope, id, if_version, action).await;
         };
         self.if_match.get_or_insert(Revisions::Any);
         match self.propose(scope, id, if_version, action).await {
-            Ok(Reply::Refused(Refusal::PreconditionFailed { current: None }))
+            Ok(Outcome::Refused(Refusal::PreconditionFailed { current: None }))
             | Err(ApiError::PreconditionFailed { current: None }) => {
                 Err(ApiError::invalid_id(scope.dialect, fault))
             }
@@ -106,7 +106,7 @@ impl Preconditions {
         id: &ConversationId,
         if_version: Option<u64>,
         fork_of: &ForkOf,
-    ) -> Result<Reply, ApiError> {
+    ) -> Result<Outcome, ApiError> {
         if let Some(fault) = id.new_id_fault() {
             return Err(ApiError::invalid_id(scope.dialect, fault));
         }
@@ -154,9 +154,9 @@ pub(crate) fn agreed(if_version: Option<u64>, expected: Option<u64>) -> Result<O
 }
 
 /// The error for a reply that is not a success. A version conflict is `412` if the request had `If-Match`.
-pub(crate) fn refusal(expected: Option<u64>, reply: Reply) -> ApiError {
+pub(crate) fn refusal(expected: Option<u64>, reply: Outcome) -> ApiError {
     match reply {
-        Reply::Refused(Refusal::Conflict { current, .. }) if expected.is_some() => {
+        Outcome::Refused(Refusal::Conflict { current, .. }) if expected.is_some() => {
             ApiError::PreconditionFailed { current: Some(current) }
         }
         other => ApiError::unexpected(other),

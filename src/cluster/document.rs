@@ -8,7 +8,7 @@ use tokio::sync::watch;
 
 use super::state::{BadDocument, ClusterState, META_GROUP};
 use crate::conversation::{
-    Action, ConversationId, EventRange, NewMessage, Put, Reply, RoleKind, plan_events,
+    Action, ConversationId, EventRange, NewMessage, Outcome, Put, RoleKind, plan_events,
 };
 use crate::raft::{Group, Node};
 use crate::shards::{Shards, WriteError};
@@ -113,7 +113,7 @@ pub(super) async fn save(
         if_version: Some(expected.unwrap_or(0)),
     };
     match shards.propose_to(META_GROUP, &id(), append).await? {
-        Reply::Appended { version, .. } => Ok(version),
+        Outcome::Appended { version, .. } => Ok(version),
         _ => Err(SaveError::Conflict),
     }
 }

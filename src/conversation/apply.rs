@@ -15,9 +15,9 @@ use super::event_ids::{EventId, EventIds};
 use super::idempotency::{IdempotencyIndex, IdempotencyRecord};
 use super::message::{Location, MessageMeta, NewMessage, Parts, RoleKind};
 use super::metadata;
+use super::outcome::{Outcome, Refusal, Status};
 use super::pairing::RecentCalls;
 use super::policy::Settings;
-use super::reply::{Refusal, Reply, Status};
 use super::runs::{
     CHANGE_RUN_BYTES, Change, ChangeKind, ChangeRun, EVENT_RUN, EventRun, History, HistoryError,
     MAX_CHANGES_PER_RUN,
@@ -33,7 +33,7 @@ impl<T: History + IdempotencyIndex + EventIds + Erasures> ApplyContext for T {}
 /// The result of a command, and what the store must do with it.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Effects {
-    pub reply: Reply,
+    pub reply: Outcome,
     /// The new conversation, if the command created one.
     pub created: Option<Box<Conversation>>,
     /// Whether the record changed, so that the next checkpoint must write it.
@@ -60,7 +60,7 @@ pub struct Effects {
 
 impl Effects {
     /// Effects of a command that changes nothing.
-    pub(super) fn reply(reply: Reply) -> Effects {
+    pub(super) fn reply(reply: Outcome) -> Effects {
         Effects {
             reply,
             created: None,
@@ -79,7 +79,7 @@ impl Effects {
 
     /// Effects of a command that creates a conversation and answers with its description.
     pub(super) fn created(conversation: Conversation) -> Effects {
-        let reply = Reply::Settled { created: true, changed: true, description: conversation.describe() };
+        let reply = Outcome::Settled { created: true, changed: true, description: conversation.describe() };
         Effects { created: Some(Box::new(conversation)), changed: true, ..Effects::reply(reply) }
     }
 }
@@ -97,7 +97,7 @@ impl Stopped {
     /// Turns a refusal into a reply that changes nothing. Other errors stay errors.
     pub(super) fn effects(self) -> Result<Effects, HistoryError> {
         match self {
-            Stopped::Refused(refusal) => Ok(Effects::reply(Reply::Refused(refusal))),
+            Stopped::Refused(refusal) => Ok(Effects::reply(Outcome::Refused(refusal))),
             // The record says what a fork lacks, so all replicas refuse alike.
             Stopped::History(HistoryError::NotCopied) => Stopped::Refused(Refusal::BeingCopied).effects(),
             Stopped::History(error) => Err(error),
@@ -274,7 +274,7 @@ impl ChangeTo<'_> {
     /// Answers with the description of the conversation.
     pub(super) fn settled(&self, changed: bool, sealed_changes: Vec<ChangeRun>) -> Effects {
         let description = self.conversation.describe();
-        let reply = Reply::Settled { created: false, changed, description };
+        let reply = Outcome::Settled { created: false, changed, description };
         Effects { changed, sealed_changes, ..Effects::reply(reply) }
     }
 
@@ -286,7 +286,7 @@ impl ChangeTo<'_> {
     ) -> Result<Effects, Stopped> {
         if let Some(first) = self.answered_before(idempotency)? {
             let (first_seq, last_seq) = (first.first_seq, first.last_seq());
-            let reply = Reply::Appended {
+            let reply = Outcome::Appended {
                 first_seq,
                 last_seq,
                 version: self.conversation.outer(first.version),
@@ -299,7 +299,7 @@ impl ChangeTo<'_> {
         let remembered = self.remember(idempotency, messages.len(), messages.len(), false)?;
         let first_seq = self.conversation.last_seq + 1;
         let sealed_events = self.append_messages(messages, self.entry.locations);
-        let reply = Reply::Appended {
+        let reply = Outcome::Appended {
             first_seq,
             last_seq: self.conversation.last_seq,
             version: self.conversation.version(),
@@ -374,11 +374,11 @@ impl ChangeTo<'_> {
 
     pub(super) fn tombstone(&mut self) -> Effects {
         if self.conversation.status == Status::Tombstoned {
-            return Effects::reply(Reply::Tombstoned { changed: false });
+            return Effects::reply(Outcome::Tombstoned { changed: false });
         }
         self.conversation.status = Status::Tombstoned;
         let sealed_changes = self.record(ChangeKind::Tombstoned);
-        Effects { changed: true, sealed_changes, ..Effects::reply(Reply::Tombstoned { changed: true }) }
+        Effects { changed: true, sealed_changes, ..Effects::reply(Outcome::Tombstoned { changed: true }) }
     }
 
     /// Adds a change as one version. Seals the open changes if they fill a run.

@@ -10,8 +10,8 @@ use super::apply::{ChangeTo, Effects, Stopped};
 use super::command::CompactRange;
 use super::in_force::join_taken_back;
 use super::message::{Location, MessageMeta, NewMessage};
+use super::outcome::{Outcome, Refusal};
 use super::pairing::RecentCalls;
-use super::reply::{Refusal, Reply};
 use super::runs::{ChangeKind, ChangeRun, Summary};
 use super::state::{MAX_SUMMARIES, MAX_SUMMARY_MESSAGES, MAX_SUMMARY_PARTS};
 
@@ -26,7 +26,7 @@ impl ChangeTo<'_> {
         let range = self.compactable(range, replacement)?;
         let sealed_changes = self.summarise(range, replacement, self.entry.locations);
         let version = self.conversation.version();
-        Ok(Effects { changed: true, sealed_changes, ..Effects::reply(Reply::Compacted { version }) })
+        Ok(Effects { changed: true, sealed_changes, ..Effects::reply(Outcome::Compacted { version }) })
     }
 
     /// Adds a summary of the range. Summaries within the range are removed.
@@ -163,18 +163,18 @@ mod tests {
         real.apply(put());
         real.apply(append((0..9).map(text).collect()));
         let half = MAX_SUMMARY_PARTS / 2;
-        let too_many = Reply::Refused(Refusal::TooManySummaries);
+        let too_many = Outcome::Refused(Refusal::TooManySummaries);
         assert_eq!(real.apply(compact(1, 1, vec![listed(MAX_SUMMARY_PARTS), text(1)])), too_many);
-        assert_eq!(real.apply(compact(1, 2, vec![listed(half)])), Reply::Compacted { version: 10 });
+        assert_eq!(real.apply(compact(1, 2, vec![listed(half)])), Outcome::Compacted { version: 10 });
         assert_eq!(real.apply(compact(5, 5, vec![listed(half), text(1)])), too_many);
         let full = real.apply(compact(5, 5, vec![listed(half - 2), text(1), text(1)]));
-        assert_eq!(full, Reply::Compacted { version: 11 });
+        assert_eq!(full, Outcome::Compacted { version: 11 });
         assert_eq!(real.apply(compact(8, 8, vec![text(1)])), too_many);
-        assert_eq!(real.apply(compact(8, 8, Vec::new())), Reply::Compacted { version: 12 });
+        assert_eq!(real.apply(compact(8, 8, Vec::new())), Outcome::Compacted { version: 12 });
         // A summary that is compacted over makes room for another.
-        assert_eq!(real.apply(compact(1, 3, vec![listed(half)])), Reply::Compacted { version: 13 });
+        assert_eq!(real.apply(compact(1, 3, vec![listed(half)])), Outcome::Compacted { version: 13 });
         assert_eq!(real.apply(compact(8, 9, vec![text(1)])), too_many);
-        assert_eq!(real.apply(compact(4, 9, vec![text(1)])), Reply::Compacted { version: 14 });
+        assert_eq!(real.apply(compact(4, 9, vec![text(1)])), Outcome::Compacted { version: 14 });
     }
 
     #[test]

@@ -17,7 +17,7 @@ use super::event_ids::EventId;
 use super::history::Events;
 use super::idempotency::IdempotencyRecord;
 use super::message::NewMessage;
-use super::reply::{Refusal, Reply};
+use super::outcome::{Outcome, Refusal};
 use super::runs::{ChangeKind, EventRun, HistoryError, MAX_COUNT, Summary, run_of};
 use super::{Conversation, ConversationId};
 
@@ -141,7 +141,7 @@ pub(super) fn erase(
     let before = entry.outside.erasure(&entry.command.id)?;
     let Some(conversation) = conversation else {
         let Erasure { index, .. } = before.ok_or(Refusal::NotFound)?;
-        return Ok(Effects::reply(Reply::Erased { index }));
+        return Ok(Effects::reply(Outcome::Erased { index }));
     };
     // A conversation that was restored may have lower versions than one that was erased before.
     let next_version = before.map_or(0, |before| before.next_version).max(conversation.version() + 1);
@@ -159,7 +159,7 @@ pub(super) fn erase(
     Ok(Effects {
         changed: true,
         erased: Some(erasure),
-        ..Effects::reply(Reply::Erased { index: entry.index })
+        ..Effects::reply(Outcome::Erased { index: entry.index })
     })
 }
 
@@ -228,7 +228,7 @@ impl ChangeTo<'_> {
         };
         Effects {
             erased_event: Some(record),
-            ..Effects::reply(Reply::EventErased { index, version, summaries })
+            ..Effects::reply(Outcome::EventErased { index, version, summaries })
         }
     }
 
@@ -349,21 +349,21 @@ mod tests {
     #[test]
     fn a_new_life_begins_above_the_old_one() {
         let mut real = Harness::new();
-        assert_eq!(real.apply(Action::Erase), Reply::Refused(Refusal::NotFound));
+        assert_eq!(real.apply(Action::Erase), Outcome::Refused(Refusal::NotFound));
         for first_version in [0, 4, 8] {
             let created = real.apply(put());
             assert!(
-                matches!(&created, Reply::Settled { created: true, description, .. }
+                matches!(&created, Outcome::Settled { created: true, description, .. }
                     if (description.version, description.last_seq) == (first_version, 0)),
                 "{created:?}"
             );
             real.apply(append(vec![text(1); 2]));
             real.apply(Action::Tombstone);
-            let Reply::Erased { index } = real.apply(Action::Erase) else { panic!("it exists") };
+            let Outcome::Erased { index } = real.apply(Action::Erase) else { panic!("it exists") };
             assert_eq!(index, real.index);
             // Whatever comes late changes nothing.
-            assert_eq!(real.apply(Action::Erase), Reply::Erased { index });
-            assert_eq!(real.apply(append(vec![text(1)])), Reply::Refused(Refusal::NotFound));
+            assert_eq!(real.apply(Action::Erase), Outcome::Erased { index });
+            assert_eq!(real.apply(append(vec![text(1)])), Outcome::Refused(Refusal::NotFound));
         }
     }
 
@@ -381,10 +381,10 @@ mod tests {
         };
         let written = |version, deduped| {
             let (seqs, token_counts) = (vec![1], vec![5]);
-            Reply::Written(Written { seqs, token_counts, version, created: false, deduped })
+            Outcome::Written(Written { seqs, token_counts, version, created: false, deduped })
         };
         assert_eq!(real.apply(write(1, 8)), written(1, false));
-        assert_eq!(real.apply(write(2, 9)), Reply::Refused(Refusal::EventIdTaken { seq: 1 }));
+        assert_eq!(real.apply(write(2, 9)), Outcome::Refused(Refusal::EventIdTaken { seq: 1 }));
         real.apply(append(vec![text(1); EVENT_RUN as usize]));
         let mut stand_in = NewMessage { body: Bytes::from_static(b"(erased)"), ..text(0) };
         stand_in.parts[0].kind = PartKind::new("data-erased").unwrap();
@@ -392,7 +392,7 @@ mod tests {
             let reply =
                 real.apply(Action::EraseEvent { seq: 1, stand_in: stand_in.clone(), at_version: None });
             let (index, summaries) = (real.index, Vec::new());
-            assert_eq!(reply, Reply::EventErased { index, version, summaries });
+            assert_eq!(reply, Outcome::EventErased { index, version, summaries });
         }
         // By its key, whatever it says now, and by its own id.
         let Action::Write(mut other) = write(1, 9) else { unreachable!("it is a write") };
@@ -407,9 +407,9 @@ mod tests {
         real.apply(put());
         real.apply(append(vec![text(1)]));
         let read_at = |version| Action::EraseEvent { seq: 1, stand_in: text(0), at_version: Some(version) };
-        assert_eq!(real.apply(read_at(8)), Reply::Refused(Refusal::NotFound));
+        assert_eq!(real.apply(read_at(8)), Outcome::Refused(Refusal::NotFound));
         let erased = real.apply(read_at(10));
-        assert!(matches!(erased, Reply::EventErased { version: 11, .. }), "{erased:?}");
+        assert!(matches!(erased, Outcome::EventErased { version: 11, .. }), "{erased:?}");
     }
 
     proptest! {

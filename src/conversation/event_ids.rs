@@ -14,7 +14,7 @@ use super::apply::{Applying, Stopped};
 use super::codec::{CodecError, Reader, Writer};
 use super::command_codec::{read_some, write_some};
 use super::history::Events;
-use super::reply::Refusal;
+use super::outcome::Refusal;
 use super::runs::{HistoryError, Summary};
 use super::write::Write;
 use super::{Conversation, ConversationId};

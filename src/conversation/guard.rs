@@ -6,7 +6,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::Conversation;
 use super::codec::{CodecError, Reader, Writer};
 use super::command_codec::{read_some, write_some};
-use super::reply::{Description, Refusal};
+use super::outcome::{Description, Refusal};
 
 /// A version of a conversation, as a client has seen it.
 ///
@@ -158,7 +158,7 @@ mod tests {
     use bytes::Bytes;
 
     use super::super::testing::{Harness, append, put, text};
-    use super::super::{Action, Put, Reply};
+    use super::super::{Action, Outcome, Put};
     use super::*;
 
     fn version(version: u64) -> Guard {
@@ -177,8 +177,8 @@ mod tests {
         Action::Put(Put { token_budget: Some(tokens), ..Put::default() })
     }
 
-    fn failed(current: Option<u64>) -> Reply {
-        Reply::Refused(Refusal::PreconditionFailed { current })
+    fn failed(current: Option<u64>) -> Outcome {
+        Outcome::Refused(Refusal::PreconditionFailed { current })
     }
 
     #[test]
@@ -186,9 +186,9 @@ mod tests {
         for first_version in [0, 1_000] {
             let mut real = Harness::of_life(first_version);
             assert_eq!(real.apply_if(matches(Revisions::Any), budget(1)), failed(None));
-            assert_eq!(real.apply_if(version(first_version), budget(1)), Reply::Refused(Refusal::NotFound));
+            assert_eq!(real.apply_if(version(first_version), budget(1)), Outcome::Refused(Refusal::NotFound));
             let created = real.apply_if(differs(Revisions::Any), budget(2));
-            assert!(matches!(created, Reply::Settled { created: true, .. }), "{created:?}");
+            assert!(matches!(created, Outcome::Settled { created: true, .. }), "{created:?}");
             for tokens in 3..6 {
                 let late = real.apply_if(differs(Revisions::Any), budget(tokens));
                 assert_eq!(late, failed(Some(first_version)));
@@ -206,7 +206,7 @@ mod tests {
             assert_eq!(seen, Revision::from(&real.current().describe()));
             assert_eq!(seen.version, first_version);
             let these = |revision| Revisions::These(vec![Revision { version: 77, life: 1 }, revision]);
-            let settled = |reply: Reply| assert!(matches!(reply, Reply::Settled { .. }), "{reply:?}");
+            let settled = |reply: Outcome| assert!(matches!(reply, Outcome::Settled { .. }), "{reply:?}");
             settled(real.apply_if(matches(these(seen)), budget(1)));
             assert_eq!(real.apply_if(matches(these(seen)), budget(2)), failed(Some(first_version + 1)));
             settled(real.apply_if(differs(these(seen)), budget(3)));
@@ -221,12 +221,12 @@ mod tests {
             let patch = || Action::PatchMetadata { patch: Bytes::from_static(br#"{"a":1}"#) };
             settled(real.apply_if(version(now.version), patch()));
             let current = now.version + 1;
-            let conflict = Reply::Refused(Refusal::Conflict { expected: now.version, current });
+            let conflict = Outcome::Refused(Refusal::Conflict { expected: now.version, current });
             assert_eq!(real.apply_if(version(now.version), patch()), conflict);
             assert_eq!(real.apply_if(version(now.version), Action::Tombstone), conflict);
             assert_eq!(real.apply_if(version(now.version), append(vec![text(1)])), conflict);
             let deleted = real.apply_if(version(current), Action::Tombstone);
-            assert_eq!(deleted, Reply::Tombstoned { changed: true });
+            assert_eq!(deleted, Outcome::Tombstoned { changed: true });
         }
     }
 }

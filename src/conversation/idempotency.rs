@@ -12,7 +12,7 @@ use super::codec::{CodecError, Reader, Writer};
 use super::command::Idempotency;
 use super::erasure::ErasureRecord;
 use super::history::Events;
-use super::reply::{Refusal, Reply};
+use super::outcome::{Outcome, Refusal};
 use super::runs::{HistoryError, MAX_COUNT};
 
 /// Number of newest keys that are kept, however old they are.
@@ -131,7 +131,7 @@ impl ChangeTo<'_> {
     }
 
     /// The effects of a request that is only answered, since it was applied before.
-    pub(super) fn answer_again(&self, first: &IdempotencyRecord, reply: Reply) -> Effects {
+    pub(super) fn answer_again(&self, first: &IdempotencyRecord, reply: Outcome) -> Effects {
         let is_erased = first.body == IdempotencyRecord::ERASED;
         let id = &self.entry.command.id;
         let erased_event =

@@ -12,7 +12,7 @@ use super::codec::{CodecError, Reader, Writer};
 use super::command::{Action, Command};
 use super::erasure::{self, Erasure, Hidden};
 use super::fork::{ForkSource, Lender, Uncopied};
-use super::reply::{Refusal, Reply};
+use super::outcome::{Outcome, Refusal};
 use super::{Conversation, ConversationId};
 
 /// Most forks that copy from one conversation at the same time.
@@ -133,8 +133,11 @@ impl ChangeTo<'_> {
             conversation.life.first_loan = index;
         }
         conversation.changed_index = index;
-        let reply =
-            Reply::Lent { version: conversation.version(), number, first_loan: conversation.life.first_loan };
+        let reply = Outcome::Lent {
+            version: conversation.version(),
+            number,
+            first_loan: conversation.life.first_loan,
+        };
         Ok(Effects { changed: true, ..Effects::reply(reply) })
     }
 
@@ -147,7 +150,7 @@ impl ChangeTo<'_> {
         if changed {
             self.conversation.changed_index = self.entry.index;
         }
-        Effects { changed, ..Effects::reply(Reply::Repaid { left }) }
+        Effects { changed, ..Effects::reply(Outcome::Repaid { left }) }
     }
 }
 
@@ -176,9 +179,9 @@ pub(super) fn stay_while_copied(
         return Ok(Some(Effects { hidden: effects.erased, erased: None, ..effects }));
     };
     let last_reply = match (action, conversation.loans()) {
-        (Action::Repay(loan), [last]) if last == loan && !is_fork => Some(Reply::Repaid { left: 0 }),
+        (Action::Repay(loan), [last]) if last == loan && !is_fork => Some(Outcome::Repaid { left: 0 }),
         (Action::Fill(fill), []) if conversation.is_fork_of(&fill.source) => {
-            Some(Reply::Filled(Uncopied::NOTHING))
+            Some(Outcome::Filled(Uncopied::NOTHING))
         }
         _ => None,
     };
@@ -192,7 +195,7 @@ pub(super) fn stay_while_copied(
         Action::Repay(_) => return Ok(None),
         // Its own forks need all of it. Once it is complete, a `Fill` is meant for a new fork by the same id.
         Action::Fill(_) if is_fork => return Ok(None),
-        Action::Erase => return Ok(Some(Effects::reply(Reply::Erased { index: hidden.index }))),
+        Action::Erase => return Ok(Some(Effects::reply(Outcome::Erased { index: hidden.index }))),
         Action::Put(_) | Action::Restore(_) | Action::Fork(_) => Refusal::BeingCopied,
         Action::Write(write) if write.create.is_some() => Refusal::BeingCopied,
         _ => Refusal::NotFound,
@@ -213,7 +216,7 @@ mod tests {
         ConversationId::parse(name).unwrap()
     }
 
-    fn lend(real: &mut Harness, fork: &str, at_seq: u64) -> Reply {
+    fn lend(real: &mut Harness, fork: &str, at_seq: u64) -> Outcome {
         real.apply(Action::Lend { fork: Borrower::Id(id(fork)), at_seq })
     }
 
@@ -224,7 +227,7 @@ mod tests {
         real.apply(append((0..3).map(text).collect()));
         for fork in forks {
             let number = real.now_ms;
-            assert_eq!(lend(&mut real, fork, 2), Reply::Lent { version: 3, number, first_loan: 0 });
+            assert_eq!(lend(&mut real, fork, 2), Outcome::Lent { version: 3, number, first_loan: 0 });
         }
         real
     }
@@ -234,15 +237,15 @@ mod tests {
         let mut real = lent_to(&["b", "a"]);
         assert!(real.current().due_times().contains(&AT_ONCE));
         let number = real.now_ms + 1;
-        assert_eq!(lend(&mut real, "a", 2), Reply::Lent { version: 3, number, first_loan: 0 });
+        assert_eq!(lend(&mut real, "a", 2), Outcome::Lent { version: 3, number, first_loan: 0 });
         let loans = real.current().loans().to_vec();
         let forks: Vec<_> = loans.iter().map(|loan| loan.fork.clone()).collect();
         assert_eq!(forks, ["a", "a", "b"].map(|fork| Borrower::Id(id(fork))));
-        assert_eq!(real.apply(Action::Repay(loans[0].clone())), Reply::Repaid { left: 2 });
-        assert_eq!(real.apply(Action::Repay(loans[0].clone())), Reply::Repaid { left: 2 });
+        assert_eq!(real.apply(Action::Repay(loans[0].clone())), Outcome::Repaid { left: 2 });
+        assert_eq!(real.apply(Action::Repay(loans[0].clone())), Outcome::Repaid { left: 2 });
         assert_eq!(real.current().loans(), &loans[1..]);
-        assert_eq!(real.apply(Action::Repay(loans[2].clone())), Reply::Repaid { left: 1 });
-        assert_eq!(real.apply(Action::Repay(loans[1].clone())), Reply::Repaid { left: 0 });
+        assert_eq!(real.apply(Action::Repay(loans[2].clone())), Outcome::Repaid { left: 1 });
+        assert_eq!(real.apply(Action::Repay(loans[1].clone())), Outcome::Repaid { left: 0 });
         assert!(real.current().due_times().is_empty());
         assert_eq!(real.current().version(), 3, "loans are no part of the history");
     }
@@ -252,7 +255,7 @@ mod tests {
         let mut real = lent_to(&[]);
         let lend = |real: &mut Harness| {
             let reply = real.apply(Action::Lend { fork: Borrower::In(7), at_seq: 2 });
-            let Reply::Lent { version: 3, number, first_loan } = reply else { panic!("{reply:?}") };
+            let Outcome::Lent { version: 3, number, first_loan } = reply else { panic!("{reply:?}") };
             assert_eq!(number, real.index);
             (number, first_loan)
         };
@@ -276,11 +279,11 @@ mod tests {
     fn only_so_much_is_lent() {
         let mut real = lent_to(&[]);
         let beyond = lend(&mut real, "a", 4);
-        assert!(matches!(beyond, Reply::Refused(Refusal::InvalidRange { .. })), "{beyond:?}");
+        assert!(matches!(beyond, Outcome::Refused(Refusal::InvalidRange { .. })), "{beyond:?}");
         for n in 0..MAX_LOANS {
-            assert!(matches!(lend(&mut real, &format!("fork-{n}"), 3), Reply::Lent { .. }));
+            assert!(matches!(lend(&mut real, &format!("fork-{n}"), 3), Outcome::Lent { .. }));
         }
-        assert_eq!(lend(&mut real, "one-more", 3), Reply::Refused(Refusal::TooManyLoans));
+        assert_eq!(lend(&mut real, "one-more", 3), Outcome::Refused(Refusal::TooManyLoans));
     }
 
     #[test]
@@ -288,18 +291,18 @@ mod tests {
         let mut real = lent_to(&["a", "b"]);
         let loans = real.current().loans().to_vec();
         let index = real.index + 1;
-        assert_eq!(real.apply(Action::Erase), Reply::Erased { index });
+        assert_eq!(real.apply(Action::Erase), Outcome::Erased { index });
         assert!(real.current().is_hidden());
-        assert_eq!(real.apply(Action::Erase), Reply::Erased { index }, "it is the same erasure");
-        assert_eq!(real.apply(put()), Reply::Refused(Refusal::BeingCopied));
-        assert_eq!(real.apply(append(vec![text(1)])), Reply::Refused(Refusal::NotFound));
-        assert_eq!(lend(&mut real, "c", 1), Reply::Refused(Refusal::NotFound));
-        assert_eq!(real.apply(Action::Repay(loans[0].clone())), Reply::Repaid { left: 1 });
+        assert_eq!(real.apply(Action::Erase), Outcome::Erased { index }, "it is the same erasure");
+        assert_eq!(real.apply(put()), Outcome::Refused(Refusal::BeingCopied));
+        assert_eq!(real.apply(append(vec![text(1)])), Outcome::Refused(Refusal::NotFound));
+        assert_eq!(lend(&mut real, "c", 1), Outcome::Refused(Refusal::NotFound));
+        assert_eq!(real.apply(Action::Repay(loans[0].clone())), Outcome::Repaid { left: 1 });
         assert!(real.current().is_hidden());
-        assert_eq!(real.apply(Action::Repay(loans[1].clone())), Reply::Repaid { left: 0 });
+        assert_eq!(real.apply(Action::Repay(loans[1].clone())), Outcome::Repaid { left: 0 });
         assert!(real.conversation.is_none());
-        assert_eq!(real.apply(Action::Erase), Reply::Erased { index }, "it is still the same erasure");
+        assert_eq!(real.apply(Action::Erase), Outcome::Erased { index }, "it is still the same erasure");
         let created = real.apply(put());
-        assert!(matches!(created, Reply::Settled { created: true, .. }), "{created:?}");
+        assert!(matches!(created, Outcome::Settled { created: true, .. }), "{created:?}");
     }
 }

@@ -1,7 +1,7 @@
 //! The conversation core: ids, settings, commands, state, and the planning of windows and pages.
 //!
 //! It is pure: no clock, no randomness, no environment, no IO, no iteration over hash maps. So the same
-//! commands give the same state, replies and windows on every replica.
+//! commands give the same state, outcomes and windows on every replica.
 
 mod apply;
 pub(crate) mod codec;
@@ -27,14 +27,14 @@ mod marks;
 mod message;
 mod metadata;
 mod new_id;
+mod outcome;
+mod outcome_codec;
 mod outline;
 mod overdue;
 mod pairing;
 mod part;
 mod policy;
 mod render;
-mod reply;
-mod reply_codec;
 mod restore;
 mod rewind;
 mod runs;
@@ -68,6 +68,7 @@ pub use message::{
 };
 pub use metadata::member_texts;
 pub use new_id::NewIdFault;
+pub use outcome::{Description, Outcome, Refusal, Status, Written};
 pub use outline::{Outline, STRETCH_RUNS};
 pub use overdue::{MAX_OVERDUE, OverdueConversation, OverdueConversations};
 pub use pairing::{MAX_PENDING_CALLS, PAIR_REACH};
@@ -80,7 +81,6 @@ pub use policy::{
     Policy, Settings, Strategy, valid_trigger_ratio,
 };
 pub use render::render_edited;
-pub use reply::{Description, Refusal, Reply, Status, Written};
 pub use restore::{
     DryRun, Lookahead, Recorded, Replay, Restore, RestoreEnd, RestoredKeys, RestoredVersion, ToolLinks,
 };

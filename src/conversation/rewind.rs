@@ -7,7 +7,7 @@
 use super::apply::{ChangeTo, Effects, Stopped};
 use super::compaction::has_room;
 use super::in_force::{join_taken_back, summaries_upto};
-use super::reply::{Refusal, Reply};
+use super::outcome::{Outcome, Refusal};
 use super::runs::{ChangeKind, ChangeRun, History, Summary};
 use super::{Conversation, ConversationId};
 
@@ -110,7 +110,7 @@ impl ChangeTo<'_> {
         let (from_seq, to_seq, earlier) = (rewound.upto_seq + 1, rewound.to_seq, rewound.earlier.clone());
         let changed = from_seq <= to_seq;
         let sealed_changes = if changed { self.take_back(rewound) } else { Vec::new() };
-        let reply = Reply::Rewound { version: self.conversation.version(), from_seq, to_seq, earlier };
+        let reply = Outcome::Rewound { version: self.conversation.version(), from_seq, to_seq, earlier };
         Ok(Effects { changed, sealed_changes, ..Effects::reply(reply) })
     }
 
@@ -155,7 +155,7 @@ mod tests {
         assert!(real.current().sealed_change_runs() > 1);
         real.apply(compact(1, 9));
         let rewound = real.apply(Action::Rewind { to_seq: 5 });
-        assert!(matches!(rewound, Reply::Rewound { from_seq: 6, to_seq: 20, .. }), "{rewound:?}");
+        assert!(matches!(rewound, Outcome::Rewound { from_seq: 6, to_seq: 20, .. }), "{rewound:?}");
         let summaries = real.current().summaries().iter();
         let ranges = summaries.map(|summary| (summary.from_seq, summary.to_seq, summary.is_taken_back()));
         assert_eq!(ranges.collect::<Vec<_>>(), [(2, 4, false), (6, 20, true)]);
@@ -177,10 +177,10 @@ mod tests {
         versions.push(summary(1, last_seq));
         let mut real = Harness::new();
         real.apply(Action::Restore(Restore { versions, ..Restore::default() }));
-        let refused = Reply::Refused(Refusal::TooManySummaries);
+        let refused = Outcome::Refused(Refusal::TooManySummaries);
         assert_eq!(real.apply(Action::Rewind { to_seq: -1 }), refused);
         let rewound = real.apply(Action::Rewind { to_seq: -2 });
-        assert!(matches!(rewound, Reply::Rewound { .. }), "{rewound:?}");
+        assert!(matches!(rewound, Outcome::Rewound { .. }), "{rewound:?}");
         assert_eq!(real.current().summaries().len(), MAX_SUMMARIES);
     }
 

@@ -34,9 +34,9 @@ use super::codec::{CodecError, Reader, Writer};
 use super::idempotency::KeyWindow;
 use super::life::Life;
 use super::message::{Location, MessageMeta, RoleKind, read_metas, write_metas};
+use super::outcome::{Description, Status};
 use super::pairing::RecentCalls;
 use super::policy::{Settings, read_settings, write_settings};
-use super::reply::{Description, Status};
 use super::runs::{
     Change, ChangeKind, EVENT_RUN, MAX_COUNT, Summary, metas_heap_bytes, read_changes, write_changes,
 };

@@ -168,7 +168,7 @@ impl Expiry {
 #[cfg(test)]
 mod tests {
     use super::super::testing::{FIRST_VERSIONS, Harness, append, text};
-    use super::super::{Action, CompactRange, Refusal, Reply};
+    use super::super::{Action, CompactRange, Outcome, Refusal};
     use super::*;
 
     fn dated(created_at_ms: u64, updated_at_ms: u64) -> Put {
@@ -178,7 +178,7 @@ mod tests {
     /// Applies a `Put`. Returns the version after it, and when the conversation was created and changed.
     fn settled(real: &mut Harness, put: Put) -> (u64, u64, u64) {
         let reply = real.apply(Action::Put(put));
-        let Reply::Settled { description, .. } = reply else { panic!("{reply:?}") };
+        let Outcome::Settled { description, .. } = reply else { panic!("{reply:?}") };
         assert_eq!(description, real.current().describe());
         (description.version, description.created_at_ms, description.updated_at_ms)
     }
@@ -205,8 +205,8 @@ mod tests {
         let mut real = Harness::new();
         let now = real.now_ms;
         assert_eq!(settled(&mut real, dated(now + 1, now + 2)), (0, now, now));
-        assert_eq!(real.apply(Action::Tombstone), Reply::Tombstoned { changed: true });
-        assert_eq!(real.apply(Action::Put(dated(1, 2))), Reply::Refused(Refusal::Tombstoned));
+        assert_eq!(real.apply(Action::Tombstone), Outcome::Tombstoned { changed: true });
+        assert_eq!(real.apply(Action::Put(dated(1, 2))), Outcome::Refused(Refusal::Tombstoned));
         assert_eq!(real.current().created_at_ms(), now);
     }
 
@@ -280,8 +280,8 @@ mod tests {
         assert_eq!(settled(&mut real, imported), (4, created_at, created_at + 1));
         real.now_ms += 7;
         assert_eq!(settled(&mut real, ending(NewExpiry::Never)).0, 4);
-        assert_eq!(real.apply(Action::Tombstone), Reply::Tombstoned { changed: true });
+        assert_eq!(real.apply(Action::Tombstone), Outcome::Tombstoned { changed: true });
         let refused = real.apply(Action::Put(ending(NewExpiry::Never)));
-        assert_eq!(refused, Reply::Refused(Refusal::Tombstoned));
+        assert_eq!(refused, Outcome::Refused(Refusal::Tombstoned));
     }
 }

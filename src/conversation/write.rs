@@ -15,7 +15,7 @@ use super::erasure::ErasureRecord;
 use super::event_ids::{EventId, Matched, read_event_ids, seqs_answered, write_event_ids};
 use super::message::{Location, NewMessage};
 use super::metadata::merged;
-use super::reply::{Refusal, Reply, Status, Written};
+use super::outcome::{Outcome, Refusal, Status, Written};
 use super::runs::ChangeKind;
 use super::times;
 
@@ -83,7 +83,7 @@ impl ChangeTo<'_> {
             let token_counts = self.token_counts(seqs.iter().copied())?;
             let version = self.conversation.outer(first.version);
             let written = Written { seqs, token_counts, version, created: first.created, deduped: true };
-            return Ok(self.answer_again(&first, Reply::Written(written)));
+            return Ok(self.answer_again(&first, Outcome::Written(written)));
         }
         let Matched { seqs, token_counts, new, new_ids } = Matched::of(write, self.conversation, entry)?;
         let appended: usize = new.iter().map(|range| range.len()).sum();
@@ -94,7 +94,7 @@ impl ChangeTo<'_> {
             if appended == 0 && metadata == Ok(None) && !closes {
                 let version = self.conversation.version();
                 let written = Written { seqs, token_counts, version, created, deduped: true };
-                return Ok(Effects::reply(Reply::Written(written)));
+                return Ok(Effects::reply(Outcome::Written(written)));
             }
             self.may_write(None)?;
             entry.command.guard.check(Some(&*self.conversation))?;
@@ -125,7 +125,7 @@ impl ChangeTo<'_> {
             idempotency_put: remembered.put.into_iter().collect(),
             idempotency_remove: remembered.remove,
             event_ids: new_ids,
-            ..Effects::reply(Reply::Written(written))
+            ..Effects::reply(Outcome::Written(written))
         })
     }
 }
@@ -202,7 +202,7 @@ mod tests {
     use super::super::{Action, Erasure, Guard, Revisions, Status};
     use super::*;
 
-    fn apply_to(real: &mut Harness, write: &Write) -> Reply {
+    fn apply_to(real: &mut Harness, write: &Write) -> Outcome {
         real.apply(Action::Write(Box::new(write.clone())))
     }
 
@@ -221,21 +221,21 @@ mod tests {
             ..creating()
         };
         let unasked = Write { create: None, ..write.clone() };
-        assert_eq!(apply_to(&mut real, &unasked), Reply::Refused(Refusal::NotFound));
+        assert_eq!(apply_to(&mut real, &unasked), Outcome::Refused(Refusal::NotFound));
         let first =
             Written { seqs: vec![1], token_counts: vec![5], version: 3, created: true, deduped: false };
-        assert_eq!(apply_to(&mut real, &write), Reply::Written(first.clone()));
+        assert_eq!(apply_to(&mut real, &write), Outcome::Written(first.clone()));
         let described = real.current().describe();
         assert_eq!((described.token_budget, &described.metadata[..]), (9, &br#"{"a":1}"#[..]));
         assert_eq!(described.status, Status::Tombstoned);
-        let again = Reply::Written(Written { deduped: true, ..first });
+        let again = Outcome::Written(Written { deduped: true, ..first });
         assert_eq!(apply_to(&mut real, &write), again);
         // Whatever it requires.
         let guard = Guard { none_of: Some(Revisions::Any), ..Guard::default() };
         assert_eq!(real.apply_if(guard, Action::Write(Box::new(write.clone()))), again);
         let other = Write { idempotency: Some(Idempotency { key: [1; 16], body: [3; 16] }), ..write };
-        assert_eq!(apply_to(&mut real, &other), Reply::Refused(Refusal::IdempotencyConflict));
-        assert_eq!(apply_to(&mut real, &creating()), Reply::Refused(Refusal::Tombstoned));
+        assert_eq!(apply_to(&mut real, &other), Outcome::Refused(Refusal::IdempotencyConflict));
+        assert_eq!(apply_to(&mut real, &creating()), Outcome::Refused(Refusal::Tombstoned));
     }
 
     /// A client may leave out the `format` by which ids are read. The digest of the request stays the same.
@@ -252,7 +252,7 @@ mod tests {
         };
         let written = |seqs: &[u64], deduped| {
             let (seqs, token_counts) = (seqs.to_vec(), vec![5; seqs.len()]);
-            Reply::Written(Written { seqs, token_counts, version: 2, created: false, deduped })
+            Outcome::Written(Written { seqs, token_counts, version: 2, created: false, deduped })
         };
         assert_eq!(apply_to(&mut real, &first), written(&[1, 2], false));
         assert_eq!(apply_to(&mut real, &first), written(&[1, 2], true));
@@ -266,7 +266,7 @@ mod tests {
         let mut real = Harness::new();
         let long = format!(r#"{{"a":"{}"}}"#, "x".repeat(70_000));
         let too_long = Write { metadata: Some(long.into()), close: true, ..creating() };
-        let refused = |reply| assert!(matches!(reply, Reply::Refused(Refusal::InvalidMetadata { .. })));
+        let refused = |reply| assert!(matches!(reply, Outcome::Refused(Refusal::InvalidMetadata { .. })));
         refused(apply_to(&mut real, &too_long));
         assert!(real.conversation.is_none());
         real.apply(put());
@@ -281,7 +281,7 @@ mod tests {
         let said = Write { event_ids: vec![own], ..creating() };
         let closing = Write { close: true, ..said.clone() };
         let reply = |version, created, deduped| {
-            Reply::Written(Written { seqs: vec![1], token_counts: vec![5], version, created, deduped })
+            Outcome::Written(Written { seqs: vec![1], token_counts: vec![5], version, created, deduped })
         };
         assert_eq!(apply_to(&mut real, &said), reply(1, true, false));
         assert_eq!(apply_to(&mut real, &said), reply(1, false, true));
@@ -290,7 +290,7 @@ mod tests {
             assert_eq!(apply_to(&mut real, again), reply(2, false, true));
         }
         let new = Write { event_ids: vec![Some(EventId { id: 2, content: 1 })], ..closing };
-        assert_eq!(apply_to(&mut real, &new), Reply::Refused(Refusal::Tombstoned));
+        assert_eq!(apply_to(&mut real, &new), Outcome::Refused(Refusal::Tombstoned));
     }
 
     #[test]
@@ -299,10 +299,13 @@ mod tests {
         let at_ms = real.now_ms - 1_000;
         real.store.erasure = Some(Erasure { next_version: 1_000, index: 0, at_ms, expired: false });
         let retry_after_ms = STAYS_ERASED_MS - 1_000;
-        let refused = Reply::Refused(Refusal::Erased { retry_after_ms });
+        let refused = Outcome::Refused(Refusal::Erased { retry_after_ms });
         assert_eq!(apply_to(&mut real, &creating()), refused);
         real.now_ms += retry_after_ms;
         let reply = apply_to(&mut real, &creating());
-        assert!(matches!(reply, Reply::Written(Written { version: 1_001, created: true, .. })), "{reply:?}");
+        assert!(
+            matches!(reply, Outcome::Written(Written { version: 1_001, created: true, .. })),
+            "{reply:?}"
+        );
     }
 }

@@ -13,7 +13,7 @@ use super::log::codec;
 use super::log::log_store::LogStore;
 use super::snapshots::snapshot::{self, GroupSnapshot, Snapshot, SnapshotMeta};
 use super::types::{self, Answered, Entry, LogId, StoredMembership, TypeConfig};
-use crate::conversation::Reply;
+use crate::conversation::Outcome;
 use crate::store::{Failure, GroupStore, StoreError};
 use crate::trace;
 
@@ -48,7 +48,7 @@ impl StateMachine {
 }
 
 /// Applies one entry to the store. The reply is `None` for Raft's own entries.
-pub(crate) fn apply_entry(store: &GroupStore, entry: Entry) -> Result<Option<Reply>, StoreError> {
+pub(crate) fn apply_entry(store: &GroupStore, entry: Entry) -> Result<Option<Outcome>, StoreError> {
     let at = types::applied(&entry.log_id);
     match entry.payload {
         EntryPayload::Blank => store.note(at, None),

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use openraft::type_config::alias;
 
 use super::runtime::Runtime;
-use crate::conversation::{FrameLocation, Reply};
+use crate::conversation::{FrameLocation, Outcome};
 use crate::journal::Position;
 use crate::store::Applied;
 
@@ -25,7 +25,7 @@ openraft::declare_raft_types!(
 #[derive(Debug)]
 pub(crate) struct Answered {
     /// `None` for Raft's own entries.
-    pub reply: Option<Reply>,
+    pub reply: Option<Outcome>,
     /// When applying the entry began and ended. Only measured while tracing is on.
     pub times: Option<(SystemTime, SystemTime)>,
 }

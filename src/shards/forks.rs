@@ -13,7 +13,7 @@
 use super::routing::placement::group_of;
 use super::types::question::{Answer, Question};
 use super::{Consistency, ReadError, ReadOptions, Shards, Unanswered, Unavailable, WriteError};
-use crate::conversation::{Action, Borrower, ConversationId, Guard, Lender, Loan, Refusal, Reply};
+use crate::conversation::{Action, Borrower, ConversationId, Guard, Lender, Loan, Outcome, Refusal};
 use crate::peer::KNOWS_LOANS;
 use crate::trace::{self, Kind};
 
@@ -38,7 +38,7 @@ impl Shards {
         guard: Guard,
         source: &ConversationId,
         at_seq: u64,
-    ) -> Result<Reply, ForkError> {
+    ) -> Result<Outcome, ForkError> {
         let (shards, id, source) = (self.clone(), id.clone(), source.clone());
         let forking = async move { shards.lend_and_begin(&id, guard, &source, at_seq).await };
         let span = trace::begin("fork", Kind::Internal);
@@ -54,21 +54,21 @@ impl Shards {
         guard: Guard,
         source: &ConversationId,
         at_seq: u64,
-    ) -> Result<Reply, ForkError> {
+    ) -> Result<Outcome, ForkError> {
         let fork = match self.require_protocol(KNOWS_LOANS).await {
             Ok(()) => Borrower::In(group_of(id)),
             Err(Unavailable::OlderNode { .. }) => Borrower::Id(id.clone()),
             Err(why) => return Err(WriteError::from(why).into()),
         };
         let lent = self.propose(source, Action::Lend { fork: fork.clone(), at_seq }).await?;
-        let Reply::Lent { version, number, first_loan } = lent else { return Ok(lent) };
+        let Outcome::Lent { version, number, first_loan } = lent else { return Ok(lent) };
         let lender = match fork {
             Borrower::Id(_) => None,
             Borrower::In(_) => Some(Lender::Loan { group: group_of(source), first_loan, loan: number }),
         };
         let begun = self.begin_fork(id, guard, source, at_seq, version, lender).await;
         let needs_loan = match &begun {
-            Ok(Reply::Settled { created, .. }) => *created,
+            Ok(Outcome::Settled { created, .. }) => *created,
             Err(ForkError::Write(WriteError::UnknownOutcome(_))) => true,
             _ => false,
         };
@@ -90,14 +90,14 @@ impl Shards {
         at_seq: u64,
         version: u64,
         lender: Option<Lender>,
-    ) -> Result<Reply, ForkError> {
+    ) -> Result<Outcome, ForkError> {
         let options = ReadOptions { consistency: Consistency::Local, min_version: Some(version) };
         let mut fork = match self.ask(source, options, Question::Fork { at_seq }).await? {
             Some(Answer::Fork(fork)) => fork,
             Some(_) => {
                 return Err(ReadError::Internal("another node answered another question".into()).into());
             }
-            None => return Ok(Reply::Refused(Refusal::NotFound)),
+            None => return Ok(Outcome::Refused(Refusal::NotFound)),
         };
         // The host has done the same, but may have heard of an upgrade before this node.
         self.fit_to_cluster(&mut fork).await.map_err(WriteError::from)?;
@@ -105,13 +105,13 @@ impl Shards {
         fork.source.lender = lender;
         match self.propose_if(id, guard, Action::Fork(fork)).await? {
             // It may be this fork all the same, from a time when forks knew their source by its id.
-            Reply::Refused(Refusal::ConversationExists) => {
+            Outcome::Refused(Refusal::ConversationExists) => {
                 let question = Question::ForkOf { source: source.digest(), at_seq };
                 Ok(match self.ask(id, ReadOptions::default(), question).await? {
                     Some(Answer::ForkOf(description)) => {
-                        Reply::Settled { created: false, changed: false, description }
+                        Outcome::Settled { created: false, changed: false, description }
                     }
-                    _ => Reply::Refused(Refusal::ConversationExists),
+                    _ => Outcome::Refused(Refusal::ConversationExists),
                 })
             }
             reply => Ok(reply),

@@ -11,19 +11,19 @@ use super::routing::placement::group_of;
 use super::types::errors::{Unavailable, WriteError};
 use crate::clock::now_ms;
 use crate::conversation::{
-    Action, ArchiveMarks, Command, ConversationId, ErasuresDone, FrameLocation, GroupCommand, Guard,
-    OverdueConversations, Refusal, Reply, Trims,
+    Action, ArchiveMarks, Command, ConversationId, ErasuresDone, FrameLocation, GroupCommand, Guard, Outcome,
+    OverdueConversations, Refusal, Trims,
 };
 use crate::metrics::Metrics;
 use crate::peer::{KNOWS_EXACT_COPIES, KNOWS_LIVES};
 
 impl Shards {
-    /// Replicates a command and returns its reply once it is applied.
+    /// Replicates a command and returns its outcome once it is applied.
     ///
     /// # Errors
     /// [`WriteError::UnknownOutcome`] if the command may have been applied or may still be. All other errors
     /// mean that it certainly was not applied.
-    pub async fn propose(&self, id: &ConversationId, action: Action) -> Result<Reply, WriteError> {
+    pub async fn propose(&self, id: &ConversationId, action: Action) -> Result<Outcome, WriteError> {
         if self.refuses_writes() {
             return Err(WriteError::Draining);
         }
@@ -37,7 +37,7 @@ impl Shards {
         id: &ConversationId,
         guard: Guard,
         action: Action,
-    ) -> Result<Reply, WriteError> {
+    ) -> Result<Outcome, WriteError> {
         if self.refuses_writes() {
             return Err(WriteError::Draining);
         }
@@ -52,7 +52,7 @@ impl Shards {
         group: u16,
         id: &ConversationId,
         action: Action,
-    ) -> Result<Reply, WriteError> {
+    ) -> Result<Outcome, WriteError> {
         let command = Command::new(id.clone(), now_ms(), action).encode();
         self.replicate(group, command).await
     }
@@ -67,7 +67,7 @@ impl Shards {
     /// trimmed. Safe to repeat after any error.
     pub async fn trim(&self, group: u16, trims: Trims) -> Result<u64, WriteError> {
         match self.replicate(group, trims.encode()).await? {
-            Reply::Trimmed { events } => Ok(events),
+            Outcome::Trimmed { events } => Ok(events),
             _ => Ok(0),
         }
     }
@@ -75,7 +75,7 @@ impl Shards {
     /// Ends overdue conversations of `group`. Returns how many have ended. Safe to repeat after any error.
     pub(super) async fn end(&self, group: u16, overdue: OverdueConversations) -> Result<u32, WriteError> {
         match self.replicate(group, overdue.encode()).await? {
-            Reply::Ended { conversations } => Ok(conversations),
+            Outcome::Ended { conversations } => Ok(conversations),
             _ => Ok(0),
         }
     }
@@ -87,7 +87,7 @@ impl Shards {
     }
 
     /// Replicates a command that restores some versions of a conversation, with the time in the command.
-    pub async fn restore(&self, command: Command) -> Result<Reply, WriteError> {
+    pub async fn restore(&self, command: Command) -> Result<Outcome, WriteError> {
         if self.refuses_writes() {
             return Err(WriteError::Draining);
         }
@@ -112,7 +112,7 @@ impl Shards {
         Ok((entry, protocol))
     }
 
-    async fn replicate(&self, group: u16, command: Bytes) -> Result<Reply, WriteError> {
+    async fn replicate(&self, group: u16, command: Bytes) -> Result<Outcome, WriteError> {
         if self.0.failure.is_raised() {
             return Err(Unavailable::Failed.into());
         }
@@ -130,7 +130,7 @@ impl Shards {
         };
         let _inflight = InFlight::new(attached.metrics(), command.len());
         let mut result = attached.write(group, command.clone(), &deadline).await;
-        if let Ok(Reply::Refused(Refusal::BeingCopied)) = &result {
+        if let Ok(Outcome::Refused(Refusal::BeingCopied)) = &result {
             result = Box::pin(write_again(attached, group, command, &deadline)).await;
         }
         if let Err(WriteError::UnknownOutcome(_)) = &result {
@@ -146,12 +146,12 @@ async fn write_again(
     group: u16,
     command: Bytes,
     deadline: &Deadline,
-) -> Result<Reply, WriteError> {
+) -> Result<Outcome, WriteError> {
     let mut wait = CopyWait::begin();
     loop {
         wait.pause().await;
         match attached.write(group, command.clone(), deadline).await {
-            Ok(Reply::Refused(Refusal::BeingCopied)) if wait.goes_on() => {}
+            Ok(Outcome::Refused(Refusal::BeingCopied)) if wait.goes_on() => {}
             result => return result,
         }
     }

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use super::index::{keys, value};
 use super::{Applied, CacheSizes, GroupStore, Index, SharedStore, SledIndex, StoreError};
 use crate::conversation::{
-    Action, Command, ConversationId, EventId, FrameLocation, Idempotency, NewMessage, Put, Reply, RoleKind,
+    Action, Command, ConversationId, EventId, FrameLocation, Idempotency, NewMessage, Outcome, Put, RoleKind,
     Write, Written,
 };
 use crate::metrics::Metrics;
@@ -53,21 +53,21 @@ impl Fixture {
     }
 
     /// Applies the next entry of the log.
-    pub(super) fn apply(&mut self, encoded: Bytes) -> Reply {
+    pub(super) fn apply(&mut self, encoded: Bytes) -> Outcome {
         self.try_apply(encoded).unwrap()
     }
 
-    fn try_apply(&mut self, encoded: Bytes) -> Result<Reply, StoreError> {
+    fn try_apply(&mut self, encoded: Bytes) -> Result<Outcome, StoreError> {
         self.index += 1;
         let at = Applied { term: 1, leader: 1, index: self.index };
         Ok(self.store.apply_or_halt(at, encoded, FrameLocation::default())?.unwrap())
     }
 
-    pub(super) fn command(&mut self, name: &str, action: Action) -> Reply {
+    pub(super) fn command(&mut self, name: &str, action: Action) -> Outcome {
         self.try_command(name, action).unwrap()
     }
 
-    fn try_command(&mut self, name: &str, action: Action) -> Result<Reply, StoreError> {
+    fn try_command(&mut self, name: &str, action: Action) -> Result<Outcome, StoreError> {
         self.try_apply(Command::new(id(name), self.now_ms, action).encode())
     }
 
@@ -80,12 +80,12 @@ impl Fixture {
     /// Appends a message under an idempotency key. Returns whether the key was known, and the message's seq.
     pub(super) fn append(&mut self, name: usize, key: u64) -> (bool, u64) {
         match self.try_append(name, key).unwrap() {
-            Reply::Appended { first_seq, deduped, .. } => (deduped, first_seq),
+            Outcome::Appended { first_seq, deduped, .. } => (deduped, first_seq),
             other => panic!("{other:?}"),
         }
     }
 
-    pub(super) fn try_append(&mut self, name: usize, key: u64) -> Result<Reply, StoreError> {
+    pub(super) fn try_append(&mut self, name: usize, key: u64) -> Result<Outcome, StoreError> {
         let message = message();
         let digest = u128::from(key).to_le_bytes();
         let idempotency = Some(Idempotency { key: digest, body: digest });
@@ -96,12 +96,12 @@ impl Fixture {
     /// Appends a message with an id of its own. Returns whether it was there already, and its seq.
     pub(super) fn append_with_id(&mut self, name: usize, event_id: u64) -> (bool, u64) {
         match self.try_append_with_id(name, event_id).unwrap() {
-            Reply::Written(Written { seqs, deduped, .. }) => (deduped, seqs[0]),
+            Outcome::Written(Written { seqs, deduped, .. }) => (deduped, seqs[0]),
             other => panic!("{other:?}"),
         }
     }
 
-    pub(super) fn try_append_with_id(&mut self, name: usize, event_id: u64) -> Result<Reply, StoreError> {
+    pub(super) fn try_append_with_id(&mut self, name: usize, event_id: u64) -> Result<Outcome, StoreError> {
         let event_ids = vec![Some(EventId { id: event_id, content: 1 })];
         let write = Write { messages: vec![message()], event_ids, ..Write::default() };
         self.try_command(&format!("c{name}"), Action::Write(Box::new(write)))

@@ -16,7 +16,9 @@ use crate::api::scope::Scope;
 use crate::api::transport::body::Received;
 use crate::api::wire::answer::{self, Appended};
 use crate::api::wire::request::{self, AppendOptions, Extras};
-use crate::conversation::{Action, ConversationId, Idempotency, NewMessage, Refusal, Reply, Write, Written};
+use crate::conversation::{
+    Action, ConversationId, Idempotency, NewMessage, Outcome, Refusal, Write, Written,
+};
 
 pub(crate) async fn append(
     State(scope): State<Scope>,
@@ -97,13 +99,13 @@ async fn apply(
 
 /// What the reply says. `has_ids`: messages of the request have ids of their own. `expected`: the version
 /// that `If-Match` requires.
-fn appended(reply: Reply, has_ids: bool, expected: Option<u64>) -> Result<Appended, ApiError> {
+fn appended(reply: Outcome, has_ids: bool, expected: Option<u64>) -> Result<Appended, ApiError> {
     match reply {
-        Reply::Appended { first_seq, last_seq, version, token_counts, deduped } => {
+        Outcome::Appended { first_seq, last_seq, version, token_counts, deduped } => {
             let (seqs, created) = (Vec::new(), false);
             Ok(Appended { first_seq, last_seq, version, token_counts, seqs, created, deduped })
         }
-        Reply::Written(Written { seqs, token_counts, version, created, deduped }) => {
+        Outcome::Written(Written { seqs, token_counts, version, created, deduped }) => {
             let [first_seq, last_seq] = [seqs.first(), seqs.last()].map(|seq| seq.copied().unwrap_or(0));
             let seqs = if has_ids { seqs } else { Vec::new() };
             Ok(Appended { first_seq, last_seq, version, token_counts, seqs, created, deduped })
@@ -125,9 +127,9 @@ async fn propose(
     action: Action,
     older_action: Option<Box<Action>>,
     if_version: Option<u64>,
-) -> Result<Reply, ApiError> {
+) -> Result<Outcome, ApiError> {
     let reply = attempt(scope, id, action, if_version).await?;
-    if let (Reply::Refused(Refusal::IdempotencyConflict), Some(older)) = (&reply, older_action) {
+    if let (Outcome::Refused(Refusal::IdempotencyConflict), Some(older)) = (&reply, older_action) {
         return attempt(scope, id, *older, if_version).await;
     }
     Ok(reply)
@@ -138,7 +140,7 @@ async fn attempt(
     id: &ConversationId,
     action: Action,
     if_version: Option<u64>,
-) -> Result<Reply, ApiError> {
+) -> Result<Outcome, ApiError> {
     match action {
         // Boxed, since most appends do without it and should not take memory for it.
         Action::Write(write) => Box::pin(mixed_cluster::append_new(scope, id, write, if_version)).await,

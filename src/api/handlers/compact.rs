@@ -12,7 +12,7 @@ use crate::api::scope::Scope;
 use crate::api::transport::body::Received;
 use crate::api::wire::answer;
 use crate::api::wire::request::Compact;
-use crate::conversation::{Action, CompactRange, ConversationId, Refusal, Reply, RoleKind};
+use crate::conversation::{Action, CompactRange, ConversationId, Outcome, Refusal, RoleKind};
 use crate::formats::json::{member, string};
 use crate::shards::{ReadError, ReadOptions};
 
@@ -26,7 +26,7 @@ pub(crate) async fn compact(
     let expected = conditions.expected_version(&scope, &id).await?;
     let (action, replaces_system) = parse(&scope, &body, conditions, expected).await?;
     match propose(&scope, &id, action, replaces_system).await? {
-        Reply::Compacted { version } => {
+        Outcome::Compacted { version } => {
             scope.app.metrics.compaction_requests_total.inc();
             Ok(answer::version(version))
         }
@@ -60,7 +60,7 @@ async fn propose(
     id: &ConversationId,
     action: Action,
     replaces_system: bool,
-) -> Result<Reply, ApiError> {
+) -> Result<Outcome, ApiError> {
     let shards = &scope.app.shards;
     let Action::Compact { range: CompactRange { from: None | Some(1), to }, replacement, if_version } =
         action
@@ -76,7 +76,7 @@ async fn propose(
     }
     match shards.propose(id, compact(Some(2), replacement.clone())).await? {
         // An older summary covers the system message too. The new summary replaces that one.
-        Reply::Refused(Refusal::InvalidRange { covering: Some((1, _)), .. }) => {
+        Outcome::Refused(Refusal::InvalidRange { covering: Some((1, _)), .. }) => {
             Ok(shards.propose(id, compact(Some(1), replacement)).await?)
         }
         reply => Ok(reply),

@@ -12,7 +12,7 @@ use crate::api::scope::Scope;
 use crate::api::wire::etag::ConditionalGet;
 use crate::api::wire::query::{FromQuery, Query};
 use crate::api::wire::{answer, cursor, request};
-use crate::conversation::{Action, ConversationId, Reply, Revision, Status};
+use crate::conversation::{Action, ConversationId, Outcome, Revision, Status};
 use crate::shards::{ListOrder, ListQuery, ReadOptions, erasure_number};
 
 /// Conversations per page of a listing: by default, and at most.
@@ -47,9 +47,9 @@ pub(crate) async fn patch_metadata(
     settled(&id, conditions.propose(&scope, &id, if_version, Action::PatchMetadata { patch }).await?)
 }
 
-fn settled(id: &ConversationId, reply: Reply) -> Result<Response, ApiError> {
+fn settled(id: &ConversationId, reply: Outcome) -> Result<Response, ApiError> {
     match reply {
-        Reply::Settled { created, description, .. } => {
+        Outcome::Settled { created, description, .. } => {
             let status = if created { StatusCode::CREATED } else { StatusCode::OK };
             Ok(answer::conversation(status, id, &description))
         }
@@ -81,8 +81,8 @@ pub(crate) async fn delete(
 ) -> Result<Response, ApiError> {
     let action = if erase { Action::Erase } else { Action::Tombstone };
     match conditions.propose(&scope, &id, if_version, action).await? {
-        Reply::Tombstoned { .. } => Ok(StatusCode::NO_CONTENT.into_response()),
-        Reply::Erased { index } => Ok(answer::erasing(erasure_number(&id, index))),
+        Outcome::Tombstoned { .. } => Ok(StatusCode::NO_CONTENT.into_response()),
+        Outcome::Erased { index } => Ok(answer::erasing(erasure_number(&id, index))),
         other => Err(ApiError::unexpected(other)),
     }
 }

@@ -13,7 +13,7 @@ use crate::api::scope::Scope;
 use crate::api::wire::answer;
 use crate::api::wire::etag::ConditionalGet;
 use crate::api::wire::query::{FromQuery, Query};
-use crate::conversation::{Action, ConversationId, Reply};
+use crate::conversation::{Action, ConversationId, Outcome};
 use crate::formats::Format;
 use crate::formats::erased::stand_in;
 use crate::shards::{Consistency, EventPage, EventsQuery, ReadOptions, StoredEvent, erasure_number};
@@ -49,7 +49,7 @@ pub(crate) async fn erase(
     let stand_in = stand_in.ok_or_else(|| ApiError::Internal(format!("event {seq} cannot be read")))?;
     let action = Action::EraseEvent { seq, stand_in, at_version: Some(version) };
     match conditions.propose(&scope, &id, if_version, action).await? {
-        Reply::EventErased { index, version, summaries } => {
+        Outcome::EventErased { index, version, summaries } => {
             Ok(answer::erasing_event(erasure_number(&id, index), version, &summaries))
         }
         other => Err(ApiError::unexpected(other)),

@@ -14,7 +14,7 @@ use crate::api::scope::Scope;
 use crate::api::wire::answer;
 use crate::api::wire::json_writer::Json;
 use crate::api::wire::query::{FromQuery, Query, whole_number};
-use crate::conversation::{Action, Command, ConversationId, FrameLocation, Reply};
+use crate::conversation::{Action, Command, ConversationId, FrameLocation, Outcome};
 use crate::shards::placement::GROUPS;
 use crate::shards::{Cursor, DigestPage, Erased, ErasurePage, ErasuresQuery, ListQuery, ReadOptions};
 
@@ -100,7 +100,7 @@ pub(crate) async fn restore(
         return Err(ApiError::InvalidRequest("the command restores nothing".into()));
     };
     match scope.app.shards.restore(command).await? {
-        Reply::Restored { version } => Ok(answer::version(version)),
+        Outcome::Restored { version } => Ok(answer::version(version)),
         other => Err(ApiError::unexpected(other)),
     }
 }

@@ -11,7 +11,7 @@ use crate::api::scope::Scope;
 use crate::api::transport::admission::hold_until_sent;
 use crate::api::wire::answer;
 use crate::api::wire::request::Rewind;
-use crate::conversation::{Action, ConversationId, Reply};
+use crate::conversation::{Action, ConversationId, Outcome};
 use crate::shards::{Consistency, EventPage, EventsQuery, ReadOptions};
 
 pub(crate) async fn rewind(
@@ -23,7 +23,7 @@ pub(crate) async fn rewind(
 ) -> Result<Response, ApiError> {
     let Rewind { to_seq, format, if_version } = Rewind::parse(&body.bytes)?;
     let reply = conditions.propose(&scope, &id, if_version, Action::Rewind { to_seq }).await?;
-    let Reply::Rewound { version, from_seq, to_seq, earlier } = reply else {
+    let Outcome::Rewound { version, from_seq, to_seq, earlier } = reply else {
         return Err(ApiError::unexpected(reply));
     };
     let taken = read(&scope, &id, version, (from_seq, to_seq), &earlier).await;

@@ -6,7 +6,7 @@ use super::{Fill, FillPart, Fork, Origin, Records, Uncopied};
 use crate::conversation::Conversation;
 use crate::conversation::apply::{Applying, ChangeTo, Effects, Stopped};
 use crate::conversation::message::RoleKind;
-use crate::conversation::reply::{Refusal, Reply};
+use crate::conversation::outcome::{Outcome, Refusal};
 use crate::conversation::runs::{ChangeKind, EVENT_RUN, EventRun, HistoryError, Summary, run_of};
 use crate::conversation::times::Expiry;
 
@@ -77,7 +77,7 @@ impl ChangeTo<'_> {
             return Err(Refusal::ConversationExists.into());
         }
         let before = self.conversation.uncopied();
-        let answer = Effects::reply(Reply::Filled(before));
+        let answer = Effects::reply(Outcome::Filled(before));
         if before == Uncopied::NOTHING {
             return Ok(answer);
         }
@@ -111,7 +111,7 @@ impl ChangeTo<'_> {
             self.conversation.life.origin = Some(Box::new(Origin::new(&fill.source, uncopied)));
             self.conversation.changed_index = self.entry.index;
         }
-        Ok(Effects { changed, reply: Reply::Filled(self.conversation.uncopied()), ..effects })
+        Ok(Effects { changed, reply: Outcome::Filled(self.conversation.uncopied()), ..effects })
     }
 
     /// Gives events from `first_seq` on the places of their bodies in this entry. Returns the sealed runs

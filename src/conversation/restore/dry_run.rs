@@ -8,7 +8,7 @@ use bytes::Bytes;
 
 use crate::conversation::{
     ChangeRun, Command, Conversation, ConversationId, Erasure, Erasures, EventId, EventIds, EventRun, Expiry,
-    FrameLocation, History, HistoryError, IdempotencyIndex, IdempotencyRecord, Reply, apply,
+    FrameLocation, History, HistoryError, IdempotencyIndex, IdempotencyRecord, Outcome, apply,
 };
 
 /// One conversation in an empty cluster. It keeps no message bodies.
@@ -29,8 +29,8 @@ impl DryRun {
         let effects = apply(self.conversation.as_mut(), 1, &command, &locations, &self.stored);
         let effects = effects.map_err(|error| error.to_string())?;
         let version = match effects.reply {
-            Reply::Restored { version } => version,
-            Reply::Refused(refusal) => return Err(refusal.to_string()),
+            Outcome::Restored { version } => version,
+            Outcome::Refused(refusal) => return Err(refusal.to_string()),
             _ => return Err("the command restores nothing".to_owned()),
         };
         if let Some(created) = effects.created {

@@ -25,8 +25,8 @@ use super::event_ids::EventId;
 use super::idempotency::{IdempotencyRecord, MAX_KEYS};
 use super::message::{Location, NewMessage};
 use super::metadata;
+use super::outcome::{Outcome, Refusal};
 use super::policy::Settings;
-use super::reply::{Refusal, Reply};
 use super::rewind::Rewound;
 use super::runs::{ChangeKind, ChangeRun, EventRun, History, HistoryError};
 use super::times::Expiry;
@@ -139,13 +139,13 @@ pub(super) fn apply(
         let refusal = version.map_or(Refusal::NotFound, |current| Refusal::Conflict { expected, current });
         return Err(refusal.into());
     }
-    let mut effects = Effects::reply(Reply::Restored { version: version.unwrap_or(0) });
+    let mut effects = Effects::reply(Outcome::Restored { version: version.unwrap_or(0) });
     // Changes a copy, so that a piece that is refused half-way leaves the conversation as it was.
     let restored = restored(current.cloned(), restore, entry, &mut effects)?;
     if is_any_known(&entry.command.id, restore, entry.outside)? {
         return Err(invalid("a restored idempotency key is known already").into());
     }
-    effects.reply = Reply::Restored { version: restored.version() };
+    effects.reply = Outcome::Restored { version: restored.version() };
     effects.changed = !restore.versions.is_empty() || restore.keys.is_some() || restore.end.is_some();
     match conversation {
         Some(conversation) => *conversation = restored,
@@ -393,10 +393,12 @@ mod tests {
     fn a_restored_conversation_equals_the_original() {
         let (real, mut restored) = (original(), Harness::new());
         for (piece, version) in pieces(real.now_ms).into_iter().zip([0, 100, 143]) {
-            assert_eq!(restored.apply(Action::Restore(piece.clone())), Reply::Restored { version });
+            assert_eq!(restored.apply(Action::Restore(piece.clone())), Outcome::Restored { version });
             // A piece that is sent again is refused, because the conversation has moved on.
             let again = restored.apply(Action::Restore(piece));
-            assert!(matches!(again, Reply::Refused(Refusal::Conflict { current, .. }) if current == version));
+            assert!(
+                matches!(again, Outcome::Refused(Refusal::Conflict { current, .. }) if current == version)
+            );
         }
         let mut current = restored.current().clone();
         // The Raft index differs between clusters.
@@ -410,11 +412,11 @@ mod tests {
         let mut restored = Harness::new();
         let [created, events, _] = pieces(1);
         let created = restored.apply(Action::Restore(Restore { first_version: 1_000, ..created }));
-        assert_eq!(created, Reply::Restored { version: 1_000 });
+        assert_eq!(created, Outcome::Restored { version: 1_000 });
         let conflict = Refusal::Conflict { expected: 0, current: 1_000 };
-        assert_eq!(restored.apply(Action::Restore(events.clone())), Reply::Refused(conflict));
+        assert_eq!(restored.apply(Action::Restore(events.clone())), Outcome::Refused(conflict));
         let appended = restored.apply(Action::Restore(Restore { after: Some(1_000), ..events }));
-        assert_eq!(appended, Reply::Restored { version: 1_100 });
+        assert_eq!(appended, Outcome::Restored { version: 1_100 });
     }
 
     /// The older summary is in a run of changes that the same piece fills.
@@ -458,7 +460,7 @@ mod tests {
         let end = RestoreEnd { metadata: Bytes::from_static(br#"{"n":129}"#), updated_at_ms: at_ms };
         let piece = Restore { versions, end: Some(end), ..Restore::default() };
         let version = real.current().version();
-        assert_eq!(restored.apply(Action::Restore(piece)), Reply::Restored { version });
+        assert_eq!(restored.apply(Action::Restore(piece)), Outcome::Restored { version });
         let mut current = restored.current().clone();
         current.changed_index = real.current().changed_index;
         assert_eq!(current.logical_digest(), real.current().logical_digest());
@@ -468,7 +470,7 @@ mod tests {
             let versions = vec![RestoredVersion::Rewound { from_seq, to_seq }];
             let piece = Restore { after: Some(version), versions, ..Restore::default() };
             let refused = restored.apply(Action::Restore(piece));
-            assert!(matches!(refused, Reply::Refused(Refusal::InvalidRange { .. })), "{refused:?}");
+            assert!(matches!(refused, Outcome::Refused(Refusal::InvalidRange { .. })), "{refused:?}");
         }
     }
 
@@ -488,8 +490,8 @@ mod tests {
     fn restored_keys_are_remembered() {
         let mut restored = Harness::new();
         pieces(1).into_iter().for_each(|piece| drop(restored.apply(Action::Restore(piece))));
-        let refused = |reply: Reply| assert!(matches!(reply, Reply::Refused(_)), "{reply:?}");
-        let is_restored = |reply: Reply| assert_eq!(reply, Reply::Restored { version: 143 });
+        let refused = |reply: Outcome| assert!(matches!(reply, Outcome::Refused(_)), "{reply:?}");
+        let is_restored = |reply: Outcome| assert_eq!(reply, Outcome::Restored { version: 143 });
         refused(restored.apply(keys_piece(1, vec![key(1)])));
         is_restored(restored.apply(keys_piece(0, vec![key(1), key(2)])));
         // Refused: the same piece again, a key that is remembered, the same key twice, a key for messages
@@ -508,16 +510,16 @@ mod tests {
             if_version: None,
         };
         let known = restored.apply(again([3; 16], [1; 16]));
-        assert!(matches!(known, Reply::Appended { first_seq: 1, last_seq: 140, deduped: true, .. }));
+        assert!(matches!(known, Outcome::Appended { first_seq: 1, last_seq: 140, deduped: true, .. }));
         let other = restored.apply(again([3; 16], [2; 16]));
-        assert_eq!(other, Reply::Refused(Refusal::IdempotencyConflict));
+        assert_eq!(other, Outcome::Refused(Refusal::IdempotencyConflict));
     }
 
     #[test]
     fn pieces_that_do_not_fit_are_refused() {
         let mut restored = Harness::new();
         let [created, events, rest] = pieces(1);
-        let refused = |reply: Reply| assert!(matches!(reply, Reply::Refused(_)), "{reply:?}");
+        let refused = |reply: Outcome| assert!(matches!(reply, Outcome::Refused(_)), "{reply:?}");
         refused(restored.apply(Action::Restore(events)));
         refused(restored.apply(Action::Restore(Restore { after: None, ..rest.clone() })));
         refused(restored.apply(Action::Restore(Restore::default())));
@@ -532,7 +534,7 @@ mod tests {
     }
 
     /// Restores a conversation with these versions in one piece, and returns the reply.
-    fn restored_by(versions: Vec<RestoredVersion>, metadata: &'static str) -> Reply {
+    fn restored_by(versions: Vec<RestoredVersion>, metadata: &'static str) -> Outcome {
         let created = RestoredVersion::Created(Arc::default());
         let versions = std::iter::once(created).chain(versions).collect();
         let end = RestoreEnd { metadata: Bytes::from_static(metadata.as_bytes()), updated_at_ms: 1 };
@@ -550,10 +552,10 @@ mod tests {
     #[test]
     fn a_summary_that_cuts_another_is_refused() {
         let cut = restored_by(vec![events(20), compaction(1, 10), compaction(5, 15)], "{}");
-        let Reply::Refused(Refusal::InvalidRange { covering, .. }) = cut else { panic!("{cut:?}") };
+        let Outcome::Refused(Refusal::InvalidRange { covering, .. }) = cut else { panic!("{cut:?}") };
         assert_eq!(covering, Some((1, 10)));
         let around = restored_by(vec![events(20), compaction(5, 10), compaction(5, 15)], "{}");
-        assert_eq!(around, Reply::Restored { version: 22 });
+        assert_eq!(around, Outcome::Restored { version: 22 });
     }
 
     #[test]
@@ -562,15 +564,15 @@ mod tests {
             let single = (1..=summaries as u64).map(|seq| compaction(seq, seq));
             restored_by(std::iter::once(events(summaries)).chain(single).collect(), "{}")
         };
-        assert_eq!(with(MAX_SUMMARIES), Reply::Restored { version: 2 * MAX_SUMMARIES as u64 });
-        assert_eq!(with(MAX_SUMMARIES + 1), Reply::Refused(Refusal::TooManySummaries));
+        assert_eq!(with(MAX_SUMMARIES), Outcome::Restored { version: 2 * MAX_SUMMARIES as u64 });
+        assert_eq!(with(MAX_SUMMARIES + 1), Outcome::Refused(Refusal::TooManySummaries));
     }
 
     #[test]
     fn restored_metadata_is_an_object() {
         for metadata in ["", "[]", "{"] {
             let reply = restored_by(Vec::new(), metadata);
-            assert!(matches!(reply, Reply::Refused(Refusal::InvalidMetadata { .. })), "{metadata:?}");
+            assert!(matches!(reply, Outcome::Refused(Refusal::InvalidMetadata { .. })), "{metadata:?}");
         }
     }
 
@@ -605,12 +607,12 @@ mod tests {
             let versions = vec![RestoredVersion::Created(Arc::default())];
             restored.apply(Action::Restore(Restore { first_version, versions, ..Restore::default() }));
             for versions in pieces {
-                let replies: Vec<Reply> =
+                let replies: Vec<Outcome> =
                     versions.iter().map(|version| client.apply(command(version))).collect();
                 let after = Some(restored.current().version());
                 let piece = Restore { after, versions, ..Restore::default() };
                 let reply = restored.apply(Action::Restore(piece));
-                if let Some(refused) = replies.iter().find(|reply| matches!(reply, Reply::Refused(_))) {
+                if let Some(refused) = replies.iter().find(|reply| matches!(reply, Outcome::Refused(_))) {
                     assert_eq!(&reply, refused);
                     break;
                 }
@@ -618,7 +620,7 @@ mod tests {
                     let summaries = harness.current().summaries().iter();
                     summaries.map(|summary| (summary.from_seq, summary.to_seq)).collect()
                 };
-                assert_eq!(reply, Reply::Restored { version: client.current().version() });
+                assert_eq!(reply, Outcome::Restored { version: client.current().version() });
                 assert_eq!(ranges(&restored), ranges(&client));
             }
         }

@@ -69,10 +69,10 @@ impl Model {
         key: Option<u8>,
         version: u64,
         if_version: Option<u64>,
-    ) -> Reply {
+    ) -> Outcome {
         if let Some((request, last_seq, first)) = key.and_then(|key| self.answered.get(&key)) {
             if request != messages {
-                return Reply::Refused(Refusal::IdempotencyConflict);
+                return Outcome::Refused(Refusal::IdempotencyConflict);
             }
             // What was there before the request may have been taken back and sent again since.
             let seqs = messages.iter().zip(&first.seqs).map(|(own, seq)| match own {
@@ -86,7 +86,7 @@ impl Model {
             let known = own.and_then(|own| newest(&events, own.id)).filter(|seq| !self.is_taken_back(*seq));
             match known {
                 Some(seq) if events[seq as usize - 1] != *own => {
-                    return Reply::Refused(Refusal::EventIdTaken { seq });
+                    return Outcome::Refused(Refusal::EventIdTaken { seq });
                 }
                 Some(seq) => seqs.push(seq),
                 None => {
@@ -101,22 +101,22 @@ impl Model {
             return self.written(seqs, version, true);
         }
         if self.is_closed {
-            return Reply::Refused(Refusal::Tombstoned);
+            return Outcome::Refused(Refusal::Tombstoned);
         }
         if let Some(expected) = if_version.filter(|expected| *expected != version) {
-            return Reply::Refused(Refusal::Conflict { expected, current: version });
+            return Outcome::Refused(Refusal::Conflict { expected, current: version });
         }
         self.events = events;
         let reply = self.written(seqs, version + appended, false);
-        if let (Some(key), Reply::Written(written)) = (key, &reply) {
+        if let (Some(key), Outcome::Written(written)) = (key, &reply) {
             self.answered.insert(key, (messages.to_vec(), last_seq, written.clone()));
         }
         reply
     }
 
-    fn written(&self, seqs: Vec<u64>, version: u64, deduped: bool) -> Reply {
+    fn written(&self, seqs: Vec<u64>, version: u64, deduped: bool) -> Outcome {
         let token_counts = seqs.iter().map(|seq| tokens(self.events[*seq as usize - 1])).collect();
-        Reply::Written(Written { seqs, token_counts, version, created: false, deduped })
+        Outcome::Written(Written { seqs, token_counts, version, created: false, deduped })
     }
 
     fn is_taken_back(&self, seq: u64) -> bool {
@@ -161,7 +161,7 @@ fn run(real: &mut Harness, model: &mut Model, op: Op) {
             assert_eq!(reply, model.write(&messages, key, version, if_version));
         }
         Op::Append(count) => {
-            if matches!(real.apply(append(vec![text(0); count])), Reply::Appended { .. }) {
+            if matches!(real.apply(append(vec![text(0); count])), Outcome::Appended { .. }) {
                 model.events.resize(model.events.len() + count, None);
             }
         }
@@ -209,14 +209,14 @@ fn restored_ids_are_known() {
     let own = |id, content| EventId { id, content };
     for misplaced in [vec![(0, own(1, 1))], vec![(3, own(1, 1))], vec![(2, own(1, 1)), (1, own(2, 1))]] {
         let refused = restored.apply(piece(misplaced));
-        assert!(matches!(refused, Reply::Refused(Refusal::InvalidRange { .. })), "{refused:?}");
+        assert!(matches!(refused, Outcome::Refused(Refusal::InvalidRange { .. })), "{refused:?}");
     }
     let reply = restored.apply(piece(vec![(1, own(1, EventId::ERASED)), (2, own(2, 5))]));
-    assert_eq!(reply, Reply::Restored { version: 2 });
+    assert_eq!(reply, Outcome::Restored { version: 2 });
 
     let known = |seq: u64, tokens| {
         let (seqs, token_counts) = (vec![seq], vec![tokens]);
-        Reply::Written(Written { seqs, token_counts, version: 2, created: false, deduped: true })
+        Outcome::Written(Written { seqs, token_counts, version: 2, created: false, deduped: true })
     };
     assert_eq!(
         restored.apply(write(&[Some(own(1, 99))], None)),
@@ -225,5 +225,5 @@ fn restored_ids_are_known() {
     );
     assert_eq!(restored.apply(write(&[Some(own(2, 5))], None)), known(2, 8));
     let taken = restored.apply(write(&[Some(own(2, 6))], None));
-    assert_eq!(taken, Reply::Refused(Refusal::EventIdTaken { seq: 2 }));
+    assert_eq!(taken, Outcome::Refused(Refusal::EventIdTaken { seq: 2 }));
 }

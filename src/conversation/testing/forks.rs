@@ -59,7 +59,7 @@ fn say(chat: &mut Harness, messages: &[NewMessage]) {
     let event_ids = (first_seq..).map(own).take(messages.len()).collect();
     let write = Write { messages: messages.to_vec(), event_ids, ..Write::default() };
     let reply = chat.apply(Action::Write(Box::new(write)));
-    assert!(matches!(reply, Reply::Written(Written { deduped: false, .. })), "{reply:?}");
+    assert!(matches!(reply, Outcome::Written(Written { deduped: false, .. })), "{reply:?}");
 }
 
 /// Appends messages, and makes each change after its number of batches. Leaves out what concerns events after
@@ -94,7 +94,7 @@ fn repeat(
                 }
                 _ => continue,
             };
-            if !matches!(chat.apply(action), Reply::Refused(_)) {
+            if !matches!(chat.apply(action), Outcome::Refused(_)) {
                 accepted.push((batches, *change));
             }
         }
@@ -120,7 +120,7 @@ fn erase(source: &mut Harness, messages: &mut [NewMessage], seq: u64) {
     let said = &mut messages[seq as usize - 1];
     said.body = Bytes::from(format!("erased {seq}"));
     let reply = source.apply(Action::EraseEvent { seq, stand_in: said.clone(), at_version: None });
-    assert!(matches!(reply, Reply::EventErased { .. }), "{reply:?}");
+    assert!(matches!(reply, Outcome::EventErased { .. }), "{reply:?}");
 }
 
 /// What a fork with the first `at_seq` events lacks next.
@@ -145,7 +145,7 @@ fn fill(fork: &mut Harness, source: &ForkSource, part: &FillPart) -> Uncopied {
     let fill = || Action::Fill(Fill { source: source.clone(), part: part.clone() });
     let reply = fork.apply(fill());
     assert_eq!(fork.apply(fill()), reply, "the second one changes nothing");
-    let Reply::Filled(uncopied) = reply else { panic!("{reply:?}") };
+    let Outcome::Filled(uncopied) = reply else { panic!("{reply:?}") };
     uncopied
 }
 
@@ -224,12 +224,12 @@ proptest! {
         let from = begun.source.clone();
         let mut fork = Harness { id: id("fork"), now_ms: source.now_ms, ..Harness::of_life(first_version) };
         let reply = fork.apply(Action::Fork(Box::new(begun.clone())));
-        assert!(matches!(reply, Reply::Settled { created: true, .. }), "{reply:?}");
+        assert!(matches!(reply, Outcome::Settled { created: true, .. }), "{reply:?}");
         if !has_id {
             begun.source.lender = lender(31);
         }
         let again = fork.apply(Action::Fork(Box::new(begun)));
-        assert!(matches!(again, Reply::Settled { created: false, changed: false, .. }), "{again:?}");
+        assert!(matches!(again, Outcome::Settled { created: false, changed: false, .. }), "{again:?}");
         check_same(&fork, &copy, false);
 
         // It grows while it is filled in.
@@ -242,7 +242,7 @@ proptest! {
             if !next.is_empty() {
                 for chat in [&mut fork, &mut copy] {
                     let reply = chat.apply(append(next.clone()));
-                    assert!(matches!(reply, Reply::Appended { .. }), "{reply:?}");
+                    assert!(matches!(reply, Outcome::Appended { .. }), "{reply:?}");
                 }
             }
             check_same(&fork, &copy, uncopied.records_before == 1);
@@ -298,12 +298,12 @@ fn what_was_taken_back_does_not_return_in_a_fork() {
     repeat(&mut source, &messages, &[(2, Amendment::Rewound { upto_seq: 15 })], u64::MAX);
     let range = CompactRange { from: Some(1), to: Some(25) };
     let compacted = source.apply(Action::Compact { range, replacement: vec![summary(1)], if_version: None });
-    assert!(matches!(compacted, Reply::Compacted { .. }), "{compacted:?}");
+    assert!(matches!(compacted, Outcome::Compacted { .. }), "{compacted:?}");
     let mut fork = Harness { id: id("fork"), now_ms: source.now_ms, ..Harness::new() };
     fork.apply(Action::Fork(Box::new(fork_of(&source, &messages, 30))));
     for chat in [&mut source, &mut fork] {
         let rewound = chat.apply(Action::Rewind { to_seq: 22 });
-        assert!(matches!(rewound, Reply::Rewound { from_seq: 23, to_seq: 30, .. }), "{rewound:?}");
+        assert!(matches!(rewound, Outcome::Rewound { from_seq: 23, to_seq: 30, .. }), "{rewound:?}");
     }
     check_same(&fork, &source, true);
 }
@@ -383,11 +383,11 @@ fn the_source_of_an_erased_fork_learns_of_it() {
     let part = || Action::Fill(Fill { source: begun.source.clone(), part: FillPart::Nothing });
     fork.apply(Action::Fork(Box::new(begun.clone())));
     let erased = fork.apply(Action::Erase);
-    assert!(matches!(erased, Reply::Erased { .. }) && fork.current().is_hidden());
-    assert_eq!(fork.apply(append(vec![text(1)])), Reply::Refused(Refusal::NotFound));
-    assert_eq!(fork.apply(part()), Reply::Filled(Uncopied::NOTHING), "nothing more is wanted");
+    assert!(matches!(erased, Outcome::Erased { .. }) && fork.current().is_hidden());
+    assert_eq!(fork.apply(append(vec![text(1)])), Outcome::Refused(Refusal::NotFound));
+    assert_eq!(fork.apply(part()), Outcome::Filled(Uncopied::NOTHING), "nothing more is wanted");
     assert!(fork.conversation.is_none());
-    assert_eq!(fork.apply(part()), Reply::Refused(Refusal::NotFound));
+    assert_eq!(fork.apply(part()), Outcome::Refused(Refusal::NotFound));
     assert_eq!(fork.apply(Action::Erase), erased);
 }
 
@@ -404,11 +404,11 @@ fn an_erased_fork_does_not_pass_for_a_new_one() {
         uncopied = fill(&mut fork, &from, &next_part(&source, &messages, 15, uncopied));
     }
     let lent = fork.apply(Action::Lend { fork: Borrower::In(7), at_seq: 15 });
-    assert!(matches!(lent, Reply::Lent { .. }), "{lent:?}");
+    assert!(matches!(lent, Outcome::Lent { .. }), "{lent:?}");
     fork.apply(Action::Erase);
     assert!(fork.current().is_hidden(), "it stays for its own fork");
     let asked = Action::Fill(Fill { source: from, part: FillPart::Nothing });
-    assert_eq!(fork.apply(asked), Reply::Refused(Refusal::NotFound));
+    assert_eq!(fork.apply(asked), Outcome::Refused(Refusal::NotFound));
 }
 
 /// The event with that id may be among those that come later.
@@ -424,11 +424,11 @@ fn a_message_with_an_id_waits_for_the_records() {
         Action::Write(Box::new(Write { messages: vec![text(1)], event_ids, ..Write::default() }))
     };
     let seqs = |reply| match reply {
-        Reply::Written(written) => written.seqs,
+        Outcome::Written(written) => written.seqs,
         reply => panic!("{reply:?}"),
     };
     assert_eq!(seqs(fork.apply(write(800))), [800]);
-    assert_eq!(fork.apply(write(100)), Reply::Refused(Refusal::BeingCopied));
+    assert_eq!(fork.apply(write(100)), Outcome::Refused(Refusal::BeingCopied));
     let mut uncopied = fill(&mut fork, &from, &FillPart::Nothing);
     while uncopied.records_before > 1 {
         uncopied = fill(&mut fork, &from, &next_part(&source, &messages, 900, uncopied));
@@ -450,7 +450,7 @@ fn what_is_erased_in_the_source_meanwhile_is_erased_in_the_fork() {
         erase(&mut source, &mut messages, seq);
     }
     let again = Action::EraseEvent { seq: 700, stand_in: text(0), at_version: None };
-    assert_eq!(fork.apply(again.clone()), Reply::Refused(Refusal::BeingCopied));
+    assert_eq!(fork.apply(again.clone()), Outcome::Refused(Refusal::BeingCopied));
     let version = fork.current().version();
     let mut uncopied = fill(&mut fork, &from, &FillPart::Nothing);
     while uncopied != Uncopied::NOTHING {
@@ -462,7 +462,7 @@ fn what_is_erased_in_the_source_meanwhile_is_erased_in_the_fork() {
     let events = plan_events(fork.current(), &fork.id, &fork.store, &ALL).unwrap();
     assert!(events.iter().all(|event| event.location.is_of(&messages[event.seq as usize - 1].body)));
     assert!(events.len() == 800 && events.iter().all(|event| event.location.is_placed()));
-    assert!(matches!(fork.apply(again), Reply::EventErased { .. }));
+    assert!(matches!(fork.apply(again), Outcome::EventErased { .. }));
 }
 
 #[test]
@@ -472,7 +472,7 @@ fn a_fork_takes_nothing_that_does_not_belong_to_it() {
     let begun = fork_of(&source, &messages, 15);
     let from = begun.source.clone();
     fork.apply(Action::Fork(Box::new(begun)));
-    let taken = Reply::Refused(Refusal::ConversationExists);
+    let taken = Outcome::Refused(Refusal::ConversationExists);
     assert_eq!(fork.apply(Action::Fork(Box::new(fork_of(&source, &messages, 14)))), taken);
     let of_other = Fill { source: ForkSource { at_seq: 14, ..from.clone() }, part: FillPart::Nothing };
     assert_eq!(fork.apply(Action::Fill(of_other)), taken);

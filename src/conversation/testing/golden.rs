@@ -195,9 +195,9 @@ fn message(json: &Value) -> NewMessage {
     }
 }
 
-fn settled(reply: Reply) -> String {
+fn settled(reply: Outcome) -> String {
     match reply {
-        Reply::Settled { created, changed, description } => {
+        Outcome::Settled { created, changed, description } => {
             let what = if created {
                 "created"
             } else if changed {
@@ -224,28 +224,30 @@ fn text_of(json: &[u8]) -> String {
     format!("{}\n", std::str::from_utf8(json).unwrap())
 }
 
-fn replied(reply: Reply) -> String {
+fn replied(reply: Outcome) -> String {
     match reply {
-        Reply::Appended { first_seq, last_seq, version, token_counts, deduped } => {
+        Outcome::Appended { first_seq, last_seq, version, token_counts, deduped } => {
             let tokens: u64 = token_counts.iter().copied().map(u64::from).sum();
             let deduped = if deduped { ", deduped" } else { "" };
             format!("seq {first_seq}..{last_seq}, version {version}, {tokens} tokens{deduped}\n")
         }
-        Reply::Compacted { version } => format!("compacted: version {version}\n"),
-        Reply::Written(Written { seqs, version, created, deduped, .. }) => {
+        Outcome::Compacted { version } => format!("compacted: version {version}\n"),
+        Outcome::Written(Written { seqs, version, created, deduped, .. }) => {
             let created = if created { ", created" } else { "" };
             let deduped = if deduped { ", deduped" } else { "" };
             format!("written: seqs {seqs:?}, version {version}{created}{deduped}\n")
         }
-        Reply::Rewound { version, from_seq, to_seq, .. } if to_seq < from_seq => {
+        Outcome::Rewound { version, from_seq, to_seq, .. } if to_seq < from_seq => {
             format!("nothing to take back, version {version}\n")
         }
-        Reply::Rewound { version, from_seq, to_seq, earlier } => {
+        Outcome::Rewound { version, from_seq, to_seq, earlier } => {
             let earlier = if earlier.is_empty() { String::new() } else { format!(" without {earlier:?}") };
             format!("took back {from_seq}..{to_seq}{earlier}: version {version}\n")
         }
-        Reply::Tombstoned { changed } => format!("tombstoned{}\n", if changed { "" } else { ": unchanged" }),
-        Reply::Refused(refusal) => match &refusal {
+        Outcome::Tombstoned { changed } => {
+            format!("tombstoned{}\n", if changed { "" } else { ": unchanged" })
+        }
+        Outcome::Refused(refusal) => match &refusal {
             Refusal::InvalidRange { covering: Some((from, to)), .. } => {
                 format!("refused: {refusal} (covering {from}..{to})\n")
             }
@@ -254,7 +256,7 @@ fn replied(reply: Reply) -> String {
             }
             _ => format!("refused: {refusal}\n"),
         },
-        Reply::Settled { .. } => unreachable!("settled() prints these"),
+        Outcome::Settled { .. } => unreachable!("settled() prints these"),
         other => unreachable!("no script does that: {other:?}"),
     }
 }

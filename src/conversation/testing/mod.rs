@@ -117,12 +117,12 @@ impl Harness {
     }
 
     /// Encodes, decodes and applies a command. Checks that the record can be encoded and decoded.
-    pub(super) fn apply(&mut self, action: Action) -> Reply {
+    pub(super) fn apply(&mut self, action: Action) -> Outcome {
         self.apply_if(Guard::default(), action)
     }
 
     /// The same with a guard.
-    pub(super) fn apply_if(&mut self, guard: Guard, action: Action) -> Reply {
+    pub(super) fn apply_if(&mut self, guard: Guard, action: Action) -> Outcome {
         self.index += 1;
         let command = Command { id: self.id.clone(), now_ms: self.now_ms, guard, action };
         let base = FrameLocation { segment: 3, offset: (self.index as u32).wrapping_mul(4096) };

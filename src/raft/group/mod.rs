@@ -39,7 +39,7 @@ use super::replication::network::Network;
 use super::runtime::TO_STATE_MACHINE;
 use super::state_machine::StateMachine;
 use super::types::{Answered, LogId, Proposal, ReplicaId, TypeConfig};
-use crate::conversation::Reply;
+use crate::conversation::Outcome;
 use crate::store::{Failure, GroupStore};
 use crate::trace::{self, Kind, Span};
 
@@ -178,7 +178,7 @@ impl Group {
     }
 
     /// Appends a command. Returns the reply once the command is committed and applied here.
-    pub async fn write(&self, command: Bytes) -> Result<Reply, WriteFailure> {
+    pub async fn write(&self, command: Bytes) -> Result<Outcome, WriteFailure> {
         if !self.has_quorum_in_reach() {
             // This replica may still believe that it leads, but it cannot commit. A client can safely retry
             // after a refusal, but not after a proposal that hangs.
@@ -192,7 +192,7 @@ impl Group {
         trace::within(span.as_ref(), replicating).await.inspect_err(|_| span.iter_mut().for_each(Span::fail))
     }
 
-    async fn replicate(&self, command: Bytes) -> Result<Reply, WriteFailure> {
+    async fn replicate(&self, command: Bytes) -> Result<Outcome, WriteFailure> {
         for _ in 0..LEASE_RENEWALS_MAX {
             match self.raft.client_write(Proposal { command: command.clone(), at: None }).await {
                 Ok(response) => {

@@ -1,7 +1,7 @@
 //! Restarts a node on its files, with and without its index.
 
 use super::request_rebuild;
-use crate::conversation::Reply;
+use crate::conversation::Outcome;
 use crate::raft::testing::{
     append, check_lists, crash, dump_all, fill, group_of, id, lose_index, numbered, start, start_with, stop,
     write,
@@ -42,7 +42,10 @@ async fn a_node_recovers_with_and_without_its_index() {
     assert_eq!(dump_all(&node, CONVERSATIONS), before);
     check_lists(&node).await;
     let again = write(&node, 7, append(&numbered("message 7", 150), Some(1))).await;
-    assert!(matches!(again, Reply::Appended { first_seq: 1, last_seq: 150, deduped: true, .. }), "{again:?}");
+    assert!(
+        matches!(again, Outcome::Appended { first_seq: 1, last_seq: 150, deduped: true, .. }),
+        "{again:?}"
+    );
     stop(node).await;
 
     lose_index(dir.path());

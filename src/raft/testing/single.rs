@@ -8,7 +8,7 @@ use super::{
     append, append_with_ids, compact, dump, id, journal_options, mark, narrow, newest_first, numbered,
     open_disk, put, recovery_settings, trim,
 };
-use crate::conversation::{Action, Command, Reply};
+use crate::conversation::{Action, Command, Outcome};
 use crate::journal::{Disk, Options};
 use crate::metrics::Metrics;
 use crate::raft::group::Group;
@@ -100,7 +100,7 @@ pub(crate) fn group_of(node: &Node, n: usize) -> Arc<Group> {
 }
 
 /// Writes to conversation `n`, which lives in group `n % GROUPS`.
-pub(crate) async fn write(node: &Node, n: usize, action: Action) -> Reply {
+pub(crate) async fn write(node: &Node, n: usize, action: Action) -> Outcome {
     let command = Command::new(id(n), 1_000, action);
     group_of(node, n).write(command.encode()).await.unwrap()
 }
@@ -135,11 +135,11 @@ pub(crate) async fn fill(node: &Node, from: usize, to: usize) {
         let group_mates = (0..=n).rev().step_by(usize::from(GROUPS)).filter(|n| n % 3 > 0);
         let marks = mark(group_mates.map(|n| (n, 150 + n as u64 % 2)));
         let marked = group_of(node, n).write(marks).await.unwrap();
-        assert!(matches!(marked, Reply::Marked { .. }), "{marked:?}");
+        assert!(matches!(marked, Outcome::Marked { .. }), "{marked:?}");
         if n % 2 == 1 {
             write(node, n, narrow()).await;
             let trimmed = group_of(node, n).write(trim(n)).await.unwrap();
-            assert_eq!(trimmed, Reply::Trimmed { events: if n % 3 > 0 { 128 } else { 0 } });
+            assert_eq!(trimmed, Outcome::Trimmed { events: if n % 3 > 0 { 128 } else { 0 } });
         }
     }
     write(node, from, Action::Tombstone).await;

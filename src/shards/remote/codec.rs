@@ -5,7 +5,7 @@
 use bytes::{BufMut, Bytes, BytesMut};
 
 use crate::conversation::codec::Reader;
-use crate::conversation::{CodecError, Reply};
+use crate::conversation::{CodecError, Outcome};
 use crate::shards::routing::links::{ReadIndex, WriteOutcome};
 use crate::shards::{Unanswered, Unavailable};
 use crate::trace::Context;
@@ -60,7 +60,7 @@ impl WriteOutcome {
         let mut out = BytesMut::with_capacity(64);
         out.put_u8(FORMAT);
         match self {
-            WriteOutcome::Reply(reply) => {
+            WriteOutcome::Outcome(reply) => {
                 out.put_u8(REPLY);
                 out.put_slice(&reply.encode());
             }
@@ -84,7 +84,7 @@ impl WriteOutcome {
     pub(in crate::shards) fn decode(bytes: Bytes) -> Result<WriteOutcome, CodecError> {
         let mut input = Reader::new(bytes, FORMAT)?;
         let outcome = match input.u8()? {
-            REPLY => return Reply::decode(input.rest()).map(WriteOutcome::Reply),
+            REPLY => return Outcome::decode(input.rest()).map(WriteOutcome::Outcome),
             NOT_LEADER => WriteOutcome::NotLeader(node(&mut input)?),
             NOT_APPLIED => WriteOutcome::NotApplied(Unavailable::Reported(text(&mut input)?)),
             UNKNOWN => WriteOutcome::Unknown(Unanswered::Reported(text(&mut input)?)),

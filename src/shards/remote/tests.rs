@@ -12,7 +12,7 @@ use serde::de::DeserializeOwned;
 use super::codec;
 use super::transport::Method;
 use super::wire::*;
-use crate::conversation::{self, Refusal, Reply, Uncopied, Written};
+use crate::conversation::{self, Outcome, Refusal, Uncopied, Written};
 use crate::shards::message_pack::{decode, encode};
 use crate::shards::routing::links::{ErasureOutcome, ReadIndex, WriteOutcome};
 use crate::shards::{Erased, ErasurePage, ErasureStatus, ErasuresQuery, Obstacle, Unanswered, Unavailable};
@@ -28,7 +28,7 @@ fn golden_encodings() {
     let traced = codec::forward_traced_write(0x0102, caller, &command).concat();
     assert_eq!(hex(&traced), format!("020201{:0<32}{:0<16}636f6d6d616e64", "0f", "07"));
     assert_eq!(codec::read_forward_write(traced.into()).unwrap(), (0x0102, command.clone(), Some(caller)));
-    let appended = Reply::Appended {
+    let appended = Outcome::Appended {
         first_seq: 300,
         last_seq: 301,
         version: 305,
@@ -42,29 +42,29 @@ fn golden_encodings() {
         created: true,
         deduped: false,
     };
-    let erased = Reply::EventErased { index: 300, version: 5, summaries: vec![(1, 3)] };
-    let rewound = Reply::Rewound { version: 300, from_seq: 2, to_seq: 9, earlier: vec![(4, 5)] };
+    let erased = Outcome::EventErased { index: 300, version: 5, summaries: vec![(1, 3)] };
+    let rewound = Outcome::Rewound { version: 300, from_seq: 2, to_seq: 9, earlier: vec![(4, 5)] };
     let uncopied = Uncopied { records_before: 129, bodies_before: 300, erased_after: 305 };
-    let refused = |refusal| WriteOutcome::Reply(Reply::Refused(refusal));
+    let refused = |refusal| WriteOutcome::Outcome(Outcome::Refused(refusal));
     let outcomes = [
-        (WriteOutcome::Reply(appended), "01000101ac02ad02b102010207c801"),
+        (WriteOutcome::Outcome(appended), "01000101ac02ad02b102010207c801"),
         (
-            WriteOutcome::Reply(Reply::Refused(Refusal::Conflict { expected: 1, current: 2 })),
+            WriteOutcome::Outcome(Outcome::Refused(Refusal::Conflict { expected: 1, current: 2 })),
             "01000104010102",
         ),
-        (WriteOutcome::Reply(Reply::Marked { moved: 300 }), "01000105ac02"),
-        (WriteOutcome::Reply(Reply::Trimmed { events: 300 }), "01000107ac02"),
-        (WriteOutcome::Reply(Reply::Restored { version: 300 }), "01000106ac02"),
-        (WriteOutcome::Reply(Reply::Written(written)), "01000109ac0201000202ac020207c801"),
-        (WriteOutcome::Reply(Reply::Erased { index: 300 }), "0100010aac02"),
-        (WriteOutcome::Reply(erased), "0100010bac0205010103"),
-        (WriteOutcome::Reply(rewound), "0100010cac020209010405"),
-        (WriteOutcome::Reply(Reply::Lent { version: 300, number: 5, first_loan: 0 }), "0100010dac0205"),
-        (WriteOutcome::Reply(Reply::Lent { version: 300, number: 5, first_loan: 4 }), "01000112ac020504"),
-        (WriteOutcome::Reply(Reply::Repaid { left: 300 }), "0100010eac02"),
-        (WriteOutcome::Reply(Reply::Filled(uncopied)), "0100010f8101ac02b102"),
-        (WriteOutcome::Reply(Reply::Ended { conversations: 300 }), "01000110ac02"),
-        (WriteOutcome::Reply(Reply::ErasuresDone { erasures: 300 }), "01000111ac02"),
+        (WriteOutcome::Outcome(Outcome::Marked { moved: 300 }), "01000105ac02"),
+        (WriteOutcome::Outcome(Outcome::Trimmed { events: 300 }), "01000107ac02"),
+        (WriteOutcome::Outcome(Outcome::Restored { version: 300 }), "01000106ac02"),
+        (WriteOutcome::Outcome(Outcome::Written(written)), "01000109ac0201000202ac020207c801"),
+        (WriteOutcome::Outcome(Outcome::Erased { index: 300 }), "0100010aac02"),
+        (WriteOutcome::Outcome(erased), "0100010bac0205010103"),
+        (WriteOutcome::Outcome(rewound), "0100010cac020209010405"),
+        (WriteOutcome::Outcome(Outcome::Lent { version: 300, number: 5, first_loan: 0 }), "0100010dac0205"),
+        (WriteOutcome::Outcome(Outcome::Lent { version: 300, number: 5, first_loan: 4 }), "01000112ac020504"),
+        (WriteOutcome::Outcome(Outcome::Repaid { left: 300 }), "0100010eac02"),
+        (WriteOutcome::Outcome(Outcome::Filled(uncopied)), "0100010f8101ac02b102"),
+        (WriteOutcome::Outcome(Outcome::Ended { conversations: 300 }), "01000110ac02"),
+        (WriteOutcome::Outcome(Outcome::ErasuresDone { erasures: 300 }), "01000111ac02"),
         (refused(Refusal::PreconditionFailed { current: Some(300) }), "010001040801ac02"),
         (refused(Refusal::PreconditionFailed { current: None }), "010001040800"),
         (refused(Refusal::Erased { retry_after_ms: 300 }), "0100010409ac02"),
@@ -167,7 +167,7 @@ fn a_description_has_no_more_members_than_it_needs() {
     assert_eq!(encode(&plain)[0], 0x89, "a map of 9 members");
     let of_life = Description { first_version: 1, expires_at_ms: Some(6), ..plain.clone() };
     assert_eq!(encode(&of_life)[0], 0x8b);
-    let reply = |description: Description| Reply::Settled {
+    let reply = |description: Description| Outcome::Settled {
         created: true,
         changed: true,
         description: description.into(),
@@ -384,53 +384,53 @@ fn answer() -> impl Strategy<Value = ReadAnswer> {
     ]
 }
 
-fn reply() -> impl Strategy<Value = Reply> {
+fn reply() -> impl Strategy<Value = Outcome> {
     prop_oneof![
         (any::<(bool, bool)>(), description()).prop_map(|((created, changed), description)| {
-            Reply::Settled { created, changed, description: description.into() }
+            Outcome::Settled { created, changed, description: description.into() }
         }),
         (any::<(u64, u64, u64, bool)>(), vec(any::<u32>(), 0..9)).prop_map(
             |((first_seq, last_seq, version, deduped), token_counts)| {
-                Reply::Appended { first_seq, last_seq, version, token_counts, deduped }
+                Outcome::Appended { first_seq, last_seq, version, token_counts, deduped }
             }
         ),
-        any::<u64>().prop_map(|version| Reply::Compacted { version }),
-        any::<bool>().prop_map(|changed| Reply::Tombstoned { changed }),
-        any::<u32>().prop_map(|moved| Reply::Marked { moved }),
-        any::<u64>().prop_map(|events| Reply::Trimmed { events }),
-        any::<u64>().prop_map(|version| Reply::Restored { version }),
+        any::<u64>().prop_map(|version| Outcome::Compacted { version }),
+        any::<bool>().prop_map(|changed| Outcome::Tombstoned { changed }),
+        any::<u32>().prop_map(|moved| Outcome::Marked { moved }),
+        any::<u64>().prop_map(|events| Outcome::Trimmed { events }),
+        any::<u64>().prop_map(|version| Outcome::Restored { version }),
         reply_of_life(),
-        refusal().prop_map(Reply::Refused),
+        refusal().prop_map(Outcome::Refused),
     ]
 }
 
 /// Replies to commands that came with lives of ids.
-fn reply_of_life() -> impl Strategy<Value = Reply> {
+fn reply_of_life() -> impl Strategy<Value = Outcome> {
     prop_oneof![
         (vec(any::<u64>(), 0..9), vec(any::<u32>(), 0..9), any::<(u64, bool, bool)>()).prop_map(
             |(seqs, token_counts, (version, created, deduped))| {
-                Reply::Written(Written { seqs, token_counts, version, created, deduped })
+                Outcome::Written(Written { seqs, token_counts, version, created, deduped })
             }
         ),
-        any::<u64>().prop_map(|index| Reply::Erased { index }),
+        any::<u64>().prop_map(|index| Outcome::Erased { index }),
         (any::<u64>(), any::<u64>(), vec(any::<(u64, u64)>(), 0..5))
-            .prop_map(|(index, version, summaries)| Reply::EventErased { index, version, summaries }),
+            .prop_map(|(index, version, summaries)| Outcome::EventErased { index, version, summaries }),
         (any::<(u64, u64, u64)>(), vec(any::<(u64, u64)>(), 0..5)).prop_map(
-            |((version, from_seq, to_seq), earlier)| Reply::Rewound { version, from_seq, to_seq, earlier }
+            |((version, from_seq, to_seq), earlier)| Outcome::Rewound { version, from_seq, to_seq, earlier }
         ),
-        any::<(u64, u64, u64)>().prop_map(|(version, number, first_loan)| Reply::Lent {
+        any::<(u64, u64, u64)>().prop_map(|(version, number, first_loan)| Outcome::Lent {
             version,
             number,
             first_loan
         }),
-        any::<u32>().prop_map(|left| Reply::Repaid { left }),
+        any::<u32>().prop_map(|left| Outcome::Repaid { left }),
         (1..1_u64 << 56, 1..1_u64 << 56, any::<u64>()).prop_map(
             |(records_before, bodies_before, erased_after)| {
-                Reply::Filled(Uncopied { records_before, bodies_before, erased_after })
+                Outcome::Filled(Uncopied { records_before, bodies_before, erased_after })
             }
         ),
-        any::<u32>().prop_map(|conversations| Reply::Ended { conversations }),
-        any::<u32>().prop_map(|erasures| Reply::ErasuresDone { erasures }),
+        any::<u32>().prop_map(|conversations| Outcome::Ended { conversations }),
+        any::<u32>().prop_map(|erasures| Outcome::ErasuresDone { erasures }),
     ]
 }
 
@@ -458,7 +458,7 @@ fn refusal() -> impl Strategy<Value = Refusal> {
 
 fn outcome() -> impl Strategy<Value = WriteOutcome> {
     prop_oneof![
-        reply().prop_map(WriteOutcome::Reply),
+        reply().prop_map(WriteOutcome::Outcome),
         option::of(1..u128::MAX).prop_map(WriteOutcome::NotLeader),
         ".{0,20}".prop_map(|why| WriteOutcome::NotApplied(Unavailable::Reported(why))),
         ".{0,20}".prop_map(|why| WriteOutcome::Unknown(Unanswered::Reported(why))),
@@ -539,7 +539,7 @@ proptest! {
         let bytes = Bytes::from(bytes);
         let _ = (WriteOutcome::decode(bytes.clone()), codec::read_groups(bytes.clone()));
         let _ = (codec::read_indexes(bytes.clone()), codec::read_forward_write(bytes.clone()));
-        let _ = Reply::decode(bytes);
+        let _ = Outcome::decode(bytes);
     }
 
     #[test]

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 
 use super::attempt::Missed;
-use crate::conversation::{ConversationId, Reply};
+use crate::conversation::{ConversationId, Outcome};
 use crate::peer::CallError;
 use crate::shards::types::lists::ListShare;
 use crate::shards::types::question::{Answer, Question};
@@ -88,7 +88,7 @@ pub(in crate::shards) struct ForwardedWrite<'a> {
 /// The result of a write.
 #[derive(Debug, Clone, PartialEq)]
 pub(in crate::shards) enum WriteOutcome {
-    Reply(Reply),
+    Outcome(Outcome),
     /// Not applied: this node does not lead the group. Contains the leader, if known.
     NotLeader(Option<u128>),
     /// Not applied, but may succeed later.

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use tokio::sync::watch;
 
-use crate::conversation::Reply;
+use crate::conversation::Outcome;
 use crate::metrics::Metrics;
 use crate::peer::Beats;
 use crate::raft::{ReadFailure, WriteFailure};
@@ -62,7 +62,7 @@ pub(in crate::shards) trait LocalReplica: Send + Sync + 'static {
     fn has_majority(&self) -> bool;
     /// Waits until [`LocalReplica::leader`] may have changed.
     fn leader_changed(&self) -> BoxFuture<'_, ()>;
-    fn write(&self, command: Bytes) -> BoxFuture<'_, Result<Reply, WriteFailure>>;
+    fn write(&self, command: Bytes) -> BoxFuture<'_, Result<Outcome, WriteFailure>>;
     /// Whether its state has every write that was acknowledged, and no other node needs to be asked for that.
     fn is_current(&self) -> bool;
     /// On the leader: returns a log index. State applied up to it includes every write acknowledged before

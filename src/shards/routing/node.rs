@@ -7,7 +7,7 @@ use futures_util::future::BoxFuture;
 use tokio::sync::watch;
 
 use super::local::{Local, LocalReplica};
-use crate::conversation::Reply;
+use crate::conversation::Outcome;
 use crate::metrics::Metrics;
 use crate::peer::Beats;
 use crate::raft::{Group, Node, ReadFailure, WriteFailure};
@@ -108,7 +108,7 @@ impl LocalReplica for Group {
         Box::pin(Group::leader_changed(self))
     }
 
-    fn write(&self, command: Bytes) -> BoxFuture<'_, Result<Reply, WriteFailure>> {
+    fn write(&self, command: Bytes) -> BoxFuture<'_, Result<Outcome, WriteFailure>> {
         Box::pin(Group::write(self, command))
     }
 

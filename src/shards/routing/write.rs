@@ -12,7 +12,7 @@ use super::local::LocalReplica;
 use super::placement::META_GROUP;
 use super::route::Route;
 use super::search::Search;
-use crate::conversation::{GroupCommand, Reply};
+use crate::conversation::{GroupCommand, Outcome};
 use crate::peer::CallError;
 use crate::raft::WriteFailure;
 use crate::shards::{Unanswered, Unavailable, WriteError};
@@ -29,7 +29,7 @@ impl Attached {
         group: u16,
         command: Bytes,
         deadline: &Deadline,
-    ) -> Result<Reply, WriteError> {
+    ) -> Result<Outcome, WriteError> {
         // Check before sending: otherwise a command that is too large would be sent to the leader again and
         // again.
         self.check_size(&command)?;
@@ -41,7 +41,7 @@ impl Attached {
                 Route::Nowhere => (WriteOutcome::NotApplied(self.why_no_leader(group)), None),
             };
             let (why, leader) = match outcome {
-                WriteOutcome::Reply(reply) => {
+                WriteOutcome::Outcome(reply) => {
                     self.remember_node(group, asked);
                     return Ok(reply);
                 }
@@ -78,10 +78,10 @@ impl Attached {
         if replica.store().may_have_erased()
             && let Some(reply) = Box::pin(self.answer_of_erased(&*replica, &command, deadline)).await
         {
-            return WriteOutcome::Reply(reply);
+            return WriteOutcome::Outcome(reply);
         }
         match timeout_at(deadline.answer_by, replica.write(command)).await {
-            Ok(Ok(reply)) => WriteOutcome::Reply(reply),
+            Ok(Ok(reply)) => WriteOutcome::Outcome(reply),
             Ok(Err(WriteFailure::NotLeader)) => self.not_leading(&replica, self.leader_elsewhere(&replica)),
             Ok(Err(WriteFailure::Unknown(why))) => WriteOutcome::Unknown(Unanswered::Reported(why)),
             Err(_) => WriteOutcome::Unknown(Unanswered::Late),
@@ -137,7 +137,7 @@ impl Attached {
         replica: &dyn LocalReplica,
         command: &Bytes,
         deadline: &Deadline,
-    ) -> Option<Reply> {
+    ) -> Option<Outcome> {
         let answer = || replica.store().answer_of_erased(command).ok().flatten();
         answer()?;
         // Another node may lead by now, and may have created the conversation again.

@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::fake::{CallFault, Cluster, FRESH, id};
-use crate::conversation::{Action, ConversationId, Refusal, Reply};
+use crate::conversation::{Action, ConversationId, Outcome, Refusal};
 use crate::peer::KNOWS_LIVES;
 use crate::shards::remote::transport::Method;
 use crate::shards::routing::placement::group_of;
@@ -29,7 +29,7 @@ async fn cluster_with(id: &ConversationId) -> Cluster {
 
 async fn erase(cluster: &Cluster, id: &ConversationId) -> u64 {
     match cluster.node(2).propose(id, Action::Erase).await {
-        Ok(Reply::Erased { index }) => erasure_number(id, index),
+        Ok(Outcome::Erased { index }) => erasure_number(id, index),
         other => panic!("{other:?}"),
     }
 }
@@ -43,12 +43,12 @@ async fn late_writes_to_an_erased_conversation_stay_out_of_the_log() {
     let entries = cluster.group(&id).commands();
     for node in [1, 2, 3] {
         let late = cluster.say(node, &id, "late").await;
-        assert!(matches!(late, Ok(Reply::Refused(Refusal::NotFound))), "{late:?}");
+        assert!(matches!(late, Ok(Outcome::Refused(Refusal::NotFound))), "{late:?}");
     }
     assert_eq!(erase(&cluster, &id).await, erasure, "it answers the same again");
     assert_eq!(cluster.group(&id).commands(), entries);
     cluster.create(&id).await;
-    assert!(matches!(cluster.say(3, &id, "a new life").await, Ok(Reply::Appended { first_seq: 1, .. })));
+    assert!(matches!(cluster.say(3, &id, "a new life").await, Ok(Outcome::Appended { first_seq: 1, .. })));
     assert_eq!(cluster.group(&id).commands(), entries + 2);
 }
 

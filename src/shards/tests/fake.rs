@@ -12,7 +12,7 @@ use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
 
 use crate::conversation::{
-    Action, ConversationId, FrameLocation, NewMessage, PartKind, PartMeta, Put, Reply, RoleKind, ToolRef,
+    Action, ConversationId, FrameLocation, NewMessage, Outcome, PartKind, PartMeta, Put, RoleKind, ToolRef,
 };
 use crate::metrics::Metrics;
 use crate::peer::{Beats, CallError};
@@ -147,7 +147,7 @@ impl LocalReplica for FakeReplica {
         })
     }
 
-    fn write(&self, command: Bytes) -> BoxFuture<'_, Result<Reply, WriteFailure>> {
+    fn write(&self, command: Bytes) -> BoxFuture<'_, Result<Outcome, WriteFailure>> {
         Box::pin(async move {
             let fault = self.group.faults.lock().pop_front();
             match fault {
@@ -475,7 +475,12 @@ impl Cluster {
         self.node(leader).propose(id, put()).await.unwrap();
     }
 
-    pub(super) async fn say(&self, node: u128, id: &ConversationId, text: &str) -> Result<Reply, WriteError> {
+    pub(super) async fn say(
+        &self,
+        node: u128,
+        id: &ConversationId,
+        text: &str,
+    ) -> Result<Outcome, WriteError> {
         self.node(node).propose(id, say(text)).await
     }
 }

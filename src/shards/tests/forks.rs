@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::fake::{Cluster, FRESH, WriteFault, id, put, say};
 use crate::conversation::{
-    Action, Borrower, CompactRange, ConversationId, Guard, Refusal, Reply, Revisions, WindowQuery,
+    Action, Borrower, CompactRange, ConversationId, Guard, Outcome, Refusal, Revisions, WindowQuery,
 };
 use crate::formats::erased::stand_in;
 use crate::peer::{KNOWS_LIVES, KNOWS_LOANS};
@@ -54,18 +54,18 @@ impl Family {
         Family { cluster, source, fork }
     }
 
-    async fn fork(&self, node: u128, at_seq: u64) -> Reply {
+    async fn fork(&self, node: u128, at_seq: u64) -> Outcome {
         self.fork_if(Guard::default(), node, at_seq).await
     }
 
-    async fn fork_if(&self, guard: Guard, node: u128, at_seq: u64) -> Reply {
+    async fn fork_if(&self, guard: Guard, node: u128, at_seq: u64) -> Outcome {
         self.cluster.node(node).fork(&self.fork, guard, &self.source, at_seq).await.unwrap()
     }
 
     /// Creates the fork, and keeps everything else from being written to it.
     async fn fork_uncopied(&self, node: u128, at_seq: u64) {
         let forked = self.fork(node, at_seq).await;
-        assert!(matches!(forked, Reply::Settled { created: true, .. }), "{forked:?}");
+        assert!(matches!(forked, Outcome::Settled { created: true, .. }), "{forked:?}");
         self.cluster.group(&self.fork).faults.lock().extend([WriteFault::Hangs; 100]);
         assert!(!self.is_copied());
     }
@@ -126,7 +126,7 @@ async fn a_fork_is_copied_at_once_after_a_long_rest() {
         sleep(Duration::from_secs(10)).await;
         let begun = Instant::now();
         let forked = family.cluster.node(1).fork(fork, Guard::default(), source, EVENTS).await;
-        assert!(matches!(forked, Ok(Reply::Settled { created: true, .. })), "{forked:?}");
+        assert!(matches!(forked, Ok(Outcome::Settled { created: true, .. })), "{forked:?}");
         let leader = family.cluster.group(fork).leader.borrow().unwrap();
         let replica = family.cluster.replica(leader, fork);
         let is_copied = || replica.store().read(fork, |c, _| c.copied_from().is_none()).unwrap().unwrap();
@@ -146,8 +146,8 @@ async fn neither_group_has_the_id_of_the_other_conversation() {
     assert_eq!(family.bodies(4, fork).await.len(), 4);
     family.copy().await;
     let again = family.fork(3, 4).await;
-    assert!(matches!(again, Reply::Settled { created: false, changed: false, .. }), "{again:?}");
-    assert_eq!(family.fork(4, 3).await, Reply::Refused(Refusal::ConversationExists));
+    assert!(matches!(again, Outcome::Settled { created: false, changed: false, .. }), "{again:?}");
+    assert_eq!(family.fork(4, 3).await, Outcome::Refused(Refusal::ConversationExists));
     for erased in [fork, source] {
         cluster.node(1).propose(erased, Action::Erase).await.unwrap();
     }
@@ -180,7 +180,7 @@ async fn forks_inherit_superseded_summaries_once_all_nodes_can_read_them() {
             let compact = Action::Compact { range, replacement: messages, if_version: None };
             family.cluster.node(1).propose(&family.source, compact).await.unwrap();
         }
-        let Reply::Settled { description, .. } = family.fork(4, EVENTS).await else { panic!("no fork") };
+        let Outcome::Settled { description, .. } = family.fork(4, EVENTS).await else { panic!("no fork") };
         assert_eq!(description.version, EVENTS + summaries);
     }
 }
@@ -199,8 +199,8 @@ async fn older_nodes_get_the_ids_that_they_need() {
 
     mixed.is_upgraded.store(true, Ordering::Relaxed);
     let again = family.fork(3, 4).await;
-    assert!(matches!(again, Reply::Settled { created: false, changed: false, .. }), "{again:?}");
-    assert_eq!(family.fork(4, 3).await, Reply::Refused(Refusal::ConversationExists));
+    assert!(matches!(again, Outcome::Settled { created: false, changed: false, .. }), "{again:?}");
+    assert_eq!(family.fork(4, 3).await, Outcome::Refused(Refusal::ConversationExists));
 }
 
 #[tokio::test(start_paused = true)]
@@ -226,13 +226,13 @@ async fn an_erased_source_stays_for_its_fork_alone() {
     let expected = family.bodies(1, source).await;
     family.fork_uncopied(3, EVENTS).await;
     let erased = cluster.node(2).propose(source, Action::Erase).await.unwrap();
-    assert!(matches!(erased, Reply::Erased { .. }), "{erased:?}");
+    assert!(matches!(erased, Outcome::Erased { .. }), "{erased:?}");
     for node in 1..=NODES {
         assert_eq!(cluster.node(node).describe(source, FRESH).await.unwrap(), None, "node {node}");
     }
     family.check_bodies(&expected).await;
     let early = cluster.node(1).propose(source, put()).await.unwrap();
-    assert_eq!(early, Reply::Refused(Refusal::BeingCopied));
+    assert_eq!(early, Outcome::Refused(Refusal::BeingCopied));
     family.copy().await;
     assert_eq!(cluster.node(1).propose(source, Action::Erase).await.unwrap(), erased, "it is gone");
     cluster.create(source).await;
@@ -252,7 +252,7 @@ async fn words_that_are_erased_in_the_source_are_not_copied() {
         .propose(source, Action::EraseEvent { seq: 2, stand_in, at_version: None })
         .await
         .unwrap();
-    assert!(matches!(erased, Reply::EventErased { .. }), "{erased:?}");
+    assert!(matches!(erased, Outcome::EventErased { .. }), "{erased:?}");
     let left = family.bodies(1, source).await;
     assert_ne!(left, said);
     family.copy().await;
@@ -282,14 +282,14 @@ async fn an_erased_source_is_freed_in_the_end_if_its_fork_never_comes() {
     let Family { cluster, source, fork } = &family;
     let lend = Action::Lend { fork: Borrower::In(group_of(fork)), at_seq: EVENTS };
     let lent = cluster.node(1).propose(source, lend).await.unwrap();
-    assert!(matches!(lent, Reply::Lent { .. }), "{lent:?}");
+    assert!(matches!(lent, Outcome::Lent { .. }), "{lent:?}");
     cluster.node(1).propose(source, Action::Erase).await.unwrap();
 
     // It waits for six request timeouts, which are 10 s here.
     sleep(Duration::from_secs(40)).await;
     assert_eq!(cluster.node(1).describe(source, FRESH).await.unwrap(), None);
     let early = cluster.node(1).propose(source, put()).await.unwrap();
-    assert_eq!(early, Reply::Refused(Refusal::BeingCopied));
+    assert_eq!(early, Outcome::Refused(Refusal::BeingCopied));
     sleep(Duration::from_secs(21)).await;
     assert_eq!(family.loans(), 0);
     cluster.create(source).await;
@@ -303,7 +303,7 @@ async fn an_erased_fork_frees_its_source() {
     family.fork(2, EVENTS).await;
     for id in [source, fork] {
         let erased = cluster.node(3).propose(id, Action::Erase).await.unwrap();
-        assert!(matches!(erased, Reply::Erased { .. }), "{erased:?}");
+        assert!(matches!(erased, Outcome::Erased { .. }), "{erased:?}");
         assert_eq!(cluster.node(1).describe(id, FRESH).await.unwrap(), None);
     }
     let begun = Instant::now();
@@ -328,7 +328,7 @@ async fn an_erased_conversation_begins_again_as_a_fork() {
         let is_apart = |id: &ConversationId| ![source, fork].map(group_of).contains(&group_of(id));
         let another = (0..).map(|n| id(&format!("another-{n}"))).find(is_apart).unwrap();
         let forked = cluster.node(1).fork(&another, Guard::default(), erased, EVENTS).await;
-        assert!(matches!(forked, Ok(Reply::Settled { created: true, .. })), "{forked:?}");
+        assert!(matches!(forked, Ok(Outcome::Settled { created: true, .. })), "{forked:?}");
         cluster.group(&another).faults.lock().extend([WriteFault::NotLeader; 1_000]);
         cluster.node(1).propose(erased, Action::Erase).await.unwrap();
 
@@ -338,7 +338,7 @@ async fn an_erased_conversation_begins_again_as_a_fork() {
         };
         let forked = cluster.node(1).fork(erased, Guard::default(), from, EVENTS);
         let (forked, ()) = tokio::join!(forked, copies_go_on);
-        assert!(matches!(forked, Ok(Reply::Settled { created: true, .. })), "{forked:?}");
+        assert!(matches!(forked, Ok(Outcome::Settled { created: true, .. })), "{forked:?}");
         let is_copied = || {
             let leader = cluster.group(erased).leader.borrow().unwrap();
             let replica = cluster.replica(leader, erased);
@@ -361,18 +361,18 @@ async fn an_erased_conversation_begins_again_as_a_fork() {
 async fn nothing_is_lent_for_a_fork_that_is_refused() {
     let family = Family::new().await;
     let beyond = family.fork(1, EVENTS + 1).await;
-    assert!(matches!(beyond, Reply::Refused(Refusal::InvalidRange { .. })), "{beyond:?}");
+    assert!(matches!(beyond, Outcome::Refused(Refusal::InvalidRange { .. })), "{beyond:?}");
     let guard = Guard { one_of: Some(Revisions::Any), ..Guard::default() };
     let refused = family.fork_if(guard, 1, 3).await;
-    assert_eq!(refused, Reply::Refused(Refusal::PreconditionFailed { current: None }));
+    assert_eq!(refused, Outcome::Refused(Refusal::PreconditionFailed { current: None }));
     assert_eq!(family.loans(), 0);
     family.fork_uncopied(1, 3).await;
     family.cluster.group(&family.fork).faults.lock().clear();
     let again = family.fork(2, 3).await;
-    assert!(matches!(again, Reply::Settled { created: false, changed: false, .. }), "{again:?}");
-    assert_eq!(family.fork(4, 2).await, Reply::Refused(Refusal::ConversationExists));
+    assert!(matches!(again, Outcome::Settled { created: false, changed: false, .. }), "{again:?}");
+    assert_eq!(family.fork(4, 2).await, Outcome::Refused(Refusal::ConversationExists));
     assert_eq!(family.loans(), 1, "that of the fork which exists");
     family.copy().await;
     let missing = family.cluster.node(1).fork(&id("other"), Guard::default(), &id("nobody"), 0).await;
-    assert_eq!(missing.unwrap(), Reply::Refused(Refusal::NotFound));
+    assert_eq!(missing.unwrap(), Outcome::Refused(Refusal::NotFound));
 }

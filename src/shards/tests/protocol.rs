@@ -8,7 +8,7 @@ use futures_util::future::{BoxFuture, join_all};
 use tokio::time::sleep;
 
 use super::fake::{Cluster, id, say};
-use crate::conversation::{Guard, Refusal, Reply};
+use crate::conversation::{Guard, Outcome, Refusal};
 use crate::peer::KNOWS_LIVES;
 use crate::shards::{RequireProtocol, Unavailable, WriteError};
 
@@ -54,9 +54,9 @@ async fn a_new_command_waits_until_all_nodes_can_read_it() {
     others.are_older.store(false, Ordering::Relaxed);
     let asked = others.asked.load(Ordering::Relaxed);
     let replies = join_all((0..5).map(|_| node.propose_if(&id, at(1), say("only one")))).await;
-    let appended = |reply: &&Result<Reply, WriteError>| matches!(reply, Ok(Reply::Appended { .. }));
-    let late = |reply: &&Result<Reply, WriteError>| {
-        matches!(reply, Ok(Reply::Refused(Refusal::Conflict { expected: 1, current: 2 })))
+    let appended = |reply: &&Result<Outcome, WriteError>| matches!(reply, Ok(Outcome::Appended { .. }));
+    let late = |reply: &&Result<Outcome, WriteError>| {
+        matches!(reply, Ok(Outcome::Refused(Refusal::Conflict { expected: 1, current: 2 })))
     };
     assert_eq!((replies.iter().filter(appended).count(), replies.iter().filter(late).count()), (1, 4));
     assert!(node.knows_guards().await && !node.has_older_nodes().await);

@@ -7,21 +7,21 @@ use tokio::time::{Instant, sleep};
 
 use super::fake::{CallFault, Cluster, FRESH, WriteFault, id, put, say};
 use crate::clock::now_ms;
-use crate::conversation::{Action, Command, FrameLocation, Put, Reply};
+use crate::conversation::{Action, Command, FrameLocation, Outcome, Put};
 use crate::shards::WriteError;
 use crate::shards::remote::codec::forward_write;
 use crate::shards::remote::transport::Method;
 use crate::shards::routing::links::WriteOutcome;
 use crate::shards::routing::placement::group_of;
 
-fn is_appended(reply: &Result<Reply, WriteError>) -> bool {
-    matches!(reply, Ok(Reply::Appended { .. }))
+fn is_appended(reply: &Result<Outcome, WriteError>) -> bool {
+    matches!(reply, Ok(Outcome::Appended { .. }))
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_follower_sends_writes_to_the_leader() {
     let (cluster, id) = (Cluster::of_three(), id("chat"));
-    assert!(matches!(cluster.node(2).propose(&id, put()).await, Ok(Reply::Settled { created: true, .. })));
+    assert!(matches!(cluster.node(2).propose(&id, put()).await, Ok(Outcome::Settled { created: true, .. })));
     assert!(is_appended(&cluster.say(3, &id, "hello").await));
     assert_eq!(cluster.group(&id).commands(), 2);
     assert_eq!(cluster.metrics(2).forwarded_requests_total.get(), 1);

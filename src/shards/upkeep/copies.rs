@@ -22,7 +22,7 @@ use tracing::warn;
 
 use crate::conversation::{
     Action, Borrower, Conversation, ConversationId, EVENT_RUN, EventRange, Fill, FillPart, ForkSource,
-    HistoryError, Loan, Records, Refusal, Reply, Uncopied, place_of_fork, plan_events,
+    HistoryError, Loan, Outcome, Records, Refusal, Uncopied, place_of_fork, plan_events,
 };
 use crate::formats::erased::stand_in;
 use crate::logging::Retried;
@@ -185,10 +185,10 @@ impl Shards {
         loop {
             let fill = Fill { source: lent.source.clone(), part };
             let uncopied = match self.apply_to(fork, Action::Fill(fill)).await? {
-                Reply::Filled(Uncopied::NOTHING) => return Ok(true),
-                Reply::Filled(uncopied) => uncopied,
+                Outcome::Filled(Uncopied::NOTHING) => return Ok(true),
+                Outcome::Filled(uncopied) => uncopied,
                 // If the id has another conversation, that may be erased, and only stay for its own forks.
-                Reply::Refused(Refusal::NotFound | Refusal::ConversationExists) => return Ok(false),
+                Outcome::Refused(Refusal::NotFound | Refusal::ConversationExists) => return Ok(false),
                 reply => return Err(unexpected(&reply)),
             };
             part = self.next_part(lent, uncopied).await?;
@@ -197,7 +197,7 @@ impl Shards {
     }
 
     /// Also works while the node takes no writes of clients: what is copied is there already.
-    async fn apply_to(&self, id: &ConversationId, action: Action) -> Result<Reply, ForkError> {
+    async fn apply_to(&self, id: &ConversationId, action: Action) -> Result<Outcome, ForkError> {
         Ok(self.propose_to(group_of(id), id, action).await?)
     }
 
@@ -291,6 +291,6 @@ fn bytes_of(part: &FillPart) -> usize {
     }
 }
 
-fn unexpected(reply: &Reply) -> ForkError {
+fn unexpected(reply: &Outcome) -> ForkError {
     ReadError::Internal(format!("a copy was answered with {reply:?}")).into()
 }

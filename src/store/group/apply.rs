@@ -9,7 +9,7 @@ use parking_lot::MutexGuard;
 use super::GroupStore;
 use crate::conversation::{
     ArchiveMarks, Command, Conversation, ConversationId, ErasuresDone, FrameLocation, GroupCommand, Location,
-    OverdueConversation, OverdueConversations, Reply, Trims,
+    Outcome, OverdueConversation, OverdueConversations, Trims,
 };
 use crate::store::lists::Listed;
 use crate::store::state::GroupState;
@@ -42,7 +42,7 @@ impl GroupStore {
         at: Applied,
         encoded: Bytes,
         frame: FrameLocation,
-    ) -> Result<Option<Reply>, StoreError> {
+    ) -> Result<Option<Outcome>, StoreError> {
         let entry = GroupCommand::decode(encoded, frame).map_err(|e| StoreError::Command {
             group: self.group(),
             index: at.index,
@@ -62,7 +62,7 @@ impl GroupStore {
         at: Applied,
         command: &Command,
         locations: &[Location],
-    ) -> Result<Option<Reply>, StoreError> {
+    ) -> Result<Option<Outcome>, StoreError> {
         let mut state = self.begin_entry([&command.id])?;
         self.load(&mut state, &command.id)?;
         let reply = self.execute(&mut state, at.index, command, locations)?;
@@ -76,7 +76,7 @@ impl GroupStore {
         index: u64,
         command: &Command,
         locations: &[Location],
-    ) -> Result<Option<Reply>, StoreError> {
+    ) -> Result<Option<Outcome>, StoreError> {
         let id = &command.id;
         let GroupState { records, unsaved, erasures, watchers, unarchived, due, .. } = state;
         let (view, lists) = (self.view(unsaved, erasures), &self.shared.lists);
@@ -146,7 +146,7 @@ impl GroupStore {
 
     /// Applies the archive marks of one entry under one lock, so that a checkpoint has all of them or none.
     /// Skips conversations that do not exist, and those that a snapshot brought in a newer state.
-    fn apply_marks(&self, at: Applied, marks: &ArchiveMarks) -> Result<Reply, StoreError> {
+    fn apply_marks(&self, at: Applied, marks: &ArchiveMarks) -> Result<Outcome, StoreError> {
         let marks = marks.as_slice();
         let mut state = self.begin_entry(marks.iter().map(|mark| &mark.id))?;
         let mut moved = 0;
@@ -165,12 +165,12 @@ impl GroupStore {
             }
         }
         self.end_entry(&mut state, at);
-        Ok(Reply::Marked { moved })
+        Ok(Outcome::Marked { moved })
     }
 
     /// Applies the trims of one entry under one lock. Skips conversations that do not exist, and those that a
     /// snapshot brought in a newer state.
-    fn apply_trims(&self, at: Applied, trims: &Trims) -> Result<Reply, StoreError> {
+    fn apply_trims(&self, at: Applied, trims: &Trims) -> Result<Outcome, StoreError> {
         let mut state = self.begin_entry(trims.as_slice().iter().map(|trim| &trim.id))?;
         let mut events = 0;
         for trim in trims.as_slice() {
@@ -189,20 +189,20 @@ impl GroupStore {
             }
         }
         self.end_entry(&mut state, at);
-        Ok(Reply::Trimmed { events })
+        Ok(Outcome::Trimmed { events })
     }
 
     /// Notes that erasures are done.
-    fn apply_done(&self, at: Applied, done: &ErasuresDone) -> Result<Reply, StoreError> {
+    fn apply_done(&self, at: Applied, done: &ErasuresDone) -> Result<Outcome, StoreError> {
         let mut state = self.begin_entry([])?;
         let erasures = state.erasures.finish(at.index, done);
         self.may_have_erased.store(state.erasures.has_records(), Ordering::Relaxed);
         self.end_entry(&mut state, at);
-        Ok(Reply::ErasuresDone { erasures })
+        Ok(Outcome::ErasuresDone { erasures })
     }
 
     /// Erases the overdue conversations of one entry. Those that were given more time meanwhile stay.
-    fn apply_overdue(&self, at: Applied, overdue: &OverdueConversations) -> Result<Reply, StoreError> {
+    fn apply_overdue(&self, at: Applied, overdue: &OverdueConversations) -> Result<Outcome, StoreError> {
         let mut state = self.begin_entry(overdue.as_slice().iter().map(|conversation| &conversation.id))?;
         let has_time = |conversation: &Conversation| {
             conversation.due_ms().is_none_or(|due_ms| due_ms > overdue.now_ms())
@@ -213,11 +213,11 @@ impl GroupStore {
             if !state.records.get(id).is_some_and(has_time) {
                 let erase = Command::new(id.clone(), overdue.now_ms(), overdue.action());
                 let reply = self.execute(&mut state, at.index, &erase, &[])?;
-                conversations += u32::from(reply == Some(Reply::Erased { index: at.index }));
+                conversations += u32::from(reply == Some(Outcome::Erased { index: at.index }));
             }
         }
         self.end_entry(&mut state, at);
-        Ok(Reply::Ended { conversations })
+        Ok(Outcome::Ended { conversations })
     }
 
     /// Locks the state to apply an entry that changes these conversations. If [`Self::end_entry`] does not

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use super::GroupStore;
 use crate::conversation::{
     Command, Conversation, ConversationId, DoneErasures, DonePortion, Erasure, ErasureRecord, FrameLocation,
-    MAX_MARKS, MAX_OVERDUE, MAX_TRIMS, Reply,
+    MAX_MARKS, MAX_OVERDUE, MAX_TRIMS, Outcome,
 };
 use crate::store::StoreError;
 use crate::store::index::group_index::GroupIndex;
@@ -155,7 +155,7 @@ impl GroupStore {
     /// The answer to an encoded command that names an erased conversation and creates no new life of it. Such
     /// a command need not be proposed, and then the name does not get into the log again. `None` for all
     /// other commands, and where nothing is erased.
-    pub(crate) fn answer_of_erased(&self, encoded: &Bytes) -> Result<Option<Reply>, StoreError> {
+    pub(crate) fn answer_of_erased(&self, encoded: &Bytes) -> Result<Option<Outcome>, StoreError> {
         if !self.may_have_erased() {
             return Ok(None);
         }

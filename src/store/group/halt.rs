@@ -11,7 +11,7 @@ use bytes::Bytes;
 use tracing::error;
 
 use super::GroupStore;
-use crate::conversation::{FrameLocation, Reply};
+use crate::conversation::{FrameLocation, Outcome};
 use crate::store::{Applied, StoreError};
 
 impl GroupStore {
@@ -22,7 +22,7 @@ impl GroupStore {
         at: Applied,
         encoded: Bytes,
         frame: FrameLocation,
-    ) -> Result<Option<Reply>, StoreError> {
+    ) -> Result<Option<Outcome>, StoreError> {
         let (group, index) = (self.group(), at.index);
         // Nothing reads what a panic leaves behind: the state counts as broken until the entry is complete.
         let applied = catch_unwind(AssertUnwindSafe(|| self.apply(at, encoded, frame)));

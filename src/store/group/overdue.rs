@@ -41,7 +41,7 @@ mod tests {
 
     use super::*;
     use crate::conversation::{
-        Action, Borrower, Loan, NewExpiry, OverdueConversations, Put, Reply, Write, Written,
+        Action, Borrower, Loan, NewExpiry, Outcome, OverdueConversations, Put, Write, Written,
     };
     use crate::store::testing::{Fixture, id};
 
@@ -54,7 +54,7 @@ mod tests {
         /// Applies an entry as the leader proposes it. Returns how many conversations have ended.
         fn end(&mut self, now_ms: u64, ends: Vec<OverdueConversation>) -> usize {
             let reply = self.apply(OverdueConversations::new(now_ms, ends).encode());
-            let Reply::Ended { conversations } = reply else { panic!("{reply:?}") };
+            let Outcome::Ended { conversations } = reply else { panic!("{reply:?}") };
             conversations as usize
         }
     }
@@ -130,7 +130,7 @@ mod tests {
         let mut fixture = Fixture::new(0);
         fixture.set_expiry(0, NewExpiry::At { due_ms: 5 });
         let lent = fixture.command("c0", Action::Lend { fork: Borrower::In(7), at_seq: 0 });
-        let Reply::Lent { number, .. } = lent else { panic!("{lent:?}") };
+        let Outcome::Lent { number, .. } = lent else { panic!("{lent:?}") };
         let over = fixture.store.overdue(5, 9).unwrap();
         assert_eq!(fixture.end(5, over.clone()), 1);
         let hidden_by = fixture.index;
@@ -144,6 +144,6 @@ mod tests {
         // No client has asked for the erasure, so no append is a late one.
         let creating = Write { create: Some(Put::default()), ..Write::default() };
         let begun = fixture.command("c0", Action::Write(Box::new(creating)));
-        assert!(matches!(begun, Reply::Written(Written { created: true, .. })), "{begun:?}");
+        assert!(matches!(begun, Outcome::Written(Written { created: true, .. })), "{begun:?}");
     }
 }

@@ -5,7 +5,7 @@ use std::ops::Range;
 use bytes::Bytes;
 
 use crate::conversation::{
-    Action, EVENT_RUN, Fill, FillPart, FrameLocation, Lender, Records, Reply, Uncopied, place_of_fork,
+    Action, EVENT_RUN, Fill, FillPart, FrameLocation, Lender, Outcome, Records, Uncopied, place_of_fork,
 };
 use crate::store::Applied;
 use crate::store::testing::{Fixture, id};
@@ -38,7 +38,8 @@ fn a_snapshot_has_what_a_fork_has_so_far() {
 
     let mut here = Fixture::new(0);
     here.command("fork", Action::Fork(Box::new(begun)));
-    let Reply::Filled(Uncopied { records_before, .. }) = here.command("fork", fill(FillPart::Nothing)) else {
+    let Outcome::Filled(Uncopied { records_before, .. }) = here.command("fork", fill(FillPart::Nothing))
+    else {
         panic!("it is a fork")
     };
     let first_seq = records_before - EVENT_RUN;

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 
-use crate::conversation::{ConversationId, Effects, EventId, Reply, run_of};
+use crate::conversation::{ConversationId, Effects, EventId, Outcome, run_of};
 use crate::store::event_ids::id_runs::{IdRun, seqs_of};
 use crate::store::idempotency::key_runs::{KeyRun, Numbered, key_run_of, numbers_of};
 use crate::store::index::IndexError;
@@ -37,7 +37,7 @@ pub(in crate::store) struct Changes {
 
 impl Unsaved {
     /// Keeps the effects of a command and returns its reply.
-    pub(in crate::store) fn absorb(&mut self, id: &ConversationId, effects: Effects) -> Reply {
+    pub(in crate::store) fn absorb(&mut self, id: &ConversationId, effects: Effects) -> Outcome {
         let Changes { runs, keys, event_ids, .. } = &mut self.newest;
         effects.sealed_events.into_iter().for_each(|run| runs.insert(id, run));
         effects.sealed_changes.into_iter().for_each(|run| runs.insert(id, run));

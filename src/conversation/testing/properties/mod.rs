@@ -51,9 +51,9 @@ impl Pair {
             metadata: serde_json::Map::new(),
             windows: Vec::new(),
         };
-        assert_eq!(pair.real.apply(super::append(vec![text(1)])), Reply::Refused(Refusal::NotFound));
+        assert_eq!(pair.real.apply(super::append(vec![text(1)])), Outcome::Refused(Refusal::NotFound));
         let created = pair.real.apply(super::put());
-        assert!(matches!(created, Reply::Settled { created: true, changed: true, .. }));
+        assert!(matches!(created, Outcome::Settled { created: true, changed: true, .. }));
         pair.model.items.push(ModelItem::Created(Settings::default()));
         pair.remember_window();
         pair
@@ -86,7 +86,7 @@ impl Pair {
             Op::Trim { archived, keep, upto } => self.trim(archived, keep, upto),
             Op::EraseEvent { at } => self.erase_event(at),
             Op::Tombstone => {
-                let expected = Reply::Tombstoned { changed: !self.tombstoned };
+                let expected = Outcome::Tombstoned { changed: !self.tombstoned };
                 assert_eq!(self.real.apply(Action::Tombstone), expected);
                 if !self.tombstoned {
                     self.model.items.push(ModelItem::Tombstoned);
@@ -100,7 +100,7 @@ impl Pair {
 
     /// Nothing of the old life may show in the new one, whose versions begin above.
     fn erase(&mut self) {
-        let erased = Reply::Erased { index: self.real.index + 1 };
+        let erased = Outcome::Erased { index: self.real.index + 1 };
         assert_eq!(self.real.apply(Action::Erase), erased);
         assert_eq!(self.real.apply(Action::Erase), erased, "it answers the same again");
         let first_version = self.outer(self.model.version()) + 1;
@@ -113,7 +113,7 @@ impl Pair {
         let event = seq.checked_sub(1).and_then(|index| self.model.events.get_mut(index as usize));
         let Some(ModelEvent { message, .. }) = event else {
             let reply = self.real.apply(Action::EraseEvent { seq, stand_in: text(0), at_version: None });
-            return assert!(matches!(reply, Reply::Refused(Refusal::InvalidRange { .. })), "{reply:?}");
+            return assert!(matches!(reply, Outcome::Refused(Refusal::InvalidRange { .. })), "{reply:?}");
         };
         for part in &mut message.parts {
             let is_result = matches!(part.tool, ToolRef::Result(_));
@@ -132,7 +132,7 @@ impl Pair {
         summaries.retain(|(from, to, said)| (*from..=*to).contains(&seq) && !said.is_empty());
         let summaries = summaries.iter().map(|(from, to, _)| (*from, *to)).collect();
         let (index, version) = (self.real.index, self.outer(version));
-        assert_eq!(reply, Reply::EventErased { index, version, summaries });
+        assert_eq!(reply, Outcome::EventErased { index, version, summaries });
     }
 
     fn put(
@@ -152,7 +152,7 @@ impl Pair {
         });
         let reply = self.real.apply(action);
         if self.tombstoned {
-            return assert_eq!(reply, Reply::Refused(Refusal::Tombstoned));
+            return assert_eq!(reply, Outcome::Refused(Refusal::Tombstoned));
         }
         let current = self.model.settings_at(self.model.version());
         let settings = Settings {
@@ -168,13 +168,13 @@ impl Pair {
             self.model.items.push(ModelItem::Metadata);
         }
         self.metadata = metadata;
-        assert!(matches!(reply, Reply::Settled { created: false, .. }));
+        assert!(matches!(reply, Outcome::Settled { created: false, .. }));
     }
 
     fn patch(&mut self, patch: &'static str) {
         let reply = self.real.apply(Action::PatchMetadata { patch: Bytes::from_static_str(patch) });
         if self.tombstoned {
-            return assert_eq!(reply, Reply::Refused(Refusal::Tombstoned));
+            return assert_eq!(reply, Outcome::Refused(Refusal::Tombstoned));
         }
         self.merge(patch);
     }
@@ -202,25 +202,25 @@ impl Pair {
         let reply = self.real.apply(Action::Append { messages: messages.clone(), idempotency, if_version });
         if let Some(first) = self.answered_before(key) {
             let expected = match first {
-                Ok(Written { seqs, token_counts, version, .. }) => Reply::Appended {
+                Ok(Written { seqs, token_counts, version, .. }) => Outcome::Appended {
                     first_seq: seqs[0],
                     last_seq: seqs[seqs.len() - 1],
                     version,
                     token_counts,
                     deduped: true,
                 },
-                Err(refusal) => Reply::Refused(refusal),
+                Err(refusal) => Outcome::Refused(refusal),
             };
             return assert_eq!(reply, expected);
         }
         if self.tombstoned {
-            return assert_eq!(reply, Reply::Refused(Refusal::Tombstoned));
+            return assert_eq!(reply, Outcome::Refused(Refusal::Tombstoned));
         }
         if let Some(expected) = if_version.filter(|expected| *expected != version) {
-            return assert_eq!(reply, Reply::Refused(Refusal::Conflict { expected, current: version }));
+            return assert_eq!(reply, Outcome::Refused(Refusal::Conflict { expected, current: version }));
         }
         let written = self.add(&messages);
-        let expected = Reply::Appended {
+        let expected = Outcome::Appended {
             first_seq: written.seqs[0],
             last_seq: written.seqs[messages.len() - 1],
             version: version + messages.len() as u64,
@@ -287,16 +287,16 @@ impl Pair {
         let reply = self.real.apply_if(guard, Action::Write(Box::new(write)));
         if let Some(first) = self.answered_before(key) {
             let expected = match first {
-                Ok(first) => Reply::Written(Written { deduped: true, ..first }),
-                Err(refusal) => Reply::Refused(refusal),
+                Ok(first) => Outcome::Written(Written { deduped: true, ..first }),
+                Err(refusal) => Outcome::Refused(refusal),
             };
             return assert_eq!(reply, expected);
         }
         if self.tombstoned {
-            return assert_eq!(reply, Reply::Refused(Refusal::Tombstoned));
+            return assert_eq!(reply, Outcome::Refused(Refusal::Tombstoned));
         }
         if let Some(expected) = version.filter(|expected| *expected != current) {
-            return assert_eq!(reply, Reply::Refused(Refusal::Conflict { expected, current }));
+            return assert_eq!(reply, Outcome::Refused(Refusal::Conflict { expected, current }));
         }
         patch.into_iter().for_each(|patch| self.merge(patch));
         let mut written = self.add(&messages);
@@ -305,7 +305,7 @@ impl Pair {
             self.tombstoned = true;
             written.version += 1;
         }
-        assert_eq!(reply, Reply::Written(written.clone()));
+        assert_eq!(reply, Outcome::Written(written.clone()));
         self.remember(key, written);
     }
 
@@ -315,7 +315,7 @@ impl Pair {
         let to_seq = scaled.map_or(to, |seq| seq as i64);
         let reply = self.real.apply(Action::Rewind { to_seq });
         if self.tombstoned {
-            return assert_eq!(reply, Reply::Refused(Refusal::Tombstoned));
+            return assert_eq!(reply, Outcome::Refused(Refusal::Tombstoned));
         }
         let standing = self.model.standing_at(version);
         let upto = scaled.unwrap_or_else(|_| {
@@ -326,7 +326,7 @@ impl Pair {
         let around = left.iter().find(|(from, to, _)| *from <= upto && upto < *to);
         let covering = around.map(|(from, to, _)| (*from, *to));
         if upto > last_seq || covering.is_some() {
-            let Reply::Refused(Refusal::InvalidRange { covering: found, .. }) = reply else {
+            let Outcome::Refused(Refusal::InvalidRange { covering: found, .. }) = reply else {
                 panic!("{reply:?}")
             };
             return assert_eq!(found, covering);
@@ -336,7 +336,7 @@ impl Pair {
         if let Some(to) = newest {
             self.model.items.push(ModelItem::Rewound { from: upto + 1, to });
         }
-        let Reply::Rewound { version, from_seq, to_seq, earlier } = reply else { panic!("{reply:?}") };
+        let Outcome::Rewound { version, from_seq, to_seq, earlier } = reply else { panic!("{reply:?}") };
         assert_eq!(version, self.outer(self.model.version()));
         assert_eq!((from_seq, to_seq), (upto + 1, newest.unwrap_or(upto)));
         let is_earlier = |seq: &u64| earlier.iter().any(|(from, to)| (*from..=*to).contains(seq));
@@ -356,20 +356,20 @@ impl Pair {
         // What was taken back is not cut. The range is widened by it.
         let (widening, cut): (Vec<_>, Vec<_>) = cut.into_iter().partition(|(.., said)| said.is_empty());
         if self.tombstoned {
-            assert_eq!(reply, Reply::Refused(Refusal::Tombstoned));
+            assert_eq!(reply, Outcome::Refused(Refusal::Tombstoned));
         } else if from == 0 || from > to || to > last_seq {
             assert!(
-                matches!(reply, Reply::Refused(Refusal::InvalidRange { covering: None, .. })),
+                matches!(reply, Outcome::Refused(Refusal::InvalidRange { covering: None, .. })),
                 "{reply:?}"
             );
         } else if let Some((f, t, _)) = cut.first() {
-            let Reply::Refused(Refusal::InvalidRange { covering, .. }) = reply else { panic!("{reply:?}") };
+            let Outcome::Refused(Refusal::InvalidRange { covering, .. }) = reply else { panic!("{reply:?}") };
             assert_eq!(covering, Some((*f, *t)));
         } else {
             let from = widening.iter().map(|(f, ..)| *f).chain([from]).min().unwrap();
             let to = widening.iter().map(|(_, t, _)| *t).chain([to]).max().unwrap();
             self.model.items.push(ModelItem::Compaction { from, to, replacement });
-            assert_eq!(reply, Reply::Compacted { version: self.outer(self.model.version()) });
+            assert_eq!(reply, Outcome::Compacted { version: self.outer(self.model.version()) });
         }
     }
 

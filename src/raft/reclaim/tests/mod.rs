@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::*;
-use crate::conversation::{Action, Command, CompactRange, Location, Reply};
+use crate::conversation::{Action, Command, CompactRange, Location, Outcome};
 use crate::journal::segment_file;
 use crate::raft::node::Node;
 use crate::raft::testing::{
@@ -103,7 +103,7 @@ async fn reclaiming_loses_no_data() {
         assert_eq!(dump_all(&node, CONVERSATIONS), before);
         let texts = numbered("of the long one", 400);
         let again = write(&node, 2, append(&texts, Some(9))).await;
-        assert!(matches!(again, Reply::Appended { deduped: true, .. }), "{again:?}");
+        assert!(matches!(again, Outcome::Appended { deduped: true, .. }), "{again:?}");
         churn(&node, 40).await;
         settle(&node).await;
     }
@@ -304,7 +304,7 @@ async fn a_summary_that_stands_again_during_a_turn_is_kept() {
             let is_event_run = block[1] == 3;
             if let Some(rewind) = rewind.take_if(|_| is_event_run) {
                 let reply = handle.block_on(group.write(rewind)).unwrap();
-                assert!(matches!(reply, Reply::Rewound { from_seq: 101, .. }), "{reply:?}");
+                assert!(matches!(reply, Outcome::Rewound { from_seq: 101, .. }), "{reply:?}");
             }
             Ok(handle.block_on(imaging.write(FrameKind::Import, &block))?.into())
         });

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use super::super::ReclaimError;
 use super::settle;
-use crate::conversation::{Action, Command, Reply};
+use crate::conversation::{Action, Command, Outcome};
 use crate::journal::sim::{Rng, SimDisk, Survival};
 use crate::journal::{Disk, Options};
 use crate::raft::node::Node;
@@ -210,7 +210,7 @@ impl World {
             })
             .collect();
         match propose(node, n, append(&texts, None)).await {
-            Some(Reply::Appended { .. }) => {
+            Some(Outcome::Appended { .. }) => {
                 self.logs.entry(n).or_default().extend(texts);
                 true
             }
@@ -277,7 +277,7 @@ fn metadata(number: u64, filling: usize) -> Action {
 }
 
 /// The reply, or `None` if the disk has failed.
-async fn propose(node: &Node, n: u64, action: Action) -> Option<Reply> {
+async fn propose(node: &Node, n: u64, action: Action) -> Option<Outcome> {
     let command = Command::new(id(n as usize), 1_000, action);
     let group = group_of(node, n as usize);
     tokio::time::timeout(Duration::from_secs(5), group.write(command.encode())).await.ok()?.ok()

@@ -10,7 +10,7 @@ use super::super::ReclaimError;
 use super::super::wipe::retry_pause;
 use super::{churn, damage, settle};
 use crate::clock::now_ms;
-use crate::conversation::{Action, Command, Reply};
+use crate::conversation::{Action, Command, Outcome};
 use crate::journal::segment_file;
 use crate::raft::node::Node;
 use crate::raft::testing::{
@@ -90,7 +90,7 @@ async fn what_was_erased_is_in_no_file_and_stays_erased() {
     // The key of a record may be shortened in the index, so look for the name where it is whole.
     let name = id(2).to_string();
     assert!([&*name, "quince", "message 2.7"].iter().all(|word| is_in_a_file(dir.path(), word)));
-    let Reply::Erased { index } = write(&node, 2, Action::Erase).await else { panic!("it exists") };
+    let Outcome::Erased { index } = write(&node, 2, Action::Erase).await else { panic!("it exists") };
     assert!(!node.wipe_report().has_wiped(2, index) && node.wipe_report().due_at.is_some());
     for is_late in [false, true] {
         if is_late {
@@ -111,10 +111,10 @@ async fn what_was_erased_is_in_no_file_and_stays_erased() {
         assert_eq!(dump_all(&node, CONVERSATIONS), before);
         assert_eq!(node.wipe_report().due_at, None, "it is known to be gone");
     }
-    assert_eq!(write(&node, 2, Action::Erase).await, Reply::Erased { index });
+    assert_eq!(write(&node, 2, Action::Erase).await, Outcome::Erased { index });
     let created = write(&node, 2, put()).await;
     assert!(
-        matches!(created, Reply::Settled { created: true, description, .. } if description.version > 150)
+        matches!(created, Outcome::Settled { created: true, description, .. } if description.version > 150)
     );
     stop(node).await;
 }

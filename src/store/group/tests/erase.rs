@@ -10,7 +10,7 @@ use proptest::prelude::*;
 use super::super::*;
 use crate::conversation::{
     Action, ArchiveMark, ArchiveMarks, Command, Conversation, EVENT_RUN, ErasuresDone, EventId,
-    FrameLocation, History, Idempotency, NewMessage, Put, Refusal, Reply, RoleKind, StreamKind, Write,
+    FrameLocation, History, Idempotency, NewMessage, Outcome, Put, Refusal, RoleKind, StreamKind, Write,
     Written, changes_after,
 };
 use crate::store::testing::{Fixture, id, open_store};
@@ -116,20 +116,20 @@ impl Lives {
         }
     }
 
-    fn apply(&mut self, encoded: Bytes) -> Reply {
+    fn apply(&mut self, encoded: Bytes) -> Outcome {
         self.at += 1;
         let at = Applied { term: 1, leader: 1, index: self.at };
         self.store.apply(at, encoded, FrameLocation::default()).unwrap().unwrap()
     }
 
-    fn command(&mut self, action: Action) -> Reply {
+    fn command(&mut self, action: Action) -> Outcome {
         self.apply(Command::new(id("c"), 1, action).encode())
     }
 
     fn create_if_missing(&mut self) {
         if !self.exists {
             let late = self.append(1, None);
-            assert_eq!(late, Reply::Refused(Refusal::NotFound));
+            assert_eq!(late, Outcome::Refused(Refusal::NotFound));
             self.command(Action::Put(Put::default()));
             self.exists = true;
         }
@@ -140,7 +140,7 @@ impl Lives {
         NewMessage { body, token_count: self.life, role: RoleKind::User, parts: Vec::new() }
     }
 
-    fn append(&mut self, count: usize, key: Option<u8>) -> Reply {
+    fn append(&mut self, count: usize, key: Option<u8>) -> Outcome {
         let message = self.message();
         let idempotency = key.map(|key| Idempotency { key: [key; 16], body: [1; 16] });
         self.command(Action::Append { messages: vec![message; count], idempotency, if_version: None })
@@ -157,7 +157,7 @@ impl Lives {
             Step::AppendOnce(key) => {
                 self.create_if_missing();
                 let is_new = self.keys.insert(*key);
-                let Reply::Appended { deduped, .. } = self.append(1, Some(*key)) else { panic!() };
+                let Outcome::Appended { deduped, .. } = self.append(1, Some(*key)) else { panic!() };
                 assert_eq!(deduped, !is_new, "keys of an earlier life are unknown");
                 self.events += u64::from(is_new);
                 self.version += u64::from(is_new);
@@ -169,7 +169,7 @@ impl Lives {
                 let write =
                     Write { messages: vec![self.message()], event_ids: vec![Some(own)], ..Write::default() };
                 let reply = self.command(Action::Write(Box::new(write)));
-                let Reply::Written(Written { deduped, .. }) = reply else { panic!("{reply:?}") };
+                let Outcome::Written(Written { deduped, .. }) = reply else { panic!("{reply:?}") };
                 assert_eq!(deduped, !is_new, "ids of an earlier life are unknown");
                 self.events += u64::from(is_new);
                 self.version += u64::from(is_new);
@@ -184,7 +184,7 @@ impl Lives {
             }
             Step::Erase => {
                 self.create_if_missing();
-                assert_eq!(self.command(Action::Erase), Reply::Erased { index: self.at });
+                assert_eq!(self.command(Action::Erase), Outcome::Erased { index: self.at });
                 self.exists = false;
                 self.life += 1;
                 self.first_version = self.version + 1;
@@ -303,13 +303,13 @@ fn a_name_that_comes_late_must_leave_the_disk_again() {
     let erased = lives.at;
     assert_eq!(named(&lives), [erased]);
     let append = lives.append(1, None);
-    assert_eq!(append, Reply::Refused(Refusal::NotFound));
-    assert_eq!(lives.command(Action::Erase), Reply::Erased { index: erased });
+    assert_eq!(append, Outcome::Refused(Refusal::NotFound));
+    assert_eq!(lives.command(Action::Erase), Outcome::Erased { index: erased });
     let mark = ArchiveMark { id: id("c"), archived_version: 1 };
     lives.apply(ArchiveMarks::new(vec![mark]).encode());
     // An id that was never erased leaves no trace.
     let other = Command::new(id("other"), 1, Action::Erase).encode();
-    assert_eq!(lives.apply(other), Reply::Refused(Refusal::NotFound));
+    assert_eq!(lives.apply(other), Outcome::Refused(Refusal::NotFound));
     assert_eq!(named(&lives), [erased, erased + 1, erased + 2, erased + 3]);
     let open = lives.store.open_erasures().unwrap();
     assert_eq!((open.count, open.from, open.upto), (4, erased, erased + 3));
@@ -318,9 +318,9 @@ fn a_name_that_comes_late_must_leave_the_disk_again() {
     assert!(lives.store.shared.wipes.due_at(std::time::Duration::ZERO).is_some());
 
     let done = |upto_index| ErasuresDone { upto_index, at_ms: 1, left_with: Vec::new() }.encode();
-    assert_eq!(lives.apply(done(erased)), Reply::ErasuresDone { erasures: 1 });
+    assert_eq!(lives.apply(done(erased)), Outcome::ErasuresDone { erasures: 1 });
     assert_eq!(lives.store.open_erasures().map(|open| open.from), Some(erased + 1));
-    assert_eq!(lives.apply(done(erased + 3)), Reply::ErasuresDone { erasures: 3 });
+    assert_eq!(lives.apply(done(erased + 3)), Outcome::ErasuresDone { erasures: 3 });
     assert_eq!(lives.store.open_erasures(), None);
     lives.step(&Step::Append(1));
     lives.check();
@@ -353,9 +353,9 @@ fn late_writes_are_answered_without_the_log() {
     let (late, put) = (encoded(Action::Tombstone), encoded(Action::Put(Put::default())));
     assert_eq!(lives.store.answer_of_erased(&late).unwrap(), None);
     lives.step(&Step::Erase);
-    assert_eq!(lives.store.answer_of_erased(&late).unwrap(), Some(Reply::Refused(Refusal::NotFound)));
+    assert_eq!(lives.store.answer_of_erased(&late).unwrap(), Some(Outcome::Refused(Refusal::NotFound)));
     let again = lives.store.answer_of_erased(&encoded(Action::Erase)).unwrap();
-    assert_eq!(again, Some(Reply::Erased { index: lives.at }));
+    assert_eq!(again, Some(Outcome::Erased { index: lives.at }));
     assert_eq!(lives.store.answer_of_erased(&put).unwrap(), None, "it begins a new life");
     assert!(lives.store.was_erased_beyond(&id("c"), 1).unwrap());
     assert!(!lives.store.was_erased_beyond(&id("c"), 2).unwrap());

@@ -8,7 +8,7 @@ use std::thread;
 
 use super::*;
 use crate::conversation::{
-    Action, EVENT_RUN, EventId, History, Idempotency, NewMessage, PartKind, PartMeta, Refusal, Reply,
+    Action, EVENT_RUN, EventId, History, Idempotency, NewMessage, Outcome, PartKind, PartMeta, Refusal,
     RoleKind, ToolRef, Write,
 };
 use crate::store::Batch;
@@ -145,7 +145,7 @@ fn what_is_cached_of_an_event_changes_when_it_is_erased() {
     for owed in 1..3 {
         assert_eq!(fixture.store.open_erasures().map(|open| open.count), Some(owed));
         let again = fixture.command("c0", append(2));
-        assert!(matches!(again, Reply::Appended { deduped: true, .. }), "{again:?}");
+        assert!(matches!(again, Outcome::Appended { deduped: true, .. }), "{again:?}");
     }
 }
 
@@ -161,7 +161,7 @@ fn a_write_that_is_refused_may_bring_erased_words() {
     let event_ids = vec![Some(EventId { id: 7, content: 1 }), None];
     let write = Write { messages: vec![message; 2], event_ids, ..Write::default() };
     let refused = fixture.command("c0", Action::Write(Box::new(write)));
-    assert_eq!(refused, Reply::Refused(Refusal::Tombstoned));
+    assert_eq!(refused, Outcome::Refused(Refusal::Tombstoned));
     assert_eq!(fixture.store.open_erasures().map(|open| open.count), Some(2));
 }
 
@@ -181,10 +181,10 @@ fn a_write_that_changes_nothing_may_bring_erased_words() {
     fixture.command("c0", request(1, 1));
     fixture.command("c0", Action::EraseEvent { seq: 1, stand_in: message.clone(), at_version: None });
     let again = fixture.command("c0", request(1, 1));
-    assert!(matches!(&again, Reply::Written(written) if written.deduped), "{again:?}");
+    assert!(matches!(&again, Outcome::Written(written) if written.deduped), "{again:?}");
     assert_eq!(fixture.store.open_erasures().map(|open| open.count), Some(2));
     let taken = fixture.command("c0", request(2, 2));
-    assert_eq!(taken, Reply::Refused(Refusal::EventIdTaken { seq: 2 }));
+    assert_eq!(taken, Outcome::Refused(Refusal::EventIdTaken { seq: 2 }));
     assert_eq!(fixture.store.open_erasures().map(|open| open.count), Some(3));
 }
 

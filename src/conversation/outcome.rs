@@ -1,4 +1,4 @@
-//! Replies to commands, and the description of a conversation.
+//! The outcomes of commands, and the description of a conversation.
 
 use bytes::Bytes;
 
@@ -46,7 +46,7 @@ pub struct Description {
 
 /// The reply to an applied command. A refusal is a reply too: every replica gives the same.
 #[derive(Clone, PartialEq, Debug)]
-pub enum Reply {
+pub enum Outcome {
     /// To `Put`, `PatchMetadata` and `Fork`.
     Settled {
         created: bool,

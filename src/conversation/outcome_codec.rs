@@ -1,11 +1,11 @@
-//! Encodes replies, which the leader sends to the node that received the request.
+//! Encodes outcomes, which the leader sends to the node that received the request.
 
 use bytes::Bytes;
 
 use super::codec::{CodecError, Reader, Writer};
 use super::command_codec::{read_some, write_some};
 use super::fork::Uncopied;
-use super::reply::{Description, Refusal, Reply, Status, Written};
+use super::outcome::{Description, Outcome, Refusal, Status, Written};
 
 const FORMAT: u8 = 1;
 
@@ -44,11 +44,11 @@ const CONVERSATION_EXISTS: u8 = 11;
 const TOO_MANY_LOANS: u8 = 12;
 const BEING_COPIED: u8 = 13;
 
-impl Reply {
+impl Outcome {
     pub fn encode(&self) -> Bytes {
         let mut out = Writer::new(FORMAT, 64);
         match self {
-            Reply::Settled { created, changed, description } => {
+            Outcome::Settled { created, changed, description } => {
                 let is_of_life = has_life(description);
                 out.u8(if is_of_life { SETTLED_OF_LIFE } else { SETTLED });
                 out.flag(*created);
@@ -58,7 +58,7 @@ impl Reply {
                     write_life(&mut out, description);
                 }
             }
-            Reply::Appended { first_seq, last_seq, version, token_counts, deduped } => {
+            Outcome::Appended { first_seq, last_seq, version, token_counts, deduped } => {
                 out.u8(APPENDED);
                 out.varint(*first_seq);
                 out.varint(*last_seq);
@@ -67,46 +67,46 @@ impl Reply {
                 out.count(token_counts.len());
                 token_counts.iter().for_each(|count| out.varint((*count).into()));
             }
-            Reply::Compacted { version } => {
+            Outcome::Compacted { version } => {
                 out.u8(COMPACTED);
                 out.varint(*version);
             }
-            Reply::Tombstoned { changed } => {
+            Outcome::Tombstoned { changed } => {
                 out.u8(TOMBSTONED);
                 out.flag(*changed);
             }
-            Reply::Marked { moved } => {
+            Outcome::Marked { moved } => {
                 out.u8(MARKED);
                 out.varint((*moved).into());
             }
-            Reply::Trimmed { events } => {
+            Outcome::Trimmed { events } => {
                 out.u8(TRIMMED);
                 out.varint(*events);
             }
-            Reply::Restored { version } => {
+            Outcome::Restored { version } => {
                 out.u8(RESTORED);
                 out.varint(*version);
             }
-            Reply::Written(written) => {
+            Outcome::Written(written) => {
                 out.u8(WRITTEN);
                 write_written(&mut out, written);
             }
-            Reply::Erased { index } => {
+            Outcome::Erased { index } => {
                 out.u8(ERASED);
                 out.varint(*index);
             }
-            Reply::EventErased { index, version, summaries } => {
+            Outcome::EventErased { index, version, summaries } => {
                 out.u8(EVENT_ERASED);
                 out.varint(*index);
                 out.varint(*version);
                 write_ranges(&mut out, summaries);
             }
-            Reply::Rewound { version, from_seq, to_seq, earlier } => {
+            Outcome::Rewound { version, from_seq, to_seq, earlier } => {
                 out.u8(REWOUND);
                 [version, from_seq, to_seq].into_iter().for_each(|number| out.varint(*number));
                 write_ranges(&mut out, earlier);
             }
-            Reply::Lent { version, number, first_loan } => {
+            Outcome::Lent { version, number, first_loan } => {
                 let is_first_known = *first_loan > 0;
                 out.u8(if is_first_known { LENT_BY_NUMBER } else { LENT });
                 out.varint(*version);
@@ -115,23 +115,23 @@ impl Reply {
                     out.varint(*first_loan);
                 }
             }
-            Reply::Repaid { left } => {
+            Outcome::Repaid { left } => {
                 out.u8(REPAID);
                 out.varint((*left).into());
             }
-            Reply::Filled(uncopied) => {
+            Outcome::Filled(uncopied) => {
                 out.u8(FILLED);
                 uncopied.write_to(&mut out);
             }
-            Reply::Ended { conversations } => {
+            Outcome::Ended { conversations } => {
                 out.u8(ENDED);
                 out.varint((*conversations).into());
             }
-            Reply::ErasuresDone { erasures } => {
+            Outcome::ErasuresDone { erasures } => {
                 out.u8(ERASURES_DONE);
                 out.varint((*erasures).into());
             }
-            Reply::Refused(refusal) => {
+            Outcome::Refused(refusal) => {
                 out.u8(REFUSED);
                 write_refusal(&mut out, refusal);
             }
@@ -139,47 +139,49 @@ impl Reply {
         out.finish()
     }
 
-    pub fn decode(bytes: Bytes) -> Result<Reply, CodecError> {
+    pub fn decode(bytes: Bytes) -> Result<Outcome, CodecError> {
         let mut input = Reader::new(bytes, FORMAT)?;
         let reply = match input.u8()? {
-            SETTLED => Reply::Settled {
+            SETTLED => Outcome::Settled {
                 created: input.flag()?,
                 changed: input.flag()?,
                 description: read_description(&mut input)?,
             },
-            SETTLED_OF_LIFE => Reply::Settled {
+            SETTLED_OF_LIFE => Outcome::Settled {
                 created: input.flag()?,
                 changed: input.flag()?,
                 description: read_description_of_life(&mut input)?,
             },
             APPENDED => read_appended(&mut input)?,
-            COMPACTED => Reply::Compacted { version: input.varint()? },
-            TOMBSTONED => Reply::Tombstoned { changed: input.flag()? },
-            MARKED => Reply::Marked { moved: input.varint_u32()? },
-            TRIMMED => Reply::Trimmed { events: input.varint()? },
-            RESTORED => Reply::Restored { version: input.varint()? },
-            WRITTEN => Reply::Written(read_written(&mut input)?),
-            ERASED => Reply::Erased { index: input.varint()? },
-            EVENT_ERASED => Reply::EventErased {
+            COMPACTED => Outcome::Compacted { version: input.varint()? },
+            TOMBSTONED => Outcome::Tombstoned { changed: input.flag()? },
+            MARKED => Outcome::Marked { moved: input.varint_u32()? },
+            TRIMMED => Outcome::Trimmed { events: input.varint()? },
+            RESTORED => Outcome::Restored { version: input.varint()? },
+            WRITTEN => Outcome::Written(read_written(&mut input)?),
+            ERASED => Outcome::Erased { index: input.varint()? },
+            EVENT_ERASED => Outcome::EventErased {
                 index: input.varint()?,
                 version: input.varint()?,
                 summaries: read_ranges(&mut input)?,
             },
-            REWOUND => Reply::Rewound {
+            REWOUND => Outcome::Rewound {
                 version: input.varint()?,
                 from_seq: input.varint()?,
                 to_seq: input.varint()?,
                 earlier: read_ranges(&mut input)?,
             },
-            LENT => Reply::Lent { version: input.varint()?, number: input.varint()?, first_loan: 0 },
-            LENT_BY_NUMBER => {
-                Reply::Lent { version: input.varint()?, number: input.varint()?, first_loan: input.varint()? }
-            }
-            REPAID => Reply::Repaid { left: input.varint_u32()? },
-            FILLED => Reply::Filled(Uncopied::read_from(&mut input)?),
-            ENDED => Reply::Ended { conversations: input.varint_u32()? },
-            ERASURES_DONE => Reply::ErasuresDone { erasures: input.varint_u32()? },
-            REFUSED => Reply::Refused(read_refusal(&mut input)?),
+            LENT => Outcome::Lent { version: input.varint()?, number: input.varint()?, first_loan: 0 },
+            LENT_BY_NUMBER => Outcome::Lent {
+                version: input.varint()?,
+                number: input.varint()?,
+                first_loan: input.varint()?,
+            },
+            REPAID => Outcome::Repaid { left: input.varint_u32()? },
+            FILLED => Outcome::Filled(Uncopied::read_from(&mut input)?),
+            ENDED => Outcome::Ended { conversations: input.varint_u32()? },
+            ERASURES_DONE => Outcome::ErasuresDone { erasures: input.varint_u32()? },
+            REFUSED => Outcome::Refused(read_refusal(&mut input)?),
             other => return Err(CodecError::UnknownOrdinal { what: "reply", value: other.into() }),
         };
         input.expect_end()?;
@@ -187,12 +189,12 @@ impl Reply {
     }
 }
 
-fn read_appended(input: &mut Reader) -> Result<Reply, CodecError> {
+fn read_appended(input: &mut Reader) -> Result<Outcome, CodecError> {
     let (first_seq, last_seq, version) = (input.varint()?, input.varint()?, input.varint()?);
     let deduped = input.flag()?;
     let count = input.count()?;
     let token_counts = (0..count).map(|_| input.varint_u32()).collect::<Result<_, _>>()?;
-    Ok(Reply::Appended { first_seq, last_seq, version, token_counts, deduped })
+    Ok(Outcome::Appended { first_seq, last_seq, version, token_counts, deduped })
 }
 
 fn write_written(out: &mut Writer, written: &Written) {
