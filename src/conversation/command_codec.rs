@@ -26,7 +26,7 @@ use super::{ConversationId, rewind, times};
 
 const FORMAT: u8 = 1;
 /// First byte of a command with a guard, or with an id or an action that the first release does not know.
-pub(super) const FORMAT_GUARDED: u8 = 2;
+const FORMAT_GUARDED: u8 = 2;
 
 /// Fewest bytes of an encoded message, and of one part. They bound how much memory is reserved before
 /// reading.
@@ -84,18 +84,17 @@ impl Action {
         }
     }
 
-    /// Whether only nodes that know format 2 carry it out alike.
-    fn needs_format_2(&self) -> bool {
-        let takes_out = matches!(self, Action::Compact { replacement, .. } if replacement.is_empty());
-        takes_out || self.ordinal() > LAST_OF_FORMAT_1
-    }
-
-    /// Whether nodes up to protocol 5 cannot read it.
-    pub(super) fn needs_protocol_6(&self) -> bool {
+    /// The oldest version of the peer protocol whose nodes read it and carry it out alike.
+    fn required_protocol(&self) -> u16 {
         match self {
-            Action::Fork(fork) => fork.needs_protocol_6(),
-            Action::Restore(restore) => restore.recorded.is_some(),
-            _ => false,
+            Action::Compact { replacement, .. } if replacement.is_empty() => 4,
+            Action::Fork(fork) if fork.needs_protocol_6() => 6,
+            _ => match self.ordinal() {
+                ..=LAST_OF_FORMAT_1 => 1,
+                PUT_WITH_TIMES..=ERASE_EVENT_AS_READ => 4,
+                FORK_WITH_SUPERSEDED..=RESTORE_AS_RECORDED => 6,
+                _ => 7,
+            },
         }
     }
 
@@ -186,9 +185,15 @@ impl Action {
 }
 
 impl Command {
+    /// See [`GroupCommand::required_protocol`](super::GroupCommand::required_protocol).
+    pub fn required_protocol(&self) -> u16 {
+        let is_plain = self.guard.is_empty() && self.id.is_plain();
+        self.action.required_protocol().max(if is_plain { 1 } else { 4 })
+    }
+
     /// Encodes the command for the log. Copies each body once and computes its checksum.
     pub fn encode(&self) -> Bytes {
-        let is_guarded = self.action.needs_format_2() || !self.guard.is_empty() || !self.id.is_plain();
+        let is_guarded = self.required_protocol() > 1;
         let format = if is_guarded { FORMAT_GUARDED } else { FORMAT };
         let mut out = Writer::new(format, self.encoded_capacity());
         out.bytes(self.id.as_str().as_bytes());

@@ -4,7 +4,6 @@ use bytes::Bytes;
 
 use super::codec::CodecError;
 use super::command::{Action, Command, FrameLocation};
-use super::command_codec::FORMAT_GUARDED;
 use super::erasure::{self, ErasuresDone};
 use super::marks::{self, ArchiveMarks};
 use super::message::Location;
@@ -24,11 +23,15 @@ pub enum GroupCommand {
 }
 
 impl GroupCommand {
-    /// Whether nodes of the first release would stop at this encoded entry, because they cannot read it.
-    pub fn stops_older_nodes(encoded: &[u8]) -> bool {
-        let first = encoded.first();
-        let newer = [FORMAT_GUARDED, overdue::FORMAT, overdue::FORMAT_ERASING, erasure::FORMAT_DONE];
-        first.is_some_and(|first| newer.contains(first))
+    /// The oldest version of the peer protocol whose nodes can read and apply this entry. Older nodes would
+    /// stop at it, so it is proposed only once the cluster requires that version.
+    pub fn required_protocol(&self) -> u16 {
+        match self {
+            GroupCommand::Command(command, _) => command.required_protocol(),
+            // The trimmer chooses the encoding that all nodes know.
+            GroupCommand::Marks(_) | GroupCommand::Trims(_) => 1,
+            GroupCommand::Overdue(_) | GroupCommand::ErasuresDone(_) => 4,
+        }
     }
 
     /// Whether this encoded entry is a step of an erasure, a redaction or an expiry.
@@ -42,11 +45,6 @@ impl GroupCommand {
             ),
             _ => false,
         }
-    }
-
-    /// Whether nodes up to protocol 5 would stop at this entry, because they cannot read it.
-    pub fn needs_protocol_6(&self) -> bool {
-        matches!(self, GroupCommand::Command(command, _) if command.action.needs_protocol_6())
     }
 
     /// Reads an entry back. `base` is where its encoding begins in the journal.

@@ -23,7 +23,7 @@ use crate::metrics::REFUSALS;
 pub(crate) const HANDSHAKE_BYTES_MAX: usize = 4 << 10;
 /// The lowest and the highest protocol version that this build speaks. A build that raises the highest still
 /// speaks the one before, so that nodes can be upgraded one after the other.
-pub const PROTOCOLS: (u16, u16) = (1, 6);
+pub const PROTOCOLS: (u16, u16) = (1, 7);
 /// From this version on, a node understands trimmed conversations, in logs, snapshots and answers.
 pub const KNOWS_TRIMS: u16 = 2;
 /// From this version on, a node understands trims that say what they were planned from.
@@ -35,9 +35,11 @@ pub const KNOWS_LIVES: u16 = 4;
 /// From this version on, a node understands forks and sources that know each other by their loan instead of
 /// their ids.
 pub const KNOWS_LOANS: u16 = 5;
-/// From this version on, a node understands the commands that
-/// [`GroupCommand::needs_protocol_6`](crate::conversation::GroupCommand::needs_protocol_6) names.
+/// From this version on, a node understands forks that bring superseded summaries, and restores that keep
+/// what was recorded.
 pub const KNOWS_EXACT_COPIES: u16 = 6;
+/// From this version on, a node understands streamed replies, appends that rewind, and planned summaries.
+pub const KNOWS_CHAT: u16 = 7;
 
 const MAGIC: &[u8; 4] = b"FPCP";
 const FORMAT: u8 = 1;

@@ -45,7 +45,9 @@ use crate::metrics::LANES;
 use crate::tls::{Dialler, TlsError};
 
 pub(crate) use beats::Beats;
-pub use hello::{KNOWS_EXACT_COPIES, KNOWS_LIVES, KNOWS_LOANS, KNOWS_PLANNED_TRIMS, KNOWS_TRIMS, PROTOCOLS};
+pub use hello::{
+    KNOWS_CHAT, KNOWS_EXACT_COPIES, KNOWS_LIVES, KNOWS_LOANS, KNOWS_PLANNED_TRIMS, KNOWS_TRIMS, PROTOCOLS,
+};
 pub use hello::{Reason, Refusal};
 pub use links::{LinkInfo, LinkState};
 pub use peers::Peers;

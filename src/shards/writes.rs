@@ -15,7 +15,7 @@ use crate::conversation::{
     OverdueConversations, Refusal, Trims,
 };
 use crate::metrics::Metrics;
-use crate::peer::{KNOWS_EXACT_COPIES, KNOWS_LIVES};
+use crate::peer::PROTOCOLS;
 
 impl Shards {
     /// Replicates a command and returns its outcome once it is applied.
@@ -96,20 +96,13 @@ impl Shards {
 
     /// Checks that replicas can store a command and read it back. A committed entry that they cannot would
     /// stop them all, so every proposal passes here, and the decoder itself is the judge: no bound of it can
-    /// be unknown to the proposer. Returns the command, and the protocol that all nodes must speak for it.
-    pub(super) fn admit(&self, command: &Bytes) -> Result<(GroupCommand, Option<u16>), WriteError> {
+    /// be unknown to the proposer.
+    pub(super) fn admit(&self, command: &Bytes) -> Result<GroupCommand, WriteError> {
         let bytes_max = self.command_bytes_max();
         if command.len() > bytes_max {
             return Err(WriteError::TooLarge { bytes_max });
         }
-        let entry = GroupCommand::decode(command.clone(), FrameLocation::default());
-        let entry = entry.map_err(WriteError::Undecodable)?;
-        let protocol = if entry.needs_protocol_6() {
-            Some(KNOWS_EXACT_COPIES)
-        } else {
-            GroupCommand::stops_older_nodes(command).then_some(KNOWS_LIVES)
-        };
-        Ok((entry, protocol))
+        GroupCommand::decode(command.clone(), FrameLocation::default()).map_err(WriteError::Undecodable)
     }
 
     async fn replicate(&self, group: u16, command: Bytes) -> Result<Outcome, WriteError> {
@@ -117,8 +110,8 @@ impl Shards {
             return Err(Unavailable::Failed.into());
         }
         let attached = self.attached()?;
-        let protocol = self.admit(&command)?.1;
-        if let Some(protocol) = protocol {
+        let protocol = self.admit(&command)?.required_protocol();
+        if protocol > PROTOCOLS.0 {
             // Boxed, since nearly all writes do without it and should not take memory for it.
             Box::pin(self.require_protocol(protocol)).await?;
         }

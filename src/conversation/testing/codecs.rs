@@ -402,21 +402,20 @@ fn changes_of_life() -> ChangeRun {
 fn only_what_needs_it_is_written_in_a_new_format() {
     for (name, command) in commands() {
         let encoded = command.encode();
-        assert!(encoded[0] == 1 && !GroupCommand::stops_older_nodes(&encoded), "{name}");
+        assert_eq!((encoded[0], command.required_protocol()), (1, 1), "{name}");
     }
     for (name, command) in commands_of_lives() {
         let encoded = command.encode();
-        assert!(encoded[0] == 2 && GroupCommand::stops_older_nodes(&encoded), "{name}");
+        assert_eq!((encoded[0], command.required_protocol()), (2, 4), "{name}");
     }
-    let needs_6 = |command| GroupCommand::Command(command, Vec::new()).needs_protocol_6();
-    assert!(!commands().into_iter().chain(commands_of_lives()).any(|(_, command)| needs_6(command)));
+    let needs_6 = |command: Command| command.required_protocol() == 6;
     assert!(commands_of_protocol_6().into_iter().all(|(_, command)| needs_6(command)));
     for (ranges, needs) in [(1_000, false), (1_001, true)] {
         let summaries = (1..=ranges).map(|n| Summary::taken_back(2 * n, 2 * n)).collect();
         assert_eq!(needs_6(command(Action::Fork(Box::new(Fork { summaries, ..fork() })))), needs);
     }
     let any_id = Command { id: ConversationId::parse("users/7").unwrap(), ..command(Action::Tombstone) };
-    assert!(GroupCommand::stops_older_nodes(&any_id.encode()));
+    assert_eq!(any_id.required_protocol(), 4);
     assert_eq!(Command::decode(any_id.encode(), FrameLocation::default()).unwrap().0, any_id);
     for (entry, stops) in [
         (ArchiveMarks::default().encode(), false),
@@ -424,7 +423,8 @@ fn only_what_needs_it_is_written_in_a_new_format() {
         (OverdueConversations::new(0, Vec::new()).encode(), true),
         (ErasuresDone { upto_index: 0, at_ms: 0, left_with: Vec::new() }.encode(), true),
     ] {
-        assert_eq!(GroupCommand::stops_older_nodes(&entry), stops, "{entry:?}");
+        let entry = GroupCommand::decode(entry, FrameLocation::default()).unwrap();
+        assert_eq!(entry.required_protocol() > 1, stops, "{entry:?}");
     }
     let first = |conversation: &Conversation| conversation.encode()[0];
     assert_eq!([first(&archived()), first(trimmed().current()), first(&in_a_later_life())], [2, 3, 4]);

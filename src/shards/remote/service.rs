@@ -111,11 +111,12 @@ impl Shards {
         group: u16,
         command: Bytes,
     ) -> Result<WriteOutcome, String> {
-        let (entry, protocol) = self.admit(&command).map_err(|error| error.to_string())?;
+        let entry = self.admit(&command).map_err(|error| error.to_string())?;
+        let protocol = entry.required_protocol();
         check(group, entry)?;
         // A node of protocol 5 forwards forks that it cannot read itself.
-        if protocol == Some(KNOWS_EXACT_COPIES)
-            && let Err(why) = Box::pin(self.require_protocol(KNOWS_EXACT_COPIES)).await
+        if protocol >= KNOWS_EXACT_COPIES
+            && let Err(why) = Box::pin(self.require_protocol(protocol)).await
         {
             return Ok(WriteOutcome::NotApplied(why));
         }
