@@ -89,7 +89,7 @@ pub enum StartError {
 }
 
 /// Runs a server until a signal or a failure ends it. The exit code is 0 after an orderly shutdown.
-pub fn run(mut config: Config) -> ExitCode {
+pub fn run(mut config: Config, stop_on_stdin_close: bool) -> ExitCode {
     raise_file_limit();
     fit_connections(&mut config);
     let runtime = match workers::runtime("worker", config.worker_threads, config.pin_workers) {
@@ -99,7 +99,16 @@ pub fn run(mut config: Config) -> ExitCode {
             return ExitCode::FAILURE;
         }
     };
-    let code = runtime.block_on(serve(config)).unwrap_or_else(|error| {
+    let stdin_closed = CancellationToken::new();
+    if stop_on_stdin_close {
+        let closed = stdin_closed.clone().drop_guard();
+        std::thread::spawn(move || {
+            // An error also means that nobody holds the other end.
+            let _ = std::io::copy(&mut std::io::stdin(), &mut std::io::sink());
+            drop(closed);
+        });
+    }
+    let code = runtime.block_on(serve(config, stdin_closed)).unwrap_or_else(|error| {
         error!(event = "start_failed", %error);
         ExitCode::FAILURE
     });
@@ -134,7 +143,7 @@ fn fit_connections(config: &mut Config) {
     warn!(event = "file_limit_low", open_files, needed, connections, reason);
 }
 
-async fn serve(config: Config) -> Result<ExitCode, StartError> {
+async fn serve(config: Config, stdin_closed: CancellationToken) -> Result<ExitCode, StartError> {
     let mut terminate = signal(SignalKind::terminate()).map_err(StartError::Signals)?;
     let mut interrupt = signal(SignalKind::interrupt()).map_err(StartError::Signals)?;
     let bound = config.shutdown_timeout;
@@ -143,10 +152,12 @@ async fn serve(config: Config) -> Result<ExitCode, StartError> {
         started = starting => started?,
         _ = terminate.recv() => return Ok(ExitCode::SUCCESS),
         _ = interrupt.recv() => return Ok(ExitCode::SUCCESS),
+        () = stdin_closed.cancelled() => return Ok(ExitCode::SUCCESS),
     };
     tokio::select! {
         _ = terminate.recv() => {}
         _ = interrupt.recv() => {}
+        () = stdin_closed.cancelled() => {}
         reason = server.failure.raised() => {
             tokio::time::sleep(FAILURE_GRACE).await;
             error!(event = "stopped_by_failure", reason = %reason.text);

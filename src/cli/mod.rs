@@ -96,6 +96,9 @@ enum Command {
         /// Listen on this port instead of the one in FASTPACA_LISTEN.
         #[arg(long)]
         port: Option<u16>,
+        /// Shut down when standard input closes, so that an embedded server does not outlive its parent.
+        #[arg(long)]
+        stop_on_stdin_close: bool,
     },
     /// Print the settings in force, where each comes from, with secrets masked.
     Config {
@@ -161,9 +164,9 @@ pub fn reference() -> String {
 /// Runs the command.
 pub fn run(cli: Cli) -> ExitCode {
     let settings = || LoadedConfig::load(cli.config.as_deref(), &ProcessEnvironment);
-    match cli.command.unwrap_or(Command::Serve { port: None }) {
-        Command::Serve { port } => match settings() {
-            Ok(settings) => serve(settings.with_port(port)),
+    match cli.command.unwrap_or(Command::Serve { port: None, stop_on_stdin_close: false }) {
+        Command::Serve { port, stop_on_stdin_close } => match settings() {
+            Ok(settings) => serve(settings.with_port(port), stop_on_stdin_close),
             Err(error) => refuse(&error),
         },
         Command::Config { sample: true } => answer(&config::sample()),
@@ -246,7 +249,7 @@ fn ended(result: Result<String, Failed>) -> ExitCode {
     }
 }
 
-fn serve(settings: LoadedConfig) -> ExitCode {
+fn serve(settings: LoadedConfig, stop_on_stdin_close: bool) -> ExitCode {
     if let Err(error) = run_as::switch(settings.config()) {
         complain(&error);
         return ExitCode::FAILURE;
@@ -283,7 +286,7 @@ fn serve(settings: LoadedConfig) -> ExitCode {
             if let Some(endpoint) = &config.otlp_endpoint {
                 trace::start(endpoint, &config.node_name, config.otlp_sample_one_in);
             }
-            server::run(config)
+            server::run(config, stop_on_stdin_close)
         }
         Err(error) => refuse(&error),
     }
