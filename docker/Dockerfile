@@ -19,13 +19,14 @@ WORKDIR /src
 COPY Cargo.toml Cargo.lock build.rs ./
 COPY benches benches
 COPY patches patches
-RUN mkdir src && echo 'fn main() {}' > src/main.rs && touch src/lib.rs && \
+COPY src/conversation/Cargo.toml src/conversation/
+RUN echo 'fn main() {}' > src/main.rs && touch src/lib.rs src/conversation/lib.rs && \
     cargo build --profile dist --locked --bin fastpaca
 COPY migrations migrations
 COPY src src
 ARG SOURCE_COMMIT
 # cargo compares modification times, and the copied sources are older than the empty crate's.
-RUN touch src/main.rs src/lib.rs && \
+RUN touch src/main.rs src/lib.rs src/conversation/lib.rs && \
     cargo build --profile dist --locked --bin fastpaca
 
 FROM ${RUNTIME_IMAGE} AS debug

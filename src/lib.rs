@@ -1,5 +1,8 @@
 //! Fastpaca core: a Raft-replicated conversation log server.
 //!
+//! The Rust modules are internal: they are public for the tests and benches, and change without notice. The
+//! stable interfaces are the HTTP API, the command line, the settings and the stored data.
+//!
 //! Read in this order: [`conversation`] (what a conversation is, pure), [`journal`] (the bytes on disk),
 //! [`store`] (records over the journal), [`raft`] (the two joined by consensus), [`peer`] (the links between
 //! nodes), [`shards`] (what the API calls), [`api`] (HTTP), [`server`] (all of it wired); then [`cluster`]
@@ -26,6 +29,8 @@
 //! clock, text, version
 //! ```
 
+pub use fastpaca_conversation as conversation;
+
 pub mod advise;
 pub mod api;
 pub mod archive;
@@ -33,7 +38,6 @@ pub mod cli;
 mod clock;
 pub mod cluster;
 pub mod config;
-pub mod conversation;
 pub mod files;
 pub mod formats;
 mod guarded_bytes;

@@ -35,7 +35,6 @@ const BLIND: &[(&str, &[&str])] = &[
     ("api", &["raft", "store", "journal", "peer"]),
     // The journal stores bytes without knowing their meaning.
     ("journal", &["conversation", "tokens", "config"]),
-    ("conversation", &["config", "metrics"]),
 ];
 
 /// The modules that may use a library. Libraries that are not listed may be used anywhere.
@@ -83,7 +82,8 @@ const IMPURE: &[&str] = &[
 #[test]
 fn dependencies_point_downwards() {
     let mut faults = Vec::new();
-    for source in sources() {
+    // `conversation` is a crate, so its manifest says what it may use.
+    for source in sources().into_iter().filter(|source| source.module != "conversation") {
         for used in source.paths_from("crate") {
             if !may_use(&source.module, &used) {
                 faults.push(format!("{}: {} must not use {used}", source.path.display(), source.module));

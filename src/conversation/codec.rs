@@ -96,14 +96,14 @@ impl Writer {
 }
 
 /// Reads primitives from a buffer. Byte slices are shared, not copied.
-pub(crate) struct Reader {
+pub struct Reader {
     input: Bytes,
     position: usize,
 }
 
 impl Reader {
     /// Checks the version byte at the beginning.
-    pub(crate) fn new(input: Bytes, version: u8) -> Result<Reader, CodecError> {
+    pub fn new(input: Bytes, version: u8) -> Result<Reader, CodecError> {
         let mut reader = Reader { input, position: 0 };
         match reader.u8()? {
             found if found == version => Ok(reader),
@@ -112,7 +112,7 @@ impl Reader {
     }
 
     /// Like [`Reader::new`], for encodings whose older versions are still read. Also returns the version.
-    pub(crate) fn up_to(input: Bytes, newest: u8) -> Result<(Reader, u8), CodecError> {
+    pub fn up_to(input: Bytes, newest: u8) -> Result<(Reader, u8), CodecError> {
         let mut reader = Reader { input, position: 0 };
         match reader.u8()? {
             found if (1..=newest).contains(&found) => Ok((reader, found)),
@@ -120,7 +120,7 @@ impl Reader {
         }
     }
 
-    pub(crate) fn position(&self) -> usize {
+    pub fn position(&self) -> usize {
         self.position
     }
 
@@ -128,7 +128,7 @@ impl Reader {
         self.input.len() - self.position
     }
 
-    pub(crate) fn expect_end(&self) -> Result<(), CodecError> {
+    pub fn expect_end(&self) -> Result<(), CodecError> {
         match self.remaining() {
             0 => Ok(()),
             left => Err(CodecError::Trailing(left)),
@@ -150,7 +150,7 @@ impl Reader {
         Ok(array)
     }
 
-    pub(crate) fn u8(&mut self) -> Result<u8, CodecError> {
+    pub fn u8(&mut self) -> Result<u8, CodecError> {
         let byte = *self.input.get(self.position).ok_or(CodecError::Truncated)?;
         self.position += 1;
         Ok(byte)
@@ -164,23 +164,23 @@ impl Reader {
         }
     }
 
-    pub(crate) fn digest(&mut self) -> Result<[u8; 16], CodecError> {
+    pub fn digest(&mut self) -> Result<[u8; 16], CodecError> {
         self.array()
     }
 
-    pub(crate) fn fixed_u16(&mut self) -> Result<u16, CodecError> {
+    pub fn fixed_u16(&mut self) -> Result<u16, CodecError> {
         Ok(u16::from_le_bytes(self.array()?))
     }
 
-    pub(crate) fn fixed_u32(&mut self) -> Result<u32, CodecError> {
+    pub fn fixed_u32(&mut self) -> Result<u32, CodecError> {
         Ok(u32::from_le_bytes(self.array()?))
     }
 
-    pub(crate) fn fixed_u64(&mut self) -> Result<u64, CodecError> {
+    pub fn fixed_u64(&mut self) -> Result<u64, CodecError> {
         Ok(u64::from_le_bytes(self.array()?))
     }
 
-    pub(crate) fn fixed_u128(&mut self) -> Result<u128, CodecError> {
+    pub fn fixed_u128(&mut self) -> Result<u128, CodecError> {
         Ok(u128::from_le_bytes(self.array()?))
     }
 
@@ -223,14 +223,14 @@ impl Reader {
     }
 
     /// The next `len` bytes, without copying them.
-    pub(crate) fn shared(&mut self, len: usize) -> Result<Bytes, CodecError> {
+    pub fn shared(&mut self, len: usize) -> Result<Bytes, CodecError> {
         let start = self.position;
         self.take(len)?;
         Ok(self.input.slice(start..start + len))
     }
 
     /// The bytes that have not been read yet, without copying them.
-    pub(crate) fn rest(mut self) -> Bytes {
+    pub fn rest(mut self) -> Bytes {
         self.input.advance(self.position);
         self.input
     }

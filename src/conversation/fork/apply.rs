@@ -3,15 +3,15 @@
 use bytes::Bytes;
 
 use super::{Fill, FillPart, Fork, Origin, Records, Uncopied};
-use crate::conversation::Conversation;
-use crate::conversation::apply::{Applying, ChangeTo, Effects, Stopped};
-use crate::conversation::message::RoleKind;
-use crate::conversation::outcome::{Outcome, Refusal};
-use crate::conversation::runs::{ChangeKind, EVENT_RUN, EventRun, HistoryError, Summary, run_of};
-use crate::conversation::times::Expiry;
+use crate::Conversation;
+use crate::apply::{Applying, ChangeTo, Effects, Stopped};
+use crate::message::RoleKind;
+use crate::outcome::{Outcome, Refusal};
+use crate::runs::{ChangeKind, EVENT_RUN, EventRun, HistoryError, Summary, run_of};
+use crate::times::Expiry;
 
 /// Creates a fork. If it exists, nothing changes.
-pub(in crate::conversation) fn begin(
+pub(crate) fn begin(
     conversation: Option<&mut Conversation>,
     fork: &Fork,
     entry: &Applying<'_>,
@@ -72,7 +72,7 @@ impl ChangeTo<'_> {
     /// Fills in a part of what a fork lacks. A part that does not come next changes nothing.
     ///
     /// Only the record tells what comes next. A snapshot may have brought runs that are newer than that.
-    pub(in crate::conversation) fn fill(&mut self, fill: &Fill) -> Result<Effects, Stopped> {
+    pub(crate) fn fill(&mut self, fill: &Fill) -> Result<Effects, Stopped> {
         if !self.conversation.is_fork_of(&fill.source) {
             return Err(Refusal::ConversationExists.into());
         }

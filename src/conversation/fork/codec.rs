@@ -3,18 +3,16 @@
 use bytes::Bytes;
 
 use super::{Fill, FillPart, Fork, ForkSource, Lender, Origin, Records, Uncopied};
-use crate::conversation::codec::{CodecError, Reader, Writer};
-use crate::conversation::command::FrameLocation;
-use crate::conversation::command_codec::{
-    read_body, read_one_message, read_some, write_body, write_messages, write_some,
-};
-use crate::conversation::event_ids::{read_event_ids, write_event_ids};
-use crate::conversation::message::{Location, read_metas, write_metas};
-use crate::conversation::pairing::RecentCalls;
-use crate::conversation::policy::{read_settings, write_settings};
-use crate::conversation::runs::{MAX_COUNT, Summary, run_of};
-use crate::conversation::state::read_summaries;
-use crate::conversation::times::Expiry;
+use crate::codec::{CodecError, Reader, Writer};
+use crate::command::FrameLocation;
+use crate::command_codec::{read_body, read_one_message, read_some, write_body, write_messages, write_some};
+use crate::event_ids::{read_event_ids, write_event_ids};
+use crate::message::{Location, read_metas, write_metas};
+use crate::pairing::RecentCalls;
+use crate::policy::{read_settings, write_settings};
+use crate::runs::{MAX_COUNT, Summary, run_of};
+use crate::state::read_summaries;
+use crate::times::Expiry;
 
 /// First byte of a fork that another node has planned.
 const FORMAT: u8 = 1;
@@ -76,11 +74,11 @@ impl Fork {
     }
 
     /// Whether nodes up to protocol 5 cannot read the fork.
-    pub(in crate::conversation) fn needs_protocol_6(&self) -> bool {
+    pub(crate) fn needs_protocol_6(&self) -> bool {
         !self.superseded.is_empty() || self.summaries.len() > SUMMARIES_OF_PROTOCOL_5
     }
 
-    pub(in crate::conversation) fn write_to(&self, out: &mut Writer) {
+    pub(crate) fn write_to(&self, out: &mut Writer) {
         self.source.write_to(out);
         out.varint(self.version);
         write_settings(out, &self.settings);
@@ -100,7 +98,7 @@ impl Fork {
 
     /// Checks what would otherwise make a record that cannot be read, and nothing else. In particular, the
     /// number of summaries is not limited: a fork that ends inside a summary gets all that it had covered.
-    pub(in crate::conversation) fn read_from(
+    pub(crate) fn read_from(
         input: &mut Reader,
         has_superseded: bool,
         base: FrameLocation,
@@ -183,7 +181,7 @@ const BODIES: u8 = 2;
 const ERASED: u8 = 3;
 
 impl Fill {
-    pub(in crate::conversation) fn write_to(&self, out: &mut Writer) {
+    pub(crate) fn write_to(&self, out: &mut Writer) {
         self.source.write_to(out);
         match &self.part {
             FillPart::Nothing => out.u8(NOTHING),
@@ -205,7 +203,7 @@ impl Fill {
         }
     }
 
-    pub(in crate::conversation) fn read_from(
+    pub(crate) fn read_from(
         input: &mut Reader,
         base: FrameLocation,
         locations: &mut Vec<Location>,
@@ -258,7 +256,7 @@ const KNOWN: u8 = 0;
 const FORGOTTEN: u8 = 1;
 
 impl Origin {
-    pub(in crate::conversation) fn write_to(&self, out: &mut Writer) {
+    pub(crate) fn write_to(&self, out: &mut Writer) {
         match self {
             Origin::Known { source, uncopied } => {
                 out.u8(KNOWN);
@@ -273,7 +271,7 @@ impl Origin {
         }
     }
 
-    pub(in crate::conversation) fn read_from(input: &mut Reader) -> Result<Origin, CodecError> {
+    pub(crate) fn read_from(input: &mut Reader) -> Result<Origin, CodecError> {
         Ok(match input.u8()? {
             KNOWN => {
                 Origin::Known { source: ForkSource::read_from(input)?, uncopied: Uncopied::read_from(input)? }
@@ -285,13 +283,13 @@ impl Origin {
 }
 
 impl Uncopied {
-    pub(in crate::conversation) fn write_to(self, out: &mut Writer) {
+    pub(crate) fn write_to(self, out: &mut Writer) {
         out.varint(self.records_before);
         out.varint(self.bodies_before);
         out.varint(self.erased_after);
     }
 
-    pub(in crate::conversation) fn read_from(input: &mut Reader) -> Result<Uncopied, CodecError> {
+    pub(crate) fn read_from(input: &mut Reader) -> Result<Uncopied, CodecError> {
         Ok(Uncopied {
             records_before: read_seq(input)?,
             bodies_before: read_seq(input)?,

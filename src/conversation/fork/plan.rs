@@ -6,11 +6,11 @@ use bytes::Bytes;
 
 use super::summaries::Inherited;
 use super::{Fork, ForkSource, Lender, Records};
-use crate::conversation::history::{Changes, Events};
-use crate::conversation::message::{Location, MessageMeta, NewMessage};
-use crate::conversation::pairing::RecentCalls;
-use crate::conversation::runs::{ChangeKind, History, HistoryError, run_of};
-use crate::conversation::{ApplyContext, Conversation, ConversationId};
+use crate::history::{Changes, Events};
+use crate::message::{Location, MessageMeta, NewMessage};
+use crate::pairing::RecentCalls;
+use crate::runs::{ChangeKind, History, HistoryError, run_of};
+use crate::{ApplyContext, Conversation, ConversationId};
 
 /// A fork begins with the records of this many events, if its source has as many. The default window needs
 /// fewer. If the fork ends within its source's log, results can only answer calls in these events.

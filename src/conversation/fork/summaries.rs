@@ -5,11 +5,11 @@
 
 use std::collections::BTreeSet;
 
-use crate::conversation::history::Changes;
-use crate::conversation::in_force::InForce;
-use crate::conversation::message::metas_encoded_len;
-use crate::conversation::runs::{ChangeKind, History, HistoryError, Summary};
-use crate::conversation::{Conversation, ConversationId};
+use crate::history::Changes;
+use crate::in_force::InForce;
+use crate::message::metas_encoded_len;
+use crate::runs::{ChangeKind, History, HistoryError, Summary};
+use crate::{Conversation, ConversationId};
 
 /// Most bytes of superseded summaries that a fork inherits. A long chat has any number of them, and creating
 /// a fork must stay cheap.

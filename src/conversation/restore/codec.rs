@@ -1,15 +1,15 @@
 //! Encodes restored versions within a command.
 
 use super::{Recorded, Restore, RestoreEnd, RestoredKeys, RestoredVersion, ToolLinks};
-use crate::conversation::codec::{CodecError, Reader, Writer};
-use crate::conversation::command::FrameLocation;
-use crate::conversation::command_codec::{read_messages, read_some, write_messages, write_some};
-use crate::conversation::event_ids::EventId;
-use crate::conversation::idempotency::IdempotencyRecord;
-use crate::conversation::message::Location;
-use crate::conversation::policy::{read_settings, write_settings};
-use crate::conversation::runs::MAX_COUNT;
-use crate::conversation::times::Expiry;
+use crate::codec::{CodecError, Reader, Writer};
+use crate::command::FrameLocation;
+use crate::command_codec::{read_messages, read_some, write_messages, write_some};
+use crate::event_ids::EventId;
+use crate::idempotency::IdempotencyRecord;
+use crate::message::Location;
+use crate::policy::{read_settings, write_settings};
+use crate::runs::MAX_COUNT;
+use crate::times::Expiry;
 
 const CREATED: u8 = 0;
 const EVENTS: u8 = 1;
@@ -21,7 +21,7 @@ const REWOUND: u8 = 6;
 const EVENT_ERASED: u8 = 7;
 
 impl Restore {
-    pub(in crate::conversation) fn write(&self, out: &mut Writer) {
+    pub(crate) fn write(&self, out: &mut Writer) {
         if let Some(recorded) = &self.recorded {
             recorded.write(out);
         }
@@ -92,7 +92,7 @@ impl Restore {
     }
 
     /// Reads a piece that begins with its [`Recorded`].
-    pub(in crate::conversation) fn read_as_recorded(
+    pub(crate) fn read_as_recorded(
         input: &mut Reader,
         base: FrameLocation,
         locations: &mut Vec<Location>,
@@ -102,7 +102,7 @@ impl Restore {
     }
 
     /// Reads a piece that begins with what [`Restore::write_life`] writes.
-    pub(in crate::conversation) fn read_of_life(
+    pub(crate) fn read_of_life(
         input: &mut Reader,
         base: FrameLocation,
         locations: &mut Vec<Location>,
@@ -122,7 +122,7 @@ impl Restore {
     }
 
     /// `has_keys`: the piece was written with idempotency keys.
-    pub(in crate::conversation) fn read(
+    pub(crate) fn read(
         input: &mut Reader,
         has_keys: bool,
         base: FrameLocation,

@@ -14,9 +14,9 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::{Restore, RestoredVersion};
-use crate::conversation::codec::{Reader, Writer};
-use crate::conversation::message::{MessageMeta, NewMessage, Parts, ToolLink};
-use crate::conversation::pairing::{PAIR_REACH, RecentCalls};
+use crate::codec::{Reader, Writer};
+use crate::message::{MessageMeta, NewMessage, Parts, ToolLink};
+use crate::pairing::{PAIR_REACH, RecentCalls};
 
 const FORMAT: u8 = 1;
 

@@ -14,7 +14,7 @@ use super::super::runs::MAX_COUNT;
 use super::super::*;
 use super::generate::message;
 use super::{Harness, MemoryStore, append, bodies_of, put, text};
-use crate::testing::hex;
+use crate::shared_testing::hex;
 
 fn unhex(text: &str) -> Bytes {
     let digit = |at: usize| u8::from_str_radix(&text[at..at + 2], 16).unwrap();
@@ -338,7 +338,7 @@ fn with_loans() -> Conversation {
 /// again.
 #[test]
 fn encodings_have_not_changed() {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/conversation/testing/golden_bytes.txt");
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("testing/golden_bytes.txt");
     let real = rich();
     let (body, at_ms) = ([5; 16], 1_700_000_000_000);
     let record = IdempotencyRecord { first_seq: 300, count: 2, version: 305, body, at_ms, created: false };

@@ -15,7 +15,7 @@ use super::Harness;
 
 #[test]
 fn scripts() {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/conversation/scripts");
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("scripts");
     let mut paths: Vec<_> = std::fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path()).collect();
     paths.sort();
     assert!(!paths.is_empty());

@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use super::super::*;
 use super::{Harness, append, put, text};
-use crate::testing::Rng;
+use crate::shared_testing::Rng;
 
 /// Compares each request of a chat with the one before.
 struct Requests {

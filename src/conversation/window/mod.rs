@@ -245,7 +245,7 @@ pub enum Reason {
 
 impl Reason {
     #[cfg(test)]
-    pub(crate) const ALL: [Reason; 8] = [
+    pub const ALL: [Reason; 8] = [
         Reason::OverLimit,
         Reason::OverMaxTokens,
         Reason::OverBudget,

@@ -11,9 +11,9 @@ use std::collections::BTreeMap;
 use super::edits::Editor;
 use super::turns::{Round, Turns};
 use super::{PartEdit, Shortened};
-use crate::conversation::kinds::{is_indivisible, is_silent, is_whole_exchange};
-use crate::conversation::message::{StoredPart, ToolLink};
-use crate::conversation::runs::HistoryError;
+use crate::kinds::{is_indivisible, is_silent, is_whole_exchange};
+use crate::message::{StoredPart, ToolLink};
+use crate::runs::HistoryError;
 
 /// The results of a shortened round get one part in this many of the room. The rest is for the task, the next
 /// rounds and the next turns.

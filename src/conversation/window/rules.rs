@@ -1,11 +1,11 @@
 //! What a policy does to the parts of finished rounds. An open round stays as it is.
 
 use super::PartEdit;
-use crate::conversation::kinds::{is_silent, is_skipped};
-use crate::conversation::message::{StoredPart, ToolLink};
-use crate::conversation::outline::Outline;
-use crate::conversation::part::PartKind;
-use crate::conversation::policy::Policy;
+use crate::kinds::{is_silent, is_skipped};
+use crate::message::{StoredPart, ToolLink};
+use crate::outline::Outline;
+use crate::part::PartKind;
+use crate::policy::Policy;
 
 pub(super) struct Rules<'a> {
     skip_kinds: &'a [String],

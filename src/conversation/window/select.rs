@@ -30,8 +30,8 @@ use super::steady::SteadyCut;
 use super::summaries::PlannedSummary;
 use super::turns::{Line, Round, Turns};
 use super::{OverBudget, PlanError, Reason};
-use crate::conversation::runs::HistoryError;
-use crate::conversation::side::Side;
+use crate::runs::HistoryError;
+use crate::side::Side;
 
 /// Makes a selection. Reads the log backwards.
 pub(super) struct Selector<'s, 'a> {

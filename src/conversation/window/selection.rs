@@ -6,10 +6,10 @@ use super::edits::Editor;
 use super::steady::SteadyCut;
 use super::turns::{Line, Round, Turns};
 use super::{OverBudget, Reason};
-use crate::conversation::side::Side;
+use crate::side::Side;
 
 /// Most rounds and turns that are skipped because they are too large for any window.
-pub(in crate::conversation) const SKIPPED_MAX: u32 = 16;
+pub(crate) const SKIPPED_MAX: u32 = 16;
 
 /// The bounds of a window.
 #[derive(Clone, Copy)]

@@ -3,8 +3,8 @@
 use super::PlannedMessage;
 use super::first_rules::edits::{CallFate, Editor, Rules, Surroundings};
 use super::view::View;
-use crate::conversation::message::{MessageMeta, RoleKind};
-use crate::conversation::runs::{HistoryError, Summary};
+use crate::message::{MessageMeta, RoleKind};
+use crate::runs::{HistoryError, Summary};
 
 pub(super) struct PlannedSummary {
     pub(super) from_seq: u64,

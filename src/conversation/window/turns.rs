@@ -21,12 +21,12 @@ use std::ops::Range;
 use super::rules::Rules;
 use super::selection::Size;
 use super::view::View;
-use crate::conversation::history::Events;
-use crate::conversation::kinds::{is_reasoning, is_signed};
-use crate::conversation::message::{Location, MessageMeta, StoredPart, ToolLink};
-use crate::conversation::outline::{Outline, STRETCH_RUNS};
-use crate::conversation::runs::{EVENT_RUN, HistoryError};
-use crate::conversation::side::Side;
+use crate::history::Events;
+use crate::kinds::{is_reasoning, is_signed};
+use crate::message::{Location, MessageMeta, StoredPart, ToolLink};
+use crate::outline::{Outline, STRETCH_RUNS};
+use crate::runs::{EVENT_RUN, HistoryError};
+use crate::side::Side;
 
 /// Most messages that are read at once.
 pub(super) const BATCH: usize = 32;

@@ -4,11 +4,11 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use super::PlanError;
-use crate::conversation::history::Changes;
-use crate::conversation::in_force::InForce;
-use crate::conversation::policy::Settings;
-use crate::conversation::runs::{ChangeKind, History, HistoryError, Summary};
-use crate::conversation::{Conversation, ConversationId};
+use crate::history::Changes;
+use crate::in_force::InForce;
+use crate::policy::Settings;
+use crate::runs::{ChangeKind, History, HistoryError, Summary};
+use crate::{Conversation, ConversationId};
 
 /// Versions here are those of the record.
 pub(super) struct View<'a> {

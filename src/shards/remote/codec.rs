@@ -4,7 +4,7 @@
 
 use bytes::{BufMut, Bytes, BytesMut};
 
-use crate::conversation::codec::Reader;
+use crate::conversation::Reader;
 use crate::conversation::{CodecError, Outcome};
 use crate::shards::routing::links::{ReadIndex, WriteOutcome};
 use crate::shards::{Unanswered, Unavailable};

@@ -6,7 +6,7 @@
 
 use bytes::{BufMut, Bytes, BytesMut};
 
-use crate::conversation::codec::Reader;
+use crate::conversation::Reader;
 use crate::conversation::{CodecError, ConversationId, DoneErasures, ErasureRecord, IdDigest, Location};
 use crate::store::event_ids::id_runs::IdRun;
 use crate::store::idempotency::key_runs::KeyRecord;

@@ -1,10 +1,10 @@
 //! Compares what is read of a conversation with the simple model: windows, changes and pages of events.
 
 use super::Pair;
-use crate::conversation::kinds::is_signed;
-use crate::conversation::testing::model::{ModelEvent, ModelItem, ModelWindow, PartAt, Shown, kept_pairs};
-use crate::conversation::testing::without_places;
-use crate::conversation::*;
+use crate::kinds::is_signed;
+use crate::testing::model::{ModelEvent, ModelItem, ModelWindow, PartAt, Shown, kept_pairs};
+use crate::testing::without_places;
+use crate::*;
 
 impl Pair {
     /// Checks the window as of a version against the model.

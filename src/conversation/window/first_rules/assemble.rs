@@ -3,10 +3,10 @@
 use super::candidates::{Candidate, Candidates};
 use super::select::Selection;
 use super::{PlannedSummary, View};
-use crate::conversation::runs::HistoryError;
-use crate::conversation::window::assemble::{Assembly, merged, taken_back};
-use crate::conversation::window::selection::Choice;
-use crate::conversation::window::{Cut, Reason, WindowPlan, WindowQuery, cut_seq};
+use crate::runs::HistoryError;
+use crate::window::assemble::{Assembly, merged, taken_back};
+use crate::window::selection::Choice;
+use crate::window::{Cut, Reason, WindowPlan, WindowQuery, cut_seq};
 
 pub(super) fn assemble(
     view: &View<'_>,

@@ -6,11 +6,11 @@ use std::collections::BTreeSet;
 
 use super::View;
 use super::edits::{CallFate, Edited, Editor, Rules, Surroundings};
-use crate::conversation::history::Events;
-use crate::conversation::message::{MessageMeta, ToolLink};
-use crate::conversation::pairing::PAIR_REACH;
-use crate::conversation::runs::HistoryError;
-use crate::conversation::window::{Edit, PlannedMessage, Reason};
+use crate::history::Events;
+use crate::message::{MessageMeta, ToolLink};
+use crate::pairing::PAIR_REACH;
+use crate::runs::HistoryError;
+use crate::window::{Edit, PlannedMessage, Reason};
 
 /// Most plain texts that are read at once.
 const BATCH: usize = 64;

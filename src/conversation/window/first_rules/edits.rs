@@ -5,31 +5,31 @@
 
 use std::collections::BTreeSet;
 
-use crate::conversation::kinds::is_silent;
-use crate::conversation::message::{MessageMeta, StoredPart, ToolLink};
-use crate::conversation::part::PartKind;
-use crate::conversation::policy::Policy;
-use crate::conversation::runs::HistoryError;
-use crate::conversation::window::{Edit, PartEdit, Reason};
+use crate::kinds::is_silent;
+use crate::message::{MessageMeta, StoredPart, ToolLink};
+use crate::part::PartKind;
+use crate::policy::Policy;
+use crate::runs::HistoryError;
+use crate::window::{Edit, PartEdit, Reason};
 
 /// What a policy does to a part, without looking at others.
-pub(in crate::conversation::window) struct Rules<'a> {
+pub(in crate::window) struct Rules<'a> {
     skip_kinds: &'a [String],
     strip_tool_results: bool,
     drops_text: bool,
     /// Whether calls and results must stay together. Not needed if all results are dropped.
-    pub(in crate::conversation::window) pairing: bool,
+    pub(in crate::window) pairing: bool,
 }
 
 impl<'a> Rules<'a> {
-    pub(in crate::conversation::window) fn of(policy: &'a Policy) -> Rules<'a> {
+    pub(in crate::window) fn of(policy: &'a Policy) -> Rules<'a> {
         let skip_kinds = policy.strategy().skip_kinds();
         let strip_tool_results = policy.strategy().strips_tool_results();
         let drops_text = skip_kinds.iter().any(|kind| PartKind::TEXT.as_str().starts_with(kind.as_str()));
         Rules { skip_kinds, strip_tool_results, drops_text, pairing: policy.pairing() && !strip_tool_results }
     }
 
-    pub(in crate::conversation::window) fn edit(&self, part: &StoredPart) -> PartEdit {
+    pub(in crate::window) fn edit(&self, part: &StoredPart) -> PartEdit {
         let kind = part.kind.as_str();
         match part.tool {
             ToolLink::Result(_) if self.strip_tool_results => PartEdit::Drop,
@@ -42,12 +42,12 @@ impl<'a> Rules<'a> {
 
 impl Rules<'_> {
     /// Whether any part may be dropped because of its kind.
-    pub(in crate::conversation::window) fn skips(&self) -> bool {
+    pub(in crate::window) fn skips(&self) -> bool {
         !self.skip_kinds.is_empty()
     }
 
     /// What the rules do to the call at `part` of a message.
-    pub(in crate::conversation::window) fn fate(&self, meta: &MessageMeta, part: u32) -> CallFate {
+    pub(in crate::window) fn fate(&self, meta: &MessageMeta, part: u32) -> CallFate {
         let part = meta.parts.listed().and_then(|parts| parts.get(part as usize));
         match part.filter(|part| part.tool == ToolLink::Call) {
             None => CallFate::Unknown,
@@ -58,7 +58,7 @@ impl Rules<'_> {
 }
 
 /// What the editor must know about other messages than the one it edits.
-pub(in crate::conversation::window) trait Surroundings {
+pub(in crate::window) trait Surroundings {
     /// What happened to the call of a kept result.
     fn call(&mut self, seq: u64, part: u32) -> Result<CallFate, HistoryError>;
     /// Whether a result of this live call was compacted away.
@@ -66,7 +66,7 @@ pub(in crate::conversation::window) trait Surroundings {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(in crate::conversation::window) enum CallFate {
+pub(in crate::window) enum CallFate {
     Kept,
     /// Dropped by the policy, or compacted away.
     Dropped,
@@ -75,17 +75,17 @@ pub(in crate::conversation::window) enum CallFate {
 }
 
 /// A message after its edit.
-pub(in crate::conversation::window) struct Edited {
-    pub(in crate::conversation::window) edit: Edit,
-    pub(in crate::conversation::window) token_count: u32,
+pub(in crate::window) struct Edited {
+    pub(in crate::window) edit: Edit,
+    pub(in crate::window) token_count: u32,
     /// Nothing is left of the message.
-    pub(in crate::conversation::window) emptied: bool,
+    pub(in crate::window) emptied: bool,
     /// Why something was dropped.
-    pub(in crate::conversation::window) reason: Option<Reason>,
+    pub(in crate::window) reason: Option<Reason>,
 }
 
 /// Edits messages, from the newest back.
-pub(in crate::conversation::window) struct Editor<'a> {
+pub(in crate::window) struct Editor<'a> {
     rules: Rules<'a>,
     /// Calls with a kept result, by seq and part.
     answered: BTreeSet<(u64, u32)>,
@@ -95,16 +95,16 @@ pub(in crate::conversation::window) struct Editor<'a> {
 }
 
 impl<'a> Editor<'a> {
-    pub(in crate::conversation::window) fn new(rules: Rules<'a>) -> Editor<'a> {
+    pub(in crate::window) fn new(rules: Rules<'a>) -> Editor<'a> {
         Editor { rules, answered: BTreeSet::new(), unanswered: BTreeSet::new(), work: Work::default() }
     }
 
     /// Whether messages of a single text stay as they are.
-    pub(in crate::conversation::window) fn keeps_text(&self) -> bool {
+    pub(in crate::window) fn keeps_text(&self) -> bool {
         !self.rules.drops_text
     }
 
-    pub(in crate::conversation::window) fn edit(
+    pub(in crate::window) fn edit(
         &mut self,
         seq: u64,
         meta: &MessageMeta,
@@ -129,7 +129,7 @@ impl<'a> Editor<'a> {
     }
 
     /// Seqs of the other messages whose calls are answered by the last edited message.
-    pub(in crate::conversation::window) fn answers(&self) -> &[u64] {
+    pub(in crate::window) fn answers(&self) -> &[u64] {
         &self.work.answers
     }
 

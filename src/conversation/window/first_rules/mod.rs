@@ -21,9 +21,9 @@ use self::select::{Caps, Selection};
 use super::summaries::{PlannedSummary, plan_summaries};
 use super::view::View;
 use super::{PlanError, WindowPlan, WindowQuery};
-use crate::conversation::history::Events;
-use crate::conversation::runs::History;
-use crate::conversation::{Conversation, ConversationId};
+use crate::history::Events;
+use crate::runs::History;
+use crate::{Conversation, ConversationId};
 
 /// Plans a window by these rules.
 pub(super) fn plan(

@@ -11,9 +11,9 @@
 
 use super::candidates::Candidates;
 use super::{PlanError, PlannedSummary};
-use crate::conversation::runs::HistoryError;
-use crate::conversation::window::Reason;
-use crate::conversation::window::selection::Choice;
+use crate::runs::HistoryError;
+use crate::window::Reason;
+use crate::window::selection::Choice;
 
 /// The bounds of a window.
 #[derive(Clone, Copy)]

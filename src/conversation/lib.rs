@@ -4,7 +4,7 @@
 //! commands give the same state, outcomes and windows on every replica.
 
 mod apply;
-pub(crate) mod codec;
+mod codec;
 mod command;
 mod command_codec;
 mod compaction;
@@ -46,7 +46,7 @@ mod window;
 mod write;
 
 pub use apply::{ApplyContext, Effects, apply};
-pub use codec::CodecError;
+pub use codec::{CodecError, Reader};
 pub use command::{Action, Command, CompactRange, FrameLocation, Idempotency, Put};
 pub use done_erasures::{DoneErasures, DonePortion};
 pub use due::{AT_ONCE, TIMES_END, place_of_fork, place_of_source};
@@ -97,5 +97,9 @@ pub use window::{
 };
 pub use write::Write;
 
+#[cfg(test)]
+#[path = "../testing.rs"]
+#[allow(dead_code, reason = "the server's tests use the rest")]
+mod shared_testing;
 #[cfg(test)]
 mod testing;
