@@ -13,16 +13,17 @@
 use bytes::Bytes;
 
 use super::codec::{CodecError, Reader, Writer};
-use super::command::{Action, Command, CompactRange, FrameLocation, Idempotency, Put};
+use super::commands::command::{Action, Command, CompactRange, FrameLocation, Idempotency, Put};
+use super::commands::guard::Guard;
+use super::commands::rewind;
+use super::commands::write::Write;
 use super::fork::{Fill, FillPart, Fork};
-use super::guard::Guard;
 use super::loans::{Borrower, Loan};
 use super::message::{Location, NewMessage, RoleKind, read_kind, write_kind};
 use super::part::{PartMeta, ToolRef};
 use super::policy::{read_policy, read_ratio, write_policy};
 use super::restore::Restore;
-use super::write::Write;
-use super::{ConversationId, rewind, times};
+use super::{ConversationId, times};
 
 const FORMAT: u8 = 1;
 /// First byte of a command with a guard, or with an id or an action that the first release does not know.

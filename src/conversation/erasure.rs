@@ -10,14 +10,14 @@
 use bytes::Bytes;
 use sha2::{Digest, Sha256};
 
-use super::apply::{Applying, ChangeTo, Effects, Stopped};
 use super::codec::{CodecError, Reader, Writer};
-use super::command::Action;
+use super::commands::apply::{Applying, ChangeTo, Effects, Stopped};
+use super::commands::command::Action;
+use super::commands::outcome::{Outcome, Refusal};
 use super::event_ids::EventId;
 use super::history::Events;
 use super::idempotency::IdempotencyRecord;
 use super::message::NewMessage;
-use super::outcome::{Outcome, Refusal};
 use super::runs::{ChangeKind, EventRun, HistoryError, MAX_COUNT, Summary, run_of};
 use super::{Conversation, ConversationId};
 

@@ -10,13 +10,13 @@ use std::ops::{Range, RangeInclusive};
 
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::apply::{Applying, Stopped};
 use super::codec::{CodecError, Reader, Writer};
 use super::command_codec::{read_some, write_some};
+use super::commands::apply::{Applying, Stopped};
+use super::commands::outcome::Refusal;
+use super::commands::write::Write;
 use super::history::Events;
-use super::outcome::Refusal;
 use super::runs::{HistoryError, Summary};
-use super::write::Write;
 use super::{Conversation, ConversationId};
 
 /// A message's own id. Sent again with the same content, it is the same event.

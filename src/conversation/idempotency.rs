@@ -7,12 +7,12 @@
 use bytes::Bytes;
 
 use super::ConversationId;
-use super::apply::{ChangeTo, Effects, Stopped};
 use super::codec::{CodecError, Reader, Writer};
-use super::command::Idempotency;
+use super::commands::apply::{ChangeTo, Effects, Stopped};
+use super::commands::command::Idempotency;
+use super::commands::outcome::{Outcome, Refusal};
 use super::erasure::ErasureRecord;
 use super::history::Events;
-use super::outcome::{Outcome, Refusal};
 use super::runs::{HistoryError, MAX_COUNT};
 
 /// Number of newest keys that are kept, however old they are.

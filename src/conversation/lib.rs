@@ -3,18 +3,14 @@
 //! It is pure: no clock, no randomness, no environment, no IO, no iteration over hash maps. So the same
 //! commands give the same state, outcomes and windows on every replica.
 
-mod apply;
 mod codec;
-mod command;
 mod command_codec;
-mod compaction;
+mod commands;
 mod done_erasures;
 mod due;
 mod erasure;
 mod event_ids;
 mod fork;
-mod group_command;
-mod guard;
 mod history;
 mod id;
 mod idempotency;
@@ -27,7 +23,6 @@ mod marks;
 mod message;
 mod metadata;
 mod new_id;
-mod outcome;
 mod outcome_codec;
 mod outline;
 mod overdue;
@@ -36,25 +31,25 @@ mod part;
 mod policy;
 mod render;
 mod restore;
-mod rewind;
 mod runs;
 mod side;
 mod state;
 mod times;
 mod trims;
 mod window;
-mod write;
 
-pub use apply::{ApplyContext, Effects, apply};
 pub use codec::{CodecError, Reader};
-pub use command::{Action, Command, CompactRange, FrameLocation, Idempotency, Put};
+pub use commands::apply::{ApplyContext, Effects, apply};
+pub use commands::command::{Action, Command, CompactRange, FrameLocation, Idempotency, Put};
+pub use commands::group_command::GroupCommand;
+pub use commands::guard::{Guard, Revision, Revisions};
+pub use commands::outcome::{Description, Outcome, Refusal, Status, Written};
+pub use commands::write::Write;
 pub use done_erasures::{DoneErasures, DonePortion};
 pub use due::{AT_ONCE, TIMES_END, place_of_fork, place_of_source};
 pub use erasure::{Erasure, ErasureRecord, Erasures, ErasuresDone, Hidden, IdDigest, MAX_LEFT_WITH};
 pub use event_ids::{EventId, EventIds};
 pub use fork::{Fill, FillPart, Fork, ForkPlan, ForkSource, Lender, Origin, Records, Uncopied};
-pub use group_command::GroupCommand;
-pub use guard::{Guard, Revision, Revisions};
 pub use id::{ConversationId, InvalidId, MAX_ID_BYTES};
 pub use idempotency::{IdempotencyIndex, IdempotencyRecord, KEPT_KEYS, KEPT_MS, MAX_KEYS};
 pub use loans::{Borrower, Loan, MAX_LOANS};
@@ -68,7 +63,6 @@ pub use message::{
 };
 pub use metadata::member_texts;
 pub use new_id::NewIdFault;
-pub use outcome::{Description, Outcome, Refusal, Status, Written};
 pub use outline::{Outline, STRETCH_RUNS};
 pub use overdue::{MAX_OVERDUE, OverdueConversation, OverdueConversations};
 pub use pairing::{MAX_PENDING_CALLS, PAIR_REACH};
@@ -95,7 +89,6 @@ pub use window::{
     CallPlace, Cut, Edit, LeftOut, MADE_UP_TOKENS, OverBudget, PartEdit, PlanError, PlannedMessage, Reason,
     Segment, Shortened, WindowPlan, WindowQuery, plan_changed_window, plan_usage, plan_window,
 };
-pub use write::Write;
 
 #[cfg(test)]
 #[path = "../testing.rs"]

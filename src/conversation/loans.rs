@@ -7,12 +7,12 @@
 //! the nodes of its own group wipe their files. So the other group never has its id. It knows the group and
 //! the number of the loan instead, by which that group finds the conversation (see `due`).
 
-use super::apply::{Applying, ChangeTo, Effects, Stopped};
 use super::codec::{CodecError, Reader, Writer};
-use super::command::{Action, Command};
+use super::commands::apply::{Applying, ChangeTo, Effects, Stopped};
+use super::commands::command::{Action, Command};
+use super::commands::outcome::{Outcome, Refusal};
 use super::erasure::{self, Erasure, Hidden};
 use super::fork::{ForkSource, Lender, Uncopied};
-use super::outcome::{Outcome, Refusal};
 use super::{Conversation, ConversationId};
 
 /// Most forks that copy from one conversation at the same time.

@@ -12,7 +12,7 @@ use serde::de::{MapAccess, Visitor};
 use serde_json::Value;
 use serde_json::value::RawValue;
 
-use super::outcome::Refusal;
+use super::commands::outcome::Refusal;
 use super::state::MAX_METADATA_BYTES;
 
 /// A copy of the metadata, if it is a JSON object and not too long.

@@ -4,8 +4,8 @@ use bytes::Bytes;
 
 use super::codec::{CodecError, Reader, Writer};
 use super::command_codec::{read_some, write_some};
+use super::commands::outcome::{Description, Outcome, Refusal, Status, Written};
 use super::fork::Uncopied;
-use super::outcome::{Description, Outcome, Refusal, Status, Written};
 
 const FORMAT: u8 = 1;
 

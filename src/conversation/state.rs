@@ -31,10 +31,10 @@ use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::codec::{CodecError, Reader, Writer};
+use super::commands::outcome::{Description, Status};
 use super::idempotency::KeyWindow;
 use super::life::Life;
 use super::message::{Location, MessageMeta, RoleKind, read_metas, write_metas};
-use super::outcome::{Description, Status};
 use super::pairing::RecentCalls;
 use super::policy::{Settings, read_settings, write_settings};
 use super::runs::{

@@ -9,10 +9,10 @@
 //! Nothing ends here: see `overdue`.
 
 use super::Conversation;
-use super::apply::{ChangeTo, Effects};
 use super::codec::{CodecError, Reader, Writer};
-use super::command::Put;
 use super::command_codec::{read_some, write_some};
+use super::commands::apply::{ChangeTo, Effects};
+use super::commands::command::Put;
 use super::runs::ChangeKind;
 
 /// When a conversation ends by itself.

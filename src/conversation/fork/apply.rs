@@ -4,9 +4,9 @@ use bytes::Bytes;
 
 use super::{Fill, FillPart, Fork, Origin, Records, Uncopied};
 use crate::Conversation;
-use crate::apply::{Applying, ChangeTo, Effects, Stopped};
+use crate::commands::apply::{Applying, ChangeTo, Effects, Stopped};
+use crate::commands::outcome::{Outcome, Refusal};
 use crate::message::RoleKind;
-use crate::outcome::{Outcome, Refusal};
 use crate::runs::{ChangeKind, EVENT_RUN, EventRun, HistoryError, Summary, run_of};
 use crate::times::Expiry;
 

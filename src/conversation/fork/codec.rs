@@ -4,8 +4,8 @@ use bytes::Bytes;
 
 use super::{Fill, FillPart, Fork, ForkSource, Lender, Origin, Records, Uncopied};
 use crate::codec::{CodecError, Reader, Writer};
-use crate::command::FrameLocation;
 use crate::command_codec::{read_body, read_one_message, read_some, write_body, write_messages, write_some};
+use crate::commands::command::FrameLocation;
 use crate::event_ids::{read_event_ids, write_event_ids};
 use crate::message::{Location, read_metas, write_metas};
 use crate::pairing::RecentCalls;

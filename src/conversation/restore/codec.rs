@@ -2,8 +2,8 @@
 
 use super::{Recorded, Restore, RestoreEnd, RestoredKeys, RestoredVersion, ToolLinks};
 use crate::codec::{CodecError, Reader, Writer};
-use crate::command::FrameLocation;
 use crate::command_codec::{read_messages, read_some, write_messages, write_some};
+use crate::commands::command::FrameLocation;
 use crate::event_ids::EventId;
 use crate::idempotency::IdempotencyRecord;
 use crate::message::Location;

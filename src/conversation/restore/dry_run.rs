@@ -6,9 +6,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use crate::commands::apply;
 use crate::{
     ChangeRun, Command, Conversation, ConversationId, Erasure, Erasures, EventId, EventIds, EventRun, Expiry,
-    FrameLocation, History, HistoryError, IdempotencyIndex, IdempotencyRecord, Outcome, apply,
+    FrameLocation, History, HistoryError, IdempotencyIndex, IdempotencyRecord, Outcome,
 };
 
 /// One conversation in an empty cluster. It keeps no message bodies.

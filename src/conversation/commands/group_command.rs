@@ -2,13 +2,13 @@
 
 use bytes::Bytes;
 
-use super::codec::CodecError;
 use super::command::{Action, Command, FrameLocation};
-use super::erasure::{self, ErasuresDone};
-use super::marks::{self, ArchiveMarks};
-use super::message::Location;
-use super::overdue::{self, OverdueConversations};
-use super::trims::{self, Trims};
+use crate::codec::CodecError;
+use crate::erasure::{self, ErasuresDone};
+use crate::marks::{self, ArchiveMarks};
+use crate::message::Location;
+use crate::overdue::{self, OverdueConversations};
+use crate::trims::{self, Trims};
 
 /// One entry of a group's log, decoded.
 #[allow(clippy::large_enum_variant, reason = "most are commands, and a box would cost an allocation")]

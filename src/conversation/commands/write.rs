@@ -6,18 +6,18 @@
 
 use bytes::Bytes;
 
-use super::Conversation;
 use super::apply::{Applying, ChangeTo, Effects, Stopped};
-use super::codec::{CodecError, Reader, Writer};
 use super::command::{FrameLocation, Idempotency, Put};
-use super::command_codec::{read_idempotency, read_messages, write_idempotency, write_messages};
-use super::erasure::ErasureRecord;
-use super::event_ids::{EventId, Matched, read_event_ids, seqs_answered, write_event_ids};
-use super::message::{Location, NewMessage};
-use super::metadata::merged;
 use super::outcome::{Outcome, Refusal, Status, Written};
-use super::runs::ChangeKind;
-use super::times;
+use crate::Conversation;
+use crate::codec::{CodecError, Reader, Writer};
+use crate::command_codec::{read_idempotency, read_messages, write_idempotency, write_messages};
+use crate::erasure::ErasureRecord;
+use crate::event_ids::{EventId, Matched, read_event_ids, seqs_answered, write_event_ids};
+use crate::message::{Location, NewMessage};
+use crate::metadata::merged;
+use crate::runs::ChangeKind;
+use crate::times;
 
 /// Everything that one write does.
 #[derive(Clone, PartialEq, Debug, Default)]
@@ -41,7 +41,7 @@ const STAYS_ERASED_MS: u64 = 10 * 60 * 1_000;
 /// Applies a write.
 ///
 /// The guard is not judged before. A request that is sent again gets its first answer, whatever it requires.
-pub(super) fn apply(
+pub(crate) fn apply(
     conversation: Option<&mut Conversation>,
     write: &Write,
     entry: &Applying<'_>,
@@ -151,7 +151,7 @@ impl Write {
 
     /// # Panics
     /// If there are ids, but not one for each message. Replicas could not read that.
-    pub(super) fn write_to(&self, out: &mut Writer) {
+    pub(crate) fn write_to(&self, out: &mut Writer) {
         write_messages(out, &self.messages);
         out.varint(self.flags());
         if !self.event_ids.is_empty() {
@@ -170,7 +170,7 @@ impl Write {
         }
     }
 
-    pub(super) fn read_from(
+    pub(crate) fn read_from(
         input: &mut Reader,
         base: FrameLocation,
         locations: &mut Vec<Location>,
@@ -198,9 +198,9 @@ impl Write {
 
 #[cfg(test)]
 mod tests {
-    use super::super::testing::{Harness, put, text};
-    use super::super::{Action, Erasure, Guard, Revisions, Status};
     use super::*;
+    use crate::testing::{Harness, put, text};
+    use crate::{Action, Erasure, Guard, Revisions, Status};
 
     fn apply_to(real: &mut Harness, write: &Write) -> Outcome {
         real.apply(Action::Write(Box::new(write.clone())))

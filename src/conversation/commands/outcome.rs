@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use super::fork::Uncopied;
+use crate::fork::Uncopied;
 
 /// Whether a conversation accepts writes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]

@@ -8,15 +8,15 @@ use std::ops::Range;
 
 use super::apply::{ChangeTo, Effects, Stopped};
 use super::command::CompactRange;
-use super::in_force::join_taken_back;
-use super::message::{Location, MessageMeta, NewMessage};
 use super::outcome::{Outcome, Refusal};
-use super::pairing::RecentCalls;
-use super::runs::{ChangeKind, ChangeRun, Summary};
-use super::state::{MAX_SUMMARIES, MAX_SUMMARY_MESSAGES, MAX_SUMMARY_PARTS};
+use crate::in_force::join_taken_back;
+use crate::message::{Location, MessageMeta, NewMessage};
+use crate::pairing::RecentCalls;
+use crate::runs::{ChangeKind, ChangeRun, Summary};
+use crate::state::{MAX_SUMMARIES, MAX_SUMMARY_MESSAGES, MAX_SUMMARY_PARTS};
 
 impl ChangeTo<'_> {
-    pub(super) fn compact(
+    pub(crate) fn compact(
         &mut self,
         range: CompactRange,
         replacement: &[NewMessage],
@@ -30,7 +30,7 @@ impl ChangeTo<'_> {
     }
 
     /// Adds a summary of the range. Summaries within the range are removed.
-    pub(super) fn summarise(
+    pub(crate) fn summarise(
         &mut self,
         (from_seq, to_seq): (u64, u64),
         replacement: &[NewMessage],
@@ -62,7 +62,7 @@ impl ChangeTo<'_> {
 
     /// Splits a rewound range so that a restored summary can begin at `seq`, or end before it. Refuses if a
     /// summary with messages reaches across.
-    pub(super) fn split_before(&mut self, seq: u64) -> Result<(), Refusal> {
+    pub(crate) fn split_before(&mut self, seq: u64) -> Result<(), Refusal> {
         let summaries = &mut self.conversation.summaries;
         let at = summaries.partition_point(|summary| summary.to_seq < seq);
         let Some(across) = summaries.get_mut(at).filter(|summary| summary.from_seq < seq) else {
@@ -79,7 +79,7 @@ impl ChangeTo<'_> {
     }
 
     /// The range that is compacted, if that is allowed: with its defaults filled in, and widened.
-    pub(super) fn compactable(
+    pub(crate) fn compactable(
         &self,
         range: CompactRange,
         replacement: &[NewMessage],
@@ -121,7 +121,7 @@ impl ChangeTo<'_> {
 }
 
 /// Whether the conversation may have one more summary, once those at the positions `replaced` are removed.
-pub(super) fn has_room(summaries: &[Summary], replaced: Range<usize>, replacement: &[NewMessage]) -> bool {
+pub(crate) fn has_room(summaries: &[Summary], replaced: Range<usize>, replacement: &[NewMessage]) -> bool {
     let (mut count, mut messages) = (1, replacement.len());
     let mut parts: usize = replacement.iter().map(|message| message.parts.len()).sum();
     for summary in summaries[..replaced.start].iter().chain(&summaries[replaced.end..]) {
@@ -141,10 +141,10 @@ fn contained(summaries: &[Summary], from_seq: u64, to_seq: u64) -> Range<usize> 
 
 #[cfg(test)]
 mod tests {
-    use super::super::runs::CHANGE_RUN_BYTES;
-    use super::super::testing::{Harness, append, put, text};
-    use super::super::{Action, EVENT_RUN, MAX_KIND_BYTES, MAX_PARTS, PartKind, PartMeta, RoleKind, ToolRef};
     use super::*;
+    use crate::runs::CHANGE_RUN_BYTES;
+    use crate::testing::{Harness, append, put, text};
+    use crate::{Action, EVENT_RUN, MAX_KIND_BYTES, MAX_PARTS, PartKind, PartMeta, RoleKind, ToolRef};
 
     fn listed(parts: usize) -> NewMessage {
         let kind = PartKind::new(&"x".repeat(MAX_KIND_BYTES)).unwrap();

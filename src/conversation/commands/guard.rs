@@ -3,10 +3,10 @@
 
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::Conversation;
-use super::codec::{CodecError, Reader, Writer};
-use super::command_codec::{read_some, write_some};
 use super::outcome::{Description, Refusal};
+use crate::Conversation;
+use crate::codec::{CodecError, Reader, Writer};
+use crate::command_codec::{read_some, write_some};
 
 /// A version of a conversation, as a client has seen it.
 ///
@@ -84,7 +84,7 @@ impl Guard {
     }
 
     /// Refuses unless everything holds.
-    pub(super) fn check(&self, conversation: Option<&Conversation>) -> Result<(), Refusal> {
+    pub(crate) fn check(&self, conversation: Option<&Conversation>) -> Result<(), Refusal> {
         // Nearly all commands require nothing, and the hash of a revision takes time.
         if self.is_empty() {
             return Ok(());
@@ -100,13 +100,13 @@ impl Guard {
         }
     }
 
-    pub(super) fn write_to(&self, out: &mut Writer) {
+    pub(crate) fn write_to(&self, out: &mut Writer) {
         write_some(out, &self.version, |out, version| out.varint(*version));
         write_revisions(out, self.one_of.as_ref());
         write_revisions(out, self.none_of.as_ref());
     }
 
-    pub(super) fn read_from(input: &mut Reader) -> Result<Guard, CodecError> {
+    pub(crate) fn read_from(input: &mut Reader) -> Result<Guard, CodecError> {
         Ok(Guard {
             version: read_some(input, Reader::varint)?,
             one_of: read_revisions(input)?,
@@ -157,9 +157,9 @@ fn read_revisions(input: &mut Reader) -> Result<Option<Revisions>, CodecError> {
 mod tests {
     use bytes::Bytes;
 
-    use super::super::testing::{Harness, append, put, text};
-    use super::super::{Action, Outcome, Put};
     use super::*;
+    use crate::testing::{Harness, append, put, text};
+    use crate::{Action, Outcome, Put};
 
     fn version(version: u64) -> Guard {
         Guard { version: Some(version), ..Guard::default() }

@@ -6,17 +6,17 @@
 
 use super::apply::{ChangeTo, Effects, Stopped};
 use super::compaction::has_room;
-use super::in_force::{join_taken_back, summaries_upto};
 use super::outcome::{Outcome, Refusal};
-use super::runs::{ChangeKind, ChangeRun, History, Summary};
-use super::{Conversation, ConversationId};
+use crate::in_force::{join_taken_back, summaries_upto};
+use crate::runs::{ChangeKind, ChangeRun, History, Summary};
+use crate::{Conversation, ConversationId};
 
 /// What a conversation is like without its newest events.
-pub(super) struct Rewound {
+pub(crate) struct Rewound {
     /// The last seq that stays.
     upto_seq: u64,
     /// The newest event that is taken back. `upto_seq` if none is.
-    pub(super) to_seq: u64,
+    pub(crate) to_seq: u64,
     /// Ranges in between that had been taken back before.
     earlier: Vec<(u64, u64)>,
     summaries: Vec<Summary>,
@@ -25,7 +25,7 @@ pub(super) struct Rewound {
 impl Rewound {
     /// Works out what is left if every event after `to_seq` is taken back. A negative one counts back from
     /// the newest event that still stands.
-    pub(super) fn plan(
+    pub(crate) fn plan(
         to_seq: i64,
         conversation: &Conversation,
         id: &ConversationId,
@@ -103,7 +103,7 @@ fn before_newest(n: u64, last_seq: u64, summaries: &[Summary]) -> Option<u64> {
 
 impl ChangeTo<'_> {
     /// Takes back every event after `to_seq`. If there is none, nothing changes.
-    pub(super) fn rewind(&mut self, to_seq: i64) -> Result<Effects, Stopped> {
+    pub(crate) fn rewind(&mut self, to_seq: i64) -> Result<Effects, Stopped> {
         self.may_write(None)?;
         let entry = self.entry;
         let rewound = Rewound::plan(to_seq, self.conversation, &entry.command.id, entry.outside)?;
@@ -114,7 +114,7 @@ impl ChangeTo<'_> {
         Ok(Effects { changed, sealed_changes, ..Effects::reply(reply) })
     }
 
-    pub(super) fn take_back(&mut self, rewound: Rewound) -> Vec<ChangeRun> {
+    pub(crate) fn take_back(&mut self, rewound: Rewound) -> Vec<ChangeRun> {
         let Rewound { upto_seq, to_seq, summaries, .. } = rewound;
         self.conversation.summaries = summaries;
         self.conversation.calls.take_back_after(upto_seq);
@@ -123,11 +123,11 @@ impl ChangeTo<'_> {
 }
 
 /// A seq that may be negative, as a number that takes few bytes near 0: 0, -1, 1, -2 become 0, 1, 2, 3.
-pub(super) fn encoded(seq: i64) -> u64 {
+pub(crate) fn encoded(seq: i64) -> u64 {
     ((seq << 1) ^ (seq >> 63)) as u64
 }
 
-pub(super) fn decoded(number: u64) -> i64 {
+pub(crate) fn decoded(number: u64) -> i64 {
     (number >> 1) as i64 ^ -((number & 1) as i64)
 }
 
@@ -135,9 +135,9 @@ pub(super) fn decoded(number: u64) -> i64 {
 mod tests {
     use std::sync::Arc;
 
-    use super::super::testing::{Harness, append, put, text};
-    use super::super::{Action, CompactRange, MAX_SUMMARIES, Restore, RestoredVersion};
     use super::*;
+    use crate::testing::{Harness, append, put, text};
+    use crate::{Action, CompactRange, MAX_SUMMARIES, Restore, RestoredVersion};
 
     #[test]
     fn older_summaries_are_found_in_sealed_runs() {

@@ -10,19 +10,20 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::command::{Action, Command, Idempotency, Put};
-use super::erasure::{self, Erasure, ErasureRecord, Erasures};
-use super::event_ids::{EventId, EventIds};
-use super::idempotency::{IdempotencyIndex, IdempotencyRecord};
-use super::message::{Location, MessageMeta, NewMessage, Parts, RoleKind};
-use super::metadata;
 use super::outcome::{Outcome, Refusal, Status};
-use super::pairing::RecentCalls;
-use super::policy::Settings;
-use super::runs::{
+use super::write;
+use crate::erasure::{self, Erasure, ErasureRecord, Erasures};
+use crate::event_ids::{EventId, EventIds};
+use crate::idempotency::{IdempotencyIndex, IdempotencyRecord};
+use crate::message::{Location, MessageMeta, NewMessage, Parts, RoleKind};
+use crate::metadata;
+use crate::pairing::RecentCalls;
+use crate::policy::Settings;
+use crate::runs::{
     CHANGE_RUN_BYTES, Change, ChangeKind, ChangeRun, EVENT_RUN, EventRun, History, HistoryError,
     MAX_CHANGES_PER_RUN,
 };
-use super::{Conversation, fork, loans, restore, write};
+use crate::{Conversation, fork, loans, restore};
 
 /// What apply reads besides the record: sealed runs, idempotency keys, ids of events, and what erasures have
 /// left behind.
@@ -60,7 +61,7 @@ pub struct Effects {
 
 impl Effects {
     /// Effects of a command that changes nothing.
-    pub(super) fn reply(reply: Outcome) -> Effects {
+    pub(crate) fn reply(reply: Outcome) -> Effects {
         Effects {
             reply,
             created: None,
@@ -78,7 +79,7 @@ impl Effects {
     }
 
     /// Effects of a command that creates a conversation and answers with its description.
-    pub(super) fn created(conversation: Conversation) -> Effects {
+    pub(crate) fn created(conversation: Conversation) -> Effects {
         let reply = Outcome::Settled { created: true, changed: true, description: conversation.describe() };
         Effects { created: Some(Box::new(conversation)), changed: true, ..Effects::reply(reply) }
     }
@@ -86,7 +87,7 @@ impl Effects {
 
 /// Why a command could not be applied: it was refused, or history could not be read.
 #[derive(Debug, PartialEq, thiserror::Error)]
-pub(super) enum Stopped {
+pub(crate) enum Stopped {
     #[error(transparent)]
     Refused(#[from] Refusal),
     #[error(transparent)]
@@ -95,7 +96,7 @@ pub(super) enum Stopped {
 
 impl Stopped {
     /// Turns a refusal into a reply that changes nothing. Other errors stay errors.
-    pub(super) fn effects(self) -> Result<Effects, HistoryError> {
+    pub(crate) fn effects(self) -> Result<Effects, HistoryError> {
         match self {
             Stopped::Refused(refusal) => Ok(Effects::reply(Outcome::Refused(refusal))),
             // The record says what a fork lacks, so all replicas refuse alike.
@@ -117,13 +118,13 @@ pub fn apply(
 }
 
 /// The command that is being applied, and what apply reads besides the record.
-pub(super) struct Applying<'a> {
+pub(crate) struct Applying<'a> {
     /// The Raft index of the command.
-    pub(super) index: u64,
-    pub(super) command: &'a Command,
+    pub(crate) index: u64,
+    pub(crate) command: &'a Command,
     /// Where the message bodies of the command are, in order.
-    pub(super) locations: &'a [Location],
-    pub(super) outside: &'a dyn ApplyContext,
+    pub(crate) locations: &'a [Location],
+    pub(crate) outside: &'a dyn ApplyContext,
 }
 
 impl Applying<'_> {
@@ -178,7 +179,7 @@ impl Applying<'_> {
     }
 
     /// The change that this command makes to a conversation.
-    pub(super) fn change_to<'c>(&'c self, conversation: &'c mut Conversation) -> ChangeTo<'c> {
+    pub(crate) fn change_to<'c>(&'c self, conversation: &'c mut Conversation) -> ChangeTo<'c> {
         let at_ms = self.command.now_ms.max(conversation.updated_at_ms);
         ChangeTo { conversation, entry: self, at_ms }
     }
@@ -192,7 +193,7 @@ impl Applying<'_> {
     }
 
     /// A new conversation as the `Put` asks for it.
-    pub(super) fn create(&self, put: &Put) -> Result<Conversation, Stopped> {
+    pub(crate) fn create(&self, put: &Put) -> Result<Conversation, Stopped> {
         let metadata = put.metadata.as_ref().map(metadata::checked).transpose()?;
         let default = Settings::shared_default();
         let settings = put.over(&default);
@@ -200,13 +201,13 @@ impl Applying<'_> {
             if put.policy.is_none() && settings == *default { default } else { Arc::new(settings) };
         let metadata = metadata.unwrap_or_else(|| Bytes::from_static(b"{}"));
         let mut created = self.new_conversation(settings, metadata)?;
-        created.set_expiry(put.expiry, super::times::last_write_ms(put.updated_at_ms, self.command.now_ms));
+        created.set_expiry(put.expiry, crate::times::last_write_ms(put.updated_at_ms, self.command.now_ms));
         created.date_back(put.created_at_ms, put.updated_at_ms);
         Ok(created)
     }
 
     /// A new conversation. Its versions begin above those of the id's earlier lives.
-    pub(super) fn new_conversation(
+    pub(crate) fn new_conversation(
         &self,
         settings: Arc<Settings>,
         metadata: Bytes,
@@ -229,11 +230,11 @@ impl Put {
 }
 
 /// A conversation, and the command that changes it.
-pub(super) struct ChangeTo<'a> {
-    pub(super) conversation: &'a mut Conversation,
-    pub(super) entry: &'a Applying<'a>,
+pub(crate) struct ChangeTo<'a> {
+    pub(crate) conversation: &'a mut Conversation,
+    pub(crate) entry: &'a Applying<'a>,
     /// The time of the change. It is never earlier than that of the change before.
-    pub(super) at_ms: u64,
+    pub(crate) at_ms: u64,
 }
 
 impl ChangeTo<'_> {
@@ -272,7 +273,7 @@ impl ChangeTo<'_> {
     }
 
     /// Answers with the description of the conversation.
-    pub(super) fn settled(&self, changed: bool, sealed_changes: Vec<ChangeRun>) -> Effects {
+    pub(crate) fn settled(&self, changed: bool, sealed_changes: Vec<ChangeRun>) -> Effects {
         let description = self.conversation.describe();
         let reply = Outcome::Settled { created: false, changed, description };
         Effects { changed, sealed_changes, ..Effects::reply(reply) }
@@ -315,7 +316,7 @@ impl ChangeTo<'_> {
         })
     }
 
-    pub(super) fn may_write(&self, if_version: Option<u64>) -> Result<(), Refusal> {
+    pub(crate) fn may_write(&self, if_version: Option<u64>) -> Result<(), Refusal> {
         if self.conversation.status == Status::Tombstoned {
             return Err(Refusal::Tombstoned);
         }
@@ -327,7 +328,7 @@ impl ChangeTo<'_> {
         }
     }
 
-    pub(super) fn append_messages(
+    pub(crate) fn append_messages(
         &mut self,
         messages: &[NewMessage],
         locations: &[Location],
@@ -336,7 +337,7 @@ impl ChangeTo<'_> {
     }
 
     /// Appends messages. `link` pairs the tool results of the message at a seq with their calls.
-    pub(super) fn append_linked(
+    pub(crate) fn append_linked(
         &mut self,
         messages: &[NewMessage],
         locations: &[Location],
@@ -372,7 +373,7 @@ impl ChangeTo<'_> {
         sealed
     }
 
-    pub(super) fn tombstone(&mut self) -> Effects {
+    pub(crate) fn tombstone(&mut self) -> Effects {
         if self.conversation.status == Status::Tombstoned {
             return Effects::reply(Outcome::Tombstoned { changed: false });
         }
@@ -382,7 +383,7 @@ impl ChangeTo<'_> {
     }
 
     /// Adds a change as one version. Seals the open changes if they fill a run.
-    pub(super) fn record(&mut self, kind: ChangeKind) -> Vec<ChangeRun> {
+    pub(crate) fn record(&mut self, kind: ChangeKind) -> Vec<ChangeRun> {
         let conversation = &mut *self.conversation;
         conversation.version += 1;
         conversation.updated_at_ms = self.at_ms;

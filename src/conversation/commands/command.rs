@@ -3,15 +3,15 @@
 
 use bytes::Bytes;
 
-use super::ConversationId;
-use super::fork::{Fill, Fork};
 use super::guard::Guard;
-use super::loans::{Borrower, Loan};
-use super::message::NewMessage;
-use super::policy::Policy;
-use super::restore::Restore;
-use super::times::NewExpiry;
 use super::write::Write;
+use crate::ConversationId;
+use crate::fork::{Fill, Fork};
+use crate::loans::{Borrower, Loan};
+use crate::message::NewMessage;
+use crate::policy::Policy;
+use crate::restore::Restore;
+use crate::times::NewExpiry;
 
 /// One replicated command.
 #[derive(Clone, PartialEq, Debug)]
@@ -102,7 +102,7 @@ pub struct Put {
 
 impl Put {
     /// Whether it sets more than settings and metadata.
-    pub(super) fn has_times(&self) -> bool {
+    pub(crate) fn has_times(&self) -> bool {
         self.created_at_ms.is_some() || self.updated_at_ms.is_some() || self.expiry.is_some()
     }
 }

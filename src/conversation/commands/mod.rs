@@ -1,0 +1,10 @@
+//! Commands, and how each changes a conversation. `apply` is the entry point.
+
+pub(crate) mod apply;
+pub(crate) mod command;
+pub(crate) mod compaction;
+pub(crate) mod group_command;
+pub(crate) mod guard;
+pub(crate) mod outcome;
+pub(crate) mod rewind;
+pub(crate) mod write;
