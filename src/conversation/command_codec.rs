@@ -12,6 +12,7 @@
 
 use bytes::Bytes;
 
+use super::ConversationId;
 use super::codec::{CodecError, Reader, Writer};
 use super::commands::command::{Action, Command, CompactRange, FrameLocation, Idempotency, Put};
 use super::commands::guard::Guard;
@@ -22,8 +23,8 @@ use super::loans::{Borrower, Loan};
 use super::message::{Location, NewMessage, RoleKind, read_kind, write_kind};
 use super::part::{PartMeta, ToolRef};
 use super::policy::{read_policy, read_ratio, write_policy};
+use super::record::times;
 use super::restore::Restore;
-use super::{ConversationId, times};
 
 const FORMAT: u8 = 1;
 /// First byte of a command with a guard, or with an id or an action that the first release does not know.

@@ -14,11 +14,11 @@ use super::codec::{CodecError, Reader, Writer};
 use super::commands::apply::{Applying, ChangeTo, Effects, Stopped};
 use super::commands::command::Action;
 use super::commands::outcome::{Outcome, Refusal};
-use super::event_ids::EventId;
-use super::history::Events;
-use super::idempotency::IdempotencyRecord;
 use super::message::NewMessage;
-use super::runs::{ChangeKind, EventRun, HistoryError, MAX_COUNT, Summary, run_of};
+use super::record::event_ids::EventId;
+use super::record::history::Events;
+use super::record::idempotency::IdempotencyRecord;
+use super::record::runs::{ChangeKind, EventRun, HistoryError, MAX_COUNT, Summary, run_of};
 use super::{Conversation, ConversationId};
 
 /// Stands for a conversation's id where the id itself must not remain.

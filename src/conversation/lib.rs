@@ -9,32 +9,22 @@ mod commands;
 mod done_erasures;
 mod due;
 mod erasure;
-mod event_ids;
 mod fork;
-mod history;
 mod id;
-mod idempotency;
-mod in_force;
 mod kinds;
-mod life;
 mod loans;
-mod log;
 mod marks;
 mod message;
-mod metadata;
 mod new_id;
 mod outcome_codec;
-mod outline;
 mod overdue;
 mod pairing;
 mod part;
 mod policy;
+mod record;
 mod render;
 mod restore;
-mod runs;
 mod side;
-mod state;
-mod times;
 mod trims;
 mod window;
 
@@ -48,22 +38,14 @@ pub use commands::write::Write;
 pub use done_erasures::{DoneErasures, DonePortion};
 pub use due::{AT_ONCE, TIMES_END, place_of_fork, place_of_source};
 pub use erasure::{Erasure, ErasureRecord, Erasures, ErasuresDone, Hidden, IdDigest, MAX_LEFT_WITH};
-pub use event_ids::{EventId, EventIds};
 pub use fork::{Fill, FillPart, Fork, ForkPlan, ForkSource, Lender, Origin, Records, Uncopied};
 pub use id::{ConversationId, InvalidId, MAX_ID_BYTES};
-pub use idempotency::{IdempotencyIndex, IdempotencyRecord, KEPT_KEYS, KEPT_MS, MAX_KEYS};
 pub use loans::{Borrower, Loan, MAX_LOANS};
-pub use log::{
-    EventRange, StreamItem, StreamKind, Version, VersionKind, changes_after, plan_events,
-    version_after_event, versions_from,
-};
 pub use marks::{ArchiveMark, ArchiveMarks, MAX_MARKS};
 pub use message::{
     CallRef, EventRef, Location, MessageMeta, NewMessage, Parts, RoleKind, StoredPart, ToolLink,
 };
-pub use metadata::member_texts;
 pub use new_id::NewIdFault;
-pub use outline::{Outline, STRETCH_RUNS};
 pub use overdue::{MAX_OVERDUE, OverdueConversation, OverdueConversations};
 pub use pairing::{MAX_PENDING_CALLS, PAIR_REACH};
 pub use part::{
@@ -74,16 +56,26 @@ pub use policy::{
     Bounds, DEFAULT_LIMIT, DEFAULT_TOKEN_BUDGET, DEFAULT_TRIGGER_RATIO, InvalidPolicy, MAX_POLICY_BYTES,
     Policy, Settings, Strategy, valid_trigger_ratio,
 };
+pub use record::event_ids::{EventId, EventIds};
+pub use record::idempotency::{IdempotencyIndex, IdempotencyRecord, KEPT_KEYS, KEPT_MS, MAX_KEYS};
+pub use record::log::{
+    EventRange, StreamItem, StreamKind, Version, VersionKind, changes_after, plan_events,
+    version_after_event, versions_from,
+};
+pub use record::metadata::member_texts;
+pub use record::outline::{Outline, STRETCH_RUNS};
+pub use record::runs::{
+    Change, ChangeKind, ChangeRun, EVENT_RUN, EventRun, History, HistoryError, Summary, run_of,
+};
+pub use record::state::{
+    Conversation, MAX_METADATA_BYTES, MAX_SUMMARIES, MAX_SUMMARY_MESSAGES, MAX_SUMMARY_PARTS, PROGRESS_BYTES,
+    unarchived,
+};
+pub use record::times::{Expiry, NewExpiry};
 pub use render::render_edited;
 pub use restore::{
     DryRun, Lookahead, Recorded, Replay, Restore, RestoreEnd, RestoredKeys, RestoredVersion, ToolLinks,
 };
-pub use runs::{Change, ChangeKind, ChangeRun, EVENT_RUN, EventRun, History, HistoryError, Summary, run_of};
-pub use state::{
-    Conversation, MAX_METADATA_BYTES, MAX_SUMMARIES, MAX_SUMMARY_MESSAGES, MAX_SUMMARY_PARTS, PROGRESS_BYTES,
-    unarchived,
-};
-pub use times::{Expiry, NewExpiry};
 pub use trims::{ArchiveProgress, MAX_TRIMS, Trim, Trims};
 pub use window::{
     CallPlace, Cut, Edit, LeftOut, MADE_UP_TOKENS, OverBudget, PartEdit, PlanError, PlannedMessage, Reason,

@@ -29,7 +29,7 @@ use super::codec::{CodecError, Reader, Writer};
 use super::kinds::is_whole_exchange;
 use super::message::{CallRef, MessageMeta, NewMessage, Parts, RoleKind, StoredPart, ToolLink};
 use super::part::{PartKind, PartMeta, ToolRef};
-use super::runs::Summary;
+use super::record::runs::Summary;
 
 /// How many messages after its call a result may come.
 pub const PAIR_REACH: u64 = 16 * 1024;

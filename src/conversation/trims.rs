@@ -26,9 +26,9 @@
 use bytes::Bytes;
 
 use super::codec::{CodecError, Reader, Writer};
-use super::history::Changes;
-use super::runs::{EVENT_RUN, EventRun, History, HistoryError};
-use super::state::unarchived;
+use super::record::history::Changes;
+use super::record::runs::{EVENT_RUN, EventRun, History, HistoryError};
+use super::record::state::unarchived;
 use super::window::first_shown;
 use super::{Conversation, ConversationId};
 

@@ -13,13 +13,13 @@ use super::command::{Action, Command, Idempotency, Put};
 use super::outcome::{Outcome, Refusal, Status};
 use super::write;
 use crate::erasure::{self, Erasure, ErasureRecord, Erasures};
-use crate::event_ids::{EventId, EventIds};
-use crate::idempotency::{IdempotencyIndex, IdempotencyRecord};
 use crate::message::{Location, MessageMeta, NewMessage, Parts, RoleKind};
-use crate::metadata;
 use crate::pairing::RecentCalls;
 use crate::policy::Settings;
-use crate::runs::{
+use crate::record::event_ids::{EventId, EventIds};
+use crate::record::idempotency::{IdempotencyIndex, IdempotencyRecord};
+use crate::record::metadata;
+use crate::record::runs::{
     CHANGE_RUN_BYTES, Change, ChangeKind, ChangeRun, EVENT_RUN, EventRun, History, HistoryError,
     MAX_CHANGES_PER_RUN,
 };
@@ -201,7 +201,10 @@ impl Applying<'_> {
             if put.policy.is_none() && settings == *default { default } else { Arc::new(settings) };
         let metadata = metadata.unwrap_or_else(|| Bytes::from_static(b"{}"));
         let mut created = self.new_conversation(settings, metadata)?;
-        created.set_expiry(put.expiry, crate::times::last_write_ms(put.updated_at_ms, self.command.now_ms));
+        created.set_expiry(
+            put.expiry,
+            crate::record::times::last_write_ms(put.updated_at_ms, self.command.now_ms),
+        );
         created.date_back(put.created_at_ms, put.updated_at_ms);
         Ok(created)
     }

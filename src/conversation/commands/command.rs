@@ -10,8 +10,8 @@ use crate::fork::{Fill, Fork};
 use crate::loans::{Borrower, Loan};
 use crate::message::NewMessage;
 use crate::policy::Policy;
+use crate::record::times::NewExpiry;
 use crate::restore::Restore;
-use crate::times::NewExpiry;
 
 /// One replicated command.
 #[derive(Clone, PartialEq, Debug)]

@@ -9,11 +9,11 @@ use std::ops::Range;
 use super::apply::{ChangeTo, Effects, Stopped};
 use super::command::CompactRange;
 use super::outcome::{Outcome, Refusal};
-use crate::in_force::join_taken_back;
 use crate::message::{Location, MessageMeta, NewMessage};
 use crate::pairing::RecentCalls;
-use crate::runs::{ChangeKind, ChangeRun, Summary};
-use crate::state::{MAX_SUMMARIES, MAX_SUMMARY_MESSAGES, MAX_SUMMARY_PARTS};
+use crate::record::in_force::join_taken_back;
+use crate::record::runs::{ChangeKind, ChangeRun, Summary};
+use crate::record::state::{MAX_SUMMARIES, MAX_SUMMARY_MESSAGES, MAX_SUMMARY_PARTS};
 
 impl ChangeTo<'_> {
     pub(crate) fn compact(
@@ -142,7 +142,7 @@ fn contained(summaries: &[Summary], from_seq: u64, to_seq: u64) -> Range<usize> 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::runs::CHANGE_RUN_BYTES;
+    use crate::record::runs::CHANGE_RUN_BYTES;
     use crate::testing::{Harness, append, put, text};
     use crate::{Action, EVENT_RUN, MAX_KIND_BYTES, MAX_PARTS, PartKind, PartMeta, RoleKind, ToolRef};
 

@@ -7,8 +7,8 @@
 use super::apply::{ChangeTo, Effects, Stopped};
 use super::compaction::has_room;
 use super::outcome::{Outcome, Refusal};
-use crate::in_force::{join_taken_back, summaries_upto};
-use crate::runs::{ChangeKind, ChangeRun, History, Summary};
+use crate::record::in_force::{join_taken_back, summaries_upto};
+use crate::record::runs::{ChangeKind, ChangeRun, History, Summary};
 use crate::{Conversation, ConversationId};
 
 /// What a conversation is like without its newest events.

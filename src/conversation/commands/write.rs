@@ -13,11 +13,11 @@ use crate::Conversation;
 use crate::codec::{CodecError, Reader, Writer};
 use crate::command_codec::{read_idempotency, read_messages, write_idempotency, write_messages};
 use crate::erasure::ErasureRecord;
-use crate::event_ids::{EventId, Matched, read_event_ids, seqs_answered, write_event_ids};
 use crate::message::{Location, NewMessage};
-use crate::metadata::merged;
-use crate::runs::ChangeKind;
-use crate::times;
+use crate::record::event_ids::{EventId, Matched, read_event_ids, seqs_answered, write_event_ids};
+use crate::record::metadata::merged;
+use crate::record::runs::ChangeKind;
+use crate::record::times;
 
 /// Everything that one write does.
 #[derive(Clone, PartialEq, Debug, Default)]

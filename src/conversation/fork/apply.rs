@@ -7,8 +7,8 @@ use crate::Conversation;
 use crate::commands::apply::{Applying, ChangeTo, Effects, Stopped};
 use crate::commands::outcome::{Outcome, Refusal};
 use crate::message::RoleKind;
-use crate::runs::{ChangeKind, EVENT_RUN, EventRun, HistoryError, Summary, run_of};
-use crate::times::Expiry;
+use crate::record::runs::{ChangeKind, EVENT_RUN, EventRun, HistoryError, Summary, run_of};
+use crate::record::times::Expiry;
 
 /// Creates a fork. If it exists, nothing changes.
 pub(crate) fn begin(

@@ -6,13 +6,13 @@ use super::{Fill, FillPart, Fork, ForkSource, Lender, Origin, Records, Uncopied}
 use crate::codec::{CodecError, Reader, Writer};
 use crate::command_codec::{read_body, read_one_message, read_some, write_body, write_messages, write_some};
 use crate::commands::command::FrameLocation;
-use crate::event_ids::{read_event_ids, write_event_ids};
 use crate::message::{Location, read_metas, write_metas};
 use crate::pairing::RecentCalls;
 use crate::policy::{read_settings, write_settings};
-use crate::runs::{MAX_COUNT, Summary, run_of};
-use crate::state::read_summaries;
-use crate::times::Expiry;
+use crate::record::event_ids::{read_event_ids, write_event_ids};
+use crate::record::runs::{MAX_COUNT, Summary, run_of};
+use crate::record::state::read_summaries;
+use crate::record::times::Expiry;
 
 /// First byte of a fork that another node has planned.
 const FORMAT: u8 = 1;

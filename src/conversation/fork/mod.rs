@@ -10,7 +10,7 @@
 //!
 //! Until a body is there, it is read from the source, which keeps it as long as it has a
 //! [loan](super::loans). A read that needs a record which is not there yet fails with
-//! [`NotCopied`](super::runs::HistoryError::NotCopied).
+//! [`NotCopied`](super::record::runs::HistoryError::NotCopied).
 //!
 //! If the source's copy of an event is erased in that time, that of the fork is erased, too. Its record
 //! names a body that does not exist any more.
@@ -32,12 +32,12 @@ use bytes::Bytes;
 pub(super) use self::apply::begin;
 pub use self::plan::ForkPlan;
 use super::erasure::IdDigest;
-use super::event_ids::EventId;
 use super::message::{MessageMeta, NewMessage};
 use super::pairing::RecentCalls;
 use super::policy::Settings;
-use super::runs::{EVENT_RUN, EventRun, Summary};
-use super::times::Expiry;
+use super::record::event_ids::EventId;
+use super::record::runs::{EVENT_RUN, EventRun, Summary};
+use super::record::times::Expiry;
 use super::{Conversation, ConversationId};
 
 /// What a fork is a copy of.

@@ -6,10 +6,10 @@ use bytes::Bytes;
 
 use super::summaries::Inherited;
 use super::{Fork, ForkSource, Lender, Records};
-use crate::history::{Changes, Events};
 use crate::message::{Location, MessageMeta, NewMessage};
 use crate::pairing::RecentCalls;
-use crate::runs::{ChangeKind, History, HistoryError, run_of};
+use crate::record::history::{Changes, Events};
+use crate::record::runs::{ChangeKind, History, HistoryError, run_of};
 use crate::{ApplyContext, Conversation, ConversationId};
 
 /// A fork begins with the records of this many events, if its source has as many. The default window needs

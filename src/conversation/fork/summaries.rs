@@ -5,10 +5,10 @@
 
 use std::collections::BTreeSet;
 
-use crate::history::Changes;
-use crate::in_force::InForce;
 use crate::message::metas_encoded_len;
-use crate::runs::{ChangeKind, History, HistoryError, Summary};
+use crate::record::history::Changes;
+use crate::record::in_force::InForce;
+use crate::record::runs::{ChangeKind, History, HistoryError, Summary};
 use crate::{Conversation, ConversationId};
 
 /// Most bytes of superseded summaries that a fork inherits. A long chat has any number of them, and creating

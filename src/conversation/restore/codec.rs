@@ -4,12 +4,12 @@ use super::{Recorded, Restore, RestoreEnd, RestoredKeys, RestoredVersion, ToolLi
 use crate::codec::{CodecError, Reader, Writer};
 use crate::command_codec::{read_messages, read_some, write_messages, write_some};
 use crate::commands::command::FrameLocation;
-use crate::event_ids::EventId;
-use crate::idempotency::IdempotencyRecord;
 use crate::message::Location;
 use crate::policy::{read_settings, write_settings};
-use crate::runs::MAX_COUNT;
-use crate::times::Expiry;
+use crate::record::event_ids::EventId;
+use crate::record::idempotency::IdempotencyRecord;
+use crate::record::runs::MAX_COUNT;
+use crate::record::times::Expiry;
 
 const CREATED: u8 = 0;
 const EVENTS: u8 = 1;

@@ -23,13 +23,13 @@ use super::commands::apply::{ApplyContext, Applying, ChangeTo, Effects, Stopped}
 use super::commands::command::CompactRange;
 use super::commands::outcome::{Outcome, Refusal};
 use super::commands::rewind::Rewound;
-use super::event_ids::EventId;
-use super::idempotency::{IdempotencyRecord, MAX_KEYS};
 use super::message::{Location, NewMessage};
-use super::metadata;
 use super::policy::Settings;
-use super::runs::{ChangeKind, ChangeRun, EventRun, History, HistoryError};
-use super::times::Expiry;
+use super::record::event_ids::EventId;
+use super::record::idempotency::{IdempotencyRecord, MAX_KEYS};
+use super::record::metadata;
+use super::record::runs::{ChangeKind, ChangeRun, EventRun, History, HistoryError};
+use super::record::times::Expiry;
 use super::{Conversation, ConversationId};
 
 /// One piece of a restored conversation: consecutive versions.

@@ -8,12 +8,12 @@ use bytes::Bytes;
 use proptest::collection::vec;
 use proptest::prelude::*;
 
-use super::super::life::Life;
 use super::super::pairing::RecentCalls;
-use super::super::runs::MAX_COUNT;
 use super::super::*;
 use super::generate::message;
 use super::{Harness, MemoryStore, append, bodies_of, put, text};
+use crate::record::life::Life;
+use crate::record::runs::MAX_COUNT;
 use crate::shared_testing::hex;
 
 fn unhex(text: &str) -> Bytes {

@@ -18,7 +18,7 @@ use super::turns::{Line, Round, Turns};
 use super::{CallPlace, Edit, PartEdit, Reason};
 use crate::kinds::{is_reasoning, is_served_result, is_signed, is_silent, is_whole_exchange};
 use crate::message::{MessageMeta, RoleKind, StoredPart, ToolLink};
-use crate::runs::HistoryError;
+use crate::record::runs::HistoryError;
 use crate::side::Side;
 
 /// Tokens of a text that is made up: one that replaces a missing result, or one that names the call of a late

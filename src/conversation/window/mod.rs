@@ -38,10 +38,10 @@ use self::steady::{SteadyBounds, SteadyCut};
 use self::summaries::{PlannedSummary, plan_summaries};
 use self::turns::Turns;
 use self::view::View;
-use super::history::Events;
-use super::log::version_of_event;
 use super::message::{Location, MessageMeta, StoredPart, ToolLink};
-use super::runs::{History, HistoryError};
+use super::record::history::Events;
+use super::record::log::version_of_event;
+use super::record::runs::{History, HistoryError};
 use super::side::Side;
 use super::{Conversation, ConversationId};
 

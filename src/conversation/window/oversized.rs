@@ -13,7 +13,7 @@ use super::turns::{Round, Turns};
 use super::{PartEdit, Shortened};
 use crate::kinds::{is_indivisible, is_silent, is_whole_exchange};
 use crate::message::{StoredPart, ToolLink};
-use crate::runs::HistoryError;
+use crate::record::runs::HistoryError;
 
 /// The results of a shortened round get one part in this many of the room. The rest is for the task, the next
 /// rounds and the next turns.

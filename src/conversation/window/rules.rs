@@ -3,9 +3,9 @@
 use super::PartEdit;
 use crate::kinds::{is_silent, is_skipped};
 use crate::message::{StoredPart, ToolLink};
-use crate::outline::Outline;
 use crate::part::PartKind;
 use crate::policy::Policy;
+use crate::record::outline::Outline;
 
 pub(super) struct Rules<'a> {
     skip_kinds: &'a [String],

@@ -30,7 +30,7 @@ use super::steady::SteadyCut;
 use super::summaries::PlannedSummary;
 use super::turns::{Line, Round, Turns};
 use super::{OverBudget, PlanError, Reason};
-use crate::runs::HistoryError;
+use crate::record::runs::HistoryError;
 use crate::side::Side;
 
 /// Makes a selection. Reads the log backwards.

@@ -22,9 +22,9 @@ use super::oversized::Room;
 use super::selection::Size;
 use super::turns::{Line, Round, Turns};
 use super::view::View;
-use crate::history::Events;
-use crate::outline::STRETCH_RUNS;
-use crate::runs::{EVENT_RUN, HistoryError};
+use crate::record::history::Events;
+use crate::record::outline::STRETCH_RUNS;
+use crate::record::runs::{EVENT_RUN, HistoryError};
 
 /// Where a window is cut, and why.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]

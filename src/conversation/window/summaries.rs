@@ -4,7 +4,7 @@ use super::PlannedMessage;
 use super::first_rules::edits::{CallFate, Editor, Rules, Surroundings};
 use super::view::View;
 use crate::message::{MessageMeta, RoleKind};
-use crate::runs::{HistoryError, Summary};
+use crate::record::runs::{HistoryError, Summary};
 
 pub(super) struct PlannedSummary {
     pub(super) from_seq: u64,

@@ -21,11 +21,11 @@ use std::ops::Range;
 use super::rules::Rules;
 use super::selection::Size;
 use super::view::View;
-use crate::history::Events;
 use crate::kinds::{is_reasoning, is_signed};
 use crate::message::{Location, MessageMeta, StoredPart, ToolLink};
-use crate::outline::{Outline, STRETCH_RUNS};
-use crate::runs::{EVENT_RUN, HistoryError};
+use crate::record::history::Events;
+use crate::record::outline::{Outline, STRETCH_RUNS};
+use crate::record::runs::{EVENT_RUN, HistoryError};
 use crate::side::Side;
 
 /// Most messages that are read at once.

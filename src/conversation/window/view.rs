@@ -4,10 +4,10 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use super::PlanError;
-use crate::history::Changes;
-use crate::in_force::InForce;
 use crate::policy::Settings;
-use crate::runs::{ChangeKind, History, HistoryError, Summary};
+use crate::record::history::Changes;
+use crate::record::in_force::InForce;
+use crate::record::runs::{ChangeKind, History, HistoryError, Summary};
 use crate::{Conversation, ConversationId};
 
 /// Versions here are those of the record.

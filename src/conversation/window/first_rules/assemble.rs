@@ -3,7 +3,7 @@
 use super::candidates::{Candidate, Candidates};
 use super::select::Selection;
 use super::{PlannedSummary, View};
-use crate::runs::HistoryError;
+use crate::record::runs::HistoryError;
 use crate::window::assemble::{Assembly, merged, taken_back};
 use crate::window::selection::Choice;
 use crate::window::{Cut, Reason, WindowPlan, WindowQuery, cut_seq};

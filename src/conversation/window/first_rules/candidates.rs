@@ -6,10 +6,10 @@ use std::collections::BTreeSet;
 
 use super::View;
 use super::edits::{CallFate, Edited, Editor, Rules, Surroundings};
-use crate::history::Events;
 use crate::message::{MessageMeta, ToolLink};
 use crate::pairing::PAIR_REACH;
-use crate::runs::HistoryError;
+use crate::record::history::Events;
+use crate::record::runs::HistoryError;
 use crate::window::{Edit, PlannedMessage, Reason};
 
 /// Most plain texts that are read at once.

@@ -9,7 +9,7 @@ use crate::kinds::is_silent;
 use crate::message::{MessageMeta, StoredPart, ToolLink};
 use crate::part::PartKind;
 use crate::policy::Policy;
-use crate::runs::HistoryError;
+use crate::record::runs::HistoryError;
 use crate::window::{Edit, PartEdit, Reason};
 
 /// What a policy does to a part, without looking at others.

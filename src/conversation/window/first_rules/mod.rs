@@ -21,8 +21,8 @@ use self::select::{Caps, Selection};
 use super::summaries::{PlannedSummary, plan_summaries};
 use super::view::View;
 use super::{PlanError, WindowPlan, WindowQuery};
-use crate::history::Events;
-use crate::runs::History;
+use crate::record::history::Events;
+use crate::record::runs::History;
 use crate::{Conversation, ConversationId};
 
 /// Plans a window by these rules.

@@ -11,7 +11,7 @@
 
 use super::candidates::Candidates;
 use super::{PlanError, PlannedSummary};
-use crate::runs::HistoryError;
+use crate::record::runs::HistoryError;
 use crate::window::Reason;
 use crate::window::selection::Choice;
 

@@ -30,17 +30,17 @@ use std::sync::Arc;
 use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::codec::{CodecError, Reader, Writer};
-use super::commands::outcome::{Description, Status};
 use super::idempotency::KeyWindow;
 use super::life::Life;
-use super::message::{Location, MessageMeta, RoleKind, read_metas, write_metas};
-use super::pairing::RecentCalls;
-use super::policy::{Settings, read_settings, write_settings};
 use super::runs::{
     Change, ChangeKind, EVENT_RUN, MAX_COUNT, Summary, metas_heap_bytes, read_changes, write_changes,
 };
-use super::trims::ArchiveProgress;
+use crate::codec::{CodecError, Reader, Writer};
+use crate::commands::outcome::{Description, Status};
+use crate::message::{Location, MessageMeta, RoleKind, read_metas, write_metas};
+use crate::pairing::RecentCalls;
+use crate::policy::{Settings, read_settings, write_settings};
+use crate::trims::ArchiveProgress;
 
 /// Most summaries that a conversation has at once. Compacting over some of them makes room.
 pub const MAX_SUMMARIES: usize = 1_000;
@@ -67,37 +67,37 @@ const FORMAT_WITH_LOAN: u8 = 5;
 /// One conversation as of the last applied command.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Conversation {
-    pub(super) settings: Arc<Settings>,
-    pub(super) metadata: Bytes,
-    pub(super) status: Status,
-    pub(super) version: u64,
-    pub(super) last_seq: u64,
-    pub(super) created_at_ms: u64,
-    pub(super) updated_at_ms: u64,
-    pub(super) changed_index: u64,
+    pub(crate) settings: Arc<Settings>,
+    pub(crate) metadata: Bytes,
+    pub(crate) status: Status,
+    pub(crate) version: u64,
+    pub(crate) last_seq: u64,
+    pub(crate) created_at_ms: u64,
+    pub(crate) updated_at_ms: u64,
+    pub(crate) changed_index: u64,
     /// The archive holds everything up to this version. `None`: it holds nothing yet.
-    pub(super) archived_version: Option<u64>,
+    pub(crate) archived_version: Option<u64>,
     /// Bodies of messages up to this seq are only in the archive. A multiple of [`EVENT_RUN`].
-    pub(super) trimmed_seq: u64,
+    pub(crate) trimmed_seq: u64,
     /// Current summaries by position.
-    pub(super) summaries: Vec<Summary>,
+    pub(crate) summaries: Vec<Summary>,
     /// The first message, if it is a system message. It stays in the window.
-    pub(super) leading_system: Option<Box<MessageMeta>>,
+    pub(crate) leading_system: Option<Box<MessageMeta>>,
     /// The newest messages: those that fill no run yet.
-    pub(super) open: Vec<MessageMeta>,
+    pub(crate) open: Vec<MessageMeta>,
     /// The newest changes: those that are not sealed yet.
-    pub(super) changes: Vec<Change>,
-    pub(super) sealed_change_runs: u64,
+    pub(crate) changes: Vec<Change>,
+    pub(crate) sealed_change_runs: u64,
     /// Number of changes in sealed runs, creation included.
-    pub(super) sealed_changes: u64,
-    pub(super) keys: KeyWindow,
-    pub(super) calls: RecentCalls,
-    pub(super) life: Life,
+    pub(crate) sealed_changes: u64,
+    pub(crate) keys: KeyWindow,
+    pub(crate) calls: RecentCalls,
+    pub(crate) life: Life,
 }
 
 impl Conversation {
     /// `first_version` is the version of the creation.
-    pub(super) fn new(
+    pub(crate) fn new(
         first_version: u64,
         index: u64,
         at_ms: u64,
@@ -214,7 +214,7 @@ impl Conversation {
     }
 
     /// Seq of the first open message. If none is open, the seq of the next message.
-    pub(super) fn open_first_seq(&self) -> u64 {
+    pub(crate) fn open_first_seq(&self) -> u64 {
         self.last_seq + 1 - self.open.len() as u64
     }
 
@@ -437,7 +437,7 @@ pub fn unarchived(version: u64, archived: Option<u64>) -> u64 {
 }
 
 /// The settings after the newest change of settings among `changes`.
-pub(super) fn latest_settings(changes: &[Change]) -> Option<&Arc<Settings>> {
+pub(crate) fn latest_settings(changes: &[Change]) -> Option<&Arc<Settings>> {
     changes.iter().rev().find_map(|change| match &change.kind {
         ChangeKind::Created(settings) | ChangeKind::Settings(settings) => Some(settings),
         _ => None,
@@ -452,7 +452,7 @@ fn read_current_settings(input: &mut Reader, changes: &[Change]) -> Result<Arc<S
     }
 }
 
-pub(super) fn read_summaries(input: &mut Reader) -> Result<Vec<Summary>, CodecError> {
+pub(crate) fn read_summaries(input: &mut Reader) -> Result<Vec<Summary>, CodecError> {
     let count = input.count()?;
     let mut summaries = Vec::new();
     for _ in 0..count {

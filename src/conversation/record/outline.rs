@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use super::kinds::is_silent;
-use super::message::{MessageMeta, StoredPart, ToolLink};
-use super::part::PartKind;
 use super::runs::{EVENT_RUN, EventRun, HistoryError};
-use super::side::Side;
+use crate::kinds::is_silent;
+use crate::message::{MessageMeta, StoredPart, ToolLink};
+use crate::part::PartKind;
+use crate::side::Side;
 
 /// Number of sealed runs in a long outline.
 pub const STRETCH_RUNS: u64 = 64;
@@ -61,12 +61,12 @@ impl Outline {
     }
 
     /// Whether one of these messages is from the user, and not only to deliver tool results.
-    pub(super) fn has_question(&self) -> bool {
+    pub(crate) fn has_question(&self) -> bool {
         self.has_question
     }
 
     /// One part for each kind that a model may be shown. `None` if there are too many kinds.
-    pub(super) fn part_kinds(&self) -> Option<&[StoredPart]> {
+    pub(crate) fn part_kinds(&self) -> Option<&[StoredPart]> {
         self.part_kinds.as_deref()
     }
 

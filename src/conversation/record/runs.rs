@@ -10,18 +10,18 @@ use std::sync::Arc;
 use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::ConversationId;
-use super::codec::{CodecError, Reader, Writer};
-use super::message::{Location, MessageMeta, metas_encoded_len, read_metas, write_metas};
 use super::outline::Outline;
-use super::policy::{Settings, read_settings, write_settings};
+use crate::ConversationId;
+use crate::codec::{CodecError, Reader, Writer};
+use crate::message::{Location, MessageMeta, metas_encoded_len, read_metas, write_metas};
+use crate::policy::{Settings, read_settings, write_settings};
 
 /// Number of messages in a sealed run.
 pub const EVENT_RUN: u64 = 128;
 /// Open changes are sealed once there are this many.
-pub(super) const MAX_CHANGES_PER_RUN: usize = 128;
+pub(crate) const MAX_CHANGES_PER_RUN: usize = 128;
 /// Open changes are also sealed once they take about this many bytes.
-pub(super) const CHANGE_RUN_BYTES: usize = 2 * 1024;
+pub(crate) const CHANGE_RUN_BYTES: usize = 2 * 1024;
 
 const FORMAT: u8 = 1;
 
@@ -55,7 +55,7 @@ pub trait History {
 
 /// Upper bound for seqs, versions and numbers of changes. No conversation comes near it. Decoders refuse
 /// larger numbers, so that arithmetic cannot overflow.
-pub(super) const MAX_COUNT: u64 = 1 << 56;
+pub(crate) const MAX_COUNT: u64 = 1 << 56;
 
 /// Seq of the first message in the run that contains `seq`.
 pub fn run_of(seq: u64) -> u64 {
@@ -71,7 +71,7 @@ pub struct EventRun {
 }
 
 impl EventRun {
-    pub(super) fn new(first_seq: u64, metas: Vec<MessageMeta>) -> EventRun {
+    pub(crate) fn new(first_seq: u64, metas: Vec<MessageMeta>) -> EventRun {
         assert_eq!(metas.len() as u64, EVENT_RUN, "only full runs are sealed");
         assert_eq!(run_of(first_seq), first_seq, "runs begin at multiples of their length");
         EventRun { first_seq, metas: metas.into_boxed_slice() }
@@ -116,18 +116,18 @@ impl EventRun {
     }
 
     /// The message at `seq`, if it is in this run.
-    pub(super) fn meta_mut(&mut self, seq: u64) -> Option<&mut MessageMeta> {
+    pub(crate) fn meta_mut(&mut self, seq: u64) -> Option<&mut MessageMeta> {
         self.metas.get_mut(seq.checked_sub(self.first_seq)? as usize)
     }
 
     /// The run without the places of its messages in the journal. Everything that planning needs stays.
-    pub(super) fn trimmed(mut self) -> EventRun {
+    pub(crate) fn trimmed(mut self) -> EventRun {
         self.visit_locations(&mut Location::forget_place);
         self
     }
 
     /// The run with `first` as its first message, in place of the one it has.
-    pub(super) fn beginning_with(mut self, first: &MessageMeta) -> EventRun {
+    pub(crate) fn beginning_with(mut self, first: &MessageMeta) -> EventRun {
         self.metas[0].clone_from(first);
         self
     }
@@ -146,7 +146,7 @@ impl EventRun {
     }
 }
 
-pub(super) fn metas_heap_bytes(metas: &[MessageMeta]) -> usize {
+pub(crate) fn metas_heap_bytes(metas: &[MessageMeta]) -> usize {
     size_of_val(metas) + metas.iter().map(|meta| meta.parts.heap_bytes()).sum::<usize>()
 }
 
@@ -198,7 +198,7 @@ pub struct ChangeRun {
 }
 
 impl ChangeRun {
-    pub(super) fn new(number: u64, before: u64, changes: Vec<Change>) -> ChangeRun {
+    pub(crate) fn new(number: u64, before: u64, changes: Vec<Change>) -> ChangeRun {
         assert!(!changes.is_empty(), "an empty run is not sealed");
         ChangeRun { number, before, changes: changes.into_boxed_slice() }
     }
@@ -258,7 +258,7 @@ impl ChangeRun {
 }
 
 impl Change {
-    pub(super) fn visit_locations(&mut self, visit: &mut dyn FnMut(&mut Location)) {
+    pub(crate) fn visit_locations(&mut self, visit: &mut dyn FnMut(&mut Location)) {
         if let ChangeKind::Compaction(summary) = &mut self.kind {
             summary.visit_locations(visit);
         }
@@ -266,7 +266,7 @@ impl Change {
 
     /// Estimated memory in bytes. Settings that several changes share count once for each change, so the
     /// estimate is too high rather than too low.
-    pub(super) fn heap_bytes(&self) -> usize {
+    pub(crate) fn heap_bytes(&self) -> usize {
         let held = match &self.kind {
             ChangeKind::Created(settings) | ChangeKind::Settings(settings) => settings.heap_bytes(),
             ChangeKind::Compaction(summary) => metas_heap_bytes(&summary.replacement),
@@ -280,7 +280,7 @@ impl Change {
 
     /// Estimated bytes of this change in an encoded run. Runs are sealed by this size, so it is the same on
     /// every replica.
-    pub(super) fn encoded_len(&self) -> usize {
+    pub(crate) fn encoded_len(&self) -> usize {
         match &self.kind {
             ChangeKind::Created(settings) | ChangeKind::Settings(settings) => {
                 24 + settings.policy.json().len()
@@ -294,27 +294,27 @@ impl Change {
 
 impl Summary {
     /// A range that was taken back.
-    pub(super) fn taken_back(from_seq: u64, to_seq: u64) -> Summary {
+    pub(crate) fn taken_back(from_seq: u64, to_seq: u64) -> Summary {
         Summary { from_seq, to_seq, replacement: Arc::default() }
     }
 
-    pub(super) fn is_taken_back(&self) -> bool {
+    pub(crate) fn is_taken_back(&self) -> bool {
         self.replacement.is_empty()
     }
 
-    pub(super) fn visit_locations(&mut self, visit: &mut dyn FnMut(&mut Location)) {
+    pub(crate) fn visit_locations(&mut self, visit: &mut dyn FnMut(&mut Location)) {
         let mut metas = self.replacement.to_vec();
         metas.iter_mut().for_each(|meta| visit(&mut meta.location));
         self.replacement = metas.into();
     }
 
-    pub(super) fn write(&self, out: &mut Writer) {
+    pub(crate) fn write(&self, out: &mut Writer) {
         out.varint(self.from_seq);
         out.varint(self.to_seq);
         write_metas(out, 0, &self.replacement);
     }
 
-    pub(super) fn read(input: &mut Reader) -> Result<Summary, CodecError> {
+    pub(crate) fn read(input: &mut Reader) -> Result<Summary, CodecError> {
         let (from_seq, to_seq) = read_range(input)?;
         Ok(Summary { from_seq, to_seq, replacement: read_metas(input, 0)?.into() })
     }
@@ -337,7 +337,7 @@ const TOMBSTONED: u8 = 4;
 const REWOUND: u8 = 5;
 const EVENT_ERASED: u8 = 6;
 
-pub(super) fn write_changes(out: &mut Writer, changes: &[Change]) {
+pub(crate) fn write_changes(out: &mut Writer, changes: &[Change]) {
     out.count(changes.len());
     for change in changes {
         out.varint(change.version);
@@ -370,7 +370,7 @@ pub(super) fn write_changes(out: &mut Writer, changes: &[Change]) {
 }
 
 /// Reads changes. Checks that their versions rise and that only version 0 is a creation.
-pub(super) fn read_changes(input: &mut Reader) -> Result<Vec<Change>, CodecError> {
+pub(crate) fn read_changes(input: &mut Reader) -> Result<Vec<Change>, CodecError> {
     let count = input.count()?;
     let mut changes: Vec<Change> = Vec::new();
     for _ in 0..count {

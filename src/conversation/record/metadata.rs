@@ -12,17 +12,17 @@ use serde::de::{MapAccess, Visitor};
 use serde_json::Value;
 use serde_json::value::RawValue;
 
-use super::commands::outcome::Refusal;
 use super::state::MAX_METADATA_BYTES;
+use crate::commands::outcome::Refusal;
 
 /// A copy of the metadata, if it is a JSON object and not too long.
-pub(super) fn checked(metadata: &Bytes) -> Result<Bytes, Refusal> {
+pub(crate) fn checked(metadata: &Bytes) -> Result<Bytes, Refusal> {
     members(metadata)?;
     sized(metadata.to_vec())
 }
 
 /// Whether two JSON values mean the same. Spelling and the order of members do not matter.
-pub(super) fn equal(a: &[u8], b: &[u8]) -> bool {
+pub(crate) fn equal(a: &[u8], b: &[u8]) -> bool {
     // `Value` cannot hold numbers beyond f64. Texts with such numbers are only equal byte for byte.
     let value = |json| serde_json::from_slice::<Value>(json).ok();
     a == b || value(a).is_some_and(|a| Some(a) == value(b))
@@ -42,7 +42,7 @@ pub fn member_texts<'m, 'k>(
 
 /// Merges the members of `patch` into `metadata`. A member that is `null` in `patch` is removed. Returns
 /// `None` if nothing changes.
-pub(super) fn merged(metadata: &[u8], patch: &[u8]) -> Result<Option<Bytes>, Refusal> {
+pub(crate) fn merged(metadata: &[u8], patch: &[u8]) -> Result<Option<Bytes>, Refusal> {
     let mut result = members(metadata)?;
     let (end, mut changed) = (result.len(), false);
     for (key, (place, new)) in members(patch)? {

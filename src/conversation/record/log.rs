@@ -1,9 +1,9 @@
 //! Reads the log: pages of events, and the versions after a given one, for streams and archives.
 
 use super::history::{Changes, Events};
-use super::message::{EventRef, MessageMeta};
 use super::runs::{ChangeKind, History, HistoryError};
-use super::{Conversation, ConversationId};
+use crate::message::{EventRef, MessageMeta};
+use crate::{Conversation, ConversationId};
 
 /// Asks for a page of events. Seqs outside the log are ignored.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -149,7 +149,7 @@ pub fn version_after_event(
 }
 
 /// The version that appended event `seq`, as the record counts it. The event must exist.
-pub(super) fn version_of_event(
+pub(crate) fn version_of_event(
     conversation: &Conversation,
     id: &ConversationId,
     history: &dyn History,
@@ -267,9 +267,9 @@ impl<T> Page<T> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::testing::{Harness, append, put, text};
-    use super::super::{Action, Put};
     use super::*;
+    use crate::testing::{Harness, append, put, text};
+    use crate::{Action, Put};
 
     #[test]
     fn finds_the_version_after_an_event() {

@@ -3,15 +3,15 @@
 
 use std::sync::Arc;
 
-use super::message::MessageMeta;
 use super::outline::Outline;
 use super::runs::{Change, ChangeRun, EventRun, History, HistoryError, run_of};
-use super::{Conversation, ConversationId};
+use crate::message::MessageMeta;
+use crate::{Conversation, ConversationId};
 
 /// Reads messages by seq. Keeps the last two sealed runs in memory. So reading in order needs one lookup per
 /// run, even if each message also refers to an older one.
 #[derive(Clone)]
-pub(super) struct Events<'a> {
+pub(crate) struct Events<'a> {
     conversation: &'a Conversation,
     id: &'a ConversationId,
     history: &'a dyn History,
@@ -22,7 +22,7 @@ pub(super) struct Events<'a> {
 }
 
 impl<'a> Events<'a> {
-    pub(super) fn new(
+    pub(crate) fn new(
         conversation: &'a Conversation,
         id: &'a ConversationId,
         history: &'a dyn History,
@@ -33,17 +33,17 @@ impl<'a> Events<'a> {
     }
 
     /// The message at `seq`. It must exist.
-    pub(super) fn get(&mut self, seq: u64) -> Result<&MessageMeta, HistoryError> {
+    pub(crate) fn get(&mut self, seq: u64) -> Result<&MessageMeta, HistoryError> {
         self.run_up_to(seq).map(|metas| metas.last().expect("never empty"))
     }
 
     /// Seq of the newest message in a sealed run. 0 if no run is sealed.
-    pub(super) fn sealed_seq(&self) -> u64 {
+    pub(crate) fn sealed_seq(&self) -> u64 {
         self.open_first_seq - 1
     }
 
     /// The outline of `runs` sealed runs, the first of which begins with `first_seq`.
-    pub(super) fn outline(&self, first_seq: u64, runs: u64) -> Result<Arc<Outline>, HistoryError> {
+    pub(crate) fn outline(&self, first_seq: u64, runs: u64) -> Result<Arc<Outline>, HistoryError> {
         self.check_copied(first_seq)?;
         self.history.outline(self.id, first_seq, runs)
     }
@@ -53,7 +53,7 @@ impl<'a> Events<'a> {
     }
 
     /// The messages of the run that contains `seq`, from its beginning up to `seq`. Never empty.
-    pub(super) fn run_up_to(&mut self, seq: u64) -> Result<&[MessageMeta], HistoryError> {
+    pub(crate) fn run_up_to(&mut self, seq: u64) -> Result<&[MessageMeta], HistoryError> {
         if let Some(position) = seq.checked_sub(self.open_first_seq) {
             let missing = || HistoryError::Missing { what: "event", key: seq, id: self.id.clone() };
             return self.conversation.open.get(..=position as usize).ok_or_else(missing);
@@ -77,20 +77,20 @@ impl<'a> Events<'a> {
 }
 
 /// Reads changes by version.
-pub(super) struct Changes<'a> {
+pub(crate) struct Changes<'a> {
     conversation: &'a Conversation,
     id: &'a ConversationId,
     history: &'a dyn History,
 }
 
 /// One run of changes: a sealed one, or the open changes in the record.
-pub(super) enum Chunk<'a> {
+pub(crate) enum Chunk<'a> {
     Sealed(Arc<ChangeRun>),
     Open { before: u64, changes: &'a [Change] },
 }
 
 impl Chunk<'_> {
-    pub(super) fn changes(&self) -> &[Change] {
+    pub(crate) fn changes(&self) -> &[Change] {
         match self {
             Chunk::Sealed(run) => run.changes(),
             Chunk::Open { changes, .. } => changes,
@@ -98,7 +98,7 @@ impl Chunk<'_> {
     }
 
     /// Number of changes up to `version`, creation included. `version` must not be older than this chunk.
-    pub(super) fn count_up_to(&self, version: u64) -> u64 {
+    pub(crate) fn count_up_to(&self, version: u64) -> u64 {
         let before = match self {
             Chunk::Sealed(run) => run.before(),
             Chunk::Open { before, .. } => *before,
@@ -108,7 +108,7 @@ impl Chunk<'_> {
 }
 
 impl<'a> Changes<'a> {
-    pub(super) fn new(
+    pub(crate) fn new(
         conversation: &'a Conversation,
         id: &'a ConversationId,
         history: &'a dyn History,
@@ -117,11 +117,11 @@ impl<'a> Changes<'a> {
     }
 
     /// Number of the last chunk, which is the open one. Chunks are numbered from 0.
-    pub(super) fn last_chunk(&self) -> u64 {
+    pub(crate) fn last_chunk(&self) -> u64 {
         self.conversation.sealed_change_runs
     }
 
-    pub(super) fn chunk(&self, number: u64) -> Result<Chunk<'a>, HistoryError> {
+    pub(crate) fn chunk(&self, number: u64) -> Result<Chunk<'a>, HistoryError> {
         if number >= self.last_chunk() {
             let before = self.conversation.sealed_changes;
             return Ok(Chunk::Open { before, changes: &self.conversation.changes });
@@ -134,13 +134,13 @@ impl<'a> Changes<'a> {
     }
 
     /// Seq of the newest message as of `version`. The conversation must have reached that version.
-    pub(super) fn last_seq_at(&self, version: u64) -> Result<u64, HistoryError> {
+    pub(crate) fn last_seq_at(&self, version: u64) -> Result<u64, HistoryError> {
         // Of the versions 0 to `version`, all that are not changes are messages. Creation is a change.
         Ok((version + 1).saturating_sub(self.chunk(self.chunk_at(version)?)?.count_up_to(version)))
     }
 
     /// Number of the chunk that contains the newest change up to `version`.
-    pub(super) fn chunk_at(&self, version: u64) -> Result<u64, HistoryError> {
+    pub(crate) fn chunk_at(&self, version: u64) -> Result<u64, HistoryError> {
         let begins_by = |chunk: &[Change]| chunk.first().is_some_and(|first| first.version <= version);
         if begins_by(&self.conversation.changes) {
             return Ok(self.last_chunk());

@@ -6,14 +6,14 @@
 
 use bytes::Bytes;
 
-use super::ConversationId;
-use super::codec::{CodecError, Reader, Writer};
-use super::commands::apply::{ChangeTo, Effects, Stopped};
-use super::commands::command::Idempotency;
-use super::commands::outcome::{Outcome, Refusal};
-use super::erasure::ErasureRecord;
 use super::history::Events;
 use super::runs::{HistoryError, MAX_COUNT};
+use crate::ConversationId;
+use crate::codec::{CodecError, Reader, Writer};
+use crate::commands::apply::{ChangeTo, Effects, Stopped};
+use crate::commands::command::Idempotency;
+use crate::commands::outcome::{Outcome, Refusal};
+use crate::erasure::ErasureRecord;
 
 /// Number of newest keys that are kept, however old they are.
 pub const KEPT_KEYS: u64 = 1_000;
@@ -52,7 +52,7 @@ impl IdempotencyRecord {
     pub const ERASED: [u8; 16] = [0; 16];
 
     /// The last of the messages that the request has appended.
-    pub(super) fn last_seq(&self) -> u64 {
+    pub(crate) fn last_seq(&self) -> u64 {
         self.first_seq + u64::from(self.count) - 1
     }
 
@@ -111,14 +111,14 @@ pub trait IdempotencyIndex {
 
 /// What the store has to do after a request: keep one key and remove others.
 #[derive(Default)]
-pub(super) struct Remembered {
-    pub(super) put: Option<(u64, [u8; 16], IdempotencyRecord)>,
-    pub(super) remove: Vec<(u64, [u8; 16])>,
+pub(crate) struct Remembered {
+    pub(crate) put: Option<(u64, [u8; 16], IdempotencyRecord)>,
+    pub(crate) remove: Vec<(u64, [u8; 16])>,
 }
 
 impl ChangeTo<'_> {
     /// What is remembered of this request, if it was applied before. Then it is only answered.
-    pub(super) fn answered_before(
+    pub(crate) fn answered_before(
         &self,
         request: Option<Idempotency>,
     ) -> Result<Option<IdempotencyRecord>, Stopped> {
@@ -131,7 +131,7 @@ impl ChangeTo<'_> {
     }
 
     /// The effects of a request that is only answered, since it was applied before.
-    pub(super) fn answer_again(&self, first: &IdempotencyRecord, reply: Outcome) -> Effects {
+    pub(crate) fn answer_again(&self, first: &IdempotencyRecord, reply: Outcome) -> Effects {
         let is_erased = first.body == IdempotencyRecord::ERASED;
         let id = &self.entry.command.id;
         let erased_event =
@@ -140,14 +140,14 @@ impl ChangeTo<'_> {
     }
 
     /// The token counts of these events, which must exist.
-    pub(super) fn token_counts(&self, seqs: impl IntoIterator<Item = u64>) -> Result<Vec<u32>, HistoryError> {
+    pub(crate) fn token_counts(&self, seqs: impl IntoIterator<Item = u64>) -> Result<Vec<u32>, HistoryError> {
         let mut events = Events::new(self.conversation, &self.entry.command.id, self.entry.outside);
         seqs.into_iter().map(|seq| events.get(seq).map(|meta| meta.token_count)).collect()
     }
 
     /// Remembers a request that is about to add this number of messages and versions. A request that appends
     /// nothing is not remembered: if it is sent again, its messages are found by their ids.
-    pub(super) fn remember(
+    pub(crate) fn remember(
         &mut self,
         request: Option<Idempotency>,
         messages: usize,
@@ -170,7 +170,7 @@ impl ChangeTo<'_> {
 
 /// The range of numbers of the remembered keys.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub(super) struct KeyWindow {
+pub(crate) struct KeyWindow {
     first: u64,
     next: u64,
     /// Time of the oldest key, or an earlier time.
@@ -178,20 +178,20 @@ pub(super) struct KeyWindow {
 }
 
 impl KeyWindow {
-    pub(super) fn numbers(&self) -> std::ops::Range<u64> {
+    pub(crate) fn numbers(&self) -> std::ops::Range<u64> {
         self.first..self.next
     }
 
-    pub(super) fn len(&self) -> u64 {
+    pub(crate) fn len(&self) -> u64 {
         self.next - self.first
     }
 
-    pub(super) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.next == self.first
     }
 
     /// Adds one key and decides which old keys to remove. Refuses if there are too many.
-    pub(super) fn remember(
+    pub(crate) fn remember(
         &mut self,
         id: &ConversationId,
         key: [u8; 16],
@@ -215,7 +215,7 @@ impl KeyWindow {
     }
 
     /// Adds keys that another cluster remembered, in their order, and numbers them.
-    pub(super) fn restore(
+    pub(crate) fn restore(
         &mut self,
         keys: &[([u8; 16], IdempotencyRecord)],
     ) -> Vec<(u64, [u8; 16], IdempotencyRecord)> {
@@ -254,13 +254,13 @@ impl KeyWindow {
         Ok(removed)
     }
 
-    pub(super) fn write(&self, out: &mut Writer) {
+    pub(crate) fn write(&self, out: &mut Writer) {
         out.varint(self.first);
         out.varint(self.len());
         out.varint(self.oldest_ms);
     }
 
-    pub(super) fn read(input: &mut Reader) -> Result<KeyWindow, CodecError> {
+    pub(crate) fn read(input: &mut Reader) -> Result<KeyWindow, CodecError> {
         let first = input.varint()?;
         let kept = input.varint()?;
         if first > MAX_COUNT || kept > MAX_KEYS {

@@ -4,36 +4,36 @@
 //! Versions in a record count from 0 in every life. `first_version` is added wherever one leaves the record,
 //! and taken off wherever one enters it.
 
-use super::Conversation;
-use super::codec::{CodecError, Reader, Writer};
-use super::command_codec::{read_some, write_some};
-use super::erasure::Hidden;
-use super::fork::Origin;
-use super::loans::{Loan, MAX_LOANS};
 use super::runs::MAX_COUNT;
 use super::times::Expiry;
+use crate::Conversation;
+use crate::codec::{CodecError, Reader, Writer};
+use crate::command_codec::{read_some, write_some};
+use crate::erasure::Hidden;
+use crate::fork::Origin;
+use crate::loans::{Loan, MAX_LOANS};
 
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub(super) struct Life {
+pub(crate) struct Life {
     /// The version of the creation, as it is counted outside the record. Above all versions of earlier lives.
-    pub(super) first_version: u64,
-    pub(super) expiry: Option<Expiry>,
+    pub(crate) first_version: u64,
+    pub(crate) expiry: Option<Expiry>,
     /// The forks that still copy from this conversation, in order. At most [`MAX_LOANS`].
-    pub(super) loans: Vec<Loan>,
+    pub(crate) loans: Vec<Loan>,
     /// The number of the first loan whose fork is not known by its id, or 0. Forks know this life by it.
-    pub(super) first_loan: u64,
+    pub(crate) first_loan: u64,
     /// Set if the conversation is a fork.
-    pub(super) origin: Option<Box<Origin>>,
+    pub(crate) origin: Option<Box<Origin>>,
     /// Set if the conversation is erased, but some fork still needs it.
-    pub(super) hidden: Option<Hidden>,
+    pub(crate) hidden: Option<Hidden>,
     /// Number of events with an id of their own. The store has the ids.
-    pub(super) events_with_id: u64,
+    pub(crate) events_with_id: u64,
 }
 
 impl Life {
     /// `first_version` comes first, so that [`Conversation::peek`] finds it. `first_loan` is left out: older
     /// formats lack it.
-    pub(super) fn write_to(&self, out: &mut Writer) {
+    pub(crate) fn write_to(&self, out: &mut Writer) {
         out.varint(self.first_version);
         write_some(out, &self.expiry, |out, expiry| expiry.write_to(out));
         out.count(self.loans.len());
@@ -43,7 +43,7 @@ impl Life {
         out.varint(self.events_with_id);
     }
 
-    pub(super) fn read_from(input: &mut Reader) -> Result<Life, CodecError> {
+    pub(crate) fn read_from(input: &mut Reader) -> Result<Life, CodecError> {
         let first_version = Life::read_first_version(input)?;
         let expiry = read_some(input, Expiry::read_from)?;
         let count = input.count()?;
@@ -60,14 +60,14 @@ impl Life {
         Ok(Life { first_version, expiry, loans, first_loan: 0, origin, hidden, events_with_id })
     }
 
-    pub(super) fn read_first_version(input: &mut Reader) -> Result<u64, CodecError> {
+    pub(crate) fn read_first_version(input: &mut Reader) -> Result<u64, CodecError> {
         match input.varint()? {
             first_version if first_version <= MAX_COUNT => Ok(first_version),
             _ => Err(CodecError::Invalid("first version")),
         }
     }
 
-    pub(super) fn heap_bytes(&self) -> usize {
+    pub(crate) fn heap_bytes(&self) -> usize {
         let origin = self.origin.as_ref().map_or(0, |origin| origin.heap_bytes());
         let forks: usize = self.loans.iter().map(|loan| loan.fork.heap_bytes()).sum();
         self.loans.capacity() * size_of::<Loan>() + forks + origin
@@ -81,12 +81,12 @@ impl Conversation {
     }
 
     /// A version of this record, as it is counted outside.
-    pub(super) fn outer(&self, version: u64) -> u64 {
+    pub(crate) fn outer(&self, version: u64) -> u64 {
         self.life.first_version.saturating_add(version)
     }
 
     /// The version of this record that others call `version`. One of an earlier life counts as the creation.
-    pub(super) fn inner(&self, version: u64) -> u64 {
+    pub(crate) fn inner(&self, version: u64) -> u64 {
         version.saturating_sub(self.life.first_version)
     }
 }

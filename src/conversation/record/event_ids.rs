@@ -10,14 +10,14 @@ use std::ops::{Range, RangeInclusive};
 
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::codec::{CodecError, Reader, Writer};
-use super::command_codec::{read_some, write_some};
-use super::commands::apply::{Applying, Stopped};
-use super::commands::outcome::Refusal;
-use super::commands::write::Write;
 use super::history::Events;
 use super::runs::{HistoryError, Summary};
-use super::{Conversation, ConversationId};
+use crate::codec::{CodecError, Reader, Writer};
+use crate::command_codec::{read_some, write_some};
+use crate::commands::apply::{Applying, Stopped};
+use crate::commands::outcome::Refusal;
+use crate::commands::write::Write;
+use crate::{Conversation, ConversationId};
 
 /// A message's own id. Sent again with the same content, it is the same event.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -70,23 +70,23 @@ impl EventId {
         self.content == other.content || [self.content, other.content].contains(&EventId::ERASED)
     }
 
-    pub(super) fn write_to(&self, out: &mut Writer) {
+    pub(crate) fn write_to(&self, out: &mut Writer) {
         out.fixed_u64(self.id);
         out.fixed_u64(self.content);
     }
 
-    pub(super) fn read_from(input: &mut Reader) -> Result<EventId, CodecError> {
+    pub(crate) fn read_from(input: &mut Reader) -> Result<EventId, CodecError> {
         Ok(EventId { id: input.fixed_u64()?, content: input.fixed_u64()? })
     }
 }
 
 /// Writes the ids of consecutive messages.
-pub(super) fn write_event_ids(out: &mut Writer, ids: &[Option<EventId>]) {
+pub(crate) fn write_event_ids(out: &mut Writer, ids: &[Option<EventId>]) {
     out.count(ids.len());
     ids.iter().for_each(|id| write_some(out, id, |out, id| id.write_to(out)));
 }
 
-pub(super) fn read_event_ids(input: &mut Reader) -> Result<Vec<Option<EventId>>, CodecError> {
+pub(crate) fn read_event_ids(input: &mut Reader) -> Result<Vec<Option<EventId>>, CodecError> {
     let count = input.count()?;
     let mut ids = Vec::with_capacity(input.plausible(count, MIN_ID_BYTES));
     for _ in 0..count {
@@ -119,7 +119,7 @@ impl Conversation {
     }
 
     /// An event that was erased, and whose message a write brings once more.
-    pub(super) fn erased_event_in(
+    pub(crate) fn erased_event_in(
         &self,
         write: &Write,
         entry: &Applying<'_>,
@@ -137,19 +137,19 @@ impl Conversation {
 
 /// The messages of a write, each as an event: one that is there already, or a new one.
 #[derive(Default)]
-pub(super) struct Matched {
+pub(crate) struct Matched {
     /// One for each message, in order.
-    pub(super) seqs: Vec<u64>,
-    pub(super) token_counts: Vec<u32>,
+    pub(crate) seqs: Vec<u64>,
+    pub(crate) token_counts: Vec<u32>,
     /// The positions of the messages to append.
-    pub(super) new: Vec<Range<usize>>,
+    pub(crate) new: Vec<Range<usize>>,
     /// The ids of the new events, each with its seq.
-    pub(super) new_ids: Vec<(u64, EventId)>,
+    pub(crate) new_ids: Vec<(u64, EventId)>,
 }
 
 impl Matched {
     /// Refuses if an event with another content has the id of a message.
-    pub(super) fn of(
+    pub(crate) fn of(
         write: &Write,
         conversation: &Conversation,
         entry: &Applying<'_>,
@@ -199,7 +199,7 @@ impl Matched {
 }
 
 /// The seqs with which a write was answered that appended the events `appended`.
-pub(super) fn seqs_answered(
+pub(crate) fn seqs_answered(
     write: &Write,
     appended: RangeInclusive<u64>,
     entry: &Applying<'_>,

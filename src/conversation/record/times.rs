@@ -8,12 +8,12 @@
 //! it too early after a restore. That time may then move with every write, which needs no version of its own.
 //! Nothing ends here: see `overdue`.
 
-use super::Conversation;
-use super::codec::{CodecError, Reader, Writer};
-use super::command_codec::{read_some, write_some};
-use super::commands::apply::{ChangeTo, Effects};
-use super::commands::command::Put;
 use super::runs::ChangeKind;
+use crate::Conversation;
+use crate::codec::{CodecError, Reader, Writer};
+use crate::command_codec::{read_some, write_some};
+use crate::commands::apply::{ChangeTo, Effects};
+use crate::commands::command::Put;
 
 /// When a conversation ends by itself.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -36,7 +36,7 @@ pub enum NewExpiry {
 
 impl ChangeTo<'_> {
     /// Sets the times of a `Put`. Its settings and metadata are applied already, with the effects `settled`.
-    pub(super) fn set_times(&mut self, put: &Put, settled: Effects) -> Effects {
+    pub(crate) fn set_times(&mut self, put: &Put, settled: Effects) -> Effects {
         let Effects { mut changed, mut sealed_changes, .. } = settled;
         // If the same command changes settings or metadata, that is the last change.
         let updated_at_ms = put.updated_at_ms.filter(|_| !changed);
@@ -57,7 +57,7 @@ impl ChangeTo<'_> {
 
 /// From when a sliding end counts. A conversation that comes from elsewhere has rested since its last change
 /// there, so a move does not make it live longer.
-pub(super) fn last_write_ms(updated_at_ms: Option<u64>, now_ms: u64) -> u64 {
+pub(crate) fn last_write_ms(updated_at_ms: Option<u64>, now_ms: u64) -> u64 {
     updated_at_ms.map_or(now_ms, |updated_at_ms| updated_at_ms.min(now_ms))
 }
 
@@ -73,7 +73,7 @@ impl Conversation {
 
     /// Sets when the conversation ends. `at_ms` is the time of its last write. Returns whether anything
     /// changed.
-    pub(super) fn set_expiry(&mut self, expiry: Option<NewExpiry>, at_ms: u64) -> bool {
+    pub(crate) fn set_expiry(&mut self, expiry: Option<NewExpiry>, at_ms: u64) -> bool {
         let Some(expiry) = expiry else { return false };
         let before = self.life.expiry;
         self.life.expiry = match expiry {
@@ -87,12 +87,12 @@ impl Conversation {
     }
 
     /// Moves the end of the conversation if it depends on the last write, which was made at this time.
-    pub(super) fn renew_expiry(&mut self, at_ms: u64) {
+    pub(crate) fn renew_expiry(&mut self, at_ms: u64) {
         self.life.expiry = self.life.expiry.map(|expiry| expiry.renewed(at_ms));
     }
 
     /// Sets those of the given dates that are earlier. Returns whether anything changed.
-    pub(super) fn date_back(&mut self, created_at_ms: Option<u64>, updated_at_ms: Option<u64>) -> bool {
+    pub(crate) fn date_back(&mut self, created_at_ms: Option<u64>, updated_at_ms: Option<u64>) -> bool {
         let before = (self.created_at_ms, self.updated_at_ms);
         self.created_at_ms = created_at_ms.unwrap_or(u64::MAX).min(self.created_at_ms);
         self.updated_at_ms =
@@ -106,14 +106,14 @@ const AT: u8 = 1;
 const AFTER: u8 = 2;
 
 /// Writes the times of a `Put`. Its settings come before them.
-pub(super) fn write_to(put: &Put, out: &mut Writer) {
+pub(crate) fn write_to(put: &Put, out: &mut Writer) {
     write_some(out, &put.created_at_ms, |out, at_ms| out.varint(*at_ms));
     write_some(out, &put.updated_at_ms, |out, at_ms| out.varint(*at_ms));
     write_some(out, &put.expiry, |out, expiry| expiry.write_to(out));
 }
 
 /// Reads a `Put` with its times.
-pub(super) fn read_from(input: &mut Reader) -> Result<Put, CodecError> {
+pub(crate) fn read_from(input: &mut Reader) -> Result<Put, CodecError> {
     let settings = Put::read_settings_from(input)?;
     Ok(Put {
         created_at_ms: read_some(input, Reader::varint)?,
@@ -124,7 +124,7 @@ pub(super) fn read_from(input: &mut Reader) -> Result<Put, CodecError> {
 }
 
 impl NewExpiry {
-    pub(super) fn write_to(self, out: &mut Writer) {
+    pub(crate) fn write_to(self, out: &mut Writer) {
         match self {
             NewExpiry::Never => out.u8(NEVER),
             NewExpiry::At { due_ms } => {
@@ -138,7 +138,7 @@ impl NewExpiry {
         }
     }
 
-    pub(super) fn read_from(input: &mut Reader) -> Result<NewExpiry, CodecError> {
+    pub(crate) fn read_from(input: &mut Reader) -> Result<NewExpiry, CodecError> {
         Ok(match input.u8()? {
             NEVER => NewExpiry::Never,
             AT => NewExpiry::At { due_ms: input.varint()? },
@@ -155,21 +155,21 @@ impl Expiry {
         Expiry { due_ms: self.due_ms.max(renewed_ms), ..self }
     }
 
-    pub(super) fn write_to(&self, out: &mut Writer) {
+    pub(crate) fn write_to(&self, out: &mut Writer) {
         out.varint(self.due_ms);
         write_some(out, &self.after_ms, |out, after_ms| out.varint(*after_ms));
     }
 
-    pub(super) fn read_from(input: &mut Reader) -> Result<Expiry, CodecError> {
+    pub(crate) fn read_from(input: &mut Reader) -> Result<Expiry, CodecError> {
         Ok(Expiry { due_ms: input.varint()?, after_ms: read_some(input, Reader::varint)? })
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::testing::{FIRST_VERSIONS, Harness, append, text};
-    use super::super::{Action, CompactRange, Outcome, Refusal};
     use super::*;
+    use crate::testing::{FIRST_VERSIONS, Harness, append, text};
+    use crate::{Action, CompactRange, Outcome, Refusal};
 
     fn dated(created_at_ms: u64, updated_at_ms: u64) -> Put {
         Put { created_at_ms: Some(created_at_ms), updated_at_ms: Some(updated_at_ms), ..Put::default() }

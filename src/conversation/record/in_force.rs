@@ -9,9 +9,9 @@ use std::collections::BTreeMap;
 
 use super::history::Changes;
 use super::runs::{ChangeKind, History, HistoryError, Summary};
-use super::{Conversation, ConversationId};
+use crate::{Conversation, ConversationId};
 
-pub(super) struct InForce {
+pub(crate) struct InForce {
     /// Summaries of older changes are in force only if they end here or before.
     upto_seq: u64,
     /// By their first seq. They do not overlap.
@@ -20,12 +20,12 @@ pub(super) struct InForce {
 
 impl InForce {
     /// Summaries that reach beyond `upto_seq` are lifted.
-    pub(super) fn upto(upto_seq: u64) -> InForce {
+    pub(crate) fn upto(upto_seq: u64) -> InForce {
         InForce { upto_seq, found: BTreeMap::new() }
     }
 
     /// Reads the next older change.
-    pub(super) fn read(&mut self, change: &ChangeKind) {
+    pub(crate) fn read(&mut self, change: &ChangeKind) {
         match change {
             ChangeKind::Compaction(summary) if summary.is_taken_back() || summary.to_seq <= self.upto_seq => {
                 self.insert_unless_covered(summary);
@@ -39,12 +39,12 @@ impl InForce {
     }
 
     /// Whether a summary of the next older change would be in force if no newer one covered it.
-    pub(super) fn has_replaced(&self, summary: &Summary) -> bool {
+    pub(crate) fn has_replaced(&self, summary: &Summary) -> bool {
         summary.to_seq <= self.upto_seq && self.covers(summary)
     }
 
     /// A newer summary never covers only a part of an older one.
-    pub(super) fn covers(&self, summary: &Summary) -> bool {
+    pub(crate) fn covers(&self, summary: &Summary) -> bool {
         let later = self.found.range(..=summary.to_seq).next_back();
         later.is_some_and(|(_, later)| summary.from_seq <= later.to_seq)
     }
@@ -56,7 +56,7 @@ impl InForce {
     }
 
     /// The summaries by position.
-    pub(super) fn finish(self) -> Vec<Summary> {
+    pub(crate) fn finish(self) -> Vec<Summary> {
         let mut summaries = self.found.into_values().collect();
         join_taken_back(&mut summaries);
         summaries
@@ -64,7 +64,7 @@ impl InForce {
 }
 
 /// The summaries that would be in force if everything after `upto_seq` were taken back. Reads every change.
-pub(super) fn summaries_upto(
+pub(crate) fn summaries_upto(
     upto_seq: u64,
     conversation: &Conversation,
     id: &ConversationId,
@@ -80,7 +80,7 @@ pub(super) fn summaries_upto(
 
 /// Makes one range of those that were taken back and follow each other. A client that often takes back its
 /// last words would otherwise soon have more ranges than a conversation may have.
-pub(super) fn join_taken_back(summaries: &mut Vec<Summary>) {
+pub(crate) fn join_taken_back(summaries: &mut Vec<Summary>) {
     summaries.dedup_by(|next, range| {
         let continues = range.is_taken_back() && next.is_taken_back() && range.to_seq + 1 == next.from_seq;
         if continues {

@@ -1,0 +1,13 @@
+//! The record of a conversation, and its history: what apply changes and what reads look at.
+
+pub(crate) mod event_ids;
+pub(crate) mod history;
+pub(crate) mod idempotency;
+pub(crate) mod in_force;
+pub(crate) mod life;
+pub(crate) mod log;
+pub(crate) mod metadata;
+pub(crate) mod outline;
+pub(crate) mod runs;
+pub(crate) mod state;
+pub(crate) mod times;
