@@ -7,7 +7,7 @@
 
 use bytes::Bytes;
 
-use super::codec::{CodecError, Reader, Writer};
+use super::encoding::codec::{CodecError, Reader, Writer};
 use super::erasure::ErasuresDone;
 
 /// How long an erasure is remembered once it is done.

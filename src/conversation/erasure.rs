@@ -10,10 +10,10 @@
 use bytes::Bytes;
 use sha2::{Digest, Sha256};
 
-use super::codec::{CodecError, Reader, Writer};
 use super::commands::apply::{Applying, ChangeTo, Effects, Stopped};
 use super::commands::command::Action;
 use super::commands::outcome::{Outcome, Refusal};
+use super::encoding::codec::{CodecError, Reader, Writer};
 use super::message::NewMessage;
 use super::record::event_ids::EventId;
 use super::record::history::Events;

@@ -3,11 +3,10 @@
 //! It is pure: no clock, no randomness, no environment, no IO, no iteration over hash maps. So the same
 //! commands give the same state, outcomes and windows on every replica.
 
-mod codec;
-mod command_codec;
 mod commands;
 mod done_erasures;
 mod due;
+mod encoding;
 mod erasure;
 mod fork;
 mod id;
@@ -16,7 +15,6 @@ mod loans;
 mod marks;
 mod message;
 mod new_id;
-mod outcome_codec;
 mod overdue;
 mod pairing;
 mod part;
@@ -28,7 +26,6 @@ mod side;
 mod trims;
 mod window;
 
-pub use codec::{CodecError, Reader};
 pub use commands::apply::{ApplyContext, Effects, apply};
 pub use commands::command::{Action, Command, CompactRange, FrameLocation, Idempotency, Put};
 pub use commands::group_command::GroupCommand;
@@ -37,6 +34,7 @@ pub use commands::outcome::{Description, Outcome, Refusal, Status, Written};
 pub use commands::write::Write;
 pub use done_erasures::{DoneErasures, DonePortion};
 pub use due::{AT_ONCE, TIMES_END, place_of_fork, place_of_source};
+pub use encoding::codec::{CodecError, Reader};
 pub use erasure::{Erasure, ErasureRecord, Erasures, ErasuresDone, Hidden, IdDigest, MAX_LEFT_WITH};
 pub use fork::{Fill, FillPart, Fork, ForkPlan, ForkSource, Lender, Origin, Records, Uncopied};
 pub use id::{ConversationId, InvalidId, MAX_ID_BYTES};

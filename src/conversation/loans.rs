@@ -7,10 +7,10 @@
 //! the nodes of its own group wipe their files. So the other group never has its id. It knows the group and
 //! the number of the loan instead, by which that group finds the conversation (see `due`).
 
-use super::codec::{CodecError, Reader, Writer};
 use super::commands::apply::{Applying, ChangeTo, Effects, Stopped};
 use super::commands::command::{Action, Command};
 use super::commands::outcome::{Outcome, Refusal};
+use super::encoding::codec::{CodecError, Reader, Writer};
 use super::erasure::{self, Erasure, Hidden};
 use super::fork::{ForkSource, Lender, Uncopied};
 use super::{Conversation, ConversationId};

@@ -7,7 +7,7 @@
 
 use bytes::Bytes;
 
-use super::codec::{CodecError, Reader, Writer};
+use super::encoding::codec::{CodecError, Reader, Writer};
 use super::{Conversation, ConversationId};
 
 /// Most marks in one entry. Applying it loads the record of each conversation under the group's lock.

@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 
-use super::codec::{CodecError, Reader, Writer};
+use super::encoding::codec::{CodecError, Reader, Writer};
 use super::part::{PartKind, PartMeta};
 
 /// Where the body of a message is in the journal. `crc` is the CRC32C of exactly these bytes, so a body can

@@ -4,7 +4,7 @@
 
 use bytes::Bytes;
 
-use super::codec::{CodecError, Reader, Writer};
+use super::encoding::codec::{CodecError, Reader, Writer};
 use super::{Action, ConversationId};
 
 /// Most conversations in one entry. Applying it loads the record of each under the group's lock.

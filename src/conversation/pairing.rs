@@ -25,7 +25,7 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::codec::{CodecError, Reader, Writer};
+use super::encoding::codec::{CodecError, Reader, Writer};
 use super::kinds::is_whole_exchange;
 use super::message::{CallRef, MessageMeta, NewMessage, Parts, RoleKind, StoredPart, ToolLink};
 use super::part::{PartKind, PartMeta, ToolRef};

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use serde_json::value::RawValue;
 
-use super::codec::CodecError;
+use super::encoding::codec::CodecError;
 use super::part::marker_text;
 use super::window::PartEdit;
 

@@ -25,7 +25,7 @@
 
 use bytes::Bytes;
 
-use super::codec::{CodecError, Reader, Writer};
+use super::encoding::codec::{CodecError, Reader, Writer};
 use super::record::history::Changes;
 use super::record::runs::{EVENT_RUN, EventRun, History, HistoryError};
 use super::record::state::unarchived;

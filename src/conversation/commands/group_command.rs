@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use super::command::{Action, Command, FrameLocation};
-use crate::codec::CodecError;
+use crate::encoding::codec::CodecError;
 use crate::erasure::{self, ErasuresDone};
 use crate::marks::{self, ArchiveMarks};
 use crate::message::Location;

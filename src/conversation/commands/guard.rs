@@ -5,8 +5,8 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::outcome::{Description, Refusal};
 use crate::Conversation;
-use crate::codec::{CodecError, Reader, Writer};
-use crate::command_codec::{read_some, write_some};
+use crate::encoding::codec::{CodecError, Reader, Writer};
+use crate::encoding::commands::{read_some, write_some};
 
 /// A version of a conversation, as a client has seen it.
 ///

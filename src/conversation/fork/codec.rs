@@ -3,9 +3,11 @@
 use bytes::Bytes;
 
 use super::{Fill, FillPart, Fork, ForkSource, Lender, Origin, Records, Uncopied};
-use crate::codec::{CodecError, Reader, Writer};
-use crate::command_codec::{read_body, read_one_message, read_some, write_body, write_messages, write_some};
 use crate::commands::command::FrameLocation;
+use crate::encoding::codec::{CodecError, Reader, Writer};
+use crate::encoding::commands::{
+    read_body, read_one_message, read_some, write_body, write_messages, write_some,
+};
 use crate::message::{Location, read_metas, write_metas};
 use crate::pairing::RecentCalls;
 use crate::policy::{read_settings, write_settings};

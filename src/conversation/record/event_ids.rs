@@ -12,11 +12,11 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::history::Events;
 use super::runs::{HistoryError, Summary};
-use crate::codec::{CodecError, Reader, Writer};
-use crate::command_codec::{read_some, write_some};
 use crate::commands::apply::{Applying, Stopped};
 use crate::commands::outcome::Refusal;
 use crate::commands::write::Write;
+use crate::encoding::codec::{CodecError, Reader, Writer};
+use crate::encoding::commands::{read_some, write_some};
 use crate::{Conversation, ConversationId};
 
 /// A message's own id. Sent again with the same content, it is the same event.

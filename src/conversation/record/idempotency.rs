@@ -9,10 +9,10 @@ use bytes::Bytes;
 use super::history::Events;
 use super::runs::{HistoryError, MAX_COUNT};
 use crate::ConversationId;
-use crate::codec::{CodecError, Reader, Writer};
 use crate::commands::apply::{ChangeTo, Effects, Stopped};
 use crate::commands::command::Idempotency;
 use crate::commands::outcome::{Outcome, Refusal};
+use crate::encoding::codec::{CodecError, Reader, Writer};
 use crate::erasure::ErasureRecord;
 
 /// Number of newest keys that are kept, however old they are.

@@ -7,8 +7,8 @@
 use super::runs::MAX_COUNT;
 use super::times::Expiry;
 use crate::Conversation;
-use crate::codec::{CodecError, Reader, Writer};
-use crate::command_codec::{read_some, write_some};
+use crate::encoding::codec::{CodecError, Reader, Writer};
+use crate::encoding::commands::{read_some, write_some};
 use crate::erasure::Hidden;
 use crate::fork::Origin;
 use crate::loans::{Loan, MAX_LOANS};

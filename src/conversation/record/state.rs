@@ -35,8 +35,8 @@ use super::life::Life;
 use super::runs::{
     Change, ChangeKind, EVENT_RUN, MAX_COUNT, Summary, metas_heap_bytes, read_changes, write_changes,
 };
-use crate::codec::{CodecError, Reader, Writer};
 use crate::commands::outcome::{Description, Status};
+use crate::encoding::codec::{CodecError, Reader, Writer};
 use crate::message::{Location, MessageMeta, RoleKind, read_metas, write_metas};
 use crate::pairing::RecentCalls;
 use crate::policy::{Settings, read_settings, write_settings};

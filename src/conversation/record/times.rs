@@ -10,10 +10,10 @@
 
 use super::runs::ChangeKind;
 use crate::Conversation;
-use crate::codec::{CodecError, Reader, Writer};
-use crate::command_codec::{read_some, write_some};
 use crate::commands::apply::{ChangeTo, Effects};
 use crate::commands::command::Put;
+use crate::encoding::codec::{CodecError, Reader, Writer};
+use crate::encoding::commands::{read_some, write_some};
 
 /// When a conversation ends by itself.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

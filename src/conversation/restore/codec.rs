@@ -1,9 +1,9 @@
 //! Encodes restored versions within a command.
 
 use super::{Recorded, Restore, RestoreEnd, RestoredKeys, RestoredVersion, ToolLinks};
-use crate::codec::{CodecError, Reader, Writer};
-use crate::command_codec::{read_messages, read_some, write_messages, write_some};
 use crate::commands::command::FrameLocation;
+use crate::encoding::codec::{CodecError, Reader, Writer};
+use crate::encoding::commands::{read_messages, read_some, write_messages, write_some};
 use crate::message::Location;
 use crate::policy::{read_settings, write_settings};
 use crate::record::event_ids::EventId;

@@ -14,7 +14,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::{Restore, RestoredVersion};
-use crate::codec::{Reader, Writer};
+use crate::encoding::codec::{Reader, Writer};
 use crate::message::{MessageMeta, NewMessage, Parts, ToolLink};
 use crate::pairing::{PAIR_REACH, RecentCalls};
 

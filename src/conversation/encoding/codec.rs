@@ -7,7 +7,7 @@
 
 use bytes::{Buf, Bytes};
 
-use super::ConversationId;
+use crate::ConversationId;
 
 /// Why bytes cannot be decoded. This is never a client's fault: the edge validates requests before they are
 /// encoded.
@@ -26,41 +26,41 @@ pub enum CodecError {
 }
 
 /// Appends primitives to a buffer.
-pub(super) struct Writer {
+pub(crate) struct Writer {
     out: Vec<u8>,
 }
 
 impl Writer {
-    pub(super) fn new(version: u8, capacity: usize) -> Writer {
+    pub(crate) fn new(version: u8, capacity: usize) -> Writer {
         let mut out = Vec::with_capacity(capacity);
         out.push(version);
         Writer { out }
     }
 
     /// Number of bytes that `write` appends.
-    pub(super) fn measure(write: impl FnOnce(&mut Writer)) -> usize {
+    pub(crate) fn measure(write: impl FnOnce(&mut Writer)) -> usize {
         let mut out = Writer { out: Vec::new() };
         write(&mut out);
         out.out.len()
     }
 
-    pub(super) fn u8(&mut self, value: u8) {
+    pub(crate) fn u8(&mut self, value: u8) {
         self.out.push(value);
     }
 
-    pub(super) fn flag(&mut self, value: bool) {
+    pub(crate) fn flag(&mut self, value: bool) {
         self.out.push(u8::from(value));
     }
 
-    pub(super) fn fixed_u32(&mut self, value: u32) {
+    pub(crate) fn fixed_u32(&mut self, value: u32) {
         self.out.extend_from_slice(&value.to_le_bytes());
     }
 
-    pub(super) fn fixed_u64(&mut self, value: u64) {
+    pub(crate) fn fixed_u64(&mut self, value: u64) {
         self.out.extend_from_slice(&value.to_le_bytes());
     }
 
-    pub(super) fn varint(&mut self, mut value: u64) {
+    pub(crate) fn varint(&mut self, mut value: u64) {
         while value >= 0x80 {
             self.out.push(value as u8 | 0x80);
             value >>= 7;
@@ -68,29 +68,29 @@ impl Writer {
         self.out.push(value as u8);
     }
 
-    pub(super) fn count(&mut self, value: usize) {
+    pub(crate) fn count(&mut self, value: usize) {
         self.varint(value as u64);
     }
 
     /// Writes 0 for `None`, and otherwise the value plus one. `u64::MAX` has no successor: it is read back as
     /// one less.
-    pub(super) fn optional(&mut self, value: Option<u64>) {
+    pub(crate) fn optional(&mut self, value: Option<u64>) {
         match value {
             None => self.varint(0),
             Some(value) => self.varint(value.saturating_add(1)),
         }
     }
 
-    pub(super) fn raw(&mut self, value: &[u8]) {
+    pub(crate) fn raw(&mut self, value: &[u8]) {
         self.out.extend_from_slice(value);
     }
 
-    pub(super) fn bytes(&mut self, value: &[u8]) {
+    pub(crate) fn bytes(&mut self, value: &[u8]) {
         self.count(value.len());
         self.raw(value);
     }
 
-    pub(super) fn finish(self) -> Bytes {
+    pub(crate) fn finish(self) -> Bytes {
         Bytes::from(self.out)
     }
 }
@@ -156,7 +156,7 @@ impl Reader {
         Ok(byte)
     }
 
-    pub(super) fn flag(&mut self) -> Result<bool, CodecError> {
+    pub(crate) fn flag(&mut self) -> Result<bool, CodecError> {
         match self.u8()? {
             0 => Ok(false),
             1 => Ok(true),
@@ -184,7 +184,7 @@ impl Reader {
         Ok(u128::from_le_bytes(self.array()?))
     }
 
-    pub(super) fn varint(&mut self) -> Result<u64, CodecError> {
+    pub(crate) fn varint(&mut self) -> Result<u64, CodecError> {
         let mut value = 0u64;
         for shift in (0..64).step_by(7) {
             let byte = self.u8()?;
@@ -200,17 +200,17 @@ impl Reader {
         Err(CodecError::Invalid("varint"))
     }
 
-    pub(super) fn varint_u32(&mut self) -> Result<u32, CodecError> {
+    pub(crate) fn varint_u32(&mut self) -> Result<u32, CodecError> {
         u32::try_from(self.varint()?).map_err(|_| CodecError::Invalid("32-bit integer"))
     }
 
-    pub(super) fn optional(&mut self) -> Result<Option<u64>, CodecError> {
+    pub(crate) fn optional(&mut self) -> Result<Option<u64>, CodecError> {
         Ok(self.varint()?.checked_sub(1))
     }
 
     /// A number of items that follow. Each takes at least one byte, so a number above the remaining bytes is
     /// refused.
-    pub(super) fn count(&mut self) -> Result<usize, CodecError> {
+    pub(crate) fn count(&mut self) -> Result<usize, CodecError> {
         match usize::try_from(self.varint()?) {
             Ok(count) if count <= self.remaining() => Ok(count),
             _ => Err(CodecError::Truncated),
@@ -218,7 +218,7 @@ impl Reader {
     }
 
     /// Number of items to reserve memory for. Each takes at least `min_bytes` of the remaining input.
-    pub(super) fn plausible(&self, count: usize, min_bytes: usize) -> usize {
+    pub(crate) fn plausible(&self, count: usize, min_bytes: usize) -> usize {
         count.min(self.remaining() / min_bytes + 1)
     }
 
@@ -235,22 +235,22 @@ impl Reader {
         self.input
     }
 
-    pub(super) fn bytes(&mut self) -> Result<Bytes, CodecError> {
+    pub(crate) fn bytes(&mut self) -> Result<Bytes, CodecError> {
         let len = self.count()?;
         self.shared(len)
     }
 
-    pub(super) fn text(&mut self) -> Result<&str, CodecError> {
+    pub(crate) fn text(&mut self) -> Result<&str, CodecError> {
         let len = self.count()?;
         std::str::from_utf8(self.take(len)?).map_err(|_| CodecError::Invalid("UTF-8"))
     }
 
-    pub(super) fn id(&mut self) -> Result<ConversationId, CodecError> {
+    pub(crate) fn id(&mut self) -> Result<ConversationId, CodecError> {
         ConversationId::parse(self.text()?).map_err(|_| CodecError::Invalid("conversation id"))
     }
 
     /// An id, or `None` for an empty text: then the conversation is known by something else.
-    pub(super) fn id_unless_empty(&mut self) -> Result<Option<ConversationId>, CodecError> {
+    pub(crate) fn id_unless_empty(&mut self) -> Result<Option<ConversationId>, CodecError> {
         if self.input.get(self.position) == Some(&0) {
             self.position += 1;
             return Ok(None);

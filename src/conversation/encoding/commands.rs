@@ -12,19 +12,19 @@
 
 use bytes::Bytes;
 
-use super::ConversationId;
 use super::codec::{CodecError, Reader, Writer};
-use super::commands::command::{Action, Command, CompactRange, FrameLocation, Idempotency, Put};
-use super::commands::guard::Guard;
-use super::commands::rewind;
-use super::commands::write::Write;
-use super::fork::{Fill, FillPart, Fork};
-use super::loans::{Borrower, Loan};
-use super::message::{Location, NewMessage, RoleKind, read_kind, write_kind};
-use super::part::{PartMeta, ToolRef};
-use super::policy::{read_policy, read_ratio, write_policy};
-use super::record::times;
-use super::restore::Restore;
+use crate::ConversationId;
+use crate::commands::command::{Action, Command, CompactRange, FrameLocation, Idempotency, Put};
+use crate::commands::guard::Guard;
+use crate::commands::rewind;
+use crate::commands::write::Write;
+use crate::fork::{Fill, FillPart, Fork};
+use crate::loans::{Borrower, Loan};
+use crate::message::{Location, NewMessage, RoleKind, read_kind, write_kind};
+use crate::part::{PartMeta, ToolRef};
+use crate::policy::{read_policy, read_ratio, write_policy};
+use crate::record::times;
+use crate::restore::Restore;
 
 const FORMAT: u8 = 1;
 /// First byte of a command with a guard, or with an id or an action that the first release does not know.
@@ -187,7 +187,7 @@ impl Action {
 }
 
 impl Command {
-    /// See [`GroupCommand::required_protocol`](super::GroupCommand::required_protocol).
+    /// See [`GroupCommand::required_protocol`](crate::GroupCommand::required_protocol).
     pub fn required_protocol(&self) -> u16 {
         let is_plain = self.guard.is_empty() && self.id.is_plain();
         self.action.required_protocol().max(if is_plain { 1 } else { 4 })
@@ -250,14 +250,14 @@ impl Command {
 
 impl Put {
     /// Writes the settings and the metadata.
-    pub(super) fn write_settings_to(&self, out: &mut Writer) {
+    pub(crate) fn write_settings_to(&self, out: &mut Writer) {
         write_some(out, &self.token_budget, |out, budget| out.varint(*budget));
         write_some(out, &self.trigger_ratio, |out, ratio| out.fixed_u64(ratio.to_bits()));
         write_some(out, &self.policy, write_policy);
         write_some(out, &self.metadata, |out, metadata| out.bytes(metadata));
     }
 
-    pub(super) fn read_settings_from(input: &mut Reader) -> Result<Put, CodecError> {
+    pub(crate) fn read_settings_from(input: &mut Reader) -> Result<Put, CodecError> {
         Ok(Put {
             token_budget: read_some(input, Reader::varint)?,
             trigger_ratio: read_some(input, read_ratio)?,
@@ -268,23 +268,23 @@ impl Put {
     }
 }
 
-pub(super) fn write_idempotency(out: &mut Writer, idempotency: &Idempotency) {
+pub(crate) fn write_idempotency(out: &mut Writer, idempotency: &Idempotency) {
     out.raw(&idempotency.key);
     out.raw(&idempotency.body);
 }
 
-pub(super) fn read_idempotency(input: &mut Reader) -> Result<Idempotency, CodecError> {
+pub(crate) fn read_idempotency(input: &mut Reader) -> Result<Idempotency, CodecError> {
     Ok(Idempotency { key: input.digest()?, body: input.digest()? })
 }
 
-pub(super) fn write_some<T>(out: &mut Writer, value: &Option<T>, write: impl FnOnce(&mut Writer, &T)) {
+pub(crate) fn write_some<T>(out: &mut Writer, value: &Option<T>, write: impl FnOnce(&mut Writer, &T)) {
     out.flag(value.is_some());
     if let Some(value) = value {
         write(out, value);
     }
 }
 
-pub(super) fn read_some<T>(
+pub(crate) fn read_some<T>(
     input: &mut Reader,
     read: impl FnOnce(&mut Reader) -> Result<T, CodecError>,
 ) -> Result<Option<T>, CodecError> {
@@ -298,7 +298,7 @@ const TOOL_EXCHANGE: u8 = 3;
 /// Bit of the ordinal. Set if the digest of a tool call's id follows.
 const TOOL_HAS_ID: u8 = 0x80;
 
-pub(super) fn write_messages(out: &mut Writer, messages: &[NewMessage]) {
+pub(crate) fn write_messages(out: &mut Writer, messages: &[NewMessage]) {
     out.count(messages.len());
     for message in messages {
         out.u8(message.role.ordinal());
@@ -330,7 +330,7 @@ fn write_tool(out: &mut Writer, tool: ToolRef) {
     }
 }
 
-pub(super) fn read_messages(
+pub(crate) fn read_messages(
     input: &mut Reader,
     base: FrameLocation,
     locations: &mut Vec<Location>,
@@ -350,13 +350,13 @@ pub(super) fn read_messages(
 }
 
 /// Writes a message body with its checksum.
-pub(super) fn write_body(out: &mut Writer, body: &Bytes) {
+pub(crate) fn write_body(out: &mut Writer, body: &Bytes) {
     out.fixed_u32(crc32c::crc32c(body));
     out.bytes(body);
 }
 
 /// Reads a message body, and returns where it lies in the journal.
-pub(super) fn read_body(input: &mut Reader, base: FrameLocation) -> Result<(Bytes, Location), CodecError> {
+pub(crate) fn read_body(input: &mut Reader, base: FrameLocation) -> Result<(Bytes, Location), CodecError> {
     let crc = input.fixed_u32()?;
     let len = input.count()?;
     let offset = u32::try_from(input.position()).ok().and_then(|at| base.offset.checked_add(at));
@@ -367,7 +367,7 @@ pub(super) fn read_body(input: &mut Reader, base: FrameLocation) -> Result<(Byte
 }
 
 /// Reads a list that must have exactly one message.
-pub(super) fn read_one_message(
+pub(crate) fn read_one_message(
     input: &mut Reader,
     base: FrameLocation,
     locations: &mut Vec<Location>,

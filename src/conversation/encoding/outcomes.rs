@@ -3,9 +3,9 @@
 use bytes::Bytes;
 
 use super::codec::{CodecError, Reader, Writer};
-use super::command_codec::{read_some, write_some};
-use super::commands::outcome::{Description, Outcome, Refusal, Status, Written};
-use super::fork::Uncopied;
+use super::commands::{read_some, write_some};
+use crate::commands::outcome::{Description, Outcome, Refusal, Status, Written};
+use crate::fork::Uncopied;
 
 const FORMAT: u8 = 1;
 
