@@ -4,26 +4,21 @@
 //! commands give the same state, outcomes and windows on every replica.
 
 mod commands;
-mod done_erasures;
-mod due;
 mod encoding;
-mod erasure;
 mod fork;
 mod id;
 mod kinds;
 mod loans;
-mod marks;
 mod message;
 mod new_id;
-mod overdue;
 mod pairing;
 mod part;
 mod policy;
 mod record;
 mod render;
 mod restore;
+mod retention;
 mod side;
-mod trims;
 mod window;
 
 pub use commands::apply::{ApplyContext, Effects, apply};
@@ -32,19 +27,14 @@ pub use commands::group_command::GroupCommand;
 pub use commands::guard::{Guard, Revision, Revisions};
 pub use commands::outcome::{Description, Outcome, Refusal, Status, Written};
 pub use commands::write::Write;
-pub use done_erasures::{DoneErasures, DonePortion};
-pub use due::{AT_ONCE, TIMES_END, place_of_fork, place_of_source};
 pub use encoding::codec::{CodecError, Reader};
-pub use erasure::{Erasure, ErasureRecord, Erasures, ErasuresDone, Hidden, IdDigest, MAX_LEFT_WITH};
 pub use fork::{Fill, FillPart, Fork, ForkPlan, ForkSource, Lender, Origin, Records, Uncopied};
 pub use id::{ConversationId, InvalidId, MAX_ID_BYTES};
 pub use loans::{Borrower, Loan, MAX_LOANS};
-pub use marks::{ArchiveMark, ArchiveMarks, MAX_MARKS};
 pub use message::{
     CallRef, EventRef, Location, MessageMeta, NewMessage, Parts, RoleKind, StoredPart, ToolLink,
 };
 pub use new_id::NewIdFault;
-pub use overdue::{MAX_OVERDUE, OverdueConversation, OverdueConversations};
 pub use pairing::{MAX_PENDING_CALLS, PAIR_REACH};
 pub use part::{
     ERASED_PART, InvalidPart, MAX_KIND_BYTES, MAX_PARTS, PartFacts, PartKind, PartMeta, ToolRef,
@@ -74,7 +64,14 @@ pub use render::render_edited;
 pub use restore::{
     DryRun, Lookahead, Recorded, Replay, Restore, RestoreEnd, RestoredKeys, RestoredVersion, ToolLinks,
 };
-pub use trims::{ArchiveProgress, MAX_TRIMS, Trim, Trims};
+pub use retention::done_erasures::{DoneErasures, DonePortion};
+pub use retention::due::{AT_ONCE, TIMES_END, place_of_fork, place_of_source};
+pub use retention::erasure::{
+    Erasure, ErasureRecord, Erasures, ErasuresDone, Hidden, IdDigest, MAX_LEFT_WITH,
+};
+pub use retention::marks::{ArchiveMark, ArchiveMarks, MAX_MARKS};
+pub use retention::overdue::{MAX_OVERDUE, OverdueConversation, OverdueConversations};
+pub use retention::trims::{ArchiveProgress, MAX_TRIMS, Trim, Trims};
 pub use window::{
     CallPlace, Cut, Edit, LeftOut, MADE_UP_TOKENS, OverBudget, PartEdit, PlanError, PlannedMessage, Reason,
     Segment, Shortened, WindowPlan, WindowQuery, plan_changed_window, plan_usage, plan_window,

@@ -11,8 +11,8 @@ use super::commands::apply::{Applying, ChangeTo, Effects, Stopped};
 use super::commands::command::{Action, Command};
 use super::commands::outcome::{Outcome, Refusal};
 use super::encoding::codec::{CodecError, Reader, Writer};
-use super::erasure::{self, Erasure, Hidden};
 use super::fork::{ForkSource, Lender, Uncopied};
+use super::retention::erasure::{self, Erasure, Hidden};
 use super::{Conversation, ConversationId};
 
 /// Most forks that copy from one conversation at the same time.

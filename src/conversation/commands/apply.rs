@@ -12,7 +12,6 @@ use bytes::Bytes;
 use super::command::{Action, Command, Idempotency, Put};
 use super::outcome::{Outcome, Refusal, Status};
 use super::write;
-use crate::erasure::{self, Erasure, ErasureRecord, Erasures};
 use crate::message::{Location, MessageMeta, NewMessage, Parts, RoleKind};
 use crate::pairing::RecentCalls;
 use crate::policy::Settings;
@@ -23,6 +22,7 @@ use crate::record::runs::{
     CHANGE_RUN_BYTES, Change, ChangeKind, ChangeRun, EVENT_RUN, EventRun, History, HistoryError,
     MAX_CHANGES_PER_RUN,
 };
+use crate::retention::erasure::{self, Erasure, ErasureRecord, Erasures};
 use crate::{Conversation, fork, loans, restore};
 
 /// What apply reads besides the record: sealed runs, idempotency keys, ids of events, and what erasures have

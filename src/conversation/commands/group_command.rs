@@ -4,11 +4,11 @@ use bytes::Bytes;
 
 use super::command::{Action, Command, FrameLocation};
 use crate::encoding::codec::CodecError;
-use crate::erasure::{self, ErasuresDone};
-use crate::marks::{self, ArchiveMarks};
 use crate::message::Location;
-use crate::overdue::{self, OverdueConversations};
-use crate::trims::{self, Trims};
+use crate::retention::erasure::{self, ErasuresDone};
+use crate::retention::marks::{self, ArchiveMarks};
+use crate::retention::overdue::{self, OverdueConversations};
+use crate::retention::trims::{self, Trims};
 
 /// One entry of a group's log, decoded.
 #[allow(clippy::large_enum_variant, reason = "most are commands, and a box would cost an allocation")]

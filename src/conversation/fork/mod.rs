@@ -31,13 +31,13 @@ use bytes::Bytes;
 
 pub(super) use self::apply::begin;
 pub use self::plan::ForkPlan;
-use super::erasure::IdDigest;
 use super::message::{MessageMeta, NewMessage};
 use super::pairing::RecentCalls;
 use super::policy::Settings;
 use super::record::event_ids::EventId;
 use super::record::runs::{EVENT_RUN, EventRun, Summary};
 use super::record::times::Expiry;
+use super::retention::erasure::IdDigest;
 use super::{Conversation, ConversationId};
 
 /// What a fork is a copy of.

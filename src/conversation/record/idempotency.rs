@@ -13,7 +13,7 @@ use crate::commands::apply::{ChangeTo, Effects, Stopped};
 use crate::commands::command::Idempotency;
 use crate::commands::outcome::{Outcome, Refusal};
 use crate::encoding::codec::{CodecError, Reader, Writer};
-use crate::erasure::ErasureRecord;
+use crate::retention::erasure::ErasureRecord;
 
 /// Number of newest keys that are kept, however old they are.
 pub const KEPT_KEYS: u64 = 1_000;

@@ -9,9 +9,9 @@ use super::times::Expiry;
 use crate::Conversation;
 use crate::encoding::codec::{CodecError, Reader, Writer};
 use crate::encoding::commands::{read_some, write_some};
-use crate::erasure::Hidden;
 use crate::fork::Origin;
 use crate::loans::{Loan, MAX_LOANS};
+use crate::retention::erasure::Hidden;
 
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(crate) struct Life {

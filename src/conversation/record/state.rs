@@ -40,7 +40,7 @@ use crate::encoding::codec::{CodecError, Reader, Writer};
 use crate::message::{Location, MessageMeta, RoleKind, read_metas, write_metas};
 use crate::pairing::RecentCalls;
 use crate::policy::{Settings, read_settings, write_settings};
-use crate::trims::ArchiveProgress;
+use crate::retention::trims::ArchiveProgress;
 
 /// Most summaries that a conversation has at once. Compacting over some of them makes room.
 pub const MAX_SUMMARIES: usize = 1_000;

@@ -8,8 +8,8 @@
 
 use std::collections::BTreeSet;
 
-use super::Conversation;
-use super::loans::Borrower;
+use crate::Conversation;
+use crate::loans::Borrower;
 
 /// The time of what is to be done at once. It comes before all others.
 pub const AT_ONCE: u64 = 0;

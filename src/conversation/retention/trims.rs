@@ -25,12 +25,12 @@
 
 use bytes::Bytes;
 
-use super::encoding::codec::{CodecError, Reader, Writer};
-use super::record::history::Changes;
-use super::record::runs::{EVENT_RUN, EventRun, History, HistoryError};
-use super::record::state::unarchived;
-use super::window::first_shown;
-use super::{Conversation, ConversationId};
+use crate::encoding::codec::{CodecError, Reader, Writer};
+use crate::record::history::Changes;
+use crate::record::runs::{EVENT_RUN, EventRun, History, HistoryError};
+use crate::record::state::unarchived;
+use crate::window::first_shown;
+use crate::{Conversation, ConversationId};
 
 /// Most conversations in one entry.
 pub const MAX_TRIMS: usize = 512;
@@ -39,9 +39,9 @@ pub const MAX_TRIMS: usize = 512;
 const MAX_RUNS: u64 = 64;
 
 /// First byte of encoded trims without a number of changes. Encoded marks begin with 0x81.
-pub(super) const FORMAT: u8 = 0x82;
+pub(crate) const FORMAT: u8 = 0x82;
 /// First byte of encoded trims with a number of changes.
-pub(super) const FORMAT_PLANNED: u8 = 0x83;
+pub(crate) const FORMAT_PLANNED: u8 = 0x83;
 
 /// Asks to trim one conversation.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -124,11 +124,11 @@ impl Trims {
 /// How far a conversation is written, archived and trimmed. The members are as in its record.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ArchiveProgress {
-    pub(super) first_version: u64,
-    pub(super) version: u64,
-    pub(super) last_seq: u64,
-    pub(super) archived_version: Option<u64>,
-    pub(super) trimmed_seq: u64,
+    pub(crate) first_version: u64,
+    pub(crate) version: u64,
+    pub(crate) last_seq: u64,
+    pub(crate) archived_version: Option<u64>,
+    pub(crate) trimmed_seq: u64,
 }
 
 impl ArchiveProgress {
@@ -205,7 +205,7 @@ impl Conversation {
     }
 
     /// Number of versions that are not messages.
-    pub(super) fn changes_so_far(&self) -> u64 {
+    pub(crate) fn changes_so_far(&self) -> u64 {
         self.version - self.last_seq
     }
 
@@ -250,12 +250,12 @@ fn whole_runs(seq: u64) -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use super::super::testing::{Harness, append, put, text};
-    use super::super::{
+    use super::*;
+    use crate::testing::{Harness, append, put, text};
+    use crate::{
         Action, CompactRange, EventRange, FrameLocation, GroupCommand, NewMessage, Policy, Put, RoleKind,
         plan_events,
     };
-    use super::*;
 
     /// A conversation of `events` texts, all of them archived.
     fn long(events: u64, policy: &'static str) -> Harness {

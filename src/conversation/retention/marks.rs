@@ -7,14 +7,14 @@
 
 use bytes::Bytes;
 
-use super::encoding::codec::{CodecError, Reader, Writer};
-use super::{Conversation, ConversationId};
+use crate::encoding::codec::{CodecError, Reader, Writer};
+use crate::{Conversation, ConversationId};
 
 /// Most marks in one entry. Applying it loads the record of each conversation under the group's lock.
 pub const MAX_MARKS: usize = 512;
 
 /// First byte of encoded marks. Commands begin with their format version, which is far smaller.
-pub(super) const FORMAT: u8 = 0x81;
+pub(crate) const FORMAT: u8 = 0x81;
 
 /// How far the archive has copied a conversation.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -96,9 +96,9 @@ impl Conversation {
 mod tests {
     use proptest::prelude::*;
 
-    use super::super::testing::{Harness, append, put, text};
-    use super::super::{FrameLocation, GroupCommand};
     use super::*;
+    use crate::testing::{Harness, append, put, text};
+    use crate::{FrameLocation, GroupCommand};
 
     fn mark(id: &str, archived_version: u64) -> ArchiveMark {
         ArchiveMark { id: ConversationId::parse(id).unwrap(), archived_version }

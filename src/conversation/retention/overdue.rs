@@ -4,16 +4,16 @@
 
 use bytes::Bytes;
 
-use super::encoding::codec::{CodecError, Reader, Writer};
-use super::{Action, ConversationId};
+use crate::encoding::codec::{CodecError, Reader, Writer};
+use crate::{Action, ConversationId};
 
 /// Most conversations in one entry. Applying it loads the record of each under the group's lock.
 pub const MAX_OVERDUE: usize = 512;
 
 /// First byte of the entry. [`Action::Expire`] ends the conversations.
-pub(super) const FORMAT: u8 = 0x86;
+pub(crate) const FORMAT: u8 = 0x86;
 /// First byte of an entry that a node of an earlier build wrote. [`Action::Erase`] ends the conversations.
-pub(super) const FORMAT_ERASING: u8 = 0x84;
+pub(crate) const FORMAT_ERASING: u8 = 0x84;
 
 /// A conversation whose time is over.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -96,8 +96,8 @@ impl OverdueConversations {
 mod tests {
     use proptest::prelude::*;
 
-    use super::super::{FrameLocation, GroupCommand};
     use super::*;
+    use crate::{FrameLocation, GroupCommand};
 
     fn overdue(id: &str, due_ms: u64) -> OverdueConversation {
         OverdueConversation { id: ConversationId::parse(id).unwrap(), due_ms }

@@ -10,16 +10,16 @@
 use bytes::Bytes;
 use sha2::{Digest, Sha256};
 
-use super::commands::apply::{Applying, ChangeTo, Effects, Stopped};
-use super::commands::command::Action;
-use super::commands::outcome::{Outcome, Refusal};
-use super::encoding::codec::{CodecError, Reader, Writer};
-use super::message::NewMessage;
-use super::record::event_ids::EventId;
-use super::record::history::Events;
-use super::record::idempotency::IdempotencyRecord;
-use super::record::runs::{ChangeKind, EventRun, HistoryError, MAX_COUNT, Summary, run_of};
-use super::{Conversation, ConversationId};
+use crate::commands::apply::{Applying, ChangeTo, Effects, Stopped};
+use crate::commands::command::Action;
+use crate::commands::outcome::{Outcome, Refusal};
+use crate::encoding::codec::{CodecError, Reader, Writer};
+use crate::message::NewMessage;
+use crate::record::event_ids::EventId;
+use crate::record::history::Events;
+use crate::record::idempotency::IdempotencyRecord;
+use crate::record::runs::{ChangeKind, EventRun, HistoryError, MAX_COUNT, Summary, run_of};
+use crate::{Conversation, ConversationId};
 
 /// Stands for a conversation's id where the id itself must not remain.
 pub type IdDigest = [u8; 16];
@@ -81,7 +81,7 @@ impl ErasureRecord {
     }
 
     /// The record for a command that brings the message of an erased event once more.
-    pub(super) fn of_repeated_event(id: &ConversationId, seq: u64, at_ms: u64) -> ErasureRecord {
+    pub(crate) fn of_repeated_event(id: &ConversationId, seq: u64, at_ms: u64) -> ErasureRecord {
         let erasure = Erasure { next_version: 0, index: 0, at_ms, expired: false };
         ErasureRecord { id: id.digest(), seq, erasure, named_ms: at_ms, is_archived: false }
     }
@@ -134,7 +134,7 @@ pub struct Hidden {
 }
 
 /// Applies `Erase` and `Expire`: the store removes the conversation. Repeated, it answers the same.
-pub(super) fn erase(
+pub(crate) fn erase(
     conversation: Option<&mut Conversation>,
     entry: &Applying<'_>,
 ) -> Result<Effects, Stopped> {
@@ -168,7 +168,7 @@ impl ChangeTo<'_> {
     ///
     /// That is always a new version, also if the event is erased already. A replica cannot tell: a snapshot
     /// may have brought it a run that is newer than the record.
-    pub(super) fn erase_event(&mut self, seq: u64, stand_in: &NewMessage) -> Result<Effects, Stopped> {
+    pub(crate) fn erase_event(&mut self, seq: u64, stand_in: &NewMessage) -> Result<Effects, Stopped> {
         self.has_event(seq)?;
         let entry = self.entry;
         let (id, outside) = (&entry.command.id, entry.outside);
@@ -233,7 +233,7 @@ impl ChangeTo<'_> {
     }
 
     /// Refuses a seq that no event has.
-    pub(super) fn has_event(&self, seq: u64) -> Result<(), Refusal> {
+    pub(crate) fn has_event(&self, seq: u64) -> Result<(), Refusal> {
         if (1..=self.conversation.last_seq).contains(&seq) {
             return Ok(());
         }
@@ -264,12 +264,12 @@ impl ChangeTo<'_> {
 }
 
 impl Hidden {
-    pub(super) fn write_to(&self, out: &mut Writer) {
+    pub(crate) fn write_to(&self, out: &mut Writer) {
         out.varint(self.index);
         out.varint(self.at_ms);
     }
 
-    pub(super) fn read_from(input: &mut Reader) -> Result<Hidden, CodecError> {
+    pub(crate) fn read_from(input: &mut Reader) -> Result<Hidden, CodecError> {
         Ok(Hidden { index: input.varint()?, at_ms: input.varint()? })
     }
 }
@@ -278,7 +278,7 @@ impl Hidden {
 pub const MAX_LEFT_WITH: usize = 64;
 
 /// First byte of an encoded [`ErasuresDone`].
-pub(super) const FORMAT_DONE: u8 = 0x85;
+pub(crate) const FORMAT_DONE: u8 = 0x85;
 
 /// Says of a group's erasures that no node and no archive holds anything of them any more.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -320,9 +320,9 @@ impl ErasuresDone {
 mod tests {
     use proptest::prelude::*;
 
-    use super::super::testing::{Harness, append, put, text};
-    use super::super::{EVENT_RUN, FrameLocation, GroupCommand, Idempotency, PartKind, Write, Written};
     use super::*;
+    use crate::testing::{Harness, append, put, text};
+    use crate::{EVENT_RUN, FrameLocation, GroupCommand, Idempotency, PartKind, Write, Written};
 
     #[test]
     fn golden_bytes() {

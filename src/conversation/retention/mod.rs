@@ -1,0 +1,8 @@
+//! How content leaves a cluster: erasure, expiry, archiving and trimming.
+
+pub(crate) mod done_erasures;
+pub(crate) mod due;
+pub(crate) mod erasure;
+pub(crate) mod marks;
+pub(crate) mod overdue;
+pub(crate) mod trims;
