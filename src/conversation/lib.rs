@@ -7,18 +7,14 @@ mod commands;
 mod encoding;
 mod fork;
 mod id;
-mod kinds;
 mod loans;
-mod message;
+mod messages;
 mod new_id;
-mod pairing;
-mod part;
 mod policy;
 mod record;
 mod render;
 mod restore;
 mod retention;
-mod side;
 mod window;
 
 pub use commands::apply::{ApplyContext, Effects, apply};
@@ -31,15 +27,15 @@ pub use encoding::codec::{CodecError, Reader};
 pub use fork::{Fill, FillPart, Fork, ForkPlan, ForkSource, Lender, Origin, Records, Uncopied};
 pub use id::{ConversationId, InvalidId, MAX_ID_BYTES};
 pub use loans::{Borrower, Loan, MAX_LOANS};
-pub use message::{
+pub use messages::message::{
     CallRef, EventRef, Location, MessageMeta, NewMessage, Parts, RoleKind, StoredPart, ToolLink,
 };
-pub use new_id::NewIdFault;
-pub use pairing::{MAX_PENDING_CALLS, PAIR_REACH};
-pub use part::{
+pub use messages::pairing::{MAX_PENDING_CALLS, PAIR_REACH};
+pub use messages::part::{
     ERASED_PART, InvalidPart, MAX_KIND_BYTES, MAX_PARTS, PartFacts, PartKind, PartMeta, ToolRef,
     inspect_part, names_of_call, tool_digest,
 };
+pub use new_id::NewIdFault;
 pub use policy::{
     Bounds, DEFAULT_LIMIT, DEFAULT_TOKEN_BUDGET, DEFAULT_TRIGGER_RATIO, InvalidPolicy, MAX_POLICY_BYTES,
     Policy, Settings, Strategy, valid_trigger_ratio,

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use serde_json::value::RawValue;
 
 use super::encoding::codec::CodecError;
-use super::part::marker_text;
+use super::messages::part::marker_text;
 use super::window::PartEdit;
 
 const INVALID: CodecError = CodecError::Invalid("message body");

@@ -8,7 +8,7 @@ use super::write::Write;
 use crate::ConversationId;
 use crate::fork::{Fill, Fork};
 use crate::loans::{Borrower, Loan};
-use crate::message::NewMessage;
+use crate::messages::message::NewMessage;
 use crate::policy::Policy;
 use crate::record::times::NewExpiry;
 use crate::restore::Restore;

@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use super::command::{Action, Command, FrameLocation};
 use crate::encoding::codec::CodecError;
-use crate::message::Location;
+use crate::messages::message::Location;
 use crate::retention::erasure::{self, ErasuresDone};
 use crate::retention::marks::{self, ArchiveMarks};
 use crate::retention::overdue::{self, OverdueConversations};

@@ -12,7 +12,7 @@ use super::outcome::{Outcome, Refusal, Status, Written};
 use crate::Conversation;
 use crate::encoding::codec::{CodecError, Reader, Writer};
 use crate::encoding::commands::{read_idempotency, read_messages, write_idempotency, write_messages};
-use crate::message::{Location, NewMessage};
+use crate::messages::message::{Location, NewMessage};
 use crate::record::event_ids::{EventId, Matched, read_event_ids, seqs_answered, write_event_ids};
 use crate::record::metadata::merged;
 use crate::record::runs::ChangeKind;

@@ -6,7 +6,7 @@ use super::{Fill, FillPart, Fork, Origin, Records, Uncopied};
 use crate::Conversation;
 use crate::commands::apply::{Applying, ChangeTo, Effects, Stopped};
 use crate::commands::outcome::{Outcome, Refusal};
-use crate::message::RoleKind;
+use crate::messages::message::RoleKind;
 use crate::record::runs::{ChangeKind, EVENT_RUN, EventRun, HistoryError, Summary, run_of};
 use crate::record::times::Expiry;
 

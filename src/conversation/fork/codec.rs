@@ -8,8 +8,8 @@ use crate::encoding::codec::{CodecError, Reader, Writer};
 use crate::encoding::commands::{
     read_body, read_one_message, read_some, write_body, write_messages, write_some,
 };
-use crate::message::{Location, read_metas, write_metas};
-use crate::pairing::RecentCalls;
+use crate::messages::message::{Location, read_metas, write_metas};
+use crate::messages::pairing::RecentCalls;
 use crate::policy::{read_settings, write_settings};
 use crate::record::event_ids::{read_event_ids, write_event_ids};
 use crate::record::runs::{MAX_COUNT, Summary, run_of};

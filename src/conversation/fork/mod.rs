@@ -31,8 +31,8 @@ use bytes::Bytes;
 
 pub(super) use self::apply::begin;
 pub use self::plan::ForkPlan;
-use super::message::{MessageMeta, NewMessage};
-use super::pairing::RecentCalls;
+use super::messages::message::{MessageMeta, NewMessage};
+use super::messages::pairing::RecentCalls;
 use super::policy::Settings;
 use super::record::event_ids::EventId;
 use super::record::runs::{EVENT_RUN, EventRun, Summary};

@@ -6,8 +6,8 @@ use bytes::Bytes;
 
 use super::summaries::Inherited;
 use super::{Fork, ForkSource, Lender, Records};
-use crate::message::{Location, MessageMeta, NewMessage};
-use crate::pairing::RecentCalls;
+use crate::messages::message::{Location, MessageMeta, NewMessage};
+use crate::messages::pairing::RecentCalls;
 use crate::record::history::{Changes, Events};
 use crate::record::runs::{ChangeKind, History, HistoryError, run_of};
 use crate::{ApplyContext, Conversation, ConversationId};

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::message::metas_encoded_len;
+use crate::messages::message::metas_encoded_len;
 use crate::record::history::Changes;
 use crate::record::in_force::InForce;
 use crate::record::runs::{ChangeKind, History, HistoryError, Summary};

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::outline::Outline;
 use super::runs::{Change, ChangeRun, EventRun, History, HistoryError, run_of};
-use crate::message::MessageMeta;
+use crate::messages::message::MessageMeta;
 use crate::{Conversation, ConversationId};
 
 /// Reads messages by seq. Keeps the last two sealed runs in memory. So reading in order needs one lookup per

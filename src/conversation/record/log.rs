@@ -2,7 +2,7 @@
 
 use super::history::{Changes, Events};
 use super::runs::{ChangeKind, History, HistoryError};
-use crate::message::{EventRef, MessageMeta};
+use crate::messages::message::{EventRef, MessageMeta};
 use crate::{Conversation, ConversationId};
 
 /// Asks for a page of events. Seqs outside the log are ignored.

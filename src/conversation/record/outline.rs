@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use super::runs::{EVENT_RUN, EventRun, HistoryError};
-use crate::kinds::is_silent;
-use crate::message::{MessageMeta, StoredPart, ToolLink};
-use crate::part::PartKind;
-use crate::side::Side;
+use crate::messages::kinds::is_silent;
+use crate::messages::message::{MessageMeta, StoredPart, ToolLink};
+use crate::messages::part::PartKind;
+use crate::messages::side::Side;
 
 /// Number of sealed runs in a long outline.
 pub const STRETCH_RUNS: u64 = 64;

@@ -13,7 +13,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::outline::Outline;
 use crate::ConversationId;
 use crate::encoding::codec::{CodecError, Reader, Writer};
-use crate::message::{Location, MessageMeta, metas_encoded_len, read_metas, write_metas};
+use crate::messages::message::{Location, MessageMeta, metas_encoded_len, read_metas, write_metas};
 use crate::policy::{Settings, read_settings, write_settings};
 
 /// Number of messages in a sealed run.

@@ -37,8 +37,8 @@ use super::runs::{
 };
 use crate::commands::outcome::{Description, Status};
 use crate::encoding::codec::{CodecError, Reader, Writer};
-use crate::message::{Location, MessageMeta, RoleKind, read_metas, write_metas};
-use crate::pairing::RecentCalls;
+use crate::messages::message::{Location, MessageMeta, RoleKind, read_metas, write_metas};
+use crate::messages::pairing::RecentCalls;
 use crate::policy::{Settings, read_settings, write_settings};
 use crate::retention::trims::ArchiveProgress;
 

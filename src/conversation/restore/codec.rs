@@ -4,7 +4,7 @@ use super::{Recorded, Restore, RestoreEnd, RestoredKeys, RestoredVersion, ToolLi
 use crate::commands::command::FrameLocation;
 use crate::encoding::codec::{CodecError, Reader, Writer};
 use crate::encoding::commands::{read_messages, read_some, write_messages, write_some};
-use crate::message::Location;
+use crate::messages::message::Location;
 use crate::policy::{read_settings, write_settings};
 use crate::record::event_ids::EventId;
 use crate::record::idempotency::IdempotencyRecord;

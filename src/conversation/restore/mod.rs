@@ -23,7 +23,7 @@ use super::commands::apply::{ApplyContext, Applying, ChangeTo, Effects, Stopped}
 use super::commands::command::CompactRange;
 use super::commands::outcome::{Outcome, Refusal};
 use super::commands::rewind::Rewound;
-use super::message::{Location, NewMessage};
+use super::messages::message::{Location, NewMessage};
 use super::policy::Settings;
 use super::record::event_ids::EventId;
 use super::record::idempotency::{IdempotencyRecord, MAX_KEYS};

@@ -15,8 +15,8 @@ use serde::{Deserialize, Serialize};
 
 use super::{Restore, RestoredVersion};
 use crate::encoding::codec::{Reader, Writer};
-use crate::message::{MessageMeta, NewMessage, Parts, ToolLink};
-use crate::pairing::{PAIR_REACH, RecentCalls};
+use crate::messages::message::{MessageMeta, NewMessage, Parts, ToolLink};
+use crate::messages::pairing::{PAIR_REACH, RecentCalls};
 
 const FORMAT: u8 = 1;
 

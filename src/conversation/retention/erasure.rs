@@ -14,7 +14,7 @@ use crate::commands::apply::{Applying, ChangeTo, Effects, Stopped};
 use crate::commands::command::Action;
 use crate::commands::outcome::{Outcome, Refusal};
 use crate::encoding::codec::{CodecError, Reader, Writer};
-use crate::message::NewMessage;
+use crate::messages::message::NewMessage;
 use crate::record::event_ids::EventId;
 use crate::record::history::Events;
 use crate::record::idempotency::IdempotencyRecord;

@@ -8,10 +8,10 @@ use bytes::Bytes;
 use proptest::collection::vec;
 use proptest::prelude::*;
 
-use super::super::pairing::RecentCalls;
 use super::super::*;
 use super::generate::message;
 use super::{Harness, MemoryStore, append, bodies_of, put, text};
+use crate::messages::pairing::RecentCalls;
 use crate::record::life::Life;
 use crate::record::runs::MAX_COUNT;
 use crate::shared_testing::hex;

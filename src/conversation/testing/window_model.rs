@@ -3,10 +3,10 @@
 
 use std::collections::BTreeMap;
 
-use super::super::kinds::{is_reasoning, is_signed, is_silent, is_whole_exchange};
 use super::super::window::SKIPPED_MAX;
 use super::super::*;
 use super::model::{Model, ModelWindow, PartAt, Shown};
+use crate::messages::kinds::{is_reasoning, is_signed, is_silent, is_whole_exchange};
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Who {

@@ -6,7 +6,7 @@ use super::summaries::PlannedSummary;
 use super::turns::{Line, Turns};
 use super::view::View;
 use super::{Edit, LeftOut, PlannedMessage, Reason, Segment, Shortened, WindowPlan};
-use crate::message::MessageMeta;
+use crate::messages::message::MessageMeta;
 
 /// The parts that a window is put together from.
 pub(super) struct WindowParts<'p, 'a> {

@@ -16,10 +16,10 @@ use std::ops::Range;
 use super::rules::Rules;
 use super::turns::{Line, Round, Turns};
 use super::{CallPlace, Edit, PartEdit, Reason};
-use crate::kinds::{is_reasoning, is_served_result, is_signed, is_silent, is_whole_exchange};
-use crate::message::{MessageMeta, RoleKind, StoredPart, ToolLink};
+use crate::messages::kinds::{is_reasoning, is_served_result, is_signed, is_silent, is_whole_exchange};
+use crate::messages::message::{MessageMeta, RoleKind, StoredPart, ToolLink};
+use crate::messages::side::Side;
 use crate::record::runs::HistoryError;
-use crate::side::Side;
 
 /// Tokens of a text that is made up: one that replaces a missing result, or one that names the call of a late
 /// result.

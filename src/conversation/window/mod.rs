@@ -38,11 +38,11 @@ use self::steady::{SteadyBounds, SteadyCut};
 use self::summaries::{PlannedSummary, plan_summaries};
 use self::turns::Turns;
 use self::view::View;
-use super::message::{Location, MessageMeta, StoredPart, ToolLink};
+use super::messages::message::{Location, MessageMeta, StoredPart, ToolLink};
+use super::messages::side::Side;
 use super::record::history::Events;
 use super::record::log::version_of_event;
 use super::record::runs::{History, HistoryError};
-use super::side::Side;
 use super::{Conversation, ConversationId};
 
 /// Which window is asked for.

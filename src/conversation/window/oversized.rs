@@ -11,8 +11,8 @@ use std::collections::BTreeMap;
 use super::edits::Editor;
 use super::turns::{Round, Turns};
 use super::{PartEdit, Shortened};
-use crate::kinds::{is_indivisible, is_silent, is_whole_exchange};
-use crate::message::{StoredPart, ToolLink};
+use crate::messages::kinds::{is_indivisible, is_silent, is_whole_exchange};
+use crate::messages::message::{StoredPart, ToolLink};
 use crate::record::runs::HistoryError;
 
 /// The results of a shortened round get one part in this many of the room. The rest is for the task, the next

@@ -1,9 +1,9 @@
 //! What a policy does to the parts of finished rounds. An open round stays as it is.
 
 use super::PartEdit;
-use crate::kinds::{is_silent, is_skipped};
-use crate::message::{StoredPart, ToolLink};
-use crate::part::PartKind;
+use crate::messages::kinds::{is_silent, is_skipped};
+use crate::messages::message::{StoredPart, ToolLink};
+use crate::messages::part::PartKind;
 use crate::policy::Policy;
 use crate::record::outline::Outline;
 

@@ -30,8 +30,8 @@ use super::steady::SteadyCut;
 use super::summaries::PlannedSummary;
 use super::turns::{Line, Round, Turns};
 use super::{OverBudget, PlanError, Reason};
+use crate::messages::side::Side;
 use crate::record::runs::HistoryError;
-use crate::side::Side;
 
 /// Makes a selection. Reads the log backwards.
 pub(super) struct Selector<'s, 'a> {

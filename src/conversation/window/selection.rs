@@ -6,7 +6,7 @@ use super::edits::Editor;
 use super::steady::SteadyCut;
 use super::turns::{Line, Round, Turns};
 use super::{OverBudget, Reason};
-use crate::side::Side;
+use crate::messages::side::Side;
 
 /// Most rounds and turns that are skipped because they are too large for any window.
 pub(crate) const SKIPPED_MAX: u32 = 16;

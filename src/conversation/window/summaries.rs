@@ -3,7 +3,7 @@
 use super::PlannedMessage;
 use super::first_rules::edits::{CallFate, Editor, Rules, Surroundings};
 use super::view::View;
-use crate::message::{MessageMeta, RoleKind};
+use crate::messages::message::{MessageMeta, RoleKind};
 use crate::record::runs::{HistoryError, Summary};
 
 pub(super) struct PlannedSummary {

@@ -21,12 +21,12 @@ use std::ops::Range;
 use super::rules::Rules;
 use super::selection::Size;
 use super::view::View;
-use crate::kinds::{is_reasoning, is_signed};
-use crate::message::{Location, MessageMeta, StoredPart, ToolLink};
+use crate::messages::kinds::{is_reasoning, is_signed};
+use crate::messages::message::{Location, MessageMeta, StoredPart, ToolLink};
+use crate::messages::side::Side;
 use crate::record::history::Events;
 use crate::record::outline::{Outline, STRETCH_RUNS};
 use crate::record::runs::{EVENT_RUN, HistoryError};
-use crate::side::Side;
 
 /// Most messages that are read at once.
 pub(super) const BATCH: usize = 32;

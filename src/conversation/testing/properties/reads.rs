@@ -1,7 +1,7 @@
 //! Compares what is read of a conversation with the simple model: windows, changes and pages of events.
 
 use super::Pair;
-use crate::kinds::is_signed;
+use crate::messages::kinds::is_signed;
 use crate::testing::model::{ModelEvent, ModelItem, ModelWindow, PartAt, Shown, kept_pairs};
 use crate::testing::without_places;
 use crate::*;

@@ -6,8 +6,8 @@ use std::collections::BTreeSet;
 
 use super::View;
 use super::edits::{CallFate, Edited, Editor, Rules, Surroundings};
-use crate::message::{MessageMeta, ToolLink};
-use crate::pairing::PAIR_REACH;
+use crate::messages::message::{MessageMeta, ToolLink};
+use crate::messages::pairing::PAIR_REACH;
 use crate::record::history::Events;
 use crate::record::runs::HistoryError;
 use crate::window::{Edit, PlannedMessage, Reason};

@@ -5,9 +5,9 @@
 
 use std::collections::BTreeSet;
 
-use crate::kinds::is_silent;
-use crate::message::{MessageMeta, StoredPart, ToolLink};
-use crate::part::PartKind;
+use crate::messages::kinds::is_silent;
+use crate::messages::message::{MessageMeta, StoredPart, ToolLink};
+use crate::messages::part::PartKind;
 use crate::policy::Policy;
 use crate::record::runs::HistoryError;
 use crate::window::{Edit, PartEdit, Reason};

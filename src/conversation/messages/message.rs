@@ -3,8 +3,8 @@
 
 use bytes::Bytes;
 
-use super::encoding::codec::{CodecError, Reader, Writer};
 use super::part::{PartKind, PartMeta};
+use crate::encoding::codec::{CodecError, Reader, Writer};
 
 /// Where the body of a message is in the journal. `crc` is the CRC32C of exactly these bytes, so a body can
 /// be verified without reading its whole frame.
@@ -18,7 +18,7 @@ pub struct Location {
 
 impl Location {
     /// Clears the place in the journal, which differs between replicas. Length and checksum stay.
-    pub(super) fn forget_place(&mut self) {
+    pub(crate) fn forget_place(&mut self) {
         (self.segment, self.offset) = (0, 0);
     }
 
@@ -58,7 +58,7 @@ impl RoleKind {
         }
     }
 
-    pub(super) fn ordinal(self) -> u8 {
+    pub(crate) fn ordinal(self) -> u8 {
         match self {
             RoleKind::System => 0,
             RoleKind::User => 1,
@@ -66,7 +66,7 @@ impl RoleKind {
         }
     }
 
-    pub(super) fn from_ordinal(ordinal: u8) -> Result<RoleKind, CodecError> {
+    pub(crate) fn from_ordinal(ordinal: u8) -> Result<RoleKind, CodecError> {
         match ordinal {
             0 => Ok(RoleKind::System),
             1 => Ok(RoleKind::User),
@@ -135,11 +135,11 @@ impl Parts {
         self.0.as_deref()
     }
 
-    pub(super) fn count(&self) -> usize {
+    pub(crate) fn count(&self) -> usize {
         self.listed().map_or(1, <[_]>::len)
     }
 
-    pub(super) fn heap_bytes(&self) -> usize {
+    pub(crate) fn heap_bytes(&self) -> usize {
         let listed = self.listed().unwrap_or_default();
         let names = listed.iter().map(|part| match &part.kind {
             PartKind::Known(_) => 0,
@@ -171,7 +171,7 @@ pub struct EventRef {
 impl MessageMeta {
     /// This message with the body of another one, which lies at `location`. Counts of tokens and links stay,
     /// so that windows are cut where they were. `None` if the other one has more or fewer parts.
-    pub(super) fn with_body_of(&self, other: &NewMessage, location: Location) -> Option<MessageMeta> {
+    pub(crate) fn with_body_of(&self, other: &NewMessage, location: Location) -> Option<MessageMeta> {
         if other.parts.len() != self.parts.count() {
             return None;
         }
@@ -186,7 +186,7 @@ impl MessageMeta {
         Some(MessageMeta { location, parts: Parts::new(parts.collect()), ..self.clone() })
     }
 
-    pub(super) fn event(&self, seq: u64) -> EventRef {
+    pub(crate) fn event(&self, seq: u64) -> EventRef {
         EventRef {
             seq,
             location: self.location,
@@ -206,7 +206,7 @@ const MIN_META_BYTES: usize = 10;
 
 /// Encodes consecutive messages. Each time is written as the difference to the one before, and the first as
 /// the difference to `base_ms`.
-pub(super) fn write_metas(out: &mut Writer, base_ms: u64, metas: &[MessageMeta]) {
+pub(crate) fn write_metas(out: &mut Writer, base_ms: u64, metas: &[MessageMeta]) {
     out.count(metas.len());
     let mut before_ms = base_ms;
     for meta in metas {
@@ -225,7 +225,7 @@ pub(super) fn write_metas(out: &mut Writer, base_ms: u64, metas: &[MessageMeta])
     }
 }
 
-pub(super) fn read_metas(input: &mut Reader, base_ms: u64) -> Result<Vec<MessageMeta>, CodecError> {
+pub(crate) fn read_metas(input: &mut Reader, base_ms: u64) -> Result<Vec<MessageMeta>, CodecError> {
     let count = input.count()?;
     let mut metas = Vec::with_capacity(input.plausible(count, MIN_META_BYTES));
     let mut before_ms = base_ms;
@@ -253,7 +253,7 @@ pub(super) fn read_metas(input: &mut Reader, base_ms: u64) -> Result<Vec<Message
 /// Estimates the bytes that [`write_metas`] takes. Runs are sealed by this size, so it must be the same on
 /// every replica. Locations differ between replicas, so each message counts as 24 bytes plus the exact size
 /// of its parts.
-pub(super) fn metas_encoded_len(metas: &[MessageMeta]) -> usize {
+pub(crate) fn metas_encoded_len(metas: &[MessageMeta]) -> usize {
     let listed = metas.iter().filter_map(|meta| meta.parts.listed());
     24 * metas.len() + Writer::measure(|out| listed.for_each(|parts| write_parts(out, parts)))
 }
@@ -264,7 +264,7 @@ const LINK_RESULT: u8 = 2;
 const LINK_RESULT_OF: u8 = 3;
 
 impl ToolLink {
-    pub(super) fn write_to(self, out: &mut Writer) {
+    pub(crate) fn write_to(self, out: &mut Writer) {
         match self {
             ToolLink::None => out.u8(LINK_NONE),
             ToolLink::Call => out.u8(LINK_CALL),
@@ -277,7 +277,7 @@ impl ToolLink {
         }
     }
 
-    pub(super) fn read_from(input: &mut Reader) -> Result<ToolLink, CodecError> {
+    pub(crate) fn read_from(input: &mut Reader) -> Result<ToolLink, CodecError> {
         Ok(match input.u8()? {
             LINK_NONE => ToolLink::None,
             LINK_CALL => ToolLink::Call,
@@ -313,7 +313,7 @@ fn read_parts(input: &mut Reader) -> Result<Vec<StoredPart>, CodecError> {
 }
 
 /// Writes the code of a well-known kind plus one. For any other kind, writes 0 and then its text.
-pub(super) fn write_kind(out: &mut Writer, kind: &PartKind) {
+pub(crate) fn write_kind(out: &mut Writer, kind: &PartKind) {
     match kind {
         PartKind::Known(code) => out.varint(u64::from(*code) + 1),
         PartKind::Other(kind) => {
@@ -323,7 +323,7 @@ pub(super) fn write_kind(out: &mut Writer, kind: &PartKind) {
     }
 }
 
-pub(super) fn read_kind(input: &mut Reader) -> Result<PartKind, CodecError> {
+pub(crate) fn read_kind(input: &mut Reader) -> Result<PartKind, CodecError> {
     match input.optional()? {
         Some(code) => {
             PartKind::from_code(code).ok_or(CodecError::UnknownOrdinal { what: "part kind", value: code })

@@ -25,11 +25,11 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::encoding::codec::{CodecError, Reader, Writer};
 use super::kinds::is_whole_exchange;
 use super::message::{CallRef, MessageMeta, NewMessage, Parts, RoleKind, StoredPart, ToolLink};
 use super::part::{PartKind, PartMeta, ToolRef};
-use super::record::runs::Summary;
+use crate::encoding::codec::{CodecError, Reader, Writer};
+use crate::record::runs::Summary;
 
 /// How many messages after its call a result may come.
 pub const PAIR_REACH: u64 = 16 * 1024;
@@ -45,7 +45,7 @@ const MAX_ANSWERED_CALLS: usize = 16;
 /// - After each message, at most [`MAX_PENDING_CALLS`] unanswered and [`MAX_ANSWERED_CALLS`] answered ones
 ///   are left.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub(super) struct RecentCalls {
+pub(crate) struct RecentCalls {
     calls: Vec<RecentCall>,
     /// Number of the current exchange. It is counted only while calls are remembered.
     exchange: u64,
@@ -62,7 +62,7 @@ struct RecentCall {
 
 impl RecentCalls {
     /// Links the tool results in the message at `seq` to their calls, and remembers its own calls.
-    pub(super) fn link(&mut self, seq: u64, message: &NewMessage) -> Parts {
+    pub(crate) fn link(&mut self, seq: u64, message: &NewMessage) -> Parts {
         let uses_tools = message.parts.iter().any(|part| part.tool != ToolRef::None);
         if !uses_tools {
             if message.role == RoleKind::User && !self.calls.is_empty() {
@@ -87,7 +87,7 @@ impl RecentCalls {
     }
 
     /// Like [`Self::link`], for a restored message whose `links` were recorded, one for each part.
-    pub(super) fn relink(&mut self, seq: u64, message: &NewMessage, links: &[ToolLink]) -> Parts {
+    pub(crate) fn relink(&mut self, seq: u64, message: &NewMessage, links: &[ToolLink]) -> Parts {
         let uses_tools = links.iter().any(|link| *link != ToolLink::None);
         if !uses_tools && message.role == RoleKind::User && !self.calls.is_empty() {
             self.exchange += 1;
@@ -172,7 +172,7 @@ impl RecentCalls {
 
     /// Forgets calls that are out of reach or too many, after the message at `seq`. Of the answered calls
     /// with one id, only the newest can be answered again, so the others are forgotten too.
-    pub(super) fn forget(&mut self, seq: u64) {
+    pub(crate) fn forget(&mut self, seq: u64) {
         let mut ids = BTreeSet::new();
         let (mut answered, mut pending) = (0, 0);
         let mut newest_first = std::mem::take(&mut self.calls);
@@ -198,18 +198,18 @@ impl RecentCalls {
 
     /// Forgets the calls in messages after `seq`, which were taken back. Older ones stay as they are, also if
     /// their results were taken back: another result may name their ids.
-    pub(super) fn take_back_after(&mut self, seq: u64) {
+    pub(crate) fn take_back_after(&mut self, seq: u64) {
         self.calls.retain(|call| call.seq <= seq);
         if self.calls.is_empty() {
             *self = RecentCalls::default();
         }
     }
 
-    pub(super) fn heap_bytes(&self) -> usize {
+    pub(crate) fn heap_bytes(&self) -> usize {
         self.calls.capacity() * size_of::<RecentCall>()
     }
 
-    pub(super) fn write(&self, out: &mut Writer) {
+    pub(crate) fn write(&self, out: &mut Writer) {
         out.count(self.calls.len());
         if self.calls.is_empty() {
             return;
@@ -229,7 +229,7 @@ impl RecentCalls {
     }
 
     /// Reads the calls. Checks that they are sorted and that none is after `last_seq`.
-    pub(super) fn read(input: &mut Reader, last_seq: u64) -> Result<RecentCalls, CodecError> {
+    pub(crate) fn read(input: &mut Reader, last_seq: u64) -> Result<RecentCalls, CodecError> {
         const INVALID: CodecError = CodecError::Invalid("recent calls");
         let count = input.count()?;
         if count > MAX_PENDING_CALLS + MAX_ANSWERED_CALLS {
@@ -264,7 +264,7 @@ impl RecentCalls {
     ///
     /// The source may have forgotten some of these calls: it forgets the oldest when too many follow. If the
     /// newer ones are taken back, the old ones stay forgotten in the source, but not in the fork.
-    pub(super) fn of_links(first_seq: u64, metas: &[MessageMeta], summaries: &[Summary]) -> RecentCalls {
+    pub(crate) fn of_links(first_seq: u64, metas: &[MessageMeta], summaries: &[Summary]) -> RecentCalls {
         let mut recent = RecentCalls::default();
         for (seq, meta) in (first_seq..).zip(metas) {
             let parts = meta.parts.listed().unwrap_or_default();
@@ -305,14 +305,14 @@ impl RecentCalls {
     }
 
     /// The seqs of the messages with these calls, in order.
-    pub(super) fn messages(&self) -> Vec<u64> {
+    pub(crate) fn messages(&self) -> Vec<u64> {
         let mut seqs: Vec<u64> = self.calls.iter().map(|call| call.seq).collect();
         seqs.dedup();
         seqs
     }
 
     /// Adds the ids of the calls in the message at `seq`, as it was appended.
-    pub(super) fn name(&mut self, seq: u64, message: &NewMessage) {
+    pub(crate) fn name(&mut self, seq: u64, message: &NewMessage) {
         for call in self.calls.iter_mut().filter(|call| call.seq == seq) {
             call.digest = match message.parts.get(call.part as usize).map(|part| part.tool) {
                 Some(ToolRef::Call(digest) | ToolRef::Exchange(digest)) => digest,

@@ -2,7 +2,7 @@
 //! tool calls and results.
 //!
 //! The edge calls [`inspect_part`] once for each received part. After that, the core parses no part again.
-//! The exception is [`render_edited`](super::render_edited), for the few parts that a policy replaces.
+//! The exception is [`render_edited`](crate::render_edited), for the few parts that a policy replaces.
 
 mod head;
 
@@ -63,7 +63,7 @@ impl PartKind {
     }
 
     /// Reads the code of a well-known type back.
-    pub(super) fn from_code(code: u64) -> Option<PartKind> {
+    pub(crate) fn from_code(code: u64) -> Option<PartKind> {
         (code < WELL_KNOWN.len() as u64).then_some(PartKind::Known(code as u8))
     }
 
@@ -235,7 +235,7 @@ struct Named<'a> {
 }
 
 /// The text marker that replaces the tool call `json` under `strip_tool_results`.
-pub(super) fn marker_text(json: &str) -> Result<String, InvalidPart> {
+pub(crate) fn marker_text(json: &str) -> Result<String, InvalidPart> {
     PartHead::read(json).map(|head| head.marker(&head.wrapped()))
 }
 

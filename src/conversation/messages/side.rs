@@ -6,7 +6,7 @@ use super::message::{MessageMeta, RoleKind, StoredPart, ToolLink};
 
 /// Who speaks in a message.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Side {
+pub(crate) enum Side {
     User,
     Assistant,
     /// A tool: the message has results of earlier calls. The user may say something beside them.
@@ -17,7 +17,7 @@ pub(super) enum Side {
 impl Side {
     /// `None` if the message has nothing that a model is shown.
     #[inline]
-    pub(super) fn of(meta: &MessageMeta) -> Option<Side> {
+    pub(crate) fn of(meta: &MessageMeta) -> Option<Side> {
         let speaker = match meta.role {
             RoleKind::System => Side::System,
             RoleKind::User => Side::User,

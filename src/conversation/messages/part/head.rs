@@ -9,7 +9,7 @@ use serde::de::{IgnoredAny, MapAccess, Visitor};
 use serde_json::value::RawValue;
 
 use super::{ERASED_PART, InvalidPart};
-use crate::kinds::is_served_result;
+use crate::messages::kinds::is_served_result;
 
 pub(super) enum Role {
     Plain,

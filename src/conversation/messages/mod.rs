@@ -1,0 +1,7 @@
+//! What the core knows of a message: its parts, who speaks, and which tool call a result answers.
+
+pub(crate) mod kinds;
+pub(crate) mod message;
+pub(crate) mod pairing;
+pub(crate) mod part;
+pub(crate) mod side;
