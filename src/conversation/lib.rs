@@ -7,12 +7,10 @@ mod commands;
 mod encoding;
 mod fork;
 mod id;
-mod loans;
 mod messages;
 mod new_id;
 mod policy;
 mod record;
-mod render;
 mod restore;
 mod retention;
 mod window;
@@ -24,9 +22,9 @@ pub use commands::guard::{Guard, Revision, Revisions};
 pub use commands::outcome::{Description, Outcome, Refusal, Status, Written};
 pub use commands::write::Write;
 pub use encoding::codec::{CodecError, Reader};
+pub use fork::loans::{Borrower, Loan, MAX_LOANS};
 pub use fork::{Fill, FillPart, Fork, ForkPlan, ForkSource, Lender, Origin, Records, Uncopied};
 pub use id::{ConversationId, InvalidId, MAX_ID_BYTES};
-pub use loans::{Borrower, Loan, MAX_LOANS};
 pub use messages::message::{
     CallRef, EventRef, Location, MessageMeta, NewMessage, Parts, RoleKind, StoredPart, ToolLink,
 };
@@ -56,7 +54,6 @@ pub use record::state::{
     unarchived,
 };
 pub use record::times::{Expiry, NewExpiry};
-pub use render::render_edited;
 pub use restore::{
     DryRun, Lookahead, Recorded, Replay, Restore, RestoreEnd, RestoredKeys, RestoredVersion, ToolLinks,
 };
@@ -68,6 +65,7 @@ pub use retention::erasure::{
 pub use retention::marks::{ArchiveMark, ArchiveMarks, MAX_MARKS};
 pub use retention::overdue::{MAX_OVERDUE, OverdueConversation, OverdueConversations};
 pub use retention::trims::{ArchiveProgress, MAX_TRIMS, Trim, Trims};
+pub use window::render::render_edited;
 pub use window::{
     CallPlace, Cut, Edit, LeftOut, MADE_UP_TOKENS, OverBudget, PartEdit, PlanError, PlannedMessage, Reason,
     Segment, Shortened, WindowPlan, WindowQuery, plan_changed_window, plan_usage, plan_window,

@@ -12,6 +12,7 @@ use bytes::Bytes;
 use super::command::{Action, Command, Idempotency, Put};
 use super::outcome::{Outcome, Refusal, Status};
 use super::write;
+use crate::fork::loans;
 use crate::messages::message::{Location, MessageMeta, NewMessage, Parts, RoleKind};
 use crate::messages::pairing::RecentCalls;
 use crate::policy::Settings;
@@ -23,7 +24,7 @@ use crate::record::runs::{
     MAX_CHANGES_PER_RUN,
 };
 use crate::retention::erasure::{self, Erasure, ErasureRecord, Erasures};
-use crate::{Conversation, fork, loans, restore};
+use crate::{Conversation, fork, restore};
 
 /// What apply reads besides the record: sealed runs, idempotency keys, ids of events, and what erasures have
 /// left behind.

@@ -18,8 +18,8 @@ use crate::commands::command::{Action, Command, CompactRange, FrameLocation, Ide
 use crate::commands::guard::Guard;
 use crate::commands::rewind;
 use crate::commands::write::Write;
+use crate::fork::loans::{Borrower, Loan};
 use crate::fork::{Fill, FillPart, Fork};
-use crate::loans::{Borrower, Loan};
 use crate::messages::message::{Location, NewMessage, RoleKind, read_kind, write_kind};
 use crate::messages::part::{PartMeta, ToolRef};
 use crate::policy::{read_policy, read_ratio, write_policy};

@@ -9,7 +9,7 @@
 //! ```
 //!
 //! Until a body is there, it is read from the source, which keeps it as long as it has a
-//! [loan](super::loans). A read that needs a record which is not there yet fails with
+//! [loan](super::fork::loans). A read that needs a record which is not there yet fails with
 //! [`NotCopied`](super::record::runs::HistoryError::NotCopied).
 //!
 //! If the source's copy of an event is erased in that time, that of the fork is erased, too. Its record
@@ -20,6 +20,7 @@
 
 mod apply;
 mod codec;
+pub(crate) mod loans;
 mod plan;
 mod summaries;
 

@@ -10,7 +10,7 @@ use crate::Conversation;
 use crate::encoding::codec::{CodecError, Reader, Writer};
 use crate::encoding::commands::{read_some, write_some};
 use crate::fork::Origin;
-use crate::loans::{Loan, MAX_LOANS};
+use crate::fork::loans::{Loan, MAX_LOANS};
 use crate::retention::erasure::Hidden;
 
 #[derive(Clone, PartialEq, Eq, Debug, Default)]

@@ -9,7 +9,7 @@
 use std::collections::BTreeSet;
 
 use crate::Conversation;
-use crate::loans::Borrower;
+use crate::fork::loans::Borrower;
 
 /// The time of what is to be done at once. It comes before all others.
 pub const AT_ONCE: u64 = 0;

@@ -17,6 +17,7 @@ mod assemble;
 mod edits;
 mod first_rules;
 mod oversized;
+pub(crate) mod render;
 mod rules;
 mod select;
 mod selection;

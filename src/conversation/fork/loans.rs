@@ -7,13 +7,13 @@
 //! the nodes of its own group wipe their files. So the other group never has its id. It knows the group and
 //! the number of the loan instead, by which that group finds the conversation (see `due`).
 
-use super::commands::apply::{Applying, ChangeTo, Effects, Stopped};
-use super::commands::command::{Action, Command};
-use super::commands::outcome::{Outcome, Refusal};
-use super::encoding::codec::{CodecError, Reader, Writer};
-use super::fork::{ForkSource, Lender, Uncopied};
-use super::retention::erasure::{self, Erasure, Hidden};
-use super::{Conversation, ConversationId};
+use crate::commands::apply::{Applying, ChangeTo, Effects, Stopped};
+use crate::commands::command::{Action, Command};
+use crate::commands::outcome::{Outcome, Refusal};
+use crate::encoding::codec::{CodecError, Reader, Writer};
+use crate::fork::{ForkSource, Lender, Uncopied};
+use crate::retention::erasure::{self, Erasure, Hidden};
+use crate::{Conversation, ConversationId};
 
 /// Most forks that copy from one conversation at the same time.
 pub const MAX_LOANS: usize = 64;
@@ -39,7 +39,7 @@ pub enum Borrower {
 }
 
 impl Borrower {
-    pub(super) fn write_to(&self, out: &mut Writer) {
+    pub(crate) fn write_to(&self, out: &mut Writer) {
         match self {
             Borrower::Id(id) => out.bytes(id.as_str().as_bytes()),
             Borrower::In(group) => {
@@ -49,14 +49,14 @@ impl Borrower {
         }
     }
 
-    pub(super) fn read_from(input: &mut Reader) -> Result<Borrower, CodecError> {
+    pub(crate) fn read_from(input: &mut Reader) -> Result<Borrower, CodecError> {
         Ok(match input.id_unless_empty()? {
             Some(id) => Borrower::Id(id),
             None => Borrower::In(input.fixed_u16()?),
         })
     }
 
-    pub(super) fn heap_bytes(&self) -> usize {
+    pub(crate) fn heap_bytes(&self) -> usize {
         match self {
             Borrower::Id(id) => id.as_str().len(),
             Borrower::In(_) => 0,
@@ -65,13 +65,13 @@ impl Borrower {
 }
 
 impl Loan {
-    pub(super) fn write_to(&self, out: &mut Writer) {
+    pub(crate) fn write_to(&self, out: &mut Writer) {
         self.fork.write_to(out);
         out.varint(self.at_seq);
         out.varint(self.number);
     }
 
-    pub(super) fn read_from(input: &mut Reader) -> Result<Loan, CodecError> {
+    pub(crate) fn read_from(input: &mut Reader) -> Result<Loan, CodecError> {
         Ok(Loan { fork: Borrower::read_from(input)?, at_seq: input.varint()?, number: input.varint()? })
     }
 }
@@ -104,7 +104,7 @@ impl Conversation {
 
 impl ChangeTo<'_> {
     /// Lends the events up to `at_seq` to a fork.
-    pub(super) fn lend(&mut self, fork: &Borrower, at_seq: u64) -> Result<Effects, Stopped> {
+    pub(crate) fn lend(&mut self, fork: &Borrower, at_seq: u64) -> Result<Effects, Stopped> {
         let conversation = &mut *self.conversation;
         let last_seq = conversation.last_seq;
         if at_seq > last_seq {
@@ -142,7 +142,7 @@ impl ChangeTo<'_> {
     }
 
     /// Ends a loan. Changes nothing if it has ended already.
-    pub(super) fn repay(&mut self, loan: &Loan) -> Effects {
+    pub(crate) fn repay(&mut self, loan: &Loan) -> Effects {
         let loans = &mut self.conversation.life.loans;
         let before = loans.len();
         loans.retain(|other| other != loan);
@@ -161,7 +161,7 @@ impl ChangeTo<'_> {
 /// - In between, it exists only for its forks and its source. Its id is not free yet.
 /// - It is removed when its last fork has everything. If it is itself a fork, its source has to learn first
 ///   that it needs nothing more.
-pub(super) fn stay_while_copied(
+pub(crate) fn stay_while_copied(
     conversation: &mut Conversation,
     entry: &Applying<'_>,
 ) -> Result<Option<Effects>, Stopped> {
@@ -208,9 +208,9 @@ pub(super) fn stay_while_copied(
 mod tests {
     use std::collections::BTreeSet;
 
-    use super::super::testing::{Harness, append, put, text};
-    use super::super::{AT_ONCE, place_of_fork, place_of_source};
     use super::*;
+    use crate::testing::{Harness, append, put, text};
+    use crate::{AT_ONCE, place_of_fork, place_of_source};
 
     fn id(name: &str) -> ConversationId {
         ConversationId::parse(name).unwrap()

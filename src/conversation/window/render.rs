@@ -6,9 +6,9 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use serde_json::value::RawValue;
 
-use super::encoding::codec::CodecError;
-use super::messages::part::marker_text;
-use super::window::PartEdit;
+use crate::encoding::codec::CodecError;
+use crate::messages::part::marker_text;
+use crate::window::PartEdit;
 
 const INVALID: CodecError = CodecError::Invalid("message body");
 
