@@ -7,22 +7,22 @@ use http::StatusCode;
 use serde_json::value::RawValue;
 use tokio::time::sleep;
 
-use super::answers::{Conversation, parse};
-use super::client::{Client, ClientError, NodeArgs, encoded, path_of};
-use super::{Failed, show};
+use crate::cli::answers::{Conversation, parse};
+use crate::cli::client::{Client, ClientError, NodeArgs, encoded, path_of};
+use crate::cli::{Failed, show};
 use crate::config::Config;
 
-pub(super) const NDJSON: &str = "application/x-ndjson";
+pub(crate) const NDJSON: &str = "application/x-ndjson";
 const EVENT_STREAM: &str = "text/event-stream";
 /// Longest wait for the next bytes of a range of events.
-pub(super) const RANGE_PATIENCE: Duration = Duration::from_secs(30);
+pub(crate) const RANGE_PATIENCE: Duration = Duration::from_secs(30);
 /// Longest silence of a stream. The server sends a ping every 30 s by default, and at least every 60 s.
 const STREAM_PATIENCE: Duration = Duration::from_secs(90);
 /// First and longest delay before a broken stream is opened again.
 const RECONNECT: [Duration; 2] = [Duration::from_millis(100), Duration::from_secs(5)];
 
 #[derive(Debug, Args)]
-pub(super) struct EventsArgs {
+pub(crate) struct EventsArgs {
     #[command(flatten)]
     node: NodeArgs,
     /// Id of the conversation.
@@ -45,7 +45,7 @@ pub(super) struct EventsArgs {
 }
 
 #[derive(Debug, Args)]
-pub(super) struct TailArgs {
+pub(crate) struct TailArgs {
     #[command(flatten)]
     node: NodeArgs,
     /// Id of the conversation.
@@ -61,7 +61,7 @@ pub(super) struct TailArgs {
     json: bool,
 }
 
-pub(super) async fn events(args: &EventsArgs, config: &Config) -> Result<String, Failed> {
+pub(crate) async fn events(args: &EventsArgs, config: &Config) -> Result<String, Failed> {
     let from = match (&args.after, args.last) {
         (Some(event), _) => format!("after={}", encoded(event)),
         (None, Some(last)) => format!("from_seq=-{last}"),
@@ -72,7 +72,7 @@ pub(super) async fn events(args: &EventsArgs, config: &Config) -> Result<String,
     Ok(String::new())
 }
 
-pub(super) async fn tail(args: &TailArgs, config: &Config) -> Result<String, Failed> {
+pub(crate) async fn tail(args: &TailArgs, config: &Config) -> Result<String, Failed> {
     let client = args.node.client(config)?;
     let described: Result<Conversation, _> = client.read(&path_of(&args.id)).await;
     let Conversation { version, last_seq, .. } = described.map_err(|error| error.about(&args.id))?;

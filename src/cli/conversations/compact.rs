@@ -6,9 +6,9 @@ use clap::Args;
 use http::Method;
 use serde_json::{Value, json, value::RawValue};
 
-use super::client::{NodeArgs, path_of};
-use super::input::{read_text, standard_input};
-use super::{Failed, show};
+use crate::cli::client::{NodeArgs, path_of};
+use crate::cli::input::{read_text, standard_input};
+use crate::cli::{Failed, show};
 use crate::config::Config;
 use crate::formats::json::{items, member, string};
 
@@ -16,7 +16,7 @@ use crate::formats::json::{items, member, string};
 const EMPTY: &str = "the summary is empty, and would hide what it replaces: nothing was compacted";
 
 #[derive(Debug, Args)]
-pub(super) struct CompactArgs {
+pub(crate) struct CompactArgs {
     #[command(flatten)]
     node: NodeArgs,
     /// Id of the conversation.
@@ -46,7 +46,7 @@ pub(super) struct CompactArgs {
     json: bool,
 }
 
-pub(super) async fn run(args: &CompactArgs, config: &Config) -> Result<String, Failed> {
+pub(crate) async fn run(args: &CompactArgs, config: &Config) -> Result<String, Failed> {
     let replacement = match (&args.file, &args.text) {
         _ if args.nothing => "[]".to_owned(),
         (Some(path), _) => {

@@ -17,20 +17,21 @@ use tokio::time::sleep;
 
 use self::beginning::{Beginning, ConversationFields, written};
 use self::event::{dated, is_logged_as, is_result};
-use super::answers::{Conversation, parse};
 use super::batches::{Appended, Batches, Life, Run};
-use super::client::{ATTEMPTS_APART, ATTEMPTS_MAX, Client, ClientError, NodeArgs, path_of};
 use super::events::{NDJSON, RANGE_PATIENCE};
 use super::export::FailedAt;
-use super::input::{Input, Line};
-use super::show::on_one_line;
+use super::recognise;
 use super::taken_back::TakenBack;
-use super::{Failed, progress, recognise, remark};
+use crate::cli::answers::{Conversation, parse};
+use crate::cli::client::{ATTEMPTS_APART, ATTEMPTS_MAX, Client, ClientError, NodeArgs, path_of};
+use crate::cli::input::{Input, Line};
+use crate::cli::show::on_one_line;
+use crate::cli::{Failed, progress, remark};
 use crate::config::Config;
 use crate::conversation::ConversationId;
 
 #[derive(Debug, Args)]
-pub(super) struct ImportArgs {
+pub(crate) struct ImportArgs {
     #[command(flatten)]
     node: NodeArgs,
     /// What `fastpaca export` wrote [default: standard input].
@@ -40,7 +41,7 @@ pub(super) struct ImportArgs {
     json: bool,
 }
 
-pub(super) async fn run(args: &ImportArgs, config: &Config) -> Result<String, Failed> {
+pub(crate) async fn run(args: &ImportArgs, config: &Config) -> Result<String, Failed> {
     let client = args.node.client(config)?;
     let mut input = Input::open(args.file.as_deref())?;
     let doubtful = match check(&mut input) {

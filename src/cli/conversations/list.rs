@@ -4,14 +4,14 @@ use std::io::{self, IsTerminal};
 
 use clap::{Args, ValueEnum};
 
-use super::arguments::{number, pair};
-use super::client::NodeArgs;
-use super::listing::Listing;
-use super::{Failed, show};
+use crate::cli::arguments::{number, pair};
+use crate::cli::client::NodeArgs;
+use crate::cli::listing::Listing;
+use crate::cli::{Failed, show};
 use crate::config::Config;
 
 #[derive(Debug, Args)]
-pub(super) struct ListArgs {
+pub(crate) struct ListArgs {
     #[command(flatten)]
     node: NodeArgs,
     /// Begin with the conversations that changed last [default: in the order of ids].
@@ -40,7 +40,7 @@ enum Status {
     Tombstoned,
 }
 
-pub(super) async fn run(args: &ListArgs, config: &Config) -> Result<String, Failed> {
+pub(crate) async fn run(args: &ListArgs, config: &Config) -> Result<String, Failed> {
     let client = args.node.client(config)?;
     let mut left = args.limit.unwrap_or(usize::MAX);
     let mut listing = Listing::of(&client).at_most(left).with_metadata(&args.metadata);

@@ -4,13 +4,13 @@ use clap::Args;
 use http::Method;
 use serde_json::json;
 
-use super::arguments::{MetadataArgs, number, object, seconds};
-use super::client::{NodeArgs, path_of};
-use super::{Failed, show};
+use crate::cli::arguments::{MetadataArgs, number, object, seconds};
+use crate::cli::client::{NodeArgs, path_of};
+use crate::cli::{Failed, show};
 use crate::config::Config;
 
 #[derive(Debug, Args)]
-pub(super) struct PutArgs {
+pub(crate) struct PutArgs {
     #[command(flatten)]
     node: NodeArgs,
     /// Id of the conversation.
@@ -41,7 +41,7 @@ pub(super) struct PutArgs {
     json: bool,
 }
 
-pub(super) async fn run(args: &PutArgs, config: &Config) -> Result<String, Failed> {
+pub(crate) async fn run(args: &PutArgs, config: &Config) -> Result<String, Failed> {
     // Built as text, so that JSON from the user is sent exactly as it was given.
     let members = [
         ("token_budget", args.token_budget.map(|tokens| tokens.to_string())),

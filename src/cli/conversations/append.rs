@@ -6,16 +6,17 @@ use clap::Args;
 use http::Method;
 use serde_json::{Value, json};
 
-use super::arguments::{MetadataArgs, number};
 use super::batches::{Appended, Batch, Batches, Run, refused};
-use super::client::{Client, NodeArgs, path_of};
-use super::input::{Input, read_text, standard_input};
-use super::{Failed, progress, recognise, remark, show};
+use super::recognise;
+use crate::cli::arguments::{MetadataArgs, number};
+use crate::cli::client::{Client, NodeArgs, path_of};
+use crate::cli::input::{Input, read_text, standard_input};
+use crate::cli::{Failed, progress, remark, show};
 use crate::config::Config;
 use crate::text::with_line_feeds;
 
 #[derive(Debug, Args)]
-pub(super) struct AppendArgs {
+pub(crate) struct AppendArgs {
     #[command(flatten)]
     node: NodeArgs,
     /// Id of the conversation.
@@ -60,7 +61,7 @@ pub(super) struct AppendArgs {
     json: bool,
 }
 
-pub(super) async fn run(args: &AppendArgs, config: &Config) -> Result<String, Failed> {
+pub(crate) async fn run(args: &AppendArgs, config: &Config) -> Result<String, Failed> {
     let client = args.node.client(config)?;
     Ok(if args.ndjson { many(args, &client).await? } else { one(args, &client).await? })
 }

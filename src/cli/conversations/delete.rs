@@ -6,13 +6,13 @@ use bytes::Bytes;
 use clap::Args;
 use http::Method;
 
-use super::answers::Conversation;
-use super::client::{NodeArgs, path_of};
-use super::{Failed, show};
+use crate::cli::answers::Conversation;
+use crate::cli::client::{NodeArgs, path_of};
+use crate::cli::{Failed, show};
 use crate::config::Config;
 
 #[derive(Debug, Args)]
-pub(super) struct DeleteArgs {
+pub(crate) struct DeleteArgs {
     #[command(flatten)]
     node: NodeArgs,
     /// Id of the conversation.
@@ -22,7 +22,7 @@ pub(super) struct DeleteArgs {
     yes: bool,
 }
 
-pub(super) async fn run(args: &DeleteArgs, config: &Config) -> Result<String, Failed> {
+pub(crate) async fn run(args: &DeleteArgs, config: &Config) -> Result<String, Failed> {
     let client = args.node.client(config)?;
     let path = path_of(&args.id);
     let there: Conversation = client.read(&path).await.map_err(|error| error.about(&args.id))?;
@@ -36,7 +36,7 @@ pub(super) async fn run(args: &DeleteArgs, config: &Config) -> Result<String, Fa
 }
 
 /// Asks before something is done for good. Only people at a terminal are asked.
-pub(super) fn is_confirmed(question: &str) -> Result<bool, String> {
+pub(crate) fn is_confirmed(question: &str) -> Result<bool, String> {
     if !io::stdin().is_terminal() || !io::stderr().is_terminal() {
         return Ok(true);
     }

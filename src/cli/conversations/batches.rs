@@ -10,10 +10,10 @@ use http::Method;
 use serde_json::Value;
 use sha2::{Digest, Sha256};
 
-use super::answers::{Conversation, parse};
-use super::client::{ATTEMPTS_MAX, Client, ClientError, path_of};
-use super::input::Line;
-use super::show;
+use crate::cli::answers::{Conversation, parse};
+use crate::cli::client::{ATTEMPTS_MAX, Client, ClientError, path_of};
+use crate::cli::input::Line;
+use crate::cli::show;
 
 /// Most events of a batch, and most bytes of them. Every server accepts that much. A longer line is sent
 /// alone.
@@ -25,15 +25,15 @@ const NO_VERSION: u64 = (1 << 53) - 1;
 
 /// The result of appending.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Appended {
-    pub(super) events: u64,
+pub(crate) struct Appended {
+    pub(crate) events: u64,
     /// How many of these an earlier attempt had already appended.
-    pub(super) known: u64,
+    pub(crate) known: u64,
 }
 
 /// The events of one request.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
-pub(super) struct Batch {
+pub(crate) struct Batch {
     /// Position of the first event among all events of the input for this conversation, from 1.
     first: u64,
     /// The events as JSON, separated by commas.
@@ -43,16 +43,16 @@ pub(super) struct Batch {
 }
 
 /// Groups lines into batches. The same lines always give the same batches, and so the same keys.
-pub(super) struct Batches(Batch);
+pub(crate) struct Batches(Batch);
 
 impl Batches {
     /// Starts after this number of events.
-    pub(super) fn behind(events: u64) -> Batches {
+    pub(crate) fn behind(events: u64) -> Batches {
         Batches(Batch { first: events + 1, ..Batch::default() })
     }
 
     /// Adds the next event. Returns the batch before it, if that has no room left.
-    pub(super) fn add(&mut self, line: &Line) -> Option<Batch> {
+    pub(crate) fn add(&mut self, line: &Line) -> Option<Batch> {
         let event = line.text.trim_ascii();
         let batch = &self.0;
         let is_full = batch.lines.len() == EVENTS_MAX || batch.events.len() + event.len() > BYTES_MAX;
@@ -66,7 +66,7 @@ impl Batches {
     }
 
     /// Ends the current batch and returns it, if it has any events.
-    pub(super) fn end(&mut self) -> Option<Batch> {
+    pub(crate) fn end(&mut self) -> Option<Batch> {
         (!self.0.lines.is_empty()).then(|| self.next())
     }
 
@@ -78,21 +78,21 @@ impl Batches {
 
 /// Tells a conversation from a later one that has its id after an erasure.
 #[derive(Debug, Clone)]
-pub(super) struct Life {
-    pub(super) created_at: String,
+pub(crate) struct Life {
+    pub(crate) created_at: String,
     /// The newest version that is known.
-    pub(super) version: u64,
+    pub(crate) version: u64,
 }
 
 /// Sends the batches of one run to one conversation.
-pub(super) struct Run<'a> {
+pub(crate) struct Run<'a> {
     client: &'a Client,
     id: String,
     /// `None`: the batches are for any conversation that has the id.
     life: Option<Life>,
     /// How often the same lines were already appended completely.
     repetition: u64,
-    pub(super) done: Appended,
+    pub(crate) done: Appended,
     /// The last line that is stored; 0 if none is.
     line: u64,
     /// The position of a batch whose answer got lost. It may be stored or not.
@@ -101,19 +101,19 @@ pub(super) struct Run<'a> {
 
 impl<'a> Run<'a> {
     /// The first run with these lines, or the resumption of it.
-    pub(super) fn first(client: &'a Client, id: &str) -> Run<'a> {
+    pub(crate) fn first(client: &'a Client, id: &str) -> Run<'a> {
         let (done, id) = (Appended::default(), id.to_owned());
         Run { client, id, life: None, repetition: 0, done, line: 0, lost: None }
     }
 
     /// The same, but for this conversation only.
-    pub(super) fn only_in(self, life: Life) -> Run<'a> {
+    pub(crate) fn only_in(self, life: Life) -> Run<'a> {
         Run { life: Some(life), ..self }
     }
 
     /// The next run with these lines. `last` is their last batch: if the server knows it from a run, that run
     /// was complete.
-    pub(super) async fn next(client: &'a Client, id: &str, last: &Batch) -> Result<Run<'a>, String> {
+    pub(crate) async fn next(client: &'a Client, id: &str, last: &Batch) -> Result<Run<'a>, String> {
         let mut run = Run::first(client, id);
         // Complete runs are numbered without gaps. Double the step until a run is unknown, then halve it.
         let mut step = 1;
@@ -139,7 +139,7 @@ impl<'a> Run<'a> {
         }
     }
 
-    pub(super) async fn send(&mut self, batch: &Batch) -> Result<(), String> {
+    pub(crate) async fn send(&mut self, batch: &Batch) -> Result<(), String> {
         let answer = match self.append(batch).await {
             Ok(answer) => answer,
             Err(error) => {
@@ -162,13 +162,13 @@ impl<'a> Run<'a> {
     }
 
     /// Notes a version that the caller has written between two batches.
-    pub(super) fn skip_version(&mut self) {
+    pub(crate) fn skip_version(&mut self) {
         self.life.iter_mut().for_each(|life| life.version += 1);
     }
 
     /// Says how to continue after a failure, as a text that follows the reason. `last` is the last batch of
     /// the input.
-    pub(super) fn how_to_resume(&self, last: &Batch) -> String {
+    pub(crate) fn how_to_resume(&self, last: &Batch) -> String {
         let Appended { events, .. } = self.done;
         match self.lost {
             // If this batch is stored, the run was complete, and the same command would append all lines
@@ -248,7 +248,7 @@ fn refused_event(said: &str) -> Option<(usize, &str)> {
 }
 
 /// Explains why an append to `what` was refused, and what to do about it.
-pub(super) fn refused(what: &str, error: ClientError) -> String {
+pub(crate) fn refused(what: &str, error: ClientError) -> String {
     let hint = match error {
         ClientError::Refused { status: 404, .. } => "; --create creates it",
         _ => "",

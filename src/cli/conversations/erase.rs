@@ -10,20 +10,20 @@ use jiff::Timestamp;
 use serde::Deserialize;
 use tokio::time::sleep;
 
-use super::answers::parse;
-use super::arguments::pair;
-use super::backup::erased;
-use super::client::{Client, ClientError, NodeArgs, encoded, path_of};
 use super::delete::is_confirmed;
-use super::listing::Listing;
-use super::{Failed, remark, show};
+use crate::cli::answers::parse;
+use crate::cli::arguments::pair;
+use crate::cli::backup::erased;
+use crate::cli::client::{Client, ClientError, NodeArgs, encoded, path_of};
+use crate::cli::listing::Listing;
+use crate::cli::{Failed, remark, show};
 use crate::config::Config;
 
 /// How often to ask whether an erasure is done. That can take hours.
 const ASKED_APART: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Args)]
-pub(super) struct EraseArgs {
+pub(crate) struct EraseArgs {
     #[command(flatten)]
     node: NodeArgs,
     /// Ids of the conversations.
@@ -44,7 +44,7 @@ pub(super) struct EraseArgs {
 }
 
 #[derive(Debug, Args)]
-pub(super) struct ErasuresArgs {
+pub(crate) struct ErasuresArgs {
     #[command(flatten)]
     node: NodeArgs,
     /// The number that `erase` printed.
@@ -97,7 +97,7 @@ enum Obstacle {
     Forks { forks: String },
 }
 
-pub(super) async fn erase(args: &EraseArgs, config: &Config) -> Result<String, Failed> {
+pub(crate) async fn erase(args: &EraseArgs, config: &Config) -> Result<String, Failed> {
     let client = args.node.client(config)?;
     if let Some(event) = &args.event {
         return erase_event(&client, args, event).await;
@@ -194,7 +194,7 @@ fn told(client: &Client, id: &str, erasure: Option<u64>) -> Result<u64, String> 
     Ok(number)
 }
 
-pub(super) async fn erasures(args: &ErasuresArgs, config: &Config) -> Result<String, Failed> {
+pub(crate) async fn erasures(args: &ErasuresArgs, config: &Config) -> Result<String, Failed> {
     let client = args.node.client(config)?;
     let Some(number) = args.number else {
         let since = args.since.unwrap_or_default();

@@ -4,12 +4,12 @@ use bytes::Bytes;
 use clap::Args;
 use http::Method;
 
-use super::client::{NodeArgs, path_of};
-use super::{Failed, show};
+use crate::cli::client::{NodeArgs, path_of};
+use crate::cli::{Failed, show};
 use crate::config::Config;
 
 #[derive(Debug, Args)]
-pub(super) struct GetArgs {
+pub(crate) struct GetArgs {
     #[command(flatten)]
     node: NodeArgs,
     /// Id of the conversation.
@@ -19,7 +19,7 @@ pub(super) struct GetArgs {
     json: bool,
 }
 
-pub(super) async fn run(args: &GetArgs, config: &Config) -> Result<String, Failed> {
+pub(crate) async fn run(args: &GetArgs, config: &Config) -> Result<String, Failed> {
     let path = path_of(&args.id);
     let answer = args.node.client(config)?.patiently(Method::GET, &path, Bytes::new()).await;
     let answer = answer.map_err(|error| error.about(&args.id))?;

@@ -5,14 +5,14 @@ use clap::Args;
 use clap::builder::PossibleValuesParser;
 use http::Method;
 
-use super::arguments::number;
-use super::client::{NodeArgs, path_of};
-use super::{Failed, show};
+use crate::cli::arguments::number;
+use crate::cli::client::{NodeArgs, path_of};
+use crate::cli::{Failed, show};
 use crate::config::Config;
 use crate::formats::Format;
 
 #[derive(Debug, Args)]
-pub(super) struct WindowArgs {
+pub(crate) struct WindowArgs {
     #[command(flatten)]
     node: NodeArgs,
     /// Id of the conversation.
@@ -40,7 +40,7 @@ pub(super) struct WindowArgs {
     json: bool,
 }
 
-pub(super) async fn run(args: &WindowArgs, config: &Config) -> Result<String, Failed> {
+pub(crate) async fn run(args: &WindowArgs, config: &Config) -> Result<String, Failed> {
     let mut path = format!("{}/window?explain={}", path_of(&args.id), args.explain);
     for (name, value) in [("budget_tokens", args.budget), ("at_version", args.at_version)] {
         path.extend(value.map(|value| format!("&{name}={value}")));

@@ -8,7 +8,7 @@ use serde_json::value::RawValue;
 
 use crate::cli::answers::{Conversation, parse};
 use crate::cli::client::{Client, ClientError, path_of};
-use crate::cli::taken_back::TakenBack;
+use crate::cli::conversations::taken_back::TakenBack;
 use crate::formats::date::date;
 
 /// A line that begins a conversation. It has no other member: an event may also have a member `conversation`,

@@ -4,13 +4,13 @@ use clap::Args;
 use http::Method;
 use serde_json::json;
 
-use super::answers::{Conversation, parse};
-use super::client::{ClientError, NodeArgs, path_of};
-use super::{Failed, show};
+use crate::cli::answers::{Conversation, parse};
+use crate::cli::client::{ClientError, NodeArgs, path_of};
+use crate::cli::{Failed, show};
 use crate::config::Config;
 
 #[derive(Debug, Args)]
-pub(super) struct ForkArgs {
+pub(crate) struct ForkArgs {
     #[command(flatten)]
     node: NodeArgs,
     /// Id of the conversation to copy.
@@ -25,7 +25,7 @@ pub(super) struct ForkArgs {
     json: bool,
 }
 
-pub(super) async fn run(args: &ForkArgs, config: &Config) -> Result<String, Failed> {
+pub(crate) async fn run(args: &ForkArgs, config: &Config) -> Result<String, Failed> {
     let client = args.node.client(config)?;
     let of_source = |error: ClientError| error.about(&args.id);
     let at_seq = match args.at {

@@ -4,12 +4,12 @@ use clap::Args;
 use http::Method;
 use serde_json::Value;
 
-use super::client::{NodeArgs, path_of};
-use super::{Failed, show};
+use crate::cli::client::{NodeArgs, path_of};
+use crate::cli::{Failed, show};
 use crate::config::Config;
 
 #[derive(Debug, Args)]
-pub(super) struct RewindArgs {
+pub(crate) struct RewindArgs {
     #[command(flatten)]
     node: NodeArgs,
     /// Id of the conversation.
@@ -25,7 +25,7 @@ pub(super) struct RewindArgs {
     json: bool,
 }
 
-pub(super) async fn run(args: &RewindArgs, config: &Config) -> Result<String, Failed> {
+pub(crate) async fn run(args: &RewindArgs, config: &Config) -> Result<String, Failed> {
     let if_version = args.if_version.map(|version| format!(r#","if_version":{version}"#)).unwrap_or_default();
     let body = format!(r#"{{"to_seq":{}{if_version}}}"#, args.seq);
     let path = format!("{}/rewind", path_of(&args.id));

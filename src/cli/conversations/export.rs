@@ -12,12 +12,12 @@ use indicatif::ProgressBar;
 use serde_json::json;
 use tokio::time::sleep;
 
-use super::answers::{Conversation, Described};
-use super::client::{ATTEMPTS_APART, ATTEMPTS_MAX, Client, ClientError, NodeArgs, path_of};
 use super::events::{NDJSON, RANGE_PATIENCE};
-use super::listing::{Amount, Listing};
 use super::taken_back::TakenBack;
-use super::{Failed, progress, quorum, show};
+use crate::cli::answers::{Conversation, Described};
+use crate::cli::client::{ATTEMPTS_APART, ATTEMPTS_MAX, Client, ClientError, NodeArgs, path_of};
+use crate::cli::listing::{Amount, Listing};
+use crate::cli::{Failed, progress, quorum, show};
 use crate::config::Config;
 use crate::files;
 
@@ -25,7 +25,7 @@ use crate::files;
 const FIRST_VERSION: &str = "fastpaca-first-version";
 
 #[derive(Debug, Args)]
-pub(super) struct ExportArgs {
+pub(crate) struct ExportArgs {
     #[command(flatten)]
     node: NodeArgs,
     /// Ids of the conversations.
@@ -42,7 +42,7 @@ pub(super) struct ExportArgs {
     output: Option<PathBuf>,
 }
 
-pub(super) async fn run(args: &ExportArgs, config: &Config) -> Result<String, Failed> {
+pub(crate) async fn run(args: &ExportArgs, config: &Config) -> Result<String, Failed> {
     let client = args.node.client(config)?;
     if args.ids.is_empty() {
         quorum::require(&client).await?;
@@ -113,7 +113,7 @@ async fn beginning(client: &Client, described: &Described) -> Result<String, Cli
 }
 
 /// Which side caused a failure.
-pub(super) enum FailedAt {
+pub(crate) enum FailedAt {
     Node(ClientError),
     /// A file could not be read or written.
     Here(String),

@@ -25,7 +25,7 @@ const KNOWN: [(&str, &str); 8] = [
 
 /// Checks that a line is an event that the server accepts. The error is a text that follows the line's
 /// number.
-pub(super) fn check_event(line: &str) -> Result<(), String> {
+pub(crate) fn check_event(line: &str) -> Result<(), String> {
     let event = json(line)?;
     if !event.starts_with('{') {
         return Err("it must be a JSON object".to_owned());
@@ -36,7 +36,7 @@ pub(super) fn check_event(line: &str) -> Result<(), String> {
 }
 
 /// Returns the single JSON value of a line.
-pub(super) fn json(line: &str) -> Result<&str, String> {
+pub(crate) fn json(line: &str) -> Result<&str, String> {
     let value: Result<&RawValue, _> = serde_json::from_str(line);
     let value = value.map(RawValue::get).map_err(|error| match error.classify() {
         _ if line.trim_end().contains('\r') => {
@@ -55,14 +55,14 @@ pub(super) fn json(line: &str) -> Result<&str, String> {
 }
 
 /// Describes the file that begins like this, as a text that follows an error; empty if it is not recognised.
-pub(super) fn seems(beginning: &str) -> String {
+pub(crate) fn seems(beginning: &str) -> String {
     let Some(what) = known(beginning) else { return String::new() };
     let way = way_to_load(beginning).map(|way| format!(": use `{way}`")).unwrap_or_default();
     format!("; this seems to be {what}{way}")
 }
 
 /// The command that loads a file of messages or an export that begins like this.
-pub(super) fn way_to_load(beginning: &str) -> Option<String> {
+pub(crate) fn way_to_load(beginning: &str) -> Option<String> {
     let command = match known(beginning)? {
         EXPORT => "fastpaca import",
         MESSAGES => "fastpaca append ID --ndjson",
@@ -85,7 +85,7 @@ fn known(beginning: &str) -> Option<&'static str> {
 }
 
 /// Returns the first line that is not blank.
-pub(super) fn first_line(beginning: &str) -> &str {
+pub(crate) fn first_line(beginning: &str) -> &str {
     beginning.lines().find(|line| !line.trim().is_empty()).unwrap_or_default()
 }
 

@@ -1,0 +1,18 @@
+//! The commands that read and change conversations.
+
+pub(crate) mod append;
+pub(crate) mod batches;
+pub(crate) mod compact;
+pub(crate) mod delete;
+pub(crate) mod erase;
+pub(crate) mod events;
+pub(crate) mod export;
+pub(crate) mod fork;
+pub(crate) mod get;
+pub(crate) mod import;
+pub(crate) mod list;
+pub(crate) mod put;
+pub(crate) mod recognise;
+pub(crate) mod rewind;
+pub(crate) mod taken_back;
+pub(crate) mod window;
