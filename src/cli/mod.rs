@@ -5,25 +5,18 @@
 
 mod advise;
 mod answers;
-mod archive;
 mod arguments;
-mod backup;
 mod client;
-mod cluster;
 mod conversations;
-mod digests;
-mod health;
 mod input;
 mod listing;
+mod operator;
 mod progress;
 mod quorum;
 mod reference;
-mod restoring;
-mod run_as;
 mod show;
 #[cfg(test)]
 mod testing;
-mod welcome;
 
 use std::env;
 use std::io::{self, IsTerminal, Write};
@@ -33,10 +26,7 @@ use std::process::ExitCode;
 use clap::{Parser, Subcommand};
 
 use self::advise::AdviseArgs;
-use self::archive::ArchiveArgs;
-use self::backup::{BackupArgs, RestoreArgs};
 use self::client::ClientError;
-use self::cluster::ClusterArgs;
 use self::conversations::append::AppendArgs;
 use self::conversations::compact::CompactArgs;
 use self::conversations::delete::DeleteArgs;
@@ -50,7 +40,10 @@ use self::conversations::list::ListArgs;
 use self::conversations::put::PutArgs;
 use self::conversations::rewind::RewindArgs;
 use self::conversations::window::WindowArgs;
-use self::health::HealthArgs;
+use self::operator::archive::ArchiveArgs;
+use self::operator::backup::{BackupArgs, RestoreArgs};
+use self::operator::cluster::ClusterArgs;
+use self::operator::health::HealthArgs;
 use self::reference::{CompletionsArgs, ManArgs};
 use crate::config::{self, ConfigError, LoadedConfig, LogFormat, Origin, ProcessEnvironment};
 use crate::{logging, server, trace, version};

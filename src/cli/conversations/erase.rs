@@ -13,9 +13,9 @@ use tokio::time::sleep;
 use super::delete::is_confirmed;
 use crate::cli::answers::parse;
 use crate::cli::arguments::pair;
-use crate::cli::backup::erased;
 use crate::cli::client::{Client, ClientError, NodeArgs, encoded, path_of};
 use crate::cli::listing::Listing;
+use crate::cli::operator::backup::erased;
 use crate::cli::{Failed, remark, show};
 use crate::config::Config;
 

@@ -6,15 +6,15 @@ use http::Method;
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::client::{NodeArgs, encoded};
-use super::quorum::{Availability, STATUS_PATH as PATH};
-use super::show::on_one_line;
-use super::{Failed, show};
+use crate::cli::client::{NodeArgs, encoded};
+use crate::cli::quorum::{Availability, STATUS_PATH as PATH};
+use crate::cli::show::on_one_line;
+use crate::cli::{Failed, show};
 use crate::config::Config;
 
 /// What is asked, and of whom.
 #[derive(Debug, Args)]
-pub(super) struct ClusterArgs {
+pub(crate) struct ClusterArgs {
     #[command(flatten)]
     node: NodeArgs,
 
@@ -48,7 +48,7 @@ enum ClusterCommand {
 }
 
 /// Sends the request and returns the text to print.
-pub(super) async fn run(args: &ClusterArgs, config: &Config) -> Result<String, Failed> {
+pub(crate) async fn run(args: &ClusterArgs, config: &Config) -> Result<String, Failed> {
     let client = args.node.client(config)?;
     match &args.command {
         ClusterCommand::Status { json } => {

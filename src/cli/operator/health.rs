@@ -7,16 +7,16 @@ use clap::Args;
 use http::Method;
 use serde::Deserialize;
 
-use super::answers::parse;
-use super::client::NodeArgs;
-use super::{Failed, show};
+use crate::cli::answers::parse;
+use crate::cli::client::NodeArgs;
+use crate::cli::{Failed, show};
 use crate::config::Config;
 
 /// A node that takes longer counts as unhealthy.
 const ANSWER_MAX: Duration = Duration::from_secs(3);
 
 #[derive(Debug, Args)]
-pub(super) struct HealthArgs {
+pub(crate) struct HealthArgs {
     #[command(flatten)]
     node: NodeArgs,
 
@@ -38,7 +38,7 @@ struct Health {
 }
 
 /// Returns the text to print. An error says why the node is unhealthy.
-pub(super) async fn run(args: &HealthArgs, config: &Config) -> Result<String, Failed> {
+pub(crate) async fn run(args: &HealthArgs, config: &Config) -> Result<String, Failed> {
     // The health endpoints need no key.
     let client = args.node.client(config)?.without_key().within(ANSWER_MAX);
     let path = if args.live { "/health/live" } else { "/health/ready" };

@@ -2,12 +2,12 @@
 
 use serde_json::Value;
 
-use super::client::{Client, ClientError, encoded};
+use crate::cli::client::{Client, ClientError, encoded};
 use crate::conversation::ConversationId;
 use crate::shards::DigestPage;
 
 /// Returns the digests of at most `limit` versions, from `first` on. `None` if there is no such conversation.
-pub(super) async fn page(
+pub(crate) async fn page(
     client: &Client,
     id: &ConversationId,
     first: u64,

@@ -8,11 +8,11 @@ use http::Method;
 use serde::Deserialize;
 use tokio::time::sleep;
 
-use super::answers::parse;
-use super::client::{ATTEMPTS_APART, ATTEMPTS_MAX, Client, ClientError};
-use super::remark;
-use super::show::on_one_line;
 use crate::archive::RestoreError;
+use crate::cli::answers::parse;
+use crate::cli::client::{ATTEMPTS_APART, ATTEMPTS_MAX, Client, ClientError};
+use crate::cli::remark;
+use crate::cli::show::on_one_line;
 use crate::clock::now_ms;
 use crate::conversation::Expiry;
 
@@ -20,20 +20,20 @@ const PATH: &str = "/internal/restore";
 
 /// What becomes of conversations that expire.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Expiries {
+pub(crate) struct Expiries {
     /// Whether the restore counts as a write, from which `expires_in_seconds` starts again.
-    pub(super) restart: bool,
+    pub(crate) restart: bool,
 }
 
 impl Expiries {
     /// The expiry that a conversation is restored with.
-    pub(super) fn renew(self, expiry: Expiry) -> Expiry {
+    pub(crate) fn renew(self, expiry: Expiry) -> Expiry {
         if self.restart { expiry.renewed(now_ms()) } else { expiry }
     }
 
     /// Whether the cluster would erase the conversation at once. It is then left out: the cluster would
     /// remember the erasure, and no later restore could bring the conversation back.
-    pub(super) fn is_over(self, expiry: Expiry) -> bool {
+    pub(crate) fn is_over(self, expiry: Expiry) -> bool {
         let now_ms = now_ms();
         self.renew(expiry).due_ms <= now_ms
     }
@@ -41,16 +41,16 @@ impl Expiries {
 
 /// The conversations that a restore has not restored.
 #[derive(Debug, Default)]
-pub(super) struct Omitted {
-    pub(super) erased: u64,
-    pub(super) expired: u64,
+pub(crate) struct Omitted {
+    pub(crate) erased: u64,
+    pub(crate) expired: u64,
     /// Each with the reason.
-    pub(super) failed: Vec<String>,
+    pub(crate) failed: Vec<String>,
 }
 
 impl Omitted {
     /// Names each conversation that has failed. Returns the text to print, as an error if there is one.
-    pub(super) fn report(mut self, restored: &str, expiries: Expiries) -> Result<String, String> {
+    pub(crate) fn report(mut self, restored: &str, expiries: Expiries) -> Result<String, String> {
         let mut text = format!("restored {restored}");
         for (why, count) in [("erased", self.erased), ("expired", self.expired)] {
             if count > 0 {
@@ -88,7 +88,7 @@ struct Restored {
 ///
 /// A piece that is there already is refused, with the conversation's version. That is no error after an
 /// attempt whose answer got lost, nor if `may_be_there`, because an earlier restore may have sent the piece.
-pub(super) async fn send_piece(
+pub(crate) async fn send_piece(
     client: &Client,
     command: &Bytes,
     may_be_there: bool,

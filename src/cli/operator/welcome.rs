@@ -2,8 +2,8 @@
 
 use std::path;
 
-use super::client::url_of;
-use super::show;
+use crate::cli::client::url_of;
+use crate::cli::show;
 use crate::config::Config;
 use crate::version;
 
@@ -12,7 +12,7 @@ const DEFAULT_URL: &str = "http://127.0.0.1:4000";
 
 /// Says where the API, the console and the data are, and who has access. `program` is the server's program as
 /// it was called: what a newcomer has just built is not yet where the shell looks for commands.
-pub(super) fn text(program: &str, config: &Config) -> String {
+pub(crate) fn text(program: &str, config: &Config) -> String {
     let (program, url) = (show::argument(program), url_of(config));
     let data = path::absolute(&config.data_dir).unwrap_or_else(|_| config.data_dir.clone());
     let console = if config.console { format!("{url}/console") } else { "off (FASTPACA_CONSOLE)".to_owned() };

@@ -7,11 +7,13 @@ use futures_util::future::BoxFuture;
 use http::Method;
 
 use super::backup::erased::Erased;
-use super::client::{Client, NodeArgs};
-use super::listing::Listing;
+use super::digests;
+use super::restoring;
 use super::restoring::{Expiries, Omitted};
-use super::{Failed, digests, progress, restoring};
 use crate::archive::{self, Log, RestoreError, Restored, Target};
+use crate::cli::client::{Client, NodeArgs};
+use crate::cli::listing::Listing;
+use crate::cli::{Failed, progress};
 use crate::config::Config;
 use crate::conversation::{ConversationId, Expiry, IdDigest};
 use crate::shards::DigestPage;
@@ -19,7 +21,7 @@ use crate::shards::DigestPage;
 const NO_URL: &str = "FASTPACA_POSTGRES_URL is not set";
 
 #[derive(Debug, Args)]
-pub(super) struct ArchiveArgs {
+pub(crate) struct ArchiveArgs {
     #[command(flatten)]
     node: NodeArgs,
 
@@ -48,12 +50,12 @@ enum ArchiveCommand {
 }
 
 /// Brings the archive's schema up to date. Returns the text to print.
-pub(super) async fn migrate(config: &Config) -> Result<String, String> {
+pub(crate) async fn migrate(config: &Config) -> Result<String, String> {
     archive::migrate(postgres(config)?, |why| anstream::eprintln!("{why}; retrying")).await
 }
 
 /// Returns the text to print.
-pub(super) async fn run(args: &ArchiveArgs, config: &Config) -> Result<String, Failed> {
+pub(crate) async fn run(args: &ArchiveArgs, config: &Config) -> Result<String, Failed> {
     let node = Node(args.node.client(config)?);
     match &args.command {
         ArchiveCommand::Verify { conversation } => verify(&node, conversation.as_deref(), config).await,
@@ -77,7 +79,7 @@ async fn verify(node: &Node, conversation: Option<&str>, config: &Config) -> Res
 }
 
 /// Fills the node's cluster from the archive. Returns the text to print.
-pub(super) async fn restore(
+pub(crate) async fn restore(
     client: Client,
     cluster: Option<u128>,
     erased: Erased,
@@ -98,7 +100,7 @@ fn postgres(config: &Config) -> Result<&str, String> {
     config.postgres_url.as_ref().map(|url| url.expose()).ok_or_else(|| NO_URL.to_owned())
 }
 
-pub(super) fn cluster_id(text: &str) -> Result<u128, String> {
+pub(crate) fn cluster_id(text: &str) -> Result<u128, String> {
     uuid::Uuid::parse_str(text).map(|id| id.as_u128()).map_err(|error| error.to_string())
 }
 

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 
 use bytes::Bytes;
 
-use crate::cli::restoring::Expiries;
+use crate::cli::operator::restoring::Expiries;
 use crate::conversation::{Action, Command, DryRun, FrameLocation, Lookahead, Replay, Restore};
 use crate::shards::{Excerpt, RestoringCommand};
 

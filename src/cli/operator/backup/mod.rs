@@ -5,7 +5,7 @@
 //! `take` writes a backup, `restore` reads one. `erased` keeps a restore from bringing back what was erased.
 //! `local` writes a backup of a cluster that has lost its quorum.
 
-pub(super) mod erased;
+pub(crate) mod erased;
 mod file;
 mod local;
 mod restore;
@@ -22,15 +22,15 @@ use self::erased::Erased;
 use self::file::Reader;
 use self::survey::Survey;
 use self::walk::{Sum, Walk};
-use super::client::NodeArgs;
 use super::restoring::Expiries;
-use super::show::on_one_line;
-use super::{Failed, progress, remark};
+use crate::cli::client::NodeArgs;
+use crate::cli::show::on_one_line;
+use crate::cli::{Failed, progress, remark};
 use crate::config::Config;
 
 #[derive(Debug, Args)]
 #[command(args_conflicts_with_subcommands = true, subcommand_negates_reqs = true)]
-pub(super) struct BackupArgs {
+pub(crate) struct BackupArgs {
     #[command(flatten)]
     node: NodeArgs,
     /// The file to write. Until it is complete it is called PATH.partial. After an interruption, the same
@@ -62,7 +62,7 @@ enum BackupCommand {
 
 #[derive(Debug, Args)]
 #[command(group(ArgGroup::new("source").required(true).args(["from_backup", "from_postgres"])))]
-pub(super) struct RestoreArgs {
+pub(crate) struct RestoreArgs {
     #[command(flatten)]
     node: NodeArgs,
     /// From this file, which `fastpaca backup` wrote.
@@ -83,7 +83,7 @@ pub(super) struct RestoreArgs {
 }
 
 /// Returns the text to print.
-pub(super) async fn run(args: &BackupArgs, config: &Config) -> Result<String, Failed> {
+pub(crate) async fn run(args: &BackupArgs, config: &Config) -> Result<String, Failed> {
     Ok(match (&args.command, &args.path) {
         (Some(BackupCommand::Verify { path }), _) => verify(path, args.json)?,
         (None, Some(path)) if args.local => {
@@ -95,7 +95,7 @@ pub(super) async fn run(args: &BackupArgs, config: &Config) -> Result<String, Fa
 }
 
 /// Returns the text to print.
-pub(super) async fn restore(args: &RestoreArgs, config: &Config) -> Result<String, Failed> {
+pub(crate) async fn restore(args: &RestoreArgs, config: &Config) -> Result<String, Failed> {
     let client = args.node.client(config)?;
     let erased = Erased::gather(&client, &args.erasures).await?;
     let expiries = Expiries { restart: args.restart_expiry };

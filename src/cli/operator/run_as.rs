@@ -17,7 +17,7 @@ use crate::files;
 
 /// Why the server cannot continue as the configured user, as one line for people.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum RunAsError {
+pub(crate) enum RunAsError {
     #[error("FASTPACA_RUN_AS: {path} cannot be given to {user}: {source}. Give it away beforehand, or start as {user}", path = .path.display())]
     Give { path: PathBuf, user: RunAs, source: io::Error },
     #[error("FASTPACA_RUN_AS: cannot go on as {user}: {source}. Start as {user} instead")]
@@ -26,7 +26,7 @@ pub(super) enum RunAsError {
 
 /// Returns `Ok` if there is nothing to do: no user is configured, or this process is not root. Otherwise the
 /// process executes its own command again as the configured user and never returns, except with an error.
-pub(super) fn switch(config: &Config) -> Result<(), RunAsError> {
+pub(crate) fn switch(config: &Config) -> Result<(), RunAsError> {
     let Some(user) = config.run_as.filter(|_| rustix::process::geteuid().is_root()) else { return Ok(()) };
     files::create_private_dir(&config.data_dir)
         .and_then(|()| give(&config.data_dir, user))
