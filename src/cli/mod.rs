@@ -27,23 +27,10 @@ use clap::{Parser, Subcommand};
 
 use self::advise::AdviseArgs;
 use self::client::ClientError;
-use self::conversations::append::AppendArgs;
-use self::conversations::compact::CompactArgs;
-use self::conversations::delete::DeleteArgs;
-use self::conversations::erase::{EraseArgs, ErasuresArgs};
-use self::conversations::events::{EventsArgs, TailArgs};
-use self::conversations::export::ExportArgs;
-use self::conversations::fork::ForkArgs;
-use self::conversations::get::GetArgs;
-use self::conversations::import::ImportArgs;
-use self::conversations::list::ListArgs;
-use self::conversations::put::PutArgs;
-use self::conversations::rewind::RewindArgs;
-use self::conversations::window::WindowArgs;
-use self::operator::archive::ArchiveArgs;
-use self::operator::backup::{BackupArgs, RestoreArgs};
-use self::operator::cluster::ClusterArgs;
-use self::operator::health::HealthArgs;
+use self::conversations::{
+    append, compact, delete, erase, events, export, fork, get, import, list, put, rewind, window,
+};
+use self::operator::{archive, backup, cluster, health, run_as, welcome};
 use self::reference::{CompletionsArgs, ManArgs};
 use crate::config::{self, ConfigError, LoadedConfig, LogFormat, Origin, ProcessEnvironment};
 use crate::{logging, server, trace, version};
@@ -85,47 +72,47 @@ enum Command {
         sample: bool,
     },
     /// Create a conversation, or change its settings.
-    Put(PutArgs),
+    Put(put::PutArgs),
     /// Show a conversation without its messages: its settings, its metadata and its state.
-    Get(GetArgs),
+    Get(get::GetArgs),
     /// Append a message to a conversation, or many as lines of JSON.
-    Append(AppendArgs),
+    Append(append::AppendArgs),
     /// Print events of a conversation.
-    Events(EventsArgs),
+    Events(events::EventsArgs),
     /// Print the newest events of a conversation, and with -f new ones as they come.
-    Tail(TailArgs),
+    Tail(events::TailArgs),
     /// Print a conversation's window: the messages that a model should see.
-    Window(WindowArgs),
+    Window(window::WindowArgs),
     /// Replace a range of the window by a summary.
-    Compact(CompactArgs),
+    Compact(compact::CompactArgs),
     /// Take back what was said last: it leaves the window, and the log keeps it.
-    Rewind(RewindArgs),
+    Rewind(rewind::RewindArgs),
     /// Begin a conversation as a copy of another one, up to an event.
-    Fork(ForkArgs),
+    Fork(fork::ForkArgs),
     /// List conversations: id, status, version, events, last change.
-    List(ListArgs),
+    List(list::ListArgs),
     /// End a conversation for good: it can be read, and takes no more writes.
-    Delete(DeleteArgs),
+    Delete(delete::DeleteArgs),
     /// Erase conversations: nothing of them remains, and their ids are free again.
-    Erase(EraseArgs),
+    Erase(erase::EraseArgs),
     /// Tell how far an erasure is: when nothing was left on any node and in the archive.
-    Erasures(ErasuresArgs),
+    Erasures(erase::ErasuresArgs),
     /// Write conversations with their events as lines of JSON.
-    Export(ExportArgs),
+    Export(export::ExportArgs),
     /// Append what was exported to the conversations of its ids. May be repeated after a failure.
-    Import(ImportArgs),
+    Import(import::ImportArgs),
     /// Ask whether a node is ready: exit code 0, or 1 with the reason. Made for container health checks.
-    Health(HealthArgs),
+    Health(health::HealthArgs),
     /// Bring the schema of the archive in FASTPACA_POSTGRES_URL up to date.
     Migrate,
     /// Compare a cluster with its archive, or delete the archive of a cluster that is gone.
-    Archive(ArchiveArgs),
+    Archive(archive::ArchiveArgs),
     /// Write everything that a cluster holds to a file, while it serves.
-    Backup(BackupArgs),
+    Backup(backup::BackupArgs),
     /// Fill an empty cluster from a backup or an archive.
-    Restore(RestoreArgs),
+    Restore(backup::RestoreArgs),
     /// Show a cluster, and change its members.
-    Cluster(ClusterArgs),
+    Cluster(cluster::ClusterArgs),
     /// Size, scale and watch a system: what a workload needs, and whether a running one is fine.
     Advise(AdviseArgs),
     /// Print completions for a shell.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::commands::apply;
+use crate::commands::apply::apply;
 use crate::{
     ChangeRun, Command, Conversation, ConversationId, Erasure, Erasures, EventId, EventIds, EventRun, Expiry,
     FrameLocation, History, HistoryError, IdempotencyIndex, IdempotencyRecord, Outcome,

@@ -1,5 +1,6 @@
 //! A fork equals a copy of the first events: at once, while it is filled in, and after.
 
+use crate::record::in_force;
 use bytes::Bytes;
 use proptest::collection::vec;
 use proptest::prelude::{ProptestConfig, prop_oneof, proptest};

@@ -245,7 +245,6 @@ pub enum Reason {
 }
 
 impl Reason {
-    #[cfg(test)]
     pub const ALL: [Reason; 8] = [
         Reason::OverLimit,
         Reason::OverMaxTokens,
