@@ -1,0 +1,183 @@
+// The HTTP API, one method for each request. `conversation` returns the more convenient `Chat`.
+
+import { Chat, ChatOptions } from "./chat.js";
+import { follow } from "./follow.js";
+import { Credential, Http, isRefused, path, randomId, search, segment } from "./http.js";
+import { STALE_MAX } from "./summaries.js";
+import { Scope, sign, TokenOptions } from "./token.js";
+import type {
+  Appended, AppendOptions, Conversation, FollowOptions, Frame, ListOptions, LogEvent, Metadata, NewEvent, NextRequest,
+  Query, RewindOptions, Rewound, Settings, Window,
+} from "./types.js";
+
+const PAGE_MAX = 1_000;
+
+/** Browsers have no environment. */
+function variable(name: string): string | undefined {
+  return (globalThis as { process?: { env?: Record<string, string> } }).process?.env?.[name] || undefined;
+}
+
+export class Fastpaca {
+  readonly url: string;
+  /** @internal */
+  readonly http: Http;
+  /** @internal The replies and summaries that `close` waits for. None of them rejects. */
+  readonly jobs = new Map<string, Promise<unknown>>();
+  readonly #key?: Credential;
+  readonly #keyName?: string;
+
+  /**
+   * @param url `FASTPACA_URL` by default, or else `http://localhost:4000`.
+   * @param key `FASTPACA_API_KEY` by default. In a browser, pass a function that fetches a token.
+   * @param options.keyName The key's name in the server's keys file. Only `token` needs it.
+   */
+  constructor(url?: string, key?: Credential, options: { keyName?: string } = {}) {
+    this.url = (url ?? variable("FASTPACA_URL") ?? "http://localhost:4000").trim().replace(/\/+$/, "");
+    // A page may name a path of its own origin.
+    if (!/^(https?:\/\/|\/|$)/i.test(this.url)) throw new TypeError(`"${this.url}" must begin with http:// or https://`);
+    // The server reads the same variable, as a list.
+    this.#key = key ?? variable("FASTPACA_API_KEY")?.split(",")[0].trim();
+    this.#keyName = options.keyName;
+    this.http = new Http(this.url, this.#key);
+  }
+
+  /** A handle for one conversation. Sends nothing: the first append creates it. */
+  conversation(id: string, options: ChatOptions = {}): Chat {
+    return new Chat(this, id, options);
+  }
+
+  /** Creates a conversation, or changes its settings. */
+  async put(conversation: string, settings: Settings | object = {}): Promise<Conversation> {
+    return this.http.json("PUT", path(conversation), settings);
+  }
+
+  async get(conversation: string): Promise<Conversation> {
+    return this.http.json("GET", path(conversation));
+  }
+
+  async *conversations({ metadata = {}, limit = Infinity, ...filters }: ListOptions = {}): AsyncGenerator<Conversation> {
+    const query: Query = { ...filters };
+    for (const [key, value] of Object.entries(metadata)) query[`metadata.${key}`] = value;
+    while (limit > 0) {
+      const url = `/v1/conversations${search({ ...query, limit: Math.min(limit, PAGE_MAX) })}`;
+      const page = await this.http.json<{ conversations: Conversation[]; next_cursor: string | null }>("GET", url);
+      for (const conversation of page.conversations) yield conversation;
+      if (page.next_cursor === null) return;
+      query.cursor = page.next_cursor;
+      limit -= page.conversations.length;
+    }
+  }
+
+  /** Merges keys into the metadata; `null` removes one. `touch: false` keeps the conversation's place in lists. */
+  async patchMetadata(conversation: string, metadata: Metadata, options: { touch?: boolean } = {}): Promise<{ version: number; metadata: Metadata }> {
+    return this.http.json("PATCH", path(conversation, "/metadata", options), { metadata });
+  }
+
+  /** Appends a message as an SDK has it, or a list of them, exactly once. A string as `options` is the idempotency key. */
+  async append(conversation: string, event: NewEvent | object | object[], options: string | AppendOptions = {}): Promise<Appended> {
+    const { idempotency_key = randomId(), ...rest } = typeof options === "string" ? { idempotency_key: options } : options;
+    const body = Array.isArray(event) ? { events: event } : { event };
+    return this.http.json("POST", path(conversation, "/events"), { ...rest, ...body, idempotency_key });
+  }
+
+  /** The log from one seq to another, page by page. `limit` in the query bounds the total. */
+  async *events<Event = LogEvent>(conversation: string, fromSeq = 1, toSeq?: number, query: Query = {}): AsyncGenerator<Event> {
+    let left = Number(query.limit ?? Infinity);
+    let range: Query = { from_seq: fromSeq, to_seq: toSeq };
+    while (left > 0 && fromSeq <= (toSeq ?? Infinity)) {
+      const url = path(conversation, "/events", { ...range, ...query, limit: Math.min(left, PAGE_MAX) });
+      const page = await this.http.json<{ events: Event[]; next_cursor: number | null; has_more: boolean }>("GET", url);
+      for (const event of page.events) yield event;
+      if (!page.has_more || page.next_cursor === null) return;
+      // The cursor takes the place of the bound from which the reading began.
+      range = { cursor: page.next_cursor, ...(query.order === "desc" ? { from_seq: fromSeq } : { to_seq: toSeq }) };
+      left -= page.events.length;
+    }
+  }
+
+  window(conversation: string, query: Query & { format: string }): Promise<NextRequest>;
+  window(conversation: string, query?: Query): Promise<Window>;
+  async window(conversation: string, query: Query = {}): Promise<Window | NextRequest> {
+    const window = await this.http.json<Window | NextRequest>("GET", path(conversation, "/window", query));
+    if (window.omitted && !query.explain) {
+      this.http.warnOnce("a window left out or changed parts of messages. Read it with explain=true to see which.");
+    }
+    return window;
+  }
+
+  /**
+   * Replaces all but the newest `keep` events with a summary, if the window needs compaction. `summarise` gets
+   * the current summaries and the events after them. `Chat.summarise` lets the server choose the range instead.
+   */
+  async compact(conversation: string, summarise: (events: LogEvent[]) => Promise<string>, keep = 20): Promise<void> {
+    for (let stale = 0; ; stale++) {
+      const window = await this.window(conversation);
+      if (!window.needs_compaction) return;
+      const summaries = window.messages.filter((message) => message.to_seq !== undefined);
+      const covered = Math.max(0, ...summaries.map((summary) => summary.to_seq ?? 0));
+      const to_seq = (await this.get(conversation)).last_seq - keep;
+      if (to_seq <= covered) return;
+      const events: LogEvent[] = summaries;
+      for await (const event of this.events(conversation, covered + 1, to_seq, { include_taken_back: false })) events.push(event);
+      const replacement = [{ role: "system", content: await summarise(events) }];
+      try {
+        await this.http.json("POST", path(conversation, "/compact"), { from_seq: 1, to_seq, replacement, read_version: window.version });
+        return;
+      } catch (error) {
+        if (!isRefused(error, "stale_summary", "invalid_range") || stale === STALE_MAX) throw error;
+      }
+    }
+  }
+
+  /** Rewinds every event after `toSeq`. A negative number rewinds that many of the newest. */
+  async rewind(conversation: string, toSeq: number, options: RewindOptions = {}): Promise<Rewound> {
+    const { idempotency_key = randomId(), ...rest } = options;
+    return this.http.json("POST", path(conversation, "/rewind"), { ...rest, to_seq: toSeq, idempotency_key });
+  }
+
+  /** Creates the conversation `id` from the first `atSeq` events of another, or from all. */
+  async fork(conversation: string, id: string, atSeq?: number): Promise<Conversation> {
+    return this.put(id, { fork_of: { id: conversation, at_seq: atSeq ?? (await this.get(conversation)).last_seq } });
+  }
+
+  /**
+   * The frames after `cursor` (the last version processed; by default, from now), until the conversation is
+   * deleted or erased. Reconnects by itself. After `gap` and `reset`, read the log again.
+   */
+  follow(conversation: string, cursor?: number, options: FollowOptions = {}): AsyncGenerator<Frame> {
+    return follow(this.http, conversation, cursor, options);
+  }
+
+  /** Erases the content of one event, named by its seq or its message ID. */
+  async redact(conversation: string, event: number | string): Promise<{ erasure: number; version: number }> {
+    return this.http.json("DELETE", path(conversation, `/events/${segment(String(event))}`));
+  }
+
+  /** Makes a conversation read-only. `erase` removes its data. */
+  async delete(conversation: string): Promise<void> {
+    await this.http.json("DELETE", path(conversation));
+  }
+
+  async erase(conversation: string): Promise<{ erasure: number }> {
+    return this.http.json("DELETE", path(conversation, "", { erase: true }));
+  }
+
+  /** Signs a browser token for one conversation, or for all with a prefix. `user` is for rate limits. */
+  async token(user: string, options: TokenOptions & Scope): Promise<string> {
+    if (typeof this.#key !== "string" || this.#keyName === undefined) {
+      throw new TypeError("a token needs a key of the server's keys file: new Fastpaca(url, secret, { keyName })");
+    }
+    return sign(this.#keyName, this.#key, user, options);
+  }
+
+  /** Waits for the replies and summaries that are being written. */
+  async close(): Promise<void> {
+    while (this.jobs.size > 0) await Promise.all(this.jobs.values());
+  }
+
+  /** @internal */
+  track(name: string, job: Promise<unknown>): void {
+    const forget = () => this.jobs.delete(name);
+    this.jobs.set(name, job.then(forget, forget));
+  }
+}

@@ -1,0 +1,133 @@
+// Runs the real server as a child process on loopback, for tests and scripts. Node only.
+
+import { ChildProcess, spawn } from "node:child_process";
+import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { resolve } from "node:path";
+import { createInterface } from "node:readline";
+
+import { Fastpaca } from "./client.js";
+import { randomId, sleep } from "./http.js";
+
+const START_MAX_MS = 60_000;
+/** How many of the server's last lines explain why it did not start. */
+const LOG_LINES_MAX = 10;
+const KEY_NAME = "embedded";
+
+export interface EmbeddedOptions {
+  /** The program. By default, `fastpaca` from `PATH`. */
+  binary?: string;
+  /** Settings of the server, by their names in a configuration file, such as `cors_origins`. */
+  settings?: Record<string, string | number | boolean>;
+}
+
+const opened = new Map<string, Promise<Fastpaca>>();
+
+/**
+ * Starts a server with a random key, and returns its client. The server stops with `close()`, or with this
+ * process. Without a `path`, its data is then removed. Opening a path again returns the same client.
+ */
+export function embedded(path?: string, options: EmbeddedOptions = {}): Promise<Fastpaca> {
+  if (path === undefined) return start(new Server(undefined, options));
+  const dataDir = resolve(path);
+  let client = opened.get(dataDir);
+  if (client === undefined) {
+    const server = new Server(dataDir, options);
+    opened.set(dataDir, (client = start(server)));
+    void server.exited.then(() => opened.delete(dataDir));
+  }
+  return client;
+}
+
+async function start(server: Server): Promise<Fastpaca> {
+  try {
+    return new Embedded(await server.ready(), server);
+  } catch (error) {
+    await server.stop("SIGKILL");
+    throw error;
+  }
+}
+
+class Embedded extends Fastpaca {
+  readonly #server: Server;
+
+  constructor(url: string, server: Server) {
+    super(url, server.secret, { keyName: KEY_NAME });
+    this.#server = server;
+  }
+
+  override async close(): Promise<void> {
+    await super.close();
+    await this.#server.stop();
+  }
+}
+
+class Server {
+  readonly secret = randomId();
+  readonly exited: Promise<void>;
+  private readonly child: ChildProcess;
+  private log: string[] = [];
+  private url?: string;
+  private hasExited = false;
+
+  constructor(private readonly dataDir: string | undefined, { binary = "fastpaca", settings }: EmbeddedOptions) {
+    const scratch = mkdtempSync(resolve(tmpdir(), "fastpaca-"));
+    const keys_file = resolve(scratch, "keys.toml");
+    writeFileSync(keys_file, `[${KEY_NAME}]\nsecret = "${this.secret}"\nrights = ["write"]\n`, { mode: 0o600 });
+    const env = environment({
+      listen: "127.0.0.1:0", pin_workers: false, segment_bytes: "16MiB", api_key: randomId(), ...settings,
+      data_dir: dataDir ?? resolve(scratch, "data"), keys_file, log: "info,openraft=error,sled=warn", log_format: "json",
+    });
+    this.child = spawn(binary, ["serve", "--stop-on-stdin-close"], { env });
+    for (const input of [this.child.stdout, this.child.stderr]) {
+      createInterface({ input }).on("line", (line) => this.read(line));
+    }
+
+    const cleanUp = () => {
+      if (dataDir === undefined) this.child.kill("SIGKILL");
+      rmSync(scratch, { recursive: true, force: true, maxRetries: 3 });
+    };
+    process.once("exit", cleanUp);
+    this.child.once("error", (error) => this.log.push(`${error}. Put fastpaca on PATH, or pass { binary }.`));
+    this.exited = new Promise((exited) => this.child.once("close", () => {
+      this.hasExited = true;
+      process.off("exit", cleanUp);
+      cleanUp();
+      exited();
+    }));
+  }
+
+  async ready(): Promise<string> {
+    for (const deadline = Date.now() + START_MAX_MS; !this.hasExited && Date.now() < deadline; await sleep(20)) {
+      const response = this.url && await fetch(`${this.url}/health/ready`, { method: "HEAD" }).catch(() => undefined);
+      if (!this.url || !response || !response.ok) continue;
+      // A program that never calls `close` still exits.
+      for (const handle of this.handles()) handle.unref();
+      return this.url;
+    }
+    throw new Error(`the server did not start:\n${this.log.join("\n")}`);
+  }
+
+  async stop(signal = this.dataDir === undefined ? "SIGKILL" : "SIGTERM"): Promise<void> {
+    if (this.hasExited) return;
+    for (const handle of this.handles()) handle.ref();
+    this.child.kill(signal);
+    await this.exited;
+  }
+
+  private handles() {
+    return [this.child, this.child.stdin, this.child.stdout, this.child.stderr];
+  }
+
+  private read(line: string): void {
+    this.log = [...this.log, line].slice(-LOG_LINES_MAX);
+    if (line.includes('"event":"listening"')) this.url = `http://${JSON.parse(line).address}`;
+  }
+}
+
+/** This process's variables, with `settings` in place of those meant for another server. */
+function environment(settings: object): Record<string, string | undefined> {
+  const inherited = Object.entries(process.env).filter(([name]) => !name.startsWith("FASTPACA_"));
+  const own = Object.entries(settings).map(([name, value]) => [`FASTPACA_${name.toUpperCase()}`, String(value)]);
+  return Object.fromEntries([...inherited, ...own]);
+}

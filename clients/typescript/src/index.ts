@@ -1,0 +1,12 @@
+export { Chat } from "./chat.js";
+export { Fastpaca } from "./client.js";
+export { Refused } from "./http.js";
+export { Reply } from "./reply.js";
+
+export type { ChatOptions } from "./chat.js";
+export type { Credential } from "./http.js";
+export type { ReplyOptions, Source } from "./reply.js";
+export type { Summarise } from "./summaries.js";
+export type { TokenOptions } from "./token.js";
+export type { OpenReply, Transcript, WatchOptions } from "./transcript.js";
+export * from "./types.js";

@@ -1,0 +1,31 @@
+// Signs browser tokens: JSON Web Tokens with HS256.
+
+import { base64 } from "./http.js";
+
+export interface TokenOptions {
+  /** `text` by default. */
+  see?: "text" | "messages" | "all";
+  /** The keys of the conversation's metadata that the browser may read. */
+  metadata?: string[];
+  /** Whether the browser may stop replies. */
+  stop?: boolean;
+  /** The token's lifetime: 600 by default, at most 3,600. */
+  seconds?: number;
+  /** How long a stream may stay open, if that is longer than `seconds`. */
+  follow_seconds?: number;
+}
+
+export type Scope = { conversation: string } | { prefix: string };
+
+const utf8 = (text: string) => new TextEncoder().encode(text);
+const base64url = (bytes: Uint8Array) => base64(bytes).replace(/=/g, "").replace(/\+/g, "-").replace(/\//g, "_");
+
+export async function sign(keyName: string, secret: string, sub: string, options: TokenOptions & Scope): Promise<string> {
+  const { seconds = 600, follow_seconds, ...claims } = options;
+  const after = (seconds: number) => Math.floor(Date.now() / 1000 + seconds);
+  const header = { alg: "HS256", typ: "JWT", kid: keyName };
+  const payload = { ...claims, aud: "fastpaca", sub, exp: after(seconds), follow_until: follow_seconds && after(follow_seconds) };
+  const signed = [header, payload].map((part) => base64url(utf8(JSON.stringify(part)))).join(".");
+  const key = await crypto.subtle.importKey("raw", utf8(secret), { name: "HMAC", hash: "SHA-256" }, false, ["sign"]);
+  return `${signed}.${base64url(new Uint8Array(await crypto.subtle.sign("HMAC", key, utf8(signed))))}`;
+}

@@ -1,0 +1,97 @@
+// Keeps what a chat page shows up to date: the events that stand, and the replies that are being written.
+
+import type { Fastpaca } from "./client.js";
+import { isRefused } from "./http.js";
+import type { Frame, LogEvent, Outcome } from "./types.js";
+
+export interface OpenReply {
+  id: string;
+  /** The text so far. Of a provider's format, only a token that may not see `all` receives text. */
+  text: string;
+  chunks: unknown[];
+}
+
+/** A snapshot. Whatever has not changed is the same object as in the last one. */
+export interface Transcript {
+  status: "active" | "tombstoned" | "erased";
+  /** Oldest first, without rewound events. */
+  events: LogEvent[];
+  replies: OpenReply[];
+  /** How the newest reply ended, if it left no event and nothing has happened since. */
+  unanswered?: Outcome["status"];
+}
+
+export interface WatchOptions {
+  /** Begins with at most this many of the newest events. By default, all. */
+  last?: number;
+  /** Ends the iteration. */
+  signal?: AbortSignal;
+}
+
+const ERASED: Transcript = { status: "erased", events: [], replies: [] };
+
+export async function* watch(client: Fastpaca, id: string, { last, signal }: WatchOptions): AsyncGenerator<Transcript> {
+  let transcript: Transcript | undefined;
+  try {
+    reload: while (!signal?.aborted) {
+      const { version, last_seq, status } = await client.get(id);
+      const events: LogEvent[] = [];
+      const query = { order: "desc", include_taken_back: false, limit: last };
+      if (last_seq > 0) for await (const event of client.events(id, 1, last_seq, query)) events.push(event);
+      if (signal?.aborted) return;
+      yield (transcript = { status: status as Transcript["status"], events: events.reverse(), replies: [] });
+
+      for await (const frame of client.follow(id, version, { replies: true, signal })) {
+        // After these frames only the log tells what the events are.
+        if (frame.type === "gap" || frame.type === "reset" || (frame.type === "erased" && frame.seq)) continue reload;
+        const next = apply(transcript, frame);
+        // The event that takes the place of a reply's text comes next. Waiting for it avoids a flicker.
+        const isBetween = frame.type === "reply_ended" && frame.seqs.length > 0
+          && transcript.replies.some((reply) => reply.id === frame.reply && reply.text.trim() !== "");
+        if (next !== transcript && !isBetween) yield next;
+        transcript = next;
+      }
+      return;
+    }
+  } catch (error) {
+    // The conversation was erased while there was no connection.
+    if (transcript === undefined || !isRefused(error, "not_found")) throw error;
+    yield ERASED;
+  }
+}
+
+function apply(transcript: Transcript, frame: Frame): Transcript {
+  const { status, events, replies } = transcript;
+  switch (frame.type) {
+    case "event":
+      return { status, replies, events: [...events, { ...frame.event, seq: frame.seq }] };
+    case "rewind":
+      return { status, replies, events: events.filter(({ seq }) => seq < frame.range.from_seq || seq > frame.range.to_seq) };
+    case "replies": {
+      if (replies.length === 0 && frame.open.length === 0) return transcript;
+      const open = frame.open.map(({ id }) => replies.find((reply) => reply.id === id) ?? { id, text: "", chunks: [] });
+      return { status, events, replies: open };
+    }
+    case "chunks": {
+      const extend = ({ id, text, chunks }: OpenReply) =>
+        ({ id, text: text + frame.chunks.map(textOf).join(""), chunks: chunks.concat(frame.chunks) });
+      return { status, events, replies: replies.map((reply) => (reply.id === frame.reply ? extend(reply) : reply)) };
+    }
+    case "reply_ended": {
+      const open = replies.filter((reply) => reply.id !== frame.reply);
+      return { status, events, replies: open, ...(frame.seqs.length === 0 && { unanswered: frame.status }) };
+    }
+    case "tombstoned":
+      return { status: "tombstoned", events, replies: [] };
+    case "erased":
+      return ERASED;
+    default:
+      return transcript;
+  }
+}
+
+function textOf(chunk: unknown): string {
+  if (typeof chunk === "string") return chunk;
+  const { type, delta } = Object(chunk);
+  return type === "text-delta" ? delta : "";
+}

@@ -1,0 +1,55 @@
+// What a browser may contribute to the log: user messages, and answers to the open tool calls of a stored message.
+// Fields are copied by name, so that one the server would act on (`token_count`, `created_at`) cannot pass.
+
+import { Refused } from "./http.js";
+import type { Part } from "./types.js";
+
+export interface UIMessage { id: string; role: string; parts: Part[]; metadata?: unknown }
+
+export function invalid(message: string): Refused {
+  return new Refused(400, "invalid_request", message);
+}
+
+export function userMessage({ id, role, parts, metadata }: UIMessage): UIMessage {
+  return { id, role, metadata, parts: parts.map((part) => userPart(Object(part))) };
+}
+
+function userPart({ type, text, url, mediaType, filename, providerReference, providerMetadata, id, data }: Part): Part {
+  if (type === "text" && typeof text === "string") return { type, text, providerMetadata };
+  if (type === "file" && typeof url === "string") return { type, url, mediaType, filename, providerReference, providerMetadata };
+  if (typeof type === "string" && type.startsWith("data-")) return { type, id, data };
+  throw invalid("a user message may have only text, file and data parts");
+}
+
+/** The stored message with the browser's approvals and results. Any other change is ignored. */
+export function withAnswers(stored: UIMessage, sent: UIMessage): UIMessage {
+  const answers = new Map(sent.parts.map((part) => [part?.toolCallId, part]));
+  const parts = stored.parts.map((call) => {
+    const answer = call.toolCallId === undefined ? undefined : answers.get(call.toolCallId);
+    return answer ? withResult(withApproval(call, answer), answer) : call;
+  });
+  return { ...stored, parts };
+}
+
+function withApproval(call: Part, answer: Part): Part {
+  const asked = Object(call.approval);
+  const { id, approved, reason } = Object(answer.approval);
+  if (call.state !== "approval-requested" || id !== asked.id || typeof approved !== "boolean") return call;
+  const approval = { ...asked, approved, reason: typeof reason === "string" ? reason : undefined };
+  return { ...call, state: "approval-responded", approval };
+}
+
+function withResult(call: Part, { state, output, errorText }: Part): Part {
+  const isOpen = call.state === "input-available" || (call.state === "approval-responded" && Object(call.approval).approved);
+  if (!isOpen || call.providerExecuted) return call;
+  if (state === "output-available") return { ...call, state, output: output ?? null };
+  return state === "output-error" ? { ...call, state, errorText: String(errorText) } : call;
+}
+
+/** Whether two messages have the same parts and metadata, in any order of fields. */
+export function areEqual(a: UIMessage, b: UIMessage): boolean {
+  const sorted = (_: string, value: unknown) =>
+    value?.constructor === Object ? Object.fromEntries(Object.entries(value as object).sort(([a], [b]) => (a < b ? -1 : 1))) : value;
+  const content = ({ parts, metadata }: UIMessage) => JSON.stringify([parts, metadata ?? {}], sorted);
+  return content(a) === content(b);
+}

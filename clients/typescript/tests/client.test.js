@@ -1,0 +1,177 @@
+import assert from "node:assert/strict";
+import { execFile } from "node:child_process";
+import { once } from "node:events";
+import { mkdtempSync, readdirSync } from "node:fs";
+import { test } from "node:test";
+import { promisify } from "node:util";
+
+import { Fastpaca } from "fastpaca";
+import { embedded } from "fastpaca/embedded";
+
+import { all, assistant, collect, fp, KEY, proxy, textOf, until, user } from "./support.js";
+
+const ids = (conversations) => conversations.map(({ id }) => id);
+
+test("a program for the released client survives a lossy network", async (t) => {
+  let [appends, streams] = [0, 0];
+  const { url } = await proxy(t, ({ method, url }) => {
+    if (method === "POST" && url.endsWith("/events") && ++appends % 7 === 0) return "lost";
+    if (url.includes("/stream") && ++streams <= 3) return 1500;
+  });
+  const { stdout } = await promisify(execFile)("node", ["released.js", url, "released"], { env: { ...process.env, FASTPACA_API_KEY: KEY } });
+  assert.equal(stdout, 'window: 6 messages, 25 questions about stock\nstream: true compaction of {"from_seq":1,"to_seq":25}\n');
+  assert.ok(appends > 30 && streams > 3);
+});
+
+test("following from now loses nothing when the link breaks before the first frame", async (t) => {
+  await fp.put("from-now");
+  let isDown = false;
+  const relay = await proxy(t, () => (isDown ? "down" : undefined));
+  const frames = collect(t, (signal) => new Fastpaca(relay.url, KEY).follow("from-now", undefined, { signal }));
+  await until(() => relay.bytes > 0);
+  await fp.get("from-now");
+  isDown = true;
+  relay.cut();
+  await fp.append("from-now", user("during the cut"));
+  isDown = false;
+  await until(() => frames.some((frame) => frame.seq === 1));
+});
+
+test("following ends with the conversation, also from its last version", async () => {
+  await fp.append("ends", user("Hello"), { create: {}, close: true });
+  assert.deepEqual((await all(fp.follow("ends", 0))).map(({ type }) => type).filter((type) => type !== "window"), ["event", "tombstoned"]);
+  assert.deepEqual(await all(fp.follow("ends", 2)), []);
+});
+
+test("a proxy's error page is retried, and a wrong key is not", async (t) => {
+  let requests = 0;
+  const { url } = await proxy(t, () => (++requests === 1 ? "down" : undefined));
+  assert.equal((await new Fastpaca(url, KEY).put("proxied")).id, "proxied");
+  await assert.rejects(new Fastpaca(url, "wrong").get("proxied"), { name: "Refused", status: 401 });
+  await assert.rejects(all(new Fastpaca(url, "wrong").follow("proxied")), { status: 401 });
+  assert.equal(requests, 4);
+});
+
+test("a URL without a scheme, and an ID that is a path, are named as the cause", async () => {
+  assert.throws(() => new Fastpaca("localhost:4000"), /must begin with http/);
+  await assert.rejects(fp.get(".."), { code: "invalid_id" });
+  await assert.rejects(fp.redact("chat", ".."), { code: "invalid_id" });
+  assert.equal((await new Fastpaca(`${fp.url}/`, KEY).put("a/b ü?")).id, "a/b ü?");
+});
+
+test("events are paged in both orders", async () => {
+  for (const create of [{}, undefined]) await fp.append("long", Array(600).fill(user("x")), { create });
+  const seqs = async (...range) => (await all(fp.events("long", ...range))).map(({ seq }) => seq);
+  const expected = Array.from({ length: 1150 }, (_, at) => at + 11);
+  assert.deepEqual(await seqs(11, 1160), expected);
+  assert.deepEqual(await seqs(11, 1160, { order: "desc" }), expected.reverse());
+  assert.deepEqual(await seqs(1, undefined, { order: "desc", limit: 2 }), [1200, 1199]);
+});
+
+test("conversations are listed, renamed, forked and erased", async () => {
+  for (const id of ["u/a", "u/b", "u/c"]) await fp.conversation(id, { metadata: { user: id === "u/b" ? 7 : 42 } }).append(user(id), assistant("Hi"));
+  assert.deepEqual(ids(await all(fp.conversations({ metadata: { user: 42 } }))), ["u/a", "u/c"]);
+
+  const chat = fp.conversation("u/a");
+  const { updated_at } = await chat.get();
+  const renamed = await chat.update({ metadata: { title: "First" }, touch: false });
+  assert.deepEqual([renamed.metadata, renamed.updated_at], [{ user: 42, title: "First" }, updated_at]);
+  assert.deepEqual(ids(await all(fp.conversations({ prefix: "u/", order: "updated", limit: 2 }))), ["u/c", "u/b"]);
+
+  assert.deepEqual((await (await chat.fork("fork", 1)).messages()).map(textOf), ["u/a"]);
+  await chat.erase();
+  await assert.rejects(chat.append(user("again")), { code: "erased" });
+  await assert.rejects(chat.update({ token_budget: 9 }), { code: "not_found" });
+  assert.deepEqual(await chat.messages(), []);
+});
+
+test("messages leave out notes and what was rewound or redacted", async (t) => {
+  let rewinds = 0;
+  const { url } = await proxy(t, (request) => (request.url.endsWith("/rewind") && ++rewinds === 1 ? "lost" : undefined));
+  const chat = new Fastpaca(url, KEY).conversation("shown", { format: "openai-chat" });
+  await chat.append(user("secret"), user("Hello"), assistant("Goodbye"));
+  await chat.rewind(-1);
+  await chat.append(assistant("Hi"));
+  await chat.note("rating", { seq: 4, stars: 5 });
+  await fp.redact("shown", 1);
+  assert.deepEqual(await chat.messages(), [user("Hello"), assistant("Hi")]);
+  assert.equal((await all(chat.events())).length, 5);
+});
+
+test("summaries are written in the background, and reach every format with the instructions", async () => {
+  const prompts = [];
+  const chat = fp.conversation("summed", { format: "openai-chat", token_budget: 400, summarise: (prompt) => (prompts.push(prompt), "GIST") });
+  for (let turn = 1; turn <= 12; turn++) await chat.append(user(`Question ${turn}. `.repeat(5)), assistant("Yes. ".repeat(10)));
+  await chat.append(user("And now?"));
+  await Promise.all([chat.request(), chat.request()]);
+  await chat.summarise();
+  assert.equal(prompts.filter((prompt) => prompt.includes("Question 1.")).length, 1);
+
+  const prompt = {
+    "openai-chat": (request) => request.messages[0],
+    "openai-responses": (request) => [request.instructions, request.input[0]],
+    anthropic: (request) => request.system,
+    gemini: (request) => request.config.systemInstruction,
+    bedrock: (request) => request.system,
+    "ai-sdk": (request) => request.system,
+  };
+  for (const [format, of] of Object.entries(prompt)) {
+    const request = await chat.request({ format, instructions: "Be brief." });
+    assert.match(JSON.stringify(of(request)), /Be brief\..*GIST/, format);
+    assert.doesNotMatch(JSON.stringify(request), /Question 1\./);
+  }
+  assert.equal((await chat.messages()).length, 25);
+});
+
+test("a summary of a message that was redacted meanwhile is written again", async () => {
+  const chat = fp.conversation("stale", { format: "openai-chat", token_budget: 400 });
+  await chat.append(user("PASSPORT"), ...Array(10).fill([assistant("Yes. ".repeat(20)), user("More?")]).flat());
+  await chat.summarise(async (prompt) => {
+    if (!prompt.includes("PASSPORT")) return "GIST";
+    await fp.redact("stale", 1);
+    return "PASSPORT";
+  });
+  assert.equal((await chat.request()).messages[0].content.includes("GIST"), true);
+});
+
+test("a failed summary and a misspelt setting are warnings", async (t) => {
+  const warn = t.mock.method(console, "warn", () => {});
+  const client = new Fastpaca(fp.url, KEY);
+  const chat = client.conversation("warned", { format: "anthropic", token_budget: 100, summarise: () => "" });
+  await chat.append(...Array(10).fill([assistant("Yes. ".repeat(10)), user("More?")]).flat());
+  await chat.request();
+  await client.close();
+  for (const _ of [1, 2]) await client.put("warned", { budget: 5 });
+  const warnings = warn.mock.calls.map((call) => call.arguments.join(" ")).filter((text) => !text.includes("explain"));
+  assert.equal(warnings.length, 2);
+  assert.match(warnings.join("\n"), /empty summary\n.*unknown names: budget/);
+});
+
+test("bytes are sent as base64", async () => {
+  const chat = fp.conversation("bytes", { format: "bedrock" });
+  await chat.append({ role: "user", content: [{ document: { format: "txt", name: "a", source: { bytes: Buffer.from("Hello") } } }] });
+  assert.equal((await chat.messages())[0].content[0].document.source.bytes, "SGVsbG8=");
+});
+
+test("an embedded server keeps the data of a path, and is shared", async () => {
+  const path = mkdtempSync("data-");
+  const first = await embedded(path);
+  assert.equal(await embedded(`./${path}`), first);
+  await first.conversation("kept").append(user("Hello"));
+  await first.close();
+  const second = await embedded(path);
+  assert.equal((await second.get("kept")).last_seq, 1);
+  await second.close();
+  await assert.rejects(embedded(undefined, { binary: "./missing" }), /Put fastpaca on PATH/);
+  await assert.rejects(embedded(undefined, { settings: { console: "perhaps" } }), /FASTPACA_CONSOLE/);
+});
+
+for (const [how, end] of [["ends", ""], ["is killed", "process.kill(process.pid, 'SIGKILL')"]]) {
+  test(`an embedded server stops when its parent ${how}`, async () => {
+    const env = { ...process.env, TMPDIR: mkdtempSync(`${process.cwd()}/tmp-`), FASTPACA_LISTEN: "nonsense" };
+    const program = `import { embedded } from "fastpaca/embedded"; console.log((await embedded()).url); ${end}`;
+    const [url] = await once(execFile("node", ["--input-type=module", "-e", program], { env }).stdout, "data");
+    await until(() => fetch(`${url.trim()}/health/live`).then(() => false, () => true));
+    if (how === "ends") await until(() => readdirSync(env.TMPDIR).length === 0);
+  });
+}

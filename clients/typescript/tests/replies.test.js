@@ -1,0 +1,121 @@
+import assert from "node:assert/strict";
+import { test } from "node:test";
+
+import { Fastpaca } from "fastpaca";
+
+import { all, assistant, collect, fp, KEY, model, proxy, textOf, until, user } from "./support.js";
+
+const delta = (content, finish_reason = null) =>
+  ({ id: "c", object: "chat.completion.chunk", choices: [{ index: 0, delta: { role: "assistant", content }, finish_reason }] });
+
+async function asked(id, client = fp, options = {}) {
+  const chat = client.conversation(id, options);
+  await chat.append(user("Hello"));
+  return chat;
+}
+
+test("a provider's chunks are yielded on, and become a message", async () => {
+  const chat = await asked("provider", fp, { format: "openai-chat" });
+  const chunks = [delta("Hi "), delta("there"), delta("", "stop")];
+  const reply = await chat.reply(async function* () {
+    yield* chunks;
+  });
+  assert.deepEqual(await all(reply), chunks);
+  assert.equal((await reply.wait()).status, "completed");
+  assert.equal((await chat.messages())[1].content, "Hi there");
+});
+
+test("lost responses neither lose nor repeat a chunk, and chunks travel in batches", async (t) => {
+  const requests = { PUT: 0, chunks: 0, end: 0 };
+  const { url } = await proxy(t, ({ method, url }) => {
+    const kind = method === "PUT" ? method : url.match(/(chunks|end)\?/)?.[1];
+    return kind && ++requests[kind] === 1 ? "lost" : undefined;
+  });
+  const client = new Fastpaca(url, KEY);
+  const chat = await asked("lossy", client);
+  const words = Array.from({ length: 1200 }, (_, at) => `${at} `);
+  const fed = model(...words);
+  fed.end();
+  await chat.reply(fed.stream);
+  await client.close();
+  assert.deepEqual((await chat.messages()).map(textOf), ["Hello", words.join("")]);
+  assert.ok(requests.chunks < 10, `${requests.chunks} requests`);
+});
+
+test("a stop from elsewhere keeps the text, and closes a silent model's stream", async (t) => {
+  const chat = await asked("stopped");
+  const views = collect(t, (signal) => chat.watch({ signal }));
+  const fed = model("Once upon");
+  const reply = await chat.reply(fed.stream);
+  await until(() => views.at(-1)?.replies[0]?.text === "Once upon");
+  const second = model();
+  await assert.rejects(chat.reply(second.stream), { code: "replying" });
+
+  await new Fastpaca(fp.url, KEY).conversation("stopped").stop();
+  assert.equal((await reply.wait()).status, "stopped");
+  assert.ok(fed.isClosed && second.isClosed && reply.signal.aborted);
+  const [, kept] = await chat.messages();
+  assert.deepEqual([textOf(kept), kept.metadata.interrupted], ["Once upon", "stopped"]);
+});
+
+test("a model's error fails the reply", async (t) => {
+  const chat = await asked("failed");
+  const views = collect(t, (signal) => chat.watch({ signal }));
+  const fed = model();
+  const reply = await chat.reply(fed.stream);
+  await until(() => views.at(-1)?.replies.length === 1);
+  fed.fail(new Error("overloaded"));
+  await assert.rejects(reply.wait(), /overloaded/);
+  await until(() => views.at(-1).unanswered === "failed");
+});
+
+test("a page follows a reply, a rewind and an erasure across cuts and new tokens", async (t) => {
+  const chat = await asked("page");
+  await chat.append(assistant("Rewound"));
+  await chat.rewind(1);
+  let tokens = 0;
+  const relay = await proxy(t, () => undefined);
+  // The first token has expired already.
+  const browser = new Fastpaca(relay.url, () => chat.token("42", { seconds: ++tokens === 1 ? -60 : 600, follow_seconds: 2 }));
+  const views = collect(t, (signal) => browser.conversation("page").watch({ signal }));
+  const shown = ({ events, replies }) => [...events.map(textOf), ...replies.map(({ text }) => text)].join("|");
+  const shows = (text) => until(() => views.length > 0 && shown(views.at(-1)) === text);
+
+  const fed = model("One ");
+  const reply = await chat.reply(fed.stream);
+  await shows("Hello|One ");
+  relay.cut();
+  fed.say("two ");
+  await until(() => tokens > 2);
+  fed.say("three");
+  await shows("Hello|One two three");
+  const before = views.length - 1;
+  fed.end();
+  await reply.wait();
+  await until(() => views.at(-1).events.length === 2);
+  assert.deepEqual([...new Set(views.slice(before).map(shown))], ["Hello|One two three"]);
+
+  await chat.append([user("Edited"), assistant("Yes")], { rewind_to: 0 });
+  await shows("Edited|Yes");
+  await fp.redact("page", 4);
+  await shows("|Yes");
+  await chat.erase();
+  await until(() => views.at(-1).status === "erased");
+});
+
+test("a token reads only its own conversations, and stops replies if it says so", async () => {
+  const chat = await asked("users/42/a");
+  const reply = await chat.reply(model("Hi").stream);
+  const browser = async (options) => new Fastpaca(fp.url, await fp.token("42", { prefix: "users/42/", ...options }));
+  const reader = await browser();
+  assert.deepEqual((await all(reader.conversations())).map(({ id }) => id), ["users/42/a"]);
+  await assert.rejects(reader.get("users/7/a"), { status: 403 });
+  await assert.rejects(reader.conversation(chat.id).stop(), { status: 403 });
+  await (await browser({ stop: true })).conversation(chat.id).stop();
+  assert.equal((await reply.wait()).status, "stopped");
+
+  await assert.rejects(new Fastpaca(fp.url, KEY).conversation("a").token("42"), /keys file/);
+  let tokens = 0;
+  await assert.rejects(new Fastpaca(fp.url, () => `wrong-${++tokens}`).get(chat.id), { status: 401 });
+  assert.equal(tokens, 2);
+});

@@ -1,0 +1,79 @@
+// A server for each test file, a proxy that misbehaves on demand, and a model that the test feeds by hand.
+
+import { once } from "node:events";
+import { createServer, request } from "node:http";
+import { after } from "node:test";
+import { setTimeout as sleep } from "node:timers/promises";
+
+import { embedded } from "fastpaca/embedded";
+
+export const KEY = "the-key-of-the-tests";
+export const fp = await embedded(undefined, { settings: { api_key: KEY, token_estimator: "chars:4" } });
+after(() => fp.close());
+
+export const user = (content) => ({ role: "user", content });
+export const assistant = (content) => ({ role: "assistant", content });
+export const textOf = (event) => event.parts.map((part) => part.text ?? "").join("");
+
+export async function all(items) {
+  const list = [];
+  for await (const item of items) list.push(item);
+  return list;
+}
+
+export async function until(condition) {
+  for (const deadline = Date.now() + 30_000; !(await condition()); await sleep(10)) {
+    if (Date.now() > deadline) throw new Error(`never true: ${condition}`);
+  }
+}
+
+/** Collects an endless iteration in the background, until the test ends. */
+export function collect(t, iterate) {
+  const items = [];
+  const done = new AbortController();
+  const reading = (async () => {
+    for await (const item of iterate(done.signal)) items.push(item);
+  })();
+  t.after(() => (done.abort(), reading));
+  return items;
+}
+
+/** A model's stream. */
+export function model(...first) {
+  const fed = { isClosed: false };
+  fed.stream = new ReadableStream({
+    start(controller) {
+      fed.say = (...chunks) => chunks.forEach((chunk) => controller.enqueue(chunk));
+      fed.end = (...chunks) => (fed.say(...chunks), controller.close());
+      fed.fail = (error) => controller.error(error);
+    },
+    cancel: () => void (fed.isClosed = true),
+  });
+  fed.say(...first);
+  return fed;
+}
+
+/** `fate(request)` may return "down" (an error page), "lost" (applied, but no response) or a number of bytes to pass. */
+export async function proxy(t, fate) {
+  const server = createServer((near, response) => {
+    const how = fate(near);
+    if (how === "down") return response.writeHead(502).end("<html>Bad Gateway</html>");
+    const far = request(fp.url + near.url, { method: near.method, headers: near.headers }, (answer) => {
+      if (how === "lost") return response.destroy();
+      response.writeHead(answer.statusCode, answer.headers);
+      let left = how ?? Infinity;
+      answer.on("data", (bytes) => {
+        if (left > 0) response.write(bytes.subarray(0, left), () => left <= 0 && response.destroy());
+        left -= bytes.length;
+        relay.bytes += bytes.length;
+      });
+      answer.on("end", () => response.end());
+    });
+    near.pipe(far).on("error", () => response.destroy());
+    response.on("close", () => far.destroy());
+  });
+  await once(server.listen(0, "127.0.0.1"), "listening");
+  const relay = { url: `http://127.0.0.1:${server.address().port}`, bytes: 0, cut: () => server.closeAllConnections() };
+  t.after(() => (server.close(), relay.cut()));
+  return relay;
+}

@@ -1,0 +1,125 @@
+"""The example's backend with its embedded server, a scripted model, and Chromium."""
+
+import json
+import os
+import shutil
+import socket
+import subprocess
+import sys
+import threading
+import time
+from contextlib import suppress
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from pathlib import Path
+from queue import Empty, Queue
+
+import pytest
+from playwright.sync_api import expect, sync_playwright
+
+PATIENCE = 30
+expect.set_options(timeout=PATIENCE * 1000)
+
+
+def until(condition):
+    deadline = time.monotonic() + PATIENCE
+    while not condition():
+        assert time.monotonic() < deadline
+        time.sleep(0.02)
+
+
+class Call:
+    """One streaming request to the model, which says what the test tells it to."""
+
+    def __init__(self, messages):
+        self.messages, self.deltas, self.hung_up = messages, Queue(), threading.Event()
+
+    def say(self, text):
+        self.deltas.put(({"role": "assistant", "content": text}, None))
+
+    def end(self, text):
+        self.say(text)
+        self.deltas.put(({}, "stop"))
+
+
+class Model(BaseHTTPRequestHandler):
+    def do_POST(self):
+        request = json.loads(self.rfile.read(int(self.headers["content-length"])))
+        fails = "Fail, please" in json.dumps(request["messages"][-1])
+        self.send_response(400 if fails else 200)
+        self.send_header("content-type", "text/event-stream" if request.get("stream") else "application/json")
+        self.end_headers()
+        if not request.get("stream"):
+            self.server.summarised.append(request["messages"][0]["content"])
+            self.wfile.write(b'{"choices": [{"message": {"role": "assistant", "content": "THE GIST"}}]}')
+        elif not fails:
+            call = Call(request["messages"])
+            self.server.calls.put(call)
+            try:
+                self.stream(call)
+            except OSError:
+                call.hung_up.set()
+
+    def stream(self, call):
+        finish = None
+        while finish is None:
+            # A comment makes a closed connection fail.
+            self.wfile.write(b": waiting\n\n")
+            with suppress(Empty):
+                delta, finish = call.deltas.get(timeout=0.05)
+                choice = {"index": 0, "delta": delta, "finish_reason": finish}
+                chunk = {"id": f"call-{id(call)}", "object": "chat.completion.chunk", "choices": [choice]}
+                self.wfile.write(f"data: {json.dumps(chunk)}\n\n".encode())
+        self.wfile.write(b"data: [DONE]\n\n")
+
+    def log_message(self, *_):
+        pass
+
+
+@pytest.fixture(scope="session")
+def model():
+    server = ThreadingHTTPServer(("127.0.0.1", 0), Model)
+    server.calls, server.summarised = Queue(), []
+    server.next_call = lambda: server.calls.get(timeout=PATIENCE)
+    threading.Thread(target=server.serve_forever, daemon=True).start()
+    return server
+
+
+@pytest.fixture(scope="session")
+def backend(model, tmp_path_factory):
+    with socket.create_server(("127.0.0.1", 0)) as free:
+        port = free.getsockname()[1]
+    env = {name: value for name, value in os.environ.items() if not name.startswith(("FASTPACA_", "OPENAI_"))}
+    env |= {"OPENAI_BASE_URL": f"http://127.0.0.1:{model.server_port}/v1", "no_proxy": "127.0.0.1"}
+    options = ["--model=scripted", f"--port={port}", "--token-budget=2000", f"--data={tmp_path_factory.mktemp('data')}"]
+    process = subprocess.Popen([sys.executable, "-B", Path(__file__).parents[1] / "app.py", *options], env=env)
+
+    def is_listening():
+        assert process.poll() is None, "the backend did not start"
+        with socket.socket() as probe:
+            return probe.connect_ex(("127.0.0.1", port)) == 0
+
+    try:
+        until(is_listening)
+        yield f"http://127.0.0.1:{port}"
+    finally:
+        process.kill()
+        process.wait()
+
+
+@pytest.fixture(scope="session")
+def browser():
+    with sync_playwright() as playwright:
+        yield playwright.chromium.launch(executable_path=shutil.which("chromium"), args=["--no-proxy-server"])
+
+
+@pytest.fixture
+def page(browser, backend):
+    """The page of a new user. An exception in it fails the test."""
+    errors = []
+    with browser.new_context(base_url=backend) as context:
+        context.on("weberror", lambda error: errors.append(error.error))
+        page = context.new_page()
+        page.goto("/")
+        expect(page.locator("h1")).to_have_text("New chat")
+        yield page
+    assert errors == []
