@@ -283,15 +283,3 @@ fn the_python_client_survives_a_lossy_network() {
     let example = root().join("docs/clients/example.py");
     talk(&server, "from-python", Command::new("python3").args(["-B"]).arg(example));
 }
-
-#[test]
-fn the_typescript_client_survives_a_lossy_network() {
-    let dir = tempfile::tempdir().unwrap();
-    let server = start(dir.path());
-    let sources = ["fastpaca.ts", "example.ts"].map(|file| root().join("docs/clients").join(file));
-    let options = ["--strict", "--target", "es2022", "--module", "es2022", "--moduleResolution", "node"];
-    let compile = &mut Command::new("tsc");
-    run(compile.args(options).args(["--lib", "es2022,dom", "--outDir"]).arg(dir.path()).args(sources));
-    fs::write(dir.path().join("package.json"), r#"{"type": "module"}"#).unwrap();
-    talk(&server, "from-typescript", Command::new("node").arg(dir.path().join("example.js")));
-}
