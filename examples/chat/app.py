@@ -15,9 +15,8 @@ import uvicorn
 from fastapi import Body, Cookie, Depends, FastAPI, Request, Response
 from fastapi.responses import JSONResponse
 from fastapi.staticfiles import StaticFiles
-from openai import AsyncOpenAI
-
 from fastpaca import AsyncConversation, AsyncFastpaca, Refused
+from openai import AsyncOpenAI
 
 HERE = Path(__file__).resolve().parent
 INSTRUCTIONS = "You are a helpful assistant."

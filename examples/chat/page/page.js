@@ -20,7 +20,7 @@ const name = () => location.hash.slice(1);
 const chat = () => fp.conversation(prefix + name());
 
 async function backend(method, path, body) {
-  const response = await fetch(path, { method, headers: { "content-type": "application/json" }, body: JSON.stringify(body) });
+  const response = await fetch(path, { method, headers: { "content-type": "application/json" }, ...(body && { body: JSON.stringify(body) }) });
   if (!response.ok) throw new Error((await response.json().catch(() => ({}))).message ?? response.statusText);
   return response;
 }
