@@ -17,17 +17,20 @@ pub(crate) enum Dialect {
 }
 
 impl Dialect {
-    /// The dialects in the API document.
-    pub(crate) const ALL: [Dialect; 2] = [Dialect::Conversations, Dialect::Contexts];
+    /// A path of the primary dialect in the words of this one. Only paths of conversations differ.
+    pub(crate) fn path(self, primary: &str) -> String {
+        let Some(rest) = primary.strip_prefix("/v1/conversations") else { return primary.to_owned() };
+        let words = rest.split('/').map(|word| match word {
+            "events" => self.events(),
+            "window" => self.window(),
+            other => other,
+        });
+        format!("/v1/{}{}", self.resources(), words.collect::<Vec<_>>().join("/"))
+    }
 
-    /// The dialect of a request path. Paths without a dialect (health, metrics) use the primary one.
-    pub(crate) fn of_path(path: &str) -> Dialect {
-        let in_conversation = path.strip_prefix("/v1/conversations/").and_then(|rest| rest.split('/').nth(1));
-        match in_conversation {
-            Some("messages" | "context") => Dialect::Mixed,
-            _ if path == "/v1/contexts" || path.starts_with("/v1/contexts/") => Dialect::Contexts,
-            _ => Dialect::Conversations,
-        }
+    /// One of two names in the API document.
+    pub(crate) fn pick(self, primary: &'static str, other: &'static str) -> &'static str {
+        if self == Dialect::Conversations { primary } else { other }
     }
 
     /// The path segment of the collection, and the key of a listing.
@@ -84,21 +87,5 @@ impl Dialect {
             Dialect::Conversations => "includeEvents",
             Dialect::Contexts | Dialect::Mixed => "include_messages",
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::Dialect;
-
-    #[test]
-    fn the_path_decides() {
-        assert_eq!(Dialect::of_path("/v1/contexts"), Dialect::Contexts);
-        assert_eq!(Dialect::of_path("/v1/contexts/a/messages"), Dialect::Contexts);
-        assert_eq!(Dialect::of_path("/v1/contextsx"), Dialect::Conversations);
-        assert_eq!(Dialect::of_path("/v1/conversations/contexts"), Dialect::Conversations);
-        assert_eq!(Dialect::of_path("/v1/conversations/messages"), Dialect::Conversations);
-        assert_eq!(Dialect::of_path("/v1/conversations/a/messages"), Dialect::Mixed);
-        assert_eq!(Dialect::of_path("/health/live"), Dialect::Conversations);
     }
 }

@@ -431,13 +431,9 @@ impl IntoResponse for ApiError {
     }
 }
 
-/// Writes the body of an error answer, whether a handler, the router or axum made the answer. Other answers
-/// stay as they are. Returns the rendered error, for the log.
+/// Writes the body of an error answer. Other answers stay as they are. Returns the error, for the log.
 pub(crate) fn render(response: &mut Response, dialect: Dialect, request_id: &str) -> Option<ApiError> {
-    let error = match response.extensions_mut().remove::<ApiError>() {
-        Some(error) => error,
-        None => unnamed(response)?,
-    };
+    let error = response.extensions_mut().remove::<ApiError>()?;
     let mut body = Map::new();
     body.insert("error".into(), error.code().into());
     body.insert("message".into(), error.message(dialect).into());
@@ -448,13 +444,4 @@ pub(crate) fn render(response: &mut Response, dialect: Dialect, request_id: &str
     response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
     *response.body_mut() = Body::from(Value::Object(body).to_string());
     Some(error)
-}
-
-/// The error of an answer that the router made itself.
-fn unnamed(response: &Response) -> Option<ApiError> {
-    match response.status() {
-        StatusCode::NOT_FOUND => Some(ApiError::NoRoute),
-        StatusCode::METHOD_NOT_ALLOWED => Some(ApiError::MethodNotAllowed),
-        _ => None,
-    }
 }

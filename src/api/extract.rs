@@ -1,7 +1,7 @@
 //! What handlers take from a request: arguments that axum makes, in the order in which a handler names them.
 //! The first that fails is the answer.
 
-use axum::extract::{FromRequest, FromRequestParts, RawPathParams, Request};
+use axum::extract::{FromRequest, FromRequestParts, Request};
 use http::request::Parts as Head;
 
 use super::error::ApiError;
@@ -12,7 +12,7 @@ use super::wire::media_type;
 use super::wire::query::{FromQuery, Query, whole_number};
 use crate::conversation::{ConversationId, InvalidId, MAX_ID_BYTES};
 
-/// The validated `{id}` of a path, percent-decoded.
+/// The validated `{id}` of a path, percent-decoded. The caller may access this conversation.
 pub(crate) struct Id(pub ConversationId);
 
 /// The `{seq}` of a path, percent-decoded. It names an event.
@@ -51,9 +51,10 @@ impl FromRequestParts<Scope> for Id {
     type Rejection = ApiError;
 
     async fn from_request_parts(head: &mut Head, scope: &Scope) -> Result<Id, ApiError> {
-        let Some(id) = path_param(head, scope, "id").await else {
+        let Some(id) = scope.param(head.uri.path(), "id") else {
             return Err(ApiError::invalid_id(scope.dialect, "must be UTF-8 once percent-decoded"));
         };
+        scope.principal.check_id(&id)?;
         ConversationId::parse(&id).map(Id).map_err(|error| {
             let why = match error {
                 InvalidId::Empty => "must not be empty".to_owned(),
@@ -71,14 +72,14 @@ impl FromRequestParts<Scope> for EventName {
     type Rejection = ApiError;
 
     async fn from_request_parts(head: &mut Head, scope: &Scope) -> Result<EventName, ApiError> {
-        let Some(name) = path_param(head, scope, "seq").await else {
+        let Some(name) = scope.param(head.uri.path(), "seq") else {
             return Err(ApiError::InvalidId("Ids must be UTF-8 once percent-decoded".into()));
         };
         if name.bytes().all(|byte| byte.is_ascii_digit()) {
             // No event has a seq that is too large for a number.
             return Ok(EventName::Seq(name.parse().unwrap_or(u64::MAX)));
         }
-        Ok(EventName::Id(name))
+        Ok(EventName::Id(name.into()))
     }
 }
 
@@ -86,10 +87,10 @@ impl FromRequestParts<Scope> for NodeName {
     type Rejection = ApiError;
 
     async fn from_request_parts(head: &mut Head, scope: &Scope) -> Result<NodeName, ApiError> {
-        let Some(name) = path_param(head, scope, "name").await else {
+        let Some(name) = scope.param(head.uri.path(), "name") else {
             return Err(ApiError::InvalidRequest("name must be UTF-8 once percent-decoded".into()));
         };
-        Ok(NodeName(name))
+        Ok(NodeName(name.into()))
     }
 }
 
@@ -97,16 +98,9 @@ impl FromRequestParts<Scope> for ErasureNumber {
     type Rejection = ApiError;
 
     async fn from_request_parts(head: &mut Head, scope: &Scope) -> Result<ErasureNumber, ApiError> {
-        let number = path_param(head, scope, "erasure").await.unwrap_or_default();
+        let number = scope.param(head.uri.path(), "erasure").unwrap_or_default();
         whole_number("The erasure", &number, 0..=u64::MAX).map(ErasureNumber)
     }
-}
-
-/// A parameter of a path, percent-decoded; `None` if it is not UTF-8.
-async fn path_param(head: &mut Head, scope: &Scope, wanted: &str) -> Option<String> {
-    let params = RawPathParams::from_request_parts(head, scope).await.ok()?;
-    let value = params.iter().find_map(|(name, value)| (name == wanted).then_some(value));
-    Some(value.unwrap_or_default().to_owned())
 }
 
 impl<T: FromQuery> FromRequestParts<Scope> for Params<T> {

@@ -1,14 +1,17 @@
 //! What handlers work with: the state of the node, the dialect to answer in, and the permits for streams.
 
+use std::borrow::Cow;
 use std::sync::{Arc, OnceLock};
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::{TaskTracker, task_tracker::TaskTrackerToken};
 
+use super::access::Principal;
 use super::body_parser::BodyParser;
 use super::dialect::Dialect;
 use super::error::ApiError;
+use super::routes::Template;
 use super::stream::Followed;
 use super::transport::admission::AnswerBudget;
 use super::transport::body::Bodies;
@@ -20,11 +23,20 @@ use crate::metrics::{Counted, Metrics};
 use crate::shards::{ClusterControl, Shards};
 use crate::tokens::Estimator;
 
-/// What a handler gets: the node's state, and the dialect to answer in.
+/// What a handler gets: the node's state, the caller, and the dialect to answer in.
 #[derive(Clone)]
 pub(crate) struct Scope {
     pub app: Arc<AppState>,
+    pub principal: Principal,
     pub dialect: Dialect,
+    pub(super) template: Template,
+}
+
+impl Scope {
+    /// A parameter of the request's path, percent-decoded. `None` if it is not UTF-8.
+    pub(crate) fn param<'p>(&self, path: &'p str, name: &str) -> Option<Cow<'p, str>> {
+        self.template.param(path, name)
+    }
 }
 
 /// The state of the node, as far as handlers need it.

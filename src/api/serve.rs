@@ -28,7 +28,6 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use super::app::App;
-use super::app::paths::is_probe;
 use super::transport::activity::Activity;
 use super::transport::chunks::{AnswerExecutor, in_chunks};
 use super::transport::connection_caps::ConnectionPermit;
@@ -281,7 +280,7 @@ async fn answer(
         return Ok(response);
     }
     let is_reserved = app.is_reserved(&permit);
-    if is_reserved && !is_probe(request.uri().path()) {
+    if is_reserved && !app.is_probe(&request) {
         return Err(ReservedForOthers);
     }
     let mut request = request.map(Body::new);

@@ -5,12 +5,11 @@ use std::sync::Arc;
 use axum::extract::Request;
 use tokio::sync::Semaphore;
 
-use super::paths::{is_health, is_operators, is_waiting};
-use crate::api::console;
+use crate::api::access::{Keys, Principal, Right};
 use crate::api::error::ApiError;
 use crate::api::origin::Origins;
+use crate::api::routes::{Class, Found};
 use crate::api::transport::admission::Admission;
-use crate::api::transport::auth::Keys;
 use crate::api::transport::limits::Limits;
 use crate::api::transport::rate_limit::RateLimit;
 use crate::config::{Config, Secret};
@@ -28,13 +27,12 @@ pub(super) struct AdmissionControl {
     in_flight: Arc<Semaphore>,
     operators: Arc<Semaphore>,
     without_key: Arc<Semaphore>,
-    config: Arc<Config>,
     metrics: Metrics,
 }
 
 impl AdmissionControl {
     pub(super) fn new(
-        config: Arc<Config>,
+        config: &Config,
         limits: &Limits,
         origins: Origins,
         metrics: Metrics,
@@ -46,27 +44,41 @@ impl AdmissionControl {
             in_flight: Arc::new(Semaphore::new(limits.in_flight)),
             operators: Arc::new(Semaphore::new(OPERATORS_MAX)),
             without_key: Arc::new(Semaphore::new(OPERATORS_MAX)),
-            config,
             metrics,
         }
     }
 
     /// Decides whether to serve a request, before any of its body is read.
-    pub(super) fn admit(&self, request: &Request) -> Result<Admission, ApiError> {
-        let uri = request.uri();
+    pub(super) fn admit(
+        &self,
+        request: &Request,
+        found: Found<'_>,
+    ) -> Result<(Principal, Admission), ApiError> {
+        let principal = self.authorize(request, found.right())?;
+        let admission = self.take_place(request, found.class(), &principal)?;
+        Ok((principal, admission))
+    }
+
+    fn authorize(&self, request: &Request, right: Option<Right>) -> Result<Principal, ApiError> {
+        if right == Some(Right::Public) {
+            return Ok(Principal::Nobody);
+        }
+        self.keys.authorize(request.headers())?;
+        // A browser never adds a key by itself. So the origin must be checked only if no key is required.
+        if !self.keys.are_wanted() {
+            self.origins.admit(request)?;
+        }
+        Ok(Principal::Root)
+    }
+
+    fn take_place(
+        &self,
+        request: &Request,
+        class: Class,
+        principal: &Principal,
+    ) -> Result<Admission, ApiError> {
         let mut admission = Admission::counted_by(&self.metrics.http_inflight);
-        if is_health(uri.path()) {
-            return Ok(admission);
-        }
-        let is_public = self.is_public(uri.path());
-        if !is_public {
-            self.keys.authorize(request.headers())?;
-            // A browser never adds a key by itself. So the origin must be checked only if no key is required.
-            if !self.keys.are_wanted() {
-                self.origins.admit(request)?;
-            }
-        }
-        let is_operators = is_operators(uri.path());
+        let is_operators = matches!(class, Class::Health | Class::Monitoring | Class::Operator);
         if let Some(rate) = self.rate.as_ref().filter(|_| !is_operators)
             && let Err(wait) = rate.admit()
         {
@@ -77,15 +89,12 @@ impl AdmissionControl {
                 retry_after_ms,
             });
         }
-        if is_waiting(request.method(), uri) {
-            return Ok(admission);
-        }
-        let places = if is_public {
-            &self.without_key
-        } else if is_operators {
-            &self.operators
-        } else {
-            &self.in_flight
+        let places = match (class, principal) {
+            (Class::Health | Class::Lasting, _) => return Ok(admission),
+            (Class::LastingIf(lasts), _) if lasts(request) => return Ok(admission),
+            (_, Principal::Nobody) => &self.without_key,
+            (Class::Monitoring | Class::Operator, _) => &self.operators,
+            (Class::Work | Class::LastingIf(_), _) => &self.in_flight,
         };
         match places.clone().try_acquire_owned() {
             Ok(permit) => {
@@ -97,11 +106,5 @@ impl AdmissionControl {
                 Err(ApiError::Unavailable("too many requests at once".into()))
             }
         }
-    }
-
-    /// Whether a path needs no key. Health checks need none either, but are admitted before.
-    fn is_public(&self, path: &str) -> bool {
-        let config = &self.config;
-        path == "/metrics" && config.metrics_public || config.console && console::is_asset(path)
     }
 }

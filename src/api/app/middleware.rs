@@ -1,23 +1,23 @@
 //! What happens around every handler: request id, admission, panics, errors, compression, tracing, and the
 //! log line.
 
+use std::any::Any;
+use std::borrow::Cow;
 use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::panic::AssertUnwindSafe;
 use std::time::Instant;
 
-use axum::Router;
 use axum::extract::Request;
 use axum::response::{IntoResponse, Response};
 use futures_util::FutureExt;
-use http::{HeaderValue, Method, StatusCode, Uri, header};
+use http::{HeaderValue, Method, StatusCode, header};
 use tower::{Layer, ServiceExt, service_fn};
 
 use super::App;
-use super::paths::{conversation_in, is_health, is_operators, without_names};
 use super::request_ids::REQUEST_ID;
-use crate::api::dialect::Dialect;
 use crate::api::error::{ApiError, render};
+use crate::api::routes::Class;
 use crate::api::transport::admission::{Admission, hold_until_sent};
 use crate::api::transport::compress::compress;
 use crate::api::transport::unread_body::UnreadBody;
@@ -42,9 +42,11 @@ impl App {
         let metrics = &inner.state.metrics;
         let mut span = begin_span(&request);
         let (request, unread) = UnreadBody::of(request);
-        let (mut response, mut admission) = match inner.admission.admit(&request) {
-            Ok(admission) => {
-                (trace::within(span.as_ref(), handle(&inner.router, request)).await, Some(admission))
+        let found = inner.routes.find(&method, uri.path());
+        let (mut response, mut admission) = match inner.admission.admit(&request, found) {
+            Ok((principal, admission)) => {
+                let handler = catch_panic(found.call(request, &inner.state, principal));
+                (trace::within(span.as_ref(), handler).await, Some(admission))
             }
             Err(refusal) => {
                 drop(request);
@@ -53,7 +55,8 @@ impl App {
         };
         // Answers to writes and to operators are small and always sent. Only a rewind may have a large one,
         // for which its handler reserves memory. Reads reserve it here.
-        let needs_memory = method == Method::GET && !is_operators(uri.path());
+        let needs_memory =
+            method == Method::GET && !matches!(found.class(), Class::Monitoring | Class::Operator);
         if let Some(admission) = admission.as_mut().filter(|_| needs_memory) {
             match inner.state.answers.reserve(&response) {
                 Ok(memory) => admission.memory = memory,
@@ -63,9 +66,10 @@ impl App {
                 }
             }
         }
-        let error = render(&mut response, Dialect::of_path(uri.path()), &request_id);
+        let named_id = || found.nearest()?.template.param(uri.path(), "id");
+        let error = render(&mut response, found.dialect(), &request_id);
         if let Some(error) = &error {
-            log_error(error, &uri, &request_id);
+            log_error(error, named_id().as_deref(), &request_id);
         }
         if is_refusal(response.status()) && unread.is_left() {
             // The request is done. Its permits must not be kept while the rest of its body is read.
@@ -79,20 +83,23 @@ impl App {
             response = compress(response, accepted).await;
         }
         let status = response.status().as_u16();
-        if !is_health(uri.path()) {
+        if !matches!(found.class(), Class::Health) {
             metrics.requests(status);
         }
         // Logs and traces outlive a conversation that is erased. So from then on they do not name it.
         let has_erased = response.status() == StatusCode::ACCEPTED;
         let is_nameless = has_erased || error.is_some_and(|error| error.has_no_conversation());
-        let path = if is_nameless { without_names(uri.path()) } else { uri.path().into() };
+        let path = found
+            .nearest()
+            .filter(|_| is_nameless)
+            .map_or(Cow::Borrowed(uri.path()), |route| route.path().into());
         if let Some(span) = &mut span {
             describe(span, &method, &path, status, &request_id);
         }
         let peer = peer.map(tracing::field::display);
         let ms = started.elapsed().as_secs_f64() * 1_000.0;
         // Called only if the line is written.
-        let conversation_id = || conversation_in(uri.path()).filter(|_| !is_nameless);
+        let conversation_id = || named_id().filter(|_| !is_nameless);
         tracing::debug!(
             event = "request",
             %method,
@@ -114,17 +121,13 @@ fn is_refusal(status: StatusCode) -> bool {
     status.is_client_error() || status.is_server_error()
 }
 
-/// Runs the handler. A panic becomes an error.
-async fn handle(router: &Router, request: Request) -> Response {
-    let answer = AssertUnwindSafe(router.clone().oneshot(request)).catch_unwind().await;
-    match answer {
-        Ok(Ok(response)) => response,
-        Ok(Err(never)) => match never {},
-        Err(panic) => ApiError::Internal(format!("panic: {}", panic_text(&*panic))).into_response(),
-    }
+/// Runs a handler. A panic becomes an error.
+fn catch_panic(handler: impl Future<Output = Response>) -> impl Future<Output = Response> {
+    let failed = |panic: Box<dyn Any + Send>| ApiError::Internal(format!("panic: {}", panic_text(&*panic)));
+    AssertUnwindSafe(handler).catch_unwind().map(move |ran| ran.map_err(failed).into_response())
 }
 
-fn panic_text(panic: &(dyn std::any::Any + Send)) -> &str {
+fn panic_text(panic: &(dyn Any + Send)) -> &str {
     let text = panic.downcast_ref::<String>().map(String::as_str);
     text.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or("of unknown kind")
 }
@@ -150,9 +153,7 @@ fn describe(span: &mut Span, method: &Method, path: &str, status: u16, request_i
 }
 
 /// Logs errors that an operator should know about. Errors that the client caused are only in the access log.
-fn log_error(error: &ApiError, uri: &Uri, request_id: &str) {
-    let conversation_id = conversation_in(uri.path());
-    let conversation_id = conversation_id.as_deref();
+fn log_error(error: &ApiError, conversation_id: Option<&str>, request_id: &str) {
     let error_code = error.code();
     match error {
         ApiError::Internal(detail) => {

@@ -4,13 +4,11 @@
 
 mod admission_control;
 mod middleware;
-pub(super) mod paths;
 mod request_ids;
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, OnceLock};
 
-use axum::Router;
 use axum::response::{IntoResponse, Response};
 use http::header;
 use tokio_rustls::TlsAcceptor;
@@ -21,6 +19,7 @@ use self::request_ids::RequestIds;
 use super::dialect::Dialect;
 use super::error::{ApiError, render};
 use super::origin::Origins;
+use super::routes::{Class, Routes};
 use super::scope::AppState;
 use super::transport::connection_caps::{
     ConnectionCaps, ConnectionPermit, RESERVED, RESERVED_PER_ADDRESS_MAX,
@@ -38,7 +37,7 @@ pub struct App(Arc<AppInner>);
 
 struct AppInner {
     state: Arc<AppState>,
-    router: Router,
+    routes: Routes,
     admission: AdmissionControl,
     /// Answers preflight requests. Set if pages of other origins may use the node.
     cors: Option<CorsLayer>,
@@ -59,9 +58,9 @@ impl App {
         let connections = Some(metrics.connections.clone());
         let origins = Origins::new(&config.cors_origins);
         App(Arc::new(AppInner {
-            router: super::router(&state),
+            routes: Routes::new(&config),
             cors: origins.cors(),
-            admission: AdmissionControl::new(config, &limits, origins, metrics),
+            admission: AdmissionControl::new(&config, &limits, origins, metrics),
             connections: ConnectionCaps::new(limits.connections, limits.connections_per_address, connections),
             reserved: ConnectionCaps::new(RESERVED, RESERVED_PER_ADDRESS_MAX, None),
             ids: RequestIds::new(),
@@ -142,6 +141,12 @@ impl App {
     /// Whether a connection has a reserved place, which only other nodes and monitoring may use.
     pub(crate) fn is_reserved(&self, permit: &ConnectionPermit) -> bool {
         permit.is_of(&self.0.reserved)
+    }
+
+    /// Whether a request comes from monitoring, which may use a reserved place.
+    pub(crate) fn is_probe<B>(&self, request: &http::Request<B>) -> bool {
+        let found = self.0.routes.find(request.method(), request.uri().path());
+        matches!(found.class(), Class::Health | Class::Monitoring)
     }
 
     /// Whether the node is about to stop, so that clients should send their next requests to other nodes.

@@ -5,15 +5,13 @@
 //! enforce that: scripts and styles only from this server, no inline code, no markup made from text (trusted
 //! types). Paths inside the page are relative, so that it also works behind a proxy's prefix.
 
-use axum::Router;
 use axum::body::Body;
 use axum::response::{IntoResponse, Response};
-use axum::routing::get;
-use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
+use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, Uri, header};
 use xxhash_rust::xxh3::xxh3_64;
 
-/// The path of the page.
-const PAGE_PATH: &str = "/console";
+use super::error::ApiError;
+
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' data:; \
                       connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'; \
                       require-trusted-types-for 'script'; trusted-types 'none'";
@@ -60,21 +58,14 @@ static ASSETS: &[Asset] = assets![
     "/console/window.js" JS "window.js",
 ];
 
-/// Whether a path is a file of the page.
-pub(super) fn is_asset(path: &str) -> bool {
-    path.starts_with(PAGE_PATH) && ASSETS.iter().any(|asset| asset.path == path)
-}
-
-/// A route for every file.
-pub(super) fn routes() -> Router {
-    ASSETS.iter().fold(Router::new(), |router, asset| {
-        router.route(asset.path, get(move |headers: HeaderMap| async move { respond(asset, &headers) }))
-    })
+pub(super) fn paths() -> impl Iterator<Item = &'static str> {
+    ASSETS.iter().map(|asset| asset.path)
 }
 
 /// The file, or `304` for a browser that already has it. A new release changes the tag, so browsers see it at
 /// once.
-fn respond(asset: &Asset, headers: &HeaderMap) -> Response {
+pub(super) async fn file(uri: Uri, headers: HeaderMap) -> Result<Response, ApiError> {
+    let asset = ASSETS.iter().find(|asset| asset.path == uri.path()).ok_or(ApiError::NoRoute)?;
     let tag = format!("W/\"{:016x}\"", xxh3_64(asset.text.as_bytes()));
     let known = headers.get(header::IF_NONE_MATCH).is_some_and(|given| given.as_bytes() == tag.as_bytes());
     let mut response =
@@ -90,7 +81,7 @@ fn respond(asset: &Asset, headers: &HeaderMap) -> Response {
     set(header::X_CONTENT_TYPE_OPTIONS, "nosniff");
     set(header::REFERRER_POLICY, "no-referrer");
     set(HeaderName::from_static("cross-origin-opener-policy"), "same-origin");
-    response
+    Ok(response)
 }
 
 #[cfg(test)]
@@ -136,15 +127,5 @@ mod tests {
         let documented = page.lines().skip_while(|line| !line.starts_with("| `reason` |")).skip(2);
         let documented = documented.map_while(|line| line.strip_prefix("| `")?.split('`').next());
         assert_eq!(documented.collect::<BTreeSet<_>>(), reasons);
-    }
-
-    #[test]
-    fn only_files_of_the_page_are_assets() {
-        assert!(is_asset("/console") && is_asset("/console/main.js"));
-        for other in
-            ["/console/", "/consoles", "/console/none.js", "/v1/conversations", "/console/../v1/cluster"]
-        {
-            assert!(!is_asset(other), "{other}");
-        }
     }
 }

@@ -8,9 +8,11 @@ use axum::response::Response;
 use bytes::Bytes;
 
 use crate::api::body_parser::Counter;
+use crate::api::dialect::Dialect;
 use crate::api::error::ApiError;
 use crate::api::extract::{AcceptsJson, BatchBody, Id};
 use crate::api::mixed_cluster;
+use crate::api::openapi::{Operation, describe};
 use crate::api::precondition::{self, Preconditions};
 use crate::api::scope::Scope;
 use crate::api::transport::body::Received;
@@ -47,6 +49,16 @@ pub(crate) async fn append(
     let (seq, deduped) = (appended.last_seq, appended.deduped);
     tracing::debug!(event = "appended", conversation_id = id.as_str(), seq, deduped);
     Ok(answer::appended(&appended, is_batch))
+}
+
+pub(crate) fn append_doc(dialect: Dialect) -> Operation {
+    describe(&format!("append_{}", dialect.events()), &format!("Append one {0} or a batch", dialect.event()))
+        .id()
+        .guarded()
+        .takes(dialect.pick("AppendEvents", "AppendMessages"), true)
+        .answers(201, "Appended.", "Appended")
+        .answers(200, "Appended by an earlier request with this key, or with the same ids.", "Appended")
+        .fails(&[400, 404, 408, 409, 413, 415])
 }
 
 async fn parse(scope: &Scope, body: &Received) -> Result<(Vec<NewMessage>, AppendOptions), ApiError> {

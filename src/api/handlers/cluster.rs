@@ -9,8 +9,10 @@ use http::{HeaderMap, StatusCode, header};
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
+use crate::api::dialect::Dialect;
 use crate::api::error::ApiError;
 use crate::api::extract::{AcceptsJson, JsonBody, NodeName};
+use crate::api::openapi::{Kind, Operation, describe};
 use crate::api::scope::Scope;
 use crate::api::wire::cluster_status;
 use crate::api::wire::query::Query;
@@ -30,6 +32,12 @@ pub(crate) async fn status(
         }
     }
     Ok(cluster_status::answer(&scope.app.config.node_name, &status))
+}
+
+pub(crate) fn status_doc(_: Dialect) -> Operation {
+    describe("cluster", "Nodes, groups and leaders")
+        .answers(200, "The cluster as this node sees it.", "Cluster")
+        .fails(&[])
 }
 
 /// A node that listens on all interfaces learns its address from other nodes. Until then, the only address
@@ -53,6 +61,14 @@ pub(crate) async fn drain(
     answer_status(&scope, control).await
 }
 
+pub(crate) fn drain_doc(_: Dialect) -> Operation {
+    describe("drain", "Move a node's replicas to other nodes. It becomes unready, but goes on serving")
+        .query("name", Kind::Text, "The name of the node. By default, the one that receives the request.")
+        .takes("NodeName", false)
+        .answers(200, "Draining. The only node of a cluster refuses writes instead.", "Cluster")
+        .fails(&[400, 404, 408, 409, 413, 415])
+}
+
 pub(crate) async fn undrain(
     State(scope): State<Scope>,
     _: AcceptsJson,
@@ -64,6 +80,14 @@ pub(crate) async fn undrain(
     answer_status(&scope, control).await
 }
 
+pub(crate) fn undrain_doc(_: Dialect) -> Operation {
+    describe("undrain", "Cancel a drain")
+        .query("name", Kind::Text, "The name of the node. By default, the one that receives the request.")
+        .takes("NodeName", false)
+        .answers(200, "Not draining.", "Cluster")
+        .fails(&[400, 404, 408, 409, 413, 415])
+}
+
 pub(crate) async fn remove_node(
     State(scope): State<Scope>,
     NodeName(name): NodeName,
@@ -71,6 +95,13 @@ pub(crate) async fn remove_node(
     control(&scope)?.remove(&name).await?;
     tracing::info!(event = "removed", name);
     Ok(StatusCode::NO_CONTENT)
+}
+
+pub(crate) fn remove_node_doc(_: Dialect) -> Operation {
+    describe("remove_node", "Remove a node for good, after it was drained or lost")
+        .path("name", Kind::Text, "The name of the node.")
+        .empty(204, "Removed.")
+        .fails(&[400, 404, 409])
 }
 
 fn control(scope: &Scope) -> Result<&dyn ClusterControl, ApiError> {

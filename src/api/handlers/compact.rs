@@ -5,8 +5,10 @@ use axum::response::Response;
 
 use super::event::only;
 use crate::api::body_parser::Counter;
+use crate::api::dialect::Dialect;
 use crate::api::error::ApiError;
 use crate::api::extract::{AcceptsJson, BatchBody, Id};
+use crate::api::openapi::{Operation, describe};
 use crate::api::precondition::{self, Preconditions};
 use crate::api::scope::Scope;
 use crate::api::transport::body::Received;
@@ -32,6 +34,15 @@ pub(crate) async fn compact(
         }
         other => Err(precondition::refusal(expected, other)),
     }
+}
+
+pub(crate) fn compact_doc(dialect: Dialect) -> Operation {
+    describe(&format!("compact_{}", dialect.resource()), "Replace a range of the window by a summary")
+        .id()
+        .guarded()
+        .takes("Compact", true)
+        .answers(200, "Compacted.", "Compacted")
+        .fails(&[400, 404, 408, 409, 413, 415])
 }
 
 /// Also returns whether the system message at the beginning of the log is to be replaced.

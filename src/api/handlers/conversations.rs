@@ -4,9 +4,11 @@ use axum::extract::State;
 use axum::response::{IntoResponse, Response};
 use http::StatusCode;
 
+use crate::api::dialect::Dialect;
 use crate::api::error::ApiError;
 use crate::api::extract::{AcceptsJson, Id, JsonBody, Params, VersionInBody};
 use crate::api::mixed_cluster;
+use crate::api::openapi::{Kind, Operation, describe};
 use crate::api::precondition::Preconditions;
 use crate::api::scope::Scope;
 use crate::api::wire::etag::ConditionalGet;
@@ -36,6 +38,17 @@ pub(crate) async fn put(
     settled(&id, conditions.propose_or_create(&scope, &id, if_version, action).await?)
 }
 
+pub(crate) fn put_doc(dialect: Dialect) -> Operation {
+    describe(&format!("put_{}", dialect.resource()), &format!("Create or update a {}", dialect.resource()))
+        .id()
+        .guarded()
+        .header("If-None-Match", "`*`: only create, never update.")
+        .takes("Settings", false)
+        .answers(200, "Updated, or unchanged.", "Conversation")
+        .answers(201, "Created.", "Conversation")
+        .fails(&[400, 404, 408, 409, 413, 415])
+}
+
 pub(crate) async fn patch_metadata(
     State(scope): State<Scope>,
     Id(id): Id,
@@ -45,6 +58,19 @@ pub(crate) async fn patch_metadata(
 ) -> Result<Response, ApiError> {
     let (patch, if_version) = request::metadata_patch(&body.bytes)?;
     settled(&id, conditions.propose(&scope, &id, if_version, Action::PatchMetadata { patch }).await?)
+}
+
+pub(crate) fn patch_metadata_doc(dialect: Dialect) -> Operation {
+    describe(
+        &format!("patch_metadata_of_{}", dialect.resource()),
+        "Merge top-level keys into the metadata; `null` removes a key",
+    )
+    .id()
+    .if_version()
+    .guarded()
+    .takes_any_object()
+    .answers(200, "Merged.", "Conversation")
+    .fails(&[400, 404, 408, 409, 413, 415])
 }
 
 fn settled(id: &ConversationId, reply: Outcome) -> Result<Response, ApiError> {
@@ -72,6 +98,15 @@ pub(crate) async fn get(
     Ok(cached.mark(answer::conversation(StatusCode::OK, &id, &description), revision))
 }
 
+pub(crate) fn get_doc(dialect: Dialect) -> Operation {
+    describe(&format!("get_{}", dialect.resource()), &format!("Describe a {}", dialect.resource()))
+        .id()
+        .freshness()
+        .conditional()
+        .answers(200, "Settings and state.", "Conversation")
+        .fails(&[400, 404])
+}
+
 pub(crate) async fn delete(
     State(scope): State<Scope>,
     Id(id): Id,
@@ -85,6 +120,20 @@ pub(crate) async fn delete(
         Outcome::Erased { index } => Ok(answer::erasing(erasure_number(&id, index))),
         other => Err(ApiError::unexpected(other)),
     }
+}
+
+pub(crate) fn delete_doc(dialect: Dialect) -> Operation {
+    describe(
+        &format!("delete_{}", dialect.resource()),
+        "Delete (it can still be read, but refuses writes), or erase",
+    )
+    .id()
+    .if_version()
+    .query("erase", Kind::Flag, "`true`: nothing of it remains, and its id is free again.")
+    .guarded()
+    .empty(204, "Deleted, by this request or before.")
+    .answers(202, "It can no longer be read, and is being removed from all files and the archive.", "Erasing")
+    .fails(&[400, 404, 409])
 }
 
 /// The parameters of a deletion.
@@ -106,6 +155,32 @@ pub(crate) async fn list(
 ) -> Result<Response, ApiError> {
     let page = scope.app.shards.list(query).await?;
     Ok(answer::listing(scope.dialect, &page))
+}
+
+pub(crate) fn list_doc(dialect: Dialect) -> Operation {
+    let plural = dialect.resources();
+    describe(&format!("list_{plural}"), &format!("List {plural} by id, or the newest first"))
+        .query(
+            "order",
+            Kind::OneOf(&["id", "updated"]),
+            "`id`: in the order of ids (the default). `updated`: the newest change first.",
+        )
+        .query("prefix", Kind::Text, "Only conversations whose id begins with this.")
+        .query("status", Kind::OneOf(&["active", "tombstoned"]), "Only conversations with this status.")
+        .query(
+            "metadata.KEY",
+            Kind::Text,
+            "Only conversations whose metadata has this value under KEY. May be repeated.",
+        )
+        .limit()
+        .query("cursor", Kind::Text, "The `next_cursor` of the page before, in the same order.")
+        .consistency()
+        .answers(
+            200,
+            "A page. An empty page may have a `next_cursor`.",
+            dialect.pick("ConversationList", "ContextList"),
+        )
+        .fails(&[400])
 }
 
 impl FromQuery for ListQuery {

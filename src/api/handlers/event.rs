@@ -6,8 +6,10 @@ use axum::extract::State;
 use axum::response::Response;
 
 use super::events::{mark, revision, unchanged};
+use crate::api::dialect::Dialect;
 use crate::api::error::ApiError;
 use crate::api::extract::{AcceptsJson, EventName, Id, Params, VersionInBody};
+use crate::api::openapi::{Operation, describe};
 use crate::api::precondition::Preconditions;
 use crate::api::scope::Scope;
 use crate::api::wire::answer;
@@ -33,6 +35,19 @@ pub(crate) async fn read(
     Ok(mark(&cached, answer::event(format, &event), revision(&scope, &id, version).await))
 }
 
+pub(crate) fn read_doc(dialect: Dialect) -> Operation {
+    let event = dialect.event();
+    describe(&format!("read_{event}"), &format!("Read one {event}"))
+        .id()
+        .seq(event)
+        .as_sent()
+        .freshness()
+        .conditional()
+        .answers(200, "The same as on a page.", "Message")
+        .may_be_trimmed()
+        .fails(&[400, 404])
+}
+
 /// Leaves the event's place. The message that stands in for it is made here, so that replicas need not read
 /// the old one.
 pub(crate) async fn erase(
@@ -54,6 +69,18 @@ pub(crate) async fn erase(
         }
         other => Err(ApiError::unexpected(other)),
     }
+}
+
+pub(crate) fn erase_doc(dialect: Dialect) -> Operation {
+    let event = dialect.event();
+    describe(&format!("erase_{event}"), &format!("Erase what one {event} said, and leave its place"))
+        .id()
+        .seq(event)
+        .if_version()
+        .guarded()
+        .answers(202, "What it said can no longer be read.", "ErasedWords")
+        .may_be_trimmed()
+        .fails(&[400, 404, 409])
 }
 
 /// The event with this name, and the version at which it was read.

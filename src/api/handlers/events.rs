@@ -3,14 +3,16 @@
 
 use std::time::Duration;
 
-use axum::extract::{FromRequestParts, State};
+use axum::extract::{FromRequestParts, Request, State};
 use axum::response::Response;
 use http::request::Parts as Head;
 use tokio::time::timeout;
 
 use super::{event, export};
+use crate::api::dialect::Dialect;
 use crate::api::error::ApiError;
 use crate::api::extract::{AcceptsJson, Id, Params};
+use crate::api::openapi::{Kind, Operation, describe};
 use crate::api::scope::{Scope, StreamPermit};
 use crate::api::transport::admission::hold_until_sent;
 use crate::api::wire::etag::ConditionalGet;
@@ -41,6 +43,46 @@ pub(crate) async fn read(
         (EventsForm::Page, Some(wait)) => poll(&scope, &id, asked, wait, &cached).await,
         (EventsForm::Page, None) => page(&scope, &id, asked, &cached).await,
     }
+}
+
+pub(crate) fn read_doc(dialect: Dialect) -> Operation {
+    let lines = "The whole range, one event per line. The header `Fastpaca-First-Version` is the version at \
+                 which the conversation began.";
+    describe(&format!("read_{}", dialect.events()), "Read the log by range or cursor; long poll; export")
+        .id()
+        .query(
+            "from_seq",
+            Kind::Integer,
+            "Inclusive. A negative number counts from the end: -100 is for the last 100.",
+        )
+        .query("to_seq", Kind::Number, "Inclusive.")
+        .query(
+            "cursor",
+            Kind::Number,
+            "Only messages after this seq, or before it in descending order. In ascending order, it excludes \
+             `from_seq`.",
+        )
+        .query("order", Kind::OneOf(&["asc", "desc"]), "`asc` by default.")
+        .limit()
+        .query(
+            "wait",
+            Kind::Within(0, 60),
+            "How many seconds to wait for a message if there is none yet. Needs `cursor` and `order=asc`.",
+        )
+        .query("id", Kind::Text, "Only the message with this id, which the client gave it.")
+        .query("after", Kind::Text, "In place of `cursor`: the id that the client gave to the message.")
+        .as_sent()
+        .freshness()
+        .conditional()
+        .answers(200, "A page.", dialect.pick("EventPage", "MessagePage"))
+        .streams(200, media_type::NDJSON, lines)
+        .may_be_trimmed()
+        .fails(&[400, 404])
+}
+
+/// Whether a request for events is a long poll.
+pub(crate) fn waits(request: &Request) -> bool {
+    form_urlencoded::parse(request.uri().query().unwrap_or_default().as_bytes()).any(|(key, _)| key == "wait")
 }
 
 async fn page(
@@ -172,6 +214,23 @@ pub(crate) async fn tail(
     let next_offset = is_older_left.then_some(offset.saturating_add(page.events.len() as u64));
     let response = answer::event_tail(scope.dialect, format, &page, next_offset);
     Ok(mark(&cached, response, revision(&scope, &id, page.version).await))
+}
+
+pub(crate) fn tail_doc(dialect: Dialect) -> Operation {
+    describe(&format!("tail_{}", dialect.events()), "Read pages from the newest backwards, each in order")
+        .id()
+        .query("offset", Kind::Number, "How many of the newest messages to skip. 0 by default.")
+        .limit()
+        .as_sent()
+        .freshness()
+        .conditional()
+        .answers(
+            200,
+            "A page. It is empty if all messages are skipped.",
+            dialect.pick("EventTail", "MessageTail"),
+        )
+        .may_be_trimmed()
+        .fails(&[400, 404])
 }
 
 /// The form in which a client wants events.

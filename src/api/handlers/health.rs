@@ -5,6 +5,8 @@ use axum::response::{IntoResponse, Response};
 use http::{HeaderValue, StatusCode, header};
 use serde_json::json;
 
+use crate::api::dialect::Dialect;
+use crate::api::openapi::{Operation, describe};
 use crate::api::scope::Scope;
 use crate::api::wire::answer;
 use crate::shards::Readiness;
@@ -13,11 +15,22 @@ pub(crate) async fn live() -> Response {
     answer::respond(StatusCode::OK, json!({"status": "ok"}).to_string())
 }
 
+pub(crate) fn live_doc(_: Dialect) -> Operation {
+    describe("live", "Whether the process serves").answers(200, "It serves.", "Health").done()
+}
+
 pub(crate) async fn ready(State(scope): State<Scope>) -> Response {
     let (code, status, reason) = state(&scope);
     let state =
         if status == "ok" { json!({"status": status}) } else { json!({"status": status, "reason": reason}) };
     answer::respond(code, state.to_string())
+}
+
+pub(crate) fn ready_doc(_: Dialect) -> Operation {
+    describe("ready", "Whether this node should get traffic")
+        .answers(200, "It should. `degraded`: only for reads.", "Health")
+        .answers(503, "It should not. `reason` says why.", "Health")
+        .done()
 }
 
 /// Whether this node should get traffic, its state, and why that is not `ok`.
@@ -39,4 +52,10 @@ pub(crate) async fn metrics(State(scope): State<Scope>) -> Response {
     let text = scope.app.metrics.render();
     let media = HeaderValue::from_static("text/plain; version=0.0.4; charset=utf-8");
     ([(header::CONTENT_TYPE, media)], text).into_response()
+}
+
+pub(crate) fn metrics_doc(_: Dialect) -> Operation {
+    describe("metrics", "Prometheus metrics; public unless configured otherwise")
+        .streams(200, "text/plain", "Text exposition format 0.0.4.")
+        .done()
 }

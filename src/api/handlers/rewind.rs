@@ -4,8 +4,10 @@ use axum::extract::State;
 use axum::response::Response;
 
 use super::events::{PAGE_BYTES_MAX, PAGE_MAX};
+use crate::api::dialect::Dialect;
 use crate::api::error::ApiError;
 use crate::api::extract::{AcceptsJson, Id, JsonBody};
+use crate::api::openapi::{Operation, describe};
 use crate::api::precondition::Preconditions;
 use crate::api::scope::Scope;
 use crate::api::transport::admission::hold_until_sent;
@@ -37,6 +39,15 @@ pub(crate) async fn rewind(
         Ok(None) => response,
         Err(_) => answered(None),
     })
+}
+
+pub(crate) fn rewind_doc(dialect: Dialect) -> Operation {
+    describe(&format!("rewind_{}", dialect.resource()), "Take back the newest messages; the log keeps them")
+        .id()
+        .guarded()
+        .takes("Rewind", true)
+        .answers(200, "The messages that were taken back.", dialect.pick("RewoundEvents", "RewoundMessages"))
+        .fails(&[400, 404, 408, 409, 413, 415])
 }
 
 /// The events that were taken back, without the `earlier` ones, which had been taken back before. `None` if

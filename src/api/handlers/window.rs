@@ -7,8 +7,10 @@ use axum::response::Response;
 use bytes::Bytes;
 use http::StatusCode;
 
+use crate::api::dialect::Dialect;
 use crate::api::error::ApiError;
 use crate::api::extract::{AcceptsJson, Id, Params};
+use crate::api::openapi::{Kind, Operation, describe};
 use crate::api::scope::Scope;
 use crate::api::window_cache::Rendered;
 use crate::api::wire::answer;
@@ -50,6 +52,23 @@ pub(crate) async fn read(
     let is_as_described = !is_current || rendered.version == current;
     let response = answer::respond(StatusCode::OK, rendered.body);
     Ok(if is_as_described { cached.mark(response, revision) } else { response })
+}
+
+pub(crate) fn read_doc(dialect: Dialect) -> Operation {
+    describe(&format!("read_{}_to_send", dialect.window()), "Read what to send to a model")
+        .id()
+        .query("budget_tokens", Kind::Number, "A larger or smaller budget than the conversation's.")
+        .query("at_version", Kind::Number, "The window as it was at this version.")
+        .if_version()
+        .query("explain", Kind::Flag, "Adds what was left out, and why.")
+        .query("format", Kind::FORMAT, "Answer with the next request to this provider's model.")
+        .query("strict", Kind::Flag, "With `openai-chat`: also obey strict chat templates.")
+        .query("names", Kind::Flag, "With `format`: put each speaker's `name` before the text.")
+        .freshness()
+        .conditional()
+        .answers(200, "The messages, or the request made of them.", "Window")
+        .may_be_trimmed()
+        .fails(&[400, 404, 408, 409, 413])
 }
 
 /// The parameters of a request for a window.

@@ -1,26 +1,43 @@
-//! The API document (`GET /openapi.json`), made from the same table as the router: a route without an entry
-//! does not compile, and a test calls every operation that the document names.
+//! The API document (`GET /openapi.json`), made from the table of routes. Each operation is described beside
+//! its handler, and a test calls every operation that the document names.
 
-mod dialect_operations;
-pub(crate) mod node_operations;
 mod operation;
 mod operators;
 mod schema;
 
+use std::sync::LazyLock;
+
+use axum::response::Response;
 use bytes::Bytes;
+use http::{Method, StatusCode};
 use serde_json::{Value, json};
-use utoipa::openapi::path::{HttpMethod, Operation, Paths};
-use utoipa::openapi::security::{HttpAuthScheme, HttpBuilder, SecurityScheme};
+pub(crate) use utoipa::openapi::path::Operation;
+use utoipa::openapi::path::{HttpMethod, Paths};
+use utoipa::openapi::security::{HttpAuthScheme, HttpBuilder, SecurityRequirement, SecurityScheme};
 use utoipa::openapi::{Info, OpenApi};
 
-pub(crate) use self::dialect_operations::DialectOperations;
-use self::operation::SECURITY;
+pub(crate) use self::operation::{Kind, describe};
+use super::access::Right;
+use super::dialect::Dialect;
+use super::extract::AcceptsJson;
+use super::routes;
+use super::wire::answer;
 
-/// The document as JSON, made of every operation with its method and path.
-pub(crate) fn document_json(operations: impl Iterator<Item = (HttpMethod, String, Operation)>) -> Bytes {
-    let mut json = serde_json::to_value(document(operations)).unwrap_or_default();
+/// The name of the security scheme.
+const SECURITY: &str = "api_key";
+
+static JSON: LazyLock<Bytes> = LazyLock::new(|| {
+    let mut json = serde_json::to_value(document()).unwrap_or_default();
     open(&mut json);
     Bytes::from(json.to_string())
+});
+
+pub(super) async fn read(_: AcceptsJson) -> Response {
+    answer::respond(StatusCode::OK, JSON.clone())
+}
+
+pub(super) fn read_doc(_: Dialect) -> Operation {
+    describe("openapi", "This document").any_json(200, "OpenAPI.").fails(&[])
 }
 
 /// Says of every object that it may have more members than its schema names. Otherwise generated clients drop
@@ -45,10 +62,22 @@ fn is_object(kind: &Value) -> bool {
     kind == "object" || kind.as_array().is_some_and(|kinds| kinds.iter().any(|kind| kind == "object"))
 }
 
-fn document(operations: impl Iterator<Item = (HttpMethod, String, Operation)>) -> OpenApi {
+fn document() -> OpenApi {
     let mut paths = Paths::new();
-    for (method, path, operation) in operations {
-        paths.add_path_operation(path, vec![method], operation);
+    // The mixed dialect is left out: the document already has each of its routes twice.
+    for route in routes::api().filter(|route| route.dialect != Dialect::Mixed) {
+        let Some(mut operation) = route.doc.map(|doc| doc(route.dialect)) else { continue };
+        if !matches!(route.right, Right::Public | Right::Metrics) {
+            operation.security = Some(vec![SecurityRequirement::new::<_, [&str; 0], &str>(SECURITY, [])]);
+        }
+        let method = match route.method {
+            Method::PUT => HttpMethod::Put,
+            Method::POST => HttpMethod::Post,
+            Method::PATCH => HttpMethod::Patch,
+            Method::DELETE => HttpMethod::Delete,
+            _ => HttpMethod::Get,
+        };
+        paths.add_path_operation(route.path(), vec![method], operation);
     }
     let mut components = schema::components();
     let bearer = HttpBuilder::new().scheme(HttpAuthScheme::Bearer).build();
@@ -68,7 +97,7 @@ mod tests {
     use crate::formats::Format;
 
     fn json() -> Value {
-        serde_json::from_slice(&crate::api::document_json()).expect("JSON")
+        serde_json::from_slice(&JSON).expect("JSON")
     }
 
     /// Shows every object in a text.
@@ -169,13 +198,11 @@ mod tests {
                 );
             }
         }
-        let registered: BTreeSet<String> = crate::api::routes()
-            .map(|(_, route)| format!("{:?} {}", route.method, route.path).to_uppercase().to_owned())
-            .map(|line| line.to_lowercase())
-            .collect();
-        let documented: BTreeSet<String> = documented.iter().map(|line| line.to_lowercase()).collect();
-        assert_eq!(documented, registered);
-        assert_eq!(registered.len(), 9 + 2 * 14);
+        let is_for_clients = |route: &routes::Route| !route.path().starts_with("/internal/");
+        let registered =
+            routes::api().filter(|route| route.dialect != Dialect::Mixed && is_for_clients(route));
+        let registered = registered.map(|route| format!("{} {}", route.method, route.path()));
+        assert_eq!(documented, registered.collect::<BTreeSet<_>>());
     }
 
     /// A dialect's entries use its own words alone.

@@ -6,19 +6,15 @@ use utoipa::openapi::path::{Operation, OperationBuilder, Parameter, ParameterBui
 use utoipa::openapi::request_body::RequestBodyBuilder;
 use utoipa::openapi::response::{Response, ResponseBuilder};
 use utoipa::openapi::schema::{ObjectBuilder, Schema, SchemaType, Type};
-use utoipa::openapi::security::SecurityRequirement;
 use utoipa::openapi::{Ref, RefOr, Required};
 
 use crate::conversation::MAX_ID_BYTES;
-
-/// The name of the security scheme.
-pub(super) const SECURITY: &str = "api_key";
 
 const JSON: &str = "application/json";
 
 /// The type of a parameter.
 #[derive(Clone, Copy)]
-pub(super) enum Kind {
+pub(crate) enum Kind {
     Text,
     /// One of these words.
     OneOf(&'static [&'static str]),
@@ -32,55 +28,46 @@ pub(super) enum Kind {
     Flag,
 }
 
-/// An operation of the API document that is being built.
-pub(super) struct OperationDraft {
-    builder: OperationBuilder,
-    responses: Vec<(u16, Response)>,
-    needs_key: bool,
+impl Kind {
+    /// The parameter `format`.
+    pub(crate) const FORMAT: Kind =
+        Kind::OneOf(&["openai-chat", "openai-responses", "anthropic", "gemini", "bedrock", "ai-sdk"]);
 }
 
-pub(super) fn describe(id: &str, summary: &str) -> OperationDraft {
+/// An operation of the API document that is being built.
+pub(crate) struct OperationDraft {
+    builder: OperationBuilder,
+    responses: Vec<(u16, Response)>,
+}
+
+pub(crate) fn describe(id: &str, summary: &str) -> OperationDraft {
     let builder = OperationBuilder::new().operation_id(Some(id)).summary(Some(summary));
-    OperationDraft { builder, responses: Vec::new(), needs_key: true }
+    OperationDraft { builder, responses: Vec::new() }
 }
 
 impl OperationDraft {
-    /// The operation needs no API key.
-    pub(super) fn open(mut self) -> OperationDraft {
-        self.needs_key = false;
-        self
-    }
-
-    pub(super) fn id(self) -> OperationDraft {
+    pub(crate) fn id(self) -> OperationDraft {
         let text = "1 to 512 bytes of UTF-8 without control characters, percent-encoded.";
-        self.parameter("id", ParameterIn::Path, Kind::Id, text)
+        self.path("id", Kind::Id, text)
     }
 
     /// The path parameter that names an event. `event` is what the dialect calls it.
-    pub(super) fn seq(self, event: &str) -> OperationDraft {
+    pub(crate) fn seq(self, event: &str) -> OperationDraft {
         let text = format!("The seq of the {event}, or its own id, percent-encoded. Digits are a seq.");
-        self.parameter("seq", ParameterIn::Path, Kind::Text, &text)
+        self.path("seq", Kind::Text, &text)
     }
 
-    pub(super) fn name(self) -> OperationDraft {
-        self.parameter("name", ParameterIn::Path, Kind::Text, "The name of the node.")
-    }
-
-    pub(super) fn erasure(self) -> OperationDraft {
-        self.parameter(
-            "erasure",
-            ParameterIn::Path,
-            Kind::Number,
-            "The number of the erasure, from the answer that began it.",
-        )
-    }
-
-    pub(super) fn query(self, name: &str, kind: Kind, text: &str) -> OperationDraft {
+    pub(crate) fn query(self, name: &str, kind: Kind, text: &str) -> OperationDraft {
         self.parameter(name, ParameterIn::Query, kind, text)
     }
 
-    pub(super) fn header(self, name: &str, text: &str) -> OperationDraft {
+    pub(crate) fn header(self, name: &str, text: &str) -> OperationDraft {
         self.parameter(name, ParameterIn::Header, Kind::Text, text)
+    }
+
+    /// A parameter of the path.
+    pub(crate) fn path(self, name: &str, kind: Kind, text: &str) -> OperationDraft {
+        self.parameter(name, ParameterIn::Path, kind, text)
     }
 
     fn parameter(mut self, name: &str, place: ParameterIn, kind: Kind, text: &str) -> OperationDraft {
@@ -96,13 +83,39 @@ impl OperationDraft {
         self
     }
 
-    pub(super) fn consistency(self) -> OperationDraft {
+    pub(crate) fn if_version(self) -> OperationDraft {
+        self.query(
+            "if_version",
+            Kind::Number,
+            "The request fails with 409 unless this is the current version.",
+        )
+    }
+
+    /// The size of a page.
+    pub(crate) fn limit(self) -> OperationDraft {
+        self.query("limit", Kind::Within(1, 1_000), "100 by default.")
+    }
+
+    /// The parameter `format` of reads of the log.
+    pub(crate) fn as_sent(self) -> OperationDraft {
+        let text = "Return messages of this SDK as they were sent, in the member `message`.";
+        self.query("format", Kind::FORMAT, text)
+    }
+
+    /// The additional error of reads that may need trimmed events.
+    pub(crate) fn may_be_trimmed(self) -> OperationDraft {
+        let text =
+            "Service Unavailable. `archive_unavailable`: what was trimmed cannot be read from the archive.";
+        self.answers(503, text, "Error")
+    }
+
+    pub(crate) fn consistency(self) -> OperationDraft {
         let kind = Kind::OneOf(&["linearizable", "local"]);
         self.query("consistency", kind, "`linearizable` by default.")
     }
 
     /// `consistency` and `min_version`.
-    pub(super) fn freshness(self) -> OperationDraft {
+    pub(crate) fn freshness(self) -> OperationDraft {
         self.consistency().query(
             "min_version",
             Kind::Number,
@@ -111,18 +124,18 @@ impl OperationDraft {
     }
 
     /// `If-None-Match`, and the answer if the client has the newest.
-    pub(super) fn conditional(self) -> OperationDraft {
+    pub(crate) fn conditional(self) -> OperationDraft {
         self.header("If-None-Match", "The `ETag` of an earlier answer.")
             .empty(304, "The client has the newest answer.")
     }
 
     /// `If-Match`, and the answer if it does not hold.
-    pub(super) fn guarded(self) -> OperationDraft {
+    pub(crate) fn guarded(self) -> OperationDraft {
         self.header("If-Match", "Only if the conversation has not changed since an answer with this `ETag`.")
             .answers(412, "The condition does not hold.", "Error")
     }
 
-    pub(super) fn takes(mut self, schema: &str, required: bool) -> OperationDraft {
+    pub(crate) fn takes(mut self, schema: &str, required: bool) -> OperationDraft {
         let required = if required { Required::True } else { Required::False };
         let body =
             RequestBodyBuilder::new().content(JSON, reference(schema)).required(Some(required)).build();
@@ -130,25 +143,25 @@ impl OperationDraft {
         self
     }
 
-    pub(super) fn takes_any_object(mut self) -> OperationDraft {
+    pub(crate) fn takes_any_object(mut self) -> OperationDraft {
         let body = RequestBodyBuilder::new().content(JSON, Content::new(Some(any_object())));
         self.builder = self.builder.request_body(Some(body.required(Some(Required::True)).build()));
         self
     }
 
-    pub(super) fn answers(self, status: u16, text: &str, schema: &str) -> OperationDraft {
+    pub(crate) fn answers(self, status: u16, text: &str, schema: &str) -> OperationDraft {
         self.response(status, text, Some((JSON, reference(schema))))
     }
 
-    pub(super) fn any_json(self, status: u16, text: &str) -> OperationDraft {
+    pub(crate) fn any_json(self, status: u16, text: &str) -> OperationDraft {
         self.response(status, text, Some((JSON, Content::new(Some(any_object())))))
     }
 
-    pub(super) fn empty(self, status: u16, text: &str) -> OperationDraft {
+    pub(crate) fn empty(self, status: u16, text: &str) -> OperationDraft {
         self.response(status, text, None)
     }
 
-    pub(super) fn streams(self, status: u16, media: &str, text: &str) -> OperationDraft {
+    pub(crate) fn streams(self, status: u16, media: &str, text: &str) -> OperationDraft {
         self.response(status, text, Some((media, Content::new(Some(scalar(Kind::Text))))))
     }
 
@@ -166,7 +179,7 @@ impl OperationDraft {
     }
 
     /// Adds these errors, and those of every operation that needs a key. Finishes the entry.
-    pub(super) fn fails(mut self, statuses: &[u16]) -> Operation {
+    pub(crate) fn fails(mut self, statuses: &[u16]) -> Operation {
         let common = [401, 403, 406, 429, 500, 503];
         for status in statuses.iter().chain(&common) {
             let text = http::StatusCode::from_u16(*status).ok().and_then(|status| status.canonical_reason());
@@ -175,11 +188,8 @@ impl OperationDraft {
         self.done()
     }
 
-    pub(super) fn done(self) -> Operation {
+    pub(crate) fn done(self) -> Operation {
         let mut builder = self.builder;
-        if self.needs_key {
-            builder = builder.security(SecurityRequirement::new::<_, [&str; 0], &str>(SECURITY, []));
-        }
         for (status, response) in self.responses {
             builder = builder.response(status.to_string(), response);
         }

@@ -25,6 +25,7 @@ use self::source::Source;
 use super::dialect::Dialect;
 use super::error::ApiError;
 use super::extract::Id;
+use super::openapi::{Kind, Operation, describe};
 use super::scope::{Scope, StreamPermit};
 use super::transport::connection_caps::ConnectionPermit;
 use super::wire::media_type;
@@ -67,6 +68,29 @@ pub(super) async fn open(
             Ok(websocket::respond(upgrade, source, (permit, connection), &scope))
         }
     }
+}
+
+pub(super) fn open_doc(dialect: Dialect) -> Operation {
+    describe(
+        &format!("stream_{}", dialect.resource()),
+        "Replay and follow, by websocket or server-sent events",
+    )
+    .id()
+    .query(
+        "cursor",
+        Kind::Number,
+        "The last version that you have processed. 0: from the beginning. Omitted: from now on.",
+    )
+    .query(
+        dialect.include_flag(),
+        Kind::Flag,
+        "`false` leaves out the frames of messages. `true` by default.",
+    )
+    .header("Last-Event-ID", "The same as `cursor`, for server-sent events. Takes precedence.")
+    .empty(101, "Websocket frames follow.")
+    .streams(200, media_type::EVENT_STREAM, "Frames as `data`, versions as `id`.")
+    .empty(204, "For server-sent events: the conversation is deleted, and the client has everything.")
+    .fails(&[400, 404])
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]

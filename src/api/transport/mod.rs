@@ -1,9 +1,8 @@
-//! What connections and requests pass through below the handlers: limits, timeouts, authentication,
-//! compression, and the sending of answers.
+//! What connections and requests pass through below the handlers: limits, timeouts, compression, and the
+//! sending of answers.
 
 pub(super) mod activity;
 pub(super) mod admission;
-pub(super) mod auth;
 pub(super) mod body;
 pub(super) mod chunks;
 pub(super) mod compress;

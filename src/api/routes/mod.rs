@@ -1,0 +1,210 @@
+//! Finds the route of a request and runs its handler. The routes are in [`table`].
+//!
+//! The route is found before a request is admitted, because it says who may call it and which limit applies.
+//! axum's router reveals the route only to the handler, so this uses the matcher below it directly.
+
+mod table;
+
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use axum::body::Body;
+use axum::extract::Request;
+use axum::handler::Handler;
+use axum::response::{IntoResponse, Response};
+use futures_util::future::BoxFuture;
+use http::{HeaderValue, Method, header};
+use http_body::Body as _;
+use percent_encoding::percent_decode_str;
+
+use super::access::{Principal, Right};
+use super::dialect::Dialect;
+use super::error::ApiError;
+use super::openapi::Operation;
+use super::scope::{AppState, Scope};
+use crate::config::Config;
+
+/// One method of one path.
+#[derive(Clone)]
+pub(super) struct Route {
+    pub method: Method,
+    pub template: Template,
+    pub dialect: Dialect,
+    pub right: Right,
+    pub class: Class,
+    /// `None` if the route is not in the API document.
+    pub doc: Option<fn(Dialect) -> Operation>,
+    handler: Arc<dyn Fn(Request, Scope) -> BoxFuture<'static, Response> + Send + Sync>,
+}
+
+/// Which limits a request counts against.
+#[derive(Clone, Copy)]
+pub(super) enum Class {
+    /// Load balancers send these all the time, so they are neither limited nor counted.
+    Health,
+    /// As `Operator`, and served even if clients hold all their connections.
+    Monitoring,
+    /// Has a limit of its own, so that operators can inspect and drain a node that clients overload.
+    Operator,
+    /// Counts against the rate limit and the requests at work.
+    Work,
+    /// Counts against the rate limit. The handler takes a permit for a stream.
+    Lasting,
+    /// `Lasting` for some requests, else `Work`.
+    LastingIf(fn(&Request) -> bool),
+}
+
+/// A path with `{parameters}`, in the words of the primary dialect.
+#[derive(Clone, Copy)]
+pub(super) struct Template(&'static str);
+
+impl Template {
+    /// A parameter of a path that matches, percent-decoded. `None` if there is none, or it is not UTF-8.
+    pub(super) fn param<'p>(self, path: &'p str, name: &str) -> Option<Cow<'p, str>> {
+        let is_named = |part: &str| part.strip_prefix('{').and_then(|it| it.strip_suffix('}')) == Some(name);
+        let (_, value) = self.0.split('/').zip(path.split('/')).find(|(part, _)| is_named(part))?;
+        percent_decode_str(value).decode_utf8().ok()
+    }
+}
+
+fn route<H, T>(method: Method, path: &'static str, right: Right, class: Class, handler: H) -> Route
+where
+    H: Handler<T, Scope, Future = BoxFuture<'static, Response>>,
+{
+    let handler = Arc::new(move |request, scope| handler.clone().call(request, scope));
+    let (template, dialect) = (Template(path), Dialect::Conversations);
+    Route { method, template, dialect, right, class, doc: None, handler }
+}
+
+impl Route {
+    fn doc(self, doc: fn(Dialect) -> Operation) -> Route {
+        Route { doc: Some(doc), ..self }
+    }
+
+    /// The path with `{parameters}`, in the words of the route's dialect.
+    pub(super) fn path(&self) -> String {
+        self.dialect.path(self.template.0)
+    }
+}
+
+/// Every route but those of the console, once for each dialect in which its path differs.
+pub(super) fn api() -> impl Iterator<Item = Route> {
+    table::api().into_iter().flat_map(|route| {
+        let others = [Dialect::Contexts, Dialect::Mixed].map(|dialect| Route { dialect, ..route.clone() });
+        let primary = route.template.0;
+        std::iter::once(route).chain(others.into_iter().filter(move |other| other.path() != primary))
+    })
+}
+
+/// The method and path of every route, so that tests can check that they leave none out.
+pub fn route_names() -> Vec<String> {
+    api().chain(table::console()).map(|route| format!("{} {}", route.method, route.path())).collect()
+}
+
+/// The routes of a node, by path.
+pub(super) struct Routes(matchit::Router<Vec<Route>>);
+
+impl Routes {
+    pub(super) fn new(config: &Config) -> Routes {
+        let mut by_path = BTreeMap::<String, Vec<Route>>::new();
+        for mut route in api().chain(table::console().filter(|_| config.console)) {
+            if route.right == Right::Metrics {
+                route.right = if config.metrics_public { Right::Public } else { Right::Operate };
+            }
+            by_path.entry(route.path()).or_default().push(route);
+        }
+        let mut router = matchit::Router::new();
+        for (path, routes) in by_path {
+            router.insert(path, routes).expect("the paths of the table do not conflict");
+        }
+        Routes(router)
+    }
+
+    pub(super) fn find(&self, method: &Method, path: &str) -> Found<'_> {
+        let at_path = self.0.at(path).map_or(&[][..], |found| found.value.as_slice());
+        let method = if method == Method::HEAD { &Method::GET } else { method };
+        Found { at_path, route: at_path.iter().find(|route| route.method == method) }
+    }
+}
+
+/// Where a request leads.
+#[derive(Clone, Copy)]
+pub(super) struct Found<'r> {
+    /// The routes of its path, with any method.
+    at_path: &'r [Route],
+    route: Option<&'r Route>,
+}
+
+impl<'r> Found<'r> {
+    /// The route. If the path does not take the request's method, another route of the path.
+    pub(super) fn nearest(self) -> Option<&'r Route> {
+        self.route.or(self.at_path.first())
+    }
+
+    /// `None` if there is no route, which any known caller may learn.
+    pub(super) fn right(self) -> Option<Right> {
+        let nearest = self.nearest()?.right;
+        (self.route.is_some() || nearest == Right::Public).then_some(nearest)
+    }
+
+    pub(super) fn class(self) -> Class {
+        self.nearest().map_or(Class::Work, |route| route.class)
+    }
+
+    pub(super) fn dialect(self) -> Dialect {
+        self.nearest().map_or(Dialect::Conversations, |route| route.dialect)
+    }
+
+    /// Runs the handler of an admitted request.
+    pub(super) async fn call(self, request: Request, app: &Arc<AppState>, principal: Principal) -> Response {
+        let Some(route) = self.route else { return self.no_route() };
+        let is_head = request.method() == Method::HEAD;
+        let scope = Scope { app: app.clone(), dialect: route.dialect, template: route.template, principal };
+        let mut response = (route.handler)(request, scope).await;
+        if let Some(bytes) = response.body().size_hint().exact() {
+            let length = || if bytes == 0 { HeaderValue::from_static("0") } else { bytes.into() };
+            response.headers_mut().entry(header::CONTENT_LENGTH).or_insert_with(length);
+        }
+        if is_head {
+            *response.body_mut() = Body::empty();
+        }
+        response
+    }
+
+    fn no_route(self) -> Response {
+        if self.at_path.is_empty() {
+            return ApiError::NoRoute.into_response();
+        }
+        let name =
+            |route: &'r Route| if route.method == Method::GET { "GET,HEAD" } else { route.method.as_str() };
+        let allowed = self.at_path.iter().map(name).collect::<Vec<_>>().join(",");
+        ([(header::ALLOW, allowed)], ApiError::MethodNotAllowed).into_response()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_path_decides_the_dialect_and_the_conversation() {
+        let routes = Routes::new(&Config::for_test("unused"));
+        for (path, dialect, id) in [
+            ("/v1/contexts", Dialect::Contexts, None),
+            ("/v1/contexts/chat%2D2/messages", Dialect::Contexts, Some("chat-2")),
+            ("/v1/conversations/contexts", Dialect::Conversations, Some("contexts")),
+            ("/v1/conversations/Zo%C3%AB%2F1/events/7", Dialect::Conversations, Some("Zoë/1")),
+            ("/v1/conversations/%ff", Dialect::Conversations, None),
+            ("/v1/conversations/a/messages", Dialect::Mixed, Some("a")),
+            ("/internal/conversations", Dialect::Conversations, None),
+        ] {
+            let route = routes.find(&Method::HEAD, path).route.expect(path);
+            assert_eq!((route.dialect, route.template.param(path, "id").as_deref()), (dialect, id), "{path}");
+        }
+        for path in ["/v1/contextsx", "/v1/contexts/a/events", "/internal/contexts", "/console/../v1/cluster"]
+        {
+            assert!(routes.find(&Method::GET, path).nearest().is_none(), "{path}");
+        }
+    }
+}

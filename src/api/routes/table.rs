@@ -1,0 +1,70 @@
+//! Every route of the server: who may call it, how it is admitted, its handler and its OpenAPI operation.
+//!
+//! Paths below `/v1/conversations` are also served in the words of the other dialects.
+
+use http::Method;
+
+use super::Class::{Health, Lasting, LastingIf, Monitoring, Operator, Work};
+use super::{Route, route};
+use crate::api::access::Right::{
+    AnyKey, Backup, Follow, Inspect, List, Metrics, Operate, Public, Read, Root, View, Write,
+};
+use crate::api::handlers::{
+    append, cluster, compact, conversations, erasures, event, events, health, internal, rewind, window,
+};
+use crate::api::{console, openapi, stream};
+
+const GET: Method = Method::GET;
+const PUT: Method = Method::PUT;
+const POST: Method = Method::POST;
+const PATCH: Method = Method::PATCH;
+const DELETE: Method = Method::DELETE;
+
+#[rustfmt::skip]
+pub(super) fn api() -> Vec<Route> {
+    vec![
+        route(GET, "/health/live", Public, Health, health::live).doc(health::live_doc),
+        route(GET, "/health/ready", Public, Health, health::ready).doc(health::ready_doc),
+        route(GET, "/metrics", Metrics, Monitoring, health::metrics).doc(health::metrics_doc),
+        route(GET, "/openapi.json", AnyKey, Work, openapi::read).doc(openapi::read_doc),
+
+        route(GET, "/v1/cluster", Operate, Operator, cluster::status).doc(cluster::status_doc),
+        route(POST, "/v1/cluster/drain", Operate, Operator, cluster::drain).doc(cluster::drain_doc),
+        route(POST, "/v1/cluster/undrain", Operate, Operator, cluster::undrain).doc(cluster::undrain_doc),
+        route(DELETE, "/v1/cluster/nodes/{name}", Operate, Operator, cluster::remove_node)
+            .doc(cluster::remove_node_doc),
+
+        route(GET, "/v1/erasures/{erasure}", Read, Work, erasures::read).doc(erasures::read_doc),
+
+        route(GET, "/v1/conversations", List, Work, conversations::list).doc(conversations::list_doc),
+        route(PUT, "/v1/conversations/{id}", Write, Work, conversations::put).doc(conversations::put_doc),
+        route(GET, "/v1/conversations/{id}", View, Work, conversations::get).doc(conversations::get_doc),
+        route(DELETE, "/v1/conversations/{id}", Write, Work, conversations::delete)
+            .doc(conversations::delete_doc),
+        route(PATCH, "/v1/conversations/{id}/metadata", Write, Work, conversations::patch_metadata)
+            .doc(conversations::patch_metadata_doc),
+        route(POST, "/v1/conversations/{id}/events", Write, Work, append::append).doc(append::append_doc),
+        route(GET, "/v1/conversations/{id}/events", View, LastingIf(events::waits), events::read)
+            .doc(events::read_doc),
+        route(GET, "/v1/conversations/{id}/tail", View, Work, events::tail).doc(events::tail_doc),
+        route(GET, "/v1/conversations/{id}/window", Inspect, Work, window::read).doc(window::read_doc),
+        route(POST, "/v1/conversations/{id}/compact", Write, Work, compact::compact)
+            .doc(compact::compact_doc),
+        route(POST, "/v1/conversations/{id}/rewind", Write, Work, rewind::rewind).doc(rewind::rewind_doc),
+        route(GET, "/v1/conversations/{id}/stream", Follow, Lasting, stream::open).doc(stream::open_doc),
+        route(GET, "/v1/conversations/{id}/events/{seq}", View, Work, event::read).doc(event::read_doc),
+        route(DELETE, "/v1/conversations/{id}/events/{seq}", Write, Work, event::erase).doc(event::erase_doc),
+
+        route(GET, "/internal/digests", Backup, Work, internal::replica_digests),
+        route(GET, "/internal/versions", Backup, Work, internal::version_digests),
+        route(GET, "/internal/history", Backup, Work, internal::history),
+        route(GET, "/internal/conversations", Backup, Work, internal::conversations),
+        route(GET, "/internal/erasures", Backup, Work, internal::erasures),
+        route(POST, "/internal/restore", Root, Work, internal::restore),
+    ]
+}
+
+/// The files of the console, which a setting can switch off.
+pub(super) fn console() -> impl Iterator<Item = Route> {
+    console::paths().map(|path| route(GET, path, Public, Operator, console::file))
+}
