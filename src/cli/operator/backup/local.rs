@@ -22,7 +22,7 @@ use serde_json::json;
 use super::erased::{self, Erasure};
 use super::file::{Header, Reader, Writer};
 use super::summary;
-use super::take::{AT_ONCE, excerpt_in, excerpt_path, keep, whole};
+use super::take::{AT_ONCE, excerpt_in, excerpt_path, finish, keep, whole};
 use super::walk::Walk;
 use crate::cli::client::{Client, ClientError, UNAVAILABLE};
 use crate::cli::listing::Listing;
@@ -30,7 +30,6 @@ use crate::cli::progress;
 use crate::cli::quorum::STATUS_PATH;
 use crate::cli::show::on_one_line;
 use crate::conversation::ConversationId;
-use crate::files;
 use crate::shards::placement::{GROUPS, group_of};
 use crate::shards::{Consistency, Cursor, Excerpt};
 
@@ -132,17 +131,12 @@ pub(super) async fn run(
     let mut backup = Backup { walk, writer, earlier, unreadable: Vec::new() };
     backup.fetch(client, &gaps).await?;
 
-    let Backup { mut walk, mut writer, earlier, unreadable } = backup;
+    let Backup { walk, writer, earlier, unreadable } = backup;
     // Only groups with a leader can have erased anything meanwhile.
     let begun_at = header.begun_at.parse().map_err(|error: jiff::Error| error.to_string())?;
     let mut erasures = erased::since_in(client, gaps.current_groups(), begun_at).await?;
     erasures.extend(earlier.into_iter().flat_map(|earlier| earlier.erasures));
-    walk.take_erased(&erasures)?;
-    writer.add_erased(&erasures)?;
-    let sum = walk.sum();
-    walk.check_end(sum)?;
-    let bytes = writer.finish(sum)?;
-    files::rename(&partial, path).map_err(|error| format!("{}: {error}", path.display()))?;
+    let (sum, bytes) = finish(walk, writer, &erasures, &partial, path)?;
     if json {
         return Ok(summary(path, sum, bytes, json!({"local": recorded, "unreadable": unreadable})));
     }

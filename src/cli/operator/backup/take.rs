@@ -9,10 +9,10 @@ use futures_util::{TryStreamExt, stream};
 use http::Method;
 use serde_json::json;
 
-use super::erased;
+use super::erased::{self, Erasure};
 use super::file::{Header, Writer};
 use super::summary;
-use super::walk::Walk;
+use super::walk::{Sum, Walk};
 use crate::cli::answers::Described;
 use crate::cli::client::{Client, ClientError, encoded};
 use crate::cli::listing::{Amount, Listing};
@@ -22,6 +22,24 @@ use crate::shards::{Consistency, Cursor, Excerpt};
 
 /// Number of conversations whose first excerpts are fetched at once. Each excerpt is held in memory.
 pub(super) const AT_ONCE: usize = 8;
+
+/// Ends the backup in the file `partial` with the erasures since it began, and moves it to `path`. Returns
+/// what it holds, and its size in bytes.
+pub(super) fn finish(
+    mut walk: Walk,
+    mut writer: Writer,
+    erasures: &[Erasure],
+    partial: &Path,
+    path: &Path,
+) -> Result<(Sum, u64), String> {
+    walk.take_erased(erasures)?;
+    writer.add_erased(erasures)?;
+    let sum = walk.sum();
+    walk.check_end(sum)?;
+    let bytes = writer.finish(sum)?;
+    files::rename(partial, path).map_err(|error| format!("{}: {error}", path.display()))?;
+    Ok((sum, bytes))
+}
 
 /// Returns the text to print.
 pub(super) async fn run(client: &Client, path: &Path, json: bool) -> Result<String, String> {
@@ -38,12 +56,7 @@ pub(super) async fn run(client: &Client, path: &Path, json: bool) -> Result<Stri
     fetch(client, &mut walk, &mut writer).await?;
     let begun_at = writer.begun_at().parse().map_err(|error: jiff::Error| error.to_string())?;
     let erasures = erased::since(client, begun_at).await?;
-    walk.take_erased(&erasures)?;
-    writer.add_erased(&erasures)?;
-    let sum = walk.sum();
-    walk.check_end(sum)?;
-    let bytes = writer.finish(sum)?;
-    files::rename(&partial, path).map_err(|error| format!("{}: {error}", path.display()))?;
+    let (sum, bytes) = finish(walk, writer, &erasures, &partial, path)?;
     if json {
         return Ok(summary(path, sum, bytes, json!({"resumed": resumed})));
     }
