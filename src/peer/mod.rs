@@ -63,12 +63,18 @@ pub enum Lane {
     Control = 0,
     /// Log entries, forwarded reads and writes.
     Log = 1,
-    /// Snapshots.
+    /// Snapshots, and writes and log entries that are large.
     Bulk = 2,
 }
 
 impl Lane {
     pub const ALL: [Lane; 3] = [Lane::Control, Lane::Log, Lane::Bulk];
+
+    /// The lane for a write or log entry of this size. Requests of a lane are sent one after the other, so a
+    /// photo on the log lane would hold up the appends of all groups.
+    pub(crate) fn for_command(bytes: usize) -> Lane {
+        if bytes > 1 << 20 { Lane::Bulk } else { Lane::Log }
+    }
 
     /// The name in logs and metrics.
     pub(crate) fn label(self) -> &'static str {

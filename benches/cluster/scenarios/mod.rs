@@ -4,6 +4,7 @@ mod faults;
 mod idle;
 mod replace;
 mod steady;
+mod uploads;
 
 use crate::Error;
 use crate::arguments::Common;
@@ -27,6 +28,8 @@ pub(crate) enum Scenario {
     Forwarded,
     /// Linearizable reads at the leader's node and at another one
     Reads,
+    /// Small appends while twenty clients upload photos
+    Uploads,
     /// kill -9 of one node after the other under load, and their return
     Kill,
     /// SIGTERM of one node after the other under load
@@ -140,6 +143,9 @@ impl Bench {
             if wanted(Scenario::Reads) {
                 self.reads(&servers)?;
             }
+        }
+        if wanted(Scenario::Uploads) {
+            self.uploads()?;
         }
         if [Scenario::Kill, Scenario::Stop].into_iter().any(wanted) {
             let (mut cluster, conversations) = self.cluster_of_all_groups()?;

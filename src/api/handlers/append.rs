@@ -29,6 +29,7 @@ pub(crate) async fn append(
     conditions: Preconditions,
     BatchBody(mut body): BatchBody,
 ) -> Result<Response, ApiError> {
+    scope.app.uploads.check_room(body.bytes.len())?;
     let (messages, options) = parse(&scope, &body).await?;
     // The messages are copies. They take over the body's share of the memory limit.
     body.bytes = Bytes::new();

@@ -30,6 +30,11 @@ impl Uploads {
         Uploads { bytes_per_second, wait_max: request_timeout * 2 / 3, due: Mutex::new(Instant::now()) }
     }
 
+    /// Rejects a large body while no upload would be admitted, so that no time is spent on parsing it.
+    pub(crate) fn check_room(&self, body_bytes: usize) -> Result<(), ApiError> {
+        if body_bytes > UPLOAD_BYTES_MIN { self.reserve(0).map(drop) } else { Ok(()) }
+    }
+
     /// Waits until these messages may be proposed. Fails immediately if that would take too long.
     pub(crate) async fn admit(&self, messages: &[NewMessage]) -> Result<(), ApiError> {
         let sizes = messages.iter().map(|message| message.body.len());
@@ -68,6 +73,7 @@ mod tests {
             uploads.reserve(mib << 20).ok().map(|start| (start - Instant::now()).as_millis())
         });
         assert_eq!(waits, [Some(0), Some(0), Some(1_000), Some(2_000), None]);
+        assert!(uploads.check_room(UPLOAD_BYTES_MIN).is_ok() && uploads.check_room(8 << 20).is_err());
         let body = vec![0; UPLOAD_BYTES_MIN].into();
         let small = NewMessage { body, token_count: 0, role: RoleKind::User, parts: Vec::new() };
         assert_eq!(uploads.admit(&vec![small; 8]).now_or_never(), Some(Ok(())));

@@ -11,17 +11,19 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use futures_util::future::{self, BoxFuture};
+use futures_util::future::{self, BoxFuture, Either};
 use futures_util::stream::{self, BoxStream};
 use futures_util::{Stream, StreamExt};
-use openraft::OptionalSend;
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{Backoff, RPCOption, RaftNetworkFactory, v2::RaftNetworkV2};
 use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult, TransferLeaderRequest,
     TransferLeaderResponse, VoteRequest, VoteResponse,
 };
+use openraft::{EntryPayload, OptionalSend};
 use parking_lot::Mutex;
+use tokio::sync::RwLock;
+use tokio::task::unconstrained;
 use tracing::{info, warn};
 
 use super::commits::{Commit, Commits, Told};
@@ -247,7 +249,7 @@ impl Client {
     async fn append(&self, rpc: &AppendEntriesRequest<TypeConfig>) -> Result<Appended, RPCError<TypeConfig>> {
         self.log.send_delays.will_tell(rpc.leader_commit);
         let body = rpc::encode_append(self.to, rpc);
-        let answer = self.call(Lane::Log, method::APPEND, body, APPEND_LIMIT).await?;
+        let answer = self.call(lane_of(rpc), method::APPEND, body, APPEND_LIMIT).await?;
         rpc::decode_append_answer(&answer).map_err(undecodable)
     }
 
@@ -361,6 +363,14 @@ impl Client {
 type StreamItem = Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>;
 type Streamed = (StreamItem, ControlFlow<()>);
 
+fn lane_of(rpc: &AppendEntriesRequest<TypeConfig>) -> Lane {
+    let sizes = rpc.entries.iter().map(|entry| match &entry.payload {
+        EntryPayload::Normal(proposal) => proposal.command.len(),
+        _ => 0,
+    });
+    Lane::for_command(sizes.max().unwrap_or(0))
+}
+
 fn failed(error: CallError) -> RPCError<TypeConfig> {
     match error {
         CallError::NotSent(_) | CallError::Refused(_) => Unreachable::from_string(error).into(),
@@ -389,6 +399,7 @@ impl RaftNetworkV2<TypeConfig> for Client {
     /// 2. Requests that only tell of a commit are taken out. They are not answered, and the commit is sent by
     ///    `commits`.
     /// 3. Up to [`APPENDS_IN_FLIGHT`] requests are in flight. Answers come in the order of the requests.
+    ///    Lanes keep no order between them, so a request on the bulk lane is in flight alone.
     /// 4. The stream ends with the first answer that is not a full success.
     fn stream_append<'s, S>(
         &'s mut self,
@@ -413,9 +424,18 @@ impl RaftNetworkV2<TypeConfig> for Client {
             Some((rpc, (input, sent)))
         });
         let sent = paced.filter_map(move |rpc| future::ready(client.sends(&rpc, &asked).then_some(rpc)));
+        let shared = Arc::new((told, RwLock::new(())));
         let append = move |rpc| {
-            let told = told.clone();
-            async move { client.append_of_stream(rpc, &told).await }
+            let shared = shared.clone();
+            async move {
+                let (told, flight) = &*shared;
+                // Unconstrained, since a request that yielded here could be overtaken.
+                let _turn = match lane_of(&rpc) {
+                    Lane::Bulk => Either::Left(unconstrained(flight.write()).await),
+                    _ => Either::Right(unconstrained(flight.read()).await),
+                };
+                client.append_of_stream(rpc, told).await
+            }
         };
         let answers = sent.map(append).buffered(APPENDS_IN_FLIGHT).boxed();
         let until_broken = stream::unfold(Some(answers), |answers| async {

@@ -25,13 +25,17 @@ impl RequestTransport for Peers {
         body: Vec<Bytes>,
         limit: Duration,
     ) -> Result<Bytes, CallError> {
-        let lane = if method == Method::ReadIndex { Lane::Control } else { Lane::Log };
+        let lane = match method {
+            Method::ReadIndex => Lane::Control,
+            Method::ForwardWrite => Lane::for_command(body.iter().map(Bytes::len).sum()),
+            _ => Lane::Log,
+        };
         Peers::call(self, to, lane, method as u16, &body, limit).await
     }
 }
 
 /// Serves calls of other nodes on the runtime of requests, not on the threads of the links. Forwarded writes
-/// need no task of their own: the connections of their lane already run on the runtime of requests.
+/// need no task of their own: the connections of the log lane already run on the runtime of requests.
 pub(in crate::shards) struct PeerService {
     pub shards: Shards,
     pub runtime: Handle,
@@ -40,9 +44,10 @@ pub(in crate::shards) struct PeerService {
 impl Service for PeerService {
     fn call<'a>(&'a self, _: &'a Remote, method: u16, body: Bytes) -> Answer<'a> {
         let shards = self.shards.clone();
+        let lane = Lane::for_command(body.len());
         let served = async move { shards.serve(method, body).await.map_err(Refused) };
         match Method::from_number(method) {
-            Some(Method::ForwardWrite) => Box::pin(served),
+            Some(Method::ForwardWrite) if lane == Lane::Log => Box::pin(served),
             _ => Box::pin(served_by(self.runtime.spawn(served))),
         }
     }
