@@ -362,6 +362,12 @@ impl From<Refusal> for ApiError {
             Refusal::Erased { retry_after_ms } => ApiError::Erased { retry_after_ms },
             Refusal::EventIdTaken { seq } => ApiError::EventIdTaken { seq },
             Refusal::ConversationExists => ApiError::Exists,
+            refusal @ (Refusal::Replying { .. }
+            | Refusal::ReplyEnded { .. }
+            | Refusal::TakenOver
+            | Refusal::ChunkGap { .. }
+            | Refusal::NoSuchReply
+            | Refusal::TooManyReplies) => ApiError::InvalidRequest(refusal.to_string()),
             refusal @ (Refusal::TooManyLoans | Refusal::BeingCopied) => {
                 ApiError::Unavailable(refusal.to_string())
             }

@@ -54,7 +54,8 @@ impl Preconditions {
 
     /// What must hold for the conversation when the write is applied.
     fn guard(self, in_body: Option<u64>) -> Result<Guard, ApiError> {
-        Ok(Guard { version: self.if_version(in_body)?, one_of: self.if_match, none_of: self.if_none_match })
+        let version = self.if_version(in_body)?;
+        Ok(Guard { version, one_of: self.if_match, none_of: self.if_none_match, ..Guard::default() })
     }
 
     /// Replicates a write that is applied only if the conversation is as the client expects it.

@@ -11,6 +11,7 @@ mod messages;
 mod new_id;
 mod policy;
 mod record;
+mod replies;
 mod restore;
 mod retention;
 mod window;
@@ -54,11 +55,19 @@ pub use record::state::{
     unarchived,
 };
 pub use record::times::{Expiry, NewExpiry};
+pub use replies::apply::ChunksWritten;
+pub use replies::chunks::{ChunkWrite, Chunks};
+pub use replies::read::{CHUNK_PAGE_BYTES, RepliesPage, RepliesPlan, RepliesQuery, ReplyNeed, ReplyOptions};
+pub use replies::turns::IfReplying;
+pub use replies::{
+    BeginReply, ChangeReply, EndReply, InvalidReplyId, MAX_OPEN_REPLIES, MAX_REPLY_BYTES, MAX_REPLY_ID_BYTES,
+    ReplyEnd, ReplyId, ReplyInfo, ReplyStatus, ReplyStep,
+};
 pub use restore::{
     DryRun, Lookahead, Recorded, Replay, Restore, RestoreEnd, RestoredKeys, RestoredVersion, ToolLinks,
 };
 pub use retention::done_erasures::{DoneErasures, DonePortion};
-pub use retention::due::{AT_ONCE, TIMES_END, place_of_fork, place_of_source};
+pub use retention::due::{AT_ONCE, REPLIES_DUE, TIMES_END, place_of_fork, place_of_source};
 pub use retention::erasure::{
     Erasure, ErasureRecord, Erasures, ErasuresDone, Hidden, IdDigest, MAX_LEFT_WITH,
 };

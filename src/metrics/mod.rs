@@ -175,6 +175,12 @@ metrics! {
     clock_wrong: Gauge() = "fastpaca_clock_wrong",
     /// Conversations that ended because their time was over, of the groups that this node leads.
     expired_conversations_total: Counter() = "fastpaca_expired_conversations_total",
+    /// Open replies in the groups that this node leads.
+    replies_open: Gauge() = "fastpaca_replies_open",
+    /// Log entries with chunks of replies that this node proposed as leader.
+    reply_entries_total: Counter() = "fastpaca_reply_entries_total",
+    /// Replies that this node ended as leader, because their writer was silent or took more than an hour.
+    replies_abandoned_total: Counter() = "fastpaca_replies_abandoned_total",
     /// Events appended.
     appended_events_total: Counter() = "fastpaca_appended_events_total",
     /// Bytes of message bodies appended.

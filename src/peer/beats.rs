@@ -22,9 +22,10 @@ impl Beats {
         sleep_until(self.after(Instant::now(), every)).await;
     }
 
-    fn after(self, now: Instant, every: Duration) -> Instant {
+    /// The first of the times that are `every` apart and later than `now`.
+    pub(crate) fn after(self, now: Instant, every: Duration) -> Instant {
         let passed = now.saturating_duration_since(self.start).as_nanos() / every.as_nanos();
-        self.start + every * (passed as u32 + 1)
+        self.start + Duration::from_nanos(((passed + 1) * every.as_nanos()) as u64)
     }
 }
 

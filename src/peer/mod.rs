@@ -94,7 +94,8 @@ impl Lane {
     /// ended.
     pub(crate) fn served_max(self) -> usize {
         match self {
-            Lane::Control | Lane::Log => 1_024,
+            Lane::Control => 1_024,
+            Lane::Log => 2_048,
             Lane::Bulk => 16,
         }
     }

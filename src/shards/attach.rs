@@ -40,6 +40,7 @@ impl Shards {
             tokio::spawn(upkeep::copies::copy_forks(shards(), new_loans));
             tokio::spawn(upkeep::erasures::finish_erasures(shards()));
             tokio::spawn(upkeep::expiry::end_conversations(shards(), earlier_ends, beats));
+            tokio::spawn(upkeep::replies::tend_replies(shards(), beats));
         }
     }
 }

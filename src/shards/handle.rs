@@ -13,6 +13,7 @@ use super::bodies::archive::{Archive, ColdStore};
 use super::bodies::memory::AnswerMemory;
 use super::protocol::RequiredProtocol;
 use super::reads::reduced::PlaceholderCache;
+use super::replies::Assembly;
 use super::routing::attached::Attached;
 use super::routing::limits::ServedLimits;
 use super::types::errors::Unavailable;
@@ -44,6 +45,7 @@ pub(super) struct ShardsState {
     pub served: ServedLimits,
     pub protocol: RequiredProtocol,
     pub erasing: ErasureUpkeep,
+    pub assembly: Assembly,
     pub request_timeout: Duration,
     /// An operator has told this node, the only one of its cluster, to take no more writes.
     pub refuses_writes: AtomicBool,
@@ -77,6 +79,7 @@ impl Shards {
             served: ServedLimits::new(),
             protocol: RequiredProtocol::default(),
             erasing: ErasureUpkeep::default(),
+            assembly: Assembly::default(),
             request_timeout,
             refuses_writes: AtomicBool::new(false),
             moving_out: AtomicBool::new(false),

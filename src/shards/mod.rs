@@ -9,8 +9,8 @@
 //! The modules, from top to bottom:
 //! - `readiness` and `attach`: starting to serve.
 //! - `remote`: calls between nodes.
-//! - `forks`, `writes`, `history` and `reads`: what is done for a request, on this node or by asking another
-//!   one.
+//! - `forks`, `writes`, `replies`, `history` and `reads`: what is done for a request, on this node or by
+//!   asking another one.
 //! - `protocol`: keeps commands from nodes that cannot read them.
 //! - `upkeep`: what leaders do without a request.
 //! - `handle`: [`Shards`] itself. The modules above it add its methods.
@@ -30,6 +30,7 @@ mod protocol;
 mod readiness;
 mod reads;
 mod remote;
+mod replies;
 mod routing;
 #[cfg(test)]
 mod tests;
@@ -48,6 +49,7 @@ pub use self::history::version::{StoredKind, StoredMessage, StoredVersion};
 pub use self::protocol::RequireProtocol;
 pub use self::readiness::Readiness;
 pub use self::reads::watcher::Watcher;
+pub use self::replies::{Assembler, Begun, ClosedReply, ReplyError, ReplyNews, ReplyReader};
 pub use self::routing::placement::{self, Placement};
 pub use self::types::backup::{Cursor, DigestPage, Excerpt, RestoringCommand};
 pub use self::types::control::{

@@ -11,8 +11,8 @@ use super::routing::placement::group_of;
 use super::types::errors::{Unavailable, WriteError};
 use crate::clock::now_ms;
 use crate::conversation::{
-    Action, ArchiveMarks, Command, ConversationId, ErasuresDone, FrameLocation, GroupCommand, Guard, Outcome,
-    OverdueConversations, Refusal, Trims,
+    Action, ArchiveMarks, Command, ConversationId, ErasuresDone, FrameLocation, GroupCommand, Guard,
+    IfReplying, Outcome, OverdueConversations, Refusal, Trims,
 };
 use crate::metrics::Metrics;
 use crate::peer::PROTOCOLS;
@@ -24,10 +24,7 @@ impl Shards {
     /// [`WriteError::UnknownOutcome`] if the command may have been applied or may still be. All other errors
     /// mean that it certainly was not applied.
     pub async fn propose(&self, id: &ConversationId, action: Action) -> Result<Outcome, WriteError> {
-        if self.refuses_writes() {
-            return Err(WriteError::Draining);
-        }
-        self.propose_to(group_of(id), id, action).await
+        self.propose_if(id, Guard::default(), action).await
     }
 
     /// As [`Shards::propose`], but the command changes something only if the conversation is as `guard`
@@ -35,14 +32,23 @@ impl Shards {
     pub async fn propose_if(
         &self,
         id: &ConversationId,
-        guard: Guard,
+        mut guard: Guard,
         action: Action,
     ) -> Result<Outcome, WriteError> {
         if self.refuses_writes() {
             return Err(WriteError::Draining);
         }
+        // Boxed, like all that most writes do without, so that they take no memory for it.
+        if guard.if_replying != IfReplying::Reject {
+            Box::pin(self.fit_guard(&mut guard)).await;
+        }
         let command = Command { guard, ..Command::new(id.clone(), now_ms(), action) }.encode();
-        self.replicate(group_of(id), command).await
+        match self.replicate(group_of(id), command.clone()).await? {
+            refused @ Outcome::Refused(Refusal::Replying { .. }) => {
+                Box::pin(self.take_turn(command, refused)).await
+            }
+            outcome => Ok(outcome),
+        }
     }
 
     /// As [`Shards::propose`], but to a given group and also while draining. For the cluster's own state, and
@@ -105,7 +111,7 @@ impl Shards {
         GroupCommand::decode(command.clone(), FrameLocation::default()).map_err(WriteError::Undecodable)
     }
 
-    async fn replicate(&self, group: u16, command: Bytes) -> Result<Outcome, WriteError> {
+    pub(super) async fn replicate(&self, group: u16, command: Bytes) -> Result<Outcome, WriteError> {
         if self.0.failure.is_raised() {
             return Err(Unavailable::Failed.into());
         }

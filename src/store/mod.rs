@@ -42,7 +42,7 @@ pub(crate) use self::shared::SharedStore;
 pub(crate) use self::snapshots::block::{Block, completes};
 pub(crate) use self::snapshots::export::Resume;
 pub(crate) use self::snapshots::survey::Survey;
-pub(crate) use self::state::watchers::ERASED;
+pub(crate) use self::state::watchers::{ERASED, Topic};
 #[cfg(test)]
 pub(crate) use self::testing::head_key;
 pub(crate) use self::wipes::Covered;

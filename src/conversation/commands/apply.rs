@@ -138,7 +138,7 @@ impl Applying<'_> {
         let Command { guard, action, .. } = self.command;
         // A write that was applied before gets its first answer, whatever it requires. So it looks for its
         // key first, and judges the guard itself.
-        if !matches!(action, Action::Write(_)) {
+        if !matches!(action, Action::Write(_) | Action::BeginReply(_)) {
             guard.check(conversation.as_deref())?;
         }
         match action {
@@ -159,7 +159,11 @@ impl Applying<'_> {
             Action::Compact { range, replacement, if_version } => {
                 self.change_existing(conversation)?.compact(*range, replacement, *if_version)
             }
-            Action::Tombstone => Ok(self.change_existing(conversation)?.tombstone()),
+            Action::Tombstone => {
+                let mut change = self.change_existing(conversation)?;
+                change.check_no_reply()?;
+                Ok(change.tombstone())
+            }
             Action::EraseEvent { seq, stand_in, at_version } => {
                 let mut change = self.change_existing(conversation)?;
                 if at_version.is_some_and(|version| version < change.conversation.first_version()) {
@@ -176,6 +180,8 @@ impl Applying<'_> {
             Action::Lend { fork, at_seq } => self.change_existing(conversation)?.lend(fork, *at_seq),
             Action::Repay(loan) => Ok(self.change_existing(conversation)?.repay(loan)),
             Action::Fill(fill) => self.change_existing(conversation)?.fill(fill),
+            Action::BeginReply(begin) => self.change_existing(conversation)?.begin_reply(begin),
+            Action::ChangeReply(change) => self.change_existing(conversation)?.change_reply(change),
         }
     }
 
@@ -301,6 +307,7 @@ impl ChangeTo<'_> {
             return Ok(self.answer_again(&first, reply));
         }
         self.may_write(if_version)?;
+        self.check_turn_of(messages)?;
         let remembered = self.remember(idempotency, messages.len(), messages.len(), false)?;
         let first_seq = self.conversation.last_seq + 1;
         let sealed_events = self.append_messages(messages, self.entry.locations);

@@ -11,6 +11,7 @@ use crate::fork::{Fill, Fork};
 use crate::messages::message::NewMessage;
 use crate::policy::Policy;
 use crate::record::times::NewExpiry;
+use crate::replies::{BeginReply, ChangeReply};
 use crate::restore::Restore;
 
 /// One replicated command.
@@ -83,6 +84,8 @@ pub enum Action {
     Fork(Box<Fork>),
     /// Brings what a fork still lacks.
     Fill(Fill),
+    BeginReply(Box<BeginReply>),
+    ChangeReply(Box<ChangeReply>),
 }
 
 /// The given settings and times; `None` leaves one as it is. The edge has validated `trigger_ratio` and

@@ -5,6 +5,7 @@ use bytes::Bytes;
 use super::command::{Action, Command, FrameLocation};
 use crate::encoding::codec::CodecError;
 use crate::messages::message::Location;
+use crate::replies::chunks::{self, ChunkWrite};
 use crate::retention::erasure::{self, ErasuresDone};
 use crate::retention::marks::{self, ArchiveMarks};
 use crate::retention::overdue::{self, OverdueConversations};
@@ -20,6 +21,8 @@ pub enum GroupCommand {
     Trims(Trims),
     Overdue(OverdueConversations),
     ErasuresDone(ErasuresDone),
+    /// Writes to replies, each with the location of its chunks.
+    Chunks(Vec<(ChunkWrite, Location)>),
 }
 
 impl GroupCommand {
@@ -31,6 +34,7 @@ impl GroupCommand {
             // The trimmer chooses the encoding that all nodes know.
             GroupCommand::Marks(_) | GroupCommand::Trims(_) => 1,
             GroupCommand::Overdue(_) | GroupCommand::ErasuresDone(_) => 4,
+            GroupCommand::Chunks(_) => 7,
         }
     }
 
@@ -56,6 +60,7 @@ impl GroupCommand {
                 OverdueConversations::decode(bytes).map(GroupCommand::Overdue)
             }
             Some(&erasure::FORMAT_DONE) => ErasuresDone::decode(bytes).map(GroupCommand::ErasuresDone),
+            Some(&chunks::FORMAT) => ChunkWrite::decode(bytes, base).map(GroupCommand::Chunks),
             _ => Command::decode(bytes, base)
                 .map(|(command, locations)| GroupCommand::Command(command, locations)),
         }

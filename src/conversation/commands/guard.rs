@@ -6,7 +6,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::outcome::{Description, Refusal};
 use crate::Conversation;
 use crate::encoding::codec::{CodecError, Reader, Writer};
-use crate::encoding::commands::{read_some, write_some};
+use crate::replies::turns::IfReplying;
 
 /// A version of a conversation, as a client has seen it.
 ///
@@ -66,12 +66,14 @@ pub struct Guard {
     pub one_of: Option<Revisions>,
     /// It is at none of these revisions (`If-None-Match`).
     pub none_of: Option<Revisions>,
+    /// What a new turn does while a reply is open.
+    pub if_replying: IfReplying,
 }
 
 impl Guard {
     /// Whether it requires nothing.
     pub fn is_empty(&self) -> bool {
-        self.version.is_none() && self.one_of.is_none() && self.none_of.is_none()
+        *self == Guard::default()
     }
 
     /// Refuses unless the conversation is at a revision that the guard allows. `None` if it does not exist.
@@ -101,14 +103,23 @@ impl Guard {
     }
 
     pub(crate) fn write_to(&self, out: &mut Writer) {
-        write_some(out, &self.version, |out, version| out.varint(*version));
+        // `if_replying` shares the flag of the version, so that guards without it keep their encoding.
+        out.u8((self.if_replying as u8) << 1 | u8::from(self.version.is_some()));
+        self.version.iter().for_each(|version| out.varint(*version));
         write_revisions(out, self.one_of.as_ref());
         write_revisions(out, self.none_of.as_ref());
     }
 
     pub(crate) fn read_from(input: &mut Reader) -> Result<Guard, CodecError> {
+        let flags = input.u8()?;
         Ok(Guard {
-            version: read_some(input, Reader::varint)?,
+            if_replying: match flags >> 1 {
+                0 => IfReplying::Reject,
+                1 => IfReplying::Stop,
+                2 => IfReplying::Proceed,
+                _ => return Err(CodecError::Invalid("flag")),
+            },
+            version: (flags & 1 != 0).then(|| input.varint()).transpose()?,
             one_of: read_revisions(input)?,
             none_of: read_revisions(input)?,
         })

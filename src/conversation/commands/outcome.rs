@@ -3,6 +3,7 @@
 use bytes::Bytes;
 
 use crate::fork::Uncopied;
+use crate::replies::{ReplyId, ReplyInfo, ReplyStatus};
 
 /// Whether a conversation accepts writes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -120,6 +121,13 @@ pub enum Outcome {
     ErasuresDone {
         erasures: u32,
     },
+    /// To the commands of a reply: its state afterwards, and whether the command had an effect.
+    Replied {
+        reply: Box<ReplyInfo>,
+        changed: bool,
+    },
+    /// To an entry with chunks. For each write, the number of chunks that its reply has afterwards.
+    Chunks(Vec<Result<u64, Refusal>>),
     Refused(Refusal),
 }
 
@@ -176,4 +184,16 @@ pub enum Refusal {
     /// A fork lacks what the command needs, or the id belongs to an erased conversation that forks copy from.
     #[error("the conversation is still being copied")]
     BeingCopied,
+    #[error("a reply is in progress")]
+    Replying { replies: Vec<ReplyId> },
+    #[error("the reply has ended as {}", status.as_str())]
+    ReplyEnded { status: ReplyStatus },
+    #[error("another writer has taken the reply over")]
+    TakenOver,
+    #[error("chunks are missing: the next number is {next}")]
+    ChunkGap { next: u64 },
+    #[error("no such reply")]
+    NoSuchReply,
+    #[error("too many replies are open")]
+    TooManyReplies,
 }

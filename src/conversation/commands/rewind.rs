@@ -107,6 +107,7 @@ impl ChangeTo<'_> {
         self.may_write(None)?;
         let entry = self.entry;
         let rewound = Rewound::plan(to_seq, self.conversation, &entry.command.id, entry.outside)?;
+        self.check_no_reply()?;
         let (from_seq, to_seq, earlier) = (rewound.upto_seq + 1, rewound.to_seq, rewound.earlier.clone());
         let changed = from_seq <= to_seq;
         let sealed_changes = if changed { self.take_back(rewound) } else { Vec::new() };

@@ -76,7 +76,7 @@ fn create(write: &Write, entry: &Applying<'_>) -> Result<Effects, Stopped> {
 impl ChangeTo<'_> {
     /// Does what is not done yet of everything that the write asks for. `created`: the same write has just
     /// created the conversation.
-    fn write(&mut self, write: &Write, created: bool) -> Result<Effects, Stopped> {
+    pub(crate) fn write(&mut self, write: &Write, created: bool) -> Result<Effects, Stopped> {
         let entry = self.entry;
         if let Some(first) = self.answered_before(write.idempotency)? {
             let seqs = seqs_answered(write, first.first_seq..=first.last_seq(), entry)?;
@@ -100,6 +100,10 @@ impl ChangeTo<'_> {
             entry.command.guard.check(Some(&*self.conversation))?;
         }
         let metadata = metadata?;
+        if closes {
+            self.check_no_reply()?;
+        }
+        self.check_turn_of(new.iter().flat_map(|range| &write.messages[range.clone()]))?;
         let versions = appended + usize::from(metadata.is_some()) + usize::from(closes);
         let remembered = self.remember(write.idempotency, appended, versions, created)?;
         // Nothing is refused from here on.

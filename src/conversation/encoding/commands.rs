@@ -24,6 +24,8 @@ use crate::messages::message::{Location, NewMessage, RoleKind, read_kind, write_
 use crate::messages::part::{PartMeta, ToolRef};
 use crate::policy::{read_policy, read_ratio, write_policy};
 use crate::record::times;
+use crate::replies::turns::IfReplying;
+use crate::replies::{BeginReply, ChangeReply};
 use crate::restore::Restore;
 
 const FORMAT: u8 = 1;
@@ -58,6 +60,8 @@ const EXPIRE: u8 = 17;
 const ERASE_EVENT_AS_READ: u8 = 18;
 const FORK_WITH_SUPERSEDED: u8 = 19;
 const RESTORE_AS_RECORDED: u8 = 20;
+const BEGIN_REPLY: u8 = 48;
+const CHANGE_REPLY: u8 = 49;
 
 impl Action {
     fn ordinal(&self) -> u8 {
@@ -83,6 +87,8 @@ impl Action {
             Action::Fork(fork) if fork.superseded.is_empty() => FORK,
             Action::Fork(_) => FORK_WITH_SUPERSEDED,
             Action::Fill(_) => FILL,
+            Action::BeginReply(_) => BEGIN_REPLY,
+            Action::ChangeReply(_) => CHANGE_REPLY,
         }
     }
 
@@ -136,6 +142,8 @@ impl Action {
             Action::Repay(loan) => loan.write_to(out),
             Action::Fork(fork) => fork.write_to(out),
             Action::Fill(fill) => fill.write_to(out),
+            Action::BeginReply(begin) => begin.write_to(out),
+            Action::ChangeReply(change) => change.write_to(out),
             Action::Tombstone | Action::Erase | Action::Expire => {}
         }
     }
@@ -181,6 +189,8 @@ impl Action {
                 Action::Fork(Box::new(Fork::read_from(input, ordinal != FORK, base, locations)?))
             }
             FILL => Action::Fill(Fill::read_from(input, base, locations)?),
+            BEGIN_REPLY => Action::BeginReply(Box::new(BeginReply::read_from(input, base, locations)?)),
+            CHANGE_REPLY => Action::ChangeReply(Box::new(ChangeReply::read_from(input, base, locations)?)),
             other => return Err(CodecError::UnknownOrdinal { what: "action", value: other.into() }),
         })
     }
@@ -189,6 +199,9 @@ impl Action {
 impl Command {
     /// See [`GroupCommand::required_protocol`](crate::GroupCommand::required_protocol).
     pub fn required_protocol(&self) -> u16 {
+        if self.guard.if_replying != IfReplying::Reject {
+            return self.action.required_protocol().max(7);
+        }
         let is_plain = self.guard.is_empty() && self.id.is_plain();
         self.action.required_protocol().max(if is_plain { 1 } else { 4 })
     }
@@ -212,6 +225,16 @@ impl Command {
     pub fn id_of(encoded: &Bytes) -> Option<ConversationId> {
         let (mut input, _) = Reader::up_to(encoded.clone(), FORMAT_GUARDED).ok()?;
         input.id().ok()
+    }
+
+    /// Whether an encoded entry begins a reply. Reads only its first bytes, since every write is looked at.
+    pub fn begins_reply(encoded: &Bytes) -> bool {
+        let ordinal = || {
+            let mut input = Reader::new(encoded.clone(), FORMAT_GUARDED)?;
+            let (_id, _now_ms, _guard) = (input.bytes()?, input.varint()?, Guard::read_from(&mut input)?);
+            input.u8()
+        };
+        encoded.first() == Some(&FORMAT_GUARDED) && ordinal() == Ok(BEGIN_REPLY)
     }
 
     /// Reads a command back. `base` is where its encoding begins in the journal. Also returns the location of

@@ -6,6 +6,8 @@ use super::codec::{CodecError, Reader, Writer};
 use super::commands::{read_some, write_some};
 use crate::commands::outcome::{Description, Outcome, Refusal, Status, Written};
 use crate::fork::Uncopied;
+use crate::replies::ReplyInfo;
+use crate::replies::codec::{read_list, read_reply_id, read_status, write_list, write_reply_id};
 
 const FORMAT: u8 = 1;
 
@@ -28,6 +30,8 @@ const FILLED: u8 = 15;
 const ENDED: u8 = 16;
 const ERASURES_DONE: u8 = 17;
 const LENT_BY_NUMBER: u8 = 18;
+const REPLIED: u8 = 48;
+const CHUNKS: u8 = 49;
 
 const NOT_FOUND: u8 = 0;
 const CONFLICT: u8 = 1;
@@ -43,6 +47,12 @@ const EVENT_ID_TAKEN: u8 = 10;
 const CONVERSATION_EXISTS: u8 = 11;
 const TOO_MANY_LOANS: u8 = 12;
 const BEING_COPIED: u8 = 13;
+const REPLYING: u8 = 48;
+const REPLY_ENDED: u8 = 49;
+const TAKEN_OVER: u8 = 50;
+const CHUNK_GAP: u8 = 51;
+const NO_SUCH_REPLY: u8 = 52;
+const TOO_MANY_REPLIES: u8 = 53;
 
 impl Outcome {
     pub fn encode(&self) -> Bytes {
@@ -131,6 +141,21 @@ impl Outcome {
                 out.u8(ERASURES_DONE);
                 out.varint((*erasures).into());
             }
+            Outcome::Replied { reply, changed } => {
+                out.u8(REPLIED);
+                reply.write_to(&mut out);
+                out.flag(*changed);
+            }
+            Outcome::Chunks(results) => {
+                out.u8(CHUNKS);
+                write_list(&mut out, results, |out, result| {
+                    out.flag(result.is_ok());
+                    match result {
+                        Ok(next) => out.varint(*next),
+                        Err(refusal) => write_refusal(out, refusal),
+                    }
+                });
+            }
             Outcome::Refused(refusal) => {
                 out.u8(REFUSED);
                 write_refusal(&mut out, refusal);
@@ -181,6 +206,13 @@ impl Outcome {
             FILLED => Outcome::Filled(Uncopied::read_from(&mut input)?),
             ENDED => Outcome::Ended { conversations: input.varint_u32()? },
             ERASURES_DONE => Outcome::ErasuresDone { erasures: input.varint_u32()? },
+            REPLIED => Outcome::Replied {
+                reply: Box::new(ReplyInfo::read_from(&mut input)?),
+                changed: input.flag()?,
+            },
+            CHUNKS => Outcome::Chunks(read_list(&mut input, |input| {
+                Ok(if input.flag()? { Ok(input.varint()?) } else { Err(read_refusal(input)?) })
+            })?),
             REFUSED => Outcome::Refused(read_refusal(&mut input)?),
             other => return Err(CodecError::UnknownOrdinal { what: "reply", value: other.into() }),
         };
@@ -325,6 +357,18 @@ fn write_refusal(out: &mut Writer, refusal: &Refusal) {
         Refusal::ConversationExists => out.u8(CONVERSATION_EXISTS),
         Refusal::TooManyLoans => out.u8(TOO_MANY_LOANS),
         Refusal::BeingCopied => out.u8(BEING_COPIED),
+        Refusal::Replying { replies } => {
+            out.u8(REPLYING);
+            write_list(out, replies, write_reply_id);
+        }
+        Refusal::ReplyEnded { status } => out.raw(&[REPLY_ENDED, *status as u8]),
+        Refusal::TakenOver => out.u8(TAKEN_OVER),
+        Refusal::ChunkGap { next } => {
+            out.u8(CHUNK_GAP);
+            out.varint(*next);
+        }
+        Refusal::NoSuchReply => out.u8(NO_SUCH_REPLY),
+        Refusal::TooManyReplies => out.u8(TOO_MANY_REPLIES),
     }
 }
 
@@ -347,6 +391,12 @@ fn read_refusal(input: &mut Reader) -> Result<Refusal, CodecError> {
         CONVERSATION_EXISTS => Refusal::ConversationExists,
         TOO_MANY_LOANS => Refusal::TooManyLoans,
         BEING_COPIED => Refusal::BeingCopied,
+        REPLYING => Refusal::Replying { replies: read_list(input, read_reply_id)? },
+        REPLY_ENDED => Refusal::ReplyEnded { status: read_status(input)? },
+        TAKEN_OVER => Refusal::TakenOver,
+        CHUNK_GAP => Refusal::ChunkGap { next: input.varint()? },
+        NO_SUCH_REPLY => Refusal::NoSuchReply,
+        TOO_MANY_REPLIES => Refusal::TooManyReplies,
         other => return Err(CodecError::UnknownOrdinal { what: "refusal", value: other.into() }),
     })
 }

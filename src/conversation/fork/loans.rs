@@ -12,6 +12,7 @@ use crate::commands::command::{Action, Command};
 use crate::commands::outcome::{Outcome, Refusal};
 use crate::encoding::codec::{CodecError, Reader, Writer};
 use crate::fork::{ForkSource, Lender, Uncopied};
+use crate::replies::state::Replies;
 use crate::retention::erasure::{self, Erasure, Hidden};
 use crate::{Conversation, ConversationId};
 
@@ -175,6 +176,8 @@ pub(crate) fn stay_while_copied(
         }
         let effects = erasure::erase(Some(&mut *conversation), entry)?;
         conversation.life.hidden = Some(Hidden { index: entry.index, at_ms: *now_ms });
+        // Forks copy only events.
+        conversation.replies = Replies::default();
         conversation.changed_index = entry.index;
         return Ok(Some(Effects { hidden: effects.erased, erased: None, ..effects }));
     };

@@ -40,6 +40,7 @@ use crate::encoding::codec::{CodecError, Reader, Writer};
 use crate::messages::message::{Location, MessageMeta, RoleKind, read_metas, write_metas};
 use crate::messages::pairing::RecentCalls;
 use crate::policy::{Settings, read_settings, write_settings};
+use crate::replies::state::Replies;
 use crate::retention::trims::ArchiveProgress;
 
 /// Most summaries that a conversation has at once. Compacting over some of them makes room.
@@ -63,6 +64,8 @@ const FORMAT_TRIMMED: u8 = 3;
 const FORMAT_OF_LIFE: u8 = 4;
 /// Format 5 added the first loan. Only records that have one are written in it.
 const FORMAT_WITH_LOAN: u8 = 5;
+/// Bit of the status, in any format. Set if replies follow the rest.
+const HAS_REPLIES: u8 = 0x80;
 
 /// One conversation as of the last applied command.
 #[derive(Clone, PartialEq, Debug)]
@@ -93,6 +96,7 @@ pub struct Conversation {
     pub(crate) keys: KeyWindow,
     pub(crate) calls: RecentCalls,
     pub(crate) life: Life,
+    pub(crate) replies: Replies,
 }
 
 impl Conversation {
@@ -124,6 +128,7 @@ impl Conversation {
             keys: KeyWindow::default(),
             calls: RecentCalls::default(),
             life: Life { first_version, ..Life::default() },
+            replies: Replies::default(),
         }
     }
 
@@ -226,6 +231,7 @@ impl Conversation {
         open.chain(leading).filter(|location| location.is_placed()).for_each(&mut *visit);
         self.summaries.iter_mut().for_each(|summary| summary.visit_locations(visit));
         self.changes.iter_mut().for_each(|change| change.visit_locations(visit));
+        self.replies.visit_locations(visit);
     }
 
     /// Digest of the state without the places in the journal. Equal on all replicas in the same state.
@@ -252,6 +258,7 @@ impl Conversation {
             + (self.changes.capacity() - self.changes.len()) * size_of::<Change>()
             + self.calls.heap_bytes()
             + self.life.heap_bytes()
+            + self.replies.heap_bytes()
     }
 
     pub fn encode(&self) -> Bytes {
@@ -265,10 +272,11 @@ impl Conversation {
             FORMAT
         };
         let mut out = Writer::new(format, 256 + self.metadata.len() + 20 * self.open.len());
-        out.u8(match self.status {
+        let status = match self.status {
             Status::Active => 0,
             Status::Tombstoned => 1,
-        });
+        };
+        out.u8(if self.replies.is_empty() { status } else { status | HAS_REPLIES });
         out.varint(self.version);
         out.varint(self.last_seq);
         out.varint(self.created_at_ms);
@@ -295,13 +303,17 @@ impl Conversation {
         self.write_leading_system(&mut out);
         self.keys.write(&mut out);
         self.calls.write(&mut out);
+        if !self.replies.is_empty() {
+            self.replies.write_to(&mut out);
+        }
         out.finish()
     }
 
     pub fn decode(bytes: Bytes) -> Result<Conversation, CodecError> {
         let (mut input, format) = Reader::up_to(bytes, FORMAT_WITH_LOAN)?;
         let input = &mut input;
-        let status = match input.u8()? {
+        let flags = input.u8()?;
+        let status = match flags & !HAS_REPLIES {
             0 => Status::Active,
             1 => Status::Tombstoned,
             other => return Err(CodecError::UnknownOrdinal { what: "status", value: other.into() }),
@@ -331,6 +343,7 @@ impl Conversation {
         let leading_system = read_leading_system(input, created_at_ms, last_seq, &open)?;
         let keys = KeyWindow::read(input)?;
         let calls = RecentCalls::read(input, last_seq)?;
+        let replies = if flags & HAS_REPLIES == 0 { Replies::default() } else { Replies::read_from(input)? };
         input.expect_end()?;
         let conversation = Conversation {
             settings,
@@ -352,6 +365,7 @@ impl Conversation {
             keys,
             calls,
             life,
+            replies,
         };
         conversation.check()?;
         Ok(conversation)

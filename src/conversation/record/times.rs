@@ -66,9 +66,10 @@ impl Conversation {
         self.life.expiry
     }
 
-    /// When the conversation ends by itself.
+    /// When the conversation ends by itself. An end that depends on the last write waits for open replies.
     pub fn due_ms(&self) -> Option<u64> {
-        self.life.expiry.map(|expiry| expiry.due_ms)
+        let waits = |expiry: &Expiry| expiry.after_ms.is_some() && self.open_replies() > 0;
+        self.life.expiry.filter(|expiry| !waits(expiry)).map(|expiry| expiry.due_ms)
     }
 
     /// Sets when the conversation ends. `at_ms` is the time of its last write. Returns whether anything

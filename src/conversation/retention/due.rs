@@ -15,6 +15,9 @@ use crate::fork::loans::Borrower;
 pub const AT_ONCE: u64 = 0;
 /// All times are below this number. The places of loans begin here.
 pub const TIMES_END: u64 = 1 << 63;
+/// A conversation with replies has this place plus the time at which they need attention, or this very place
+/// while one is open. It is above the places of loans.
+pub const REPLIES_DUE: u64 = TIMES_END | 1 << 62;
 /// The lowest bits of a place are the number of the loan. The bits above are for the source's group.
 const LOAN_BITS: u32 = 52;
 
@@ -30,7 +33,7 @@ pub fn place_of_fork(group: u16, loan: u64) -> u64 {
 
 impl Conversation {
     /// The times in ms since 1970 at which the conversation needs attention: [`AT_ONCE`] while forks copy
-    /// from it or it is hidden, and when it ends. The places by which its loans find it follow. Most
+    /// from it or it is hidden, and when it ends. The places of its loans and its replies follow. Most
     /// conversations have none of all this.
     pub fn due_times(&self) -> BTreeSet<u64> {
         let lends = (self.is_hidden() || !self.life.loans.is_empty()).then_some(AT_ONCE);
@@ -39,6 +42,7 @@ impl Conversation {
         let unnamed = self.life.loans.iter().filter(|loan| matches!(loan.fork, Borrower::In(_)));
         let as_source = unnamed.map(|loan| place_of_source(loan.number));
         let as_fork = self.borrowed_under().map(|(group, loan)| place_of_fork(group, loan));
-        lends.into_iter().chain(ends).chain(as_source).chain(as_fork).collect()
+        let replies = self.replies.due_ms().map(|due_ms| REPLIES_DUE.saturating_add(due_ms));
+        lends.into_iter().chain(ends).chain(as_source).chain(as_fork).chain(replies).collect()
     }
 }

@@ -199,6 +199,8 @@ impl ChangeTo<'_> {
             conversation.open[at as usize] = erased;
         }
         let sealed_changes = self.record(ChangeKind::EventErased { seq });
+        let version = self.conversation.version();
+        self.conversation.replies.redact(seq, version, entry.command.now_ms);
         Ok(Effects {
             changed: true,
             replaced_events,

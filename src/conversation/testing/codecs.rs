@@ -91,6 +91,7 @@ fn commands_of_lives() -> Vec<(&'static str, Command)> {
         version: Some(u64::MAX),
         one_of: Some(Revisions::These(revisions)),
         none_of: Some(Revisions::Any),
+        ..Guard::default()
     };
     let expiry = Expiry { due_ms: 1_700_000_000_500, after_ms: Some(60_000) };
     let taken_back = vec![Summary::taken_back(1, 1)];

@@ -231,6 +231,9 @@ pub(super) fn bodies_of(command: &Command) -> Vec<&Bytes> {
         Action::Fork(fork) => fork.bodies.iter().collect(),
         Action::Fill(Fill { part: FillPart::Bodies { bodies, .. }, .. }) => bodies.iter().collect(),
         Action::Fill(Fill { part: FillPart::Erased { stand_in, .. }, .. }) => vec![&stand_in.body],
+        Action::ChangeReply(change) => {
+            change.events().iter().flat_map(|write| &write.messages).map(body).collect()
+        }
         _ => Vec::new(),
     }
 }

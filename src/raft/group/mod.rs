@@ -55,7 +55,7 @@ const LEASE_RENEWALS_MAX: usize = 4;
 const CATCH_UP_MAX: Duration = Duration::from_secs(5);
 
 /// Why a write through Raft has no reply.
-#[derive(Debug, thiserror::Error)]
+#[derive(Debug, Clone, thiserror::Error)]
 pub enum WriteFailure {
     /// The command was refused before it was appended. It has no effect.
     #[error("this node does not lead its group")]

@@ -114,7 +114,7 @@ impl<'a> BodyReader<'a> {
     }
 
     /// Returns bodies from the cache if all are there. Otherwise reads them from the journal.
-    async fn read_placed(
+    pub(in crate::shards) async fn read_placed(
         self,
         locations: impl Iterator<Item = Location> + Clone,
     ) -> Result<Vec<Bytes>, ReadError> {

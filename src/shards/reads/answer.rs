@@ -10,7 +10,7 @@ use crate::shards::bodies::BodyReader;
 use crate::shards::history::{backup, page};
 use crate::shards::routing::copy_wait::CopyWait;
 use crate::shards::types::question::{Answer, Question};
-use crate::shards::{ReadError, Shards};
+use crate::shards::{ReadError, Shards, replies};
 use crate::store::GroupStore;
 
 impl Shards {
@@ -68,6 +68,8 @@ impl Shards {
             Question::Bodies(ref seqs) => {
                 lent_bodies(bodies().within(memory), seqs).await?.map(Answer::Bodies)
             }
+            // Without reserved memory, like other streams.
+            Question::Replies(ref query) => replies::answer(bodies(), query).await?.map(Answer::Replies),
             Question::AtPlace(place) => store.at_place(place)?.map(Answer::AtPlace),
             Question::ForkOf { source, at_seq } => {
                 let described = store.read(id, |c, _| c.was_fork_of(source, at_seq).then(|| c.describe()))?;

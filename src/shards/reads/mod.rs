@@ -7,7 +7,7 @@ mod events;
 mod fork;
 mod list;
 mod newest;
-mod read;
+pub(super) mod read;
 pub(super) mod reduced;
 pub(super) mod watcher;
 mod window;

@@ -304,7 +304,7 @@ impl Attached {
 }
 
 /// For an answer that is not the value asked for: there is none, or it is an error.
-fn none<T>(answer: Option<Answer>) -> Result<Option<T>, ReadError> {
+pub(in crate::shards) fn none<T>(answer: Option<Answer>) -> Result<Option<T>, ReadError> {
     match answer {
         None => Ok(None),
         Some(_) => Err(ReadError::Internal("another node answered another question".into())),

@@ -17,7 +17,7 @@ use crate::shards::routing::placement::group_of;
 use crate::shards::routing::route::Route;
 use crate::shards::routing::search::Search;
 use crate::shards::{ReadError, Shards};
-use crate::store::ERASED;
+use crate::store::{ERASED, Topic};
 
 /// How often to read again if this node already waits at too many other hosts.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -35,10 +35,12 @@ enum News {
     Failed,
 }
 
-/// Wakes when a conversation gets a new version.
+/// Wakes when a conversation gets a new version. One from [`Shards::watch_replies`] has the mark of the replies
+/// in place of the version.
 pub struct Watcher {
     shards: Shards,
     id: ConversationId,
+    topic: Topic,
     /// Set while the group is hosted here.
     local: Option<LocalWatch>,
 }
@@ -46,8 +48,16 @@ pub struct Watcher {
 impl Shards {
     /// Follows a conversation's version.
     pub fn watch(&self, id: &ConversationId) -> Result<Watcher, ReadError> {
-        let local = self.attached()?.watch_here(id);
-        Ok(Watcher { shards: self.clone(), id: id.clone(), local })
+        self.watch_topic(id, Topic::Version)
+    }
+
+    pub(in crate::shards) fn watch_topic(
+        &self,
+        id: &ConversationId,
+        topic: Topic,
+    ) -> Result<Watcher, ReadError> {
+        let local = self.attached()?.watch_here(id, topic);
+        Ok(Watcher { shards: self.clone(), id: id.clone(), topic, local })
     }
 }
 
@@ -77,11 +87,11 @@ impl Watcher {
         }
         loop {
             if self.local.is_none() {
-                self.local = attached.watch_here(&self.id);
+                self.local = attached.watch_here(&self.id, self.topic);
             }
             let news = match &mut self.local {
                 Some(local) => local.beyond(seen).await,
-                None => attached.wait_beyond(&mut search, &self.id, seen).await,
+                None => attached.wait_beyond(&mut search, &self.id, self.topic, seen).await,
             };
             match news {
                 News::Perhaps => return,
@@ -139,21 +149,27 @@ impl LocalWatch {
 }
 
 impl Attached {
-    fn watch_here(&self, id: &ConversationId) -> Option<LocalWatch> {
+    fn watch_here(&self, id: &ConversationId, topic: Topic) -> Option<LocalWatch> {
         let moves = select_all([self.placement_changes().boxed()]);
-        let mut versions = self.readable(group_of(id))?.store().watch(id).ok()?;
+        let mut versions = self.readable(group_of(id))?.store().watch_topic(id, topic).ok()?;
         let known = *versions.borrow_and_update();
         Some(LocalWatch { versions, known, moves })
     }
 
     /// Asks a host to answer once it has a version greater than `seen`, or after some time.
-    async fn wait_beyond(&self, search: &mut Search<'_>, id: &ConversationId, seen: u64) -> News {
+    async fn wait_beyond(
+        &self,
+        search: &mut Search<'_>,
+        id: &ConversationId,
+        topic: Topic,
+        seen: u64,
+    ) -> News {
         let Some(_permit) = self.call_limits.try_acquire_wait() else {
             sleep(POLL_INTERVAL).await;
             return News::Perhaps;
         };
         let Route::To(node) = search.host() else { return News::Failed };
-        match self.links.wait_beyond(node, id, seen).await {
+        match self.links.wait_beyond(node, id, topic, seen).await {
             Ok(version) if version > seen => {
                 search.found_at(node);
                 News::Perhaps

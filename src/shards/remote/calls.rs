@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::wire::{self, ErasureAnswer, ErasuresAnswer, ListAnswer, ListCall, Node, ReadAnswer, ReadCall};
-use crate::conversation::{ConversationId, Fork};
+use crate::conversation::{ConversationId, Fork, RepliesPage};
 use crate::shards::routing::attempt::Missed;
 use crate::shards::routing::links::{ErasureOutcome, ForwardedRead, ReadOutcome};
 use crate::shards::types::lists::{ListOrder, ListShare};
@@ -58,6 +58,7 @@ impl From<&Question> for wire::Question {
             Question::Fork { at_seq } => Self::Fork { at_seq },
             Question::Bodies(ref seqs) => Self::Bodies(seqs.clone()),
             Question::AtPlace(place) => Self::AtPlace(place),
+            Question::Replies(ref query) => Self::Replies(query.clone()),
             Question::ForkOf { source, at_seq } => Self::ForkOf { source, at_seq },
         }
     }
@@ -80,6 +81,7 @@ impl From<wire::Question> for Question {
             wire::Question::Fork { at_seq } => Self::Fork { at_seq },
             wire::Question::Bodies(seqs) => Self::Bodies(seqs),
             wire::Question::AtPlace(place) => Self::AtPlace(place),
+            wire::Question::Replies(query) => Self::Replies(query),
             wire::Question::ForkOf { source, at_seq } => Self::ForkOf { source, at_seq },
         }
     }
@@ -102,6 +104,7 @@ impl From<Option<Answer>> for ReadAnswer {
             Answer::FoundEvent(FoundEvent { seq, version }) => Self::FoundEvent { seq, version },
             Answer::Fork(fork) => Self::Fork(fork.encode()),
             Answer::Bodies(bodies) => Self::Bodies(bodies),
+            Answer::Replies(page) => Self::Replies(page.encode()),
             Answer::AtPlace(id) => Self::AtPlace(id.as_str().to_owned()),
             Answer::ForkOf(description) => Self::ForkOf(description.into()),
         }
@@ -135,6 +138,10 @@ impl From<ReadAnswer> for ReadOutcome {
             ReadAnswer::Digests(page) => Answer::Digests(page.into()),
             ReadAnswer::Excerpt(excerpt) => Answer::Excerpt(excerpt),
             ReadAnswer::FoundEvent { seq, version } => Answer::FoundEvent(FoundEvent { seq, version }),
+            ReadAnswer::Replies(bytes) => match RepliesPage::decode(bytes) {
+                Ok(page) => Answer::Replies(page),
+                Err(error) => return Self::failed(ReadError::Internal(format!("replies: {error}"))),
+            },
             ReadAnswer::Fork(bytes) => match Fork::decode(bytes) {
                 Ok(fork) => Answer::Fork(Box::new(fork)),
                 Err(error) => return Self::failed(ReadError::Internal(format!("a fork: {error}"))),

@@ -19,6 +19,7 @@ use crate::shards::routing::links::{
 };
 use crate::shards::types::lists::{ListOrder, ListShare};
 use crate::shards::{ErasurePage, ErasuresQuery, ListQuery, ReadError, Unavailable};
+use crate::store::Topic;
 
 /// How much longer than [`WAIT_MAX`] the answer to a wait may take.
 const WAIT_GRACE: Duration = Duration::from_secs(2);
@@ -95,10 +96,12 @@ impl<T: RequestTransport> Links for Client<T> {
         &'a self,
         to: u128,
         id: &'a ConversationId,
+        topic: Topic,
         seen: u64,
     ) -> BoxFuture<'a, Result<u64, Unavailable>> {
         Box::pin(async move {
-            let call = WaitCall { id: id.as_str().to_owned(), seen, wait_ms: WAIT_MAX.as_millis() as u64 };
+            let (wait_ms, replies) = (WAIT_MAX.as_millis() as u64, topic == Topic::Replies);
+            let call = WaitCall { id: id.as_str().to_owned(), seen, wait_ms, replies };
             let body = vec![message_pack::encode(&call)];
             let answer = self.0.call(to, Method::WaitBeyond, body, WAIT_MAX + WAIT_GRACE).await?;
             message_pack::decode::<u64>(&answer).map_err(undecodable)

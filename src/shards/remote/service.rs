@@ -25,6 +25,7 @@ use crate::shards::types::question::Question;
 use crate::shards::types::reads::MIN_VERSION_WAIT;
 use crate::shards::writes::InFlight;
 use crate::shards::{Consistency, ErasuresQuery, ReadError, Shards, Unavailable, message_pack};
+use crate::store::Topic;
 use crate::trace;
 
 /// An answer up to this size does not count as a read any longer once it is made. So small answers on a slow
@@ -199,7 +200,8 @@ impl Attached {
     async fn serve_wait(&self, call: &WaitCall) -> Result<u64, ReadError> {
         let id = calls::id(&call.id)?;
         let replica = self.readable(group_of(&id)).ok_or(Unavailable::AskedStranger)?;
-        let mut version = replica.store().watch(&id)?;
+        let topic = if call.replies { Topic::Replies } else { Topic::Version };
+        let mut version = replica.store().watch_topic(&id, topic)?;
         // Do not keep the replica's state in memory just for this wait.
         drop(replica);
         let wait = Duration::from_millis(call.wait_ms).min(WAIT_MAX);
@@ -240,6 +242,8 @@ fn check(group: u16, entry: GroupCommand) -> Result<(), String> {
             overdue.as_slice().iter().all(|conversation| belongs(&conversation.id))
         }
         GroupCommand::ErasuresDone(_) => true,
+        // Only the leader joins writes.
+        GroupCommand::Chunks(writes) => matches!(&writes[..], [(write, _)] if belongs(&write.id)),
     };
     if all_belong { Ok(()) } else { Err("the conversation belongs to another group".to_owned()) }
 }

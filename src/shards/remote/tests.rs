@@ -498,7 +498,7 @@ proptest! {
         let (prefix, cursor) = (text.clone(), text.clone());
         survives(&ListCall { groups, linearizable, prefix, status, metadata, cursor, limit });
         survives(&ListAnswer::Page { conversations, upto: text });
-        survives(&WaitCall { id: "chat".into(), seen: limit, wait_ms: 1 });
+        survives(&WaitCall { id: "chat".into(), seen: limit, wait_ms: 1, replies: true });
     }
 
     #[test]

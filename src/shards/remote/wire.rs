@@ -57,6 +57,8 @@ pub(in crate::shards) enum Question {
         source: [u8; 16],
         at_seq: u64,
     },
+    /// An encoded [`RepliesQuery`](crate::conversation::RepliesQuery).
+    Replies(Bytes),
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -104,6 +106,8 @@ pub(in crate::shards) enum ReadAnswer {
     /// The id of a conversation.
     AtPlace(String),
     ForkOf(Description),
+    /// An encoded [`RepliesPage`](crate::conversation::RepliesPage).
+    Replies(Bytes),
     /// The read needs the leader. Contains the leader, if known.
     NotLeader {
         leader: Option<Node>,
@@ -303,6 +307,9 @@ pub(in crate::shards) struct WaitCall {
     pub id: String,
     pub seen: u64,
     pub wait_ms: u64,
+    /// Waits for the mark of the replies instead of the version.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub replies: bool,
 }
 
 /// Asks for a page of the listing of some groups.

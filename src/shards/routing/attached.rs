@@ -9,6 +9,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use super::indexes::Indexes;
+use super::lanes::ReplyLanes;
 use super::limits::CallLimits;
 use super::links::Links;
 use super::local::{Local, LocalReplica};
@@ -19,6 +20,7 @@ use crate::shards::Unavailable;
 /// Everything that routing needs.
 pub(in crate::shards) struct Attached {
     pub call_limits: CallLimits,
+    pub(super) reply_lanes: ReplyLanes,
     pub local: Arc<dyn Local>,
     pub links: Arc<dyn Links>,
     pub(super) indexes: Indexes,
@@ -45,6 +47,7 @@ impl Attached {
         }
         Self {
             call_limits: CallLimits::new(),
+            reply_lanes: ReplyLanes::new(),
             local,
             indexes: Indexes::new(links.clone()),
             links,

@@ -14,6 +14,8 @@ use crate::shards::Unavailable;
 /// each other must never reach that limit.
 const FORWARDED_WRITES_MAX: usize = 256;
 const FORWARDED_READS_MAX: usize = 256;
+/// The same for chunks of replies. They wait at the leader for their entry, and must not hold up other writes.
+const FORWARDED_CHUNKS_MAX: usize = 768;
 /// The same for reads of a fork's source, which a read of the fork waits for. With one limit for both, nodes
 /// could wait for each other for ever.
 const FORWARDED_SOURCE_READS_MAX: usize = 64;
@@ -36,6 +38,7 @@ const SERVED_WAITS_MAX: usize = 512;
 /// Limits of what this node asks of others.
 pub(in crate::shards) struct CallLimits {
     writes: Semaphore,
+    chunks: Semaphore,
     reads: Semaphore,
     source_reads: Semaphore,
     waits: Semaphore,
@@ -45,6 +48,7 @@ impl CallLimits {
     pub(super) fn new() -> Self {
         Self {
             writes: Semaphore::new(FORWARDED_WRITES_MAX),
+            chunks: Semaphore::new(FORWARDED_CHUNKS_MAX),
             reads: Semaphore::new(FORWARDED_READS_MAX),
             source_reads: Semaphore::new(FORWARDED_SOURCE_READS_MAX),
             waits: Semaphore::new(FORWARDED_WAITS_MAX),
@@ -54,9 +58,10 @@ impl CallLimits {
     /// Waits until one more write may be sent to another node.
     pub(super) async fn acquire_write(
         &self,
+        has_chunks: bool,
         deadline: &Deadline,
     ) -> Result<SemaphorePermit<'_>, Unavailable> {
-        acquire(&self.writes, deadline).await
+        acquire(if has_chunks { &self.chunks } else { &self.writes }, deadline).await
     }
 
     /// Waits until one more read may be sent to another node.

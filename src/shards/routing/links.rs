@@ -13,6 +13,7 @@ use crate::shards::types::question::{Answer, Question};
 use crate::shards::{
     ErasurePage, ErasureStatus, ErasuresQuery, ListQuery, ReadError, ReadOptions, Unanswered, Unavailable,
 };
+use crate::store::Topic;
 use crate::trace::Context;
 
 /// How long a leader may take to confirm that it still leads.
@@ -45,11 +46,12 @@ pub(in crate::shards) trait Links: Send + Sync + 'static {
         read: ForwardedRead<'a>,
         limit: Duration,
     ) -> BoxFuture<'a, Result<ReadOutcome, Unavailable>>;
-    /// Returns a conversation's version once it is greater than `seen`, or after [`WAIT_MAX`].
+    /// Returns a conversation's number for a topic once it is greater than `seen`, or after [`WAIT_MAX`].
     fn wait_beyond<'a>(
         &'a self,
         to: u128,
         id: &'a ConversationId,
+        topic: Topic,
         seen: u64,
     ) -> BoxFuture<'a, Result<u64, Unavailable>>;
     /// Asks for a page of the listing of some groups. The outer error means that there is no answer.

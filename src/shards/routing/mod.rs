@@ -5,6 +5,7 @@ pub(super) mod attempt;
 pub(super) mod copy_wait;
 pub(super) mod freshness;
 mod indexes;
+mod lanes;
 pub(super) mod limits;
 pub(super) mod links;
 pub(super) mod local;

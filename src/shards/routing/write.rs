@@ -12,7 +12,7 @@ use super::local::LocalReplica;
 use super::placement::META_GROUP;
 use super::route::Route;
 use super::search::Search;
-use crate::conversation::{GroupCommand, Outcome};
+use crate::conversation::{ChunkWrite, Command, GroupCommand, Outcome};
 use crate::peer::CallError;
 use crate::raft::WriteFailure;
 use crate::shards::{Unanswered, Unavailable, WriteError};
@@ -80,7 +80,14 @@ impl Attached {
         {
             return WriteOutcome::Outcome(reply);
         }
-        match timeout_at(deadline.answer_by, replica.write(command)).await {
+        let write = if ChunkWrite::is_entry(&command) {
+            Box::pin(self.write_chunks_here(&replica, command))
+        } else if Command::begins_reply(&command) {
+            Box::pin(self.begin_reply_here(&*replica, command))
+        } else {
+            replica.write(command)
+        };
+        match timeout_at(deadline.answer_by, write).await {
             Ok(Ok(reply)) => WriteOutcome::Outcome(reply),
             Ok(Err(WriteFailure::NotLeader)) => self.not_leading(&replica, self.leader_elsewhere(&replica)),
             Ok(Err(WriteFailure::Unknown(why))) => WriteOutcome::Unknown(Unanswered::Reported(why)),
@@ -106,7 +113,7 @@ impl Attached {
     }
 
     async fn write_at(&self, node: u128, group: u16, command: &Bytes, deadline: &Deadline) -> WriteOutcome {
-        let _permit = match self.call_limits.acquire_write(deadline).await {
+        let _permit = match self.call_limits.acquire_write(ChunkWrite::is_entry(command), deadline).await {
             Ok(permit) => permit,
             Err(why) => return WriteOutcome::NotApplied(why),
         };

@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use super::backup::{Cursor, DigestPage, Excerpt};
 use super::reads::{ChangePage, EventPage, EventsQuery, FoundEvent, Usage, Window};
-use crate::conversation::{ConversationId, Description, Fork, IdDigest, WindowQuery};
+use crate::conversation::{ConversationId, Description, Fork, IdDigest, RepliesPage, WindowQuery};
 
 /// What is asked about one conversation. The answer is the variant of [`Answer`] in the same place.
 #[derive(Debug)]
@@ -46,6 +46,8 @@ pub(in crate::shards) enum Question {
         source: IdDigest,
         at_seq: u64,
     },
+    /// An encoded [`RepliesQuery`](crate::conversation::RepliesQuery).
+    Replies(Bytes),
 }
 
 impl Question {
@@ -71,4 +73,5 @@ pub(in crate::shards) enum Answer {
     Bodies(Vec<Bytes>),
     AtPlace(ConversationId),
     ForkOf(Description),
+    Replies(RepliesPage),
 }

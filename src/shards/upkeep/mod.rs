@@ -3,3 +3,4 @@
 pub(super) mod copies;
 pub(super) mod erasures;
 pub(super) mod expiry;
+pub(super) mod replies;

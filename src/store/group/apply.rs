@@ -14,7 +14,7 @@ use crate::conversation::{
 use crate::store::lists::Listed;
 use crate::store::state::GroupState;
 use crate::store::state::records::LiveRecord;
-use crate::store::{Applied, StoreError};
+use crate::store::{Applied, StoreError, Topic};
 
 /// What is known of a conversation outside its record, as it was before a command. All of it is empty if the
 /// conversation did not exist.
@@ -54,6 +54,7 @@ impl GroupStore {
             GroupCommand::Trims(trims) => self.apply_trims(at, &trims).map(Some),
             GroupCommand::ErasuresDone(done) => self.apply_done(at, &done).map(Some),
             GroupCommand::Overdue(overdue) => self.apply_overdue(at, &overdue).map(Some),
+            GroupCommand::Chunks(writes) => self.apply_chunks(at, &writes).map(Some),
         }
     }
 
@@ -129,7 +130,10 @@ impl GroupStore {
                     self.note_erased(erasures, id, index, erasure, false);
                 }
                 None if live.conversation().is_hidden() => {}
-                None => watchers.tell(id, live.conversation().version()),
+                None => {
+                    watchers.tell(Topic::Version, id, live.conversation().version());
+                    watchers.tell(Topic::Replies, id, index);
+                }
             }
             unarchived.lag_changed(id, before.unarchived, live.conversation().unarchived());
             self.cache_new_bodies(command, locations);
@@ -222,7 +226,7 @@ impl GroupStore {
 
     /// Locks the state to apply an entry that changes these conversations. If [`Self::end_entry`] does not
     /// follow, because of an error or a panic, the state in memory is broken and can no longer be read.
-    fn begin_entry<'a>(
+    pub(super) fn begin_entry<'a>(
         &self,
         ids: impl IntoIterator<Item = &'a ConversationId>,
     ) -> Result<MutexGuard<'_, GroupState>, StoreError> {
@@ -231,7 +235,7 @@ impl GroupStore {
         Ok(state)
     }
 
-    fn end_entry(&self, state: &mut GroupState, at: Applied) {
+    pub(super) fn end_entry(&self, state: &mut GroupState, at: Applied) {
         state.condition.end_entry();
         state.progress.advance(at);
         state.records.sweep_after_loads(&self.shared.record_memory);

@@ -48,6 +48,13 @@ impl GroupStore {
         self.shared.bodies.read_uncached(locations)
     }
 
+    /// Caches new chunks, if anything is read here.
+    pub(super) fn cache_new_body(&self, at: Location, body: &[u8]) {
+        if !body.is_empty() && self.is_read.load(Ordering::Relaxed) {
+            self.shared.bodies.cache(at, body);
+        }
+    }
+
     /// Caches the bodies of new messages, if messages are read here: the newest are most likely read next.
     pub(super) fn cache_new_bodies(&self, command: &Command, locations: &[Location]) {
         if !self.is_read.load(Ordering::Relaxed) {
@@ -64,6 +71,11 @@ impl GroupStore {
             }
             Action::Fork(fork) => &mut fork.bodies.iter(),
             Action::Fill(Fill { part: FillPart::Bodies { bodies, .. }, .. }) => &mut bodies.iter(),
+            Action::ChangeReply(change) => &mut change
+                .events()
+                .into_iter()
+                .flat_map(|write| &write.messages)
+                .map(|message| &message.body),
             _ => return,
         };
         for (body, at) in bodies.zip(locations) {

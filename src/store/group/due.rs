@@ -6,7 +6,7 @@ use std::ops::RangeInclusive;
 use std::sync::atomic::Ordering;
 
 use super::GroupStore;
-use crate::conversation::{AT_ONCE, ConversationId, TIMES_END};
+use crate::conversation::{AT_ONCE, ConversationId, REPLIES_DUE, TIMES_END};
 use crate::store::StoreError;
 use crate::store::state::GroupState;
 
@@ -80,6 +80,9 @@ impl GroupStore {
             self.may_lend.store(true, Ordering::Relaxed);
             self.shared.new_loans.send_replace(());
         }
+        if let Some(place) = times.range(REPLIES_DUE..).next() {
+            self.next_reply_ms.fetch_min(place - REPLIES_DUE, Ordering::Relaxed);
+        }
         if let Some(end_ms) = times.range(AT_ONCE + 1..TIMES_END).next() {
             let known = self.next_end_ms.fetch_min(*end_ms, Ordering::Relaxed);
             // It is 0 until the first look. That may come long after the start, since only hosted groups are
@@ -94,6 +97,7 @@ impl GroupStore {
     pub(super) fn look_for_due(&self) {
         self.may_lend.store(true, Ordering::Relaxed);
         self.next_end_ms.store(0, Ordering::Relaxed);
+        self.next_reply_ms.store(0, Ordering::Relaxed);
         self.shared.new_loans.send_replace(());
         self.shared.earlier_ends.send_replace(());
     }

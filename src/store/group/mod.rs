@@ -26,6 +26,7 @@ mod overdue;
 mod read;
 mod relocate;
 mod replace;
+mod replies;
 mod trimmable;
 mod unarchived;
 mod unlocked_read;
@@ -64,6 +65,8 @@ pub struct GroupStore {
     may_lend: AtomicBool,
     /// No conversation ends before this time.
     next_end_ms: AtomicU64,
+    /// No reply needs attention before this time.
+    next_reply_ms: AtomicU64,
     /// False if no erasure is remembered, so that nothing needs to be looked up.
     may_have_erased: AtomicBool,
     /// See [`halt`].
@@ -85,6 +88,7 @@ impl GroupStore {
             is_read: AtomicBool::new(true),
             may_lend: AtomicBool::new(true),
             next_end_ms: AtomicU64::new(0),
+            next_reply_ms: AtomicU64::new(0),
             may_have_erased: AtomicBool::new(false),
             is_halted: AtomicBool::new(false),
         };

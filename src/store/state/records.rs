@@ -7,8 +7,8 @@ use bytes::Bytes;
 
 use super::view::GroupView;
 use crate::conversation::{
-    self, Action, Command, Conversation, ConversationId, EVENT_RUN, Effects, EventIds, EventRun,
-    HistoryError, Location, Trim,
+    self, Action, ChunkWrite, ChunksWritten, Command, Conversation, ConversationId, EVENT_RUN, Effects,
+    EventIds, EventRun, HistoryError, Location, Trim,
 };
 use crate::store::event_ids::known_ids::KnownIds;
 use crate::store::idempotency::known_keys::KnownKeys;
@@ -135,6 +135,20 @@ impl LiveRecord {
         is_further
     }
 
+    pub(in crate::store) fn write_chunks(
+        &mut self,
+        memory: &RecordMemory,
+        index: u64,
+        write: &ChunkWrite,
+        location: Location,
+    ) -> ChunksWritten {
+        let written = Arc::make_mut(&mut self.conversation).write_chunks(index, write, location);
+        self.is_dirty |= written.changed;
+        self.is_touched = true;
+        self.count_bytes(memory, &write.id);
+        written
+    }
+
     /// Applies a trim. Returns the runs that replace those with trimmed messages.
     pub(in crate::store) fn trim(
         &mut self,
@@ -205,7 +219,11 @@ fn asks_for_keys(command: &Command) -> bool {
 
 /// Whether applying a command looks up events by their ids.
 fn asks_for_event_ids(command: &Command) -> bool {
-    matches!(&command.action, Action::Write(write) if !write.event_ids.is_empty())
+    match &command.action {
+        Action::Write(write) => !write.event_ids.is_empty(),
+        Action::ChangeReply(change) => change.events().is_some_and(|write| !write.event_ids.is_empty()),
+        _ => false,
+    }
 }
 
 /// The conversations of a group that are in memory.

@@ -1,4 +1,4 @@
-//! Who waits for new versions of a group's conversations.
+//! Who waits for changes of a group's conversations.
 
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
@@ -13,10 +13,18 @@ const BETWEEN_POLLS_MAX: Duration = Duration::from_secs(1);
 /// What a watcher gets in place of a version once the conversation is erased.
 pub(crate) const ERASED: u64 = u64::MAX;
 
+/// What is followed of a conversation. Both are numbers that rise.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Topic {
+    Version,
+    /// The log index of the last change. Unlike the version, it also rises with replies and their chunks.
+    Replies,
+}
+
 #[derive(Default)]
 pub(in crate::store) struct Watchers {
-    /// Each sender holds the newest version.
-    senders: HashMap<ConversationId, watch::Sender<u64>>,
+    /// For each topic. Each sender holds the newest number.
+    senders: [HashMap<ConversationId, watch::Sender<u64>>; 2],
     /// Watchers that came since the senders without one were last removed.
     added: usize,
     /// When a conversation was last found followed.
@@ -25,14 +33,22 @@ pub(in crate::store) struct Watchers {
 
 impl Watchers {
     /// Adds a watcher of a conversation, which is at `version` now.
-    pub(in crate::store) fn add(&mut self, id: &ConversationId, version: u64) -> watch::Receiver<u64> {
+    pub(in crate::store) fn add(
+        &mut self,
+        topic: Topic,
+        id: &ConversationId,
+        version: u64,
+    ) -> watch::Receiver<u64> {
         self.added += 1;
         // Removing visits all senders. So it waits until half as many watchers have come.
-        if self.added * 2 > self.senders.len() {
-            self.senders.retain(|_, sender| sender.receiver_count() > 0);
+        if self.added * 2 > self.senders.iter().map(HashMap::len).sum() {
+            self.senders
+                .iter_mut()
+                .for_each(|of_topic| of_topic.retain(|_, sender| sender.receiver_count() > 0));
             self.added = 0;
         }
-        let sender = self.senders.entry(id.clone()).or_insert_with(|| watch::Sender::new(version));
+        let sender =
+            self.senders[topic as usize].entry(id.clone()).or_insert_with(|| watch::Sender::new(version));
         sender.send_if_modified(|seen| {
             let newer = version > *seen;
             *seen = version.max(*seen);
@@ -42,15 +58,15 @@ impl Watchers {
         sender.subscribe()
     }
 
-    pub(in crate::store) fn tell(&self, id: &ConversationId, version: u64) {
-        if let Some(sender) = self.senders.get(id) {
+    pub(in crate::store) fn tell(&self, topic: Topic, id: &ConversationId, version: u64) {
+        if let Some(sender) = self.senders[topic as usize].get(id) {
             sender.send_replace(version);
         }
     }
 
-    /// Ends the channel of a conversation that was erased. Its watchers get [`ERASED`] first.
+    /// Ends the channels of a conversation that was erased. Its watchers get [`ERASED`] first.
     pub(in crate::store) fn erase(&mut self, id: &ConversationId) {
-        if let Some(sender) = self.senders.remove(id) {
+        for sender in self.senders.iter_mut().filter_map(|of_topic| of_topic.remove(id)) {
             sender.send_replace(ERASED);
         }
     }
@@ -58,7 +74,7 @@ impl Watchers {
     /// Whether a client follows a conversation, or did within [`BETWEEN_POLLS_MAX`].
     pub(in crate::store) fn any_lately(&mut self) -> bool {
         let now = Instant::now();
-        if self.senders.values().any(|sender| sender.receiver_count() > 0) {
+        if self.senders.iter().flat_map(HashMap::values).any(|sender| sender.receiver_count() > 0) {
             self.followed = Some(now);
         }
         self.followed.is_some_and(|at| now < at + BETWEEN_POLLS_MAX)
@@ -66,7 +82,7 @@ impl Watchers {
 
     /// Closes all channels.
     pub(in crate::store) fn close(&mut self) {
-        self.senders.clear();
+        self.senders = Default::default();
     }
 }
 
@@ -79,8 +95,8 @@ mod tests {
     fn senders_without_a_watcher_are_removed_now_and_then() {
         let mut watchers = Watchers::default();
         let mut follow = |n: usize| {
-            let follower = watchers.add(&id(&format!("c{n}")), 0);
-            (follower, watchers.senders.len())
+            let follower = watchers.add(Topic::Version, &id(&format!("c{n}")), 0);
+            (follower, watchers.senders[0].len())
         };
         let mut followers: Vec<_> = (0..100).map(|n| follow(n).0).collect();
         followers.pop();

@@ -28,10 +28,12 @@ enum Step {
     Delete,
     Erase,
     Expire,
+    /// A whole reply, so that its events are in the log before anything is compared.
+    Reply,
 }
 
 /// Each step, and how often it is picked.
-const WEIGHTS: [(Step, usize); 13] = [
+const WEIGHTS: [(Step, usize); 14] = [
     (Step::Put, 4),
     (Step::Patch, 3),
     (Step::Append, 24),
@@ -45,6 +47,7 @@ const WEIGHTS: [(Step, usize); 13] = [
     (Step::Delete, 1),
     (Step::Erase, 1),
     (Step::Expire, 1),
+    (Step::Reply, 5),
 ];
 
 /// The step that leads to each command. A new command does not compile here until it has one. `None` is for
@@ -62,8 +65,10 @@ const _: fn(&GroupCommand) -> Option<Step> = |entry| match entry {
         Action::Tombstone => Some(Step::Delete),
         Action::Erase => Some(Step::Erase),
         Action::Expire => Some(Step::Expire),
+        Action::BeginReply(_) | Action::ChangeReply(_) => Some(Step::Reply),
         Action::Restore(_) => None,
     },
+    GroupCommand::Chunks(_) => Some(Step::Reply),
     GroupCommand::Overdue(_) => Some(Step::Expire),
     GroupCommand::Marks(_) | GroupCommand::Trims(_) | GroupCommand::ErasuresDone(_) => None,
 };
@@ -152,6 +157,16 @@ impl<'a> Family<'a> {
             Step::Delete => (Method::DELETE, id.clone(), Value::Null),
             Step::Erase => (Method::DELETE, format!("{id}?erase=true"), Value::Null),
             Step::Expire => (Method::PUT, id.clone(), json!({"expires_at": "2001-01-01T00:00:00Z"})),
+            Step::Reply => {
+                let path = format!("{id}/replies/r{}", self.rng.below(1_000));
+                let begun = send(client, Method::PUT, &path, json!({"format": "text"})).await;
+                let writer = begun.body["writer"].as_str().unwrap_or("0");
+                let chunks = json!({"chunks": vec!["a word "; self.rng.below(3)]});
+                send(client, Method::POST, &format!("{path}/chunks?writer={writer}&from=0"), chunks).await;
+                let last =
+                    if self.rng.below(2) == 0 { "stop".into() } else { format!("end?writer={writer}") };
+                (Method::POST, format!("{path}/{last}"), json!({}))
+            }
         };
         let answer = send(client, method, &path, body).await;
         if matches!(step, Step::Expire) && answer.status == 200 {

@@ -1,0 +1,263 @@
+//! Applies the commands of replies. Only finishing makes a version.
+
+use super::chunks::{ChunkWrite, Chunks};
+use super::state::{MAX_PIECES, OUTCOME_KEPT_MS, Piece, Reply};
+use super::{
+    BeginReply, ChangeReply, EndReply, MAX_OPEN_REPLIES, MAX_REPLY_BYTES, ReplyEnd, ReplyInfo, ReplyStatus,
+    ReplyStep,
+};
+use crate::commands::apply::{ChangeTo, Effects, Stopped};
+use crate::{Conversation, ConversationId, ErasureRecord, EventId, Location, Outcome, Refusal, Write};
+
+impl ChangeTo<'_> {
+    /// The locations of the entry are those of the options and of the first chunks.
+    pub(crate) fn begin_reply(&mut self, begin: &BeginReply) -> Result<Effects, Stopped> {
+        let entry = self.entry;
+        // A repetition is recognised before the guard is judged, so that it stops nothing.
+        if let Some(at) = self.conversation.replies.position(&begin.reply) {
+            let reply = &mut self.conversation.replies.0[at];
+            if begin.take_over {
+                reply.check_open()?;
+                (reply.info.writer, reply.heard) = (entry.index, entry.index);
+            }
+            return Ok(self.replied(at, begin.take_over));
+        }
+        self.may_write(None)?;
+        entry.command.guard.check(Some(&*self.conversation))?;
+        if let Some(seq) = begin.continues {
+            self.has_event(seq)?;
+            if self.own_id(seq)?.is_some_and(|own| own.content == EventId::ERASED) {
+                let message = format!("event {seq} was redacted");
+                let refused = Stopped::from(Refusal::InvalidRange { message, covering: None }).effects()?;
+                return Ok(self.repeating(Some(seq), refused));
+            }
+        }
+        self.check_turn()?;
+        if self.conversation.open_replies() >= MAX_OPEN_REPLIES {
+            return Err(Refusal::TooManyReplies.into());
+        }
+        let info = ReplyInfo {
+            id: begin.reply.clone(),
+            format: begin.format.clone(),
+            begun: entry.index,
+            writer: entry.index,
+            next: 0,
+            bytes: 0,
+            idle_seconds: begin.idle_seconds,
+            status: ReplyStatus::Open,
+            end: None,
+            has_chunks: true,
+        };
+        let mut reply = Reply {
+            info,
+            options: Some(entry.locations[0]),
+            continues: begin.continues,
+            heard: entry.index,
+            since_ms: entry.command.now_ms,
+            pieces: Vec::new(),
+            packed: 0,
+            redacted: None,
+        };
+        reply.add(&Chunks::new(&begin.chunks), 0, entry.locations[1]);
+        self.conversation.replies.0.push(reply);
+        Ok(self.replied(self.conversation.replies.0.len() - 1, true))
+    }
+
+    pub(crate) fn change_reply(&mut self, change: &ChangeReply) -> Result<Effects, Stopped> {
+        let replies = &self.conversation.replies;
+        let is_meant = |at: &usize| change.begun.is_none_or(|begun| begun == replies.0[*at].info.begun);
+        let at = replies.position(&change.reply).filter(is_meant).ok_or(Refusal::NoSuchReply)?;
+        let reply = &replies.0[at];
+        let (is_open, is_unfinished) = (reply.check_open().is_ok(), reply.is_unfinished());
+        let redacted = reply.redacted.filter(|_| !self.entry.locations.is_empty());
+        let effects = match &change.step {
+            ReplyStep::End(end) => self.end(at, end).or_else(Stopped::effects)?,
+            ReplyStep::Stop if is_open => self.close(at, ReplyStatus::Stopped),
+            ReplyStep::Abandon { heard } if is_open && reply.heard <= *heard => {
+                self.close(at, ReplyStatus::Abandoned)
+            }
+            ReplyStep::Finish { status, events } if !is_open && is_unfinished => {
+                self.finish(at, *status, events)?
+            }
+            ReplyStep::Pack { from, chunks } => {
+                let changed = self.conversation.replies.0[at].pack(*from, chunks, self.entry.locations[0]);
+                self.replied(at, changed)
+            }
+            ReplyStep::Forget if !is_unfinished && reply.due_ms() <= self.entry.command.now_ms => {
+                self.forget(at)
+            }
+            _ => self.replied(at, false),
+        };
+        Ok(self.repeating(redacted, effects))
+    }
+
+    fn end(&mut self, at: usize, end: &EndReply) -> Result<Effects, Stopped> {
+        let ReplyInfo { writer, next, status, .. } = self.conversation.replies.0[at].info;
+        if end.writer != writer {
+            return Err(Refusal::TakenOver.into());
+        }
+        if status != ReplyStatus::Open {
+            return Ok(self.replied(at, false));
+        }
+        if end.next.is_some_and(|sent| sent > next) {
+            return Err(Refusal::ChunkGap { next }.into());
+        }
+        let status = if end.failed { ReplyStatus::Failed } else { ReplyStatus::Completed };
+        match &end.events {
+            Some(events) => self.finish(at, status, events),
+            None => Ok(self.close(at, status)),
+        }
+    }
+
+    fn close(&mut self, at: usize, status: ReplyStatus) -> Effects {
+        self.conversation.replies.0[at].info.status = status;
+        self.replied(at, true)
+    }
+
+    fn finish(&mut self, at: usize, status: ReplyStatus, events: &Write) -> Result<Effects, Stopped> {
+        // The client may have appended the message itself, and redacted it since.
+        let redacted = self.conversation.erased_event_in(events, self.entry)?;
+        let appended = self.append_events(events, self.conversation.replies.0[at].continues)?;
+        let seqs = match &appended.reply {
+            Outcome::Written(written) => written.seqs.clone(),
+            _ => Vec::new(),
+        };
+        let end = ReplyEnd { seqs, version: self.conversation.version() };
+        let reply = &mut self.conversation.replies.0[at];
+        reply.finish(status, end, self.entry.command.now_ms);
+        if redacted.is_some() {
+            reply.drop_chunks();
+            reply.redacted = redacted;
+        }
+        let Effects { reply, changed, .. } = self.replied(at, true);
+        self.conversation.replies.make_room();
+        Ok(self.repeating(redacted, Effects { reply, changed, ..appended }))
+    }
+
+    /// Appends the events of a reply. A reply must end and its text must stay, so what is refused is tried
+    /// again with less: without replacing the continued event, and then without ids.
+    fn append_events(&mut self, events: &Write, _continues: Option<u64>) -> Result<Effects, Stopped> {
+        let nameless = Write { messages: events.messages.clone(), ..Write::default() };
+        let named = Write { event_ids: events.event_ids.clone(), ..nameless.clone() };
+        let attempts = [named, nameless];
+        let mut refused = Refusal::Tombstoned;
+        for write in &attempts {
+            match self.write(write, false) {
+                // A fork that is being copied will accept the write in a moment.
+                Err(Stopped::Refused(refusal)) if refusal != Refusal::BeingCopied => refused = refusal,
+                result => return result,
+            }
+        }
+        Stopped::Refused(refused).effects().map_err(Stopped::from)
+    }
+
+    /// The id that the client gave an event.
+    fn own_id(&self, seq: u64) -> Result<Option<EventId>, Stopped> {
+        if self.conversation.events_with_id() == 0 {
+            return Ok(None);
+        }
+        if self.conversation.lacks_records() {
+            return Err(Refusal::BeingCopied.into());
+        }
+        Ok(self.entry.outside.event_ids(&self.entry.command.id, seq..seq + 1)?.pop().map(|(_, own)| own))
+    }
+
+    fn forget(&mut self, at: usize) -> Effects {
+        let reply = &mut self.conversation.replies.0[at];
+        reply.drop_chunks();
+        let is_over = reply.since_ms.saturating_add(OUTCOME_KEPT_MS) <= self.entry.command.now_ms;
+        let effects = self.replied(at, true);
+        if is_over {
+            self.conversation.replies.0.remove(at);
+        }
+        effects
+    }
+
+    /// Answers with the state of a reply.
+    fn replied(&mut self, at: usize, changed: bool) -> Effects {
+        if changed {
+            self.conversation.changed_index = self.entry.index;
+        }
+        let reply = Box::new(self.conversation.replies.0[at].info.clone());
+        Effects { changed, ..Effects::reply(Outcome::Replied { reply, changed }) }
+    }
+
+    /// Notes that the entry has brought the text of a redacted event to the disk again.
+    fn repeating(&self, redacted: Option<u64>, effects: Effects) -> Effects {
+        let record =
+            redacted.map(|seq| ErasureRecord::of_repeated_event(&self.entry.command.id, seq, self.at_ms));
+        Effects { erased_event: record.or(effects.erased_event), ..effects }
+    }
+}
+
+impl Reply {
+    /// Puts one piece in the place of the first pieces that are not packed yet. Returns false if the chunks are
+    /// not exactly those of some such pieces.
+    fn pack(&mut self, from: u64, chunks: &Chunks, location: Location) -> bool {
+        let loose = &self.pieces[self.packed..];
+        let upto = from.saturating_add(chunks.count());
+        let count = loose.partition_point(|piece| piece.from < upto);
+        let next = loose.get(count).map_or(self.info.next, |piece| piece.from);
+        if count == 0 || loose[0].from != from || next != upto {
+            return false;
+        }
+        self.pieces.splice(self.packed..self.packed + count, [Piece { from, location }]);
+        self.packed += 1;
+        true
+    }
+}
+
+/// What a [`ChunkWrite`] has done.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct ChunksWritten {
+    /// The number of chunks that the reply has now.
+    pub next: Result<u64, Refusal>,
+    /// Whether the record changed. A write that is refused as too large closes the reply.
+    pub changed: bool,
+    /// Set if the write has brought the text of a redacted event to the disk again.
+    pub erased_event: Option<ErasureRecord>,
+}
+
+impl Conversation {
+    /// Applies one write of the entry at Raft index `index`. Its chunks are at `location`.
+    pub fn write_chunks(&mut self, index: u64, write: &ChunkWrite, location: Location) -> ChunksWritten {
+        let Some(at) = self.replies.position(&write.reply) else {
+            let refusal = if self.is_hidden() { Refusal::NotFound } else { Refusal::NoSuchReply };
+            return ChunksWritten { next: Err(refusal), changed: false, erased_event: None };
+        };
+        let reply = &mut self.replies.0[at];
+        let status = reply.info.status;
+        let next = reply.write(index, write, location);
+        let changed = next.is_ok() || reply.info.status != status;
+        if changed {
+            self.changed_index = index;
+        }
+        let erased_event = reply.repeated_event(&write.id, self.updated_at_ms);
+        ChunksWritten { next, changed, erased_event: erased_event.filter(|_| write.chunks.count() > 0) }
+    }
+}
+
+impl Reply {
+    fn write(&mut self, index: u64, write: &ChunkWrite, location: Location) -> Result<u64, Refusal> {
+        if write.writer != self.info.writer {
+            return Err(Refusal::TakenOver);
+        }
+        self.check_open()?;
+        let next = self.info.next;
+        let known = next.checked_sub(write.from).ok_or(Refusal::ChunkGap { next })?;
+        if known < write.chunks.count() {
+            let added = write.chunks.location_after(known, location).len;
+            if self.info.bytes + u64::from(added) > MAX_REPLY_BYTES || self.pieces.len() >= MAX_PIECES {
+                self.info.status = ReplyStatus::TooLarge;
+                self.check_open()?;
+            }
+            self.add(&write.chunks, known, location);
+        }
+        self.heard = index;
+        Ok(self.info.next)
+    }
+
+    fn repeated_event(&self, id: &ConversationId, at_ms: u64) -> Option<ErasureRecord> {
+        self.redacted.map(|seq| ErasureRecord::of_repeated_event(id, seq, at_ms))
+    }
+}

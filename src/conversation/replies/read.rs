@@ -1,0 +1,147 @@
+//! Plans reads of replies, and tells leaders what replies need from them.
+
+use bytes::Bytes;
+
+use super::chunks::Chunks;
+use super::state::Reply;
+use super::{ReplyId, ReplyInfo, ReplyStatus};
+use crate::{CodecError, Conversation, Location};
+
+/// Most bytes of chunks in one page, unless its first piece has more.
+pub const CHUNK_PAGE_BYTES: usize = 256 << 10;
+/// A reply is abandoned this long after its beginning.
+const LONGEST_MS: u64 = 60 * 60 * 1_000;
+/// A reply is packed when it has this many loose pieces. Most end before.
+pub(super) const PACK_FROM: usize = 512;
+
+/// What to read of a conversation's replies.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum RepliesQuery {
+    All,
+    One(ReplyId),
+    /// One reply, and a page of its chunks from this number on.
+    Chunks(ReplyId, u64),
+    /// One reply, and its [`ReplyOptions`] in the place of chunks.
+    Options(ReplyId),
+}
+
+/// The replies that a query has found.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct RepliesPage {
+    /// The version of the conversation.
+    pub version: u64,
+    /// Rises with every change of the conversation or its replies.
+    pub mark: u64,
+    /// In the order in which they began.
+    pub replies: Vec<ReplyInfo>,
+    pub chunks: Vec<Bytes>,
+}
+
+/// A page whose chunks are still to be read from the journal.
+#[derive(Debug)]
+pub struct RepliesPlan {
+    page: RepliesPage,
+    pub locations: Vec<Location>,
+    /// Chunks of the first location that were not asked for.
+    skipped: u64,
+}
+
+impl RepliesPlan {
+    /// Completes the page with the bytes at `locations`.
+    pub fn fill(self, pieces: Vec<Bytes>) -> Result<RepliesPage, CodecError> {
+        let pieces = pieces.into_iter().map(Chunks::decode).collect::<Result<Vec<_>, _>>()?;
+        let chunks = pieces.iter().flat_map(Chunks::iter).skip(self.skipped as usize).collect();
+        Ok(RepliesPage { chunks, ..self.page })
+    }
+}
+
+/// What assembling needs beside the chunks. It is stored like two chunks, each empty if it is not set.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct ReplyOptions {
+    pub estimator: Option<String>,
+    pub metadata: Option<Bytes>,
+}
+
+impl ReplyOptions {
+    pub fn from_chunks(chunks: impl IntoIterator<Item = Bytes>) -> ReplyOptions {
+        let mut chunks = chunks.into_iter();
+        let mut next = || chunks.next().filter(|chunk| !chunk.is_empty());
+        ReplyOptions { estimator: next().map(|name| String::from_utf8_lossy(&name).into()), metadata: next() }
+    }
+}
+
+/// What a leader has to do for a reply.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum ReplyNeed {
+    /// The reply is open: abandon it if `heard` stays the same for too long. If `pack_from` is set, pack a page
+    /// of its chunks from that number on.
+    Watch {
+        heard: u64,
+        pack_from: Option<u64>,
+    },
+    /// It has been open for too long.
+    Abandon,
+    Finish,
+    Forget,
+}
+
+impl Conversation {
+    pub fn plan_replies(&self, query: &RepliesQuery) -> RepliesPlan {
+        let found = match query {
+            RepliesQuery::All => &self.replies.0[..],
+            RepliesQuery::One(id) | RepliesQuery::Chunks(id, _) | RepliesQuery::Options(id) => {
+                self.replies.position(id).map_or(&[][..], |at| &self.replies.0[at..=at])
+            }
+        };
+        let (locations, skipped) = match (query, found) {
+            (RepliesQuery::Chunks(_, from), [reply]) => reply.page_from(*from),
+            (RepliesQuery::Options(_), [reply]) => (reply.options.into_iter().collect(), 0),
+            _ => (Vec::new(), 0),
+        };
+        let replies = found.iter().map(|reply| reply.info.clone()).collect();
+        let page =
+            RepliesPage { version: self.version(), mark: self.changed_index, replies, chunks: Vec::new() };
+        RepliesPlan { page, locations, skipped }
+    }
+
+    /// The replies that need something from the leader at this time.
+    pub fn reply_needs(&self, now_ms: u64) -> Vec<(ReplyInfo, ReplyNeed)> {
+        let due = self.replies.0.iter().filter(|reply| reply.due_ms() <= now_ms);
+        due.map(|reply| (reply.info.clone(), reply.need(now_ms))).collect()
+    }
+
+    /// Whether a reply with this id is open or remembered.
+    pub fn has_reply(&self, id: &ReplyId) -> bool {
+        self.replies.position(id).is_some()
+    }
+}
+
+impl Reply {
+    /// The pieces of the page that begins with chunk `from`, and how many chunks come before that one.
+    fn page_from(&self, from: u64) -> (Vec<Location>, u64) {
+        let first = self.pieces.partition_point(|piece| piece.from <= from).checked_sub(1);
+        let Some(first) = first.filter(|_| from < self.info.next) else { return (Vec::new(), 0) };
+        let (mut locations, mut bytes) = (Vec::new(), 0);
+        for piece in &self.pieces[first..] {
+            bytes += piece.location.len as usize;
+            if bytes > CHUNK_PAGE_BYTES && !locations.is_empty() {
+                break;
+            }
+            locations.push(piece.location);
+        }
+        (locations, from - self.pieces[first].from)
+    }
+
+    fn need(&self, now_ms: u64) -> ReplyNeed {
+        let loose = &self.pieces[self.packed..];
+        match self.info.status {
+            ReplyStatus::Open if self.since_ms.saturating_add(LONGEST_MS) <= now_ms => ReplyNeed::Abandon,
+            ReplyStatus::Open => {
+                let pack_from = (loose.len() >= PACK_FROM).then(|| loose[0].from);
+                ReplyNeed::Watch { heard: self.heard, pack_from }
+            }
+            _ if self.is_unfinished() => ReplyNeed::Finish,
+            _ => ReplyNeed::Forget,
+        }
+    }
+}

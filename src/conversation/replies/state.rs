@@ -1,0 +1,165 @@
+//! What a conversation's record has of its replies, and for how long.
+
+use super::chunks::Chunks;
+use super::{ReplyEnd, ReplyId, ReplyInfo, ReplyStatus};
+use crate::{Conversation, Location, Refusal};
+
+/// How long the chunks of a reply stay after its end, and how long the rest does.
+pub(super) const CHUNKS_KEPT_MS: u64 = 2 * 60 * 1_000;
+pub(super) const OUTCOME_KEPT_MS: u64 = 10 * 60 * 1_000;
+
+// The record is written as a whole, so its size needs bounds.
+
+/// Most pieces of one reply. Leaders pack them long before.
+pub(super) const MAX_PIECES: usize = 4_096;
+/// Most ended replies that a conversation remembers. The oldest are forgotten early.
+pub(super) const MAX_ENDED: usize = 256;
+/// Most pieces of all ended replies together, and most seqs. The same applies.
+const MAX_ENDED_ITEMS: usize = 8_192;
+
+/// The replies of one conversation, open and ended, in the order in which they began.
+#[derive(Clone, PartialEq, Debug, Default)]
+pub(crate) struct Replies(pub(super) Vec<Reply>);
+
+#[derive(Clone, PartialEq, Debug)]
+pub(super) struct Reply {
+    pub(super) info: ReplyInfo,
+    /// What assembling needs beside the chunks, see [`super::read::ReplyOptions`]. Dropped at the end.
+    pub(super) options: Option<Location>,
+    pub(super) continues: Option<u64>,
+    /// The Raft index of the last entry that came from the writer.
+    pub(super) heard: u64,
+    /// When the reply began, or when it ended once it has.
+    pub(super) since_ms: u64,
+    /// The chunks, in order and without a gap.
+    pub(super) pieces: Vec<Piece>,
+    /// How many of the first pieces are the result of packing.
+    pub(super) packed: usize,
+    /// An event with the reply's text that was redacted.
+    pub(super) redacted: Option<u64>,
+}
+
+/// Chunks that lie together in the journal, see [`Chunks`].
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) struct Piece {
+    /// The number of its first chunk.
+    pub(super) from: u64,
+    pub(super) location: Location,
+}
+
+impl Reply {
+    /// Whether the events are still to be appended.
+    pub(super) fn is_unfinished(&self) -> bool {
+        self.info.end.is_none()
+    }
+
+    /// Refuses unless the reply takes chunks.
+    pub(super) fn check_open(&self) -> Result<(), Refusal> {
+        match self.info.status {
+            ReplyStatus::Open => Ok(()),
+            status => Err(Refusal::ReplyEnded { status }),
+        }
+    }
+
+    /// Adds the chunks after the first `skipped`.
+    pub(super) fn add(&mut self, chunks: &Chunks, skipped: u64, location: Location) {
+        if skipped < chunks.count() {
+            let location = chunks.location_after(skipped, location);
+            self.pieces.push(Piece { from: self.info.next, location });
+            self.info.next += chunks.count() - skipped;
+            self.info.bytes += u64::from(location.len);
+        }
+    }
+
+    pub(super) fn finish(&mut self, status: ReplyStatus, end: ReplyEnd, at_ms: u64) {
+        (self.info.status, self.info.end) = (status, Some(end));
+        (self.options, self.since_ms) = (None, at_ms);
+    }
+
+    pub(super) fn drop_chunks(&mut self) {
+        (self.pieces, self.packed, self.info.has_chunks) = (Vec::new(), 0, false);
+    }
+
+    /// When the next part of an ended reply is forgotten. 0 for an unfinished one, which leaders always watch.
+    pub(super) fn due_ms(&self) -> u64 {
+        let kept_ms = if self.info.has_chunks { CHUNKS_KEPT_MS } else { OUTCOME_KEPT_MS };
+        if self.is_unfinished() { 0 } else { self.since_ms.saturating_add(kept_ms) }
+    }
+
+    fn seqs(&self) -> &[u64] {
+        self.info.end.as_ref().map_or(&[], |end| &end.seqs)
+    }
+}
+
+impl Replies {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Looks from the end, where the open replies are.
+    pub(super) fn position(&self, id: &ReplyId) -> Option<usize> {
+        self.0.iter().rposition(|reply| reply.info.id == *id)
+    }
+
+    pub(super) fn unfinished(&self) -> impl Iterator<Item = &Reply> {
+        self.0.iter().filter(|reply| reply.is_unfinished())
+    }
+
+    /// When a leader has to look at the replies next.
+    pub(crate) fn due_ms(&self) -> Option<u64> {
+        self.0.iter().map(Reply::due_ms).min()
+    }
+
+    /// Forgets early what does not fit the bounds for ended replies.
+    pub(super) fn make_room(&mut self) {
+        let (mut ended, mut pieces, mut seqs) = (0, 0, 0);
+        for at in (0..self.0.len()).rev() {
+            let reply = &mut self.0[at];
+            if reply.is_unfinished() {
+                continue;
+            }
+            (ended, pieces, seqs) = (ended + 1, pieces + reply.pieces.len(), seqs + reply.seqs().len());
+            if ended > MAX_ENDED || seqs > MAX_ENDED_ITEMS {
+                self.0.remove(at);
+            } else if pieces > MAX_ENDED_ITEMS {
+                reply.drop_chunks();
+            }
+        }
+    }
+
+    /// Drops the chunks that say what a redacted event said. An unfinished reply that continues the event would
+    /// bring its text back, so it ends without events.
+    pub(crate) fn redact(&mut self, seq: u64, version: u64, at_ms: u64) {
+        for reply in &mut self.0 {
+            if reply.continues == Some(seq) || reply.seqs().contains(&seq) {
+                if reply.is_unfinished() {
+                    reply.finish(ReplyStatus::Stopped, ReplyEnd { seqs: Vec::new(), version }, at_ms);
+                }
+                reply.drop_chunks();
+                reply.redacted = Some(seq);
+            }
+        }
+    }
+
+    pub(crate) fn visit_locations(&mut self, visit: &mut dyn FnMut(&mut Location)) {
+        for reply in &mut self.0 {
+            let pieces = reply.pieces.iter_mut().map(|piece| &mut piece.location);
+            reply.options.iter_mut().chain(pieces).for_each(&mut *visit);
+        }
+    }
+
+    pub(crate) fn heap_bytes(&self) -> usize {
+        let of_one = |reply: &Reply| {
+            let names = reply.info.id.as_str().len() + reply.info.format.len();
+            names + reply.pieces.capacity() * size_of::<Piece>() + size_of_val(reply.seqs())
+        };
+        self.0.capacity() * size_of::<Reply>() + self.0.iter().map(of_one).sum::<usize>()
+    }
+}
+
+impl Conversation {
+    /// Number of replies whose events are still to be appended.
+    pub fn open_replies(&self) -> usize {
+        self.replies.unfinished().count()
+    }
+}

@@ -1,0 +1,141 @@
+//! Reads and follows replies, wherever their group is hosted.
+//!
+//! Readers keep a number and read what follows it. Nothing is queued for them, so a slow one holds up nobody.
+
+use bytes::Bytes;
+
+use crate::conversation::{ConversationId, RepliesPage, RepliesQuery, ReplyId, ReplyInfo};
+use crate::shards::bodies::BodyReader;
+use crate::shards::types::question::{Answer, Question};
+use crate::shards::{Consistency, ReadError, ReadOptions, Shards, Watcher};
+use crate::store::Topic;
+
+impl Shards {
+    /// Returns the open replies of a conversation, and the ended ones that it remembers.
+    pub async fn replies(
+        &self,
+        id: &ConversationId,
+        options: ReadOptions,
+    ) -> Result<Option<RepliesPage>, ReadError> {
+        self.ask_replies(id, RepliesQuery::All, options).await
+    }
+
+    /// Returns one reply, if it exists. With `from`, also a page of its chunks from that number on.
+    pub async fn reply(
+        &self,
+        id: &ConversationId,
+        reply: &ReplyId,
+        from: Option<u64>,
+        options: ReadOptions,
+    ) -> Result<Option<RepliesPage>, ReadError> {
+        let query = match from {
+            Some(from) => RepliesQuery::Chunks(reply.clone(), from),
+            None => RepliesQuery::One(reply.clone()),
+        };
+        self.ask_replies(id, query, options).await
+    }
+
+    /// Follows [`RepliesPage::mark`].
+    pub fn watch_replies(&self, id: &ConversationId) -> Result<Watcher, ReadError> {
+        self.watch_topic(id, Topic::Replies)
+    }
+
+    /// Follows a reply from the chunk `from` on. Without `from`, only waits for its end.
+    pub fn follow_reply(
+        &self,
+        id: &ConversationId,
+        reply: &ReplyInfo,
+        from: Option<u64>,
+    ) -> Result<ReplyReader, ReadError> {
+        Ok(ReplyReader {
+            shards: self.clone(),
+            id: id.clone(),
+            reply: reply.id.clone(),
+            begun: reply.begun,
+            from,
+            watcher: self.watch_replies(id)?,
+            caught_up: None,
+        })
+    }
+
+    pub(super) async fn ask_replies(
+        &self,
+        id: &ConversationId,
+        query: RepliesQuery,
+        options: ReadOptions,
+    ) -> Result<Option<RepliesPage>, ReadError> {
+        match self.ask(id, options, Question::Replies(query.encode())).await? {
+            Some(Answer::Replies(page)) => Ok(Some(page)),
+            other => crate::shards::reads::read::none(other),
+        }
+    }
+}
+
+/// Answers an encoded [`RepliesQuery`] from the state of this node.
+pub(in crate::shards) async fn answer(
+    bodies: BodyReader<'_>,
+    query: &Bytes,
+) -> Result<Option<RepliesPage>, ReadError> {
+    let undecodable = |error| ReadError::Internal(format!("reading replies: {error}"));
+    let query = RepliesQuery::decode(query.clone()).map_err(undecodable)?;
+    let Some(plan) = bodies.store.read(bodies.id, |c, _| c.plan_replies(&query))? else { return Ok(None) };
+    let pieces = bodies.read_placed(plan.locations.iter().copied()).await?;
+    plan.fill(pieces).map(Some).map_err(undecodable)
+}
+
+/// What a reader of a reply learns next.
+#[derive(Debug)]
+pub enum ReplyNews {
+    /// `from` is the number of the first one.
+    Chunks { from: u64, chunks: Vec<Bytes> },
+    /// The events are appended, and no chunk is left to read.
+    Ended(ReplyInfo),
+    /// The reply or its chunks were erased, redacted or forgotten.
+    Gone,
+}
+
+/// Yields the committed chunks of one reply, each once and in order, and then its end.
+pub struct ReplyReader {
+    shards: Shards,
+    id: ConversationId,
+    reply: ReplyId,
+    begun: u64,
+    from: Option<u64>,
+    watcher: Watcher,
+    /// The mark of the last read, if that left nothing to tell.
+    caught_up: Option<u64>,
+}
+
+impl ReplyReader {
+    /// Waits for news. Nothing is lost if it is cancelled or fails.
+    pub async fn next(&mut self) -> Result<ReplyNews, ReadError> {
+        loop {
+            if let Some(mark) = self.caught_up {
+                self.watcher.beyond(mark).await;
+                self.caught_up = None;
+            }
+            // A replica that lacks the reply may just be behind. Only the leader can tell.
+            let found = match self.read(Consistency::Local).await? {
+                None => self.read(Consistency::Linearizable).await?,
+                found => found,
+            };
+            let Some((reply, RepliesPage { mark, chunks, .. })) = found else { return Ok(ReplyNews::Gone) };
+            let next = self.from.map(|from| from + chunks.len() as u64);
+            let is_behind = next.is_some_and(|next| next < reply.next);
+            self.caught_up = (!is_behind && reply.end.is_none()).then_some(mark);
+            match std::mem::replace(&mut self.from, next) {
+                Some(from) if !chunks.is_empty() => return Ok(ReplyNews::Chunks { from, chunks }),
+                _ if is_behind => return Ok(ReplyNews::Gone),
+                _ if reply.end.is_some() => return Ok(ReplyNews::Ended(reply)),
+                _ => {}
+            }
+        }
+    }
+
+    async fn read(&self, consistency: Consistency) -> Result<Option<(ReplyInfo, RepliesPage)>, ReadError> {
+        let options = ReadOptions { consistency, min_version: None };
+        let page = self.shards.reply(&self.id, &self.reply, self.from, options).await?;
+        Ok(page
+            .and_then(|mut page| Some((page.replies.pop().filter(|reply| reply.begun == self.begun)?, page))))
+    }
+}

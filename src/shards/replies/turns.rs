@@ -1,0 +1,52 @@
+//! Stops open replies for a command that asks for it, and proposes the command again.
+
+use bytes::Bytes;
+
+use super::ReplyError;
+use crate::clock::now_ms;
+use crate::conversation::{Command, FrameLocation, Guard, IfReplying, Outcome, Refusal};
+use crate::peer::KNOWS_CHAT;
+use crate::shards::routing::placement::group_of;
+use crate::shards::{Shards, Unavailable, WriteError};
+
+/// How often to stop replies for one command. Others may begin new ones in between.
+const ROUNDS_MAX: usize = 4;
+
+impl Shards {
+    /// Leaves out `if_replying` while some node cannot read it. No reply can be open then.
+    pub(in crate::shards) async fn fit_guard(&self, guard: &mut Guard) {
+        if matches!(self.require_protocol(KNOWS_CHAT).await, Err(Unavailable::OlderNode { .. })) {
+            guard.if_replying = IfReplying::Reject;
+        }
+    }
+
+    /// Goes on with a command whose `outcome` is that replies are open.
+    pub(in crate::shards) async fn take_turn(
+        &self,
+        command: Bytes,
+        mut outcome: Outcome,
+    ) -> Result<Outcome, WriteError> {
+        let decoded = Command::decode(command, FrameLocation::default());
+        let (mut command, _) = decoded.map_err(WriteError::Undecodable)?;
+        for _ in 0..if command.stops_replies() { ROUNDS_MAX } else { 0 } {
+            let Outcome::Refused(Refusal::Replying { replies }) = &outcome else { break };
+            let mut version = None;
+            for reply in replies {
+                match self.stop_reply(&command.id, reply).await {
+                    Ok(stopped) => version = version.max(stopped.end.map(|end| end.version)),
+                    // The next attempt tells what has become of the conversation.
+                    Err(ReplyError::Refused(_)) => {}
+                    Err(ReplyError::Write(error @ (WriteError::Draining | WriteError::Full))) => {
+                        return Err(error);
+                    }
+                    // Whatever became of the reply, the command itself was not applied.
+                    Err(error) => return Err(Unavailable::Reported(error.to_string()).into()),
+                }
+            }
+            version.into_iter().for_each(|version| command.follow_replies(version));
+            command.now_ms = now_ms();
+            outcome = self.replicate(group_of(&command.id), command.encode()).await?;
+        }
+        Ok(outcome)
+    }
+}

@@ -1,0 +1,134 @@
+//! Begins, writes, ends and stops replies.
+
+use bytes::Bytes;
+
+use super::ReplyError;
+use crate::clock::now_ms;
+use crate::conversation::{
+    Action, BeginReply, CHUNK_PAGE_BYTES, ChangeReply, ChunkWrite, Chunks, Command, ConversationId, EndReply,
+    Guard, Outcome, ReplyId, ReplyInfo, ReplyStep,
+};
+use crate::shards::routing::placement::group_of;
+use crate::shards::{ReadError, Shards, WriteError};
+
+/// What a beginning has done.
+#[derive(Debug)]
+pub enum Begun {
+    New(ReplyInfo),
+    TakenOver(ReplyInfo),
+    /// Nothing: the reply had begun before. The caller is not its writer.
+    Repeated(ReplyInfo),
+}
+
+impl Shards {
+    /// Begins a reply, or takes it over.
+    pub async fn begin_reply(
+        &self,
+        id: &ConversationId,
+        guard: Guard,
+        begin: BeginReply,
+    ) -> Result<Begun, ReplyError> {
+        Ok(match replied(self.propose_if(id, guard, Action::BeginReply(Box::new(begin))).await?)? {
+            (reply, false) => Begun::Repeated(reply),
+            (reply, true) if reply.writer == reply.begun => Begun::New(reply),
+            (reply, true) => Begun::TakenOver(reply),
+        })
+    }
+
+    /// Adds chunks, of which the first has the number `from`. Returns the number of chunks that the reply has,
+    /// once they are committed. Without chunks, this only tells that the writer is alive.
+    pub async fn write_chunks(
+        &self,
+        id: &ConversationId,
+        reply: &ReplyId,
+        writer: u64,
+        mut from: u64,
+        mut chunks: &[Bytes],
+    ) -> Result<u64, ReplyError> {
+        self.check_takes_writes()?;
+        loop {
+            let page;
+            (page, chunks) = chunks.split_at(page_len(chunks));
+            let write =
+                ChunkWrite { id: id.clone(), reply: reply.clone(), writer, from, chunks: Chunks::new(page) };
+            let next = match self.replicate(group_of(id), write.encode()).await? {
+                Outcome::Chunks(mut results) if results.len() == 1 => results.remove(0)?,
+                other => return Err(unexpected(other)),
+            };
+            if chunks.is_empty() {
+                return Ok(next);
+            }
+            from += page.len() as u64;
+        }
+    }
+
+    /// Ends a reply for its writer, unless it has ended before. Returns once its events are appended.
+    pub async fn end_reply(
+        &self,
+        id: &ConversationId,
+        reply: &ReplyId,
+        end: EndReply,
+    ) -> Result<ReplyInfo, ReplyError> {
+        self.check_takes_writes()?;
+        self.close_reply(id, ChangeReply { reply: reply.clone(), begun: None, step: ReplyStep::End(end) })
+            .await
+    }
+
+    /// Stops a reply, unless it has ended before. Returns once its events are appended.
+    pub async fn stop_reply(&self, id: &ConversationId, reply: &ReplyId) -> Result<ReplyInfo, ReplyError> {
+        self.check_takes_writes()?;
+        self.close_reply(id, ChangeReply { reply: reply.clone(), begun: None, step: ReplyStep::Stop }).await
+    }
+
+    async fn close_reply(&self, id: &ConversationId, close: ChangeReply) -> Result<ReplyInfo, ReplyError> {
+        let (closed, _) = self.change_reply(id, close).await?;
+        self.finish_reply(id, closed).await
+    }
+
+    /// Takes a step for this very reply. Returns its new state, and whether the step had an effect.
+    pub(in crate::shards) async fn step_reply(
+        &self,
+        id: &ConversationId,
+        reply: &ReplyInfo,
+        step: ReplyStep,
+    ) -> Result<(ReplyInfo, bool), ReplyError> {
+        self.change_reply(id, ChangeReply { reply: reply.id.clone(), begun: Some(reply.begun), step }).await
+    }
+
+    async fn change_reply(
+        &self,
+        id: &ConversationId,
+        change: ChangeReply,
+    ) -> Result<(ReplyInfo, bool), ReplyError> {
+        let command = Command::new(id.clone(), now_ms(), Action::ChangeReply(Box::new(change))).encode();
+        replied(self.replicate(group_of(id), command).await?)
+    }
+
+    fn check_takes_writes(&self) -> Result<(), WriteError> {
+        if self.refuses_writes() { Err(WriteError::Draining) } else { Ok(()) }
+    }
+}
+
+/// How many of the first chunks go into one write. Readers get them in one page.
+fn page_len(chunks: &[Bytes]) -> usize {
+    let mut bytes = 0;
+    let fitting = chunks.iter().take_while(|chunk| {
+        bytes += Chunks::stored_len(chunk);
+        bytes <= CHUNK_PAGE_BYTES
+    });
+    fitting.count().max(1).min(chunks.len())
+}
+
+fn replied(outcome: Outcome) -> Result<(ReplyInfo, bool), ReplyError> {
+    match outcome {
+        Outcome::Replied { reply, changed } => Ok((*reply, changed)),
+        other => Err(unexpected(other)),
+    }
+}
+
+fn unexpected(outcome: Outcome) -> ReplyError {
+    match outcome {
+        Outcome::Refused(refusal) => refusal.into(),
+        _ => ReadError::Internal("the leader answered another command".into()).into(),
+    }
+}

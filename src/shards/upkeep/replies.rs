@@ -1,0 +1,161 @@
+//! Looks after the replies of the groups that are led here: abandons those whose writer is silent, finishes
+//! those that were closed and left, packs long ones, and forgets old ones.
+//!
+//! Silence is measured on this node's own clock, from when it first saw the writer's last entry. So a new
+//! leader waits a whole idle period, and so does one that could not take chunks for a while.
+
+use std::collections::HashMap;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use futures_util::{StreamExt, stream};
+use tokio::time::Instant;
+use tracing::{debug, warn};
+
+use crate::clock::now_ms;
+use crate::conversation::{Chunks, ConversationId, ReplyInfo, ReplyNeed, ReplyStep};
+use crate::peer::Beats;
+use crate::shards::blocking::run_blocking;
+use crate::shards::handle::{Shards, ShardsState};
+use crate::shards::routing::local::LocalReplica;
+use crate::shards::{ReadError, ReadOptions, ReplyError};
+use crate::store::StoreError;
+
+const LOOK_INTERVAL: Duration = Duration::from_secs(1);
+/// Most replies that are worked on at once.
+const AT_ONCE_MAX: usize = 64;
+
+/// A reply that needs something.
+struct Due {
+    group: u16,
+    id: ConversationId,
+    reply: ReplyInfo,
+    need: ReplyNeed,
+}
+
+/// What a look has done nothing about yet, and since when: for each reply, by its group and its beginning.
+/// The number is [`ReplyNeed::Watch::heard`], or `None` once the reply is closed.
+type Seen = HashMap<(u16, u64), (Option<u64>, Instant)>;
+
+enum Job {
+    Abandon { heard: u64 },
+    Pack { from: u64 },
+    Finish,
+    Forget,
+}
+
+/// Runs until the shards are dropped.
+pub(in crate::shards) async fn tend_replies(shards: Weak<ShardsState>, beats: Beats) {
+    let mut seen = Seen::new();
+    loop {
+        beats.wait(LOOK_INTERVAL).await;
+        let Some(shards) = shards.upgrade().map(Shards) else { return };
+        let due = shards.due_replies().await.unwrap_or_else(|error| {
+            warn!(event = "reply_upkeep_failed", %error);
+            Vec::new()
+        });
+        let jobs = plan(due, &mut seen, Instant::now());
+        let shards = &shards;
+        let work = stream::iter(jobs).for_each_concurrent(AT_ONCE_MAX, |(due, job)| async move {
+            // What fails is found again by the next look.
+            match shards.tend(&due.id, due.reply, job).await {
+                Err(ReplyError::Read(error @ ReadError::Internal(_))) => {
+                    warn!(event = "reply_upkeep_failed", %error)
+                }
+                Err(error) => debug!(event = "reply_upkeep_deferred", %error),
+                Ok(()) => {}
+            }
+        });
+        work.await;
+    }
+}
+
+/// Decides what to do now. Replies that are not in `due` leave `seen`.
+fn plan(due: Vec<Due>, seen: &mut Seen, now: Instant) -> Vec<(Due, Job)> {
+    let before = std::mem::take(seen);
+    let mut job = |due: &Due| {
+        let mut unchanged_for = |state| {
+            let key = (due.group, due.reply.begun);
+            let since = before.get(&key).filter(|(was, _)| *was == state).map_or(now, |(_, since)| *since);
+            seen.insert(key, (state, since));
+            now - since
+        };
+        match due.need {
+            ReplyNeed::Watch { heard, pack_from } => {
+                let is_silent =
+                    unchanged_for(Some(heard)) >= Duration::from_secs(due.reply.idle_seconds.into());
+                if is_silent {
+                    Some(Job::Abandon { heard })
+                } else {
+                    pack_from.map(|from| Job::Pack { from })
+                }
+            }
+            ReplyNeed::Abandon => Some(Job::Abandon { heard: u64::MAX }),
+            // The node that has closed it gets the time until the next look.
+            ReplyNeed::Finish => (!unchanged_for(None).is_zero()).then_some(Job::Finish),
+            ReplyNeed::Forget => Some(Job::Forget),
+        }
+    };
+    due.into_iter().filter_map(|due| job(&due).map(|job| (due, job))).collect()
+}
+
+impl Shards {
+    /// The replies that need something, in the groups that can take writes here.
+    async fn due_replies(&self) -> Result<Vec<Due>, ReadError> {
+        let Ok(attached) = self.attached() else { return Ok(Vec::new()) };
+        // With a wrong clock, only what needs no date is done.
+        let now_ms = if attached.local.has_wrong_clock() { 0 } else { now_ms() };
+        let mut replicas = attached.local.hosted();
+        replicas.retain(|replica| {
+            replica.store().may_have_due_replies(now_ms) && attached.leads(replica) && replica.has_majority()
+        });
+        let takes_writes = !self.refuses_writes() && attached.local.has_space();
+        let due = if replicas.is_empty() {
+            Vec::new()
+        } else {
+            run_blocking(move || due_in(&replicas, now_ms)).await?
+        };
+        let open = due.iter().filter(|due| due.reply.end.is_none()).count();
+        attached.metrics().replies_open.set(open as i64);
+        Ok(if takes_writes { due } else { Vec::new() })
+    }
+
+    async fn tend(&self, id: &ConversationId, reply: ReplyInfo, job: Job) -> Result<(), ReplyError> {
+        match job {
+            Job::Abandon { heard } => {
+                let (closed, is_abandoned) =
+                    self.step_reply(id, &reply, ReplyStep::Abandon { heard }).await?;
+                if is_abandoned {
+                    self.attached().map_err(ReadError::from)?.metrics().replies_abandoned_total.inc();
+                    self.finish_reply(id, closed).await?;
+                }
+            }
+            Job::Pack { from } => {
+                let page = self.reply(id, &reply.id, Some(from), ReadOptions::default()).await?;
+                if let Some(page) = page.filter(|page| !page.chunks.is_empty()) {
+                    self.step_reply(id, &reply, ReplyStep::Pack { from, chunks: Chunks::new(&page.chunks) })
+                        .await?;
+                }
+            }
+            Job::Finish => drop(self.finish_reply(id, reply).await?),
+            Job::Forget => drop(self.step_reply(id, &reply, ReplyStep::Forget).await?),
+        }
+        Ok(())
+    }
+}
+
+fn due_in(replicas: &[Arc<dyn LocalReplica>], now_ms: u64) -> Result<Vec<Due>, StoreError> {
+    let mut due = Vec::new();
+    for replica in replicas {
+        let group = replica.group();
+        match replica.store().due_replies(now_ms) {
+            Ok(found) => {
+                due.extend(found.into_iter().map(|(id, reply, need)| Due { group, id, reply, need }))
+            }
+            // The replica was removed just now, or gets another state.
+            Err(error) if error.is_unreadable() => {}
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(due)
+}

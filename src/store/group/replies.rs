@@ -1,0 +1,87 @@
+//! The replies of a group: applying entries with chunks, and finding the replies that need their leader.
+
+use std::sync::atomic::Ordering;
+
+use super::GroupStore;
+use crate::conversation::{
+    ChunkWrite, ConversationId, Location, Outcome, REPLIES_DUE, Refusal, ReplyInfo, ReplyNeed,
+};
+use crate::store::state::GroupState;
+use crate::store::{Applied, StoreError, Topic};
+
+/// Most conversations of a group that one look finds. Those with open replies come first.
+const DUE_MAX: usize = 1_024;
+
+impl GroupStore {
+    /// Applies the writes of one entry under one lock. They change no version, list or due time.
+    pub(super) fn apply_chunks(
+        &self,
+        at: Applied,
+        writes: &[(ChunkWrite, Location)],
+    ) -> Result<Outcome, StoreError> {
+        let mut state = self.begin_entry(writes.iter().map(|(write, _)| &write.id))?;
+        // A snapshot may have brought a conversation with the effect of this entry. That is looked up first,
+        // since several writes may be for one conversation.
+        let mut lacks_entry = Vec::with_capacity(writes.len());
+        for (write, _) in writes {
+            self.load(&mut state, &write.id)?;
+            lacks_entry.push(state.records.get(&write.id).is_some_and(|c| c.changed_index() < at.index));
+        }
+        let GroupState { records, erasures, watchers, .. } = &mut *state;
+        let mut results = Vec::with_capacity(writes.len());
+        for ((write, location), lacks_entry) in writes.iter().zip(lacks_entry) {
+            let Some(live) = records.get_mut(&write.id).filter(|_| lacks_entry) else {
+                if !records.contains(&write.id) {
+                    self.note_late_name(erasures, &write.id, at.index)?;
+                }
+                results.push(Err(Refusal::NotFound));
+                continue;
+            };
+            let written = live.write_chunks(&self.shared.record_memory, at.index, write, *location);
+            if written.changed {
+                self.cache_new_body(*location, write.chunks.stored());
+                watchers.tell(Topic::Replies, &write.id, at.index);
+            }
+            if let Some(record) = written.erased_event {
+                self.note_erasure(erasures, at.index, record);
+            }
+            results.push(written.next);
+        }
+        self.end_entry(&mut state, at);
+        Ok(Outcome::Chunks(results))
+    }
+
+    /// Whether a reply may be open, or may have to be forgotten by now. Costs nothing.
+    pub(crate) fn may_have_due_replies(&self, now_ms: u64) -> bool {
+        self.next_reply_ms.load(Ordering::Relaxed) <= now_ms
+    }
+
+    /// Returns the replies that need something from the leader at this time. Reads the index.
+    pub(crate) fn due_replies(
+        &self,
+        now_ms: u64,
+    ) -> Result<Vec<(ConversationId, ReplyInfo, ReplyNeed)>, StoreError> {
+        // A change that is applied from here on lowers it again.
+        self.next_reply_ms.store(u64::MAX, Ordering::Relaxed);
+        let found = self.due(REPLIES_DUE..=REPLIES_DUE + now_ms, DUE_MAX).and_then(|due| {
+            let next = if due.is_empty() { self.due(REPLIES_DUE..=u64::MAX, 1)? } else { due[..1].to_vec() };
+            Ok((due, next.first().map_or(u64::MAX, |(place, _)| place - REPLIES_DUE)))
+        });
+        self.next_reply_ms.fetch_min(found.as_ref().map_or(0, |(_, next_ms)| *next_ms), Ordering::Relaxed);
+        let mut replies = Vec::new();
+        for (_, id) in found?.0 {
+            let needs = self.read(&id, |c, _| c.reply_needs(now_ms))?.unwrap_or_default();
+            replies.extend(needs.into_iter().map(|(reply, need)| (id.clone(), reply, need)));
+        }
+        Ok(replies)
+    }
+
+    /// Counts the open replies of all conversations. Reads the index if there may be any.
+    pub(crate) fn open_replies(&self) -> Result<usize, StoreError> {
+        if !self.may_have_due_replies(0) {
+            return Ok(0);
+        }
+        let replying = self.due(REPLIES_DUE..=REPLIES_DUE, DUE_MAX)?;
+        replying.iter().map(|(_, id)| Ok(self.read(id, |c, _| c.open_replies())?.unwrap_or(0))).sum()
+    }
+}
