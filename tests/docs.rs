@@ -1,5 +1,5 @@
 //! The documentation: its links lead to existing places, the index lists every page, generated tables are up
-//! to date, and its examples and clients work. `BLESS=1 cargo test --test docs` updates the tables.
+//! to date, and its examples work. `BLESS=1 cargo test --test docs` updates the tables.
 #![allow(clippy::unwrap_used, clippy::print_stderr)] // Tests panic on failure and print what they did.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,12 +14,9 @@ use serde_json::{Value, json};
 
 #[path = "docs/examples.rs"]
 mod examples;
-#[path = "docs/lossy.rs"]
-mod lossy;
 #[path = "support/mod.rs"]
 mod support;
 
-use self::lossy::Lossy;
 use self::support::golden;
 use self::support::process::{Node, Process};
 
@@ -260,26 +257,4 @@ async fn the_worked_example_of_policies_is_what_a_server_answers() {
         writeln!(table, "| `{policy}` | {budget} | {seqs} | {used} | {left_out} |").unwrap();
     }
     hold("docs/api/windows.md", "windows", &table);
-}
-
-/// The last lines that both examples print.
-const TOLD: &str = r#"window: 6 messages, 25 questions about stock
-stream: true compaction of {"from_seq":1,"to_seq":25}"#;
-
-/// Runs an example through a network that loses answers and breaks streams.
-fn talk(server: &Process, conversation: &str, example: &mut Command) {
-    let lossy = Lossy::before(server.address());
-    let said = run(example.args([&format!("http://{}", lossy.address()), conversation]));
-    // Python prints dictionaries and booleans differently.
-    let plain = |text: &str| text.replace('\'', "\"").replace(' ', "").to_lowercase();
-    assert_eq!(plain(said.trim()), plain(TOLD));
-    assert!(lossy.swallowed() > 0 && lossy.cut() > 0, "nothing went wrong on the way");
-}
-
-#[test]
-fn the_python_client_survives_a_lossy_network() {
-    let dir = tempfile::tempdir().unwrap();
-    let server = start(dir.path());
-    let example = root().join("docs/clients/example.py");
-    talk(&server, "from-python", Command::new("python3").args(["-B"]).arg(example));
 }

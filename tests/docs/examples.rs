@@ -1,17 +1,17 @@
 //! Runs the examples of the manual against a real server, and compares their output with what the pages show.
 //!
-//! An example is a block fenced as `sh`, `python` or `sql`. A `json` or `text` block directly below it is its
-//! output. The `sh` examples of a page share one shell. All pages share one server, as they do for a reader.
+//! An example is a block fenced as `sh` or `sql`. A `json` or `text` block directly below it is its output.
+//! The `sh` examples of a page share one shell. All pages share one server, as they do for a reader.
+//! The tests of the Python package run the `python` examples.
 
 use std::path::Path;
-use std::process::Command;
 
 use serde_json::Value;
 
 use crate::support::postgres::Postgres;
 use crate::support::process::{self, Node, Process};
-use crate::support::{python, until};
-use crate::{pages, root, run};
+use crate::support::until;
+use crate::{pages, run};
 
 /// The address that the pages use.
 const DOCUMENTED_URL: &str = "http://localhost:4000";
@@ -96,26 +96,6 @@ fn the_shell_examples_print_what_the_pages_show() {
     let checked: usize =
         pages().iter().map(|(page, text)| check_shell(&server, dir.path(), page, text)).sum();
     assert!(checked > 30, "only {checked} examples were found");
-}
-
-#[test]
-fn the_python_examples_print_what_the_pages_show() {
-    let Some(python) = python::python() else { return };
-    let dir = tempfile::tempdir().unwrap();
-    let server = Node::in_dir(dir.path()).start().unwrap();
-    let mut checked = 0;
-    for (page, text) in pages() {
-        for example in examples(&text.replace(DOCUMENTED_URL, &server.url("")), "python") {
-            let output = run(Command::new(&python)
-                .arg(root().join("tests/docs/model.py"))
-                .arg(example.code)
-                .env("PYTHONPYCACHEPREFIX", dir.path().join("bytecode"))
-                .env("PYTHONPATH", root().join("docs/clients")));
-            example.check(&page, &output);
-            checked += 1;
-        }
-    }
-    assert!(checked >= 4, "only {checked} examples were found");
 }
 
 #[tokio::test]

@@ -1,0 +1,33 @@
+"""The client of Fastpaca, a server that stores conversations and builds the next request for the model.
+
+    fp = Fastpaca.embedded("./chats")  # in production: Fastpaca(url, key)
+    chat = fp.conversation("chat-1", format="anthropic", token_budget=50_000)
+    chat.append({"role": "user", "content": "Is A-19 in stock?"})
+    chat.append(model.messages.create(model=MODEL, max_tokens=1_000, **chat.request()))
+
+The adapters `fastpaca.langchain`, `fastpaca.openai_agents` and `fastpaca.pydantic_ai` are imported separately.
+"""
+
+from ._blocking import Conversation, Fastpaca, Reply
+from ._client import AsyncFastpaca
+from ._conversation import AsyncConversation, Summarise
+from ._formats import Format, Json
+from ._http import ATTEMPTS_MAX, SILENCE_MAX, Refused, Unreachable, pause
+from ._reply import AsyncReply
+
+__all__ = [
+    "ATTEMPTS_MAX",
+    "SILENCE_MAX",
+    "AsyncConversation",
+    "AsyncFastpaca",
+    "AsyncReply",
+    "Conversation",
+    "Fastpaca",
+    "Format",
+    "Json",
+    "Refused",
+    "Reply",
+    "Summarise",
+    "Unreachable",
+    "pause",
+]

@@ -1,0 +1,129 @@
+"""The blocking classes: the methods of the asynchronous ones, run on threads instead of an event loop."""
+
+from __future__ import annotations
+
+import functools
+from collections.abc import AsyncGenerator, Callable, Generator
+from typing import Any, Concatenate, ParamSpec, TypeVar
+
+from ._client import AsyncFastpaca, Client
+from ._conversation import AsyncConversation, Summarise
+from ._formats import Format
+from ._reply import AsyncReply
+from ._runtime import Threads, Work, finish
+
+P = ParamSpec("P")
+T = TypeVar("T")
+U = TypeVar("U")
+
+
+def blocking(method: Callable[Concatenate[Any, P], Work[T]]) -> Callable[Concatenate[Any, P], T]:
+    return returning(lambda result: result, method)
+
+
+def returning(
+    wrap: Callable[[T], U], method: Callable[Concatenate[Any, P], Work[T]]
+) -> Callable[Concatenate[Any, P], U]:
+    @functools.wraps(method)
+    def call(self: Any, /, *args: P.args, **kwargs: P.kwargs) -> U:
+        return wrap(finish(getattr(self._inner, method.__name__)(*args, **kwargs)))
+
+    return call
+
+
+def iterating(
+    method: Callable[Concatenate[Any, P], AsyncGenerator[T, None]],
+) -> Callable[Concatenate[Any, P], Generator[T, None, None]]:
+    @functools.wraps(method)
+    def iterate(self: Any, /, *args: P.args, **kwargs: P.kwargs) -> Generator[T, None, None]:
+        items = getattr(self._inner, method.__name__)(*args, **kwargs)
+        try:
+            while True:
+                yield finish(items.__anext__())
+        except StopAsyncIteration:
+            return
+        finally:
+            finish(items.aclose())
+
+    return iterate
+
+
+class Reply:
+    """A reply that is being written. Iterate over it for the provider's chunks, or `wait` for its outcome."""
+
+    def __init__(self, inner: AsyncReply) -> None:
+        self._inner, self.id = inner, inner.id
+
+    __iter__ = iterating(AsyncReply.__aiter__)
+    wait = blocking(AsyncReply.wait)
+    stop = blocking(AsyncReply.stop)
+
+
+class Conversation:
+    """Create one with `Fastpaca.conversation`. It holds no messages, so it is cheap to create for each request."""
+
+    def __init__(self, inner: AsyncConversation) -> None:
+        self._inner, self.id, self.format = inner, inner.id, inner.format
+        self.token = inner.token
+
+    append = blocking(AsyncConversation.append)
+    note = blocking(AsyncConversation.note)
+    request = blocking(AsyncConversation.request)
+    window = blocking(AsyncConversation.window)
+    messages = blocking(AsyncConversation.messages)
+    events = iterating(AsyncConversation.events)
+    follow = iterating(AsyncConversation.follow)
+    reply = returning(Reply, AsyncConversation.reply)
+    stop = blocking(AsyncConversation.stop)
+    summarise = blocking(AsyncConversation.summarise)
+    rewind = blocking(AsyncConversation.rewind)
+    get = blocking(AsyncConversation.get)
+    update = blocking(AsyncConversation.update)
+    redact = blocking(AsyncConversation.redact)
+    delete = blocking(AsyncConversation.delete)
+    erase = blocking(AsyncConversation.erase)
+
+    def fork(self, id: str, at_seq: int | None = None) -> Conversation:
+        """Creates the conversation `id` from the first `at_seq` events of this one, or from all."""
+        return Conversation(finish(self._inner.fork(id, at_seq)))
+
+
+class Fastpaca(Client):
+    """A client that threads can share. Failed requests are retried where that can help, and then raise `Refused`."""
+
+    _runtime = Threads
+
+    @functools.cached_property
+    def _inner(self) -> AsyncFastpaca:
+        # It shares this client's state, so its coroutines block instead of suspending.
+        inner = object.__new__(AsyncFastpaca)
+        vars(inner).update(vars(self))
+        return inner
+
+    def conversation(
+        self, id: str, format: Format | None = None, summarise: Summarise | None = None, **settings: Any
+    ) -> Conversation:
+        """A handle for one conversation. Sends nothing: the first append creates it, with these settings.
+
+        `summarise` passes a prompt to your model and returns the text. It runs in the background when needed.
+        """
+        return Conversation(self._inner.conversation(id, format, summarise, **settings))
+
+    conversations = iterating(AsyncFastpaca.conversations)
+    put = blocking(AsyncFastpaca.put)
+    get = blocking(AsyncFastpaca.get)
+    append = blocking(AsyncFastpaca.append)
+    events = iterating(AsyncFastpaca.events)
+    window = blocking(AsyncFastpaca.window)
+    compact = blocking(AsyncFastpaca.compact)
+    rewind = blocking(AsyncFastpaca.rewind)
+    delete = blocking(AsyncFastpaca.delete)
+    erase = blocking(AsyncFastpaca.erase)
+    follow = iterating(AsyncFastpaca.follow)
+    close = blocking(AsyncFastpaca.close)
+
+    def __enter__(self) -> Fastpaca:
+        return self
+
+    def __exit__(self, *exception: object) -> None:
+        self.close()

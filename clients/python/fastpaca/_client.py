@@ -1,0 +1,286 @@
+"""The client, with one method for each endpoint. `_blocking.py` derives the blocking one from it."""
+
+from __future__ import annotations
+
+import json
+import os
+import time
+import uuid
+from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping, Sequence
+from contextlib import aclosing
+from typing import Any, Literal, TypeVar
+
+import httpx2
+
+from . import _server, _tokens
+from ._conversation import AsyncConversation, Summarise
+from ._formats import Format, Json
+from ._http import ATTEMPTS_MAX, Http, Refused, path, pause, present
+from ._runtime import Runtime, Tasks
+
+Self = TypeVar("Self", bound="Client")
+
+
+class Client:
+    """What `Fastpaca` and `AsyncFastpaca` do without waiting."""
+
+    _http: Http
+    _runtime: Callable[[bool], Runtime]
+
+    def __init__(
+        self,
+        url: str | None = None,
+        key: str | None = None,
+        timeout: float = 35,
+        *,
+        key_name: str | None = None,
+        trust_env: bool = True,
+    ) -> None:
+        """`url` and `key` default to `FASTPACA_URL` and `FASTPACA_API_KEY`.
+
+        To sign tokens, pass a named key's secret as `key` and its name as `key_name`. With `trust_env=False`, the
+        environment's proxies are ignored.
+        """
+        url = url or os.environ.get("FASTPACA_URL") or "http://localhost:4000"
+        if key is None:
+            # The server reads the same variable, as a list.
+            key = os.environ.get("FASTPACA_API_KEY", "").split(",")[0].strip()
+        self.key, self.key_name = key or None, key_name
+        self._http = Http(type(self)._runtime(trust_env), url, key, timeout)
+        self._summarising: dict[str, object] = {}
+        self._server: _server.Server | None = None
+
+    @classmethod
+    def embedded(cls: type[Self], path: str | os.PathLike[str] | None = None, **settings: object) -> Self:
+        """Starts a server on loopback, with its data in `path`, or in a folder that is removed at the end.
+
+        `settings` are the server's, such as `indexed_metadata="user"`. The server stops with its last client or with
+        this process. Opening a path again connects to the server that is already running.
+        """
+        return cls._of(_server.open(path, settings))
+
+    @classmethod
+    def _of(cls: type[Self], server: _server.Server) -> Self:
+        client = cls(server.url, server.key, key_name=_server.KEY_NAME, trust_env=False)
+        client._server = server
+        server.users.add(client._http)
+        return client
+
+    @property
+    def url(self) -> str:
+        return self._http.url
+
+    @url.setter
+    def url(self, url: str) -> None:
+        self._http.url = url
+
+    @property
+    def timeout(self) -> float:
+        return self._http.timeout
+
+    @timeout.setter
+    def timeout(self, seconds: float) -> None:
+        self._http.timeout = seconds
+
+    @property
+    def headers(self) -> dict[str, str]:
+        """Sent with every request."""
+        return self._http.headers
+
+    @headers.setter
+    def headers(self, headers: dict[str, str]) -> None:
+        self._http.headers = headers
+
+    def token(
+        self,
+        user: str,
+        *,
+        conversation: str | None = None,
+        prefix: str | None = None,
+        see: Literal["text", "messages", "all"] = "text",
+        metadata: Sequence[str] = (),
+        stop: bool = False,
+        seconds: int = 600,
+        follow_seconds: int | None = None,
+    ) -> str:
+        """Signs a token that lets a browser read one conversation, or all with a prefix. Sends nothing."""
+        if not (self.key and self.key_name):
+            raise ValueError("tokens are signed with a named key: pass its secret as `key`, and its `key_name`")
+        if (conversation is None) == (prefix is None):
+            raise ValueError("a token needs either `conversation` or `prefix`")
+        now = int(time.time())
+        claims = present(
+            aud="fastpaca",
+            sub=str(user),
+            exp=now + seconds,
+            conversation=conversation,
+            prefix=prefix,
+            see=see,
+            metadata=[metadata] if isinstance(metadata, str) else list(metadata),
+            stop=stop,
+            follow_until=None if follow_seconds is None else now + follow_seconds,
+        )
+        return _tokens.sign(claims, self.key_name, self.key)
+
+
+class AsyncFastpaca(Client):
+    """A client for asyncio. Failed requests are retried where that can help, and then raise `Refused`."""
+
+    _runtime = Tasks
+
+    def conversation(
+        self, id: str, format: Format | None = None, summarise: Summarise | None = None, **settings: Any
+    ) -> AsyncConversation:
+        """A handle for one conversation. Sends nothing: the first append creates it, with these settings.
+
+        `summarise` passes a prompt to your model and returns the text. It runs in the background when needed.
+        """
+        return AsyncConversation(self, id, format, summarise, settings)
+
+    async def conversations(
+        self, *, metadata: Mapping[str, Any] | None = None, **query: Any
+    ) -> AsyncGenerator[Json, None]:
+        """All conversations that match `metadata`, `prefix` and `status`. `order="updated"` starts with the newest."""
+        for name, value in (metadata or {}).items():
+            query[f"metadata.{name}"] = value if isinstance(value, str) else json.dumps(value, separators=(",", ":"))
+        while True:
+            page = await self._http.json("GET", "/v1/conversations", **query)
+            for conversation in page["conversations"]:
+                yield conversation
+            if page["next_cursor"] is None:
+                return
+            query["cursor"] = page["next_cursor"]
+
+    async def put(self, conversation: str, **settings: Any) -> Json:
+        """Creates a conversation, or changes its settings."""
+        return await self._http.json("PUT", path(conversation), settings)
+
+    async def get(self, conversation: str) -> Json:
+        """A conversation's settings, metadata and state."""
+        return await self._http.json("GET", path(conversation))
+
+    async def append(
+        self,
+        conversation: str,
+        event: Any,
+        idempotency_key: str | None = None,
+        if_version: int | None = None,
+        **options: Any,
+    ) -> Json:
+        """Appends a message, or a list of them, exactly once. `options` are the request's other fields.
+
+        If your job can run again after a crash, pass its ID as `idempotency_key`.
+        """
+        body = present(idempotency_key=idempotency_key or str(uuid.uuid4()), if_version=if_version, **options)
+        body["events" if isinstance(event, list) else "event"] = event
+        return await self._http.json("POST", path(conversation, "events"), body)
+
+    async def events(
+        self, conversation: str, from_seq: int = 1, to_seq: int | None = None, **query: Any
+    ) -> AsyncGenerator[Json, None]:
+        """The log from one seq to another, read page by page."""
+        query |= {"from_seq": from_seq, "to_seq": to_seq}
+        while True:
+            page = await self._http.json("GET", path(conversation, "events"), **query)
+            for event in page["events"]:
+                yield event
+            if not page["has_more"]:
+                return
+            # The cursor replaces the bound at which the reading began.
+            query |= {"cursor": page["next_cursor"], "to_seq" if query.get("order") == "desc" else "from_seq": None}
+
+    async def window(self, conversation: str, **query: Any) -> Json:
+        """The messages that fit the budget. With `format`, its `request` is the next request for that provider."""
+        return await self._http.json("GET", path(conversation, "window"), **query)
+
+    async def compact(
+        self, conversation: str, summarise: Callable[[list[Json]], str | Awaitable[str]], keep: int = 20
+    ) -> None:
+        """Replaces all but the newest `keep` events with a summary, if the window needs compaction.
+
+        `summarise` receives the current summaries and the events after them. To let the server choose the range,
+        use `conversation(id, summarise=...)` instead.
+        """
+        for attempt in range(1, ATTEMPTS_MAX + 1):
+            window = await self.window(conversation)
+            if not window["needs_compaction"]:
+                return
+            summaries = [message for message in window["messages"] if "to_seq" in message]
+            covered = max((message["to_seq"] for message in summaries), default=0)
+            to_seq = (await self.get(conversation))["last_seq"] - keep
+            if to_seq <= covered:
+                return
+            events = [e async for e in self.events(conversation, covered + 1, to_seq, include_taken_back=False)]
+            if not events:
+                return
+            text = await self._http.runtime.call(summarise, summaries + events)
+            replacement = [{"role": "system", "content": text}]
+            body = {"from_seq": 1, "to_seq": to_seq, "replacement": replacement, "read_version": window["version"]}
+            try:
+                await self._http.json("POST", path(conversation, "compact"), body)
+                return
+            except Refused as refused:
+                # The range has changed meanwhile.
+                if refused.code not in ("invalid_range", "stale_summary") or attempt == ATTEMPTS_MAX:
+                    raise
+
+    async def rewind(self, conversation: str, to_seq: int, **options: Any) -> Json:
+        """Rewinds every event after `to_seq`. A negative number rewinds that many events."""
+        body = {"to_seq": to_seq, "idempotency_key": str(uuid.uuid4())} | present(**options)
+        return await self._http.json("POST", path(conversation, "rewind"), body)
+
+    async def delete(self, conversation: str) -> None:
+        """Makes a conversation read-only. To remove its data, `erase` it."""
+        await self._http.json("DELETE", path(conversation))
+
+    async def erase(self, conversation: str) -> Json:
+        """Erases a conversation. For ten minutes, appends to its ID are rejected with `409 erased`."""
+        return await self._http.json("DELETE", path(conversation), erase=True)
+
+    async def follow(
+        self, conversation: str, cursor: int | None = None, *, pings: bool = False, **query: Any
+    ) -> AsyncGenerator[Json, None]:
+        """The frames after the version `cursor`, or from now, until the conversation is deleted or erased.
+
+        Reconnects without losing a frame. With `pings`, an idle or broken stream yields `ping` frames, so that a
+        relay can notice that its own reader has gone.
+        """
+        failures = 0
+        while True:
+            connection = self._http.server_sent_events(path(conversation, "stream"), cursor=cursor, **query)
+            try:
+                async with aclosing(connection):
+                    async for fields in connection:
+                        if b"data" not in fields:
+                            cursor = int(fields[b"id"]) if b"id" in fields else cursor
+                            continue
+                        frame = json.loads(fields[b"data"])
+                        failures, cursor = 0, frame["version"]
+                        if pings or frame["type"] != "ping":
+                            yield frame
+                        # An `erased` frame with a `seq` redacts one message.
+                        if frame["type"] == "tombstoned" or (frame["type"] == "erased" and "seq" not in frame):
+                            return
+            except EOFError:
+                return
+            except Refused as refused:
+                if not refused.may_pass():
+                    raise
+            except httpx2.TransportError:
+                pass
+            failures += 1
+            if pings:
+                yield {"type": "ping", "version": cursor}
+            await self._http.runtime.sleep(pause(failures))
+
+    async def close(self) -> None:
+        """Waits for summaries and replies in the background, then releases connections and an embedded server."""
+        await self._http.runtime.close()
+        if self._server is not None:
+            await self._http.runtime.call(self._server.release, self._http)
+
+    async def __aenter__(self) -> AsyncFastpaca:
+        return self
+
+    async def __aexit__(self, *exception: object) -> None:
+        await self.close()

@@ -1,0 +1,93 @@
+"""Converts between the objects of the providers' SDKs and the JSON of the providers' HTTP APIs."""
+
+from __future__ import annotations
+
+import base64
+import json
+from collections.abc import Mapping
+from datetime import datetime
+from typing import Any, Literal
+
+Json = dict[str, Any]
+Format = Literal["openai-chat", "openai-responses", "anthropic", "gemini", "bedrock", "ai-sdk"]
+
+# The SDKs' `stream()` helpers add these events, most of which repeat all the text so far.
+ANTHROPIC_HELPER_EVENTS = {"text", "citation", "thinking", "signature", "input_json", "compaction"}
+HELPER_FIELDS = {"snapshot", "sdk_http_response", "automatic_function_calling_history"}
+
+
+def encode(value: Any) -> bytes:
+    return json.dumps(value, default=plain, separators=(",", ":"), allow_nan=False).encode()
+
+
+def plain(value: Any, exclude: set[str] | None = None) -> Any:
+    """What JSON has in place of a value that it lacks."""
+    if hasattr(value, "model_dump"):
+        # The SDKs name the fields that they add to what the provider sent.
+        exclude = exclude or getattr(value, "__api_exclude__", None)
+        return value.model_dump(mode="json", by_alias=True, exclude_unset=True, exclude=exclude, warnings=False)
+    if isinstance(value, bytes | bytearray):
+        return base64.b64encode(value).decode()
+    if isinstance(value, datetime):
+        return value.astimezone().isoformat()
+    if isinstance(value, Mapping):
+        return dict(value)
+    raise TypeError(f"{type(value).__name__} cannot be sent as JSON")
+
+
+def encode_chunk(chunk: Any, format: str) -> bytes | None:
+    """The chunk as the provider sent it, or `None` if the SDK made it up."""
+    kind = getattr(chunk, "type", None)
+    if format == "anthropic" and kind in ANTHROPIC_HELPER_EVENTS:
+        return None
+    if format == "openai-chat" and kind is not None and not hasattr(chunk, "choices"):
+        return encode(chunk.chunk) if kind == "chunk" else None
+    return encode(plain(chunk, HELPER_FIELDS) if format != "json" and hasattr(chunk, "model_dump") else chunk)
+
+
+def sdk_arguments(request: Json, format: Format, instructions: str | None) -> Json:
+    """Turns a window's request into keyword arguments, with the instructions before its system prompt."""
+    if instructions:
+        instruct(request, format, instructions)
+    if format == "gemini" and "systemInstruction" in request:
+        request["config"] = {"system_instruction": request.pop("systemInstruction")}
+    if format == "bedrock":
+        decode_bytes(request)
+    return request
+
+
+def instruct(request: Json, format: Format, instructions: str) -> None:
+    def before(prompt: str | list[Json] | None) -> str | list[Json]:
+        if isinstance(prompt, list):
+            block = {"role": "system", "content": instructions} if format == "ai-sdk" else None
+            return [block or {"type": "text", "text": instructions}, *prompt]
+        return f"{instructions}\n\n{prompt}" if prompt else instructions
+
+    if format == "openai-responses":
+        request["instructions"] = instructions
+    elif format == "openai-chat":
+        # Many chat templates accept only one system message.
+        messages = request["messages"]
+        if not messages or messages[0]["role"] not in ("system", "developer"):
+            messages.insert(0, {"role": "system"})
+        messages[0]["content"] = before(messages[0].get("content"))
+    elif format == "gemini":
+        request.setdefault("systemInstruction", {"parts": []})["parts"].insert(0, {"text": instructions})
+    elif format == "bedrock":
+        request.setdefault("system", []).insert(0, {"text": instructions})
+    else:
+        system = request.get("system")
+        request["system"] = before([system] if isinstance(system, dict) else system)
+
+
+def decode_bytes(value: Any) -> None:
+    """boto3 encodes binary fields itself. The arguments and results of tools are the application's own JSON."""
+    if isinstance(value, list):
+        for item in value:
+            decode_bytes(item)
+    elif isinstance(value, dict):
+        for name, item in value.items():
+            if name in ("bytes", "redactedContent") and isinstance(item, str):
+                value[name] = base64.b64decode(item)
+            elif name not in ("input", "json"):
+                decode_bytes(item)

@@ -1,0 +1,229 @@
+"""Everything that differs between the blocking and the asynchronous client.
+
+The client is written once, as coroutines that wait only through a `Runtime`. Those of `Threads` block instead of
+suspending, so `finish` runs them without an event loop. That also works inside a running one, as in a notebook.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextvars
+import inspect
+import threading
+import time
+from collections.abc import AsyncGenerator, Callable, Coroutine
+from contextlib import AsyncExitStack, ExitStack, suppress
+from typing import Any, Protocol, TypeVar
+
+import httpx2
+
+T = TypeVar("T")
+Work = Coroutine[Any, Any, T]
+
+# Every stream holds a connection, so a bounded pool would let followers block appends.
+LIMITS = httpx2.Limits(max_connections=None, max_keepalive_connections=32)
+
+
+def finish(work: Work[T]) -> T:
+    """Runs a coroutine that never suspends."""
+    try:
+        work.send(None)
+    except StopIteration as end:
+        result: T = end.value
+        return result
+    work.close()
+    raise RuntimeError("the blocking client cannot await: use AsyncFastpaca")
+
+
+class Signal(Protocol):
+    """Wakes those who wait for a condition."""
+
+    def notify(self) -> None: ...
+
+    async def until(self, condition: Callable[[], object], seconds: float | None = None) -> None: ...
+
+
+class Runtime(Protocol):
+    async def send(self, request: httpx2.Request) -> httpx2.Response:
+        """Returns the response as soon as its headers are there."""
+
+    def body(self, response: httpx2.Response) -> AsyncGenerator[bytes, None]:
+        """Reads the body, and closes the response."""
+
+    async def sleep(self, seconds: float) -> None: ...
+
+    def signal(self) -> Signal: ...
+
+    def spawn(self, work: Work[None], *, awaited: bool = True) -> Callable[[], object]:
+        """Starts background work, which `close` waits for if `awaited`. The result cancels it, where possible."""
+
+    async def call(self, function: Callable[..., Any], *arguments: Any) -> Any:
+        """Calls a function of the application, which may block or be asynchronous."""
+
+    def items(self, stream: Any) -> AsyncGenerator[Any, None]:
+        """Iterates over a provider's stream, and closes it."""
+
+    async def discard(self, stream: Any) -> None:
+        """Closes a provider's stream."""
+
+    async def close(self) -> None: ...
+
+
+class Threads:
+    def __init__(self, trust_env: bool) -> None:
+        self._http = httpx2.Client(limits=LIMITS, trust_env=trust_env)
+        self._jobs: set[threading.Thread] = set()
+
+    async def send(self, request: httpx2.Request) -> httpx2.Response:
+        return self._http.send(request, stream=True, follow_redirects=request.method == "GET")
+
+    async def body(self, response: httpx2.Response) -> AsyncGenerator[bytes, None]:
+        try:
+            for piece in response.iter_bytes():
+                yield piece
+        finally:
+            response.close()
+
+    async def sleep(self, seconds: float) -> None:
+        time.sleep(seconds)
+
+    def signal(self) -> Signal:
+        return ThreadSignal()
+
+    def spawn(self, work: Work[None], *, awaited: bool = True) -> Callable[[], object]:
+        def run() -> None:
+            try:
+                finish(work)
+            finally:
+                self._jobs.discard(thread)
+
+        # The interpreter also waits for threads that are no daemons, so a script needs no `close()`.
+        thread = threading.Thread(target=contextvars.copy_context().run, args=[run], daemon=not awaited)
+        if awaited:
+            self._jobs.add(thread)
+        thread.start()
+        return lambda: None
+
+    async def call(self, function: Callable[..., Any], *arguments: Any) -> Any:
+        result = function(*arguments)
+        return asyncio.run(result) if inspect.iscoroutine(result) else result
+
+    async def items(self, stream: Any) -> AsyncGenerator[Any, None]:
+        with ExitStack() as stack:
+            if hasattr(stream, "__enter__"):
+                stream = stack.enter_context(stream)
+            elif hasattr(stream, "close"):
+                stack.callback(stream.close)
+            for item in stream:
+                yield item
+
+    async def discard(self, stream: Any) -> None:
+        if hasattr(stream, "close"):
+            stream.close()
+
+    async def close(self) -> None:
+        while jobs := [job for job in self._jobs.copy() if job.is_alive()]:
+            jobs[0].join()
+        self._http.close()
+
+
+class ThreadSignal:
+    def __init__(self) -> None:
+        self._changed = threading.Condition()
+
+    def notify(self) -> None:
+        with self._changed:
+            self._changed.notify_all()
+
+    async def until(self, condition: Callable[[], object], seconds: float | None = None) -> None:
+        with self._changed:
+            self._changed.wait_for(condition, seconds)
+
+
+class Tasks:
+    def __init__(self, trust_env: bool) -> None:
+        self._trust_env = trust_env
+        # Connections belong to one event loop, but a client may outlive many calls of `asyncio.run`.
+        self._pools: dict[asyncio.AbstractEventLoop, httpx2.AsyncClient] = {}
+        self._jobs: dict[asyncio.Task[None], bool] = {}
+
+    async def send(self, request: httpx2.Request) -> httpx2.Response:
+        loop = asyncio.get_running_loop()
+        if (pool := self._pools.get(loop)) is None:
+            pool = httpx2.AsyncClient(limits=LIMITS, trust_env=self._trust_env)
+            self._pools = {loop: pool} | {other: kept for other, kept in self._pools.items() if not other.is_closed()}
+        return await pool.send(request, stream=True, follow_redirects=request.method == "GET")
+
+    async def body(self, response: httpx2.Response) -> AsyncGenerator[bytes, None]:
+        try:
+            async for piece in response.aiter_bytes():
+                yield piece
+        finally:
+            await response.aclose()
+
+    async def sleep(self, seconds: float) -> None:
+        await asyncio.sleep(seconds)
+
+    def signal(self) -> Signal:
+        return TaskSignal()
+
+    def spawn(self, work: Work[None], *, awaited: bool = True) -> Callable[[], object]:
+        task = asyncio.create_task(work)
+        self._jobs[task] = awaited
+        task.add_done_callback(self._jobs.pop)
+        return task.cancel
+
+    async def call(self, function: Callable[..., Any], *arguments: Any) -> Any:
+        if inspect.iscoroutinefunction(function):
+            return await function(*arguments)
+        result = await asyncio.to_thread(function, *arguments)
+        return await result if inspect.isawaitable(result) else result
+
+    async def items(self, stream: Any) -> AsyncGenerator[Any, None]:
+        async with AsyncExitStack() as stack:
+            if inspect.isawaitable(stream):
+                stream = await stream
+            if hasattr(stream, "__aenter__"):
+                stream = await stack.enter_async_context(stream)
+            else:
+                stack.push_async_callback(self.discard, stream)
+            if hasattr(stream, "__aiter__"):
+                async for item in stream:
+                    yield item
+            else:
+                # boto3 has only blocking streams.
+                items, end = iter(stream), object()
+                while (item := await asyncio.to_thread(next, items, end)) is not end:
+                    yield item
+
+    async def discard(self, stream: Any) -> None:
+        close = getattr(stream, "aclose", None) or getattr(stream, "close", None)
+        # A generator cannot be closed while a thread is running it.
+        with suppress(ValueError):
+            if close and inspect.isawaitable(closing := close()):
+                await closing
+
+    async def close(self) -> None:
+        loop = asyncio.get_running_loop()
+        while jobs := [job for job, awaited in self._jobs.items() if awaited and job.get_loop() is loop]:
+            await asyncio.wait(jobs)
+        if pool := self._pools.pop(loop, None):
+            await pool.aclose()
+
+
+class TaskSignal:
+    def __init__(self) -> None:
+        self._waiters: set[asyncio.Future[None]] = set()
+
+    def notify(self) -> None:
+        while self._waiters:
+            self._waiters.pop().set_result(None)
+
+    async def until(self, condition: Callable[[], object], seconds: float | None = None) -> None:
+        loop = asyncio.get_running_loop()
+        deadline = None if seconds is None else loop.time() + seconds
+        while not condition() and (deadline is None or loop.time() < deadline):
+            waiter = loop.create_future()
+            self._waiters.add(waiter)
+            await asyncio.wait([waiter], timeout=None if deadline is None else deadline - loop.time())
+            self._waiters.discard(waiter)

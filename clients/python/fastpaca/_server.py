@@ -1,0 +1,161 @@
+"""Runs the real server as a child process. It stops when its standard input closes, so it cannot outlive this one."""
+
+from __future__ import annotations
+
+import atexit
+import importlib.metadata
+import json
+import logging
+import os
+import secrets
+import shutil
+import subprocess
+import tempfile
+import threading
+import time
+import weakref
+from collections import deque
+from collections.abc import Mapping
+from contextlib import suppress
+from pathlib import Path
+
+import httpx2
+
+KEY_NAME = "embedded"
+START_SECONDS_MAX = 120
+STOP_SECONDS_MAX = 30
+# Smaller segments keep an almost empty folder small, and the application needs the cores too.
+DEFAULTS = {"listen": "127.0.0.1:0", "pin_workers": False, "segment_bytes": "16MiB"}
+
+log = logging.getLogger("fastpaca.server")
+running: dict[Path, Server] = {}
+lock = threading.RLock()
+
+
+def open(path: str | os.PathLike[str] | None, settings: Mapping[str, object]) -> Server:
+    data = None if path is None else Path(path).expanduser().resolve()
+    with lock:
+        server = running.get(data) if data else None
+        if server is not None and server.process.poll() is not None:
+            server.stop()
+            server = None
+        if server is None:
+            return Server(data, settings)
+        if server.settings != settings:
+            raise ValueError(f"{data} is already open with the settings {server.settings}: close it first")
+        return server
+
+
+class Server:
+    def __init__(self, data: Path | None, settings: Mapping[str, object]) -> None:
+        command = [program(), "serve", "--stop-on-stdin-close"]
+        self.settings, self.key, self.url = settings, secrets.token_urlsafe(32), ""
+        self.users: weakref.WeakSet[object] = weakref.WeakSet()
+        self._scratch = Path(tempfile.mkdtemp(prefix="fastpaca-"))
+        self._data, self._is_temporary = data or self._scratch / "data", data is None
+        self._last_lines: deque[str] = deque(maxlen=10)
+
+        # Only a named key can sign tokens.
+        keys = self._scratch / "keys.toml"
+        keys.write_text(f'[{KEY_NAME}]\nsecret = "{self.key}"\nrights = ["write", "operate", "backup"]\n')
+        fixed = {"data_dir": self._data, "keys_file": keys, "log_format": "json"}
+        values = {**DEFAULTS, "api_key": secrets.token_urlsafe(32), **settings, **fixed}
+        env = {name: value for name, value in os.environ.items() if not name.startswith("FASTPACA_")}
+        env |= {f"FASTPACA_{name.upper()}": setting(value) for name, value in values.items()}
+        # In its own session, the server survives the Ctrl-C that interrupts a notebook's cell.
+        self.process = subprocess.Popen(
+            command,
+            env=env,
+            stdin=subprocess.PIPE,
+            stdout=subprocess.DEVNULL,
+            stderr=subprocess.PIPE,
+            start_new_session=True,
+        )
+        running[self._data] = self
+        self._reader = threading.Thread(target=self._read_log, daemon=True)
+        self._reader.start()
+        try:
+            self._wait_until_ready()
+        except BaseException:
+            self.stop()
+            raise
+
+    def release(self, user: object) -> None:
+        with lock:
+            self.users.discard(user)
+            if not self.users:
+                self.stop()
+
+    def stop(self) -> None:
+        if running.get(self._data) is not self:
+            return
+        del running[self._data]
+        assert self.process.stdin
+        self.process.stdin.close()
+        with suppress(subprocess.TimeoutExpired):
+            self.process.wait(0 if self._is_temporary else STOP_SECONDS_MAX)
+        self.process.kill()
+        self.process.wait()
+        shutil.rmtree(self._scratch, ignore_errors=True)
+
+    def _read_log(self) -> None:
+        assert self.process.stderr
+        with self.process.stderr as lines:
+            for raw in lines:
+                line = raw.decode(errors="replace").rstrip()
+                self._last_lines.append(line)
+                try:
+                    entry = dict(json.loads(line))
+                except (ValueError, TypeError):
+                    entry = {}
+                if entry.get("event") == "listening":
+                    self.url = f"http://{entry['address']}"
+                log.log(logging.ERROR if entry.get("level") == "ERROR" else logging.DEBUG, "%s", line)
+
+    def _wait_until_ready(self) -> None:
+        deadline = time.monotonic() + START_SECONDS_MAX
+        with httpx2.Client(trust_env=False) as http:
+            while self._reader.is_alive() and time.monotonic() < deadline:
+                with suppress(httpx2.TransportError):
+                    if self.url and http.get(f"{self.url}/health/ready").is_success:
+                        return
+                time.sleep(0.02)
+        raise RuntimeError("\n".join(["The embedded server did not start:", *self._last_lines]))
+
+
+def setting(value: object) -> str:
+    if isinstance(value, list | tuple):
+        return ",".join(map(setting, value))
+    return str(value).lower() if isinstance(value, bool) else str(value)
+
+
+def program() -> str:
+    """The wheel's own server, which is not on `PATH` unless its environment is activated, or else that on `PATH`."""
+    with suppress(importlib.metadata.PackageNotFoundError):
+        for file in importlib.metadata.files("fastpaca") or []:
+            if file.name == "fastpaca" and os.access(path := str(file.locate()), os.X_OK):
+                return path
+    if found := shutil.which("fastpaca"):
+        return found
+    raise FileNotFoundError(
+        "This installation has only the client. Install a wheel with the server (Linux), put the program `fastpaca` "
+        "on PATH, or connect to a server with Fastpaca(url)."
+    )
+
+
+@atexit.register
+def stop_all() -> None:
+    for server in list(running.values()):
+        server.stop()
+
+
+def disown_all() -> None:
+    """A forked child may use the servers, but must neither stop them nor keep them alive."""
+    while running:
+        _, server = running.popitem()
+        assert server.process.stdin
+        server.process.stdin.close()
+
+
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=disown_all)

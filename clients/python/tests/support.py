@@ -1,0 +1,84 @@
+import socket
+import socketserver
+import threading
+import time
+from contextlib import suppress
+from urllib.parse import urlsplit
+
+
+def user(text):
+    return {"role": "user", "content": text}
+
+
+def assistant(text):
+    return {"role": "assistant", "content": text}
+
+
+def until(condition):
+    deadline = time.monotonic() + 30
+    while not (result := condition()):
+        assert time.monotonic() < deadline, "the condition never held"
+        time.sleep(0.01)
+    return result
+
+
+class Proxy(socketserver.ThreadingTCPServer):
+    """A bad network before the test's server. `fault` gets the start of each request, and decides on its response:
+
+    `None` passes it on, a number cuts it off after that many bytes, and bytes replace it.
+    """
+
+    daemon_threads, block_on_close = True, False
+
+    def __init__(self, url):
+        super().__init__(("127.0.0.1", 0), None)
+        self.upstream = (urlsplit(url).hostname, urlsplit(url).port)
+        self.url = f"http://127.0.0.1:{self.server_address[1]}"
+        self.fault = lambda request: None
+        self.links, self.received = [], b""
+        threading.Thread(target=self.serve_forever, args=[0.01], daemon=True).start()
+
+    def __exit__(self, *exception):
+        self.shutdown()
+        self.cut()
+        self.server_close()
+
+    def cut(self):
+        while self.links:
+            with suppress(OSError):
+                self.links.pop().shutdown(socket.SHUT_RDWR)
+
+    def finish_request(self, near, address):
+        left = None
+
+        def respond():
+            nonlocal left
+            with suppress(OSError):
+                while left != 0 and (data := far.recv(65536)):
+                    data = data[:left]
+                    left = left and left - len(data)
+                    near.sendall(data)
+                    self.received += data
+                near.shutdown(socket.SHUT_RDWR)
+
+        self.links.append(near)
+        with socket.create_connection(self.upstream) as far, suppress(OSError):
+            threading.Thread(target=respond, daemon=True).start()
+            while data := near.recv(65536):
+                if data.startswith((b"GET /", b"POST /", b"PUT /", b"PATCH /", b"DELETE /")):
+                    fault = self.fault(data.split(b" HTTP/")[0].decode())
+                    if isinstance(fault, bytes):
+                        near.sendall(fault)
+                        near.shutdown(socket.SHUT_WR)
+                        while near.recv(65536):
+                            pass
+                        break
+                    left = fault
+                far.sendall(data)
+            far.shutdown(socket.SHUT_RDWR)
+
+
+def once(pattern, fault):
+    """A fault for the first request that contains `pattern`."""
+    faults = [fault]
+    return lambda request: faults.pop() if faults and pattern in request else None

@@ -1,0 +1,140 @@
+import base64
+import logging
+import subprocess
+import sys
+
+import httpx2
+import pytest
+from anthropic.types import Message
+from fastpaca import Fastpaca, Refused
+from support import assistant, user
+
+
+def test_settings_apply_at_creation_only(fp):
+    chat = fp.conversation("users/7 ü?#%", "openai-chat", token_budget=500, metadata={"user": "7"})
+    assert chat.messages() == [] and list(fp.conversations()) == []
+    chat.append(user("a"))
+    fp.conversation(chat.id, token_budget=900).append(assistant("b"))
+    assert chat.get()["token_budget"] == 500
+    chat.update(token_budget=700, metadata={"title": "Stock"})
+    assert (chat.get()["token_budget"], chat.get()["metadata"]) == (700, {"user": "7", "title": "Stock"})
+
+
+def test_an_sdk_object_comes_back_in_the_next_request(fp):
+    content = [{"type": "thinking", "thinking": "Hm.", "signature": "c2ln"}, {"type": "text", "text": "Yes."}]
+    usage = {"input_tokens": 1, "output_tokens": 1}
+    chat = fp.conversation("chat", "anthropic")
+    chat.append(user("a"), Message(id="m", type="message", role="assistant", model="m", content=content, usage=usage))
+    chat.append(user("b"))
+    assert chat.request() == {"messages": [user("a"), assistant(content), user("b")]}
+
+
+@pytest.mark.parametrize(
+    ("format", "field", "expected"),
+    [
+        ("anthropic", "system", "Be brief.\n\nEarlier."),
+        ("ai-sdk", "system", "Be brief.\n\nEarlier."),
+        ("openai-chat", "messages", [{"role": "system", "content": "Be brief.\n\nEarlier."}, user("a")]),
+        ("openai-responses", "instructions", "Be brief."),
+        ("gemini", "config", {"system_instruction": {"parts": [{"text": "Be brief."}, {"text": "Earlier."}]}}),
+        ("bedrock", "system", [{"text": "Be brief."}, {"text": "Earlier."}]),
+    ],
+)
+def test_instructions_join_the_system_prompt(fastpaca, format, field, expected):
+    fastpaca.conversation("with").append({"role": "system", "content": "Earlier."}, user("a"))
+    request = fastpaca.conversation("with", format).request(instructions="Be brief.")
+    assert request[field] == expected and "Earlier." in str(request)
+    fastpaca.conversation("without").append(user("a"))
+    assert "Be brief." in str(fastpaca.conversation("without", format).request("Be brief.")[field])
+
+
+def test_bedrock_gets_its_bytes_back(fastpaca):
+    png = base64.b64decode(
+        "iVBORw0KGgoAAAANSUhEUgAAAAEAAAABCAAAAAA6fptVAAAACklEQVR4nGNgAAAAAgABSK+kcQAAAABJRU5ErkJggg=="
+    )
+    messages = [
+        user([{"image": {"format": "png", "source": {"bytes": png}}}]),
+        assistant([{"toolUse": {"toolUseId": "t", "name": "read", "input": {"bytes": "1024"}}}]),
+        user([{"toolResult": {"toolUseId": "t", "content": [{"json": {"bytes": "1024"}}]}}]),
+    ]
+    chat = fastpaca.conversation("chat", "bedrock")
+    chat.append(messages)
+    assert chat.request() == {"messages": messages}
+
+
+def test_the_transcript_is_what_the_user_last_saw(fp):
+    chat = fp.conversation("chat", "openai-chat")
+    chat.append(user("a"), assistant("b"), user("typo"), assistant("?"))
+    chat.append(user("c"), rewind_to=2)
+    chat.note("rating", {"seq": 2, "stars": 5})
+    assert chat.messages() == chat.request()["messages"] == [user("a"), assistant("b"), user("c")]
+    assert [event["seq"] for event in chat.events()] == [1, 2, 3, 4, 5, 6]
+    chat.redact(2)
+    assert chat.messages() == [user("a"), user("c")]
+
+
+def test_pages_are_joined(fp):
+    for number in range(5):
+        fp.conversation(f"chat-{number}", metadata={"odd": number % 2 == 1}).append([user("a")] * 5)
+    assert [each["id"] for each in fp.conversations(metadata={"odd": False}, limit=1)] == ["chat-0", "chat-2", "chat-4"]
+    assert [event["seq"] for event in fp.events("chat-0", 2, 4, limit=2)] == [2, 3, 4]
+    assert [event["seq"] for event in fp.events("chat-0", 2, 4, limit=2, order="desc")] == [4, 3, 2]
+    fp.conversation("chat-0").update(metadata={"title": "Old"}, touch=False)
+    assert next(fp.conversations(order="updated"))["id"] != "chat-0"
+
+
+def test_a_fork_continues_alone(fp):
+    chat = fp.conversation("chat", "openai-chat")
+    chat.append(user("a"), assistant("b"))
+    fork = chat.fork("fork")
+    fork.append(user("c"))
+    assert (len(chat.messages()), len(fork.messages()), len(chat.fork("short", 1).messages())) == (2, 3, 1)
+
+
+def test_an_erased_conversation_stays_erased(fp):
+    chat = fp.conversation("chat")
+    chat.append(user("a"))
+    chat.erase()
+    with pytest.raises(Refused, match="409 erased"):
+        chat.append(user("late"))
+    with pytest.raises(Refused):
+        chat.update(token_budget=100)
+    assert list(fp.conversations()) == []
+
+
+def test_following_ends_with_the_conversation(fp):
+    chat, text = fp.conversation("chat"), "line\u2028break\x85" + "x" * 200_000
+    chat.append(user(text))
+    chat.delete()
+    frames = list(chat.follow(0))
+    assert [frame["event"]["parts"][0]["text"] for frame in frames if frame["type"] == "event"] == [text]
+    assert frames[-1]["type"] == "tombstoned"
+    assert list(chat.follow(frames[-1]["version"])) == []
+
+
+def test_omissions_and_typos_are_logged_once(fp, caplog):
+    chat = fp.conversation("chat", "anthropic")
+    chat.append(user("a") | {"name": "Noor"}, format="openai-chat")
+    with caplog.at_level(logging.WARNING, "fastpaca"):
+        chat.request(budgett=5), chat.request(budgett=5)
+    assert len(caplog.messages) == 2 and "budgett" in caplog.messages[0] and "explain" in caplog.messages[1]
+
+
+def test_a_token_reads_what_it_names(fp):
+    def get(path, token):
+        return httpx2.get(f"{fp.url}/v1/conversations{path}", headers={"authorization": f"Bearer {token}"})
+
+    mine, other = (fp.conversation(id, metadata={"title": "T", "plan": "secret"}) for id in ("42/a", "43/a"))
+    mine.append(user("a")), other.append(user("b"))
+    token = mine.token("42", metadata=["title"], follow_seconds=900)
+    assert get("/42%2Fa", token).json()["metadata"] == {"title": "T"}
+    assert get("/43%2Fa", token).status_code == 403
+    assert get("/42%2Fa", mine.token("42", seconds=-60)).json()["error"] == "token_expired"
+    assert [each["id"] for each in get("", fp.token("42", prefix="42/")).json()["conversations"]] == ["42/a"]
+    with pytest.raises(ValueError, match="key_name"):
+        Fastpaca(fp.url, fp.key).token("42", prefix="42/")
+
+
+def test_importing_the_client_loads_no_framework():
+    check = "import sys, fastpaca; assert not {'langchain', 'agents', 'pydantic', 'pytest'} & set(sys.modules)"
+    subprocess.run([sys.executable, "-c", check], check=True)

@@ -1,0 +1,50 @@
+import os
+import socket
+import subprocess
+import sys
+from urllib.parse import urlsplit
+
+import pytest
+from fastpaca import Fastpaca, Refused
+from support import until, user
+
+
+def is_listening(url):
+    with socket.socket() as probe:
+        return probe.connect_ex(("127.0.0.1", urlsplit(url).port)) == 0
+
+
+def test_a_path_keeps_its_conversations(tmp_path, monkeypatch, proxy):
+    monkeypatch.setenv("FASTPACA_NOT_A_SETTING", "1")
+    monkeypatch.setenv("HTTP_PROXY", proxy.url)
+    monkeypatch.setenv("NO_PROXY", "")
+    monkeypatch.chdir(tmp_path)
+    with Fastpaca.embedded("my chats") as first:
+        with Fastpaca.embedded(tmp_path / "my chats") as second:
+            assert second.url == first.url
+        with pytest.raises(ValueError, match="already open"):
+            Fastpaca.embedded("my chats", console=False)
+        first.conversation("chat").append(user("a"))
+        with pytest.raises(Refused, match="401"):
+            Fastpaca(first.url, "", trust_env=False).get("chat")
+    assert not is_listening(first.url) and not proxy.links
+    assert sum(file.stat().st_size for file in tmp_path.rglob("*")) < 40 << 20
+    with Fastpaca.embedded("my chats") as again:
+        assert len(again.conversation("chat").messages()) == 1
+
+
+def test_a_bad_setting_is_named():
+    with pytest.raises(RuntimeError, match="FASTPACA_COLOUR"):
+        Fastpaca.embedded(colour="blue")
+
+
+@pytest.mark.parametrize("killed", [False, True])
+def test_the_server_ends_with_its_process(tmp_path, killed):
+    script = "from fastpaca import Fastpaca; print(Fastpaca.embedded().url, flush=True); input()"
+    env, pipe = os.environ | {"TMPDIR": str(tmp_path)}, subprocess.PIPE
+    with subprocess.Popen([sys.executable, "-c", script], env=env, stdin=pipe, stdout=pipe, text=True) as parent:
+        url = parent.stdout.readline().strip()
+        assert is_listening(url) and list(tmp_path.iterdir())
+        parent.kill() if killed else parent.communicate("\n")
+    until(lambda: not is_listening(url))
+    assert killed or not list(tmp_path.iterdir())

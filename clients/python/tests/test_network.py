@@ -1,0 +1,98 @@
+"""Lost responses, broken streams and the error pages of proxies."""
+
+import asyncio
+import itertools
+import os
+import pickle
+import subprocess
+import sys
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+import pytest
+from fastpaca import AsyncFastpaca, Fastpaca, Refused
+from support import assistant, once, until, user
+
+
+def page(status):
+    head = f"HTTP/1.1 {status} Oops\r\nretry-after: Fri, 31 Dec 1999 23:59:59 GMT\r\nconnection: close\r\n"
+    return f"{head}content-length: 13\r\n\r\n<html></html>".encode()
+
+
+def test_a_program_for_the_released_client_survives_a_lossy_network(fastpaca, proxy):
+    appends, streams = itertools.count(1), itertools.count(1)
+
+    def fault(request):
+        if request.startswith("POST") and request.endswith("/events"):
+            return 0 if next(appends) % 11 == 0 else None
+        return 1_500 if "/stream" in request and next(streams) <= 3 else None
+
+    proxy.fault = fault
+    example = [sys.executable, Path(__file__).with_name("released_example.py"), proxy.url, "released"]
+    output = subprocess.check_output(example, env=os.environ | {"FASTPACA_API_KEY": fastpaca.key}, text=True)
+    assert output.splitlines() == [
+        "window: 6 messages, 25 questions about stock",
+        "stream: True compaction of {'from_seq': 1, 'to_seq': 25}",
+    ]
+    assert next(appends) > 32 and next(streams) > 4
+
+
+def test_a_rewind_whose_response_is_lost_happens_once(proxied, proxy):
+    chat = proxied.conversation("chat", "openai-chat")
+    chat.append(user("a"), assistant("b"), user("c"))
+    proxy.fault = once("/rewind", 0)
+    chat.rewind(-1)
+    assert chat.messages() == [user("a"), assistant("b")]
+
+
+def test_following_from_now_loses_nothing_before_the_first_frame(proxied, proxy, fastpaca_server):
+    proxied.conversation("chat").append(user("before"))
+    with ThreadPoolExecutor() as pool:
+        frames = proxied.follow("chat")
+        first = pool.submit(next, frames)
+        until(lambda: b"\nid:" in proxy.received)
+        proxy.fault = lambda request: page(502)
+        proxy.cut()
+        fastpaca_server.append("chat", user("during the cut"))
+        proxy.fault = lambda request: None
+        assert first.result(30)["seq"] == 2
+        frames.close()
+
+
+def test_a_relay_gets_pings_while_the_server_is_away(proxied, proxy):
+    proxy.fault = lambda request: page(503)
+    assert next(proxied.conversation("chat").follow(7)) == {"type": "ping", "version": 7}
+
+
+def test_error_pages_are_retried_or_reported(proxied, proxy):
+    proxy.fault = once("/events", page(502))
+    assert proxied.conversation("chat").append(user("a"))["seq"] == 1
+    for status in (200, 403, 503):
+        proxy.fault = lambda request, status=status: page(status)
+        with pytest.raises(Refused, match="<html>") as refused:
+            proxied.get("chat")
+        assert pickle.loads(pickle.dumps(refused.value)).status == status
+
+
+def test_a_server_that_never_responds_is_an_os_error(proxied, proxy):
+    proxy.fault = lambda request: 0
+    with pytest.raises(OSError, match=proxy.url):
+        proxied.get("chat")
+
+
+def test_a_wrong_key_is_not_retried(fastpaca):
+    with Fastpaca(fastpaca.url, "wrong") as client, pytest.raises(Refused, match="401"):
+        next(client.follow("chat"))
+
+
+def test_either_client_works_with_any_event_loop(fastpaca, monkeypatch):
+    monkeypatch.setenv("FASTPACA_URL", fastpaca.url.removeprefix("http://"))
+    monkeypatch.setenv("FASTPACA_API_KEY", f"{fastpaca.key},older")
+
+    async def as_in_a_notebook():
+        fastpaca.conversation("chat").append(user("a"))
+        return list(fastpaca.events("chat"))
+
+    assert len(asyncio.run(as_in_a_notebook())) == 1
+    client = AsyncFastpaca()
+    assert [asyncio.run(client.append("chat", user("b")))["seq"] for _ in range(2)] == [2, 3]

@@ -1,0 +1,150 @@
+import asyncio
+import json
+import threading
+
+import anthropic
+import httpx2
+import openai
+import pytest
+from fastpaca import Refused
+from support import assistant, once, until, user
+
+PIECES = ["We ", "have ", "seven."]
+
+
+def chat_chunks():
+    def chunk(delta, finish=None):
+        choice = {"index": 0, "delta": delta, "finish_reason": finish}
+        return {"id": "c1", "object": "chat.completion.chunk", "created": 1, "model": "m", "choices": [choice]}
+
+    return [chunk({"role": "assistant"}), *(chunk({"content": piece}) for piece in PIECES), chunk({}, "stop")]
+
+
+def anthropic_chunks():
+    usage = {"input_tokens": 1, "output_tokens": 1}
+    message = {"id": "m1", "type": "message", "role": "assistant", "model": "m", "content": [], "usage": usage}
+    return [
+        {"type": "message_start", "message": message},
+        {"type": "content_block_start", "index": 0, "content_block": {"type": "text", "text": ""}},
+        *({"type": "content_block_delta", "index": 0, "delta": {"type": "text_delta", "text": p}} for p in PIECES),
+        {"type": "content_block_stop", "index": 0},
+        {"type": "message_delta", "delta": {"stop_reason": "end_turn"}, "usage": usage},
+        {"type": "message_stop"},
+    ]
+
+
+def responses_chunks():
+    part = {"type": "output_text", "text": "".join(PIECES), "annotations": []}
+    item = {"type": "message", "id": "m1", "role": "assistant", "status": "completed", "content": [part]}
+    at = {"item_id": "m1", "output_index": 0, "content_index": 0}
+    return [
+        {"type": "response.created", "response": {"id": "r1", "output": []}},
+        {"type": "response.output_item.added", "output_index": 0, "item": item | {"content": []}},
+        {"type": "response.content_part.added", **at, "part": part | {"text": ""}},
+        *(
+            {"type": "response.output_text.delta", **at, "delta": piece, "logprobs": [], "sequence_number": 0}
+            for piece in PIECES
+        ),
+        {"type": "response.output_item.done", "output_index": 0, "item": item},
+        {"type": "response.completed", "sequence_number": 0, "response": {"id": "r1", "output": [item]}},
+    ]
+
+
+PROVIDERS = {
+    "anthropic": (anthropic.Anthropic, anthropic.AsyncAnthropic, lambda sdk: sdk.messages, anthropic_chunks),
+    "openai-chat": (openai.OpenAI, openai.AsyncOpenAI, lambda sdk: sdk.chat.completions, chat_chunks),
+    "openai-responses": (openai.OpenAI, openai.AsyncOpenAI, lambda sdk: sdk.responses, responses_chunks),
+}
+
+
+@pytest.fixture
+def chat(fp):
+    chat = fp.conversation("chat", "openai-chat")
+    chat.append(user("How many?"))
+    return chat
+
+
+@pytest.mark.parametrize("helper", [False, True], ids=["create", "stream"])
+@pytest.mark.parametrize("format", PROVIDERS)
+def test_the_stream_of_an_sdk_becomes_a_message(fp, chat, format, helper):
+    blocking, asynchronous, resource, chunks = PROVIDERS[format]
+    body = "".join(f"event: {chunk.get('type', 'message')}\ndata: {json.dumps(chunk)}\n\n" for chunk in chunks())
+    transport = httpx2.MockTransport(lambda request: httpx2.Response(200, text=body))
+    sdk, http = (asynchronous, httpx2.AsyncClient) if hasattr(fp, "loop") else (blocking, httpx2.Client)
+    api = resource(sdk(api_key="unused", http_client=http(transport=transport)))
+    arguments = {"model": "m", **chat.request(format=format)} | ({"max_tokens": 9} if format == "anthropic" else {})
+
+    reply = chat.reply(api.stream(**arguments) if helper else api.create(stream=True, **arguments), format=format)
+    assert len(list(reply)) >= len(chunks())
+    assert (reply.wait()["status"], reply.wait()["seqs"]) == ("completed", [2])
+    assert chat.request()["messages"][1]["content"] in ("We have seven.", [{"type": "text", "text": "We have seven."}])
+    url = f"{fp.url}/v1/conversations/chat/replies/{reply.id}/stream"
+    stored = httpx2.get(url, headers=fp.headers).text
+    assert stored.count("data: {") == len(chunks()) and "snapshot" not in stored
+
+
+def test_a_reply_completes_without_a_reader_and_in_batches(proxied, proxy, chat):
+    requests = []
+    proxy.fault = requests.append
+    words = [f"{number} " for number in range(5_000)]
+    assert chat.reply(iter(words), format="text").wait()["status"] == "completed"
+    assert chat.messages()[-1] == assistant("".join(words))
+    assert len(requests) < 500
+
+
+@pytest.mark.parametrize("request_", ["PUT", "/chunks", "/end"])
+def test_a_lost_response_changes_nothing(proxied, proxy, chat, request_):
+    proxy.fault = once(request_, 0)
+    assert list(chat.reply(PIECES, format="text")) == PIECES
+    assert chat.messages()[1:] == [assistant("We have seven.")]
+
+
+def test_a_reply_begins_before_the_model_is_called(chat, fastpaca_server):
+    def call_model():
+        with pytest.raises(Refused, match="409 replying"):
+            fastpaca_server.append("chat", user("Hello?"))
+        return PIECES
+
+    assert chat.reply(call_model, id="r1", format="text").wait()["status"] == "completed"
+    with pytest.raises(Refused, match="already begun"):
+        chat.reply(call_model, id="r1", format="text")
+
+
+def test_a_failing_provider_fails_the_reply_and_keeps_its_text(chat):
+    def stream():
+        yield "We "
+        raise RuntimeError("overloaded")
+
+    with pytest.raises(RuntimeError, match="overloaded"):
+        list(chat.reply(stream(), format="text"))
+    last = list(chat.events())[-1]
+    assert (last["parts"][0]["text"], last["metadata"]["interrupted"]) == ("We ", "failed")
+
+
+def test_stopping_from_elsewhere_closes_the_provider(fp, chat, fastpaca_server):
+    closed, may_continue = threading.Event(), threading.Event()
+
+    def blocking():
+        try:
+            yield "We "
+            may_continue.wait(30)
+            yield "never"
+        finally:
+            closed.set()
+
+    async def silent():
+        try:
+            yield "We "
+            await asyncio.Event().wait()
+        finally:
+            closed.set()
+
+    stream = silent() if hasattr(fp, "loop") else blocking()
+    reply = chat.reply(stream, format="text")
+    chunks = iter(reply)
+    assert next(chunks) == "We "
+    assert [outcome["status"] for outcome in fastpaca_server.conversation("chat").stop()] == ["stopped"]
+    assert list(chunks) == [] and reply.wait()["status"] == "stopped"
+    may_continue.set()
+    until(closed.is_set)
+    assert chat.messages()[-1] == assistant("We ")

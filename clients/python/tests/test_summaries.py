@@ -1,0 +1,74 @@
+import threading
+
+import pytest
+from support import assistant, until, user
+
+
+def fill(chat, turns=30):
+    chat.append([say(f"Message {number} about the stock.") for number in range(turns) for say in (user, assistant)])
+
+
+def test_one_background_job_summarises_and_close_waits_for_it(fp, fastpaca_server):
+    prompts, may_finish = [], threading.Event()
+
+    def summarise(prompt):
+        prompts.append(prompt)
+        assert may_finish.wait(30)
+        return "They talked about stock."
+
+    chat = fp.conversation("chat", "anthropic", summarise, token_budget=400)
+    fill(chat)
+    chat.append(user("And now?"))
+    for _ in range(3):
+        assert "system" not in fp.conversation("chat", "anthropic", summarise).request()
+    until(lambda: prompts)
+    assert len(prompts) == 1 and "Message 0 " in prompts[0]
+    may_finish.set()
+    fp.close()
+    assert not fastpaca_server.window("chat").get("compaction_due")
+    request = fastpaca_server.conversation("chat", "anthropic").request("Be brief.")
+    assert request["system"] == "Be brief.\n\nThey talked about stock."
+
+
+def test_a_failing_model_fails_no_turn(fp, caplog):
+    def summarise(prompt):
+        raise RuntimeError("overloaded")
+
+    chat = fp.conversation("chat", "openai-chat", summarise, token_budget=400)
+    fill(chat)
+    until(lambda: chat.request() and caplog.text.count("RuntimeError: overloaded") >= 2)
+
+
+def test_a_summary_of_redacted_words_is_written_again(fp, fastpaca_server):
+    async def summarise(prompt):
+        if "X1234567" in prompt:
+            fastpaca_server.conversation("chat").redact(1)
+            return "The passport is X1234567."
+        return "Stock."
+
+    chat = fp.conversation("chat", "openai-chat", summarise, token_budget=400)
+    chat.append(user("Passport X1234567"), assistant("Noted."))
+    fill(chat)
+    assert chat.summarise() >= 1
+    assert chat.summarise() == 0
+    assert "X1234567" not in str(chat.request()) and "Stock." in str(chat.request())
+
+
+@pytest.mark.parametrize("summary", ["", None, "word " * 2_000], ids=["blank", "none", "too long"])
+def test_a_useless_model_is_not_called_for_ever(fastpaca, summary):
+    prompts = []
+    chat = fastpaca.conversation("chat", summarise=lambda prompt: prompts.append(prompt) or summary, token_budget=400)
+    fill(chat)
+    with pytest.raises(ValueError, match="summar"):
+        chat.summarise()
+    assert len(prompts) == 1
+
+
+def test_compact_stops_after_one_summary_and_skips_rewound_events(fp):
+    seen = []
+    chat = fp.conversation("chat", token_budget=100)
+    chat.append(user("never mind"))
+    chat.rewind(0)
+    fill(chat)
+    fp.compact("chat", lambda events: seen.append(events) or "Stock.", keep=40)
+    assert [[event["seq"] for event in events] for events in seen] == [list(range(2, 22))]
