@@ -28,6 +28,7 @@
 //! - [`original`] gives a stored message back as it was sent.
 //! - [`reduce`] makes a stored message smaller for a window.
 //! - [`request`] makes a request to a model from a window.
+//! - `providers` has a folder for each format, with all that is particular to it.
 
 mod bare;
 pub mod date;
@@ -39,6 +40,7 @@ pub mod json;
 pub(crate) mod json_check;
 mod json_digest;
 pub mod original;
+mod providers;
 pub mod reduce;
 pub mod request;
 mod shape;

@@ -1,4 +1,4 @@
-"""The rules of each vendor, as in `src/formats/request/rules`. The stub uses them in place of the vendors."""
+"""The rules of each vendor, as in `src/formats/providers`. The stub uses them in place of the vendors."""
 
 import re
 from collections.abc import Iterator, Sequence

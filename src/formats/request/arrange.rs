@@ -26,18 +26,18 @@ const LATE_TURNS_MAX: usize = 32;
 
 /// What one speaker said without interruption in one message, or the results of a round.
 #[derive(Clone, Debug)]
-pub(super) struct Turn<'a> {
+pub(crate) struct Turn<'a> {
     /// Position of the message that it comes from.
-    pub(super) at: usize,
+    pub(crate) at: usize,
     /// The role that it has in the request. Only results have that of a tool.
-    pub(super) speaker: Speaker,
+    pub(crate) speaker: Speaker,
     /// Whether everything directly before it is in the request too.
-    pub(super) follows: bool,
-    pub(super) said: Said<'a>,
+    pub(crate) follows: bool,
+    pub(crate) said: Said<'a>,
 }
 
 #[derive(Clone, Debug)]
-pub(super) enum Said<'a> {
+pub(crate) enum Said<'a> {
     /// As a JSON string.
     Text(&'a [u8]),
     Pieces(Vec<MessagePart<'a>>),
@@ -46,7 +46,7 @@ pub(super) enum Said<'a> {
 }
 
 impl<'a> Turn<'a> {
-    pub(super) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         match &self.said {
             Said::Text(_) => false,
             Said::Pieces(pieces) => pieces.is_empty(),
@@ -55,7 +55,7 @@ impl<'a> Turn<'a> {
     }
 
     /// Its parts or its results, each with the position of its message.
-    pub(super) fn parts(&mut self) -> impl Iterator<Item = (usize, &mut MessagePart<'a>)> {
+    pub(crate) fn parts(&mut self) -> impl Iterator<Item = (usize, &mut MessagePart<'a>)> {
         let (pieces, results): (&mut [MessagePart<'a>], &mut [CallOutcome<'a>]) = match &mut self.said {
             Said::Text(_) => (&mut [], &mut []),
             Said::Pieces(pieces) => (pieces, &mut []),
@@ -69,15 +69,15 @@ impl<'a> Turn<'a> {
 
 /// The conversation in the order of the request.
 #[derive(Debug)]
-pub(super) struct Arranged<'a> {
+pub(crate) struct Arranged<'a> {
     /// What becomes the system prompt. Empty for OpenAI Responses, where system messages keep their places.
-    pub(super) system: Vec<Turn<'a>>,
-    pub(super) turns: Vec<Turn<'a>>,
+    pub(crate) system: Vec<Turn<'a>>,
+    pub(crate) turns: Vec<Turn<'a>>,
     /// Whether the provider may continue the assistant's last words.
-    pub(super) is_open: bool,
+    pub(crate) is_open: bool,
 }
 
-pub(super) struct Arranger<'a> {
+pub(crate) struct Arranger<'a> {
     target: Target,
     /// Whether everything between the last turn and the current message is shown.
     follows: bool,
@@ -90,7 +90,7 @@ pub(super) struct Arranger<'a> {
 
 impl<'a> Arranger<'a> {
     /// Begins a request of about this many messages.
-    pub(super) fn new(target: Target, messages: usize) -> Arranger<'a> {
+    pub(crate) fn new(target: Target, messages: usize) -> Arranger<'a> {
         let done = Arranged { system: Vec::new(), turns: Vec::with_capacity(messages), is_open: false };
         Arranger {
             target,
@@ -104,7 +104,7 @@ impl<'a> Arranger<'a> {
 
     /// Adds the next message. `at` is its position.
     #[inline]
-    pub(super) fn message(
+    pub(crate) fn message(
         &mut self,
         at: usize,
         message: &Message<'a>,
@@ -166,7 +166,7 @@ impl<'a> Arranger<'a> {
         }
     }
 
-    pub(super) fn finish(
+    pub(crate) fn finish(
         mut self,
         messages: &[Message<'a>],
         notes: &mut Notes<'a>,

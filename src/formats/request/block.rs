@@ -9,23 +9,23 @@ use super::media::Media;
 use crate::formats::fields::{literal, with_field};
 
 /// The result of a call that the user has denied, as a JSON string.
-pub(super) const DENIED: &str = "\"The user did not allow this call.\"";
+pub(crate) const DENIED: &str = "\"The user did not allow this call.\"";
 
 /// One part of a message.
 #[derive(Clone, Debug)]
-pub(super) struct MessagePart<'a> {
+pub(crate) struct MessagePart<'a> {
     /// The JSON of the part. Empty after [`MessagePart::made`].
-    pub(super) raw: Cow<'a, str>,
+    pub(crate) raw: Cow<'a, str>,
     /// A part that has nothing but a text is never native: each format writes it in its own way.
-    pub(super) is_native: bool,
+    pub(crate) is_native: bool,
     /// Whether it is an item of OpenAI Responses, and no part of a message.
-    pub(super) is_item: bool,
-    pub(super) block: Block<'a>,
+    pub(crate) is_item: bool,
+    pub(crate) block: Block<'a>,
 }
 
 /// What a part means.
 #[derive(Clone, Debug)]
-pub(super) enum Block<'a> {
+pub(crate) enum Block<'a> {
     /// As a JSON string.
     Text(Cow<'a, str>),
     Media(Box<Media<'a>>),
@@ -52,7 +52,7 @@ pub(super) enum Block<'a> {
 
 /// The reasoning of a model.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Thought {
+pub(crate) enum Thought {
     /// An item of OpenAI, which must be directly before the one that it led to.
     Leading,
     /// It cannot be sent, or the words that followed it are gone.
@@ -61,7 +61,7 @@ pub(super) enum Thought {
 }
 
 #[derive(Clone, Debug)]
-pub(super) enum Served<'a> {
+pub(crate) enum Served<'a> {
     Call(Cow<'a, str>),
     Answer(Cow<'a, str>),
     Whole,
@@ -69,17 +69,17 @@ pub(super) enum Served<'a> {
 
 /// A call of a tool that the client runs.
 #[derive(Clone, Debug)]
-pub(super) struct Call<'a> {
-    pub(super) id: Option<Cow<'a, str>>,
-    pub(super) name: Cow<'a, str>,
-    pub(super) input: Input<'a>,
-    pub(super) kind: CallKind,
+pub(crate) struct Call<'a> {
+    pub(crate) id: Option<Cow<'a, str>>,
+    pub(crate) name: Cow<'a, str>,
+    pub(crate) input: Input<'a>,
+    pub(crate) kind: CallKind,
     /// Gemini's signature, as a JSON string, if the call came through a gateway or an SDK.
-    pub(super) signature: Option<&'a str>,
+    pub(crate) signature: Option<&'a str>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum CallKind {
+pub(crate) enum CallKind {
     Function,
     /// From a `UIMessage`, which is saved again as it grows. So the call may have come before.
     Repeatable,
@@ -90,7 +90,7 @@ pub(super) enum CallKind {
 }
 
 #[derive(Clone, Debug)]
-pub(super) enum Input<'a> {
+pub(crate) enum Input<'a> {
     /// Any JSON except a string. After the repairs, an object.
     Json(Cow<'a, str>),
     /// JSON within a JSON string. After the repairs, only for formats that have it so.
@@ -101,19 +101,19 @@ pub(super) enum Input<'a> {
 
 /// The result of a call.
 #[derive(Clone, Debug)]
-pub(super) struct Answer<'a> {
-    pub(super) id: Option<Cow<'a, str>>,
-    pub(super) name: Option<Cow<'a, str>>,
-    pub(super) output: Output<'a>,
-    pub(super) failed: bool,
+pub(crate) struct Answer<'a> {
+    pub(crate) id: Option<Cow<'a, str>>,
+    pub(crate) name: Option<Cow<'a, str>>,
+    pub(crate) output: Output<'a>,
+    pub(crate) failed: bool,
     /// Whether more results for the same call may follow.
-    pub(super) is_running: bool,
+    pub(crate) is_running: bool,
     /// Whether `output` differs from what the JSON of the part has.
-    pub(super) is_edited: bool,
+    pub(crate) is_edited: bool,
 }
 
 #[derive(Clone, Debug)]
-pub(super) enum Output<'a> {
+pub(crate) enum Output<'a> {
     /// As a JSON string.
     Text(Cow<'a, str>),
     /// Any JSON except a string.
@@ -124,34 +124,34 @@ pub(super) enum Output<'a> {
 
 impl<'a> Output<'a> {
     /// A text or any other JSON.
-    pub(super) fn of(json: &'a str) -> Output<'a> {
+    pub(crate) fn of(json: &'a str) -> Output<'a> {
         if json.starts_with('"') { Output::Text(Cow::Borrowed(json)) } else { Output::Json(json) }
     }
 }
 
 impl<'a> Answer<'a> {
-    pub(super) fn new(id: Option<Cow<'a, str>>, output: Output<'a>, failed: bool) -> Answer<'a> {
+    pub(crate) fn new(id: Option<Cow<'a, str>>, output: Output<'a>, failed: bool) -> Answer<'a> {
         Answer { id, name: None, output, failed, is_running: false, is_edited: false }
     }
 }
 
 impl<'a> MessagePart<'a> {
     /// A part that is written from its meaning.
-    pub(super) fn made(block: Block<'a>) -> MessagePart<'a> {
+    pub(crate) fn made(block: Block<'a>) -> MessagePart<'a> {
         MessagePart { raw: Cow::Borrowed(""), is_native: false, is_item: false, block }
     }
 
-    pub(super) fn text(text: &str) -> MessagePart<'a> {
+    pub(crate) fn text(text: &str) -> MessagePart<'a> {
         MessagePart::made(Block::Text(Cow::Owned(literal(text))))
     }
 
     /// The JSON of the part, if it is to be copied.
-    pub(super) fn native(&self) -> Option<&str> {
+    pub(crate) fn native(&self) -> Option<&str> {
         self.is_native.then_some(&*self.raw)
     }
 
     /// Sets or removes one field in the JSON of a native part.
-    pub(super) fn set(&mut self, path: &[&str], value: Option<&str>) {
+    pub(crate) fn set(&mut self, path: &[&str], value: Option<&str>) {
         if self.is_native {
             self.raw = Cow::Owned(with_field(&self.raw, path, value));
         }

@@ -46,7 +46,7 @@ const TYPES: [(&str, &str); 33] = [
 ];
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Kind {
+pub(crate) enum Kind {
     Image,
     Document,
     Audio,
@@ -55,20 +55,20 @@ pub(super) enum Kind {
 
 /// An image, file, recording or video.
 #[derive(Clone, Debug)]
-pub(super) struct Media<'a> {
-    pub(super) kind: Kind,
+pub(crate) struct Media<'a> {
+    pub(crate) kind: Kind,
     /// Such as `image/png`. Empty if unknown.
-    pub(super) mime: Cow<'a, str>,
+    pub(crate) mime: Cow<'a, str>,
     /// Whether the part declared a media type that its content contradicts.
-    pub(super) is_mislabelled: bool,
-    pub(super) name: Option<Cow<'a, str>>,
+    pub(crate) is_mislabelled: bool,
+    pub(crate) name: Option<Cow<'a, str>>,
     /// OpenAI's resolution for an image, as a JSON string.
-    pub(super) detail: Option<&'a str>,
-    pub(super) body: Body<'a>,
+    pub(crate) detail: Option<&'a str>,
+    pub(crate) body: Body<'a>,
 }
 
 #[derive(Clone, Debug)]
-pub(super) enum Body<'a> {
+pub(crate) enum Body<'a> {
     /// As it was sent. See [`Media::normalise`].
     Base64(Cow<'a, str>),
     Url(Cow<'a, str>),
@@ -79,12 +79,12 @@ pub(super) enum Body<'a> {
 }
 
 /// The media type for a file extension.
-pub(super) fn type_of_extension(extension: &str) -> Option<&'static str> {
+pub(crate) fn type_of_extension(extension: &str) -> Option<&'static str> {
     TYPES.iter().find(|(known, _)| known.eq_ignore_ascii_case(extension)).map(|(_, mime)| *mime)
 }
 
 /// The media type that the first bytes of base64 content show.
-pub(super) fn type_of_content(base64: &str) -> Option<&'static str> {
+pub(crate) fn type_of_content(base64: &str) -> Option<&'static str> {
     let starts = |prefix| base64.starts_with(prefix);
     type_of_extension(match () {
         () if starts("iVBORw0KGgo") => "png",
@@ -98,7 +98,7 @@ pub(super) fn type_of_content(base64: &str) -> Option<&'static str> {
 
 impl Media<'_> {
     /// Names the media, for example `[file: report.pdf]`.
-    pub(super) fn described(&self) -> String {
+    pub(crate) fn described(&self) -> String {
         let kind = match self.kind {
             Kind::Image => "image",
             Kind::Document => "file",
@@ -118,7 +118,7 @@ impl Media<'_> {
     }
 
     /// The name and content of a file of text, as a JSON string.
-    pub(super) fn text(&self) -> Option<String> {
+    pub(crate) fn text(&self) -> Option<String> {
         let name = || literal(&self.described());
         let content = match &self.body {
             Body::Text(text) => Cow::Borrowed(*text),
@@ -132,7 +132,7 @@ impl Media<'_> {
 
     /// Brings base64 into the standard alphabet, without line breaks: Google's Python SDK uses the alphabet
     /// for URLs. Returns false if the content is no base64. Otherwise it needs no escapes in JSON.
-    pub(super) fn normalise(&mut self) -> bool {
+    pub(crate) fn normalise(&mut self) -> bool {
         let Body::Base64(data) = &mut self.body else { return true };
         // Without an early exit, the compiler checks many bytes at once.
         let is_digit =
@@ -146,22 +146,22 @@ impl Media<'_> {
     }
 
     /// The length of its content in the request.
-    pub(super) fn bytes(&self) -> usize {
+    pub(crate) fn bytes(&self) -> usize {
         if let Body::Base64(data) = &self.body { data.len() } else { 0 }
     }
 
     /// Its usual file extension, which is also Bedrock's name for the format.
-    pub(super) fn extension(&self) -> Option<&'static str> {
+    pub(crate) fn extension(&self) -> Option<&'static str> {
         TYPES.iter().find(|(_, mime)| *mime == self.mime).map(|(extension, _)| *extension)
     }
 
     /// Whether it is an image of a type that every provider reads.
-    pub(super) fn is_common_image(&self) -> bool {
+    pub(crate) fn is_common_image(&self) -> bool {
         matches!(self.extension(), Some("png" | "jpeg" | "gif" | "webp"))
     }
 
     /// Whether a request of this format can have it, if it came in another format.
-    pub(super) fn translates_to(&self, format: Format) -> bool {
+    pub(crate) fn translates_to(&self, format: Format) -> bool {
         let is_inline = match &self.body {
             Body::Base64(_) if !self.mime.is_empty() => true,
             Body::Url(url) if can_open(format, url) => false,

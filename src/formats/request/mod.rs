@@ -15,15 +15,15 @@
 //! Nothing is fetched: links are passed on as they are. The model that is asked is not known here, only the
 //! format.
 
-mod arrange;
-mod block;
-mod media;
-mod note;
-mod out;
-mod read;
+pub(super) mod arrange;
+pub(super) mod block;
+pub(super) mod media;
+pub(super) mod note;
+pub(super) mod out;
+pub(super) mod read;
 mod repair;
-mod round;
-mod write;
+pub(super) mod round;
+pub(super) mod write;
 
 use std::mem;
 use std::str::Utf8Error;
@@ -159,7 +159,5 @@ fn goes_on(last: &Turn<'_>, target: Target) -> bool {
     paused || matches!(target.format, Format::OpenaiChat | Format::OpenaiResponses) && !target.strict
 }
 
-#[cfg(test)]
-mod rules;
 #[cfg(test)]
 mod tests;

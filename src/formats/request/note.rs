@@ -87,19 +87,19 @@ impl Note<'_> {
 
 /// The notes of a request. Their texts are only made if a client asks for them.
 #[derive(Default, Debug)]
-pub(super) struct Notes<'a>(Vec<Note<'a>>);
+pub(crate) struct Notes<'a>(Vec<Note<'a>>);
 
 impl<'a> Notes<'a> {
-    pub(super) fn add(&mut self, seq: u64, change: Change) {
+    pub(crate) fn add(&mut self, seq: u64, change: Change) {
         self.about(seq, change, "");
     }
 
-    pub(super) fn about(&mut self, seq: u64, change: Change, subject: impl Into<Cow<'a, str>>) {
+    pub(crate) fn about(&mut self, seq: u64, change: Change, subject: impl Into<Cow<'a, str>>) {
         self.0.push(Note { seq, change, subject: subject.into() });
     }
 
     /// The notes in the order of the messages, each once.
-    pub(super) fn finish(mut self) -> Vec<Note<'a>> {
+    pub(crate) fn finish(mut self) -> Vec<Note<'a>> {
         self.0.sort_unstable();
         self.0.dedup();
         self.0

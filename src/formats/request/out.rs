@@ -4,50 +4,50 @@ use memchr::{memchr, memmem};
 
 /// Bytes and not a `String`, so that stored texts are copied without checking their UTF-8 again.
 #[derive(Default, Debug)]
-pub(super) struct Out(Vec<u8>);
+pub(crate) struct Out(Vec<u8>);
 
 impl Out {
     /// Goes on after what was written before.
-    pub(super) fn after(written: Vec<u8>) -> Out {
+    pub(crate) fn after(written: Vec<u8>) -> Out {
         Out(written)
     }
 
-    pub(super) fn finish(self) -> Vec<u8> {
+    pub(crate) fn finish(self) -> Vec<u8> {
         self.0
     }
 
     #[inline]
-    pub(super) fn push(&mut self, byte: u8) {
+    pub(crate) fn push(&mut self, byte: u8) {
         self.0.push(byte);
     }
 
-    pub(super) fn pop(&mut self) {
+    pub(crate) fn pop(&mut self) {
         self.0.pop();
     }
 
     #[inline]
-    pub(super) fn push_str(&mut self, json: &str) {
+    pub(crate) fn push_str(&mut self, json: &str) {
         self.0.extend_from_slice(json.as_bytes());
     }
 
     /// Copies a text as it is stored, with its quotes.
     #[inline]
-    pub(super) fn push_text(&mut self, text: &[u8]) {
+    pub(crate) fn push_text(&mut self, text: &[u8]) {
         self.0.extend_from_slice(text);
     }
 
     /// Takes back what was written after the first `len` bytes, and returns it.
-    pub(super) fn split_off(&mut self, len: usize) -> String {
+    pub(crate) fn split_off(&mut self, len: usize) -> String {
         String::from_utf8_lossy(&self.0.split_off(len)).into_owned()
     }
 
-    pub(super) fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.0.len()
     }
 
     /// Writes a comma, unless this is the first entry of a list or an object.
     #[inline]
-    pub(super) fn comma(&mut self) {
+    pub(crate) fn comma(&mut self) {
         if !matches!(self.0.last(), Some(b'[' | b'{')) {
             self.0.push(b',');
         }
@@ -55,7 +55,7 @@ impl Out {
 
     /// Replaces each half of a surrogate pair from `at` on by the replacement character. It is valid JSON but
     /// not valid text, and vendors and their SDKs refuse it.
-    pub(super) fn mend(&mut self, mut at: usize) {
+    pub(crate) fn mend(&mut self, mut at: usize) {
         let json = &mut self.0;
         // A search for one byte is faster, and enough for texts without escapes.
         let Some(first) = memchr(b'\\', &json[at..]) else { return };

@@ -7,50 +7,50 @@ use super::block::{Answer, Block, MessagePart};
 
 /// A call and what happened to it.
 #[derive(Clone, Debug)]
-pub(super) struct CallOutcome<'a> {
+pub(crate) struct CallOutcome<'a> {
     /// Its id and the name of its tool as they were sent, by which a result finds it.
-    pub(super) known_as: (Option<Cow<'a, str>>, Cow<'a, str>),
+    pub(crate) known_as: (Option<Cow<'a, str>>, Cow<'a, str>),
     /// Its id and the name of its tool in the request.
-    pub(super) id: Cow<'a, str>,
-    pub(super) name: Cow<'a, str>,
+    pub(crate) id: Cow<'a, str>,
+    pub(crate) name: Cow<'a, str>,
     /// Whether the call is copied into the request as it was sent.
-    pub(super) native: bool,
+    pub(crate) native: bool,
     /// Whether its input is free text and not JSON.
-    pub(super) free: bool,
+    pub(crate) free: bool,
     /// The result, and the position of its message. `None` if the call was interrupted.
-    pub(super) answer: Option<(usize, MessagePart<'a>)>,
+    pub(crate) answer: Option<(usize, MessagePart<'a>)>,
     /// The user's answer as it was sent, if the call needed permission.
-    pub(super) permitted: Option<Cow<'a, str>>,
+    pub(crate) permitted: Option<Cow<'a, str>>,
     /// Whether the call is permitted and the SDK runs it before it asks the model.
-    pub(super) runs: bool,
+    pub(crate) runs: bool,
     /// Position of the call: its turn, and its place in that turn.
-    pub(super) place: (usize, usize),
+    pub(crate) place: (usize, usize),
     /// Whether only a result in the provider's own shape can answer it.
-    pub(super) strict: bool,
+    pub(crate) strict: bool,
 }
 
 impl<'a> CallOutcome<'a> {
     /// The result, and its JSON if that is to be copied.
-    pub(super) fn answer(&self) -> Option<(&Answer<'a>, Option<&str>)> {
+    pub(crate) fn answer(&self) -> Option<(&Answer<'a>, Option<&str>)> {
         let (_, piece) = self.answer.as_ref()?;
         let Block::Answer(answer) = &piece.block else { return None };
         Some((answer, piece.native()))
     }
 
     /// Whether the call must be left out: it has no result, and none can be made up.
-    pub(super) fn is_hopeless(&self) -> bool {
+    pub(crate) fn is_hopeless(&self) -> bool {
         self.strict && self.answer.is_none()
     }
 }
 
 #[derive(Default, Debug)]
-pub(super) struct Round<'a> {
+pub(crate) struct Round<'a> {
     /// Position of the first turn after the assistant's words. It holds the results if there are calls.
     /// `None` while the assistant is speaking.
-    pub(super) end: Option<usize>,
+    pub(crate) end: Option<usize>,
     /// Whether the user has said something since. Then missing results are not awaited.
-    pub(super) asked: bool,
-    pub(super) calls: Vec<CallOutcome<'a>>,
+    pub(crate) asked: bool,
+    pub(crate) calls: Vec<CallOutcome<'a>>,
     /// Positions of calls by id (`true`) and by the name of their tool (`false`). Calls with a result are
     /// removed once they are found, except the last one with the same key.
     by_key: BTreeSet<(bool, Cow<'a, str>, usize)>,
@@ -61,7 +61,7 @@ pub(super) struct Round<'a> {
 }
 
 /// What happened to a result.
-pub(super) enum Taken<'a> {
+pub(crate) enum Taken<'a> {
     /// With the id that its call has in the request.
     Yes(Cow<'a, str>),
     /// The same result came before.
@@ -73,11 +73,11 @@ pub(super) enum Taken<'a> {
 impl<'a> Round<'a> {
     /// Begins the next round in place of this one, which has no calls. Most have none, and a new one would
     /// cost more.
-    pub(super) fn begin_again(&mut self) {
+    pub(crate) fn begin_again(&mut self) {
         (self.end, self.asked) = (None, false);
     }
 
-    pub(super) fn call(&mut self, call: CallOutcome<'a>) {
+    pub(crate) fn call(&mut self, call: CallOutcome<'a>) {
         let ((id, name), index) = (call.known_as.clone(), self.calls.len());
         self.by_key.extend(id.map(|id| (true, id, index)));
         self.by_key.insert((false, name, index));
@@ -86,7 +86,7 @@ impl<'a> Round<'a> {
 
     /// Gives a result to its call. If it has an id, that is the call with this id. If not, it is the next
     /// unanswered call of the same tool, or else the next unanswered call.
-    pub(super) fn answer(&mut self, at: usize, piece: MessagePart<'a>) -> Taken<'a> {
+    pub(crate) fn answer(&mut self, at: usize, piece: MessagePart<'a>) -> Taken<'a> {
         let Block::Answer(answer) = &piece.block else { return Taken::No(piece) };
         let Some(index) = self.waiting(answer) else { return self.second(piece) };
         if self.calls[index].strict && !piece.is_native {
@@ -142,19 +142,19 @@ impl<'a> Round<'a> {
     }
 
     /// Whether a call with this id waits for its result.
-    pub(super) fn awaits(&mut self, id: Option<Cow<'a, str>>) -> bool {
+    pub(crate) fn awaits(&mut self, id: Option<Cow<'a, str>>) -> bool {
         id.is_some_and(|id| self.next_of(true, id).is_some())
     }
 
     /// Notes a request for permission to run a call. Returns the id that the call has in the request.
-    pub(super) fn permission(&mut self, id: Cow<'a, str>, call: Cow<'a, str>) -> Option<&str> {
+    pub(crate) fn permission(&mut self, id: Cow<'a, str>, call: Cow<'a, str>) -> Option<&str> {
         let known = self.known(true, &call).next_back()?;
         self.permissions.insert(id, call);
         Some(&self.calls[known].id)
     }
 
     /// Notes the user's answer. Returns false if permission was not asked for in this round.
-    pub(super) fn permit(&mut self, id: &str, answer: Cow<'a, str>) -> bool {
+    pub(crate) fn permit(&mut self, id: &str, answer: Cow<'a, str>) -> bool {
         let call = self.permissions.get(id).and_then(|call| self.known(true, call).next_back());
         let Some(index) = call else { return false };
         self.calls[index].permitted.get_or_insert(answer);
@@ -163,7 +163,7 @@ impl<'a> Round<'a> {
 
     /// Names the calls that still wait for a result. `since` says whether anything came after the results. If
     /// not, the SDK runs permitted calls itself, so they do not wait.
-    pub(super) fn waits_for(&mut self, since: bool) -> Vec<String> {
+    pub(crate) fn waits_for(&mut self, since: bool) -> Vec<String> {
         self.calls.iter_mut().for_each(|call| call.runs = call.permitted.is_some() && !since);
         let waiting = |call: &&CallOutcome<'_>| call.answer.is_none() && !call.runs;
         let known_as = |CallOutcome { known_as: (id, name), .. }: &CallOutcome<'_>| {

@@ -9,7 +9,6 @@ mod native;
 mod part;
 mod reasoning;
 mod tools;
-mod ui;
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -25,7 +24,7 @@ use crate::formats::shape::Shape;
 use crate::formats::stored::{SentAs, Stored};
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Speaker {
+pub(crate) enum Speaker {
     System,
     User,
     Assistant,
@@ -34,30 +33,30 @@ pub(super) enum Speaker {
 
 /// What a request needs to know about a message besides its content.
 #[derive(Clone, Debug)]
-pub(super) struct Message<'a> {
-    pub(super) seq: u64,
+pub(crate) struct Message<'a> {
+    pub(crate) seq: u64,
     /// The length of its stored form.
-    pub(super) bytes: usize,
-    pub(super) speaker: Speaker,
+    pub(crate) bytes: usize,
+    pub(crate) speaker: Speaker,
     /// Whether the system speaks in the role `developer`.
-    pub(super) developer: bool,
+    pub(crate) developer: bool,
     /// Whether it is a system message that only works in that role, such as one that adds a tool.
-    pub(super) is_directive: bool,
+    pub(crate) is_directive: bool,
     /// Whether it is from a summary.
-    pub(super) summary: bool,
+    pub(crate) summary: bool,
     /// Whether the message directly before it is shown too. False if this one was erased and nothing is left
     /// of it. Then the next message follows nothing either.
-    pub(super) follows: bool,
+    pub(crate) follows: bool,
     /// Whether its parts were sent as a list in `content`.
-    pub(super) listed: bool,
+    pub(crate) listed: bool,
     /// Whether its parts begin with an empty text.
-    pub(super) begins_empty: bool,
+    pub(crate) begins_empty: bool,
     /// The fields beside its content that go into the request, each after a comma.
-    pub(super) fields: Cow<'a, str>,
+    pub(crate) fields: Cow<'a, str>,
 }
 
 #[derive(Clone, Debug)]
-pub(super) enum Content<'a> {
+pub(crate) enum Content<'a> {
     /// Only a text, which is not blank. As a JSON string, whose UTF-8 was checked when it came.
     Text(&'a [u8]),
     Pieces(Vec<MessagePart<'a>>),
@@ -65,8 +64,8 @@ pub(super) enum Content<'a> {
 
 /// The message that is being read.
 #[derive(Default, Debug)]
-struct Source<'a> {
-    seq: u64,
+pub(crate) struct Source<'a> {
+    pub(crate) seq: u64,
     /// Its stored form. Empty for a message of one text.
     body: &'a str,
     /// All fields after its metadata, without the server's own `sent_format` and `sent_as`.
@@ -80,16 +79,16 @@ struct Source<'a> {
 
 /// Reads the messages of a window, one after the other.
 #[derive(Debug)]
-pub(super) struct Reader<'a> {
-    pub(super) notes: Notes<'a>,
+pub(crate) struct Reader<'a> {
+    pub(crate) notes: Notes<'a>,
     /// Whether the request has reasoning that is bound to what comes before it.
-    pub(super) has_sealed: bool,
-    target: Target,
+    pub(crate) has_sealed: bool,
+    pub(crate) target: Target,
     /// See [`Window`](super::Window).
     rebound: u64,
     /// Seq of the last message. 0 if the next one does not follow it directly.
     end: u64,
-    source: Source<'a>,
+    pub(crate) source: Source<'a>,
     /// The ids of calls that a provider ran itself. They tell their results from those of the client.
     served: BTreeSet<Cow<'a, str>>,
     /// Memory for the fields of a part.
@@ -97,13 +96,13 @@ pub(super) struct Reader<'a> {
 }
 
 impl<'a> Reader<'a> {
-    pub(super) fn new(target: Target, rebound: u64) -> Reader<'a> {
+    pub(crate) fn new(target: Target, rebound: u64) -> Reader<'a> {
         let (notes, source, served, part) = Default::default();
         Reader { notes, has_sealed: false, target, rebound, end: 0, source, served, part }
     }
 
     #[inline]
-    pub(super) fn next(&mut self, shown: &Shown<'a>) -> Result<(Message<'a>, Content<'a>), Unready> {
+    pub(crate) fn next(&mut self, shown: &Shown<'a>) -> Result<(Message<'a>, Content<'a>), Unready> {
         let mut message = Message {
             seq: shown.seq,
             bytes: shown.body.len(),

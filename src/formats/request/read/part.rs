@@ -172,7 +172,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Notes the fields of a translated part that the reader has not used.
-    pub(super) fn note_unread(&mut self, part: &Object<'a>) {
+    pub(crate) fn note_unread(&mut self, part: &Object<'a>) {
         for name in
             part.unread().filter(|name| !ENVELOPE.contains(&name.as_ref()) && !name.starts_with("parsed"))
         {

@@ -110,7 +110,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Gemini's signature of a call, wherever a gateway or an SDK has put it. Only two formats can carry it.
-    pub(super) fn signature(&self, call: &Object<'a>) -> Option<&'a str> {
+    pub(crate) fn signature(&self, call: &Object<'a>) -> Option<&'a str> {
         if !matches!(self.target.format, Format::Gemini | Format::AiSdk) {
             return None;
         }

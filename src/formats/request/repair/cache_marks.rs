@@ -12,9 +12,6 @@ use crate::formats::json::member;
 
 /// Breakpoints that stay in the system prompt.
 const IN_SYSTEM: usize = 1;
-/// Breakpoints that stay in the messages. The older one finds what the last request has cached. One more is
-/// left for the tools, which the client adds itself.
-const IN_MESSAGES: usize = 2;
 
 /// Removes all breakpoints but the newest ones.
 pub(super) fn drop_old<'a>(
@@ -23,13 +20,7 @@ pub(super) fn drop_old<'a>(
     format: Format,
     notes: &mut Notes<'a>,
 ) {
-    let (name, in_messages) = match format {
-        Format::Anthropic => ("cache_control", IN_MESSAGES),
-        Format::Bedrock => ("cachePoint", IN_MESSAGES),
-        // Tools have no breakpoint in Chat Completions.
-        Format::OpenaiChat => ("cache_control", IN_MESSAGES + 1),
-        _ => return,
-    };
+    let Some((name, in_messages)) = format.provider().cache_breakpoints else { return };
     for (turns, most) in [(&mut arranged.system, IN_SYSTEM), (&mut arranged.turns, in_messages)] {
         let mut marked = Vec::new();
         let is_marked = |piece: &MessagePart<'_>| {

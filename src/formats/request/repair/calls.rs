@@ -14,6 +14,7 @@ use super::super::note::{Change, Notes};
 use super::super::round::CallOutcome;
 use crate::formats::Format;
 use crate::formats::fields::{content, is_blank, is_object, literal};
+use crate::formats::providers::Path;
 
 /// Longest name of a tool that every provider accepts, in bytes.
 const NAME_BYTES_MAX: usize = 64;
@@ -21,21 +22,6 @@ const NAME_BYTES_MAX: usize = 64;
 const STRICT_ID_LEN: usize = 9;
 /// LiteLLM carries Gemini's signature in the id of a call, after this.
 const SIGNATURE_IN_ID: &str = "__thought__";
-
-type Path = &'static [&'static str];
-
-/// Where a format has the id, the name and the arguments of a call.
-fn paths(format: Format, is_free: bool) -> [Path; 3] {
-    match format {
-        Format::OpenaiChat if is_free => [&["id"], &["custom", "name"], &["custom", "input"]],
-        Format::OpenaiChat => [&["id"], &["function", "name"], &["function", "arguments"]],
-        Format::OpenaiResponses => [&["call_id"], &["name"], &["arguments"]],
-        Format::Anthropic => [&["id"], &["name"], &["input"]],
-        Format::Gemini => [&["functionCall", "id"], &["functionCall", "name"], &["functionCall", "args"]],
-        Format::Bedrock => [&["toolUse", "toolUseId"], &["toolUse", "name"], &["toolUse", "input"]],
-        Format::AiSdk => [&["toolCallId"], &["toolName"], &["input"]],
-    }
-}
 
 /// Repairs the calls of one request. Each gets an id that is unique in it.
 #[derive(Debug)]
@@ -63,7 +49,11 @@ impl<'a> Calls<'a> {
             unreachable!("only calls are repaired as calls");
         };
         let known_as = (call.id.clone(), call.name.clone());
-        let [id_path, name_path, input_path] = paths(format, matches!(call.input, Input::Free(_)));
+        let calls = &format.provider().calls;
+        let [id_path, name_path, input_path]: [Path; 3] = match (format, &call.input) {
+            (Format::OpenaiChat, Input::Free(_)) => [&["id"], &["custom", "name"], &["custom", "input"]],
+            _ => calls.fields,
+        };
         // Gemini pairs by order and name, so its ids are passed on as they are.
         let id = if format == Format::Gemini {
             call.id.clone().unwrap_or_default()
@@ -83,7 +73,7 @@ impl<'a> Calls<'a> {
                 piece.set(name_path, Some(&literal(&name)));
                 notes.about(seq, Change::Name, std::mem::replace(&mut call.name, Cow::Owned(name)));
             }
-            let is_encoded = matches!(format, Format::OpenaiChat | Format::OpenaiResponses);
+            let is_encoded = calls.has_encoded_input;
             if let Some((object, is_wrapped)) = as_object(&call.input, is_encoded) {
                 if piece.is_native {
                     piece.set(input_path, Some(&if is_encoded { literal(&object) } else { object.clone() }));
@@ -119,17 +109,12 @@ impl<'a> Calls<'a> {
         let Block::Answer(answer) = &piece.block else { return };
         let (has_id, has_name) =
             (answer.id.as_ref() == Some(&call.id), answer.name.as_ref() == Some(&call.name));
-        let (id_path, name_path): (Path, Path) = match self.target.format {
-            Format::OpenaiChat => return,
-            // Only the output of a function can answer a call that was translated.
-            Format::OpenaiResponses if !call.native => return piece.is_native = false,
-            Format::OpenaiResponses => (&["call_id"], &[]),
-            Format::Anthropic => (&["tool_use_id"], &[]),
-            Format::Bedrock => (&["toolResult", "toolUseId"], &[]),
-            Format::AiSdk => (&["toolCallId"], &["toolName"]),
-            Format::Gemini if call.native => (&[], &["functionResponse", "name"]),
-            Format::Gemini => return piece.is_native = false,
-        };
+        let format = self.target.format;
+        // There, only the output of a function can answer a call that was translated.
+        if !call.native && matches!(format, Format::OpenaiResponses | Format::Gemini) {
+            return piece.is_native = false;
+        }
+        let [id_path, name_path] = format.provider().calls.result_fields;
         for (is_right, path, value) in [(has_id, id_path, &call.id), (has_name, name_path, &call.name)] {
             if !is_right && !path.is_empty() {
                 piece.set(path, Some(&literal(value)));
@@ -156,18 +141,12 @@ impl<'a> Calls<'a> {
     }
 
     fn fitted(&self, id: Cow<'a, str>) -> Cow<'a, str> {
-        let (longest, is_plain) = match self.target.format {
-            _ if self.target.strict => return strict_id(id),
-            Format::OpenaiChat | Format::OpenaiResponses | Format::AiSdk if id.contains(SIGNATURE_IN_ID) => {
-                return id;
-            }
-            Format::OpenaiChat => (40, false),
-            Format::OpenaiResponses => (64, false),
-            Format::Bedrock => (64, true),
-            Format::Anthropic => (256, true),
-            Format::Gemini | Format::AiSdk => (256, false),
-        };
-        fitted(id, longest, |char| !is_plain || plain(char))
+        let calls = &self.target.format.provider().calls;
+        match calls.has_plain_ids {
+            _ if self.target.strict => strict_id(id),
+            false if id.contains(SIGNATURE_IN_ID) => id,
+            is_plain => fitted(id, calls.id_bytes_max, |char| !is_plain || plain(char)),
+        }
     }
 }
 
@@ -195,7 +174,7 @@ fn strict_id(id: Cow<'_, str>) -> Cow<'_, str> {
 
 /// A name for the tool that the provider accepts. It is borrowed if it needs no change.
 fn tool_name(name: &str, format: Format) -> Cow<'_, str> {
-    let is_lenient = matches!(format, Format::Gemini | Format::AiSdk);
+    let is_lenient = !format.provider().calls.has_plain_names;
     match name {
         "" => Cow::Owned("tool".to_owned()),
         _ => fitted(Cow::Borrowed(name), NAME_BYTES_MAX, |char| {

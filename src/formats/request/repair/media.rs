@@ -14,6 +14,7 @@ use super::super::read::{Message, Speaker};
 use crate::formats::Format;
 use crate::formats::fields::literal;
 use crate::formats::json::member;
+use crate::formats::providers::FEW_IMAGES;
 use crate::formats::stored::kind;
 use crate::tokens::image_size;
 
@@ -21,29 +22,6 @@ use crate::tokens::image_size;
 const SIDE_MAX: u32 = 8_000;
 /// If one image has a longer side, Claude accepts only [`FEW_IMAGES`].
 const SIDE_OF_MANY_MAX: u32 = 2_000;
-const FEW_IMAGES: usize = 20;
-
-/// What a provider accepts in one request. Sizes are lengths of base64.
-struct Limits {
-    images: usize,
-    documents: usize,
-    image_bytes: usize,
-    document_bytes: usize,
-}
-
-impl Limits {
-    fn of(format: Format) -> Limits {
-        let any = usize::MAX;
-        let (images, documents, image_bytes, document_bytes) = match format {
-            Format::Anthropic => (100, any, 10_000_000, any),
-            Format::Bedrock => (FEW_IMAGES, 5, 5 << 20, 6 << 20),
-            Format::OpenaiChat | Format::OpenaiResponses => (500, any, any, any),
-            Format::Gemini => (3_000, any, any, any),
-            Format::AiSdk => (any, any, any, any),
-        };
-        Limits { images, documents, image_bytes, document_bytes }
-    }
-}
 
 /// An image or a file in the request.
 struct Attached {
@@ -62,7 +40,7 @@ pub(super) fn fit<'a>(
     cut_to: Option<f64>,
     notes: &mut Notes<'a>,
 ) -> u64 {
-    let (limits, mut attached) = (Limits::of(format), Vec::new());
+    let (limits, mut attached) = (&format.provider().media, Vec::new());
     each_media(arranged, |at, speaker, piece| {
         let seq = messages[at].seq;
         let Block::Media(media) = &mut piece.block else { return false };

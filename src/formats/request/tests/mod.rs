@@ -12,8 +12,9 @@ use serde_json::{Value, json};
 
 use super::super::Format;
 use super::super::erased::stand_in;
-use super::{Change, Shown, Target, Unready, Window, request, rules};
+use super::{Change, Shown, Target, Unready, Window, request};
 use crate::conversation::ERASED_PART;
+use crate::formats::providers::rules;
 use odd::ODD;
 use sdk::{EVENTS, Event, Talk, stored};
 
@@ -61,7 +62,7 @@ fn written(messages: &[Shown<'_>], target: impl Into<Target>, rebound: bool) -> 
 /// Makes a request and checks that it breaks no rule.
 fn made(messages: &[Shown<'_>], format: Format, rebound: bool) -> Result<Value, Unready> {
     let value = written(messages, format, rebound)?;
-    let broken = rules::broken(format.name(), &value);
+    let broken = rules::broken(format, &value);
     assert!(broken.is_empty(), "{value:#}\n{}: {broken:#?}", format.name());
     Ok(value)
 }

@@ -5,14 +5,15 @@ use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 
 use super::super::super::Format;
-use super::super::{Change, Shown, Target, Unready, Window, request, rules};
+use super::super::{Change, Shown, Target, Unready, Window, request};
 use super::rare::{asked, bodies, question, said};
 use super::{changes, messages, shown, window, written};
+use crate::formats::providers::rules;
 
 /// Makes a strict request, and checks it as the chat templates of Mistral and Gemma do.
 pub(super) fn strict(shown: &[Shown<'_>]) -> Result<Value, Unready> {
     let request = written(shown, Target { strict: true, ..Format::OpenaiChat.into() }, false)?;
-    assert_eq!(rules::broken("openai-chat", &request), [""; 0], "{request:#}");
+    assert_eq!(rules::broken(Format::OpenaiChat, &request), [""; 0], "{request:#}");
     let all = messages(&request);
     let after_system = &all[usize::from(all[0]["role"] == "system")..];
     let words =

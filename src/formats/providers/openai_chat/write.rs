@@ -3,17 +3,17 @@
 //!
 //! A strict request also suits chat templates: user and assistant alternate, and texts are strings.
 
-use super::super::arrange::{Arranged, Said, Turn};
-use super::super::block::{Block, Input, MessagePart, Output};
-use super::super::media::{Kind, Media};
-use super::super::out::Out;
-use super::super::read::{Message, Speaker};
-use super::super::round::CallOutcome;
-use super::{
+use crate::formats::fields::literal;
+use crate::formats::request::arrange::{Arranged, Said, Turn};
+use crate::formats::request::block::{Block, Input, MessagePart, Output};
+use crate::formats::request::media::{Kind, Media};
+use crate::formats::request::out::Out;
+use crate::formats::request::read::{Message, Speaker};
+use crate::formats::request::round::CallOutcome;
+use crate::formats::request::write::{
     INTERRUPTED, Join, OPENING, all_text, begin, call_values, end, entry, file_name, grouped, needs_opening,
     output_text, pieces, plain_text, push, text_part, write_location, wrote_text,
 };
-use crate::formats::fields::literal;
 
 /// Stands between results and the user's next message, where chat templates require a reply.
 const NO_REPLY: &str = r#"{"role":"assistant","content":"(The assistant did not reply.)"}"#;

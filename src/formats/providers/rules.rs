@@ -1,81 +1,69 @@
 //! What each vendor refuses, taken from its documentation and its error messages. The code that makes
 //! requests does not use these rules, so they can test it. They need nothing but a request as JSON.
 
-mod anthropic;
-mod bedrock;
-mod gemini;
-mod openai;
-mod sdk;
-
 use std::collections::BTreeSet;
 
 use serde_json::Value;
 
+use crate::formats::Format;
+
 /// The rules of `format` that a request breaks, as text. Empty if the vendor accepts it.
-pub(super) fn broken(format: &str, request: &Value) -> Vec<String> {
+pub(crate) fn broken(format: Format, request: &Value) -> Vec<String> {
     let mut faults = Faults::default();
-    match format {
-        "openai-chat" => openai::chat(request, &mut faults),
-        "openai-responses" => openai::responses(request, &mut faults),
-        "anthropic" => anthropic::check(request, &mut faults),
-        "bedrock" => bedrock::check(request, &mut faults),
-        "gemini" => gemini::check(request, &mut faults),
-        "ai-sdk" => sdk::check(request, &mut faults),
-        other => faults.add(&format!("no rules are known for {other}")),
-    }
+    (format.provider().check)(request, &mut faults);
     faults.0
 }
 
 #[derive(Default)]
-struct Faults(Vec<String>);
+pub(super) struct Faults(Vec<String>);
 
 impl Faults {
-    fn add(&mut self, fault: &str) {
+    pub(super) fn add(&mut self, fault: &str) {
         self.0.push(fault.to_owned());
     }
 
-    fn check(&mut self, holds: bool, fault: &str) {
+    pub(super) fn check(&mut self, holds: bool, fault: &str) {
         if !holds {
             self.add(fault);
         }
     }
 }
 
-fn list<'v>(value: &'v Value, key: &str) -> &'v [Value] {
+pub(super) fn list<'v>(value: &'v Value, key: &str) -> &'v [Value] {
     value[key].as_array().map_or(&[], Vec::as_slice)
 }
 
-fn text<'v>(value: &'v Value, key: &str) -> &'v str {
+pub(super) fn text<'v>(value: &'v Value, key: &str) -> &'v str {
     value[key].as_str().unwrap_or_default()
 }
 
-fn is_blank(value: &Value) -> bool {
+pub(super) fn is_blank(value: &Value) -> bool {
     value.as_str().is_none_or(|text| text.trim().is_empty())
 }
 
-fn only(value: &Value, keys: &[&str]) -> bool {
+pub(super) fn only(value: &Value, keys: &[&str]) -> bool {
     value.as_object().is_some_and(|object| object.keys().all(|key| keys.contains(&key.as_str())))
 }
 
-fn is_id(id: &str, longest: usize) -> bool {
+pub(super) fn is_id(id: &str, longest: usize) -> bool {
     let fits = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'-');
     !id.is_empty() && id.len() <= longest && id.bytes().all(fits)
 }
 
 /// How often a member with this name is in a request. In these tests, no text has one.
-fn count(request: &Value, name: &str) -> usize {
+pub(super) fn count(request: &Value, name: &str) -> usize {
     request.to_string().matches(&format!("\"{name}\":")).count()
 }
 
 /// Whether both lists have the same entries, and no entry twice.
-fn same<'v>(calls: &[&'v str], results: &[&'v str]) -> bool {
+pub(super) fn same<'v>(calls: &[&'v str], results: &[&'v str]) -> bool {
     let (known, answered): (BTreeSet<_>, BTreeSet<_>) = (calls.iter().collect(), results.iter().collect());
     known == answered && known.len() == calls.len() && answered.len() == results.len()
 }
 
 /// While tool calls are open, Claude wants back what it thought before it made them. In these tests, the id
 /// of a call begins with the format of the model that made it, and each model thinks first.
-fn check_reasoning(turns: &[(&str, Vec<&Value>)], format: &str, faults: &mut Faults) {
+pub(super) fn check_reasoning(turns: &[(&str, Vec<&Value>)], format: &str, faults: &mut Faults) {
     let is_result = |block: &&Value| block["type"] == "tool_result" || block["toolResult"].is_object();
     let is_thought = |block: &&Value| {
         matches!(text(block, "type"), "thinking" | "redacted_thinking")
@@ -93,7 +81,7 @@ fn check_reasoning(turns: &[(&str, Vec<&Value>)], format: &str, faults: &mut Fau
 }
 
 /// Joins consecutive messages with the same role into one turn: the role and all blocks.
-fn turns<'v>(messages: &'v [Value], content: &str) -> Vec<(&'v str, Vec<&'v Value>)> {
+pub(super) fn turns<'v>(messages: &'v [Value], content: &str) -> Vec<(&'v str, Vec<&'v Value>)> {
     let mut turns: Vec<(&str, Vec<&Value>)> = Vec::new();
     for message in messages {
         let role = text(message, "role");

@@ -1,11 +1,5 @@
-//! Writes an arranged and repaired conversation as a request for one provider. Native parts are copied.
-
-mod ai_sdk;
-mod anthropic;
-mod bedrock;
-mod gemini;
-mod openai_chat;
-mod openai_responses;
+//! Writes an arranged and repaired conversation as a request, and has what the writers of all
+//! [`providers`](crate::formats::providers) share. Native parts are copied.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -17,51 +11,43 @@ use super::media::{Body, Media};
 use super::out::Out;
 use super::read::{Message, Speaker};
 use super::round::CallOutcome;
-use crate::formats::Format;
 use crate::formats::bare::without_type;
 use crate::formats::fields::{joined, json_as_text, literal, with_field};
 use crate::formats::json::members;
 
 /// The result of a call that was interrupted.
-const INTERRUPTED: &str = "\"Interrupted: there is no result.\"";
+pub(crate) const INTERRUPTED: &str = "\"Interrupted: there is no result.\"";
 /// Begins a conversation if the assistant speaks first. Most providers require that the user begins.
-const OPENING: &str = "\"(The assistant speaks first.)\"";
+pub(crate) const OPENING: &str = "\"(The assistant speaks first.)\"";
 
 /// Appends the request as JSON.
 pub(super) fn write(out: &mut Out, target: Target, messages: &[Message<'_>], arranged: &Arranged<'_>) {
     out.push(b'{');
-    match target.format {
-        Format::OpenaiChat => openai_chat::write(out, messages, arranged, target.strict),
-        Format::OpenaiResponses => openai_responses::write(out, messages, &arranged.turns),
-        Format::Anthropic => anthropic::write(out, messages, arranged),
-        Format::Bedrock => bedrock::write(out, messages, arranged),
-        Format::Gemini => gemini::write(out, messages, arranged),
-        Format::AiSdk => ai_sdk::write(out, messages, arranged),
-    }
+    (target.format.provider().write)(out, messages, arranged, target.strict);
     out.push(b'}');
 }
 
 /// Appends several pieces of JSON.
 #[inline]
-fn push(out: &mut Out, pieces: &[&str]) {
+pub(crate) fn push(out: &mut Out, pieces: &[&str]) {
     pieces.iter().for_each(|piece| out.push_str(piece));
 }
 
 /// Appends an entry of a list, made of several pieces.
 #[inline]
-fn entry(out: &mut Out, pieces: &[&str]) {
+pub(crate) fn entry(out: &mut Out, pieces: &[&str]) {
     out.comma();
     push(out, pieces);
 }
 
 /// Appends a part that has only a text, in the shape that several providers share.
-fn text_part(out: &mut Out, text: &str) {
+pub(crate) fn text_part(out: &mut Out, text: &str) {
     entry(out, &[r#"{"type":"text","text":"#, text, "}"]);
 }
 
 /// Appends a part that has only a text, in the shape of providers whose parts have no `type`.
 #[inline]
-fn untyped_text(out: &mut Out, text: &[u8]) {
+pub(crate) fn untyped_text(out: &mut Out, text: &[u8]) {
     out.comma();
     out.push_str(r#"{"text":"#);
     out.push_text(text);
@@ -69,7 +55,7 @@ fn untyped_text(out: &mut Out, text: &[u8]) {
 }
 
 /// Copies a part without the `type` that was added to store it.
-fn copy_untyped(out: &mut Out, raw: &str) {
+pub(crate) fn copy_untyped(out: &mut Out, raw: &str) {
     match raw.strip_prefix(r#"{"type":""#).and_then(|rest| rest.split_once("\",")) {
         Some((_, fields)) => entry(out, &["{", fields]),
         None => entry(out, &[&without_type(raw).0]),
@@ -78,7 +64,7 @@ fn copy_untyped(out: &mut Out, raw: &str) {
 
 /// Begins a message in the formats that have a `content`.
 #[inline]
-fn begin(out: &mut Out, speaker: Speaker, is_developer: bool) {
+pub(crate) fn begin(out: &mut Out, speaker: Speaker, is_developer: bool) {
     out.comma();
     out.push_str(match speaker {
         Speaker::Assistant => r#"{"role":"assistant","content":"#,
@@ -91,7 +77,7 @@ fn begin(out: &mut Out, speaker: Speaker, is_developer: bool) {
 /// Ends a message with the fields that these turns had beside their content. Of fields with the same name,
 /// the first one stays.
 #[inline]
-fn end(out: &mut Out, messages: &[Message<'_>], turns: &[Turn<'_>]) {
+pub(crate) fn end(out: &mut Out, messages: &[Message<'_>], turns: &[Turn<'_>]) {
     match turns {
         [turn] if !matches!(turn.said, Said::Results(_)) => out.push_str(&messages[turn.at].fields),
         _ => write_fields(out, messages, turns),
@@ -118,13 +104,13 @@ fn write_fields(out: &mut Out, messages: &[Message<'_>], turns: &[Turn<'_>]) {
 }
 
 /// Whether the assistant has the first word.
-fn needs_opening(turns: &[Turn<'_>]) -> bool {
+pub(crate) fn needs_opening(turns: &[Turn<'_>]) -> bool {
     turns.first().is_some_and(|turn| turn.speaker == Speaker::Assistant)
 }
 
 /// Which consecutive turns become one message.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Join {
+pub(crate) enum Join {
     /// Those of the assistant, if the first one has calls or ends with reasoning.
     OpenReplies,
     /// Those of the assistant. Also results, and what the user said in the same message.
@@ -134,7 +120,7 @@ enum Join {
 }
 
 /// Splits turns into messages.
-fn grouped<'t, 'a>(turns: &'t [Turn<'a>], join: Join) -> impl Iterator<Item = &'t [Turn<'a>]> {
+pub(crate) fn grouped<'t, 'a>(turns: &'t [Turn<'a>], join: Join) -> impl Iterator<Item = &'t [Turn<'a>]> {
     let mut rest = turns;
     std::iter::from_fn(move || {
         let first = rest.first()?;
@@ -173,7 +159,7 @@ fn came_with(results: &[CallOutcome<'_>], turn: &Turn<'_>) -> bool {
 
 /// Appends the text of these turns, if they have nothing else. Returns whether that is so. A text that was
 /// sent in a list stays in a list.
-fn wrote_text(out: &mut Out, turns: &[Turn<'_>], listed: bool) -> bool {
+pub(crate) fn wrote_text(out: &mut Out, turns: &[Turn<'_>], listed: bool) -> bool {
     let [turn] = turns else { return false };
     match &turn.said {
         Said::Text(text) if listed => {
@@ -194,7 +180,7 @@ fn wrote_text(out: &mut Out, turns: &[Turn<'_>], listed: bool) -> bool {
 }
 
 /// The text of a part that has nothing else for the request.
-fn plain_text<'t>(piece: &'t MessagePart<'_>) -> Option<&'t str> {
+pub(crate) fn plain_text<'t>(piece: &'t MessagePart<'_>) -> Option<&'t str> {
     match &piece.block {
         Block::Text(text) if !piece.is_native => Some(text),
         _ => None,
@@ -202,7 +188,7 @@ fn plain_text<'t>(piece: &'t MessagePart<'_>) -> Option<&'t str> {
 }
 
 /// The parts of these turns, in order.
-fn pieces<'t, 'a>(turns: &'t [Turn<'a>]) -> impl Iterator<Item = Cow<'t, MessagePart<'a>>> {
+pub(crate) fn pieces<'t, 'a>(turns: &'t [Turn<'a>]) -> impl Iterator<Item = Cow<'t, MessagePart<'a>>> {
     turns.iter().flat_map(|turn| {
         let (text, pieces): (Option<&'a [u8]>, &[MessagePart<'a>]) = match &turn.said {
             Said::Text(text) => (Some(text), &[]),
@@ -217,12 +203,12 @@ fn pieces<'t, 'a>(turns: &'t [Turn<'a>]) -> impl Iterator<Item = Cow<'t, Message
 }
 
 /// The results of these turns, in order.
-fn results<'t, 'a>(turns: &'t [Turn<'a>]) -> &'t [CallOutcome<'a>] {
+pub(crate) fn results<'t, 'a>(turns: &'t [Turn<'a>]) -> &'t [CallOutcome<'a>] {
     if let Some(Turn { said: Said::Results(results), .. }) = turns.first() { results } else { &[] }
 }
 
 /// All texts of these parts as one literal.
-fn all_text<'t, 'a: 't>(pieces: impl Iterator<Item = Cow<'t, MessagePart<'a>>>) -> String {
+pub(crate) fn all_text<'t, 'a: 't>(pieces: impl Iterator<Item = Cow<'t, MessagePart<'a>>>) -> String {
     joined(
         pieces.filter_map(
             |piece| if let Block::Text(text) = &piece.block { Some(text.to_string()) } else { None },
@@ -231,7 +217,7 @@ fn all_text<'t, 'a: 't>(pieces: impl Iterator<Item = Cow<'t, MessagePart<'a>>>) 
 }
 
 /// The id and the name of a call as literals, and its input as JSON.
-fn call_values<'t>(call: &'t Call<'_>) -> (String, String, &'t str) {
+pub(crate) fn call_values<'t>(call: &'t Call<'_>) -> (String, String, &'t str) {
     let input = match &call.input {
         Input::Json(json) => &**json,
         Input::Encoded(text) | Input::Free(text) => text,
@@ -240,7 +226,7 @@ fn call_values<'t>(call: &'t Call<'_>) -> (String, String, &'t str) {
 }
 
 /// The texts of a result as one literal.
-fn output_text<'t>(output: &'t Output<'_>) -> Cow<'t, str> {
+pub(crate) fn output_text<'t>(output: &'t Output<'_>) -> Cow<'t, str> {
     match output {
         Output::Text(text) => Cow::Borrowed(text),
         Output::Json(json) => Cow::Owned(json_as_text(json)),
@@ -249,7 +235,7 @@ fn output_text<'t>(output: &'t Output<'_>) -> Cow<'t, str> {
 }
 
 /// The JSON of a native result. If a repair has changed its output, `write` gives the new value for `path`.
-fn native_result<'t>(
+pub(crate) fn native_result<'t>(
     out: &mut Out,
     answer: &Answer<'_>,
     raw: &'t str,
@@ -265,7 +251,7 @@ fn native_result<'t>(
 }
 
 /// Appends the link to media, or their base64, as a JSON string. `as_url` puts base64 into a `data:` URL.
-fn write_location(out: &mut Out, media: &Media<'_>, as_url: bool) {
+pub(crate) fn write_location(out: &mut Out, media: &Media<'_>, as_url: bool) {
     match &media.body {
         Body::Base64(data) if as_url => push(out, &["\"data:", &media.mime, ";base64,", data, "\""]),
         Body::Base64(data) => push(out, &["\"", data, "\""]),
@@ -276,7 +262,7 @@ fn write_location(out: &mut Out, media: &Media<'_>, as_url: bool) {
 }
 
 /// The name of a file as a literal. OpenAI requires one.
-fn file_name(media: &Media<'_>) -> String {
+pub(crate) fn file_name(media: &Media<'_>) -> String {
     let made_up = || format!("file.{}", media.extension().unwrap_or("pdf"));
     literal(&media.name.as_deref().map_or_else(made_up, str::to_owned))
 }

@@ -3,7 +3,7 @@
 
 use serde_json::Value;
 
-use super::{Faults, is_blank, list, only, same, text};
+use crate::formats::providers::rules::{Faults, is_blank, list, only, same, text};
 
 pub(super) fn check(request: &Value, faults: &mut Faults) {
     faults.check(only(request, &["system", "messages"]), "unknown members of the request");

@@ -1,18 +1,18 @@
 //! Writes requests for Anthropic Messages: `{system, messages}`. Results come first in the user's message
 //! after their calls.
 
-use super::super::arrange::{Arranged, Turn};
-use super::super::block::{Block, MessagePart, Output};
-use super::super::media::{Body, Kind, Media};
-use super::super::out::Out;
-use super::super::read::Message;
-use super::super::round::CallOutcome;
-use super::{
+use crate::formats::fields::literal;
+use crate::formats::intake::CONFIG_ALONE;
+use crate::formats::request::arrange::{Arranged, Turn};
+use crate::formats::request::block::{Block, MessagePart, Output};
+use crate::formats::request::media::{Body, Kind, Media};
+use crate::formats::request::out::Out;
+use crate::formats::request::read::Message;
+use crate::formats::request::round::CallOutcome;
+use crate::formats::request::write::{
     INTERRUPTED, Join, OPENING, begin, call_values, end, entry, grouped, native_result, needs_opening,
     output_text, pieces, push, results, text_part, write_location, wrote_text,
 };
-use crate::formats::fields::literal;
-use crate::formats::intake::CONFIG_ALONE;
 
 pub(super) fn write(out: &mut Out, messages: &[Message<'_>], arranged: &Arranged<'_>) {
     if !arranged.system.is_empty() {

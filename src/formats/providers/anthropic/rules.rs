@@ -2,7 +2,9 @@
 
 use serde_json::Value;
 
-use super::{Faults, check_reasoning, count, is_blank, is_id, list, only, same, text, turns};
+use crate::formats::providers::rules::{
+    Faults, check_reasoning, count, is_blank, is_id, list, only, same, text, turns,
+};
 
 const BLOCKS: [&str; 12] = [
     "text",

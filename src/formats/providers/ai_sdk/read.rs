@@ -3,14 +3,16 @@
 
 use std::borrow::Cow;
 
-use super::super::block::{Answer, Block, Call, CallKind, DENIED, Input, MessagePart, Output, Served};
-use super::super::note::Change;
-use super::Reader;
 use crate::formats::Format;
 use crate::formats::fields::{Object, joined, literal};
+use crate::formats::request::block::{
+    Answer, Block, Call, CallKind, DENIED, Input, MessagePart, Output, Served,
+};
+use crate::formats::request::note::Change;
+use crate::formats::request::read::Reader;
 
 impl<'a> Reader<'a> {
-    pub(super) fn ui_tool(&mut self, kind: &str, part: &mut Object<'a>, out: &mut Vec<MessagePart<'a>>) {
+    pub(crate) fn ui_tool(&mut self, kind: &str, part: &mut Object<'a>, out: &mut Vec<MessagePart<'a>>) {
         // Version 4 of the SDK nests the fields.
         part.open("toolInvocation");
         let is_native = self.target.format == Format::AiSdk;

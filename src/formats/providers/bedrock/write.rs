@@ -3,17 +3,17 @@
 
 use std::slice;
 
-use super::super::arrange::{Arranged, Said, Turn};
-use super::super::block::{Block, MessagePart, Output};
-use super::super::media::{Body, Kind, Media};
-use super::super::out::Out;
-use super::super::read::{Message, Speaker};
-use super::super::round::CallOutcome;
-use super::{
+use crate::formats::fields::{is_blank, json_as_text, literal};
+use crate::formats::request::arrange::{Arranged, Said, Turn};
+use crate::formats::request::block::{Block, MessagePart, Output};
+use crate::formats::request::media::{Body, Kind, Media};
+use crate::formats::request::out::Out;
+use crate::formats::request::read::{Message, Speaker};
+use crate::formats::request::round::CallOutcome;
+use crate::formats::request::write::{
     INTERRUPTED, OPENING, begin, call_values, copy_untyped, end, entry, native_result, needs_opening, pieces,
     push, untyped_text, write_location,
 };
-use crate::formats::fields::{is_blank, json_as_text, literal};
 
 /// Text of a result that has no output. Bedrock rejects an empty one.
 const NO_OUTPUT: &str = "\"(no output)\"";

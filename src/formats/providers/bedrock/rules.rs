@@ -4,7 +4,9 @@ use std::collections::BTreeSet;
 
 use serde_json::Value;
 
-use super::{Faults, check_reasoning, count, is_blank, is_id, list, only, same, text, turns};
+use crate::formats::providers::rules::{
+    Faults, check_reasoning, count, is_blank, is_id, list, only, same, text, turns,
+};
 
 const BLOCKS: [&str; 10] = [
     "text",

@@ -3,19 +3,19 @@
 
 use std::borrow::Cow;
 
-use super::super::arrange::{Said, Turn};
-use super::super::block::{Block, Input, MessagePart, Output};
-use super::super::media::{Body, Kind, Media};
-use super::super::out::Out;
-use super::super::read::{Message, Speaker};
-use super::super::round::CallOutcome;
-use super::{
-    INTERRUPTED, all_text, begin, call_values, entry, file_name, native_result, output_text, plain_text,
-    push, write_location,
-};
 use crate::formats::fields::literal;
 use crate::formats::json::members;
 use crate::formats::reduce::BLANK_IMAGE;
+use crate::formats::request::arrange::{Said, Turn};
+use crate::formats::request::block::{Block, Input, MessagePart, Output};
+use crate::formats::request::media::{Body, Kind, Media};
+use crate::formats::request::out::Out;
+use crate::formats::request::read::{Message, Speaker};
+use crate::formats::request::round::CallOutcome;
+use crate::formats::request::write::{
+    INTERRUPTED, all_text, begin, call_values, entry, file_name, native_result, output_text, plain_text,
+    push, write_location,
+};
 
 pub(super) fn write(out: &mut Out, messages: &[Message<'_>], turns: &[Turn<'_>]) {
     out.push_str("\"input\":[");

@@ -3,18 +3,18 @@
 
 use std::slice;
 
-use super::super::arrange::{Arranged, Said, Turn};
-use super::super::block::{Block, DENIED, MessagePart, Output};
-use super::super::media::{Body, Kind, Media};
-use super::super::out::Out;
-use super::super::read::{Message, Speaker};
-use super::super::round::CallOutcome;
-use super::{
+use crate::formats::fields::literal;
+use crate::formats::json::member;
+use crate::formats::request::arrange::{Arranged, Said, Turn};
+use crate::formats::request::block::{Block, DENIED, MessagePart, Output};
+use crate::formats::request::media::{Body, Kind, Media};
+use crate::formats::request::out::Out;
+use crate::formats::request::read::{Message, Speaker};
+use crate::formats::request::round::CallOutcome;
+use crate::formats::request::write::{
     INTERRUPTED, Join, OPENING, all_text, begin, call_values, end, entry, grouped, native_result,
     needs_opening, pieces, push, text_part, write_location, wrote_text,
 };
-use crate::formats::fields::literal;
-use crate::formats::json::member;
 
 pub(super) fn write(out: &mut Out, messages: &[Message<'_>], arranged: &Arranged<'_>) {
     if !arranged.system.is_empty() {

@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use super::{Faults, is_blank, list, only, text};
+use crate::formats::providers::rules::{Faults, is_blank, list, only, text};
 
 const DATA: [&str; 7] = [
     "text",

@@ -1,18 +1,18 @@
 //! Writes requests for Gemini: `{systemInstruction, contents}`. Results are paired with calls by order and by
 //! the name of the tool.
 
-use super::super::arrange::{Arranged, Said, Turn};
-use super::super::block::{Block, MessagePart, Output};
-use super::super::media::{Body, Kind, Media};
-use super::super::out::Out;
-use super::super::read::{Message, Speaker};
-use super::super::round::CallOutcome;
-use super::{
+use crate::formats::fields::literal;
+use crate::formats::json::members;
+use crate::formats::request::arrange::{Arranged, Said, Turn};
+use crate::formats::request::block::{Block, MessagePart, Output};
+use crate::formats::request::media::{Body, Kind, Media};
+use crate::formats::request::out::Out;
+use crate::formats::request::read::{Message, Speaker};
+use crate::formats::request::round::CallOutcome;
+use crate::formats::request::write::{
     INTERRUPTED, Join, OPENING, call_values, copy_untyped, end, entry, grouped, needs_opening, output_text,
     pieces, push, results, untyped_text, write_location,
 };
-use crate::formats::fields::literal;
-use crate::formats::json::members;
 
 /// The first call of each step must be signed. Google documents this signature for calls that another model
 /// made.

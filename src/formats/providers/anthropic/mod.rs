@@ -1,0 +1,23 @@
+//! Anthropic Messages.
+
+#[cfg(test)]
+mod rules;
+mod write;
+
+use super::{BREAKPOINTS, CallShape, MediaLimits, Provider, UNLIMITED};
+
+pub(super) static PROVIDER: Provider = Provider {
+    media: MediaLimits { images: 100, image_bytes: 10_000_000, ..UNLIMITED },
+    calls: CallShape {
+        fields: [&["id"], &["name"], &["input"]],
+        result_fields: [&["tool_use_id"], &[]],
+        id_bytes_max: 256,
+        has_plain_ids: true,
+        has_plain_names: true,
+        has_encoded_input: false,
+    },
+    cache_breakpoints: Some(("cache_control", BREAKPOINTS)),
+    write: |out, messages, arranged, _| write::write(out, messages, arranged),
+    #[cfg(test)]
+    check: rules::check,
+};

@@ -1,0 +1,23 @@
+//! Gemini's `generateContent`.
+
+#[cfg(test)]
+mod rules;
+mod write;
+
+use super::{CallShape, MediaLimits, Provider, UNLIMITED};
+
+pub(super) static PROVIDER: Provider = Provider {
+    media: MediaLimits { images: 3_000, ..UNLIMITED },
+    calls: CallShape {
+        fields: [&["functionCall", "id"], &["functionCall", "name"], &["functionCall", "args"]],
+        result_fields: [&[], &["functionResponse", "name"]],
+        id_bytes_max: 256,
+        has_plain_ids: false,
+        has_plain_names: false,
+        has_encoded_input: false,
+    },
+    cache_breakpoints: None,
+    write: |out, messages, arranged, _| write::write(out, messages, arranged),
+    #[cfg(test)]
+    check: rules::check,
+};

@@ -1,0 +1,88 @@
+//! What is particular to each format, one folder for each:
+//!
+//! | File | Has |
+//! | --- | --- |
+//! | `mod.rs` | its [`Provider`]: limits, and the names of its fields |
+//! | `write.rs` | the writer of its requests |
+//! | `rules.rs` | what the provider rejects, for tests |
+//!
+//! Stored messages of all formats have [one reader](super::request::read), since a conversation may mix them
+//! and most differ only in names. The AI SDK adds a `read.rs` for its tool parts.
+
+mod ai_sdk;
+mod anthropic;
+mod bedrock;
+mod gemini;
+mod openai_chat;
+mod openai_responses;
+#[cfg(test)]
+pub(super) mod rules;
+
+use super::Format;
+use super::request::arrange::Arranged;
+use super::request::out::Out;
+use super::request::read::Message;
+
+/// Most images in a request to Bedrock, and in one to Claude that has a large image.
+pub(super) const FEW_IMAGES: usize = 20;
+/// Cache breakpoints that stay in the messages. The older one finds what the last request has cached. Of the
+/// four that providers accept, one more is for the system prompt and one for the client's tools.
+const BREAKPOINTS: usize = 2;
+
+/// The names of nested fields, from the outside in. Empty if the format has no such field.
+pub(super) type Path = &'static [&'static str];
+
+/// Everything that shared code looks up about a format.
+pub(super) struct Provider {
+    pub(super) media: MediaLimits,
+    pub(super) calls: CallShape,
+    /// The name of a cache breakpoint, and how many stay in the messages of a request.
+    pub(super) cache_breakpoints: Option<(&'static str, usize)>,
+    /// Appends the fields of a request. The flag is [`Target::strict`](super::request::Target::strict).
+    pub(super) write: fn(&mut Out, &[Message<'_>], &Arranged<'_>, bool),
+    #[cfg(test)]
+    check: fn(&serde_json::Value, &mut rules::Faults),
+}
+
+/// What a provider accepts in one request. Sizes are lengths of base64.
+pub(super) struct MediaLimits {
+    pub(super) images: usize,
+    pub(super) documents: usize,
+    pub(super) image_bytes: usize,
+    pub(super) document_bytes: usize,
+}
+
+const UNLIMITED: MediaLimits = MediaLimits {
+    images: usize::MAX,
+    documents: usize::MAX,
+    image_bytes: usize::MAX,
+    document_bytes: usize::MAX,
+};
+
+/// What a provider requires of tool calls.
+pub(super) struct CallShape {
+    /// Where a call has its id, its tool's name and its input.
+    pub(super) fields: [Path; 3],
+    /// Where a result repeats the id and the name.
+    pub(super) result_fields: [Path; 2],
+    pub(super) id_bytes_max: usize,
+    /// Whether ids may only have letters, digits, `_` and `-`.
+    pub(super) has_plain_ids: bool,
+    /// The same for names, which otherwise may have `.` and `:` too.
+    pub(super) has_plain_names: bool,
+    /// Whether the input is JSON within a string.
+    pub(super) has_encoded_input: bool,
+}
+
+impl Format {
+    pub(super) fn provider(self) -> &'static Provider {
+        match self {
+            Format::OpenaiChat => &openai_chat::PROVIDER,
+            Format::OpenaiResponses => &openai_responses::PROVIDER,
+            Format::Anthropic => &anthropic::PROVIDER,
+            Format::Gemini => &gemini::PROVIDER,
+            Format::Bedrock => &bedrock::PROVIDER,
+            Format::AiSdk => &ai_sdk::PROVIDER,
+        }
+    }
+}

@@ -1,0 +1,23 @@
+//! OpenAI Responses.
+
+#[cfg(test)]
+mod rules;
+mod write;
+
+use super::{CallShape, MediaLimits, Provider, UNLIMITED};
+
+pub(super) static PROVIDER: Provider = Provider {
+    media: MediaLimits { images: 500, ..UNLIMITED },
+    calls: CallShape {
+        fields: [&["call_id"], &["name"], &["arguments"]],
+        result_fields: [&["call_id"], &[]],
+        id_bytes_max: 64,
+        has_plain_ids: false,
+        has_plain_names: true,
+        has_encoded_input: true,
+    },
+    cache_breakpoints: None,
+    write: |out, messages, arranged, _| write::write(out, messages, &arranged.turns),
+    #[cfg(test)]
+    check: rules::check,
+};
