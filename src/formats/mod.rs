@@ -28,6 +28,8 @@
 //! - [`original`] gives a stored message back as it was sent.
 //! - [`reduce`] makes a stored message smaller for a window.
 //! - [`request`] makes a request to a model from a window.
+//! - [`reply`] reads the chunks of a streamed reply, and assembles its messages.
+//! - [`view`] reduces messages and chunks to what a browser may see.
 //! - `providers` has a folder for each format, with all that is particular to it.
 
 mod bare;
@@ -42,9 +44,11 @@ mod json_digest;
 pub mod original;
 mod providers;
 pub mod reduce;
+pub mod reply;
 pub mod request;
 mod shape;
 pub mod stored;
+pub mod view;
 
 /// A vendor's SDK, whose messages have a shape of their own.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]

@@ -4,6 +4,7 @@
 //! | --- | --- |
 //! | `mod.rs` | its [`Provider`]: limits, and the names of its fields |
 //! | `write.rs` | the writer of its requests |
+//! | `stream.rs` | the reader of its streamed replies |
 //! | `rules.rs` | what the provider rejects, for tests |
 //!
 //! Stored messages of all formats have [one reader](super::request::read), since a conversation may mix them
@@ -18,7 +19,12 @@ mod openai_responses;
 #[cfg(test)]
 pub(super) mod rules;
 
+use std::borrow::Cow;
+
+pub use self::ai_sdk::rebuild::rebuilding_chunks;
 use super::Format;
+use super::reply::Progress;
+use super::reply::draft::Draft;
 use super::request::arrange::Arranged;
 use super::request::out::Out;
 use super::request::read::Message;
@@ -40,6 +46,7 @@ pub(super) struct Provider {
     pub(super) cache_breakpoints: Option<(&'static str, usize)>,
     /// Appends the fields of a request. The flag is [`Target::strict`](super::request::Target::strict).
     pub(super) write: fn(&mut Out, &[Message<'_>], &Arranged<'_>, bool),
+    pub(super) stream: Stream,
     #[cfg(test)]
     check: fn(&serde_json::Value, &mut rules::Faults),
 }
@@ -72,6 +79,20 @@ pub(super) struct CallShape {
     pub(super) has_plain_names: bool,
     /// Whether the input is JSON within a string.
     pub(super) has_encoded_input: bool,
+}
+
+/// How the chunks of a streamed reply are read and framed.
+pub(super) struct Stream {
+    /// How far the stream has come after this chunk. `None` if the chunk does not say.
+    pub(super) progress: fn(&str) -> Option<Progress>,
+    /// The JSON of the text that a chunk adds.
+    pub(super) text_delta: fn(&str) -> Option<Cow<'_, str>>,
+    /// The messages that chunks add up to. The flag says whether the reply was interrupted.
+    pub(super) assemble: fn(&[&str], bool) -> Vec<Draft>,
+    /// Whether each server-sent event is named after the `type` of its chunk.
+    pub(super) names_events: bool,
+    /// Whether `[DONE]` follows the last chunk.
+    pub(super) ends_with_done: bool,
 }
 
 impl Format {

@@ -1,8 +1,10 @@
 //! Vercel's AI SDK.
 
 mod read;
+pub(super) mod rebuild;
 #[cfg(test)]
 mod rules;
+mod stream;
 mod write;
 
 use super::{CallShape, Provider, UNLIMITED};
@@ -19,6 +21,7 @@ pub(super) static PROVIDER: Provider = Provider {
     },
     cache_breakpoints: None,
     write: |out, messages, arranged, _| write::write(out, messages, arranged),
+    stream: stream::STREAM,
     #[cfg(test)]
     check: rules::check,
 };

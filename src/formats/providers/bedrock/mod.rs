@@ -2,6 +2,7 @@
 
 #[cfg(test)]
 mod rules;
+mod stream;
 mod write;
 
 use super::{BREAKPOINTS, CallShape, FEW_IMAGES, MediaLimits, Provider};
@@ -18,6 +19,7 @@ pub(super) static PROVIDER: Provider = Provider {
     },
     cache_breakpoints: Some(("cachePoint", BREAKPOINTS)),
     write: |out, messages, arranged, _| write::write(out, messages, arranged),
+    stream: stream::STREAM,
     #[cfg(test)]
     check: rules::check,
 };

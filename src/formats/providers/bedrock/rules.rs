@@ -8,7 +8,7 @@ use crate::formats::providers::rules::{
     Faults, check_reasoning, count, is_blank, is_id, list, only, same, text, turns,
 };
 
-const BLOCKS: [&str; 10] = [
+const BLOCKS: [&str; 11] = [
     "text",
     "image",
     "document",
@@ -17,6 +17,7 @@ const BLOCKS: [&str; 10] = [
     "toolUse",
     "toolResult",
     "reasoningContent",
+    "citationsContent",
     "cachePoint",
     "guardContent",
 ];
@@ -46,7 +47,12 @@ pub(super) fn check(request: &Value, faults: &mut Faults) {
         let blocks = list(message, "content");
         faults.check(!blocks.is_empty(), "the content field must not be empty");
         blocks.iter().for_each(|block| check_block(block, faults));
-        let results: Vec<&str> = ids(blocks, "toolResult");
+        let mut results: Vec<&str> = ids(blocks, "toolResult");
+        // A tool that Bedrock runs has its result in the same message.
+        let served = blocks.iter().filter(|block| block["toolUse"]["type"] == "server_tool_use");
+        let served: Vec<&str> = served.map(|block| text(&block["toolUse"], "toolUseId")).collect();
+        faults.check(served.iter().all(|id| results.contains(id)), "a server tool use has no result");
+        results.retain(|id| !served.contains(id));
         faults.check(
             same(&before, &results),
             "the toolResult blocks must be those of the toolUse blocks of the previous turn",
@@ -56,6 +62,7 @@ pub(super) fn check(request: &Value, faults: &mut Faults) {
         let has = |kind: &str| blocks.iter().any(|block| !block[kind].is_null());
         faults.check(!has("document") || has("text"), "a document needs a text beside it");
         before = ids(blocks, "toolUse");
+        before.retain(|id| !served.contains(id));
     }
     faults.check(before.is_empty(), "toolUse without toolResult");
     check_reasoning(&turns(messages, "content"), "bedrock", faults);

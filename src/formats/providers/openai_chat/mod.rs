@@ -2,6 +2,7 @@
 
 #[cfg(test)]
 mod rules;
+mod stream;
 mod write;
 
 use super::{BREAKPOINTS, CallShape, MediaLimits, Provider, UNLIMITED};
@@ -19,6 +20,7 @@ pub(super) static PROVIDER: Provider = Provider {
     // Tools have no breakpoint here.
     cache_breakpoints: Some(("cache_control", BREAKPOINTS + 1)),
     write: write::write,
+    stream: stream::STREAM,
     #[cfg(test)]
     check: rules::check,
 };

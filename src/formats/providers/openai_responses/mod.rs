@@ -2,6 +2,7 @@
 
 #[cfg(test)]
 mod rules;
+mod stream;
 mod write;
 
 use super::{CallShape, MediaLimits, Provider, UNLIMITED};
@@ -18,6 +19,7 @@ pub(super) static PROVIDER: Provider = Provider {
     },
     cache_breakpoints: None,
     write: |out, messages, arranged, _| write::write(out, messages, &arranged.turns),
+    stream: stream::STREAM,
     #[cfg(test)]
     check: rules::check,
 };

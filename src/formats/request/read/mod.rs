@@ -287,7 +287,7 @@ fn last_field<'a, T>(fields: &'a str, name: &str, parse: fn(&str) -> Option<T>) 
 
 /// Who speaks in this role, and whether that is the role `developer`. `None` for an unknown role.
 #[inline]
-fn speaker(role: &[u8]) -> Option<(Speaker, bool)> {
+pub(crate) fn speaker(role: &[u8]) -> Option<(Speaker, bool)> {
     Some(match role {
         b"user" | b"human" => (Speaker::User, false),
         b"assistant" | b"model" | b"ai" | b"bot" | b"gpt" => (Speaker::Assistant, false),

@@ -1,0 +1,110 @@
+//! Turns a stored `UIMessage` back into chunks, for a reply that continues it. A client that resumes the reply
+//! starts with an empty message.
+
+use super::stream::{TOOL_FIELDS, WHOLE_PARTS};
+use crate::formats::Format;
+use crate::formats::fields::{inner, literal};
+use crate::formats::json::{items, member};
+use crate::formats::original::Original;
+use crate::formats::reply::draft::{Draft, field, kind};
+
+/// The chunks that add up to a stored message. `None` unless it is a `UIMessage` of the assistant that was not
+/// redacted, and whose parts all have a chunk.
+pub fn rebuilding_chunks(body: &str) -> Option<Vec<String>> {
+    let message = Original::of(body, Format::AiSdk).filter(|original| !original.is_erased)?.message;
+    field(&message, &["role"]).filter(|role| *role == r#""assistant""#)?;
+    let mut start = chunk("start", &message, &[("messageId", "id"), ("messageMetadata", "metadata")]);
+    if start.has("messageMetadata") {
+        // The reply that continues the message ends in its own way.
+        start.at("messageMetadata").remove("interrupted");
+    }
+    let mut chunks = vec![start];
+    let mut is_in_step = false;
+    for (part, position) in items(field(&message, &["parts"])?).zip(0..) {
+        match &*kind(part) {
+            "step-start" => {
+                chunks.extend(is_in_step.then(|| chunk("finish-step", part, &[])));
+                chunks.push(chunk("start-step", part, &[]));
+                is_in_step = true;
+            }
+            words @ ("text" | "reasoning") => {
+                let id = field(part, &["id"])
+                    .map_or_else(|| Draft::Json(format!("\"part-{position}\"")), Draft::of);
+                for (event, fields) in [
+                    ("start", &[("providerMetadata", "providerMetadata")][..]),
+                    ("delta", &[("delta", "text")]),
+                    ("end", &[]),
+                ] {
+                    chunks.push(chunk(&format!("{words}-{event}"), part, fields).with("id", id.clone()));
+                }
+            }
+            tool if tool == "dynamic-tool" || tool.starts_with("tool-") => add_tool(&mut chunks, tool, part)?,
+            whole if whole.starts_with("data-") || WHOLE_PARTS.contains(&whole) => {
+                chunks.push(Draft::of(part))
+            }
+            _ => return None,
+        }
+    }
+    chunks.push(chunk("finish-step", "", &[]));
+    Some(chunks.iter().map(Draft::to_string).collect())
+}
+
+/// A chunk with fields of `from`, each given by its name in the chunk and its name there.
+fn chunk(kind: &str, from: &str, fields: &[(&str, &str)]) -> Draft {
+    let given = fields.iter().filter_map(|(name, source)| Some((name, field(from, &[source])?)));
+    given.fold(Draft::wrapping("type", Draft::Json(literal(kind))), |chunk, (name, json)| {
+        chunk.with(name, Draft::of(json))
+    })
+}
+
+fn add_tool(chunks: &mut Vec<Draft>, kind: &str, part: &str) -> Option<()> {
+    const ID: (&str, &str) = ("toolCallId", "toolCallId");
+    const ERROR: (&str, &str) = ("errorText", "errorText");
+    const OF_CALL: (&str, &str) = ("providerMetadata", "callProviderMetadata");
+    const OF_RESULT: (&str, &str) = ("providerMetadata", "resultProviderMetadata");
+    let about_input = |event, fields: &[(&str, &str)]| {
+        let mut chunk = chunk(event, part, fields);
+        chunk.copy(part, &TOOL_FIELDS);
+        match kind.strip_prefix("tool-") {
+            Some(name) => chunk.set("toolName", &literal(name)),
+            None => {
+                chunk.copy(part, &["toolName"]);
+                chunk.set("dynamic", "true");
+            }
+        }
+        chunk
+    };
+    let state = inner(field(part, &["state"])?);
+    let input = member(part, "input");
+    chunks.push(about_input("tool-input-start", &[OF_CALL]));
+    if state == "input-available" {
+        chunks.push(about_input("tool-input-available", &[]).with("input", Draft::of(input.unwrap_or("{}"))));
+    } else if let Some(input) = input {
+        // After `tool-input-available`, a browser would run its own tools again.
+        chunks
+            .push(chunk("tool-input-delta", part, &[ID]).with("inputTextDelta", Draft::Json(literal(input))));
+    }
+    if let Some(approval) = field(part, &["approval"]) {
+        let mut request = chunk("tool-approval-request", approval, &[("approvalId", "id")]);
+        let mut response = chunk("tool-approval-response", approval, &[("approvalId", "id")]);
+        request.copy(part, &["toolCallId"]);
+        request.copy(approval, &["isAutomatic", "signature"]);
+        response.copy(approval, &["approved", "reason"]);
+        chunks.push(request);
+        chunks.extend(field(approval, &["approved"]).map(|_| response));
+    }
+    chunks.extend(match state {
+        "output-available" => {
+            let output = Draft::of(member(part, "output").unwrap_or("null"));
+            let fields = [ID, OF_RESULT, ("preliminary", "preliminary")];
+            Some(chunk("tool-output-available", part, &fields).with("output", output))
+        }
+        "output-error" if field(part, &["rawInput"]).is_some() => {
+            Some(about_input("tool-input-error", &[ERROR, OF_RESULT, ("input", "rawInput")]))
+        }
+        "output-error" => Some(chunk("tool-output-error", part, &[ID, ERROR, OF_RESULT])),
+        "output-denied" => Some(chunk("tool-output-denied", part, &[ID])),
+        _ => None,
+    });
+    Some(())
+}

@@ -1,0 +1,270 @@
+//! JSON that grows chunk by chunk, and helpers to read chunks.
+//!
+//! Values stay text until something inside them changes. So numbers keep their digits, and a character that
+//! is split between two chunks is whole again once they are joined.
+
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+use std::fmt;
+
+use crate::conversation::MAX_PARTS;
+use crate::formats::fields::{content, inner, is_blank, is_empty, is_object, literal};
+use crate::formats::json::{integer, items, member, members, string, string_len};
+
+/// Assembling stops at this many parts, which bounds its memory. No message can hold them anyway.
+pub(crate) const PARTS_MAX: usize = 4 * MAX_PARTS;
+
+/// A JSON value. Each edit first gives it the type that the edit needs, so that no chunk can cause a panic.
+#[derive(Clone, Default, Debug)]
+pub(crate) enum Draft {
+    /// Left out of an object or a list.
+    #[default]
+    Absent,
+    Json(String),
+    /// Each field has its position.
+    Object(BTreeMap<String, (usize, Draft)>),
+    List(Vec<Draft>),
+}
+
+impl Draft {
+    pub(crate) fn of(json: &str) -> Draft {
+        Draft::Json(json.to_owned())
+    }
+
+    /// An object with one field.
+    pub(crate) fn wrapping(name: &str, value: Draft) -> Draft {
+        Draft::Absent.with(name, value)
+    }
+
+    pub(crate) fn with(mut self, name: &str, value: Draft) -> Draft {
+        *self.at(name) = value;
+        self
+    }
+
+    pub(crate) fn is_absent(&self) -> bool {
+        matches!(self, Draft::Absent)
+    }
+
+    /// Its JSON, unless it was opened for an edit. Strings and numbers never are.
+    pub(crate) fn json(&self) -> Option<&str> {
+        if let Draft::Json(json) = self { Some(json) } else { None }
+    }
+
+    /// The [`json`](Self::json) of a field, unless that is `null`.
+    pub(crate) fn get(&self, name: &str) -> Option<&str> {
+        match self {
+            Draft::Json(json) => field(json, &[name]),
+            Draft::Object(fields) => fields.get(name)?.1.json().filter(|json| *json != "null"),
+            Draft::Absent | Draft::List(_) => None,
+        }
+    }
+
+    /// Whether a field holds something.
+    pub(crate) fn has(&self, name: &str) -> bool {
+        match self {
+            Draft::Object(fields) => fields.get(name).is_some_and(|(_, value)| !value.is_empty()),
+            _ => self.get(name).is_some_and(|json| !is_empty(json)),
+        }
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        match self {
+            Draft::Absent => true,
+            Draft::Json(json) => is_empty(json),
+            Draft::Object(fields) => fields.values().all(|(_, value)| value.is_absent()),
+            Draft::List(items) => items.iter().all(Draft::is_absent),
+        }
+    }
+
+    pub(crate) fn is_list(&self) -> bool {
+        matches!(self, Draft::List(_)) || self.json().is_some_and(|json| json.starts_with('['))
+    }
+
+    /// Its `type`. Empty if it has none.
+    pub(crate) fn kind(&self) -> &str {
+        inner(self.get("type").unwrap_or_default())
+    }
+
+    /// A field, which is absent if it is new.
+    pub(crate) fn at(&mut self, name: &str) -> &mut Draft {
+        let fields = self.open();
+        let position = fields.len();
+        &mut fields.entry(name.to_owned()).or_insert((position, Draft::Absent)).1
+    }
+
+    pub(crate) fn set(&mut self, name: &str, json: &str) {
+        *self.at(name) = Draft::of(json);
+    }
+
+    pub(crate) fn remove(&mut self, name: &str) {
+        *self.at(name) = Draft::Absent;
+    }
+
+    /// Sets those of these fields that `object` has.
+    pub(crate) fn copy(&mut self, object: &str, names: &[&str]) {
+        given(object)
+            .filter(|(name, _)| names.contains(&&**name))
+            .for_each(|(name, json)| self.set(&name, json));
+    }
+
+    /// All fields, by name.
+    pub(crate) fn fields(&mut self) -> impl Iterator<Item = (&str, &mut Draft)> {
+        self.open().iter_mut().map(|(name, (_, value))| (name.as_str(), value))
+    }
+
+    fn open(&mut self) -> &mut BTreeMap<String, (usize, Draft)> {
+        match self {
+            Draft::Object(fields) => fields,
+            _ => {
+                let fields = members(self.json().filter(|json| json.starts_with('{')).unwrap_or_default());
+                let fields =
+                    fields.zip(0..).map(|(field, at)| (field.name.into(), (at, Draft::of(field.value))));
+                *self = Draft::Object(fields.collect());
+                self.open()
+            }
+        }
+    }
+
+    pub(crate) fn list(&mut self) -> &mut Vec<Draft> {
+        match self {
+            Draft::List(items) => items,
+            _ => {
+                *self = Draft::List(items(self.json().unwrap_or_default()).map(Draft::of).collect());
+                self.list()
+            }
+        }
+    }
+
+    /// An item of a list. One that lies beyond the end is added directly after it.
+    pub(crate) fn item(&mut self, index: usize) -> &mut Draft {
+        let items = self.list();
+        let index = index.min(items.len());
+        if index == items.len() {
+            items.push(Draft::Absent);
+        }
+        &mut items[index]
+    }
+
+    /// Adds a string to the end of a string, or a list to the end of a list. Any other value replaces it.
+    pub(crate) fn append(&mut self, more: &str) {
+        let first = more.chars().next().filter(|first| matches!(first, '"' | '['));
+        match (self, first) {
+            (Draft::Json(json), Some('"')) if json.starts_with('"') => {
+                json.pop();
+                json.push_str(&more[1..]);
+            }
+            (Draft::Json(json), Some('[')) if json.starts_with('[') && !is_empty_list(json) => {
+                if !is_empty_list(more) {
+                    json.pop();
+                    json.extend([",", &more[1..]]);
+                }
+            }
+            (other, _) => *other = Draft::of(more),
+        }
+    }
+
+    /// Adds an item to the end of a list.
+    pub(crate) fn push(&mut self, item: &str) {
+        self.append(&format!("[{item}]"));
+    }
+
+    /// The input of a tool, from the string in which it was streamed. `None` unless it is whole. No text at
+    /// all means `{}`, if the call `has_ended`.
+    pub(crate) fn whole_input(&self, has_ended: bool) -> Option<Draft> {
+        match self.json().filter(|text| !is_blank(text)) {
+            Some(text) => content(text).filter(|json| is_object(json)).map(|json| Draft::of(json.trim())),
+            None => has_ended.then(|| Draft::of("{}")),
+        }
+    }
+
+    /// The same for a model that has run out of tokens within the input: the values that are whole.
+    pub(crate) fn partial_input(&self) -> Draft {
+        let text = self.json().unwrap_or("\"\"");
+        let closed = content(text).and_then(|json| closed(&json));
+        closed.map_or_else(|| Draft::wrapping("input", Draft::of(text)), Draft::Json)
+    }
+}
+
+impl fmt::Display for Draft {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (brackets, values): (_, Vec<_>) = match self {
+            Draft::Absent => return Ok(()),
+            Draft::Json(json) => return out.write_str(json),
+            Draft::List(items) => (["[", "]"], items.iter().map(|item| (String::new(), item)).collect()),
+            Draft::Object(fields) => {
+                let mut fields: Vec<_> = fields.iter().collect();
+                fields.sort_by_key(|(_, (position, _))| *position);
+                (["{", "}"], fields.iter().map(|(name, (_, value))| (literal(name) + ":", value)).collect())
+            }
+        };
+        out.write_str(brackets[0])?;
+        for (index, (name, value)) in values.iter().filter(|(_, value)| !value.is_absent()).enumerate() {
+            write!(out, "{}{name}{value}", if index > 0 { "," } else { "" })?;
+        }
+        out.write_str(brackets[1])
+    }
+}
+
+fn is_empty_list(json: &str) -> bool {
+    json[1..].trim_ascii_start().starts_with(']')
+}
+
+/// The beginning of a JSON object, without its last value if that is not whole, and with closing brackets.
+fn closed(json: &str) -> Option<String> {
+    let (mut closers, mut whole, mut at) = (Vec::new(), 0, 0);
+    while let Some(byte) = json.as_bytes().get(at) {
+        match byte {
+            b'"' => at += string_len(&json.as_bytes()[at..]).unwrap_or(json.len()) - 1,
+            b',' => whole = at,
+            b'{' | b'[' | b'}' | b']' => {
+                whole = at + 1;
+                match byte {
+                    b'{' => closers.push('}'),
+                    b'[' => closers.push(']'),
+                    _ => _ = closers.pop(),
+                }
+            }
+            _ => {}
+        }
+        at += 1;
+    }
+    let closers: String = closers.iter().rev().collect();
+    [json, &json[..whole]]
+        .into_iter()
+        .map(|kept| [kept.trim(), &closers].concat())
+        .find(|json| is_object(json))
+}
+
+/// The value at a path of nested objects, unless it is `null`. Python's SDKs write `null` for all that is
+/// missing.
+pub(crate) fn field<'a>(json: &'a str, path: &[&str]) -> Option<&'a str> {
+    let found = path.iter().try_fold(json, |json, name| json.starts_with('{').then(|| member(json, name))?);
+    found.filter(|json| *json != "null")
+}
+
+/// The fields of an object that are not `null`. Nothing for any other value.
+pub(crate) fn given(json: &str) -> impl Iterator<Item = (Cow<'_, str>, &str)> {
+    let fields = members(if json.starts_with('{') { json } else { "" });
+    fields.filter(|field| field.value != "null").map(|field| (field.name, field.value))
+}
+
+/// A field that is a position, or 0.
+pub(crate) fn index(json: &str, name: &str) -> usize {
+    field(json, &[name]).and_then(integer).unwrap_or(0)
+}
+
+/// The `type` of an object. Empty if it has none.
+pub(crate) fn kind(json: &str) -> Cow<'_, str> {
+    field(json, &["type"]).and_then(string).unwrap_or_default()
+}
+
+/// Joins JSON strings into one. Other values are left out.
+pub(crate) fn concatenated<'a>(texts: impl IntoIterator<Item = &'a str>) -> Cow<'a, str> {
+    let mut texts = texts.into_iter().filter(|text| text.starts_with('"'));
+    let mut all = Cow::Borrowed(texts.next().unwrap_or("\"\""));
+    for text in texts {
+        all.to_mut().pop();
+        all.to_mut().push_str(&text[1..]);
+    }
+    all
+}

@@ -1,0 +1,145 @@
+//! Understands the chunks of a streamed reply: their text, their framing, and the messages they add up to.
+//!
+//! A chunk is the text of one valid JSON value. Chunks that a format does not know are ignored. What is
+//! particular to a format is in the `stream.rs` of its provider.
+
+mod assembly;
+mod cut;
+pub(super) mod draft;
+
+use std::borrow::Cow;
+use std::fmt::Display;
+
+pub use self::assembly::{Assembled, Assembly};
+use self::draft::kind;
+use super::Format;
+use super::fields::literal;
+pub use super::providers::rebuilding_chunks;
+
+/// What the chunks of a reply are.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub enum ReplyFormat {
+    /// The events of a provider's stream.
+    Of(Format),
+    /// Strings, which add up to one text.
+    Text,
+    /// Any JSON, which is relayed but never assembled.
+    Json,
+}
+
+impl ReplyFormat {
+    /// Persisted by index: append only, never reorder.
+    pub const ALL: [ReplyFormat; 8] = [
+        ReplyFormat::Text,
+        ReplyFormat::Json,
+        ReplyFormat::Of(Format::OpenaiChat),
+        ReplyFormat::Of(Format::OpenaiResponses),
+        ReplyFormat::Of(Format::Anthropic),
+        ReplyFormat::Of(Format::Gemini),
+        ReplyFormat::Of(Format::Bedrock),
+        ReplyFormat::Of(Format::AiSdk),
+    ];
+
+    /// The name that clients write in `format`.
+    pub fn name(self) -> &'static str {
+        match self {
+            ReplyFormat::Of(format) => format.name(),
+            ReplyFormat::Text => "text",
+            ReplyFormat::Json => "json",
+        }
+    }
+
+    pub fn parse(name: &str) -> Option<ReplyFormat> {
+        ReplyFormat::ALL.into_iter().find(|format| format.name() == name)
+    }
+
+    /// The number under which it is stored.
+    pub fn tag(self) -> u8 {
+        ReplyFormat::ALL.iter().take_while(|format| **format != self).count() as u8
+    }
+
+    pub fn from_tag(tag: u8) -> Option<ReplyFormat> {
+        ReplyFormat::ALL.get(usize::from(tag)).copied()
+    }
+
+    /// The format in which its assembled messages are appended.
+    pub fn of_messages(self) -> Option<Format> {
+        if let ReplyFormat::Of(format) = self { Some(format) } else { None }
+    }
+
+    /// Whether a chunk has the JSON type that the format requires.
+    pub fn accepts(self, chunk: &str) -> bool {
+        match self {
+            ReplyFormat::Of(_) => chunk.trim_ascii_start().starts_with('{'),
+            ReplyFormat::Text => chunk.trim_ascii_start().starts_with('"'),
+            ReplyFormat::Json => true,
+        }
+    }
+
+    /// The text that a chunk adds for the user to read, as a JSON string. Reasoning does not count.
+    pub fn text_delta(self, chunk: &str) -> Option<Cow<'_, str>> {
+        let chunk = chunk.trim_ascii();
+        let text = match self {
+            ReplyFormat::Of(format) => (format.provider().stream.text_delta)(chunk)?,
+            ReplyFormat::Text => Cow::Borrowed(chunk),
+            ReplyFormat::Json => return None,
+        };
+        (text.starts_with('"') && text != "\"\"").then_some(text)
+    }
+
+    /// Appends a chunk as a server-sent event, as the provider frames it. `id` must have no line break.
+    pub fn write_event(self, out: &mut Vec<u8>, id: impl Display, chunk: &str) {
+        write_line(out, "id: ", &id.to_string());
+        if self.of_messages().is_some_and(|format| format.provider().stream.names_events) {
+            let name = kind(chunk.trim_ascii());
+            if !name.is_empty() {
+                write_line(out, "event: ", &name);
+            }
+        }
+        write_line(out, "data: ", chunk);
+        out.push(b'\n');
+    }
+
+    /// Appends what follows the last chunk. `interrupted` is the reply's status, unless that is `completed`.
+    pub fn write_end(self, out: &mut Vec<u8>, interrupted: Option<&str>) {
+        if let (ReplyFormat::Of(Format::AiSdk), Some(status)) = (self, interrupted) {
+            let abort = format!("data: {{\"type\":\"abort\",\"reason\":{}}}\n\n", literal(status));
+            out.extend_from_slice(abort.as_bytes());
+        }
+        if self.of_messages().is_some_and(|format| format.provider().stream.ends_with_done) {
+            out.extend_from_slice(b"data: [DONE]\n\n");
+        }
+    }
+}
+
+/// Appends one line of an event. A line break would end it, and in JSON a space means the same.
+fn write_line(out: &mut Vec<u8>, name: &str, value: &str) {
+    out.extend_from_slice(name.as_bytes());
+    out.extend(value.bytes().map(|byte| if matches!(byte, b'\r' | b'\n') { b' ' } else { byte }));
+    out.push(b'\n');
+}
+
+/// How far a stream has come.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Progress {
+    /// The format's last chunk is missing.
+    Unfinished,
+    Complete,
+    /// The stream has reported an error. That is final, whatever follows.
+    Failed,
+}
+
+impl Progress {
+    /// Before the first chunk. `text` and `json` have no last chunk, so they are always complete.
+    pub fn new(format: ReplyFormat) -> Progress {
+        if format.of_messages().is_some() { Progress::Unfinished } else { Progress::Complete }
+    }
+
+    pub fn after(self, format: ReplyFormat, chunk: &str) -> Progress {
+        let format = format.of_messages().filter(|_| self != Progress::Failed);
+        format.and_then(|format| (format.provider().stream.progress)(chunk.trim_ascii())).unwrap_or(self)
+    }
+}
+
+#[cfg(test)]
+pub(super) mod tests;

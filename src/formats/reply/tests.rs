@@ -1,0 +1,272 @@
+//! Assembles the streams of `streams.txt`: whole, cut off, damaged and too large.
+
+use proptest::prelude::*;
+use serde_json::{Value, json};
+
+use super::*;
+use crate::conversation::MAX_PARTS;
+use crate::formats::intake::Message;
+use crate::formats::providers::rules;
+use crate::formats::request::{Shown, Window, request};
+use crate::formats::view::View;
+
+pub(crate) struct Recorded {
+    pub(crate) name: &'static str,
+    pub(crate) format: ReplyFormat,
+    pub(crate) chunks: Vec<&'static str>,
+    /// After how many chunks, how the reply ends, and its messages.
+    expected: Vec<(usize, &'static str, &'static str)>,
+}
+
+pub(crate) fn streams() -> Vec<Recorded> {
+    let read = |block: &'static str| {
+        let mut lines = block.lines().filter(|line| !line.is_empty());
+        let name = lines.next().unwrap();
+        let format = ReplyFormat::parse(name.split(' ').next().unwrap()).unwrap();
+        let (mut chunks, mut expected) = (Vec::new(), Vec::new());
+        for line in lines {
+            match line.split_once(' ').filter(|_| !line.starts_with(['{', '"'])) {
+                Some((end, messages)) => expected.push((chunks.len(), end, messages)),
+                None => chunks.push(line),
+            }
+        }
+        Recorded { name, format, chunks, expected }
+    };
+    include_str!("streams.txt").split("\n== ").skip(1).map(read).collect()
+}
+
+pub(crate) fn assembly(format: ReplyFormat, interrupted: Option<&'static str>) -> Assembly<'static> {
+    Assembly { format, id: "reply", interrupted, metadata: None, max_bytes: 1 << 20, max_messages: 100 }
+}
+
+pub(crate) fn stored(message: &str, format: Option<Format>) -> String {
+    let read = Message::read(message, format).unwrap_or_else(|refused| panic!("{refused}: {message}"));
+    String::from_utf8(read.body().to_vec()).unwrap()
+}
+
+fn value(json: &str) -> Value {
+    serde_json::from_str(json).unwrap_or_else(|error| panic!("{error}: {json}"))
+}
+
+/// Servers that imitate OpenAI get their reasoning back in their own shape, which OpenAI itself rejects.
+const IMITATIONS: [(&str, &str); 3] = [
+    ("\"reasoning", "additional properties are not allowed in messages"),
+    ("\"thinking\"", "content: invalid parts"),
+    ("\"reasoning_text\"", "reasoning item with id not found"),
+];
+
+/// Checks that every provider accepts the request with these messages between two of the user.
+fn check_next_request(format: ReplyFormat, messages: &[String]) {
+    let user = stored(r#"{"role":"user","content":"Go on."}"#, None);
+    let reply = messages.iter().map(|message| stored(message, format.of_messages()));
+    let bodies: Vec<String> = [user.clone()].into_iter().chain(reply).chain([user]).collect();
+    let shown = bodies.iter().zip(1..).map(|(body, seq)| Shown { seq, to_seq: None, body: body.as_bytes() });
+    let shown: Vec<_> = shown.collect();
+    for target in Format::ALL {
+        let mut json = Vec::new();
+        request(Window { messages: &shown, rebound: 0, cut_to: None }, target.into())
+            .unwrap()
+            .write(&mut json);
+        let mut broken = rules::broken(target, &serde_json::from_slice(&json).unwrap());
+        if format.of_messages() == Some(target) {
+            let is_imitated = |mark: &str| messages.iter().any(|message| message.contains(mark));
+            broken.retain(|fault| !IMITATIONS.iter().any(|(mark, rule)| fault == rule && is_imitated(mark)));
+        }
+        assert_eq!(broken, [""; 0], "{}: {}", target.name(), String::from_utf8_lossy(&json));
+    }
+}
+
+/// The text that a user sees in messages.
+fn text_in(format: ReplyFormat, messages: &[String]) -> String {
+    let shown =
+        |message: &String| Some(View::Text.message(&stored(message, format.of_messages()))?.into_owned());
+    let bodies: Vec<Value> =
+        messages.iter().filter_map(shown).map(|body| value(&format!("{{{body}}}"))).collect();
+    let parts = bodies.iter().flat_map(|body| body["parts"].as_array().unwrap());
+    parts
+        .filter_map(|part| part["text"].as_str().or(part["citationsContent"]["content"][0]["text"].as_str()))
+        .collect()
+}
+
+#[test]
+fn streams_add_up_to_their_messages() {
+    for Recorded { name, format, chunks, expected } in streams() {
+        for (count, end, messages) in expected {
+            let interrupted = (end != "complete").then_some(end);
+            let assembled = assembly(format, interrupted).of(chunks[..count].iter().copied());
+            let mut found: Vec<Value> = assembled.messages.iter().map(|message| value(message)).collect();
+            for message in found.iter_mut().filter(|_| interrupted.is_some()) {
+                assert_eq!(message.as_object_mut().unwrap().remove("metadata").unwrap()["interrupted"], end);
+            }
+            assert_eq!(Value::from(found), value(messages), "{name}, after {count} chunks");
+            match end {
+                "complete" => assert_eq!(assembled.progress, Progress::Complete, "{name}"),
+                "failed" => assert_eq!(assembled.progress, Progress::Failed, "{name}"),
+                _ => assert!(
+                    assembled.progress == Progress::Unfinished || format == ReplyFormat::Text,
+                    "{name}"
+                ),
+            }
+            check_next_request(format, &assembled.messages);
+        }
+    }
+}
+
+#[test]
+fn a_reply_that_stops_at_any_chunk_keeps_its_text_and_allows_the_next_request() {
+    for Recorded { name, format, chunks, .. } in
+        streams().into_iter().filter(|s| s.format != ReplyFormat::Text)
+    {
+        for count in 0..=chunks.len() {
+            let so_far = chunks[..count].iter().copied();
+            let messages = assembly(format, Some("stopped")).of(so_far.clone()).messages;
+            check_next_request(format, &messages);
+            let deltas = so_far.filter_map(|chunk| format.text_delta(chunk));
+            let text: String = deltas.map(|delta| value(&delta).as_str().unwrap().to_owned()).collect();
+            assert_eq!(text_in(format, &messages), text, "{name}, after {count} chunks");
+        }
+    }
+}
+
+#[test]
+fn a_reply_is_cut_to_any_size_and_its_text_goes_last() {
+    for Recorded { name, format, chunks, .. } in streams() {
+        let long = format!("\"{}\"", "é\\n".repeat(150));
+        let texts: Vec<_> = chunks.iter().filter_map(|chunk| format.text_delta(chunk)).collect();
+        let lengthened =
+            |chunk: &&str| texts.iter().fold(chunk.to_string(), |chunk, text| chunk.replace(&**text, &long));
+        let chunks: Vec<String> = chunks.iter().map(lengthened).collect();
+        let within = |max_bytes| {
+            Assembly { max_bytes, ..assembly(format, None) }.of(chunks.iter().map(String::as_str))
+        };
+        let bytes =
+            |messages: &[String]| messages.iter().map(|m| stored(m, format.of_messages()).len()).sum();
+        let whole = within(usize::MAX).messages;
+        for max_bytes in (0..bytes(&whole)).step_by(97) {
+            let cut = within(max_bytes);
+            assert!(cut.is_cut && bytes(&cut.messages) <= max_bytes, "{name}, {max_bytes}: {cut:?}");
+            assert!(
+                cut.messages.iter().all(|message| value(message)["metadata"]["interrupted"] == "too_large")
+            );
+            let (text, all) = (text_in(format, &cut.messages), text_in(format, &whole));
+            assert!(all.starts_with(&text), "{name}, {max_bytes}: {text}");
+            assert!(text == all || text.len() * 3 + 400 > max_bytes, "{name}, {max_bytes}: {cut:?}");
+            check_next_request(format, &cut.messages);
+        }
+    }
+}
+
+#[test]
+fn too_many_parts_or_items_are_cut() {
+    let data = vec![r#"{"type":"data-n","data":1}"#; 2 * MAX_PARTS];
+    let chunks = data.into_iter().chain([r#"{"type":"text-delta","id":"0","delta":"Hi"}"#]);
+    let cut = assembly(ReplyFormat::Of(Format::AiSdk), None).of(chunks);
+    let parts = value(&cut.messages[0])["parts"].as_array().unwrap().clone();
+    assert_eq!((cut.is_cut, parts.len(), &parts[MAX_PARTS - 1]["text"]), (true, MAX_PARTS, &json!("Hi")));
+
+    let mut output = vec![json!({"type": "web_search_call"}); 200];
+    output.push(
+        json!({"type": "message", "role": "assistant", "content": [{"type": "output_text", "text": "Hi"}]}),
+    );
+    let (format, last) = (
+        ReplyFormat::Of(Format::OpenaiResponses),
+        json!({"type": "response.completed", "response": {"output": output}}),
+    );
+    let cut = assembly(format, None).of([&*last.to_string()]);
+    assert_eq!((cut.is_cut, cut.messages.len(), &*text_in(format, &cut.messages)), (true, 100, "Hi"));
+}
+
+#[test]
+fn metadata_is_merged_and_numbers_keep_their_digits() {
+    let chunks = [
+        r#"{"type":"start","messageMetadata":{"by":"stream","n":1.50}}"#,
+        r#"{"type":"data-n","data":123456789012345678901234567890}"#,
+    ];
+    let assembly = Assembly {
+        metadata: Some(r#"{"by":null}"#),
+        ..assembly(ReplyFormat::Of(Format::AiSdk), Some("stopped"))
+    };
+    let metadata = r#"{"by":null,"n":1.50,"interrupted":"stopped"}"#;
+    let expected =
+        format!(r#"{{"id":"reply","role":"assistant","metadata":{metadata},"parts":[{}]}}"#, chunks[1]);
+    assert_eq!(assembly.of(chunks).messages, [expected]);
+}
+
+#[test]
+fn the_chunks_for_a_continuation_rebuild_the_message() {
+    let format = ReplyFormat::Of(Format::AiSdk);
+    for Recorded { name, chunks, .. } in streams().into_iter().filter(|stream| stream.format == format) {
+        for count in 0..=chunks.len() {
+            for message in assembly(format, Some("stopped")).of(chunks[..count].iter().copied()).messages {
+                let rebuilding = rebuilding_chunks(&stored(&message, Some(Format::AiSdk))).unwrap();
+                let again = Assembly { id: "other", ..assembly(format, Some("stopped")) };
+                let again = again.of(rebuilding.iter().map(String::as_str)).messages;
+                assert_eq!(value(&again[0]), value(&message), "{name}, after {count} chunks");
+                assert!(!rebuilding[0].contains("interrupted"));
+                // A browser would run such a tool again.
+                let runs = rebuilding.iter().filter(|chunk| chunk.contains("tool-input-available")).count();
+                assert_eq!(runs, message.matches("input-available").count());
+            }
+        }
+    }
+    for other in [r#"{"id":"m","role":"user","parts":[]}"#, r#"{"role":"assistant","content":"Hi"}"#] {
+        assert_eq!(rebuilding_chunks(&stored(other, Some(Format::AiSdk))), None);
+    }
+}
+
+#[test]
+fn chunks_are_framed_as_their_provider_does() {
+    let framed = |name, chunk, interrupted| {
+        let (format, mut out) = (ReplyFormat::parse(name).unwrap(), Vec::new());
+        format.write_event(&mut out, "r:0", chunk);
+        format.write_end(&mut out, interrupted);
+        String::from_utf8(out).unwrap()
+    };
+    let chunk = "{\"type\":\r\n\"a\\nb\"}";
+    let data = "data: {\"type\":  \"a\\nb\"}\n\n";
+    assert_eq!(framed("anthropic", chunk, None), format!("id: r:0\nevent: a b\n{data}"));
+    assert_eq!(framed("gemini", chunk, Some("stopped")), format!("id: r:0\n{data}"));
+    assert_eq!(framed("openai-chat", chunk, Some("stopped")), format!("id: r:0\n{data}data: [DONE]\n\n"));
+    let abort = "data: {\"type\":\"abort\",\"reason\":\"stopped\"}\n\n";
+    assert_eq!(framed("ai-sdk", chunk, Some("stopped")), format!("id: r:0\n{data}{abort}data: [DONE]\n\n"));
+    assert_eq!(
+        ReplyFormat::ALL.map(|format| ReplyFormat::from_tag(format.tag())),
+        ReplyFormat::ALL.map(Some)
+    );
+}
+
+/// Replaces one of the values within a value, counting from the outside in.
+fn replace_nth(value: &mut Value, left: &mut usize, with: &Value) {
+    *left = left.wrapping_sub(1);
+    match value {
+        _ if *left == 0 => *value = with.clone(),
+        Value::Array(items) => items.iter_mut().for_each(|item| replace_nth(item, left, with)),
+        Value::Object(fields) => fields.values_mut().for_each(|field| replace_nth(field, left, with)),
+        _ => {}
+    }
+}
+
+proptest! {
+    #[test]
+    fn damaged_streams_give_messages_that_can_be_appended(
+        stream in any::<prop::sample::Index>(),
+        damages in prop::collection::vec((any::<[prop::sample::Index; 2]>(), 1..14_usize, 0..8_usize), 1..6),
+        interrupted: bool,
+    ) {
+        let odd = [json!(null), json!(""), json!("é"), json!(1e30), json!(u64::MAX), json!([]), json!([[1]]), json!({})];
+        let streams = streams();
+        let Recorded { format, chunks, .. } = stream.get(&streams);
+        let mut chunks: Vec<String> = chunks.iter().map(|chunk| chunk.to_string()).collect();
+        for ([from, to], mut nth, with) in damages {
+            let mut chunk = serde_json::from_str(from.get::<String>(&chunks)).unwrap_or_default();
+            replace_nth(&mut chunk, &mut nth, &odd[with]);
+            chunks.insert(to.index(chunks.len()), chunk.to_string());
+        }
+        let assembled = assembly(*format, interrupted.then_some("stopped")).of(chunks.iter().map(String::as_str));
+        for message in &assembled.messages {
+            let body = stored(message, format.of_messages());
+            value(&format!("{{{body}}}"));
+            rebuilding_chunks(&body).into_iter().flatten().for_each(|chunk| _ = value(&chunk));
+        }
+    }
+}

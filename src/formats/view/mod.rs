@@ -1,0 +1,219 @@
+//! What a browser with a token sees of messages and chunks.
+//!
+//! The tables here name what passes, fields as well as kinds. So whatever a provider adds stays hidden.
+
+use std::borrow::Cow;
+
+use super::Format;
+use super::date::is_date;
+use super::fields::{is_empty, is_spelling};
+use super::json::{items, member, members, string_len};
+use super::reply::ReplyFormat;
+use super::request::read::{Speaker, speaker};
+use super::stored::{SentAs, Stored, kind};
+use crate::conversation::ERASED_PART;
+
+/// How much of a conversation a token may see.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub enum View {
+    /// The text, files and sources of user and assistant.
+    Text,
+    /// Also tool calls and results, reasoning, other parts, and the metadata of messages.
+    Messages,
+    All,
+}
+
+/// The fields that pass, separated by white space. `a.b` is the field `b` of the object `a`, or of each object
+/// in the list `a`. A field with no such children passes only if it is no object and no list.
+type Fields = &'static str;
+
+/// A quotation in a citation is left out, since it may come from the result of a tool.
+const TEXT: Fields = "type sent_type text refusal state
+    citations.type citations.url citations.title citations.document_title
+    annotations.type annotations.url annotations.title annotations.filename annotations.start_index
+    annotations.end_index";
+
+const FILE: Fields = "type url data filename title name mediaType mimeType detail image
+    file_id file_url file_data image_url image_url.url image_url.detail document_url audio_url.url video_url.url
+    file.file_id file.file_data file.filename input_audio.data input_audio.format data.type data.url data.data
+    source.type source.media_type source.data source.url source.file_id source.content.type source.content.text
+    inlineData.mimeType inlineData.data inlineData.displayName
+    fileData.mimeType fileData.fileUri fileData.displayName
+    image.format image.source.bytes image.source.s3Location.uri
+    audio.format audio.source.bytes audio.source.s3Location.uri
+    video.format video.source.bytes video.source.s3Location.uri
+    document.format document.name document.source.bytes document.source.text document.source.s3Location.uri";
+
+const SOURCE: Fields =
+    "type sourceId url title mediaType filename source.sourceType source.id source.url source.title";
+
+/// Beside the parts, in the view `text`.
+const BESIDE_TEXT: Fields = "id type status phase createdAt erased sent_format sent_as refusal
+    annotations.type annotations.url_citation.url annotations.url_citation.title
+    annotations.url_citation.start_index annotations.url_citation.end_index
+    experimental_attachments.name experimental_attachments.contentType experimental_attachments.url";
+
+/// What the view `messages` has beside that. These pass whole.
+const BESIDE_MESSAGES: Fields = "metadata content name tool_calls tool_call_id toolCallId tool_use_id call_id
+    is_error function_call executed_tools toolInvocations annotations audio images
+    reasoning reasoning_content reasoning_details";
+
+/// The fields of a part in the view `text`. `None` if the part is hidden.
+fn fields_of_part(kind: &str) -> Option<Fields> {
+    Some(match kind {
+        "text" | "input_text" | "output_text" | "refusal" => TEXT,
+        "guardContent" => "type guardContent.text.text",
+        "citationsContent" => {
+            "type citationsContent.content.text citationsContent.citations.title
+            citationsContent.citations.location.web.url"
+        }
+        "file" | "input_file" | "document" | "document_url" | "inlineData" | "fileData" => FILE,
+        "image" | "image_url" | "input_image" | "audio" | "audio_url" | "input_audio" => FILE,
+        "video" | "video_url" => FILE,
+        "source" | "source-url" | "source-document" => SOURCE,
+        "step-start" | ERASED_PART => "type",
+        _ => return None,
+    })
+}
+
+/// The same for a chunk of the AI SDK.
+fn fields_of_chunk(kind: &str) -> Option<Fields> {
+    Some(match kind {
+        "start" => "type messageId",
+        "finish" => "type finishReason",
+        "start-step" | "finish-step" | "reset-step" | "abort" => "type",
+        "text-start" | "text-delta" | "text-end" => "type id delta",
+        "file" => "type url mediaType filename",
+        "source-url" | "source-document" => SOURCE,
+        _ => return None,
+    })
+}
+
+impl View {
+    /// The name in a token's claim `see`.
+    pub fn name(self) -> &'static str {
+        match self {
+            View::Text => "text",
+            View::Messages => "messages",
+            View::All => "all",
+        }
+    }
+
+    pub fn parse(name: &str) -> Option<View> {
+        [View::Text, View::Messages, View::All].into_iter().find(|view| view.name() == name)
+    }
+
+    /// What is visible of a stored message, again in the stored form. `None` if its event is hidden.
+    pub fn message(self, body: &str) -> Option<Cow<'_, str>> {
+        if self == View::All || is_plain_text(body) {
+            return Some(Cow::Borrowed(body));
+        }
+        let stored = Stored::read(body)?;
+        match speaker(stored.role.as_bytes())?.0 {
+            Speaker::User | Speaker::Assistant => {}
+            Speaker::Tool if self == View::Messages => {}
+            Speaker::Tool | Speaker::System => return None,
+        }
+        let mut shown = Vec::new();
+        for field in members(body) {
+            let name = &*field.name;
+            let value = match (self, name) {
+                (_, "role") | (View::Messages, "parts") => Some(field.value.into()),
+                (View::Messages, _)
+                    if BESIDE_MESSAGES.split_ascii_whitespace().any(|shown| shown == name) =>
+                {
+                    Some(field.value.into())
+                }
+                (_, "parts") => Some(visible_parts(&stored.parts)?.into()),
+                (_, "metadata") => picked(field.value, &["interrupted"]),
+                // The first part takes the place of the hidden field that it repeats.
+                (View::Text, "sent_as" | "refusal") if stored.sent_as == Some(SentAs::Beside) => None,
+                _ if is_date(&field) => Some(field.value.into()),
+                _ => picked(field.value, &below(BESIDE_TEXT.split_ascii_whitespace(), name)),
+            };
+            shown.extend(
+                value.map(|value| [&field.text[..field.text.len() - field.value.len()], &value].concat()),
+            );
+        }
+        Some(Cow::Owned(shown.join(",")))
+    }
+
+    /// What is visible of a chunk, in the format that [`View::format`] gives. `None` if it is hidden.
+    pub fn chunk(self, format: ReplyFormat, chunk: &str) -> Option<Cow<'_, str>> {
+        match (self, format) {
+            (View::All, _) | (View::Messages, ReplyFormat::Of(Format::AiSdk)) => Some(Cow::Borrowed(chunk)),
+            (View::Text, ReplyFormat::Of(Format::AiSdk)) => match &*kind(chunk) {
+                // The page must learn that the reply has failed, but not why.
+                "error" => Some(Cow::Borrowed(r#"{"type":"error","errorText":"An error occurred."}"#)),
+                kind => with_only(chunk.trim_ascii(), fields_of_chunk(kind)?),
+            },
+            // The chunks of providers may repeat the instructions.
+            _ => format.text_delta(chunk),
+        }
+    }
+
+    /// The format in which the chunks of a reply are seen.
+    pub fn format(self, format: ReplyFormat) -> ReplyFormat {
+        match format {
+            ReplyFormat::Of(provider) if self != View::All && provider != Format::AiSdk => ReplyFormat::Text,
+            _ => format,
+        }
+    }
+}
+
+/// Whether a message is one text of user or assistant and nothing else, as most are.
+fn is_plain_text(body: &str) -> bool {
+    let rest = [r#""role":"user""#, r#""role":"assistant""#].iter().find_map(|role| body.strip_prefix(role));
+    let text = rest.and_then(|rest| rest.strip_prefix(r#","parts":[{"type":"text","text":"#));
+    let text = text.and_then(|rest| rest.strip_suffix(r#"}],"metadata":{}"#));
+    text.is_some_and(|text| text.starts_with('"') && string_len(text.as_bytes()) == Some(text.len()))
+}
+
+/// The list of parts in the view `text`. `None` if none of them shows anything.
+fn visible_parts(parts: &[&str]) -> Option<String> {
+    let (mut shown, mut shows_something) = (Vec::new(), false);
+    for part in parts {
+        let kind = kind(part);
+        // Gemini marks reasoning so, on texts and images alike.
+        let is_thought = members(part).any(|field| field.name == "thought" && !is_empty(field.value));
+        if let Some(fields) = fields_of_part(&kind).filter(|_| !is_thought) {
+            shows_something |= kind != "step-start" && member(part, "text") != Some(r#""""#);
+            shown.extend(with_only(part, fields));
+        }
+    }
+    shows_something.then(|| format!("[{}]", shown.join(",")))
+}
+
+fn with_only<'a>(object: &'a str, fields: Fields) -> Option<Cow<'a, str>> {
+    picked(object, &fields.split_ascii_whitespace().collect::<Vec<_>>())
+}
+
+/// What passes of a value. An empty path stands for the value itself.
+fn picked<'a>(json: &'a str, paths: &[&str]) -> Option<Cow<'a, str>> {
+    let has_children = || paths.iter().any(|path| !path.is_empty());
+    match json.as_bytes().first()? {
+        b'{' if has_children() => {
+            let shown = members(json).filter_map(|field| {
+                let value = picked(field.value, &below(paths.iter().copied(), &field.name))?;
+                Some([&field.text[..field.text.len() - field.value.len()], &value].concat())
+            });
+            Some(format!("{{{}}}", shown.collect::<Vec<_>>().join(",")).into())
+        }
+        b'[' if has_children() => {
+            let shown =
+                items(json).filter(|item| item.starts_with('{')).filter_map(|item| picked(item, paths));
+            Some(format!("[{}]", shown.collect::<Vec<_>>().join(",")).into())
+        }
+        b'{' | b'[' => None,
+        _ => paths.contains(&"").then_some(Cow::Borrowed(json)),
+    }
+}
+
+/// The paths that lead through the field `name`, from there on.
+fn below<'p>(paths: impl Iterator<Item = &'p str>, name: &str) -> Vec<&'p str> {
+    let steps = paths.filter(|path| !path.is_empty()).map(|path| path.split_once('.').unwrap_or((path, "")));
+    steps.filter(|(first, _)| is_spelling(first, name)).map(|(_, rest)| rest).collect()
+}
+
+#[cfg(test)]
+mod tests;
