@@ -27,7 +27,7 @@ pub use fork::loans::{Borrower, Loan, MAX_LOANS};
 pub use fork::{Fill, FillPart, Fork, ForkPlan, ForkSource, Lender, Origin, Records, Uncopied};
 pub use id::{ConversationId, InvalidId, MAX_ID_BYTES};
 pub use messages::message::{
-    CallRef, EventRef, Location, MessageMeta, NewMessage, Parts, RoleKind, StoredPart, ToolLink,
+    CallRef, EventRef, Location, MessageMeta, NewMessage, Parts, RoleKind, Speaker, StoredPart, ToolLink,
 };
 pub use messages::pairing::{MAX_PENDING_CALLS, PAIR_REACH};
 pub use messages::part::{

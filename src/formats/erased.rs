@@ -13,7 +13,7 @@ use bytes::Bytes;
 use super::json::member;
 use super::stored::{Stored, kind};
 use crate::conversation::{
-    ERASED_PART, NewMessage, PartFacts, PartMeta, RoleKind, ToolRef, inspect_part, names_of_call,
+    ERASED_PART, NewMessage, PartFacts, PartMeta, RoleKind, Speaker, ToolRef, inspect_part, names_of_call,
 };
 
 /// The last member of such a message, as it is stored.
@@ -35,11 +35,11 @@ pub fn stand_in(body: &str) -> Option<NewMessage> {
     let tools = stored.parts.iter().map(|part| inspect_part(part).map_or(ToolRef::None, |facts| facts.tool));
     let tools: Vec<ToolRef> = tools.collect();
     // The parts of such a message are together the result of the call that it names.
-    let role = stored.role.to_ascii_lowercase();
-    let is_result = matches!(&*role, "tool" | "function")
+    let speaker = Speaker::of(stored.role.as_bytes());
+    let is_result = speaker == Some(Speaker::Tool)
         && tools.iter().all(|tool| *tool == ToolRef::None)
         && !stored.parts.iter().any(|part| kind(part) == "tool-approval-response");
-    let speaks = !matches!(&*role, "tool" | "function" | "user" | "human");
+    let speaks = !matches!(speaker, Some(Speaker::Tool | Speaker::User));
     let parts = stored.parts.iter().zip(tools).map(|(part, tool)| match tool {
         ToolRef::None if is_result => format!(r#"{{"type":"text","text":{SAID}}}"#),
         // The vendor has run this tool. What stands for its call is not shown either.

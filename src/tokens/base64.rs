@@ -28,10 +28,6 @@ impl<'a> Base64<'a> {
         any(u8::is_ascii_uppercase) && any(u8::is_ascii_lowercase) && any(u8::is_ascii_digit)
     }
 
-    pub(super) fn starts_with(self, base64: &str) -> bool {
-        self.0.starts_with(base64)
-    }
-
     pub(super) fn decoded_len(self) -> u64 {
         self.0.trim_end_matches('=').len() as u64 * 3 / 4
     }

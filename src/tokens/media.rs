@@ -85,13 +85,21 @@ impl Class {
 
     /// By the first bytes of the content, as they appear in base64.
     fn of_content(content: Base64<'_>) -> Option<Class> {
-        const IMAGES: [&str; 4] = ["iVBORw0KGgo", "/9j/", "R0lGOD", "UklGR"];
-        if IMAGES.iter().any(|magic| content.starts_with(magic)) {
-            Some(Class::Image)
-        } else {
-            content.starts_with("JVBERi").then_some(Class::Pdf)
-        }
+        type_of_content(content.0).map(Class::of_media_type)
     }
+}
+
+/// The media type that the first bytes of base64 content show.
+pub(crate) fn type_of_content(base64: &str) -> Option<&'static str> {
+    let starts = |prefix| base64.starts_with(prefix);
+    Some(match () {
+        () if starts("iVBORw0KGgo") => "image/png",
+        () if starts("/9j/") || starts("_9j_") => "image/jpeg",
+        () if starts("R0lGOD") => "image/gif",
+        () if starts("UklGR") && base64.get(11..16) == Some("XRUJQ") => "image/webp",
+        () if starts("JVBERi") => "application/pdf",
+        () => return None,
+    })
 }
 
 /// What a part costs if its `type` declares it binary; `None` for other parts.

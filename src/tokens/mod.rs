@@ -25,6 +25,7 @@ use tiktoken_rs::tokenizer::Tokenizer;
 use tiktoken_rs::{CoreBPE, bpe_for_tokenizer};
 
 use crate::config::{EstimatorError, EstimatorSpec, Method};
+pub(crate) use media::type_of_content;
 use models::Model;
 use visible::Visible;
 

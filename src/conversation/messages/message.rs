@@ -34,6 +34,34 @@ impl Location {
     }
 }
 
+/// Who speaks in a message, by whatever name its SDK has for that.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Speaker {
+    System,
+    User,
+    Assistant,
+    Tool,
+}
+
+impl Speaker {
+    /// `None` for an unknown role. Case does not matter.
+    #[inline]
+    pub fn of(role: &[u8]) -> Option<Speaker> {
+        match role {
+            b"user" | b"human" => Some(Speaker::User),
+            b"assistant" | b"model" | b"ai" | b"bot" | b"gpt" => Some(Speaker::Assistant),
+            b"system" | b"developer" => Some(Speaker::System),
+            b"tool" | b"function" => Some(Speaker::Tool),
+            _ => Speaker::of_capitals(role),
+        }
+    }
+
+    #[cold]
+    fn of_capitals(role: &[u8]) -> Option<Speaker> {
+        role.iter().any(u8::is_ascii_uppercase).then(|| Speaker::of(&role.to_ascii_lowercase()))?
+    }
+}
+
 /// The roles that planning tells apart.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum RoleKind {
@@ -48,12 +76,9 @@ pub enum RoleKind {
 
 impl RoleKind {
     pub fn of(role: &str) -> RoleKind {
-        match role {
-            "system" | "developer" => RoleKind::System,
-            "user" | "human" => RoleKind::User,
-            _ if role.bytes().any(|byte| byte.is_ascii_uppercase()) => {
-                RoleKind::of(&role.to_ascii_lowercase())
-            }
+        match Speaker::of(role.as_bytes()) {
+            Some(Speaker::System) => RoleKind::System,
+            Some(Speaker::User) => RoleKind::User,
             _ => RoleKind::Other,
         }
     }

@@ -6,7 +6,8 @@
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 
-use super::{DEPTH_MAX, Patch, literal};
+use super::{DEPTH_MAX, Patch};
+use crate::formats::fields::{is_spelling, literal};
 use crate::formats::json::{items, member, members, string};
 use crate::formats::stored::kind;
 
@@ -64,7 +65,7 @@ impl<'a> Finder<'a> {
         let Some(noun) = noun(bare.as_ref().map_or(&*kind, |first| &*first.name)) else { return };
         let is_linked = self.links && (noun == "image" || depth == 0);
         // Gemini allows no text among the files of a function response.
-        let stays_a_file = bare.as_ref().is_some_and(|first| is_inline_data(&first.name));
+        let stays_a_file = bare.as_ref().is_some_and(|first| is_spelling(&first.name, "inlineData"));
         if stays_a_file || self.patch.edits.len() == before && !is_linked {
             return;
         }
@@ -81,9 +82,7 @@ impl<'a> Finder<'a> {
     }
 
     fn value(&mut self, name: &str, value: &'a str, depth: usize) {
-        if value.len() >= IMAGE_SIGNATURE_BYTES_MIN
-            && matches!(name, "thoughtSignature" | "thought_signature")
-        {
+        if value.len() >= IMAGE_SIGNATURE_BYTES_MIN && is_spelling(name, "thoughtSignature") {
             return self.patch.replace(value, NO_SIGNATURE.to_owned());
         }
         if value.len() < BASE64_BYTES_MIN && !self.links || depth > DEPTH_MAX || is_sealed(name) {
@@ -117,7 +116,7 @@ impl<'a> Finder<'a> {
             ("source", "base64") => {
                 format!(r#"{{"type":"text","media_type":"text/plain","data":{}}}"#, literal(&text))
             }
-            (name, _) if is_inline_data(name) => {
+            (name, _) if is_spelling(name, "inlineData") => {
                 let named = members(object).find(|field| field.name.starts_with("display"));
                 let named = named.map(|field| format!(",{}", field.text)).unwrap_or_default();
                 format!(r#"{{"mimeType":"text/plain","data":"{}"{named}}}"#, STANDARD.encode(text))
@@ -127,10 +126,6 @@ impl<'a> Finder<'a> {
         self.patch.edits.truncate(before);
         self.patch.replace(object, valid);
     }
-}
-
-fn is_inline_data(name: &str) -> bool {
-    matches!(name, "inlineData" | "inline_data")
 }
 
 /// What a placeholder calls a part of this type. `None` if such a part is not a file.

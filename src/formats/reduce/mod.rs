@@ -47,10 +47,5 @@ impl<'a> Patch<'a> {
     }
 }
 
-/// A text as a JSON string.
-fn literal(text: &str) -> String {
-    serde_json::Value::from(text).to_string()
-}
-
 #[cfg(test)]
 mod tests;

@@ -7,8 +7,9 @@
 use std::borrow::Cow;
 
 use super::media::part_without_media;
-use super::{DEPTH_MAX, Patch, literal};
+use super::{DEPTH_MAX, Patch};
 use crate::conversation::Shortened;
+use crate::formats::fields::literal;
 use crate::formats::json::{items, member, members, string};
 use crate::formats::stored::kind;
 

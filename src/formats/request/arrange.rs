@@ -220,8 +220,8 @@ impl<'a> Arranger<'a> {
             let Some(round) = &mut self.round else { continue };
             match &piece.block {
                 Block::Call(call) if call.kind == CallKind::Repeatable && round.awaits(call.id.clone()) => {}
-                Block::Call(_) => {
-                    round.call(self.calls.repair(&mut piece, place, seq, notes));
+                Block::Call(call) => {
+                    round.call(self.calls.repair(call.clone(), &mut piece, place, seq, notes));
                     kept.push(piece);
                 }
                 Block::Answer(_) => match round.answer(at, piece) {

@@ -83,19 +83,6 @@ pub(crate) fn type_of_extension(extension: &str) -> Option<&'static str> {
     TYPES.iter().find(|(known, _)| known.eq_ignore_ascii_case(extension)).map(|(_, mime)| *mime)
 }
 
-/// The media type that the first bytes of base64 content show.
-pub(crate) fn type_of_content(base64: &str) -> Option<&'static str> {
-    let starts = |prefix| base64.starts_with(prefix);
-    type_of_extension(match () {
-        () if starts("iVBORw0KGgo") => "png",
-        () if starts("/9j/") || starts("_9j_") => "jpeg",
-        () if starts("R0lGOD") => "gif",
-        () if starts("UklGR") && base64.get(11..16) == Some("XRUJQ") => "webp",
-        () if starts("JVBERi") => "pdf",
-        () => return None,
-    })
-}
-
 impl Media<'_> {
     /// Names the media, for example `[file: report.pdf]`.
     pub(crate) fn described(&self) -> String {

@@ -9,9 +9,8 @@ use super::date::is_date;
 use super::fields::{is_empty, is_spelling};
 use super::json::{items, member, members, string_len};
 use super::reply::ReplyFormat;
-use super::request::read::{Speaker, speaker};
 use super::stored::{SentAs, Stored, kind};
-use crate::conversation::ERASED_PART;
+use crate::conversation::{ERASED_PART, Speaker};
 
 /// How much of a conversation a token may see.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
@@ -109,7 +108,7 @@ impl View {
             return Some(Cow::Borrowed(body));
         }
         let stored = Stored::read(body)?;
-        match speaker(stored.role.as_bytes())?.0 {
+        match Speaker::of(stored.role.as_bytes())? {
             Speaker::User | Speaker::Assistant => {}
             Speaker::Tool if self == View::Messages => {}
             Speaker::Tool | Speaker::System => return None,

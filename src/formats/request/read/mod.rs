@@ -17,19 +17,12 @@ use std::mem;
 use super::block::{Block, MessagePart};
 use super::note::{Change, Notes};
 use super::{Shown, Target, Unready};
+pub(crate) use crate::conversation::Speaker;
 use crate::formats::Format;
 use crate::formats::fields::{Object, inner, is_blank, scalar};
 use crate::formats::json::{Walk, member, string_len};
 use crate::formats::shape::Shape;
 use crate::formats::stored::{SentAs, Stored};
-
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Speaker {
-    System,
-    User,
-    Assistant,
-    Tool,
-}
 
 /// What a request needs to know about a message besides its content.
 #[derive(Clone, Debug)]
@@ -287,19 +280,8 @@ fn last_field<'a, T>(fields: &'a str, name: &str, parse: fn(&str) -> Option<T>) 
 
 /// Who speaks in this role, and whether that is the role `developer`. `None` for an unknown role.
 #[inline]
-pub(crate) fn speaker(role: &[u8]) -> Option<(Speaker, bool)> {
-    Some(match role {
-        b"user" | b"human" => (Speaker::User, false),
-        b"assistant" | b"model" | b"ai" | b"bot" | b"gpt" => (Speaker::Assistant, false),
-        b"system" | b"developer" => (Speaker::System, role == b"developer"),
-        b"tool" | b"function" => (Speaker::Tool, false),
-        _ => return speaker_in_capitals(role),
-    })
-}
-
-#[cold]
-fn speaker_in_capitals(role: &[u8]) -> Option<(Speaker, bool)> {
-    role.iter().any(u8::is_ascii_uppercase).then(|| speaker(&role.to_ascii_lowercase()))?
+fn speaker(role: &[u8]) -> Option<(Speaker, bool)> {
+    Some((Speaker::of(role)?, role.eq_ignore_ascii_case(b"developer")))
 }
 
 /// Whether a text that begins with this byte cannot be blank: it begins neither white space nor an escape.

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::super::Target;
-use super::super::block::{Block, CallKind, Input, MessagePart};
+use super::super::block::{Block, Call, CallKind, Input, MessagePart};
 use super::super::note::{Change, Notes};
 use super::super::round::CallOutcome;
 use crate::formats::Format;
@@ -36,18 +36,16 @@ impl<'a> Calls<'a> {
         Calls { target, given: BTreeMap::new() }
     }
 
-    /// Repairs the next call, which is at `place`. Afterwards its block has what the request says.
+    /// Repairs the next call, which is the block of `piece` at `place`. Afterwards the block has what the request says.
     pub(in crate::formats::request) fn repair(
         &mut self,
+        mut call: Call<'a>,
         piece: &mut MessagePart<'a>,
         place: (usize, usize),
         seq: u64,
         notes: &mut Notes<'a>,
     ) -> CallOutcome<'a> {
         let format = self.target.format;
-        let Block::Call(mut call) = std::mem::replace(&mut piece.block, Block::Removed) else {
-            unreachable!("only calls are repaired as calls");
-        };
         let known_as = (call.id.clone(), call.name.clone());
         let calls = &format.provider().calls;
         let [id_path, name_path, input_path]: [Path; 3] = match (format, &call.input) {
