@@ -76,6 +76,8 @@ pub enum StartError {
     Journal(#[from] crate::journal::OpenError),
     #[error(transparent)]
     Node(#[from] crate::raft::NodeStartError),
+    #[error(transparent)]
+    Keys(#[from] crate::config::ConfigError),
     #[error("TLS: {0}")]
     Tls(#[from] crate::tls::TlsError),
     #[error("starting the threads of links to other nodes: {0}")]
@@ -220,6 +222,7 @@ impl Server {
         if let Some(acceptor) = config.tls_acceptor()? {
             app.set_tls(acceptor);
         }
+        app.watch_keys(&stop)?;
         let edge = tokio::spawn(api::serve(listener, app.clone(), stop.clone()));
         info!(
             event = "listening", address = %address, node = %config.node_name, version = VERSION, commit = COMMIT

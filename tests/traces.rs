@@ -3,6 +3,8 @@
 
 #![allow(clippy::unwrap_used, clippy::print_stderr)] // Tests panic on failure and print what they did.
 
+#[path = "support/jwt.rs"]
+mod jwt;
 #[path = "support/mod.rs"]
 mod support;
 
@@ -15,6 +17,7 @@ use serde_json::{Value, json};
 
 use support::client::message;
 use support::cluster::{Cluster, Shape};
+use support::process::Node;
 
 /// Longest wait for spans to arrive.
 const SPANS_MAX: Duration = Duration::from_secs(30);
@@ -167,4 +170,52 @@ async fn a_write_is_followed_through_forward_raft_and_apply() {
     // in a hundred thousand runs.
     assert!(here > 0 && elsewhere > 0, "{here} here, {elsewhere} elsewhere");
     assert_eq!(collector.of(&format!("{:032x}", 77)), Vec::<Value>::new(), "its caller did not want it");
+}
+
+#[tokio::test]
+async fn keys_and_tokens_are_in_no_log_or_trace() {
+    let (collector, dir) = (Collector::start(), tempfile::tempdir().unwrap());
+    let (api_key, secret) = ("the-api-key-of-this-node", "the-secret-of-a-named-key-of-this-node");
+    let file = dir.path().join("keys.toml");
+    std::fs::write(&file, format!("[web]\nsecret = {secret:?}\nrights = [\"write\"]")).unwrap();
+    let node = Node::in_dir(dir.path())
+        .with_env("FASTPACA_API_KEY", api_key)
+        .with_env("FASTPACA_KEYS_FILE", &file)
+        .with_env("FASTPACA_LOG", "debug")
+        .with_env("FASTPACA_OTLP_ENDPOINT", format!("http://{}", collector.address));
+    let process = node.start().unwrap();
+    // The closing quote is missing.
+    std::fs::write(&file, format!("[web]\nsecret = \"{secret}")).unwrap();
+    let token = |seconds| {
+        let claims = json!({"aud": "fastpaca", "sub": "42", "exp": jwt::after(seconds), "conversation": "a"});
+        jwt::sign(&json!({"alg": "HS256", "kid": "web"}), &claims, secret)
+    };
+    let credentials = [api_key.to_owned(), secret.to_owned(), token(60.0), token(-60.0), token(9e9)];
+    let (http, url) =
+        (reqwest::Client::builder().no_proxy().build().unwrap(), process.url("/v1/conversations/a"));
+    let mut requests = vec![http.put(&url).bearer_auth(secret)];
+    for credential in &credentials {
+        requests.push(http.get(format!("{url}/stream")).bearer_auth(credential));
+        requests.push(http.get(format!("{url}/stream?token={credential}")));
+        let offer = format!("fastpaca, bearer.{credential}");
+        requests.push(http.get(format!("{url}/stream")).header("sec-websocket-protocol", offer));
+    }
+    let (trace, count) = (format!("{:032x}", 1), requests.len());
+    for request in requests {
+        let request = request.header("traceparent", format!("00-{trace}-00f067aa0ba902b7-01"));
+        request.header("accept", "text/event-stream, application/json").send().await.unwrap();
+    }
+    let deadline = Instant::now() + SPANS_MAX;
+    let traced = || collector.of(&trace).iter().filter(|span| span["name"] == "GET").count() + 1;
+    while traced() < count || !process.log().contains("keys_file_rejected") {
+        assert!(Instant::now() < deadline, "{} of {count} spans: {}", traced(), process.log_end());
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+    let status = http.get(&url).bearer_auth(secret).send().await.unwrap().status();
+    assert_eq!(status, 200, "the last good keys stay in force");
+    let written = format!("{} {:?}", process.log(), collector.spans.lock().unwrap());
+    assert!(process.log().matches("/v1/conversations/a/stream").count() >= count - 1, "requests are logged");
+    for part in credentials.iter().flat_map(|credential| credential.split('.')) {
+        assert!(!written.contains(part), "{part}");
+    }
 }

@@ -37,6 +37,31 @@ pub(crate) struct Load {
     pub(crate) order: Order,
 }
 
+/// A generator's work, with the keys or tokens to send. Without them, it is the same JSON as the work alone.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Signed<T> {
+    #[serde(flatten)]
+    pub(crate) work: T,
+    /// Reads take turns with these.
+    #[serde(default)]
+    pub(crate) readers: Vec<String>,
+    pub(crate) writer: Option<String>,
+}
+
+impl<T> Signed<T> {
+    pub(crate) fn reader(&self, number: usize) -> Option<&String> {
+        self.readers.get(number.checked_rem(self.readers.len())?)
+    }
+
+    /// Adds the credential to the request with this number, after its first line.
+    pub(crate) fn sign(&self, number: usize, request: &mut Vec<u8>) {
+        let bearer = if request.starts_with(b"GET") { self.reader(number) } else { self.writer.as_ref() };
+        let Some(bearer) = bearer else { return };
+        let end = request.iter().position(|byte| *byte == b'\r').unwrap_or_default();
+        request.splice(end..end, format!("\r\nauthorization: Bearer {bearer}").into_bytes());
+    }
+}
+
 /// The conversations that requests address, by number.
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) enum Conversations {
@@ -125,6 +150,8 @@ pub(crate) enum Request {
     },
     /// Reads a conversation's settings and state, which is the cheapest linearizable read.
     Describe,
+    /// Reads the newest 20 events.
+    Tail,
     /// Lists the [`LISTED`] newest conversations.
     Newest,
     /// Lists those of the user of the conversation that it addresses.
@@ -155,8 +182,10 @@ pub(crate) struct Outcome {
 }
 
 pub(crate) fn run_from_stdin() -> Result<(), Error> {
-    let load: Load = serde_json::from_reader(std::io::stdin().lock())?;
-    print_outcome(run(load, HttpClient::open))
+    let signed: Rc<Signed<Load>> = serde_json::from_reader(std::io::stdin().lock())?;
+    let open =
+        async |address| Ok(HttpClient { signed: Some(signed.clone()), ..HttpClient::open(address).await? });
+    print_outcome(run(signed.work.clone(), open))
 }
 
 /// Runs a load on this thread and prints its outcome.
@@ -184,17 +213,21 @@ pub(crate) struct Answer {
 pub(crate) struct HttpClient {
     connection: Connection,
     request: Vec<u8>,
+    signed: Option<Rc<Signed<Load>>>,
 }
 
 impl HttpClient {
     pub(crate) async fn open(address: SocketAddr) -> Result<HttpClient, Error> {
-        Ok(HttpClient { connection: Connection::open(address).await?, request: Vec::new() })
+        Ok(HttpClient { connection: Connection::open(address).await?, request: Vec::new(), signed: None })
     }
 }
 
 impl Client for HttpClient {
     async fn exchange(&mut self, shared: &Shared, number: u64) -> Result<Answer, Error> {
         shared.render(number, &mut self.request);
+        if let Some(signed) = &self.signed {
+            signed.sign(number as usize, &mut self.request);
+        }
         let (status, body) = self.connection.exchange(&self.request).await?;
         let said = || format!("{status} {}", String::from_utf8_lossy(&body[..body.len().min(200)]));
         let failure = (!shared.load.request.expects(status)).then(said);
@@ -315,6 +348,7 @@ impl Shared {
                 write!(into, "GET {path}/window?{query} HTTP/1.1\r\nhost: bench\r\n\r\n")
             }
             Request::Describe => write!(into, "GET {path} HTTP/1.1\r\nhost: bench\r\n\r\n"),
+            Request::Tail => write!(into, "GET {path}/tail?limit=20 HTTP/1.1\r\nhost: bench\r\n\r\n"),
             Request::Newest => write!(into, "GET {newest} HTTP/1.1\r\nhost: bench\r\n\r\n"),
             Request::Erase => write!(into, "DELETE {path}?erase=true HTTP/1.1\r\nhost: bench\r\n\r\n"),
             Request::NewestOf { users } => {
@@ -344,6 +378,7 @@ impl Request {
             Request::Window
             | Request::NewWindow { .. }
             | Request::Describe
+            | Request::Tail
             | Request::Newest
             | Request::NewestOf { .. }
             | Request::Erase => Vec::new(),
@@ -370,6 +405,7 @@ impl Request {
             Request::Window
             | Request::NewWindow { .. }
             | Request::Describe
+            | Request::Tail
             | Request::Newest
             | Request::NewestOf { .. } => status == 200,
         }

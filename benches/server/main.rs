@@ -29,6 +29,8 @@ mod text;
 #[allow(dead_code)] // The bench of the cluster uses all of it.
 #[path = "../cluster/ask.rs"]
 mod ask;
+#[path = "../../tests/support/jwt.rs"]
+mod jwt;
 #[allow(dead_code)] // The bench of the cluster uses all of it.
 #[path = "../cluster/nodes.rs"]
 mod nodes;

@@ -6,7 +6,7 @@
 
 use crate::Error;
 use crate::http::Connection;
-use crate::load::{self, Id, MEASURING, Outcome};
+use crate::load::{self, Id, MEASURING, Outcome, Signed};
 use futures_util::StreamExt;
 use hdrhistogram::Histogram;
 use serde::{Deserialize, Serialize};
@@ -17,6 +17,7 @@ use std::rc::Rc;
 use std::time::Duration;
 use tokio::net::TcpStream;
 use tokio::time::{Instant, interval, timeout};
+use tokio_tungstenite::tungstenite::client::IntoClientRequest;
 use tokio_tungstenite::tungstenite::protocol::WebSocketConfig;
 use tokio_tungstenite::{WebSocketStream, client_async_with_config};
 
@@ -44,19 +45,20 @@ pub(crate) struct Audience {
 type Latencies = Rc<RefCell<Histogram<u64>>>;
 
 pub(crate) fn run_from_stdin() -> Result<(), Error> {
-    let audience: Audience = serde_json::from_reader(std::io::stdin().lock())?;
-    load::print_outcome(run(audience))
+    let signed: Signed<Audience> = serde_json::from_reader(std::io::stdin().lock())?;
+    load::print_outcome(run(signed))
 }
 
-async fn run(audience: Audience) -> Result<Outcome, Error> {
+async fn run(signed: Signed<Audience>) -> Result<Outcome, Error> {
+    let audience = signed.work;
     let latencies: Latencies = Rc::new(RefCell::new(Histogram::new(3)?));
     let began = Instant::now();
     let mut readers = Vec::new();
-    for _ in 0..audience.readers {
-        let socket = follow(audience.address).await?;
+    for number in 0..audience.readers {
+        let socket = follow(audience.address, signed.reader(number)).await?;
         readers.push(tokio::task::spawn_local(read(socket, audience, began, Rc::clone(&latencies))));
     }
-    let seconds = write(&audience, began).await?;
+    let seconds = write(&signed, began).await?;
     for reader in readers {
         timeout(ARRIVE_MAX, reader).await???;
     }
@@ -72,12 +74,15 @@ async fn run(audience: Audience) -> Result<Outcome, Error> {
 }
 
 /// Opens a websocket that gets all messages from now on.
-async fn follow(address: SocketAddr) -> Result<WebSocketStream<TcpStream>, Error> {
+async fn follow(address: SocketAddr, bearer: Option<&String>) -> Result<WebSocketStream<TcpStream>, Error> {
     let stream = TcpStream::connect(address).await?;
     stream.set_nodelay(true)?;
-    let url = format!("ws://{address}/v1/conversations/{}/stream", Id(0));
+    let mut request = format!("ws://{address}/v1/conversations/{}/stream", Id(0)).into_client_request()?;
+    if let Some(bearer) = bearer {
+        request.headers_mut().insert("authorization", format!("Bearer {bearer}").parse()?);
+    }
     let config = WebSocketConfig::default().read_buffer_size(READ_BUFFER_BYTES);
-    Ok(client_async_with_config(url, stream, Some(config)).await?.0)
+    Ok(client_async_with_config(request, stream, Some(config)).await?.0)
 }
 
 /// Reads until all messages have arrived.
@@ -107,7 +112,8 @@ fn sent_us(frame: &str) -> Option<u64> {
 }
 
 /// Appends the messages. Returns the seconds that this took after the warm-up.
-async fn write(audience: &Audience, began: Instant) -> Result<f64, Error> {
+async fn write(signed: &Signed<Audience>, began: Instant) -> Result<f64, Error> {
+    let audience = &signed.work;
     let mut connection = Connection::open(audience.address).await?;
     let mut times = interval(Duration::from_secs(1) / audience.messages_per_second);
     let (mut answered, mut measuring) = (began, began);
@@ -120,8 +126,9 @@ async fn write(audience: &Audience, began: Instant) -> Result<f64, Error> {
         }
         // If the last answer came late, the message has waited for it.
         let sent = if answered > due { due } else { Instant::now() };
-        let request = append((sent - began).as_micros(), audience.text_bytes);
-        let (status, body) = connection.exchange(request.as_bytes()).await?;
+        let mut request = append((sent - began).as_micros(), audience.text_bytes).into_bytes();
+        signed.sign(0, &mut request);
+        let (status, body) = connection.exchange(&request).await?;
         if status != 201 {
             return Err(format!("{status} {}", String::from_utf8_lossy(body)).into());
         }

@@ -33,6 +33,11 @@ pub(crate) enum ApiError {
     /// The handshake asks for a websocket version other than 13.
     WebSocketVersion,
     Unauthorized,
+    /// The token's signature is correct, but it breaks this rule.
+    InvalidToken(&'static str),
+    TokenExpired,
+    /// The caller is known, and may not do this. It does not learn whether the conversation exists.
+    Forbidden(&'static str),
     /// A web page of this origin sent the request.
     ForeignOrigin(String),
     /// The conversation does not exist.
@@ -141,7 +146,9 @@ impl ApiError {
             }
             ApiError::InvalidId(_) => (StatusCode::BAD_REQUEST, "invalid_id"),
             ApiError::InvalidRange { .. } => (StatusCode::BAD_REQUEST, "invalid_range"),
-            ApiError::Unauthorized => (StatusCode::UNAUTHORIZED, "unauthorized"),
+            ApiError::Unauthorized | ApiError::InvalidToken(_) => (StatusCode::UNAUTHORIZED, "unauthorized"),
+            ApiError::TokenExpired => (StatusCode::UNAUTHORIZED, "token_expired"),
+            ApiError::Forbidden(_) => (StatusCode::FORBIDDEN, "forbidden"),
             ApiError::ForeignOrigin(_) => (StatusCode::FORBIDDEN, "foreign_origin"),
             ApiError::NotFound
             | ApiError::NoSuchEvent
@@ -208,6 +215,8 @@ impl ApiError {
             | ApiError::NothingToAnswer(text) => text.clone(),
             ApiError::WebSocketVersion => "Sec-WebSocket-Version must be 13".into(),
             ApiError::Unauthorized => "A known API key is required: Authorization: Bearer KEY".into(),
+            ApiError::InvalidToken(rule) => format!("Invalid token: {rule}"),
+            ApiError::TokenExpired => "The token has expired: get a new one".into(),
             ApiError::ForeignOrigin(origin) => {
                 format!(
                     "Web pages of {origin} may not use this node: FASTPACA_CORS_ORIGINS names those that may"
@@ -220,7 +229,9 @@ impl ApiError {
             }
             ApiError::NoRoute => "There is nothing at this path".into(),
             ApiError::MethodNotAllowed => "This path does not take this method; see the Allow header".into(),
-            ApiError::NotAcceptable(text) | ApiError::UnsupportedMediaType(text) => (*text).into(),
+            ApiError::Forbidden(text)
+            | ApiError::NotAcceptable(text)
+            | ApiError::UnsupportedMediaType(text) => (*text).into(),
             ApiError::RequestTimeout => "The request body did not arrive in time".into(),
             ApiError::Conflict { expected, current } => {
                 format!("{subject} version changed (expected {expected}, found {current})")
@@ -313,7 +324,7 @@ impl ApiError {
     fn headers(&self, headers: &mut HeaderMap) {
         let mut set = |name: HeaderName, value: HeaderValue| headers.insert(name, value);
         match self {
-            ApiError::Unauthorized => {
+            ApiError::Unauthorized | ApiError::InvalidToken(_) | ApiError::TokenExpired => {
                 set(header::WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
             }
             // RFC 6455, section 4.4: the client learns which version to retry with.

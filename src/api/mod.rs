@@ -28,6 +28,7 @@ mod transport;
 mod window_cache;
 mod wire;
 
+pub(crate) use self::access::{check_claims, sign_token};
 pub use self::app::App;
 pub use self::routes::route_names;
 pub use self::serve::serve;

@@ -3,11 +3,10 @@
 use std::borrow::Cow;
 use std::sync::{Arc, OnceLock};
 
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::{TaskTracker, task_tracker::TaskTrackerToken};
 
-use super::access::Principal;
+use super::access::{Access, Place, Places, Principal, UserStream};
 use super::body_parser::BodyParser;
 use super::dialect::Dialect;
 use super::error::ApiError;
@@ -20,7 +19,7 @@ use super::transport::uploads::Uploads;
 use super::window_cache::WindowCache;
 use crate::config::Config;
 use crate::metrics::{Counted, Metrics};
-use crate::shards::{ClusterControl, Shards};
+use crate::shards::{ClusterControl, ListOrder, Shards};
 use crate::tokens::Estimator;
 
 /// What a handler gets: the node's state, the caller, and the dialect to answer in.
@@ -37,11 +36,17 @@ impl Scope {
     pub(crate) fn param<'p>(&self, path: &'p str, name: &str) -> Option<Cow<'p, str>> {
         self.template.param(path, name)
     }
+
+    /// Whether the cursors of a listing are encrypted, because they may name ids outside the caller's prefix.
+    pub(crate) fn seals_cursors(&self, order: ListOrder) -> bool {
+        order == ListOrder::Updated && self.principal.prefix().is_some()
+    }
 }
 
 /// The state of the node, as far as handlers need it.
 pub(crate) struct AppState {
     pub shards: Shards,
+    pub access: Access,
     /// Set once the node has recovered.
     pub control: OnceLock<Arc<dyn ClusterControl>>,
     pub body_parser: BodyParser,
@@ -57,7 +62,7 @@ pub(crate) struct AppState {
     pub uploads: Uploads,
     /// Cancelled when the node shuts down: streams end, long polls answer.
     pub closing: CancellationToken,
-    streams: Arc<Semaphore>,
+    streams: Places,
     streams_open: TaskTracker,
 }
 
@@ -71,6 +76,7 @@ impl AppState {
         let limits = Limits::of(&config);
         AppState {
             shards,
+            access: Access::new(&config),
             control: OnceLock::new(),
             windows: WindowCache::new(config.window_cache_bytes),
             followed: Followed::default(),
@@ -80,7 +86,7 @@ impl AppState {
             answers: AnswerBudget::new(),
             bodies: Bodies::new(config.body_timeout, limits.piece_bytes),
             uploads: Uploads::new(config.upload_bytes_per_second, config.request_timeout),
-            streams: Arc::new(Semaphore::new(limits.streams)),
+            streams: Places::new(limits.streams),
             streams_open: TaskTracker::new(),
             limits,
             config,
@@ -103,16 +109,21 @@ impl AppState {
 pub(crate) struct StreamPermit {
     /// Dropped before the permit, so that the gauge never exceeds the limit.
     _counted: Counted,
-    _permit: OwnedSemaphorePermit,
+    _place: Place,
+    _of_user: UserStream,
     _open: TaskTrackerToken,
 }
 
 impl StreamPermit {
-    pub(crate) fn take(app: &AppState) -> Result<StreamPermit, ApiError> {
-        let limit = app.limits.streams;
-        let permit =
-            app.streams.clone().try_acquire_owned().map_err(|_| ApiError::TooManyStreams { limit })?;
+    pub(crate) fn take(Scope { app, principal, .. }: &Scope) -> Result<StreamPermit, ApiError> {
+        let of_user = principal.open_stream()?;
+        let place = app.streams.take(principal, || ApiError::TooManyStreams { limit: app.limits.streams })?;
         let counted = Counted::one(&app.metrics.streams);
-        Ok(StreamPermit { _counted: counted, _permit: permit, _open: app.streams_open.token() })
+        Ok(StreamPermit {
+            _counted: counted,
+            _place: place,
+            _of_user: of_user,
+            _open: app.streams_open.token(),
+        })
     }
 }

@@ -30,6 +30,7 @@ use self::client::ClientError;
 use self::conversations::{
     append, compact, delete, erase, events, export, fork, get, import, list, put, rewind, window,
 };
+use self::operator::token::{self, TokenArgs};
 use self::operator::{archive, backup, cluster, health, run_as, welcome};
 use self::reference::{CompletionsArgs, ManArgs};
 use crate::config::{self, ConfigError, LoadedConfig, LogFormat, Origin, ProcessEnvironment};
@@ -101,6 +102,8 @@ enum Command {
     Export(export::ExportArgs),
     /// Append what was exported to the conversations of its ids. May be repeated after a failure.
     Import(import::ImportArgs),
+    /// Sign a token with which a browser may read conversations, for trying things out.
+    Token(TokenArgs),
     /// Ask whether a node is ready: exit code 0, or 1 with the reason. Made for container health checks.
     Health(health::HealthArgs),
     /// Bring the schema of the archive in FASTPACA_POSTGRES_URL up to date.
@@ -165,6 +168,7 @@ fn ask_with(command: Command, settings: &LoadedConfig) -> ExitCode {
         Command::Erasures(args) => ask(erase::erasures(&args, config)),
         Command::Export(args) => ask(export::run(&args, config)),
         Command::Import(args) => ask(import::run(&args, config)),
+        Command::Token(args) => ended(token::run(&args, config).map_err(Failed::from)),
         Command::Health(args) => ask(health::run(&args, config)),
         Command::Migrate => ask(archive::migrate(config)),
         Command::Archive(args) => ask(archive::run(&args, config)),

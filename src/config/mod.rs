@@ -5,10 +5,11 @@
 //! that names the setting, the value and what is accepted. Only this module reads the environment. It does so
 //! through [`Environment`], so that tests can supply their own.
 //!
-//! Settings cannot be reloaded: a node reads them when it starts.
+//! Settings cannot be reloaded: a node reads them when it starts. Only the file of named keys is read again.
 
 mod estimator;
 mod field;
+mod keys;
 mod render;
 mod settings;
 mod source;
@@ -26,6 +27,7 @@ use tokio_rustls::TlsAcceptor;
 pub(crate) use estimator::Method;
 pub use estimator::{EstimatorError, EstimatorSpec};
 pub use field::{GIB, KIB, MIB};
+pub use keys::{KeysFile, NamedKey, Rights, read_keys};
 pub use render::{markdown_tables, sample};
 pub(crate) use settings::BODY_BYTES_MAX;
 pub use source::{ConfigError, Environment, Origin, ProcessEnvironment};
@@ -119,6 +121,9 @@ pub struct Config {
 
     /// Empty: no authentication.
     pub api_keys: Vec<Secret>,
+    pub keys_file: Option<PathBuf>,
+    /// How often the keys file is read. It is not a setting: only tests change it.
+    pub keys_reload: Duration,
     pub metrics_public: bool,
     pub console: bool,
     /// Each is `scheme://host[:port]`, or `*`.
@@ -205,6 +210,8 @@ impl Config {
             pin_workers: false,
             token_estimator: EstimatorSpec::chars(4),
             api_keys: Vec::new(),
+            keys_file: None,
+            keys_reload: Duration::from_secs(10),
             metrics_public: true,
             console: true,
             cors_origins: Vec::new(),
@@ -495,10 +502,11 @@ impl LoadedConfig {
         &self.config
     }
 
-    /// Prepares a node's start: refuses published secrets, checks the TLS files, creates the data directory,
-    /// checks that it is writable, and generates and stores a node name if there is none.
+    /// Prepares a node's start: refuses published secrets, checks the keys and TLS files, creates the data
+    /// directory, checks that it is writable, and generates and stores a node name if there is none.
     pub fn prepare(mut self) -> Result<Config, ConfigError> {
         self.config.check_secrets()?;
+        KeysFile::of(&self.config)?.map(|mut file| file.changed()).transpose()?;
         self.config.check_listener()?;
         self.config.prove_tls()?;
         let dir = self.config.data_dir.clone();

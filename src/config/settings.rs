@@ -139,6 +139,15 @@ pub(super) static SETTINGS: &[Setting] = &[
     },
     Setting {
         section: ACCESS,
+        key: "keys_file",
+        default: None,
+        example: "/etc/fastpaca/keys.toml",
+        doc: "TOML file of named keys, which have limited rights and sign tokens for browsers. It is read \
+              again every 10 s. Requires api_key. Unset: no named keys and no tokens.",
+        field: |c| Field::File(&mut c.keys_file),
+    },
+    Setting {
+        section: ACCESS,
         key: "metrics_public",
         default: Some("true"),
         example: "",

@@ -83,6 +83,8 @@ pub enum ConfigError {
     FileSyntax { path: PathBuf, line: usize, message: String },
     #[error("{name} (or {key} in the file) = {:?}: cannot be used ({why})", .path.display().to_string())]
     Tls { name: String, key: &'static str, path: PathBuf, why: String },
+    #[error("FASTPACA_KEYS_FILE (or keys_file in the file) = {:?}: {why}", .path.display().to_string())]
+    Keys { path: PathBuf, why: String },
     #[error("FASTPACA_DATA_DIR (or data_dir in the file) = {:?}: not writable ({error}): expected a directory this process may create and write", .path.display().to_string())]
     DataDir { path: PathBuf, error: io::Error },
 }
@@ -112,7 +114,10 @@ pub(super) fn read_file(path: Option<&Path>) -> Result<BTreeMap<&'static str, St
     let unreadable = |error| ConfigError::FileUnreadable { path: path.to_owned(), error };
     let text = fs::read(path).and_then(|bytes| text::decode(bytes).map_err(io::Error::other));
     let text = text::with_line_feeds(&text.map_err(unreadable)?);
-    let table = spelling::toml_table(&text).map_err(|error| syntax_error(path, &text, &error))?;
+    let table = spelling::toml_table(&text).map_err(|error| {
+        let (line, message) = syntax_error(&text, &error);
+        ConfigError::FileSyntax { path: path.to_owned(), line, message }
+    })?;
     let mut values = BTreeMap::new();
     for (key, value) in &table {
         let Some(setting) = settings::find(key) else {
@@ -143,11 +148,11 @@ fn as_text(value: &toml::Value) -> Option<String> {
     }
 }
 
-fn syntax_error(path: &Path, text: &str, error: &toml::de::Error) -> ConfigError {
+/// The line of an error, and its message without the text of that line, which may be a secret.
+pub(super) fn syntax_error(text: &str, error: &toml::de::Error) -> (usize, String) {
     let start = error.span().map_or(0, |span| span.start.min(text.len()));
     let line = 1 + text.as_bytes()[..start].iter().filter(|b| **b == b'\n').count();
-    let message = error.message().lines().collect::<Vec<_>>().join(" ");
-    ConfigError::FileSyntax { path: path.to_owned(), line, message }
+    (line, error.message().lines().collect::<Vec<_>>().join(" "))
 }
 
 /// Returns the values of the `FASTPACA_*` variables as text, by key. An unknown variable is an error.

@@ -4,6 +4,7 @@
 //! own server.
 #![allow(clippy::unwrap_used, reason = "a test fails where it fails")]
 
+mod access;
 mod browser;
 mod command;
 mod console;
@@ -23,6 +24,9 @@ mod origins;
 mod process;
 mod reduced;
 mod rewinds;
+#[path = "../support/rng.rs"]
+#[allow(dead_code, reason = "shared with tests that need more of it")]
+mod rng;
 mod secure;
 mod streams;
 mod support;

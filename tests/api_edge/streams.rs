@@ -20,7 +20,7 @@ use crate::process::Node;
 use crate::support::{Answer, CONTEXTS, CONVERSATIONS, Client, DIALECTS, MIXED, PATIENCE, TestServer, fresh};
 
 /// A websocket that returns the frames of a stream.
-pub(crate) struct Socket(WebSocketStream<MaybeTlsStream<TcpStream>>);
+pub(crate) struct Socket(pub(crate) WebSocketStream<MaybeTlsStream<TcpStream>>);
 
 impl Socket {
     pub(crate) async fn open(client: &Client, id: &str, query: &str) -> Socket {

@@ -6,7 +6,7 @@ use crate::readers::Audience;
 use crate::run::{Measured, Reference, Role, measure_as, median_by};
 use std::net::SocketAddr;
 
-const READERS: usize = 500;
+pub(super) const READERS: usize = 500;
 const MESSAGES_PER_SECOND: u32 = 100;
 /// With such a text, a message has 600 bytes.
 const TEXT_BYTES: usize = 549;
@@ -14,22 +14,24 @@ const TEXT_BYTES: usize = 549;
 const P99_MAX: f64 = 1.5;
 
 impl Bench {
+    pub(super) fn audience(&self, address: SocketAddr) -> Audience {
+        let messages = (self.scale.measure.as_secs_f64() * f64::from(MESSAGES_PER_SECOND)) as u64;
+        Audience {
+            address,
+            readers: READERS,
+            messages_per_second: MESSAGES_PER_SECOND,
+            warmup: messages / 6,
+            messages,
+            text_bytes: TEXT_BYTES,
+        }
+    }
+
     pub(super) fn fanout(&mut self) -> Result<(), Error> {
         let server = self.fresh_server()?;
         self.create_conversations(&server.process, 1)?;
         let relay = Reference::relay()?;
-        let messages = (self.scale.measure.as_secs_f64() * f64::from(MESSAGES_PER_SECOND)) as u64;
-        let measure = |address: SocketAddr, pid: u32| {
-            let audience = Audience {
-                address,
-                readers: READERS,
-                messages_per_second: MESSAGES_PER_SECOND,
-                warmup: messages / 6,
-                messages,
-                text_bytes: TEXT_BYTES,
-            };
-            measure_as(Role::Readers, &audience, &[pid])
-        };
+        let measure =
+            |address: SocketAddr, pid: u32| measure_as(Role::Readers, &self.audience(address), &[pid]);
         let mut rounds = Vec::new();
         for _ in 0..self.scale.rounds {
             let relayed = measure(relay.address, relay.pid())?;

@@ -1,5 +1,6 @@
 //! The scenarios, in the order in which they run.
 
+mod access;
 mod compare;
 mod erasures;
 mod fanout;
@@ -33,6 +34,8 @@ pub(crate) enum Scenario {
     Window,
     /// 100 messages a second to 500 websockets, beside a no-op server
     Fanout,
+    /// Reads and 500 websockets with tokens, beside the same with a key
+    Access,
     /// The newest of 1,000,000 conversations, of all and of one user, beside a single read
     Newest,
     /// Forks of 10 events and of 100,000
@@ -103,6 +106,9 @@ pub(crate) fn run(
     }
     if wanted(Scenario::Fanout) {
         bench.fanout()?;
+    }
+    if wanted(Scenario::Access) {
+        bench.access()?;
     }
     if wanted(Scenario::Newest) {
         bench.newest()?;

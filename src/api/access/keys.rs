@@ -1,98 +1,106 @@
-//! Checks API keys: a request must carry one of the configured keys as a bearer token.
+//! The keys that a node accepts: those of `FASTPACA_API_KEY`, and the named ones, which are reloaded.
 //!
-//! Only SHA-256 digests of the keys are kept. The digest of the presented token is compared with every one of
-//! them in constant time, so that timing reveals neither the length of a key, nor a prefix, nor which key
-//! matched. Keys never reach a log or a URL. Without configured keys every request is admitted.
+//! A presented key is looked up by its SHA-256 digest, so that timing reveals neither the length of a key nor
+//! a part of it.
 
-use http::{HeaderMap, header};
-use sha2::{Digest, Sha256};
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::RwLock;
+use sha2::{Digest as _, Sha256};
 use subtle::{Choice, ConstantTimeEq};
+use tokio::task::spawn_blocking;
+use tokio_util::sync::CancellationToken;
 
-use crate::api::error::ApiError;
+use crate::api::transport::rate_limit::RateLimit;
+use crate::config::{ConfigError, KeysFile, NamedKey};
 
-/// The accepted API keys, as digests.
-pub(crate) struct Keys {
-    digests: Vec<[u8; 32]>,
+pub(super) type Digest = [u8; 32];
+
+pub(super) fn digest(text: impl AsRef<[u8]>) -> Digest {
+    Sha256::digest(text.as_ref()).into()
 }
 
-impl Keys {
-    pub(crate) fn new<'a>(keys: impl IntoIterator<Item = &'a str>) -> Keys {
-        Keys { digests: keys.into_iter().map(digest).collect() }
+/// The keys that may do everything.
+pub(super) struct ApiKeys(Vec<Digest>);
+
+impl ApiKeys {
+    pub(super) fn new<'a>(keys: impl IntoIterator<Item = &'a str>) -> ApiKeys {
+        ApiKeys(keys.into_iter().map(digest).collect())
     }
 
-    /// Whether requests need a key at all.
-    pub(crate) fn are_wanted(&self) -> bool {
-        !self.digests.is_empty()
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
     }
 
-    /// Admits a request with one of the keys, or any request if no key is configured.
-    pub(crate) fn authorize(&self, headers: &HeaderMap) -> Result<(), ApiError> {
-        if !self.are_wanted() {
-            return Ok(());
+    pub(super) fn contains(&self, presented: &Digest) -> bool {
+        self.0.iter().fold(Choice::from(0), |known, key| known | key[..].ct_eq(&presented[..])).into()
+    }
+}
+
+/// A named key that is or was in force.
+pub(crate) struct Key {
+    pub(super) entry: NamedKey,
+    /// Shared with the key's tokens.
+    pub(super) rate: Option<RateLimit>,
+    /// Cancelled once the key is removed from the file, or changed.
+    pub(super) revoked: CancellationToken,
+}
+
+/// The named keys in force.
+#[derive(Default)]
+pub(crate) struct NamedKeys(RwLock<Index>);
+
+#[derive(Default)]
+struct Index {
+    by_name: HashMap<String, Arc<Key>>,
+    by_secret: HashMap<Digest, Arc<Key>>,
+}
+
+impl NamedKeys {
+    pub(super) fn by_name(&self, name: &str) -> Option<Arc<Key>> {
+        self.0.read().by_name.get(name).cloned()
+    }
+
+    pub(super) fn by_secret(&self, digest: &Digest) -> Option<Arc<Key>> {
+        self.0.read().by_secret.get(digest).cloned()
+    }
+
+    /// Puts the file's keys in force if it has changed. If it is faulty, the keys stay as they are.
+    pub(crate) fn load(&self, file: &mut KeysFile) -> Result<(), ConfigError> {
+        let Some(entries) = file.changed()? else { return Ok(()) };
+        let mut index = Index::default();
+        for entry in entries {
+            let unchanged = self.by_name(&entry.name).filter(|key| key.entry == entry);
+            let rate = entry.requests_per_second.map(|rate| RateLimit::new(rate, rate));
+            let key = unchanged.unwrap_or_else(|| Arc::new(Key { entry, rate, revoked: Default::default() }));
+            index.by_secret.insert(digest(key.entry.secret.expose()), key.clone());
+            index.by_name.insert(key.entry.name.clone(), key);
         }
-        let presented = bearer(headers).ok_or(ApiError::Unauthorized)?;
-        let presented = digest(presented);
-        let known =
-            self.digests.iter().fold(Choice::from(0), |known, key| known | key[..].ct_eq(&presented[..]));
-        if bool::from(known) { Ok(()) } else { Err(ApiError::Unauthorized) }
-    }
-}
-
-fn digest(key: impl AsRef<[u8]>) -> [u8; 32] {
-    Sha256::digest(key.as_ref()).into()
-}
-
-/// The token of `Authorization: Bearer TOKEN`; the scheme's case does not matter (RFC 9110, 11.1).
-fn bearer(headers: &HeaderMap) -> Option<&[u8]> {
-    let mut values = headers.get_all(header::AUTHORIZATION).iter();
-    let value = values.next()?.as_bytes();
-    if values.next().is_some() {
-        return None;
-    }
-    let (scheme, token) = value.split_at_checked("Bearer ".len())?;
-    let token = token.trim_ascii();
-    (scheme.eq_ignore_ascii_case(b"Bearer ") && !token.is_empty()).then_some(token)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn headers(value: &str) -> HeaderMap {
-        HeaderMap::from_iter([(header::AUTHORIZATION, value.parse().expect("a header value"))])
-    }
-
-    #[test]
-    fn any_configured_key_is_admitted() {
-        let keys = Keys::new(["old", "new"]);
-        for good in ["Bearer old", "Bearer new", "bearer new", "BEARER  new"] {
-            assert!(keys.authorize(&headers(good)).is_ok(), "{good}");
+        let keys = index.by_name.len();
+        let before = std::mem::replace(&mut *self.0.write(), index);
+        for (name, old) in before.by_name {
+            if !self.by_name(&name).is_some_and(|new| Arc::ptr_eq(&new, &old)) {
+                old.revoked.cancel();
+            }
         }
+        tracing::info!(event = "keys_loaded", keys);
+        Ok(())
     }
 
-    #[test]
-    fn anything_else_is_refused() {
-        let keys = Keys::new(["secret"]);
-        for bad in [
-            "",
-            "Bearer",
-            "Bearer ",
-            "Bearer secre",
-            "Bearer secret2",
-            "Basic secret",
-            "secret",
-            "Bearer old, Bearer secret",
-        ] {
-            assert!(keys.authorize(&headers(bad)).is_err(), "{bad}");
+    /// Loads the file again and again.
+    pub(crate) async fn reload(self: Arc<Self>, mut file: KeysFile, every: Duration) {
+        loop {
+            tokio::time::sleep(every).await;
+            let keys = self.clone();
+            let Ok((loaded, same)) = spawn_blocking(move || (keys.load(&mut file), file)).await else {
+                return;
+            };
+            file = same;
+            if let Err(error) = loaded {
+                tracing::error!(event = "keys_file_rejected", %error, "the last good keys stay in force");
+            }
         }
-        assert!(keys.authorize(&HeaderMap::new()).is_err());
-        let mut twice = headers("Bearer secret");
-        twice.append(header::AUTHORIZATION, "Bearer secret".parse().expect("a header value"));
-        assert!(keys.authorize(&twice).is_err());
-    }
-
-    #[test]
-    fn without_keys_every_request_is_admitted() {
-        assert!(Keys::new([]).authorize(&HeaderMap::new()).is_ok());
     }
 }

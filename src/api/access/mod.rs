@@ -1,9 +1,38 @@
 //! Who is calling ([`Principal`]), and what a route requires of them ([`Right`]).
+//!
+//! Backends have keys. Browsers have tokens, which a backend signs with a named key. The node keeps no
+//! accounts, and whether a request may touch a conversation follows from the id alone, before any lookup.
+//! Neither keys nor tokens reach a log.
 
+mod credential;
+mod cursors;
+mod jwt;
 mod keys;
+mod limits;
+mod principal;
+mod token;
 
-pub(super) use self::keys::Keys;
+use std::sync::Arc;
+
+use axum::extract::Request;
+use quick_cache::sync::Cache;
+
+use self::credential::{Carrier, Credential};
+pub(super) use self::cursors::CursorSeal;
+pub(crate) use self::jwt::sign as sign_token;
+use self::keys::{ApiKeys, Digest, NamedKeys, digest};
+use self::limits::Users;
+pub(super) use self::limits::{Place, Places, UserStream};
+pub(crate) use self::principal::Principal;
+use self::token::Token;
+pub(crate) use self::token::check_claims;
 use super::error::ApiError;
+use crate::config::{Config, Secret};
+
+/// The websocket subprotocol that a client offers beside the one that carries its token.
+pub(super) const SUBPROTOCOL: &str = "fastpaca";
+/// How many verified tokens are remembered. A browser sends the same one many times.
+const VERIFIED_MAX: usize = 16_384;
 
 /// Who may call a route. `FASTPACA_API_KEY` may call all of them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -20,9 +49,9 @@ pub(super) enum Right {
     Inspect,
     /// `Read`, and all tokens. The handler must apply the caller's view.
     View,
-    /// `View`, and the token may be in the URL.
+    /// `View`, and the token may be in the URL or in a websocket's subprotocol.
     Follow,
-    /// `View`, but only tokens with a prefix.
+    /// `Read`, `Backup`, and tokens with a prefix. The handler must apply the caller's prefix and view.
     List,
     /// Keys that may write.
     Write,
@@ -32,29 +61,68 @@ pub(super) enum Right {
     Operate,
     /// Keys that may take backups.
     Backup,
+    /// `Operate` or `Backup`: a backup records which cluster it is of.
+    Status,
     /// `FASTPACA_API_KEY` alone.
     Root,
 }
 
-/// Who sent a request.
-#[derive(Clone)]
-pub(crate) enum Principal {
-    /// The caller of a public route, whose credentials are not looked at.
-    Nobody,
-    /// Has `FASTPACA_API_KEY`, or the node requires no key.
-    Root,
+/// The credentials that a node accepts.
+pub(crate) struct Access {
+    api_keys: ApiKeys,
+    /// `None` without a keys file.
+    named: Option<Arc<NamedKeys>>,
+    verified: Cache<Digest, Arc<Token>>,
+    users: Users,
+    pub(super) cursors: CursorSeal,
 }
 
-impl Principal {
-    pub(super) fn check(&self, right: Right) -> Result<(), ApiError> {
-        match (self, right) {
-            (Principal::Root, _) | (_, Right::Public) => Ok(()),
-            (Principal::Nobody, _) => Err(ApiError::Unauthorized),
+impl Access {
+    pub(super) fn new(config: &Config) -> Access {
+        Access {
+            api_keys: ApiKeys::new(config.api_keys.iter().map(Secret::expose)),
+            named: config.keys_file.is_some().then(Arc::default),
+            verified: Cache::new(VERIFIED_MAX),
+            users: Users::new(),
+            cursors: CursorSeal::new(config),
         }
     }
 
-    /// Whether the caller may access this conversation.
-    pub(super) fn check_id(&self, _id: &str) -> Result<(), ApiError> {
-        self.check(Right::Read)
+    /// Whether anybody may do everything, because no key is set.
+    pub(super) fn is_open(&self) -> bool {
+        self.api_keys.is_empty()
+    }
+
+    pub(super) fn named_keys(&self) -> Option<Arc<NamedKeys>> {
+        self.named.clone()
+    }
+
+    /// Finds out who sent a request. `is_stream`: its route has [`Right::Follow`].
+    pub(super) fn authenticate(&self, request: &Request, is_stream: bool) -> Result<Principal, ApiError> {
+        // Without tokens, a parameter `token` or a subprotocol may be meant for a proxy that adds the key.
+        let credential =
+            if self.named.is_some() { Credential::only(request) } else { Credential::in_header(request) };
+        let Credential { text, carrier } = credential.ok_or(ApiError::Unauthorized)?;
+        let digest = digest(text);
+        if carrier == Carrier::Header && self.api_keys.contains(&digest) {
+            return Ok(Principal::Root);
+        }
+        let named = self.named.as_ref().ok_or(ApiError::Unauthorized)?;
+        if carrier == Carrier::Header
+            && let Some(key) = named.by_secret(&digest)
+        {
+            return Ok(Principal::Key(key));
+        }
+        let token = match self.verified.get(&digest).filter(|token| !token.key.revoked.is_cancelled()) {
+            Some(token) => token,
+            None => {
+                let token = Arc::new(Token::verify(text, named)?);
+                self.verified.insert(digest, token.clone());
+                token
+            }
+        };
+        token.check_use(carrier, is_stream)?;
+        let user = self.users.get(token.user);
+        Ok(Principal::Token(token, user))
     }
 }

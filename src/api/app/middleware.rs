@@ -43,7 +43,9 @@ impl App {
         let mut span = begin_span(&request);
         let (request, unread) = UnreadBody::of(request);
         let found = inner.routes.find(&method, uri.path());
-        let (mut response, mut admission) = match inner.admission.admit(&request, found) {
+        let admitted = inner.admission.admit(&request, found);
+        let is_private = admitted.as_ref().is_ok_and(|(principal, _)| principal.is_token());
+        let (mut response, mut admission) = match admitted {
             Ok((principal, admission)) => {
                 let handler = catch_panic(found.call(request, &inner.state, principal));
                 (trace::within(span.as_ref(), handler).await, Some(admission))
@@ -70,6 +72,12 @@ impl App {
         let error = render(&mut response, found.dialect(), &request_id);
         if let Some(error) = &error {
             log_error(error, named_id().as_deref(), &request_id);
+        }
+        if is_private {
+            // What a token sees depends on the token, so no shared cache may keep it.
+            response
+                .headers_mut()
+                .insert(header::CACHE_CONTROL, HeaderValue::from_static("private, no-cache"));
         }
         if is_refusal(response.status()) && unread.is_left() {
             // The request is done. Its permits must not be kept while the rest of its body is read.

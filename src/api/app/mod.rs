@@ -12,6 +12,7 @@ use std::sync::{Arc, OnceLock};
 use axum::response::{IntoResponse, Response};
 use http::header;
 use tokio_rustls::TlsAcceptor;
+use tokio_util::sync::CancellationToken;
 use tower_http::cors::CorsLayer;
 
 use self::admission_control::AdmissionControl;
@@ -26,7 +27,7 @@ use super::transport::connection_caps::{
 };
 use super::transport::limits::Limits;
 use super::transport::peer_upgrades::{PeerAcceptor, PeerUpgrades};
-use crate::config::Config;
+use crate::config::{Config, ConfigError, KeysFile};
 use crate::metrics::Metrics;
 use crate::shards::{ClusterControl, Shards};
 use crate::tokens::Estimator;
@@ -60,7 +61,7 @@ impl App {
         App(Arc::new(AppInner {
             routes: Routes::new(&config),
             cors: origins.cors(),
-            admission: AdmissionControl::new(&config, &limits, origins, metrics),
+            admission: AdmissionControl::new(state.clone(), origins),
             connections: ConnectionCaps::new(limits.connections, limits.connections_per_address, connections),
             reserved: ConnectionCaps::new(RESERVED, RESERVED_PER_ADDRESS_MAX, None),
             ids: RequestIds::new(),
@@ -73,6 +74,16 @@ impl App {
     /// Makes the listener speak TLS only. Must be called before it serves.
     pub fn set_tls(&self, acceptor: TlsAcceptor) {
         let _ = self.0.tls.set(acceptor);
+    }
+
+    /// Loads the named keys, and reloads them until `stop`. Must be called before the node serves.
+    pub fn watch_keys(&self, stop: &CancellationToken) -> Result<(), ConfigError> {
+        let AppState { config, access, .. } = &*self.0.state;
+        if let Some((mut file, keys)) = KeysFile::of(config)?.zip(access.named_keys()) {
+            keys.load(&mut file)?;
+            tokio::spawn(stop.clone().run_until_cancelled_owned(keys.reload(file, config.keys_reload)));
+        }
+        Ok(())
     }
 
     pub(crate) fn tls(&self) -> Option<&TlsAcceptor> {

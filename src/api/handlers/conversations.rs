@@ -1,4 +1,4 @@
-//! Conversations themselves: create or update, describe, delete or erase, change metadata, and list.
+//! Conversations themselves: create or update, describe, delete or erase, and change metadata.
 
 use axum::extract::State;
 use axum::response::{IntoResponse, Response};
@@ -13,13 +13,9 @@ use crate::api::precondition::Preconditions;
 use crate::api::scope::Scope;
 use crate::api::wire::etag::ConditionalGet;
 use crate::api::wire::query::{FromQuery, Query};
-use crate::api::wire::{answer, cursor, request};
-use crate::conversation::{Action, ConversationId, Outcome, Revision, Status};
-use crate::shards::{ListOrder, ListQuery, ReadOptions, erasure_number};
-
-/// Conversations per page of a listing: by default, and at most.
-const PAGE_DEFAULT: usize = 100;
-const PAGE_MAX: usize = 1_000;
+use crate::api::wire::{answer, request};
+use crate::conversation::{Action, ConversationId, Outcome, Revision};
+use crate::shards::{ReadOptions, erasure_number};
 
 pub(crate) async fn put(
     State(scope): State<Scope>,
@@ -30,12 +26,13 @@ pub(crate) async fn put(
 ) -> Result<Response, ApiError> {
     let request::Settings { put, fork_of, if_version } = request::Settings::parse(&body.bytes)?;
     if let Some(fork_of) = fork_of {
+        scope.principal.check_id(fork_of.id.as_str())?;
         // Boxed, since hardly any request is one.
         let forked = Box::pin(conditions.fork(&scope, &id, if_version, &fork_of)).await?;
-        return settled(&id, forked);
+        return settled(&scope, &id, forked);
     }
     let action = Action::Put(mixed_cluster::storable(&scope, put).await);
-    settled(&id, conditions.propose_or_create(&scope, &id, if_version, action).await?)
+    settled(&scope, &id, conditions.propose_or_create(&scope, &id, if_version, action).await?)
 }
 
 pub(crate) fn put_doc(dialect: Dialect) -> Operation {
@@ -57,7 +54,7 @@ pub(crate) async fn patch_metadata(
     JsonBody(body): JsonBody,
 ) -> Result<Response, ApiError> {
     let (patch, if_version) = request::metadata_patch(&body.bytes)?;
-    settled(&id, conditions.propose(&scope, &id, if_version, Action::PatchMetadata { patch }).await?)
+    settled(&scope, &id, conditions.propose(&scope, &id, if_version, Action::PatchMetadata { patch }).await?)
 }
 
 pub(crate) fn patch_metadata_doc(dialect: Dialect) -> Operation {
@@ -73,11 +70,11 @@ pub(crate) fn patch_metadata_doc(dialect: Dialect) -> Operation {
     .fails(&[400, 404, 408, 409, 413, 415])
 }
 
-fn settled(id: &ConversationId, reply: Outcome) -> Result<Response, ApiError> {
+fn settled(scope: &Scope, id: &ConversationId, reply: Outcome) -> Result<Response, ApiError> {
     match reply {
         Outcome::Settled { created, description, .. } => {
             let status = if created { StatusCode::CREATED } else { StatusCode::OK };
-            Ok(answer::conversation(status, id, &description))
+            Ok(answer::conversation(scope, status, id, &description))
         }
         other => Err(ApiError::unexpected(other)),
     }
@@ -95,7 +92,7 @@ pub(crate) async fn get(
     if cached.has(revision) {
         return Ok(cached.not_modified(revision));
     }
-    Ok(cached.mark(answer::conversation(StatusCode::OK, &id, &description), revision))
+    Ok(cached.mark(answer::conversation(&scope, StatusCode::OK, &id, &description), revision))
 }
 
 pub(crate) fn get_doc(dialect: Dialect) -> Operation {
@@ -145,62 +142,5 @@ pub(crate) struct Deletion {
 impl FromQuery for Deletion {
     fn from_query(params: &Query<'_>) -> Result<Deletion, ApiError> {
         Ok(Deletion { erase: params.flag("erase", false)? })
-    }
-}
-
-pub(crate) async fn list(
-    State(scope): State<Scope>,
-    _: AcceptsJson,
-    Params(query): Params<ListQuery>,
-) -> Result<Response, ApiError> {
-    let page = scope.app.shards.list(query).await?;
-    Ok(answer::listing(scope.dialect, &page))
-}
-
-pub(crate) fn list_doc(dialect: Dialect) -> Operation {
-    let plural = dialect.resources();
-    describe(&format!("list_{plural}"), &format!("List {plural} by id, or the newest first"))
-        .query(
-            "order",
-            Kind::OneOf(&["id", "updated"]),
-            "`id`: in the order of ids (the default). `updated`: the newest change first.",
-        )
-        .query("prefix", Kind::Text, "Only conversations whose id begins with this.")
-        .query("status", Kind::OneOf(&["active", "tombstoned"]), "Only conversations with this status.")
-        .query(
-            "metadata.KEY",
-            Kind::Text,
-            "Only conversations whose metadata has this value under KEY. May be repeated.",
-        )
-        .limit()
-        .query("cursor", Kind::Text, "The `next_cursor` of the page before, in the same order.")
-        .consistency()
-        .answers(
-            200,
-            "A page. An empty page may have a `next_cursor`.",
-            dialect.pick("ConversationList", "ContextList"),
-        )
-        .fails(&[400])
-}
-
-impl FromQuery for ListQuery {
-    fn from_query(params: &Query<'_>) -> Result<ListQuery, ApiError> {
-        let consistency = ReadOptions::from_query(params)?.consistency;
-        let statuses = [Status::Active, Status::Tombstoned].map(|status| (status.as_str(), status));
-        let orders = [("id", ListOrder::Id), ("updated", ListOrder::Updated)];
-        let order = params.choice("order", &orders)?.unwrap_or_default();
-        let place = |text| {
-            let wrong = "cursor must be a next_cursor of an earlier page in the same order";
-            cursor::place(order, text).ok_or_else(|| ApiError::InvalidRequest(wrong.into()))
-        };
-        Ok(ListQuery {
-            order,
-            prefix: params.text("prefix")?.map(String::from),
-            status: params.choice("status", &statuses)?,
-            metadata: params.prefixed("metadata.").map(|(key, value)| (key.into(), value.into())).collect(),
-            limit: params.number("limit", 1..=PAGE_MAX)?.unwrap_or(PAGE_DEFAULT),
-            cursor: params.text("cursor")?.map(place).transpose()?,
-            consistency,
-        })
     }
 }

@@ -16,7 +16,7 @@ pub(crate) async fn read(
     _: AcceptsJson,
 ) -> Result<Response, ApiError> {
     let status = scope.app.shards.erasure(number).await?.ok_or(ApiError::NoSuchErasure)?;
-    Ok(answer::erasure(number, &status))
+    Ok(answer::erasure(number, &status, scope.principal.prefix().is_some()))
 }
 
 pub(crate) fn read_doc(_: Dialect) -> Operation {

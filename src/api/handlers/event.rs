@@ -15,9 +15,11 @@ use crate::api::scope::Scope;
 use crate::api::wire::answer;
 use crate::api::wire::etag::ConditionalGet;
 use crate::api::wire::query::{FromQuery, Query};
+use crate::api::wire::viewed::Viewed;
 use crate::conversation::{Action, ConversationId, Outcome};
 use crate::formats::Format;
 use crate::formats::erased::stand_in;
+use crate::formats::view::View;
 use crate::shards::{Consistency, EventPage, EventsQuery, ReadOptions, StoredEvent, erasure_number};
 
 pub(crate) async fn read(
@@ -32,6 +34,7 @@ pub(crate) async fn read(
         return Ok(unchanged);
     }
     let (event, version) = named(&scope, &id, name, options).await?;
+    let event = Viewed::of(scope.principal.view(), &event).ok_or(ApiError::NoSuchEvent)?;
     Ok(mark(&cached, answer::event(format, &event), revision(&scope, &id, version).await))
 }
 
@@ -126,6 +129,12 @@ pub(super) async fn find(
 ) -> Result<(Option<u64>, ReadOptions), ApiError> {
     let found = scope.app.shards.find_event(id, event_id, options).await?.ok_or(ApiError::NotFound)?;
     let as_fresh = ReadOptions { consistency: Consistency::Local, min_version: Some(found.version) };
+    // Otherwise a cursor would confirm a guess at the id of a hidden event.
+    let view = scope.principal.view();
+    if let Some(seq) = found.seq.filter(|_| view != View::All) {
+        let page = scope.app.shards.events(id, only(seq), as_fresh).await?.ok_or(ApiError::NotFound)?;
+        return Ok((page.events.iter().find_map(|event| Some(Viewed::of(view, event)?.seq)), as_fresh));
+    }
     Ok((found.seq, as_fresh))
 }
 

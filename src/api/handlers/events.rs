@@ -97,7 +97,7 @@ async fn page(
     }
     let (page, reset) = first_page(&scope.app.shards, id, &mut query, options).await?;
     event::check_life(&page, found_at)?;
-    let response = answer::event_page(scope.dialect, format, &page, next_cursor(&query, &page), reset);
+    let response = answer::event_page(scope, format, &page, next_cursor(&query, &page), reset);
     Ok(mark(cached, response, revision(scope, id, page.version).await))
 }
 
@@ -140,7 +140,7 @@ async fn poll(
     cached: &ConditionalGet,
 ) -> Result<Response, ApiError> {
     let EventsRequest { mut query, format, options, found_at, .. } = asked;
-    let permit = StreamPermit::take(&scope.app)?;
+    let permit = StreamPermit::take(scope)?;
     let shards = &scope.app.shards;
     // Watch before the first read: a replica on this node may get entries late until it reports that somebody
     // follows a conversation.
@@ -160,7 +160,7 @@ async fn poll(
     if let Some(revision) = revision.filter(|revision| cached.has(*revision)) {
         return Ok(cached.not_modified(revision));
     }
-    let response = answer::event_page(scope.dialect, format, &page, next_cursor(&query, &page), reset);
+    let response = answer::event_page(scope, format, &page, next_cursor(&query, &page), reset);
     Ok(hold_until_sent(mark(cached, response, revision), permit))
 }
 
@@ -212,7 +212,7 @@ pub(crate) async fn tail(
     let page = scope.app.shards.events(&id, query, options).await?.ok_or(ApiError::NotFound)?;
     let is_older_left = page.events.first().is_some_and(|event| event.seq > 1);
     let next_offset = is_older_left.then_some(offset.saturating_add(page.events.len() as u64));
-    let response = answer::event_tail(scope.dialect, format, &page, next_offset);
+    let response = answer::event_tail(&scope, format, &page, next_offset);
     Ok(mark(&cached, response, revision(&scope, &id, page.version).await))
 }
 

@@ -18,8 +18,10 @@ use crate::api::error::ApiError;
 use crate::api::scope::{Scope, StreamPermit};
 use crate::api::wire::json_writer::Json;
 use crate::api::wire::media_type;
+use crate::api::wire::viewed::Viewed;
 use crate::conversation::ConversationId;
 use crate::formats::Format;
+use crate::formats::view::View;
 use crate::shards::{Consistency, EventPage, EventsQuery, ReadError, ReadOptions, Shards};
 
 /// Events that are read at once.
@@ -37,7 +39,7 @@ pub(super) async fn lines(
     asked: EventsRequest,
 ) -> Result<Response, ApiError> {
     let EventsRequest { mut query, format, options, found_at, .. } = asked;
-    let permit = StreamPermit::take(&scope.app)?;
+    let permit = StreamPermit::take(scope)?;
     query.limit = CHUNK_EVENTS;
     query.limit_bytes = CHUNK_BYTES;
     // Read before the answer begins, so that errors can still be reported.
@@ -45,8 +47,8 @@ pub(super) async fn lines(
     check_life(&first, found_at)?;
     fix_range(&mut query, first.last_seq);
     let (shards, version, first_version) = (scope.app.shards.clone(), first.version, first.first_version);
-    let step = Step::Hand(first);
-    let export = Export { shards, id, query, format, version, first_version, step, _permit: permit };
+    let (step, view) = (Step::Hand(first), scope.principal.view());
+    let export = Export { shards, id, query, format, view, version, first_version, step, _permit: permit };
     let chunks = stream::try_unfold(export, async |mut export| {
         let chunk = export.next().await.map_err(|error| export.broken_off(&error))?;
         Ok::<_, io::Error>(chunk.map(|chunk| (chunk, export)))
@@ -72,6 +74,7 @@ struct Export {
     query: EventsQuery,
     /// The vendor's format in which the client wants the messages, as they were sent.
     format: Option<Format>,
+    view: View,
     /// The version of the conversation when the first page was read.
     version: u64,
     /// The version at which it began. If the id gets a new life, that has another one.
@@ -109,10 +112,10 @@ impl Export {
             self.step = Step::Read;
         }
         let mut lines = Json::with_capacity(CHUNK_BYTES as usize);
-        for event in &page.events {
+        for event in page.events.iter().filter_map(|event| Viewed::of(self.view, event)) {
             match self.format {
-                None => lines.event_on_one_line(event),
-                Some(format) => lines.event_as(event, format),
+                None => lines.event_on_one_line(&event),
+                Some(format) => lines.event_as(&event, format),
             };
             lines.raw("\n");
         }

@@ -5,9 +5,10 @@ use std::collections::BTreeSet;
 
 use axum::extract::State;
 use axum::response::{IntoResponse, Response};
-use http::{HeaderValue, StatusCode, header};
+use http::{HeaderValue, StatusCode, Uri, header};
 use serde_json::{Map, Value, json};
 
+use super::listing;
 use crate::api::error::ApiError;
 use crate::api::extract::{AcceptsJson, Params, PieceBody};
 use crate::api::scope::Scope;
@@ -16,7 +17,7 @@ use crate::api::wire::json_writer::Json;
 use crate::api::wire::query::{FromQuery, Query, whole_number};
 use crate::conversation::{Action, Command, ConversationId, FrameLocation, Outcome};
 use crate::shards::placement::GROUPS;
-use crate::shards::{Cursor, DigestPage, Erased, ErasurePage, ErasuresQuery, ListQuery, ReadOptions};
+use crate::shards::{Cursor, DigestPage, Erased, ErasurePage, ErasuresQuery, ReadOptions};
 
 /// Digests of the replicas on this node.
 pub(crate) async fn replica_digests(
@@ -64,10 +65,11 @@ pub(crate) async fn history(
 pub(crate) async fn conversations(
     State(scope): State<Scope>,
     Params(Groups { current, stale }): Params<Groups>,
-    Params(query): Params<ListQuery>,
+    uri: Uri,
 ) -> Result<Response, ApiError> {
+    let query = listing::query(&scope, &uri)?;
     let page = scope.app.shards.list_groups(current, stale, query).await?;
-    Ok(answer::listing(scope.dialect, &page))
+    answer::listing(&scope, &page)
 }
 
 /// What was erased in a group, for restores of what was saved before that.

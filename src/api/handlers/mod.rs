@@ -10,5 +10,6 @@ pub(super) mod events;
 mod export;
 pub(super) mod health;
 pub(super) mod internal;
+pub(super) mod listing;
 pub(super) mod rewind;
 pub(super) mod window;

@@ -7,10 +7,11 @@ use http::Method;
 use super::Class::{Health, Lasting, LastingIf, Monitoring, Operator, Work};
 use super::{Route, route};
 use crate::api::access::Right::{
-    AnyKey, Backup, Follow, Inspect, List, Metrics, Operate, Public, Read, Root, View, Write,
+    AnyKey, Backup, Follow, Inspect, List, Metrics, Operate, Public, Read, Root, Status, View, Write,
 };
 use crate::api::handlers::{
-    append, cluster, compact, conversations, erasures, event, events, health, internal, rewind, window,
+    append, cluster, compact, conversations, erasures, event, events, health, internal, listing, rewind,
+    window,
 };
 use crate::api::{console, openapi, stream};
 
@@ -28,7 +29,7 @@ pub(super) fn api() -> Vec<Route> {
         route(GET, "/metrics", Metrics, Monitoring, health::metrics).doc(health::metrics_doc),
         route(GET, "/openapi.json", AnyKey, Work, openapi::read).doc(openapi::read_doc),
 
-        route(GET, "/v1/cluster", Operate, Operator, cluster::status).doc(cluster::status_doc),
+        route(GET, "/v1/cluster", Status, Operator, cluster::status).doc(cluster::status_doc),
         route(POST, "/v1/cluster/drain", Operate, Operator, cluster::drain).doc(cluster::drain_doc),
         route(POST, "/v1/cluster/undrain", Operate, Operator, cluster::undrain).doc(cluster::undrain_doc),
         route(DELETE, "/v1/cluster/nodes/{name}", Operate, Operator, cluster::remove_node)
@@ -36,7 +37,7 @@ pub(super) fn api() -> Vec<Route> {
 
         route(GET, "/v1/erasures/{erasure}", Read, Work, erasures::read).doc(erasures::read_doc),
 
-        route(GET, "/v1/conversations", List, Work, conversations::list).doc(conversations::list_doc),
+        route(GET, "/v1/conversations", List, Work, listing::list).doc(listing::list_doc),
         route(PUT, "/v1/conversations/{id}", Write, Work, conversations::put).doc(conversations::put_doc),
         route(GET, "/v1/conversations/{id}", View, Work, conversations::get).doc(conversations::get_doc),
         route(DELETE, "/v1/conversations/{id}", Write, Work, conversations::delete)

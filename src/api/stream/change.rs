@@ -2,6 +2,8 @@
 
 use super::frame::Frame;
 use crate::api::dialect::Dialect;
+use crate::api::wire::viewed::Viewed;
+use crate::formats::view::View;
 use crate::shards::StreamedVersion;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -12,7 +14,7 @@ pub(super) struct FramedChange {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Kind {
-    /// The window may show something else. An event has no frame if the client wants no events.
+    /// The window may show something else. There is no frame if the client does not want or see the change.
     Content(Option<Frame>),
     /// Settings or metadata. The frame says how full the window is, which needs a lookup.
     Settings,
@@ -20,14 +22,25 @@ pub(super) enum Kind {
 }
 
 impl FramedChange {
-    pub(super) fn new(change: StreamedVersion, dialect: Dialect, include_events: bool) -> FramedChange {
+    pub(super) fn new(
+        change: StreamedVersion,
+        dialect: Dialect,
+        view: View,
+        include_events: bool,
+    ) -> FramedChange {
         let content =
             |frame: Frame| FramedChange { version: frame.version, kind: Kind::Content(Some(frame)) };
         match change {
-            StreamedVersion::Event { version, event } if include_events => {
-                content(Frame::event(dialect, version, &event))
+            StreamedVersion::Event { version, event } => {
+                let visible = include_events.then(|| Viewed::of(view, &event)).flatten();
+                let frame = visible.map(|event| Frame::event(dialect, version, &event));
+                FramedChange { version, kind: Kind::Content(frame) }
             }
-            StreamedVersion::Event { version, .. } => FramedChange { version, kind: Kind::Content(None) },
+            StreamedVersion::Compaction { version, .. } | StreamedVersion::Settings { version }
+                if view != View::All =>
+            {
+                FramedChange { version, kind: Kind::Content(None) }
+            }
             StreamedVersion::Compaction { version, from_seq, to_seq } => {
                 content(Frame::compaction(version, from_seq, to_seq))
             }

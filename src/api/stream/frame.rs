@@ -4,7 +4,8 @@ use axum::extract::ws::Utf8Bytes;
 
 use crate::api::dialect::Dialect;
 use crate::api::wire::json_writer::Json;
-use crate::shards::{StoredEvent, Usage};
+use crate::api::wire::viewed::Viewed;
+use crate::shards::Usage;
 
 /// A frame. After processing it, a client can resume with `version` as its cursor.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -15,7 +16,7 @@ pub(super) struct Frame {
 }
 
 impl Frame {
-    pub(super) fn event(dialect: Dialect, version: u64, event: &StoredEvent) -> Frame {
+    pub(super) fn event(dialect: Dialect, version: u64, event: &Viewed<'_>) -> Frame {
         Frame::new(dialect.event(), version, event.body.len() + 256, |json| {
             json.raw(r#","seq":"#).number(event.seq);
             json.raw(r#",""#).raw(dialect.event()).raw(r#"":"#).event_on_one_line(event);
@@ -70,6 +71,11 @@ impl Frame {
         Frame::new("reset", version, 64, |_| {})
     }
 
+    /// The client's token has expired, or its key is revoked. It reconnects with another one.
+    pub(super) fn expired(version: u64) -> Frame {
+        Frame::new("expired", version, 64, |_| {})
+    }
+
     pub(super) fn ping(version: u64) -> Frame {
         Frame::new("ping", version, 64, |_| {})
     }
@@ -90,8 +96,8 @@ mod tests {
 
     #[test]
     fn each_dialect_has_its_words() {
-        let body = "\"role\":\"user\",\n\"parts\":[],\"metadata\":{}".into();
-        let event = StoredEvent { seq: 7, body, token_count: 3, inserted_at_ms: 0 };
+        let body = "\"role\":\"user\",\n\"parts\":[],\"metadata\":{}".as_bytes().into();
+        let event = Viewed { seq: 7, body, token_count: Some(3), inserted_at_ms: 0 };
         assert_eq!(
             Frame::event(Dialect::Conversations, 9, &event).text.as_str(),
             r#"{"type":"event","version":9,"seq":7,"event":{"seq":7,"role":"user", "parts":[],"metadata":{},"token_count":3,"inserted_at":"1970-01-01T00:00:00.000Z"}}"#

@@ -50,7 +50,7 @@ pub(super) async fn open(
         Transport::Sse => last_event_id(&head.headers)?.or(from_query),
         Transport::WebSocket => from_query,
     };
-    let permit = StreamPermit::take(&scope.app)?;
+    let permit = StreamPermit::take(&scope)?;
     let source = Source::open(&scope, id, cursor, include_events).await?;
     match transport {
         // This answer makes an `EventSource` stop reconnecting.
@@ -86,6 +86,7 @@ pub(super) fn open_doc(dialect: Dialect) -> Operation {
         Kind::Flag,
         "`false` leaves out the frames of messages. `true` by default.",
     )
+    .query("token", Kind::Text, "A short-lived token, for browsers that can send no `Authorization` header.")
     .header("Last-Event-ID", "The same as `cursor`, for server-sent events. Takes precedence.")
     .empty(101, "Websocket frames follow.")
     .streams(200, media_type::EVENT_STREAM, "Frames as `data`, versions as `id`.")

@@ -17,13 +17,14 @@ use super::change::FramedChange;
 use super::frame::Frame;
 use crate::api::dialect::Dialect;
 use crate::conversation::ConversationId;
+use crate::formats::view::View;
 
 /// Most `window` frames that are kept.
 const WINDOWS_MAX: usize = 16;
 
-/// Streams share frames if they follow the same conversation, in the same dialect, and all or none of them
-/// include events.
-pub(super) type Audience = (ConversationId, Dialect, bool);
+/// Streams share frames if they follow the same conversation, in the same dialect and view, and all or none of
+/// them include events.
+pub(super) type Audience = (ConversationId, Dialect, View, bool);
 
 /// What the streams of this node share. Has an entry for each audience, which goes with its last stream.
 #[derive(Clone, Default)]
@@ -113,7 +114,7 @@ mod tests {
     use crate::shards::Usage;
 
     fn audience(id: &str) -> Audience {
-        (ConversationId::parse(id).unwrap(), Dialect::Conversations, true)
+        (ConversationId::parse(id).unwrap(), Dialect::Conversations, View::All, true)
     }
 
     fn change(version: u64) -> FramedChange {

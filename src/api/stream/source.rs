@@ -25,6 +25,7 @@ use crate::api::dialect::Dialect;
 use crate::api::error::ApiError;
 use crate::api::scope::Scope;
 use crate::conversation::{ConversationId, Status};
+use crate::formats::view::View;
 use crate::shards::{ChangePage, ReadError, ReadOptions, Shards, Watcher};
 
 /// Bytes of message bodies that are read at once (at least one change).
@@ -40,6 +41,7 @@ pub(super) struct Source {
     shards: Shards,
     id: ConversationId,
     dialect: Dialect,
+    view: View,
     watcher: Watcher,
     /// The version at which the conversation began. If the id gets a new life, that has another one.
     first_version: u64,
@@ -63,10 +65,12 @@ pub(super) struct Source {
     owes_window: bool,
     /// When the next `window` frame is sent at the latest.
     window_timer: Pin<Box<Sleep>>,
-    /// The conversation is deleted, and everything was delivered.
+    /// No frame follows those that are ready.
     is_over: bool,
     /// The conversation is erased, and only the frame that says so is left.
     is_erased: bool,
+    /// The client may follow no longer.
+    is_expired: bool,
     /// When the client connected, it already had everything, including the deletion.
     is_spent: bool,
 }
@@ -86,11 +90,13 @@ impl Source {
         let described = shards.describe(&id, ReadOptions::default()).await?.ok_or(ApiError::NotFound)?;
         let (first_version, current) = (described.first_version, described.version);
         let position = cursor.unwrap_or(current).clamp(first_version, current);
-        let newest = scope.app.followed.join((id.clone(), scope.dialect, include_events));
+        let view = scope.principal.view();
+        let newest = scope.app.followed.join((id.clone(), scope.dialect, view, include_events));
         let mut source = Source {
             shards,
             id,
             dialect: scope.dialect,
+            view,
             watcher,
             first_version,
             include_events,
@@ -107,6 +113,7 @@ impl Source {
             window_timer: Box::pin(sleep_until(Instant::now())),
             is_over: false,
             is_erased: false,
+            is_expired: false,
             is_spent: described.status == Status::Tombstoned && cursor == Some(current),
         };
         // 0 is the beginning of any life.
@@ -124,6 +131,18 @@ impl Source {
     /// Whether the client already knows that nothing will follow.
     pub(super) fn is_spent(&self) -> bool {
         self.is_spent
+    }
+
+    /// Ends the stream with an `expired` frame after those that are ready, unless it ends with them anyway.
+    pub(super) fn expire(&mut self) {
+        if !self.is_over {
+            self.ready.push_back(Frame::expired(self.position));
+            (self.is_over, self.is_expired) = (true, true);
+        }
+    }
+
+    pub(super) fn is_expired(&self) -> bool {
+        self.is_expired && !self.is_erased
     }
 
     /// Whether a frame can be taken without waiting.
@@ -211,7 +230,7 @@ impl Source {
         let Some(ChangePage { changes, version: current, status, .. }) = self.of_this_life(page) else {
             return Ok(());
         };
-        let encode = |change| FramedChange::new(change, self.dialect, self.include_events);
+        let encode = |change| FramedChange::new(change, self.dialect, self.view, self.include_events);
         let changes: Vec<FramedChange> = changes.into_iter().map(encode).collect();
         let Some(last) = changes.last() else {
             self.on_no_changes(current, status);
@@ -252,7 +271,7 @@ impl Source {
                 Kind::Content(frame) => {
                     self.advance(version);
                     self.ready.extend(frame);
-                    self.owes_window |= self.is_live;
+                    self.owes_window |= self.is_live && self.view == View::All;
                 }
                 Kind::Tombstoned => {
                     self.advance(version);

@@ -10,7 +10,8 @@ use std::convert::Infallible;
 use axum::body::Body;
 use axum::response::Response;
 use bytes::Bytes;
-use futures_util::stream;
+use futures_util::future::{BoxFuture, Fuse};
+use futures_util::{FutureExt, stream};
 use http::{HeaderName, HeaderValue, header};
 use tokio::time::Interval;
 use tokio_util::sync::CancellationToken;
@@ -32,6 +33,7 @@ pub(super) fn respond(source: Source, permit: StreamPermit, scope: &Scope) -> Re
         source,
         ping: pings(scope.app.config.ping_interval),
         closing: scope.app.closing.child_token(),
+        expired: scope.principal.expired().boxed().fuse(),
         has_begun: false,
         _permit: permit,
     };
@@ -51,6 +53,7 @@ struct Events {
     source: Source,
     ping: Interval,
     closing: CancellationToken,
+    expired: Fuse<BoxFuture<'static, ()>>,
     has_begun: bool,
     _permit: StreamPermit,
 }
@@ -64,6 +67,11 @@ impl Events {
             // Frames come first: a ping before a `reset` would already have the position after it.
             biased;
             () = self.closing.cancelled() => None,
+            () = &mut self.expired => {
+                self.source.expire();
+                let frame = self.source.next().await.ok()??;
+                Some(self.chunk(frame))
+            }
             frame = self.source.next() => match frame {
                 Ok(Some(frame)) => Some(self.chunk(frame)),
                 Ok(None) => None,

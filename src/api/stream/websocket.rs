@@ -8,6 +8,7 @@
 //! The close codes; the reason names the cursor to resume from:
 //! - 1000: after `tombstoned`, or `erased` for the whole conversation
 //! - 1001: the node shuts down
+//! - 1008: after `expired`
 //! - 1011: the log cannot be read, or a frame is too large to be written
 //! - 1013: what comes next is only in the archive, which cannot be read
 
@@ -29,6 +30,7 @@ use tokio_util::sync::CancellationToken;
 use super::frame::Frame;
 use super::ping::pings;
 use super::source::Source;
+use crate::api::access::{Principal, SUBPROTOCOL};
 use crate::api::scope::{Scope, StreamPermit};
 use crate::api::transport::connection_caps::ConnectionPermit;
 use crate::config::BODY_BYTES_MAX;
@@ -59,7 +61,9 @@ pub(super) fn respond(
 ) -> Response {
     let closing = scope.app.closing.clone();
     let ping_every = scope.app.config.ping_interval;
+    let caller = scope.principal.clone();
     upgrade
+        .protocols([SUBPROTOCOL])
         .max_message_size(INBOUND_BYTES_MAX)
         .max_frame_size(INBOUND_BYTES_MAX)
         .read_buffer_size(READ_BUFFER_BYTES)
@@ -67,14 +71,20 @@ pub(super) fn respond(
         .max_write_buffer_size(WRITE_BUFFER_BYTES_MAX)
         .on_upgrade(async move |socket| {
             let _held = held;
-            session(socket, source, ping_every, &closing).await;
+            session(socket, source, ping_every, &closing, &caller).await;
         })
 }
 
 // All streams of a conversation wake for each of its frames. So what they wait for besides is in sets, which
 // poll a future only once it was woken itself. Otherwise each frame would read the socket, and take the locks
 // of timers and tokens.
-async fn session(socket: WebSocket, mut source: Source, ping_every: Duration, closing: &CancellationToken) {
+async fn session(
+    socket: WebSocket,
+    mut source: Source,
+    ping_every: Duration,
+    closing: &CancellationToken,
+    caller: &Principal,
+) {
     let silence_max = PINGS_UNANSWERED_MAX * ping_every;
     let (mut sink, mut stream) = socket.split();
     let mut too_late = pin!(async {
@@ -86,7 +96,7 @@ async fn session(socket: WebSocket, mut source: Source, ping_every: Duration, cl
         let mut dropped = FuturesUnordered::from_iter([future::select(too_late.as_mut(), listening)]);
         tokio::select! {
             _ = dropped.next() => None,
-            close_frame = write(&mut sink, &mut source, interruptions(ping_every, closing)) => close_frame,
+            close_frame = write(&mut sink, &mut source, interruptions(ping_every, closing, caller)) => close_frame,
         }
     };
     if let Some(frame) = close_frame {
@@ -103,17 +113,20 @@ async fn session(socket: WebSocket, mut source: Source, ping_every: Duration, cl
 /// What comes between two frames of the source.
 enum Interruption {
     Shutdown,
+    Expiry,
     Ping,
 }
 
-fn interruptions(
+fn interruptions<'a>(
     ping_every: Duration,
-    closing: &CancellationToken,
-) -> SelectAll<BoxStream<'_, Interruption>> {
+    closing: &'a CancellationToken,
+    caller: &Principal,
+) -> SelectAll<BoxStream<'a, Interruption>> {
+    let expiry = caller.expired().map(|()| Interruption::Expiry).into_stream();
     let shutdown = closing.cancelled().map(|()| Interruption::Shutdown).into_stream();
     let mut pings = pings(ping_every);
     let pings = poll_fn(move |cx| pings.poll_tick(cx).map(|_| Some(Interruption::Ping)));
-    select_all([shutdown.boxed(), pings.boxed()])
+    select_all([shutdown.boxed(), expiry.boxed(), pings.boxed()])
 }
 
 /// Writes frames until there are no more, and returns why. `None` if the connection is gone.
@@ -128,6 +141,7 @@ async fn write(
             biased;
             Some(interruption) = interruptions.next() => match interruption {
                 Interruption::Shutdown => return Some(close_frame(close_code::AWAY, source.position())),
+                Interruption::Expiry => source.expire(),
                 Interruption::Ping => {
                     // The frame is for clients that read frames, the control message for libraries that
                     // answer by themselves.
@@ -150,7 +164,10 @@ async fn write(
                         sink.flush().await.ok()?;
                     }
                 }
-                Ok(None) => return Some(close_frame(close_code::NORMAL, source.position())),
+                Ok(None) => {
+                    let code = if source.is_expired() { close_code::POLICY } else { close_code::NORMAL };
+                    return Some(close_frame(code, source.position()));
+                }
                 Err(error) => {
                     source.broken_off(&error);
                     let code = match error {

@@ -8,6 +8,7 @@ use prometheus::IntGauge;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::guarded_body::guarded;
+use crate::api::access::Place;
 use crate::api::error::ApiError;
 use crate::metrics::Counted;
 
@@ -19,7 +20,7 @@ const SMALL_BYTES_MAX: u32 = 64 << 10;
 /// A request at work. A gauge counts it until this is dropped.
 pub(crate) struct Admission {
     /// Set if the request counts against a limit on requests at work.
-    pub permit: Option<OwnedSemaphorePermit>,
+    pub permit: Option<Place>,
     /// Reserved for its answer.
     pub memory: Option<OwnedSemaphorePermit>,
     _counted: Counted,

@@ -2,8 +2,8 @@
 //! time.
 //!
 //! What exceeds a limit is refused at once, not queued. So the client can go to another node, and memory
-//! stays bounded. The limits are per node. Sharing them fairly between clients is a proxy's job, except that
-//! one address cannot take all connections.
+//! stays bounded. The limits are per node. One address cannot take all connections, and `access` has the
+//! limits of keys and tokens.
 
 use std::time::Duration;
 

@@ -1,7 +1,9 @@
-//! Limits how many requests a node takes per second.
+//! Limits how many requests per second a node, a key or a user may have.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
+
+use crate::api::error::ApiError;
 
 /// A rate limit that allows bursts, in one atomic word without locks: the generic cell rate algorithm (ITU-T
 /// I.371).
@@ -23,9 +25,13 @@ impl RateLimit {
         RateLimit { start: Instant::now(), interval_ns, burst_ns, due_ns: AtomicU64::new(0) }
     }
 
-    /// Admits one request, or returns how long to wait until the next one is admitted.
-    pub(crate) fn admit(&self) -> Result<(), Duration> {
-        self.admit_at(u64::try_from(self.start.elapsed().as_nanos()).unwrap_or(u64::MAX))
+    /// Admits one request. Otherwise the error has this message, and says how long to wait.
+    pub(crate) fn check(&self, message: &'static str) -> Result<(), ApiError> {
+        let now_ns = u64::try_from(self.start.elapsed().as_nanos()).unwrap_or(u64::MAX);
+        self.admit_at(now_ns).map_err(|wait| ApiError::RateLimited {
+            message,
+            retry_after_ms: u64::try_from(wait.as_millis()).unwrap_or(u64::MAX),
+        })
     }
 
     fn admit_at(&self, now_ns: u64) -> Result<(), Duration> {

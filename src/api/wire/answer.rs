@@ -10,11 +10,15 @@ use http::{HeaderValue, StatusCode, header};
 use super::cursor;
 use super::json_writer::Json;
 use super::media_type;
+use super::viewed::Viewed;
 use crate::api::dialect::Dialect;
+use crate::api::error::ApiError;
+use crate::api::scope::Scope;
 use crate::conversation::{ConversationId, Cut, Description, LeftOut, OverBudget, Reason, Segment};
 use crate::formats::Format;
 use crate::formats::original::Original;
 use crate::formats::request::{Note, Request};
+use crate::formats::view::View;
 use crate::shards::{ErasureStatus, EventPage, ListPage, Obstacle, StoredEvent, Window, WindowMessage};
 
 /// Bytes that an event takes in an answer besides its body: seq, token count, time and their keys.
@@ -25,20 +29,20 @@ const LISTING_BYTES_MAX: usize = 4 << 20;
 /// What answers are made of. Each is an object, or a part of one.
 impl Json {
     /// One event of the log.
-    fn event(&mut self, event: &StoredEvent) -> &mut Json {
+    fn event(&mut self, event: &Viewed<'_>) -> &mut Json {
         self.raw(r#"{"seq":"#).number(event.seq).raw(",").raw(&event.body);
         self.stamps(event.token_count, event.inserted_at_ms)
     }
 
     /// Like [`Json::event`], but without line breaks, for formats in which they have a meaning.
-    pub(crate) fn event_on_one_line(&mut self, event: &StoredEvent) -> &mut Json {
+    pub(crate) fn event_on_one_line(&mut self, event: &Viewed<'_>) -> &mut Json {
         self.raw(r#"{"seq":"#).number(event.seq).raw(",").raw_on_one_line(&event.body);
         self.stamps(event.token_count, event.inserted_at_ms)
     }
 
     /// One event on one line, with its message in the format of the SDK that sent it. A message of another
     /// shape stays in the server's own format, which `"format":null` says.
-    pub(crate) fn event_as(&mut self, event: &StoredEvent, format: Format) -> &mut Json {
+    pub(crate) fn event_as(&mut self, event: &Viewed<'_>, format: Format) -> &mut Json {
         self.raw(r#"{"seq":"#).number(event.seq);
         let sent = std::str::from_utf8(&event.body).ok().and_then(|body| Original::of(body, format));
         match sent {
@@ -62,7 +66,7 @@ impl Json {
     }
 
     /// One event of the log, with its message in the given format if there is one.
-    fn event_in(&mut self, format: Option<Format>, event: &StoredEvent) -> &mut Json {
+    fn event_in(&mut self, format: Option<Format>, event: &Viewed<'_>) -> &mut Json {
         match format {
             None => self.event(event),
             Some(format) => self.event_as(event, format),
@@ -76,11 +80,13 @@ impl Json {
             self.raw(r#","to_seq":"#).number(to_seq);
         }
         self.raw(",").raw(&message.body);
-        self.stamps(message.token_count, message.inserted_at_ms)
+        self.stamps(Some(message.token_count), message.inserted_at_ms)
     }
 
-    fn stamps(&mut self, token_count: u32, inserted_at_ms: u64) -> &mut Json {
-        self.raw(r#","token_count":"#).number(token_count.into());
+    fn stamps(&mut self, token_count: Option<u32>, inserted_at_ms: u64) -> &mut Json {
+        if let Some(token_count) = token_count {
+            self.raw(r#","token_count":"#).number(token_count.into());
+        }
         self.raw(r#","inserted_at":"#).time(inserted_at_ms).raw("}")
     }
 
@@ -109,8 +115,12 @@ impl Json {
         }
     }
 
-    /// A conversation with its settings and state.
-    fn conversation(&mut self, id: &ConversationId, of: &Description) -> &mut Json {
+    /// A conversation with its settings and state, as far as the caller sees them.
+    fn conversation(&mut self, scope: &Scope, id: &ConversationId, of: &Description) -> &mut Json {
+        if let Some(keys) = scope.principal.visible_metadata() {
+            self.viewed_conversation(id, of, keys);
+            return self;
+        }
         self.raw(r#"{"id":"#).string(id.as_str());
         self.raw(r#","token_budget":"#).number(of.token_budget);
         self.raw(r#","trigger_ratio":"#).raw(of.trigger_ratio.to_string());
@@ -153,9 +163,14 @@ pub(crate) fn version(version: u64) -> Response {
 }
 
 /// A conversation with its settings and state.
-pub(crate) fn conversation(status: StatusCode, id: &ConversationId, description: &Description) -> Response {
+pub(crate) fn conversation(
+    scope: &Scope,
+    status: StatusCode,
+    id: &ConversationId,
+    description: &Description,
+) -> Response {
     let mut json = Json::with_capacity(512);
-    json.conversation(id, description);
+    json.conversation(scope, id, description);
     respond(status, json)
 }
 
@@ -177,17 +192,23 @@ pub(crate) fn erasing_event(number: u64, version: u64, summaries: &[(u64, u64)])
     respond(StatusCode::ACCEPTED, json)
 }
 
-/// How far an erasure is.
-pub(crate) fn erasure(number: u64, status: &ErasureStatus) -> Response {
+/// How far an erasure is. A confined caller gets only the times, since the number may be another tenant's.
+pub(crate) fn erasure(number: u64, status: &ErasureStatus, is_confined: bool) -> Response {
     let mut json = Json::with_capacity(256);
     json.raw(r#"{"erasure":"#).number(number);
-    json.raw(r#","of":""#).raw(if status.seq == 0 { "conversation" } else { "event" });
-    json.raw(r#"","erased_at":"#).time(status.erased_at_ms);
+    if !is_confined {
+        json.raw(r#","of":"#).string(if status.seq == 0 { "conversation" } else { "event" });
+    }
+    json.raw(r#","erased_at":"#).time(status.erased_at_ms);
     json.raw(r#","due_at":"#).time(status.due_at_ms).raw(r#","done_at":"#);
     match status.done_at_ms {
         Some(ms) => json.time(ms),
         None => json.raw("null"),
     };
+    if is_confined {
+        json.raw("}");
+        return respond(StatusCode::OK, json);
+    }
     json.raw(r#","waits_for":"#).list(&status.waits_for, |json, obstacle| {
         match obstacle {
             Obstacle::Node { name, why } => {
@@ -210,15 +231,15 @@ pub(crate) fn erasure(number: u64, status: &ErasureStatus) -> Response {
 }
 
 /// A page of conversations.
-pub(crate) fn listing(dialect: Dialect, page: &ListPage) -> Response {
+pub(crate) fn listing(scope: &Scope, page: &ListPage) -> Result<Response, ApiError> {
     let mut json = Json::with_capacity(page.conversations.len() * 512 + 64);
-    json.raw(r#"{""#).raw(dialect.resources()).raw(r#"":["#);
+    json.raw(r#"{""#).raw(scope.dialect.resources()).raw(r#"":["#);
     let mut next_cursor = page.next_cursor.as_ref().map(|place| cursor::after(page.order, place));
     for (index, (id, description)) in page.conversations.iter().enumerate() {
         if index > 0 {
             json.raw(",");
         }
-        json.conversation(id, description);
+        json.conversation(scope, id, description);
         if json.len() > LISTING_BYTES_MAX && index + 1 < page.conversations.len() {
             next_cursor = Some(cursor::after(page.order, &page.order.place(id, description)));
             break;
@@ -226,11 +247,14 @@ pub(crate) fn listing(dialect: Dialect, page: &ListPage) -> Response {
     }
     json.raw(r#"],"next_cursor":"#);
     match next_cursor {
+        Some(cursor) if scope.seals_cursors(page.order) => {
+            json.string(&scope.app.access.cursors.seal(&cursor)?)
+        }
         Some(cursor) => json.string(&cursor),
         None => json.raw("null"),
     };
     json.raw("}");
-    respond(StatusCode::OK, json)
+    Ok(respond(StatusCode::OK, json))
 }
 
 /// What an append has done.
@@ -281,7 +305,7 @@ pub(crate) fn appended(appended: &Appended, is_batch: bool) -> Response {
 }
 
 /// One event of the log.
-pub(crate) fn event(format: Option<Format>, event: &StoredEvent) -> Response {
+pub(crate) fn event(format: Option<Format>, event: &Viewed<'_>) -> Response {
     let mut json = Json::with_capacity(event.body.len() + STAMPS_BYTES);
     json.event_in(format, event);
     respond(StatusCode::OK, json)
@@ -290,13 +314,13 @@ pub(crate) fn event(format: Option<Format>, event: &StoredEvent) -> Response {
 /// A page of the log. `next_cursor` is where the next one begins. `reset`: the log is a new one, and nothing
 /// that the client has is of it.
 pub(crate) fn event_page(
-    dialect: Dialect,
+    scope: &Scope,
     format: Option<Format>,
     page: &EventPage,
     next_cursor: Option<u64>,
     reset: bool,
 ) -> Response {
-    let mut json = events(dialect, format, &page.events);
+    let mut json = events(scope.dialect, scope.principal.view(), format, &page.events);
     json.raw(r#","next_cursor":"#).optional(next_cursor);
     json.raw(r#","has_more":"#).bool(page.has_more);
     if reset {
@@ -308,12 +332,12 @@ pub(crate) fn event_page(
 
 /// A page counted from the end of the log. `next_offset` is where the page before it begins, if there is one.
 pub(crate) fn event_tail(
-    dialect: Dialect,
+    scope: &Scope,
     format: Option<Format>,
     page: &EventPage,
     next_offset: Option<u64>,
 ) -> Response {
-    let mut json = events(dialect, format, &page.events);
+    let mut json = events(scope.dialect, scope.principal.view(), format, &page.events);
     json.raw(r#","next_offset":"#).optional(next_offset);
     json.raw(r#","has_more":"#).bool(next_offset.is_some()).raw("}");
     respond(StatusCode::OK, json)
@@ -328,18 +352,19 @@ pub(crate) fn rewound(
     page: Option<&EventPage>,
 ) -> Response {
     let has_more = page.map_or(!range.is_empty(), |page| page.has_more);
-    let mut json = events(dialect, format, page.map_or(&[][..], |page| page.events.as_slice()));
+    let mut json = events(dialect, View::All, format, page.map_or(&[][..], |page| page.events.as_slice()));
     json.raw(r#","version":"#).number(version).raw(",").range(range);
     json.raw(r#","has_more":"#).bool(has_more).raw("}");
     respond(StatusCode::OK, json)
 }
 
-/// Events under the dialect's key. The JSON object is left open, for more members after the list.
-fn events(dialect: Dialect, format: Option<Format>, events: &[StoredEvent]) -> Json {
+/// The visible events under the dialect's key. The JSON object is left open, for more members after the list.
+fn events(dialect: Dialect, view: View, format: Option<Format>, events: &[StoredEvent]) -> Json {
     let bodies: usize = events.iter().map(|event| event.body.len() + STAMPS_BYTES).sum();
     let mut json = Json::with_capacity(bodies + 128);
-    json.raw(r#"{""#).raw(dialect.events()).raw(r#"":"#).list(events, |json, event| {
-        json.event_in(format, event);
+    let visible = events.iter().filter_map(|event| Viewed::of(view, event));
+    json.raw(r#"{""#).raw(dialect.events()).raw(r#"":"#).list(visible, |json, event| {
+        json.event_in(format, &event);
     });
     json
 }

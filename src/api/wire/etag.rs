@@ -1,8 +1,8 @@
 //! Entity tags: `W/"VERSION-LIFE-QUESTION"`. They depend on the conversation and on the request.
 //!
-//! VERSION and LIFE are those of a [`Revision`]. QUESTION is a hash of path and query as they were sent, and
-//! so covers the dialect too. Tags are weak because a compressed answer has other bytes; RFC 9110 (13.1.2)
-//! compares `If-None-Match` weakly anyway.
+//! VERSION and LIFE are those of a [`Revision`]. QUESTION is a hash of path and query as they were sent, which
+//! covers the dialect too, and of a token's view. Tags are weak because a compressed answer has other bytes;
+//! RFC 9110 (13.1.2) compares `If-None-Match` weakly anyway.
 
 use std::convert::Infallible;
 use std::fmt::Write as _;
@@ -11,8 +11,9 @@ use axum::extract::FromRequestParts;
 use axum::response::Response;
 use http::request::Parts as Head;
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, Uri, header};
-use xxhash_rust::xxh3::xxh3_64;
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
+use crate::api::scope::Scope;
 use crate::conversation::{Revision, Revisions};
 
 /// Most bytes of a tag that this server makes.
@@ -51,11 +52,17 @@ pub(crate) struct ConditionalGet {
     if_none_match: Vec<HeaderValue>,
 }
 
-impl<S: Send + Sync> FromRequestParts<S> for ConditionalGet {
+impl FromRequestParts<Scope> for ConditionalGet {
     type Rejection = Infallible;
 
-    async fn from_request_parts(head: &mut Head, _: &S) -> Result<ConditionalGet, Infallible> {
-        Ok(ConditionalGet::of(&head.uri, &head.headers))
+    async fn from_request_parts(head: &mut Head, scope: &Scope) -> Result<ConditionalGet, Infallible> {
+        let mut cached = ConditionalGet::of(&head.uri, &head.headers);
+        if let Some(keys) = scope.principal.visible_metadata() {
+            let view = std::iter::once(scope.principal.view().name()).chain(keys.iter().map(String::as_str));
+            cached.question =
+                view.fold(cached.question, |seed, word| xxh3_64_with_seed(word.as_bytes(), seed));
+        }
+        Ok(cached)
     }
 }
 

@@ -10,3 +10,4 @@ pub(crate) mod query;
 pub(crate) mod request;
 pub(crate) mod shape;
 pub(crate) mod time;
+pub(crate) mod viewed;

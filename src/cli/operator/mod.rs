@@ -7,4 +7,5 @@ pub(crate) mod digests;
 pub(crate) mod health;
 pub(crate) mod restoring;
 pub(crate) mod run_as;
+pub(crate) mod token;
 pub(crate) mod welcome;

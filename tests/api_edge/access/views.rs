@@ -1,0 +1,232 @@
+//! Plants markers in everything that a view must hide, and looks for them in all that a token can get.
+//!
+//! `§text` is for every view, `§messages` for the views `messages` and `all`, and `§all` for `all` alone.
+
+use reqwest::Method;
+use serde_json::{Value, json};
+
+use super::{ROOT, address, client, get, in_path, socket, token};
+use crate::rng::Rng;
+use crate::streams::Events;
+use crate::support::{Answer, Client, fresh};
+
+const VIEWS: [&str; 3] = ["text", "messages", "all"];
+
+/// Messages of each format.
+fn messages() -> [(&'static str, Value); 6] {
+    let (text, more, all) = ("§text", "§messages", "§all");
+    let (input, arguments) = (json!({"q": more}), json!({"q": more}).to_string());
+    [
+        (
+            "openai-chat",
+            json!([
+                {"role": "system", "content": all},
+                {"role": "developer", "content": [{"type": "text", "text": all}]},
+                {"role": "user", "content": [{"type": "text", "text": text}]},
+                {"role": "assistant", "content": text, "reasoning_content": more,
+                 "tool_calls": [{"id": more, "type": "function", "function": {"name": more, "arguments": arguments}}]},
+                {"role": "tool", "tool_call_id": more, "content": more},
+            ]),
+        ),
+        (
+            "openai-responses",
+            json!([
+                {"type": "message", "role": "developer", "content": [{"type": "input_text", "text": all}]},
+                {"role": "user", "content": [{"type": "input_text", "text": text}]},
+                {"type": "reasoning", "summary": [{"type": "summary_text", "text": more}], "encrypted_content": more},
+                {"type": "function_call", "call_id": more, "name": more, "arguments": arguments},
+                {"type": "function_call_output", "call_id": more, "output": more},
+                {"type": "message", "role": "assistant", "content": [{"type": "output_text", "text": text}]},
+            ]),
+        ),
+        (
+            "anthropic",
+            json!([
+                {"role": "system", "content": all},
+                {"role": "assistant", "content": [
+                    {"type": "thinking", "thinking": more, "signature": more},
+                    {"type": "text", "text": text},
+                    {"type": "tool_use", "id": more, "name": more, "input": input}]},
+                {"role": "user", "content": [
+                    {"type": "tool_result", "tool_use_id": more, "content": [{"type": "text", "text": more}]},
+                    {"type": "text", "text": text}]},
+            ]),
+        ),
+        (
+            "gemini",
+            json!([
+                {"role": "system", "parts": [{"text": all}]},
+                {"role": "model", "parts": [
+                    {"text": more, "thought": true},
+                    {"text": text, "thoughtSignature": more},
+                    {"functionCall": {"name": more, "args": input}}]},
+                {"role": "user", "parts": [{"functionResponse": {"name": more, "response": input}}]},
+            ]),
+        ),
+        (
+            "bedrock",
+            json!([
+                {"role": "system", "content": [{"text": all}]},
+                {"role": "assistant", "content": [
+                    {"reasoningContent": {"reasoningText": {"text": more, "signature": more}}},
+                    {"text": text},
+                    {"toolUse": {"toolUseId": more, "name": more, "input": input}}]},
+                {"role": "user", "content": [{"toolResult": {"toolUseId": more, "content": [{"text": more}]}}]},
+            ]),
+        ),
+        (
+            "ai-sdk",
+            json!([
+                {"id": all, "role": "system", "parts": [{"type": "text", "text": all}]},
+                {"id": "m2", "role": "assistant", "metadata": {"cost": more}, "parts": [
+                    {"type": "reasoning", "text": more},
+                    {"type": "tool-search", "toolCallId": more, "state": "output-available", "input": input, "output": more},
+                    {"type": "data-progress", "data": more},
+                    {"type": "text", "text": text, "providerMetadata": {"openai": input}}]},
+            ]),
+        ),
+    ]
+}
+
+/// Adds fields that no version of the server knows to some of the objects in a value.
+fn add_new_fields(value: &mut Value, rng: &mut Rng) {
+    match value {
+        Value::Array(items) => items.iter_mut().for_each(|item| add_new_fields(item, rng)),
+        Value::Object(fields) => {
+            fields.values_mut().for_each(|field| add_new_fields(field, rng));
+            if rng.below(2) == 0 {
+                let new =
+                    [json!("§messages"), json!({"type": "text", "text": "§messages"}), json!(["§messages"])];
+                fields.insert(format!("new_{}", rng.below(100)), rng.pick(&new).clone());
+            }
+        }
+        _ => {}
+    }
+}
+
+/// Checks that a view sees its own markers and those of narrower views, and no others.
+#[track_caller]
+fn check(seen: &str, view: &str, what: &str) {
+    let widest = VIEWS.iter().position(|name| *name == view).unwrap();
+    for (at, marker) in VIEWS.iter().enumerate() {
+        let found = seen
+            .find(&format!("§{marker}"))
+            .map(|start| &seen[seen.floor_char_boundary(start.saturating_sub(300))..]);
+        assert_eq!(
+            found.is_some(),
+            at <= widest,
+            "§{marker} in {what} as {view}: {:.400}",
+            found.unwrap_or(seen)
+        );
+    }
+}
+
+fn whole(answer: &Answer) -> String {
+    format!("{:?} {}\n", answer.headers, answer.text)
+}
+
+/// Every response and frame that a token gets for a conversation that was deleted.
+async fn everything(id: &str, format: &str, view: &str) -> String {
+    let (prefix, path) = (id.trim_end_matches("chat"), in_path(id));
+    let token = token("acme", json!({"prefix": prefix, "see": view, "metadata": ["title"]}));
+    let page = client(token.clone());
+    let mut seen = whole(&get(&page, "/v1/contexts?order=updated").await.expect(200));
+    let reads =
+        ["", "/events", "/messages?order=desc", "/events?cursor=0&wait=0", "/tail", "/window", "/compaction"];
+    let reads = reads.map(str::to_owned).into_iter().chain((1..8).map(|seq| format!("/events/{seq}")));
+    for read in reads {
+        let as_sent = format!("{}format={format}", if read.contains('?') { '&' } else { '?' });
+        seen += &whole(&page.get(&format!("{path}{read}")).await);
+        seen += &whole(&page.get(&format!("{path}{read}{as_sent}")).await);
+    }
+    let export =
+        page.request(Method::GET, &format!("{path}/events")).header("accept", "application/x-ndjson");
+    seen += &whole(&Answer::of(export).await.expect(200));
+    let mut frames = socket(address(), &format!("{path}/stream?cursor=0"), &token).await;
+    while let Ok(frame) = frames.next().await {
+        seen += &frame.to_string();
+    }
+    seen
+}
+
+#[tokio::test]
+async fn no_response_or_frame_has_what_the_view_hides() {
+    let random = || std::process::id().into();
+    let seed = std::env::var("FASTPACA_SEED").map_or_else(|_| random(), |seed| seed.parse().unwrap());
+    let (backend, mut rng) = (client(ROOT), Rng::new(seed));
+    for (format, mut events) in messages() {
+        let id = format!("acme/{}/chat", fresh("views"));
+        let path = in_path(&id);
+        backend.put(&path, json!({"metadata": {"title": "§text", "plan": "§all"}})).await.expect(201);
+        // These follow at the same time, so that frames which one view has made are there for the others.
+        let mut live = Vec::new();
+        for view in VIEWS.iter().rev().chain(&VIEWS) {
+            let page = client(token("acme", json!({"conversation": id, "see": view})));
+            live.push((view, Events::open(&page, &path, "", None).await));
+        }
+        add_new_fields(&mut events, &mut rng);
+        backend.post(&path, json!({"events": events, "format": format})).await.expect(201);
+        backend.post(&path, json!({"event": {"role": "critic", "content": "§all"}})).await.expect(201);
+        let summary = json!({"to_seq": 1, "replacement": [{"role": "user", "content": "§all"}]});
+        backend.send(Method::POST, &format!("{path}/compact"), summary).await.expect(200);
+        backend.send(Method::PATCH, &format!("{path}/metadata"), json!({"notes": "§all"})).await.expect(200);
+        backend.request(Method::DELETE, &path).send().await.unwrap();
+
+        let what = format!("{format} (FASTPACA_SEED={seed})");
+        for view in VIEWS {
+            let seen = everything(&id, format, view).await;
+            check(&seen, view, &what);
+            for field in
+                ["token_budget", "policy", "used_tokens", r#""type":"compaction""#, r#""type":"gap""#]
+            {
+                assert!(view == "all" || !seen.contains(field), "{field} in {what} as {view}");
+            }
+        }
+        for (view, mut stream) in live {
+            let mut seen = String::new();
+            while let Some((_, frame)) = stream.next().await {
+                seen += &frame.to_string();
+            }
+            check(&seen, view, &format!("live frames of {what}"));
+        }
+    }
+}
+
+#[tokio::test]
+async fn cursors_pass_over_hidden_events_and_tags_depend_on_the_view() {
+    let (id, backend) = (fresh("holes"), client(ROOT));
+    let roles = ["system", "user", "system", "system", "assistant"];
+    let events = roles.iter().enumerate().map(|(at, role)| {
+        json!({"id": format!("m{}", at + 1), "role": role, "parts": [{"type": "text", "text": "Hello"}]})
+    });
+    backend
+        .post(&id, json!({"events": Vec::from_iter(events), "format": "ai-sdk", "create": {}}))
+        .await
+        .expect(201);
+    let with = |more: Value| {
+        let mut claims = json!({"conversation": id});
+        claims.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
+        client(token("reader", claims))
+    };
+    let page = with(json!({}));
+    let read = async |query: &str| page.get(&format!("{id}/{query}")).await.json;
+    assert_eq!(page.seqs(&read("events").await), [2, 5]);
+    assert_eq!(
+        read("events?cursor=2&limit=2").await,
+        json!({"events": [], "next_cursor": 4, "has_more": true})
+    );
+    let tail = read("tail?limit=3").await;
+    assert_eq!((page.seqs(&tail), &tail["next_offset"]), (vec![5], &json!(3)));
+    for (hidden, missing) in
+        [("events/1", "events/9"), ("events?id=m3", "events?id=m9"), ("events?after=m3", "events?after=m9")]
+    {
+        assert_eq!(read(hidden).await, read(missing).await, "{hidden}");
+    }
+
+    let tag = async |caller: Client| caller.get(&id).await.expect(200).header("etag").to_owned();
+    let mut tags = std::collections::BTreeSet::from([tag(backend).await]);
+    for view in [json!({}), json!({}), json!({"see": "messages"}), json!({"metadata": ["title"]})] {
+        tags.insert(tag(with(view)).await);
+    }
+    assert_eq!(tags.len(), 4, "{tags:?}");
+}
