@@ -163,6 +163,12 @@ pub(crate) enum Request {
         of: u64,
         events: u64,
     },
+    /// Rewinds this many of the newest events.
+    Rewind {
+        events: u64,
+    },
+    /// Reads the newest page of the events that still stand.
+    Transcript,
     /// Erases a conversation.
     Erase,
 }
@@ -347,6 +353,13 @@ impl Shared {
                 let query = format!("budget_tokens={budget}{}", format.unwrap_or_default());
                 write!(into, "GET {path}/window?{query} HTTP/1.1\r\nhost: bench\r\n\r\n")
             }
+            Request::Transcript => {
+                write!(
+                    into,
+                    "GET {path}/events?order=desc&include_taken_back=false HTTP/1.1\r\nhost: bench\r\n\r\n"
+                )
+            }
+            Request::Rewind { .. } => self.render_body(into, format_args!("POST {path}/rewind"), number),
             Request::Describe => write!(into, "GET {path} HTTP/1.1\r\nhost: bench\r\n\r\n"),
             Request::Tail => write!(into, "GET {path}/tail?limit=20 HTTP/1.1\r\nhost: bench\r\n\r\n"),
             Request::Newest => write!(into, "GET {newest} HTTP/1.1\r\nhost: bench\r\n\r\n"),
@@ -381,7 +394,9 @@ impl Request {
             | Request::Tail
             | Request::Newest
             | Request::NewestOf { .. }
+            | Request::Transcript
             | Request::Erase => Vec::new(),
+            Request::Rewind { events } => vec![format!(r#"{{"to_seq":-{events}}}"#).into()],
             Request::CreateFor { users } => {
                 (0..users).map(|user| format!(r#"{{"metadata":{{"user":"u{user}"}}}}"#).into()).collect()
             }
@@ -407,6 +422,8 @@ impl Request {
             | Request::Describe
             | Request::Tail
             | Request::Newest
+            | Request::Rewind { .. }
+            | Request::Transcript
             | Request::NewestOf { .. } => status == 200,
         }
     }

@@ -16,6 +16,7 @@ use crate::conversation::{ConversationId, InvalidId, MAX_ID_BYTES};
 pub(crate) struct Id(pub ConversationId);
 
 /// The `{seq}` of a path, percent-decoded. It names an event.
+#[derive(Clone)]
 pub(crate) enum EventName {
     /// Digits are always a seq.
     Seq(u64),

@@ -22,6 +22,7 @@ use crate::conversation::{Action, ConversationId, Guard, Outcome, Refusal, Revis
 use crate::shards::ReadOptions;
 
 /// The conditions in the headers and the query of a write.
+#[derive(Clone)]
 pub(crate) struct Preconditions {
     if_match: Option<Revisions>,
     if_none_match: Option<Revisions>,

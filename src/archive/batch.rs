@@ -13,10 +13,10 @@ use super::plan::SendOutcome;
 use super::postgres::{FailureKind, Postgres, WriteError};
 use super::rows::{Rows, Unreadable};
 use super::write::Written;
-use crate::conversation::{ArchiveMark, ArchiveMarks, ConversationId, MAX_MARKS};
+use crate::conversation::{ArchiveMark, ArchiveMarks, ChangeKind, ConversationId, MAX_MARKS};
 use crate::metrics::Metrics;
 use crate::shards::placement::group_of;
-use crate::shards::{HistoryLimits, HistoryPage, ReadError, Shards, StoredKind};
+use crate::shards::{HistoryLimits, HistoryPage, ReadError, Shards, StoredKind, StoredSummary};
 
 /// Approximate size of the message bodies in a batch. While it is written, a batch takes about four times as
 /// much memory.
@@ -175,7 +175,9 @@ async fn read(
 fn bytes(page: &HistoryPage) -> u64 {
     let of = |kind: &StoredKind| match kind {
         StoredKind::Event { message, .. } => message.body.len(),
-        StoredKind::Compaction { replacement, .. } => replacement.iter().map(|m| m.body.len()).sum(),
+        StoredKind::Change(ChangeKind::Compaction(StoredSummary { replacement, .. })) => {
+            replacement.iter().map(|m| m.body.len()).sum()
+        }
         _ => 0,
     };
     page.versions.iter().map(|version| of(&version.kind) as u64).sum()

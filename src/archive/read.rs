@@ -11,8 +11,10 @@ use uuid::Uuid;
 
 use super::rows::AFTER_BODY;
 use super::transaction;
-use crate::conversation::{ConversationId, EventId, Expiry, IdDigest, Policy, Settings, ToolLinks};
-use crate::shards::{StoredKind, StoredMessage, StoredVersion};
+use crate::conversation::{
+    ChangeKind, ConversationId, EventId, Expiry, IdDigest, Policy, Settings, ToolLinks,
+};
+use crate::shards::{StoredKind, StoredMessage, StoredSummary, StoredVersion};
 
 /// Conversations read in one query.
 const CONVERSATIONS_AT_A_TIME: i64 = 500;
@@ -199,7 +201,9 @@ fn version_of(id: &ConversationId, row: &PgRow) -> Result<ArchivedVersion, ReadE
     let digest = <[u8; 16]>::try_from(digest).map_err(|_| bad("the digest has not 16 bytes".to_owned()))?;
     let kind = match row.try_get::<Option<String>, _>("kind")? {
         None => event_of(row)?,
-        Some(kind) => change_of(&kind, &row.try_get::<String, _>("payload")?).map_err(bad)?,
+        Some(kind) => {
+            StoredKind::Change(change_of(&kind, &row.try_get::<String, _>("payload")?).map_err(bad)?)
+        }
     };
     let version = StoredVersion { version: version.unsigned_abs(), kind };
     Ok(ArchivedVersion { version, digest: u128::from_be_bytes(digest) })
@@ -265,24 +269,24 @@ struct ReplacementStamps {
     marker_tokens: Option<Vec<u32>>,
 }
 
-fn change_of(kind: &str, payload: &str) -> Result<StoredKind, String> {
+fn change_of(kind: &str, payload: &str) -> Result<ChangeKind<StoredSummary>, String> {
     match kind {
-        "created" => settings_of(payload).map(StoredKind::Created),
-        "settings" => settings_of(payload).map(StoredKind::Settings),
-        "metadata" => Ok(StoredKind::Metadata),
-        "tombstoned" => Ok(StoredKind::Tombstoned),
+        "created" => settings_of(payload).map(ChangeKind::Created),
+        "settings" => settings_of(payload).map(ChangeKind::Settings),
+        "metadata" => Ok(ChangeKind::Metadata),
+        "tombstoned" => Ok(ChangeKind::Tombstoned),
         "rewound" => {
-            json(payload).map(|RewoundPayload { from_seq, to_seq }| StoredKind::Rewound { from_seq, to_seq })
+            json(payload).map(|RewoundPayload { from_seq, to_seq }| ChangeKind::Rewound { from_seq, to_seq })
         }
-        "event_erased" => json(payload).map(|EventErasedPayload { seq }| StoredKind::EventErased { seq }),
+        "event_erased" => json(payload).map(|EventErasedPayload { seq }| ChangeKind::EventErased { seq }),
         "compaction" => {
             let CompactionPayload { from_seq, to_seq, replacement } = json(payload)?;
             let replacement = replacement.into_iter().map(|message| replacement_of(message.get()));
-            Ok(StoredKind::Compaction {
+            Ok(ChangeKind::Compaction(StoredSummary {
                 from_seq,
                 to_seq,
                 replacement: replacement.collect::<Result<_, _>>()?,
-            })
+            }))
         }
         other => Err(format!("a change of unknown kind {other:?}")),
     }
@@ -334,19 +338,21 @@ mod tests {
         let nasty = r#""role":"a","parts":[ {"type":"text","t":",\"token_count\":9"} ],"metadata":{"x":0,"token_count":1}"#;
         let replacement = vec![message(nasty, None), message(r#""role":"b""#, Some(vec![(3, 1), (4, 0)]))];
         let kinds = [
-            StoredKind::Created(settings.clone()),
-            StoredKind::Settings(settings),
-            StoredKind::Metadata,
-            StoredKind::Compaction { from_seq: 1, to_seq: 2, replacement },
-            StoredKind::Compaction { from_seq: 1, to_seq: 2, replacement: Vec::new() },
-            StoredKind::Tombstoned,
-            StoredKind::Rewound { from_seq: 1, to_seq: 2 },
-            StoredKind::EventErased { seq: 1 },
+            ChangeKind::Created(settings.clone()),
+            ChangeKind::Settings(settings),
+            ChangeKind::Metadata,
+            ChangeKind::Compaction(StoredSummary { from_seq: 1, to_seq: 2, replacement }),
+            ChangeKind::Compaction(StoredSummary { from_seq: 1, to_seq: 2, replacement: Vec::new() }),
+            ChangeKind::Tombstoned,
+            ChangeKind::Rewound { from_seq: 1, to_seq: 2 },
+            ChangeKind::EventErased { seq: 1 },
         ];
         for kind in kinds {
             let (name, text) = payload(&kind).unwrap();
             let back = change_of(name, &text).unwrap();
-            let digest = |kind: &StoredKind| StoredVersion { version: 1, kind: kind.clone() }.digest();
+            let digest = |kind: &ChangeKind<_>| {
+                StoredVersion { version: 1, kind: StoredKind::Change(kind.clone()) }.digest()
+            };
             assert_eq!(digest(&back), digest(&kind), "{text}");
             assert_eq!(back, kind);
         }

@@ -7,7 +7,9 @@ use sqlx::postgres::PgConnection;
 
 use super::postgres::Postgres;
 use super::read::{self, Archived, PendingErasure};
-use crate::conversation::{Action, Command, ConversationId, Expiry, IdDigest, Lookahead, RestoreEnd};
+use crate::conversation::{
+    Action, ChangeKind, Command, ConversationId, Expiry, IdDigest, Lookahead, RestoreEnd,
+};
 use crate::shards::{Piece, Pieces, StoredKind};
 
 /// Versions read in one query.
@@ -192,7 +194,9 @@ impl Rows<'_> {
             if row.version.version != at.next {
                 return Err(Rejected(format!("version {} is not in the archive", at.next)));
             }
-            if at.next == first_version && !matches!(row.version.kind, StoredKind::Created(_)) {
+            if at.next == first_version
+                && !matches!(row.version.kind, StoredKind::Change(ChangeKind::Created(_)))
+            {
                 return Err(Rejected("its creation is not in the archive".to_owned()));
             }
             if let StoredKind::Event { seq, .. } = row.version.kind {

@@ -10,10 +10,10 @@ use jiff::Timestamp;
 use serde_json::value::RawValue;
 
 use super::jsonb::{holdable, holdable_text};
-use crate::conversation::{ConversationId, Description, Settings};
+use crate::conversation::{ChangeKind, ConversationId, Description, Settings};
 use crate::formats::date::date;
 use crate::formats::erased::is_erased;
-use crate::shards::{HistoryPage, StoredKind, StoredMessage, StoredVersion};
+use crate::shards::{HistoryPage, StoredKind, StoredMessage, StoredSummary, StoredVersion};
 
 /// Separates a message's own members from those that the archive appends in the payload of a compaction.
 /// Readers look for the last occurrence.
@@ -204,7 +204,8 @@ impl EventRows {
 
 impl ChangeRows {
     fn add(&mut self, id: &ConversationId, version: &StoredVersion, digest: Vec<u8>) -> Result<(), String> {
-        let (kind, payload) = payload(&version.kind)?;
+        let StoredKind::Change(change) = &version.kind else { return Err("it is no change".to_owned()) };
+        let (kind, payload) = payload(change)?;
         self.conversation.push(id.as_str().to_owned());
         self.version.push(number(version.version));
         self.kind.push(kind);
@@ -249,20 +250,19 @@ struct Members<'a> {
 }
 
 /// The kind and the payload of a change.
-pub(super) fn payload(kind: &StoredKind) -> Result<(&'static str, String), String> {
+pub(super) fn payload(kind: &ChangeKind<StoredSummary>) -> Result<(&'static str, String), String> {
     Ok(match kind {
-        StoredKind::Created(settings) => ("created", settings_payload(settings)?),
-        StoredKind::Settings(settings) => ("settings", settings_payload(settings)?),
-        StoredKind::Metadata => ("metadata", "{}".to_owned()),
-        StoredKind::Tombstoned => ("tombstoned", "{}".to_owned()),
-        StoredKind::Rewound { from_seq, to_seq } => {
+        ChangeKind::Created(settings) => ("created", settings_payload(settings)?),
+        ChangeKind::Settings(settings) => ("settings", settings_payload(settings)?),
+        ChangeKind::Metadata => ("metadata", "{}".to_owned()),
+        ChangeKind::Tombstoned => ("tombstoned", "{}".to_owned()),
+        ChangeKind::Rewound { from_seq, to_seq } => {
             ("rewound", format!(r#"{{"from_seq":{from_seq},"to_seq":{to_seq}}}"#))
         }
-        StoredKind::EventErased { seq } => ("event_erased", format!(r#"{{"seq":{seq}}}"#)),
-        StoredKind::Compaction { from_seq, to_seq, replacement } => {
+        ChangeKind::EventErased { seq } => ("event_erased", format!(r#"{{"seq":{seq}}}"#)),
+        ChangeKind::Compaction(StoredSummary { from_seq, to_seq, replacement }) => {
             ("compaction", compaction_payload(*from_seq, *to_seq, replacement)?)
         }
-        StoredKind::Event { .. } => unreachable!("events have rows of their own"),
     })
 }
 

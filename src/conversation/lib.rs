@@ -18,6 +18,7 @@ mod window;
 
 pub use commands::apply::{ApplyContext, Effects, apply};
 pub use commands::command::{Action, Command, CompactRange, FrameLocation, Idempotency, Put};
+pub use commands::compaction::Counted;
 pub use commands::group_command::GroupCommand;
 pub use commands::guard::{Guard, Revision, Revisions};
 pub use commands::outcome::{Description, Outcome, Refusal, Status, Written};
@@ -42,7 +43,7 @@ pub use policy::{
 pub use record::event_ids::{EventId, EventIds};
 pub use record::idempotency::{IdempotencyIndex, IdempotencyRecord, KEPT_KEYS, KEPT_MS, MAX_KEYS};
 pub use record::log::{
-    EventRange, StreamItem, StreamKind, Version, VersionKind, changes_after, plan_events,
+    EventRange, StreamedVersion, Version, VersionKind, changes_after, plan_events, plan_events_without,
     version_after_event, versions_from,
 };
 pub use record::metadata::member_texts;
@@ -51,9 +52,10 @@ pub use record::runs::{
     Change, ChangeKind, ChangeRun, EVENT_RUN, EventRun, History, HistoryError, Summary, run_of,
 };
 pub use record::state::{
-    Conversation, MAX_METADATA_BYTES, MAX_SUMMARIES, MAX_SUMMARY_MESSAGES, MAX_SUMMARY_PARTS, PROGRESS_BYTES,
-    unarchived,
+    Conversation, MAX_METADATA_BYTES, MAX_RANGES, MAX_SUMMARIES, MAX_SUMMARY_MESSAGES, MAX_SUMMARY_PARTS,
+    PROGRESS_BYTES, unarchived,
 };
+pub use record::taken_back::TakenBack;
 pub use record::times::{Expiry, NewExpiry};
 pub use replies::apply::ChunksWritten;
 pub use replies::chunks::{ChunkWrite, Chunks};
@@ -64,7 +66,8 @@ pub use replies::{
     ReplyEnd, ReplyId, ReplyInfo, ReplyStatus, ReplyStep,
 };
 pub use restore::{
-    DryRun, Lookahead, Recorded, Replay, Restore, RestoreEnd, RestoredKeys, RestoredVersion, ToolLinks,
+    DryRun, Lookahead, Recorded, Replay, Restore, RestoreEnd, RestoredKeys, RestoredSummary, RestoredVersion,
+    ToolLinks,
 };
 pub use retention::done_erasures::{DoneErasures, DonePortion};
 pub use retention::due::{AT_ONCE, REPLIES_DUE, TIMES_END, place_of_fork, place_of_source};

@@ -7,12 +7,11 @@
 //!
 //! The leader of the source copies the rest later, and then ends the loan (see [`super::upkeep::copies`]).
 //!
-//! Neither of the two groups gets the id of the other conversation, unless an older node needs that (see
-//! [`Borrower`]).
+//! Neither of the two groups gets the id of the other conversation (see [`Borrower`]).
 
 use super::routing::placement::group_of;
 use super::types::question::{Answer, Question};
-use super::{Consistency, ReadError, ReadOptions, Shards, Unanswered, Unavailable, WriteError};
+use super::{Consistency, ReadError, ReadOptions, Shards, Unanswered, WriteError};
 use crate::conversation::{Action, Borrower, ConversationId, Guard, Lender, Loan, Outcome, Refusal};
 use crate::peer::KNOWS_LOANS;
 use crate::trace::{self, Kind};
@@ -55,17 +54,11 @@ impl Shards {
         source: &ConversationId,
         at_seq: u64,
     ) -> Result<Outcome, ForkError> {
-        let fork = match self.require_protocol(KNOWS_LOANS).await {
-            Ok(()) => Borrower::In(group_of(id)),
-            Err(Unavailable::OlderNode { .. }) => Borrower::Id(id.clone()),
-            Err(why) => return Err(WriteError::from(why).into()),
-        };
+        self.require_protocol(KNOWS_LOANS).await.map_err(WriteError::from)?;
+        let fork = Borrower::In(group_of(id));
         let lent = self.propose(source, Action::Lend { fork: fork.clone(), at_seq }).await?;
         let Outcome::Lent { version, number, first_loan } = lent else { return Ok(lent) };
-        let lender = match fork {
-            Borrower::Id(_) => None,
-            Borrower::In(_) => Some(Lender::Loan { group: group_of(source), first_loan, loan: number }),
-        };
+        let lender = Lender::Loan { group: group_of(source), first_loan, loan: number };
         let begun = self.begin_fork(id, guard, source, at_seq, version, lender).await;
         let needs_loan = match &begun {
             Ok(Outcome::Settled { created, .. }) => *created,
@@ -80,8 +73,7 @@ impl Shards {
         begun
     }
 
-    /// `version` is that of the source when it lent its events. `lender` is what the fork knows it by, unless
-    /// that is its id.
+    /// `version` is that of the source when it lent its events. `lender` is what the fork knows it by.
     async fn begin_fork(
         &self,
         id: &ConversationId,
@@ -89,7 +81,7 @@ impl Shards {
         source: &ConversationId,
         at_seq: u64,
         version: u64,
-        lender: Option<Lender>,
+        lender: Lender,
     ) -> Result<Outcome, ForkError> {
         let options = ReadOptions { consistency: Consistency::Local, min_version: Some(version) };
         let mut fork = match self.ask(source, options, Question::Fork { at_seq }).await? {
@@ -101,7 +93,6 @@ impl Shards {
         };
         // The host has done the same, but may have heard of an upgrade before this node.
         self.fit_to_cluster(&mut fork).await.map_err(WriteError::from)?;
-        let Some(lender) = lender else { return Ok(self.propose_if(id, guard, Action::Fork(fork)).await?) };
         fork.source.lender = lender;
         match self.propose_if(id, guard, Action::Fork(fork)).await? {
             // It may be this fork all the same, from a time when forks knew their source by its id.

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use fastpaca::conversation::{Action, Command, ConversationId, Restore, RestoredVersion};
+use fastpaca::conversation::{Action, ChangeKind, Command, ConversationId, Restore, RestoredVersion};
 use futures_util::StreamExt;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use reqwest::Method;
@@ -130,7 +130,7 @@ async fn conversations_that_exist_keep_their_ids() {
     let ids = ["a\u{200b}b", "\u{a0}", "Zoe\u{308}"];
     for id in ids {
         // What a restore of an old backup sends.
-        let versions = vec![RestoredVersion::Created(Arc::default())];
+        let versions = vec![RestoredVersion::Change(ChangeKind::Created(Arc::default()))];
         let action = Action::Restore(Restore { versions, ..Restore::default() });
         let command = Command::new(ConversationId::parse(id).unwrap(), 1, action);
         let restore = client.raw(Method::POST, "/internal/restore").body(command.encode());

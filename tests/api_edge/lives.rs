@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use fastpaca::conversation::{Action, Command, ConversationId, Restore, RestoredVersion};
+use fastpaca::conversation::{Action, ChangeKind, Command, ConversationId, Restore, RestoredVersion};
 use reqwest::Method;
 use reqwest::header::{ACCEPT, HeaderName, IF_MATCH, IF_NONE_MATCH};
 use serde_json::{Value, json};
@@ -368,9 +368,12 @@ async fn a_restore_does_not_go_on_in_another_life() {
         let command = Command::new(ConversationId::parse(&id).unwrap(), 1, action);
         Answer::of(client.raw(Method::POST, "/internal/restore").body(command.encode())).await
     };
-    let first = vec![RestoredVersion::Created(Arc::default()), RestoredVersion::Metadata];
+    let first = vec![
+        RestoredVersion::Change(ChangeKind::Created(Arc::default())),
+        RestoredVersion::Change(ChangeKind::Metadata),
+    ];
     piece(None, first).await.expect(200);
-    let next = async || piece(Some(1), vec![RestoredVersion::Metadata]).await;
+    let next = async || piece(Some(1), vec![RestoredVersion::Change(ChangeKind::Metadata)]).await;
     assert_eq!(next().await.expect(200).json["version"], 2);
     erase(&client, &id).await;
     next().await.fails(404, "not_found");

@@ -30,4 +30,5 @@ mod rng;
 mod secure;
 mod streams;
 mod support;
+mod transcript;
 mod windows;

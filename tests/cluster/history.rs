@@ -38,6 +38,12 @@ pub(crate) enum Request {
         if_version: u64,
         to_seq: u64,
     },
+    /// The same, and appends in the same step.
+    Regenerate {
+        if_version: u64,
+        to_seq: u64,
+        texts: Vec<String>,
+    },
     /// Erases the conversation, which has this log, and creates it again.
     StartOver {
         if_version: u64,

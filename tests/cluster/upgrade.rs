@@ -116,6 +116,9 @@ async fn what_older_nodes_cannot_read_waits_until_they_are_upgraded() {
     let refused = client.put(path, &next).await.expect(503);
     let why = refused["message"].as_str().unwrap();
     assert!(why.contains(&format!("node-3 speaks protocol {}: upgrade it", older.1)), "{why}");
+    let replacing = json!({"event": named["event"], "format": "ai-sdk", "replace": true});
+    let refused = client.post(&events, &replacing).await.expect(503);
+    assert!(refused["message"].as_str().unwrap().contains("node-3"), "{refused}");
 
     cluster.terminate(2);
     speak(&mut cluster, 2, PROTOCOLS);
@@ -127,6 +130,7 @@ async fn what_older_nodes_cannot_read_waits_until_they_are_upgraded() {
     assert_eq!(client.put(path, &dated).await.expect(200)["created_at"], dated["created_at"]);
     client.post(&events, &named).await.expect(201);
     client.post(&events, &named).await.expect(200);
+    client.post(&events, &replacing).await.expect(200);
 
     // From then on, no older node can join.
     cluster.terminate(2);

@@ -151,8 +151,8 @@ impl Worker {
                     let count = 2 + self.rng.below(BATCH_MAX - 1);
                     self.append(conversation, count).await;
                 }
-                52..57 => self.compact(conversation).await,
-                57..59 => self.rewind(conversation).await,
+                52..56 => self.compact(conversation).await,
+                56..59 => self.rewind(conversation).await,
                 59..60 if conversation >= ERASED => self.fork(conversation).await,
                 // Fewer than half of the clients do this, and often another write comes first.
                 60..62 if self.number < ERASED => self.start_over().await,
@@ -244,7 +244,7 @@ impl Worker {
         self.change(conversation, Request::Compact { if_version: version }, "compact", &body).await;
     }
 
-    /// Takes back some of the newest events of the window.
+    /// Takes back some of the newest events of the window, and sometimes appends another in their place.
     async fn rewind(&mut self, conversation: usize) {
         let Some(Outcome::SawWindow { version, seqs }) = self.read(conversation, Request::ReadWindow).await
         else {
@@ -254,9 +254,20 @@ impl Worker {
             return;
         }
         let to_seq = self.rng.pick(&seqs[seqs.len().saturating_sub(BATCH_MAX)..]) - 1;
-        let request = Request::Rewind { if_version: version, to_seq };
-        let body = json!({"to_seq": to_seq, "if_version": version});
-        self.change(conversation, request, "rewind", &body).await;
+        let mut body = json!({"if_version": version});
+        if self.rng.below(2) == 0 {
+            body["idempotency_key"] = json!(self.name());
+        }
+        if self.rng.below(2) == 0 {
+            body["to_seq"] = json!(to_seq);
+            return self
+                .change(conversation, Request::Rewind { if_version: version, to_seq }, "rewind", &body)
+                .await;
+        }
+        let text = format!("{}.0", self.name());
+        (body["rewind_to"], body["event"]) = (json!(to_seq), message(&text));
+        let request = Request::Regenerate { if_version: version, to_seq, texts: vec![text] };
+        self.change(conversation, request, "events", &body).await;
     }
 
     /// Changes the window as the client has seen it. It is not repeated after an unknown outcome, because a
@@ -286,7 +297,7 @@ impl Worker {
         let version = answer.body["version"].as_u64();
         let current = answer.body["current_version"].as_u64();
         match (answer.status, answer.error(), version, current) {
-            (200, _, Some(version), _) => Outcome::Changed { version },
+            (200 | 201, _, Some(version), _) => Outcome::Changed { version },
             (409, "conflict", _, Some(version)) => Outcome::Conflict { version },
             _ => self.failed(operation, answer),
         }

@@ -8,6 +8,7 @@ mod forks;
 mod listing;
 mod scale;
 mod serving;
+mod transcript;
 
 use crate::Error;
 use crate::arguments::Common;
@@ -40,6 +41,8 @@ pub(crate) enum Scenario {
     Newest,
     /// Forks of 10 events and of 100,000
     Forks,
+    /// A page behind 100,000 rewound events, beside an ordinary page
+    Transcript,
     /// Appends beside the erasure of 10,000 conversations
     Erasures,
     /// CPU of a server with nothing to do
@@ -115,6 +118,9 @@ pub(crate) fn run(
     }
     if wanted(Scenario::Forks) {
         bench.forks()?;
+    }
+    if wanted(Scenario::Transcript) {
+        bench.transcript()?;
     }
     if wanted(Scenario::Erasures) {
         bench.erasures()?;

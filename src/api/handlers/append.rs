@@ -1,5 +1,5 @@
-//! Appends one event or a batch. The same request may create the conversation, change its metadata and delete
-//! it.
+//! Appends one event or a batch. The same request may create the conversation, change its metadata, rewind
+//! it and delete it.
 
 use std::time::Instant;
 
@@ -83,9 +83,10 @@ async fn apply(
     let if_version = conditions.if_version(if_version)?;
     let has_ids = !event_ids.is_empty();
     if let Some(extras) = extras {
-        let Extras { create, metadata, close } = *extras;
+        let Extras { create, metadata, close, rewind_to, replace, keep_ids } = *extras;
         let creates = create.is_some();
-        let write = Write { messages, event_ids, idempotency, create, metadata, close };
+        let write =
+            Write { messages, event_ids, idempotency, create, metadata, close, rewind_to, replace, keep_ids };
         let action = Action::Write(Box::new(write));
         // Boxed, since most appends do without it and should not take memory for it.
         let reply = if creates {

@@ -18,7 +18,7 @@ use crate::api::wire::query::{FromQuery, Query};
 use crate::api::wire::viewed::Viewed;
 use crate::conversation::{Action, ConversationId, Outcome};
 use crate::formats::Format;
-use crate::formats::erased::stand_in;
+use crate::formats::erased::{is_erased, stand_in};
 use crate::formats::view::View;
 use crate::shards::{Consistency, EventPage, EventsQuery, ReadOptions, StoredEvent, erasure_number};
 
@@ -51,8 +51,8 @@ pub(crate) fn read_doc(dialect: Dialect) -> Operation {
         .fails(&[400, 404])
 }
 
-/// Leaves the event's place. The message that stands in for it is made here, so that replicas need not read
-/// the old one.
+/// Redacts an event. By id, also every other event with that id, such as the copies that `replace` has left.
+/// Erasures of a conversation finish in order, so the response names the last one.
 pub(crate) async fn erase(
     State(scope): State<Scope>,
     name: EventName,
@@ -61,17 +61,53 @@ pub(crate) async fn erase(
     conditions: Preconditions,
     VersionInBody(if_version): VersionInBody,
 ) -> Result<Response, ApiError> {
-    let (event, version) = named(&scope, &id, name, ReadOptions::default()).await?;
-    let StoredEvent { seq, body, .. } = event;
-    let stand_in = std::str::from_utf8(&body).ok().and_then(stand_in);
-    let stand_in = stand_in.ok_or_else(|| ApiError::Internal(format!("event {seq} cannot be read")))?;
-    let action = Action::EraseEvent { seq, stand_in, at_version: Some(version) };
-    match conditions.propose(&scope, &id, if_version, action).await? {
-        Outcome::EventErased { index, version, summaries } => {
-            Ok(answer::erasing_event(erasure_number(&id, index), version, &summaries))
+    let (event, version) = named(&scope, &id, name.clone(), ReadOptions::default()).await?;
+    let first = conditions.propose(&scope, &id, if_version, redaction(&event, version)?).await?;
+    let Outcome::EventErased { mut index, mut version, mut summaries } = first else {
+        return Err(ApiError::unexpected(first));
+    };
+    // From now on `replace` adds no copy, so this finds all of them.
+    for seq in copies(&scope, &id, &name, version).await?.into_iter().filter(|seq| *seq != event.seq) {
+        let (copy, _) = named(&scope, &id, EventName::Seq(seq), at_least(version)).await?;
+        if is_erased(&copy.body) {
+            continue;
         }
-        other => Err(ApiError::unexpected(other)),
+        match scope.app.shards.propose(&id, redaction(&copy, version)?).await? {
+            Outcome::EventErased { index: at, version: now, summaries: covering } => {
+                (index, version) = (at, now);
+                summaries.extend(covering);
+            }
+            other => return Err(ApiError::unexpected(other)),
+        }
     }
+    summaries.sort_unstable();
+    summaries.dedup();
+    Ok(answer::erasing_event(erasure_number(&id, index), version, &summaries))
+}
+
+/// The command that redacts an event, which was read at `version`. The message that stands in for it is made
+/// here, so that replicas need not read the old one.
+fn redaction(StoredEvent { seq, body, .. }: &StoredEvent, version: u64) -> Result<Action, ApiError> {
+    let stand_in = std::str::from_utf8(body).ok().and_then(stand_in);
+    let stand_in = stand_in.ok_or_else(|| ApiError::Internal(format!("event {seq} cannot be read")))?;
+    Ok(Action::EraseEvent { seq: *seq, stand_in, at_version: Some(version) })
+}
+
+/// The seqs of all events that have this name at `version` or later.
+async fn copies(
+    scope: &Scope,
+    id: &ConversationId,
+    name: &EventName,
+    version: u64,
+) -> Result<Vec<u64>, ApiError> {
+    let EventName::Id(event_id) = name else { return Ok(Vec::new()) };
+    let found = scope.app.shards.find_event(id, event_id, at_least(version)).await?;
+    Ok(found.into_iter().flat_map(|found| found.earlier.into_iter().chain(found.seq)).collect())
+}
+
+/// Reads from any replica that has this version.
+fn at_least(version: u64) -> ReadOptions {
+    ReadOptions { consistency: Consistency::Local, min_version: Some(version) }
 }
 
 pub(crate) fn erase_doc(dialect: Dialect) -> Operation {
@@ -128,7 +164,7 @@ pub(super) async fn find(
     options: ReadOptions,
 ) -> Result<(Option<u64>, ReadOptions), ApiError> {
     let found = scope.app.shards.find_event(id, event_id, options).await?.ok_or(ApiError::NotFound)?;
-    let as_fresh = ReadOptions { consistency: Consistency::Local, min_version: Some(found.version) };
+    let as_fresh = at_least(found.version);
     // Otherwise a cursor would confirm a guess at the id of a hidden event.
     let view = scope.principal.view();
     if let Some(seq) = found.seq.filter(|_| view != View::All) {

@@ -199,18 +199,21 @@ pub(crate) async fn tail(
     Params(asked): Params<TailRequest>,
     cached: ConditionalGet,
 ) -> Result<Response, ApiError> {
-    let TailRequest { offset, limit, format, options } = asked;
+    let TailRequest { offset, limit, skip_taken_back, format, options } = asked;
     if let Some(unchanged) = unchanged(&scope, &id, options, &cached).await? {
         return Ok(unchanged);
     }
     let query = EventsQuery {
         tail_offset: Some(offset),
+        skip_taken_back,
         limit,
         limit_bytes: PAGE_BYTES_MAX,
         ..EventsQuery::default()
     };
     let page = scope.app.shards.events(&id, query, options).await?.ok_or(ApiError::NotFound)?;
-    let is_older_left = page.events.first().is_some_and(|event| event.seq > 1);
+    // Older hosts, which never skip events, only report whether the page was cut short.
+    let is_older_left =
+        if skip_taken_back { page.has_more } else { page.events.first().is_some_and(|event| event.seq > 1) };
     let next_offset = is_older_left.then_some(offset.saturating_add(page.events.len() as u64));
     let response = answer::event_tail(&scope, format, &page, next_offset);
     Ok(mark(&cached, response, revision(&scope, &id, page.version).await))
@@ -299,6 +302,7 @@ impl FromQuery for EventsRequest {
                 .choice("order", &[("asc", Order::Ascending), ("desc", Order::Descending)])?
                 .unwrap_or_default(),
             tail_offset: None,
+            skip_taken_back: skips_taken_back(params)?,
             limit: params.number("limit", 1..=PAGE_MAX)?.unwrap_or(PAGE_DEFAULT),
             limit_bytes: PAGE_BYTES_MAX,
         };
@@ -331,7 +335,8 @@ impl EventsRequest {
         match named {
             // No event has the seq 0, so the page is empty if none was found.
             Named::Only(_) => {
-                self.query = EventsQuery { order: self.query.order, ..event::only(seq.unwrap_or(0)) };
+                let EventsQuery { order, skip_taken_back, .. } = self.query;
+                self.query = EventsQuery { order, skip_taken_back, ..event::only(seq.unwrap_or(0)) };
             }
             Named::Cursor(_) => self.query.cursor = Some(seq.ok_or(ApiError::NoSuchEvent)?),
         }
@@ -343,6 +348,7 @@ impl EventsRequest {
 pub(crate) struct TailRequest {
     offset: u64,
     limit: usize,
+    skip_taken_back: bool,
     format: Option<Format>,
     options: ReadOptions,
 }
@@ -352,10 +358,15 @@ impl FromQuery for TailRequest {
         Ok(TailRequest {
             offset: params.number("offset", 0..=u64::MAX)?.unwrap_or(0),
             limit: params.number("limit", 1..=PAGE_MAX)?.unwrap_or(PAGE_DEFAULT),
+            skip_taken_back: skips_taken_back(params)?,
             format: params.format()?,
             options: ReadOptions::from_query(params)?,
         })
     }
+}
+
+fn skips_taken_back(params: &Query<'_>) -> Result<bool, ApiError> {
+    Ok(!params.flag("include_taken_back", true)?)
 }
 
 /// Where to read on: after the last event of the page, or, if it has none, where the page would have begun.

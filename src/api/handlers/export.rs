@@ -12,7 +12,7 @@ use bytes::Bytes;
 use futures_util::stream;
 use http::{HeaderName, HeaderValue, header};
 
-use super::event::check_life;
+use super::event::{check_life, only};
 use super::events::EventsRequest;
 use crate::api::error::ApiError;
 use crate::api::scope::{Scope, StreamPermit};
@@ -40,6 +40,12 @@ pub(super) async fn lines(
 ) -> Result<Response, ApiError> {
     let EventsRequest { mut query, format, options, found_at, .. } = asked;
     let permit = StreamPermit::take(scope)?;
+    if let (true, Some(from_seq @ ..0)) = (query.skip_taken_back, query.from_seq) {
+        // Only a host knows where the newest standing events begin.
+        let oldest = EventsQuery { from_seq: Some(from_seq), skip_taken_back: true, ..only(u64::MAX) };
+        let page = scope.app.shards.events(&id, oldest, options).await?.ok_or(ApiError::NotFound)?;
+        query.from_seq = page.events.first().and_then(|event| i64::try_from(event.seq).ok());
+    }
     query.limit = CHUNK_EVENTS;
     query.limit_bytes = CHUNK_BYTES;
     // Read before the answer begins, so that errors can still be reported.

@@ -13,7 +13,7 @@ use crate::api::scope::Scope;
 use crate::api::transport::admission::hold_until_sent;
 use crate::api::wire::answer;
 use crate::api::wire::request::Rewind;
-use crate::conversation::{Action, ConversationId, Outcome};
+use crate::conversation::{Action, ConversationId, Outcome, Refusal};
 use crate::shards::{Consistency, EventPage, EventsQuery, ReadOptions};
 
 pub(crate) async fn rewind(
@@ -23,8 +23,19 @@ pub(crate) async fn rewind(
     conditions: Preconditions,
     JsonBody(body): JsonBody,
 ) -> Result<Response, ApiError> {
-    let Rewind { to_seq, format, if_version } = Rewind::parse(&body.bytes)?;
-    let reply = conditions.propose(&scope, &id, if_version, Action::Rewind { to_seq }).await?;
+    let Rewind { to_seq, format, if_version, idempotency } = Rewind::parse(&body.bytes)?;
+    let propose = async |action| conditions.clone().propose(&scope, &id, if_version, action).await;
+    // The older command is used where it suffices, so that rewinds keep working during an upgrade.
+    let reply = match idempotency {
+        Some(_) => None,
+        None => Some(propose(Action::Rewind { to_seq }).await?),
+    };
+    let reply = match reply {
+        None | Some(Outcome::Refused(Refusal::TooManySummaries)) => {
+            propose(Action::RewindOnce { to_seq, idempotency }).await?
+        }
+        Some(reply) => reply,
+    };
     let Outcome::Rewound { version, from_seq, to_seq, earlier } = reply else {
         return Err(ApiError::unexpected(reply));
     };

@@ -97,7 +97,7 @@ mod tests {
     #[test]
     fn each_dialect_has_its_words() {
         let body = "\"role\":\"user\",\n\"parts\":[],\"metadata\":{}".as_bytes().into();
-        let event = Viewed { seq: 7, body, token_count: Some(3), inserted_at_ms: 0 };
+        let event = Viewed { seq: 7, body, token_count: Some(3), inserted_at_ms: 0, taken_back: false };
         assert_eq!(
             Frame::event(Dialect::Conversations, 9, &event).text.as_str(),
             r#"{"type":"event","version":9,"seq":7,"event":{"seq":7,"role":"user", "parts":[],"metadata":{},"token_count":3,"inserted_at":"1970-01-01T00:00:00.000Z"}}"#

@@ -31,13 +31,13 @@ impl Json {
     /// One event of the log.
     fn event(&mut self, event: &Viewed<'_>) -> &mut Json {
         self.raw(r#"{"seq":"#).number(event.seq).raw(",").raw(&event.body);
-        self.stamps(event.token_count, event.inserted_at_ms)
+        self.event_stamps(event)
     }
 
     /// Like [`Json::event`], but without line breaks, for formats in which they have a meaning.
     pub(crate) fn event_on_one_line(&mut self, event: &Viewed<'_>) -> &mut Json {
         self.raw(r#"{"seq":"#).number(event.seq).raw(",").raw_on_one_line(&event.body);
-        self.stamps(event.token_count, event.inserted_at_ms)
+        self.event_stamps(event)
     }
 
     /// One event on one line, with its message in the format of the SDK that sent it. A message of another
@@ -62,7 +62,7 @@ impl Json {
                 self.raw(r#","format":null,"message":{"#).raw_on_one_line(&event.body).raw("}");
             }
         }
-        self.stamps(event.token_count, event.inserted_at_ms)
+        self.event_stamps(event)
     }
 
     /// One event of the log, with its message in the given format if there is one.
@@ -81,6 +81,13 @@ impl Json {
         }
         self.raw(",").raw(&message.body);
         self.stamps(Some(message.token_count), message.inserted_at_ms)
+    }
+
+    fn event_stamps(&mut self, event: &Viewed<'_>) -> &mut Json {
+        if event.taken_back {
+            self.raw(r#","taken_back":true"#);
+        }
+        self.stamps(event.token_count, event.inserted_at_ms)
     }
 
     fn stamps(&mut self, token_count: Option<u32>, inserted_at_ms: u64) -> &mut Json {

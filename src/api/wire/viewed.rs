@@ -17,6 +17,7 @@ pub(crate) struct Viewed<'a> {
     /// `None` if it would tell the size of hidden parts.
     pub token_count: Option<u32>,
     pub inserted_at_ms: u64,
+    pub taken_back: bool,
 }
 
 impl Viewed<'_> {
@@ -30,7 +31,8 @@ impl Viewed<'_> {
             },
         };
         let token_count = (view != View::Text).then_some(event.token_count);
-        Some(Viewed { seq: event.seq, body, token_count, inserted_at_ms: event.inserted_at_ms })
+        let StoredEvent { seq, inserted_at_ms, taken_back, .. } = *event;
+        Some(Viewed { seq, body, token_count, inserted_at_ms, taken_back })
     }
 }
 

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::command::{Action, Command, Idempotency, Put};
+use super::compaction::Counted;
 use super::outcome::{Outcome, Refusal, Status};
 use super::write;
 use crate::fork::loans;
@@ -138,7 +139,7 @@ impl Applying<'_> {
         let Command { guard, action, .. } = self.command;
         // A write that was applied before gets its first answer, whatever it requires. So it looks for its
         // key first, and judges the guard itself.
-        if !matches!(action, Action::Write(_) | Action::BeginReply(_)) {
+        if !matches!(action, Action::Write(_) | Action::RewindOnce { .. } | Action::BeginReply(_)) {
             guard.check(conversation.as_deref())?;
         }
         match action {
@@ -176,7 +177,15 @@ impl Applying<'_> {
                 }
                 change.erase_event(*seq, stand_in)
             }
-            Action::Rewind { to_seq } => self.change_existing(conversation)?.rewind(*to_seq),
+            Action::Rewind { to_seq } => {
+                self.change_existing(conversation)?.rewind(*to_seq, None, Counted::AlsoRewinds)
+            }
+            Action::RewindOnce { to_seq, idempotency } => {
+                if conversation.is_none() {
+                    guard.check(None)?;
+                }
+                self.change_existing(conversation)?.rewind(*to_seq, *idempotency, Counted::Summaries)
+            }
             Action::Lend { fork, at_seq } => self.change_existing(conversation)?.lend(fork, *at_seq),
             Action::Repay(loan) => Ok(self.change_existing(conversation)?.repay(loan)),
             Action::Fill(fill) => self.change_existing(conversation)?.fill(fill),
@@ -308,7 +317,8 @@ impl ChangeTo<'_> {
         }
         self.may_write(if_version)?;
         self.check_turn_of(messages)?;
-        let remembered = self.remember(idempotency, messages.len(), messages.len(), false)?;
+        let count = messages.len();
+        let remembered = self.remember(idempotency.filter(|_| count > 0), count, count, |record| record)?;
         let first_seq = self.conversation.last_seq + 1;
         let sealed_events = self.append_messages(messages, self.entry.locations);
         let reply = Outcome::Appended {
@@ -402,6 +412,7 @@ impl ChangeTo<'_> {
         conversation.renew_expiry(self.at_ms);
         let version = conversation.version;
         debug_assert!(conversation.changes.last().is_none_or(|last| last.version < version), "versions rise");
+        conversation.taken_back.follow(&kind);
         conversation.changes.push(Change { version, kind });
         let bytes: usize = conversation.changes.iter().map(Change::encoded_len).sum();
         if conversation.changes.len() < MAX_CHANGES_PER_RUN && bytes < CHANGE_RUN_BYTES {

@@ -73,6 +73,11 @@ pub enum Action {
     Rewind {
         to_seq: i64,
     },
+    /// The same, but it can be retried under a key, and rewound ranges do not count as summaries.
+    RewindOnce {
+        to_seq: i64,
+        idempotency: Option<Idempotency>,
+    },
     /// Keeps the events up to `at_seq` for a fork, until that is repaid.
     Lend {
         fork: Borrower,

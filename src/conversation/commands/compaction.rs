@@ -13,7 +13,16 @@ use crate::messages::message::{Location, MessageMeta, NewMessage};
 use crate::messages::pairing::RecentCalls;
 use crate::record::in_force::join_taken_back;
 use crate::record::runs::{ChangeKind, ChangeRun, Summary};
-use crate::record::state::{MAX_SUMMARIES, MAX_SUMMARY_MESSAGES, MAX_SUMMARY_PARTS};
+use crate::record::state::{MAX_RANGES, MAX_SUMMARIES, MAX_SUMMARY_MESSAGES, MAX_SUMMARY_PARTS};
+
+/// What counts against [`MAX_SUMMARIES`].
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub enum Counted {
+    Summaries,
+    /// Rewound ranges count too. Commands up to protocol 6 are judged like this, also when they are replayed.
+    #[default]
+    AlsoRewinds,
+}
 
 impl ChangeTo<'_> {
     pub(crate) fn compact(
@@ -23,7 +32,7 @@ impl ChangeTo<'_> {
         if_version: Option<u64>,
     ) -> Result<Effects, Stopped> {
         self.may_write(if_version)?;
-        let range = self.compactable(range, replacement)?;
+        let range = self.compactable(range, replacement, Counted::AlsoRewinds)?;
         let sealed_changes = self.summarise(range, replacement, self.entry.locations);
         let version = self.conversation.version();
         Ok(Effects { changed: true, sealed_changes, ..Effects::reply(Outcome::Compacted { version }) })
@@ -83,6 +92,7 @@ impl ChangeTo<'_> {
         &self,
         range: CompactRange,
         replacement: &[NewMessage],
+        counted: Counted,
     ) -> Result<(u64, u64), Refusal> {
         let conversation = &self.conversation;
         let last_seq = conversation.last_seq;
@@ -112,24 +122,38 @@ impl ChangeTo<'_> {
             range = (range.0.min(from), range.1.max(to));
         }
         let replaced = contained(&conversation.summaries, range.0, range.1);
-        if has_room(&conversation.summaries, replaced, replacement) {
-            Ok(range)
-        } else {
-            Err(Refusal::TooManySummaries)
-        }
+        check_room(&conversation.summaries, replaced, replacement, counted)?;
+        Ok(range)
     }
 }
 
-/// Whether the conversation may have one more summary, once those at the positions `replaced` are removed.
-pub(crate) fn has_room(summaries: &[Summary], replaced: Range<usize>, replacement: &[NewMessage]) -> bool {
-    let (mut count, mut messages) = (1, replacement.len());
+/// Checks that the conversation may have one more summary or rewound range, once those at the positions
+/// `replaced` are removed.
+pub(crate) fn check_room(
+    summaries: &[Summary],
+    replaced: Range<usize>,
+    replacement: &[NewMessage],
+    counted: Counted,
+) -> Result<(), Refusal> {
+    let (mut count, mut ranges, mut messages) = (1, usize::from(replacement.is_empty()), replacement.len());
     let mut parts: usize = replacement.iter().map(|message| message.parts.len()).sum();
     for summary in summaries[..replaced.start].iter().chain(&summaries[replaced.end..]) {
         count += 1;
+        ranges += usize::from(summary.is_taken_back());
         messages += summary.replacement.len();
         parts += summary.replacement.iter().map(|meta| meta.parts.count()).sum::<usize>();
     }
-    count <= MAX_SUMMARIES && messages <= MAX_SUMMARY_MESSAGES && parts <= MAX_SUMMARY_PARTS
+    if counted == Counted::Summaries {
+        count -= ranges;
+    }
+    if count > MAX_SUMMARIES || messages > MAX_SUMMARY_MESSAGES || parts > MAX_SUMMARY_PARTS {
+        return Err(Refusal::TooManySummaries);
+    }
+    if ranges > MAX_RANGES && replacement.is_empty() {
+        let message = format!("{MAX_RANGES} separate ranges are taken back: compact over some of them");
+        return Err(Refusal::InvalidRange { message, covering: None });
+    }
+    Ok(())
 }
 
 /// Positions of the summaries that lie within the range.

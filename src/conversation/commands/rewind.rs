@@ -5,16 +5,20 @@
 //! summaries. Old changes are read only if one of them is lifted.
 
 use super::apply::{ChangeTo, Effects, Stopped};
-use super::compaction::has_room;
+use super::command::Idempotency;
+use super::compaction::{Counted, check_room};
 use super::outcome::{Outcome, Refusal};
+use crate::record::history::Changes;
+use crate::record::idempotency::IdempotencyRecord;
 use crate::record::in_force::{join_taken_back, summaries_upto};
 use crate::record::runs::{ChangeKind, ChangeRun, History, Summary};
+use crate::record::taken_back::TakenBack;
 use crate::{Conversation, ConversationId};
 
 /// What a conversation is like without its newest events.
 pub(crate) struct Rewound {
     /// The last seq that stays.
-    upto_seq: u64,
+    pub(crate) upto_seq: u64,
     /// The newest event that is taken back. `upto_seq` if none is.
     pub(crate) to_seq: u64,
     /// Ranges in between that had been taken back before.
@@ -23,26 +27,15 @@ pub(crate) struct Rewound {
 }
 
 impl Rewound {
-    /// Works out what is left if every event after `to_seq` is taken back. A negative one counts back from
-    /// the newest event that still stands.
+    /// Works out what is left if every event after `upto_seq` is taken back.
     pub(crate) fn plan(
-        to_seq: i64,
+        upto_seq: u64,
+        counted: Counted,
         conversation: &Conversation,
         id: &ConversationId,
         history: &dyn History,
     ) -> Result<Rewound, Stopped> {
         let Conversation { last_seq, summaries: current, .. } = conversation;
-        let upto_seq = match u64::try_from(to_seq) {
-            Ok(to_seq) => to_seq,
-            Err(_) => match before_newest(to_seq.unsigned_abs(), *last_seq, current) {
-                Some(seq) => seq,
-                // The summary may cover events that were taken back before. They do not count.
-                None => {
-                    let taken_back = summaries_upto(0, conversation, id, history)?;
-                    before_newest(to_seq.unsigned_abs(), *last_seq, &taken_back).unwrap_or(0)
-                }
-            },
-        };
         if upto_seq > *last_seq {
             let message = format!("to_seq {upto_seq} is after the last event ({last_seq})");
             return Err(Refusal::InvalidRange { message, covering: None }.into());
@@ -53,11 +46,21 @@ impl Rewound {
         } else {
             current.clone()
         };
-        Ok(Rewound::within(upto_seq, *last_seq, summaries)?)
+        Ok(Rewound::within(upto_seq, *last_seq, summaries, counted)?)
+    }
+
+    /// Whether any event is taken back.
+    pub(crate) fn changes(&self) -> bool {
+        self.upto_seq < self.to_seq
     }
 
     /// `summaries` are those that stay in force, with everything that was taken back before.
-    fn within(upto_seq: u64, last_seq: u64, mut summaries: Vec<Summary>) -> Result<Rewound, Refusal> {
+    fn within(
+        upto_seq: u64,
+        last_seq: u64,
+        mut summaries: Vec<Summary>,
+        counted: Counted,
+    ) -> Result<Rewound, Refusal> {
         let around = |range: &&Summary| range.from_seq <= upto_seq && upto_seq < range.to_seq;
         if let Some(Summary { from_seq: from, to_seq: to, .. }) = summaries.iter().find(around) {
             let message = format!("to_seq {upto_seq} is in what was taken back before: {from} to {to}");
@@ -76,43 +79,61 @@ impl Rewound {
         summaries.push(Summary::taken_back(upto_seq + 1, last_seq));
         join_taken_back(&mut summaries);
         // The last one is what is taken back now.
-        if !has_room(&summaries[..summaries.len() - 1], 0..0, &[]) {
-            return Err(Refusal::TooManySummaries);
-        }
+        check_room(&summaries[..summaries.len() - 1], 0..0, &[], counted)?;
         Ok(Rewound { upto_seq, to_seq, earlier, summaries })
     }
 }
 
-/// The seq before the `n`th newest event that stands, or 0 if there are not as many. `None` if it is behind a
-/// summary.
-fn before_newest(n: u64, last_seq: u64, summaries: &[Summary]) -> Option<u64> {
-    let (mut seq, mut left) = (last_seq, n);
-    for summary in summaries.iter().rev() {
-        let after_summary = seq.saturating_sub(summary.to_seq);
-        if after_summary >= left {
-            break;
-        }
-        if !summary.is_taken_back() {
-            return None;
-        }
-        left -= after_summary;
-        seq = summary.from_seq - 1;
-    }
-    Some(seq.saturating_sub(left))
-}
-
 impl ChangeTo<'_> {
-    /// Takes back every event after `to_seq`. If there is none, nothing changes.
-    pub(crate) fn rewind(&mut self, to_seq: i64) -> Result<Effects, Stopped> {
-        self.may_write(None)?;
+    /// Takes back every event after `to_seq`. If there is none, only the key is remembered.
+    pub(crate) fn rewind(
+        &mut self,
+        to_seq: i64,
+        idempotency: Option<Idempotency>,
+        counted: Counted,
+    ) -> Result<Effects, Stopped> {
+        if let Some(first) = self.answered_before(idempotency)? {
+            return self.rewound_before(&first).map(Effects::reply);
+        }
         let entry = self.entry;
-        let rewound = Rewound::plan(to_seq, self.conversation, &entry.command.id, entry.outside)?;
+        entry.command.guard.check(Some(&*self.conversation))?;
+        self.may_write(None)?;
+        let upto_seq = self.last_seq_kept(to_seq)?;
+        let rewound = Rewound::plan(upto_seq, counted, self.conversation, &entry.command.id, entry.outside)?;
         self.check_no_reply()?;
-        let (from_seq, to_seq, earlier) = (rewound.upto_seq + 1, rewound.to_seq, rewound.earlier.clone());
-        let changed = from_seq <= to_seq;
-        let sealed_changes = if changed { self.take_back(rewound) } else { Vec::new() };
-        let reply = Outcome::Rewound { version: self.conversation.version(), from_seq, to_seq, earlier };
-        Ok(Effects { changed, sealed_changes, ..Effects::reply(reply) })
+        let (from_seq, to_seq, earlier) = (upto_seq + 1, rewound.to_seq, rewound.earlier.clone());
+        let changes = rewound.changes();
+        let with_range = |record| IdempotencyRecord { rewound: Some((from_seq, to_seq)), ..record };
+        let remembered = self.remember(idempotency, 0, changes.into(), with_range)?;
+        let sealed_changes = if changes { self.take_back(rewound) } else { Vec::new() };
+        let outcome = Outcome::Rewound { version: self.conversation.version(), from_seq, to_seq, earlier };
+        Ok(Effects {
+            changed: changes || remembered.put.is_some(),
+            sealed_changes,
+            idempotency_put: remembered.put.into_iter().collect(),
+            idempotency_remove: remembered.remove,
+            ..Effects::reply(outcome)
+        })
+    }
+
+    /// The last seq that a rewind to `to_seq` keeps. A negative one counts back from the newest event that
+    /// still stands.
+    pub(crate) fn last_seq_kept(&self, to_seq: i64) -> Result<u64, Stopped> {
+        let Ok(seq) = u64::try_from(to_seq) else {
+            let taken_back = self.conversation.taken_back(&self.entry.command.id, self.entry.outside)?;
+            return Ok(taken_back.before_newest(to_seq.unsigned_abs(), self.conversation.last_seq));
+        };
+        Ok(seq)
+    }
+
+    /// The outcome of a rewind that was applied before.
+    fn rewound_before(&self, first: &IdempotencyRecord) -> Result<Outcome, Stopped> {
+        let (from_seq, to_seq) = first.rewound.ok_or(Refusal::IdempotencyConflict)?;
+        let changes = Changes::new(self.conversation, &self.entry.command.id, self.entry.outside);
+        let before = TakenBack::as_of(first.version.saturating_sub(1), &changes)?;
+        let earlier = before.ranges().iter().filter(|(from, to)| from_seq <= *from && *to < to_seq);
+        let version = self.conversation.outer(first.version);
+        Ok(Outcome::Rewound { version, from_seq, to_seq, earlier: earlier.copied().collect() })
     }
 
     pub(crate) fn take_back(&mut self, rewound: Rewound) -> Vec<ChangeRun> {
@@ -138,7 +159,7 @@ mod tests {
 
     use super::*;
     use crate::testing::{Harness, append, put, text};
-    use crate::{Action, CompactRange, MAX_SUMMARIES, Restore, RestoredVersion};
+    use crate::{Action, CompactRange, MAX_SUMMARIES, Restore, RestoredSummary, RestoredVersion};
 
     #[test]
     fn older_summaries_are_found_in_sealed_runs() {
@@ -165,15 +186,17 @@ mod tests {
     #[test]
     fn no_more_summaries_come_back_than_a_conversation_may_have() {
         let last_seq = MAX_SUMMARIES as u64 + 1;
-        let summary = |from_seq, to_seq| RestoredVersion::Compaction {
-            from_seq,
-            to_seq,
-            inserted_at_ms: 1,
-            replacement: vec![text(1)],
+        let summary = |from_seq, to_seq| {
+            RestoredVersion::Change(ChangeKind::Compaction(RestoredSummary {
+                from_seq,
+                to_seq,
+                inserted_at_ms: 1,
+                replacement: vec![text(1)],
+            }))
         };
         let events =
             RestoredVersion::Events { inserted_at_ms: 1, messages: vec![text(1); last_seq as usize] };
-        let mut versions = vec![RestoredVersion::Created(Arc::default()), events];
+        let mut versions = vec![RestoredVersion::Change(ChangeKind::Created(Arc::default())), events];
         versions.extend((1..last_seq).map(|seq| summary(seq, seq)));
         versions.push(summary(1, last_seq));
         let mut real = Harness::new();

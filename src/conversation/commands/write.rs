@@ -1,5 +1,5 @@
-//! An append that may also create the conversation, change its metadata and close it. All of that is applied
-//! in one step, or nothing of it.
+//! An append that may also create the conversation, change its metadata, rewind it and close it. All of that is
+//! applied in one step, or nothing of it.
 //!
 //! Messages with an id of their own are appended once, however often they are sent. A write that brings
 //! nothing new changes nothing and is answered, whatever it requires.
@@ -9,11 +9,13 @@ use bytes::Bytes;
 use super::apply::{Applying, ChangeTo, Effects, Stopped};
 use super::command::{FrameLocation, Idempotency, Put};
 use super::outcome::{Outcome, Refusal, Status, Written};
+use super::rewind;
 use crate::Conversation;
 use crate::encoding::codec::{CodecError, Reader, Writer};
 use crate::encoding::commands::{read_idempotency, read_messages, write_idempotency, write_messages};
 use crate::messages::message::{Location, NewMessage};
 use crate::record::event_ids::{EventId, Matched, read_event_ids, seqs_answered, write_event_ids};
+use crate::record::idempotency::IdempotencyRecord;
 use crate::record::metadata::merged;
 use crate::record::runs::ChangeKind;
 use crate::record::times;
@@ -32,6 +34,12 @@ pub struct Write {
     pub metadata: Option<Bytes>,
     /// Tombstones the conversation after everything else.
     pub close: bool,
+    /// Rewinds to this seq before it appends, as `Rewind` does.
+    pub rewind_to: Option<i64>,
+    /// A message with a known id and new content rewinds that event and all after it, and is appended.
+    pub replace: bool,
+    /// Appends every message, also if its id is known. For copies of a log.
+    pub keep_ids: bool,
 }
 
 /// For this long after somebody has erased a conversation, no write creates it again. Its sender may not know
@@ -85,32 +93,41 @@ impl ChangeTo<'_> {
             let written = Written { seqs, token_counts, version, created: first.created, deduped: true };
             return Ok(self.answer_again(&first, Outcome::Written(written)));
         }
-        let Matched { seqs, token_counts, new, new_ids } = Matched::of(write, self.conversation, entry)?;
+        // A range that does not fit is often the result of a change that the guard is there to detect.
+        let rewound =
+            self.rewind_of(write).or_else(|stopped| self.check_writable(created).and(Err(stopped)))?;
+        let upto_seq = rewound.as_ref().map_or(u64::MAX, |rewound| rewound.upto_seq);
+        let Matched { seqs, token_counts, new, new_ids } =
+            Matched::of(write, upto_seq, self.conversation, entry)?;
         let appended: usize = new.iter().map(|range| range.len()).sum();
         let patch = write.metadata.as_ref();
         let metadata = patch.map_or(Ok(None), |patch| merged(&self.conversation.metadata, patch));
         let closes = write.close && self.conversation.status == Status::Active;
-        if !created {
-            if appended == 0 && metadata == Ok(None) && !closes {
-                let version = self.conversation.version();
-                let written = Written { seqs, token_counts, version, created, deduped: true };
-                return Ok(Effects::reply(Outcome::Written(written)));
-            }
-            self.may_write(None)?;
-            entry.command.guard.check(Some(&*self.conversation))?;
+        if !created && appended == 0 && rewound.is_none() && metadata == Ok(None) && !closes {
+            let version = self.conversation.version();
+            let written = Written { seqs, token_counts, version, created, deduped: true };
+            return Ok(Effects::reply(Outcome::Written(written)));
         }
+        self.check_writable(created)?;
         let metadata = metadata?;
-        if closes {
+        if closes || rewound.is_some() {
             self.check_no_reply()?;
         }
         self.check_turn_of(new.iter().flat_map(|range| &write.messages[range.clone()]))?;
-        let versions = appended + usize::from(metadata.is_some()) + usize::from(closes);
-        let remembered = self.remember(write.idempotency, appended, versions, created)?;
+        let changes = [metadata.is_some(), rewound.is_some(), closes];
+        let versions = appended + changes.into_iter().map(usize::from).sum::<usize>();
+        // Other writes need no key: if they are sent again, their messages are found by their ids.
+        let key = write.idempotency.filter(|_| appended > 0 || rewound.is_some());
+        let remembered =
+            self.remember(key, appended, versions, |record| IdempotencyRecord { created, ..record })?;
         // Nothing is refused from here on.
         let (mut sealed_events, mut sealed_changes) = (Vec::new(), Vec::new());
         if let Some(metadata) = metadata {
             self.conversation.metadata = metadata;
             sealed_changes.extend(self.record(ChangeKind::Metadata));
+        }
+        if let Some(rewound) = rewound {
+            sealed_changes.extend(self.take_back(rewound));
         }
         for range in new {
             let (messages, locations) = (&write.messages[range.clone()], &entry.locations[range]);
@@ -132,6 +149,15 @@ impl ChangeTo<'_> {
             ..Effects::reply(Outcome::Written(written))
         })
     }
+
+    /// The guard of a write that has `created` the conversation was judged before that.
+    fn check_writable(&self, created: bool) -> Result<(), Stopped> {
+        if !created {
+            self.may_write(None)?;
+            self.entry.command.guard.check(Some(&*self.conversation))?;
+        }
+        Ok(())
+    }
 }
 
 /// Bits of the flags after the messages. They say what follows, in this order. So later versions can add to
@@ -141,9 +167,21 @@ const HAS_KEY: u64 = 1 << 1;
 const CREATES: u64 = 1 << 2;
 const HAS_METADATA: u64 = 1 << 3;
 const CLOSES: u64 = 1 << 4;
-const KNOWN: u64 = HAS_EVENT_IDS | HAS_KEY | CREATES | HAS_METADATA | CLOSES;
+const REWINDS: u64 = 1 << 5;
+const REPLACES: u64 = 1 << 6;
+const KEEPS_IDS: u64 = 1 << 7;
+const KNOWN: u64 = HAS_EVENT_IDS | HAS_KEY | CREATES | HAS_METADATA | CLOSES | OF_PROTOCOL_7;
+const OF_PROTOCOL_7: u64 = REWINDS | REPLACES | KEEPS_IDS;
 
 impl Write {
+    pub fn may_rewind(&self) -> bool {
+        self.rewind_to.is_some() || self.replace
+    }
+
+    pub(crate) fn needs_protocol_7(&self) -> bool {
+        self.flags() & OF_PROTOCOL_7 != 0
+    }
+
     fn flags(&self) -> u64 {
         let of = |is_set: bool, flag: u64| if is_set { flag } else { 0 };
         of(!self.event_ids.is_empty(), HAS_EVENT_IDS)
@@ -151,6 +189,9 @@ impl Write {
             | of(self.create.is_some(), CREATES)
             | of(self.metadata.is_some(), HAS_METADATA)
             | of(self.close, CLOSES)
+            | of(self.rewind_to.is_some(), REWINDS)
+            | of(self.replace, REPLACES)
+            | of(self.keep_ids, KEEPS_IDS)
     }
 
     /// # Panics
@@ -171,6 +212,9 @@ impl Write {
         }
         if let Some(metadata) = &self.metadata {
             out.bytes(metadata);
+        }
+        if let Some(to_seq) = self.rewind_to {
+            out.varint(rewind::encoded(to_seq));
         }
     }
 
@@ -196,6 +240,9 @@ impl Write {
             create: if has(CREATES) { Some(times::read_from(input)?) } else { None },
             metadata: if has(HAS_METADATA) { Some(input.bytes()?) } else { None },
             close: has(CLOSES),
+            rewind_to: if has(REWINDS) { Some(rewind::decoded(input.varint()?)) } else { None },
+            replace: has(REPLACES),
+            keep_ids: has(KEEPS_IDS),
         })
     }
 }

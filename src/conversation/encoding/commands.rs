@@ -15,6 +15,7 @@ use bytes::Bytes;
 use super::codec::{CodecError, Reader, Writer};
 use crate::ConversationId;
 use crate::commands::command::{Action, Command, CompactRange, FrameLocation, Idempotency, Put};
+use crate::commands::compaction::Counted;
 use crate::commands::guard::Guard;
 use crate::commands::rewind;
 use crate::commands::write::Write;
@@ -60,6 +61,8 @@ const EXPIRE: u8 = 17;
 const ERASE_EVENT_AS_READ: u8 = 18;
 const FORK_WITH_SUPERSEDED: u8 = 19;
 const RESTORE_AS_RECORDED: u8 = 20;
+const REWIND_ONCE: u8 = 32;
+const RESTORE_WITH_MANY_RANGES: u8 = 33;
 const BEGIN_REPLY: u8 = 48;
 const CHANGE_REPLY: u8 = 49;
 
@@ -72,7 +75,10 @@ impl Action {
             Action::Append { .. } => APPEND,
             Action::Compact { .. } => COMPACT,
             Action::Tombstone => TOMBSTONE,
-            Action::Restore(Restore { recorded: Some(_), .. }) => RESTORE_AS_RECORDED,
+            Action::Restore(Restore { recorded: Some(recorded), .. }) => match recorded.counted {
+                Counted::AlsoRewinds => RESTORE_AS_RECORDED,
+                Counted::Summaries => RESTORE_WITH_MANY_RANGES,
+            },
             Action::Restore(restore) if restore.is_of_life() => RESTORE_OF_LIFE,
             Action::Restore(Restore { keys: Some(_), .. }) => RESTORE_WITH_KEYS,
             Action::Restore(_) => RESTORE,
@@ -82,6 +88,7 @@ impl Action {
             Action::EraseEvent { at_version: None, .. } => ERASE_EVENT,
             Action::EraseEvent { .. } => ERASE_EVENT_AS_READ,
             Action::Rewind { .. } => REWIND,
+            Action::RewindOnce { .. } => REWIND_ONCE,
             Action::Lend { .. } => LEND,
             Action::Repay(_) => REPAY,
             Action::Fork(fork) if fork.superseded.is_empty() => FORK,
@@ -97,6 +104,8 @@ impl Action {
         match self {
             Action::Compact { replacement, .. } if replacement.is_empty() => 4,
             Action::Fork(fork) if fork.needs_protocol_6() => 6,
+            Action::Write(write) if write.needs_protocol_7() => 7,
+            Action::Restore(restore) if restore.has_keys_of_rewinds() => 7,
             _ => match self.ordinal() {
                 ..=LAST_OF_FORMAT_1 => 1,
                 PUT_WITH_TIMES..=ERASE_EVENT_AS_READ => 4,
@@ -135,6 +144,10 @@ impl Action {
                 write_messages(out, std::slice::from_ref(stand_in));
             }
             Action::Rewind { to_seq } => out.varint(rewind::encoded(*to_seq)),
+            Action::RewindOnce { to_seq, idempotency } => {
+                out.varint(rewind::encoded(*to_seq));
+                write_some(out, idempotency, write_idempotency);
+            }
             Action::Lend { fork, at_seq } => {
                 fork.write_to(out);
                 out.varint(*at_seq);
@@ -173,7 +186,11 @@ impl Action {
             RESTORE => Action::Restore(Restore::read(input, false, base, locations)?),
             RESTORE_WITH_KEYS => Action::Restore(Restore::read(input, true, base, locations)?),
             RESTORE_OF_LIFE => Action::Restore(Restore::read_of_life(input, base, locations)?),
-            RESTORE_AS_RECORDED => Action::Restore(Restore::read_as_recorded(input, base, locations)?),
+            RESTORE_AS_RECORDED | RESTORE_WITH_MANY_RANGES => {
+                let counted =
+                    if ordinal == RESTORE_AS_RECORDED { Counted::AlsoRewinds } else { Counted::Summaries };
+                Action::Restore(Restore::read_as_recorded(input, counted, base, locations)?)
+            }
             WRITE => Action::Write(Box::new(Write::read_from(input, base, locations)?)),
             ERASE => Action::Erase,
             EXPIRE => Action::Expire,
@@ -183,6 +200,10 @@ impl Action {
                 stand_in: read_one_message(input, base, locations)?,
             },
             REWIND => Action::Rewind { to_seq: rewind::decoded(input.varint()?) },
+            REWIND_ONCE => Action::RewindOnce {
+                to_seq: rewind::decoded(input.varint()?),
+                idempotency: read_some(input, read_idempotency)?,
+            },
             LEND => Action::Lend { fork: Borrower::read_from(input)?, at_seq: input.varint()? },
             REPAY => Action::Repay(Loan::read_from(input)?),
             FORK | FORK_WITH_SUPERSEDED => {

@@ -33,7 +33,7 @@ pub struct Loan {
 /// What a source knows its fork by.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum Borrower {
-    /// Its id. Used while some node cannot read the other variant, and found in data from that time.
+    /// Its id. No longer proposed, but found in data that nodes of protocol 4 wrote.
     Id(ConversationId),
     /// The group that the fork is in, or will be in.
     In(u16),

@@ -52,7 +52,8 @@ pub struct ForkSource {
 /// What a fork knows its source by.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub enum Lender {
-    /// Its id. Used while some node cannot read the other variant, and found in data from that time.
+    /// Its id. No longer proposed, but found in data that nodes of protocol 4 wrote. A planned fork has it
+    /// until its loan is filled in.
     Id {
         id: ConversationId,
         /// The first version of the source's life. An id that was erased since has another one.

@@ -31,9 +31,9 @@ pub struct EventId {
 
 /// Looks up events by the ids that clients gave them.
 pub trait EventIds {
-    /// The newest event with this id (see [`EventId::digest`]), and its seq. It is asked for only while a
-    /// command with ids is applied, never by reads.
-    fn event_with(&self, id: &ConversationId, event_id: u64) -> Result<Option<(u64, EventId)>, HistoryError>;
+    /// The events with this id (see [`EventId::digest`]) and their seqs, oldest first. They are asked for
+    /// only while a command with ids is applied, never by reads.
+    fn events_with(&self, id: &ConversationId, event_id: u64) -> Result<Vec<(u64, EventId)>, HistoryError>;
     /// The ids of the events with these seqs, in order. Events without an id are left out.
     fn event_ids(&self, id: &ConversationId, seqs: Range<u64>) -> Result<Vec<(u64, EventId)>, HistoryError>;
 }
@@ -66,7 +66,7 @@ impl EventId {
         EventId { id: (both >> 64) as u64, content: both as u64 }
     }
 
-    fn has_same_content(self, other: EventId) -> bool {
+    pub(crate) fn has_same_content(self, other: EventId) -> bool {
         self.content == other.content || [self.content, other.content].contains(&EventId::ERASED)
     }
 
@@ -101,8 +101,8 @@ impl Conversation {
         self.life.events_with_id
     }
 
-    /// Whether an event was taken back, so that its id is free again.
-    fn is_taken_back(&self, seq: u64) -> bool {
+    /// Whether a plain write may use the id of this event again: it was taken back, and no summary covers it.
+    fn frees_its_id(&self, seq: u64) -> bool {
         let at = self.summaries.partition_point(|summary| summary.to_seq < seq);
         let covering = self.summaries.get(at).filter(|summary| summary.from_seq <= seq);
         covering.is_some_and(Summary::is_taken_back)
@@ -114,8 +114,8 @@ impl Conversation {
         event_id: u64,
         entry: &Applying<'_>,
     ) -> Result<Option<(u64, EventId)>, HistoryError> {
-        let newest = entry.outside.event_with(&entry.command.id, event_id)?;
-        Ok(newest.filter(|(seq, _)| !self.is_taken_back(*seq)))
+        let newest = entry.outside.events_with(&entry.command.id, event_id)?.pop();
+        Ok(newest.filter(|(seq, _)| !self.frees_its_id(*seq)))
     }
 
     /// An event that was erased, and whose message a write brings once more.
@@ -125,10 +125,13 @@ impl Conversation {
         entry: &Applying<'_>,
     ) -> Result<Option<u64>, HistoryError> {
         for own in write.event_ids.iter().flatten() {
-            if let Some((seq, known)) = self.event_under(own.id, entry)?
-                && known.content == EventId::ERASED
-            {
-                return Ok(Some(seq));
+            let saves = if write.may_rewind() {
+                entry.outside.events_with(&entry.command.id, own.id)?
+            } else {
+                self.event_under(own.id, entry)?.into_iter().collect()
+            };
+            if let Some((seq, _)) = saves.iter().rfind(|(_, save)| save.content == EventId::ERASED) {
+                return Ok(Some(*seq));
             }
         }
         Ok(None)
@@ -148,9 +151,11 @@ pub(crate) struct Matched {
 }
 
 impl Matched {
-    /// Refuses if an event with another content has the id of a message.
+    /// Refuses if an event with another content has the id of a message. The events after `upto_seq` are
+    /// about to be rewound.
     pub(crate) fn of(
         write: &Write,
+        upto_seq: u64,
         conversation: &Conversation,
         entry: &Applying<'_>,
     ) -> Result<Matched, Stopped> {
@@ -161,10 +166,11 @@ impl Matched {
         let mut last_seq = conversation.last_seq;
         for (position, message) in write.messages.iter().enumerate() {
             let own = write.event_ids.get(position).copied().flatten();
-            let known = match own {
+            let known = match own.filter(|_| !write.keep_ids) {
                 None => None,
                 Some(own) => match added.get(&own.id) {
                     Some(known) => Some(*known),
+                    None if write.may_rewind() => conversation.kept_under(own, write, upto_seq, entry)?,
                     None => conversation.event_under(own.id, entry)?,
                 },
             };
@@ -185,6 +191,7 @@ impl Matched {
             last_seq += 1;
             if let Some(own) = own {
                 added.insert(own.id, (last_seq, own));
+                matched.new_ids.push((last_seq, own));
             }
             match matched.new.last_mut() {
                 Some(range) if range.end == position => range.end += 1,
@@ -193,7 +200,6 @@ impl Matched {
             matched.seqs.push(last_seq);
             matched.token_counts.push(message.token_count);
         }
-        matched.new_ids = added.into_values().collect();
         Ok(matched)
     }
 }
@@ -206,7 +212,7 @@ pub(crate) fn seqs_answered(
 ) -> Result<Vec<u64>, HistoryError> {
     let (first_seq, last_seq) = (*appended.start(), *appended.end());
     // Without ids, nothing tells which older events the first request has named.
-    if write.event_ids.is_empty() || last_seq - first_seq + 1 == write.messages.len() as u64 {
+    if write.event_ids.is_empty() || last_seq + 1 - first_seq == write.messages.len() as u64 {
         return Ok(appended.collect());
     }
     let id = &entry.command.id;
@@ -218,12 +224,12 @@ pub(crate) fn seqs_answered(
             None => nameless.next(),
             Some(own) => match by_id.get(&own.id) {
                 Some(seq) => Some(*seq),
-                None => entry.outside.event_with(id, own.id)?.map(|(seq, _)| seq),
+                None => entry.outside.events_with(id, own.id)?.pop().map(|(seq, _)| seq),
             },
         };
         // Every message has its event, unless this is another request under the same key. It gets here only
         // if something of the first one was erased: then nothing tells them apart.
-        Ok(found.unwrap_or(first_seq))
+        Ok(found.unwrap_or(first_seq.min(last_seq)))
     };
     write.event_ids.iter().map(seq).collect()
 }

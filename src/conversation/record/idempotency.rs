@@ -31,11 +31,14 @@ const FORMAT: u8 = 1;
 const FORMAT_WITH_FLAGS: u8 = 2;
 /// The request created the conversation.
 const CREATED: u64 = 1;
+/// The request was a rewind. Its range follows.
+const REWOUND: u64 = 1 << 1;
 
 /// What is remembered about a request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct IdempotencyRecord {
     pub first_seq: u64,
+    /// 0 if the request has only rewound events. `first_seq` is then the next seq of that time.
     pub count: u32,
     /// The version after the request, as the record counts it.
     pub version: u64,
@@ -45,6 +48,8 @@ pub struct IdempotencyRecord {
     pub at_ms: u64,
     /// Whether the request created the conversation.
     pub created: bool,
+    /// The range in the outcome of a rewind.
+    pub rewound: Option<(u64, u64)>,
 }
 
 impl IdempotencyRecord {
@@ -57,14 +62,20 @@ impl IdempotencyRecord {
     }
 
     pub fn encode(&self) -> Bytes {
-        let mut out = Writer::new(if self.created { FORMAT_WITH_FLAGS } else { FORMAT }, 40);
+        let flags = if self.created { CREATED } else { 0 } | self.rewound.map_or(0, |_| REWOUND);
+        let has_flags = flags != 0 || self.count == 0;
+        let mut out = Writer::new(if has_flags { FORMAT_WITH_FLAGS } else { FORMAT }, 40);
         out.varint(self.first_seq);
         out.varint(self.count.into());
         out.varint(self.version);
         out.raw(&self.body);
         out.varint(self.at_ms);
-        if self.created {
-            out.varint(CREATED);
+        if has_flags {
+            out.varint(flags);
+        }
+        if let Some((from_seq, to_seq)) = self.rewound {
+            out.varint(from_seq);
+            out.varint(to_seq);
         }
         out.finish()
     }
@@ -78,19 +89,23 @@ impl IdempotencyRecord {
             body: input.digest()?,
             at_ms: input.varint()?,
             created: false,
+            rewound: None,
         };
         if format == FORMAT_WITH_FLAGS {
             let flags = input.varint()?;
-            if flags & !CREATED != 0 {
+            if flags & !(CREATED | REWOUND) != 0 {
                 return Err(CodecError::UnknownOrdinal {
                     what: "part of an idempotency record",
                     value: flags,
                 });
             }
             record.created = flags & CREATED != 0;
+            if flags & REWOUND != 0 {
+                record.rewound = Some((input.varint()?, input.varint()?));
+            }
         }
         input.expect_end()?;
-        if record.first_seq == 0 || record.first_seq > MAX_COUNT || record.count == 0 {
+        if record.first_seq == 0 || record.first_seq > MAX_COUNT || record.count == 0 && format == FORMAT {
             return Err(CodecError::Invalid("idempotency record"));
         }
         Ok(record)
@@ -145,26 +160,30 @@ impl ChangeTo<'_> {
         seqs.into_iter().map(|seq| events.get(seq).map(|meta| meta.token_count)).collect()
     }
 
-    /// Remembers a request that is about to add this number of messages and versions. A request that appends
-    /// nothing is not remembered: if it is sent again, its messages are found by their ids.
+    /// Remembers a request that is about to add this number of messages and versions. `complete` adds what
+    /// only the caller knows.
     pub(crate) fn remember(
         &mut self,
         request: Option<Idempotency>,
         messages: usize,
         versions: usize,
-        created: bool,
+        complete: impl FnOnce(IdempotencyRecord) -> IdempotencyRecord,
     ) -> Result<Remembered, Stopped> {
-        let Some(request) = request.filter(|_| messages > 0) else { return Ok(Remembered::default()) };
+        let Some(request) = request else { return Ok(Remembered::default()) };
         let conversation = &mut *self.conversation;
-        let record = IdempotencyRecord {
+        let record = complete(IdempotencyRecord {
             first_seq: conversation.last_seq + 1,
             count: messages as u32,
             version: conversation.version + versions as u64,
             body: request.body,
             at_ms: self.at_ms,
-            created,
-        };
-        conversation.keys.remember(&self.entry.command.id, request.key, record, self.entry.outside)
+            created: false,
+            rewound: None,
+        });
+        let (id, outside) = (&self.entry.command.id, self.entry.outside);
+        let remembered = conversation.keys.remember(id, request.key, record, outside)?;
+        conversation.changed_index = self.entry.index;
+        Ok(remembered)
     }
 }
 
@@ -296,8 +315,15 @@ mod tests {
     /// Remembers one more key and updates the index like a store.
     fn remember(keys: &mut KeyWindow, index: &mut Index, at_ms: u64) {
         let id = ConversationId::parse("chat").unwrap();
-        let record =
-            IdempotencyRecord { first_seq: 1, count: 1, version: 1, body: [0; 16], at_ms, created: false };
+        let record = IdempotencyRecord {
+            first_seq: 1,
+            count: 1,
+            version: 1,
+            body: [0; 16],
+            at_ms,
+            created: false,
+            rewound: None,
+        };
         let remembered = keys.remember(&id, [7; 16], record, index).unwrap();
         let (number, key, record) = remembered.put.unwrap();
         assert_eq!(index.0.insert(number, (key, record)), None);
@@ -337,6 +363,7 @@ mod tests {
             body: [0; 16],
             at_ms,
             created: false,
+            rewound: None,
         };
         for number in 0..MAX_KEYS {
             let remembered = keys.remember(&id, [0; 16], record(1_000 + number), &index).unwrap();

@@ -1,7 +1,10 @@
 //! Reads the log: pages of events, and the versions after a given one, for streams and archives.
 
+use serde::{Deserialize, Serialize};
+
 use super::history::{Changes, Events};
-use super::runs::{ChangeKind, History, HistoryError};
+use super::runs::{ChangeKind, History, HistoryError, Summary};
+use super::taken_back::TakenBack;
 use crate::messages::message::{EventRef, MessageMeta};
 use crate::{Conversation, ConversationId};
 
@@ -27,39 +30,110 @@ pub fn plan_events(
     history: &dyn History,
     range: &EventRange,
 ) -> Result<Vec<EventRef>, HistoryError> {
+    plan_events_without(&TakenBack::NONE, conversation, id, history, range)
+}
+
+/// The same without the `skipped` events, whose records are not even read.
+pub fn plan_events_without(
+    skipped: &TakenBack,
+    conversation: &Conversation,
+    id: &ConversationId,
+    history: &dyn History,
+    range: &EventRange,
+) -> Result<Vec<EventRef>, HistoryError> {
     let mut events = Events::new(conversation, id, history);
     let first = range.from_seq.max(1);
     let last = range.to_seq.min(conversation.last_seq);
     let mut page = Page::new(range.limit, range.limit_bytes);
-    let in_range = (last + 1).saturating_sub(first);
-    for step in 0..in_range {
-        let seq = if range.newest_first { last - step } else { first + step };
+    let mut seq = if range.newest_first { skipped.at_or_before(last) } else { skipped.at_or_after(first) };
+    while (first..=last).contains(&seq) {
         let event = events.get(seq)?.event(seq);
         if !page.admits(event.location.len.into()) {
             break;
         }
         page.items.push(event);
+        seq = if range.newest_first { skipped.at_or_before(seq - 1) } else { skipped.at_or_after(seq + 1) };
     }
     Ok(page.items)
 }
 
-/// One version of a conversation, as streams need it.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct StreamItem {
-    pub version: u64,
-    pub kind: StreamKind,
+/// One version of a conversation, as streams deliver it. `E` is the form of an event.
+///
+/// Nodes exchange these, so the names of variants and fields must not change. A new variant makes the whole
+/// message invalid for older nodes.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum StreamedVersion<E> {
+    Event {
+        version: u64,
+        event: E,
+    },
+    Compaction {
+        version: u64,
+        from_seq: u64,
+        to_seq: u64,
+    },
+    /// Settings or metadata changed. Streams send this as a `window` frame.
+    Settings {
+        version: u64,
+    },
+    Tombstoned {
+        version: u64,
+    },
+    /// The events from `from_seq` to `to_seq` were taken back.
+    Rewound {
+        version: u64,
+        from_seq: u64,
+        to_seq: u64,
+    },
+    /// What this event said was erased.
+    EventErased {
+        version: u64,
+        seq: u64,
+    },
 }
 
-/// What a version changed.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum StreamKind {
-    Event(EventRef),
-    Compaction { from_seq: u64, to_seq: u64 },
-    Settings,
-    Metadata,
-    Tombstoned,
-    Rewound { from_seq: u64, to_seq: u64 },
-    EventErased { seq: u64 },
+impl<E> StreamedVersion<E> {
+    /// `None` for the creation, which streams begin after.
+    pub(crate) fn of(version: u64, change: &ChangeKind) -> Option<Self> {
+        Some(match *change {
+            ChangeKind::Created(_) => return None,
+            ChangeKind::Settings(_) | ChangeKind::Metadata => Self::Settings { version },
+            ChangeKind::Compaction(Summary { from_seq, to_seq, .. }) => {
+                Self::Compaction { version, from_seq, to_seq }
+            }
+            ChangeKind::Tombstoned => Self::Tombstoned { version },
+            ChangeKind::Rewound { from_seq, to_seq } => Self::Rewound { version, from_seq, to_seq },
+            ChangeKind::EventErased { seq } => Self::EventErased { version, seq },
+        })
+    }
+
+    pub fn version(&self) -> u64 {
+        match *self {
+            Self::Event { version, .. }
+            | Self::Compaction { version, .. }
+            | Self::Settings { version }
+            | Self::Tombstoned { version }
+            | Self::Rewound { version, .. }
+            | Self::EventErased { version, .. } => version,
+        }
+    }
+
+    pub fn event(&self) -> Option<&E> {
+        if let Self::Event { event, .. } = self { Some(event) } else { None }
+    }
+
+    /// The same version with its event in another form.
+    pub fn map<T>(self, convert: impl FnOnce(E) -> T) -> StreamedVersion<T> {
+        use StreamedVersion as To;
+        match self {
+            Self::Event { version, event } => To::Event { version, event: convert(event) },
+            Self::Compaction { version, from_seq, to_seq } => To::Compaction { version, from_seq, to_seq },
+            Self::Settings { version } => To::Settings { version },
+            Self::Tombstoned { version } => To::Tombstoned { version },
+            Self::Rewound { version, from_seq, to_seq } => To::Rewound { version, from_seq, to_seq },
+            Self::EventErased { version, seq } => To::EventErased { version, seq },
+        }
+    }
 }
 
 /// One version of a conversation in full, as archives need it.
@@ -85,19 +159,21 @@ pub fn changes_after(
     after_version: u64,
     limit: usize,
     limit_bytes: u64,
-) -> Result<Vec<StreamItem>, HistoryError> {
+) -> Result<Vec<StreamedVersion<EventRef>>, HistoryError> {
     let mut page = Page::new(limit, limit_bytes);
     // Streams begin after the creation, so that is never sent.
     let first = conversation.inner(after_version).saturating_add(1);
     walk(conversation, id, history, first, &mut |version, step| {
-        let (kind, bytes) = match step {
-            Step::Event(seq, meta) => (StreamKind::Event(meta.event(seq)), meta.location.len),
-            Step::Change(change) => match stream_kind(change) {
-                Some(kind) => (kind, 0),
-                None => return true,
-            },
-        };
-        page.take(bytes.into(), || StreamItem { version: conversation.outer(version), kind })
+        let version = conversation.outer(version);
+        match step {
+            Step::Event(seq, meta) => page.take(meta.location.len.into(), || StreamedVersion::Event {
+                version,
+                event: meta.event(seq),
+            }),
+            Step::Change(change) => {
+                StreamedVersion::of(version, change).is_none_or(|item| page.take(0, || item))
+            }
+        }
     })?;
     Ok(page.items)
 }
@@ -218,22 +294,6 @@ fn walk(
         }
     }
     Ok(())
-}
-
-fn stream_kind(change: &ChangeKind) -> Option<StreamKind> {
-    match change {
-        ChangeKind::Created(_) => None,
-        ChangeKind::Settings(_) => Some(StreamKind::Settings),
-        ChangeKind::Metadata => Some(StreamKind::Metadata),
-        ChangeKind::Compaction(summary) => {
-            Some(StreamKind::Compaction { from_seq: summary.from_seq, to_seq: summary.to_seq })
-        }
-        ChangeKind::Tombstoned => Some(StreamKind::Tombstoned),
-        ChangeKind::Rewound { from_seq, to_seq } => {
-            Some(StreamKind::Rewound { from_seq: *from_seq, to_seq: *to_seq })
-        }
-        ChangeKind::EventErased { seq } => Some(StreamKind::EventErased { seq: *seq }),
-    }
 }
 
 /// Collects items up to a number and a size in bytes. Always takes the first one, whatever its size.

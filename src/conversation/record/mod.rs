@@ -10,4 +10,5 @@ pub(crate) mod metadata;
 pub(crate) mod outline;
 pub(crate) mod runs;
 pub(crate) mod state;
+pub(crate) mod taken_back;
 pub(crate) mod times;

@@ -157,15 +157,16 @@ pub struct Change {
     pub kind: ChangeKind,
 }
 
-/// What changed.
+/// What changed. `S` is the form of a summary: records have the locations of its messages, while archives and
+/// restores have their bodies.
 #[derive(Clone, PartialEq, Debug)]
-pub enum ChangeKind {
+pub enum ChangeKind<S = Summary> {
     Created(Arc<Settings>),
     /// The settings from this version on. Metadata may have changed in the same version.
     Settings(Arc<Settings>),
     /// New metadata, or another time at which the conversation ends.
     Metadata,
-    Compaction(Summary),
+    Compaction(S),
     Tombstoned,
     /// The events from `from_seq` to `to_seq` were taken back. They have left the window.
     Rewound {
@@ -176,6 +177,21 @@ pub enum ChangeKind {
     EventErased {
         seq: u64,
     },
+}
+
+impl<S> ChangeKind<S> {
+    /// The same change with its summary in another form.
+    pub fn try_map<T, E>(self, convert: impl FnOnce(S) -> Result<T, E>) -> Result<ChangeKind<T>, E> {
+        Ok(match self {
+            ChangeKind::Created(settings) => ChangeKind::Created(settings),
+            ChangeKind::Settings(settings) => ChangeKind::Settings(settings),
+            ChangeKind::Metadata => ChangeKind::Metadata,
+            ChangeKind::Compaction(summary) => ChangeKind::Compaction(convert(summary)?),
+            ChangeKind::Tombstoned => ChangeKind::Tombstoned,
+            ChangeKind::Rewound { from_seq, to_seq } => ChangeKind::Rewound { from_seq, to_seq },
+            ChangeKind::EventErased { seq } => ChangeKind::EventErased { seq },
+        })
+    }
 }
 
 /// A range of the log, and the messages that replace it in windows. If there are none, the range was taken

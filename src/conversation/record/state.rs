@@ -35,6 +35,7 @@ use super::life::Life;
 use super::runs::{
     Change, ChangeKind, EVENT_RUN, MAX_COUNT, Summary, metas_heap_bytes, read_changes, write_changes,
 };
+use super::taken_back::Cached;
 use crate::commands::outcome::{Description, Status};
 use crate::encoding::codec::{CodecError, Reader, Writer};
 use crate::messages::message::{Location, MessageMeta, RoleKind, read_metas, write_metas};
@@ -45,6 +46,9 @@ use crate::retention::trims::ArchiveProgress;
 
 /// Most summaries that a conversation has at once. Compacting over some of them makes room.
 pub const MAX_SUMMARIES: usize = 1_000;
+/// Most separate rewound ranges outside summaries. The record lists them, and must fit into the smallest
+/// journal segment.
+pub const MAX_RANGES: usize = 100_000;
 /// Most messages in all current summaries of a conversation together.
 pub const MAX_SUMMARY_MESSAGES: usize = 10_000;
 /// Most parts in all these messages together. The record holds them all, and goes into a snapshot as a whole.
@@ -84,6 +88,7 @@ pub struct Conversation {
     pub(crate) trimmed_seq: u64,
     /// Current summaries by position.
     pub(crate) summaries: Vec<Summary>,
+    pub(crate) taken_back: Cached,
     /// The first message, if it is a system message. It stays in the window.
     pub(crate) leading_system: Option<Box<MessageMeta>>,
     /// The newest messages: those that fill no run yet.
@@ -120,6 +125,7 @@ impl Conversation {
             archived_version: None,
             trimmed_seq: 0,
             summaries: Vec::new(),
+            taken_back: Cached::default(),
             leading_system: None,
             open: Vec::new(),
             changes: vec![Change { version: 0, kind: ChangeKind::Created(settings) }],
@@ -251,6 +257,7 @@ impl Conversation {
             self.leading_system.iter().map(|meta| size_of::<MessageMeta>() + meta.parts.heap_bytes());
         self.metadata.len()
             + summaries.sum::<usize>()
+            + self.taken_back.heap_bytes()
             + leading.sum::<usize>()
             + metas_heap_bytes(&self.open)
             + (self.open.capacity() - self.open.len()) * size_of::<MessageMeta>()
@@ -357,6 +364,7 @@ impl Conversation {
             archived_version,
             trimmed_seq,
             summaries,
+            taken_back: Cached::default(),
             leading_system,
             open,
             changes,

@@ -1,14 +1,15 @@
 //! Encodes restored versions within a command.
 
-use super::{Recorded, Restore, RestoreEnd, RestoredKeys, RestoredVersion, ToolLinks};
+use super::{Recorded, Restore, RestoreEnd, RestoredKeys, RestoredSummary, RestoredVersion, ToolLinks};
 use crate::commands::command::FrameLocation;
+use crate::commands::compaction::Counted;
 use crate::encoding::codec::{CodecError, Reader, Writer};
 use crate::encoding::commands::{read_messages, read_some, write_messages, write_some};
 use crate::messages::message::Location;
 use crate::policy::{read_settings, write_settings};
 use crate::record::event_ids::EventId;
 use crate::record::idempotency::IdempotencyRecord;
-use crate::record::runs::MAX_COUNT;
+use crate::record::runs::{ChangeKind, MAX_COUNT};
 use crate::record::times::Expiry;
 
 const CREATED: u8 = 0;
@@ -31,35 +32,39 @@ impl Restore {
         out.optional(self.after);
         out.count(self.versions.len());
         for version in &self.versions {
-            match version {
-                RestoredVersion::Created(settings) => {
-                    out.u8(CREATED);
-                    write_settings(out, settings);
-                }
+            let change = match version {
                 RestoredVersion::Events { inserted_at_ms, messages } => {
                     out.u8(EVENTS);
                     out.varint(*inserted_at_ms);
                     write_messages(out, messages);
+                    continue;
                 }
-                RestoredVersion::Settings(settings) => {
+                RestoredVersion::Change(change) => change,
+            };
+            match change {
+                ChangeKind::Created(settings) => {
+                    out.u8(CREATED);
+                    write_settings(out, settings);
+                }
+                ChangeKind::Settings(settings) => {
                     out.u8(SETTINGS);
                     write_settings(out, settings);
                 }
-                RestoredVersion::Metadata => out.u8(METADATA),
-                RestoredVersion::Compaction { from_seq, to_seq, inserted_at_ms, replacement } => {
+                ChangeKind::Metadata => out.u8(METADATA),
+                ChangeKind::Compaction(RestoredSummary { from_seq, to_seq, inserted_at_ms, replacement }) => {
                     out.u8(COMPACTION);
                     out.varint(*from_seq);
                     out.varint(*to_seq);
                     out.varint(*inserted_at_ms);
                     write_messages(out, replacement);
                 }
-                RestoredVersion::Tombstoned => out.u8(TOMBSTONED),
-                RestoredVersion::Rewound { from_seq, to_seq } => {
+                ChangeKind::Tombstoned => out.u8(TOMBSTONED),
+                ChangeKind::Rewound { from_seq, to_seq } => {
                     out.u8(REWOUND);
                     out.varint(*from_seq);
                     out.varint(*to_seq);
                 }
-                RestoredVersion::EventErased { seq } => {
+                ChangeKind::EventErased { seq } => {
                     out.u8(EVENT_ERASED);
                     out.varint(*seq);
                 }
@@ -94,10 +99,11 @@ impl Restore {
     /// Reads a piece that begins with its [`Recorded`].
     pub(crate) fn read_as_recorded(
         input: &mut Reader,
+        counted: Counted,
         base: FrameLocation,
         locations: &mut Vec<Location>,
     ) -> Result<Restore, CodecError> {
-        let recorded = Some(Recorded::read(input)?);
+        let recorded = Some(Recorded { counted, ..Recorded::read(input)? });
         Ok(Restore { recorded, ..Restore::read_of_life(input, base, locations)? })
     }
 
@@ -131,27 +137,29 @@ impl Restore {
         let after = input.optional()?;
         let mut versions = Vec::new();
         for _ in 0..input.count()? {
-            versions.push(match input.u8()? {
-                CREATED => RestoredVersion::Created(read_settings(input)?),
-                EVENTS => RestoredVersion::Events {
-                    inserted_at_ms: input.varint()?,
-                    messages: read_messages(input, base, locations)?,
-                },
-                SETTINGS => RestoredVersion::Settings(read_settings(input)?),
-                METADATA => RestoredVersion::Metadata,
-                COMPACTION => RestoredVersion::Compaction {
+            let tag = input.u8()?;
+            if tag == EVENTS {
+                let (inserted_at_ms, messages) = (input.varint()?, read_messages(input, base, locations)?);
+                versions.push(RestoredVersion::Events { inserted_at_ms, messages });
+                continue;
+            }
+            versions.push(RestoredVersion::Change(match tag {
+                CREATED => ChangeKind::Created(read_settings(input)?),
+                SETTINGS => ChangeKind::Settings(read_settings(input)?),
+                METADATA => ChangeKind::Metadata,
+                COMPACTION => ChangeKind::Compaction(RestoredSummary {
                     from_seq: input.varint()?,
                     to_seq: input.varint()?,
                     inserted_at_ms: input.varint()?,
                     replacement: read_messages(input, base, locations)?,
-                },
-                TOMBSTONED => RestoredVersion::Tombstoned,
-                REWOUND => RestoredVersion::Rewound { from_seq: input.varint()?, to_seq: input.varint()? },
-                EVENT_ERASED => RestoredVersion::EventErased { seq: input.varint()? },
+                }),
+                TOMBSTONED => ChangeKind::Tombstoned,
+                REWOUND => ChangeKind::Rewound { from_seq: input.varint()?, to_seq: input.varint()? },
+                EVENT_ERASED => ChangeKind::EventErased { seq: input.varint()? },
                 other => {
                     return Err(CodecError::UnknownOrdinal { what: "restored version", value: other.into() });
                 }
-            });
+            }));
         }
         let end = read_some(input, |input| {
             Ok(RestoreEnd { metadata: input.bytes()?, updated_at_ms: input.varint()? })

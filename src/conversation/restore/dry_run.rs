@@ -83,7 +83,7 @@ impl IdempotencyIndex for Stored {
 }
 
 impl EventIds for Stored {
-    fn event_with(&self, _: &ConversationId, _: u64) -> Result<Option<(u64, EventId)>, HistoryError> {
+    fn events_with(&self, _: &ConversationId, _: u64) -> Result<Vec<(u64, EventId)>, HistoryError> {
         not_kept()
     }
 

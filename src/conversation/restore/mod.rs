@@ -24,13 +24,13 @@ use super::commands::command::CompactRange;
 use super::commands::outcome::{Outcome, Refusal};
 use super::commands::rewind::Rewound;
 use super::messages::message::{Location, NewMessage};
-use super::policy::Settings;
 use super::record::event_ids::EventId;
 use super::record::idempotency::{IdempotencyRecord, MAX_KEYS};
 use super::record::metadata;
 use super::record::runs::{ChangeKind, ChangeRun, EventRun, History, HistoryError};
 use super::record::times::Expiry;
 use super::{Conversation, ConversationId};
+use crate::commands::compaction::Counted;
 
 /// One piece of a restored conversation: consecutive versions.
 #[derive(Clone, PartialEq, Debug, Default)]
@@ -55,30 +55,21 @@ pub struct Restore {
 /// One version, or several messages with the same time.
 #[derive(Clone, PartialEq, Debug)]
 pub enum RestoredVersion {
-    /// Its time is the time of the command.
-    Created(Arc<Settings>),
     Events {
         inserted_at_ms: u64,
         messages: Vec<NewMessage>,
     },
-    Settings(Arc<Settings>),
-    Metadata,
-    Compaction {
-        from_seq: u64,
-        to_seq: u64,
-        inserted_at_ms: u64,
-        replacement: Vec<NewMessage>,
-    },
-    Tombstoned,
-    /// The events from `from_seq` to `to_seq` were taken back.
-    Rewound {
-        from_seq: u64,
-        to_seq: u64,
-    },
-    /// What this event said was erased. Its message is the one that stands in its place.
-    EventErased {
-        seq: u64,
-    },
+    /// The time of the creation is that of the command. The message of a redacted event is its stand-in.
+    Change(ChangeKind<RestoredSummary>),
+}
+
+/// A summary as it is written again.
+#[derive(Clone, PartialEq, Debug)]
+pub struct RestoredSummary {
+    pub from_seq: u64,
+    pub to_seq: u64,
+    pub inserted_at_ms: u64,
+    pub replacement: Vec<NewMessage>,
 }
 
 /// Idempotency keys in the order of their requests. The messages of these requests must be restored already,
@@ -103,16 +94,26 @@ impl Restore {
     pub fn messages(&self) -> impl Iterator<Item = &NewMessage> {
         self.versions.iter().flat_map(|version| match version {
             RestoredVersion::Events { messages, .. } => messages.as_slice(),
-            RestoredVersion::Compaction { replacement, .. } => replacement,
+            RestoredVersion::Change(ChangeKind::Compaction(RestoredSummary { replacement, .. })) => {
+                replacement
+            }
             _ => &[],
         })
+    }
+
+    /// Whether the piece has keys of requests that appended nothing, which came with protocol 7.
+    pub(crate) fn has_keys_of_rewinds(&self) -> bool {
+        self.keys.iter().flat_map(|keys| &keys.keys).any(|(_, record)| record.count == 0)
     }
 
     /// Whether the piece has anything that the first release did not know.
     pub(super) fn is_of_life(&self) -> bool {
         let is_new = |version: &RestoredVersion| match version {
-            RestoredVersion::Rewound { .. } | RestoredVersion::EventErased { .. } => true,
-            RestoredVersion::Compaction { replacement, .. } => replacement.is_empty(),
+            RestoredVersion::Change(ChangeKind::Rewound { .. })
+            | RestoredVersion::Change(ChangeKind::EventErased { .. }) => true,
+            RestoredVersion::Change(ChangeKind::Compaction(RestoredSummary { replacement, .. })) => {
+                replacement.is_empty()
+            }
             _ => false,
         };
         let created = |keys: &RestoredKeys| keys.keys.iter().any(|(_, record)| record.created);
@@ -166,7 +167,7 @@ fn restored(
     let mut conversation = match conversation {
         Some(conversation) => conversation,
         None => {
-            let Some(RestoredVersion::Created(settings)) = versions.next() else {
+            let Some(RestoredVersion::Change(ChangeKind::Created(settings))) = versions.next() else {
                 return Err(misplaced().into());
             };
             let metadata = Bytes::from_static(b"{}");
@@ -279,8 +280,7 @@ impl ChangeTo<'_> {
             *locations = rest;
             taken
         };
-        match version {
-            RestoredVersion::Created(_) => return Err(misplaced().into()),
+        let change = match version {
             RestoredVersion::Events { inserted_at_ms, messages } => {
                 self.at_ms = *inserted_at_ms;
                 let locations = take(messages.len());
@@ -290,48 +290,51 @@ impl ChangeTo<'_> {
                         recorded.link(calls, seq, message)
                     }),
                 });
+                return Ok(());
             }
-            RestoredVersion::Settings(settings) => {
+            RestoredVersion::Change(change) => change,
+        };
+        let sealed = match change {
+            ChangeKind::Created(_) => return Err(misplaced().into()),
+            ChangeKind::Settings(settings) => {
                 self.conversation.settings = settings.clone();
-                effects.sealed_changes.extend(self.record(ChangeKind::Settings(settings.clone())));
+                self.record(ChangeKind::Settings(settings.clone()))
             }
-            RestoredVersion::Metadata => {
-                effects.sealed_changes.extend(self.record(ChangeKind::Metadata));
-            }
-            RestoredVersion::Compaction { from_seq, to_seq, inserted_at_ms, replacement } => {
+            ChangeKind::Metadata => self.record(ChangeKind::Metadata),
+            ChangeKind::Compaction(RestoredSummary { from_seq, to_seq, inserted_at_ms, replacement }) => {
                 // Only messages have a time.
                 if !replacement.is_empty() {
                     self.at_ms = *inserted_at_ms;
                 }
+                let asked = CompactRange { from: Some(*from_seq), to: Some(*to_seq) };
                 let range = match recorded {
-                    None => self.compactable(
-                        CompactRange { from: Some(*from_seq), to: Some(*to_seq) },
-                        replacement,
-                    )?,
+                    None => self.compactable(asked, replacement, Counted::AlsoRewinds)?,
                     Some(_) => self.recorded_range(*from_seq, *to_seq)?,
                 };
-                let sealed = self.summarise(range, replacement, take(replacement.len()));
-                effects.sealed_changes.extend(sealed);
+                self.summarise(range, replacement, take(replacement.len()))
             }
-            RestoredVersion::Tombstoned => {
+            ChangeKind::Tombstoned => {
                 self.conversation.status = super::Status::Tombstoned;
-                effects.sealed_changes.extend(self.record(ChangeKind::Tombstoned));
+                self.record(ChangeKind::Tombstoned)
             }
-            RestoredVersion::Rewound { from_seq, to_seq } => {
+            ChangeKind::Rewound { from_seq, to_seq } => {
                 let entry = self.entry;
                 let history = WithSealed { sealed: &effects.sealed_changes, stored: entry.outside };
-                let left = i64::try_from(from_seq.saturating_sub(1)).unwrap_or(i64::MAX);
-                let rewound = Rewound::plan(left, self.conversation, &entry.command.id, &history)?;
+                let counted = recorded.map_or(Counted::AlsoRewinds, |recorded| recorded.counted);
+                let upto_seq = from_seq.saturating_sub(1);
+                let rewound =
+                    Rewound::plan(upto_seq, counted, self.conversation, &entry.command.id, &history)?;
                 if *from_seq == 0 || rewound.to_seq != *to_seq || to_seq < from_seq {
                     return Err(invalid("a restored conversation took back events that are not there").into());
                 }
-                effects.sealed_changes.extend(self.take_back(rewound));
+                self.take_back(rewound)
             }
-            RestoredVersion::EventErased { seq } => {
+            ChangeKind::EventErased { seq } => {
                 self.has_event(*seq)?;
-                effects.sealed_changes.extend(self.record(ChangeKind::EventErased { seq: *seq }));
+                self.record(ChangeKind::EventErased { seq: *seq })
             }
-        }
+        };
+        effects.sealed_changes.extend(sealed);
         Ok(())
     }
 
@@ -374,16 +377,24 @@ mod tests {
             inserted_at_ms: at_ms,
             messages: (from..to).map(text).collect(),
         };
-        let compaction = RestoredVersion::Compaction {
+        let compaction = RestoredVersion::Change(ChangeKind::Compaction(RestoredSummary {
             from_seq: 3,
             to_seq: 9,
             inserted_at_ms: at_ms,
             replacement: vec![text(7)],
-        };
+        }));
         let end = RestoreEnd { metadata: Bytes::from_static(br#"{"n":1.50}"#), updated_at_ms: at_ms };
-        let rest = vec![events(100, 140), compaction, RestoredVersion::Metadata, RestoredVersion::Tombstoned];
+        let rest = vec![
+            events(100, 140),
+            compaction,
+            RestoredVersion::Change(ChangeKind::Metadata),
+            RestoredVersion::Change(ChangeKind::Tombstoned),
+        ];
         [
-            Restore { versions: vec![RestoredVersion::Created(Arc::default())], ..Restore::default() },
+            Restore {
+                versions: vec![RestoredVersion::Change(ChangeKind::Created(Arc::default()))],
+                ..Restore::default()
+            },
             Restore { after: Some(0), versions: vec![events(0, 100)], ..Restore::default() },
             Restore { after: Some(100), versions: rest, end: Some(end), ..Restore::default() },
         ]
@@ -440,20 +451,22 @@ mod tests {
 
         let at_ms = real.now_ms;
         let events = |messages| RestoredVersion::Events { inserted_at_ms: at_ms, messages };
-        let compaction = |from_seq, to_seq, inserted_at_ms, replacement| RestoredVersion::Compaction {
-            from_seq,
-            to_seq,
-            inserted_at_ms,
-            replacement,
+        let compaction = |from_seq, to_seq, inserted_at_ms, replacement| {
+            RestoredVersion::Change(ChangeKind::Compaction(RestoredSummary {
+                from_seq,
+                to_seq,
+                inserted_at_ms,
+                replacement,
+            }))
         };
         let mut versions = vec![
-            RestoredVersion::Created(Arc::default()),
+            RestoredVersion::Change(ChangeKind::Created(Arc::default())),
             events((0..140).map(text).collect()),
             compaction(3, 9, at_ms, vec![text(7)]),
             compaction(1, 20, at_ms, vec![text(7)]),
         ];
-        versions.extend(vec![RestoredVersion::Metadata; 130]);
-        versions.push(RestoredVersion::Rewound { from_seq: 16, to_seq: 140 });
+        versions.extend(vec![RestoredVersion::Change(ChangeKind::Metadata); 130]);
+        versions.push(RestoredVersion::Change(ChangeKind::Rewound { from_seq: 16, to_seq: 140 }));
         versions.push(events(vec![text(1)]));
         // Messages have a time, and this summary has none.
         versions.push(compaction(12, 13, 0, Vec::new()));
@@ -467,7 +480,7 @@ mod tests {
         assert!(real.current().sealed_change_runs() > 0);
 
         for (from_seq, to_seq) in [(0, 9), (5, 9), (12, 11), (200, 200)] {
-            let versions = vec![RestoredVersion::Rewound { from_seq, to_seq }];
+            let versions = vec![RestoredVersion::Change(ChangeKind::Rewound { from_seq, to_seq })];
             let piece = Restore { after: Some(version), versions, ..Restore::default() };
             let refused = restored.apply(Action::Restore(piece));
             assert!(matches!(refused, Outcome::Refused(Refusal::InvalidRange { .. })), "{refused:?}");
@@ -476,8 +489,15 @@ mod tests {
 
     fn key(number: u8) -> ([u8; 16], IdempotencyRecord) {
         let (body, at_ms) = ([1; 16], 5);
-        let record =
-            IdempotencyRecord { first_seq: 1, count: 140, version: 140, body, at_ms, created: false };
+        let record = IdempotencyRecord {
+            first_seq: 1,
+            count: 140,
+            version: 140,
+            body,
+            at_ms,
+            created: false,
+            rewound: None,
+        };
         ([number; 16], record)
     }
 
@@ -535,7 +555,7 @@ mod tests {
 
     /// Restores a conversation with these versions in one piece, and returns the reply.
     fn restored_by(versions: Vec<RestoredVersion>, metadata: &'static str) -> Outcome {
-        let created = RestoredVersion::Created(Arc::default());
+        let created = RestoredVersion::Change(ChangeKind::Created(Arc::default()));
         let versions = std::iter::once(created).chain(versions).collect();
         let end = RestoreEnd { metadata: Bytes::from_static(metadata.as_bytes()), updated_at_ms: 1 };
         Harness::new().apply(Action::Restore(Restore { versions, end: Some(end), ..Restore::default() }))
@@ -546,7 +566,12 @@ mod tests {
     }
 
     fn compaction(from_seq: u64, to_seq: u64) -> RestoredVersion {
-        RestoredVersion::Compaction { from_seq, to_seq, inserted_at_ms: 1, replacement: vec![text(1)] }
+        RestoredVersion::Change(ChangeKind::Compaction(RestoredSummary {
+            from_seq,
+            to_seq,
+            inserted_at_ms: 1,
+            replacement: vec![text(1)],
+        }))
     }
 
     #[test]
@@ -587,7 +612,12 @@ mod tests {
     fn command(version: &RestoredVersion) -> Action {
         match version {
             RestoredVersion::Events { messages, .. } => append(messages.clone()),
-            RestoredVersion::Compaction { from_seq, to_seq, replacement, .. } => Action::Compact {
+            RestoredVersion::Change(ChangeKind::Compaction(RestoredSummary {
+                from_seq,
+                to_seq,
+                replacement,
+                ..
+            })) => Action::Compact {
                 range: CompactRange { from: Some(*from_seq), to: Some(*to_seq) },
                 replacement: replacement.clone(),
                 if_version: None,
@@ -604,7 +634,7 @@ mod tests {
         ) {
             let (mut client, mut restored) = (Harness::of_life(first_version), Harness::new());
             client.apply(put());
-            let versions = vec![RestoredVersion::Created(Arc::default())];
+            let versions = vec![RestoredVersion::Change(ChangeKind::Created(Arc::default()))];
             restored.apply(Action::Restore(Restore { first_version, versions, ..Restore::default() }));
             for versions in pieces {
                 let replies: Vec<Outcome> =

@@ -14,9 +14,12 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::{Restore, RestoredVersion};
+use crate::commands::compaction::Counted;
 use crate::encoding::codec::{Reader, Writer};
 use crate::messages::message::{MessageMeta, NewMessage, Parts, ToolLink};
 use crate::messages::pairing::{PAIR_REACH, RecentCalls};
+use crate::record::runs::ChangeKind;
+use crate::record::state::MAX_SUMMARIES;
 
 const FORMAT: u8 = 1;
 
@@ -53,6 +56,8 @@ pub struct Recorded {
     pub links: BTreeMap<u64, ToolLinks>,
     /// From the last seq of an inherited range to its first one.
     pub rewound: BTreeMap<u64, u64>,
+    /// By which limit its rewinds are judged.
+    pub counted: Counted,
 }
 
 impl Recorded {
@@ -90,19 +95,19 @@ enum Stage {
 impl Lookahead {
     /// Reads the next piece of a conversation that was created at this time.
     pub fn read(&mut self, created_at_ms: u64, piece: &Restore) {
-        use RestoredVersion::{Compaction, Created, Events};
+        use RestoredVersion::{Change, Events};
         for version in &piece.versions {
             self.stage = match (self.stage, version) {
-                (Stage::Creation, Created(_)) => Stage::Creation,
+                (Stage::Creation, Change(ChangeKind::Created(_))) => Stage::Creation,
                 (Stage::Creation, Events { inserted_at_ms, .. }) if *inserted_at_ms < created_at_ms => {
                     Stage::Events
                 }
                 (Stage::Events, Events { inserted_at_ms, .. }) if *inserted_at_ms <= created_at_ms => {
                     Stage::Events
                 }
-                (Stage::Events | Stage::Compactions, Compaction { from_seq, to_seq, replacement, .. }) => {
-                    if replacement.is_empty() {
-                        self.rewound.insert(*to_seq, *from_seq);
+                (Stage::Events | Stage::Compactions, Change(ChangeKind::Compaction(summary))) => {
+                    if summary.replacement.is_empty() {
+                        self.rewound.insert(summary.to_seq, summary.from_seq);
                     }
                     Stage::Compactions
                 }
@@ -118,7 +123,7 @@ impl Lookahead {
 
     /// `None` if the default [`Replay`] does the same.
     pub fn finish(self) -> Option<Replay> {
-        (!self.rewound.is_empty()).then_some(Replay { rewound: self.rewound, last_seq: 0 })
+        (!self.rewound.is_empty()).then_some(Replay { rewound: self.rewound, ..Replay::default() })
     }
 }
 
@@ -127,18 +132,26 @@ impl Lookahead {
 pub struct Replay {
     rewound: BTreeMap<u64, u64>,
     last_seq: u64,
+    /// Number of rewinds and compactions so far.
+    ranges: usize,
 }
 
 impl Replay {
     /// Sets [`Restore::recorded`] of the next piece. `links` are those that were stored with it.
     pub fn complete(&mut self, piece: &mut Restore, links: &[(u64, ToolLinks)]) {
         for version in &piece.versions {
-            if let RestoredVersion::Events { messages, .. } = version {
-                self.last_seq += messages.len() as u64;
+            match version {
+                RestoredVersion::Events { messages, .. } => self.last_seq += messages.len() as u64,
+                RestoredVersion::Change(ChangeKind::Compaction(_) | ChangeKind::Rewound { .. }) => {
+                    self.ranges += 1
+                }
+                _ => {}
             }
         }
         let later = self.rewound.split_off(&(self.last_seq + 1));
         let rewound = std::mem::replace(&mut self.rewound, later);
-        piece.recorded = Some(Recorded { links: links.iter().cloned().collect(), rewound });
+        // Older nodes can restore the piece, unless their limit could reject it.
+        let counted = if self.ranges > MAX_SUMMARIES { Counted::Summaries } else { Counted::AlsoRewinds };
+        piece.recorded = Some(Recorded { links: links.iter().cloned().collect(), rewound, counted });
     }
 }

@@ -96,8 +96,8 @@ fn commands_of_lives() -> Vec<(&'static str, Command)> {
     let expiry = Expiry { due_ms: 1_700_000_000_500, after_ms: Some(60_000) };
     let taken_back = vec![Summary::taken_back(1, 1)];
     let mut versions = restored().versions;
-    versions.push(RestoredVersion::Rewound { from_seq: 2, to_seq: 2 });
-    versions.push(RestoredVersion::EventErased { seq: 1 });
+    versions.push(RestoredVersion::Change(ChangeKind::Rewound { from_seq: 2, to_seq: 2 }));
+    versions.push(RestoredVersion::Change(ChangeKind::EventErased { seq: 1 }));
     let restore = Restore {
         versions,
         keys: Some(restored_keys()),
@@ -150,15 +150,50 @@ fn commands_of_protocol_6() -> Vec<(&'static str, Command)> {
     let superseded = vec![Summary { from_seq: 1, to_seq: 1, replacement: vec![meta()].into() }];
     let fork = Fork { superseded, bodies: vec![tool_message().body; 2], ..fork() };
     let links = [(1, ToolLinks(Bytes::from_static(b"\x01\x01")))].into();
-    let recorded = Some(Recorded { links, rewound: [(2, 1)].into() });
+    let recorded = Some(Recorded { links, rewound: [(2, 1)].into(), ..Recorded::default() });
     vec![
         ("fork_superseded", command(Action::Fork(Box::new(fork)))),
         ("restore_as_recorded", command(Action::Restore(Restore { recorded, ..restored() }))),
     ]
 }
 
+/// Commands that nodes up to protocol 6 cannot read.
+fn commands_that_rewind() -> Vec<(&'static str, Command)> {
+    let idempotency = Some(Idempotency { key: [1; 16], body: [2; 16] });
+    let write = Write { rewind_to: Some(-2), replace: true, keep_ids: true, ..written() };
+    let recorded = Some(Recorded { counted: Counted::Summaries, ..Recorded::default() });
+    let record = IdempotencyRecord {
+        first_seq: 3,
+        count: 0,
+        version: 3,
+        body: [2; 16],
+        at_ms: 7,
+        created: false,
+        rewound: Some((2, 2)),
+    };
+    let keys = Some(RestoredKeys { after: 0, keys: vec![([1; 16], record)] });
+    vec![
+        ("rewind_once", command(Action::RewindOnce { to_seq: -1, idempotency })),
+        ("write_rewinding", command(Action::Write(Box::new(write)))),
+        ("restore_many_ranges", command(Action::Restore(Restore { recorded, ..restored() }))),
+        ("restore_key_of_rewind", command(Action::Restore(Restore { keys, ..restored() }))),
+    ]
+}
+
+#[test]
+fn commands_that_rewind_need_protocol_7() {
+    for (name, command) in commands_that_rewind() {
+        assert_eq!(command.required_protocol(), 7, "{name}");
+    }
+}
+
 fn all_commands() -> Vec<(&'static str, Command)> {
-    commands().into_iter().chain(commands_of_lives()).chain(commands_of_protocol_6()).collect()
+    commands()
+        .into_iter()
+        .chain(commands_of_lives())
+        .chain(commands_of_protocol_6())
+        .chain(commands_that_rewind())
+        .collect()
 }
 
 /// A `Put` of times alone.
@@ -179,6 +214,7 @@ fn written() -> Write {
         create: Some(timed(NewExpiry::Never)),
         metadata: Some(Bytes::from_static(br#"{"a":null}"#)),
         close: true,
+        ..Write::default()
     }
 }
 
@@ -240,20 +276,20 @@ fn meta() -> MessageMeta {
 fn restored() -> Restore {
     let settings = Arc::new(Settings::default());
     let versions = vec![
-        RestoredVersion::Created(settings.clone()),
+        RestoredVersion::Change(ChangeKind::Created(settings.clone())),
         RestoredVersion::Events {
             inserted_at_ms: 1_700_000_000_200,
             messages: vec![tool_message(), text(5)],
         },
-        RestoredVersion::Settings(settings),
-        RestoredVersion::Metadata,
-        RestoredVersion::Compaction {
+        RestoredVersion::Change(ChangeKind::Settings(settings)),
+        RestoredVersion::Change(ChangeKind::Metadata),
+        RestoredVersion::Change(ChangeKind::Compaction(RestoredSummary {
             from_seq: 1,
             to_seq: 2,
             inserted_at_ms: 1_700_000_000_300,
             replacement: vec![text(9)],
-        },
-        RestoredVersion::Tombstoned,
+        })),
+        RestoredVersion::Change(ChangeKind::Tombstoned),
     ];
     let end = RestoreEnd { metadata: Bytes::from_static(br#"{"a":1}"#), updated_at_ms: 1_700_000_000_400 };
     Restore { versions, end: Some(end), ..Restore::default() }
@@ -261,7 +297,8 @@ fn restored() -> Restore {
 
 fn restored_keys() -> RestoredKeys {
     let (body, at_ms) = ([6; 16], 1_700_000_000_200);
-    let record = IdempotencyRecord { first_seq: 1, count: 2, version: 2, body, at_ms, created: false };
+    let record =
+        IdempotencyRecord { first_seq: 1, count: 2, version: 2, body, at_ms, created: false, rewound: None };
     RestoredKeys { after: 0, keys: vec![([5; 16], record)] }
 }
 
@@ -342,7 +379,15 @@ fn encodings_have_not_changed() {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("testing/golden_bytes.txt");
     let real = rich();
     let (body, at_ms) = ([5; 16], 1_700_000_000_000);
-    let record = IdempotencyRecord { first_seq: 300, count: 2, version: 305, body, at_ms, created: false };
+    let record = IdempotencyRecord {
+        first_seq: 300,
+        count: 2,
+        version: 305,
+        body,
+        at_ms,
+        created: false,
+        rewound: None,
+    };
     let mut encodings: Vec<(&str, Bytes)> =
         all_commands().into_iter().map(|(name, command)| (name, command.encode())).collect();
     encodings.push(("conversation", archived().encode()));

@@ -202,7 +202,7 @@ proptest! {
 fn restored_ids_are_known() {
     let mut restored = Harness::new();
     let piece = |event_ids: Vec<(u64, EventId)>| {
-        let created = RestoredVersion::Created(Arc::default());
+        let created = RestoredVersion::Change(ChangeKind::Created(Arc::default()));
         let events = RestoredVersion::Events { inserted_at_ms: 1, messages: vec![text(7), text(8)] };
         Action::Restore(Restore { versions: vec![created, events], event_ids, ..Restore::default() })
     };

@@ -458,8 +458,8 @@ fn what_is_erased_in_the_source_meanwhile_is_erased_in_the_fork() {
         uncopied = fill(&mut fork, &from, &next_part(&source, &messages, 800, uncopied));
     }
     let changes = changes_after(fork.current(), &fork.id, &fork.store, version, 9, u64::MAX).unwrap();
-    let changes: Vec<_> = changes.into_iter().map(|change| change.kind).collect();
-    assert_eq!(changes, [5, 700].map(|seq| StreamKind::EventErased { seq }));
+    let erased = [(version + 1, 5), (version + 2, 700)];
+    assert_eq!(changes, erased.map(|(version, seq)| StreamedVersion::EventErased { version, seq }));
     let events = plan_events(fork.current(), &fork.id, &fork.store, &ALL).unwrap();
     assert!(events.iter().all(|event| event.location.is_of(&messages[event.seq as usize - 1].body)));
     assert!(events.len() == 800 && events.iter().all(|event| event.location.is_placed()));

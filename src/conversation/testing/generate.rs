@@ -42,6 +42,8 @@ pub(super) enum Op {
     /// The last seq that stays, in thousandths of the log. A negative one counts events from the end.
     Rewind {
         to: i64,
+        /// With an idempotency key, and sent twice.
+        once: bool,
     },
     /// Erases what an event said. Its seq is in thousandths of the log.
     EraseEvent {
@@ -137,8 +139,8 @@ fn op() -> impl Strategy<Value = Op> {
                 Op::Write { messages, key, version_off_by, patch, close }
             }
         ),
-        4 => prop_oneof![3 => 600..1_010i64, 1 => 0..1_050i64, 3 => -20..0i64]
-            .prop_map(|to| Op::Rewind { to }),
+        4 => (prop_oneof![3 => 600..1_010i64, 1 => 0..1_050i64, 3 => -20..0i64], proptest::bool::ANY)
+            .prop_map(|(to, once)| Op::Rewind { to, once }),
         3 => (500..1_050u64, 0..40u64, 500..2_000u64)
             .prop_map(|(archived, keep, upto)| Op::Trim { archived, keep, upto }),
         1 => (-2_000..400_000i64).prop_map(|ms| Op::Wait { ms }),

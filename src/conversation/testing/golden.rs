@@ -320,12 +320,14 @@ fn events(real: &Harness, options: &Options) -> String {
 fn changes(real: &Harness, options: &Options) -> String {
     let after = options.number("after").unwrap_or(0);
     let items = changes_after(real.current(), &real.id, &real.store, after, 1_000, u64::MAX).unwrap();
-    let line = |item: &StreamItem| match item.kind {
-        StreamKind::Event(event) => format!("{}: event {}\n", item.version, event.seq),
-        StreamKind::Compaction { from_seq, to_seq } => {
-            format!("{}: compaction {from_seq}..{to_seq}\n", item.version)
+    let line = |item: &StreamedVersion<EventRef>| match *item {
+        StreamedVersion::Event { version, event } => format!("{version}: event {}\n", event.seq),
+        StreamedVersion::Compaction { version, from_seq, to_seq } => {
+            format!("{version}: compaction {from_seq}..{to_seq}\n")
         }
-        other => format!("{}: {other:?}\n", item.version),
+        StreamedVersion::Settings { version } => format!("{version}: Settings\n"),
+        StreamedVersion::Tombstoned { version } => format!("{version}: Tombstoned\n"),
+        other => format!("{other:?}\n"),
     };
     items.iter().map(line).collect()
 }

@@ -9,6 +9,7 @@ mod generate;
 mod golden;
 mod model;
 mod properties;
+mod replacing;
 mod steady;
 mod window_model;
 
@@ -71,9 +72,9 @@ impl IdempotencyIndex for MemoryStore {
 }
 
 impl EventIds for MemoryStore {
-    fn event_with(&self, id: &ConversationId, event_id: u64) -> Result<Option<(u64, EventId)>, HistoryError> {
+    fn events_with(&self, id: &ConversationId, event_id: u64) -> Result<Vec<(u64, EventId)>, HistoryError> {
         let all = self.event_ids(id, 1..u64::MAX)?;
-        Ok(all.into_iter().rfind(|(_, own)| own.id == event_id))
+        Ok(all.into_iter().filter(|(_, own)| own.id == event_id).collect())
     }
 
     fn event_ids(&self, id: &ConversationId, seqs: Range<u64>) -> Result<Vec<(u64, EventId)>, HistoryError> {

@@ -12,7 +12,7 @@ use crate::formats::{bare, shape};
 const BESIDE_MAX: usize = 64;
 
 /// Members that the server adds when a message is read. They are ignored when it is sent again.
-const STAMPS: [&str; 3] = ["seq", "to_seq", "inserted_at"];
+const STAMPS: [&str; 4] = ["seq", "to_seq", "inserted_at", "taken_back"];
 
 /// A field by which a whole response of a provider is known, and what to append instead.
 const RESPONSES: [(&str, &str); 6] = [

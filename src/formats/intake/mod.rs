@@ -141,6 +141,13 @@ impl<'a> Message<'a> {
         Ok(())
     }
 
+    /// Finds the message's own id, also if it was read without a format.
+    pub fn find_id(&mut self) {
+        let mut body = String::with_capacity(self.body_bytes());
+        self.write(|piece| body.push_str(piece));
+        self.event_id = Stored::read(&body).and_then(|stored| event_id(&stored));
+    }
+
     /// Whether this is an item of OpenAI Responses that is not a message.
     pub fn is_item(&self) -> bool {
         self.sent_as == Some(SentAs::Item)

@@ -1,13 +1,14 @@
 //! Reads versions of a conversation with their message bodies.
 
 use std::collections::BTreeMap;
+use std::convert::Infallible;
 
 use bytes::Bytes;
 
-use super::version::{StoredKind, StoredMessage, StoredVersion};
+use super::version::{StoredKind, StoredMessage, StoredSummary, StoredVersion};
 use crate::conversation::{
     ApplyContext, ChangeKind, Conversation, ConversationId, Description, EventId, HistoryError, Location,
-    MessageMeta, ToolLinks, Version, VersionKind, version_after_event, versions_from,
+    MessageMeta, Summary, ToolLinks, Version, VersionKind, version_after_event, versions_from,
 };
 use crate::shards::bodies::BodyReader;
 use crate::shards::{DigestPage, ReadError};
@@ -212,19 +213,13 @@ fn stored(
             message: message(&meta),
             links: ToolLinks::of(&meta),
         },
-        VersionKind::Change(ChangeKind::Created(settings)) => StoredKind::Created(settings),
-        VersionKind::Change(ChangeKind::Settings(settings)) => StoredKind::Settings(settings),
-        VersionKind::Change(ChangeKind::Metadata) => StoredKind::Metadata,
-        VersionKind::Change(ChangeKind::Compaction(summary)) => StoredKind::Compaction {
-            from_seq: summary.from_seq,
-            to_seq: summary.to_seq,
-            replacement: summary.replacement.iter().map(message).collect(),
-        },
-        VersionKind::Change(ChangeKind::Tombstoned) => StoredKind::Tombstoned,
-        VersionKind::Change(ChangeKind::Rewound { from_seq, to_seq }) => {
-            StoredKind::Rewound { from_seq, to_seq }
+        VersionKind::Change(change) => {
+            let Ok(change) = change.try_map(|Summary { from_seq, to_seq, replacement }| {
+                let replacement = replacement.iter().map(message).collect();
+                Ok::<_, Infallible>(StoredSummary { from_seq, to_seq, replacement })
+            });
+            StoredKind::Change(change)
         }
-        VersionKind::Change(ChangeKind::EventErased { seq }) => StoredKind::EventErased { seq },
     };
     StoredVersion { version: version.version, kind }
 }

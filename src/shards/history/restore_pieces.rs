@@ -7,10 +7,10 @@ use std::collections::BTreeSet;
 use serde_json::value::RawValue;
 use xxhash_rust::xxh3::Xxh3;
 
-use super::version::{StoredKind, StoredMessage, StoredVersion};
+use super::version::{StoredKind, StoredMessage, StoredSummary, StoredVersion};
 use crate::conversation::{
-    EventId, NewMessage, PartFacts, PartKind, PartMeta, Restore, RestoreEnd, RestoredKeys, RestoredVersion,
-    RoleKind, Settings, ToolLinks, ToolRef, inspect_part,
+    ChangeKind, EventId, NewMessage, PartFacts, PartKind, PartMeta, Restore, RestoreEnd, RestoredKeys,
+    RestoredSummary, RestoredVersion, RoleKind, ToolLinks, ToolRef, inspect_part,
 };
 
 /// About how many bytes one piece has, unless a single version is larger. With keys and metadata, its
@@ -147,38 +147,28 @@ pub fn digest_of_digests(digests: impl IntoIterator<Item = u128>) -> u128 {
 
 /// Returns a version in the form that a command writes, and about how many bytes it takes.
 fn restored(kind: StoredKind) -> Result<(RestoredVersion, usize), String> {
-    Ok(match kind {
-        StoredKind::Created(settings) => {
-            let bytes = settings_bytes(&settings);
-            (RestoredVersion::Created(settings), bytes)
-        }
-        StoredKind::Settings(settings) => {
-            let bytes = settings_bytes(&settings);
-            (RestoredVersion::Settings(settings), bytes)
-        }
-        StoredKind::Metadata => (RestoredVersion::Metadata, VERSION_BYTES),
-        StoredKind::Tombstoned => (RestoredVersion::Tombstoned, VERSION_BYTES),
-        StoredKind::Rewound { from_seq, to_seq } => {
-            (RestoredVersion::Rewound { from_seq, to_seq }, VERSION_BYTES)
-        }
-        StoredKind::EventErased { seq } => (RestoredVersion::EventErased { seq }, VERSION_BYTES),
+    let change = match kind {
         StoredKind::Event { message, .. } => {
             let inserted_at_ms = message.inserted_at_ms;
             let messages = vec![new_message(message)?];
             let bytes = messages_bytes(&messages);
-            (RestoredVersion::Events { inserted_at_ms, messages }, bytes)
+            return Ok((RestoredVersion::Events { inserted_at_ms, messages }, bytes));
         }
-        StoredKind::Compaction { from_seq, to_seq, replacement } => {
-            let inserted_at_ms = replacement.first().map_or(0, |message| message.inserted_at_ms);
-            let replacement = replacement.into_iter().map(new_message).collect::<Result<Vec<_>, _>>()?;
-            let bytes = VERSION_BYTES + messages_bytes(&replacement);
-            (RestoredVersion::Compaction { from_seq, to_seq, inserted_at_ms, replacement }, bytes)
-        }
-    })
+        StoredKind::Change(change) => change.try_map(restored_summary)?,
+    };
+    let bytes = match &change {
+        ChangeKind::Created(settings) | ChangeKind::Settings(settings) => settings.policy.json().len(),
+        ChangeKind::Compaction(summary) => messages_bytes(&summary.replacement),
+        _ => 0,
+    };
+    Ok((RestoredVersion::Change(change), VERSION_BYTES + bytes))
 }
 
-fn settings_bytes(settings: &Settings) -> usize {
-    VERSION_BYTES + settings.policy.json().len()
+fn restored_summary(summary: StoredSummary) -> Result<RestoredSummary, String> {
+    let StoredSummary { from_seq, to_seq, replacement } = summary;
+    let inserted_at_ms = replacement.first().map_or(0, |message| message.inserted_at_ms);
+    let replacement = replacement.into_iter().map(new_message).collect::<Result<_, _>>()?;
+    Ok(RestoredSummary { from_seq, to_seq, inserted_at_ms, replacement })
 }
 
 fn messages_bytes(messages: &[NewMessage]) -> usize {
@@ -255,7 +245,9 @@ mod tests {
     use bytes::Bytes;
 
     use super::*;
-    use crate::conversation::{Action, Command, ConversationId, MAX_POLICY_BYTES, Policy, tool_digest};
+    use crate::conversation::{
+        Action, Command, ConversationId, MAX_POLICY_BYTES, Policy, Settings, tool_digest,
+    };
 
     fn event(version: u64, at: u64, len: usize) -> StoredVersion {
         let body = format!(
@@ -273,7 +265,9 @@ mod tests {
     #[test]
     fn pieces_follow_each_other() {
         let mut pieces = Pieces::new(0, 0);
-        pieces.add(StoredVersion { version: 0, kind: StoredKind::Created(Arc::default()) }).unwrap();
+        pieces
+            .add(StoredVersion { version: 0, kind: StoredKind::Change(ChangeKind::Created(Arc::default())) })
+            .unwrap();
         for version in 1..=3 {
             pieces.add(event(version, 7, 10)).unwrap();
         }
@@ -290,7 +284,9 @@ mod tests {
         assert_eq!(shapes, [(None, 3, 2, 3), (Some(3), 4, 1, 1), (Some(4), 5, 1, 1)]);
         assert_eq!(done[2].restore.end, Some(end));
         assert_eq!(done[0].restore.end, None);
-        let created = StoredVersion { version: 0, kind: StoredKind::Created(Arc::default()) }.digest();
+        let created =
+            StoredVersion { version: 0, kind: StoredKind::Change(ChangeKind::Created(Arc::default())) }
+                .digest();
         assert_eq!(done[0].digest, digest_of_digests([created].into_iter().chain(digests)));
     }
 
@@ -312,7 +308,12 @@ mod tests {
     #[test]
     fn only_the_creation_names_the_first_version() {
         let mut pieces = Pieces::new(1_000, 1_000);
-        pieces.add(StoredVersion { version: 1_000, kind: StoredKind::Created(Arc::default()) }).unwrap();
+        pieces
+            .add(StoredVersion {
+                version: 1_000,
+                kind: StoredKind::Change(ChangeKind::Created(Arc::default())),
+            })
+            .unwrap();
         pieces.add(event(1_001, 7, PIECE_BYTES)).unwrap();
         let done = pieces.finish(None, None);
         let shape = |Piece { upto, restore, .. }: &Piece| (restore.after, *upto, restore.first_version);
@@ -338,10 +339,15 @@ mod tests {
             part_tokens: Some(vec![(u32::MAX, u32::MAX); parts.len()]),
         };
         let mut pieces = Pieces::new(0, 0);
-        pieces.add(StoredVersion { version: 0, kind: StoredKind::Created(settings.clone()) }).unwrap();
+        pieces
+            .add(StoredVersion {
+                version: 0,
+                kind: StoredKind::Change(ChangeKind::Created(settings.clone())),
+            })
+            .unwrap();
         for version in 1..=400 {
             let kind = match version % 2 {
-                0 => StoredKind::Settings(settings.clone()),
+                0 => StoredKind::Change(ChangeKind::Settings(settings.clone())),
                 _ => {
                     let event_id = Some(EventId { id: version, content: u64::MAX });
                     StoredKind::Event {

@@ -1,12 +1,10 @@
 //! Versions of a conversation with their message bodies, as an archive keeps them and a restore writes them
 //! back.
 
-use std::sync::Arc;
-
 use bytes::Bytes;
 use xxhash_rust::xxh3::Xxh3;
 
-use crate::conversation::{EventId, MessageMeta, Settings, StoredPart, ToolLinks};
+use crate::conversation::{ChangeKind, EventId, MessageMeta, Settings, StoredPart, ToolLinks};
 
 /// First byte of the input of [`StoredVersion::digest`]. Archives keep these digests, so they must not
 /// change.
@@ -47,8 +45,6 @@ pub struct StoredVersion {
 /// What a version is.
 #[derive(Debug, Clone, PartialEq)]
 pub enum StoredKind {
-    /// The first version.
-    Created(Arc<Settings>),
     Event {
         seq: u64,
         /// The id that the message brought.
@@ -57,24 +53,16 @@ pub enum StoredKind {
         /// `None` for a single text part, and in rows that older versions archived.
         links: Option<ToolLinks>,
     },
-    Settings(Arc<Settings>),
     /// Old metadata is not kept. The conversation has the newest.
-    Metadata,
-    Compaction {
-        from_seq: u64,
-        to_seq: u64,
-        replacement: Vec<StoredMessage>,
-    },
-    Tombstoned,
-    /// These events were taken back.
-    Rewound {
-        from_seq: u64,
-        to_seq: u64,
-    },
-    /// What this event said was erased.
-    EventErased {
-        seq: u64,
-    },
+    Change(ChangeKind<StoredSummary>),
+}
+
+/// A summary with the bodies of its messages.
+#[derive(Debug, Clone, PartialEq)]
+pub struct StoredSummary {
+    pub from_seq: u64,
+    pub to_seq: u64,
+    pub replacement: Vec<StoredMessage>,
 }
 
 impl StoredVersion {
@@ -84,7 +72,6 @@ impl StoredVersion {
         hasher.0.update(&[DIGEST_FORMAT]);
         hasher.number(self.version);
         match &self.kind {
-            StoredKind::Created(settings) => hasher.tag(0).settings(settings),
             StoredKind::Event { seq, event_id, message, .. } => {
                 hasher.tag(1).number(*seq);
                 hasher.message(message);
@@ -93,24 +80,7 @@ impl StoredVersion {
                     hasher.0.update(&event_id.to_bytes());
                 }
             }
-            StoredKind::Settings(settings) => hasher.tag(2).settings(settings),
-            StoredKind::Metadata => {
-                hasher.tag(3);
-            }
-            StoredKind::Compaction { from_seq, to_seq, replacement } => {
-                hasher.tag(4).number(*from_seq);
-                hasher.number(*to_seq);
-                hasher.number(replacement.len() as u64);
-                replacement.iter().for_each(|message| hasher.message(message));
-            }
-            StoredKind::Tombstoned => {
-                hasher.tag(5);
-            }
-            StoredKind::Rewound { from_seq, to_seq } => {
-                hasher.tag(6).number(*from_seq);
-                hasher.number(*to_seq);
-            }
-            StoredKind::EventErased { seq } => hasher.tag(7).number(*seq),
+            StoredKind::Change(change) => hasher.change(change),
         }
         hasher.0.digest128()
     }
@@ -131,6 +101,26 @@ impl Digest {
     fn bytes(&mut self, bytes: &[u8]) {
         self.number(bytes.len() as u64);
         self.0.update(bytes);
+    }
+
+    fn change(&mut self, change: &ChangeKind<StoredSummary>) {
+        match change {
+            ChangeKind::Created(settings) => self.tag(0).settings(settings),
+            ChangeKind::Settings(settings) => self.tag(2).settings(settings),
+            ChangeKind::Metadata => self.0.update(&[3]),
+            ChangeKind::Compaction(StoredSummary { from_seq, to_seq, replacement }) => {
+                self.tag(4).number(*from_seq);
+                self.number(*to_seq);
+                self.number(replacement.len() as u64);
+                replacement.iter().for_each(|message| self.message(message));
+            }
+            ChangeKind::Tombstoned => self.0.update(&[5]),
+            ChangeKind::Rewound { from_seq, to_seq } => {
+                self.tag(6).number(*from_seq);
+                self.number(*to_seq);
+            }
+            ChangeKind::EventErased { seq } => self.tag(7).number(*seq),
+        }
     }
 
     fn settings(&mut self, settings: &Settings) {
@@ -160,6 +150,8 @@ impl Digest {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
     use super::*;
 
     #[test]
@@ -172,7 +164,7 @@ mod tests {
         };
         let plain = StoredMessage { part_tokens: None, ..message.clone() };
         let kinds = [
-            StoredKind::Created(Arc::default()),
+            StoredKind::Change(ChangeKind::Created(Arc::default())),
             StoredKind::Event { seq: 1, event_id: None, message: message.clone(), links: None },
             StoredKind::Event { seq: 1, event_id: None, message: plain.clone(), links: None },
             StoredKind::Event {
@@ -181,12 +173,16 @@ mod tests {
                 message: plain,
                 links: None,
             },
-            StoredKind::Settings(Arc::default()),
-            StoredKind::Metadata,
-            StoredKind::Compaction { from_seq: 1, to_seq: 1, replacement: vec![message] },
-            StoredKind::Tombstoned,
-            StoredKind::Rewound { from_seq: 1, to_seq: 2 },
-            StoredKind::EventErased { seq: 1 },
+            StoredKind::Change(ChangeKind::Settings(Arc::default())),
+            StoredKind::Change(ChangeKind::Metadata),
+            StoredKind::Change(ChangeKind::Compaction(StoredSummary {
+                from_seq: 1,
+                to_seq: 1,
+                replacement: vec![message],
+            })),
+            StoredKind::Change(ChangeKind::Tombstoned),
+            StoredKind::Change(ChangeKind::Rewound { from_seq: 1, to_seq: 2 }),
+            StoredKind::Change(ChangeKind::EventErased { seq: 1 }),
         ];
         let found: Vec<String> = kinds
             .into_iter()

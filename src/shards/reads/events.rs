@@ -4,14 +4,12 @@
 use std::sync::Arc;
 
 use crate::conversation::{
-    ConversationId, Description, EventRange, EventRef, HistoryError, StreamItem, StreamKind, changes_after,
-    plan_events,
+    ConversationId, Description, EventRange, EventRef, HistoryError, TakenBack, changes_after,
+    plan_events_without,
 };
 use crate::shards::blocking::run_blocking;
 use crate::shards::bodies::BodyReader;
-use crate::shards::{
-    ChangePage, EventPage, EventsQuery, FoundEvent, Order, ReadError, StoredEvent, StreamedVersion,
-};
+use crate::shards::{ChangePage, EventPage, EventsQuery, FoundEvent, Order, ReadError, StoredEvent};
 use crate::store::GroupStore;
 
 /// Most changes in one page of a stream.
@@ -22,16 +20,21 @@ pub(super) async fn events(
     query: &EventsQuery,
 ) -> Result<Option<EventPage>, ReadError> {
     let planned = bodies.store.read(bodies.id, |c, history| {
-        let range = resolve(query, c.last_seq());
-        let metas = plan_events(c, bodies.id, history, &range)?;
-        Ok::<_, HistoryError>((metas, range, c.describe()))
+        let taken_back = c.taken_back(bodies.id, history)?;
+        let skipped = if query.skip_taken_back { taken_back } else { &TakenBack::NONE };
+        let range = resolve(query, c.last_seq(), skipped);
+        let metas = plan_events_without(skipped, c, bodies.id, history, &range)?;
+        let has_more = metas.last().is_some_and(|last| match range.newest_first {
+            true => skipped.at_or_before(last.seq - 1) >= range.from_seq,
+            false => skipped.at_or_after(last.seq + 1) <= range.to_seq,
+        });
+        let marks: Vec<bool> = metas.iter().map(|meta| taken_back.contains(meta.seq)).collect();
+        Ok::<_, HistoryError>((metas, marks, has_more, c.describe()))
     })?;
     let Some(planned) = planned else { return Ok(None) };
-    let (metas, range, Description { version, last_seq, status, first_version, .. }) = planned?;
-    let has_more = metas.last().is_some_and(|last| {
-        if range.newest_first { last.seq > range.from_seq } else { last.seq < range.to_seq }
-    });
+    let (metas, marks, has_more, Description { version, last_seq, status, first_version, .. }) = planned?;
     let mut events = stored_events(bodies, metas).await?;
+    events.iter_mut().zip(marks).for_each(|(event, taken_back)| event.taken_back = taken_back);
     if query.tail_offset.is_some() {
         events.reverse();
     }
@@ -49,12 +52,10 @@ pub(super) async fn changes(
     })?;
     let Some(planned) = planned else { return Ok(None) };
     let (items, version, status, first_version) = planned?;
-    let events = items.iter().filter_map(|item| match &item.kind {
-        StreamKind::Event(event) => Some(*event),
-        _ => None,
-    });
+    let events = items.iter().filter_map(|item| item.event().copied());
     let mut events = stored_events(bodies, events.collect()).await?.into_iter();
-    let changes = items.into_iter().map(|item| change(item, &mut events)).collect();
+    let mut with_body = |_| events.next().expect("one event was read for each planned one");
+    let changes = items.into_iter().map(|item| item.map(&mut with_body)).collect();
     Ok(Some(ChangePage { changes, version, status, first_version }))
 }
 
@@ -67,7 +68,7 @@ pub(super) async fn find(
 ) -> Result<Option<FoundEvent>, ReadError> {
     let (store, id) = (store.clone(), id.clone());
     let found = run_blocking(move || store.find_event(&id, event_id)).await?;
-    Ok(found.map(|(seq, version)| FoundEvent { seq, version }))
+    Ok(found.map(|(mut seqs, version)| FoundEvent { seq: seqs.pop(), earlier: seqs, version }))
 }
 
 async fn stored_events(bodies: BodyReader<'_>, metas: Vec<EventRef>) -> Result<Vec<StoredEvent>, ReadError> {
@@ -77,12 +78,13 @@ async fn stored_events(bodies: BodyReader<'_>, metas: Vec<EventRef>) -> Result<V
         body,
         token_count: meta.token_count,
         inserted_at_ms: meta.inserted_at_ms,
+        taken_back: false,
     });
     Ok(events.collect())
 }
 
-/// The range of seqs that a query means, in a log of `last_seq` events.
-fn resolve(query: &EventsQuery, last_seq: u64) -> EventRange {
+/// The range of seqs that a query means, in a log of `last_seq` events. The `skipped` ones do not count.
+fn resolve(query: &EventsQuery, last_seq: u64, skipped: &TakenBack) -> EventRange {
     let mut range = EventRange {
         from_seq: 1,
         to_seq: query.to_seq.unwrap_or(last_seq).min(last_seq),
@@ -91,14 +93,13 @@ fn resolve(query: &EventsQuery, last_seq: u64) -> EventRange {
         limit_bytes: query.limit_bytes,
     };
     if let Some(offset) = query.tail_offset {
-        range.to_seq = last_seq.saturating_sub(offset);
-        range.from_seq = range.to_seq.saturating_sub(query.limit as u64) + 1;
+        range.to_seq = skipped.before_newest(offset, last_seq);
         // If this page is cut short, it must keep its newest events. Otherwise there would be a gap after it.
         range.newest_first = true;
         return range;
     }
     range.from_seq = match query.from_seq {
-        Some(negative) if negative < 0 => (last_seq + 1).saturating_sub(negative.unsigned_abs()).max(1),
+        Some(negative) if negative < 0 => skipped.before_newest(negative.unsigned_abs(), last_seq) + 1,
         Some(from) => from.unsigned_abs().max(1),
         None => 1,
     };
@@ -110,23 +111,6 @@ fn resolve(query: &EventsQuery, last_seq: u64) -> EventRange {
     range
 }
 
-fn change(item: StreamItem, events: &mut impl Iterator<Item = StoredEvent>) -> StreamedVersion {
-    let version = item.version;
-    match item.kind {
-        StreamKind::Event(_) => StreamedVersion::Event {
-            version,
-            event: events.next().expect("one event was read for each planned one"),
-        },
-        StreamKind::Compaction { from_seq, to_seq } => {
-            StreamedVersion::Compaction { version, from_seq, to_seq }
-        }
-        StreamKind::Settings | StreamKind::Metadata => StreamedVersion::Settings { version },
-        StreamKind::Tombstoned => StreamedVersion::Tombstoned { version },
-        StreamKind::Rewound { from_seq, to_seq } => StreamedVersion::Rewound { version, from_seq, to_seq },
-        StreamKind::EventErased { seq } => StreamedVersion::EventErased { version, seq },
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -136,7 +120,7 @@ mod tests {
     }
 
     fn resolved(query: EventsQuery, last_seq: u64) -> (u64, u64, Order) {
-        let range = resolve(&query, last_seq);
+        let range = resolve(&query, last_seq, &TakenBack::NONE);
         (range.from_seq, range.to_seq, if range.newest_first { Order::Descending } else { Order::Ascending })
     }
 
@@ -151,7 +135,7 @@ mod tests {
         let desc = EventsQuery { cursor: Some(4), order: Order::Descending, ..query() };
         assert_eq!(resolved(desc, 10), (1, 3, Order::Descending));
         let tail = |offset, limit| EventsQuery { tail_offset: Some(offset), limit, ..query() };
-        assert_eq!(resolved(tail(0, 4), 10), (7, 10, Order::Descending));
+        assert_eq!(resolved(tail(0, 4), 10), (1, 10, Order::Descending));
         assert_eq!(resolved(tail(8, 4), 10), (1, 2, Order::Descending));
         assert_eq!(resolved(tail(10, 4), 10), (1, 0, Order::Descending));
         assert_eq!(resolved(query(), 0), (1, 0, asc));

@@ -8,6 +8,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::conversation::{ConversationId, Description, EventId, WindowQuery};
+use crate::peer::KNOWS_CHAT;
 use crate::shards::routing::attached::Attached;
 use crate::shards::routing::attempt::{Deadline, Missed};
 use crate::shards::routing::freshness::await_version;
@@ -240,6 +241,9 @@ impl Shards {
                     }
                 }
                 None => {
+                    if question.needs_protocol_7() {
+                        self.require_protocol(KNOWS_CHAT).await?;
+                    }
                     // A host gets a part of the time, so that others can be asked. The leader gets all of it:
                     // no replica can be ahead of it.
                     let others_may_be_ahead = options.min_version.is_some() && !linearizable;

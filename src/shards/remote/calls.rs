@@ -101,7 +101,9 @@ impl From<Option<Answer>> for ReadAnswer {
             Answer::Changes(page) => Self::Changes(page.into()),
             Answer::Digests(page) => Self::Digests(page.into()),
             Answer::Excerpt(excerpt) => Self::Excerpt(excerpt),
-            Answer::FoundEvent(FoundEvent { seq, version }) => Self::FoundEvent { seq, version },
+            Answer::FoundEvent(FoundEvent { seq, earlier, version }) => {
+                Self::FoundEvent { seq, earlier, version }
+            }
             Answer::Fork(fork) => Self::Fork(fork.encode()),
             Answer::Bodies(bodies) => Self::Bodies(bodies),
             Answer::Replies(page) => Self::Replies(page.encode()),
@@ -137,7 +139,9 @@ impl From<ReadAnswer> for ReadOutcome {
             ReadAnswer::Changes(page) => Answer::Changes(page.into()),
             ReadAnswer::Digests(page) => Answer::Digests(page.into()),
             ReadAnswer::Excerpt(excerpt) => Answer::Excerpt(excerpt),
-            ReadAnswer::FoundEvent { seq, version } => Answer::FoundEvent(FoundEvent { seq, version }),
+            ReadAnswer::FoundEvent { seq, earlier, version } => {
+                Answer::FoundEvent(FoundEvent { seq, earlier, version })
+            }
             ReadAnswer::Replies(bytes) => match RepliesPage::decode(bytes) {
                 Ok(page) => Answer::Replies(page),
                 Err(error) => return Self::failed(ReadError::Internal(format!("replies: {error}"))),

@@ -2,7 +2,7 @@
 
 use super::wire::{
     ChangePage, Cut, Description, DigestPage, Event, EventPage, EventsAsked, LeftOut, OverBudget, Reason,
-    Segment, Status, StreamedVersion, Window, WindowAsked, WindowMessage, WindowNote,
+    Segment, Status, Window, WindowAsked, WindowMessage, WindowNote,
 };
 use crate::conversation as domain;
 use crate::shards;
@@ -50,7 +50,7 @@ same_members! {
     domain::Cut, Cut { seq, version, rebound };
     shards::WindowMessage, WindowMessage { seq, to_seq, body, token_count, inserted_at_ms };
     shards::WindowNote, WindowNote { seq, text };
-    shards::StoredEvent, Event { seq, body, token_count, inserted_at_ms };
+    shards::StoredEvent, Event { seq, body, token_count, inserted_at_ms, taken_back };
 }
 
 same_variants! {
@@ -147,67 +147,62 @@ impl From<DigestPage> for shards::DigestPage {
     }
 }
 
-impl From<shards::StreamedVersion> for StreamedVersion {
-    fn from(change: shards::StreamedVersion) -> Self {
-        match change {
-            shards::StreamedVersion::Event { version, event } => Self::Event { version, event: event.into() },
-            shards::StreamedVersion::Compaction { version, from_seq, to_seq } => {
-                Self::Compaction { version, from_seq, to_seq }
-            }
-            shards::StreamedVersion::Settings { version } => Self::Settings { version },
-            shards::StreamedVersion::Tombstoned { version } => Self::Tombstoned { version },
-            shards::StreamedVersion::Rewound { version, from_seq, to_seq } => {
-                Self::Rewound { version, from_seq, to_seq }
-            }
-            shards::StreamedVersion::EventErased { version, seq } => Self::EventErased { version, seq },
-        }
-    }
-}
-
-impl From<StreamedVersion> for shards::StreamedVersion {
-    fn from(change: StreamedVersion) -> Self {
-        match change {
-            StreamedVersion::Event { version, event } => Self::Event { version, event: event.into() },
-            StreamedVersion::Compaction { version, from_seq, to_seq } => {
-                Self::Compaction { version, from_seq, to_seq }
-            }
-            StreamedVersion::Settings { version } => Self::Settings { version },
-            StreamedVersion::Tombstoned { version } => Self::Tombstoned { version },
-            StreamedVersion::Rewound { version, from_seq, to_seq } => {
-                Self::Rewound { version, from_seq, to_seq }
-            }
-            StreamedVersion::EventErased { version, seq } => Self::EventErased { version, seq },
-        }
-    }
-}
-
 impl From<shards::ChangePage> for ChangePage {
     fn from(page: shards::ChangePage) -> Self {
         let shards::ChangePage { changes, version, status, first_version } = page;
-        Self { changes: all(changes), version, status: status.into(), first_version }
+        let changes = changes.into_iter().map(|change| change.map(Into::into)).collect();
+        Self { changes, version, status: status.into(), first_version }
     }
 }
 
 impl From<ChangePage> for shards::ChangePage {
     fn from(page: ChangePage) -> Self {
         let ChangePage { changes, version, status, first_version } = page;
-        Self { changes: all(changes), version, status: status.into(), first_version }
+        let changes = changes.into_iter().map(|change| change.map(Into::into)).collect();
+        Self { changes, version, status: status.into(), first_version }
     }
 }
 
 impl From<&shards::EventsQuery> for EventsAsked {
     fn from(query: &shards::EventsQuery) -> Self {
-        let shards::EventsQuery { from_seq, to_seq, cursor, order, tail_offset, limit, limit_bytes } = *query;
+        let shards::EventsQuery {
+            from_seq,
+            to_seq,
+            cursor,
+            order,
+            tail_offset,
+            skip_taken_back,
+            limit,
+            limit_bytes,
+        } = *query;
         let descending = order == shards::Order::Descending;
-        Self { from_seq, to_seq, cursor, descending, tail_offset, limit: limit as u64, limit_bytes }
+        Self {
+            from_seq,
+            to_seq,
+            cursor,
+            descending,
+            tail_offset,
+            skip_taken_back,
+            limit: limit as u64,
+            limit_bytes,
+        }
     }
 }
 
 impl From<EventsAsked> for shards::EventsQuery {
     fn from(asked: EventsAsked) -> Self {
-        let EventsAsked { from_seq, to_seq, cursor, descending, tail_offset, limit, limit_bytes } = asked;
+        let EventsAsked {
+            from_seq,
+            to_seq,
+            cursor,
+            descending,
+            tail_offset,
+            skip_taken_back,
+            limit,
+            limit_bytes,
+        } = asked;
         let order = if descending { shards::Order::Descending } else { shards::Order::Ascending };
         let limit = usize::try_from(limit).unwrap_or(usize::MAX);
-        Self { from_seq, to_seq, cursor, order, tail_offset, limit, limit_bytes }
+        Self { from_seq, to_seq, cursor, order, tail_offset, skip_taken_back, limit, limit_bytes }
     }
 }

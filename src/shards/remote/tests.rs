@@ -218,7 +218,13 @@ fn a_page_of_erasures_survives_a_round_trip() {
 
 #[test]
 fn bodies_travel_as_bytes() {
-    let event = Event { seq: 1, body: Bytes::from(vec![0xff; 100]), token_count: 2, inserted_at_ms: 3 };
+    let event = Event {
+        seq: 1,
+        body: Bytes::from(vec![0xff; 100]),
+        token_count: 2,
+        inserted_at_ms: 3,
+        taken_back: false,
+    };
     assert!(encode(&event).len() < 160);
 }
 
@@ -250,8 +256,8 @@ prop_compose! {
 }
 
 prop_compose! {
-    fn event()(seq: u64, body in bytes(), token_count: u32, inserted_at_ms: u64) -> Event {
-        Event { seq, body, token_count, inserted_at_ms }
+    fn event()(seq: u64, body in bytes(), token_count: u32, inserted_at_ms: u64, taken_back: bool) -> Event {
+        Event { seq, body, token_count, inserted_at_ms, taken_back }
     }
 }
 
@@ -273,6 +279,7 @@ fn question() -> impl Strategy<Value = Question> {
                     cursor,
                     descending,
                     tail_offset,
+                    skip_taken_back: descending,
                     limit,
                     limit_bytes,
                 })
@@ -365,7 +372,11 @@ fn answer() -> impl Strategy<Value = ReadAnswer> {
         ".{0,20}".prop_map(ReadAnswer::Behind),
         ".{0,20}".prop_map(ReadAnswer::ArchiveUnavailable),
         any::<u64>().prop_map(|bytes_max| ReadAnswer::WindowTooLarge { bytes_max }),
-        any::<(Option<u64>, u64)>().prop_map(|(seq, version)| ReadAnswer::FoundEvent { seq, version }),
+        any::<(Option<u64>, Vec<u64>, u64)>().prop_map(|(seq, earlier, version)| ReadAnswer::FoundEvent {
+            seq,
+            earlier,
+            version
+        }),
         (any::<(u64, u64)>(), option::of(any::<u64>()), vec(any::<(u64, u64)>(), 0..5)).prop_map(
             |((first_version, version), archived_version, digests)| ReadAnswer::Digests(DigestPage {
                 version,

@@ -50,8 +50,7 @@ pub(in crate::shards) enum Question {
         at_seq: u64,
     },
     Bodies(Vec<u64>),
-    /// `AtPlace` and `ForkOf` are only sent once all nodes know them: until then, forks and sources know each
-    /// other by their ids.
+    /// `AtPlace` and `ForkOf` are only sent once all nodes know them: until then no fork is made.
     AtPlace(u64),
     ForkOf {
         source: [u8; 16],
@@ -77,6 +76,9 @@ pub(in crate::shards) struct EventsAsked {
     pub cursor: Option<u64>,
     pub descending: bool,
     pub tail_offset: Option<u64>,
+    /// Only set when all nodes know it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub skip_taken_back: bool,
     pub limit: u64,
     pub limit_bytes: u64,
 }
@@ -98,6 +100,8 @@ pub(in crate::shards) enum ReadAnswer {
     Excerpt(Excerpt),
     FoundEvent {
         seq: Option<u64>,
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        earlier: Vec<u64>,
         version: u64,
     },
     /// An encoded [`Fork`](crate::conversation::Fork).
@@ -239,6 +243,8 @@ pub(in crate::shards) struct Event {
     pub body: Bytes,
     pub token_count: u32,
     pub inserted_at_ms: u64,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub taken_back: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -252,34 +258,7 @@ pub(in crate::shards) struct EventPage {
     pub first_version: u64,
 }
 
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub(in crate::shards) enum StreamedVersion {
-    Event {
-        version: u64,
-        event: Event,
-    },
-    Compaction {
-        version: u64,
-        from_seq: u64,
-        to_seq: u64,
-    },
-    Settings {
-        version: u64,
-    },
-    Tombstoned {
-        version: u64,
-    },
-    /// This one and the next are only sent when all nodes know them, since nothing makes them before.
-    Rewound {
-        version: u64,
-        from_seq: u64,
-        to_seq: u64,
-    },
-    EventErased {
-        version: u64,
-        seq: u64,
-    },
-}
+pub(in crate::shards) type StreamedVersion = crate::conversation::StreamedVersion<Event>;
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(in crate::shards) struct ChangePage {

@@ -186,21 +186,16 @@ async fn forks_inherit_superseded_summaries_once_all_nodes_can_read_them() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn older_nodes_get_the_ids_that_they_need() {
+async fn forks_wait_for_nodes_that_know_loans() {
     let (family, mixed) = (Family::speaking(KNOWS_LIVES).await, Arc::new(Mixed::default()));
     let Family { cluster, source, fork } = &family;
     cluster.nodes.iter().for_each(|node| node.require_protocol_by(mixed.clone()));
-    let expected = &family.bodies(1, source).await[..4];
-    family.fork_uncopied(2, 4).await;
-    family.check_bodies(expected).await;
-    family.copy().await;
-    family.check_bodies(expected).await;
-    assert!(family.knows(source, fork) && family.knows(fork, source));
+    let refused = cluster.node(2).fork(fork, Guard::default(), source, 4).await.unwrap_err();
+    assert!(refused.to_string().contains("node-3"), "{refused}");
+    assert_eq!(family.loans(), 0);
 
     mixed.is_upgraded.store(true, Ordering::Relaxed);
-    let again = family.fork(3, 4).await;
-    assert!(matches!(again, Outcome::Settled { created: false, changed: false, .. }), "{again:?}");
-    assert_eq!(family.fork(4, 3).await, Outcome::Refused(Refusal::ConversationExists));
+    assert!(matches!(family.fork(3, 4).await, Outcome::Settled { created: true, .. }));
 }
 
 #[tokio::test(start_paused = true)]

@@ -43,7 +43,7 @@ async fn every_node_finds_an_event_by_its_id() {
     for node in [1, 2, 4] {
         for (event_id, seq) in [("m1", Some(1)), ("m2", None)] {
             let found = cluster.node(node).find_event(&id, event_id, FRESH).await.unwrap();
-            assert_eq!(found, Some(FoundEvent { seq, version: 1 }), "node {node}");
+            assert_eq!(found, Some(FoundEvent { seq, earlier: Vec::new(), version: 1 }), "node {node}");
         }
     }
 }

@@ -51,6 +51,11 @@ pub(in crate::shards) enum Question {
 }
 
 impl Question {
+    /// Whether an older host would reject the question, or ignore a part of it.
+    pub(in crate::shards) fn needs_protocol_7(&self) -> bool {
+        matches!(self, Question::Events(EventsQuery { skip_taken_back: true, .. }))
+    }
+
     /// Whether a read of a fork waits for the answer. Such questions have limits of their own.
     pub(in crate::shards) fn is_for_a_fork(&self) -> bool {
         matches!(self, Question::Bodies(_) | Question::AtPlace(_))

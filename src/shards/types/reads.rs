@@ -76,13 +76,17 @@ pub struct StoredEvent {
     pub body: Bytes,
     pub token_count: u32,
     pub inserted_at_ms: u64,
+    /// It was rewound. Never set in streams, which deliver the rewind itself.
+    pub taken_back: bool,
 }
 
 /// The newest event with an id that a client gave.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FoundEvent {
     /// `None` if no event has it.
     pub seq: Option<u64>,
+    /// Older events with the same id, oldest first.
+    pub earlier: Vec<u64>,
     /// The conversation's version when the event was looked for.
     pub version: u64,
 }
@@ -107,6 +111,8 @@ pub struct EventsQuery {
     pub order: Order,
     /// Skip this many of the newest events, then return the newest page in chronological order.
     pub tail_offset: Option<u64>,
+    /// Leave out rewound events. They do not count for `tail_offset` or a negative `from_seq` either.
+    pub skip_taken_back: bool,
     /// Most events to return.
     pub limit: usize,
     /// About how many bytes of bodies to return. At least one event is returned.
@@ -133,36 +139,7 @@ impl EventPage {
 }
 
 /// One version of a conversation, as a stream delivers it.
-#[derive(Debug, Clone)]
-pub enum StreamedVersion {
-    Event {
-        version: u64,
-        event: StoredEvent,
-    },
-    Compaction {
-        version: u64,
-        from_seq: u64,
-        to_seq: u64,
-    },
-    /// Settings or metadata changed. Streams send this as a `window` frame.
-    Settings {
-        version: u64,
-    },
-    Tombstoned {
-        version: u64,
-    },
-    /// The events from `from_seq` to `to_seq` were taken back.
-    Rewound {
-        version: u64,
-        from_seq: u64,
-        to_seq: u64,
-    },
-    /// What this event said was erased.
-    EventErased {
-        version: u64,
-        seq: u64,
-    },
-}
+pub type StreamedVersion = crate::conversation::StreamedVersion<StoredEvent>;
 
 /// Consecutive changes after a version.
 #[derive(Debug, Clone)]

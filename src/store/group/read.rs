@@ -53,23 +53,23 @@ impl GroupStore {
         Ok(Some(answer))
     }
 
-    /// Finds the newest event with this id. Returns its seq, and the conversation's version. `None` if the
-    /// conversation does not exist.
+    /// Finds the events with this id. Returns their seqs, oldest first, and the conversation's version. `None`
+    /// if the conversation does not exist.
     pub(crate) fn find_event(
         &self,
         id: &ConversationId,
         event_id: u64,
-    ) -> Result<Option<(Option<u64>, u64)>, StoreError> {
+    ) -> Result<Option<(Vec<u64>, u64)>, StoreError> {
         let mut state = self.lock_verified_for([id])?;
         self.load(&mut state, id)?;
         let GroupState { records, unsaved, erasures, .. } = &mut *state;
         let live = records.get_mut(id).filter(|live| !live.conversation().is_hidden());
         let Some(live) = live else { return Ok(None) };
-        let seq = live.find_event(id, event_id, self.view(unsaved, erasures))?;
+        let seqs = live.find_event(id, event_id, self.view(unsaved, erasures))?;
         live.count_bytes(&self.shared.record_memory, id);
         let version = live.conversation().version();
         records.sweep_after_loads(&self.shared.record_memory);
-        Ok(Some((seq, version)))
+        Ok(Some((seqs, version)))
     }
 
     /// Calls `look` with the group's sealed runs, idempotency keys and ids of events, under the group's lock.

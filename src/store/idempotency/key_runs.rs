@@ -121,7 +121,15 @@ mod tests {
     use super::*;
 
     fn record(version: u64) -> IdempotencyRecord {
-        IdempotencyRecord { first_seq: 1, count: 1, version, body: [3; 16], at_ms: u64::MAX, created: false }
+        IdempotencyRecord {
+            first_seq: 1,
+            count: 1,
+            version,
+            body: [3; 16],
+            at_ms: u64::MAX,
+            created: false,
+            rewound: None,
+        }
     }
 
     proptest! {

@@ -483,8 +483,8 @@ mod tests {
         import(&target.store, Some(base), base, &blocks).unwrap();
         target.store.verify().unwrap();
         assert_eq!(ids(&target.store), ids(&later.store));
-        assert_eq!(target.store.find_event(&id("c0"), 1).unwrap(), Some((Some(2), 2)));
-        assert_eq!(target.store.find_event(&id("c0"), 2).unwrap(), Some((None, 2)));
+        assert_eq!(target.store.find_event(&id("c0"), 1).unwrap(), Some((vec![2], 2)));
+        assert_eq!(target.store.find_event(&id("c0"), 2).unwrap(), Some((vec![], 2)));
         let (_, blocks) = image(&source);
         let refused = import(&target.store, None, base, &blocks[1..]);
         assert!(matches!(refused, Err(StoreError::Block { .. })), "{refused:?}");

@@ -78,5 +78,5 @@ fn a_snapshot_has_what_a_fork_has_so_far() {
     there.store.verify().unwrap();
     assert_eq!(there.store.logical_digest().unwrap(), here.store.logical_digest().unwrap());
     assert_eq!(there.store.read(&id("fork"), |c, _| c.copied_from().is_none()).unwrap(), Some(true));
-    assert_eq!(there.store.find_event(&id("fork"), 7).unwrap(), Some((Some(7), EVENTS)));
+    assert_eq!(there.store.find_event(&id("fork"), 7).unwrap(), Some((vec![7], EVENTS)));
 }

@@ -103,20 +103,20 @@ impl LiveRecord {
         Ok(effects)
     }
 
-    /// Returns the seq of the newest event with this id.
+    /// Returns the seqs of the events with this id, oldest first.
     pub(in crate::store) fn find_event(
         &mut self,
         id: &ConversationId,
         event_id: u64,
         view: GroupView<'_>,
-    ) -> Result<Option<u64>, HistoryError> {
+    ) -> Result<Vec<u64>, HistoryError> {
         self.event_ids.learn(|| view.ids_of_events(id, &self.conversation))?;
         self.is_touched = true;
-        let found = view.with_event_ids(&self.event_ids).event_with(id, event_id)?;
-        if found.is_none() && self.conversation.lacks_records() {
+        let found = view.with_event_ids(&self.event_ids).events_with(id, event_id)?;
+        if found.is_empty() && self.conversation.lacks_records() {
             return Err(HistoryError::NotCopied);
         }
-        Ok(found.map(|(seq, _)| seq))
+        Ok(found.into_iter().map(|(seq, _)| seq).collect())
     }
 
     pub(in crate::store) fn conversation(&self) -> &Conversation {
@@ -202,7 +202,7 @@ impl LiveRecord {
 fn only_appends(command: &Command) -> bool {
     match &command.action {
         Action::Append { .. } => true,
-        Action::Write(write) => write.metadata.is_none() && !write.close,
+        Action::Write(write) => write.metadata.is_none() && !write.close && !write.may_rewind(),
         _ => false,
     }
 }
@@ -210,7 +210,7 @@ fn only_appends(command: &Command) -> bool {
 /// Whether applying a command looks up idempotency keys.
 fn asks_for_keys(command: &Command) -> bool {
     match &command.action {
-        Action::Append { idempotency, .. } => idempotency.is_some(),
+        Action::Append { idempotency, .. } | Action::RewindOnce { idempotency, .. } => idempotency.is_some(),
         Action::Restore(restore) => restore.keys.is_some(),
         Action::Write(write) => write.idempotency.is_some(),
         _ => false,

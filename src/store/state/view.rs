@@ -175,13 +175,11 @@ impl IdempotencyIndex for GroupView<'_> {
 }
 
 impl EventIds for GroupView<'_> {
-    fn event_with(&self, id: &ConversationId, event_id: u64) -> Result<Option<(u64, EventId)>, HistoryError> {
-        let newest = self.known_ids.and_then(KnownIds::newest);
-        let newest = newest.ok_or_else(|| {
+    fn events_with(&self, id: &ConversationId, event_id: u64) -> Result<Vec<(u64, EventId)>, HistoryError> {
+        let found = self.known_ids.and_then(|known| known.events_with(event_id));
+        found.ok_or_else(|| {
             HistoryError::Storage(format!("the ids of events of {} were not read", id.alias()))
-        })?;
-        let known = newest.get(&event_id);
-        Ok(known.map(|(seq, content)| (*seq, EventId { id: event_id, content: *content })))
+        })
     }
 
     fn event_ids(&self, id: &ConversationId, seqs: Range<u64>) -> Result<Vec<(u64, EventId)>, HistoryError> {

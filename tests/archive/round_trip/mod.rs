@@ -149,12 +149,16 @@ async fn responses(client: &Client, options: &str) -> Responses {
 }
 
 /// Continues every conversation, and returns the requests for a model after each step. They depend on what no
-/// read shows: the calls that wait for a result, and the summaries that a rewind brings back.
+/// read shows: the calls that wait for a result, the summaries that a rewind brings back, and earlier saves
+/// of an id.
 async fn continue_all(client: &Client) -> Responses {
     let mut requests = Responses::new();
     for (path, _) in conversations(client).await {
         let events = json!({"events": [call(0), result(0)]});
-        for (step, body) in [("events", events), ("rewind", json!({"to_seq": -6}))] {
+        let saved = json!({"id": "m1", "role": "user", "parts": [{"type": "text", "text": "save 1"}]});
+        let replace = json!({"event": saved, "format": "ai-sdk", "replace": true});
+        for (step, body) in [("events", events), ("rewind", json!({"to_seq": -6})), ("events?again", replace)]
+        {
             let (write, window) = (format!("{path}/{step}"), format!("{path}/window?format=openai-chat"));
             let status = client.post(&write, &body).await.status;
             let request = client.get(&window).await.body["request"].to_string();

@@ -16,7 +16,8 @@ enum Step {
     Put,
     Patch,
     Append,
-    /// An append with ids of messages, which may also create the conversation and change its metadata.
+    /// An append with ids of messages, which may also create the conversation, change its metadata and
+    /// rewind it.
     Write,
     /// An append that comes near a limit.
     Burst,
@@ -59,7 +60,7 @@ const _: fn(&GroupCommand) -> Option<Step> = |entry| match entry {
         Action::Append { .. } => Some(Step::Append),
         Action::Write(_) => Some(Step::Write),
         Action::Compact { .. } => Some(Step::Summarise),
-        Action::Rewind { .. } => Some(Step::Rewind),
+        Action::Rewind { .. } | Action::RewindOnce { .. } => Some(Step::Rewind),
         Action::EraseEvent { .. } => Some(Step::Redact),
         Action::Lend { .. } | Action::Fork(_) | Action::Fill(_) | Action::Repay(_) => Some(Step::Fork),
         Action::Tombstone => Some(Step::Delete),
@@ -121,10 +122,17 @@ impl<'a> Family<'a> {
                 )
             }
             Step::Write => {
-                let named = |n| json!({"id": format!("m{n}"), "role": "user", "parts": [{"type": "text", "text": "hi"}]});
+                let text = format!("save {}", self.rng.below(3));
+                let named = |n| json!({"id": format!("m{n}"), "role": "user", "parts": [{"type": "text", "text": text}]});
                 let events = [named(self.rng.below(4)), named(4 + self.rng.below(4))];
                 let metadata = json!({"a": self.rng.below(3)});
-                let body = json!({"events": events, "format": "ai-sdk", "create": {}, "metadata": metadata});
+                let mut body =
+                    json!({"events": events, "format": "ai-sdk", "create": {}, "metadata": metadata});
+                match self.rng.below(4) {
+                    0 => body["rewind_to"] = json!(self.seq(last_seq)),
+                    1 | 2 => body["replace"] = json!(true),
+                    _ => body["keep_ids"] = json!(self.rng.below(2) == 0),
+                }
                 (Method::POST, format!("{id}/events"), body)
             }
             Step::Burst => (Method::POST, format!("{id}/events"), json!({"events": self.burst(last_seq)})),
@@ -146,7 +154,8 @@ impl<'a> Family<'a> {
                 } else {
                     -1 - self.rng.below(3) as i64
                 };
-                (Method::POST, format!("{id}/rewind"), json!({"to_seq": to_seq}))
+                let key = (self.rng.below(2) == 0).then(|| format!("undo-{}", self.rng.below(40)));
+                (Method::POST, format!("{id}/rewind"), json!({"to_seq": to_seq, "idempotency_key": key}))
             }
             Step::Redact => (Method::DELETE, format!("{id}/events/{}", self.seq(last_seq)), Value::Null),
             Step::Fork => {

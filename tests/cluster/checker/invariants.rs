@@ -42,7 +42,8 @@ pub(super) fn appends_are_as_answered(operations: &[Operation], end: &Final) -> 
         let absent = places.iter().all(Option::is_none);
         let kept = match operation.outcome {
             Outcome::Appended { first_seq, .. } => from(first_seq),
-            Outcome::NotApplied => absent,
+            Outcome::Changed { .. } => first.is_some_and(from),
+            Outcome::NotApplied | Outcome::Conflict { .. } => absent,
             _ => absent || first.is_some_and(from),
         };
         if !kept {
@@ -164,7 +165,7 @@ fn seen_by(operation: &Operation) -> (Option<u64>, Option<u64>) {
 
 fn texts_of(operation: &Operation) -> impl Iterator<Item = &String> {
     match &operation.request {
-        Request::Append { texts, .. } => texts.iter(),
+        Request::Append { texts, .. } | Request::Regenerate { texts, .. } => texts.iter(),
         _ => [].iter(),
     }
 }

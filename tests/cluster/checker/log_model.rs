@@ -29,6 +29,12 @@ pub(crate) enum Step {
         to_seq: u64,
         version: Option<u64>,
     },
+    /// A rewind and an append of one event, which make two versions.
+    Regenerate {
+        if_version: u64,
+        to_seq: u64,
+        version: Option<u64>,
+    },
     Conflict {
         if_version: u64,
         version: u64,
@@ -70,7 +76,9 @@ impl Model for Log {
                 after.window.extend(state.last_seq + 1..=after.last_seq);
                 (is(first_seq, state.last_seq + 1) && is(version, after.version)).then_some(after)
             }
-            Step::Cut { if_version, version, .. } if state.version != if_version => {
+            Step::Cut { if_version, version, .. } | Step::Regenerate { if_version, version, .. }
+                if state.version != if_version =>
+            {
                 unchanged(version.is_none())
             }
             Step::Cut { to_seq, version, .. } => {
@@ -78,6 +86,10 @@ impl Model for Log {
                 after.version += 1;
                 after.window.retain(|seq| *seq <= to_seq);
                 is(version, after.version).then_some(after)
+            }
+            Step::Regenerate { if_version, to_seq, version } => {
+                let rewound = self.step(state, &Step::Cut { if_version, to_seq, version: None })?;
+                self.step(&rewound, &Step::Append { count: 1, first_seq: None, version })
             }
             Step::Conflict { if_version, version } => {
                 unchanged(state.version == version && version != if_version)
@@ -137,8 +149,16 @@ fn interval(operation: &Operation, end: &Final) -> Option<Interval<Step>> {
         (Request::Rewind { if_version, to_seq }, Outcome::Changed { .. } | Outcome::Unknown) => {
             Step::Cut { if_version: *if_version, to_seq: *to_seq, version: operation.outcome.version() }
         }
+        (Request::Regenerate { if_version, to_seq, .. }, Outcome::Changed { .. } | Outcome::Unknown) => {
+            Step::Regenerate {
+                if_version: *if_version,
+                to_seq: *to_seq,
+                version: operation.outcome.version(),
+            }
+        }
         (
             Request::Compact { if_version }
+            | Request::Regenerate { if_version, .. }
             | Request::Rewind { if_version, .. }
             | Request::StartOver { if_version, .. },
             Outcome::Conflict { version },

@@ -46,6 +46,9 @@ const IN_LIST: usize = 2;
 /// Longest idempotency key in bytes.
 const KEY_BYTES_MAX: usize = 128;
 
+/// What a seq to rewind to must be.
+const SIGNED: &str = "a whole number, which may be negative";
+
 /// The longest time after its last write at which a conversation may end: a hundred years.
 const EXPIRY_SECONDS_MAX: u64 = 100 * 365 * 24 * 3_600;
 
@@ -75,6 +78,7 @@ pub(crate) struct AppendOptions {
 }
 
 /// What an append does beside that, in the same step.
+#[derive(Default, PartialEq)]
 pub(crate) struct Extras {
     /// Creates the conversation with these settings, unless it exists.
     pub create: Option<Put>,
@@ -82,6 +86,10 @@ pub(crate) struct Extras {
     pub metadata: Option<Bytes>,
     /// Deletes the conversation after everything else, so that it can only be read.
     pub close: bool,
+    /// See [`Write`](crate::conversation::Write) for these three.
+    pub rewind_to: Option<i64>,
+    pub replace: bool,
+    pub keep_ids: bool,
 }
 
 /// `POST .../compact`.
@@ -116,6 +124,9 @@ impl<'a> Append<'a> {
             create: Option<&'a RawValue>,
             metadata: Option<&'a RawValue>,
             close: Option<&'a RawValue>,
+            rewind_to: Option<&'a RawValue>,
+            replace: Option<&'a RawValue>,
+            keep_ids: Option<&'a RawValue>,
         }
         let (fields, depth): (Fields<'a>, _) = members(bytes, IN_LIST)?;
         let (one, many) = match dialect {
@@ -124,7 +135,7 @@ impl<'a> Append<'a> {
         };
         let (event, events) = (dialect.event(), dialect.events());
         let format = named_format(fields.format)?;
-        let (messages, is_batch) = match (one, many) {
+        let (mut messages, is_batch) = match (one, many) {
             (Some(one), None) => (vec![read(one, format, Place::One(event))?], false),
             (None, Some(many)) => {
                 (read_list(many, 1, format, events, one_bytes_max, ApiError::InvalidRequest)?, true)
@@ -137,12 +148,24 @@ impl<'a> Append<'a> {
         if !is_batch && bytes.len() > one_bytes_max {
             return Err(too_large("The request body".into(), one_bytes_max));
         }
-        let event_ids = event_ids(&messages, events)?;
         let if_version = optional_number(fields.if_version, "if_version")?;
-        let extras = Extras::read(fields.create, fields.metadata, fields.close)?;
-        let key = optional(fields.idempotency_key, "idempotency_key", "a string of 1 to 128 bytes", key)?;
-        let idempotency = key.map(|key| {
-            let (key, body) = (digest(key.as_bytes()), Digests::of(&messages));
+        let extras = Extras {
+            rewind_to: optional(fields.rewind_to, "rewind_to", SIGNED, |raw| integer(raw.get()))?,
+            replace: flag(fields.replace, "replace")?,
+            keep_ids: flag(fields.keep_ids, "keep_ids")?,
+            ..Extras::read(fields.create, fields.metadata, fields.close)?
+        };
+        if extras.replace && (format.is_none() || extras.keep_ids) {
+            let message = "replace needs format, since it finds messages by their ids, and excludes keep_ids";
+            return Err(ApiError::InvalidRequest(message.into()));
+        }
+        if extras.keep_ids {
+            messages.iter_mut().for_each(Message::find_id);
+        }
+        let event_ids = event_ids(&messages, events, extras.keep_ids)?;
+        let extras = (extras != Extras::default()).then(|| Box::new(extras));
+        let idempotency = key_digest(fields.idempotency_key)?.map(|key| {
+            let body = Digests::of(&messages);
             let whole = extras.as_ref().map_or(body.whole, |extras| extras.digest_with(body.whole));
             (Idempotency { key, body: whole }, body.by_first.map(|body| Idempotency { key, body }))
         });
@@ -159,7 +182,7 @@ impl Extras {
         create: Option<&RawValue>,
         metadata: Option<&RawValue>,
         close: Option<&RawValue>,
-    ) -> Result<Option<Box<Extras>>, ApiError> {
+    ) -> Result<Extras, ApiError> {
         let create = optional(create, "create", "an object", object)?;
         let create = create.map(|json| Settings::parse(json.as_bytes())).transpose()?;
         if create.as_ref().is_some_and(|settings| settings.fork_of.is_some()) {
@@ -170,16 +193,17 @@ impl Extras {
             checked(json.as_bytes(), 0)?;
             bounded_metadata(json)
         });
-        let close = optional(close, "close", "true or false", |raw| raw.get().parse::<bool>().ok())?;
-        let (metadata, close) = (metadata.transpose()?, close.unwrap_or(false));
-        let is_any = create.is_some() || metadata.is_some() || close;
-        let create = create.map(|settings| settings.put);
-        Ok(is_any.then(|| Box::new(Extras { create, metadata, close })))
+        let (metadata, close) = (metadata.transpose()?, flag(close, "close")?);
+        Ok(Extras { create: create.map(|settings| settings.put), metadata, close, ..Extras::default() })
     }
 
     /// Adds what a repeated request must have too. It may do without `create`, as without `if_version`: the
     /// conversation is there then.
-    fn digest_with(&self, messages: [u8; 16]) -> [u8; 16] {
+    fn digest_with(&self, mut messages: [u8; 16]) -> [u8; 16] {
+        if self.rewind_to.is_some() || self.replace {
+            let rewinds = format!("rewind_to {:?} replace {}", self.rewind_to, self.replace);
+            messages = digest(&[&messages[..], rewinds.as_bytes()].concat());
+        }
         if self.metadata.is_none() && !self.close {
             return messages;
         }
@@ -232,6 +256,7 @@ pub(crate) struct Rewind {
     /// How the answer has the messages that were taken back.
     pub format: Option<Format>,
     pub if_version: Option<u64>,
+    pub idempotency: Option<Idempotency>,
 }
 
 impl Rewind {
@@ -242,11 +267,15 @@ impl Rewind {
             to_seq: Option<&'a RawValue>,
             format: Option<&'a RawValue>,
             if_version: Option<&'a RawValue>,
+            idempotency_key: Option<&'a RawValue>,
         }
         let (fields, _): (Fields<'_>, _) = members(bytes, ALONE)?;
-        let to_seq = fields.to_seq.and_then(|raw| integer(raw.get()));
+        let to_seq =
+            fields.to_seq.and_then(|raw| integer(raw.get())).ok_or_else(|| must_be("to_seq", SIGNED))?;
+        let body = digest(format!("rewind {to_seq}").as_bytes());
         Ok(Rewind {
-            to_seq: to_seq.ok_or_else(|| must_be("to_seq", "a whole number, which may be negative"))?,
+            to_seq,
+            idempotency: key_digest(fields.idempotency_key)?.map(|key| Idempotency { key, body }),
             format: named_format(fields.format)?,
             if_version: optional_number(fields.if_version, "if_version")?,
         })
@@ -412,8 +441,13 @@ fn read<'a>(json: &'a RawValue, format: Option<Format>, place: Place) -> Result<
 }
 
 /// The own ids of messages, for [`AppendOptions::event_ids`]. Refuses two different messages with the same
-/// id, unless they are items: some servers with the API of OpenAI Responses repeat ids within a response.
-fn event_ids(messages: &[Message<'_>], field: &'static str) -> Result<Vec<Option<EventId>>, ApiError> {
+/// id, unless they are items: some servers with the API of OpenAI Responses repeat ids within a response. So
+/// may a copy of a log, with `keep_ids`.
+fn event_ids(
+    messages: &[Message<'_>],
+    field: &'static str,
+    keep_ids: bool,
+) -> Result<Vec<Option<EventId>>, ApiError> {
     if messages.iter().all(|message| message.event_id.is_none()) {
         return Ok(Vec::new());
     }
@@ -426,6 +460,8 @@ fn event_ids(messages: &[Message<'_>], field: &'static str) -> Result<Vec<Option
         } else if message.is_item() {
             // A repeated delivery gets the same id again.
             Ok(Some(EventId { id: own.id ^ own.content, ..own }))
+        } else if keep_ids {
+            Ok(Some(own))
         } else {
             let (one, other) = (Place::Item(field, index), Place::Item(field, first));
             Err(ApiError::InvalidRequest(format!("{one} has the id of {other}, and another content")))
@@ -536,8 +572,17 @@ fn date_ms(raw: &RawValue) -> Option<u64> {
     time::parse(&string(raw)?)
 }
 
-fn key(raw: &RawValue) -> Option<Cow<'_, str>> {
-    string(raw).filter(|key| (1..=KEY_BYTES_MAX).contains(&key.len()))
+/// Reads `idempotency_key`, which may be absent.
+fn key_digest(raw: Option<&RawValue>) -> Result<Option<[u8; 16]>, ApiError> {
+    let read = |raw: &RawValue| {
+        string(raw).filter(|key| (1..=KEY_BYTES_MAX).contains(&key.len())).map(|key| digest(key.as_bytes()))
+    };
+    optional(raw, "idempotency_key", "a string of 1 to 128 bytes", read)
+}
+
+/// Reads a boolean that is false if it is absent.
+fn flag(raw: Option<&RawValue>, field: &str) -> Result<bool, ApiError> {
+    Ok(optional(raw, field, "true or false", |raw| raw.get().parse().ok())?.unwrap_or(false))
 }
 
 fn object(raw: &RawValue) -> Option<&str> {

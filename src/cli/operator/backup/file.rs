@@ -387,16 +387,29 @@ mod tests {
 
     use super::*;
     use crate::conversation::{
-        Action, Command, ConversationId, IdempotencyRecord, Restore, RestoredKeys, RestoredVersion,
+        Action, ChangeKind, Command, ConversationId, IdempotencyRecord, Restore, RestoredKeys,
+        RestoredVersion,
     };
     use crate::shards::{Cursor, RestoringCommand};
 
     /// An excerpt of a conversation without events: its creation if `after` is `None`, then these keys.
     fn excerpt(id: &str, after: Option<u64>, keys: &[u8], next: Option<Cursor>) -> Excerpt {
         let (body, at_ms) = ([1; 16], 5);
-        let record = IdempotencyRecord { first_seq: 1, count: 1, version: 1, body, at_ms, created: false };
+        let record = IdempotencyRecord {
+            first_seq: 1,
+            count: 1,
+            version: 1,
+            body,
+            at_ms,
+            created: false,
+            rewound: None,
+        };
         let restored = keys.iter().map(|key| ([*key; 16], record)).collect();
-        let versions = if after.is_none() { vec![RestoredVersion::Created(Arc::default())] } else { vec![] };
+        let versions = if after.is_none() {
+            vec![RestoredVersion::Change(ChangeKind::Created(Arc::default()))]
+        } else {
+            vec![]
+        };
         let restored = RestoredKeys { after: 0, keys: restored };
         let restore = Restore { after, versions, keys: Some(restored), ..Restore::default() };
         let id = ConversationId::parse(id).unwrap();

@@ -82,11 +82,11 @@ mod tests {
     use std::sync::Arc;
 
     use super::*;
-    use crate::conversation::{ConversationId, RestoredVersion};
+    use crate::conversation::{ChangeKind, ConversationId, RestoredVersion};
 
     /// A conversation without events, and with these versions after its creation.
     fn excerpt(id: &str, more: &[RestoredVersion]) -> Excerpt {
-        let versions = [&[RestoredVersion::Created(Arc::default())], more].concat();
+        let versions = [&[RestoredVersion::Change(ChangeKind::Created(Arc::default()))], more].concat();
         let action = Action::Restore(Restore { versions, ..Restore::default() });
         let command = Command::new(ConversationId::parse(id).unwrap(), 5, action).encode();
         let (upto, links) = (more.len() as u64, Vec::new());
@@ -98,8 +98,8 @@ mod tests {
     #[test]
     fn only_the_conversation_that_a_cluster_would_reject_is_named() {
         let mut survey = Survey::new(Expiries { restart: false });
-        survey.take(&excerpt("a", &[RestoredVersion::Metadata]));
-        survey.take(&excerpt("b", &[RestoredVersion::EventErased { seq: 1 }]));
+        survey.take(&excerpt("a", &[RestoredVersion::Change(ChangeKind::Metadata)]));
+        survey.take(&excerpt("b", &[RestoredVersion::Change(ChangeKind::EventErased { seq: 1 })]));
         survey.take(&excerpt("c", &[]));
         assert_eq!(survey.rejected, BTreeMap::from([("b".to_owned(), "there is no event 1".to_owned())]));
     }

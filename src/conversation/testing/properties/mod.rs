@@ -81,7 +81,7 @@ impl Pair {
             Op::Write { messages, key, version_off_by, patch, close } => {
                 self.write(messages, key, version_off_by, patch, close);
             }
-            Op::Rewind { to } => self.rewind(to),
+            Op::Rewind { to, once } => self.rewind(to, once),
             Op::Compact { from, to, replacement } => self.compact(from, to, replacement),
             Op::Trim { archived, keep, upto } => self.trim(archived, keep, upto),
             Op::EraseEvent { at } => self.erase_event(at),
@@ -309,11 +309,16 @@ impl Pair {
         self.remember(key, written);
     }
 
-    fn rewind(&mut self, to: i64) {
+    fn rewind(&mut self, to: i64, once: bool) {
         let (version, last_seq) = (self.model.version(), self.model.events.len() as u64);
         let scaled = u64::try_from(to).map(|to| (to * (last_seq + 1)).div_ceil(1_000));
         let to_seq = scaled.map_or(to, |seq| seq as i64);
-        let reply = self.real.apply(Action::Rewind { to_seq });
+        let key = (u128::MAX - u128::from(self.real.index)).to_le_bytes();
+        let keyed = Action::RewindOnce { to_seq, idempotency: Some(Idempotency { key, body: key }) };
+        let reply = self.real.apply(if once { keyed.clone() } else { Action::Rewind { to_seq } });
+        if once {
+            assert_eq!(self.real.apply(keyed), reply, "a retry gets the first outcome");
+        }
         if self.tombstoned {
             return assert_eq!(reply, Outcome::Refused(Refusal::Tombstoned));
         }
@@ -455,8 +460,8 @@ fn versions_are_found_among_many_sealed_changes() {
     for after in 0..pair.model.version() {
         let (conversation, id, store) = (pair.real.current(), &pair.real.id, &pair.real.store);
         let items = changes_after(conversation, id, store, pair.outer(after), 2, u64::MAX).unwrap();
-        assert_eq!(items[0].version, pair.outer(after + 1));
-        let event = matches!(items[0].kind, StreamKind::Event(_));
+        assert_eq!(items[0].version(), pair.outer(after + 1));
+        let event = items[0].event().is_some();
         assert_eq!(event, matches!(pair.model.items[after as usize + 1], ModelItem::Event(_)));
     }
 }

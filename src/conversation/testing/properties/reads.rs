@@ -215,6 +215,29 @@ impl Pair {
         }
         self.check_changes();
         self.check_pages();
+        self.check_transcript();
+    }
+
+    /// Pages without rewound events, from the record in memory and from one that was just read.
+    fn check_transcript(&self) {
+        let (id, store) = (&self.real.id, &self.real.store);
+        let decoded = Conversation::decode(self.real.current().encode()).unwrap();
+        for (conversation, newest_first) in [(self.real.current(), false), (&decoded, true)] {
+            let mut expected = self.model.standing_at(self.model.version());
+            if newest_first {
+                expected.reverse();
+            }
+            let skipped = conversation.taken_back(id, store).unwrap();
+            let all = EventRange {
+                from_seq: 0,
+                to_seq: u64::MAX,
+                newest_first,
+                limit: usize::MAX,
+                limit_bytes: u64::MAX,
+            };
+            let page = plan_events_without(skipped, conversation, id, store, &all).unwrap();
+            assert_eq!(page.iter().map(|event| event.seq).collect::<Vec<_>>(), expected);
+        }
     }
 
     fn check_changes(&self) {
@@ -227,19 +250,23 @@ impl Pair {
             let items = changes_after(conversation, id, store, cursor, limit, u64::MAX).unwrap();
             assert_eq!(items.len() as u64, version.saturating_sub(after).min(limit as u64));
             for (item, expected) in items.iter().zip(after + 1..) {
-                assert_eq!(item.version, self.outer(expected));
-                let same = match (&self.model.items[expected as usize], item.kind) {
-                    (ModelItem::Event(seq), StreamKind::Event(event)) => self.same_event(*seq, &event),
-                    (ModelItem::Compaction { from, to, .. }, StreamKind::Compaction { from_seq, to_seq }) => {
+                assert_eq!(item.version(), self.outer(expected));
+                let same = match (&self.model.items[expected as usize], *item) {
+                    (ModelItem::Event(seq), StreamedVersion::Event { event, .. }) => {
+                        self.same_event(*seq, &event)
+                    }
+                    (
+                        ModelItem::Compaction { from, to, .. },
+                        StreamedVersion::Compaction { from_seq, to_seq, .. },
+                    ) => (*from, *to) == (from_seq, to_seq),
+                    (ModelItem::Rewound { from, to }, StreamedVersion::Rewound { from_seq, to_seq, .. }) => {
                         (*from, *to) == (from_seq, to_seq)
                     }
-                    (ModelItem::Rewound { from, to }, StreamKind::Rewound { from_seq, to_seq }) => {
-                        (*from, *to) == (from_seq, to_seq)
+                    (ModelItem::EventErased(erased), StreamedVersion::EventErased { seq, .. }) => {
+                        *erased == seq
                     }
-                    (ModelItem::EventErased(erased), StreamKind::EventErased { seq }) => *erased == seq,
-                    (ModelItem::Settings(_), StreamKind::Settings)
-                    | (ModelItem::Metadata, StreamKind::Metadata)
-                    | (ModelItem::Tombstoned, StreamKind::Tombstoned) => true,
+                    (ModelItem::Settings(_) | ModelItem::Metadata, StreamedVersion::Settings { .. })
+                    | (ModelItem::Tombstoned, StreamedVersion::Tombstoned { .. }) => true,
                     _ => false,
                 };
                 assert!(same, "{item:?}");

@@ -10,8 +10,8 @@ use proptest::prelude::*;
 use super::super::*;
 use crate::conversation::{
     Action, ArchiveMark, ArchiveMarks, Command, Conversation, EVENT_RUN, ErasuresDone, EventId,
-    FrameLocation, History, Idempotency, NewMessage, Outcome, Put, Refusal, RoleKind, StreamKind, Write,
-    Written, changes_after,
+    FrameLocation, History, Idempotency, NewMessage, Outcome, Put, Refusal, RoleKind, Write, Written,
+    changes_after,
 };
 use crate::store::testing::{Fixture, id, open_store};
 use crate::store::{Batch, Copied, ERASED, Index, IndexError, SledIndex, UnlockedRead};
@@ -235,12 +235,10 @@ impl Lives {
             let in_runs: u64 = (0..runs).map(|run| tokens(1 + run * EVENT_RUN, 1)).sum();
             let in_several = (runs >= SEVERAL).then(|| tokens(1, SEVERAL));
             let changes = changes_after(c, &id, history, 0, usize::MAX, u64::MAX).unwrap();
-            let versions: Vec<u64> = changes.iter().map(|change| change.version).collect();
+            let versions: Vec<u64> = changes.iter().map(|change| change.version()).collect();
             assert_eq!(versions, Vec::from_iter(c.first_version() + 1..=c.version()));
-            let tokens = changes.iter().map(|change| match change.kind {
-                StreamKind::Event(event) => u64::from(event.token_count),
-                _ => 0,
-            });
+            let tokens =
+                changes.iter().filter_map(|change| change.event()).map(|event| u64::from(event.token_count));
             (c.first_version(), c.version(), in_runs, in_several, tokens.sum::<u64>())
         };
         let unlocked = self.store.read_unlocked(&id, usize::MAX, look).unwrap();

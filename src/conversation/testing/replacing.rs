@@ -1,0 +1,199 @@
+//! Writes that rewind, compared with a chat as its user sees it. Also the limits of rewinds.
+
+use std::sync::Arc;
+
+use proptest::collection::vec;
+use proptest::prelude::*;
+use proptest::strategy::Strategy;
+
+use super::{Harness, append, put, text};
+use crate::*;
+
+#[derive(Clone, Debug)]
+enum Op {
+    /// Saves messages with `replace`.
+    Save(Vec<EventId>),
+    /// Replaces this many of the newest events by one message, under an idempotency key.
+    Regenerate(usize, EventId),
+    /// Sends an earlier request again.
+    Retry(prop::sample::Index),
+    Summarise,
+    Redact(prop::sample::Index),
+}
+
+fn op() -> impl Strategy<Value = Op> {
+    let message = || (0..8_u64, 1..5_u64).prop_map(|(id, content)| EventId { id, content });
+    let batch = vec(message(), 1..4).prop_map(|mut messages| {
+        messages.sort_by_key(|own| own.id);
+        messages.dedup_by_key(|own| own.id);
+        messages
+    });
+    prop_oneof![
+        8 => batch.prop_map(Op::Save),
+        3 => (1..3_usize, message()).prop_map(|(count, own)| Op::Regenerate(count, own)),
+        4 => any::<prop::sample::Index>().prop_map(Op::Retry),
+        2 => Just(Op::Summarise),
+        1 => any::<prop::sample::Index>().prop_map(Op::Redact),
+    ]
+}
+
+#[derive(Default)]
+struct Chat {
+    log: Vec<EventId>,
+    /// Positions in the log of what the user sees.
+    shown: Vec<usize>,
+}
+
+impl Chat {
+    fn place_of(&self, own: EventId) -> Option<usize> {
+        self.shown.iter().position(|at| self.log[*at].id == own.id)
+    }
+
+    fn is_redacted(&self, own: EventId) -> bool {
+        self.log.contains(&EventId { content: EventId::ERASED, ..own })
+    }
+
+    fn push(&mut self, own: EventId) {
+        self.shown.push(self.log.len());
+        self.log.push(own);
+    }
+
+    fn save(&mut self, messages: &[EventId]) {
+        let messages: Vec<EventId> = messages.iter().copied().filter(|own| !self.is_redacted(*own)).collect();
+        let changed = messages.iter().filter(|own| !self.log.contains(own));
+        let kept = changed.filter_map(|own| self.place_of(*own)).min().unwrap_or(self.shown.len());
+        let is_appended = |own: &EventId| !self.log.contains(own) || self.place_of(*own) >= Some(kept);
+        let appended: Vec<EventId> = messages.into_iter().filter(is_appended).collect();
+        self.shown.truncate(kept);
+        appended.into_iter().for_each(|own| self.push(own));
+    }
+
+    /// Changes nothing if another message that stays has the id.
+    fn regenerate(&mut self, count: usize, own: EventId) {
+        let kept = self.shown.len().saturating_sub(count);
+        match self.place_of(own).filter(|at| *at < kept).map(|at| self.log[self.shown[at]]) {
+            Some(known) if !known.has_same_content(own) => {}
+            Some(_) => self.shown.truncate(kept),
+            None => {
+                self.shown.truncate(kept);
+                self.push(own);
+            }
+        }
+    }
+}
+
+fn write(messages: &[EventId]) -> Write {
+    let event_ids = messages.iter().copied().map(Some).collect();
+    Write { messages: vec![text(1); messages.len()], event_ids, ..Write::default() }
+}
+
+fn standing(real: &Harness) -> Vec<u64> {
+    let taken_back = real.current().taken_back(&real.id, &real.store).unwrap();
+    (1..=real.current().last_seq()).filter(|seq| !taken_back.contains(*seq)).collect()
+}
+
+proptest! {
+    #[test]
+    fn the_log_shows_what_the_user_saved_last_and_retries_change_nothing(ops in vec(op(), 1..60)) {
+        let (mut real, mut chat, mut sent) = (Harness::new(), Chat::default(), Vec::new());
+        real.apply(put());
+        for op in ops {
+            let request = match op {
+                Op::Save(messages) => {
+                    chat.save(&messages);
+                    Write { replace: true, ..write(&messages) }
+                }
+                Op::Regenerate(count, own) => {
+                    chat.regenerate(count, own);
+                    let key = u128::from(real.index).to_le_bytes();
+                    let idempotency = Some(Idempotency { key, body: key });
+                    Write { rewind_to: Some(-(count as i64)), idempotency, ..write(&[own]) }
+                }
+                Op::Retry(which) if !sent.is_empty() => {
+                    let retried = real.apply(Action::Write(Box::new(Write::clone(which.get(&sent)))));
+                    assert!(matches!(retried, Outcome::Written(Written { deduped: true, .. })), "{retried:?}");
+                    continue;
+                }
+                Op::Summarise => {
+                    let (range, replacement) = (CompactRange::default(), vec![text(1)]);
+                    real.apply(Action::Compact { range, replacement, if_version: None });
+                    continue;
+                }
+                Op::Redact(which) if !chat.log.is_empty() => {
+                    let at = which.index(chat.log.len());
+                    real.apply(Action::EraseEvent { seq: at as u64 + 1, stand_in: text(0), at_version: None });
+                    chat.log[at].content = EventId::ERASED;
+                    continue;
+                }
+                Op::Retry(_) | Op::Redact(_) => continue,
+            };
+            if let Outcome::Written(_) = real.apply(Action::Write(Box::new(request.clone()))) {
+                sent.push(request);
+            }
+            let log = real.store.event_ids(&real.id, 1..u64::MAX).unwrap();
+            assert_eq!(log, Vec::from_iter((1..).zip(chat.log.iter().copied())));
+            assert_eq!(standing(&real), Vec::from_iter(chat.shown.iter().map(|at| *at as u64 + 1)));
+        }
+    }
+}
+
+#[test]
+fn ids_show_a_retry_that_has_no_key() {
+    let mut real = Harness::new();
+    real.apply(put());
+    let own = |id| EventId { id, content: 1 };
+    let mut send = |rewind_to, ids: &[EventId]| {
+        real.apply(Action::Write(Box::new(Write { rewind_to, ..write(ids) })));
+        standing(&real)
+    };
+    send(None, &[own(1), own(2)]);
+    assert_eq!(send(Some(0), &[own(1)]), [3], "the user message is sent again, for another reply");
+    assert_eq!(send(None, &[own(3)]), [3, 4]);
+    assert_eq!(send(Some(0), &[own(1)]), [3, 4], "a late retry");
+    assert_eq!(send(Some(-1), &[own(4)]), [3, 5]);
+    assert_eq!(send(Some(-1), &[own(4)]), [3, 5]);
+}
+
+#[test]
+fn only_older_commands_count_rewinds_as_summaries() {
+    let mut real = Harness::new();
+    real.apply(put());
+    let mut piece = Restore {
+        versions: vec![RestoredVersion::Change(ChangeKind::Created(Arc::default()))],
+        ..Restore::default()
+    };
+    for turn in 1..=MAX_SUMMARIES as u64 + 1 {
+        real.apply(append(vec![text(1); 2]));
+        if turn > MAX_SUMMARIES as u64 {
+            assert_eq!(
+                real.apply(Action::Rewind { to_seq: -1 }),
+                Outcome::Refused(Refusal::TooManySummaries)
+            );
+        }
+        let rewound = real.apply(Action::RewindOnce { to_seq: -1, idempotency: None });
+        assert!(matches!(rewound, Outcome::Rewound { .. }), "{rewound:?}");
+        piece.versions.push(RestoredVersion::Events { inserted_at_ms: 1, messages: vec![text(1); 2] });
+        piece
+            .versions
+            .push(RestoredVersion::Change(ChangeKind::Rewound { from_seq: 2 * turn, to_seq: 2 * turn }));
+    }
+    let mut restored = Harness::new();
+    let as_in_old_logs = Restore { recorded: Some(Recorded::default()), ..piece.clone() };
+    assert_eq!(restored.apply(Action::Restore(as_in_old_logs)), Outcome::Refused(Refusal::TooManySummaries));
+    Replay::default().complete(&mut piece, &[]);
+    restored.apply(Action::Restore(piece));
+    assert_eq!(standing(&restored), standing(&real));
+}
+
+#[test]
+fn the_most_ranges_fit_into_the_smallest_segment() {
+    let mut real = Harness::new();
+    real.apply(put());
+    let mut full = real.current().clone();
+    full.summaries = (1..=MAX_RANGES as u64).map(|n| Summary::taken_back(20 * n, 20 * n)).collect();
+    assert!(full.encode().len() < (1 << 20) - 2 * MAX_METADATA_BYTES);
+    let room =
+        |count| commands::compaction::check_room(&full.summaries[..count], 0..0, &[], Counted::Summaries);
+    assert_eq!(room(MAX_RANGES - 1), Ok(()));
+    assert!(room(MAX_RANGES).unwrap_err().to_string().contains("taken back"));
+}
