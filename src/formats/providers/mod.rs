@@ -83,6 +83,9 @@ pub(super) struct CallShape {
 
 /// How the chunks of a streamed reply are read and framed.
 pub(super) struct Stream {
+    /// Whether a chunk begins a response that numbers its parts from 0. One reply may have several, for
+    /// example if a writer takes over and calls the model again. Each is assembled by itself.
+    pub(super) begins_anew: fn(&str) -> bool,
     /// How far the stream has come after this chunk. `None` if the chunk does not say.
     pub(super) progress: fn(&str) -> Option<Progress>,
     /// The JSON of the text that a chunk adds.

@@ -3,12 +3,13 @@
 use serde::de::IgnoredAny;
 
 use super::cut::{cut, has_too_many_parts, says_something};
-use super::draft::{Draft, concatenated};
+use super::draft::{Draft, PARTS_MAX, concatenated};
 use super::{Progress, ReplyFormat};
 use crate::conversation::MAX_PARTS;
 use crate::formats::fields::literal;
 use crate::formats::intake::Message;
 use crate::formats::json::members;
+use crate::formats::providers::Stream;
 use crate::formats::request::out::Out;
 use crate::formats::{Format, json_check};
 
@@ -27,14 +28,14 @@ pub struct Assembly<'a> {
     pub metadata: Option<&'a str>,
     /// For all messages together, in their stored form.
     pub max_bytes: usize,
-    /// OpenAI Responses has one for each item, all other formats at most one.
+    /// Each response of the model is one message. In OpenAI Responses, each of its items is.
     pub max_messages: usize,
 }
 
 /// What a reply adds up to.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Assembled {
-    /// As a client would append them in [`ReplyFormat::of_messages`]. None if nothing is left.
+    /// As a client would append them in [`ReplyFormat::of_messages`]. Empty if nothing is left.
     pub messages: Vec<String>,
     /// Unless it is complete, the reply was assembled as an interrupted one.
     pub progress: Progress,
@@ -56,15 +57,13 @@ impl Assembly<'_> {
         let format = self.format;
         let chunks = chunks.into_iter().map(str::trim_ascii).filter(|chunk| format.accepts(chunk));
         let chunks: Vec<&str> = chunks.collect();
-        let mut progress =
-            chunks.iter().fold(Progress::new(format), |so_far, chunk| so_far.after(format, chunk));
-        let is_interrupted = self.interrupted.is_some() || progress != Progress::Complete;
+        let mut progress = self.progress(&chunks);
         let text_alone = || {
             let texts: Vec<_> = chunks.iter().filter_map(|chunk| format.text_delta(chunk)).collect();
             vec![plain_message(format, &concatenated(texts.iter().map(|text| &**text)))]
         };
         let drafts = match format.of_messages() {
-            Some(format) => (format.provider().stream.assemble)(&chunks, is_interrupted),
+            Some(format) => self.drafts(&format.provider().stream, &chunks),
             None => text_alone(),
         };
         // Whatever else the chunks have, their text is not lost.
@@ -79,6 +78,23 @@ impl Assembly<'_> {
         }
         .unwrap_or((Vec::new(), true));
         Assembled { messages, progress, is_cut }
+    }
+
+    fn progress(&self, chunks: &[&str]) -> Progress {
+        chunks.iter().fold(Progress::new(self.format), |so_far, chunk| so_far.after(self.format, chunk))
+    }
+
+    /// The messages of each response among the chunks.
+    fn drafts(&self, stream: &Stream, chunks: &[&str]) -> Vec<Draft> {
+        let responses = chunks.chunk_by(|_, next| !(stream.begins_anew)(next));
+        let drafts = responses.flat_map(|response| {
+            let is_interrupted = self.interrupted.is_some() || self.progress(response) != Progress::Complete;
+            (stream.assemble)(response, is_interrupted)
+        });
+        // As text, a message takes far less memory.
+        let said =
+            drafts.filter_map(|mut draft| says_something(&mut draft).then(|| Draft::Json(draft.to_string())));
+        said.take(PARTS_MAX).collect()
     }
 
     /// The messages within the limits, and whether they had to be cut.

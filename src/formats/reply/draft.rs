@@ -153,11 +153,10 @@ impl Draft {
                 json.pop();
                 json.push_str(&more[1..]);
             }
+            (Draft::Json(json), Some('[')) if json.starts_with('[') && is_empty_list(more) => {}
             (Draft::Json(json), Some('[')) if json.starts_with('[') && !is_empty_list(json) => {
-                if !is_empty_list(more) {
-                    json.pop();
-                    json.extend([",", &more[1..]]);
-                }
+                json.pop();
+                json.extend([",", &more[1..]]);
             }
             (other, _) => *other = Draft::of(more),
         }
@@ -205,8 +204,9 @@ impl fmt::Display for Draft {
     }
 }
 
+/// Looks only at the end, so that appending does not read the same white space again and again.
 fn is_empty_list(json: &str) -> bool {
-    json[1..].trim_ascii_start().starts_with(']')
+    json.strip_suffix(']').is_some_and(|open| open.trim_ascii_end().ends_with('['))
 }
 
 /// The beginning of a JSON object, without its last value if that is not whole, and with closing brackets.

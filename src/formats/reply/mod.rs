@@ -136,8 +136,13 @@ impl Progress {
     }
 
     pub fn after(self, format: ReplyFormat, chunk: &str) -> Progress {
-        let format = format.of_messages().filter(|_| self != Progress::Failed);
-        format.and_then(|format| (format.provider().stream.progress)(chunk.trim_ascii())).unwrap_or(self)
+        let Some(format) = format.of_messages().filter(|_| self != Progress::Failed) else { return self };
+        let (stream, chunk) = (&format.provider().stream, chunk.trim_ascii());
+        if (stream.begins_anew)(chunk) {
+            Progress::Unfinished
+        } else {
+            (stream.progress)(chunk).unwrap_or(self)
+        }
     }
 }
 

@@ -22,8 +22,8 @@ pub enum View {
     All,
 }
 
-/// The fields that pass, separated by white space. `a.b` is the field `b` of the object `a`, or of each object
-/// in the list `a`. A field with no such children passes only if it is no object and no list.
+/// The fields that pass, separated by white space. `a.b` is the field `b` of the object `a`, or of each
+/// object in the list `a`. A field without such children passes only if it is neither an object nor a list.
 type Fields = &'static str;
 
 /// A quotation in a citation is left out, since it may come from the result of a tool.

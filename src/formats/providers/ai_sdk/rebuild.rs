@@ -1,5 +1,5 @@
-//! Turns a stored `UIMessage` back into chunks, for a reply that continues it. A client that resumes the reply
-//! starts with an empty message.
+//! Turns a stored `UIMessage` back into chunks, for a reply that continues it. A client that resumes the
+//! reply starts with an empty message.
 
 use super::stream::{TOOL_FIELDS, WHOLE_PARTS};
 use crate::formats::Format;
@@ -8,8 +8,8 @@ use crate::formats::json::{items, member};
 use crate::formats::original::Original;
 use crate::formats::reply::draft::{Draft, field, kind};
 
-/// The chunks that add up to a stored message. `None` unless it is a `UIMessage` of the assistant that was not
-/// redacted, and whose parts all have a chunk.
+/// The chunks that add up to a stored message. `None` unless it is a `UIMessage` of the assistant that was
+/// not redacted, and whose parts all have a chunk.
 pub fn rebuilding_chunks(body: &str) -> Option<Vec<String>> {
     let message = Original::of(body, Format::AiSdk).filter(|original| !original.is_erased)?.message;
     field(&message, &["role"]).filter(|role| *role == r#""assistant""#)?;

@@ -9,8 +9,14 @@ use crate::formats::providers::Stream;
 use crate::formats::reply::Progress;
 use crate::formats::reply::draft::{Draft, PARTS_MAX, field, kind};
 
-pub(super) const STREAM: Stream =
-    Stream { progress, text_delta, assemble, names_events: false, ends_with_done: true };
+pub(super) const STREAM: Stream = Stream {
+    begins_anew: |_| false,
+    progress,
+    text_delta,
+    assemble,
+    names_events: false,
+    ends_with_done: true,
+};
 
 /// Chunks that are parts as they are, besides `data-*`.
 pub(super) const WHOLE_PARTS: [&str; 5] =

@@ -8,8 +8,14 @@ use crate::formats::providers::Stream;
 use crate::formats::reply::Progress;
 use crate::formats::reply::draft::{Draft, PARTS_MAX, field, given, index};
 
-pub(super) const STREAM: Stream =
-    Stream { progress, text_delta, assemble, names_events: false, ends_with_done: false };
+pub(super) const STREAM: Stream = Stream {
+    begins_anew: |chunk| field(chunk, &["messageStart"]).is_some(),
+    progress,
+    text_delta,
+    assemble,
+    names_events: false,
+    ends_with_done: false,
+};
 
 fn progress(chunk: &str) -> Option<Progress> {
     given(chunk).find_map(|(event, _)| match &*event {

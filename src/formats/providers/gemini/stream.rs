@@ -11,8 +11,14 @@ use crate::formats::providers::Stream;
 use crate::formats::reply::Progress;
 use crate::formats::reply::draft::{Draft, PARTS_MAX, concatenated, given, index};
 
-pub(super) const STREAM: Stream =
-    Stream { progress, text_delta, assemble, names_events: false, ends_with_done: false };
+pub(super) const STREAM: Stream = Stream {
+    begins_anew: |_| false,
+    progress,
+    text_delta,
+    assemble,
+    names_events: false,
+    ends_with_done: false,
+};
 
 /// Most steps in the path of a streamed argument.
 const PATH_MAX: usize = 64;

@@ -12,12 +12,15 @@ use crate::formats::providers::Stream;
 use crate::formats::reply::Progress;
 use crate::formats::reply::draft::{Draft, PARTS_MAX, concatenated, field, given, index, kind};
 
-pub(super) const STREAM: Stream =
-    Stream { progress, text_delta, assemble, names_events: false, ends_with_done: true };
+pub(super) const STREAM: Stream = Stream {
+    begins_anew: |_| false,
+    progress,
+    text_delta,
+    assemble,
+    names_events: false,
+    ends_with_done: true,
+};
 
-/// Fields whose strings come in pieces, besides those that are named after reasoning.
-const JOINED: [&str; 8] =
-    ["content", "refusal", "text", "summary", "arguments", "input", "data", "transcript"];
 /// Objects that are nested deeper are replaced, not merged.
 const DEPTH_MAX: usize = 4;
 
@@ -82,8 +85,6 @@ struct Reply {
 impl Reply {
     fn add(&mut self, name: &str, value: &str) {
         match name {
-            // Groq's `channel` describes the chunk.
-            "role" | "channel" => {}
             "tool_calls" => items(value).for_each(|piece| self.add_call(piece)),
             "reasoning_details" => items(value).for_each(|piece| self.add_detail(piece)),
             "content" if value.starts_with('[') => {
@@ -92,7 +93,11 @@ impl Reply {
                 items(value).for_each(|part| add_part(&mut self.parts, part));
             }
             "content" if !self.parts.is_empty() => self.add_text(value),
-            _ => merge(self.message.at(name), name, value, 0),
+            _ if is_joined(name) || value.starts_with(['{', '[']) => {
+                merge(self.message.at(name), name, value, 0)
+            }
+            // The rest describes the chunk, as Groq's `channel` and Mistral's `index` do.
+            _ => {}
         }
     }
 
@@ -180,11 +185,17 @@ fn add_part(parts: &mut Vec<Draft>, part: &str) {
     }
 }
 
+/// Whether the string in this field comes in pieces.
+fn is_joined(name: &str) -> bool {
+    matches!(name, "content" | "refusal" | "text" | "summary" | "arguments" | "input" | "data" | "transcript")
+        || name.starts_with("reasoning")
+}
+
 /// Adds the next piece of the field `name`.
 fn merge(so_far: &mut Draft, name: &str, piece: &str, depth: usize) {
     if piece.starts_with('{') && depth < DEPTH_MAX {
         given(piece).for_each(|(name, piece)| merge(so_far.at(&name), &name, piece, depth + 1));
-    } else if piece.starts_with('[') || JOINED.contains(&name) || name.starts_with("reasoning") {
+    } else if piece.starts_with('[') || is_joined(name) {
         so_far.append(piece);
     } else if so_far.is_empty() {
         *so_far = Draft::of(piece);

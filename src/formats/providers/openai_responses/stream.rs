@@ -11,8 +11,14 @@ use crate::formats::providers::Stream;
 use crate::formats::reply::Progress;
 use crate::formats::reply::draft::{Draft, PARTS_MAX, field, index, kind};
 
-pub(super) const STREAM: Stream =
-    Stream { progress, text_delta, assemble, names_events: true, ends_with_done: false };
+pub(super) const STREAM: Stream = Stream {
+    begins_anew: |chunk| kind(chunk) == "response.created",
+    progress,
+    text_delta,
+    assemble,
+    names_events: true,
+    ends_with_done: false,
+};
 
 const MESSAGE: &str = r#"{"type":"message","role":"assistant","content":[]}"#;
 const TEXT: &str = r#"{"type":"output_text","annotations":[],"text":""}"#;
@@ -111,7 +117,7 @@ impl Item {
             }
             return Some(draft);
         }
-        // Reasoning that only refers to what OpenAI has stored stays, since the items after it are bound to it.
+        // Reasoning that only refers to what OpenAI has stored stays, since later items are bound to it.
         let is_half =
             draft.get("status") == Some(r#""incomplete""#) || is_unsigned(&draft) && draft.has("content");
         (is_done && !(is_interrupted && is_half)).then_some(draft)
