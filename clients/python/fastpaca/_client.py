@@ -138,7 +138,7 @@ class AsyncFastpaca(Client):
         return AsyncConversation(self, id, format, summarise, settings)
 
     async def conversations(
-        self, *, metadata: Mapping[str, Any] | None = None, **query: Any
+        self, /, *, metadata: Mapping[str, Any] | None = None, **query: Any
     ) -> AsyncGenerator[Json, None]:
         """All conversations that match `metadata`, `prefix` and `status`. `order="updated"` starts with the newest."""
         for name, value in (metadata or {}).items():
@@ -151,7 +151,7 @@ class AsyncFastpaca(Client):
                 return
             query["cursor"] = page["next_cursor"]
 
-    async def put(self, conversation: str, **settings: Any) -> Json:
+    async def put(self, /, conversation: str, **settings: Any) -> Json:
         """Creates a conversation, or changes its settings."""
         return await self._http.json("PUT", path(conversation), settings)
 
@@ -161,6 +161,7 @@ class AsyncFastpaca(Client):
 
     async def append(
         self,
+        /,
         conversation: str,
         event: Any,
         idempotency_key: str | None = None,
@@ -176,10 +177,10 @@ class AsyncFastpaca(Client):
         return await self._http.json("POST", path(conversation, "events"), body)
 
     async def events(
-        self, conversation: str, from_seq: int = 1, to_seq: int | None = None, **query: Any
+        self, /, conversation: str, from_seq: int = 1, to_seq: int | None = None, **query: Any
     ) -> AsyncGenerator[Json, None]:
         """The log from one seq to another, read page by page."""
-        query |= {"from_seq": from_seq, "to_seq": to_seq}
+        query |= {"from_seq": None if from_seq == 1 else from_seq, "to_seq": to_seq}
         while True:
             page = await self._http.json("GET", path(conversation, "events"), **query)
             for event in page["events"]:
@@ -187,9 +188,10 @@ class AsyncFastpaca(Client):
             if not page["has_more"]:
                 return
             # The cursor replaces the bound at which the reading began.
-            query |= {"cursor": page["next_cursor"], "to_seq" if query.get("order") == "desc" else "from_seq": None}
+            start = "to_seq" if query.get("order") == "desc" else "from_seq"
+            query |= {"cursor": page["next_cursor"], start: None, "after": None}
 
-    async def window(self, conversation: str, **query: Any) -> Json:
+    async def window(self, /, conversation: str, **query: Any) -> Json:
         """The messages that fit the budget. With `format`, its `request` is the next request for that provider."""
         return await self._http.json("GET", path(conversation, "window"), **query)
 
@@ -224,7 +226,7 @@ class AsyncFastpaca(Client):
                 if refused.code not in ("invalid_range", "stale_summary") or attempt == ATTEMPTS_MAX:
                     raise
 
-    async def rewind(self, conversation: str, to_seq: int, **options: Any) -> Json:
+    async def rewind(self, /, conversation: str, to_seq: int, **options: Any) -> Json:
         """Rewinds every event after `to_seq`. A negative number rewinds that many events."""
         body = {"to_seq": to_seq, "idempotency_key": str(uuid.uuid4())} | present(**options)
         return await self._http.json("POST", path(conversation, "rewind"), body)
@@ -238,7 +240,7 @@ class AsyncFastpaca(Client):
         return await self._http.json("DELETE", path(conversation), erase=True)
 
     async def follow(
-        self, conversation: str, cursor: int | None = None, *, pings: bool = False, **query: Any
+        self, /, conversation: str, cursor: int | None = None, *, pings: bool = False, **query: Any
     ) -> AsyncGenerator[Json, None]:
         """The frames after the version `cursor`, or from now, until the conversation is deleted or erased.
 

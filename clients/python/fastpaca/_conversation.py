@@ -45,19 +45,19 @@ class AsyncConversation:
         options = {"format": self.format, "create": self._settings} | options
         return await self._client.append(self.id, events, **options)
 
-    async def note(self, name: str, data: Any, **options: Any) -> Json:
+    async def note(self, /, name: str, data: Any, **options: Any) -> Json:
         """Appends data that no model sees, such as a rating, as a part of type `data-NAME`."""
         event = {"role": "assistant", "parts": [{"type": f"data-{name}", "data": data}]}
         return await self.append(event, format=None, **options)
 
-    async def request(self, instructions: str | None = None, **query: Any) -> Json:
+    async def request(self, /, instructions: str | None = None, **query: Any) -> Json:
         """The keyword arguments for the next model call. Pass your system prompt as `instructions`."""
         format = query.pop("format", self.format)
         if format is None:
             raise ValueError("a request needs a format, as in conversation(id, format='anthropic')")
         return sdk_arguments((await self.window(format=format, **query))["request"], format, instructions)
 
-    async def window(self, **query: Any) -> Json:
+    async def window(self, /, **query: Any) -> Json:
         """The stored messages that fit the budget. Starts a summary in the background if one is due."""
         window = await self._client.window(self.id, **query)
         if window.get("omitted") and not query.get("explain"):
@@ -75,7 +75,7 @@ class AsyncConversation:
         messages = [event.get("message", event) if self.format else event async for event in events]
         return [message for message in messages if not is_note(message)]
 
-    async def events(self, from_seq: int = 1, to_seq: int | None = None, **query: Any) -> AsyncGenerator[Json, None]:
+    async def events(self, /, from_seq: int = 1, to_seq: int | None = None, **query: Any) -> AsyncGenerator[Json, None]:
         """The log, with everything that was ever appended. It is empty before the first append."""
         is_empty = True
         try:
@@ -87,7 +87,7 @@ class AsyncConversation:
                 raise
 
     async def follow(
-        self, cursor: int | None = None, *, pings: bool = True, **query: Any
+        self, /, cursor: int | None = None, *, pings: bool = True, **query: Any
     ) -> AsyncGenerator[Json, None]:
         """The frames after the version `cursor`, or from now. Pass `replies=True` to include streaming replies."""
         async with aclosing(self._client.follow(self.id, cursor, pings=pings, **query)) as frames:
@@ -96,6 +96,7 @@ class AsyncConversation:
 
     async def reply(
         self,
+        /,
         stream: Any,
         *,
         id: str | None = None,
@@ -148,7 +149,7 @@ class AsyncConversation:
         finally:
             del self._client._summarising[self.id]
 
-    async def rewind(self, to_seq: int, **options: Any) -> Json:
+    async def rewind(self, /, to_seq: int, **options: Any) -> Json:
         """Rewinds every event after `to_seq`. A negative number rewinds that many events."""
         return await self._client.rewind(self.id, to_seq, **{"format": self.format} | options)
 
@@ -162,7 +163,9 @@ class AsyncConversation:
         """The conversation's settings, metadata and state."""
         return await self._client.get(self.id)
 
-    async def update(self, *, metadata: Mapping[str, Any] | None = None, touch: bool = True, **settings: Any) -> None:
+    async def update(
+        self, /, *, metadata: Mapping[str, Any] | None = None, touch: bool = True, **settings: Any
+    ) -> None:
         """Changes settings, and merges keys into the metadata, where `None` removes one.
 
         With `touch=False`, new metadata leaves the conversation's place in the list of recent ones alone.

@@ -1,5 +1,4 @@
 import asyncio
-import json
 import threading
 
 import anthropic
@@ -7,6 +6,7 @@ import httpx2
 import openai
 import pytest
 from fastpaca import Refused
+from scripted_model import anthropic_chunks, server_sent_events
 from support import assistant, once, until, user
 
 PIECES = ["We ", "have ", "seven."]
@@ -18,19 +18,6 @@ def chat_chunks():
         return {"id": "c1", "object": "chat.completion.chunk", "created": 1, "model": "m", "choices": [choice]}
 
     return [chunk({"role": "assistant"}), *(chunk({"content": piece}) for piece in PIECES), chunk({}, "stop")]
-
-
-def anthropic_chunks():
-    usage = {"input_tokens": 1, "output_tokens": 1}
-    message = {"id": "m1", "type": "message", "role": "assistant", "model": "m", "content": [], "usage": usage}
-    return [
-        {"type": "message_start", "message": message},
-        {"type": "content_block_start", "index": 0, "content_block": {"type": "text", "text": ""}},
-        *({"type": "content_block_delta", "index": 0, "delta": {"type": "text_delta", "text": p}} for p in PIECES),
-        {"type": "content_block_stop", "index": 0},
-        {"type": "message_delta", "delta": {"stop_reason": "end_turn"}, "usage": usage},
-        {"type": "message_stop"},
-    ]
 
 
 def responses_chunks():
@@ -51,9 +38,9 @@ def responses_chunks():
 
 
 PROVIDERS = {
-    "anthropic": (anthropic.Anthropic, anthropic.AsyncAnthropic, lambda sdk: sdk.messages, anthropic_chunks),
-    "openai-chat": (openai.OpenAI, openai.AsyncOpenAI, lambda sdk: sdk.chat.completions, chat_chunks),
-    "openai-responses": (openai.OpenAI, openai.AsyncOpenAI, lambda sdk: sdk.responses, responses_chunks),
+    "anthropic": (anthropic.Anthropic, anthropic.AsyncAnthropic, lambda sdk: sdk.messages, anthropic_chunks(PIECES)),
+    "openai-chat": (openai.OpenAI, openai.AsyncOpenAI, lambda sdk: sdk.chat.completions, chat_chunks()),
+    "openai-responses": (openai.OpenAI, openai.AsyncOpenAI, lambda sdk: sdk.responses, responses_chunks()),
 }
 
 
@@ -68,19 +55,18 @@ def chat(fp):
 @pytest.mark.parametrize("format", PROVIDERS)
 def test_the_stream_of_an_sdk_becomes_a_message(fp, chat, format, helper):
     blocking, asynchronous, resource, chunks = PROVIDERS[format]
-    body = "".join(f"event: {chunk.get('type', 'message')}\ndata: {json.dumps(chunk)}\n\n" for chunk in chunks())
-    transport = httpx2.MockTransport(lambda request: httpx2.Response(200, text=body))
+    transport = httpx2.MockTransport(lambda request: httpx2.Response(200, text=server_sent_events(chunks)))
     sdk, http = (asynchronous, httpx2.AsyncClient) if hasattr(fp, "loop") else (blocking, httpx2.Client)
     api = resource(sdk(api_key="unused", http_client=http(transport=transport)))
     arguments = {"model": "m", **chat.request(format=format)} | ({"max_tokens": 9} if format == "anthropic" else {})
 
     reply = chat.reply(api.stream(**arguments) if helper else api.create(stream=True, **arguments), format=format)
-    assert len(list(reply)) >= len(chunks())
+    assert len(list(reply)) >= len(chunks)
     assert (reply.wait()["status"], reply.wait()["seqs"]) == ("completed", [2])
     assert chat.request()["messages"][1]["content"] in ("We have seven.", [{"type": "text", "text": "We have seven."}])
     url = f"{fp.url}/v1/conversations/chat/replies/{reply.id}/stream"
     stored = httpx2.get(url, headers=fp.headers).text
-    assert stored.count("data: {") == len(chunks()) and "snapshot" not in stored
+    assert stored.count("data: {") == len(chunks) and "snapshot" not in stored
 
 
 def test_a_reply_completes_without_a_reader_and_in_batches(proxied, proxy, chat):

@@ -1,0 +1,171 @@
+"""What the adapters share: running with either client, reading windows, and keeping a framework's own messages.
+
+An event is a `ModelMessage` of the AI SDK, which the server can count, shorten, summarise and translate. Its metadata
+has the framework's original, which the model gets back as long as the window has not changed the event's parts.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+import json
+from collections.abc import Iterator
+from typing import Any, TypeVar
+
+from ._blocking import Fastpaca
+from ._client import AsyncFastpaca
+from ._conversation import AsyncConversation, Summarise
+from ._formats import Json
+from ._http import Refused
+from ._runtime import Work, finish
+
+T = TypeVar("T")
+Place = list[str | int]
+
+EVENTS_MAX = 1_000
+# Strings of this length are stored only in the parts, and not again in the original.
+SHARED_LENGTH_MIN = 100
+URL_SAFE = str.maketrans("+/", "-_")
+
+
+class Store:
+    """The conversations of one adapter."""
+
+    def __init__(self, client: Fastpaca | AsyncFastpaca, summarise: Summarise | None, settings: Json) -> None:
+        strategy = (settings.get("policy") or {}).get("strategy")
+        if strategy in ("skip_parts", "strip_tool_results"):
+            raise ValueError(f"adapters keep the framework's messages whole, so they cannot use the policy {strategy}")
+        self.client = client._inner if isinstance(client, Fastpaca) else client
+        self.settings, self._summarise, self._blocks = settings, summarise, isinstance(client, Fastpaca)
+
+    def conversation(self, id: str) -> AsyncConversation:
+        return self.client.conversation(id, None, self._summarise, **self.settings)
+
+    async def run(self, work: Work[T]) -> T:
+        return await (asyncio.to_thread(finish, work) if self._blocks else work)
+
+    def run_blocking(self, work: Work[T]) -> T:
+        if not self._blocks:
+            work.close()
+            raise TypeError("blocking calls need a Fastpaca client instead of an AsyncFastpaca")
+        return finish(work)
+
+
+async def append(chat: AsyncConversation, events: list[Json], rewind_to: int | None = None) -> int:
+    """Appends events once for each ID, and returns the seq of the last one."""
+    for start in range(0, len(events), EVENTS_MAX):
+        appended = await chat.append(events[start : start + EVENTS_MAX], format="ai-sdk", rewind_to=rewind_to)
+        rewind_to = None
+    return int(appended["last_seq"])
+
+
+async def fitting_window(chat: AsyncConversation) -> list[Json]:
+    """The window's messages. Without its question or its last results, a model would only repeat itself."""
+    window = await chat.window()
+    if over := window.get("over_budget"):
+        message = f"event {over['seq']} of {chat.id!r} does not fit the token budget"
+        raise Refused(409, {"error": "over_budget", "message": message, **over})
+    messages: list[Json] = window["messages"]
+    return messages
+
+
+def digest(value: Any) -> str:
+    return hashlib.sha256(json.dumps(value, sort_keys=True).encode()).hexdigest()[:24]
+
+
+def event(framework: str, id: str, role: str, parts: list[Json], original: Any) -> Json:
+    """An event with readable `parts`. It takes over `original`, which must be plain JSON."""
+    parts = parts or [text("")]
+    known: dict[str, Place] = {}
+    for place, string in long_strings(parts, []):
+        known[string] = place
+        # Pydantic writes bytes in the alphabet for URLs, and reads both.
+        if place[-1] == "data":
+            known.setdefault(string.translate(URL_SAFE), place)
+    shared = [[place, known[string]] for place, string in long_strings(original, []) if string in known]
+    for place, _ in shared:
+        at(original, place[:-1])[place[-1]] = None
+    kept = {"original": original, "shared": shared, "digest": digest(parts)}
+    return {"id": id, "role": role, "content": parts, "metadata": {framework: kept}}
+
+
+def original(framework: str, message: Json) -> Any:
+    """The framework's own message, or `None` if there is none or the window has changed it."""
+    kept = message["metadata"].get(framework)
+    if not kept or kept["digest"] != digest(message["parts"]):
+        return None
+    for place, source in kept["shared"]:
+        at(kept["original"], place[:-1])[place[-1]] = at(message["parts"], source)
+    return kept["original"]
+
+
+def long_strings(value: Any, place: Place) -> Iterator[tuple[Place, str]]:
+    if isinstance(value, str) and len(value) >= SHARED_LENGTH_MIN:
+        yield place, value
+    elif isinstance(value, dict | list):
+        for key, item in value.items() if isinstance(value, dict) else enumerate(value):
+            yield from long_strings(item, [*place, key])
+
+
+def at(value: Any, place: Place) -> Any:
+    for key in place:
+        value = value[key]
+    return value
+
+
+def text(words: str, type: str = "text") -> Json:
+    return {"type": type, "text": words}
+
+
+def file(data: str, media_type: str) -> Json:
+    """`data` is base64 or a URL."""
+    return {"type": "file", "data": data, "mediaType": media_type}
+
+
+def tool_call(id: str, name: str, input: Any) -> Json:
+    return {"type": "tool-call", "toolCallId": id, "toolName": name, "input": input}
+
+
+def tool_result(id: str, name: str, parts: list[Json], failed: bool) -> Json:
+    def item(part: Json) -> Json:
+        if part["type"] != "file":
+            return part
+        kind = "image" if part["mediaType"].startswith("image/") else "file"
+        if "://" in part["data"]:
+            return {"type": f"{kind}-url", "url": part["data"]}
+        return part | {"type": f"{kind}-data"}
+
+    output: Json = {"type": "content", "value": [item(part) for part in parts]}
+    if all(part["type"] == "text" for part in parts):
+        output = {"type": "error-text" if failed else "text", "value": text_of(parts)}
+    return {"type": "tool-result", "toolCallId": id, "toolName": name, "output": output}
+
+
+def text_of(parts: list[Json]) -> str:
+    return "\n".join(part["text"] for part in parts if part["type"] in ("text", "input_text", "output_text"))
+
+
+def readable(window: list[Json]) -> Iterator[tuple[Json, str, list[Json]]]:
+    """Each message with the role and parts to rebuild it from: text, tool calls, and their results as text.
+
+    That serves summaries, shortened and redacted results, and messages that others have appended.
+    """
+    tools: dict[str, str] = {}
+    has_begun = False
+    for message in window:
+        role: str = {"developer": "system", "model": "assistant"}.get(message["role"]) or message["role"]
+        has_begun = has_begun or role != "system"
+        parts = [text(words)] if (words := text_of(message["parts"])) else []
+        for part in message["parts"]:
+            call = part.get("toolCallId") or part.get("tool_use_id")
+            if part["type"] == "tool-call" and role == "assistant":
+                tools[call] = part["toolName"]
+                parts.append(part)
+            elif part["type"] in ("tool-result", "tool_result") and call in tools:
+                result = part["output"].get("value") if "output" in part else part.get("content")
+                if part.get("output", {}).get("type") == "content":
+                    result = text_of(result)
+                words = result if isinstance(result, str) else json.dumps(result)
+                parts.append({"type": "tool-result", "toolCallId": call, "toolName": tools[call], "text": words})
+        # Most providers accept system messages only at the start.
+        yield message, role if role == "assistant" or not has_begun else "user", parts

@@ -1,0 +1,152 @@
+"""One agent for each adapter, all with the same tool and the same scripted model.
+
+The model looks up as many pages as the question asks for. `inputs` has what it was given, as (role, text) pairs.
+As a program, this file asks one question: agents_under_test.py FRAMEWORK QUESTION
+"""
+
+import asyncio
+import json
+import sys
+import uuid
+
+from fastpaca import Fastpaca
+
+INSTRUCTIONS = "Be brief."
+
+
+def look_up(page: int, words: int) -> str:
+    """Returns a page."""
+    return f"page-{page}:" + " stock" * words
+
+
+class Script:
+    def __init__(self):
+        self.inputs, self.raw = [], []
+
+    def ask(self, question, pages=0, words=30):
+        self.pages, self.words = list(range(pages)), words
+        return self.run(question)
+
+    def step(self, raw, seen):
+        """The ID and arguments of the next tool call, if any."""
+        self.raw, self.inputs = raw, [*self.inputs, seen]
+        return (uuid.uuid4().hex, {"page": self.pages.pop(0), "words": self.words}) if self.pages else None
+
+
+class LangChain(Script):
+    def __init__(self, fp, checkpointer=None, asynchronous=False, **settings):
+        from fastpaca.langchain import FastpacaMiddleware
+        from langchain.agents import create_agent
+        from langchain_core.language_models import BaseChatModel
+        from langchain_core.messages import AIMessage
+        from langchain_core.outputs import ChatGeneration, ChatResult
+
+        super().__init__()
+        script, self.asynchronous = self, asynchronous
+
+        class Model(BaseChatModel):
+            _llm_type = property(lambda self: "scripted")
+
+            def bind_tools(self, tools, **options):
+                return self
+
+            def _generate(self, messages, *more, **options):
+                seen = []
+                for message in messages:
+                    if message.type == "tool":
+                        seen.append(("result", f"{message.tool_call_id} {message.text}"))
+                    elif calls := getattr(message, "tool_calls", None):
+                        seen += [("call", call["id"]) for call in calls]
+                    else:
+                        seen.append(({"human": "user", "ai": "assistant"}.get(message.type, "system"), message.text))
+                reply = AIMessage([{"type": "thinking", "thinking": "Hm.", "signature": "c2ln"}, "Done."])
+                if call := script.step(messages, seen):
+                    reply = AIMessage("", tool_calls=[{"id": call[0], "name": "look_up", "args": call[1]}])
+                return ChatResult(generations=[ChatGeneration(message=reply)])
+
+        middleware = [FastpacaMiddleware(fp, **settings)]
+        self.config = {"configurable": {"thread_id": "chat"}}
+        self.agent = create_agent(
+            Model(), [look_up], system_prompt=INSTRUCTIONS, middleware=middleware, checkpointer=checkpointer
+        )
+
+    def run(self, question):
+        input = {"messages": [{"role": "user", "content": question}]}
+        if self.asynchronous:
+            return asyncio.run(self.agent.ainvoke(input, self.config))
+        return self.agent.invoke(input, self.config)
+
+
+class OpenAIAgents(Script):
+    def __init__(self, fp, streamed=False, **settings):
+        from agents import Agent, function_tool
+        from agents.testing import ModelStep, ScriptedModel, assistant_message, function_call
+        from fastpaca.openai_agents import FastpacaSession
+
+        super().__init__()
+
+        def respond(request):
+            seen = [("system", request.system_instructions)]
+            for item in request.input:
+                assert not any(name.startswith("_") for name in item)
+                if item.get("type") == "function_call":
+                    seen.append(("call", item["call_id"]))
+                elif item.get("type") == "function_call_output":
+                    seen.append(("result", f"{item['call_id']} {item['output']}"))
+                else:
+                    content = item["content"]
+                    seen.append((item["role"], content if isinstance(content, str) else content[0]["text"]))
+            call = self.step(request.input, seen)
+            return [function_call("look_up", call[1], call_id=call[0]) if call else assistant_message("Done.")]
+
+        self.session, self.streamed = FastpacaSession("chat", fp, **settings), streamed
+        model = ScriptedModel([ModelStep.respond(respond)] * 100)
+        self.agent = Agent("shop", instructions=INSTRUCTIONS, model=model, tools=[function_tool(look_up)])
+
+    def run(self, question):
+        from agents import Runner
+
+        async def run():
+            options = {"session": self.session, "run_config": self.session.run_config(), "max_turns": 100}
+            if not self.streamed:
+                return await Runner.run(self.agent, question, **options)
+            return [event async for event in Runner.run_streamed(self.agent, question, **options).stream_events()]
+
+        return asyncio.run(run())
+
+
+class PydanticAI(Script):
+    def __init__(self, fp, **settings):
+        from fastpaca.pydantic_ai import FastpacaHistory
+        from pydantic_ai import Agent, ModelResponse, TextPart, ThinkingPart, ToolCallPart
+        from pydantic_ai.models.function import FunctionModel
+
+        super().__init__()
+        roles = {"system-prompt": "system", "user-prompt": "user", "text": "assistant"}
+
+        def respond(messages, info):
+            seen = []
+            for part in (part for message in messages for part in message.parts):
+                if part.part_kind == "tool-call":
+                    seen.append(("call", part.tool_call_id))
+                elif part.part_kind == "tool-return":
+                    seen.append(("result", f"{part.tool_call_id} {part.content}"))
+                elif part.part_kind in roles:
+                    seen.append((roles[part.part_kind], str(part.content)))
+            if call := self.step(messages, seen):
+                return ModelResponse([ToolCallPart("look_up", call[1], call[0])])
+            return ModelResponse([ThinkingPart("Hm.", signature="c2ln"), TextPart("Done.")])
+
+        capabilities = [FastpacaHistory(fp, **settings)]
+        self.agent = Agent(
+            FunctionModel(respond), system_prompt=INSTRUCTIONS, tools=[look_up], capabilities=capabilities
+        )
+
+    def run(self, question):
+        return asyncio.run(self.agent.run(question, conversation_id="chat"))
+
+
+if __name__ == "__main__":
+    agent = globals()[sys.argv[1]](Fastpaca())
+    agent.ask(sys.argv[2])
+    print(json.dumps(agent.inputs[-1]))

@@ -1,0 +1,136 @@
+"""What every adapter must do."""
+
+import json
+import os
+import subprocess
+import sys
+
+import agents_under_test
+import pytest
+from agents_under_test import INSTRUCTIONS, LangChain, OpenAIAgents, PydanticAI
+from fastpaca import Refused
+from langgraph.checkpoint.memory import InMemorySaver
+from support import until
+
+SYSTEM = ("system", INSTRUCTIONS)
+AGENTS = {
+    "langchain": lambda blocking, _, **settings: LangChain(blocking, **settings),
+    "langchain-checkpointed": lambda _, client, **settings: LangChain(client, InMemorySaver(), True, **settings),
+    "agents": lambda blocking, _, **settings: OpenAIAgents(blocking, **settings),
+    "agents-streamed": lambda _, client, **settings: OpenAIAgents(client, streamed=True, **settings),
+    "pydantic-ai": lambda _, client, **settings: PydanticAI(client, **settings),
+}
+
+
+@pytest.fixture(params=AGENTS)
+def create(request, fastpaca, async_fastpaca):
+    return lambda **settings: AGENTS[request.param](fastpaca, async_fastpaca, **settings)
+
+
+@pytest.fixture
+def chat(fastpaca):
+    return fastpaca.conversation("chat", "anthropic")
+
+
+def texts(seen, role):
+    return [text for kind, text in seen if kind == role]
+
+
+def assert_paired(seen):
+    assert texts(seen, "call") == [result.split()[0] for result in texts(seen, "result")]
+
+
+@pytest.mark.parametrize("framework", [LangChain, OpenAIAgents, PydanticAI])
+def test_another_process_continues(fastpaca, framework):
+    agent = framework(fastpaca)
+    agent.ask("First?", pages=1)
+    command = [sys.executable, agents_under_test.__file__, framework.__name__, "Second?"]
+    env = os.environ | {"FASTPACA_URL": fastpaca.url, "FASTPACA_API_KEY": fastpaca.key}
+    seen = [tuple(pair) for pair in json.loads(subprocess.check_output(command, env=env))]
+    assert seen == [*agent.inputs[-1], ("assistant", "Done."), ("user", "Second?")]
+    assert [role for role, _ in seen] == ["system", "user", "call", "result", "assistant", "user"]
+
+
+def test_old_turns_leave_the_input_and_stay_in_the_log(create, chat):
+    agent = create(token_budget=100)
+    questions = [f"Question {number}:" + " stock" * 20 for number in range(6)]
+    for question in questions:
+        agent.ask(question)
+        chat.note("rating", 5)
+    assert agent.inputs[-1][0] == SYSTEM
+    assert texts(agent.inputs[-1], "user") in (questions[-2:], questions[-3:], questions[-4:])
+    assert [event["role"] for event in chat.events() if not event.get("taken_back")] == [
+        "user",
+        "assistant",
+        "assistant",
+    ] * 6
+    # Any other reader can use the log.
+    chat.append({"role": "user", "content": "And now?"})
+    assert [message["role"] for message in chat.request(budget_tokens=5_000)["messages"]].count("user") == 7
+    agent.ask("Hello?")
+    assert texts(agent.inputs[-1], "user")[-2:] == ["And now?", "Hello?"]
+
+
+def test_a_long_run_keeps_its_task_and_calls_keep_their_results(create, chat):
+    agent = create(token_budget=250)
+    agent.ask("Read it all.", pages=8)
+    for page, seen in enumerate(agent.inputs[1:]):
+        assert seen[:2] == [SYSTEM, ("user", "Read it all.")] and f"page-{page}:" in seen[-1][1]
+        assert_paired(seen)
+    assert "page-0:" not in str(agent.inputs[-1]) and len(chat.messages()) == 18
+
+
+def test_an_oversized_result_is_shortened(create):
+    agent = create(token_budget=400)
+    agent.ask("Read it.", pages=1, words=2_000)
+    [result] = texts(agent.inputs[-1], "result")
+    assert "characters omitted" in result and len(result) < 2_000
+    assert_paired(agent.inputs[-1])
+
+
+def test_an_oversized_question_raises_and_blocks_nothing(create):
+    agent = create(token_budget=100)
+    with pytest.raises(Refused, match="over_budget"):
+        agent.ask("stock " * 500, pages=1)
+    agent.ask("Shorter?")
+    assert agent.inputs[-1] == [SYSTEM, ("user", "Shorter?")]
+
+
+def test_summaries_reach_the_model(create, fastpaca):
+    # `asyncio.run` would cancel the background work of an asynchronous client, so this one writes the summary.
+    agent = create(token_budget=400)
+    for number in range(4):
+        agent.ask(f"Question {number}:" + " stock" * 80)
+    assert fastpaca.conversation("chat", summarise=lambda prompt: "All about stock.").summarise()
+    agent.ask("And now?")
+    system = "\n".join(texts(agent.inputs[-1], "system"))
+    assert system.split() == f"{INSTRUCTIONS} All about stock.".split() and "Question 0" not in str(agent.inputs[-1])
+
+
+@pytest.mark.parametrize("framework", [LangChain, OpenAIAgents, PydanticAI])
+def test_summaries_are_written_in_the_background(fastpaca, framework):
+    agent = framework(fastpaca, token_budget=400, summarise=lambda prompt: "All about stock.")
+    for number in range(5):
+        agent.ask(f"Question {number}:" + " stock" * 80)
+    until(lambda: "All about stock." in str(fastpaca.window("chat")))
+
+
+def test_erased_words_never_reach_the_model(create, chat):
+    agent = create()
+    agent.ask("My passport is X1234567.")
+    agent.ask("Read it.", pages=2)
+    for seq in (1, 5, 6):
+        chat.redact(seq)
+    agent.ask("And now?")
+    assert not any(word in str(agent.raw) for word in ("X1234567", "page-0", "page-1"))
+    assert [result.split()[1] for result in texts(agent.inputs[-1], "result")] == ["erased"]
+    assert_paired(agent.inputs[-1])
+
+    chat.erase()
+    with pytest.raises(Refused, match="409 erased"):
+        agent.ask("Still there?")
+
+
+def test_policies_that_change_messages_are_rejected(create):
+    with pytest.raises(ValueError, match="strip_tool_results"):
+        create(policy={"strategy": "strip_tool_results"})

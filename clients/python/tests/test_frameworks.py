@@ -1,0 +1,146 @@
+"""What is special about each framework."""
+
+import asyncio
+import base64
+import json
+import random
+
+import pytest
+from agents_under_test import LangChain, OpenAIAgents, PydanticAI
+from fastpaca.pydantic_ai import FastpacaHistory
+from langgraph.checkpoint.memory import InMemorySaver
+from pydantic_ai import Agent, BinaryContent, DeferredToolRequests, DeferredToolResults, ModelRetry
+from pydantic_ai.models.test import TestModel as AnyModel
+
+IMAGE = b"\x89PNG\r\n\x1a\n" + random.Random(1).randbytes(30_000)
+BASE64 = base64.b64encode(IMAGE).decode()
+
+
+@pytest.fixture
+def chat(fastpaca):
+    return fastpaca.conversation("chat")
+
+
+def questions(chat):
+    return [message["parts"][0]["text"] for message in chat.messages() if message["role"] == "user"]
+
+
+@pytest.mark.parametrize(
+    ("framework", "image"),
+    [
+        (LangChain, {"type": "image_url", "image_url": {"url": f"data:image/png;base64,{BASE64}"}}),
+        (LangChain, {"type": "image", "base64": BASE64, "mime_type": "image/png"}),
+        (PydanticAI, BinaryContent(IMAGE, media_type="image/png")),
+    ],
+    ids=["langchain-url", "langchain", "pydantic-ai"],
+)
+def test_images_are_stored_once_and_signatures_come_back(fastpaca, chat, framework, image):
+    agent = framework(fastpaca)
+    agent.ask([image])
+    agent.ask("And now?")
+    assert len(BASE64) < len(json.dumps(list(chat.events()))) < 1.2 * len(BASE64)
+    assert BASE64 in str(chat.request(format="openai-chat"))
+    if framework is LangChain:
+        assert agent.raw[1].content == [image] and agent.raw[2].content[0]["signature"] == "c2ln"
+    else:
+        assert agent.raw[0].parts[1].content[0].data == IMAGE and agent.raw[1].parts[0].signature == "c2ln"
+
+
+def test_langchain_travels_in_time(fastpaca, chat):
+    script = LangChain(fastpaca, InMemorySaver())
+    agent, checkpoints = script.agent, []
+    for question in "ABC":
+        script.ask(question)
+        checkpoints.append(agent.get_state(script.config).config)
+
+    agent.invoke({"messages": ["D"]}, checkpoints[0])
+    assert questions(chat) == ["A", "D"] and "'B'" not in str(script.inputs[-1])
+    agent.invoke({"messages": ["E"]}, checkpoints[1])
+    assert questions(chat) == ["A", "B", "E"]
+
+    # Regenerating resumes at the model's node.
+    before = next(state for state in agent.get_state_history(script.config) if state.next == ("model",))
+    agent.invoke(None, before.config)
+    assert script.inputs[-1][-1] == ("user", "E") and len(chat.messages()) == 6
+
+    edited = before.values["messages"][-1].model_copy(update={"content": "F"})
+    agent.invoke(None, agent.update_state(before.config, {"messages": [edited]}))
+    assert questions(chat) == ["A", "B", "F"] and len(chat.messages()) == 6
+
+
+def test_langchain_stores_a_repeated_history_once(fastpaca, chat):
+    script = LangChain(fastpaca)
+    history = script.ask("A", pages=1)["messages"]
+    script.agent.invoke({"messages": [("system", "Be kind."), *history, "B"]}, script.config)
+    assert len(list(chat.events())) == 6 and script.inputs[-1][0] == ("system", "Be brief.\n\nBe kind.")
+    with pytest.raises(ValueError, match="thread_id"):
+        script.agent.invoke({"messages": ["C"]})
+
+
+def test_a_checkpointer_does_not_refill_an_erased_conversation(fastpaca, chat):
+    script = LangChain(fastpaca, InMemorySaver())
+    script.ask("X1234567")
+    chat.erase()
+    fastpaca.put("chat")
+    script.ask("B")
+    script.ask("C")
+    assert questions(chat) == ["B", "C"] and "X1234567" not in str(script.raw)
+
+
+def test_a_session_returns_items_as_they_were_sent(fastpaca, chat):
+    session, text = OpenAIAgents(fastpaca).session, {"type": "output_text", "text": "Seven.", "annotations": []}
+    items = [
+        {"role": "user", "content": [{"type": "input_image", "image_url": f"data:image/png;base64,{BASE64}"}]},
+        {"type": "reasoning", "id": "rs_1", "summary": [], "encrypted_content": "c2ln"},
+        {"type": "function_call", "id": "same", "call_id": "c", "name": "look_up", "arguments": "{}"},
+        {"type": "function_call_output", "call_id": "c", "output": [{"type": "input_text", "text": "7"}]},
+        {"type": "message", "id": "same", "role": "assistant", "content": [text], "provider_data": {"model": "m"}},
+    ]
+    asyncio.run(session.add_items(items))
+    chat.note("rating", 5)
+    assert asyncio.run(session.get_items()) == items and asyncio.run(session.get_items(2)) == items[-2:]
+    assert asyncio.run(session.pop_item()) == items[-1]
+
+
+def test_pydantic_ai_resumes_after_an_approval_and_a_retry(fastpaca, chat):
+    agent = Agent(AnyModel(), output_type=[str, DeferredToolRequests], capabilities=[FastpacaHistory(fastpaca)])
+    complaints = ["Say more."]
+
+    @agent.tool_plain(requires_approval=True)
+    def refund() -> str:
+        return "refunded"
+
+    @agent.tool_plain
+    def check() -> str:
+        return "checked"
+
+    @agent.output_validator
+    def validate(output):
+        if isinstance(output, str) and complaints:
+            raise ModelRetry(complaints.pop())
+        return output
+
+    async def run():
+        first = await agent.run("Refund me.", conversation_id="chat")
+        approvals = DeferredToolResults(approvals={first.output.approvals[0].tool_call_id: True})
+        return await agent.run(message_history=first.all_messages(), deferred_tool_results=approvals)
+
+    assert "refunded" in asyncio.run(run()).output
+    roles = [event["role"] for event in chat.events()]
+    assert roles == ["user", "assistant", "tool", "tool", "assistant", "system", "assistant"]
+
+
+def test_pydantic_ai_streams_and_adopts_an_existing_history(fastpaca, chat):
+    model = AnyModel(custom_output_text="Seven.")
+    agent = Agent(model, instructions="Be brief.", capabilities=[FastpacaHistory(fastpaca)])
+
+    async def run():
+        history = (await Agent(model).run("A")).all_messages()
+        for question in "BC":
+            async with agent.run_stream(question, message_history=history, conversation_id="chat") as stream:
+                await stream.get_output()
+            history = stream.all_messages()
+
+    asyncio.run(run())
+    assert questions(chat) == ["A", "B", "C"] and len(chat.messages()) == 6
+    assert [part.content for part in model.last_model_request_parameters.instruction_parts] == ["Be brief."]
