@@ -3,10 +3,14 @@
 //! `cargo bench --bench peers` measures all that are installed, on one node and on three; `-- --quick` is a
 //! smoke test. Every server answers when the message is on disk. All share one machine, so compare only
 //! ratios within one run.
+//!
+//! `-- replies` measures streaming replies instead; with `--quick` it runs one round in place of three.
+//! `-- retention` measures what finished replies leave behind.
 
 #![allow(clippy::print_stdout, clippy::print_stderr)] // A bench reports on its standard output.
 
 mod protocols;
+mod replies;
 mod servers;
 mod systems;
 
@@ -58,12 +62,21 @@ use std::process::ExitCode;
 pub(crate) type Error = Box<dyn std::error::Error + Send + Sync>;
 
 #[derive(Parser)]
-#[command(about = "Durable appends beside those of other systems")]
+#[command(about = "Durable appends and streaming replies beside those of other systems")]
 struct Arguments {
+    #[arg(value_enum, default_value = "appends")]
+    scenario: Scenario,
     #[command(flatten)]
     common: arguments::Common,
     #[arg(long, hide = true)]
     role: Option<Role>,
+}
+
+#[derive(Clone, Copy, clap::ValueEnum)]
+enum Scenario {
+    Appends,
+    Replies,
+    Retention,
 }
 
 fn main() -> ExitCode {
@@ -73,7 +86,11 @@ fn main() -> ExitCode {
         Some(Role::Load) => protocols::run_from_stdin(),
         Some(_) => Err("this bench has no such role".into()),
         None if !arguments.common.bench => run::explain(),
-        None => systems::run(&arguments.common),
+        None => match arguments.scenario {
+            Scenario::Appends => systems::run(&arguments.common),
+            Scenario::Replies => replies::run(&arguments.common),
+            Scenario::Retention => replies::retention(&arguments.common),
+        },
     };
     run::exit_code(outcome)
 }

@@ -21,7 +21,7 @@ const MESSAGE_BYTES: usize = 600;
 const CONNECTIONS: usize = 64;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum System {
+pub(crate) enum System {
     Floor,
     Fastpaca { nodes: usize },
     Redis,
@@ -57,7 +57,7 @@ const MESSAGES: &str = "CREATE TABLE messages (
 impl System {
     /// The program that must be installed, and how to install it. `RUNLEVEL=1` keeps Debian from starting a
     /// service.
-    fn needs(self) -> Option<(&'static str, &'static str)> {
+    pub(crate) fn needs(self) -> Option<(&'static str, &'static str)> {
         match self {
             System::Floor | System::Fastpaca { .. } => None,
             System::Redis => Some(("redis-server", "RUNLEVEL=1 apt-get install redis-server")),
@@ -70,7 +70,7 @@ impl System {
         }
     }
 
-    fn label(self) -> String {
+    pub(crate) fn label(self) -> String {
         match self {
             System::Floor => "floor".into(),
             System::Fastpaca { nodes } => format!("fastpaca, nodes: {nodes}"),
@@ -82,7 +82,7 @@ impl System {
     }
 }
 
-fn is_installed(program: &str) -> bool {
+pub(crate) fn is_installed(program: &str) -> bool {
     let path = std::env::var_os("PATH").unwrap_or_default();
     std::env::split_paths(&path).any(|dir| dir.join(program).exists())
 }

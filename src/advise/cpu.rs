@@ -7,6 +7,9 @@ use super::load::{Load, nodes_left};
 use super::rule::Rule;
 use super::workload::Workload;
 
+/// A model's 50 chunks a second, in a leader's 40 ms.
+const CHUNKS_PER_BATCH: f64 = 2.0;
+
 /// Cores of one node, by what they are used for.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize)]
 pub struct Cpu {
@@ -60,11 +63,17 @@ pub const WINDOWS: Rule = Rule {
 
 pub const STREAMS: Rule = Rule {
     id: "cpu.streams",
-    title: "CPU of streams",
-    formula: "cpu_peak_one_lost.stream_cores = stream_frames_per_second_peak / max(nodes - 1, 1) × frame_us / 1000000",
-    inputs: "load.streams, figures",
-    source: "the same appends with a stream on half of their conversations: `cargo bench --bench advise -- points`",
-    departs: "",
+    title: "CPU of streams and of streaming replies",
+    formula: "frames = stream_frames_per_second_peak / max(nodes - 1, 1); \
+              batches = appends_per_second_peak × chunks_per_message / 2 / max(nodes - 1, 1); \
+              wake = append_wake_us / (1 + batches × append_wake_seconds); \
+              cold = append_cold_us / (1 + batches × append_cold_seconds); \
+              batch_us = (append_busy_us + wake + cold) × if(nodes > 1, cluster_append_factor, 1); \
+              cpu_peak_one_lost.stream_cores = ((frames + batches) × frame_us + batches × batch_us) / 1000000",
+    inputs: "load.streams, --chunks-per-message, nodes, figures",
+    source: "the same appends with a stream on half of their conversations: `cargo bench --bench advise -- points`. \
+              A reply of 50 chunks a second is written in batches of two, each counted as a small append and a frame to one reader",
+    departs: "under load, batches grow and chunks cost less: `cargo bench --bench peers -- replies`. The disk, network and connections of replies are not counted.",
 };
 
 pub const IDLE: Rule = Rule {
@@ -103,6 +112,8 @@ impl Cpu {
         let repeat_us = figures.window_repeat_us + confirm_us;
         let cores = |per_second: f64, us: f64| per_second / serving * us / 1e6;
         let frames = load.stream_frames_per_second_peak * appends / load.appends_per_second_peak;
+        let batches = appends * workload.chunks_per_message / CHUNKS_PER_BATCH;
+        let batch_us = figures.append_us(batches / serving, 0.0) * factor;
         Cpu {
             idle_cores: if nodes > 1 { figures.cluster_idle_cores } else { figures.idle_cores },
             append_cores: cores(appends, append_us),
@@ -110,7 +121,7 @@ impl Cpu {
                 / figures.tokens_per_core_second
                 / serving,
             window_cores: cores(first, first_us) + cores(windows - first, repeat_us),
-            stream_cores: cores(frames, figures.frame_us),
+            stream_cores: cores(frames + batches, figures.frame_us) + cores(batches, batch_us),
         }
     }
 

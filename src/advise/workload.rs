@@ -25,6 +25,7 @@ pub struct Workload {
     pub windows_per_message: f64,
     pub window_messages: u64,
     pub streams_share: f64,
+    pub chunks_per_message: f64,
     /// What the disks are sized for. Nothing is deleted when they are over, unless conversations expire.
     pub retention_days: u64,
     /// Conversations expire this long after their last write.
@@ -101,7 +102,7 @@ const PER_DAY: &str = "messages-per-day";
 const DAYS_MAX: u64 = 36_500;
 
 /// The options that say a number or a word about the workload, with what they mean.
-pub const OPTIONS: [(&str, &str); 19] = [
+pub const OPTIONS: [(&str, &str); 20] = [
     ("users", "Users in all"),
     (
         PER_DAY,
@@ -117,6 +118,10 @@ pub const OPTIONS: [(&str, &str); 19] = [
     ("windows-per-message", "Reads of the window for every message appended"),
     ("window-messages", "Messages in a window"),
     ("streams-share", "Open streams for each active user"),
+    (
+        "chunks-per-message",
+        "Chunks of streaming replies for each message appended, such as 150 if half of them are replies of 300 chunks; plans count their CPU, load tests send none",
+    ),
     (
         "retention-days",
         "Days of messages that the disks are sized for; nothing is deleted when they are over",
@@ -151,6 +156,7 @@ impl Workload {
             windows_per_message: 1.0,
             window_messages: 50,
             streams_share: 0.5,
+            chunks_per_message: 0.0,
             retention_days: 90,
             expires_in_days: None,
             tail_keep: None,
@@ -197,6 +203,9 @@ impl Workload {
             }
             "window-messages" => self.window_messages = count("window-messages", 1, 100_000)?,
             "streams-share" => self.streams_share = parse_from("streams-share", value, (0.0, 1.0))?,
+            "chunks-per-message" => {
+                self.chunks_per_message = parse_from("chunks-per-message", value, (0.0, 1e6))?;
+            }
             "retention-days" => self.retention_days = parse_days("retention-days", value)?,
             "expires-in" => self.expires_in_days = parse_expiry(value)?,
             "tail-keep" => self.tail_keep = Some(count("tail-keep", 0, 1_000_000_000)?),

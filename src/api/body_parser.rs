@@ -82,6 +82,20 @@ impl BodyParser {
         }
     }
 
+    /// As [`Counter::count`], on a thread that may block.
+    pub(crate) fn count_blocking(
+        &self,
+        messages: Vec<Message<'_>>,
+        named: Option<Estimator>,
+    ) -> Vec<NewMessage> {
+        let (estimator, started) = (named.as_ref().unwrap_or(&self.estimator), Instant::now());
+        // `collect` would reuse the memory of `messages` and shrink it, which takes longer.
+        let mut counted = Vec::with_capacity(messages.len());
+        counted.extend(messages.into_iter().map(|message| Counter::count_one(message, estimator)));
+        self.metrics.token_count_seconds.observe(started.elapsed().as_secs_f64());
+        counted
+    }
+
     fn counter(&self, may_block: bool) -> Counter<'_> {
         Counter { parser: self, may_block }
     }
@@ -99,12 +113,7 @@ impl Counter<'_> {
         if text_bytes > LARGE_TEXT_BYTES && !self.may_block {
             return Err(NotParsed::TooLong);
         }
-        let (estimator, started) = (named.as_ref().unwrap_or(&self.parser.estimator), Instant::now());
-        // `collect` would reuse the memory of `messages` and shrink it, which takes longer.
-        let mut counted = Vec::with_capacity(messages.len());
-        counted.extend(messages.into_iter().map(|message| Counter::count_one(message, estimator)));
-        self.parser.metrics.token_count_seconds.observe(started.elapsed().as_secs_f64());
-        Ok(counted)
+        Ok(self.parser.count_blocking(messages, named))
     }
 
     fn count_one(message: Message<'_>, estimator: &Estimator) -> NewMessage {

@@ -13,7 +13,7 @@ use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use serde_json::{Map, Value, json};
 
 use super::dialect::Dialect;
-use crate::conversation::{MAX_METADATA_BYTES, Outcome, Refusal};
+use crate::conversation::{MAX_METADATA_BYTES, Outcome, Refusal, ReplyId, ReplyStatus};
 use crate::shards::{ControlError, ForkError, ReadError, WriteError};
 
 /// Why a request was not served.
@@ -44,6 +44,8 @@ pub(crate) enum ApiError {
     NotFound,
     /// The conversation has no such event.
     NoSuchEvent,
+    /// The conversation has no such reply, or has forgotten it.
+    NoSuchReply,
     /// No such erasure is remembered.
     NoSuchErasure,
     /// The cluster has no such node; the text names it.
@@ -77,6 +79,15 @@ pub(crate) enum ApiError {
     /// The conversation to be created exists, and is another one.
     Exists,
     IdempotencyConflict,
+    /// These replies are open, and the request would begin another turn.
+    Replying(Vec<ReplyId>),
+    ReplyEnded(ReplyStatus),
+    /// The reply has another writer.
+    TakenOver,
+    /// The chunks of a reply are missing from `next` on.
+    ChunkGap {
+        next: u64,
+    },
     /// `what` is larger than `limit_bytes`.
     TooLarge {
         what: Cow<'static, str>,
@@ -152,6 +163,7 @@ impl ApiError {
             ApiError::ForeignOrigin(_) => (StatusCode::FORBIDDEN, "foreign_origin"),
             ApiError::NotFound
             | ApiError::NoSuchEvent
+            | ApiError::NoSuchReply
             | ApiError::NoSuchErasure
             | ApiError::NoSuchNode(_)
             | ApiError::NoRoute => (StatusCode::NOT_FOUND, "not_found"),
@@ -168,6 +180,10 @@ impl ApiError {
             ApiError::EventIdTaken { .. } => (StatusCode::CONFLICT, "event_id_taken"),
             ApiError::Exists => (StatusCode::CONFLICT, "exists"),
             ApiError::IdempotencyConflict => (StatusCode::CONFLICT, "idempotency_conflict"),
+            ApiError::Replying(_) => (StatusCode::CONFLICT, "replying"),
+            ApiError::ReplyEnded(_) => (StatusCode::CONFLICT, "reply_ended"),
+            ApiError::TakenOver => (StatusCode::CONFLICT, "taken_over"),
+            ApiError::ChunkGap { .. } => (StatusCode::CONFLICT, "chunk_gap"),
             ApiError::TooLarge { .. } | ApiError::WindowTooLarge { .. } | ApiError::ForkTooLarge { .. } => {
                 (StatusCode::PAYLOAD_TOO_LARGE, "too_large")
             }
@@ -260,6 +276,14 @@ impl ApiError {
             }
             ApiError::Exists => format!("{subject} exists, and is another one"),
             ApiError::IdempotencyConflict => "idempotency_key was used before with another body".into(),
+            ApiError::NoSuchReply => format!("{subject} has no such reply, or it has ended too long ago"),
+            ApiError::Replying(replies) => format!(
+                "A reply is open ({}): wait for its end, stop it, or set if_replying",
+                replies.iter().map(ReplyId::as_str).collect::<Vec<_>>().join(", ")
+            ),
+            ApiError::ReplyEnded(status) => format!("The reply has ended: {}", status.as_str()),
+            ApiError::TakenOver => "The reply has another writer".into(),
+            ApiError::ChunkGap { next } => format!("Chunks are missing: the next one is number {next}"),
             ApiError::TooLarge { what, limit_bytes, setting } => {
                 let setting = setting.map(|setting| format!(" ({setting})")).unwrap_or_default();
                 format!("{what} is larger than {limit_bytes} bytes{setting}")
@@ -306,6 +330,11 @@ impl ApiError {
             ApiError::AwaitingResults(ids) => json!({"tool_call_ids": ids}),
             ApiError::Erased { retry_after_ms } => json!({"retry_after_ms": retry_after_ms}),
             ApiError::EventIdTaken { seq } => json!({"seq": seq}),
+            ApiError::Replying(replies) => {
+                json!({"replies": replies.iter().map(ReplyId::as_str).collect::<Vec<_>>()})
+            }
+            ApiError::ReplyEnded(status) => json!({"status": status.as_str()}),
+            ApiError::ChunkGap { next } => json!({"next": next}),
             ApiError::TooLarge { limit_bytes, .. } => json!({"limit_bytes": limit_bytes}),
             ApiError::WindowTooLarge { limit_bytes } | ApiError::ForkTooLarge { limit_bytes } => {
                 json!({"limit_bytes": limit_bytes})
@@ -373,12 +402,14 @@ impl From<Refusal> for ApiError {
             Refusal::Erased { retry_after_ms } => ApiError::Erased { retry_after_ms },
             Refusal::EventIdTaken { seq } => ApiError::EventIdTaken { seq },
             Refusal::ConversationExists => ApiError::Exists,
-            refusal @ (Refusal::Replying { .. }
-            | Refusal::ReplyEnded { .. }
-            | Refusal::TakenOver
-            | Refusal::ChunkGap { .. }
-            | Refusal::NoSuchReply
-            | Refusal::TooManyReplies) => ApiError::InvalidRequest(refusal.to_string()),
+            Refusal::Replying { replies } => ApiError::Replying(replies),
+            Refusal::ReplyEnded { status } => ApiError::ReplyEnded(status),
+            Refusal::TakenOver => ApiError::TakenOver,
+            Refusal::ChunkGap { next } => ApiError::ChunkGap { next },
+            Refusal::NoSuchReply => ApiError::NoSuchReply,
+            Refusal::TooManyReplies => {
+                ApiError::RateLimited { message: "Too many replies are open", retry_after_ms: 1_000 }
+            }
             refusal @ (Refusal::TooManyLoans | Refusal::BeingCopied) => {
                 ApiError::Unavailable(refusal.to_string())
             }

@@ -20,6 +20,7 @@ mod mixed_cluster;
 mod openapi;
 mod origin;
 mod precondition;
+mod replies;
 mod routes;
 mod scope;
 mod serve;

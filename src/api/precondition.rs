@@ -17,8 +17,8 @@ use super::mixed_cluster;
 use super::scope::Scope;
 use super::wire::etag;
 use super::wire::query::Query;
-use super::wire::request::ForkOf;
-use crate::conversation::{Action, ConversationId, Guard, Outcome, Refusal, Revision, Revisions};
+use super::wire::request::{ForkOf, IF_REPLYING};
+use crate::conversation::{Action, ConversationId, Guard, IfReplying, Outcome, Refusal, Revision, Revisions};
 use crate::shards::ReadOptions;
 
 /// The conditions in the headers and the query of a write.
@@ -27,16 +27,19 @@ pub(crate) struct Preconditions {
     if_match: Option<Revisions>,
     if_none_match: Option<Revisions>,
     in_query: Option<u64>,
+    if_replying: Option<IfReplying>,
 }
 
 impl<S: Send + Sync> FromRequestParts<S> for Preconditions {
     type Rejection = ApiError;
 
     async fn from_request_parts(head: &mut Head, _: &S) -> Result<Preconditions, ApiError> {
+        let query = Query::new(head.uri.query());
         Ok(Preconditions {
             if_match: etag::revisions(&head.headers, header::IF_MATCH),
             if_none_match: etag::revisions(&head.headers, header::IF_NONE_MATCH),
-            in_query: Query::new(head.uri.query()).number("if_version", 0..=u64::MAX)?,
+            in_query: query.number("if_version", 0..=u64::MAX)?,
+            if_replying: query.choice("if_replying", &IF_REPLYING)?,
         })
     }
 }
@@ -53,10 +56,24 @@ impl Preconditions {
         }
     }
 
+    /// Adds `if_replying` of the body to that of the query.
+    pub(crate) fn with_if_replying(self, in_body: Option<IfReplying>) -> Result<Preconditions, ApiError> {
+        if in_body.zip(self.if_replying).is_some_and(|(in_body, in_query)| in_body != in_query) {
+            return Err(ApiError::InvalidRequest(
+                "if_replying differs between the body and the query".into(),
+            ));
+        }
+        Ok(Preconditions { if_replying: in_body.or(self.if_replying), ..self })
+    }
+
+    pub(crate) fn if_replying(&self) -> IfReplying {
+        self.if_replying.unwrap_or_default()
+    }
+
     /// What must hold for the conversation when the write is applied.
-    fn guard(self, in_body: Option<u64>) -> Result<Guard, ApiError> {
-        let version = self.if_version(in_body)?;
-        Ok(Guard { version, one_of: self.if_match, none_of: self.if_none_match, ..Guard::default() })
+    pub(crate) fn guard(self, in_body: Option<u64>) -> Result<Guard, ApiError> {
+        let (version, if_replying) = (self.if_version(in_body)?, self.if_replying());
+        Ok(Guard { version, one_of: self.if_match, none_of: self.if_none_match, if_replying })
     }
 
     /// Replicates a write that is applied only if the conversation is as the client expects it.

@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 use std::sync::{Arc, OnceLock};
 
+use prometheus::IntGauge;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::{TaskTracker, task_tracker::TaskTrackerToken};
 
@@ -63,6 +64,8 @@ pub(crate) struct AppState {
     /// Cancelled when the node shuts down: streams end, long polls answer.
     pub closing: CancellationToken,
     streams: Places,
+    reply_readers: Places,
+    reply_writers: Places,
     streams_open: TaskTracker,
 }
 
@@ -87,6 +90,8 @@ impl AppState {
             bodies: Bodies::new(config.body_timeout, limits.piece_bytes),
             uploads: Uploads::new(config.upload_bytes_per_second, config.request_timeout),
             streams: Places::new(limits.streams),
+            reply_readers: Places::new(limits.reply_connections),
+            reply_writers: Places::new(limits.reply_connections),
             streams_open: TaskTracker::new(),
             limits,
             config,
@@ -115,15 +120,29 @@ pub(crate) struct StreamPermit {
 }
 
 impl StreamPermit {
-    pub(crate) fn take(Scope { app, principal, .. }: &Scope) -> Result<StreamPermit, ApiError> {
-        let of_user = principal.open_stream()?;
-        let place = app.streams.take(principal, || ApiError::TooManyStreams { limit: app.limits.streams })?;
-        let counted = Counted::one(&app.metrics.streams);
+    pub(crate) fn take(scope: &Scope) -> Result<StreamPermit, ApiError> {
+        let app = &scope.app;
+        StreamPermit::of(scope, &app.streams, app.limits.streams, &app.metrics.streams)
+    }
+
+    /// For the stream of a single reply, or a wait for its end.
+    pub(crate) fn to_read_reply(scope: &Scope) -> Result<StreamPermit, ApiError> {
+        let app = &scope.app;
+        StreamPermit::of(scope, &app.reply_readers, app.limits.reply_connections, &app.metrics.reply_readers)
+    }
+
+    /// For a pipe, or a batch of chunks that waits for its log entry. Readers cannot take these places.
+    pub(crate) fn to_write_reply(scope: &Scope) -> Result<StreamPermit, ApiError> {
+        let app = &scope.app;
+        StreamPermit::of(scope, &app.reply_writers, app.limits.reply_connections, &app.metrics.reply_writers)
+    }
+
+    fn of(scope: &Scope, places: &Places, limit: usize, gauge: &IntGauge) -> Result<StreamPermit, ApiError> {
         Ok(StreamPermit {
-            _counted: counted,
-            _place: place,
-            _of_user: of_user,
-            _open: app.streams_open.token(),
+            _of_user: scope.principal.open_stream()?,
+            _place: places.take(&scope.principal, || ApiError::TooManyStreams { limit })?,
+            _counted: Counted::one(gauge),
+            _open: scope.app.streams_open.token(),
         })
     }
 }

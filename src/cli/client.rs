@@ -1,5 +1,6 @@
 //! The HTTP client of the commands that ask a node.
 
+use std::convert::Infallible;
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -8,6 +9,7 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use clap::Args;
 use http::{HeaderMap, Method, Request, Response, StatusCode, Uri, header};
+use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::Incoming;
 use hyper::client::conn::http1::SendRequest;
@@ -127,7 +129,8 @@ pub(super) struct Client {
     has_reported_retries: AtomicBool,
 }
 
-type Sender = SendRequest<Full<Bytes>>;
+type RequestBody = UnsyncBoxBody<Bytes, Infallible>;
+type Sender = SendRequest<RequestBody>;
 
 impl Client {
     /// Connects to `url`, or to the URL in the settings, or to the node that these settings would start.
@@ -259,8 +262,7 @@ impl Client {
     ) -> Result<Bytes, ClientError> {
         let answered = async {
             let (response, sender) = self.respond(method, path, "*/*", body).await?;
-            let body = Limited::new(response.into_body(), ANSWER_BYTES_MAX).collect().await;
-            let body = body.map_err(|error| self.no_answer(&*error))?.to_bytes();
+            let body = self.body_of(response).await?;
             if !sender.is_closed() {
                 self.idle.lock().push(sender);
             }
@@ -287,27 +289,42 @@ impl Client {
         accept: &'static str,
         body: Bytes,
     ) -> Result<(Response<Incoming>, Sender), ClientError> {
-        let request = Request::builder().method(method).uri(path);
-        let mut request = request.header(header::HOST, self.name()).header(header::ACCEPT, accept);
-        if let Some(key) = &self.key {
-            request = request.header(header::AUTHORIZATION, format!("Bearer {key}"));
-        }
-        let request = request.body(Full::new(body)).map_err(|error| self.no_answer(&error))?;
+        let request = self.request(method, path).header(header::ACCEPT, accept);
+        let request = request.body(Full::new(body).boxed_unsync()).map_err(|error| self.no_answer(&error))?;
         let (response, sender) = self.first_response(request).await?;
         self.was_reached.store(true, Ordering::Relaxed);
         if response.status().is_success() {
             return Ok((response, sender));
         }
-        let status = response.status();
+        Err(self.refused(response.status(), &self.body_of(response).await?))
+    }
+
+    /// Sends server-sent events as they come, for as long as that takes. Returns the answer's bytes.
+    pub(super) async fn pipe(&self, path: &str, events: RequestBody) -> Result<Bytes, ClientError> {
+        let request = self.request(Method::POST, path).header(header::CONTENT_TYPE, "text/event-stream");
+        let request = request.body(events).map_err(|error| self.no_answer(&error))?;
+        let (response, _sender) = self.first_response(request).await?;
+        let (status, body) = (response.status(), self.body_of(response).await?);
+        if status.is_success() { Ok(body) } else { Err(self.refused(status, &body)) }
+    }
+
+    fn request(&self, method: Method, path: &str) -> http::request::Builder {
+        let request = Request::builder().method(method).uri(path).header(header::HOST, self.name());
+        match &self.key {
+            Some(key) => request.header(header::AUTHORIZATION, format!("Bearer {key}")),
+            None => request,
+        }
+    }
+
+    async fn body_of(&self, response: Response<Incoming>) -> Result<Bytes, ClientError> {
         let body = Limited::new(response.into_body(), ANSWER_BYTES_MAX).collect().await;
-        let body = body.map_err(|error| self.no_answer(&*error))?.to_bytes();
-        Err(self.refused(status, &body))
+        Ok(body.map_err(|error| self.no_answer(&*error))?.to_bytes())
     }
 
     /// Sends the request over an idle connection if one accepts it, or else over a new one.
     async fn first_response(
         &self,
-        mut request: Request<Full<Bytes>>,
+        mut request: Request<RequestBody>,
     ) -> Result<(Response<Incoming>, Sender), ClientError> {
         loop {
             // A separate statement, so that the lock is released before the request is sent.
@@ -488,7 +505,6 @@ fn split(url: &str, has_tls: bool) -> Option<(bool, String, u16)> {
 
 #[cfg(test)]
 mod tests {
-    use std::convert::Infallible;
     use std::fs;
 
     use hyper::service::service_fn;

@@ -28,7 +28,7 @@ use clap::{Parser, Subcommand};
 use self::advise::AdviseArgs;
 use self::client::ClientError;
 use self::conversations::{
-    append, compact, delete, erase, events, export, fork, get, import, list, put, rewind, window,
+    append, compact, delete, erase, events, export, fork, get, import, list, put, reply, rewind, window,
 };
 use self::operator::token::{self, TokenArgs};
 use self::operator::{archive, backup, cluster, health, run_as, welcome};
@@ -78,6 +78,8 @@ enum Command {
     Get(get::GetArgs),
     /// Append a message to a conversation, or many as lines of JSON.
     Append(append::AppendArgs),
+    /// Stream standard input into a conversation as a reply, which others can follow and stop.
+    Reply(reply::ReplyArgs),
     /// Print events of a conversation.
     Events(events::EventsArgs),
     /// Print the newest events of a conversation, and with -f new ones as they come.
@@ -156,6 +158,7 @@ fn ask_with(command: Command, settings: &LoadedConfig) -> ExitCode {
         Command::Put(args) => ask(put::run(&args, config)),
         Command::Get(args) => ask(get::run(&args, config)),
         Command::Append(args) => ask(append::run(&args, config)),
+        Command::Reply(args) => ask(reply::run(&args, config)),
         Command::Events(args) => ask(events::events(&args, config)),
         Command::Tail(args) => ask(events::tail(&args, config)),
         Command::Window(args) => ask(window::run(&args, config)),

@@ -152,6 +152,7 @@ pub struct Config {
     pub peer_protocols: Option<(u16, u16)>,
 
     pub stream_max_connections: usize,
+    pub reply_max_connections: usize,
     pub body_max_bytes: u64,
     pub batch_body_max_bytes: u64,
     pub upload_bytes_per_second: u64,
@@ -230,6 +231,7 @@ impl Config {
             tls_ca: None,
             peer_protocols: None,
             stream_max_connections: 0,
+            reply_max_connections: 0,
             body_max_bytes: 0,
             batch_body_max_bytes: 0,
             upload_bytes_per_second: 0,

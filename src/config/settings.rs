@@ -297,6 +297,15 @@ pub(super) static SETTINGS: &[Setting] = &[
     },
     Setting {
         section: LIMITS,
+        key: "reply_max_connections",
+        default: Some("2048"),
+        example: "",
+        doc: "Open streams and waits of single replies on this node, and as many pipes and writes of chunks; \
+              beyond it 503 too_many_streams.",
+        field: |c| Field::Count(&mut c.reply_max_connections, COUNT),
+    },
+    Setting {
+        section: LIMITS,
         key: "body_max_bytes",
         default: Some("8MiB"),
         example: "",

@@ -211,6 +211,20 @@ metrics! {
     stream_frames_total: Counter() = "fastpaca_stream_frames_total",
     /// Streams closed because their reader took nothing for too long.
     slow_streams_closed_total: Counter() = "fastpaca_slow_streams_closed_total",
+    /// Streaming replies that were begun through this node.
+    replies_begun_total: Counter() = "fastpaca_replies_begun_total",
+    /// Chunks of replies that were written through this node, repeated ones included.
+    reply_chunks_written_total: Counter() = "fastpaca_reply_chunks_written_total",
+    /// Chunks of replies that were sent to readers.
+    reply_chunks_sent_total: Counter() = "fastpaca_reply_chunks_sent_total",
+    /// Time to commit a batch of chunks, with the wait for its group's next log entry, in milliseconds.
+    reply_write_latency_ms: Histogram(LATENCY_MS) = "fastpaca_reply_write_latency_ms",
+    /// Open streams of single replies, and waits for their ends.
+    reply_readers: Gauge() = "fastpaca_reply_readers",
+    /// Open pipes, and writes of chunks that are under way.
+    reply_writers: Gauge() = "fastpaca_reply_writers",
+    /// Readers of replies that are allowed. As many writers are.
+    reply_connection_limit: Gauge() = "fastpaca_reply_connection_limit",
     /// Raft groups with a replica on this node, including the group of the cluster state (256).
     groups_hosted: Gauge() = "fastpaca_groups_hosted",
     /// Raft groups whose replica on this node has halted, because it could not apply a committed log entry.

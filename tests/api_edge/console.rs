@@ -5,6 +5,7 @@ use reqwest::Method;
 use serde_json::{Value, json};
 
 use crate::browser::Browser;
+use crate::replies::Reply;
 use crate::support::{Answer, CONVERSATIONS, Client, TestServer, fresh};
 
 /// Text that would run as a script if the page took it for markup.
@@ -337,4 +338,21 @@ async fn a_key_is_asked_for_and_stays_out_of_urls() {
     page.until("document.querySelector('dialog')?.open").await;
     assert!(page.requested.iter().all(|url| !url.contains("-key")), "{:?}", page.requested);
     assert!(page.complaints.iter().all(|complaint| complaint.contains("401")), "{:?}", page.complaints);
+}
+
+#[tokio::test]
+async fn an_operator_watches_a_reply_grow_and_stops_it() {
+    let Some(mut page) = Browser::open().await else { return };
+    let client = Client::shared(CONVERSATIONS);
+    let reply = Reply::at(&client, "text").await;
+    reply.write(0, json!(["<b>Once"])).await.expect(200);
+    page.go(&format!("http://{}/console#/conversations/{}", client.address, reply.id)).await;
+    page.until("document.querySelector('.replies .text')?.textContent === '<b>Once'").await;
+    reply.write(1, json!([" upon"])).await.expect(200);
+    page.until("document.querySelector('.replies .text').textContent === '<b>Once upon'").await;
+    fits_a_phone(&mut page).await;
+    page.click(".replies button", "Stop").await;
+    page.until("document.querySelector('[role=log]').textContent.includes('<b>Once upon')").await;
+    page.until("!document.querySelector('.replies .message')").await;
+    assert_eq!(page.complaints, [""; 0]);
 }

@@ -23,6 +23,7 @@ mod origins;
 #[allow(dead_code, reason = "shared with tests that need more of it")]
 mod process;
 mod reduced;
+mod replies;
 mod rewinds;
 #[path = "../support/rng.rs"]
 #[allow(dead_code, reason = "shared with tests that need more of it")]

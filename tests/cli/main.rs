@@ -6,6 +6,7 @@ mod backup;
 mod commands;
 mod files;
 mod health;
+mod reply;
 mod run;
 mod run_as;
 #[path = "../support/mod.rs"]

@@ -26,7 +26,7 @@ pub(crate) struct Client {
 }
 
 impl Client {
-    pub(super) async fn open(address: SocketAddr, streams: u64) -> Result<Client, Error> {
+    pub(crate) async fn open(address: SocketAddr, streams: u64) -> Result<Client, Error> {
         let mut stream = super::connect(address).await?;
         let inbox = format!("_INBOX.{}", uuid::Uuid::new_v4().simple());
         // With `no_responders`, a message that no stream takes is answered too.
@@ -37,11 +37,38 @@ impl Client {
 
     /// Sends a message and returns the answer to it.
     async fn ask(&mut self, subject: &str, message: &[u8]) -> Result<&[u8], Error> {
+        self.send(subject, &[message]).await?;
+        self.answer().await
+    }
+
+    /// Sends messages in one write, and waits until the stream has stored them all.
+    pub(crate) async fn publish(
+        &mut self,
+        subject: &str,
+        messages: &[impl AsRef<[u8]>],
+    ) -> Result<(), Error> {
+        self.send(subject, messages).await?;
+        for _ in messages {
+            let answer = self.answer().await?;
+            // An error comes before the name of the stream.
+            if !answer.starts_with(br#"{"stream":"#) {
+                return Err(format!("JetStream said {}", String::from_utf8_lossy(answer)).into());
+            }
+        }
+        Ok(())
+    }
+
+    async fn send(&mut self, subject: &str, messages: &[impl AsRef<[u8]>]) -> Result<(), Error> {
         self.request.clear();
-        write!(self.request, "PUB {subject} {} {}\r\n", self.inbox, message.len())?;
-        self.request.extend_from_slice(message);
-        self.request.extend_from_slice(b"\r\n");
-        self.stream.write_all(&self.request).await?;
+        for message in messages.iter().map(AsRef::as_ref) {
+            write!(self.request, "PUB {subject} {} {}\r\n", self.inbox, message.len())?;
+            self.request.extend_from_slice(message);
+            self.request.extend_from_slice(b"\r\n");
+        }
+        Ok(self.stream.write_all(&self.request).await?)
+    }
+
+    async fn answer(&mut self) -> Result<&[u8], Error> {
         loop {
             self.line.clear();
             self.stream.read_line(&mut self.line).await?;
@@ -63,13 +90,26 @@ impl load::Client for Client {
     async fn exchange(&mut self, shared: &Shared, number: u64) -> Result<Answer, Error> {
         let conversation = shared.conversation(number);
         let subject = format!("s{}.{conversation}", conversation.0 % self.streams);
-        let answer = self.ask(&subject, shared.body(number)).await?;
-        // An error comes before the name of the stream.
-        if !answer.starts_with(br#"{"stream":"#) {
-            return Err(format!("JetStream said {}", String::from_utf8_lossy(answer)).into());
-        }
+        self.publish(&subject, &[shared.body(number)]).await?;
         Ok(Answer::default())
     }
+}
+
+/// A connection that receives the messages of one subject. Its consumer is the cheapest kind: pushed, in
+/// memory, without replicas and without acknowledgements.
+pub(crate) async fn consume(
+    address: SocketAddr,
+    stream: &str,
+    subject: &str,
+) -> Result<BufReader<TcpStream>, Error> {
+    let mut client = Client::open(address, 1).await?;
+    let settings = json!({"stream_name": stream, "config": {
+        "deliver_subject": client.inbox, "filter_subject": subject, "ack_policy": "none",
+        "num_replicas": 1, "mem_storage": true,
+    }});
+    let create = format!("$JS.API.CONSUMER.CREATE.{stream}");
+    succeeded(client.ask(&create, settings.to_string().as_bytes()).await?)?;
+    Ok(client.stream)
 }
 
 /// Creates the streams. Their servers may still be starting.
@@ -99,6 +139,10 @@ async fn create(address: SocketAddr, stream: u64, replicas: usize) -> Result<(),
     let subject = format!("$JS.API.STREAM.CREATE.{name}");
     let message = settings.to_string();
     let answer = tokio::time::timeout(ANSWER_MAX, client.ask(&subject, message.as_bytes())).await??;
+    succeeded(answer)
+}
+
+fn succeeded(answer: &[u8]) -> Result<(), Error> {
     let answer: Value = serde_json::from_slice(answer)?;
     if answer["error"].is_null() { Ok(()) } else { Err(answer["error"].to_string().into()) }
 }

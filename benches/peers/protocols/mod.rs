@@ -53,7 +53,7 @@ async fn run(Traffic { protocol, load }: Traffic) -> Result<Outcome, Error> {
     }
 }
 
-async fn connect(address: SocketAddr) -> Result<BufReader<TcpStream>, Error> {
+pub(crate) async fn connect(address: SocketAddr) -> Result<BufReader<TcpStream>, Error> {
     let stream = TcpStream::connect(address).await?;
     stream.set_nodelay(true)?;
     Ok(BufReader::new(stream))

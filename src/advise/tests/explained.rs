@@ -41,6 +41,7 @@ fn plans() -> Vec<Plan> {
     for nodes in [Nodes::One, Nodes::Three] {
         workloads.push(Workload { nodes, postgres: true, ..preset("medium") });
     }
+    workloads.push(Workload { chunks_per_message: 150.0, ..preset("1k-users") });
     let long = Workload { messages_per_conversation: 1_000, windows_per_message: 2.5, ..preset("1k-users") };
     workloads.push(Workload { tail_keep: Some(200), postgres: true, ..long.clone() });
     workloads.push(Workload { message_bytes: 2_500, tokens_per_message: 0, growth_per_month: 0.3, ..long });

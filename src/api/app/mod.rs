@@ -20,6 +20,7 @@ use self::request_ids::RequestIds;
 use super::dialect::Dialect;
 use super::error::{ApiError, render};
 use super::origin::Origins;
+use super::replies::MessageAssembler;
 use super::routes::{Class, Routes};
 use super::scope::AppState;
 use super::transport::connection_caps::{
@@ -56,6 +57,9 @@ impl App {
         let limits = state.limits;
         metrics.connection_limit.set(limits.connections as i64);
         metrics.stream_limit.set(limits.streams as i64);
+        metrics.reply_connection_limit.set(limits.reply_connections as i64);
+        let assembler = MessageAssembler { parser: state.body_parser.clone(), bytes_max: limits.body_bytes };
+        state.shards.set_assembler(Arc::new(assembler));
         let connections = Some(metrics.connections.clone());
         let origins = Origins::new(&config.cors_origins);
         App(Arc::new(AppInner {

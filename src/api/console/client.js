@@ -60,6 +60,11 @@ export async function fork(id, seq, name) {
   if ((await response.json()).last_seq < seq) throw new Refused(response.status, "", "It has no events, since this node is of an older version.");
 }
 
+/** Stops a reply. Its text so far is appended. */
+export function stopReply(id, reply) {
+  return ask("POST", conversationPath(id, `/replies/${encodeURIComponent(reply)}/stop`), null, {}, "application/json");
+}
+
 function get(path, signal, params, accept) {
   return ask("GET", path, signal, params, accept);
 }
@@ -81,12 +86,9 @@ async function ask(method, path, signal, params, accept, body) {
   throw new Refused(response.status, said.error ?? "", said.message ?? said.reason ?? `The server responded with ${response.status}.`);
 }
 
-/**
- * Calls `onFrame` with every frame of a conversation after `cursor` (`null`: from now on) until the stream
- * ends.
- */
-export async function follow(id, cursor, signal, onOpen, onFrame) {
-  const response = await get(conversationPath(id, "/stream"), signal, { cursor }, "text/event-stream");
+/** Calls `onFrame` with every frame of a conversation's stream until the stream ends. */
+export async function follow(id, params, signal, onOpen, onFrame) {
+  const response = await get(conversationPath(id, "/stream"), signal, params, "text/event-stream");
   if (response.status === 204) return;
   onOpen();
   let pending = "";

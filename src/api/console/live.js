@@ -4,6 +4,7 @@ import { follow } from "./client.js";
 import { h, pause, say } from "./dom.js";
 import { count, plural, range } from "./format.js";
 import { message } from "./message.js";
+import { openReplies } from "./replies.js";
 
 /** Most frames that are kept on the page. */
 const SHOWN_MAX = 300;
@@ -15,7 +16,7 @@ export function live({ root, id, signal, load }) {
   const from = h("select", {}, h("option", { value: "" }, "from now on"), h("option", { value: "0" }, "from the beginning"));
   const button = h("button", { type: "button", class: "primary" }, "Stop");
   root.append(
-    h("div", { class: "row" }, h("label", { class: "field" }, h("span", {}, "Begin"), from), button), said, list);
+    h("div", { class: "row" }, h("label", { class: "field" }, h("span", {}, "Begin"), from), button), said, openReplies(id, signal), list);
 
   // The heading is updated when frames come, but at most once per second.
   let telling = null;
@@ -45,7 +46,7 @@ export function live({ root, id, signal, load }) {
     };
     while (!mine.aborted && !ended) {
       try {
-        await follow(id, cursor, mine, () => say(said, "Connected, waiting for changes"), onFrame);
+        await follow(id, { cursor }, mine, () => say(said, "Connected, waiting for changes"), onFrame);
         // An orderly end: the node shuts down, or the conversation is deleted and everything was sent.
         if (!ended) say(said, "The stream ended, connecting again");
       } catch (error) {

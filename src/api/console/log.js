@@ -7,6 +7,7 @@ import { eraseEventForm } from "./erase.js";
 import { forkForm } from "./fork.js";
 import { range } from "./format.js";
 import { message } from "./message.js";
+import { openReplies } from "./replies.js";
 
 const PAGE = 50;
 /** Most messages that are kept on the page. When more are loaded, those at the other end are removed. */
@@ -25,7 +26,7 @@ export function log({ root, id, signal, load }) {
   root.append(
     h("div", { class: "toolbar" }, said, older, newer, h("button", { type: "button", onclick: () => newest() }, "Newest"),
       h("form", { onsubmit: (event) => (event.preventDefault(), jump(Number(seq.value))) }, seq, h("button", { type: "submit" }, "Go"))),
-    list);
+    list, openReplies(id, signal));
   // An image has no height until it is decoded, and would then push the end out of view.
   list.addEventListener("load", ({ target }) => {
     if (belowView() - target.height < AT_END) list.scrollTop = list.scrollHeight;

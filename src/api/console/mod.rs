@@ -54,6 +54,7 @@ static ASSETS: &[Asset] = assets![
     "/console/metrics.js" JS "metrics.js",
     "/console/parts.js" JS "parts.js",
     "/console/rates.js" JS "rates.js",
+    "/console/replies.js" JS "replies.js",
     "/console/theme.js" JS "theme.js",
     "/console/window.js" JS "window.js",
 ];

@@ -37,6 +37,8 @@ const FIGURES = [
   ["Requests in flight", "", gauge("fastpaca_http_requests_inflight"), short,
     (history) => plural(history.gauge("fastpaca_proposals_inflight") ?? 0, "proposal") + " under way"],
   ["Streams", "", gauge("fastpaca_streams"), short, per("fastpaca_stream_limit")],
+  ["Open replies", "", gauge("fastpaca_replies_open"), short,
+    (history) => `${short(history.rate("fastpaca_reply_chunks_written_total", SPAN_MS))} chunks/s`],
   ["Connections", "", gauge("fastpaca_connections"), short, per("fastpaca_connection_limit")],
   ["Memory", "", gauge("process_resident_memory_bytes"), bytes,
     (history) => `${short((history.rate("process_cpu_seconds_total", SPAN_MS) ?? NaN) * 100)} % of one core`],

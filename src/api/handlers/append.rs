@@ -19,7 +19,7 @@ use crate::api::transport::body::Received;
 use crate::api::wire::answer::{self, Appended};
 use crate::api::wire::request::{self, AppendOptions, Extras};
 use crate::conversation::{
-    Action, ConversationId, Idempotency, NewMessage, Outcome, Refusal, Write, Written,
+    Action, ConversationId, Idempotency, IfReplying, NewMessage, Outcome, Refusal, Write, Written,
 };
 
 pub(crate) async fn append(
@@ -34,7 +34,7 @@ pub(crate) async fn append(
     // The messages are copies. They take over the body's share of the memory limit.
     body.bytes = Bytes::new();
     scope.app.uploads.admit(&messages).await?;
-    let is_batch = options.is_batch;
+    let (is_batch, conditions) = (options.is_batch, conditions.with_if_replying(options.if_replying)?);
     let body_bytes: usize = messages.iter().map(|message| message.body.len()).sum();
     let started = Instant::now();
     let appended = apply(&scope, &id, conditions, messages, options).await?;
@@ -82,6 +82,8 @@ async fn apply(
     let AppendOptions { event_ids, idempotency, older_idempotency, if_version, extras, .. } = options;
     let if_version = conditions.if_version(if_version)?;
     let has_ids = !event_ids.is_empty();
+    // Only the general command has room for this condition.
+    let extras = extras.or_else(|| (conditions.if_replying() != IfReplying::Reject).then(Box::default));
     if let Some(extras) = extras {
         let Extras { create, metadata, close, rewind_to, replace, keep_ids } = *extras;
         let creates = create.is_some();

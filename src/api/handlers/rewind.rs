@@ -13,7 +13,7 @@ use crate::api::scope::Scope;
 use crate::api::transport::admission::hold_until_sent;
 use crate::api::wire::answer;
 use crate::api::wire::request::Rewind;
-use crate::conversation::{Action, ConversationId, Outcome, Refusal};
+use crate::conversation::{Action, ConversationId, IfReplying, Outcome, Refusal};
 use crate::shards::{Consistency, EventPage, EventsQuery, ReadOptions};
 
 pub(crate) async fn rewind(
@@ -23,7 +23,11 @@ pub(crate) async fn rewind(
     conditions: Preconditions,
     JsonBody(body): JsonBody,
 ) -> Result<Response, ApiError> {
-    let Rewind { to_seq, format, if_version, idempotency } = Rewind::parse(&body.bytes)?;
+    let Rewind { to_seq, format, if_version, idempotency, if_replying } = Rewind::parse(&body.bytes)?;
+    let conditions = conditions.with_if_replying(if_replying)?;
+    if conditions.if_replying() == IfReplying::Proceed {
+        return Err(ApiError::InvalidRequest("if_replying of a rewind must be reject or stop".into()));
+    }
     let propose = async |action| conditions.clone().propose(&scope, &id, if_version, action).await;
     // The older command is used where it suffices, so that rewinds keep working during an upgrade.
     let reply = match idempotency {

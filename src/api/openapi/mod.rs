@@ -3,6 +3,7 @@
 
 mod operation;
 mod operators;
+mod replies;
 mod schema;
 
 use std::sync::LazyLock;

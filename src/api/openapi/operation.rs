@@ -57,6 +57,10 @@ impl OperationDraft {
         self.path("seq", Kind::Text, &text)
     }
 
+    pub(crate) fn reply(self) -> OperationDraft {
+        self.path("reply", Kind::Text, "The id of the reply: 1 to 128 bytes of UTF-8, percent-encoded.")
+    }
+
     pub(crate) fn query(self, name: &str, kind: Kind, text: &str) -> OperationDraft {
         self.parameter(name, ParameterIn::Query, kind, text)
     }

@@ -6,6 +6,9 @@ use utoipa::ToSchema;
 use utoipa::openapi::schema::Components;
 
 use super::operators::{Cluster, Erasure, Health, Node, NodeName, Obstacle};
+use super::replies::{BeginReply, Chunks, EndReply, IfReplying};
+use crate::api::replies::read::{OpenReplies, OpenReply, ReplyState};
+use crate::api::replies::write::{ChunksWritten, ReplyBegun};
 
 /// A component for every schema.
 pub(super) fn components() -> Components {
@@ -42,6 +45,15 @@ pub(super) fn components() -> Components {
         .schema_from::<Rewind>()
         .schema_from::<RewoundEvents>()
         .schema_from::<RewoundMessages>()
+        .schema_from::<IfReplying>()
+        .schema_from::<BeginReply>()
+        .schema_from::<ReplyBegun>()
+        .schema_from::<Chunks>()
+        .schema_from::<ChunksWritten>()
+        .schema_from::<EndReply>()
+        .schema_from::<ReplyState>()
+        .schema_from::<OpenReplies>()
+        .schema_from::<OpenReply>()
         .schema_from::<Health>()
         .schema_from::<NodeName>()
         .schema_from::<Cluster>()
@@ -209,12 +221,12 @@ struct Part(Map<String, Value>);
 /// members are kept. `created_at` may say when it was written, in RFC 3339 or in seconds since 1970.
 #[derive(ToSchema)]
 #[schema(example = json!({"role": "user", "content": "Hello"}))]
-struct NewMessage(Map<String, Value>);
+pub(super) struct NewMessage(Map<String, Value>);
 
 /// The SDK that the messages come from. If it is omitted, the server recognises them by their members.
 #[derive(ToSchema)]
 #[schema(rename_all = "kebab-case")]
-enum Format {
+pub(super) enum Format {
     OpenaiChat,
     OpenaiResponses,
     Anthropic,
@@ -245,6 +257,7 @@ macro_rules! append {
             metadata: Option<Map<String, Value>>,
             /// Deletes the conversation after that, so that it can only be read.
             close: Option<bool>,
+            if_replying: Option<IfReplying>,
         }
     };
 }
@@ -462,6 +475,7 @@ struct Rewind {
     /// The SDK in whose form the answer has the messages that were taken back.
     format: Option<Format>,
     if_version: Option<u64>,
+    if_replying: Option<IfReplying>,
 }
 
 macro_rules! rewound {
@@ -507,6 +521,12 @@ struct Error {
     budget_tokens: Option<u64>,
     /// With `awaiting_results`.
     tool_call_ids: Option<Vec<String>>,
+    /// With `replying`: the ids of the open replies.
+    replies: Option<Vec<String>>,
+    /// With `reply_ended`.
+    status: Option<String>,
+    /// With `chunk_gap`: the number of the first missing chunk.
+    next: Option<u64>,
     /// With `rate_limited` and `erased`.
     retry_after_ms: Option<u64>,
     /// With `internal` and `unknown_outcome`: the id under which the server's log has the request.

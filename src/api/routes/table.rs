@@ -7,12 +7,13 @@ use http::Method;
 use super::Class::{Health, Lasting, LastingIf, Monitoring, Operator, Work};
 use super::{Route, route};
 use crate::api::access::Right::{
-    AnyKey, Backup, Follow, Inspect, List, Metrics, Operate, Public, Read, Root, Status, View, Write,
+    AnyKey, Backup, Follow, Inspect, List, Metrics, Operate, Public, Read, Root, Status, Stop, View, Write,
 };
 use crate::api::handlers::{
     append, cluster, compact, conversations, erasures, event, events, health, internal, listing, rewind,
     window,
 };
+use crate::api::replies::{read, replay, write};
 use crate::api::{console, openapi, stream};
 
 const GET: Method = Method::GET;
@@ -55,6 +56,19 @@ pub(super) fn api() -> Vec<Route> {
         route(GET, "/v1/conversations/{id}/stream", Follow, Lasting, stream::open).doc(stream::open_doc),
         route(GET, "/v1/conversations/{id}/events/{seq}", View, Work, event::read).doc(event::read_doc),
         route(DELETE, "/v1/conversations/{id}/events/{seq}", Write, Work, event::erase).doc(event::erase_doc),
+
+        route(GET, "/v1/conversations/{id}/replies", View, Work, read::list).doc(read::list_doc),
+        route(PUT, "/v1/conversations/{id}/replies/{reply}", Write, Work, write::begin).doc(write::begin_doc),
+        route(GET, "/v1/conversations/{id}/replies/{reply}", View, LastingIf(read::waits), read::get)
+            .doc(read::get_doc),
+        route(POST, "/v1/conversations/{id}/replies/{reply}/chunks", Write, Lasting, write::chunks)
+            .doc(write::chunks_doc),
+        route(POST, "/v1/conversations/{id}/replies/{reply}/end", Write, Work, write::end)
+            .doc(write::end_doc),
+        route(POST, "/v1/conversations/{id}/replies/{reply}/stop", Stop, Work, write::stop)
+            .doc(write::stop_doc),
+        route(GET, "/v1/conversations/{id}/replies/{reply}/stream", Follow, Lasting, replay::open)
+            .doc(replay::open_doc),
 
         route(GET, "/internal/digests", Backup, Work, internal::replica_digests),
         route(GET, "/internal/versions", Backup, Work, internal::version_digests),

@@ -1,10 +1,14 @@
 //! The frames that a stream sends: JSON objects with a `type` and a `version`, in the dialect's words.
 
+use std::borrow::Cow;
+
 use axum::extract::ws::Utf8Bytes;
 
 use crate::api::dialect::Dialect;
 use crate::api::wire::json_writer::Json;
 use crate::api::wire::viewed::Viewed;
+use crate::conversation::{ReplyId, ReplyInfo};
+use crate::formats::reply::ReplyFormat;
 use crate::shards::Usage;
 
 /// A frame. After processing it, a client can resume with `version` as its cursor.
@@ -74,6 +78,42 @@ impl Frame {
     /// The client's token has expired, or its key is revoked. It reconnects with another one.
     pub(super) fn expired(version: u64) -> Frame {
         Frame::new("expired", version, 64, |_| {})
+    }
+
+    /// The replies that the client should show, with the format of their chunks.
+    pub(super) fn replies<'a>(version: u64, open: impl Iterator<Item = (&'a ReplyId, ReplyFormat)>) -> Frame {
+        Frame::new("replies", version, 128, |json| {
+            json.raw(r#","open":"#).list(open, |json, (id, format)| {
+                json.raw(r#"{"id":"#).string(id.as_str()).raw(r#","format":"#).string(format.name()).raw("}");
+            });
+        })
+    }
+
+    /// A chunk that the client does not get is `null`, so that the others keep their numbers.
+    pub(super) fn chunks<'a>(
+        version: u64,
+        reply: &ReplyId,
+        from: u64,
+        chunks: impl Iterator<Item = Option<Cow<'a, str>>>,
+    ) -> Frame {
+        Frame::new("chunks", version, 512, |json| {
+            json.raw(r#","reply":"#).string(reply.as_str()).raw(r#","from":"#).number(from);
+            json.raw(r#","chunks":"#).list(chunks, |json, chunk| {
+                json.raw_on_one_line(chunk.as_deref().unwrap_or("null"));
+            });
+        })
+    }
+
+    pub(super) fn reply_ended(version: u64, reply: &ReplyInfo) -> Frame {
+        Frame::new("reply_ended", version, 128, |json| {
+            json.raw(r#","reply":"#)
+                .string(reply.id.as_str())
+                .raw(r#","status":"#)
+                .string(reply.status.as_str());
+            json.raw(r#","seqs":"#).list(reply.end.iter().flat_map(|end| &end.seqs), |json, seq| {
+                json.number(*seq);
+            });
+        })
     }
 
     pub(super) fn ping(version: u64) -> Frame {

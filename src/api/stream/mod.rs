@@ -7,6 +7,7 @@ mod change;
 mod frame;
 mod newest;
 mod ping;
+mod replies;
 mod source;
 mod sse;
 mod websocket;
@@ -21,11 +22,15 @@ use http::request::Parts as Head;
 use http::{HeaderMap, StatusCode, header};
 
 pub(crate) use self::newest::Followed;
+pub(crate) use self::ping::pings;
+use self::replies::Replies;
 use self::source::Source;
+pub(crate) use self::sse::event_stream;
 use super::dialect::Dialect;
 use super::error::ApiError;
 use super::extract::Id;
 use super::openapi::{Kind, Operation, describe};
+use super::replies::Lens;
 use super::scope::{Scope, StreamPermit};
 use super::transport::connection_caps::ConnectionPermit;
 use super::wire::media_type;
@@ -44,6 +49,8 @@ pub(super) async fn open(
         scope.dialect = Dialect::Mixed;
     }
     let include_events = params.flag(scope.dialect.include_flag(), true)?;
+    let lens =
+        params.flag("replies", false)?.then(|| Lens::new(scope.principal.view(), &params)).transpose()?;
     let from_query = params.number("cursor", 0..=u64::MAX)?;
     // A client that reconnects by itself repeats the URL. How far it got is in the header.
     let cursor = match transport {
@@ -51,7 +58,8 @@ pub(super) async fn open(
         Transport::WebSocket => from_query,
     };
     let permit = StreamPermit::take(&scope)?;
-    let source = Source::open(&scope, id, cursor, include_events).await?;
+    let replies = lens.map(|lens| Replies::new(&scope, id.clone(), lens)).transpose()?;
+    let source = Source::open(&scope, id, cursor, include_events, replies).await?;
     match transport {
         // This answer makes an `EventSource` stop reconnecting.
         Transport::Sse if source.is_spent() => Ok(StatusCode::NO_CONTENT.into_response()),
@@ -81,6 +89,8 @@ pub(super) fn open_doc(dialect: Dialect) -> Operation {
         Kind::Number,
         "The last version that you have processed. 0: from the beginning. Omitted: from now on.",
     )
+    .query("replies", Kind::Flag, "`true`: also the frames `replies`, `chunks` and `reply_ended`.")
+    .query("as", Kind::OneOf(&["text"]), "With `replies`: only the text of each chunk, or `null`.")
     .query(
         dialect.include_flag(),
         Kind::Flag,

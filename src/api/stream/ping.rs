@@ -5,7 +5,7 @@ use std::time::Duration;
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at};
 
 /// First after one period, and never several at once to make up for lost time.
-pub(super) fn pings(every: Duration) -> Interval {
+pub(crate) fn pings(every: Duration) -> Interval {
     let mut interval = interval_at(Instant::now() + every, every);
     interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
     interval

@@ -15,12 +15,14 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::OptionFuture;
 use prometheus::IntCounter;
 use tokio::time::{Instant, Sleep, sleep_until};
 
 use super::change::{FramedChange, Kind};
 use super::frame::Frame;
 use super::newest::Newest;
+use super::replies::Replies;
 use crate::api::dialect::Dialect;
 use crate::api::error::ApiError;
 use crate::api::scope::Scope;
@@ -46,6 +48,8 @@ pub(super) struct Source {
     /// The version at which the conversation began. If the id gets a new life, that has another one.
     first_version: u64,
     include_events: bool,
+    /// Set if the client wants frames about replies.
+    replies: Option<Box<Replies>>,
     /// The version of the last change that was turned into frames.
     position: u64,
     /// The version of the last frame that was taken.
@@ -82,6 +86,7 @@ impl Source {
         id: ConversationId,
         cursor: Option<u64>,
         include_events: bool,
+        replies: Option<Replies>,
     ) -> Result<Source, ApiError> {
         let shards = scope.app.shards.clone();
         // Watch before the first read: a replica on this node may get entries late until it reports that
@@ -100,6 +105,7 @@ impl Source {
             watcher,
             first_version,
             include_events,
+            replies: replies.map(Box::new),
             position,
             delivered: position,
             frames_total: scope.app.metrics.stream_frames_total.clone(),
@@ -190,7 +196,12 @@ impl Source {
             if self.is_over {
                 return Ok(None);
             }
-            if let Some(change) = self.page.front() {
+            // Boxed, since most streams do without it and should not take memory for it.
+            if let Some(replies) = &mut self.replies
+                && let Some(frame) = Box::pin(replies.next(self.position)).await?
+            {
+                self.ready.push_back(frame);
+            } else if let Some(change) = self.page.front() {
                 let version = change.version;
                 if change.kind == Kind::Settings {
                     // Other tasks get their turn between two lookups.
@@ -214,6 +225,9 @@ impl Source {
                 self.wait().await;
             } else {
                 self.read().await?;
+                if let Some((replies, last)) = self.replies.as_mut().zip(self.page.back()) {
+                    replies.before_changes(last.version);
+                }
             }
         }
     }
@@ -262,9 +276,11 @@ impl Source {
         (self.is_over, self.is_erased) = (true, true);
     }
 
-    /// Turns the page into frames, up to the first change that needs a lookup.
+    /// Turns the page into frames, up to the first change that needs a lookup or follows a reply's end.
     fn on_changes(&mut self) {
-        while let Some(change) = self.page.pop_front() {
+        while !self.replies.as_ref().is_some_and(|replies| replies.come_first(self.position))
+            && let Some(change) = self.page.pop_front()
+        {
             let version = change.version;
             match change.kind {
                 Kind::Settings => return self.page.push_front(change),
@@ -310,12 +326,14 @@ impl Source {
         }
     }
 
-    /// Waits for new changes, or until a `window` frame is due.
+    /// Waits for new changes or news of replies, or until a `window` frame is due.
     async fn wait(&mut self) {
         self.is_live = true;
+        let replies = OptionFuture::from(self.replies.as_mut().map(|replies| Box::pin(replies.changed())));
         tokio::select! {
             biased;
             () = self.watcher.beyond(self.position) => self.is_last_page = false,
+            Some(()) = replies => {}
             () = self.window_timer.as_mut(), if self.owes_window => {}
         }
     }

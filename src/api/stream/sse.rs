@@ -41,7 +41,12 @@ pub(super) fn respond(source: Source, permit: StreamPermit, scope: &Scope) -> Re
         let chunk = events.next().await?;
         Some((Ok::<_, Infallible>(chunk), events))
     });
-    let mut response = Response::new(Body::from_stream(chunks));
+    event_stream(Body::from_stream(chunks))
+}
+
+/// A response of server-sent events, which proxies must neither cache nor buffer.
+pub(crate) fn event_stream(events: Body) -> Response {
+    let mut response = Response::new(events);
     let mut set = |name, value| response.headers_mut().insert(name, HeaderValue::from_static(value));
     set(header::CONTENT_TYPE, media_type::EVENT_STREAM);
     set(header::CACHE_CONTROL, "no-cache");

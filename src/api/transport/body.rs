@@ -59,6 +59,11 @@ impl Bodies {
         Ok(received)
     }
 
+    /// Takes memory for a body that its handler reads itself.
+    pub(crate) fn reserve(&self, bytes: usize) -> Result<OwnedSemaphorePermit, ApiError> {
+        reserve(&self.allowance, bytes)
+    }
+
     /// Like [`Bodies::receive`], but for any media type.
     pub(crate) async fn receive_any(
         &self,
@@ -125,16 +130,19 @@ impl BodyReceiver<'_> {
     }
 
     fn account(&mut self, bytes: usize) -> Result<(), ApiError> {
-        let more = u32::try_from(bytes)
-            .ok()
-            .and_then(|bytes| self.allowance.clone().try_acquire_many_owned(bytes).ok());
-        let more = more.ok_or_else(|| ApiError::Unavailable("too many request bodies at once".into()))?;
+        let more = reserve(self.allowance, bytes)?;
         match &mut self.memory {
             Some(memory) => memory.merge(more),
             none => *none = Some(more),
         }
         Ok(())
     }
+}
+
+fn reserve(allowance: &Arc<Semaphore>, bytes: usize) -> Result<OwnedSemaphorePermit, ApiError> {
+    let memory =
+        u32::try_from(bytes).ok().and_then(|bytes| allowance.clone().try_acquire_many_owned(bytes).ok());
+    memory.ok_or_else(|| ApiError::Unavailable("too many request bodies at once".into()))
 }
 
 fn content_length(headers: &HeaderMap) -> Option<u64> {
@@ -153,6 +161,10 @@ fn require_json(headers: &HeaderMap) -> Result<(), ApiError> {
             return Err(ApiError::UnsupportedMediaType("Content-Type must be application/json"));
         }
     }
+    require_no_encoding(headers)
+}
+
+pub(crate) fn require_no_encoding(headers: &HeaderMap) -> Result<(), ApiError> {
     match headers.get(header::CONTENT_ENCODING) {
         Some(value) if !value.as_bytes().eq_ignore_ascii_case(b"identity") => {
             Err(ApiError::UnsupportedMediaType("Content-Encoding of a request is not supported"))

@@ -33,6 +33,8 @@ pub(crate) struct Limits {
     /// Largest encoded piece of a conversation that is being restored.
     pub piece_bytes: usize,
     pub streams: usize,
+    /// Readers of single replies, and likewise their writers.
+    pub reply_connections: usize,
     pub connections: usize,
     pub connections_per_address: usize,
     pub in_flight: usize,
@@ -65,6 +67,7 @@ impl Limits {
             batch_bytes: bytes(config.batch_body_max_bytes),
             piece_bytes: bytes(piece_bytes(config)),
             streams: config.stream_max_connections,
+            reply_connections: config.reply_max_connections,
             connections: config.max_connections,
             connections_per_address: config.max_connections_per_address,
             in_flight: config.max_inflight_requests,

@@ -15,21 +15,32 @@ use http_body_util::BodyExt;
 use parking_lot::Mutex;
 use tokio::time::{Instant, timeout_at};
 
+use crate::api::wire::media_type;
+
 /// How much of a refused body is read, and for how long, so that its sender gets to see the refusal.
 const DISCARD_BYTES_MAX: usize = 256 << 20;
 /// The same for a request without a valid API key.
 const DISCARD_UNAUTHORIZED_BYTES_MAX: usize = 1 << 20;
 const DISCARD_MAX: Duration = Duration::from_secs(5);
+/// The same for a pipe. Its body has no end in sight, and its sender must learn soon that it should stop.
+const DISCARD_PIPE_MAX: Duration = Duration::from_millis(100);
 
 /// The rest of a request's body, once the handler no longer reads it.
 #[derive(Clone)]
-pub(crate) struct UnreadBody(Arc<Mutex<Option<Body>>>);
+pub(crate) struct UnreadBody {
+    rest: Arc<Mutex<Option<Body>>>,
+    time_max: Duration,
+}
 
 impl UnreadBody {
     /// Returns the same request. If its body is dropped before its end, the rest is kept in the returned
     /// [`UnreadBody`].
     pub(crate) fn of(request: Request) -> (Request, UnreadBody) {
-        let unread = UnreadBody(Arc::default());
+        let is_pipe = media_type::is_sent(request.headers(), media_type::EVENT_STREAM);
+        let unread = UnreadBody {
+            rest: Arc::default(),
+            time_max: if is_pipe { DISCARD_PIPE_MAX } else { DISCARD_MAX },
+        };
         // A client that sends `Expect` sends the body only once it is asked to, which the first read does.
         let is_sent = !request.headers().contains_key(header::EXPECT);
         let request = request.map(|body| {
@@ -50,8 +61,8 @@ impl UnreadBody {
             StatusCode::UNAUTHORIZED => DISCARD_UNAUTHORIZED_BYTES_MAX,
             _ => DISCARD_BYTES_MAX,
         };
-        let Some(mut body) = self.0.lock().take() else { return };
-        let (deadline, mut read) = (Instant::now() + DISCARD_MAX, 0);
+        let Some(mut body) = self.rest.lock().take() else { return };
+        let (deadline, mut read) = (Instant::now() + self.time_max, 0);
         while read < bytes_max {
             match timeout_at(deadline, body.frame()).await {
                 Ok(Some(Ok(frame))) => read += frame.data_ref().map_or(0, Bytes::len),
@@ -62,7 +73,7 @@ impl UnreadBody {
 
     /// Whether there is something to discard.
     pub(crate) fn is_left(&self) -> bool {
-        self.0.lock().is_some()
+        self.rest.lock().is_some()
     }
 }
 
@@ -97,7 +108,7 @@ impl http_body::Body for KeepRest {
 impl Drop for KeepRest {
     fn drop(&mut self) {
         if self.is_sent && !self.body.is_end_stream() {
-            *self.unread.0.lock() = Some(std::mem::take(&mut self.body));
+            *self.unread.rest.lock() = Some(std::mem::take(&mut self.body));
         }
     }
 }

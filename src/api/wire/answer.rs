@@ -162,6 +162,11 @@ pub(crate) fn respond(status: StatusCode, text: impl Into<Body>) -> Response {
     response
 }
 
+/// Answers with a value whose type is also its schema in the API document.
+pub(crate) fn json(status: StatusCode, value: &impl serde::Serialize) -> Response {
+    respond(status, serde_json::to_vec(value).expect("a response has only strings as keys"))
+}
+
 /// The answer to a write that only has a new version to tell.
 pub(crate) fn version(version: u64) -> Response {
     let mut json = Json::with_capacity(32);

@@ -10,6 +10,12 @@ pub(crate) const NDJSON: &str = "application/x-ndjson";
 /// Server-sent events.
 pub(crate) const EVENT_STREAM: &str = "text/event-stream";
 
+/// Whether a request's body is of this media type.
+pub(crate) fn is_sent(headers: &HeaderMap, media: &str) -> bool {
+    let sent = headers.get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok()?.split(';').next());
+    sent.is_some_and(|sent| sent.trim().eq_ignore_ascii_case(media))
+}
+
 /// Refuses a client that does not accept JSON.
 pub(crate) fn check_accepts_json(headers: &HeaderMap) -> Result<(), ApiError> {
     if accepts(headers, JSON) {

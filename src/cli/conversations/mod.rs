@@ -13,6 +13,7 @@ pub(crate) mod import;
 pub(crate) mod list;
 pub(crate) mod put;
 pub(crate) mod recognise;
+pub(crate) mod reply;
 pub(crate) mod rewind;
 pub(crate) mod taken_back;
 pub(crate) mod window;

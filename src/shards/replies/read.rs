@@ -132,7 +132,10 @@ impl ReplyReader {
         }
     }
 
-    async fn read(&self, consistency: Consistency) -> Result<Option<(ReplyInfo, RepliesPage)>, ReadError> {
+    async fn read(
+        &mut self,
+        consistency: Consistency,
+    ) -> Result<Option<(ReplyInfo, RepliesPage)>, ReadError> {
         let options = ReadOptions { consistency, min_version: None };
         let page = self.shards.reply(&self.id, &self.reply, self.from, options).await?;
         Ok(page

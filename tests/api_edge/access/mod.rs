@@ -4,6 +4,7 @@ mod browser;
 #[path = "../../support/jwt.rs"]
 mod jwt;
 mod keys;
+mod replies;
 mod routes;
 mod tokens;
 mod views;

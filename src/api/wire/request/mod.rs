@@ -8,6 +8,8 @@
 //! - `null` for an optional member means that it is absent. Only for the end of a conversation it means
 //!   never.
 
+mod replies;
+
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::fmt;
@@ -17,6 +19,8 @@ use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
 use sha2::{Digest, Sha256};
 
+use self::replies::if_replying;
+pub(crate) use self::replies::{Begin, End, IF_REPLYING, chunk_too_large, chunks};
 use super::shape::{Items, List, Object, is_object, must_be, string, whole_number};
 use crate::api::dialect::Dialect;
 use crate::api::error::ApiError;
@@ -24,8 +28,8 @@ use crate::api::transport::limits::BODY_SETTING;
 use crate::api::wire::time;
 use crate::config::EstimatorSpec;
 use crate::conversation::{
-    CompactRange, ConversationId, EventId, Idempotency, MAX_METADATA_BYTES, MAX_PARTS, NewExpiry, Policy,
-    Put, valid_trigger_ratio,
+    CompactRange, ConversationId, EventId, Idempotency, IfReplying, MAX_METADATA_BYTES, MAX_PARTS, NewExpiry,
+    Policy, Put, valid_trigger_ratio,
 };
 use crate::formats::Format;
 pub(crate) use crate::formats::intake::Message;
@@ -73,6 +77,7 @@ pub(crate) struct AppendOptions {
     /// The same as a node of version 0.1.0 remembers it, if that differs.
     pub older_idempotency: Option<Idempotency>,
     pub if_version: Option<u64>,
+    pub if_replying: Option<IfReplying>,
     /// `None`: it only appends. Boxed, since most appends do without it and should not take memory for it.
     pub extras: Option<Box<Extras>>,
 }
@@ -121,6 +126,7 @@ impl<'a> Append<'a> {
             estimator: Option<&'a RawValue>,
             idempotency_key: Option<&'a RawValue>,
             if_version: Option<&'a RawValue>,
+            if_replying: Option<&'a RawValue>,
             create: Option<&'a RawValue>,
             metadata: Option<&'a RawValue>,
             close: Option<&'a RawValue>,
@@ -149,6 +155,7 @@ impl<'a> Append<'a> {
             return Err(too_large("The request body".into(), one_bytes_max));
         }
         let if_version = optional_number(fields.if_version, "if_version")?;
+        let if_replying = if_replying(fields.if_replying)?;
         let extras = Extras {
             rewind_to: optional(fields.rewind_to, "rewind_to", SIGNED, |raw| integer(raw.get()))?,
             replace: flag(fields.replace, "replace")?,
@@ -171,8 +178,15 @@ impl<'a> Append<'a> {
         });
         let (idempotency, older_idempotency) = idempotency.unzip();
         let older_idempotency = older_idempotency.flatten();
-        let options =
-            AppendOptions { event_ids, is_batch, idempotency, older_idempotency, if_version, extras };
+        let options = AppendOptions {
+            event_ids,
+            is_batch,
+            idempotency,
+            older_idempotency,
+            if_version,
+            if_replying,
+            extras,
+        };
         Ok(Append { messages, estimator: named_estimator(fields.estimator)?, options })
     }
 }
@@ -257,6 +271,7 @@ pub(crate) struct Rewind {
     pub format: Option<Format>,
     pub if_version: Option<u64>,
     pub idempotency: Option<Idempotency>,
+    pub if_replying: Option<IfReplying>,
 }
 
 impl Rewind {
@@ -268,6 +283,7 @@ impl Rewind {
             format: Option<&'a RawValue>,
             if_version: Option<&'a RawValue>,
             idempotency_key: Option<&'a RawValue>,
+            if_replying: Option<&'a RawValue>,
         }
         let (fields, _): (Fields<'_>, _) = members(bytes, ALONE)?;
         let to_seq =
@@ -278,6 +294,7 @@ impl Rewind {
             idempotency: key_digest(fields.idempotency_key)?.map(|key| Idempotency { key, body }),
             format: named_format(fields.format)?,
             if_version: optional_number(fields.if_version, "if_version")?,
+            if_replying: if_replying(fields.if_replying)?,
         })
     }
 }
@@ -443,7 +460,7 @@ fn read<'a>(json: &'a RawValue, format: Option<Format>, place: Place) -> Result<
 /// The own ids of messages, for [`AppendOptions::event_ids`]. Refuses two different messages with the same
 /// id, unless they are items: some servers with the API of OpenAI Responses repeat ids within a response. So
 /// may a copy of a log, with `keep_ids`.
-fn event_ids(
+pub(crate) fn event_ids(
     messages: &[Message<'_>],
     field: &'static str,
     keep_ids: bool,

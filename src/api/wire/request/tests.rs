@@ -293,7 +293,8 @@ fn what_else_an_append_does_is_checked() {
 #[test]
 fn rewinds() {
     let parse = |body: Value| Rewind::parse(body.to_string().as_bytes()).map_err(text);
-    let rewind = |to_seq| Rewind { to_seq, format: None, if_version: None, idempotency: None };
+    let rewind =
+        |to_seq| Rewind { to_seq, format: None, if_version: None, idempotency: None, if_replying: None };
     assert_eq!(parse(json!({"to_seq": 0})), Ok(rewind(0)));
     assert_eq!(parse(json!({"to_seq": -1, "if_version": null})), Ok(rewind(-1)));
     let guarded = Rewind { format: Some(Format::Gemini), if_version: Some(7), ..rewind(40) };

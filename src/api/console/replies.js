@@ -1,0 +1,56 @@
+// The replies that are being written, as they grow. One disappears when it ends: its message is then in the log.
+
+import { follow, stopReply } from "./client.js";
+import { h, pause, problem } from "./dom.js";
+
+const AGAIN_MS = 1_000;
+
+/** An element that shows the open replies of a conversation until `signal` is aborted. */
+export function openReplies(id, signal) {
+  const list = h("div", { class: "messages replies", "aria-label": "Open replies" });
+  const open = new Map();
+  const forget = (reply) => {
+    open.get(reply)?.element.remove();
+    open.delete(reply);
+  };
+  let isOver = false;
+  const onFrame = (frame) => {
+    isOver = frame.type === "tombstoned" || (frame.type === "erased" && frame.seq === undefined);
+    if (frame.type === "replies") {
+      for (const reply of open.keys()) if (!frame.open.some((listed) => listed.id === reply)) forget(reply);
+      for (const listed of frame.open.filter((listed) => !open.has(listed.id))) {
+        open.set(listed.id, growing(id, listed.id));
+        list.append(open.get(listed.id).element);
+      }
+    } else if (frame.type === "chunks") {
+      open.get(frame.reply)?.add(frame.chunks);
+    } else if (frame.type === "reply_ended") {
+      forget(frame.reply);
+    }
+  };
+  (async () => {
+    while (!signal.aborted && !isOver) {
+      // The log beside this element reports errors.
+      await follow(id, { includeEvents: "false", replies: "true", as: "text" }, signal, () => {}, onFrame)
+        .catch((error) => (isOver = error.status >= 400 && error.status < 500));
+      // The next connection begins each reply again.
+      [...open.keys()].forEach(forget);
+      await pause(AGAIN_MS, signal);
+    }
+  })();
+  return list;
+}
+
+function growing(id, reply) {
+  const text = h("p", { class: "text", dir: "auto" });
+  const body = h("div", { class: "body" }, text);
+  const stop = () => stopReply(id, reply).catch((error) => body.append(problem(error)));
+  const element = h("article", { class: "message", "data-role": "assistant", "aria-busy": "true" },
+    h("header", {}, h("b", { class: "role" }, "assistant"), h("span", { class: "muted", title: reply }, "replying")),
+    body, h("button", { type: "button", class: "stop", onclick: stop }, "Stop"));
+  const add = (chunks) => {
+    text.append(chunks.join(""));
+    body.scrollTop = body.scrollHeight;
+  };
+  return { element, add };
+}

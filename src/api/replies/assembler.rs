@@ -1,0 +1,52 @@
+//! Turns the chunks of a closed reply into the messages that are appended.
+
+use super::format_named;
+use crate::api::body_parser::BodyParser;
+use crate::api::wire::request::{self, BATCH_MAX};
+use crate::conversation::{ReplyStatus, Write};
+use crate::formats::intake::Message;
+use crate::formats::reply::{Assembly, Progress};
+use crate::shards::{Assembler, ClosedReply};
+use crate::tokens::Estimator;
+
+pub(crate) struct MessageAssembler {
+    pub parser: BodyParser,
+    /// The largest message.
+    pub bytes_max: usize,
+}
+
+impl Assembler for MessageAssembler {
+    fn assemble(&self, reply: &ClosedReply) -> (ReplyStatus, Write) {
+        let format = format_named(&reply.format);
+        let assemble = |status: ReplyStatus| {
+            let assembly = Assembly {
+                format,
+                id: reply.id.as_str(),
+                interrupted: (status != ReplyStatus::Completed).then(|| status.as_str()),
+                metadata: reply.metadata.as_deref().and_then(|json| str::from_utf8(json).ok()),
+                max_bytes: self.bytes_max,
+                max_messages: BATCH_MAX,
+            };
+            assembly.of(reply.chunks.iter().filter_map(|chunk| str::from_utf8(chunk).ok()))
+        };
+        let (mut status, mut assembled) = (reply.status, assemble(reply.status));
+        // A writer that relays chunks need not notice that one of them reports an error.
+        if status == ReplyStatus::Completed && assembled.progress == Progress::Failed {
+            status = ReplyStatus::Failed;
+            assembled = assemble(status);
+        }
+        if assembled.is_cut {
+            status = ReplyStatus::TooLarge;
+        }
+        let read = |json| {
+            let message = Message::read(json, format.of_messages());
+            message.inspect_err(|error| tracing::error!(event = "reply_message_rejected", %error)).ok()
+        };
+        let messages: Vec<Message<'_>> =
+            assembled.messages.iter().map(String::as_str).filter_map(read).collect();
+        let event_ids = request::event_ids(&messages, "events", true).unwrap_or_default();
+        let estimator = reply.estimator.as_deref().and_then(|name| Estimator::parse(name).ok());
+        let messages = self.parser.count_blocking(messages, estimator);
+        (status, Write { messages, event_ids, ..Write::default() })
+    }
+}

@@ -1,0 +1,267 @@
+//! The pipe: one request whose body is a provider's stream, and whose response is the reply's outcome.
+//!
+//! It does what a client with batches would do: it keeps one write in flight, collects the next batch
+//! meanwhile, sends heartbeats, and retries, because its sender cannot. If writes fall behind, it stops
+//! reading, which holds the sender back.
+
+use std::pin::pin;
+use std::time::Duration;
+
+use axum::body::Body;
+use axum::extract::Request;
+use axum::response::{IntoResponse, Response};
+use bytes::Bytes;
+use http::{HeaderValue, header};
+use http_body_util::BodyExt;
+use serde::de::IgnoredAny;
+use tokio::sync::OwnedSemaphorePermit;
+use tokio::time::{Instant, sleep, timeout_at};
+
+use super::event_stream::{Event, EventReader};
+use super::writer::Writer;
+use super::{find, read, write};
+use crate::api::error::ApiError;
+use crate::api::scope::{Scope, StreamPermit};
+use crate::api::transport::body::require_no_encoding;
+use crate::api::wire::media_type;
+use crate::api::wire::request::chunk_too_large;
+use crate::conversation::{ConversationId, EndReply, ReplyId, ReplyInfo, ReplyStatus};
+use crate::formats::json_check;
+use crate::formats::reply::{Progress, ReplyFormat};
+use crate::shards::ReadOptions;
+
+/// The body is not read on while this many bytes wait for their write.
+const BATCH_BYTES_MAX: usize = 256 << 10;
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
+
+/// Whether a request to write chunks is a pipe.
+pub(super) fn is_pipe(request: &Request) -> bool {
+    media_type::is_sent(request.headers(), media_type::EVENT_STREAM)
+}
+
+pub(super) async fn pipe(
+    scope: Scope,
+    id: ConversationId,
+    reply: &ReplyId,
+    writer: Writer,
+    from: u64,
+    request: Request,
+) -> Result<Response, ApiError> {
+    require_no_encoding(request.headers())?;
+    let permit = StreamPermit::to_write_reply(&scope)?;
+    let reply = find(&scope, &id, reply).await?;
+    if Writer::of(&reply) != writer {
+        return Err(ApiError::TakenOver);
+    } else if reply.status != ReplyStatus::Open {
+        return Err(ApiError::ReplyEnded(reply.status));
+    } else if from > reply.next {
+        return Err(ApiError::ChunkGap { next: reply.next });
+    }
+    let pipe = Pipe { scope, id, reply, writer };
+    let mut inlet = Inlet::new(request.into_body(), writer.format, pipe.progress_before(from).await?);
+    // In a task of its own, so that what has arrived is written even if the sender dies.
+    let piped = tokio::spawn(async move {
+        let _permit = permit;
+        let outcome = tokio::select! {
+            ended = read::ended(&pipe.scope, &pipe.id, &pipe.reply) => ended,
+            outcome = pipe.relay(&mut inlet, from) => outcome,
+        };
+        let mut response = outcome.map(|reply| read::respond(&reply)).into_response();
+        if inlet.state != State::Ended {
+            // Some HTTP clients look at a response only when they can no longer send.
+            response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
+        }
+        response
+    });
+    piped.await.map_err(|error| ApiError::Internal(format!("a pipe failed: {error}")))
+}
+
+struct Pipe {
+    scope: Scope,
+    id: ConversationId,
+    reply: ReplyInfo,
+    writer: Writer,
+}
+
+impl Pipe {
+    /// A pipe that continues a reply may come after the chunk that ends the provider's stream.
+    async fn progress_before(&self, from: u64) -> Result<Progress, ApiError> {
+        let format = self.writer.format;
+        let (mut progress, mut next) = (Progress::new(format), 0);
+        while next < from {
+            let page =
+                self.scope.app.shards.reply(&self.id, &self.reply.id, Some(next), ReadOptions::default());
+            let page = page.await?.filter(|page| !page.chunks.is_empty()).ok_or(ApiError::NoSuchReply)?;
+            for (chunk, _) in page.chunks.iter().zip(next..from) {
+                progress = progress.after(format, &String::from_utf8_lossy(chunk));
+            }
+            next += page.chunks.len() as u64;
+        }
+        Ok(progress)
+    }
+
+    /// Writes the whole body, and ends the reply.
+    async fn relay(&self, inlet: &mut Inlet, from: u64) -> Result<ReplyInfo, ApiError> {
+        let (app, id, reply) = (&self.scope.app, &self.id, &self.reply.id);
+        let next = match self.write_all(inlet, from).await {
+            Err(ApiError::ReplyEnded(_)) => return read::ended(&self.scope, id, &self.reply).await,
+            written => written?,
+        };
+        let failed = inlet.progress != Progress::Complete;
+        let end = || EndReply { writer: self.writer.number, next: Some(next), failed, events: None };
+        self.retried(|| async { Ok(app.shards.end_reply(id, reply, end()).await?) }).await
+    }
+
+    /// Returns the number after the last chunk.
+    async fn write_all(&self, inlet: &mut Inlet, mut next: u64) -> Result<u64, ApiError> {
+        let Pipe { scope, id, reply, writer } = self;
+        let heartbeat = Duration::from_secs(reply.idle_seconds.into()) / 3;
+        // A model call cannot be repeated, so it gets some time to finish when the node shuts down.
+        let mut too_late = pin!(async {
+            scope.app.closing.cancelled().await;
+            sleep(scope.app.limits.finish / 2).await;
+        });
+        // The reply may have been silent for most of its idle time. Usually the first chunk comes sooner.
+        let mut heartbeat_at = Instant::now() + RETRY_PAUSE;
+        loop {
+            while inlet.batch.is_empty() && inlet.state == State::Open {
+                tokio::select! {
+                    biased;
+                    () = &mut too_late => return Err(ApiError::Draining),
+                    received = timeout_at(heartbeat_at, inlet.receive(scope)) => if received.is_err() { break },
+                }
+            }
+            let batch = inlet.take();
+            match &inlet.state {
+                State::Ended if batch.is_empty() => return Ok(next),
+                State::Broken(error) if batch.is_empty() => return Err(error.clone()),
+                _ => {}
+            }
+            let from = next;
+            let mut written =
+                pin!(self.retried(|| write::commit(scope, id, &reply.id, *writer, from, &batch)));
+            loop {
+                tokio::select! {
+                    biased;
+                    written = &mut written => break written.map(drop)?,
+                    () = inlet.receive(scope), if inlet.has_room() => {}
+                }
+            }
+            next += batch.len() as u64;
+            heartbeat_at = Instant::now() + heartbeat;
+        }
+    }
+
+    /// Repeats a write through a change of leaders, for as long as a request may take.
+    async fn retried<T, F>(&self, write: impl Fn() -> F) -> Result<T, ApiError>
+    where
+        F: Future<Output = Result<T, ApiError>>,
+    {
+        let deadline = Instant::now() + self.scope.app.config.request_timeout;
+        loop {
+            match write().await {
+                Err(ApiError::Unavailable(_) | ApiError::UnknownOutcome(_)) if Instant::now() < deadline => {}
+                result => return result,
+            }
+            sleep(RETRY_PAUSE).await;
+        }
+    }
+}
+
+/// Turns the body into batches of chunks.
+struct Inlet {
+    body: Body,
+    events: EventReader,
+    format: ReplyFormat,
+    progress: Progress,
+    state: State,
+    batch: Vec<Bytes>,
+    batch_bytes: usize,
+    /// The bytes of the batch that is being written.
+    taken_bytes: usize,
+    /// Its share of the memory for request bodies.
+    memory: Option<OwnedSemaphorePermit>,
+}
+
+#[derive(PartialEq)]
+enum State {
+    Open,
+    Ended,
+    Broken(ApiError),
+}
+
+impl Inlet {
+    fn new(body: Body, format: ReplyFormat, progress: Progress) -> Inlet {
+        Inlet {
+            body,
+            events: EventReader::default(),
+            format,
+            progress,
+            state: State::Open,
+            batch: Vec::new(),
+            batch_bytes: 0,
+            taken_bytes: 0,
+            memory: None,
+        }
+    }
+
+    fn has_room(&self) -> bool {
+        self.state == State::Open && self.batch_bytes < BATCH_BYTES_MAX
+    }
+
+    fn take(&mut self) -> Vec<Bytes> {
+        self.taken_bytes = std::mem::take(&mut self.batch_bytes);
+        std::mem::take(&mut self.batch)
+    }
+
+    /// Waits for more of the body. Dropping the future loses nothing.
+    async fn receive(&mut self, scope: &Scope) {
+        let state = match self.body.frame().await {
+            Some(Ok(frame)) => {
+                self.read(frame.data_ref().map_or(&[], |data| data), scope).map(|()| State::Open)
+            }
+            Some(Err(_)) => Err(ApiError::InvalidRequest("The request body ended early".into())),
+            None => self.events.finish().map_or(Ok(()), |last| self.push(last, scope)).map(|()| State::Ended),
+        };
+        self.state = state.unwrap_or_else(State::Broken);
+    }
+
+    fn read(&mut self, mut bytes: &[u8], scope: &Scope) -> Result<(), ApiError> {
+        while let Some(event) = self.events.next(&mut bytes) {
+            self.push(event, scope)?;
+        }
+        let (held, bytes_max) = (self.events.held_bytes(), scope.app.limits.body_bytes);
+        if held > bytes_max + "data: ".len() {
+            return Err(chunk_too_large(bytes_max));
+        }
+        self.memory = None;
+        self.memory = Some(scope.app.bodies.reserve(held + self.batch_bytes + self.taken_bytes)?);
+        Ok(())
+    }
+
+    fn push(&mut self, event: Event, scope: &Scope) -> Result<(), ApiError> {
+        if event.is_error {
+            self.progress = Progress::Failed;
+        }
+        let Some(chunk) = chunk_of(&event.data, self.format) else { return Ok(()) };
+        if chunk.len() > scope.app.limits.body_bytes {
+            return Err(chunk_too_large(scope.app.limits.body_bytes));
+        }
+        self.progress = self.progress.after(self.format, &chunk);
+        self.batch_bytes += chunk.len();
+        self.batch.push(chunk.into());
+        Ok(())
+    }
+}
+
+/// The chunk that an event's data stands for. Data that is no chunk of the format is taken as a string if the
+/// format has strings, and is skipped otherwise.
+fn chunk_of(data: &[u8], format: ReplyFormat) -> Option<String> {
+    if data.trim_ascii() == b"[DONE]" {
+        return None;
+    }
+    let is_chunk = |text: &&str| serde_json::from_str::<IgnoredAny>(text).is_ok() && format.accepts(text);
+    let chunk = json_check::check(data.trim_ascii(), 0).ok().map(|(text, _)| text).filter(is_chunk);
+    let literal = || serde_json::to_string(&String::from_utf8_lossy(data)).ok();
+    chunk.map(str::to_owned).or_else(|| literal().filter(|string| format.accepts(string)))
+}

@@ -1,0 +1,173 @@
+//! Reports on replies: the open ones of a conversation, and the status or the outcome of one.
+
+use std::time::Duration;
+
+use axum::extract::{Request, State};
+use axum::response::Response;
+use http::StatusCode;
+use serde::Serialize;
+use tokio::time::{Instant, sleep};
+use utoipa::ToSchema;
+
+use super::{ReplyName, find};
+use crate::api::dialect::Dialect;
+use crate::api::error::ApiError;
+use crate::api::extract::{AcceptsJson, Id, Params};
+use crate::api::openapi::{Kind, Operation, describe};
+use crate::api::scope::{Scope, StreamPermit};
+use crate::api::wire::answer;
+use crate::api::wire::query::{FromQuery, Query};
+use crate::conversation::{ConversationId, ReplyInfo, ReplyStatus};
+use crate::shards::{ReadError, ReadOptions, ReplyNews, ReplyReader};
+
+const WAIT_SECONDS_MAX: u32 = 60;
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
+
+/// The state of a reply. Once it has ended, this is its outcome.
+#[derive(Serialize, ToSchema)]
+pub(crate) struct ReplyState<'a> {
+    /// `open`, `completed`, `stopped`, `failed`, `abandoned` or `too_large`.
+    status: &'static str,
+    /// While it is open: the number of its next chunk.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    next: Option<u64>,
+    /// Once it has ended: the seqs of what was appended. Empty if nothing was.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    seqs: Option<&'a [u64]>,
+    /// Once it has ended: the version after the append.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    version: Option<u64>,
+}
+
+/// The open replies of a conversation, oldest first.
+#[derive(Serialize, ToSchema)]
+pub(crate) struct OpenReplies<'a> {
+    replies: Vec<OpenReply<'a>>,
+}
+
+#[derive(Serialize, ToSchema)]
+pub(crate) struct OpenReply<'a> {
+    id: &'a str,
+    format: &'a str,
+    /// Always `open`.
+    status: &'static str,
+    /// The number of its next chunk.
+    next: u64,
+}
+
+/// A reply counts as open until its messages are appended.
+pub(super) fn status_of(reply: &ReplyInfo) -> &'static str {
+    if reply.end.is_some() { reply.status } else { ReplyStatus::Open }.as_str()
+}
+
+pub(super) fn respond(reply: &ReplyInfo) -> Response {
+    let end = reply.end.as_ref();
+    let state = ReplyState {
+        status: status_of(reply),
+        next: end.is_none().then_some(reply.next),
+        seqs: end.map(|end| &end.seqs[..]),
+        version: end.map(|end| end.version),
+    };
+    answer::json(StatusCode::OK, &state)
+}
+
+pub(crate) async fn list(
+    State(scope): State<Scope>,
+    Id(id): Id,
+    _: AcceptsJson,
+    Params(options): Params<ReadOptions>,
+) -> Result<Response, ApiError> {
+    let page = scope.app.shards.replies(&id, options).await?.ok_or(ApiError::NotFound)?;
+    let open = page.replies.iter().filter(|reply| reply.end.is_none()).map(|reply| OpenReply {
+        id: reply.id.as_str(),
+        format: &reply.format,
+        status: status_of(reply),
+        next: reply.next,
+    });
+    Ok(answer::json(StatusCode::OK, &OpenReplies { replies: open.collect() }))
+}
+
+pub(crate) fn list_doc(dialect: Dialect) -> Operation {
+    describe(&format!("list_replies_of_{}", dialect.resource()), "List the open replies")
+        .id()
+        .freshness()
+        .answers(200, "The open replies, oldest first.", "OpenReplies")
+        .fails(&[400, 404])
+}
+
+/// `wait`, unless it is 0.
+pub(crate) struct Wait(Option<Duration>);
+
+impl FromQuery for Wait {
+    fn from_query(query: &Query<'_>) -> Result<Wait, ApiError> {
+        let seconds = query.number("wait", 0..=WAIT_SECONDS_MAX)?.filter(|seconds| *seconds > 0);
+        Ok(Wait(seconds.map(|seconds| Duration::from_secs(seconds.into()))))
+    }
+}
+
+/// Whether a request for a reply's status may wait for its end.
+pub(crate) fn waits(request: &Request) -> bool {
+    Wait::from_query(&Query::new(request.uri().query())).is_ok_and(|wait| wait.0.is_some())
+}
+
+pub(crate) async fn get(
+    State(scope): State<Scope>,
+    Id(id): Id,
+    ReplyName(reply): ReplyName,
+    _: AcceptsJson,
+    Params(Wait(wait)): Params<Wait>,
+) -> Result<Response, ApiError> {
+    let _permit = wait.map(|_| StreamPermit::to_read_reply(&scope)).transpose()?;
+    let found = find(&scope, &id, &reply).await?;
+    let Some(wait) = wait.filter(|_| found.end.is_none()) else { return Ok(respond(&found)) };
+    tokio::select! {
+        ended = ended(&scope, &id, &found) => return Ok(respond(&ended?)),
+        () = sleep(wait) => {}
+        () = scope.app.closing.cancelled() => {}
+    }
+    Ok(respond(&find(&scope, &id, &reply).await?))
+}
+
+pub(crate) fn get_doc(dialect: Dialect) -> Operation {
+    describe(&format!("get_reply_of_{}", dialect.resource()), "Get the status of a reply, or its outcome")
+        .id()
+        .reply()
+        .query("wait", Kind::Within(0, WAIT_SECONDS_MAX), "Wait up to this many seconds for the end.")
+        .answers(200, "Its status and `next`, or its outcome.", "ReplyState")
+        .fails(&[400, 404])
+}
+
+/// Waits until a reply has ended and its messages are appended.
+pub(super) async fn ended(
+    scope: &Scope,
+    id: &ConversationId,
+    reply: &ReplyInfo,
+) -> Result<ReplyInfo, ApiError> {
+    let mut reader = scope.app.shards.follow_reply(id, reply, None)?;
+    loop {
+        match news(scope, &mut reader).await? {
+            ReplyNews::Ended(reply) => return Ok(reply),
+            // It was erased with its conversation, or only its chunks are gone.
+            ReplyNews::Gone => {
+                let found = find(scope, id, &reply.id).await?;
+                return Some(found).filter(|found| found.begun == reply.begun).ok_or(ApiError::NoSuchReply);
+            }
+            ReplyNews::Chunks { .. } => {}
+        }
+    }
+}
+
+/// What happens to a reply next. Lasts through a change of leaders, since many readers do not reconnect.
+/// Dropping the future loses nothing.
+pub(super) async fn news(scope: &Scope, reader: &mut ReplyReader) -> Result<ReplyNews, ReadError> {
+    let mut failing_since = None;
+    loop {
+        match reader.next().await {
+            Err(ReadError::Unavailable(_))
+                if failing_since.get_or_insert_with(Instant::now).elapsed()
+                    < scope.app.config.request_timeout => {}
+            news => return news,
+        }
+        sleep(RETRY_PAUSE).await;
+    }
+}

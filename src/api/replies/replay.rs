@@ -1,0 +1,192 @@
+//! Replays the chunks of one reply as server-sent events in its format's own framing, and follows it.
+//!
+//! A reader holds one page of chunks and reads the next when the client has taken it, so a slow one delays
+//! nobody. A response that ends in order has the whole reply. Any other is broken off, because the formats
+//! cannot say "reconnect".
+
+use std::io;
+
+use axum::body::Body;
+use axum::extract::{FromRequestParts, Request, State};
+use axum::response::{IntoResponse, Response};
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use futures_util::stream::{self, FuturesUnordered};
+use futures_util::{FutureExt, StreamExt};
+use http::{HeaderMap, HeaderValue, StatusCode};
+use tokio::time::Interval;
+
+use super::lens::{Focus, Lens};
+use super::{CURRENT, ReplyName, find, read};
+use crate::api::dialect::Dialect;
+use crate::api::error::ApiError;
+use crate::api::extract::Id;
+use crate::api::openapi::{Kind, Operation, describe};
+use crate::api::scope::{Scope, StreamPermit};
+use crate::api::stream::{event_stream, pings};
+use crate::api::wire::media_type;
+use crate::api::wire::query::Query;
+use crate::conversation::{ConversationId, ReplyId, ReplyInfo, ReplyStatus};
+use crate::formats::Format;
+use crate::formats::reply::ReplyFormat;
+use crate::shards::{ReadOptions, ReplyNews, ReplyReader};
+
+/// A comment. No blank line follows, which OpenAI's SDK would take for an event without data.
+const PING: Bytes = Bytes::from_static(b": ping\n");
+
+pub(crate) async fn open(
+    State(scope): State<Scope>,
+    Id(id): Id,
+    request: Request,
+) -> Result<Response, ApiError> {
+    let mut head = request.into_parts().0;
+    let is_current = scope.param(head.uri.path(), "reply").is_some_and(|name| name == CURRENT);
+    let named =
+        if is_current { None } else { Some(ReplyName::from_request_parts(&mut head, &scope).await?.0) };
+    let query = Query::new(head.uri.query());
+    let lens = Lens::new(scope.principal.view(), &query)?;
+    let (from, after_version) =
+        (query.number("from", 0..=u64::MAX)?, query.number("after_version", 0..=u64::MAX)?);
+    // A client that reconnects by itself repeats the URL, whose `current` may now mean another reply.
+    let resumed =
+        last_event_id(&head.headers)?.filter(|(reply, _)| named.as_ref().is_none_or(|id| id == reply));
+    let from = resumed.as_ref().map(|(_, last)| last.saturating_add(1)).or(from).unwrap_or(0);
+    let permit = StreamPermit::to_read_reply(&scope)?;
+    let reply = match named {
+        Some(reply) => Some(find(&scope, &id, &reply).await?),
+        None => current(&scope, &id, resumed.as_ref().map(|(reply, _)| reply), after_version).await?,
+    };
+    let is_spent = |reply: &ReplyInfo| resumed.is_some() && reply.end.is_some() && from >= reply.next;
+    let Some(reply) = reply.filter(|reply| !is_spent(reply)) else {
+        return Ok(StatusCode::NO_CONTENT.into_response());
+    };
+    if !reply.has_chunks {
+        return Err(ApiError::NoSuchReply);
+    }
+    let focus = lens.on(&reply);
+    let replay = Replay {
+        reader: scope.app.shards.follow_reply(&id, &reply, Some(from))?,
+        reply: reply.id,
+        focus,
+        last_hidden: None,
+        is_over: false,
+        interrupted: [
+            scope.app.closing.child_token().cancelled_owned().boxed(),
+            scope.principal.revoked().boxed(),
+        ]
+        .into_iter()
+        .collect(),
+        ping: pings(scope.app.config.ping_interval),
+        scope,
+        _permit: permit,
+    };
+    let blocks = stream::unfold(replay, async |mut replay| Some((replay.next().await?, replay)));
+    let mut response = event_stream(Body::from_stream(blocks));
+    if focus.format() == ReplyFormat::Of(Format::AiSdk) {
+        response.headers_mut().insert("x-vercel-ai-ui-message-stream", HeaderValue::from_static("v1"));
+    }
+    Ok(response)
+}
+
+pub(crate) fn open_doc(dialect: Dialect) -> Operation {
+    let summary = "Replay the chunks of a reply and follow it; `current` is the newest open one";
+    describe(&format!("stream_reply_of_{}", dialect.resource()), summary)
+        .id()
+        .reply()
+        .query("from", Kind::Number, "The number of the first chunk, 0 by default.")
+        .query("as", Kind::OneOf(&["text"]), "`text`: only the text, as JSON strings.")
+        .query("after_version", Kind::Number, "With `current`: also a reply that ended after this version.")
+        .header("Last-Event-ID", "`REPLY:NUMBER`: resume after this chunk.")
+        .streams(200, media_type::EVENT_STREAM, "Server-sent events in the framing of the reply's format.")
+        .empty(204, "There is no current reply, or nothing follows `Last-Event-ID`.")
+        .fails(&[400, 404])
+}
+
+/// The reply that `current` stands for.
+async fn current(
+    scope: &Scope,
+    id: &ConversationId,
+    resumed: Option<&ReplyId>,
+    after_version: Option<u64>,
+) -> Result<Option<ReplyInfo>, ApiError> {
+    let Some(page) = scope.app.shards.replies(id, ReadOptions::default()).await? else { return Ok(None) };
+    let is_meant = |reply: &ReplyInfo| match (resumed, &reply.end) {
+        (Some(resumed), _) => reply.id == *resumed,
+        (None, Some(end)) => after_version.is_some_and(|version| end.version > version),
+        (None, None) => true,
+    };
+    Ok(page.replies.into_iter().rfind(|reply| reply.has_chunks && is_meant(reply)))
+}
+
+/// The reply and the number of the last chunk that the client has.
+fn last_event_id(headers: &HeaderMap) -> Result<Option<(ReplyId, u64)>, ApiError> {
+    // An `EventSource` sends an empty value if it has received no event yet.
+    let Some(value) = headers.get("last-event-id").filter(|value| !value.is_empty()) else { return Ok(None) };
+    let parse = |text: &str| {
+        let (reply, number) = text.rsplit_once(':')?;
+        Some((ReplyId::parse(reply).ok()?, number.parse().ok()?))
+    };
+    let parsed = str::from_utf8(value.as_bytes()).ok().and_then(parse);
+    parsed.map(Some).ok_or_else(|| ApiError::InvalidRequest("Last-Event-ID must be REPLY:NUMBER".into()))
+}
+
+struct Replay {
+    scope: Scope,
+    reply: ReplyId,
+    reader: ReplyReader,
+    focus: Focus,
+    /// The number of the last chunk, if the client was not sent it.
+    last_hidden: Option<u64>,
+    is_over: bool,
+    /// The node shuts down, or the caller's key is revoked. In a set, so that a chunk does not poll them.
+    interrupted: FuturesUnordered<BoxFuture<'static, ()>>,
+    ping: Interval,
+    _permit: StreamPermit,
+}
+
+impl Replay {
+    async fn next(&mut self) -> Option<io::Result<Bytes>> {
+        let mut block = Vec::new();
+        while block.is_empty() && !self.is_over {
+            let broken_off = || Some(Err(io::ErrorKind::ConnectionAborted.into()));
+            let news = tokio::select! {
+                biased;
+                _ = self.interrupted.next() => return broken_off(),
+                news = read::news(&self.scope, &mut self.reader) => news,
+                _ = self.ping.tick() => return Some(Ok(PING)),
+            };
+            match news {
+                Ok(ReplyNews::Chunks { from, chunks }) => self.write_chunks(&mut block, from, &chunks),
+                Ok(ReplyNews::Ended(reply)) => self.write_end(&mut block, reply.status),
+                Ok(ReplyNews::Gone) => self.is_over = true,
+                Err(error) => {
+                    tracing::warn!(event = "reply_stream_broken_off", %error);
+                    return broken_off();
+                }
+            }
+        }
+        (!block.is_empty()).then(|| Ok(block.into()))
+    }
+
+    fn write_chunks(&mut self, block: &mut Vec<u8>, from: u64, chunks: &[Bytes]) {
+        let (format, reply) = (self.focus.format(), self.reply.as_str());
+        block.reserve(chunks.iter().map(|chunk| chunk.len() + reply.len() + 32).sum());
+        for (chunk, number) in chunks.iter().zip(from..) {
+            let visible = self.focus.chunk(chunk);
+            self.last_hidden = visible.is_none().then_some(number);
+            if let Some(chunk) = visible {
+                format.write_event(block, format_args!("{reply}:{number}"), &chunk);
+            }
+        }
+        self.scope.app.metrics.reply_chunks_sent_total.inc_by(chunks.len() as u64);
+    }
+
+    fn write_end(&mut self, block: &mut Vec<u8>, status: ReplyStatus) {
+        // Without this id, an `EventSource` would come back for the hidden chunks again and again.
+        if let Some(number) = self.last_hidden {
+            block.extend_from_slice(format!("id: {}:{number}\n\n", self.reply.as_str()).as_bytes());
+        }
+        self.focus.format().write_end(block, (status != ReplyStatus::Completed).then(|| status.as_str()));
+        self.is_over = true;
+    }
+}

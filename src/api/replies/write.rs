@@ -1,0 +1,214 @@
+//! Begins a reply, adds batches of chunks, and ends or stops it.
+
+use std::time::Instant;
+
+use axum::extract::{FromRequest, Request, State};
+use axum::response::Response;
+use bytes::Bytes;
+use http::StatusCode;
+use serde::Serialize;
+use utoipa::ToSchema;
+
+use super::writer::Writer;
+use super::{ReplyName, pipe, read};
+use crate::api::body_parser::Counter;
+use crate::api::dialect::Dialect;
+use crate::api::error::ApiError;
+use crate::api::extract::{AcceptsJson, BatchBody, Id, JsonBody, Params};
+use crate::api::openapi::{Kind, Operation, describe};
+use crate::api::precondition::Preconditions;
+use crate::api::scope::{Scope, StreamPermit};
+use crate::api::wire::answer;
+use crate::api::wire::query::Query;
+use crate::api::wire::request::{self, Begin, End};
+use crate::conversation::{BeginReply, ConversationId, EndReply, ReplyId, Write};
+use crate::formats::reply::rebuilding_chunks;
+use crate::shards::{Begun, EventsQuery, ReadOptions};
+
+const WRITER: &str = "Required: the `writer` from the response to the `PUT`.";
+
+/// A reply that was begun or taken over.
+#[derive(Serialize, ToSchema)]
+pub(crate) struct ReplyBegun {
+    /// Send it with each write. Absent if the reply was begun before, and was not taken over.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    writer: Option<String>,
+    /// The number of the next chunk.
+    next: u64,
+    /// Only without `writer`: the status of the reply.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    status: Option<&'static str>,
+}
+
+/// The chunks are committed.
+#[derive(Serialize, ToSchema)]
+pub(crate) struct ChunksWritten {
+    /// The number of the next chunk.
+    next: u64,
+}
+
+pub(crate) async fn begin(
+    State(scope): State<Scope>,
+    Id(id): Id,
+    ReplyName(reply): ReplyName,
+    _: AcceptsJson,
+    conditions: Preconditions,
+    JsonBody(body): JsonBody,
+) -> Result<Response, ApiError> {
+    let Begin { format, estimator, metadata, idle_seconds, continues, take_over, if_version, if_replying } =
+        Begin::parse(&body.bytes)?;
+    let guard = conditions.with_if_replying(if_replying)?.guard(if_version)?;
+    let chunks = match continues {
+        Some(seq) => rebuilt(&scope, &id, seq).await?,
+        None => Vec::new(),
+    };
+    let format = format.name().to_owned();
+    let begin = BeginReply { reply, format, estimator, metadata, idle_seconds, continues, chunks, take_over };
+    let (code, writer, reply) = match scope.app.shards.begin_reply(&id, guard, begin).await? {
+        Begun::New(reply) => {
+            scope.app.metrics.replies_begun_total.inc();
+            (StatusCode::CREATED, Some(Writer::of(&reply)), reply)
+        }
+        Begun::TakenOver(reply) => (StatusCode::OK, Some(Writer::of(&reply)), reply),
+        Begun::Repeated(reply) => (StatusCode::OK, None, reply),
+    };
+    let status = writer.is_none().then(|| read::status_of(&reply));
+    let writer = writer.map(|writer| writer.to_string());
+    Ok(answer::json(code, &ReplyBegun { writer, next: reply.next, status }))
+}
+
+pub(crate) fn begin_doc(dialect: Dialect) -> Operation {
+    describe(&format!("begin_reply_of_{}", dialect.resource()), "Begin a reply, or take it over")
+        .id()
+        .reply()
+        .guarded()
+        .takes("BeginReply", true)
+        .answers(200, "Taken over, or begun before.", "ReplyBegun")
+        .answers(201, "Begun.", "ReplyBegun")
+        .fails(&[400, 404, 408, 409, 413, 415])
+}
+
+/// The chunks that rebuild a message that is continued, for readers that begin with nothing.
+async fn rebuilt(scope: &Scope, id: &ConversationId, seq: u64) -> Result<Vec<Bytes>, ApiError> {
+    let query = EventsQuery {
+        from_seq: i64::try_from(seq).ok(),
+        to_seq: Some(seq),
+        limit: 1,
+        ..EventsQuery::default()
+    };
+    let page = scope.app.shards.events(id, query, ReadOptions::default()).await?.ok_or(ApiError::NotFound)?;
+    let event = page.events.iter().find(|event| event.seq == seq);
+    let chunks = event.and_then(|event| rebuilding_chunks(str::from_utf8(&event.body).ok()?));
+    let chunks = chunks.ok_or_else(|| {
+        ApiError::InvalidRequest("continues must be the seq of an assistant message of the AI SDK".into())
+    })?;
+    Ok(chunks.into_iter().map(Bytes::from).collect())
+}
+
+pub(crate) async fn chunks(
+    State(scope): State<Scope>,
+    Id(id): Id,
+    ReplyName(reply): ReplyName,
+    _: AcceptsJson,
+    Params(writer): Params<Writer>,
+    request: Request,
+) -> Result<Response, ApiError> {
+    let from = Query::new(request.uri().query()).number("from", 0..=i64::MAX as u64)?;
+    if pipe::is_pipe(&request) {
+        return Box::pin(pipe::pipe(scope, id, &reply, writer, from.unwrap_or(0), request)).await;
+    }
+    let _permit = StreamPermit::to_write_reply(&scope)?;
+    let BatchBody(body) = BatchBody::from_request(request, &scope).await?;
+    let (whole, bytes_max) = (body.bytes.clone(), scope.app.limits.body_bytes);
+    let parse = move |_: &[u8], _: &Counter<'_>| Ok(request::chunks(&whole, writer.format, bytes_max)?);
+    let chunks = scope.app.body_parser.parse(&body, parse).await?;
+    // With a default, every batch but the first would be skipped as a repetition.
+    let from = from.or(chunks.is_empty().then_some(0)).ok_or_else(|| {
+        ApiError::InvalidRequest("from is required: it is the number of the first of these chunks".into())
+    })?;
+    let next = commit(&scope, &id, &reply, writer, from, &chunks).await?;
+    Ok(answer::json(StatusCode::OK, &ChunksWritten { next }))
+}
+
+pub(crate) fn chunks_doc(dialect: Dialect) -> Operation {
+    let summary =
+        "Add chunks. With `Content-Type: text/event-stream`, pipe a provider's stream and end the reply";
+    describe(&format!("write_reply_of_{}", dialect.resource()), summary)
+        .id()
+        .reply()
+        .query("writer", Kind::Text, WRITER)
+        .query(
+            "from",
+            Kind::Number,
+            "The number of the first chunk. Required, except for a pipe or a heartbeat.",
+        )
+        .takes("Chunks", true)
+        .answers(200, "Committed. A pipe gets the outcome instead, as from `/end`.", "ChunksWritten")
+        .fails(&[400, 404, 408, 409, 413, 415])
+}
+
+/// Writes a batch, and returns the number of the reply's next chunk.
+pub(super) async fn commit(
+    scope: &Scope,
+    id: &ConversationId,
+    reply: &ReplyId,
+    writer: Writer,
+    from: u64,
+    chunks: &[Bytes],
+) -> Result<u64, ApiError> {
+    let (started, metrics) = (Instant::now(), &scope.app.metrics);
+    let next = scope.app.shards.write_chunks(id, reply, writer.number, from, chunks).await?;
+    metrics.reply_write_latency_ms.observe(started.elapsed().as_secs_f64() * 1_000.0);
+    metrics.reply_chunks_written_total.inc_by(chunks.len() as u64);
+    Ok(next)
+}
+
+pub(crate) async fn end(
+    State(scope): State<Scope>,
+    Id(id): Id,
+    ReplyName(reply): ReplyName,
+    _: AcceptsJson,
+    Params(writer): Params<Writer>,
+    BatchBody(body): BatchBody,
+) -> Result<Response, ApiError> {
+    let bytes_max = scope.app.limits.body_bytes;
+    let parse = move |bytes: &[u8], counter: &Counter<'_>| {
+        let End { next, failed, messages, event_ids, estimator } =
+            End::parse(bytes, writer.format, bytes_max)?;
+        let messages = messages.map(|messages| counter.count(messages, estimator)).transpose()?;
+        let events = messages.map(|messages| Write { messages, event_ids, ..Write::default() });
+        Ok(EndReply { writer: writer.number, next, failed, events })
+    };
+    let end = scope.app.body_parser.parse(&body, parse).await?;
+    if let Some(events) = &end.events {
+        scope.app.uploads.admit(&events.messages).await?;
+    }
+    Ok(read::respond(&scope.app.shards.end_reply(&id, &reply, end).await?))
+}
+
+pub(crate) fn end_doc(dialect: Dialect) -> Operation {
+    describe(&format!("end_reply_of_{}", dialect.resource()), "End a reply and append its message")
+        .id()
+        .reply()
+        .query("writer", Kind::Text, WRITER)
+        .takes("EndReply", false)
+        .answers(200, "The outcome, also if the reply had ended before.", "ReplyState")
+        .fails(&[400, 404, 408, 409, 413, 415])
+}
+
+pub(crate) async fn stop(
+    State(scope): State<Scope>,
+    Id(id): Id,
+    ReplyName(reply): ReplyName,
+    _: AcceptsJson,
+) -> Result<Response, ApiError> {
+    Ok(read::respond(&scope.app.shards.stop_reply(&id, &reply).await?))
+}
+
+pub(crate) fn stop_doc(dialect: Dialect) -> Operation {
+    describe(&format!("stop_reply_of_{}", dialect.resource()), "Stop a reply and append its text so far")
+        .id()
+        .reply()
+        .answers(200, "The outcome, also if the reply had ended before.", "ReplyState")
+        .fails(&[400, 404])
+}

@@ -1,0 +1,44 @@
+//! The `writer` that a client gets when it begins a reply, and sends with each write.
+
+use std::fmt;
+
+use crate::api::error::ApiError;
+use crate::api::wire::query::{FromQuery, Query};
+use crate::conversation::ReplyInfo;
+use crate::formats::reply::ReplyFormat;
+
+/// In hexadecimal digits: the writer's number, then one digit for the reply's format. With the format at
+/// hand, a batch of chunks is checked without reading the reply first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Writer {
+    pub(super) number: u64,
+    pub(super) format: ReplyFormat,
+}
+
+impl Writer {
+    pub(super) fn of(reply: &ReplyInfo) -> Writer {
+        Writer { number: reply.writer, format: super::format_named(&reply.format) }
+    }
+
+    fn parse(text: &str) -> Option<Writer> {
+        let both = u128::from_str_radix(text, 16).ok()?;
+        Some(Writer {
+            number: (both >> 4).try_into().ok()?,
+            format: ReplyFormat::from_tag(both as u8 & 0xf)?,
+        })
+    }
+}
+
+impl fmt::Display for Writer {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:x}{:x}", self.number, self.format.tag())
+    }
+}
+
+impl FromQuery for Writer {
+    fn from_query(query: &Query<'_>) -> Result<Writer, ApiError> {
+        query.text("writer")?.and_then(Writer::parse).ok_or_else(|| {
+            ApiError::InvalidRequest("writer must be the value that beginning the reply returned".into())
+        })
+    }
+}

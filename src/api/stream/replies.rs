@@ -1,0 +1,166 @@
+//! The frames about replies on a conversation's stream: `replies`, `chunks` and `reply_ended`.
+//!
+//! Replies are not versions, so they have no place in the order of changes. They are fitted in: a reply is
+//! announced once the changes before its beginning are sent, and its end comes just before its events. For
+//! that, the replies are read again after each page of changes, before that page is sent.
+
+use super::frame::Frame;
+use crate::api::replies::Lens;
+use crate::api::scope::Scope;
+use crate::conversation::{ConversationId, RepliesPage, ReplyInfo};
+use crate::shards::{Consistency, ReadError, ReadOptions, Shards, Watcher};
+
+/// The replies that one stream follows.
+pub(super) struct Replies {
+    shards: Shards,
+    id: ConversationId,
+    lens: Lens,
+    watcher: Watcher,
+    chunks_total: prometheus::IntCounter,
+    /// `None` until the replies were read once.
+    seen: Option<Seen>,
+    /// They must be read again, from a replica that has this version.
+    stale: Option<u64>,
+    /// Oldest first.
+    followed: Vec<Followed>,
+    /// The client's list is not that of `followed`.
+    owes_list: bool,
+}
+
+/// How far the last read came.
+#[derive(Clone, Copy)]
+struct Seen {
+    version: u64,
+    mark: u64,
+    /// The beginning of the newest reply.
+    begun: u64,
+}
+
+struct Followed {
+    reply: ReplyInfo,
+    /// The number of the next chunk to send. `None` until the reply is announced.
+    next: Option<u64>,
+}
+
+impl Followed {
+    /// Whether the reply's events come next, for a stream at `position`.
+    fn ends_at(&self, position: u64) -> bool {
+        self.reply.end.as_ref().is_some_and(|end| position + end.seqs.len() as u64 >= end.version)
+    }
+}
+
+impl Replies {
+    pub(super) fn new(scope: &Scope, id: ConversationId, lens: Lens) -> Result<Replies, ReadError> {
+        let shards = scope.app.shards.clone();
+        Ok(Replies {
+            watcher: shards.watch_replies(&id)?,
+            shards,
+            id,
+            lens,
+            chunks_total: scope.app.metrics.reply_chunks_sent_total.clone(),
+            seen: None,
+            stale: None,
+            followed: Vec::new(),
+            owes_list: true,
+        })
+    }
+
+    /// Waits until there may be frames. The first call, when the stream has caught up, returns at once.
+    pub(super) async fn changed(&mut self) {
+        if let Some(seen) = self.seen {
+            self.watcher.beyond(seen.mark).await;
+        }
+        self.stale.get_or_insert(0);
+    }
+
+    /// Called when changes up to `version` were read, which may include the events of a reply.
+    pub(super) fn before_changes(&mut self, version: u64) {
+        if self.seen.is_some_and(|seen| seen.version < version) {
+            self.stale = Some(version);
+        }
+    }
+
+    /// Whether the change after `position` must wait for frames from here.
+    pub(super) fn come_first(&self, position: u64) -> bool {
+        self.followed.iter().any(|followed| followed.ends_at(position))
+    }
+
+    /// The next frame that is due at `position`. Dropping the future loses no frame.
+    pub(super) async fn next(&mut self, position: u64) -> Result<Option<Frame>, ReadError> {
+        if let Some(version) = self.stale {
+            // Only the first read must have every reply that began before the client connected.
+            let consistency =
+                if self.seen.is_some() { Consistency::Local } else { Consistency::Linearizable };
+            let options = ReadOptions { consistency, min_version: Some(version) };
+            let page = self.shards.replies(&self.id, options).await?;
+            self.stale = None;
+            self.update(page, position);
+        }
+        let Some(seen) = self.seen else { return Ok(None) };
+        let unannounced_ends = self.followed.iter().any(|one| one.next.is_none() && one.ends_at(position));
+        if self.owes_list && (position >= seen.version || unannounced_ends) {
+            return Ok(Some(self.list(position)));
+        }
+        for at in 0..self.followed.len() {
+            if let Some(frame) = self.chunks(at, position, seen.version).await? {
+                return Ok(Some(frame));
+            }
+        }
+        let ended = self.followed.iter().position(|followed| followed.ends_at(position));
+        Ok(ended.map(|at| Frame::reply_ended(position, &self.followed.remove(at).reply)))
+    }
+
+    fn update(&mut self, page: Option<RepliesPage>, position: u64) {
+        // The conversation was erased, which the stream learns by itself.
+        let Some(page) = page else { return self.followed.clear() };
+        if self.seen.is_some_and(|seen| page.mark < seen.mark) {
+            return;
+        }
+        let mut before = std::mem::take(&mut self.followed);
+        let mut begun = self.seen.map_or(0, |seen| seen.begun);
+        for reply in page.replies {
+            if let Some(at) = before.iter().position(|known| known.reply.begun == reply.begun) {
+                self.followed.push(Followed { reply, next: before.swap_remove(at).next });
+            } else if reply.begun > begun {
+                begun = reply.begun;
+                // A reply that begins while the client is connected is announced, however soon it ends.
+                if self.seen.is_some() || reply.end.as_ref().is_none_or(|end| end.version > position) {
+                    self.followed.push(Followed { reply, next: None });
+                    self.owes_list = true;
+                }
+            }
+        }
+        self.owes_list |= !before.is_empty();
+        self.seen = Some(Seen { version: page.version, mark: page.mark, begun });
+    }
+
+    fn list(&mut self, position: u64) -> Frame {
+        self.owes_list = false;
+        for followed in &mut self.followed {
+            followed.next.get_or_insert(0);
+        }
+        let open =
+            self.followed.iter().map(|Followed { reply, .. }| (&reply.id, self.lens.on(reply).format()));
+        Frame::replies(position, open)
+    }
+
+    /// The next chunks of one reply, if the last read showed some that were not sent.
+    async fn chunks(&mut self, at: usize, position: u64, version: u64) -> Result<Option<Frame>, ReadError> {
+        let Followed { reply, next } = &mut self.followed[at];
+        let Some(from) = next.filter(|next| reply.has_chunks && *next < reply.next) else { return Ok(None) };
+        // If this replica is behind the one that showed them, the leader has them.
+        for consistency in [Consistency::Local, Consistency::Linearizable] {
+            let options = ReadOptions { consistency, min_version: Some(version) };
+            let page = self.shards.reply(&self.id, &reply.id, Some(from), options).await?;
+            let is_same = |page: &RepliesPage| page.replies.iter().any(|same| same.begun == reply.begun);
+            let Some(page) = page.filter(|page| is_same(page) && !page.chunks.is_empty()) else { continue };
+            *next = Some(from + page.chunks.len() as u64);
+            self.chunks_total.inc_by(page.chunks.len() as u64);
+            let focus = self.lens.on(reply);
+            let chunks = page.chunks.iter().map(|chunk| focus.chunk(chunk));
+            return Ok(Some(Frame::chunks(position, &reply.id, from, chunks)));
+        }
+        reply.has_chunks = false;
+        Ok(None)
+    }
+}

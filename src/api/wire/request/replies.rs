@@ -1,0 +1,163 @@
+//! The bodies of requests that write replies.
+
+use std::ops::RangeInclusive;
+
+use bytes::Bytes;
+use serde::Deserialize;
+use serde_json::value::RawValue;
+
+use super::{
+    ALONE, IN_LIST, Message, Messages, bounded_metadata, event_ids, flag, members, named_estimator,
+    named_format, object, optional, optional_number, read_list, too_large,
+};
+use crate::api::error::ApiError;
+use crate::api::wire::shape::{Items, List, must_be, string, whole_number};
+use crate::conversation::{EventId, IfReplying};
+use crate::formats::Format;
+use crate::formats::reply::ReplyFormat;
+use crate::tokens::Estimator;
+
+const IDLE_SECONDS: RangeInclusive<u32> = 5..=600;
+const IDLE_SECONDS_DEFAULT: u32 = 30;
+/// Most chunks of one request. However small a chunk is, it costs some tens of bytes of memory.
+const CHUNKS_MAX: usize = 100_000;
+
+/// The values of `if_replying`.
+pub(crate) const IF_REPLYING: [(&str, IfReplying); 3] =
+    [("reject", IfReplying::Reject), ("stop", IfReplying::Stop), ("proceed", IfReplying::Proceed)];
+
+/// `PUT .../replies/{reply}`.
+pub(crate) struct Begin {
+    pub format: ReplyFormat,
+    /// The name of an estimator that exists.
+    pub estimator: Option<String>,
+    pub metadata: Option<Bytes>,
+    pub idle_seconds: u32,
+    pub continues: Option<u64>,
+    pub take_over: bool,
+    pub if_version: Option<u64>,
+    pub if_replying: Option<IfReplying>,
+}
+
+impl Begin {
+    pub(crate) fn parse(bytes: &[u8]) -> Result<Begin, ApiError> {
+        #[derive(Deserialize)]
+        struct Fields<'a> {
+            #[serde(borrow)]
+            format: Option<&'a RawValue>,
+            estimator: Option<&'a RawValue>,
+            metadata: Option<&'a RawValue>,
+            idle_seconds: Option<&'a RawValue>,
+            continues: Option<&'a RawValue>,
+            take_over: Option<&'a RawValue>,
+            if_version: Option<&'a RawValue>,
+            if_replying: Option<&'a RawValue>,
+        }
+        // The metadata will lie one level deep in a message, as it does in this body.
+        let (fields, _): (Fields<'_>, _) = members(bytes, ALONE - 1)?;
+        let format = fields.format.and_then(string).and_then(|name| ReplyFormat::parse(&name));
+        let format = format.ok_or_else(|| {
+            must_be("format", &format!("one of {}", ReplyFormat::ALL.map(ReplyFormat::name).join(", ")))
+        })?;
+        let continues = optional_number(fields.continues, "continues")?;
+        if continues.is_some() && format != ReplyFormat::Of(Format::AiSdk) {
+            return Err(ApiError::InvalidRequest("continues requires the format ai-sdk".into()));
+        }
+        named_estimator(fields.estimator)?;
+        let idle = |raw| whole_number(raw)?.try_into().ok().filter(|seconds| IDLE_SECONDS.contains(seconds));
+        let idle_seconds =
+            optional(fields.idle_seconds, "idle_seconds", "a whole number from 5 to 600", idle)?;
+        let metadata = optional(fields.metadata, "metadata", "an object", object)?;
+        Ok(Begin {
+            format,
+            estimator: fields.estimator.and_then(string).map(String::from),
+            metadata: metadata.map(bounded_metadata).transpose()?,
+            idle_seconds: idle_seconds.unwrap_or(IDLE_SECONDS_DEFAULT),
+            continues,
+            take_over: flag(fields.take_over, "take_over")?,
+            if_version: optional_number(fields.if_version, "if_version")?,
+            if_replying: if_replying(fields.if_replying)?,
+        })
+    }
+}
+
+/// `POST .../replies/{reply}/chunks`. The chunks share the body's memory.
+pub(crate) fn chunks(
+    body: &Bytes,
+    format: ReplyFormat,
+    one_bytes_max: usize,
+) -> Result<Vec<Bytes>, ApiError> {
+    #[derive(Deserialize)]
+    struct Fields<'a> {
+        #[serde(borrow)]
+        chunks: Option<List<&'a RawValue, CHUNKS_MAX>>,
+    }
+    let (fields, _): (Fields<'_>, _) = members(body, IN_LIST)?;
+    let Items { kept, count } =
+        fields.chunks.ok_or_else(|| must_be("chunks", "an array"))?.expect("chunks")?;
+    if count > CHUNKS_MAX {
+        return Err(must_be("chunks", &format!("an array of at most {CHUNKS_MAX}, not {count}")));
+    }
+    let checked = |(index, chunk): (usize, &str)| {
+        if !format.accepts(chunk) {
+            let kind = if format == ReplyFormat::Text { "a string" } else { "an object" };
+            Err(must_be(&format!("chunks[{index}]"), &format!("{kind} in the format {}", format.name())))
+        } else if chunk.len() > one_bytes_max {
+            Err(chunk_too_large(one_bytes_max))
+        } else {
+            Ok(body.slice_ref(chunk.as_bytes()))
+        }
+    };
+    kept.into_iter().map(RawValue::get).enumerate().map(checked).collect()
+}
+
+pub(crate) fn chunk_too_large(limit_bytes: usize) -> ApiError {
+    too_large("A chunk".into(), limit_bytes)
+}
+
+/// `POST .../replies/{reply}/end`.
+pub(crate) struct End<'a> {
+    pub next: Option<u64>,
+    pub failed: bool,
+    /// Appended in place of the assembled message.
+    pub messages: Option<Vec<Message<'a>>>,
+    pub event_ids: Vec<Option<EventId>>,
+    pub estimator: Option<Estimator>,
+}
+
+impl<'a> End<'a> {
+    /// An empty body is allowed. Messages are in the reply's format unless the body names another.
+    pub(crate) fn parse(bytes: &'a [u8], of: ReplyFormat, one_bytes_max: usize) -> Result<End<'a>, ApiError> {
+        #[derive(Deserialize, Default)]
+        struct Fields<'a> {
+            #[serde(borrow)]
+            next: Option<&'a RawValue>,
+            failed: Option<&'a RawValue>,
+            events: Option<Messages<'a>>,
+            messages: Option<Messages<'a>>,
+            format: Option<&'a RawValue>,
+            estimator: Option<&'a RawValue>,
+        }
+        let fields: Fields<'a> =
+            if bytes.trim_ascii().is_empty() { Fields::default() } else { members(bytes, IN_LIST)?.0 };
+        let format = named_format(fields.format)?.or(of.of_messages());
+        let field = if fields.events.is_some() { "events" } else { "messages" };
+        let read = |list| read_list(list, 0, format, field, one_bytes_max, ApiError::InvalidRequest);
+        let messages = fields.events.or(fields.messages).map(read).transpose()?;
+        Ok(End {
+            next: optional_number(fields.next, "next")?,
+            failed: flag(fields.failed, "failed")?,
+            event_ids: event_ids(messages.as_deref().unwrap_or_default(), field, false)?,
+            messages,
+            estimator: named_estimator(fields.estimator)?,
+        })
+    }
+}
+
+pub(super) fn if_replying(raw: Option<&RawValue>) -> Result<Option<IfReplying>, ApiError> {
+    let read = |raw| {
+        let word = string(raw)?;
+        IF_REPLYING.into_iter().find_map(|(name, value)| (name == word).then_some(value))
+    };
+    optional(raw, "if_replying", "one of reject, stop, proceed", read)
+}

@@ -1,0 +1,104 @@
+//! A provider's response body, piped into one request.
+
+use reqwest::Method;
+use serde_json::{Value, json};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+
+use super::{Events, Reply, delta};
+use crate::support::{Answer, PATIENCE};
+
+impl Reply {
+    async fn pipe(&self, from: u64, body: String) -> Answer {
+        let path = format!("{}/chunks?writer={}&from={from}", self.path, self.writer);
+        let request = self
+            .client
+            .request(Method::POST, &path)
+            .header("content-type", "text/event-stream; charset=utf-8");
+        Answer::of(request.body(body)).await
+    }
+
+    /// A pipe that has sent `begun`, and stays open. Returns once a reader has the chunk.
+    async fn open_pipe(&self, begun: &str) -> TcpStream {
+        let mut pipe = TcpStream::connect(self.client.address).await.unwrap();
+        let request = format!(
+            "POST /v1/conversations/{}/chunks?writer={} HTTP/1.1\r\nhost: test\r\n\
+             content-type: text/event-stream\r\ntransfer-encoding: chunked\r\n\r\n{:x}\r\n{begun}\r\n",
+            self.path,
+            self.writer,
+            begun.len()
+        );
+        pipe.write_all(request.as_bytes()).await.unwrap();
+        Events::open(self.stream("")).await.next().await.unwrap();
+        pipe
+    }
+}
+
+fn events(chunks: &[Value]) -> String {
+    chunks.iter().map(|chunk| format!("data: {chunk}\r\n\r\n")).collect()
+}
+
+/// The body of the response, once the server has closed the connection.
+async fn last_words(mut pipe: TcpStream) -> Value {
+    let mut response = String::new();
+    timeout(PATIENCE, pipe.read_to_string(&mut response)).await.unwrap().unwrap();
+    serde_json::from_str(response.split_once("\r\n\r\n").unwrap().1).unwrap()
+}
+
+#[tokio::test]
+async fn the_end_of_the_body_ends_the_reply() {
+    let (begun, last) = (events(&[delta("Hi", None)]), events(&[delta("", Some("stop"))]));
+    for (body, status) in [
+        (format!(": hello\n\n{begun}data: no JSON\n\n{last}data: [DONE]\n\n"), "completed"),
+        (format!("{begun}{}", last.trim_end()), "completed"),
+        (format!("{begun}{}", &last[..20]), "failed"),
+        (format!("{begun}{last}{}", events(&[json!({"error": {"message": "overloaded"}})])), "failed"),
+        (format!("{begun}{last}event: error\ndata: overloaded\n\n"), "failed"),
+    ] {
+        let reply = Reply::fresh("openai-chat").await;
+        let outcome = reply.pipe(0, body.clone()).await.expect(200).json;
+        assert_eq!(outcome, json!({"status": status, "seqs": [2], "version": 2}), "{body}");
+        assert_eq!(reply.text(2).await, "Hi");
+        reply.pipe(0, body).await.fails(409, "reply_ended");
+    }
+    let rejected = Reply::fresh("anthropic").await.pipe(0, json!({"type": "error"}).to_string()).await;
+    assert_eq!(rejected.json, json!({"status": "failed", "seqs": [], "version": 1}));
+    let plain = Reply::fresh("text").await;
+    plain.pipe(0, "data: \"a\\n\"\n\ndata: b\ndata: c\n\ndata: 7\n\n".into()).await.expect(200);
+    assert_eq!(plain.text(2).await, "a\nb\nc7");
+}
+
+#[tokio::test]
+async fn a_broken_pipe_leaves_the_reply_open_for_another() {
+    let reply = Reply::fresh("openai-chat").await;
+    drop(reply.open_pipe(&events(&[delta("Hi", Some("stop"))])).await);
+    assert_eq!(reply.get("?wait=1").await.json, json!({"status": "open", "next": 1}));
+    reply.pipe(2, String::new()).await.fails(409, "chunk_gap");
+    let usage = events(&[json!({"choices": [], "usage": {}})]);
+    assert_eq!(reply.pipe(1, usage).await.json["status"], "completed");
+}
+
+#[tokio::test]
+async fn a_stop_answers_and_closes_a_silent_pipe() {
+    let reply = Reply::fresh("text").await;
+    let pipe = reply.open_pipe("data: \"Half\"\n\n").await;
+    let outcome = reply.stop().await.expect(200).json;
+    assert_eq!(last_words(pipe).await, outcome);
+}
+
+#[tokio::test]
+async fn a_connected_pipe_is_alive_and_a_silent_writer_is_not() {
+    let first = Reply::fresh("text").await;
+    let options = json!({"format": "text", "idle_seconds": 5, "if_replying": "proceed"});
+    let piped = first.next("piped", options.clone()).await;
+    let pipe = piped.open_pipe("data: \"Thinking\"\n\n").await;
+    let silent = first.next("silent", options).await;
+    silent.write(0, json!(["Half"])).await.expect(200);
+    assert_eq!(silent.get("?wait=50").await.json["status"], "abandoned");
+    assert_eq!(silent.text(2).await, "Half");
+    assert_eq!(piped.get("").await.json["status"], "open");
+
+    piped.next("piped", json!({"format": "text", "take_over": true})).await;
+    assert_eq!(last_words(pipe).await["error"], "taken_over");
+}
