@@ -36,7 +36,7 @@ impl<'a> Calls<'a> {
         Calls { target, given: BTreeMap::new() }
     }
 
-    /// Repairs the next call, the block of `piece` at `place`. Afterwards the block has what the request says.
+    /// Repairs the next call, the block of `piece` at `place`. Afterwards it has what the request says.
     pub(in crate::formats::request) fn repair(
         &mut self,
         mut call: Call<'a>,
