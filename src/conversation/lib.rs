@@ -58,7 +58,7 @@ pub use record::state::{
 pub use record::taken_back::TakenBack;
 pub use record::times::{Expiry, NewExpiry};
 pub use replies::apply::ChunksWritten;
-pub use replies::chunks::{ChunkWrite, Chunks};
+pub use replies::chunks::{ChunkWrite, Chunks, MAX_CHUNK_WRITES};
 pub use replies::read::{CHUNK_PAGE_BYTES, RepliesPage, RepliesPlan, RepliesQuery, ReplyNeed, ReplyOptions};
 pub use replies::turns::IfReplying;
 pub use replies::{

@@ -10,7 +10,7 @@ use crate::commands::apply::{ChangeTo, Effects, Stopped};
 use crate::{Conversation, ConversationId, ErasureRecord, EventId, Location, Outcome, Refusal, Write};
 
 impl ChangeTo<'_> {
-    /// The locations of the entry are those of the options and of the first chunks.
+    /// The locations of the entry are those of [`BeginReply::bodies`].
     pub(crate) fn begin_reply(&mut self, begin: &BeginReply) -> Result<Effects, Stopped> {
         let entry = self.entry;
         // A repetition is recognised before the guard is judged, so that it stops nothing.

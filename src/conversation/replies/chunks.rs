@@ -10,6 +10,8 @@ use crate::{ConversationId, FrameLocation, Location};
 
 /// First byte of an entry with chunks.
 pub(crate) const FORMAT: u8 = 0xB0;
+/// Most writes that a leader joins into one entry.
+pub const MAX_CHUNK_WRITES: usize = 512;
 /// Each chunk is stored after its length.
 const LENGTH_BYTES: usize = 4;
 
@@ -95,7 +97,7 @@ fn split_first(stored: &[u8]) -> Option<(&[u8], &[u8])> {
 
 /// Adds chunks to a reply. Numbers that it has already are skipped. Without chunks, this is a heartbeat.
 ///
-/// An entry has any number of these writes, for any conversations of its group.
+/// An entry has many of these writes, for any conversations of its group.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ChunkWrite {
     pub id: ConversationId,
@@ -122,6 +124,11 @@ impl ChunkWrite {
     /// Whether an encoded entry has chunks.
     pub fn is_entry(encoded: &[u8]) -> bool {
         encoded.first() == Some(&FORMAT)
+    }
+
+    /// The conversation of the first write in an encoded entry. `None` for other entries.
+    pub fn id_of(encoded: &Bytes) -> Option<ConversationId> {
+        Reader::new(encoded.clone(), FORMAT).ok()?.id().ok()
     }
 
     /// Whether an encoded entry begins with the first chunk of a reply.

@@ -29,15 +29,19 @@ const CHUNKS: u8 = 2;
 const OPTIONS: u8 = 3;
 
 impl BeginReply {
+    /// What stays in the journal, in order: the [`ReplyOptions`] and the first chunks.
+    pub fn bodies(&self) -> [Chunks; 2] {
+        let estimator = self.estimator.as_deref().unwrap_or_default().as_bytes();
+        [Chunks::new(&[estimator, self.metadata.as_deref().unwrap_or_default()]), Chunks::new(&self.chunks)]
+    }
+
     pub(crate) fn write_to(&self, out: &mut Writer) {
         write_reply_id(out, &self.reply);
         out.bytes(self.format.as_bytes());
         out.varint(self.idle_seconds.into());
         write_number(out, self.continues);
         out.flag(self.take_over);
-        let estimator = self.estimator.as_deref().unwrap_or_default().as_bytes();
-        Chunks::new(&[estimator, self.metadata.as_deref().unwrap_or_default()]).write_to(out);
-        Chunks::new(&self.chunks).write_to(out);
+        self.bodies().iter().for_each(|body| body.write_to(out));
     }
 
     pub(crate) fn read_from(

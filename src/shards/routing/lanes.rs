@@ -18,7 +18,8 @@ use super::attached::Attached;
 use super::local::LocalReplica;
 use super::placement::META_GROUP;
 use crate::conversation::{
-    Action, CHUNK_PAGE_BYTES, ChunkWrite, Command, FrameLocation, IfReplying, Outcome, Refusal,
+    Action, CHUNK_PAGE_BYTES, ChunkWrite, Command, FrameLocation, IfReplying, MAX_CHUNK_WRITES, Outcome,
+    Refusal,
 };
 use crate::peer::Beats;
 use crate::raft::WriteFailure;
@@ -151,7 +152,7 @@ impl LaneTask {
         let mut lane = self.lane.waiting.lock();
         let mut waiting = lane.take().filter(|waiting| !waiting.is_empty())?;
         let mut bytes = 0;
-        let fitting = waiting.iter().take_while(|write| {
+        let fitting = waiting.iter().take(MAX_CHUNK_WRITES).take_while(|write| {
             bytes += write.entry.len();
             bytes <= CHUNK_PAGE_BYTES
         });

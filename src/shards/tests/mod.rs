@@ -8,5 +8,6 @@ mod halted;
 mod lists;
 mod protocol;
 mod reads;
+mod replies;
 mod watches;
 mod writes;

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 
 use super::GroupStore;
-use crate::conversation::{Action, Command, Fill, FillPart, Location};
+use crate::conversation::{Action, Chunks, Command, Fill, FillPart, Location};
 use crate::store::{Reading, StoreError};
 
 impl GroupStore {
@@ -60,6 +60,7 @@ impl GroupStore {
         if !self.is_read.load(Ordering::Relaxed) {
             return;
         }
+        let of_reply;
         let bodies: &mut dyn Iterator<Item = &Bytes> = match &command.action {
             Action::Append { messages, .. } | Action::Compact { replacement: messages, .. } => {
                 &mut messages.iter().map(|message| &message.body)
@@ -71,6 +72,10 @@ impl GroupStore {
             }
             Action::Fork(fork) => &mut fork.bodies.iter(),
             Action::Fill(Fill { part: FillPart::Bodies { bodies, .. }, .. }) => &mut bodies.iter(),
+            Action::BeginReply(begin) => {
+                of_reply = begin.bodies();
+                &mut of_reply.iter().map(Chunks::stored).filter(|stored| !stored.is_empty())
+            }
             Action::ChangeReply(change) => &mut change
                 .events()
                 .into_iter()

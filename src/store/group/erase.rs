@@ -6,8 +6,8 @@ use bytes::Bytes;
 
 use super::GroupStore;
 use crate::conversation::{
-    Command, Conversation, ConversationId, DoneErasures, DonePortion, Erasure, ErasureRecord, FrameLocation,
-    MAX_MARKS, MAX_OVERDUE, MAX_TRIMS, Outcome,
+    ChunkWrite, Command, Conversation, ConversationId, DoneErasures, DonePortion, Erasure, ErasureRecord,
+    FrameLocation, MAX_CHUNK_WRITES, MAX_MARKS, MAX_OVERDUE, MAX_TRIMS, Outcome, Refusal,
 };
 use crate::store::StoreError;
 use crate::store::index::group_index::GroupIndex;
@@ -159,12 +159,17 @@ impl GroupStore {
         if !self.may_have_erased() {
             return Ok(None);
         }
-        let Some(id) = Command::id_of(encoded) else { return Ok(None) };
+        let Some(id) = Command::id_of(encoded).or_else(|| ChunkWrite::id_of(encoded)) else {
+            return Ok(None);
+        };
         let mut state = self.lock_verified_for([&id])?;
         self.load(&mut state, &id)?;
         let view = self.view(&state.unsaved, &state.erasures);
         if state.records.contains(&id) || view.newest_erasure(&id)?.is_none() {
             return Ok(None);
+        }
+        if ChunkWrite::is_entry(encoded) {
+            return Ok(Some(Outcome::Refused(Refusal::NotFound)));
         }
         let Ok((command, locations)) = Command::decode(encoded.clone(), FrameLocation::default()) else {
             return Ok(None);
@@ -222,7 +227,7 @@ impl GroupStore {
     ) -> Result<Vec<(u64, ErasureRecord)>, StoreError> {
         let state = self.lock_readable()?;
         // More than one entry can be about.
-        let surplus = MAX_OVERDUE + MAX_MARKS + MAX_TRIMS;
+        let surplus = MAX_OVERDUE + MAX_MARKS + MAX_TRIMS + MAX_CHUNK_WRITES;
         let mut records = state.erasures.records_from(from, limit.saturating_add(surplus), &self.index)?;
         if let Some((last, _)) = records.get(limit.saturating_sub(1)).copied() {
             records.truncate(records.partition_point(|(at, _)| *at <= last));

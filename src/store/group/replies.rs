@@ -85,3 +85,54 @@ impl GroupStore {
         replying.iter().map(|(_, id)| Ok(self.read(id, |c, _| c.open_replies())?.unwrap_or(0))).sum()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::conversation::{Action, BeginReply, Chunks, FrameLocation, RepliesQuery, ReplyId};
+    use crate::store::testing::{Fixture, id};
+
+    /// After a snapshot, a replica applies entries whose effect some conversations have already.
+    #[test]
+    fn an_entry_applies_all_its_writes_once_and_a_restart_finds_the_reply() {
+        let (mut fixture, reply) = (Fixture::new(0), ReplyId::parse("r").unwrap());
+        fixture.put(0);
+        let begin = BeginReply {
+            reply: reply.clone(),
+            format: "text".into(),
+            estimator: None,
+            metadata: None,
+            idle_seconds: 30,
+            continues: None,
+            chunks: Vec::new(),
+            take_over: false,
+        };
+        fixture.command("c0", Action::BeginReply(Box::new(begin)));
+        let write = |name, from| {
+            ChunkWrite { id: id(name), reply: reply.clone(), writer: 2, from, chunks: Chunks::new(&["x"]) }
+                .encode()
+        };
+        // The first write comes too early, but would fit if the entry were applied again.
+        let entry = ChunkWrite::join([write("c0", 2), write("c0", 0), write("c1", 0), write("c0", 1)].iter());
+        let results = vec![Err(Refusal::ChunkGap { next: 0 }), Ok(1), Err(Refusal::NotFound), Ok(2)];
+        assert_eq!(fixture.apply(entry.clone()), Outcome::Chunks(results));
+        let at = fixture.store.applied().unwrap();
+        fixture.store.apply(at, entry, FrameLocation::default()).unwrap();
+
+        assert!(fixture.store.checkpoint().unwrap());
+        fixture.restart();
+        let plan =
+            fixture.store.read(&id("c0"), |c, _| c.plan_replies(&RepliesQuery::Chunks(reply.clone(), 0)));
+        assert_eq!(plan.unwrap().unwrap().locations.len(), 2);
+        assert_eq!(
+            (fixture.store.due_replies(1).unwrap().len(), fixture.store.open_replies().unwrap()),
+            (1, 1)
+        );
+
+        fixture.command("c0", Action::Erase);
+        assert_eq!(fixture.store.due_replies(1).unwrap(), []);
+        assert!(!fixture.store.may_have_due_replies(u64::MAX - 1));
+        let late = fixture.store.answer_of_erased(&write("c0", 2)).unwrap();
+        assert_eq!(late, Some(Outcome::Refused(Refusal::NotFound)), "it does not get into the log");
+    }
+}
