@@ -136,10 +136,17 @@ impl ChangeTo<'_> {
 
     /// Appends the events of a reply. A reply must end and its text must stay, so what is refused is tried
     /// again with less: without replacing the continued event, and then without ids.
-    fn append_events(&mut self, events: &Write, _continues: Option<u64>) -> Result<Effects, Stopped> {
+    fn append_events(&mut self, events: &Write, continues: Option<u64>) -> Result<Effects, Stopped> {
         let nameless = Write { messages: events.messages.clone(), ..Write::default() };
         let named = Write { event_ids: events.event_ids.clone(), ..nameless.clone() };
-        let attempts = [named, nameless];
+        let mut attempts = Vec::new();
+        if let Some(seq) = continues.filter(|_| !events.messages.is_empty()) {
+            let first_id = events.event_ids.first().copied().flatten();
+            let replace = self.own_id(seq)?.is_some_and(|own| first_id.is_some_and(|id| id.id == own.id));
+            let rewind_to = (!replace).then_some(seq as i64 - 1);
+            attempts.push(Write { replace, rewind_to, ..named.clone() });
+        }
+        attempts.extend([named, nameless]);
         let mut refused = Refusal::Tombstoned;
         for write in &attempts {
             match self.write(write, false) {

@@ -294,6 +294,8 @@ fn only_turns_wait_for_a_reply() {
         (writing(Write { messages: vec![user()], ..Write::default() }), [true, false]),
         (Action::BeginReply(Box::new(beginning("other"))), [true, false]),
         (Action::Rewind { to_seq: 0 }, [true, true]),
+        (Action::RewindOnce { to_seq: 0, idempotency: None }, [true, true]),
+        (writing(Write { rewind_to: Some(0), ..events(None) }), [true, true]),
         (writing(Write { close: true, ..events(None) }), [true, true]),
         (Action::Tombstone, [true, true]),
     ] {
@@ -303,6 +305,28 @@ fn only_turns_wait_for_a_reply() {
     let stale = Guard { version: Some(0), ..guard(IfReplying::Stop) };
     let refused = rig.real.apply_if(stale, append(vec![user()]));
     assert!(matches!(refused, Outcome::Refused(Refusal::Conflict { .. })), "so that it stops nothing");
+}
+
+#[test]
+fn a_taken_id_is_dropped_and_a_continued_event_is_replaced() {
+    let mut rig = Rig::new();
+    rig.real.apply(writing(events(Some((7, 1)))));
+    for (name, continues, own, seqs, version) in [
+        ("same", None, Some((7, 1)), 1, 1),
+        ("continued", Some(1), Some((7, 2)), 2, 3),
+        ("taken", None, Some((7, 3)), 3, 4),
+        ("nameless", Some(3), None, 4, 6),
+    ] {
+        rig.begin(BeginReply { continues, ..beginning(name) }).unwrap();
+        assert_eq!(
+            (rig.finish(name, events(own)), rig.real.current().version()),
+            (vec![seqs], version),
+            "{name}"
+        );
+    }
+    assert_eq!(rig.real.current().events_with_id(), 2);
+    rig.begin(BeginReply { continues: Some(4), ..beginning("empty") }).unwrap();
+    assert_eq!((rig.finish("empty", Write::default()), rig.real.current().version()), (vec![], 6));
 }
 
 #[test]
