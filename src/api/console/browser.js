@@ -1,6 +1,6 @@
 // The conversations of the whole cluster, the most recently changed first.
 
-import { conversationPath, getLocal, rewoundRanges } from "./client.js";
+import { conversationPath, getLocal } from "./client.js";
 import { field, h, problem } from "./dom.js";
 import { count, plural, time } from "./format.js";
 import { gist } from "./parts.js";
@@ -87,13 +87,10 @@ function linkTo(id) {
 }
 
 /** The role and gist of the newest message that was not rewound. */
-async function lastMessage({ id, last_seq, version }, signal) {
-  // If every version is an event, nothing was rewound.
-  const rewound = version === last_seq ? [] : await rewoundRanges(id, signal);
-  const seq = rewound.reduceRight((at, { from_seq, to_seq }) => (from_seq <= at && at <= to_seq ? from_seq - 1 : at), last_seq);
-  if (seq === 0) return [];
-  const event = await getLocal(conversationPath(id, `/events/${seq}`), signal);
-  return [h("b", {}, `${event.role}: `), h("bdi", {}, gist(event))];
+async function lastMessage({ id }, signal) {
+  const newest = { order: "desc", limit: 1, include_taken_back: "false" };
+  const { events: [event] } = await getLocal(conversationPath(id, "/events"), signal, newest);
+  return event ? [h("b", {}, `${event.role}: `), h("bdi", {}, gist(event))] : [];
 }
 
 /** The `title` in a conversation's metadata, or else its ID. */

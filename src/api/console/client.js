@@ -26,13 +26,6 @@ export function getLocal(path, signal, params = {}) {
   return getJson(path, signal, { ...params, consistency: "local" });
 }
 
-/** The ranges of a log that were rewound and that no summary covers, in order. */
-export async function rewoundRanges(id, signal) {
-  // With a budget of 0, the response has no messages.
-  const { left_out } = await getLocal(conversationPath(id, "/window"), signal, { explain: "true", budget_tokens: 0 });
-  return left_out.filter(({ reason }) => reason === "taken_back");
-}
-
 /** The text of an answer. */
 export async function getText(path, signal) {
   return (await get(path, signal, {}, "text/plain")).text();

@@ -1,7 +1,7 @@
 // The log, from its end backwards, or from any seq in both directions. While its end is shown, new messages
 // are added.
 
-import { conversationPath, getLocal, rewoundRanges } from "./client.js";
+import { conversationPath, getLocal } from "./client.js";
 import { h, problem, repeat } from "./dom.js";
 import { eraseEventForm } from "./erase.js";
 import { forkForm } from "./fork.js";
@@ -38,6 +38,7 @@ export function log({ root, id, signal, load }) {
   let hasEnd = false;
   /** The version up to which the page has followed the conversation. */
   let version = null;
+  let otherChanges = 0;
   const withForms = (event) => message(event, () => [forkForm(id, event.seq), event.erased !== true && eraseEventForm(id, event.seq)]);
   const pageOf = (params) => getLocal(conversationPath(id, "/events"), signal, { limit: PAGE, ...params });
   const attempt = async (work) => {
@@ -51,7 +52,6 @@ export function log({ root, id, signal, load }) {
       said.textContent = first ? `Showing ${range(first.seq, last.seq)}` : "The log is empty here.";
       older.disabled = !first || first.seq <= 1;
       newer.disabled = !first || hasEnd;
-      mark();
     } catch (error) {
       if (!signal.aborted) said.replaceChildren(problem(error));
       older.disabled = newer.disabled = false;
@@ -78,11 +78,18 @@ export function log({ root, id, signal, load }) {
     hasEnd = !has_more;
   }));
 
-  /** Marks the messages that were rewound. If that fails, the next change of the page tries again. */
-  async function mark() {
-    const ranges = await rewoundRanges(id, signal).catch(() => []);
-    shown.forEach(({ seq }, at) => {
-      list.children[at]?.classList.toggle("rewound", ranges.some(({ from_seq, to_seq }) => from_seq <= seq && seq <= to_seq));
+  /** Reads the messages on the page again, and marks those that were rewound since. */
+  async function markRewound() {
+    const rewound = new Set();
+    for (let cursor = shown[0].seq - 1; cursor < shown.at(-1)?.seq; ) {
+      const { events, next_cursor, has_more } = await pageOf({ cursor, to_seq: shown.at(-1).seq, limit: SHOWN_MAX });
+      for (const { seq, taken_back } of events) if (taken_back) rewound.add(seq);
+      cursor = has_more ? next_cursor : Infinity;
+    }
+    shown.forEach((event, at) => {
+      if (!rewound.has(event.seq)) return;
+      event.taken_back = true;
+      list.children[at]?.classList.add("rewound");
     });
   }
 
@@ -90,6 +97,10 @@ export function log({ root, id, signal, load }) {
   async function follow() {
     const conversation = await load();
     if (conversation.version === version) return;
+    // Each append adds one version and one seq. Only other changes can be rewinds.
+    const others = conversation.version - conversation.last_seq;
+    if (others !== otherChanges && shown.length > 0) await markRewound();
+    otherChanges = others;
     const last = shown.at(-1)?.seq ?? 0;
     const { events, has_more, reset } = await pageOf({ cursor: last });
     // The conversation was erased, and another one has its ID.
@@ -101,7 +112,6 @@ export function log({ root, id, signal, load }) {
     list.append(...events.map(withForms));
     while (list.children.length > shown.length) list.firstChild.remove();
     if (events.length > 0) said.textContent = `Showing ${range(shown[0].seq, shown.at(-1).seq)}`;
-    await mark();
     if (isAtEnd) list.scrollTop = list.scrollHeight;
   }
   /** Shows nothing more of a conversation that was erased. Other errors are ignored: the next round tries again. */

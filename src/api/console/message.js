@@ -36,7 +36,7 @@ export function message(event, actions = () => []) {
     toggle.setAttribute("aria-expanded", String(!details.hidden));
     details.scrollIntoView({ block: "nearest" });
   });
-  return h("article", { class: "message", "data-role": isSummary ? "summary" : roleClass(role) },
+  return h("article", { class: event.taken_back ? "message rewound" : "message", "data-role": isSummary ? "summary" : roleClass(role) },
     h("header", {}, h("span", { class: "muted" }, `#${seq}`), h("b", { class: "role" }, isSummary ? "summary" : role),
       h("span", { class: "muted tokens" }, tokens)),
     h("div", { class: "body" },
