@@ -35,7 +35,7 @@ if os.environ.get("FASTPACA_URL"):
     fp = AsyncFastpaca(key_name=options.key_name)
 else:
     origins = f"http://localhost:{options.port},http://127.0.0.1:{options.port}"
-    fp = AsyncFastpaca.embedded(options.data, cors_origins=origins)
+    fp = AsyncFastpaca.embedded(options.data, cors_origins=origins, indexed_metadata="user")
 
 
 @asynccontextmanager
@@ -64,7 +64,8 @@ async def summarise(prompt: str) -> str:
 
 def open_chat(user: User, name: str) -> AsyncConversation:
     """The ID begins with the user, so nobody can name another user's chat."""
-    return fp.conversation(f"{user}/{name}", "openai-chat", summarise, token_budget=options.token_budget)
+    settings = {"token_budget": options.token_budget, "metadata": {"user": user}}
+    return fp.conversation(f"{user}/{name}", "openai-chat", summarise, **settings)
 
 
 Chat = Annotated[AsyncConversation, Depends(open_chat)]
@@ -82,8 +83,8 @@ async def answer(chat: AsyncConversation) -> None:
 
 @app.post("/session")
 async def session(user: User) -> dict[str, str]:
-    token = fp.token(user, prefix=f"{user}/", see="messages", metadata=["title"], stop=True)
-    return {"url": fp.url, "prefix": f"{user}/", "token": token}
+    token = fp.token(user, prefix=f"{user}/", see="messages", metadata=["title", "user"], stop=True)
+    return {"url": fp.url, "user": user, "token": token}
 
 
 @app.post("/chats/{name}/messages", status_code=204)

@@ -7,7 +7,8 @@ import { element, message, shrink } from "./view.js";
 
 const $ = (id) => document.getElementById(id);
 const session = async () => (await backend("POST", "/session")).json();
-const { url, prefix } = await session();
+const { url, user } = await session();
+const prefix = `${user}/`;
 const fp = new Fastpaca(url, async () => (await session()).token);
 
 const EMPTY = { events: [], replies: [] };
@@ -29,7 +30,7 @@ const post = (action, body) => backend("POST", `/chats/${name()}/${action}`, bod
 
 async function listChats() {
   const links = [];
-  for await (const { id, metadata } of fp.conversations({ order: "updated", limit: 50 })) {
+  for await (const { id, metadata } of fp.conversations({ order: "updated", metadata: { user }, limit: 50 })) {
     const hash = `#${id.slice(prefix.length)}`;
     links.push(element("a", { href: hash, ariaCurrent: hash === location.hash ? "page" : null }, metadata.title));
   }
