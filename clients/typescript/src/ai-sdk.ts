@@ -111,7 +111,8 @@ async function store(chat: Chat, body: TurnBody, if_replying: "reject" | "stop")
     if (known === undefined) {
       await chat.append([message], { if_replying });
     } else if (!known.erased && !areEqual(known.message, message)) {
-      await chat.append([message], { if_replying, replace: true });
+      // `replace` alone would take an edit back to an earlier text for a late retry.
+      await chat.append([message], { if_replying, replace: true, rewind_to: known.seq - 1 });
     } else if (regenerates || body.messageId === sent.id) {
       await chat.rewind(known.seq, { if_replying });
     } else {

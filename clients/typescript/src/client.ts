@@ -83,14 +83,16 @@ export class Fastpaca {
   /** The log from one seq to another, page by page. `limit` in the query bounds the total. */
   async *events<Event = LogEvent>(conversation: string, fromSeq = 1, toSeq?: number, query: Query = {}): AsyncGenerator<Event> {
     let left = Number(query.limit ?? Infinity);
-    let range: Query = { from_seq: fromSeq, to_seq: toSeq };
+    // The queries `id` and `after` exclude `from_seq`.
+    const from_seq = fromSeq === 1 ? undefined : fromSeq;
+    let range: Query = { from_seq, to_seq: toSeq };
     while (left > 0 && fromSeq <= (toSeq ?? Infinity)) {
-      const url = path(conversation, "/events", { ...range, ...query, limit: Math.min(left, PAGE_MAX) });
+      const url = path(conversation, "/events", { ...query, ...range, limit: Math.min(left, PAGE_MAX) });
       const page = await this.http.json<{ events: Event[]; next_cursor: number | null; has_more: boolean }>("GET", url);
       for (const event of page.events) yield event;
       if (!page.has_more || page.next_cursor === null) return;
       // The cursor takes the place of the bound from which the reading began.
-      range = { cursor: page.next_cursor, ...(query.order === "desc" ? { from_seq: fromSeq } : { to_seq: toSeq }) };
+      range = { after: undefined, cursor: page.next_cursor, ...(query.order === "desc" ? { from_seq } : { to_seq: toSeq }) };
       left -= page.events.length;
     }
   }

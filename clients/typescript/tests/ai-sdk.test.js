@@ -25,7 +25,7 @@ async function post(id, message, chunks, body = {}, options = {}) {
   const [start, ...rest] = await all(save(fed.stream));
   assert.deepEqual(rest, chunks.slice(1));
   await done;
-  return { input: JSON.stringify(request), id: start.messageId };
+  return { input: JSON.stringify([request.system, request.messages]), id: start.messageId };
 }
 
 test("turns are stored under the browser's IDs, and the model gets the log rather than the browser's history", async () => {
