@@ -4,7 +4,7 @@ import { encode, Http, isRefused, path, randomId, Refused, segment, sleep } from
 import type { IfReplying, Metadata, Outcome, ReplyFormat } from "./types.js";
 
 /** Keeps a silent reply open, and is how soon its writer notices a stop. */
-const HEARTBEAT_MS = 2_000;
+const HEARTBEAT_MS = 1_000;
 /** A request takes no further chunk beyond either bound. */
 const BATCH_CHUNKS_MAX = 500;
 const BATCH_CHARACTERS_MAX = 250_000;

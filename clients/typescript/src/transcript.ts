@@ -2,7 +2,7 @@
 
 import type { Fastpaca } from "./client.js";
 import { isRefused } from "./http.js";
-import type { Frame, LogEvent, Outcome } from "./types.js";
+import type { Frame, LogEvent } from "./types.js";
 
 export interface OpenReply {
   id: string;
@@ -17,8 +17,6 @@ export interface Transcript {
   /** Oldest first, without rewound events. */
   events: LogEvent[];
   replies: OpenReply[];
-  /** How the newest reply ended, if it left no event and nothing has happened since. */
-  unanswered?: Outcome["status"];
 }
 
 export interface WatchOptions {
@@ -77,10 +75,8 @@ function apply(transcript: Transcript, frame: Frame): Transcript {
         ({ id, text: text + frame.chunks.map(textOf).join(""), chunks: chunks.concat(frame.chunks) });
       return { status, events, replies: replies.map((reply) => (reply.id === frame.reply ? extend(reply) : reply)) };
     }
-    case "reply_ended": {
-      const open = replies.filter((reply) => reply.id !== frame.reply);
-      return { status, events, replies: open, ...(frame.seqs.length === 0 && { unanswered: frame.status }) };
-    }
+    case "reply_ended":
+      return { status, events, replies: replies.filter((reply) => reply.id !== frame.reply) };
     case "tombstoned":
       return { status: "tombstoned", events, replies: [] };
     case "erased":

@@ -66,7 +66,9 @@ test("a model's error fails the reply", async (t) => {
   await until(() => views.at(-1)?.replies.length === 1);
   fed.fail(new Error("overloaded"));
   await assert.rejects(reply.wait(), /overloaded/);
-  await until(() => views.at(-1).unanswered === "failed");
+  await until(() => views.at(-1).replies.length === 0);
+  const outcome = await fetch(`${fp.url}/v1/conversations/failed/replies/${reply.id}`, { headers: { authorization: `Bearer ${KEY}` } });
+  assert.equal((await outcome.json()).status, "failed");
 });
 
 test("a page follows a reply, a rewind and an erasure across cuts and new tokens", async (t) => {

@@ -52,7 +52,7 @@ async function openChat() {
 }
 
 function show(next) {
-  const { events, replies, unanswered } = (transcript = next);
+  const { events, replies } = (transcript = next);
   const isRating = ({ parts }) => parts[0]?.type === "data-rating";
   const ratings = new Map(events.filter(isRating).map(({ parts: [{ data }] }) => [data.seq, data.good]));
   const said = events.filter((event) => !isRating(event));
@@ -67,7 +67,8 @@ function show(next) {
     const rate = (good) => ({ label: good ? "Good" : "Bad", pressed: ratings.get(seq) === good, act: isLast && (() => post("ratings", { seq, good })) });
     const actions = role === "user" ? [{ label: "Edit", act: () => compose({ text, photo, replaces: seq }) }] : [rate(true), rate(false)];
     if (isLast && question) actions.push({ label: "Regenerate", act: () => post("regenerate", { question: question.seq }) });
-    return message(seq, { role, text, photo, actions, interrupted: metadata?.interrupted ?? (isLast ? unanswered : undefined) });
+    const status = isLast && event === question ? "unanswered" : metadata?.interrupted;
+    return message(seq, { role, text, photo, actions, status });
   });
   nodes.push(...replies.map(({ id, text }) => message(id, { role: "assistant", text, isOpen: true })));
 

@@ -1,7 +1,8 @@
 // Builds the page's elements. Nothing here knows Fastpaca, and no text is ever parsed as HTML.
 
 const PHOTO_PIXELS_MAX = 1024;
-const INTERRUPTED = {
+const STATUS = {
+  unanswered: "No reply. If the model failed, the backend's log says why.",
   stopped: "Stopped",
   failed: "The model failed. The backend's log says why.",
   abandoned: "Interrupted: the backend went away.",
@@ -16,7 +17,7 @@ export function element(tag, properties, ...children) {
 
 /** The element for a message: the one on the page, if the message looks the same. */
 export function message(key, shown) {
-  const { role, text, photo, interrupted, isOpen, actions = [] } = shown;
+  const { role, text, photo, status, isOpen, actions = [] } = shown;
   const look = JSON.stringify({ ...shown, photo: Boolean(photo) });
   const old = document.getElementById(`message-${key}`);
   if (old?.look === look) return old;
@@ -26,7 +27,7 @@ export function message(key, shown) {
   return element("article", { id: `message-${key}`, className: role, ariaBusy: Boolean(isOpen), look },
     photo && element("img", { src: photo, alt: "A photo" }),
     (text || isOpen) && element("div", { className: "text", dir: "auto" }, ...(role === "user" ? [text] : markdown(text))),
-    element("footer", {}, INTERRUPTED[interrupted] && element("em", {}, INTERRUPTED[interrupted]), ...buttons));
+    element("footer", {}, status && element("em", { className: status }, STATUS[status]), ...buttons));
 }
 
 /** Code blocks, inline code and bold text. */

@@ -102,7 +102,7 @@ def test_a_failure_is_shown_and_other_users_see_nothing(page, model, browser):
     shows(page, "Hello", "Hi", replying=True)
     send(page, "Fail, please")
     shows(page, "Hello", "Hi", "Fail, please")
-    expect(page.get_by_text("The model failed")).to_be_visible()
+    expect(page.get_by_text("No reply.")).to_be_visible()
 
     with browser.new_context() as context:
         stranger = context.new_page()
