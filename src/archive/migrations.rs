@@ -40,6 +40,7 @@ const COMPATIBLE: Series = Series {
     scripts: &[
         (1, "erasure", include_str!("../../migrations/compatible/0001_erasure.sql")),
         (2, "tool_links", include_str!("../../migrations/compatible/0002_tool_links.sql")),
+        (3, "taken_back", include_str!("../../migrations/compatible/0003_taken_back.sql")),
     ],
     allows_newer: true,
 };

@@ -71,6 +71,8 @@ pub(super) struct Message<'a> {
     #[serde(borrow)]
     pub(super) parts: Vec<&'a RawValue>,
     pub(super) token_count: u64,
+    #[serde(default)]
+    pub(super) taken_back: bool,
     /// When the server stored it.
     pub(super) inserted_at: String,
     /// When it was written, if this is a date.

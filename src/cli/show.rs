@@ -104,6 +104,7 @@ pub(super) fn message(message: &Message) -> String {
     let at = own_date.map_or_else(|| message.inserted_at.clone(), |date| format!("{date:.3}"));
     let seqs = match message.to_seq {
         Some(to_seq) => format!("{seq}-{to_seq} (summary)"),
+        None if message.taken_back => format!("{seq} (taken back)"),
         None => seq.to_string(),
     };
     let mut out = format!("#{seqs} {at} {} ({token_count} tokens)\n", on_one_line(&message.role));

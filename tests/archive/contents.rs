@@ -34,6 +34,11 @@ async fn every_kind_of_version_arrives() {
     assert_eq!(count("events"), "367");
     let rewound = "SELECT payload FROM fastpaca.changes WHERE kind = 'rewound'";
     assert_eq!(world.postgres.sql(rewound), r#"{"to_seq": 184, "from_seq": 183}"#);
+    let out = json!({"from_seq": 182, "to_seq": 182, "replacement": []});
+    world.client.post(&format!("/v1/conversations/{}/compact", ids[0]), &out).await.expect(200);
+    world.archive_is_the_log().await;
+    let marked = "SELECT array_agg(seq ORDER BY seq) FROM fastpaca.events AS e WHERE fastpaca.taken_back(e)";
+    assert_eq!(world.postgres.sql(marked), "{182,183,184}");
     assert_eq!(world.client.metric("fastpaca_archive_lag_seconds").await, 0.0);
     assert!(world.client.metric("fastpaca_archive_rows_inserted_total").await >= 376.0);
     assert!(!world.process.log().contains("not-logged-anywhere"));

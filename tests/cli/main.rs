@@ -4,6 +4,7 @@
 
 mod backup;
 mod commands;
+mod copies;
 mod files;
 mod health;
 mod reply;

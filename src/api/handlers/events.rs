@@ -29,6 +29,8 @@ pub(super) const PAGE_MAX: usize = 1_000;
 pub(super) const PAGE_BYTES_MAX: u64 = 8 << 20;
 /// The longest wait of a long poll.
 const WAIT_SECONDS_MAX: u64 = 60;
+const INCLUDE_TAKEN_BACK: &str =
+    "`false` leaves out the messages that were taken back, and does not count them.";
 
 pub(crate) async fn read(
     State(scope): State<Scope>,
@@ -64,6 +66,7 @@ pub(crate) fn read_doc(dialect: Dialect) -> Operation {
         )
         .query("order", Kind::OneOf(&["asc", "desc"]), "`asc` by default.")
         .limit()
+        .query("include_taken_back", Kind::Flag, INCLUDE_TAKEN_BACK)
         .query(
             "wait",
             Kind::Within(0, 60),
@@ -224,6 +227,7 @@ pub(crate) fn tail_doc(dialect: Dialect) -> Operation {
         .id()
         .query("offset", Kind::Number, "How many of the newest messages to skip. 0 by default.")
         .limit()
+        .query("include_taken_back", Kind::Flag, INCLUDE_TAKEN_BACK)
         .as_sent()
         .freshness()
         .conditional()

@@ -4,6 +4,7 @@ pub(super) mod append;
 pub(super) mod cluster;
 pub(super) mod compact;
 pub(super) mod conversations;
+pub(super) mod edits;
 pub(super) mod erasures;
 pub(super) mod event;
 pub(super) mod events;

@@ -42,6 +42,7 @@ pub(super) fn components() -> Components {
         .schema_from::<LeftOut>()
         .schema_from::<Compact>()
         .schema_from::<Compacted>()
+        .schema_from::<crate::api::handlers::edits::EditList>()
         .schema_from::<Rewind>()
         .schema_from::<RewoundEvents>()
         .schema_from::<RewoundMessages>()
@@ -257,6 +258,13 @@ macro_rules! append {
             metadata: Option<Map<String, Value>>,
             /// Deletes the conversation after that, so that it can only be read.
             close: Option<bool>,
+            /// First takes back everything after this seq. A negative number takes back as many of the newest.
+            rewind_to: Option<i64>,
+            /// With `format`: a message with a known id and new content takes back that message and all after
+            /// it, and is appended.
+            replace: Option<bool>,
+            /// For copies of a log: appends every message, and remembers its id even without `format`.
+            keep_ids: Option<bool>,
             if_replying: Option<IfReplying>,
         }
     };
@@ -313,6 +321,9 @@ struct Message {
     /// Present (`true`) if what the message said was erased.
     #[schema(nullable = false)]
     erased: Option<bool>,
+    /// Present (`true`) if the message was taken back.
+    #[schema(nullable = false)]
+    taken_back: Option<bool>,
     #[schema(maximum = 4_294_967_295_u64)]
     token_count: u64,
     #[schema(format = DateTime)]
@@ -474,6 +485,9 @@ struct Rewind {
     to_seq: i64,
     /// The SDK in whose form the answer has the messages that were taken back.
     format: Option<Format>,
+    /// 1 to 128 bytes. A retry gets the first response.
+    #[schema(min_length = 1, max_length = 128)]
+    idempotency_key: Option<String>,
     if_version: Option<u64>,
     if_replying: Option<IfReplying>,
 }

@@ -10,8 +10,8 @@ use crate::api::access::Right::{
     AnyKey, Backup, Follow, Inspect, List, Metrics, Operate, Public, Read, Root, Status, Stop, View, Write,
 };
 use crate::api::handlers::{
-    append, cluster, compact, conversations, erasures, event, events, health, internal, listing, rewind,
-    window,
+    append, cluster, compact, conversations, edits, erasures, event, events, health, internal, listing,
+    rewind, window,
 };
 use crate::api::replies::{read, replay, write};
 use crate::api::{console, openapi, stream};
@@ -53,6 +53,7 @@ pub(super) fn api() -> Vec<Route> {
         route(POST, "/v1/conversations/{id}/compact", Write, Work, compact::compact)
             .doc(compact::compact_doc),
         route(POST, "/v1/conversations/{id}/rewind", Write, Work, rewind::rewind).doc(rewind::rewind_doc),
+        route(GET, "/v1/conversations/{id}/edits", Read, Work, edits::read).doc(edits::read_doc),
         route(GET, "/v1/conversations/{id}/stream", Follow, Lasting, stream::open).doc(stream::open_doc),
         route(GET, "/v1/conversations/{id}/events/{seq}", View, Work, event::read).doc(event::read_doc),
         route(DELETE, "/v1/conversations/{id}/events/{seq}", Write, Work, event::erase).doc(event::erase_doc),

@@ -50,6 +50,9 @@ pub(crate) struct AppendArgs {
     /// Only if the conversation is at this version.
     #[arg(long, value_name = "VERSION")]
     if_version: Option<u64>,
+    /// First take back the events after this one, in the same step; -1 is the newest event.
+    #[arg(long, value_name = "SEQ", allow_negative_numbers = true, conflicts_with = "ndjson")]
+    rewind_to: Option<i64>,
     /// Create the conversation if it does not exist, as `fastpaca put` does.
     #[arg(long)]
     create: bool,
@@ -106,7 +109,9 @@ async fn one(args: &AppendArgs, client: &Client) -> Result<String, String> {
     // With its own key, the request can be sent again if its answer gets lost.
     let key = args.key.clone().unwrap_or_else(|| format!("cli-{}", uuid::Uuid::new_v4().simple()));
     let if_version = args.if_version.map(|version| format!(r#","if_version":{version}"#)).unwrap_or_default();
-    let body = format!(r#"{{"event":{{{event}}},"idempotency_key":{}{if_version}{extras}}}"#, json!(key));
+    let rewind_to = args.rewind_to.map(|seq| format!(r#","rewind_to":{seq}"#)).unwrap_or_default();
+    let body =
+        format!(r#"{{"event":{{{event}}},"idempotency_key":{}{if_version}{rewind_to}{extras}}}"#, json!(key));
     let path = format!("{}/events", path_of(&args.id));
     let answer = client.patiently(Method::POST, &path, body.into()).await;
     let answer = answer.map_err(|error| refused(&args.id, error))?;

@@ -93,6 +93,8 @@ pub(crate) struct Run<'a> {
     /// How often the same lines were already appended completely.
     repetition: u64,
     pub(crate) done: Appended,
+    /// Whether the server is to remember the ids of the messages.
+    pub(super) keeps_ids: bool,
     /// The last line that is stored; 0 if none is.
     line: u64,
     /// The position of a batch whose answer got lost. It may be stored or not.
@@ -103,7 +105,7 @@ impl<'a> Run<'a> {
     /// The first run with these lines, or the resumption of it.
     pub(crate) fn first(client: &'a Client, id: &str) -> Run<'a> {
         let (done, id) = (Appended::default(), id.to_owned());
-        Run { client, id, life: None, repetition: 0, done, line: 0, lost: None }
+        Run { client, id, life: None, repetition: 0, done, keeps_ids: false, line: 0, lost: None }
     }
 
     /// The same, but for this conversation only.
@@ -162,8 +164,8 @@ impl<'a> Run<'a> {
     }
 
     /// Notes a version that the caller has written between two batches.
-    pub(crate) fn skip_version(&mut self) {
-        self.life.iter_mut().for_each(|life| life.version += 1);
+    pub(crate) fn saw_version(&mut self, version: u64) {
+        self.life.iter_mut().for_each(|life| life.version = version);
     }
 
     /// Says how to continue after a failure, as a text that follows the reason. `last` is the last batch of
@@ -216,7 +218,8 @@ impl<'a> Run<'a> {
 
     async fn post(&self, batch: &Batch, repetition: u64, more: &str) -> Result<bytes::Bytes, ClientError> {
         let key = key(&self.id, batch.first, repetition, &batch.events);
-        let body = format!(r#"{{"events":[{}],"idempotency_key":"{key}"{more}}}"#, batch.events);
+        let ids = if self.keeps_ids { r#","keep_ids":true"# } else { "" };
+        let body = format!(r#"{{"events":[{}],"idempotency_key":"{key}"{ids}{more}}}"#, batch.events);
         self.client.patiently(Method::POST, &format!("{}/events", path_of(&self.id)), body.into()).await
     }
 

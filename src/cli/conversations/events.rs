@@ -39,6 +39,9 @@ pub(crate) struct EventsArgs {
     /// Only the events after the one with this id, which its client gave it.
     #[arg(long, value_name = "EVENT", conflicts_with_all = ["from", "last"])]
     after: Option<String>,
+    /// Leave out the events that were taken back, as a chat page does.
+    #[arg(long)]
+    skip_taken_back: bool,
     /// Print one JSON object per line.
     #[arg(long)]
     json: bool,
@@ -68,7 +71,8 @@ pub(crate) async fn events(args: &EventsArgs, config: &Config) -> Result<String,
         (None, None) => format!("from_seq={}", args.from.unwrap_or(1)),
     };
     let to = args.to.map(|to| format!("&to_seq={to}")).unwrap_or_default();
-    print_range(&args.node.client(config)?, &args.id, &format!("{from}{to}"), args.json).await?;
+    let skip = if args.skip_taken_back { "&include_taken_back=false" } else { "" };
+    print_range(&args.node.client(config)?, &args.id, &format!("{from}{to}{skip}"), args.json).await?;
     Ok(String::new())
 }
 

@@ -1,7 +1,7 @@
 //! `fastpaca export`: writes whole conversations as lines of JSON, for other tools and other clusters.
 //!
-//! A line with `conversation` begins a conversation and has its settings. Its events follow, one per line.
-//! Use a backup for an exact copy.
+//! A line with `conversation` begins a conversation and has its settings and edits. Its events follow, one per
+//! line. Use a backup for an exact copy.
 
 use std::fs::File;
 use std::io::{BufWriter, Write};
@@ -9,11 +9,10 @@ use std::path::PathBuf;
 
 use clap::Args;
 use indicatif::ProgressBar;
-use serde_json::json;
 use tokio::time::sleep;
 
+use super::edits::Edits;
 use super::events::{NDJSON, RANGE_PATIENCE};
-use super::taken_back::TakenBack;
 use crate::cli::answers::{Conversation, Described};
 use crate::cli::client::{ATTEMPTS_APART, ATTEMPTS_MAX, Client, ClientError, NodeArgs, path_of};
 use crate::cli::listing::{Amount, Listing};
@@ -77,7 +76,7 @@ pub(crate) async fn run(args: &ExportArgs, config: &Config) -> Result<String, Fa
 /// Exports one conversation, up to the last event that it had when it was described.
 async fn one(client: &Client, described: &Described, out: &mut Out, bar: &ProgressBar) -> Result<(), String> {
     let (id, last_seq) = (&described.conversation.id, described.conversation.last_seq);
-    let beginning = beginning(client, described).await.map_err(|error| error.about(id))?;
+    let beginning = beginning(client, described).await?;
     out.write(show::line(beginning.as_bytes()).as_bytes())?;
     let (mut next, mut attempts) = (1, 0);
     while next <= last_seq {
@@ -102,14 +101,12 @@ async fn one(client: &Client, described: &Described, out: &mut Out, bar: &Progre
 }
 
 /// The line that begins a conversation.
-async fn beginning(client: &Client, described: &Described) -> Result<String, ClientError> {
-    let Conversation { id, version, last_seq, .. } = &described.conversation;
-    // Most conversations have had no other change than their events.
-    let ranges = if version > last_seq { TakenBack::of(client, id, *version).await? } else { Vec::new() };
-    Ok(match described.text.get().strip_suffix('}').filter(|_| !ranges.is_empty()) {
-        Some(members) => format!(r#"{{"conversation":{members},"taken_back":{}}}}}"#, json!(ranges)),
-        None => format!(r#"{{"conversation":{}}}"#, described.text),
-    })
+async fn beginning(client: &Client, described: &Described) -> Result<String, String> {
+    let Conversation { id, version, .. } = &described.conversation;
+    let edits = Edits::of(client, id, *version).await.map_err(|error| error.about(id))?;
+    let more = edits.fields().map_err(|error| error.to_string())?;
+    let fields = described.text.get().strip_suffix('}').ok_or("the conversation is no object")?;
+    Ok(format!(r#"{{"conversation":{fields}{more}}}}}"#))
 }
 
 /// Which side caused a failure.

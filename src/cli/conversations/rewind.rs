@@ -2,7 +2,7 @@
 
 use clap::Args;
 use http::Method;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::cli::client::{NodeArgs, path_of};
 use crate::cli::{Failed, show};
@@ -20,6 +20,9 @@ pub(crate) struct RewindArgs {
     /// Only if the conversation is at this version.
     #[arg(long, value_name = "VERSION")]
     if_version: Option<u64>,
+    /// Idempotency key: the same rewind under the same key is made once.
+    #[arg(long)]
+    key: Option<String>,
     /// Print the server's answer as JSON, with the events that were taken back.
     #[arg(long)]
     json: bool,
@@ -27,7 +30,9 @@ pub(crate) struct RewindArgs {
 
 pub(crate) async fn run(args: &RewindArgs, config: &Config) -> Result<String, Failed> {
     let if_version = args.if_version.map(|version| format!(r#","if_version":{version}"#)).unwrap_or_default();
-    let body = format!(r#"{{"to_seq":{}{if_version}}}"#, args.seq);
+    let key =
+        args.key.as_ref().map(|key| format!(r#","idempotency_key":{}"#, json!(key))).unwrap_or_default();
+    let body = format!(r#"{{"to_seq":{}{if_version}{key}}}"#, args.seq);
     let path = format!("{}/rewind", path_of(&args.id));
     // Sent only once: a second -1 would take back one more event.
     let answer = args.node.client(config)?.exchange(Method::POST, &path, body.into()).await;

@@ -38,6 +38,11 @@ impl InForce {
         }
     }
 
+    /// Whether a summary of the next older change is in force.
+    pub(crate) fn admits(&self, summary: &Summary) -> bool {
+        summary.to_seq <= self.upto_seq && !self.covers(summary)
+    }
+
     /// Whether a summary of the next older change would be in force if no newer one covered it.
     pub(crate) fn has_replaced(&self, summary: &Summary) -> bool {
         summary.to_seq <= self.upto_seq && self.covers(summary)

@@ -72,7 +72,7 @@ impl TakenBack {
     }
 
     /// Adds a range, and joins it with those that it touches.
-    fn insert(&mut self, (from_seq, to_seq): (u64, u64)) {
+    pub fn insert(&mut self, (from_seq, to_seq): (u64, u64)) {
         let start = self.ranges.partition_point(|(_, to)| to.saturating_add(1) < from_seq);
         let end = self.ranges.partition_point(|(from, _)| *from <= to_seq.saturating_add(1)).max(start);
         let touched = self.ranges[start..end].iter();

@@ -141,11 +141,15 @@ impl<'a> Message<'a> {
         Ok(())
     }
 
-    /// Finds the message's own id, also if it was read without a format.
+    /// Finds the message's own id, also if it was read without a format. A copy of a redacted message stays
+    /// redacted: it equals any content.
     pub fn find_id(&mut self) {
         let mut body = String::with_capacity(self.body_bytes());
         self.write(|piece| body.push_str(piece));
         self.event_id = Stored::read(&body).and_then(|stored| event_id(&stored));
+        if self.beside.contains(&r#""erased":true"#) {
+            self.event_id.iter_mut().for_each(|own| own.content = EventId::ERASED);
+        }
     }
 
     /// Whether this is an item of OpenAI Responses that is not a message.

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use super::edits::edits;
 use super::events::{changes, events, find};
 use super::fork::{fork, lent_bodies};
 use super::window::{usage, window};
@@ -58,6 +59,9 @@ impl Shards {
             }
             Question::Excerpt(from) => backup::read_excerpt(bodies(), from).await?.map(Answer::Excerpt),
             Question::FindEvent { event_id } => find(store, id, event_id).await?.map(Answer::FoundEvent),
+            Question::Edits { at_version } => {
+                edits(bodies().within(memory), at_version).await?.map(Answer::Edits)
+            }
             Question::Fork { at_seq } => {
                 let mut fork = fork(bodies().within(memory), at_seq, self.fork_bytes_max()).await?;
                 if let Some(fork) = &mut fork {

@@ -55,6 +55,7 @@ impl From<&Question> for wire::Question {
             Question::Digests { first, limit } => Self::Digests { first, limit },
             Question::Excerpt(from) => Self::Excerpt(from),
             Question::FindEvent { event_id } => Self::FindEvent { event_id },
+            Question::Edits { at_version } => Self::Edits { at_version },
             Question::Fork { at_seq } => Self::Fork { at_seq },
             Question::Bodies(ref seqs) => Self::Bodies(seqs.clone()),
             Question::AtPlace(place) => Self::AtPlace(place),
@@ -78,6 +79,7 @@ impl From<wire::Question> for Question {
             wire::Question::Digests { first, limit } => Self::Digests { first, limit },
             wire::Question::Excerpt(from) => Self::Excerpt(from),
             wire::Question::FindEvent { event_id } => Self::FindEvent { event_id },
+            wire::Question::Edits { at_version } => Self::Edits { at_version },
             wire::Question::Fork { at_seq } => Self::Fork { at_seq },
             wire::Question::Bodies(seqs) => Self::Bodies(seqs),
             wire::Question::AtPlace(place) => Self::AtPlace(place),
@@ -104,6 +106,7 @@ impl From<Option<Answer>> for ReadAnswer {
             Answer::FoundEvent(FoundEvent { seq, earlier, version }) => {
                 Self::FoundEvent { seq, earlier, version }
             }
+            Answer::Edits(edits) => Self::Edits(edits),
             Answer::Fork(fork) => Self::Fork(fork.encode()),
             Answer::Bodies(bodies) => Self::Bodies(bodies),
             Answer::Replies(page) => Self::Replies(page.encode()),
@@ -146,6 +149,7 @@ impl From<ReadAnswer> for ReadOutcome {
                 Ok(page) => Answer::Replies(page),
                 Err(error) => return Self::failed(ReadError::Internal(format!("replies: {error}"))),
             },
+            ReadAnswer::Edits(edits) => Answer::Edits(edits),
             ReadAnswer::Fork(bytes) => match Fork::decode(bytes) {
                 Ok(fork) => Answer::Fork(Box::new(fork)),
                 Err(error) => return Self::failed(ReadError::Internal(format!("a fork: {error}"))),

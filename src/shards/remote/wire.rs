@@ -8,7 +8,7 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::shards::{Cursor, ErasurePage, ErasureStatus, Excerpt};
+use crate::shards::{Cursor, Edits, ErasurePage, ErasureStatus, Excerpt};
 
 /// One read of a conversation, for a node that hosts its group.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -44,6 +44,10 @@ pub(in crate::shards) enum Question {
     Excerpt(Cursor),
     FindEvent {
         event_id: u64,
+    },
+    /// Only sent once all nodes know it.
+    Edits {
+        at_version: Option<u64>,
     },
     /// `Fork` and `Bodies` are only sent once all nodes know them: until then there are no forks.
     Fork {
@@ -104,6 +108,7 @@ pub(in crate::shards) enum ReadAnswer {
         earlier: Vec<u64>,
         version: u64,
     },
+    Edits(Edits),
     /// An encoded [`Fork`](crate::conversation::Fork).
     Fork(Bytes),
     Bodies(Vec<Bytes>),

@@ -5,6 +5,7 @@ use bytes::Bytes;
 use super::backup::{Cursor, DigestPage, Excerpt};
 use super::reads::{ChangePage, EventPage, EventsQuery, FoundEvent, Usage, Window};
 use crate::conversation::{ConversationId, Description, Fork, IdDigest, RepliesPage, WindowQuery};
+use crate::shards::Edits;
 
 /// What is asked about one conversation. The answer is the variant of [`Answer`] in the same place.
 #[derive(Debug)]
@@ -32,6 +33,9 @@ pub(in crate::shards) enum Question {
     FindEvent {
         event_id: u64,
     },
+    Edits {
+        at_version: Option<u64>,
+    },
     /// What a fork with the first `at_seq` events begins with.
     Fork {
         at_seq: u64,
@@ -53,7 +57,7 @@ pub(in crate::shards) enum Question {
 impl Question {
     /// Whether an older host would reject the question, or ignore a part of it.
     pub(in crate::shards) fn needs_protocol_7(&self) -> bool {
-        matches!(self, Question::Events(EventsQuery { skip_taken_back: true, .. }))
+        matches!(self, Question::Events(EventsQuery { skip_taken_back: true, .. }) | Question::Edits { .. })
     }
 
     /// Whether a read of a fork waits for the answer. Such questions have limits of their own.
@@ -74,6 +78,7 @@ pub(in crate::shards) enum Answer {
     Digests(DigestPage),
     Excerpt(Excerpt),
     FoundEvent(FoundEvent),
+    Edits(Edits),
     Fork(Box<Fork>),
     Bodies(Vec<Bytes>),
     AtPlace(ConversationId),

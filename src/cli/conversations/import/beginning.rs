@@ -8,7 +8,7 @@ use serde_json::value::RawValue;
 
 use crate::cli::answers::{Conversation, parse};
 use crate::cli::client::{Client, ClientError, path_of};
-use crate::cli::conversations::taken_back::TakenBack;
+use crate::cli::conversations::edits::{Edit, Edits, Kind, Range};
 use crate::formats::date::date;
 
 /// A line that begins a conversation. It has no other member: an event may also have a member `conversation`,
@@ -44,7 +44,10 @@ pub(super) struct ConversationFields<'a> {
     expires_in_seconds: Option<&'a RawValue>,
     expires_at: Option<&'a RawValue>,
     #[serde(default)]
-    pub(super) taken_back: Vec<TakenBack>,
+    taken_back: Vec<Range>,
+    edits: Option<Vec<Edit>>,
+    #[serde(default)]
+    has_ids: bool,
     /// Only read to refuse them.
     #[serde(alias = "events")]
     messages: Option<Vec<IgnoredAny>>,
@@ -57,6 +60,15 @@ impl<'a> ConversationFields<'a> {
         }
         let fields: ConversationFields =
             serde_json::from_str(described).map_err(|error| error.to_string())?;
+        if let Some(edit) = fields.edits.iter().flatten().find(|edit| !fits(edit)) {
+            return Err(format!(
+                "the edit after event {} is about other events than those before it",
+                edit.after_seq
+            ));
+        }
+        if !fields.edits.iter().flatten().is_sorted_by_key(|edit| edit.after_seq) {
+            return Err("`edits` must be in the order of their `after_seq`".to_owned());
+        }
         match fields.messages {
             Some(_) => Err("the messages must follow the line with `conversation`, a line each".to_owned()),
             None => Ok(fields),
@@ -70,6 +82,12 @@ impl<'a> ConversationFields<'a> {
 
     pub(super) fn is_deleted(&self) -> bool {
         self.status.is_some_and(|status| status.get() == "\"tombstoned\"")
+    }
+
+    /// What is to be repeated between the events. Older exports have only `taken_back`.
+    pub(super) fn take_edits(&mut self) -> Edits {
+        let ranges = || self.taken_back.iter().copied().map(Edit::from).collect();
+        Edits { has_ids: self.has_ids, edits: self.edits.take().unwrap_or_else(ranges) }
     }
 
     /// The body of the request that applies these settings.
@@ -103,6 +121,10 @@ impl<'a> ConversationFields<'a> {
         let members = [("expires_in_seconds", self.expires_in_seconds), ("expires_at", self.expires_at)];
         members.into_iter().find_map(|(name, value)| Some(format!(r#""{name}":{}"#, value?)))
     }
+}
+
+fn fits(edit: &Edit) -> bool {
+    edit.kind == Kind::Settings || (1..=edit.to_seq).contains(&edit.from_seq) && edit.to_seq <= edit.after_seq
 }
 
 /// A date as JSON, in the form in which the server writes it. Other products also write seconds since 1970.

@@ -5,6 +5,7 @@
 
 mod beginning;
 mod event;
+mod repeat;
 
 use std::path::PathBuf;
 
@@ -17,11 +18,12 @@ use tokio::time::sleep;
 
 use self::beginning::{Beginning, ConversationFields, written};
 use self::event::{dated, is_logged_as, is_result};
+use self::repeat::Target;
 use super::batches::{Appended, Batches, Life, Run};
+use super::edits::{Edit, Edits};
 use super::events::{NDJSON, RANGE_PATIENCE};
 use super::export::FailedAt;
 use super::recognise;
-use super::taken_back::TakenBack;
 use crate::cli::answers::{Conversation, parse};
 use crate::cli::client::{ATTEMPTS_APART, ATTEMPTS_MAX, Client, ClientError, NodeArgs, path_of};
 use crate::cli::input::{Input, Line};
@@ -136,7 +138,8 @@ struct Begun<'a> {
     life: Life,
     /// The last event that it had before the import.
     last_seq: u64,
-    taken_back: Vec<TakenBack>,
+    token_budget: u64,
+    edits: Edits,
     /// What to set after the import, as members of a request: when it was last changed before it was
     /// exported, unless the server keeps no dates, and when it ends.
     times: Vec<String>,
@@ -147,7 +150,7 @@ struct Begun<'a> {
 impl<'a> Begun<'a> {
     /// Creates the conversation, or applies the settings to an existing one.
     async fn from(client: &'a Client, described: &str) -> Result<Begun<'a>, String> {
-        let settings = ConversationFields::read(described)?;
+        let mut settings = ConversationFields::read(described)?;
         let (id, is_deleted) = (settings.id()?, settings.is_deleted());
         let path = path_of(&id);
         let is_newer_here = settings.is_outdated(client, &id).await.map_err(|error| error.about(&id))?;
@@ -160,7 +163,7 @@ impl<'a> Begun<'a> {
             answer => answer,
         };
         let answer = answer.map_err(|error| error.about(&id))?;
-        let Conversation { version, last_seq, created_at, .. } = parse(&answer, &path)?;
+        let Conversation { version, last_seq, token_budget, created_at, .. } = parse(&answer, &path)?;
         // Nodes of version 0.1.0 ignore dates. So does a cluster that still has some.
         let keeps_dates = written(settings.created_at).is_none_or(|asked| format!("{created_at:?}") <= asked);
         let updated_at = written(settings.updated_at).filter(|_| keeps_dates && !is_deleted);
@@ -173,44 +176,58 @@ impl<'a> Begun<'a> {
             ));
         }
         let life = Life { created_at, version };
-        Ok(Begun { client, id, life, last_seq, taken_back: settings.taken_back, times, is_deleted })
+        Ok(Begun {
+            client,
+            id,
+            life,
+            last_seq,
+            token_budget,
+            edits: settings.take_edits(),
+            times,
+            is_deleted,
+        })
     }
 
     /// Appends the events that follow in the input, up to the next conversation.
     async fn import(&self, input: &mut Input, bar: &ProgressBar) -> Result<Appended, String> {
         let known = self.known(input).await?;
-        if known == 0 && self.last_seq > 0 && !self.taken_back.is_empty() {
+        let mut edits = self.edits.edits.as_slice();
+        if known == 0 && self.last_seq > 0 {
             let id = on_one_line(&self.id);
-            return Err(format!(
-                "{id}: it has other events, so the file's `taken_back` does not fit: change the id"
-            ));
+            if edits.iter().any(Edit::takes_back) {
+                return Err(format!(
+                    "{id}: it has other events, so the file's `taken_back` does not fit: change the id"
+                ));
+            }
+            if edits.iter().any(Edit::is_summary) {
+                remark(&format!("{id}: it has other events, so the file's summaries are left out"));
+            }
+            edits = &[];
         }
+        let unfinished = |error: ClientError| {
+            format!("{}. Its rewinds or summaries may be missing: import it again", error.about(&self.id))
+        };
+        let mut target = Target::of(self, &self.edits).await.map_err(unfinished)?;
         let mut run = Run::first(self.client, &self.id).only_in(self.life.clone());
         run.done = Appended { events: known, known };
+        run.keeps_ids = self.edits.has_ids;
         let mut batches = Batches::behind(known);
         for _ in 0..known {
             next_event(input)?;
         }
-        let mut version = self.life.version;
-        let new_ranges = self.taken_back.iter().filter(|range| range.from_seq > known);
-        let mut new_ranges = new_ranges.peekable();
+        let mut edits = edits.iter().peekable();
         for last_seq in known.. {
             let next = next_event(input)?;
-            // Each range is rewound while the log ends with it, so that its tool calls get no later results.
-            // If a result follows directly, the range was more likely compacted away, and may have its call.
-            if let Some(range) = new_ranges.next_if(|range| range.to_seq == last_seq)
-                && !next.as_ref().is_some_and(|next| is_result(&next.text))
-            {
+            while let Some(edit) = edits.next_if(|edit| edit.after_seq <= last_seq) {
                 if let Some(rest) = batches.end() {
                     run.send(&rest).await?;
                 }
-                let rewound = range.rewind(self.client, &self.id, version).await;
-                rewound.map_err(|error| self.not_taken_back(error))?;
-                run.skip_version();
-                version += 1;
+                let before_result = next.as_ref().is_some_and(|next| is_result(&next.text));
+                target.repeat(edit, before_result).await.map_err(unfinished)?;
+                run.saw_version(target.version);
             }
             let Some(Line { number, text }) = next else { break };
-            version += 1;
+            target.version += 1;
             let event = Line { number, text: dated(text) };
             if let Some(full) = batches.add(&event) {
                 run.send(&full).await?;
@@ -220,13 +237,18 @@ impl<'a> Begun<'a> {
         if let Some(rest) = batches.end() {
             run.send(&rest).await?;
         }
-        let version = self.take_back(known, version).await?;
+        if let Some(edit) = edits.find(|edit| edit.takes_back() || edit.is_summary()) {
+            let (id, seq) = (on_one_line(&self.id), edit.after_seq);
+            return Err(format!(
+                "{id}: the file ends before event #{seq}, which a rewind or a summary follows"
+            ));
+        }
         if known < self.last_seq {
             // It has events of its own, so its times and its end are its own too.
             return Ok(run.done);
         }
         if !self.times.is_empty() {
-            self.set_times(version).await?;
+            self.set_times(target.version).await?;
         }
         if self.is_deleted {
             match self.client.patiently(Method::DELETE, &path_of(&self.id), Bytes::new()).await {
@@ -236,32 +258,6 @@ impl<'a> Begun<'a> {
             }
         }
         Ok(run.done)
-    }
-
-    /// Takes back the ranges of the file that are still in the window. The conversation is at `version`, and
-    /// its log began with `known` events of the file. Returns its new version.
-    async fn take_back(&self, known: u64, mut version: u64) -> Result<u64, String> {
-        if self.taken_back.is_empty() {
-            return Ok(version);
-        }
-        let failed = |error| self.not_taken_back(error);
-        let done = TakenBack::of(self.client, &self.id, version).await.map_err(failed)?;
-        for &range in &self.taken_back {
-            if done.iter().any(|done| done.contains(range)) {
-                continue;
-            }
-            match range.apply(self.client, &self.id, version).await {
-                Ok(()) => version += 1,
-                // A summary that was made here covers it.
-                Err(ClientError::Refused { status: 400, .. }) if range.to_seq <= known => {}
-                Err(error) => return Err(failed(error)),
-            }
-        }
-        Ok(version)
-    }
-
-    fn not_taken_back(&self, error: ClientError) -> String {
-        format!("{}. What was taken back may be in its window: import it again", error.about(&self.id))
     }
 
     /// Sets the time of the last change to that of before the export, so that lists keep their order, and

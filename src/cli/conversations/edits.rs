@@ -1,0 +1,113 @@
+//! What was done to a log besides appending. An export lists it, and an import repeats it. Otherwise the model
+//! would lose its summaries, and see messages that the user has corrected.
+
+use bytes::Bytes;
+use http::Method;
+use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
+
+use crate::cli::answers::{LeftOut, parse};
+use crate::cli::client::{Client, ClientError, path_of};
+use crate::conversation::TakenBack;
+
+/// The response to `GET .../edits`.
+#[derive(Debug, Default, Deserialize)]
+pub(super) struct Edits {
+    pub(super) has_ids: bool,
+    pub(super) edits: Vec<Edit>,
+}
+
+#[derive(Debug, Deserialize, Serialize)]
+pub(super) struct Edit {
+    #[serde(rename = "type")]
+    pub(super) kind: Kind,
+    /// The event that it followed.
+    pub(super) after_seq: u64,
+    /// The events that it is about. 0 for settings.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub(super) from_seq: u64,
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub(super) to_seq: u64,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) replacement: Vec<Box<RawValue>>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Deserialize, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum Kind {
+    Rewind,
+    Compaction,
+    Redaction,
+    Settings,
+    /// A range of which an older export only says that it was taken back.
+    #[serde(skip)]
+    TakenBack,
+}
+
+/// Rewound events, as exports list them for older versions.
+#[derive(Clone, Copy, Debug, Deserialize, Serialize)]
+pub(super) struct Range {
+    pub(super) from_seq: u64,
+    pub(super) to_seq: u64,
+}
+
+impl From<Range> for Edit {
+    fn from(Range { from_seq, to_seq }: Range) -> Edit {
+        Edit { kind: Kind::TakenBack, after_seq: to_seq, from_seq, to_seq, replacement: Vec::new() }
+    }
+}
+
+impl Edit {
+    pub(super) fn is_summary(&self) -> bool {
+        self.kind == Kind::Compaction && !self.replacement.is_empty()
+    }
+
+    pub(super) fn takes_back(&self) -> bool {
+        matches!(self.kind, Kind::Rewind | Kind::Compaction | Kind::TakenBack) && !self.is_summary()
+    }
+}
+
+impl Edits {
+    /// The edits of a conversation as of a version. An older server only names the rewound ranges that no
+    /// summary covers.
+    pub(super) async fn of(client: &Client, id: &str, version: u64) -> Result<Edits, ClientError> {
+        #[derive(Deserialize)]
+        struct Explained {
+            left_out: Vec<LeftOut>,
+        }
+        let path = format!("{}/edits?at_version={version}", path_of(id));
+        match client.patiently(Method::GET, &path, Bytes::new()).await {
+            Err(ClientError::Refused { status: 404, .. }) => {}
+            response => return parse(&response?, &path),
+        }
+        let path = format!("{}/window?explain=true&budget_tokens=1&at_version={version}", path_of(id));
+        let Explained { left_out } =
+            parse(&client.patiently(Method::GET, &path, Bytes::new()).await?, &path)?;
+        let ranges = left_out.into_iter().filter(|out| out.reason == "taken_back");
+        let edits = ranges.map(|LeftOut { from_seq, to_seq, .. }| Range { from_seq, to_seq }.into());
+        Ok(Edits { has_ids: false, edits: edits.collect() })
+    }
+
+    pub(super) fn taken_back(&self) -> TakenBack {
+        self.edits.iter().filter(|edit| edit.takes_back()).map(|edit| (edit.from_seq, edit.to_seq)).collect()
+    }
+
+    /// The fields that an export adds to the conversation, each after a comma.
+    pub(super) fn fields(&self) -> Result<String, serde_json::Error> {
+        let mut fields = String::from(if self.has_ids { r#","has_ids":true"# } else { "" });
+        let taken_back = self.taken_back();
+        let ranges: Vec<Range> =
+            taken_back.ranges().iter().map(|&(from_seq, to_seq)| Range { from_seq, to_seq }).collect();
+        if !ranges.is_empty() {
+            fields += &format!(r#","taken_back":{}"#, serde_json::to_string(&ranges)?);
+        }
+        if self.edits.iter().any(|edit| edit.kind != Kind::TakenBack) {
+            fields += &format!(r#","edits":{}"#, serde_json::to_string(&self.edits)?);
+        }
+        Ok(fields)
+    }
+}
+
+fn is_zero(seq: &u64) -> bool {
+    *seq == 0
+}

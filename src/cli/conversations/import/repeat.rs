@@ -1,0 +1,135 @@
+//! Repeats the edits of an export in the new log, each after the same event as in the old one. That keeps
+//! tool results paired with the same calls, and windows cut at the same places.
+
+use bytes::Bytes;
+use http::Method;
+use serde::Deserialize;
+
+use crate::cli::answers::parse;
+use crate::cli::client::{Client, ClientError, path_of};
+use crate::cli::conversations::edits::{Edit, Edits, Kind};
+use crate::conversation::TakenBack;
+
+/// The conversation in which edits are repeated.
+pub(super) struct Target<'a> {
+    client: &'a Client,
+    path: String,
+    token_budget: u64,
+    /// Every request requires it, so that nothing is done to what others have written meanwhile.
+    pub(super) version: u64,
+    /// Number of events that it had before the import.
+    had_events: u64,
+    had: Edits,
+    taken_back: TakenBack,
+    /// Somebody has rewound it here. A summary from the file could bring back what they have removed.
+    has_own_rewinds: bool,
+}
+
+impl<'a> Target<'a> {
+    /// Reads which of the `wanted` edits an earlier import has already made.
+    pub(super) async fn of(begun: &super::Begun<'a>, wanted: &Edits) -> Result<Target<'a>, ClientError> {
+        let super::Begun { client, id, life, last_seq, token_budget, .. } = begun;
+        let is_new = *last_seq == 0 || wanted.edits.is_empty();
+        let had = if is_new { Edits::default() } else { Edits::of(client, id, life.version).await? };
+        let (taken_back, in_file) = (had.taken_back(), wanted.taken_back());
+        let has_own_rewinds = taken_back.ranges().iter().any(|(from, to)| in_file.at_or_after(*from) <= *to);
+        Ok(Target {
+            client,
+            path: path_of(id),
+            token_budget: *token_budget,
+            version: life.version,
+            had_events: *last_seq,
+            had,
+            taken_back,
+            has_own_rewinds,
+        })
+    }
+
+    /// Makes an edit, unless it is there. `before_result`: the next event is a tool result.
+    pub(super) async fn repeat(&mut self, edit: &Edit, before_result: bool) -> Result<(), ClientError> {
+        let Edit { after_seq, from_seq, to_seq, .. } = *edit;
+        let (is_new, is_at_end) = (after_seq > self.had_events, after_seq >= self.had_events);
+        // The first of its events that still stands.
+        let first = self.taken_back.at_or_after(from_seq);
+        match edit.kind {
+            Kind::Settings if is_new => self.touch_settings().await?,
+            // An import never erases what was here before.
+            Kind::Redaction if from_seq > self.had_events => {
+                let path = format!("/events/{from_seq}?if_version={}", self.version);
+                self.send(Method::DELETE, &path, Bytes::new()).await?;
+            }
+            Kind::Settings | Kind::Redaction => {}
+            Kind::Compaction if edit.is_summary() => {
+                let covers = |had: &Edit| {
+                    had.is_summary()
+                        && had.from_seq <= first
+                        && self.taken_back.at_or_before(to_seq) <= had.to_seq
+                };
+                if is_new || is_at_end && !self.has_own_rewinds && !self.had.edits.iter().any(covers) {
+                    self.compact(edit).await?;
+                }
+            }
+            Kind::Compaction if is_new => self.compact(edit).await?,
+            _ if first > to_seq => {}
+            // Of an older file's range, a result that follows suggests that it was compacted, with its call.
+            Kind::Rewind | Kind::TakenBack
+                if is_at_end && !(edit.kind == Kind::TakenBack && before_result) =>
+            {
+                self.post(Method::POST, "/rewind", &format!(r#""to_seq":{}"#, first.saturating_sub(1)))
+                    .await?;
+            }
+            _ => self.compact(edit).await?,
+        }
+        if edit.takes_back() {
+            self.taken_back.insert((from_seq, to_seq));
+        }
+        Ok(())
+    }
+
+    async fn compact(&mut self, edit: &Edit) -> Result<(), ClientError> {
+        // Without the summaries that once separated them, rewound ranges have joined. The server would widen a
+        // summary that ends inside one, perhaps over the next summary.
+        let (mut from_seq, mut to_seq) = (edit.from_seq, edit.to_seq);
+        if self.taken_back.at_or_after(from_seq) <= to_seq {
+            if self.taken_back.contains(from_seq.saturating_sub(1)) {
+                from_seq = self.taken_back.at_or_after(from_seq);
+            }
+            if self.taken_back.contains(to_seq.saturating_add(1)) {
+                to_seq = self.taken_back.at_or_before(to_seq);
+            }
+        }
+        let replacement = edit.replacement.iter().map(|message| message.get()).collect::<Vec<_>>().join(",");
+        let fields = format!(
+            r#""from_seq":{from_seq},"to_seq":{to_seq},"replacement":[{replacement}],"system":"replace","force":true"#
+        );
+        match self.post(Method::POST, "/compact", &fields).await {
+            // It cuts through a summary that was made here.
+            Err(ClientError::Refused { status: 400, .. }) if edit.from_seq <= self.had_events => Ok(()),
+            done => done,
+        }
+    }
+
+    /// Changes the budget and changes it back. Where a window begins depends on when its settings last changed.
+    async fn touch_settings(&mut self) -> Result<(), ClientError> {
+        let other = if self.token_budget == 1 { 2 } else { self.token_budget - 1 };
+        for budget in [other, self.token_budget] {
+            self.post(Method::PUT, "", &format!(r#""token_budget":{budget}"#)).await?;
+        }
+        Ok(())
+    }
+
+    async fn post(&mut self, method: Method, path: &str, fields: &str) -> Result<(), ClientError> {
+        self.send(method, path, format!(r#"{{{fields},"if_version":{}}}"#, self.version).into()).await
+    }
+
+    async fn send(&mut self, method: Method, path: &str, body: Bytes) -> Result<(), ClientError> {
+        #[derive(Deserialize)]
+        struct Changed {
+            version: u64,
+        }
+        let path = format!("{}{path}", self.path);
+        let Changed { version } = parse(&self.client.patiently(method, &path, body).await?, &path)?;
+        self.version = version;
+        Ok(())
+    }
+}

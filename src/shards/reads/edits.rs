@@ -1,0 +1,78 @@
+//! What was done to a log besides appending, for those who copy it.
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use super::read::none;
+use crate::conversation::{ConversationId, HistoryError, LogEdit};
+use crate::shards::bodies::BodyReader;
+use crate::shards::types::question::{Answer, Question};
+use crate::shards::{ReadError, ReadOptions, Shards};
+
+/// See [`Conversation::edits`](crate::conversation::Conversation::edits). Nodes exchange it, so new fields
+/// need `#[serde(default)]`.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct Edits {
+    pub version: u64,
+    /// Whether any event was appended with an id of its own.
+    pub has_ids: bool,
+    pub edits: Vec<LogEdit>,
+    /// The messages of the summaries in force, in order.
+    pub messages: Vec<SummaryMessage>,
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct SummaryMessage {
+    /// The version that made its summary.
+    pub version: u64,
+    /// A JSON object without its braces.
+    pub body: Bytes,
+    pub token_count: u32,
+}
+
+impl Shards {
+    /// Returns the edits up to a version, or all of them.
+    pub async fn edits(
+        &self,
+        id: &ConversationId,
+        at_version: Option<u64>,
+        options: ReadOptions,
+    ) -> Result<Option<Edits>, ReadError> {
+        match self.ask(id, options, Question::Edits { at_version }).await? {
+            Some(Answer::Edits(edits)) => Ok(Some(edits)),
+            other => none(other),
+        }
+    }
+}
+
+pub(super) async fn edits(
+    bodies: BodyReader<'_>,
+    at_version: Option<u64>,
+) -> Result<Option<Edits>, ReadError> {
+    let planned = bodies.store.read(bodies.id, |c, history| {
+        let version = at_version.unwrap_or(c.version());
+        Ok::<_, HistoryError>((
+            c.edits(bodies.id, history, version)?,
+            version,
+            c.version(),
+            c.events_with_id() > 0,
+        ))
+    })?;
+    let Some(((edits, summaries), version, current, has_ids)) = planned.transpose()? else { return Ok(None) };
+    if version > current {
+        return Err(ReadError::VersionInFuture { requested: version, current });
+    }
+    let metas = || {
+        summaries.iter().flat_map(|(version, summary)| {
+            summary.replacement.iter().map(move |meta| (*version, summary.from_seq, meta))
+        })
+    };
+    let wanted: Vec<_> = metas().map(|(_, seq, meta)| (seq, meta.location)).collect();
+    let bodies = bodies.read(wanted.into_iter()).await?;
+    let messages = metas().zip(bodies).map(|((version, _, meta), body)| SummaryMessage {
+        version,
+        body,
+        token_count: meta.token_count,
+    });
+    Ok(Some(Edits { version, has_ids, edits, messages: messages.collect() }))
+}
