@@ -99,6 +99,16 @@ def original(framework: str, message: Json) -> Any:
     return kept["original"]
 
 
+def forget_outdated_reasoning(window: list[Json]) -> None:
+    """Claude rejects reasoning whose earlier messages have changed. Finished turns do without it from then on."""
+    question = max((index for index, message in enumerate(window) if message["role"] == "user"), default=0)
+    changed = (m["seq"] != seq or "to_seq" in m or m.get("erased") for seq, m in enumerate(window[: question + 1], 1))
+    if any(changed):
+        for message in window[:question]:
+            if any(part["type"] == "reasoning" for part in message["parts"]):
+                message["metadata"] = {}
+
+
 def long_strings(value: Any, place: Place) -> Iterator[tuple[Place, str]]:
     if isinstance(value, str) and len(value) >= SHARED_LENGTH_MIN:
         yield place, value
@@ -150,6 +160,7 @@ def readable(window: list[Json]) -> Iterator[tuple[Json, str, list[Json]]]:
 
     That serves summaries, shortened and redacted results, and messages that others have appended.
     """
+    forget_outdated_reasoning(window)
     tools: dict[str, str] = {}
     has_begun = False
     for message in window:

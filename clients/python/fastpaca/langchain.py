@@ -161,8 +161,8 @@ def to_parts(message: BaseMessage) -> list[Json]:
     for block in jsonable(message.content_blocks):
         if block["type"] in ("text", "text-plain") and block.get("text"):
             parts.append(shared.text(block["text"]))
-        elif block["type"] == "reasoning" and block.get("reasoning"):
-            parts.append(shared.text(block["reasoning"], "reasoning"))
+        elif block["type"] == "reasoning" or block.get("value", {}).get("type") == "redacted_thinking":
+            parts.append(shared.text(block.get("reasoning", ""), "reasoning"))
         elif data := block.get("base64") or block.get("url"):
             media_type = block.get("mime_type") or ("image/*" if block["type"] == "image" else "application/pdf")
             parts.append(shared.file(urls.get(data, data), media_type))

@@ -59,7 +59,11 @@ class LangChain(Script):
                         seen += [("call", call["id"]) for call in calls]
                     else:
                         seen.append(({"human": "user", "ai": "assistant"}.get(message.type, "system"), message.text))
-                reply = AIMessage([{"type": "thinking", "thinking": "Hm.", "signature": "c2ln"}, "Done."])
+                content = [
+                    {"type": "thinking", "thinking": "Hm.", "signature": "c2ln"},
+                    {"type": "text", "text": "Done."},
+                ]
+                reply = AIMessage(content, response_metadata={"model_provider": "anthropic"})
                 if call := script.step(messages, seen):
                     reply = AIMessage("", tool_calls=[{"id": call[0], "name": "look_up", "args": call[1]}])
                 return ChatResult(generations=[ChatGeneration(message=reply)])

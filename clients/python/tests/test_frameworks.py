@@ -46,6 +46,15 @@ def test_images_are_stored_once_and_signatures_come_back(fastpaca, chat, framewo
         assert agent.raw[0].parts[1].content[0].data == IMAGE and agent.raw[1].parts[0].signature == "c2ln"
 
 
+@pytest.mark.parametrize("framework", [LangChain, PydanticAI])
+def test_reasoning_is_dropped_once_the_messages_before_it_change(fastpaca, framework):
+    agent = framework(fastpaca, policy={"strategy": "last_n", "config": {"limit": 3}})
+    for question, is_kept in [("A", False), ("B", True), ("C", False)]:
+        agent.ask(question)
+        assert ("c2ln" in str(agent.raw)) == is_kept
+    assert agent.inputs[-1][1:] == [("user", "B"), ("assistant", "Done."), ("user", "C")]
+
+
 def test_langchain_travels_in_time(fastpaca, chat):
     script = LangChain(fastpaca, InMemorySaver())
     agent, checkpoints = script.agent, []
