@@ -45,7 +45,7 @@ class Client:
         if key is None:
             # The server reads the same variable, as a list.
             key = os.environ.get("FASTPACA_API_KEY", "").split(",")[0].strip()
-        self.key, self.key_name = key or None, key_name
+        self.key, self.key_name, self._trust_env = key or None, key_name, trust_env
         self._http = Http(type(self)._runtime(trust_env), url, key, timeout)
         self._summarising: dict[str, object] = {}
         self._server: _server.Server | None = None
@@ -57,14 +57,21 @@ class Client:
         `settings` are the server's, such as `indexed_metadata="user"`. The server stops with its last client or with
         this process. Opening a path again connects to the server that is already running.
         """
-        return cls._of(_server.open(path, settings))
-
-    @classmethod
-    def _of(cls: type[Self], server: _server.Server) -> Self:
+        server = _server.open(path, settings)
         client = cls(server.url, server.key, key_name=_server.KEY_NAME, trust_env=False)
         client._server = server
         server.users.add(client._http)
         return client
+
+    def __getstate__(self) -> Json:
+        """Process pools and job queues pickle their arguments. A copy has its own connections."""
+        arguments = {"key": self.key or "", "key_name": self.key_name, "trust_env": self._trust_env}
+        return {"url": self.url, "timeout": self.timeout, "headers": self.headers, **arguments}
+
+    def __setstate__(self, state: Json) -> None:
+        headers = state.pop("headers")
+        Client.__init__(self, **state)
+        self.headers = headers
 
     @property
     def url(self) -> str:

@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import contextvars
 import inspect
+import os
 import threading
 import time
 from collections.abc import AsyncGenerator, Callable, Coroutine
@@ -71,11 +72,15 @@ class Runtime(Protocol):
 
 class Threads:
     def __init__(self, trust_env: bool) -> None:
-        self._http = httpx2.Client(limits=LIMITS, trust_env=trust_env)
+        self._trust_env = trust_env
+        # A forked worker must not read the responses on its parent's connections.
+        self._pools: dict[int, httpx2.Client] = {}
         self._jobs: set[threading.Thread] = set()
 
     async def send(self, request: httpx2.Request) -> httpx2.Response:
-        return self._http.send(request, stream=True, follow_redirects=request.method == "GET")
+        if (pool := self._pools.get(os.getpid())) is None:
+            pool = self._pools.setdefault(os.getpid(), httpx2.Client(limits=LIMITS, trust_env=self._trust_env))
+        return pool.send(request, stream=True, follow_redirects=request.method == "GET")
 
     async def body(self, response: httpx2.Response) -> AsyncGenerator[bytes, None]:
         try:
@@ -124,7 +129,8 @@ class Threads:
     async def close(self) -> None:
         while jobs := [job for job in self._jobs.copy() if job.is_alive()]:
             jobs[0].join()
-        self._http.close()
+        if pool := self._pools.pop(os.getpid(), None):
+            pool.close()
 
 
 class ThreadSignal:

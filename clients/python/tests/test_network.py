@@ -85,6 +85,22 @@ def test_a_wrong_key_is_not_retried(fastpaca):
         next(client.follow("chat"))
 
 
+def test_other_processes_use_their_own_connections(fastpaca, proxy):
+    script = """if True:
+        import os, pickle, fastpaca
+        client = fastpaca.Fastpaca()
+        client.put("parent")
+        if os.fork() == 0:
+            client.put("forked")
+        else:
+            os.wait()
+            pickle.loads(pickle.dumps(client)).put("pickled")
+    """
+    env = os.environ | {"FASTPACA_URL": proxy.url, "FASTPACA_API_KEY": fastpaca.key}
+    subprocess.run([sys.executable, "-c", script], env=env, check=True)
+    assert len(proxy.links) == len(list(fastpaca.conversations())) == 3
+
+
 def test_either_client_works_with_any_event_loop(fastpaca, monkeypatch):
     monkeypatch.setenv("FASTPACA_URL", fastpaca.url.removeprefix("http://"))
     monkeypatch.setenv("FASTPACA_API_KEY", f"{fastpaca.key},older")
