@@ -148,6 +148,10 @@ pub(crate) enum Request {
         format: Option<usize>,
         turn: u64,
     },
+    /// Reads the plan of the next summary, which must be due.
+    Plan {
+        input_tokens: u64,
+    },
     /// Reads a conversation's settings and state, which is the cheapest linearizable read.
     Describe,
     /// Reads the newest 20 events.
@@ -360,6 +364,12 @@ impl Shared {
                 )
             }
             Request::Rewind { .. } => self.render_body(into, format_args!("POST {path}/rewind"), number),
+            Request::Plan { input_tokens } => {
+                write!(
+                    into,
+                    "GET {path}/compaction?input_tokens={input_tokens} HTTP/1.1\r\nhost: bench\r\n\r\n"
+                )
+            }
             Request::Describe => write!(into, "GET {path} HTTP/1.1\r\nhost: bench\r\n\r\n"),
             Request::Tail => write!(into, "GET {path}/tail?limit=20 HTTP/1.1\r\nhost: bench\r\n\r\n"),
             Request::Newest => write!(into, "GET {newest} HTTP/1.1\r\nhost: bench\r\n\r\n"),
@@ -390,6 +400,7 @@ impl Request {
         match self {
             Request::Window
             | Request::NewWindow { .. }
+            | Request::Plan { .. }
             | Request::Describe
             | Request::Tail
             | Request::Newest
@@ -419,6 +430,7 @@ impl Request {
             Request::Erase => status == 202,
             Request::Window
             | Request::NewWindow { .. }
+            | Request::Plan { .. }
             | Request::Describe
             | Request::Tail
             | Request::Newest

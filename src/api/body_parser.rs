@@ -9,6 +9,7 @@ use tokio::sync::Semaphore;
 
 use super::error::ApiError;
 use super::transport::body::Received;
+use super::wire::names::Notes;
 use super::wire::request::Message;
 use crate::conversation::{NewMessage, PartMeta, RoleKind};
 use crate::metrics::Metrics;
@@ -72,9 +73,13 @@ impl BodyParser {
         let task = tokio::task::spawn_blocking(move || {
             // Named here because a closure captures only the fields that it uses.
             let (_thread, body) = (thread, body);
-            read(&body.bytes, &parser.counter(true))
+            Notes::of(|| read(&body.bytes, &parser.counter(true)))
         });
-        match task.await {
+        let adopted = |(parsed, notes): (_, Notes)| {
+            notes.adopt();
+            parsed
+        };
+        match task.await.map(adopted) {
             Ok(Ok(value)) => Ok(value),
             Ok(Err(NotParsed::Refused(error))) => Err(error),
             Ok(Err(NotParsed::TooLong)) => Err(ApiError::Internal("counting was put off twice".into())),

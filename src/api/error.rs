@@ -79,6 +79,8 @@ pub(crate) enum ApiError {
     /// The conversation to be created exists, and is another one.
     Exists,
     IdempotencyConflict,
+    /// The range of a summary has changed since its `read_version`.
+    StaleSummary,
     /// These replies are open, and the request would begin another turn.
     Replying(Vec<ReplyId>),
     ReplyEnded(ReplyStatus),
@@ -178,6 +180,7 @@ impl ApiError {
             ApiError::Tombstoned => (StatusCode::CONFLICT, "tombstoned"),
             ApiError::Erased { .. } => (StatusCode::CONFLICT, "erased"),
             ApiError::EventIdTaken { .. } => (StatusCode::CONFLICT, "event_id_taken"),
+            ApiError::StaleSummary => (StatusCode::CONFLICT, "stale_summary"),
             ApiError::Exists => (StatusCode::CONFLICT, "exists"),
             ApiError::IdempotencyConflict => (StatusCode::CONFLICT, "idempotency_conflict"),
             ApiError::Replying(_) => (StatusCode::CONFLICT, "replying"),
@@ -273,6 +276,9 @@ impl ApiError {
             }
             ApiError::EventIdTaken { seq } => {
                 format!("This id belongs to {} {seq}, which has another content", dialect.event())
+            }
+            ApiError::StaleSummary => {
+                "The range was rewound, redacted, summarised or erased since read_version: plan again".into()
             }
             ApiError::Exists => format!("{subject} exists, and is another one"),
             ApiError::IdempotencyConflict => "idempotency_key was used before with another body".into(),
@@ -390,6 +396,7 @@ impl From<Refusal> for ApiError {
                 message: "There are too many summaries: compact a range that contains some of them".into(),
                 covering: None,
             },
+            Refusal::StaleSummary => ApiError::StaleSummary,
             Refusal::TooManyKeys { retry_after_ms } => ApiError::RateLimited {
                 message: "Too many idempotency keys within ten minutes",
                 retry_after_ms,

@@ -95,6 +95,8 @@ pub(super) struct Window<'a> {
     pub(super) used_tokens: u64,
     pub(super) needs_compaction: bool,
     #[serde(default)]
+    pub(super) compaction_due: bool,
+    #[serde(default)]
     pub(super) left_out: Vec<LeftOut>,
 }
 

@@ -124,7 +124,8 @@ pub(super) fn message(message: &Message) -> String {
 pub(super) fn window(window: &Window) -> String {
     let mut out: String = window.messages.iter().map(message).collect();
     let needs = if window.needs_compaction { ", needs compaction" } else { "" };
-    out.push_str(&format!("version {}: {} tokens used{needs}\n", window.version, window.used_tokens));
+    let due = if window.compaction_due { ", a summary is due" } else { "" };
+    out.push_str(&format!("version {}: {} tokens used{needs}{due}\n", window.version, window.used_tokens));
     for LeftOut { from_seq, to_seq, reason } in &window.left_out {
         out.push_str(&format!("left out: #{from_seq} to #{to_seq}, {reason}\n"));
     }

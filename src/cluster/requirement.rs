@@ -25,15 +25,21 @@ impl Requirement {
 impl RequireProtocol for Requirement {
     fn require(&self, protocol: u16) -> BoxFuture<'_, Result<(), Unavailable>> {
         Box::pin(async move {
-            let (known, writer) =
-                self.known.upgrade().zip(self.writer.upgrade()).ok_or(Unavailable::Stopping)?;
-            let document = known.document().ok_or(Unavailable::Starting)?;
             // The leader of the meta group would refuse it for the same reason.
-            if let Some(older) = document.state.older_than(protocol) {
-                return Err(Unavailable::OlderNode { name: older.name.clone(), protocol: older.protocol.1 });
-            }
+            self.check(protocol)?;
+            let writer = self.writer.upgrade().ok_or(Unavailable::Stopping)?;
             let required = writer.change(StateChange::Require { protocol }, calls::HOPS_MAX).await;
             required.map_err(|error| Unavailable::Reported(error.to_string()))
         })
+    }
+
+    fn check(&self, protocol: u16) -> Result<(), Unavailable> {
+        let known = self.known.upgrade().ok_or(Unavailable::Stopping)?;
+        match known.document().ok_or(Unavailable::Starting)?.state.older_than(protocol) {
+            Some(older) => {
+                Err(Unavailable::OlderNode { name: older.name.clone(), protocol: older.protocol.1 })
+            }
+            None => Ok(()),
+        }
     }
 }

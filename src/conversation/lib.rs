@@ -80,8 +80,10 @@ pub use retention::overdue::{MAX_OVERDUE, OverdueConversation, OverdueConversati
 pub use retention::trims::{ArchiveProgress, MAX_TRIMS, Trim, Trims};
 pub use window::render::render_edited;
 pub use window::{
-    CallPlace, Cut, Edit, LeftOut, MADE_UP_TOKENS, OverBudget, PartEdit, PlanError, PlannedMessage, Reason,
-    Segment, Shortened, WindowPlan, WindowQuery, plan_changed_window, plan_usage, plan_window,
+    CallPlace, CompactionPlan, CompactionQuery, Cut, Edit, Harm, LeftOut, MADE_UP_TOKENS, MAX_INPUT_TOKENS,
+    MIN_INPUT_TOKENS, OverBudget, PartEdit, PlanError, PlannedMessage, Reason, Segment, Shortened, Source,
+    SourceKind, SummaryDraft, SummaryStatus, TranscriptLimits, WindowPlan, WindowQuery, check_summary,
+    plan_compaction, plan_served_window, plan_usage, plan_window,
 };
 
 #[cfg(test)]

@@ -1,11 +1,13 @@
 //! The date that a message may bring: its member `created_at`.
 //!
-//! RFC 3339 and seconds since 1970 are dates. SDKs send other values under this name too. Those are members
-//! like any other.
+//! ISO 8601, in UTC unless it names an offset, and seconds or milliseconds since 1970 are dates. SDKs send
+//! other values under this name too. Those are members like any other.
 
 use std::ops::RangeInclusive;
 
 use jiff::Timestamp;
+use jiff::civil::DateTime;
+use jiff::tz::Offset;
 
 use super::json::{Member, string};
 
@@ -14,13 +16,34 @@ const NAME: &str = "created_at";
 /// The years 0 to 9999, which RFC 3339 can write, in milliseconds since 1970.
 const RANGE_MS: RangeInclusive<i64> = -62_167_219_200_000..=253_402_300_799_999;
 
+/// Larger numbers are milliseconds. As seconds they would be after the year 5000.
+const SECONDS_MAX: f64 = 1e11;
+
 /// The date that a JSON value says. `None` if it says none.
 pub fn date(json: &str) -> Option<Timestamp> {
-    let date: Timestamp = match string(json) {
-        Some(text) => text.parse().ok()?,
-        None => Timestamp::from_millisecond((json.parse::<f64>().ok()? * 1e3).round() as i64).ok()?,
+    let in_utc = |text: &str| Offset::UTC.to_timestamp(text.parse::<DateTime>().ok()?).ok();
+    let date = match string(json) {
+        // Only digits would be a day in the basic form of ISO 8601, but are more likely an id.
+        Some(text) => text.parse().ok().or_else(|| in_utc(&text).filter(|_| text.contains('-')))?,
+        None => {
+            let number: f64 = json.parse().ok()?;
+            from_ms(if number > SECONDS_MAX { number } else { number * 1e3 })?
+        }
     };
     RANGE_MS.contains(&date.as_millisecond()).then_some(date)
+}
+
+fn from_ms(ms: f64) -> Option<Timestamp> {
+    Timestamp::from_millisecond(ms.round() as i64).ok()
+}
+
+/// Whether a date has a form that digests leave out: with an offset, or in seconds. Released versions knew no
+/// other, and stored digests must never change.
+pub(super) fn is_left_out_of_digests(json: &str) -> bool {
+    match string(json) {
+        Some(text) => text.parse::<Timestamp>().is_ok(),
+        None => json.parse::<f64>().ok().is_none_or(|seconds| from_ms(seconds * 1e3).is_some()),
+    }
 }
 
 /// Whether a member of a message is its date. `null` says that it has none.
@@ -33,7 +56,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn text_and_seconds_are_dates() {
+    fn texts_and_numbers_are_dates() {
         let ms = |json| date(json).map(Timestamp::as_millisecond);
         for (json, expected) in [
             (r#""2029-05-11T08:00:01Z""#, 1_873_180_801_000),
@@ -42,6 +65,12 @@ mod tests {
             ("1873180801", 1_873_180_801_000),
             ("1873180801.25", 1_873_180_801_250),
             ("0", 0),
+            (r#""2029-05-11T08:00:01""#, 1_873_180_801_000),
+            (r#""2029-05-11 08:00:01.250000""#, 1_873_180_801_250),
+            (r#""2029-05-11""#, 1_873_152_000_000),
+            ("1873180801250", 1_873_180_801_250),
+            ("100000000000", 100_000_000_000_000),
+            ("100000000001", 100_000_000_001),
         ] {
             assert_eq!(ms(json), Some(expected), "{json}");
         }
@@ -57,11 +86,11 @@ mod tests {
             r#""""#,
             r#""yesterday""#,
             r#""1873180801""#,
-            r#""2029-05-11""#,
-            r#""2029-05-11T08:00:01""#,
+            r#""20290511""#,
+            r#""2029-02-30T08:00:01""#,
             r#""-009999-01-02T00:00:00Z""#,
-            // Milliseconds.
-            "1873180801000",
+            // Microseconds.
+            "1873180801000000",
             "-1e12",
             "1e400",
         ] {

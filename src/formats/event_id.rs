@@ -4,6 +4,7 @@
 
 use std::borrow::Cow;
 
+use super::date::is_left_out_of_digests;
 use super::json::{member, string};
 use super::json_digest::{digest, of_array, of_object, of_string};
 use super::stored::{SentAs, Stored, kind};
@@ -29,13 +30,15 @@ fn own_id<'a>(stored: &Stored<'a>) -> Option<Cow<'a, str>> {
 }
 
 /// The digest of the message as one object. Where it had its parts makes no difference, and neither does what
-/// belongs to the server: its date and its token count.
+/// belongs to the server: its token count, and its date in the usual forms.
 fn content(stored: &Stored<'_>) -> u64 {
     let parts = of_array(stored.parts.iter().map(|part| digest(part)));
     let own = [("role", of_string(&stored.role)), ("parts", parts), ("metadata", digest(stored.metadata))]
         .into_iter();
     let beside = stored.beside.iter().map(|member| (&*member.name, digest(member.value)));
-    of_object(own.chain(beside).map(|(name, value)| (of_string(name), value)))
+    let date = stored.created_at.filter(|date| !is_left_out_of_digests(date));
+    let date = date.map(|date| ("created_at", digest(date)));
+    of_object(own.chain(beside).chain(date).map(|(name, value)| (of_string(name), value)))
 }
 
 #[cfg(test)]

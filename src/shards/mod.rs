@@ -63,7 +63,7 @@ pub use self::types::erasures::{
 pub use self::types::errors::{ReadError, Unanswered, Unavailable, WriteError};
 pub use self::types::lists::{ListOrder, ListPage, ListQuery};
 pub use self::types::reads::{
-    ChangePage, Consistency, EventPage, EventsQuery, FoundEvent, Order, ReadOptions, StoredEvent,
-    StreamedVersion, Usage, Window, WindowMessage, WindowNote,
+    ChangePage, CompactionAsked, CompactionStep, Consistency, EventPage, EventsQuery, FoundEvent, Order,
+    ReadOptions, StoredEvent, StreamedVersion, Usage, Window, WindowMessage, WindowNote,
 };
 pub use crate::store::{Place, Trimmable};

@@ -23,6 +23,11 @@ const ASK_MAX: Duration = Duration::from_secs(5);
 pub trait RequireProtocol: Send + Sync + 'static {
     /// Returns once no node that speaks less is a member, or can become one.
     fn require(&self, protocol: u16) -> BoxFuture<'_, Result<(), Unavailable>>;
+
+    /// Fails if a member speaks less now. Such a node may still join afterwards.
+    fn check(&self, _protocol: u16) -> Result<(), Unavailable> {
+        Ok(())
+    }
 }
 
 /// What this node knows of the cluster's requirement.
@@ -56,10 +61,20 @@ impl Shards {
         matches!(self.require_protocol(KNOWS_LIVES).await, Err(Unavailable::OlderNode { .. }))
     }
 
+    /// Whether the cluster is known to require a version already. Never makes it do so.
+    pub fn requires_protocol(&self, protocol: u16) -> bool {
+        self.0.protocol.known.load(Ordering::Relaxed) >= protocol
+    }
+
+    /// Fails if a member speaks less than `protocol`. For reads, which must not make an upgrade final.
+    pub(super) fn check_protocol(&self, protocol: u16) -> Result<(), Unavailable> {
+        self.0.protocol.cluster.get().ok_or(Unavailable::Starting)?.check(protocol)
+    }
+
     /// Has the cluster require a version of the peer protocol, unless it does already.
     pub(super) async fn require_protocol(&self, protocol: u16) -> Result<(), Unavailable> {
         let required = &self.0.protocol;
-        let is_known = || required.known.load(Ordering::Relaxed) >= protocol;
+        let is_known = || self.requires_protocol(protocol);
         if is_known() {
             return Ok(());
         }

@@ -211,6 +211,27 @@ fn metadata_and_parts_are_never_interpreted() {
 }
 
 /// An answer is made again, a message is undone, and a conversation is closed. A backup keeps all of that.
+#[tokio::test]
+async fn a_command_writes_the_summaries_that_are_due() {
+    let dir = test_dir();
+    let server = small_node(&dir).start().unwrap();
+    let compact = |options: &[&str]| asking(&server, &[&["compact", "long"], options].concat());
+    let turns =
+        (0..100).flat_map(|n| ["user", "assistant"].map(|role| (role, format!("Line {n} of a long talk"))));
+    let events: Vec<Value> = turns.map(|(role, text)| json!({"role": role, "content": text})).collect();
+    let body = json!({"create": {"token_budget": 800}, "events": events});
+    Client::of(&server).post("/v1/conversations/long/events", &body).await.expect(201);
+
+    assert!(succeeds(&mut compact(&["--plan"])).starts_with("[user]\nLine 0 of a long talk\n"));
+    assert!(fails(&mut compact(&["--with", "exit 3"]), 1).contains("the command failed"));
+    assert!(fails(&mut compact(&["--with", "echo"]), 1).contains("printed no summary"));
+    let report = succeeds(&mut compact(&["--with", "echo $MAX_TOKENS $(tail -n 1)", "--keep-tokens", "0"]));
+    assert!(report.lines().count() > 1 && report.contains("summarised #1 to #"), "{report}");
+    let window = succeeds(&mut asking(&server, &["window", "long"]));
+    assert!(window.contains("    92 Line ") && !window.contains("due"), "{window}");
+    assert_eq!(succeeds(&mut compact(&["--with", "exit 3"])), "");
+}
+
 #[test]
 fn what_was_said_last_is_taken_back() {
     let dirs = [(); 2].map(|()| test_dir());

@@ -119,6 +119,16 @@ async fn what_older_nodes_cannot_read_waits_until_they_are_upgraded() {
     let replacing = json!({"event": named["event"], "format": "ai-sdk", "replace": true});
     let refused = client.post(&events, &replacing).await.expect(503);
     assert!(refused["message"].as_str().unwrap().contains("node-3"), "{refused}");
+    let (compact, plan) = (format!("{path}/compact"), format!("{path}/compaction"));
+    let as_read = json!({"summary": "So far.", "read_version": version});
+    let untouched = format!("{path}/metadata?touch=false");
+    let untouched = client.request(Method::PATCH, &untouched, Some(&json!({"a": 1}))).await.unwrap();
+    for refused in [client.get(&plan).await, client.post(&compact, &as_read).await, untouched] {
+        assert!(refused.expect(503)["message"].as_str().unwrap().contains("node-3 speaks protocol"));
+    }
+    client.create("summarised").await;
+    client.append("summarised", "Hello.").await.expect(201);
+    client.post("/v1/conversations/summarised/compact", &json!({"summary": "So far."})).await.expect(200);
 
     cluster.terminate(2);
     speak(&mut cluster, 2, PROTOCOLS);
@@ -131,6 +141,7 @@ async fn what_older_nodes_cannot_read_waits_until_they_are_upgraded() {
     client.post(&events, &named).await.expect(201);
     client.post(&events, &named).await.expect(200);
     client.post(&events, &replacing).await.expect(200);
+    client.post(&compact, &as_read).await.expect(200);
 
     // From then on, no older node can join.
     cluster.terminate(2);

@@ -239,8 +239,10 @@ impl Worker {
             return;
         }
         let summary = message(&format!("so far, by {} at {version}", self.number));
-        let body =
-            json!({"from_seq": 1, "to_seq": last_seq, "replacement": [summary], "if_version": version});
+        // A `read_version` makes it another command. `force` lets it cover a log that was all rewound.
+        let read_version = *self.rng.pick(&[None, Some(version)]);
+        let body = json!({"from_seq": 1, "to_seq": last_seq, "replacement": [summary], "if_version": version,
+                          "read_version": read_version, "force": read_version.is_none()});
         self.change(conversation, Request::Compact { if_version: version }, "compact", &body).await;
     }
 
@@ -299,6 +301,8 @@ impl Worker {
         match (answer.status, answer.error(), version, current) {
             (200 | 201, _, Some(version), _) => Outcome::Changed { version },
             (409, "conflict", _, Some(version)) => Outcome::Conflict { version },
+            // `if_version` is judged first, so only an erased conversation makes a summary stale here.
+            (409, "stale_summary", ..) => Outcome::Missing,
             _ => self.failed(operation, answer),
         }
     }

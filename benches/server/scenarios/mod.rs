@@ -8,6 +8,7 @@ mod forks;
 mod listing;
 mod scale;
 mod serving;
+mod summaries;
 mod transcript;
 
 use crate::Error;
@@ -43,6 +44,8 @@ pub(crate) enum Scenario {
     Forks,
     /// A page behind 100,000 rewound events, beside an ordinary page
     Transcript,
+    /// Plans of summaries with 400 unsummarised events and with 100,000
+    Summaries,
     /// Appends beside the erasure of 10,000 conversations
     Erasures,
     /// CPU of a server with nothing to do
@@ -121,6 +124,9 @@ pub(crate) fn run(
     }
     if wanted(Scenario::Transcript) {
         bench.transcript()?;
+    }
+    if wanted(Scenario::Summaries) {
+        bench.summaries()?;
     }
     if wanted(Scenario::Erasures) {
         bench.erasures()?;

@@ -21,6 +21,7 @@ use crate::api::routes::Class;
 use crate::api::transport::admission::{Admission, hold_until_sent};
 use crate::api::transport::compress::compress;
 use crate::api::transport::unread_body::UnreadBody;
+use crate::api::wire::names::listing_ignored;
 use crate::trace::{self, Span};
 
 impl App {
@@ -48,6 +49,7 @@ impl App {
         let (mut response, mut admission) = match admitted {
             Ok((principal, admission)) => {
                 let handler = catch_panic(found.call(request, &inner.state, principal));
+                let handler = listing_ignored(uri.query(), handler);
                 (trace::within(span.as_ref(), handler).await, Some(admission))
             }
             Err(refusal) => {

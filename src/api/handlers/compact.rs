@@ -13,9 +13,12 @@ use crate::api::precondition::{self, Preconditions};
 use crate::api::scope::Scope;
 use crate::api::transport::body::Received;
 use crate::api::wire::answer;
-use crate::api::wire::request::Compact;
-use crate::conversation::{Action, CompactRange, ConversationId, Outcome, Refusal, RoleKind};
+use crate::api::wire::request::{Compact, CompactOptions};
+use crate::conversation::{
+    Action, CompactRange, ConversationId, Harm, NewMessage, Outcome, Refusal, RoleKind, SummaryDraft,
+};
 use crate::formats::json::{member, string};
+use crate::peer::KNOWS_CHAT;
 use crate::shards::{ReadError, ReadOptions};
 
 pub(crate) async fn compact(
@@ -26,8 +29,7 @@ pub(crate) async fn compact(
     BatchBody(body): BatchBody,
 ) -> Result<Response, ApiError> {
     let expected = conditions.expected_version(&scope, &id).await?;
-    let (action, replaces_system) = parse(&scope, &body, conditions, expected).await?;
-    match propose(&scope, &id, action, replaces_system).await? {
+    match parse(&scope, &body, conditions, expected).await?.propose(&scope, &id).await? {
         Outcome::Compacted { version } => {
             scope.app.metrics.compaction_requests_total.inc();
             Ok(answer::version(version))
@@ -45,52 +47,109 @@ pub(crate) fn compact_doc(dialect: Dialect) -> Operation {
         .fails(&[400, 404, 408, 409, 413, 415])
 }
 
-/// Also returns whether the system message at the beginning of the log is to be replaced.
+/// A compaction as the client asked for it.
+struct Compaction {
+    range: CompactRange,
+    replacement: Vec<NewMessage>,
+    if_version: Option<u64>,
+    options: CompactOptions,
+}
+
 async fn parse(
     scope: &Scope,
     body: &Received,
     conditions: Preconditions,
     expected: Option<u64>,
-) -> Result<(Action, bool), ApiError> {
+) -> Result<Compaction, ApiError> {
     let one_bytes_max = scope.app.limits.body_bytes;
     let read = move |bytes: &[u8], counter: &Counter<'_>| {
-        let Compact { range, replacement, estimator, if_version, replaces_system } =
-            Compact::parse(bytes, one_bytes_max)?;
+        let mut summary = String::new();
+        let Compact { range, replacement, estimator, if_version, options } =
+            Compact::parse(bytes, one_bytes_max, &mut summary)?;
         let replacement = counter.count(replacement, estimator)?;
         let if_version = precondition::agreed(conditions.if_version(if_version)?, expected)?;
-        Ok((Action::Compact { range, replacement, if_version }, replaces_system))
+        Ok(Compaction { range, replacement, if_version, options })
     };
     scope.app.body_parser.parse(body, read).await
 }
 
-/// Proposes a compaction. If its range begins with the first message of the log, and that is a system
-/// message, the range begins after it instead, so that the system message stays in force. Exceptions: it is
-/// to be replaced, or it is all there is to compact.
-async fn propose(
-    scope: &Scope,
-    id: &ConversationId,
-    action: Action,
-    replaces_system: bool,
-) -> Result<Outcome, ApiError> {
-    let shards = &scope.app.shards;
-    let Action::Compact { range: CompactRange { from: None | Some(1), to }, replacement, if_version } =
-        action
-    else {
-        return Ok(shards.propose(id, action).await?);
-    };
-    let compact = |from, replacement| {
-        let range = CompactRange { from, to };
-        Action::Compact { range, replacement, if_version }
-    };
-    if replaces_system || to == Some(1) || !begins_with_system(scope, id).await? {
-        return Ok(shards.propose(id, compact(Some(1), replacement)).await?);
-    }
-    match shards.propose(id, compact(Some(2), replacement.clone())).await? {
-        // An older summary covers the system message too. The new summary replaces that one.
-        Outcome::Refused(Refusal::InvalidRange { covering: Some((1, _)), .. }) => {
-            Ok(shards.propose(id, compact(Some(1), replacement)).await?)
+impl Compaction {
+    /// If the range begins with the first message of the log, and that is a system message, the range begins
+    /// after it instead, so that the system message stays in force. Exceptions: it is to be replaced, or it
+    /// is all there is to compact.
+    async fn propose(&self, scope: &Scope, id: &ConversationId) -> Result<Outcome, ApiError> {
+        let CompactRange { from, to } = self.range;
+        let may_keep_system =
+            matches!(from, None | Some(1)) && to != Some(1) && !self.options.replaces_system;
+        if may_keep_system && begins_with_system(scope, id).await? {
+            match self.propose_checked(scope, id, CompactRange { from: Some(2), to }).await? {
+                // An older summary covers the system message too. The new summary replaces that one.
+                Outcome::Refused(Refusal::InvalidRange { covering: Some((1, _)), .. }) => {}
+                outcome => return Ok(outcome),
+            }
         }
-        reply => Ok(reply),
+        self.propose_checked(scope, id, self.range).await
+    }
+
+    /// Proposes the summary unless it would do harm.
+    async fn propose_checked(
+        &self,
+        scope: &Scope,
+        id: &ConversationId,
+        range: CompactRange,
+    ) -> Result<Outcome, ApiError> {
+        let is_guarded = self.if_version.is_some() || self.options.read_version.is_some();
+        if let Some(checked) = self.check(scope, id, range).await?.filter(|_| !is_guarded) {
+            // A rewind may come between the check and the write. Then the summary is checked again, but only
+            // once: a busy conversation changes all the time.
+            match self.write(scope, id, range, Some(checked)).await? {
+                Outcome::Refused(Refusal::Conflict { .. }) => _ = self.check(scope, id, range).await?,
+                outcome => return Ok(outcome),
+            }
+        }
+        self.write(scope, id, range, self.if_version).await
+    }
+
+    /// Returns the version at which the summary does no harm. `None` if it was not checked.
+    async fn check(
+        &self,
+        scope: &Scope,
+        id: &ConversationId,
+        range: CompactRange,
+    ) -> Result<Option<u64>, ApiError> {
+        let CompactOptions { read_version, is_forced, .. } = self.options;
+        if is_forced || self.replacement.is_empty() {
+            return Ok(None);
+        }
+        let rejected = |harm: Harm| ApiError::InvalidRequest(harm.to_string());
+        let draft = SummaryDraft::of(range, &self.replacement, read_version.is_some());
+        if draft.is_blank && read_version.is_some() {
+            return Err(rejected(Harm::Blank));
+        }
+        match scope.app.shards.check_summary(id, draft).await? {
+            // The client must hear that its condition does not hold.
+            Some((version, _)) if self.if_version.is_some_and(|expected| expected != version) => Ok(None),
+            Some((_, Some(harm))) => Err(rejected(harm)),
+            checked => Ok(checked.map(|(version, _)| version)),
+        }
+    }
+
+    async fn write(
+        &self,
+        scope: &Scope,
+        id: &ConversationId,
+        range: CompactRange,
+        if_version: Option<u64>,
+    ) -> Result<Outcome, ApiError> {
+        let (shards, replacement) = (&scope.app.shards, self.replacement.clone());
+        let read_version = self.options.read_version;
+        // A request that older nodes understand must not make an upgrade final.
+        let action = if read_version.is_some() || shards.requires_protocol(KNOWS_CHAT) {
+            Action::Summarise { range, replacement, if_version, read_version }
+        } else {
+            Action::Compact { range, replacement, if_version }
+        };
+        Ok(shards.propose(id, action).await?)
     }
 }
 
@@ -99,8 +158,9 @@ async fn begins_with_system(scope: &Scope, id: &ConversationId) -> Result<bool, 
     let page = match scope.app.shards.events(id, only(1), ReadOptions::default()).await {
         // The first event was trimmed. A system message at the beginning of a log never is.
         Err(ReadError::ArchiveUnavailable(_)) => return Ok(false),
-        page => page?.ok_or(ApiError::NotFound)?,
+        page => page?,
     };
+    let Some(page) = page else { return Ok(false) };
     let first = page.events.first().and_then(|event| std::str::from_utf8(&event.body).ok());
     let role = first.and_then(|message| string(member(message, "role")?));
     Ok(page.last_seq > 1 && role.is_some_and(|role| RoleKind::of(&role) == RoleKind::System))

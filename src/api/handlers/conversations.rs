@@ -50,11 +50,22 @@ pub(crate) async fn patch_metadata(
     State(scope): State<Scope>,
     Id(id): Id,
     _: AcceptsJson,
+    Params(Touch(touch)): Params<Touch>,
     conditions: Preconditions,
     JsonBody(body): JsonBody,
 ) -> Result<Response, ApiError> {
     let (patch, if_version) = request::metadata_patch(&body.bytes)?;
-    settled(&scope, &id, conditions.propose(&scope, &id, if_version, Action::PatchMetadata { patch }).await?)
+    let action = if touch { Action::PatchMetadata { patch } } else { Action::PatchUntouched { patch } };
+    settled(&scope, &id, conditions.propose(&scope, &id, if_version, action).await?)
+}
+
+/// Whether a patch moves `updated_at`.
+pub(crate) struct Touch(bool);
+
+impl FromQuery for Touch {
+    fn from_query(params: &Query<'_>) -> Result<Touch, ApiError> {
+        params.flag("touch", true).map(Touch)
+    }
 }
 
 pub(crate) fn patch_metadata_doc(dialect: Dialect) -> Operation {
@@ -63,6 +74,11 @@ pub(crate) fn patch_metadata_doc(dialect: Dialect) -> Operation {
         "Merge top-level keys into the metadata; `null` removes a key",
     )
     .id()
+    .query(
+        "touch",
+        Kind::Flag,
+        "`false` leaves `updated_at`, the place in listings and the expiry as they are.",
+    )
     .if_version()
     .guarded()
     .takes_any_object()

@@ -82,7 +82,7 @@ pub(super) fn query(scope: &Scope, uri: &Uri) -> Result<ListQuery, ApiError> {
         order,
         prefix: params.text("prefix")?.map(String::from),
         status: params.choice("status", &statuses)?,
-        metadata: params.prefixed("metadata.").map(|(key, value)| (key.into(), value.into())).collect(),
+        metadata: params.prefixed("metadata").map(|(key, value)| (key.into(), value.into())).collect(),
         limit: params.number("limit", 1..=PAGE_MAX)?.unwrap_or(PAGE_DEFAULT),
         cursor: params.text("cursor")?.map(place).transpose()?,
         consistency,

@@ -3,6 +3,7 @@
 pub(super) mod append;
 pub(super) mod cluster;
 pub(super) mod compact;
+pub(crate) mod compaction;
 pub(super) mod conversations;
 pub(super) mod edits;
 pub(super) mod erasures;
@@ -13,4 +14,5 @@ pub(super) mod health;
 pub(super) mod internal;
 pub(super) mod listing;
 pub(super) mod rewind;
+pub(crate) mod root;
 pub(super) mod window;

@@ -7,6 +7,8 @@ use utoipa::openapi::schema::Components;
 
 use super::operators::{Cluster, Erasure, Health, Node, NodeName, Obstacle};
 use super::replies::{BeginReply, Chunks, EndReply, IfReplying};
+use crate::api::handlers::compaction::CompactionPlan;
+use crate::api::handlers::root::{Root, RootLinks};
 use crate::api::replies::read::{OpenReplies, OpenReply, ReplyState};
 use crate::api::replies::write::{ChunksWritten, ReplyBegun};
 
@@ -40,6 +42,7 @@ pub(super) fn components() -> Components {
         .schema_from::<Segment>()
         .schema_from::<SegmentType>()
         .schema_from::<LeftOut>()
+        .schema_from::<CompactionPlan>()
         .schema_from::<Compact>()
         .schema_from::<Compacted>()
         .schema_from::<crate::api::handlers::edits::EditList>()
@@ -55,6 +58,8 @@ pub(super) fn components() -> Components {
         .schema_from::<ReplyState>()
         .schema_from::<OpenReplies>()
         .schema_from::<OpenReply>()
+        .schema_from::<Root>()
+        .schema_from::<RootLinks>()
         .schema_from::<Health>()
         .schema_from::<NodeName>()
         .schema_from::<Cluster>()
@@ -381,6 +386,8 @@ struct Window {
     /// Tokens of the whole window. Never more than its budget.
     used_tokens: u64,
     needs_compaction: bool,
+    /// Whether `compaction` has a summary to write.
+    compaction_due: bool,
     /// Without `format`.
     segments: Option<Vec<Segment>>,
     /// Without `format`: a message that must be in the window, but does not fit into the budget.
@@ -449,6 +456,9 @@ struct LeftOut {
     from_seq: u64,
     to_seq: u64,
     reason: String,
+    /// The summaries in this range. They are stored, but do not fit the window.
+    #[schema(nullable = false)]
+    summaries: Option<Vec<Range>>,
 }
 
 /// Replaces a range of the window by a summary. The log stays as it is.
@@ -460,9 +470,15 @@ struct Compact {
     /// The last seq to replace. By default, the last one of the log.
     #[schema(minimum = 1)]
     to_seq: Option<u64>,
+    /// The text of the summary: a short form of `replacement` with one system message.
+    summary: Option<String>,
     /// The messages of the summary. An empty list takes the range out of the window.
     #[schema(max_items = 1000)]
-    replacement: Vec<NewMessage>,
+    replacement: Option<Vec<NewMessage>>,
+    /// The version that the summary was written from. `409 stale_summary` if the range has changed since.
+    read_version: Option<u64>,
+    /// Stores the summary even if it seems to do harm.
+    force: Option<bool>,
     /// Counts the tokens of these messages in place of the node's estimator.
     #[schema(example = "anthropic:claude-sonnet-4-5")]
     estimator: Option<String>,

@@ -10,8 +10,8 @@ use crate::api::access::Right::{
     AnyKey, Backup, Follow, Inspect, List, Metrics, Operate, Public, Read, Root, Status, Stop, View, Write,
 };
 use crate::api::handlers::{
-    append, cluster, compact, conversations, edits, erasures, event, events, health, internal, listing,
-    rewind, window,
+    append, cluster, compact, compaction, conversations, edits, erasures, event, events, health, internal,
+    listing, rewind, root, window,
 };
 use crate::api::replies::{read, replay, write};
 use crate::api::{console, openapi, stream};
@@ -25,6 +25,7 @@ const DELETE: Method = Method::DELETE;
 #[rustfmt::skip]
 pub(super) fn api() -> Vec<Route> {
     vec![
+        route(GET, "/", Public, Operator, root::read).doc(root::read_doc),
         route(GET, "/health/live", Public, Health, health::live).doc(health::live_doc),
         route(GET, "/health/ready", Public, Health, health::ready).doc(health::ready_doc),
         route(GET, "/metrics", Metrics, Monitoring, health::metrics).doc(health::metrics_doc),
@@ -50,6 +51,8 @@ pub(super) fn api() -> Vec<Route> {
             .doc(events::read_doc),
         route(GET, "/v1/conversations/{id}/tail", View, Work, events::tail).doc(events::tail_doc),
         route(GET, "/v1/conversations/{id}/window", Inspect, Work, window::read).doc(window::read_doc),
+        route(GET, "/v1/conversations/{id}/compaction", Inspect, Work, compaction::plan)
+            .doc(compaction::plan_doc),
         route(POST, "/v1/conversations/{id}/compact", Write, Work, compact::compact)
             .doc(compact::compact_doc),
         route(POST, "/v1/conversations/{id}/rewind", Write, Work, rewind::rewind).doc(rewind::rewind_doc),

@@ -97,11 +97,25 @@ impl Json {
         self.raw(r#","inserted_at":"#).time(inserted_at_ms).raw("}")
     }
 
-    /// Appends one more member: what a window leaves out.
-    fn left_out(&mut self, left_out: &[LeftOut]) {
+    /// Appends one more member: what a window leaves out. Each range names the `summaries` that it contains.
+    fn left_out(&mut self, left_out: &[LeftOut], mut summaries: &[(u64, u64)]) {
         self.raw(r#","left_out":"#).list(left_out, |json, left_out| {
             json.raw("{").range(left_out.from_seq..=left_out.to_seq);
-            json.raw(r#","reason":""#).raw(left_out.reason.as_str()).raw(r#""}"#);
+            json.raw(r#","reason":""#).raw(left_out.reason.as_str()).raw("\"");
+            let within;
+            (within, summaries) =
+                summaries.split_at(summaries.partition_point(|(_, to)| *to <= left_out.to_seq));
+            if !within.is_empty() {
+                json.summaries(within);
+            }
+            json.raw("}");
+        });
+    }
+
+    /// Appends one more member: the ranges of some summaries.
+    fn summaries(&mut self, ranges: &[(u64, u64)]) {
+        self.raw(r#","summaries":"#).list(ranges, |json, (from_seq, to_seq)| {
+            json.raw("{").range(*from_seq..=*to_seq).raw("}");
         });
     }
 
@@ -197,9 +211,7 @@ pub(crate) fn erasing(number: u64) -> Response {
 pub(crate) fn erasing_event(number: u64, version: u64, summaries: &[(u64, u64)]) -> Response {
     let mut json = Json::with_capacity(96);
     json.raw(r#"{"erasure":"#).number(number).raw(r#","version":"#).number(version);
-    json.raw(r#","summaries":"#).list(summaries, |json, (from_seq, to_seq)| {
-        json.raw("{").range(*from_seq..=*to_seq).raw("}");
-    });
+    json.summaries(summaries);
     json.raw("}");
     respond(StatusCode::ACCEPTED, json)
 }
@@ -391,6 +403,7 @@ pub(crate) fn window(window: &Window, explain: bool) -> Json {
     });
     json.raw(r#","used_tokens":"#).number(window.used_tokens);
     json.raw(r#","needs_compaction":"#).bool(window.needs_compaction);
+    json.raw(r#","compaction_due":"#).bool(window.compaction_due);
     json.raw(r#","segments":"#).list(&window.segments, |json, segment| {
         let (kind, from, to) = match segment {
             Segment::Summary { from_seq, to_seq } => ("summary", *from_seq, *to_seq),
@@ -403,10 +416,10 @@ pub(crate) fn window(window: &Window, explain: bool) -> Json {
         json.raw(r#","token_count":"#).number(over.token_count.into()).raw("}");
     }
     match &window.over_budget {
-        _ if explain => json.left_out(&window.left_out),
+        _ if explain => json.left_out(&window.left_out, &window.summaries_left_out),
         // A client that does not ask must still see that this window is incomplete.
         Some(OverBudget { seq, .. }) => {
-            json.left_out(&[LeftOut { from_seq: *seq, to_seq: *seq, reason: Reason::ExceedsBudget }]);
+            json.left_out(&[LeftOut { from_seq: *seq, to_seq: *seq, reason: Reason::ExceedsBudget }], &[]);
         }
         None => {}
     }
@@ -421,6 +434,7 @@ pub(crate) fn request(window: &Window, request: &Request<'_>, explain: bool) -> 
     json.raw(r#"{"version":"#).number(window.version);
     json.raw(r#","used_tokens":"#).number(window.used_tokens);
     json.raw(r#","needs_compaction":"#).bool(window.needs_compaction);
+    json.raw(r#","compaction_due":"#).bool(window.compaction_due);
     let cut = window.cut.unwrap_or(Cut { seq: 1, version: window.version, rebound: u64::MAX });
     json.raw(r#","cut_seq":"#)
         .number(cut.seq)
@@ -428,7 +442,7 @@ pub(crate) fn request(window: &Window, request: &Request<'_>, explain: bool) -> 
         .number(cut.version.max(version_of(window, request.displaced_by)));
     json.raw(r#","request":"#).written(|out| request.write(out));
     if explain {
-        json.left_out(&window.left_out);
+        json.left_out(&window.left_out, &window.summaries_left_out);
     }
     json.notes(window, &request.notes, explain);
     json.raw("}");

@@ -6,6 +6,7 @@ pub(crate) mod cursor;
 pub(crate) mod etag;
 pub(crate) mod json_writer;
 pub(crate) mod media_type;
+pub(crate) mod names;
 pub(crate) mod query;
 pub(crate) mod request;
 pub(crate) mod shape;

@@ -1,4 +1,4 @@
-//! Query parameters with types; errors name the parameter. Unknown parameters are ignored. A known one that
+//! Query parameters with types; errors name the parameter. Unknown ones are ignored, see `names`. A known one that
 //! is given twice or has a wrong value is refused, and so is a query string that is not UTF-8 once
 //! percent-decoded.
 
@@ -9,6 +9,7 @@ use std::str::FromStr;
 
 use percent_encoding::percent_decode_str;
 
+use super::names::{is_camel_case_of, note_read};
 use crate::api::error::ApiError;
 use crate::formats::Format;
 use crate::shards::{Consistency, ReadOptions};
@@ -38,7 +39,9 @@ impl<'a> Query<'a> {
         if let Some(name) = &self.not_utf8 {
             return Err(ApiError::InvalidRequest(format!("{name} must be UTF-8 once percent-decoded")));
         }
-        let mut values = self.pairs.iter().filter(|(key, _)| key == name).map(|(_, value)| value.as_ref());
+        let has_snake_case = self.pairs.iter().any(|(key, _)| key == name);
+        let is_named = |key: &str| if has_snake_case { key == name } else { is_camel_case_of(key, name) };
+        let mut values = self.read(|key| is_named(key).then_some(())).map(|((), value)| value);
         let first = values.next();
         match values.next() {
             Some(_) => Err(ApiError::InvalidRequest(format!("{name} is given twice"))),
@@ -84,9 +87,21 @@ impl<'a> Query<'a> {
         self.choice("format", &Format::ALL.map(|format| (format.name(), format)))
     }
 
-    /// Every `PREFIX.KEY=VALUE`, as (KEY, VALUE), in the given order.
+    /// Every `PREFIX.KEY=VALUE` or `PREFIX[KEY]=VALUE`, as (KEY, VALUE), in the given order.
     pub(crate) fn prefixed(&self, prefix: &str) -> impl Iterator<Item = (&str, &str)> {
-        self.pairs.iter().filter_map(move |(key, value)| Some((key.strip_prefix(prefix)?, value.as_ref())))
+        self.read(move |name| {
+            let rest = name.strip_prefix(prefix)?;
+            rest.strip_prefix('.').or_else(|| rest.strip_prefix('[')?.strip_suffix(']'))
+        })
+    }
+
+    /// The parameters of whose name `meaning` makes something, with their values.
+    fn read<'q, T>(&'q self, meaning: impl Fn(&'q str) -> Option<T>) -> impl Iterator<Item = (T, &'q str)> {
+        self.pairs.iter().enumerate().filter_map(move |(position, (name, value))| {
+            let meant = meaning(name)?;
+            note_read(position);
+            Some((meant, value.as_ref()))
+        })
     }
 }
 
@@ -148,9 +163,9 @@ mod tests {
 
     #[test]
     fn prefixed_parameters_are_collected() {
-        let query = Query::new(Some("metadata.a=1&metadata.b%20c=x%26y&metadata=z"));
-        let found: Vec<_> = query.prefixed("metadata.").collect();
-        assert_eq!(found, [("a", "1"), ("b c", "x&y")]);
+        let query = Query::new(Some("metadata.a=1&metadata.b%20c=x%26y&metadata=z&metadata%5Bd%5D=2"));
+        let found: Vec<_> = query.prefixed("metadata").collect();
+        assert_eq!(found, [("a", "1"), ("b c", "x&y"), ("d", "2")]);
     }
 
     #[test]

@@ -9,13 +9,12 @@ use std::borrow::Cow;
 use std::fmt;
 use std::marker::PhantomData;
 
-use serde::de::value::MapAccessDeserializer;
 use serde::de::{Deserialize, Deserializer, IgnoredAny, MapAccess, SeqAccess, Visitor};
 use serde_json::value::RawValue;
 
-use crate::formats::json::integer;
-
+use super::names::Lenient;
 use crate::api::error::ApiError;
+use crate::formats::json::integer;
 
 /// An array of `T`, or any other value. At most `MAX` of its items are kept.
 pub(crate) struct List<T, const MAX: usize>(Option<Items<T>>);
@@ -128,7 +127,7 @@ impl<'de, T: Deserialize<'de>> Visitor<'de> for ObjectVisitor<T> {
     }
 
     fn visit_map<A: MapAccess<'de>>(self, members: A) -> Result<Self::Value, A::Error> {
-        T::deserialize(MapAccessDeserializer::new(members)).map(Some)
+        T::deserialize(Lenient(members)).map(Some)
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<Self::Value, A::Error> {

@@ -6,6 +6,7 @@ use clap::Args;
 use http::Method;
 use serde_json::{Value, json, value::RawValue};
 
+use super::summarise::PlanArgs;
 use crate::cli::client::{NodeArgs, path_of};
 use crate::cli::input::{read_text, standard_input};
 use crate::cli::{Failed, show};
@@ -41,12 +42,20 @@ pub(crate) struct CompactArgs {
     /// Only if the conversation is at this version.
     #[arg(long, value_name = "VERSION")]
     if_version: Option<u64>,
+    /// Store the summary even if it seems to do harm, such as a second one that does not fit the budget.
+    #[arg(long)]
+    force: bool,
+    #[command(flatten)]
+    planned: PlanArgs,
     /// Print the server's answer as JSON.
     #[arg(long)]
     json: bool,
 }
 
 pub(crate) async fn run(args: &CompactArgs, config: &Config) -> Result<String, Failed> {
+    if args.planned.is_given() {
+        return args.planned.run(&args.node.client(config)?, &args.id, args.json).await;
+    }
     let replacement = match (&args.file, &args.text) {
         _ if args.nothing => "[]".to_owned(),
         (Some(path), _) => {
@@ -60,7 +69,7 @@ pub(crate) async fn run(args: &CompactArgs, config: &Config) -> Result<String, F
     for (name, value) in [("from_seq", args.from), ("to_seq", args.to), ("if_version", args.if_version)] {
         body.extend(value.map(|value| format!(r#","{name}":{value}"#)));
     }
-    body.push('}');
+    body.push_str(if args.force { r#","force":true}"# } else { "}" });
     let path = format!("{}/compact", path_of(&args.id));
     // Sent only once: without `if_version` the server cannot tell a retry from a second compaction.
     let answer = args.node.client(config)?.exchange(Method::POST, &path, body.into()).await;

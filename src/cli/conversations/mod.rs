@@ -16,4 +16,5 @@ pub(crate) mod put;
 pub(crate) mod recognise;
 pub(crate) mod reply;
 pub(crate) mod rewind;
+mod summarise;
 pub(crate) mod window;

@@ -154,11 +154,23 @@ impl Applying<'_> {
             Action::Fork(fork) => fork::begin(conversation, fork, self),
             // All others need one.
             Action::PatchMetadata { patch } => self.change_existing(conversation)?.patch(patch),
+            Action::PatchUntouched { patch } => self.change_existing(conversation)?.patch_untouched(patch),
             Action::Append { messages, idempotency, if_version } => {
                 self.change_existing(conversation)?.append(messages, *idempotency, *if_version)
             }
-            Action::Compact { range, replacement, if_version } => {
-                self.change_existing(conversation)?.compact(*range, replacement, *if_version)
+            Action::Compact { range, replacement, if_version } => self
+                .change_existing(conversation)?
+                .compact(*range, replacement, *if_version, Counted::AlsoRewinds),
+            Action::Summarise { range, replacement, if_version, read_version } => {
+                if conversation.is_none() && read_version.is_some() {
+                    return Err(Refusal::StaleSummary.into());
+                }
+                self.change_existing(conversation)?.compact_as_read(
+                    *range,
+                    replacement,
+                    *if_version,
+                    *read_version,
+                )
             }
             Action::Tombstone => {
                 let mut change = self.change_existing(conversation)?;
@@ -272,6 +284,13 @@ impl ChangeTo<'_> {
         self.may_write(None)?;
         let metadata = metadata::merged(&self.conversation.metadata, patch)?;
         Ok(self.settle(None, metadata))
+    }
+
+    fn patch_untouched(&mut self, patch: &Bytes) -> Result<Effects, Stopped> {
+        let (updated_at_ms, expiry) = (self.conversation.updated_at_ms, self.conversation.life.expiry);
+        let Effects { changed, sealed_changes, .. } = self.patch(patch)?;
+        (self.conversation.updated_at_ms, self.conversation.life.expiry) = (updated_at_ms, expiry);
+        Ok(self.settled(changed, sealed_changes))
     }
 
     /// Applies new settings, new metadata or both as one version. `None` means unchanged.

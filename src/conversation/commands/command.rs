@@ -42,6 +42,10 @@ pub enum Action {
     PatchMetadata {
         patch: Bytes,
     },
+    /// The same, but the conversation keeps the time of its last change, and its expiry.
+    PatchUntouched {
+        patch: Bytes,
+    },
     Append {
         messages: Vec<NewMessage>,
         idempotency: Option<Idempotency>,
@@ -51,6 +55,14 @@ pub enum Action {
         range: CompactRange,
         replacement: Vec<NewMessage>,
         if_version: Option<u64>,
+    },
+    /// As `Compact`, but rewound ranges do not count as summaries. With `read_version`, refused if the range
+    /// has changed since that version.
+    Summarise {
+        range: CompactRange,
+        replacement: Vec<NewMessage>,
+        if_version: Option<u64>,
+        read_version: Option<u64>,
     },
     Tombstone,
     /// Writes versions back from an archive or a backup.

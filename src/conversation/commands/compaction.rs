@@ -11,8 +11,9 @@ use super::command::CompactRange;
 use super::outcome::{Outcome, Refusal};
 use crate::messages::message::{Location, MessageMeta, NewMessage};
 use crate::messages::pairing::RecentCalls;
+use crate::record::history::Changes;
 use crate::record::in_force::join_taken_back;
-use crate::record::runs::{ChangeKind, ChangeRun, Summary};
+use crate::record::runs::{Change, ChangeKind, ChangeRun, Summary};
 use crate::record::state::{MAX_RANGES, MAX_SUMMARIES, MAX_SUMMARY_MESSAGES, MAX_SUMMARY_PARTS};
 
 /// What counts against [`MAX_SUMMARIES`].
@@ -30,12 +31,55 @@ impl ChangeTo<'_> {
         range: CompactRange,
         replacement: &[NewMessage],
         if_version: Option<u64>,
+        counted: Counted,
     ) -> Result<Effects, Stopped> {
         self.may_write(if_version)?;
-        let range = self.compactable(range, replacement, Counted::AlsoRewinds)?;
+        let range = self.compactable(range, replacement, counted)?;
         let sealed_changes = self.summarise(range, replacement, self.entry.locations);
         let version = self.conversation.version();
         Ok(Effects { changed: true, sealed_changes, ..Effects::reply(Outcome::Compacted { version }) })
+    }
+
+    /// As [`ChangeTo::compact`], for a summary of the log as it was at `read_version`. Messages that were
+    /// appended since do not matter, and are not in the default range.
+    pub(crate) fn compact_as_read(
+        &mut self,
+        mut range: CompactRange,
+        replacement: &[NewMessage],
+        if_version: Option<u64>,
+        read_version: Option<u64>,
+    ) -> Result<Effects, Stopped> {
+        self.may_write(if_version)?;
+        if let Some(read_version) = read_version {
+            range.to = Some(self.unchanged_end(range, read_version)?);
+        }
+        self.compact(range, replacement, None, Counted::Summaries)
+    }
+
+    /// The last seq of the range. Refuses if anything in it was rewound, redacted or summarised after
+    /// `read_version`, or if that is a version of another life.
+    fn unchanged_end(&self, range: CompactRange, read_version: u64) -> Result<u64, Stopped> {
+        let conversation = &*self.conversation;
+        if !(conversation.first_version()..=conversation.version()).contains(&read_version) {
+            return Err(Refusal::StaleSummary.into());
+        }
+        let read_version = conversation.inner(read_version);
+        let changes = Changes::new(conversation, &self.entry.command.id, self.entry.outside);
+        let (from, to) =
+            (range.from.unwrap_or(1), range.to.map_or_else(|| changes.last_seq_at(read_version), Ok)?);
+        let touches_range = |change: &Change| match change.kind {
+            _ if change.version <= read_version => false,
+            ChangeKind::Compaction(Summary { from_seq, to_seq, .. })
+            | ChangeKind::Rewound { from_seq, to_seq } => from_seq <= to && from <= to_seq,
+            ChangeKind::EventErased { seq } => (from..=to).contains(&seq),
+            _ => false,
+        };
+        for number in changes.chunk_at(read_version)?..=changes.last_chunk() {
+            if changes.chunk(number)?.changes().iter().any(touches_range) {
+                return Err(Refusal::StaleSummary.into());
+            }
+        }
+        Ok(to)
     }
 
     /// Adds a summary of the range. Summaries within the range are removed.

@@ -161,6 +161,9 @@ pub enum Refusal {
     /// Also if the summaries have too many messages or parts in all.
     #[error("the conversation has too many summaries: compact a range that contains some of them")]
     TooManySummaries,
+    /// Something in the range has changed since the summariser read it, or the conversation was erased.
+    #[error("the range has changed since it was read")]
+    StaleSummary,
     /// The conversation already has as many keys as it may, and all of the last ten minutes must be kept.
     #[error("too many idempotency keys within ten minutes")]
     TooManyKeys { retry_after_ms: u64 },

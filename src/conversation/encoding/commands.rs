@@ -63,6 +63,8 @@ const FORK_WITH_SUPERSEDED: u8 = 19;
 const RESTORE_AS_RECORDED: u8 = 20;
 const REWIND_ONCE: u8 = 32;
 const RESTORE_WITH_MANY_RANGES: u8 = 33;
+const SUMMARISE: u8 = 40;
+const PATCH_UNTOUCHED: u8 = 41;
 const BEGIN_REPLY: u8 = 48;
 const CHANGE_REPLY: u8 = 49;
 
@@ -72,8 +74,10 @@ impl Action {
             Action::Put(put) if put.has_times() => PUT_WITH_TIMES,
             Action::Put(_) => PUT,
             Action::PatchMetadata { .. } => PATCH_METADATA,
+            Action::PatchUntouched { .. } => PATCH_UNTOUCHED,
             Action::Append { .. } => APPEND,
             Action::Compact { .. } => COMPACT,
+            Action::Summarise { .. } => SUMMARISE,
             Action::Tombstone => TOMBSTONE,
             Action::Restore(Restore { recorded: Some(recorded), .. }) => match recorded.counted {
                 Counted::AlsoRewinds => RESTORE_AS_RECORDED,
@@ -124,13 +128,17 @@ impl Action {
                     times::write_to(put, out);
                 }
             }
-            Action::PatchMetadata { patch } => out.bytes(patch),
+            Action::PatchMetadata { patch } | Action::PatchUntouched { patch } => out.bytes(patch),
             Action::Append { messages, idempotency, if_version } => {
                 out.optional(*if_version);
                 write_some(out, idempotency, write_idempotency);
                 write_messages(out, messages);
             }
-            Action::Compact { range, replacement, if_version } => {
+            Action::Compact { range, replacement, if_version }
+            | Action::Summarise { range, replacement, if_version, .. } => {
+                if let Action::Summarise { read_version, .. } = self {
+                    write_some(out, read_version, |out, version| out.varint(*version));
+                }
                 out.optional(*if_version);
                 out.optional(range.from);
                 out.optional(range.to);
@@ -172,12 +180,19 @@ impl Action {
             PUT => Action::Put(Put::read_settings_from(input)?),
             PUT_WITH_TIMES => Action::Put(times::read_from(input)?),
             PATCH_METADATA => Action::PatchMetadata { patch: input.bytes()? },
+            PATCH_UNTOUCHED => Action::PatchUntouched { patch: input.bytes()? },
             APPEND => Action::Append {
                 if_version: input.optional()?,
                 idempotency: read_some(input, read_idempotency)?,
                 messages: read_messages(input, base, locations)?,
             },
             COMPACT => Action::Compact {
+                if_version: input.optional()?,
+                range: CompactRange { from: input.optional()?, to: input.optional()? },
+                replacement: read_messages(input, base, locations)?,
+            },
+            SUMMARISE => Action::Summarise {
+                read_version: read_some(input, Reader::varint)?,
                 if_version: input.optional()?,
                 range: CompactRange { from: input.optional()?, to: input.optional()? },
                 replacement: read_messages(input, base, locations)?,
@@ -279,7 +294,9 @@ impl Command {
         let of = |message: &NewMessage| message.body.len() + 16 + message.parts.len() * 8;
         let bodies: usize = match &self.action {
             Action::Append { messages, .. } => messages.iter().map(of).sum(),
-            Action::Compact { replacement, .. } => replacement.iter().map(of).sum(),
+            Action::Compact { replacement, .. } | Action::Summarise { replacement, .. } => {
+                replacement.iter().map(of).sum()
+            }
             Action::Restore(restore) => restore.messages().map(of).sum(),
             Action::Write(write) => write.messages.iter().map(of).sum(),
             Action::Fork(fork) => fork.bodies.iter().map(|body| body.len() + 16).sum(),

@@ -47,6 +47,7 @@ const EVENT_ID_TAKEN: u8 = 10;
 const CONVERSATION_EXISTS: u8 = 11;
 const TOO_MANY_LOANS: u8 = 12;
 const BEING_COPIED: u8 = 13;
+const STALE_SUMMARY: u8 = 40;
 const REPLYING: u8 = 48;
 const REPLY_ENDED: u8 = 49;
 const TAKEN_OVER: u8 = 50;
@@ -334,6 +335,7 @@ fn write_refusal(out: &mut Writer, refusal: &Refusal) {
             }
         }
         Refusal::TooManySummaries => out.u8(TOO_MANY_SUMMARIES),
+        Refusal::StaleSummary => out.u8(STALE_SUMMARY),
         Refusal::TooManyKeys { retry_after_ms } => {
             out.u8(TOO_MANY_KEYS);
             out.varint(*retry_after_ms);
@@ -383,6 +385,7 @@ fn read_refusal(input: &mut Reader) -> Result<Refusal, CodecError> {
             covering: if input.flag()? { Some((input.varint()?, input.varint()?)) } else { None },
         },
         TOO_MANY_SUMMARIES => Refusal::TooManySummaries,
+        STALE_SUMMARY => Refusal::StaleSummary,
         TOO_MANY_KEYS => Refusal::TooManyKeys { retry_after_ms: input.varint()? },
         INVALID_METADATA => Refusal::InvalidMetadata { message: input.text()?.to_owned() },
         PRECONDITION_FAILED => Refusal::PreconditionFailed { current: read_some(input, Reader::varint)? },

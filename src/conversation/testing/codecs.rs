@@ -158,6 +158,16 @@ fn commands_of_protocol_6() -> Vec<(&'static str, Command)> {
 }
 
 /// Commands that nodes up to protocol 6 cannot read.
+fn commands_that_summarise() -> Vec<(&'static str, Command)> {
+    let range = CompactRange { from: Some(300), to: None };
+    let summarise =
+        Action::Summarise { range, replacement: vec![text(9)], if_version: None, read_version: Some(305) };
+    vec![
+        ("summarise", command(summarise)),
+        ("patch_untouched", command(Action::PatchUntouched { patch: Bytes::from_static(br#"{"a":null}"#) })),
+    ]
+}
+
 fn commands_that_rewind() -> Vec<(&'static str, Command)> {
     let idempotency = Some(Idempotency { key: [1; 16], body: [2; 16] });
     let write = Write { rewind_to: Some(-2), replace: true, keep_ids: true, ..written() };
@@ -193,6 +203,7 @@ fn all_commands() -> Vec<(&'static str, Command)> {
         .chain(commands_of_lives())
         .chain(commands_of_protocol_6())
         .chain(commands_that_rewind())
+        .chain(commands_that_summarise())
         .collect()
 }
 
@@ -456,6 +467,7 @@ fn only_what_needs_it_is_written_in_a_new_format() {
     }
     let needs_6 = |command: Command| command.required_protocol() == 6;
     assert!(commands_of_protocol_6().into_iter().all(|(_, command)| needs_6(command)));
+    assert!(commands_that_summarise().into_iter().all(|(_, command)| command.required_protocol() == 7));
     for (ranges, needs) in [(1_000, false), (1_001, true)] {
         let summaries = (1..=ranges).map(|n| Summary::taken_back(2 * n, 2 * n)).collect();
         assert_eq!(needs_6(command(Action::Fork(Box::new(Fork { summaries, ..fork() })))), needs);

@@ -19,6 +19,7 @@ pub(super) enum Op {
         metadata: Option<&'static str>,
     },
     Patch(&'static str),
+    PatchUntouched(&'static str),
     Append {
         messages: Vec<NewMessage>,
         key: Option<(u8, u8)>,
@@ -29,6 +30,13 @@ pub(super) enum Op {
         from: Option<u64>,
         to: Option<u64>,
         replacement: Vec<NewMessage>,
+    },
+    /// A compaction whose summariser has read the log this many versions ago.
+    Summarise {
+        from: Option<u64>,
+        to: Option<u64>,
+        replacement: Vec<NewMessage>,
+        read_ago: u64,
     },
     Tombstone,
     /// An append that may also change metadata and close the conversation.
@@ -130,10 +138,13 @@ fn op() -> impl Strategy<Value = Op> {
         3 => (budget, ratio, policy, metadata)
             .prop_map(|(budget, ratio, policy, metadata)| Op::Put { budget, ratio, policy, metadata }),
         1 => select(&PATCHES[..]).prop_map(Op::Patch),
+        1 => select(&PATCHES[..]).prop_map(Op::PatchUntouched),
         12 => (prop_oneof![4 => vec(message(), 1..8), 1 => vec(message(), 1..150)], key(), version_off_by())
             .prop_map(|(messages, key, version_off_by)| Op::Append { messages, key, version_off_by }),
         4 => (bound(), bound(), vec(message(), 0..3))
             .prop_map(|(from, to, replacement)| Op::Compact { from, to, replacement }),
+        2 => (bound(), bound(), vec(message(), 0..3), prop_oneof![0..4u64, 0..300u64])
+            .prop_map(|(from, to, replacement, read_ago)| Op::Summarise { from, to, replacement, read_ago }),
         3 => (vec(message(), 1..8), key(), version_off_by(), patch, proptest::bool::weighted(0.05)).prop_map(
             |(messages, key, version_off_by, patch, close)| {
                 Op::Write { messages, key, version_off_by, patch, close }

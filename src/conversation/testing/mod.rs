@@ -11,6 +11,7 @@ mod model;
 mod properties;
 mod replacing;
 mod steady;
+mod summaries;
 mod window_model;
 
 use std::collections::BTreeMap;
@@ -225,7 +226,9 @@ pub(super) fn bodies_of(command: &Command) -> Vec<&Bytes> {
     }
     match &command.action {
         Action::Append { messages, .. } => messages.iter().map(body).collect(),
-        Action::Compact { replacement, .. } => replacement.iter().map(body).collect(),
+        Action::Compact { replacement, .. } | Action::Summarise { replacement, .. } => {
+            replacement.iter().map(body).collect()
+        }
         Action::Restore(restore) => restore.messages().map(body).collect(),
         Action::Write(write) => write.messages.iter().map(body).collect(),
         Action::EraseEvent { stand_in, .. } => vec![&stand_in.body],

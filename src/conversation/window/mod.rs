@@ -14,6 +14,7 @@
 //! - With `"pairing": "off"`, a window is the newest messages that fit, by `first_rules`.
 
 mod assemble;
+mod compaction;
 mod edits;
 mod first_rules;
 mod oversized;
@@ -27,6 +28,10 @@ mod turns;
 mod view;
 
 use self::assemble::{WindowParts, assemble};
+pub use self::compaction::{
+    CompactionPlan, CompactionQuery, Harm, MAX_INPUT_TOKENS, MIN_INPUT_TOKENS, Source, SourceKind,
+    SummaryDraft, SummaryStatus, TranscriptLimits, check_summary, plan_compaction,
+};
 use self::edits::Editor;
 pub use self::edits::MADE_UP_TOKENS;
 use self::oversized::{Room, Shortener};
@@ -282,40 +287,31 @@ pub fn plan_window(
     query: &WindowQuery,
     messages_max: u64,
 ) -> Result<WindowPlan, PlanError> {
-    plan_changed_window(conversation, id, history, query, messages_max, 0)
+    let view = View::at(query.at_version, conversation, id, history)?;
+    let planner = Planner { view: &view, conversation, id, history, changed_by: 0 };
+    Ok(planner.window(query, messages_max, false)?.0)
 }
 
-/// As [`plan_window`], for a caller that changes the bodies of older messages because of the message at
-/// `changed_by`. The cut and signed reasoning take that into account.
-pub fn plan_changed_window(
+/// As [`plan_window`], with what a client is told about summaries. If the caller changes the bodies of older
+/// messages because of the message at `changed_by`, the cut and signed reasoning take that into account.
+pub fn plan_served_window(
     conversation: &Conversation,
     id: &ConversationId,
     history: &dyn History,
     query: &WindowQuery,
     messages_max: u64,
     changed_by: u64,
-) -> Result<WindowPlan, PlanError> {
+) -> Result<(WindowPlan, SummaryStatus), PlanError> {
     let view = View::at(query.at_version, conversation, id, history)?;
-    let mut plan = if view.settings.policy.pairing() {
-        let rules = Rules::of(&view.settings.policy);
-        let planner = Planner { view: &view, conversation, id, history, changed_by };
-        let planned = planner.plan(&rules, query, messages_max)?;
-        let Planned { parts, needs_compaction, dropped } = planned;
-        let mut plan = assemble(parts, query.explain);
-        plan.needs_compaction = needs_compaction;
-        plan.cut = dropped.map(|Dropped { version, rebound }| Cut {
-            seq: cut_seq(&plan.segments, view.last_seq),
-            version,
-            rebound,
-        });
-        plan
-    } else {
-        first_rules::plan(&view, conversation, id, history, query, messages_max)?
-    };
-    // Until here, versions were those of the record.
-    plan.version = conversation.outer(plan.version);
-    plan.cut = plan.cut.map(|cut| Cut { version: conversation.outer(cut.version), ..cut });
-    Ok(plan)
+    let planner = Planner { view: &view, conversation, id, history, changed_by };
+    let (plan, is_due) = planner.window(query, messages_max, true)?;
+    let explained = if query.explain { &view.summaries[..] } else { &[] };
+    let left_out = explained.iter().filter(|summary| !summary.is_taken_back());
+    let left_out = left_out.map(|summary| (summary.from_seq, summary.to_seq));
+    let left_out = left_out
+        .filter(|&(from_seq, to_seq)| !plan.segments.contains(&Segment::Summary { from_seq, to_seq }));
+    let status = SummaryStatus { is_due, left_out: left_out.collect() };
+    Ok((plan, status))
 }
 
 /// The first message after everything that these segments leave out.
@@ -375,7 +371,7 @@ struct Planner<'p, 'a> {
     conversation: &'p Conversation,
     id: &'p ConversationId,
     history: &'p dyn History,
-    /// See [`plan_changed_window`].
+    /// See [`plan_served_window`].
     changed_by: u64,
 }
 
@@ -391,6 +387,40 @@ struct Planned<'p, 'a> {
 struct Dropped {
     version: u64,
     rebound: u64,
+}
+
+impl Planner<'_, '_> {
+    /// The window, and whether a summary is due if `tell_due` asks for that.
+    fn window(
+        &self,
+        query: &WindowQuery,
+        messages_max: u64,
+        tell_due: bool,
+    ) -> Result<(WindowPlan, bool), PlanError> {
+        let planner @ Planner { view, conversation, id, history, .. } = self;
+        let rules = Rules::of(&view.settings.policy);
+        let (mut plan, is_due) = if view.settings.policy.pairing() {
+            let planned = planner.plan(&rules, query, messages_max)?;
+            let is_due = tell_due && compaction::is_due(planner, &planned)?;
+            let Planned { parts, needs_compaction, dropped } = planned;
+            let mut plan = assemble(parts, query.explain);
+            plan.needs_compaction = needs_compaction;
+            plan.cut = dropped.map(|Dropped { version, rebound }| Cut {
+                seq: cut_seq(&plan.segments, view.last_seq),
+                version,
+                rebound,
+            });
+            (plan, is_due)
+        } else {
+            let plan = first_rules::plan(view, conversation, id, *history, query, messages_max)?;
+            // Summaries are planned by turns, whatever the policy.
+            (plan, tell_due && compaction::is_due(planner, &planner.plan(&rules, query, u64::MAX)?)?)
+        };
+        // Until here, versions were those of the record.
+        plan.version = conversation.outer(plan.version);
+        plan.cut = plan.cut.map(|cut| Cut { version: conversation.outer(cut.version), ..cut });
+        Ok((plan, is_due))
+    }
 }
 
 impl<'p, 'a> Planner<'p, 'a> {
@@ -516,6 +546,12 @@ impl<'p, 'a> Planner<'p, 'a> {
 }
 
 impl WindowParts<'_, '_> {
+    /// Whether the summary that begins at `from_seq` does not fit the window.
+    fn is_left_out(&self, from_seq: u64) -> bool {
+        let position = self.summaries.binary_search_by_key(&from_seq, |summary| summary.from_seq);
+        position.is_ok_and(|position| self.selection.summaries[position] != Choice::In)
+    }
+
     fn used_tokens(&self) -> u64 {
         let system = self.system.filter(|_| self.selection.system == Choice::In);
         let summaries = self.summaries.iter().zip(&self.selection.summaries);

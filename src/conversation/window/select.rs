@@ -275,6 +275,7 @@ impl Selector<'_, '_> {
     }
 
     fn choose_summaries(&mut self) {
+        self.selection.before_summaries = self.selection.taken.tokens;
         let leads = self.summaries.first().is_some_and(|first| first.leads);
         let newest_first = (0..self.summaries.len()).rev();
         for index in (0..usize::from(leads)).chain(newest_first) {

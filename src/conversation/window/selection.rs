@@ -23,6 +23,13 @@ pub(super) struct Caps {
     pub(super) messages_max: u64,
 }
 
+impl Caps {
+    /// Most tokens by both the budget and the policy.
+    pub(super) fn tokens(&self) -> u64 {
+        self.budget.min(self.max_tokens)
+    }
+}
+
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Choice {
     /// Not decided. At the end, this means: older than the cut.
@@ -70,6 +77,10 @@ pub(super) struct Selection {
     skipped: u32,
     /// Whether anything is left out because of the budget.
     pub(super) forced: bool,
+    /// Whether anything is left out because of the policy's `limit`.
+    pub(super) is_over_limit: bool,
+    /// Tokens that were taken before the summaries were chosen.
+    pub(super) before_summaries: u64,
     pub(super) over_budget: Option<OverBudget>,
     /// The newest message whose arrival removed something that was shown, other than by moving the cut.
     /// `u64::MAX` stands for the newest message of all.
@@ -103,6 +114,8 @@ impl Selection {
             beyond_at: 0,
             skipped: 0,
             forced: false,
+            is_over_limit: false,
+            before_summaries: 0,
             over_budget: None,
             dropped_by: 0,
             shortened_by: 0,
@@ -193,6 +206,12 @@ impl Selection {
     /// Notes that something is left out, and why.
     pub(super) fn leave(&mut self, reason: Reason) {
         self.forced |= matches!(reason, Reason::OverBudget | Reason::ExceedsBudget);
+        self.is_over_limit |= reason == Reason::OverLimit;
+    }
+
+    /// Tokens that summaries may have together.
+    pub(super) fn room_for_summaries(&self) -> u64 {
+        self.caps.tokens().saturating_sub(self.before_summaries)
     }
 
     /// Skips something that is too large for any window. Returns whether the window may contain anything

@@ -120,7 +120,7 @@ struct ReadPosition {
 }
 
 /// Whether a message has no call, no result and no reasoning.
-fn is_plain(meta: &MessageMeta) -> bool {
+pub(super) fn is_plain(meta: &MessageMeta) -> bool {
     let is_plain = |part: &StoredPart| part.tool == ToolLink::None && !is_reasoning(part.kind.as_str());
     meta.parts.listed().is_none_or(|parts| parts.iter().all(is_plain))
 }
@@ -307,7 +307,7 @@ impl<'a> Turns<'a> {
     pub(super) fn first_round_after(&mut self, question: &Line) -> Result<FirstRound, HistoryError> {
         let mut first = FirstRound { last_seq: question.seq, size: Size::default(), is_signed: false };
         let (mut seq, mut size, mut before) = (question.seq, first.size, None);
-        while let Some(newer) = self.next_newer(seq) {
+        while let Some(newer) = self.view.next_newer(seq) {
             let meta = self.events.get(newer)?;
             size = size.plus(Size { tokens: meta.token_count.into(), messages: 1 });
             seq = newer;
@@ -325,18 +325,6 @@ impl<'a> Turns<'a> {
             first = FirstRound { last_seq: seq, size, is_signed };
         }
         Ok(first)
-    }
-
-    /// The next newer message that was not taken back. `None` if a summary or the end of the log comes first.
-    fn next_newer(&self, seq: u64) -> Option<u64> {
-        let mut next = seq + 1;
-        while let Some(range) = self.view.covering(next) {
-            if !range.is_taken_back() {
-                return None;
-            }
-            next = range.to_seq + 1;
-        }
-        (next <= self.view.last_seq).then_some(next)
     }
 
     fn note_skipped(&mut self, from_seq: u64, to_seq: u64) {
@@ -360,7 +348,7 @@ impl<'a> Turns<'a> {
             return Ok(false);
         }
         let (mut later, mut seq) = (Vec::new(), line.seq);
-        while let Some(newer) = self.next_newer(seq) {
+        while let Some(newer) = self.view.next_newer(seq) {
             match Side::of(self.events.get(newer)?) {
                 Some(Side::Assistant) => break,
                 side => later.push((newer, side)),

@@ -144,6 +144,18 @@ impl<'a> View<'a> {
         (seq, is_behind_summary)
     }
 
+    /// The next newer message that was not taken back. `None` if a summary or the end of the log comes first.
+    pub(super) fn next_newer(&self, seq: u64) -> Option<u64> {
+        let mut next = seq + 1;
+        while let Some(range) = self.covering(next) {
+            if !range.is_taken_back() {
+                return None;
+            }
+            next = range.to_seq + 1;
+        }
+        (next <= self.last_seq).then_some(next)
+    }
+
     /// The ranges that were taken back, by position.
     pub(super) fn taken_back(&self) -> impl Iterator<Item = &Summary> {
         self.summaries.iter().filter(|summary| summary.is_taken_back())

@@ -13,6 +13,7 @@ use std::ops::Range;
 
 pub(super) use self::media::BLANK_IMAGE;
 pub use self::media::without_media;
+pub(super) use self::results::ends;
 pub use self::results::with_shortened;
 
 /// Values that are nested deeper are left alone. Each level scans its content again.

@@ -106,7 +106,7 @@ fn as_output(kind: &str, output: &str, text: &str) -> String {
 }
 
 /// The beginning and end of a text, together at most `bytes`, with a marker between them.
-fn ends(text: &str, bytes: usize) -> String {
+pub(in crate::formats) fn ends(text: &str, bytes: usize) -> String {
     let (head, rest) = text.split_at(text.floor_char_boundary(bytes / 2));
     let (omitted, tail) = rest.split_at(rest.ceil_char_boundary(rest.len().saturating_sub(bytes / 2)));
     format!("{head}\n[... {} characters omitted ...]\n{tail}", omitted.chars().count())

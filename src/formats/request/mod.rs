@@ -23,6 +23,7 @@ pub(super) mod out;
 pub(super) mod read;
 mod repair;
 pub(super) mod round;
+mod transcript;
 pub(super) mod write;
 
 use std::mem;
@@ -33,6 +34,7 @@ use block::{Block, MessagePart, Served};
 pub use note::{Change, Note};
 use out::Out;
 use read::{Message, Reader, Speaker};
+pub use transcript::Transcript;
 
 use super::Format;
 

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use super::compaction::{compaction, harm};
 use super::edits::edits;
 use super::events::{changes, events, find};
 use super::fork::{fork, lent_bodies};
@@ -48,6 +49,8 @@ impl Shards {
                 window(bodies().within(memory), placeholders, query, bytes_max).await?.map(Answer::Window)
             }
             Question::Usage { at_version } => usage(store, id, at_version).await?.map(Answer::Usage),
+            Question::Compaction(ref asked) => compaction(bodies().within(memory), asked).await?,
+            Question::Harm(ref draft) => harm(bodies(), draft).await?,
             Question::Events(ref query) => events(bodies().within(memory), query).await?.map(Answer::Events),
             // Without reserved memory: a stream keeps its events until its client has taken them. The number
             // of streams is limited instead.

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use super::reduced::{PlaceholderCache, Reduced, SizeLimits};
 use crate::conversation::{
-    self, Conversation, ConversationId, Edit, History, PlanError, WindowPlan, WindowQuery,
-    plan_changed_window, plan_usage,
+    self, Conversation, ConversationId, Edit, History, PlanError, SummaryStatus, WindowPlan, WindowQuery,
+    plan_served_window, plan_usage,
 };
 use crate::shards::blocking::run_blocking;
 use crate::shards::bodies::BodyReader;
@@ -30,7 +30,7 @@ pub(super) async fn window(
     query: &WindowQuery,
     bytes_max: u64,
 ) -> Result<Option<Window>, ReadError> {
-    let Some(mut plan) = planned(&bodies, query, bytes_max, 0).await? else { return Ok(None) };
+    let Some((mut plan, summaries)) = planned(&bodies, query, bytes_max, 0).await? else { return Ok(None) };
     // The rest is for segments, notes and `left_out`: the messages must not depend on `explain`.
     let with_media = bytes_max - bytes_max / 32;
     let with_media = if query.for_request { with_media.min(REQUEST_BYTES_MAX) } else { with_media };
@@ -46,20 +46,20 @@ pub(super) async fn window(
         let Some(again) = Box::pin(planned(&bodies, &same, bytes_max, reduced.displaced_by)).await? else {
             return Ok(None);
         };
-        plan = again;
+        plan = again.0;
     }
-    fetch(bodies, plan, reduced, bytes_max).await.map(Some)
+    fetch(bodies, plan, summaries, reduced, bytes_max).await.map(Some)
 }
 
-/// See [`plan_changed_window`] for `changed_by`.
+/// See [`plan_served_window`] for `changed_by`.
 async fn planned(
     bodies: &BodyReader<'_>,
     query: &WindowQuery,
     bytes_max: u64,
     changed_by: u64,
-) -> Result<Option<WindowPlan>, ReadError> {
+) -> Result<Option<(WindowPlan, SummaryStatus)>, ReadError> {
     let plan = move |c: &Conversation, id: &_, history: &dyn History, query: &_| {
-        plan_changed_window(c, id, history, query, bytes_max / WINDOW_ENTRY_BYTES, changed_by)
+        plan_served_window(c, id, history, query, bytes_max / WINDOW_ENTRY_BYTES, changed_by)
     };
     match look(bodies.store, bodies.id, query, plan).await? {
         Some(Err(PlanError::TooManyMessages { .. })) => Err(ReadError::WindowTooLarge { bytes_max }),
@@ -71,11 +71,15 @@ async fn planned(
 async fn fetch(
     bodies: BodyReader<'_>,
     plan: WindowPlan,
+    summaries: SummaryStatus,
     reduced: Reduced,
     bytes_max: u64,
 ) -> Result<Window, ReadError> {
-    let entries =
-        (plan.messages.len() + plan.segments.len() + plan.left_out.len() + reduced.notes.len()) as u64;
+    let entries = (plan.messages.len()
+        + plan.segments.len()
+        + plan.left_out.len()
+        + summaries.left_out.len()
+        + reduced.notes.len()) as u64;
     let check = |bodies_bytes: u64| {
         let bytes = WINDOW_FRAME_BYTES + entries * WINDOW_ENTRY_BYTES + bodies_bytes;
         if bytes > bytes_max { Err(ReadError::WindowTooLarge { bytes_max }) } else { Ok(()) }
@@ -112,11 +116,13 @@ async fn fetch(
         version: plan.version,
         used_tokens: plan.used_tokens,
         needs_compaction: plan.needs_compaction,
+        compaction_due: summaries.is_due,
         over_budget: plan.over_budget,
         cut: plan.cut,
         segments: plan.segments,
         messages,
         left_out: plan.left_out,
+        summaries_left_out: summaries.left_out,
         notes: reduced.notes,
     })
 }
@@ -133,7 +139,7 @@ pub(super) async fn usage(
 }
 
 /// Calls `plan` with a conversation. Moves to the blocking pool if much of its history has to be read.
-async fn look<Q, T>(
+pub(super) async fn look<Q, T>(
     store: &Arc<GroupStore>,
     id: &ConversationId,
     query: &Q,

@@ -50,6 +50,8 @@ impl From<&Question> for wire::Question {
             Question::Version => Self::Version,
             Question::Window(query) => Self::Window(query.into()),
             Question::Usage { at_version } => Self::Usage { at_version },
+            Question::Compaction(ref asked) => Self::Compaction(asked.clone()),
+            Question::Harm(draft) => Self::Harm(draft),
             Question::Events(ref query) => Self::Events(query.into()),
             Question::Changes { after_version, limit_bytes } => Self::Changes { after_version, limit_bytes },
             Question::Digests { first, limit } => Self::Digests { first, limit },
@@ -72,6 +74,8 @@ impl From<wire::Question> for Question {
             wire::Question::Version => Self::Version,
             wire::Question::Window(asked) => Self::Window(asked.into()),
             wire::Question::Usage { at_version } => Self::Usage { at_version },
+            wire::Question::Compaction(asked) => Self::Compaction(asked),
+            wire::Question::Harm(draft) => Self::Harm(draft),
             wire::Question::Events(asked) => Self::Events(asked.into()),
             wire::Question::Changes { after_version, limit_bytes } => {
                 Self::Changes { after_version, limit_bytes }
@@ -99,6 +103,8 @@ impl From<Option<Answer>> for ReadAnswer {
             Answer::Usage(Usage { used_tokens, needs_compaction }) => {
                 Self::Usage { used_tokens, needs_compaction }
             }
+            Answer::Compaction(step) => Self::Compaction(step),
+            Answer::Harm { version, harm } => Self::Harm { version, harm },
             Answer::Events(page) => Self::Events(page.into()),
             Answer::Changes(page) => Self::Changes(page.into()),
             Answer::Digests(page) => Self::Digests(page.into()),
@@ -138,6 +144,8 @@ impl From<ReadAnswer> for ReadOutcome {
             ReadAnswer::Usage { used_tokens, needs_compaction } => {
                 Answer::Usage(Usage { used_tokens, needs_compaction })
             }
+            ReadAnswer::Compaction(step) => Answer::Compaction(step),
+            ReadAnswer::Harm { version, harm } => Answer::Harm { version, harm },
             ReadAnswer::Events(page) => Answer::Events(page.into()),
             ReadAnswer::Changes(page) => Answer::Changes(page.into()),
             ReadAnswer::Digests(page) => Answer::Digests(page.into()),

@@ -90,11 +90,13 @@ impl From<shards::Window> for Window {
             version: window.version,
             used_tokens: window.used_tokens,
             needs_compaction: window.needs_compaction,
+            compaction_due: window.compaction_due,
             over_budget: window.over_budget.map(Into::into),
             cut: window.cut.map(Into::into),
             segments: all(window.segments),
             messages: all(window.messages),
             left_out: all(window.left_out),
+            summaries_left_out: window.summaries_left_out,
             notes: all(window.notes),
         }
     }
@@ -106,11 +108,13 @@ impl From<Window> for shards::Window {
             version: window.version,
             used_tokens: window.used_tokens,
             needs_compaction: window.needs_compaction,
+            compaction_due: window.compaction_due,
             over_budget: window.over_budget.map(Into::into),
             cut: window.cut.map(Into::into),
             segments: all(window.segments),
             messages: all(window.messages),
             left_out: all(window.left_out),
+            summaries_left_out: window.summaries_left_out,
             notes: all(window.notes),
         }
     }

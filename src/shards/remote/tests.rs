@@ -324,6 +324,8 @@ prop_compose! {
             segments: segments.into_iter().map(segment).collect(),
             messages: messages.into_iter().map(message).collect(),
             left_out: left_out.into_iter().map(left).collect(),
+            compaction_due: needs_compaction,
+            summaries_left_out: vec![(used_tokens, version)],
             notes: notes.into_iter().map(|(seq, text)| WindowNote { seq, text }).collect(),
         }
     }

@@ -8,7 +8,8 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::shards::{Cursor, Edits, ErasurePage, ErasureStatus, Excerpt};
+use crate::conversation::{Harm, SummaryDraft};
+use crate::shards::{CompactionAsked, CompactionStep, Cursor, Edits, ErasurePage, ErasureStatus, Excerpt};
 
 /// One read of a conversation, for a node that hosts its group.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -32,6 +33,9 @@ pub(in crate::shards) enum Question {
     Usage {
         at_version: u64,
     },
+    /// `Compaction` and `Harm` are only sent while all nodes know them.
+    Compaction(CompactionAsked),
+    Harm(SummaryDraft),
     Events(EventsAsked),
     Changes {
         after_version: u64,
@@ -97,6 +101,11 @@ pub(in crate::shards) enum ReadAnswer {
     Usage {
         used_tokens: u64,
         needs_compaction: bool,
+    },
+    Compaction(Option<CompactionStep>),
+    Harm {
+        version: u64,
+        harm: Option<Harm>,
     },
     Events(EventPage),
     Changes(ChangePage),
@@ -173,6 +182,8 @@ pub(in crate::shards) struct Window {
     pub version: u64,
     pub used_tokens: u64,
     pub needs_compaction: bool,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub compaction_due: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub over_budget: Option<OverBudget>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -180,6 +191,8 @@ pub(in crate::shards) struct Window {
     pub segments: Vec<Segment>,
     pub messages: Vec<WindowMessage>,
     pub left_out: Vec<LeftOut>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub summaries_left_out: Vec<(u64, u64)>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub notes: Vec<WindowNote>,
 }

@@ -3,8 +3,12 @@
 use bytes::Bytes;
 
 use super::backup::{Cursor, DigestPage, Excerpt};
-use super::reads::{ChangePage, EventPage, EventsQuery, FoundEvent, Usage, Window};
-use crate::conversation::{ConversationId, Description, Fork, IdDigest, RepliesPage, WindowQuery};
+use super::reads::{
+    ChangePage, CompactionAsked, CompactionStep, EventPage, EventsQuery, FoundEvent, Usage, Window,
+};
+use crate::conversation::{
+    ConversationId, Description, Fork, Harm, IdDigest, RepliesPage, SummaryDraft, WindowQuery,
+};
 use crate::shards::Edits;
 
 /// What is asked about one conversation. The answer is the variant of [`Answer`] in the same place.
@@ -17,6 +21,9 @@ pub(in crate::shards) enum Question {
     Usage {
         at_version: u64,
     },
+    Compaction(CompactionAsked),
+    /// What harm a summary would do.
+    Harm(SummaryDraft),
     Events(EventsQuery),
     /// What follows a version, up to about `limit_bytes`.
     Changes {
@@ -73,6 +80,8 @@ pub(in crate::shards) enum Answer {
     Version(u64),
     Window(Window),
     Usage(Usage),
+    Compaction(Option<CompactionStep>),
+    Harm { version: u64, harm: Option<Harm> },
     Events(EventPage),
     Changes(ChangePage),
     Digests(DigestPage),

@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use serde::{Deserialize, Serialize};
 
-use crate::conversation::{Cut, LeftOut, OverBudget, Segment, Status};
+use crate::conversation::{CompactionQuery, Cut, LeftOut, OverBudget, Segment, Status};
 
 /// How long a read waits for `min_version`.
 pub(in crate::shards) const MIN_VERSION_WAIT: Duration = Duration::from_secs(5);
@@ -33,6 +34,7 @@ pub struct Window {
     pub version: u64,
     pub used_tokens: u64,
     pub needs_compaction: bool,
+    pub compaction_due: bool,
     /// A message that had to be included but does not fit into the budget.
     pub over_budget: Option<OverBudget>,
     /// Only for windows that are rendered as provider requests.
@@ -41,6 +43,8 @@ pub struct Window {
     pub messages: Vec<WindowMessage>,
     /// Only if the query asked for an explanation.
     pub left_out: Vec<LeftOut>,
+    /// The ranges of the summaries among that.
+    pub summaries_left_out: Vec<(u64, u64)>,
     pub notes: Vec<WindowNote>,
 }
 
@@ -49,6 +53,24 @@ pub struct Window {
 pub struct WindowNote {
     pub seq: u64,
     pub text: String,
+}
+
+/// Asks for the next summary to write. Sent between nodes as it is.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CompactionAsked {
+    pub query: CompactionQuery,
+    /// The name of the estimator that counts the transcript.
+    pub estimator: String,
+}
+
+/// The next summary to write. Sent between nodes as it is.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CompactionStep {
+    pub from_seq: u64,
+    pub to_seq: u64,
+    pub read_version: u64,
+    pub max_tokens: u64,
+    pub transcript: String,
 }
 
 /// How full a window is.

@@ -62,7 +62,9 @@ impl GroupStore {
         }
         let of_reply;
         let bodies: &mut dyn Iterator<Item = &Bytes> = match &command.action {
-            Action::Append { messages, .. } | Action::Compact { replacement: messages, .. } => {
+            Action::Append { messages, .. }
+            | Action::Compact { replacement: messages, .. }
+            | Action::Summarise { replacement: messages, .. } => {
                 &mut messages.iter().map(|message| &message.body)
             }
             Action::Write(write) => &mut write.messages.iter().map(|message| &message.body),

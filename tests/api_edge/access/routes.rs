@@ -17,6 +17,7 @@ const STREAMS: &str = "in-url in-subprotocol";
 
 /// Who may call each route besides the API key, which may call all. `{id}` is `acme/u1/chat`.
 const ROWS: &[(&str, &[&str])] = &[
+    ("GET /", &[ANYBODY]),
     ("GET /health/live", &[ANYBODY]),
     ("GET /health/ready", &[ANYBODY]),
     ("GET /console", &[ANYBODY]),
@@ -38,6 +39,7 @@ const ROWS: &[(&str, &[&str])] = &[
     ("DELETE /v1/conversations/{id}/events/{seq}", &[WRITERS]),
     ("GET /v1/conversations/{id}/tail", &[READERS, TOKENS]),
     ("GET /v1/conversations/{id}/window", &[READERS, "all"]),
+    ("GET /v1/conversations/{id}/compaction", &[READERS, "all"]),
     ("POST /v1/conversations/{id}/compact", &[WRITERS]),
     ("POST /v1/conversations/{id}/rewind", &[WRITERS]),
     ("GET /v1/conversations/{id}/stream", &[READERS, TOKENS, STREAMS]),

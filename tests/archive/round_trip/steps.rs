@@ -56,10 +56,10 @@ const WEIGHTS: [(Step, usize); 14] = [
 const _: fn(&GroupCommand) -> Option<Step> = |entry| match entry {
     GroupCommand::Command(command, _) => match command.action {
         Action::Put(_) => Some(Step::Put),
-        Action::PatchMetadata { .. } => Some(Step::Patch),
+        Action::PatchMetadata { .. } | Action::PatchUntouched { .. } => Some(Step::Patch),
         Action::Append { .. } => Some(Step::Append),
         Action::Write(_) => Some(Step::Write),
-        Action::Compact { .. } => Some(Step::Summarise),
+        Action::Compact { .. } | Action::Summarise { .. } => Some(Step::Summarise),
         Action::Rewind { .. } | Action::RewindOnce { .. } => Some(Step::Rewind),
         Action::EraseEvent { .. } => Some(Step::Redact),
         Action::Lend { .. } | Action::Fork(_) | Action::Fill(_) | Action::Repay(_) => Some(Step::Fork),
@@ -111,7 +111,8 @@ impl<'a> Family<'a> {
             Step::Put => (Method::PUT, id.clone(), self.settings()),
             Step::Patch => {
                 let bytes = *self.rng.pick(&[1, MAX_METADATA_BYTES - 8, MAX_METADATA_BYTES - 7]);
-                (Method::PATCH, format!("{id}/metadata"), json!({"a": "x".repeat(bytes)}))
+                let touch = self.rng.pick(&[true, false]);
+                (Method::PATCH, format!("{id}/metadata?touch={touch}"), json!({"a": "x".repeat(bytes)}))
             }
             Step::Append => {
                 let key = format!("key-{}", self.rng.below(40));
@@ -139,7 +140,10 @@ impl<'a> Family<'a> {
             Step::Summarise => {
                 let from_seq = if self.rng.below(2) == 0 { 1 } else { self.seq(last_seq) };
                 let to_seq = self.seq(last_seq).max(from_seq);
-                let body = json!({"from_seq": from_seq, "to_seq": to_seq, "replacement": self.events(2)});
+                let version = described.body["version"].as_u64().unwrap();
+                let read_version = *self.rng.pick(&[None, None, Some(version), Some(version / 2)]);
+                let body = json!({"from_seq": from_seq, "to_seq": to_seq, "replacement": self.events(2),
+                                  "read_version": read_version, "force": self.rng.below(2) == 0});
                 (Method::POST, format!("{id}/compact"), body)
             }
             Step::TakeOut => {

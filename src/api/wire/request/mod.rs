@@ -8,6 +8,7 @@
 //! - `null` for an optional member means that it is absent. Only for the end of a conversation it means
 //!   never.
 
+mod compact;
 mod replies;
 
 use std::borrow::Cow;
@@ -16,11 +17,14 @@ use std::fmt;
 
 use bytes::Bytes;
 use serde::{Deserialize, Deserializer};
+use serde_json::Value;
 use serde_json::value::RawValue;
 use sha2::{Digest, Sha256};
 
+pub(crate) use self::compact::{Compact, CompactOptions};
 use self::replies::if_replying;
 pub(crate) use self::replies::{Begin, End, IF_REPLYING, chunk_too_large, chunks};
+use super::names::in_snake_case;
 use super::shape::{Items, List, Object, is_object, must_be, string, whole_number};
 use crate::api::dialect::Dialect;
 use crate::api::error::ApiError;
@@ -28,10 +32,11 @@ use crate::api::transport::limits::BODY_SETTING;
 use crate::api::wire::time;
 use crate::config::EstimatorSpec;
 use crate::conversation::{
-    CompactRange, ConversationId, EventId, Idempotency, IfReplying, MAX_METADATA_BYTES, MAX_PARTS, NewExpiry,
-    Policy, Put, valid_trigger_ratio,
+    ConversationId, EventId, Idempotency, IfReplying, MAX_METADATA_BYTES, MAX_PARTS, MAX_POLICY_BYTES,
+    NewExpiry, Policy, Put, valid_trigger_ratio,
 };
 use crate::formats::Format;
+use crate::formats::date::date;
 pub(crate) use crate::formats::intake::Message;
 use crate::formats::intake::{Digests, Refused};
 use crate::formats::json::integer;
@@ -95,17 +100,6 @@ pub(crate) struct Extras {
     pub rewind_to: Option<i64>,
     pub replace: bool,
     pub keep_ids: bool,
-}
-
-/// `POST .../compact`.
-pub(crate) struct Compact<'a> {
-    pub range: CompactRange,
-    pub replacement: Vec<Message<'a>>,
-    /// Replaces the node's estimator for these messages.
-    pub estimator: Option<Estimator>,
-    pub if_version: Option<u64>,
-    /// Whether the system message at the beginning of the log is replaced too.
-    pub replaces_system: bool,
 }
 
 impl<'a> Append<'a> {
@@ -226,42 +220,6 @@ impl Extras {
     }
 }
 
-impl<'a> Compact<'a> {
-    /// `one_bytes_max` limits each message of the replacement.
-    pub(crate) fn parse(bytes: &'a [u8], one_bytes_max: usize) -> Result<Compact<'a>, ApiError> {
-        #[derive(Deserialize)]
-        struct Fields<'a> {
-            #[serde(borrow)]
-            from_seq: Option<&'a RawValue>,
-            to_seq: Option<&'a RawValue>,
-            replacement: Option<Messages<'a>>,
-            format: Option<&'a RawValue>,
-            if_version: Option<&'a RawValue>,
-            system: Option<&'a RawValue>,
-            estimator: Option<&'a RawValue>,
-        }
-        let (fields, _): (Fields<'a>, _) = members(bytes, IN_LIST)?;
-        let system = |raw: &'a RawValue| match &*string(raw)? {
-            "keep" => Some(false),
-            "replace" => Some(true),
-            _ => None,
-        };
-        let replaces_system =
-            optional(fields.system, "system", "\"keep\" or \"replace\"", system)?.unwrap_or(false);
-        let range = CompactRange {
-            from: optional_number(fields.from_seq, "from_seq")?,
-            to: optional_number(fields.to_seq, "to_seq")?,
-        };
-        let if_version = optional_number(fields.if_version, "if_version")?;
-        let replacement = fields.replacement.ok_or_else(|| must_be("replacement", "an array of messages"))?;
-        let format = named_format(fields.format)?;
-        let too_many = |message| ApiError::InvalidRange { message, covering: None };
-        let replacement = read_list(replacement, 0, format, "replacement", one_bytes_max, too_many)?;
-        let estimator = named_estimator(fields.estimator)?;
-        Ok(Compact { range, replacement, estimator, if_version, replaces_system })
-    }
-}
-
 /// `POST .../rewind`.
 #[derive(Debug, PartialEq)]
 pub(crate) struct Rewind {
@@ -361,14 +319,14 @@ impl Settings {
             optional(fields.token_budget, "token_budget", "a whole number from 1 to 2^53 - 1", budget)?;
         let trigger_ratio =
             optional(fields.trigger_ratio, "trigger_ratio", "a number above 0 and at most 1", ratio)?;
-        let policy = fields.policy.map(|raw| Policy::parse_new(Bytes::copy_from_slice(raw.get().as_bytes())));
+        let policy = fields.policy.map(|raw| Policy::parse_new(policy_in_snake_case(raw.get())));
         let policy = policy.transpose().map_err(|error| ApiError::InvalidRequest(error.to_string()))?;
         let metadata =
             optional(fields.metadata, "metadata", "an object", object)?.map(bounded_metadata).transpose()?;
         // A ratio beside the policy takes precedence over one inside it.
         let trigger_ratio = trigger_ratio.or_else(|| policy.as_ref().and_then(Policy::trigger_ratio));
         let if_version = optional_number(fields.if_version, "if_version")?;
-        let time = |raw, field| optional(raw, field, "a date in RFC 3339", date_ms);
+        let time = |raw, field| optional(raw, field, "a date in RFC 3339, or a Unix time", any_date_ms);
         let put = Put {
             token_budget,
             trigger_ratio,
@@ -395,6 +353,7 @@ pub(crate) fn metadata_patch(bytes: &[u8]) -> Result<(Bytes, Option<u64>), ApiEr
     struct Wrapped<'a> {
         #[serde(borrow)]
         metadata: &'a RawValue,
+        #[serde(alias = "ifVersion")]
         if_version: Option<&'a RawValue>,
     }
     let raw: &RawValue = serde_json::from_str(checked(bytes, 0)?.0).map_err(syntax)?;
@@ -410,7 +369,10 @@ pub(crate) fn metadata_patch(bytes: &[u8]) -> Result<(Bytes, Option<u64>), ApiEr
 /// `if_version` of a body that may be anything.
 pub(crate) fn if_version(bytes: &[u8]) -> Result<Option<u64>, ApiError> {
     let given = serde_json::from_slice::<BTreeMap<String, &RawValue>>(bytes).ok();
-    optional_number(given.and_then(|members| members.get("if_version").copied()), "if_version")
+    optional_number(
+        given.and_then(|members| members.get("if_version").or(members.get("ifVersion")).copied()),
+        "if_version",
+    )
 }
 
 /// The messages of a batch or a replacement.
@@ -587,6 +549,22 @@ fn ratio(raw: &RawValue) -> Option<f64> {
 
 fn date_ms(raw: &RawValue) -> Option<u64> {
     time::parse(&string(raw)?)
+}
+
+fn any_date_ms(raw: &RawValue) -> Option<u64> {
+    date_ms(raw).or_else(|| Some(date(raw.get())?.as_millisecond().max(0).unsigned_abs()))
+}
+
+/// A policy is stored as it is received, and every node must read it alike. So its names are corrected here.
+fn policy_in_snake_case(json: &str) -> Bytes {
+    let names = ["max_tokens", "skip_kinds", "cut_to", "trigger_ratio", "oversized_results"];
+    let corrected = || {
+        let mut policy: Value = serde_json::from_str(json).ok()?;
+        let in_config = policy.get_mut("config").is_some_and(|config| in_snake_case(config, &names));
+        (in_snake_case(&mut policy, &names) || in_config).then(|| policy.to_string())
+    };
+    let corrected = if json.len() <= MAX_POLICY_BYTES { corrected() } else { None };
+    corrected.unwrap_or_else(|| json.to_owned()).into()
 }
 
 /// Reads `idempotency_key`, which may be absent.

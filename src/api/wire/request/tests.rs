@@ -2,6 +2,7 @@ use proptest::prelude::*;
 use serde_json::{Value, json};
 
 use super::*;
+use crate::conversation::CompactRange;
 use crate::conversation::{PartKind, ToolRef};
 
 const LIMIT: usize = 1 << 20;
@@ -118,7 +119,7 @@ fn a_format_may_be_named() {
         assert_eq!(with(wrong, &message), Err(format!("format must be one of {names}")));
     }
     let compact = json!({"replacement": [message], "format": "gemini"}).to_string();
-    let refusal = Compact::parse(compact.as_bytes(), LIMIT).err().map(text);
+    let refusal = Compact::parse(compact.as_bytes(), LIMIT, &mut String::new()).err().map(text);
     assert_eq!(refusal.as_deref(), Some("replacement[0].content belongs to another format than gemini"));
 }
 
@@ -178,7 +179,7 @@ fn bad_texts_are_refused_as_invalid_json() {
         assert_eq!(reads(&nested(r#"{"event":"#, depth, "}")), is_accepted);
         assert_eq!(reads(&nested(r#"{"events":["#, depth, "]}")), is_accepted);
         let replacement = nested(r#"{"replacement":["#, depth, "]}");
-        assert_eq!(Compact::parse(replacement.as_bytes(), LIMIT).is_ok(), is_accepted);
+        assert_eq!(Compact::parse(replacement.as_bytes(), LIMIT, &mut String::new()).is_ok(), is_accepted);
         let metadata = nested("", depth, "");
         assert_eq!(metadata_patch(metadata.as_bytes()).is_ok(), is_accepted);
         let settings = format!(r#"{{"metadata":{metadata}}}"#);
@@ -207,7 +208,9 @@ fn sizes_are_bounded() {
 #[test]
 fn parts_are_bounded() {
     let message = |parts: usize| json!({"role": "user", "parts": vec![json!({"type": "text"}); parts]});
-    let compact = |body: Value| Compact::parse(body.to_string().as_bytes(), LIMIT).map(drop).map_err(text);
+    let compact = |body: Value| {
+        Compact::parse(body.to_string().as_bytes(), LIMIT, &mut String::new()).map(drop).map_err(text)
+    };
     let (most, beyond) = (message(1_024), message(1_025));
     assert!(append(&json!({"event": most})).is_ok());
     assert!(append(&json!({"events": [most, most]})).is_ok());
@@ -410,7 +413,7 @@ fn a_conversation_ends_after_a_while_or_at_a_date() {
 fn compactions() {
     let compact = |body: Value| {
         let text = body.to_string();
-        Compact::parse(text.as_bytes(), LIMIT)
+        Compact::parse(text.as_bytes(), LIMIT, &mut String::new())
             .map(|compact| (compact.range, compact.replacement.len()))
             .map_err(text_of)
     };
@@ -462,7 +465,7 @@ proptest! {
     #[test]
     fn no_bytes_cause_a_panic(bytes in prop::collection::vec(any::<u8>(), 0..300)) {
         let _ = Append::parse(&bytes, Dialect::Conversations, LIMIT).is_ok();
-        let _ = Compact::parse(&bytes, LIMIT).is_ok();
+        let _ = Compact::parse(&bytes, LIMIT, &mut String::new()).is_ok();
         let _ = (Settings::parse(&bytes).is_ok(), metadata_patch(&bytes).is_ok());
     }
 

@@ -76,13 +76,21 @@ impl Pair {
         match op {
             Op::Wait { ms } => self.real.now_ms = self.real.now_ms.saturating_add_signed(ms),
             Op::Put { budget, ratio, policy, metadata } => self.put(budget, ratio, policy, metadata),
-            Op::Patch(patch) => self.patch(patch),
+            Op::Patch(patch) => self.patch(patch, |patch| Action::PatchMetadata { patch }),
+            Op::PatchUntouched(patch) => {
+                let before = self.real.current().updated_at_ms();
+                self.patch(patch, |patch| Action::PatchUntouched { patch });
+                assert_eq!(self.real.current().updated_at_ms(), before);
+            }
             Op::Append { messages, key, version_off_by } => self.append(messages, key, version_off_by),
             Op::Write { messages, key, version_off_by, patch, close } => {
                 self.write(messages, key, version_off_by, patch, close);
             }
             Op::Rewind { to, once } => self.rewind(to, once),
-            Op::Compact { from, to, replacement } => self.compact(from, to, replacement),
+            Op::Compact { from, to, replacement } => self.compact(from, to, replacement, None),
+            Op::Summarise { from, to, replacement, read_ago } => {
+                self.compact(from, to, replacement, Some(self.model.version().saturating_sub(read_ago)));
+            }
             Op::Trim { archived, keep, upto } => self.trim(archived, keep, upto),
             Op::EraseEvent { at } => self.erase_event(at),
             Op::Tombstone => {
@@ -171,8 +179,8 @@ impl Pair {
         assert!(matches!(reply, Outcome::Settled { created: false, .. }));
     }
 
-    fn patch(&mut self, patch: &'static str) {
-        let reply = self.real.apply(Action::PatchMetadata { patch: Bytes::from_static_str(patch) });
+    fn patch(&mut self, patch: &'static str, action: fn(Bytes) -> Action) {
+        let reply = self.real.apply(action(Bytes::from_static_str(patch)));
         if self.tombstoned {
             return assert_eq!(reply, Outcome::Refused(Refusal::Tombstoned));
         }
@@ -349,19 +357,38 @@ impl Pair {
         assert_eq!(told, taken);
     }
 
-    fn compact(&mut self, from: Option<u64>, to: Option<u64>, replacement: Vec<NewMessage>) {
+    fn compact(
+        &mut self,
+        from: Option<u64>,
+        to: Option<u64>,
+        replacement: Vec<NewMessage>,
+        read: Option<u64>,
+    ) {
         let last_seq = self.model.events.len() as u64;
         let scaled = |bound: Option<u64>| bound.map(|bound| (bound * (last_seq + 1)).div_ceil(1_000));
         let range = CompactRange { from: scaled(from), to: scaled(to) };
-        let action = Action::Compact { range, replacement: replacement.clone(), if_version: None };
-        let reply = self.real.apply(action);
-        let (from, to) = (range.from.unwrap_or(1), range.to.unwrap_or(last_seq));
+        let (said, if_version) = (replacement.clone(), None);
+        let reply = self.real.apply(match read.map(|read| self.outer(read)) {
+            None => Action::Compact { range, replacement: said, if_version },
+            read_version => Action::Summarise { range, replacement: said, if_version, read_version },
+        });
+        let read = read.unwrap_or(self.model.version());
+        let (from, to) = (range.from.unwrap_or(1), range.to.unwrap_or(self.model.last_seq_at(read)));
+        let is_stale = self.model.items[read as usize + 1..].iter().any(|item| match *item {
+            ModelItem::Compaction { from: f, to: t, .. } | ModelItem::Rewound { from: f, to: t } => {
+                f <= to && from <= t
+            }
+            ModelItem::EventErased(seq) => (from..=to).contains(&seq),
+            _ => false,
+        });
         let mut cut = self.model.summaries_at(self.model.version());
         cut.retain(|(f, t, _)| *f <= to && from <= *t && (*f < from || to < *t));
         // What was taken back is not cut. The range is widened by it.
         let (widening, cut): (Vec<_>, Vec<_>) = cut.into_iter().partition(|(.., said)| said.is_empty());
         if self.tombstoned {
             assert_eq!(reply, Outcome::Refused(Refusal::Tombstoned));
+        } else if is_stale {
+            assert_eq!(reply, Outcome::Refused(Refusal::StaleSummary));
         } else if from == 0 || from > to || to > last_seq {
             assert!(
                 matches!(reply, Outcome::Refused(Refusal::InvalidRange { covering: None, .. })),

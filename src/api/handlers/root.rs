@@ -1,0 +1,56 @@
+//! `GET /`: where somebody who only knows the address goes next. It needs no key, so it says nothing about the
+//! cluster.
+
+use axum::extract::State;
+use axum::response::{IntoResponse, Redirect, Response};
+use http::{HeaderMap, StatusCode, header};
+use serde::Serialize;
+use utoipa::ToSchema;
+
+use crate::api::dialect::Dialect;
+use crate::api::openapi::{Operation, describe};
+use crate::api::scope::Scope;
+use crate::api::wire::{answer, media_type};
+
+/// The server's name and version, and where its parts are.
+#[derive(Serialize, ToSchema)]
+pub(crate) struct Root {
+    name: &'static str,
+    version: &'static str,
+    links: RootLinks,
+}
+
+#[derive(Serialize, ToSchema)]
+pub(crate) struct RootLinks {
+    conversations: &'static str,
+    openapi: &'static str,
+    health: &'static str,
+    /// Absent if the console is switched off.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    console: Option<&'static str>,
+}
+
+pub(crate) async fn read(State(scope): State<Scope>, headers: HeaderMap) -> Response {
+    let has_console = scope.app.config.console;
+    let response = if has_console && media_type::prefers(&headers, "text/html") {
+        // Relative, so that it also works behind a proxy's prefix.
+        Redirect::to("console").into_response()
+    } else {
+        let links = RootLinks {
+            conversations: "/v1/conversations",
+            openapi: "/openapi.json",
+            health: "/health/ready",
+            console: has_console.then_some("/console"),
+        };
+        let root = Root { name: "fastpaca", version: env!("CARGO_PKG_VERSION"), links };
+        answer::respond(StatusCode::OK, serde_json::json!(root).to_string())
+    };
+    ([(header::VARY, "accept")], response).into_response()
+}
+
+pub(crate) fn read_doc(_: Dialect) -> Operation {
+    describe("get_root", "The server's version, and links to its parts")
+        .answers(200, "For a program.", "Root")
+        .empty(303, "A browser is sent to the console.")
+        .done()
+}

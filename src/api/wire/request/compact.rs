@@ -1,0 +1,106 @@
+//! The body of `POST .../compact`.
+
+use serde::Deserialize;
+use serde_json::value::RawValue;
+
+use super::{
+    IN_LIST, Message, Messages, Place, flag, members, named_estimator, named_format, optional,
+    optional_number, read, read_list, too_large,
+};
+use crate::api::error::ApiError;
+use crate::api::wire::shape::{must_be, string};
+use crate::conversation::{CompactRange, Harm};
+use crate::tokens::Estimator;
+
+pub(crate) struct Compact<'a> {
+    pub range: CompactRange,
+    pub replacement: Vec<Message<'a>>,
+    /// Replaces the node's estimator for these messages.
+    pub estimator: Option<Estimator>,
+    pub if_version: Option<u64>,
+    pub options: CompactOptions,
+}
+
+#[derive(Clone, Copy)]
+pub(crate) struct CompactOptions {
+    /// The version of the log that the summary was written from.
+    pub read_version: Option<u64>,
+    /// Whether the system message at the beginning of the log is replaced too.
+    pub replaces_system: bool,
+    /// Whether the summary is stored even if it seems to do harm.
+    pub is_forced: bool,
+}
+
+impl<'a> Compact<'a> {
+    /// `one_bytes_max` limits each message of the replacement. The message for a `summary` is written to
+    /// `buffer`.
+    pub(crate) fn parse(
+        bytes: &'a [u8],
+        one_bytes_max: usize,
+        buffer: &'a mut String,
+    ) -> Result<Compact<'a>, ApiError> {
+        #[derive(Deserialize)]
+        struct Fields<'a> {
+            #[serde(borrow)]
+            from_seq: Option<&'a RawValue>,
+            to_seq: Option<&'a RawValue>,
+            summary: Option<&'a RawValue>,
+            replacement: Option<Messages<'a>>,
+            format: Option<&'a RawValue>,
+            if_version: Option<&'a RawValue>,
+            read_version: Option<&'a RawValue>,
+            system: Option<&'a RawValue>,
+            estimator: Option<&'a RawValue>,
+            force: Option<&'a RawValue>,
+        }
+        let (fields, _): (Fields<'a>, _) = members(bytes, IN_LIST)?;
+        let system = |raw: &'a RawValue| match &*string(raw)? {
+            "keep" => Some(false),
+            "replace" => Some(true),
+            _ => None,
+        };
+        let options = CompactOptions {
+            read_version: optional_number(fields.read_version, "read_version")?,
+            replaces_system: optional(fields.system, "system", "\"keep\" or \"replace\"", system)?
+                == Some(true),
+            is_forced: flag(fields.force, "force")?,
+        };
+        let range = CompactRange {
+            from: optional_number(fields.from_seq, "from_seq")?,
+            to: optional_number(fields.to_seq, "to_seq")?,
+        };
+        let if_version = optional_number(fields.if_version, "if_version")?;
+        let format = named_format(fields.format)?;
+        let too_many = |message| ApiError::InvalidRange { message, covering: None };
+        // Released versions ignored `summary` beside `replacement`.
+        let replacement = match (fields.replacement, fields.summary) {
+            (Some(list), _) => read_list(list, 0, format, "replacement", one_bytes_max, too_many)?,
+            (None, Some(text)) => vec![summary(text, one_bytes_max, buffer)?],
+            (None, None) => {
+                return Err(must_be("replacement", "an array of messages, unless summary is given"));
+            }
+        };
+        let estimator = named_estimator(fields.estimator)?;
+        Ok(Compact { range, replacement, estimator, if_version, options })
+    }
+}
+
+/// The system message that says this text.
+fn summary<'a>(
+    text: &RawValue,
+    one_bytes_max: usize,
+    buffer: &'a mut String,
+) -> Result<Message<'a>, ApiError> {
+    if !text.get().starts_with('"') {
+        return Err(must_be("summary", "a string"));
+    }
+    if string(text).is_some_and(|text| text.trim().is_empty()) {
+        return Err(ApiError::InvalidRequest(Harm::Blank.to_string()));
+    }
+    *buffer = format!(r#"{{"role":"system","content":{}}}"#, text.get());
+    let message = read(serde_json::from_str(buffer).map_err(super::syntax)?, None, Place::One("summary"))?;
+    if message.body_bytes() > one_bytes_max {
+        return Err(too_large("summary".into(), one_bytes_max));
+    }
+    Ok(message)
+}

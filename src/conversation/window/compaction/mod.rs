@@ -1,0 +1,273 @@
+//! Plans summaries: whether one is due, which range it replaces, and how long it may be. No body is read.
+//!
+//! A plan is one step. It begins with the oldest part of the log and takes as much as a summariser can read.
+//! Each step removes a message from the live ones or a summary from those in force, so the steps end.
+//!
+//! ```text
+//! system  summary  user  reply  user  call  result  call  result  reply
+//!         └───── whole turns ┘        └ finished rounds ┘
+//!         end before a user message   begin after the task, once no older turn is left
+//! ```
+//!
+//! `backlog` reads the log forwards and finds where a range may end. `check` protects clients that choose
+//! their own ranges.
+
+mod backlog;
+mod check;
+
+use serde::{Deserialize, Serialize};
+
+use self::backlog::{Backlog, Boundary, End, Totals};
+pub use self::check::{Harm, SummaryDraft, check_summary};
+use super::rules::Rules;
+use super::view::View;
+use super::{PlanError, Planned, Planner, WindowQuery};
+use crate::messages::message::Location;
+use crate::record::runs::{History, HistoryError};
+use crate::{Conversation, ConversationId, Status};
+
+/// A summary gets one part in this many of the room beside the system message.
+const SUMMARY_SHARE: u64 = 8;
+/// Bounds of that size. Every model can write as much as the upper one in a single reply.
+const SUMMARY_TOKENS_MIN: u64 = 24;
+const SUMMARY_TOKENS_MAX: u64 = 4_096;
+/// Tokens of a summary's message besides its text.
+const FRAMING_TOKENS: u64 = 8;
+/// Bounds of the size of a transcript.
+pub const MIN_INPUT_TOKENS: u64 = 100;
+pub const MAX_INPUT_TOKENS: u64 = 1_000_000;
+
+/// What a client asks of a plan.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct CompactionQuery {
+    /// Replaces the conversation's budget, as for a window.
+    pub budget_tokens: Option<u64>,
+    /// Most tokens of the newest messages that stay live. By default a third of the room.
+    pub keep_tokens: Option<u64>,
+    /// Most tokens of the transcript. By default the budget.
+    pub input_tokens: Option<u64>,
+}
+
+/// The next summary to write.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct CompactionPlan {
+    pub from_seq: u64,
+    pub to_seq: u64,
+    pub read_version: u64,
+    /// A summary with at most this many tokens of text fits the window.
+    pub max_tokens: u64,
+    pub limits: TranscriptLimits,
+    /// What the transcript is made of, in order.
+    pub sources: Vec<Source>,
+}
+
+/// Most tokens of a transcript and of its parts.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct TranscriptLimits {
+    pub whole: u64,
+    /// The arguments of one tool call, or one result.
+    pub tool: u64,
+    pub task: u64,
+}
+
+/// A stored message that goes into a transcript.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Source {
+    /// For a message of a summary, the first seq of that summary.
+    pub seq: u64,
+    pub location: Location,
+    pub kind: SourceKind,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum SourceKind {
+    Summary,
+    /// The user message before a range of tool rounds. It is only context, and stays in the window.
+    Task,
+    Message,
+}
+
+/// What a window reports about summaries.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct SummaryStatus {
+    /// Whether [`plan_compaction`] has a step.
+    pub is_due: bool,
+    /// The ranges of the summaries in force that do not fit the window.
+    pub left_out: Vec<(u64, u64)>,
+}
+
+/// Plans the next summary. `None` if none is due.
+pub fn plan_compaction(
+    conversation: &Conversation,
+    id: &ConversationId,
+    history: &dyn History,
+    query: &CompactionQuery,
+) -> Result<Option<CompactionPlan>, PlanError> {
+    let view = View::at(None, conversation, id, history)?;
+    let planner = Planner { view: &view, conversation, id, history, changed_by: 0 };
+    let rules = Rules::of(&view.settings.policy);
+    let window = WindowQuery { budget_tokens: query.budget_tokens, ..WindowQuery::default() };
+    let window = planner.plan(&rules, &window, u64::MAX)?;
+    let Some(compactor) = Compactor::new(&planner, &window, query) else { return Ok(None) };
+    let backlog = Backlog::read(&compactor, false)?;
+    Ok(compactor.step(&backlog).map(|step| compactor.plan(&backlog, &step)))
+}
+
+/// Whether a plan with the default sizes has a step. Reads only until that is certain.
+pub(super) fn is_due(planner: &Planner<'_, '_>, window: &Planned<'_, '_>) -> Result<bool, HistoryError> {
+    let Some(compactor) = Compactor::new(planner, window, &CompactionQuery::default()) else {
+        return Ok(false);
+    };
+    match Backlog::read(&compactor, true) {
+        Ok(backlog) => Ok(compactor.step(&backlog).is_some()),
+        // The window of a new fork does not wait for the oldest records. There is enough to summarise.
+        Err(HistoryError::NotCopied) => Ok(true),
+        Err(error) => Err(error),
+    }
+}
+
+/// The sizes of a step, for a window that calls for a summary.
+struct Compactor<'c, 'p, 'a> {
+    planner: &'c Planner<'p, 'a>,
+    window: &'c Planned<'p, 'a>,
+    /// Whether the window has lost messages or summaries. Then even a small step is worth a model call.
+    is_losing: bool,
+    /// Tokens that a window has beside the system message.
+    room: u64,
+    /// Tokens that a summary should have.
+    summary_tokens: u64,
+    keep_tokens: u64,
+    limits: TranscriptLimits,
+}
+
+/// A range of the backlog's entries, and the tokens that its summary may have.
+struct Step {
+    /// The user message before the range, if the range is within a turn.
+    task: Option<usize>,
+    start: usize,
+    end: usize,
+    summary_tokens: u64,
+}
+
+impl<'c, 'p, 'a> Compactor<'c, 'p, 'a> {
+    /// `None` if the window needs no summary, or has no room for one.
+    fn new(
+        planner: &'c Planner<'p, 'a>,
+        window: &'c Planned<'p, 'a>,
+        query: &CompactionQuery,
+    ) -> Option<Self> {
+        let selection = &window.parts.selection;
+        let is_losing = selection.forced || selection.is_over_limit;
+        let conversation = planner.conversation;
+        let is_closed =
+            conversation.status == Status::Tombstoned && planner.view.version == conversation.version;
+        if is_closed || !(window.needs_compaction || is_losing) {
+            return None;
+        }
+        let whole = selection.caps.tokens();
+        let room = whole.saturating_sub(window.parts.system.map_or(0, |meta| meta.token_count.into()));
+        if room < whole / 3 || room < 3 * SUMMARY_TOKENS_MIN {
+            return None;
+        }
+        let summary_tokens = (room / SUMMARY_SHARE).clamp(SUMMARY_TOKENS_MIN, SUMMARY_TOKENS_MAX);
+        let keep_tokens = query.keep_tokens.unwrap_or(room / 3).min(room - summary_tokens);
+        let input = query.input_tokens.unwrap_or(selection.caps.budget);
+        let input = input.clamp(MIN_INPUT_TOKENS, MAX_INPUT_TOKENS);
+        let limits = TranscriptLimits { whole: input, tool: (input / 16).max(32), task: input / 8 };
+        Some(Compactor { planner, window, is_losing, room, summary_tokens, keep_tokens, limits })
+    }
+
+    /// The first seq of the newest messages that have at most `tokens`, and at most a third of the policy's
+    /// `limit`. They do not reach back beyond a summary.
+    fn kept_from(&self, tokens: u64) -> u64 {
+        let parts = &self.window.parts;
+        let most = usize::try_from(parts.selection.caps.limit / 3).unwrap_or(usize::MAX);
+        let mut sum = 0;
+        let kept = parts.turns.lines.iter().take(most).take_while(|line| {
+            sum += u64::from(line.tokens);
+            sum <= tokens && line.stretch == 0
+        });
+        kept.last().map_or(self.planner.view.last_seq + 1, |line| line.seq)
+    }
+
+    /// Whether a summary of a range gains anything. Unless it `is_urgent`, it must replace more tokens than
+    /// it may take itself.
+    fn gains(&self, range: Totals, is_urgent: bool) -> bool {
+        let is_large = |tokens: u64| tokens > self.summary_tokens;
+        is_large(range.live_tokens)
+            || is_urgent && (range.live > 0 || range.summaries > 1)
+            || is_large(range.summary_tokens) && (range.summaries > 1 || range.left_out > 0)
+    }
+
+    /// Chooses the range: whole turns that fit the transcript, else rounds of one turn, else one turn that
+    /// the transcript has to shorten.
+    fn step(&self, backlog: &Backlog) -> Option<Step> {
+        let is_urgent = self.is_losing || backlog.end == End::Full;
+        let turns =
+            || backlog.boundaries(Boundary::Turn, 0).filter(|end| self.gains(backlog.of(0, *end), is_urgent));
+        let whole_turns = |end: usize| {
+            let later = self.summaries_tokens(|from_seq| from_seq >= backlog.seq(end));
+            self.sized(None, 0, end, later)
+        };
+        match turns().rfind(|end| backlog.of(0, *end).cost <= self.limits.whole) {
+            Some(end) => whole_turns(end),
+            None => self.rounds(backlog, is_urgent).or_else(|| whole_turns(turns().next()?)),
+        }
+    }
+
+    /// A step within the last turn of the backlog.
+    fn rounds(&self, backlog: &Backlog, is_urgent: bool) -> Option<Step> {
+        let (task, start) = backlog.last_turn();
+        let task_tokens = task.map_or(0, |task| backlog.of(task, start).live_tokens);
+        let beside = task_tokens + 2 * self.summary_tokens;
+        let kept_from = self.kept_from(self.keep_tokens.min(self.room.saturating_sub(beside)));
+        let mut chosen = None;
+        for end in backlog.boundaries(Boundary::Round, start) {
+            let range = backlog.of(start, end);
+            if chosen.is_some() && range.cost + self.limits.task > self.limits.whole {
+                break;
+            }
+            chosen = self.gains(range, is_urgent).then_some(end);
+            if backlog.seq(end) >= kept_from {
+                break;
+            }
+        }
+        let end = chosen?;
+        let mut reserved = 0;
+        if backlog.end == End::Log {
+            // The window takes the task before the summaries only while no summary follows it.
+            reserved += if backlog.of(start, end).summaries > 0 { task_tokens } else { 0 };
+            reserved += self.summaries_tokens(|seq| seq < backlog.seq(start) || seq >= backlog.seq(end));
+        }
+        self.sized(task, start, end, reserved)
+    }
+
+    /// Tokens of the summaries that begin at these seqs. If they take more than one should, a later step
+    /// makes them smaller.
+    fn summaries_tokens(&self, begins: impl Fn(u64) -> bool) -> u64 {
+        let summaries = self.window.parts.summaries.iter().filter(|summary| begins(summary.from_seq));
+        summaries.map(|summary| summary.tokens).sum::<u64>().min(self.summary_tokens)
+    }
+
+    /// `None` if the newest messages leave too little room. A summary that is squeezed in now would lose
+    /// details for good, so it waits for the next turn.
+    fn sized(&self, task: Option<usize>, start: usize, end: usize, reserved: u64) -> Option<Step> {
+        let free = self.window.parts.selection.room_for_summaries().saturating_sub(reserved);
+        // The next transcript has this summary, and needs room for new messages too.
+        let summary_tokens = self.summary_tokens.min(free).min(self.limits.whole / 3);
+        (2 * free >= self.summary_tokens).then_some(Step { task, start, end, summary_tokens })
+    }
+
+    fn plan(&self, backlog: &Backlog, step: &Step) -> CompactionPlan {
+        let task = step.task.into_iter().flat_map(|task| backlog.sources(task, step.start));
+        let task = task.map(|source| Source { kind: SourceKind::Task, ..*source });
+        CompactionPlan {
+            from_seq: step.task.map_or(backlog.first_seq, |task| backlog.seq(task) + 1),
+            to_seq: backlog.seq(step.end) - 1,
+            read_version: self.planner.conversation.version(),
+            max_tokens: step.summary_tokens - FRAMING_TOKENS,
+            limits: self.limits,
+            sources: task.chain(backlog.sources(step.start, step.end).iter().copied()).collect(),
+        }
+    }
+}

@@ -1,0 +1,207 @@
+//! Writes stored messages of any format as plain text, for the model that summarises them.
+//!
+//! ```text
+//! [summary of earlier messages]
+//! The user plans a trip to Lisbon.
+//!
+//! [user]
+//! Will it rain?
+//!
+//! [assistant calls weather]
+//! {"city":"Lisbon"}
+//!
+//! [result of weather]
+//! Sunny, 24 degrees
+//! ```
+//!
+//! Only labels begin a line with `[`, so no message can pass for another speaker. Reasoning, interface parts
+//! and redacted messages are left out, and media are only named.
+
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+
+use super::block::{Answer, Block, Input, MessagePart, Output};
+use super::media::{Body, Kind, Media};
+use super::read::{Content, Reader, Speaker};
+use super::{Shown, Target, Unready};
+use crate::conversation::{Source, SourceKind, TranscriptLimits};
+use crate::formats::Format;
+use crate::formats::erased::is_erased;
+use crate::formats::fields::{content, json_as_text};
+use crate::formats::reduce::{ends, without_media};
+
+/// The reader translates for this target. It passes on the fewest parts unread, and keeps speakers' names.
+const PLAINEST: Target = Target { format: Format::OpenaiChat, strict: true, names: true };
+/// Longest name of a tool or a file, in characters.
+const NAME_CHARS_MAX: usize = 100;
+/// Tokens of the marker in a shortened text.
+const MARKER_TOKENS: u64 = 12;
+/// A text is cut to this many bytes for each token that it may have before it is counted.
+const BYTES_PER_TOKEN_MAX: u64 = 16;
+
+/// A transcript while it is written.
+pub struct Transcript<C> {
+    limits: TranscriptLimits,
+    /// Counts the tokens of a text.
+    count: C,
+    passages: Vec<Passage>,
+    /// The names of tools, by the id of their call.
+    tools: BTreeMap<String, String>,
+}
+
+struct Passage {
+    label: String,
+    text: String,
+    tokens: u64,
+}
+
+impl<C: Fn(&str) -> u64> Transcript<C> {
+    pub fn new(limits: TranscriptLimits, count: C) -> Transcript<C> {
+        Transcript { limits, count, passages: Vec::new(), tools: BTreeMap::new() }
+    }
+
+    /// Adds the next message, given its stored form.
+    pub fn add(&mut self, source: &Source, body: &[u8]) -> Result<(), Unready> {
+        if is_erased(body) {
+            return Ok(());
+        }
+        // This also finds files in the JSON of a tool result.
+        let reduced = std::str::from_utf8(body).ok().and_then(without_media);
+        let body = reduced.as_ref().map_or(body, |(reduced, _)| reduced.as_bytes());
+        let (message, said) =
+            Reader::new(PLAINEST, 0).next(&Shown { seq: source.seq, to_seq: None, body })?;
+        let (label, tokens_max) = match (source.kind, message.speaker) {
+            (SourceKind::Summary, _) => ("summary of earlier messages", self.limits.whole),
+            (SourceKind::Task, _) => ("user, for context only", self.limits.task),
+            (_, Speaker::System) => ("system", self.limits.whole),
+            (_, Speaker::User) => ("user", self.limits.whole),
+            (_, Speaker::Assistant) => ("assistant", self.limits.whole),
+            (_, Speaker::Tool) => ("tool", self.limits.tool),
+        };
+        let parts = match said {
+            Content::Text(text) => vec![MessagePart::made(Block::Text(String::from_utf8_lossy(text)))],
+            Content::Pieces(parts) => parts,
+        };
+        let is_tool = |part: &MessagePart<'_>| matches!(part.block, Block::Call(_) | Block::Answer(_));
+        for parts in parts.chunk_by(|one, next| !is_tool(one) && !is_tool(next)) {
+            match &parts[0].block {
+                Block::Call(call) => {
+                    let name = short_name(&call.name);
+                    let input = match &call.input {
+                        Input::Json(json) => readable(json),
+                        Input::Encoded(text) | Input::Free(text) => unquoted(text).into_owned(),
+                    };
+                    self.push(format!("assistant calls {name}"), &input, self.limits.tool);
+                    self.tools.insert(call.id.as_deref().unwrap_or_default().to_owned(), name);
+                }
+                Block::Answer(answer) => self.result(answer),
+                _ => {
+                    let text = words(parts);
+                    if !text.is_empty() {
+                        self.push(label.to_owned(), &text, tokens_max);
+                    }
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn result(&mut self, answer: &Answer<'_>) {
+        let called = || self.tools.get(answer.id.as_deref().unwrap_or_default()).cloned();
+        let name = answer.name.as_deref().map(short_name).or_else(called).unwrap_or_else(|| "a tool".into());
+        let output = match &answer.output {
+            Output::Text(text) => unquoted(text).into_owned(),
+            Output::Json(json) => readable(json),
+            Output::Pieces(parts) => words(parts),
+        };
+        let label = format!("{} of {name}", if answer.failed { "error" } else { "result" });
+        self.push(label, &output, self.limits.tool);
+    }
+
+    fn push(&mut self, label: String, text: &str, tokens_max: u64) {
+        let (text, tokens) = self.within(text.trim_end(), tokens_max);
+        self.passages.push(Passage { label, text, tokens });
+    }
+
+    /// The beginning and end of a text, with at most `tokens_max` together. Also returns their tokens.
+    fn within(&self, text: &str, tokens_max: u64) -> (String, u64) {
+        let mut bytes = (text.len() as u64).min(tokens_max * BYTES_PER_TOKEN_MAX);
+        loop {
+            let kept = if bytes < text.len() as u64 { ends(text, bytes as usize) } else { text.to_owned() };
+            let tokens = (self.count)(&kept);
+            if tokens <= tokens_max || bytes == 0 {
+                return (kept, tokens);
+            }
+            bytes = bytes * tokens_max.saturating_sub(MARKER_TOKENS) / tokens;
+        }
+    }
+
+    /// The text, within its limit. If the messages are too long, the longest are shortened to a common size.
+    pub fn finish(self) -> String {
+        let whole = self.write(u64::MAX);
+        let mut excess = (self.count)(&whole).saturating_sub(self.limits.whole);
+        if excess == 0 {
+            return whole;
+        }
+        // Texts that are counted one by one do not add up exactly.
+        excess += self.limits.whole / 100;
+        let saved = |size: u64| self.passages.iter().map(|it| it.tokens.saturating_sub(size)).sum::<u64>();
+        let (mut enough, mut too_large) = (2 * MARKER_TOKENS, self.limits.whole + 1);
+        while too_large - enough > 1 {
+            let middle = enough.midpoint(too_large);
+            if saved(middle) >= excess { enough = middle } else { too_large = middle }
+        }
+        // One round may have so many calls that their labels alone are too long.
+        self.within(&self.write(enough), self.limits.whole).0
+    }
+
+    fn write(&self, passage_tokens_max: u64) -> String {
+        let mut out = String::new();
+        for Passage { label, text, tokens } in &self.passages {
+            let shortened = (*tokens > passage_tokens_max).then(|| self.within(text, passage_tokens_max).0);
+            out.extend([if out.is_empty() { "[" } else { "\n\n[" }, label, "]\n"]);
+            for line in shortened.as_ref().unwrap_or(text).split_inclusive(['\n', '\r']) {
+                out.extend([if line.starts_with('[') { " " } else { "" }, line]);
+            }
+        }
+        out
+    }
+}
+
+/// The texts and media among `parts`, each on a line of its own.
+fn words(parts: &[MessagePart<'_>]) -> String {
+    let said = parts.iter().filter_map(|part| match &part.block {
+        Block::Text(text) => Some(unquoted(text)),
+        Block::Media(media) => Some(Cow::Owned(described(media))),
+        _ => None,
+    });
+    said.collect::<Vec<_>>().join("\n")
+}
+
+fn described(media: &Media<'_>) -> String {
+    let kind = match media.kind {
+        Kind::Image => "image",
+        Kind::Document => "file",
+        Kind::Audio => "audio",
+        Kind::Video => "video",
+    };
+    let name = media.name.as_deref().map(|name| format!(": {}", short_name(name))).unwrap_or_default();
+    match &media.body {
+        Body::Text(text) => format!("({kind}{name})\n{}", unquoted(text)),
+        _ => format!("({kind}{name})"),
+    }
+}
+
+/// A name as part of one line.
+fn short_name(name: &str) -> String {
+    let is_plain = |char: &char| !char.is_control() && !matches!(char, '[' | ']');
+    name.chars().filter(is_plain).take(NAME_CHARS_MAX).collect()
+}
+
+fn unquoted(literal: &str) -> Cow<'_, str> {
+    content(literal).unwrap_or(Cow::Borrowed(literal))
+}
+
+fn readable(json: &str) -> String {
+    unquoted(&json_as_text(json)).into_owned()
+}

@@ -1,0 +1,103 @@
+//! Plans summaries and checks them, on a node that hosts the conversation. Only the finished transcript
+//! travels between nodes, not the messages that it is made of.
+
+use super::read::none;
+use super::window::look;
+use crate::conversation::{
+    Conversation, ConversationId, Harm, History, Source, SummaryDraft, check_summary, plan_compaction,
+};
+use crate::formats::request::Transcript;
+use crate::peer::KNOWS_CHAT;
+use crate::shards::blocking::run_blocking;
+use crate::shards::bodies::BodyReader;
+use crate::shards::types::question::{Answer, Question};
+use crate::shards::{CompactionAsked, CompactionStep, ReadError, ReadOptions, Shards};
+use crate::tokens::Estimator;
+
+/// Bodies are read in batches of about this size. Those with media are far larger than their transcript.
+const BATCH_BYTES: u64 = 8 << 20;
+
+impl Shards {
+    /// Returns the next summary to write, or `Some(None)` if none is due.
+    pub async fn compaction(
+        &self,
+        id: &ConversationId,
+        asked: CompactionAsked,
+        options: ReadOptions,
+    ) -> Result<Option<Option<CompactionStep>>, ReadError> {
+        self.check_protocol(KNOWS_CHAT)?;
+        match self.ask(id, options, Question::Compaction(asked)).await? {
+            Some(Answer::Compaction(step)) => Ok(Some(step)),
+            other => none(other),
+        }
+    }
+
+    /// Returns the conversation's version, and the harm that a summary would do at that version. `None` also
+    /// while the cluster has nodes that cannot tell.
+    pub async fn check_summary(
+        &self,
+        id: &ConversationId,
+        draft: SummaryDraft,
+    ) -> Result<Option<(u64, Option<Harm>)>, ReadError> {
+        if self.check_protocol(KNOWS_CHAT).is_err() {
+            return Ok(None);
+        }
+        match self.ask(id, ReadOptions::default(), Question::Harm(draft)).await? {
+            Some(Answer::Harm { version, harm }) => Ok(Some((version, harm))),
+            other => none(other),
+        }
+    }
+}
+
+pub(super) async fn compaction(
+    bodies: BodyReader<'_>,
+    asked: &CompactionAsked,
+) -> Result<Option<Answer>, ReadError> {
+    let Some(plan) = look(bodies.store, bodies.id, &asked.query, plan_compaction).await? else {
+        return Ok(None);
+    };
+    let Some(plan) = plan? else { return Ok(Some(Answer::Compaction(None))) };
+    let estimator = Estimator::parse(&asked.estimator).map_err(internal)?;
+    let mut transcript = Transcript::new(plan.limits, move |text: &str| estimator.count(text).into());
+    let mut rest = &plan.sources[..];
+    while !rest.is_empty() {
+        let batch: Vec<Source> = next_batch(&mut rest).into();
+        let read = bodies.clone().read(batch.iter().map(|source| (source.seq, source.location))).await?;
+        let add = move || {
+            let added = batch.iter().zip(read).try_for_each(|(source, body)| transcript.add(source, &body));
+            added.map(|()| transcript).map_err(internal)
+        };
+        transcript = run_blocking(add).await?;
+    }
+    Ok(Some(Answer::Compaction(Some(CompactionStep {
+        from_seq: plan.from_seq,
+        to_seq: plan.to_seq,
+        read_version: plan.read_version,
+        max_tokens: plan.max_tokens,
+        transcript: run_blocking(move || Ok::<_, ReadError>(transcript.finish())).await?,
+    }))))
+}
+
+/// Splits off the first sources, at least one.
+fn next_batch<'s>(sources: &mut &'s [Source]) -> &'s [Source] {
+    let mut bytes = 0;
+    let has_room = |source: &&Source| {
+        let before = bytes;
+        bytes += u64::from(source.location.len);
+        before < BATCH_BYTES
+    };
+    let (batch, rest) = sources.split_at(sources.iter().take_while(has_room).count());
+    *sources = rest;
+    batch
+}
+
+pub(super) async fn harm(bodies: BodyReader<'_>, draft: &SummaryDraft) -> Result<Option<Answer>, ReadError> {
+    let check = |c: &Conversation, id: &_, history: &dyn History, draft: &_| {
+        check_summary(c, id, history, draft).map(|harm| Answer::Harm { version: c.version(), harm })
+    };
+    Ok(look(bodies.store, bodies.id, draft, check).await?.transpose()?)
+}
+
+fn internal(error: impl ToString) -> ReadError {
+    ReadError::Internal(error.to_string())
+}

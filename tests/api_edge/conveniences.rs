@@ -1,0 +1,119 @@
+//! What makes a chat page easier to write: quiet renames, notes on messages, misspelled names, and `GET /`.
+
+use reqwest::Method;
+use serde_json::{Value, json};
+
+use crate::support::{Answer, CONVERSATIONS, Client, DIALECTS, fresh};
+
+const IGNORED: &str = "fastpaca-ignored";
+
+async fn listed(client: &Client, query: &str) -> Vec<Value> {
+    let resources = client.words.resources;
+    let page = Answer::of(client.raw(Method::GET, &format!("/v1/{resources}?{query}"))).await.expect(200);
+    assert_eq!(page.header(IGNORED), "");
+    page.json[resources].as_array().unwrap().iter().map(|listed| listed["id"].clone()).collect()
+}
+
+#[tokio::test]
+async fn an_untouched_conversation_keeps_its_place_and_its_dates() {
+    for words in DIALECTS {
+        let client = Client::shared(words);
+        let (user, old, new) = (fresh("user"), fresh("old"), fresh("new"));
+        for (id, date) in [(&old, "2001-01-01T00:00:00.000Z"), (&new, "2002-01-01T00:00:00.000Z")] {
+            let settings = json!({"metadata": {"user": user}, "created_at": date, "updated_at": date});
+            client.put(id, settings).await.expect(201);
+        }
+        let path = format!("{old}/metadata?touch=false");
+        let renamed = client.send(Method::PATCH, &path, json!({"title": "Taxes"})).await.expect(200).json;
+        assert_eq!((&renamed["version"], &renamed["metadata"]["title"]), (&json!(1), &json!("Taxes")));
+        assert_eq!(renamed["updated_at"], "2001-01-01T00:00:00.000Z");
+        let query = format!("order=updated&metadata[user]={user}");
+        assert_eq!(listed(&client, &query).await, [json!(new), json!(old)]);
+        client.send(Method::PATCH, &format!("{old}/metadata"), json!({"title": "Tax"})).await.expect(200);
+        assert_eq!(listed(&client, &query).await, [json!(old), json!(new)]);
+    }
+}
+
+#[tokio::test]
+async fn an_event_of_data_parts_is_kept_but_never_shown_to_a_model() {
+    let (client, id) = (Client::shared(CONVERSATIONS), fresh("rated"));
+    client.create(&id).await;
+    let call = json!({"id": "c", "type": "function", "function": {"name": "look", "arguments": "{}"}});
+    let note =
+        |role| json!({"role": role, "parts": [{"type": "data-rating", "data": {"seq": 2, "stars": 5}}]});
+    let events = [
+        json!({"role": "user", "content": "Look."}),
+        json!({"role": "assistant", "tool_calls": [call]}),
+        note("user"),
+        json!({"role": "tool", "tool_call_id": "c", "content": "Seen."}),
+        note("assistant"),
+    ];
+    client.post(&id, json!({"events": events})).await.expect(201);
+    let log = client.get(&client.log(&id)).await.expect(200).json;
+    assert_eq!(client.entries(&log)[2]["parts"], note("user")["parts"]);
+    let window = client.get(&format!("{id}/window")).await.expect(200).json;
+    let shown = window["messages"].as_array().unwrap();
+    assert_eq!(shown.iter().map(|message| message["seq"].clone()).collect::<Vec<_>>(), [1, 2, 4]);
+    let tokens = shown.iter().map(|message| message["token_count"].as_u64().unwrap());
+    assert_eq!(window["used_tokens"], tokens.sum::<u64>());
+    for format in ["openai-chat", "openai-responses", "anthropic", "gemini", "bedrock", "ai-sdk"] {
+        let request = client.get(&format!("{id}/window?format={format}")).await.expect(200).text;
+        assert!(request.contains("Seen.") && !request.contains("stars"), "{request}");
+    }
+}
+
+#[tokio::test]
+async fn camel_case_counts_and_unknown_names_are_listed() {
+    let (client, id) = (Client::shared(CONVERSATIONS), fresh("camel"));
+    let settings = json!({"tokenBudget": 500, "triggerRatio": 0.1, "trigger_ratio": 0.5, "expiresInSeconds": 1,
+                          "budget\n€": 1, "policy": {"config": {"maxTokens": 300}}});
+    let created = client.put(&id, settings).await.expect(201);
+    assert_eq!(created.header(IGNORED), "expiresInSeconds, budget%0A%E2%82%AC, triggerRatio");
+    let set =
+        ["token_budget", "trigger_ratio", "expires_in_seconds", "policy"].map(|name| &created.json[name]);
+    assert_eq!(json!(set), json!([500, 0.5, null, {"config": {"max_tokens": 300}}]));
+
+    // A long body is parsed on another thread.
+    let event = json!({"role": "user", "content": "word ".repeat(20_000)});
+    let body = json!({"event": event, "idempotencyKey": "k", "mood": 1});
+    assert_eq!(client.post(&id, body.clone()).await.expect(201).header(IGNORED), "mood");
+    assert_eq!(client.post(&id, body).await.expect(200).json["deduped"], true);
+    client.post(&id, json!({"event": event, "ifVersion": 0})).await.fails(409, "conflict");
+    let nested = fresh("nested");
+    client.post(&nested, json!({"event": event, "create": {"tokenBudget": 7}})).await.expect(201);
+    assert_eq!(client.get(&nested).await.json["token_budget"], 7);
+
+    let window =
+        client.get(&format!("{id}/window?budgetTokens=90000&budget=1&explain=true")).await.expect(200);
+    assert_eq!((window.header(IGNORED), &window.json["messages"][0]["seq"]), ("budget", &json!(1)));
+    let window = client.get(&format!("{id}/window?budgetTokens=90000&budget_tokens=9")).await.expect(200);
+    assert_eq!((window.header(IGNORED), &window.json["used_tokens"]), ("budgetTokens", &json!(0)));
+}
+
+#[tokio::test]
+async fn dates_may_lack_a_zone_or_be_in_milliseconds() {
+    let client = Client::shared(CONVERSATIONS);
+    for date in [json!("2001-02-03T04:05:06"), json!("2001-02-03 04:05:06"), json!(981_173_106_000_u64)] {
+        let id = fresh("dated");
+        let created = client.put(&id, json!({"created_at": date})).await.expect(201).json;
+        assert_eq!(created["created_at"], "2001-02-03T04:05:06.000Z");
+        let event = json!({"role": "user", "content": "a", "created_at": date});
+        client.post(&id, json!({"event": event, "format": "openai-chat"})).await.expect(201);
+        let log = client.get(&format!("{}?format=openai-chat", client.log(&id))).await.expect(200).json;
+        assert_eq!(client.entries(&log)[0]["created_at"], date);
+        let request = client.get(&format!("{id}/window?format=openai-chat")).await.expect(200).text;
+        assert!(!request.contains("created_at"), "{request}");
+    }
+}
+
+#[tokio::test]
+async fn the_root_leads_browsers_to_the_console_and_programs_to_the_api() {
+    let client = Client::shared(CONVERSATIONS);
+    let root = Answer::of(client.raw(Method::GET, "/")).await.expect(200).json;
+    assert_eq!(root["version"], env!("CARGO_PKG_VERSION"));
+    for link in root["links"].as_object().unwrap().values() {
+        Answer::of(client.raw(Method::GET, link.as_str().unwrap())).await.expect(200);
+    }
+    let browser = client.raw(Method::GET, "/").header("accept", "text/html,*/*;q=0.8");
+    assert_eq!(browser.send().await.unwrap().url().path(), "/console");
+}
