@@ -1,6 +1,6 @@
 # `make check` changes no files here; `make fix` does.
 .DEFAULT_GOAL := help
-.PHONY: help run check lint fix test soak tools sbom pgo bench bench-cluster bench-archive bench-peers advise-proof test-container drill fuzz-api
+.PHONY: help run check lint fix test soak tools sbom pgo bench bench-cluster bench-archive bench-peers bench-replies advise-proof test-container drill fuzz-api
 
 help: ## List the targets.
 	@grep -E '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 15
@@ -52,6 +52,9 @@ bench-archive: tools ## Measure appends with and without an archive, and a backl
 
 bench-peers: ## Measure appends beside Redis Streams, Postgres, etcd and NATS JetStream, where they are installed.
 	cargo bench --locked --bench peers
+
+bench-replies: ## Measure streaming replies beside Redis Streams and NATS JetStream, where they are installed.
+	cargo bench --locked --bench peers -- replies
 
 advise-proof: ## Hold what `fastpaca advise plan` predicts beside what the server takes (5 to 10 minutes).
 	cargo bench --locked --bench advise

@@ -72,6 +72,11 @@ async fn use_it(client: Client, number: usize) {
         client.get(&format!("{path}/window")).await;
         client.get(&format!("{path}/events?limit=3")).await;
         client.post(&format!("{path}/compact"), &json!({"replacement": [message("Short.")]})).await;
+        let reply = format!("{path}/replies/{round}");
+        let begun = client.put(&reply, &json!({"format": "text"})).await.body;
+        let writer = begun["writer"].as_str().unwrap_or_default();
+        client.post(&format!("{reply}/chunks?writer={writer}&from=0"), &json!({"chunks": ["Fine."]})).await;
+        client.post(&format!("{reply}/stop"), &json!({})).await;
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
 }

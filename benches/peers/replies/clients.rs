@@ -72,7 +72,9 @@ impl Writer {
             Writer::Requests(reply) => reply.write(chunks).await,
             Writer::Pipe(stream) => {
                 write!(request, "{:x}\r\n", chunks.len() * (CHUNK_BYTES + 8))?;
-                request.extend(chunks.iter().flat_map(|chunk| [b"data: ", &chunk[..], b"\n\n"].concat()));
+                for piece in chunks.iter().flat_map(|chunk| [b"data: ", &chunk[..], b"\n\n"]) {
+                    request.extend_from_slice(piece);
+                }
                 request.extend_from_slice(b"\r\n");
                 Ok(stream.write_all(&request).await?)
             }

@@ -26,8 +26,8 @@ use tokio::runtime::Runtime;
 
 /// The load under which CPU is compared.
 const REPLIES: usize = 200;
-/// The loads that three nodes are tried with, until one is carried. The first is the target.
-const CAPACITIES: [usize; 4] = [1_000, 750, 500, 250];
+/// The loads that three nodes are tried with, until one is too much. The last is the target.
+const CAPACITIES: [usize; 4] = [250, 500, 750, 1_000];
 const CARRIED_P99_MAX: Duration = Duration::from_millis(600);
 const LIGHT_P99_MAX: Duration = Duration::from_millis(120);
 /// Chunks stay for two minutes after the end of their reply. Then their space is reclaimed.
@@ -104,7 +104,7 @@ impl Bench<'_> {
     }
 
     fn load<'a>(&self, protocol: Protocol, addresses: &'a [SocketAddr], pids: &'a [u32]) -> Load<'a> {
-        let measure = Duration::from_secs_f64(self.common.seconds);
+        let measure = Duration::from_secs_f64(if self.common.quick { 4.0 } else { self.common.seconds });
         Load { protocol, addresses, pids, replies: REPLIES, batch_every: Duration::ZERO, measure }
     }
 
@@ -143,15 +143,16 @@ impl Bench<'_> {
             match self
                 .measure("fastpaca", &Load { replies, ..self.load(Protocol::Requests, addresses, pids) })
             {
-                Ok(measured) if measured.p99 < CARRIED_P99_MAX => {
-                    carried = replies;
+                Ok(measured) if measured.p99 < CARRIED_P99_MAX => carried = replies,
+                Ok(_) => break,
+                Err(error) => {
+                    eprintln!("{replies} replies: {error}");
                     break;
                 }
-                Ok(_) => {}
-                Err(error) => eprintln!("{replies} replies: {error}"),
             }
         }
-        let (what, target) = (format!("replies with p99 under {CARRIED_P99_MAX:?}"), CAPACITIES[0]);
+        let (what, target) =
+            (format!("replies with p99 under {CARRIED_P99_MAX:?}"), CAPACITIES[CAPACITIES.len() - 1]);
         self.report.bar(&what, carried, format!("≥ {target}"), Verdict::of(carried >= target));
         Ok(())
     }

@@ -14,6 +14,8 @@ pub(super) mod replay;
 pub(super) mod write;
 mod writer;
 
+use std::time::Duration;
+
 use axum::extract::FromRequestParts;
 use http::request::Parts as Head;
 
@@ -27,6 +29,8 @@ use crate::shards::{ReadOptions, ReplyError};
 
 /// Stands for the newest open reply in the path of a stream.
 const CURRENT: &str = "current";
+/// Between two attempts while a group has no leader.
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// The validated `{reply}` of a path, percent-decoded.
 pub(crate) struct ReplyName(ReplyId);

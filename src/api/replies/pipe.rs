@@ -19,7 +19,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 use super::event_stream::{Event, EventReader};
 use super::writer::Writer;
-use super::{find, read, write};
+use super::{RETRY_PAUSE, find, read, write};
 use crate::api::error::ApiError;
 use crate::api::scope::{Scope, StreamPermit};
 use crate::api::transport::body::require_no_encoding;
@@ -32,7 +32,11 @@ use crate::shards::ReadOptions;
 
 /// The body is not read on while this many bytes wait for their write.
 const BATCH_BYTES_MAX: usize = 256 << 10;
-const RETRY_PAUSE: Duration = Duration::from_millis(100);
+/// The reply may have been silent for most of its idle time when the pipe connects.
+const FIRST_HEARTBEAT: Duration = Duration::from_millis(100);
+/// How long an unfinished body outlives the response. A client that gets the response and the reset together
+/// may report only the reset.
+const LINGER: Duration = Duration::from_millis(200);
 
 /// Whether a request to write chunks is a pipe.
 pub(super) fn is_pipe(request: &Request) -> bool {
@@ -70,6 +74,10 @@ pub(super) async fn pipe(
         if inlet.state != State::Ended {
             // Some HTTP clients look at a response only when they can no longer send.
             response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
+            tokio::spawn(async move {
+                sleep(LINGER).await;
+                drop(inlet);
+            });
         }
         response
     });
@@ -121,8 +129,7 @@ impl Pipe {
             scope.app.closing.cancelled().await;
             sleep(scope.app.limits.finish / 2).await;
         });
-        // The reply may have been silent for most of its idle time. Usually the first chunk comes sooner.
-        let mut heartbeat_at = Instant::now() + RETRY_PAUSE;
+        let mut heartbeat_at = Instant::now() + FIRST_HEARTBEAT;
         loop {
             while inlet.batch.is_empty() && inlet.state == State::Open {
                 tokio::select! {

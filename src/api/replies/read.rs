@@ -9,7 +9,7 @@ use serde::Serialize;
 use tokio::time::{Instant, sleep};
 use utoipa::ToSchema;
 
-use super::{ReplyName, find};
+use super::{RETRY_PAUSE, ReplyName, find};
 use crate::api::dialect::Dialect;
 use crate::api::error::ApiError;
 use crate::api::extract::{AcceptsJson, Id, Params};
@@ -21,7 +21,6 @@ use crate::conversation::{ConversationId, ReplyInfo, ReplyStatus};
 use crate::shards::{ReadError, ReadOptions, ReplyNews, ReplyReader};
 
 const WAIT_SECONDS_MAX: u32 = 60;
-const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// The state of a reply. Once it has ended, this is its outcome.
 #[derive(Serialize, ToSchema)]

@@ -1,8 +1,8 @@
 //! Replays the chunks of one reply as server-sent events in its format's own framing, and follows it.
 //!
 //! A reader holds one page of chunks and reads the next when the client has taken it, so a slow one delays
-//! nobody. A response that ends in order has the whole reply. Any other is broken off, because the formats
-//! cannot say "reconnect".
+//! nobody. A response ends in order only if nothing more will come. Otherwise it is broken off, because the
+//! formats cannot say "reconnect".
 
 use std::io;
 
