@@ -16,12 +16,16 @@ const REPLICAS: usize = 3;
 const WIPED_MAX: Duration = Duration::from_secs(300);
 
 /// The words that are in a file of a node.
-fn found<'a>(cluster: &Cluster, node: usize, words: &'a [String]) -> Vec<&'a str> {
+pub(crate) fn found<'a>(cluster: &Cluster, node: usize, words: &'a [String]) -> Vec<&'a str> {
     words_in(cluster.members[node].node.data_dir(), words)
 }
 
 /// Waits until an erasure is as wanted. Writes to another conversation meanwhile.
-async fn erasure_becomes(client: &Client, number: &Value, wanted: impl Fn(&Value) -> bool) -> Value {
+pub(crate) async fn erasure_becomes(
+    client: &Client,
+    number: &Value,
+    wanted: impl Fn(&Value) -> bool,
+) -> Value {
     let deadline = Instant::now() + WIPED_MAX;
     loop {
         let erasure = client.get(&format!("/v1/erasures/{number}")).await;
@@ -36,7 +40,7 @@ async fn erasure_becomes(client: &Client, number: &Value, wanted: impl Fn(&Value
 
 /// Erases something, and returns the number of the erasure. A node that led the group may be down, so the
 /// first answers may be that there is no leader.
-async fn erase(client: &Client, path: &str) -> Value {
+pub(crate) async fn erase(client: &Client, path: &str) -> Value {
     let answer = client.ask_until(Method::DELETE, path, None, |answer| answer.status != 503).await;
     answer.expect(202)["erasure"].clone()
 }

@@ -2,8 +2,8 @@
 //!
 //! Every test calls `run` with a seed, a shape of cluster, faults and a number of operations. `worker` and
 //! `follower` are the clients, `history` records what they saw, `checker` finds what is wrong with it, and
-//! `fault` applies the faults. A run that fails prints its seed, which can be set again with `FASTPACA_SEED`,
-//! and the path of its history.
+//! `fault` applies the faults. `replier` streams replies meanwhile, and checks them itself. A run that fails
+//! prints its seed, which can be set again with `FASTPACA_SEED`, and the path of its history.
 
 #![allow(clippy::unwrap_used, clippy::print_stderr)] // Tests panic on failure and print what they did.
 
@@ -20,6 +20,8 @@ mod halted;
 mod history;
 mod hosts;
 mod links;
+mod replier;
+mod replies;
 mod restored;
 mod run;
 mod scenarios;

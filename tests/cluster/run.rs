@@ -5,6 +5,7 @@ use crate::checker::{self, Final};
 use crate::fault::{Fault, Nemesis};
 use crate::follower::{Followed, follow};
 use crate::history::{History, Operation, Outcome, Request, Shown, Time, write_down};
+use crate::replier::Replier;
 use crate::support::client::Client;
 use crate::support::cluster::{Cluster, Shape};
 use crate::support::rng::Rng;
@@ -19,6 +20,7 @@ use tokio::task::JoinSet;
 
 const CLIENTS: usize = 9;
 const CONVERSATIONS: usize = 8;
+const REPLIERS: usize = 3;
 
 /// Longest wait for operations to end without a fault.
 const PROGRESS_MAX: Duration = Duration::from_secs(120);
@@ -100,6 +102,7 @@ pub(crate) fn group_of(id: &str) -> u16 {
 struct Load {
     run: Arc<Run>,
     workers: JoinSet<()>,
+    repliers: JoinSet<Result<usize, String>>,
     followers: Vec<tokio::task::JoinHandle<Result<Followed, String>>>,
     ends: Vec<watch::Sender<Option<u64>>>,
 }
@@ -115,7 +118,11 @@ impl Load {
             may_rest: false.into(),
             stop: false.into(),
         });
-        let mut load = Load { run, workers: JoinSet::new(), followers: Vec::new(), ends: Vec::new() };
+        let replier =
+            |number| Replier::new(Arc::clone(&run), number, rng.split(2_000 + number as u64)).work();
+        let repliers = (0..REPLIERS).map(replier).collect();
+        let mut load =
+            Load { run, workers: JoinSet::new(), repliers, followers: Vec::new(), ends: Vec::new() };
         for number in 0..CLIENTS {
             let worker = Worker::new(Arc::clone(&load.run), number, rng.split(number as u64));
             load.workers.spawn(worker.work());
@@ -160,17 +167,20 @@ impl Load {
             ended.expect("a client does not panic");
         }
         tokio::task::block_in_place(|| cluster.wait_ready());
+        let replied = std::mem::take(&mut self.repliers).join_all().await;
         let ends = self.read_ends(cluster).await;
         self.read_forks(&cluster.client(0)).await;
         let mut findings =
             std::mem::take(&mut *self.run.findings.lock().expect("nobody panics with the lock"));
+        let replies: usize = replied.iter().flatten().sum();
+        findings.extend(replied.into_iter().filter_map(Result::err));
         let (connections, shown) = self.check_streams(&ends, &mut findings).await;
         findings.extend(compare_replicas(cluster, &self.run.ids, &ends).await);
         let operations = self.run.history.operations();
         findings.extend(checker::check(&operations, &shown, &ends));
         let counts = &self.run.counts;
         eprintln!(
-            "  {} operations, {counts:?}, {connections} stream connections; {}",
+            "  {} operations, {counts:?}, {connections} stream connections, {replies} replies; {}",
             operations.len(),
             gaps(&operations)
         );
