@@ -29,7 +29,7 @@ impl Dialect {
     }
 
     /// One of two names in the API document.
-    pub(crate) fn pick(self, primary: &'static str, other: &'static str) -> &'static str {
+    pub(crate) fn pick<T>(self, primary: T, other: T) -> T {
         if self == Dialect::Conversations { primary } else { other }
     }
 

@@ -10,9 +10,9 @@ use std::fmt::Display;
 use axum::body::Body;
 use axum::response::{IntoResponse, Response};
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
-use serde_json::{Map, Value, json};
 
 use super::dialect::Dialect;
+use crate::api::wire::error_body::Error;
 use crate::conversation::{MAX_METADATA_BYTES, Outcome, Refusal, ReplyId, ReplyStatus};
 use crate::shards::{ControlError, ForkError, ReadError, WriteError};
 
@@ -320,39 +320,39 @@ impl ApiError {
         }
     }
 
-    /// Members that a program can use besides the code.
-    fn details(&self, request_id: &str) -> Map<String, Value> {
-        let details = match self {
+    /// The code, the message, and the fields that this kind of error has.
+    fn body(&self, dialect: Dialect, request_id: &str) -> Error {
+        let mut body = Error { error: self.code(), message: self.message(dialect), ..Error::default() };
+        match self {
             ApiError::Conflict { expected, current } => {
-                json!({"expected_version": expected, "current_version": current})
+                (body.expected_version, body.current_version) = (Some(*expected), Some(*current));
             }
-            ApiError::PreconditionFailed { current: Some(current) } => json!({"current_version": current}),
-            ApiError::InvalidRange { covering: Some((from, to)), .. } => {
-                json!({"covering": {"from_seq": from, "to_seq": to}})
-            }
+            ApiError::PreconditionFailed { current } => body.current_version = *current,
+            ApiError::InvalidRange { covering, .. } => body.covering = covering.map(Into::into),
             ApiError::OverBudget { seq, token_count, budget_tokens } => {
-                json!({"seq": seq, "token_count": token_count, "budget_tokens": budget_tokens})
+                (body.seq, body.budget_tokens) = (Some(*seq), Some(*budget_tokens));
+                body.token_count = Some((*token_count).into());
             }
-            ApiError::AwaitingResults(ids) => json!({"tool_call_ids": ids}),
-            ApiError::Erased { retry_after_ms } => json!({"retry_after_ms": retry_after_ms}),
-            ApiError::EventIdTaken { seq } => json!({"seq": seq}),
+            ApiError::AwaitingResults(ids) => body.tool_call_ids = Some(ids.clone()),
+            ApiError::EventIdTaken { seq } => body.seq = Some(*seq),
             ApiError::Replying(replies) => {
-                json!({"replies": replies.iter().map(ReplyId::as_str).collect::<Vec<_>>()})
+                body.replies = Some(replies.iter().map(|reply| reply.as_str().to_owned()).collect());
             }
-            ApiError::ReplyEnded(status) => json!({"status": status.as_str()}),
-            ApiError::ChunkGap { next } => json!({"next": next}),
-            ApiError::TooLarge { limit_bytes, .. } => json!({"limit_bytes": limit_bytes}),
+            ApiError::ReplyEnded(status) => body.status = Some(status.as_str().to_owned()),
+            ApiError::ChunkGap { next } => body.next = Some(*next),
+            ApiError::TooLarge { limit_bytes, .. } => body.limit_bytes = Some(*limit_bytes as u64),
             ApiError::WindowTooLarge { limit_bytes } | ApiError::ForkTooLarge { limit_bytes } => {
-                json!({"limit_bytes": limit_bytes})
+                body.limit_bytes = Some(*limit_bytes);
             }
-            ApiError::RateLimited { retry_after_ms, .. } => json!({"retry_after_ms": retry_after_ms}),
-            ApiError::Internal(_) | ApiError::UnknownOutcome(_) => json!({"request_id": request_id}),
-            _ => Value::Null,
-        };
-        match details {
-            Value::Object(details) => details,
-            _ => Map::new(),
+            ApiError::Erased { retry_after_ms } | ApiError::RateLimited { retry_after_ms, .. } => {
+                body.retry_after_ms = Some(*retry_after_ms);
+            }
+            ApiError::Internal(_) | ApiError::UnknownOutcome(_) => {
+                body.request_id = Some(request_id.to_owned())
+            }
+            _ => {}
         }
+        body
     }
 
     /// Headers that belong to an error: when to retry, how to authenticate.
@@ -489,14 +489,11 @@ impl IntoResponse for ApiError {
 /// Writes the body of an error answer. Other answers stay as they are. Returns the error, for the log.
 pub(crate) fn render(response: &mut Response, dialect: Dialect, request_id: &str) -> Option<ApiError> {
     let error = response.extensions_mut().remove::<ApiError>()?;
-    let mut body = Map::new();
-    body.insert("error".into(), error.code().into());
-    body.insert("message".into(), error.message(dialect).into());
-    body.append(&mut error.details(request_id));
+    let body = serde_json::to_vec(&error.body(dialect, request_id)).unwrap_or_default();
     *response.status_mut() = error.status();
     error.headers(response.headers_mut());
     response.headers_mut().remove(header::CONTENT_LENGTH);
     response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
-    *response.body_mut() = Body::from(Value::Object(body).to_string());
+    *response.body_mut() = Body::from(body);
     Some(error)
 }

@@ -6,21 +6,76 @@ use std::time::Instant;
 use axum::extract::State;
 use axum::response::Response;
 use bytes::Bytes;
+use http::StatusCode;
+use serde::Serialize;
+use utoipa::ToSchema;
 
 use crate::api::body_parser::Counter;
 use crate::api::dialect::Dialect;
 use crate::api::error::ApiError;
 use crate::api::extract::{AcceptsJson, BatchBody, Id};
 use crate::api::mixed_cluster;
-use crate::api::openapi::{Operation, describe};
+use crate::api::openapi::{Operation, body, describe, schema};
 use crate::api::precondition::{self, Preconditions};
 use crate::api::scope::Scope;
 use crate::api::transport::body::Received;
-use crate::api::wire::answer::{self, Appended};
+use crate::api::wire::answer;
 use crate::api::wire::request::{self, AppendOptions, Extras};
 use crate::conversation::{
     Action, ConversationId, Idempotency, IfReplying, NewMessage, Outcome, Refusal, Write, Written,
 };
+
+/// Where the appended messages are in the log.
+#[derive(Default, Serialize, ToSchema)]
+struct Appended {
+    /// For one message.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    seq: Option<u64>,
+    /// For several messages.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    first_seq: Option<u64>,
+    /// For several messages.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    last_seq: Option<u64>,
+    version: u64,
+    /// For one message.
+    #[schema(maximum = 4_294_967_295_u64)]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    token_estimate: Option<u64>,
+    /// For several messages.
+    #[schema(value_type = Option<Vec<u64>>)]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    token_estimates: Option<Vec<u32>>,
+    /// For several messages, if one of them brought its own id: the seq of each. Some may have been there
+    /// before.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    seqs: Option<Vec<u64>>,
+    /// Present (`true`) if the request created the conversation.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    created: Option<bool>,
+    /// Present (`true`) if an earlier request has appended all of it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    deduped: Option<bool>,
+}
+
+impl Appended {
+    /// A client that sent a list of events gets lists.
+    fn new(
+        [first, last]: [u64; 2],
+        version: u64,
+        tokens: Vec<u32>,
+        deduped: bool,
+        is_batch: bool,
+    ) -> Appended {
+        let common = Appended { version, deduped: deduped.then_some(true), ..Appended::default() };
+        if is_batch {
+            Appended { first_seq: Some(first), last_seq: Some(last), token_estimates: Some(tokens), ..common }
+        } else {
+            let token_estimate = Some(tokens.first().copied().unwrap_or_default().into());
+            Appended { seq: Some(first), token_estimate, ..common }
+        }
+    }
+}
 
 pub(crate) async fn append(
     State(scope): State<Scope>,
@@ -37,28 +92,48 @@ pub(crate) async fn append(
     let (is_batch, conditions) = (options.is_batch, conditions.with_if_replying(options.if_replying)?);
     let body_bytes: usize = messages.iter().map(|message| message.body.len()).sum();
     let started = Instant::now();
-    let appended = apply(&scope, &id, conditions, messages, options).await?;
+    let (count, has_ids) = (messages.len() as u64, !options.event_ids.is_empty());
+    let appended = match apply(&scope, &id, conditions, messages, options).await? {
+        Outcome::Appended { first_seq, last_seq, version, token_counts, deduped } => {
+            Appended::new([first_seq, last_seq], version, token_counts, deduped, is_batch)
+        }
+        Outcome::Written(Written { seqs, token_counts, version, created, deduped }) => {
+            let ends = [seqs.first(), seqs.last()].map(|seq| seq.copied().unwrap_or(0));
+            let appended = Appended::new(ends, version, token_counts, deduped, is_batch);
+            Appended {
+                seqs: (is_batch && has_ids).then_some(seqs),
+                created: created.then_some(true),
+                ..appended
+            }
+        }
+        other => return Err(ApiError::unexpected(other)),
+    };
+    let deduped = appended.deduped.is_some();
     let metrics = &scope.app.metrics;
     metrics.append_latency_ms.observe(started.elapsed().as_secs_f64() * 1_000.0);
-    if appended.deduped {
+    if deduped {
         metrics.idempotent_replays_total.inc();
     } else {
-        // If only some of the messages are new, all of them count: the reply does not tell which.
-        metrics.appended_events_total.inc_by(appended.token_counts.len() as u64);
+        // If only some of the messages are new, all of them count: the outcome does not tell which.
+        metrics.appended_events_total.inc_by(count);
         metrics.appended_bytes_total.inc_by(body_bytes as u64);
     }
-    let (seq, deduped) = (appended.last_seq, appended.deduped);
+    let seq = appended.seq.or(appended.last_seq);
     tracing::debug!(event = "appended", conversation_id = id.as_str(), seq, deduped);
-    Ok(answer::appended(&appended, is_batch))
+    Ok(answer::json(if deduped { StatusCode::OK } else { StatusCode::CREATED }, &appended))
 }
 
 pub(crate) fn append_doc(dialect: Dialect) -> Operation {
     describe(&format!("append_{}", dialect.events()), &format!("Append one {0} or a batch", dialect.event()))
         .id()
         .guarded()
-        .takes(dialect.pick("AppendEvents", "AppendMessages"), true)
-        .answers(201, "Appended.", "Appended")
-        .answers(200, "Appended by an earlier request with this key, or with the same ids.", "Appended")
+        .takes(dialect.pick(body::<schema::AppendEvents>(), body::<schema::AppendMessages>()), true)
+        .answers(201, "Appended.", body::<Appended>())
+        .answers(
+            200,
+            "Appended by an earlier request with this key, or with the same ids.",
+            body::<Appended>(),
+        )
         .fails(&[400, 404, 408, 409, 413, 415])
 }
 
@@ -78,10 +153,9 @@ async fn apply(
     conditions: Preconditions,
     messages: Vec<NewMessage>,
     options: AppendOptions,
-) -> Result<Appended, ApiError> {
+) -> Result<Outcome, ApiError> {
     let AppendOptions { event_ids, idempotency, older_idempotency, if_version, extras, .. } = options;
     let if_version = conditions.if_version(if_version)?;
-    let has_ids = !event_ids.is_empty();
     // Only the general command has room for this condition.
     let extras = extras.or_else(|| (conditions.if_replying() != IfReplying::Reject).then(Box::default));
     if let Some(extras) = extras {
@@ -96,7 +170,7 @@ async fn apply(
         } else {
             Box::pin(conditions.propose(scope, id, if_version, action)).await?
         };
-        return appended(reply, has_ids, None);
+        return Ok(reply);
     }
     let expected = conditions.expected_version(scope, id).await?;
     let if_version = precondition::agreed(if_version, expected)?;
@@ -110,23 +184,9 @@ async fn apply(
     // Boxed for the same reason.
     let older_action = older_idempotency.map(|older| Box::new(action(messages.clone(), Some(older))));
     let action = action(messages, idempotency);
-    appended(propose(scope, id, action, older_action, if_version).await?, has_ids, expected)
-}
-
-/// What the reply says. `has_ids`: messages of the request have ids of their own. `expected`: the version
-/// that `If-Match` requires.
-fn appended(reply: Outcome, has_ids: bool, expected: Option<u64>) -> Result<Appended, ApiError> {
-    match reply {
-        Outcome::Appended { first_seq, last_seq, version, token_counts, deduped } => {
-            let (seqs, created) = (Vec::new(), false);
-            Ok(Appended { first_seq, last_seq, version, token_counts, seqs, created, deduped })
-        }
-        Outcome::Written(Written { seqs, token_counts, version, created, deduped }) => {
-            let [first_seq, last_seq] = [seqs.first(), seqs.last()].map(|seq| seq.copied().unwrap_or(0));
-            let seqs = if has_ids { seqs } else { Vec::new() };
-            Ok(Appended { first_seq, last_seq, version, token_counts, seqs, created, deduped })
-        }
-        other => Err(precondition::refusal(expected, other)),
+    match propose(scope, id, action, older_action, if_version).await? {
+        refused @ Outcome::Refused(_) => Err(precondition::refusal(expected, refused)),
+        outcome => Ok(outcome),
     }
 }
 

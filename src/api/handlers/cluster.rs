@@ -9,12 +9,13 @@ use http::{HeaderMap, StatusCode, header};
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
+use super::cluster_status::Cluster;
 use crate::api::dialect::Dialect;
 use crate::api::error::ApiError;
 use crate::api::extract::{AcceptsJson, JsonBody, NodeName};
-use crate::api::openapi::{Kind, Operation, describe};
+use crate::api::openapi::{Kind, Operation, body, describe, schema};
 use crate::api::scope::Scope;
-use crate::api::wire::cluster_status;
+use crate::api::wire::answer;
 use crate::api::wire::query::Query;
 use crate::api::wire::shape::{Object, must_be, string};
 use crate::formats::json_check::check;
@@ -31,12 +32,12 @@ pub(crate) async fn status(
             node.address = address;
         }
     }
-    Ok(cluster_status::answer(&scope.app.config.node_name, &status))
+    Ok(answer::json(StatusCode::OK, &Cluster::new(&scope.app.config.node_name, status)))
 }
 
 pub(crate) fn status_doc(_: Dialect) -> Operation {
     describe("cluster", "Nodes, groups and leaders")
-        .answers(200, "The cluster as this node sees it.", "Cluster")
+        .answers(200, "The cluster as this node sees it.", body::<Cluster>())
         .fails(&[])
 }
 
@@ -64,8 +65,8 @@ pub(crate) async fn drain(
 pub(crate) fn drain_doc(_: Dialect) -> Operation {
     describe("drain", "Move a node's replicas to other nodes. It becomes unready, but goes on serving")
         .query("name", Kind::Text, "The name of the node. By default, the one that receives the request.")
-        .takes("NodeName", false)
-        .answers(200, "Draining. The only node of a cluster refuses writes instead.", "Cluster")
+        .takes(body::<schema::NodeName>(), false)
+        .answers(200, "Draining. The only node of a cluster refuses writes instead.", body::<Cluster>())
         .fails(&[400, 404, 408, 409, 413, 415])
 }
 
@@ -83,8 +84,8 @@ pub(crate) async fn undrain(
 pub(crate) fn undrain_doc(_: Dialect) -> Operation {
     describe("undrain", "Cancel a drain")
         .query("name", Kind::Text, "The name of the node. By default, the one that receives the request.")
-        .takes("NodeName", false)
-        .answers(200, "Not draining.", "Cluster")
+        .takes(body::<schema::NodeName>(), false)
+        .answers(200, "Not draining.", body::<Cluster>())
         .fails(&[400, 404, 408, 409, 413, 415])
 }
 
@@ -110,7 +111,7 @@ fn control(scope: &Scope) -> Result<&dyn ClusterControl, ApiError> {
 }
 
 async fn answer_status(scope: &Scope, control: &dyn ClusterControl) -> Result<Response, ApiError> {
-    Ok(cluster_status::answer(&scope.app.config.node_name, &control.status().await))
+    Ok(answer::json(StatusCode::OK, &Cluster::new(&scope.app.config.node_name, control.status().await)))
 }
 
 /// The node that a request is about: named by the parameter, else by the body, else the node that received

@@ -2,13 +2,16 @@
 
 use axum::extract::State;
 use axum::response::Response;
+use http::StatusCode;
+use serde::Serialize;
+use utoipa::ToSchema;
 
 use super::event::only;
 use crate::api::body_parser::Counter;
 use crate::api::dialect::Dialect;
 use crate::api::error::ApiError;
 use crate::api::extract::{AcceptsJson, BatchBody, Id};
-use crate::api::openapi::{Operation, describe};
+use crate::api::openapi::{Operation, body, describe, schema};
 use crate::api::precondition::{self, Preconditions};
 use crate::api::scope::Scope;
 use crate::api::transport::body::Received;
@@ -21,6 +24,11 @@ use crate::formats::json::{member, string};
 use crate::peer::KNOWS_CHAT;
 use crate::shards::{ReadError, ReadOptions};
 
+#[derive(Serialize, ToSchema)]
+struct Compacted {
+    version: u64,
+}
+
 pub(crate) async fn compact(
     State(scope): State<Scope>,
     Id(id): Id,
@@ -32,7 +40,7 @@ pub(crate) async fn compact(
     match parse(&scope, &body, conditions, expected).await?.propose(&scope, &id).await? {
         Outcome::Compacted { version } => {
             scope.app.metrics.compaction_requests_total.inc();
-            Ok(answer::version(version))
+            Ok(answer::json(StatusCode::OK, &Compacted { version }))
         }
         other => Err(precondition::refusal(expected, other)),
     }
@@ -42,8 +50,8 @@ pub(crate) fn compact_doc(dialect: Dialect) -> Operation {
     describe(&format!("compact_{}", dialect.resource()), "Replace a range of the window by a summary")
         .id()
         .guarded()
-        .takes("Compact", true)
-        .answers(200, "Compacted.", "Compacted")
+        .takes(body::<schema::Compact>(), true)
+        .answers(200, "Compacted.", body::<Compacted>())
         .fails(&[400, 404, 408, 409, 413, 415])
 }
 

@@ -9,7 +9,7 @@ use utoipa::ToSchema;
 use crate::api::dialect::Dialect;
 use crate::api::error::ApiError;
 use crate::api::extract::{AcceptsJson, Id, Params};
-use crate::api::openapi::{Kind, Operation, describe};
+use crate::api::openapi::{Kind, Operation, body, describe};
 use crate::api::scope::Scope;
 use crate::api::wire::answer;
 use crate::api::wire::query::{FromQuery, Query};
@@ -55,7 +55,7 @@ pub(crate) fn plan_doc(dialect: Dialect) -> Operation {
         .query("budget_tokens", Kind::Number, "Plan for windows that are read with this budget.")
         .query("estimator", Kind::Text, "Counts the transcript in place of the node's estimator.")
         .freshness()
-        .answers(200, "A summary is due.", "CompactionPlan")
+        .answers(200, "A summary is due.", body::<CompactionPlan>())
         .empty(204, "No summary is due.")
         .fails(&[400, 404])
 }

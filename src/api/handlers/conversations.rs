@@ -3,12 +3,14 @@
 use axum::extract::State;
 use axum::response::{IntoResponse, Response};
 use http::StatusCode;
+use serde::Serialize;
+use utoipa::ToSchema;
 
 use crate::api::dialect::Dialect;
 use crate::api::error::ApiError;
 use crate::api::extract::{AcceptsJson, Id, JsonBody, Params, VersionInBody};
 use crate::api::mixed_cluster;
-use crate::api::openapi::{Kind, Operation, describe};
+use crate::api::openapi::{Kind, Operation, body, describe, schema};
 use crate::api::precondition::Preconditions;
 use crate::api::scope::Scope;
 use crate::api::wire::etag::ConditionalGet;
@@ -16,6 +18,13 @@ use crate::api::wire::query::{FromQuery, Query};
 use crate::api::wire::{answer, request};
 use crate::conversation::{Action, ConversationId, Outcome, Revision};
 use crate::shards::{ReadOptions, erasure_number};
+
+/// An erasure that has begun.
+#[derive(Serialize, ToSchema)]
+struct Erasing {
+    /// The number of the erasure. `GET /v1/erasures/{erasure}` tells how far it is.
+    erasure: u64,
+}
 
 pub(crate) async fn put(
     State(scope): State<Scope>,
@@ -40,9 +49,9 @@ pub(crate) fn put_doc(dialect: Dialect) -> Operation {
         .id()
         .guarded()
         .header("If-None-Match", "`*`: only create, never update.")
-        .takes("Settings", false)
-        .answers(200, "Updated, or unchanged.", "Conversation")
-        .answers(201, "Created.", "Conversation")
+        .takes(body::<schema::Settings>(), false)
+        .answers(200, "Updated, or unchanged.", body::<schema::Conversation>())
+        .answers(201, "Created.", body::<schema::Conversation>())
         .fails(&[400, 404, 408, 409, 413, 415])
 }
 
@@ -82,7 +91,7 @@ pub(crate) fn patch_metadata_doc(dialect: Dialect) -> Operation {
     .if_version()
     .guarded()
     .takes_any_object()
-    .answers(200, "Merged.", "Conversation")
+    .answers(200, "Merged.", body::<schema::Conversation>())
     .fails(&[400, 404, 408, 409, 413, 415])
 }
 
@@ -116,7 +125,7 @@ pub(crate) fn get_doc(dialect: Dialect) -> Operation {
         .id()
         .freshness()
         .conditional()
-        .answers(200, "Settings and state.", "Conversation")
+        .answers(200, "Settings and state.", body::<schema::Conversation>())
         .fails(&[400, 404])
 }
 
@@ -130,7 +139,9 @@ pub(crate) async fn delete(
     let action = if erase { Action::Erase } else { Action::Tombstone };
     match conditions.propose(&scope, &id, if_version, action).await? {
         Outcome::Tombstoned { .. } => Ok(StatusCode::NO_CONTENT.into_response()),
-        Outcome::Erased { index } => Ok(answer::erasing(erasure_number(&id, index))),
+        Outcome::Erased { index } => {
+            Ok(answer::json(StatusCode::ACCEPTED, &Erasing { erasure: erasure_number(&id, index) }))
+        }
         other => Err(ApiError::unexpected(other)),
     }
 }
@@ -145,7 +156,11 @@ pub(crate) fn delete_doc(dialect: Dialect) -> Operation {
     .query("erase", Kind::Flag, "`true`: nothing of it remains, and its id is free again.")
     .guarded()
     .empty(204, "Deleted, by this request or before.")
-    .answers(202, "It can no longer be read, and is being removed from all files and the archive.", "Erasing")
+    .answers(
+        202,
+        "It can no longer be read, and is being removed from all files and the archive.",
+        body::<Erasing>(),
+    )
     .fails(&[400, 404, 409])
 }
 

@@ -10,7 +10,7 @@ use utoipa::ToSchema;
 use crate::api::dialect::Dialect;
 use crate::api::error::ApiError;
 use crate::api::extract::{AcceptsJson, Id, Params};
-use crate::api::openapi::{Kind, Operation, describe};
+use crate::api::openapi::{Kind, Operation, body, describe};
 use crate::api::scope::Scope;
 use crate::api::wire::answer;
 use crate::api::wire::json_writer::Json;
@@ -75,7 +75,7 @@ pub(crate) fn read_doc(dialect: Dialect) -> Operation {
         .id()
         .query("at_version", Kind::Number, "Only those up to this version.")
         .freshness()
-        .answers(200, "The edits.", "EditList")
+        .answers(200, "The edits.", body::<EditList>())
         .fails(&[400, 404])
 }
 

@@ -2,13 +2,72 @@
 
 use axum::extract::State;
 use axum::response::Response;
+use http::StatusCode;
+use serde::Serialize;
+use utoipa::ToSchema;
 
 use crate::api::dialect::Dialect;
 use crate::api::error::ApiError;
 use crate::api::extract::{AcceptsJson, ErasureNumber};
-use crate::api::openapi::{Kind, Operation, describe};
+use crate::api::openapi::{Kind, Operation, body, describe};
 use crate::api::scope::Scope;
 use crate::api::wire::answer;
+use crate::api::wire::time::Time;
+use crate::shards;
+
+/// How far an erasure is. A key with a prefix gets only the times, since the number may be another tenant's.
+#[derive(Serialize, ToSchema)]
+struct Erasure {
+    erasure: u64,
+    #[schema(nullable = false, pattern = "^(conversation|event)$")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    of: Option<&'static str>,
+    #[schema(value_type = String, format = DateTime)]
+    erased_at: Time,
+    /// When it must be done.
+    #[schema(value_type = String, format = DateTime)]
+    due_at: Time,
+    /// When no file of any node and no row of the archive had it any more. Null until then.
+    #[schema(required, value_type = Option<String>, format = DateTime)]
+    done_at: Option<Time>,
+    /// What still has something of it.
+    #[schema(nullable = false)]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    waits_for: Option<Vec<Obstacle>>,
+    /// Nodes that were removed from the cluster before they had wiped their files.
+    #[schema(nullable = false)]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    left_with: Option<Vec<String>>,
+}
+
+/// What delays an erasure: a `node` and `why` it is not done, the reason why the `archive` still has rows, or
+/// what `forks` still need.
+#[derive(Default, Serialize, ToSchema)]
+struct Obstacle {
+    #[schema(nullable = false)]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    node: Option<String>,
+    #[schema(nullable = false)]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    why: Option<String>,
+    #[schema(nullable = false)]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    archive: Option<String>,
+    #[schema(nullable = false)]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    forks: Option<String>,
+}
+
+impl From<shards::Obstacle> for Obstacle {
+    fn from(obstacle: shards::Obstacle) -> Obstacle {
+        let none = Obstacle::default();
+        match obstacle {
+            shards::Obstacle::Node { name, why } => Obstacle { node: Some(name), why: Some(why), ..none },
+            shards::Obstacle::Archive { why } => Obstacle { archive: Some(why), ..none },
+            shards::Obstacle::Forks => Obstacle { forks: Some("one is still being copied".into()), ..none },
+        }
+    }
+}
 
 pub(crate) async fn read(
     State(scope): State<Scope>,
@@ -16,12 +75,22 @@ pub(crate) async fn read(
     _: AcceptsJson,
 ) -> Result<Response, ApiError> {
     let status = scope.app.shards.erasure(number).await?.ok_or(ApiError::NoSuchErasure)?;
-    Ok(answer::erasure(number, &status, scope.principal.prefix().is_some()))
+    let sees_all = scope.principal.prefix().is_none();
+    let erasure = Erasure {
+        erasure: number,
+        of: sees_all.then_some(if status.seq == 0 { "conversation" } else { "event" }),
+        erased_at: Time(status.erased_at_ms),
+        due_at: Time(status.due_at_ms),
+        done_at: status.done_at_ms.map(Time),
+        waits_for: sees_all.then(|| status.waits_for.into_iter().map(Into::into).collect()),
+        left_with: sees_all.then_some(status.left_with),
+    };
+    Ok(answer::json(StatusCode::OK, &erasure))
 }
 
 pub(crate) fn read_doc(_: Dialect) -> Operation {
     describe("erasure", "How far an erasure is")
         .path("erasure", Kind::Number, "The number of the erasure, from the answer that began it.")
-        .answers(200, "How far it is.", "Erasure")
+        .answers(200, "How far it is.", body::<Erasure>())
         .fails(&[400, 404])
 }

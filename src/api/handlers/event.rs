@@ -4,15 +4,19 @@
 
 use axum::extract::State;
 use axum::response::Response;
+use http::StatusCode;
+use serde::Serialize;
+use utoipa::ToSchema;
 
 use super::events::{mark, revision, unchanged};
 use crate::api::dialect::Dialect;
 use crate::api::error::ApiError;
 use crate::api::extract::{AcceptsJson, EventName, Id, Params, VersionInBody};
-use crate::api::openapi::{Operation, describe};
+use crate::api::openapi::{Operation, body, describe, schema};
 use crate::api::precondition::Preconditions;
 use crate::api::scope::Scope;
 use crate::api::wire::answer;
+use crate::api::wire::error_body::Range;
 use crate::api::wire::etag::ConditionalGet;
 use crate::api::wire::query::{FromQuery, Query};
 use crate::api::wire::viewed::Viewed;
@@ -21,6 +25,16 @@ use crate::formats::Format;
 use crate::formats::erased::{is_erased, stand_in};
 use crate::formats::view::View;
 use crate::shards::{Consistency, EventPage, EventsQuery, ReadOptions, StoredEvent, erasure_number};
+
+/// The erasure of what one message said, which has begun.
+#[derive(Serialize, ToSchema)]
+struct ErasedWords {
+    /// The number of the erasure. `GET /v1/erasures/{erasure}` tells how far it is.
+    erasure: u64,
+    version: u64,
+    /// The ranges of summaries that cover the message. They may still repeat what it said.
+    summaries: Vec<Range>,
+}
 
 pub(crate) async fn read(
     State(scope): State<Scope>,
@@ -46,7 +60,7 @@ pub(crate) fn read_doc(dialect: Dialect) -> Operation {
         .as_sent()
         .freshness()
         .conditional()
-        .answers(200, "The same as on a page.", "Message")
+        .answers(200, "The same as on a page.", body::<schema::Message>())
         .may_be_trimmed()
         .fails(&[400, 404])
 }
@@ -82,7 +96,9 @@ pub(crate) async fn erase(
     }
     summaries.sort_unstable();
     summaries.dedup();
-    Ok(answer::erasing_event(erasure_number(&id, index), version, &summaries))
+    let summaries = summaries.into_iter().map(Range::from).collect();
+    let erased = ErasedWords { erasure: erasure_number(&id, index), version, summaries };
+    Ok(answer::json(StatusCode::ACCEPTED, &erased))
 }
 
 /// The command that redacts an event, which was read at `version`. The message that stands in for it is made
@@ -117,7 +133,7 @@ pub(crate) fn erase_doc(dialect: Dialect) -> Operation {
         .seq(event)
         .if_version()
         .guarded()
-        .answers(202, "What it said can no longer be read.", "ErasedWords")
+        .answers(202, "What it said can no longer be read.", body::<ErasedWords>())
         .may_be_trimmed()
         .fails(&[400, 404, 409])
 }

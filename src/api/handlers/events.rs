@@ -12,7 +12,7 @@ use super::{event, export};
 use crate::api::dialect::Dialect;
 use crate::api::error::ApiError;
 use crate::api::extract::{AcceptsJson, Id, Params};
-use crate::api::openapi::{Kind, Operation, describe};
+use crate::api::openapi::{Kind, Operation, body, describe, schema};
 use crate::api::scope::{Scope, StreamPermit};
 use crate::api::transport::admission::hold_until_sent;
 use crate::api::wire::etag::ConditionalGet;
@@ -77,7 +77,7 @@ pub(crate) fn read_doc(dialect: Dialect) -> Operation {
         .as_sent()
         .freshness()
         .conditional()
-        .answers(200, "A page.", dialect.pick("EventPage", "MessagePage"))
+        .answers(200, "A page.", dialect.pick(body::<schema::EventPage>(), body::<schema::MessagePage>()))
         .streams(200, media_type::NDJSON, lines)
         .may_be_trimmed()
         .fails(&[400, 404])
@@ -234,7 +234,7 @@ pub(crate) fn tail_doc(dialect: Dialect) -> Operation {
         .answers(
             200,
             "A page. It is empty if all messages are skipped.",
-            dialect.pick("EventTail", "MessageTail"),
+            dialect.pick(body::<schema::EventTail>(), body::<schema::MessageTail>()),
         )
         .may_be_trimmed()
         .fails(&[400, 404])

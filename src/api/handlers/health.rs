@@ -3,33 +3,40 @@
 use axum::extract::State;
 use axum::response::{IntoResponse, Response};
 use http::{HeaderValue, StatusCode, header};
-use serde_json::json;
+use serde::Serialize;
+use utoipa::ToSchema;
 
 use crate::api::dialect::Dialect;
-use crate::api::openapi::{Operation, describe};
+use crate::api::openapi::{Operation, body, describe};
 use crate::api::scope::Scope;
 use crate::api::wire::answer;
 use crate::shards::Readiness;
 
+#[derive(Serialize, ToSchema)]
+struct Health {
+    #[schema(pattern = "^(ok|starting|draining|degraded)$")]
+    status: &'static str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    reason: Option<String>,
+}
+
 pub(crate) async fn live() -> Response {
-    answer::respond(StatusCode::OK, json!({"status": "ok"}).to_string())
+    answer::json(StatusCode::OK, &Health { status: "ok", reason: None })
 }
 
 pub(crate) fn live_doc(_: Dialect) -> Operation {
-    describe("live", "Whether the process serves").answers(200, "It serves.", "Health").done()
+    describe("live", "Whether the process serves").answers(200, "It serves.", body::<Health>()).done()
 }
 
 pub(crate) async fn ready(State(scope): State<Scope>) -> Response {
     let (code, status, reason) = state(&scope);
-    let state =
-        if status == "ok" { json!({"status": status}) } else { json!({"status": status, "reason": reason}) };
-    answer::respond(code, state.to_string())
+    answer::json(code, &Health { status, reason: (status != "ok").then_some(reason) })
 }
 
 pub(crate) fn ready_doc(_: Dialect) -> Operation {
     describe("ready", "Whether this node should get traffic")
-        .answers(200, "It should. `degraded`: only for reads.", "Health")
-        .answers(503, "It should not. `reason` says why.", "Health")
+        .answers(200, "It should. `degraded`: only for reads.", body::<Health>())
+        .answers(503, "It should not. `reason` says why.", body::<Health>())
         .done()
 }
 

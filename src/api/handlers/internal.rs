@@ -102,7 +102,7 @@ pub(crate) async fn restore(
         return Err(ApiError::InvalidRequest("the command restores nothing".into()));
     };
     match scope.app.shards.restore(command).await? {
-        Outcome::Restored { version } => Ok(answer::version(version)),
+        Outcome::Restored { version } => Ok(answer::json(StatusCode::OK, &json!({"version": version}))),
         other => Err(ApiError::unexpected(other)),
     }
 }

@@ -7,7 +7,7 @@ use http::Uri;
 use crate::api::dialect::Dialect;
 use crate::api::error::ApiError;
 use crate::api::extract::AcceptsJson;
-use crate::api::openapi::{Kind, Operation, describe};
+use crate::api::openapi::{Kind, Operation, body, describe, schema};
 use crate::api::scope::Scope;
 use crate::api::wire::query::{FromQuery, Query};
 use crate::api::wire::{answer, cursor};
@@ -58,7 +58,7 @@ pub(crate) fn list_doc(dialect: Dialect) -> Operation {
         .answers(
             200,
             "A page. An empty page may have a `next_cursor`.",
-            dialect.pick("ConversationList", "ContextList"),
+            dialect.pick(body::<schema::ConversationList>(), body::<schema::ContextList>()),
         )
         .fails(&[400])
 }

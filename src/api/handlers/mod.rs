@@ -2,6 +2,7 @@
 
 pub(super) mod append;
 pub(super) mod cluster;
+mod cluster_status;
 pub(super) mod compact;
 pub(crate) mod compaction;
 pub(super) mod conversations;

@@ -7,7 +7,7 @@ use super::events::{PAGE_BYTES_MAX, PAGE_MAX};
 use crate::api::dialect::Dialect;
 use crate::api::error::ApiError;
 use crate::api::extract::{AcceptsJson, Id, JsonBody};
-use crate::api::openapi::{Operation, describe};
+use crate::api::openapi::{Operation, body, describe, schema};
 use crate::api::precondition::Preconditions;
 use crate::api::scope::Scope;
 use crate::api::transport::admission::hold_until_sent;
@@ -60,8 +60,12 @@ pub(crate) fn rewind_doc(dialect: Dialect) -> Operation {
     describe(&format!("rewind_{}", dialect.resource()), "Take back the newest messages; the log keeps them")
         .id()
         .guarded()
-        .takes("Rewind", true)
-        .answers(200, "The messages that were taken back.", dialect.pick("RewoundEvents", "RewoundMessages"))
+        .takes(body::<schema::Rewind>(), true)
+        .answers(
+            200,
+            "The messages that were taken back.",
+            dialect.pick(body::<schema::RewoundEvents>(), body::<schema::RewoundMessages>()),
+        )
         .fails(&[400, 404, 408, 409, 413, 415])
 }
 

@@ -8,7 +8,7 @@ use serde::Serialize;
 use utoipa::ToSchema;
 
 use crate::api::dialect::Dialect;
-use crate::api::openapi::{Operation, describe};
+use crate::api::openapi::{Operation, body, describe};
 use crate::api::scope::Scope;
 use crate::api::wire::{answer, media_type};
 
@@ -50,7 +50,7 @@ pub(crate) async fn read(State(scope): State<Scope>, headers: HeaderMap) -> Resp
 
 pub(crate) fn read_doc(_: Dialect) -> Operation {
     describe("get_root", "The server's version, and links to its parts")
-        .answers(200, "For a program.", "Root")
+        .answers(200, "For a program.", body::<Root>())
         .empty(303, "A browser is sent to the console.")
         .done()
 }

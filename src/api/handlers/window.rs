@@ -10,7 +10,7 @@ use http::StatusCode;
 use crate::api::dialect::Dialect;
 use crate::api::error::ApiError;
 use crate::api::extract::{AcceptsJson, Id, Params};
-use crate::api::openapi::{Kind, Operation, describe};
+use crate::api::openapi::{Kind, Operation, body, describe, schema};
 use crate::api::scope::Scope;
 use crate::api::window_cache::Rendered;
 use crate::api::wire::answer;
@@ -66,7 +66,7 @@ pub(crate) fn read_doc(dialect: Dialect) -> Operation {
         .query("names", Kind::Flag, "With `format`: put each speaker's `name` before the text.")
         .freshness()
         .conditional()
-        .answers(200, "The messages, or the request made of them.", "Window")
+        .answers(200, "The messages, or the request made of them.", body::<schema::Window>())
         .may_be_trimmed()
         .fails(&[400, 404, 408, 409, 413])
 }

@@ -2,9 +2,7 @@
 //! its handler, and a test calls every operation that the document names.
 
 mod operation;
-mod operators;
-mod replies;
-mod schema;
+pub(crate) mod schema;
 
 use std::sync::LazyLock;
 
@@ -12,12 +10,12 @@ use axum::response::Response;
 use bytes::Bytes;
 use http::{Method, StatusCode};
 use serde_json::{Value, json};
-pub(crate) use utoipa::openapi::path::Operation;
 use utoipa::openapi::path::{HttpMethod, Paths};
+use utoipa::openapi::schema::Components;
 use utoipa::openapi::security::{HttpAuthScheme, HttpBuilder, SecurityRequirement, SecurityScheme};
 use utoipa::openapi::{Info, OpenApi};
 
-pub(crate) use self::operation::{Kind, describe};
+pub(crate) use self::operation::{Kind, Operation, body, describe};
 use super::access::Right;
 use super::dialect::Dialect;
 use super::extract::AcceptsJson;
@@ -64,10 +62,12 @@ fn is_object(kind: &Value) -> bool {
 }
 
 fn document() -> OpenApi {
-    let mut paths = Paths::new();
+    let (mut paths, mut components) = (Paths::new(), Components::new());
     // The mixed dialect is left out: the document already has each of its routes twice.
     for route in routes::api().filter(|route| route.dialect != Dialect::Mixed) {
-        let Some(mut operation) = route.doc.map(|doc| doc(route.dialect)) else { continue };
+        let Some(doc) = route.doc else { continue };
+        let Operation { spec: mut operation, schemas } = doc(route.dialect);
+        components.schemas.extend(schemas);
         if !matches!(route.right, Right::Public | Right::Metrics) {
             operation.security = Some(vec![SecurityRequirement::new::<_, [&str; 0], &str>(SECURITY, [])]);
         }
@@ -80,7 +80,6 @@ fn document() -> OpenApi {
         };
         paths.add_path_operation(route.path(), vec![method], operation);
     }
-    let mut components = schema::components();
     let bearer = HttpBuilder::new().scheme(HttpAuthScheme::Bearer).build();
     components.add_security_scheme(SECURITY, SecurityScheme::Http(bearer));
     let mut document = OpenApi::new(Info::new("Fastpaca", env!("CARGO_PKG_VERSION")), paths);

@@ -1,13 +1,15 @@
 //! A short way to write an operation of the API document.
 
 use serde_json::{Value, json};
+use utoipa::ToSchema;
 use utoipa::openapi::content::Content;
-use utoipa::openapi::path::{Operation, OperationBuilder, Parameter, ParameterBuilder, ParameterIn};
+use utoipa::openapi::path::{self, OperationBuilder, Parameter, ParameterBuilder, ParameterIn};
 use utoipa::openapi::request_body::RequestBodyBuilder;
 use utoipa::openapi::response::{Response, ResponseBuilder};
 use utoipa::openapi::schema::{ObjectBuilder, Schema, SchemaType, Type};
 use utoipa::openapi::{Ref, RefOr, Required};
 
+use crate::api::wire::error_body::Error;
 use crate::conversation::MAX_ID_BYTES;
 
 const JSON: &str = "application/json";
@@ -34,15 +36,33 @@ impl Kind {
         Kind::OneOf(&["openai-chat", "openai-responses", "anthropic", "gemini", "bedrock", "ai-sdk"]);
 }
 
+type Schemas = Vec<(String, RefOr<Schema>)>;
+
+/// An operation of the API document, with the schemas that it refers to.
+pub(crate) struct Operation {
+    pub spec: path::Operation,
+    pub schemas: Schemas,
+}
+
+/// The JSON body of a request or response: its schema, and then those that this one refers to.
+pub(crate) struct Body(Schemas);
+
+pub(crate) fn body<T: ToSchema>() -> Body {
+    let mut schemas = vec![(T::name().into_owned(), T::schema())];
+    T::schemas(&mut schemas);
+    Body(schemas)
+}
+
 /// An operation of the API document that is being built.
 pub(crate) struct OperationDraft {
     builder: OperationBuilder,
     responses: Vec<(u16, Response)>,
+    schemas: Schemas,
 }
 
 pub(crate) fn describe(id: &str, summary: &str) -> OperationDraft {
     let builder = OperationBuilder::new().operation_id(Some(id)).summary(Some(summary));
-    OperationDraft { builder, responses: Vec::new() }
+    OperationDraft { builder, responses: Vec::new(), schemas: Vec::new() }
 }
 
 impl OperationDraft {
@@ -110,7 +130,7 @@ impl OperationDraft {
     pub(crate) fn may_be_trimmed(self) -> OperationDraft {
         let text =
             "Service Unavailable. `archive_unavailable`: what was trimmed cannot be read from the archive.";
-        self.answers(503, text, "Error")
+        self.answers(503, text, body::<Error>())
     }
 
     pub(crate) fn consistency(self) -> OperationDraft {
@@ -136,13 +156,13 @@ impl OperationDraft {
     /// `If-Match`, and the answer if it does not hold.
     pub(crate) fn guarded(self) -> OperationDraft {
         self.header("If-Match", "Only if the conversation has not changed since an answer with this `ETag`.")
-            .answers(412, "The condition does not hold.", "Error")
+            .answers(412, "The condition does not hold.", body::<Error>())
     }
 
-    pub(crate) fn takes(mut self, schema: &str, required: bool) -> OperationDraft {
+    pub(crate) fn takes(mut self, body: Body, required: bool) -> OperationDraft {
         let required = if required { Required::True } else { Required::False };
         let body =
-            RequestBodyBuilder::new().content(JSON, reference(schema)).required(Some(required)).build();
+            RequestBodyBuilder::new().content(JSON, self.refer_to(body)).required(Some(required)).build();
         self.builder = self.builder.request_body(Some(body));
         self
     }
@@ -153,8 +173,15 @@ impl OperationDraft {
         self
     }
 
-    pub(crate) fn answers(self, status: u16, text: &str, schema: &str) -> OperationDraft {
-        self.response(status, text, Some((JSON, reference(schema))))
+    pub(crate) fn answers(mut self, status: u16, text: &str, body: Body) -> OperationDraft {
+        let content = self.refer_to(body);
+        self.response(status, text, Some((JSON, content)))
+    }
+
+    fn refer_to(&mut self, Body(schemas): Body) -> Content {
+        let content = Content::new(Some(Ref::from_schema_name(&schemas[0].0)));
+        self.schemas.extend(schemas);
+        content
     }
 
     pub(crate) fn any_json(self, status: u16, text: &str) -> OperationDraft {
@@ -187,7 +214,7 @@ impl OperationDraft {
         let common = [401, 403, 406, 429, 500, 503];
         for status in statuses.iter().chain(&common) {
             let text = http::StatusCode::from_u16(*status).ok().and_then(|status| status.canonical_reason());
-            self = self.answers(*status, text.unwrap_or_default(), "Error");
+            self = self.answers(*status, text.unwrap_or_default(), body::<Error>());
         }
         self.done()
     }
@@ -197,12 +224,8 @@ impl OperationDraft {
         for (status, response) in self.responses {
             builder = builder.response(status.to_string(), response);
         }
-        builder.build()
+        Operation { spec: builder.build(), schemas: self.schemas }
     }
-}
-
-fn reference(schema: &str) -> Content {
-    Content::new(Some(Ref::from_schema_name(schema)))
 }
 
 fn any_object() -> Schema {

@@ -1,81 +1,13 @@
-//! The schemas of bodies in the API document. Requests are read and answers written without them.
+//! The schemas of requests, and of the responses that are spliced from stored bytes. Every other response is a
+//! type beside its handler.
 #![allow(dead_code, reason = "only their schemas are used")]
 
 use serde_json::{Map, Value};
 use utoipa::ToSchema;
-use utoipa::openapi::schema::Components;
-
-use super::operators::{Cluster, Erasure, Health, Node, NodeName, Obstacle};
-use super::replies::{BeginReply, Chunks, EndReply, IfReplying};
-use crate::api::handlers::compaction::CompactionPlan;
-use crate::api::handlers::root::{Root, RootLinks};
-use crate::api::replies::read::{OpenReplies, OpenReply, ReplyState};
-use crate::api::replies::write::{ChunksWritten, ReplyBegun};
-
-/// A component for every schema.
-pub(super) fn components() -> Components {
-    Components::builder()
-        .schema_from::<Conversation>()
-        .schema_from::<Settings>()
-        .schema_from::<ForkOf>()
-        .schema_from::<Policy>()
-        .schema_from::<PolicyConfig>()
-        .schema_from::<SkipKind>()
-        .schema_from::<Status>()
-        .schema_from::<ConversationList>()
-        .schema_from::<ContextList>()
-        .schema_from::<Part>()
-        .schema_from::<Format>()
-        .schema_from::<NewMessage>()
-        .schema_from::<AppendEvents>()
-        .schema_from::<AppendMessages>()
-        .schema_from::<Appended>()
-        .schema_from::<Message>()
-        .schema_from::<EventPage>()
-        .schema_from::<MessagePage>()
-        .schema_from::<EventTail>()
-        .schema_from::<MessageTail>()
-        .schema_from::<Window>()
-        .schema_from::<OverBudget>()
-        .schema_from::<RequestNote>()
-        .schema_from::<WindowMessage>()
-        .schema_from::<Segment>()
-        .schema_from::<SegmentType>()
-        .schema_from::<LeftOut>()
-        .schema_from::<CompactionPlan>()
-        .schema_from::<Compact>()
-        .schema_from::<Compacted>()
-        .schema_from::<crate::api::handlers::edits::EditList>()
-        .schema_from::<Rewind>()
-        .schema_from::<RewoundEvents>()
-        .schema_from::<RewoundMessages>()
-        .schema_from::<IfReplying>()
-        .schema_from::<BeginReply>()
-        .schema_from::<ReplyBegun>()
-        .schema_from::<Chunks>()
-        .schema_from::<ChunksWritten>()
-        .schema_from::<EndReply>()
-        .schema_from::<ReplyState>()
-        .schema_from::<OpenReplies>()
-        .schema_from::<OpenReply>()
-        .schema_from::<Root>()
-        .schema_from::<RootLinks>()
-        .schema_from::<Health>()
-        .schema_from::<NodeName>()
-        .schema_from::<Cluster>()
-        .schema_from::<Node>()
-        .schema_from::<Erasing>()
-        .schema_from::<ErasedWords>()
-        .schema_from::<Erasure>()
-        .schema_from::<Obstacle>()
-        .schema_from::<Error>()
-        .schema_from::<Range>()
-        .build()
-}
 
 /// A conversation's settings and state.
 #[derive(ToSchema)]
-struct Conversation {
+pub(crate) struct Conversation {
     id: String,
     #[schema(minimum = 1, maximum = 9_007_199_254_740_991_u64)]
     token_budget: u64,
@@ -101,7 +33,7 @@ struct Conversation {
 
 #[derive(ToSchema)]
 #[schema(rename_all = "snake_case")]
-enum Status {
+pub(crate) enum Status {
     Active,
     /// Deleted: it can be read and replayed, but refuses writes.
     Tombstoned,
@@ -110,7 +42,7 @@ enum Status {
 /// Settings to change. Those that are omitted stay as they are. The defaults of a new conversation are a
 /// budget of 8,000 tokens, a ratio of 0.7 and the policy `last_n`.
 #[derive(ToSchema)]
-struct Settings {
+pub(crate) struct Settings {
     #[schema(minimum = 1, maximum = 9_007_199_254_740_991_u64)]
     token_budget: Option<u64>,
     /// If it is omitted, `policy.config.trigger_ratio` and `policy.trigger_ratio` are read.
@@ -140,7 +72,7 @@ struct Settings {
 
 /// The conversation to copy. Its settings and metadata are copied, too.
 #[derive(ToSchema)]
-struct ForkOf {
+pub(crate) struct ForkOf {
     id: String,
     /// The last event that is copied.
     at_seq: u64,
@@ -148,7 +80,7 @@ struct ForkOf {
 
 /// How windows are built.
 #[derive(ToSchema)]
-struct Policy {
+pub(crate) struct Policy {
     #[schema(pattern = "^(last_n|skip_parts|strip_tool_results|manual|budget)$")]
     strategy: Option<String>,
     config: Option<PolicyConfig>,
@@ -156,7 +88,7 @@ struct Policy {
 
 /// Members that the strategy does not use are stored and ignored.
 #[derive(ToSchema)]
-struct PolicyConfig {
+pub(crate) struct PolicyConfig {
     /// Most messages in the window, the newest ones. 400 by default.
     #[schema(minimum = 1)]
     limit: Option<u64>,
@@ -183,27 +115,10 @@ struct PolicyConfig {
 /// The beginning of a part's type.
 #[derive(ToSchema)]
 #[schema(min_length = 1)]
-struct SkipKind(String);
-
-/// An erasure that has begun.
-#[derive(ToSchema)]
-struct Erasing {
-    /// The number of the erasure. `GET /v1/erasures/{erasure}` tells how far it is.
-    erasure: u64,
-}
-
-/// The erasure of what one message said, which has begun.
-#[derive(ToSchema)]
-struct ErasedWords {
-    /// The number of the erasure. `GET /v1/erasures/{erasure}` tells how far it is.
-    erasure: u64,
-    version: u64,
-    /// The ranges of summaries that cover the message. They may still repeat what it said.
-    summaries: Vec<Range>,
-}
+pub(crate) struct SkipKind(String);
 
 #[derive(ToSchema)]
-struct ConversationList {
+pub(crate) struct ConversationList {
     conversations: Vec<Conversation>,
     /// The `cursor` of the next page. Null if there is none. An empty page may have one.
     #[schema(required)]
@@ -211,7 +126,7 @@ struct ConversationList {
 }
 
 #[derive(ToSchema)]
-struct ContextList {
+pub(crate) struct ContextList {
     contexts: Vec<Conversation>,
     /// The `cursor` of the next page. Null if there is none. An empty page may have one.
     #[schema(required)]
@@ -221,18 +136,18 @@ struct ContextList {
 /// A part of a message: its `type`, and the members of that type.
 #[derive(ToSchema)]
 #[schema(example = json!({"type": "text", "text": "Hello"}))]
-struct Part(Map<String, Value>);
+pub(crate) struct Part(Map<String, Value>);
 
 /// A message as your SDK has it: a `role` with `parts` or `content`, or an item of OpenAI Responses. All
 /// members are kept. `created_at` may say when it was written, in RFC 3339 or in seconds since 1970.
 #[derive(ToSchema)]
 #[schema(example = json!({"role": "user", "content": "Hello"}))]
-pub(super) struct NewMessage(Map<String, Value>);
+pub(crate) struct NewMessage(Map<String, Value>);
 
 /// The SDK that the messages come from. If it is omitted, the server recognises them by their members.
 #[derive(ToSchema)]
 #[schema(rename_all = "kebab-case")]
-pub(super) enum Format {
+pub(crate) enum Format {
     OpenaiChat,
     OpenaiResponses,
     Anthropic,
@@ -245,7 +160,7 @@ macro_rules! append {
     ($name:ident { $event:ident | $events:ident }) => {
         /// One message, or several, which are appended together or not at all.
         #[derive(ToSchema)]
-        struct $name {
+        pub(crate) struct $name {
             $event: Option<NewMessage>,
             #[schema(min_items = 1, max_items = 1000)]
             $events: Option<Vec<NewMessage>>,
@@ -278,35 +193,11 @@ macro_rules! append {
 append!(AppendEvents { event | events });
 append!(AppendMessages { message | messages });
 
-/// Where the appended messages are in the log.
-#[derive(ToSchema)]
-struct Appended {
-    /// For one message.
-    seq: Option<u64>,
-    /// For several messages.
-    first_seq: Option<u64>,
-    /// For several messages.
-    last_seq: Option<u64>,
-    version: u64,
-    /// For one message.
-    #[schema(maximum = 4_294_967_295_u64)]
-    token_estimate: Option<u64>,
-    /// For several messages.
-    token_estimates: Option<Vec<u64>>,
-    /// For several messages, if one of them brought its own id: the seq of each. Some may have been there
-    /// before.
-    seqs: Option<Vec<u64>>,
-    /// Present (`true`) if an earlier request has appended all of it.
-    deduped: Option<bool>,
-    /// Present (`true`) if the request created the conversation.
-    created: Option<bool>,
-}
-
 /// A message of the log, in the stored form, with all members that it had. With `format`, the member
 /// `message` has it as it was sent. If it was sent in another format, `message` has the stored form, and a
 /// member `format` is null.
 #[derive(ToSchema)]
-struct Message {
+pub(crate) struct Message {
     seq: u64,
     /// Without `format`.
     #[schema(nullable = false)]
@@ -336,7 +227,7 @@ struct Message {
 }
 
 #[derive(ToSchema)]
-struct EventPage {
+pub(crate) struct EventPage {
     events: Vec<Message>,
     /// The `cursor` of the next page. Null if a page in descending order is empty.
     #[schema(required)]
@@ -348,7 +239,7 @@ struct EventPage {
 }
 
 #[derive(ToSchema)]
-struct MessagePage {
+pub(crate) struct MessagePage {
     messages: Vec<Message>,
     /// The `cursor` of the next page. Null if a page in descending order is empty.
     #[schema(required)]
@@ -360,7 +251,7 @@ struct MessagePage {
 }
 
 #[derive(ToSchema)]
-struct EventTail {
+pub(crate) struct EventTail {
     events: Vec<Message>,
     /// The `offset` of the next older page. Null at the beginning of the log.
     #[schema(required)]
@@ -369,7 +260,7 @@ struct EventTail {
 }
 
 #[derive(ToSchema)]
-struct MessageTail {
+pub(crate) struct MessageTail {
     messages: Vec<Message>,
     /// The `offset` of the next older page. Null at the beginning of the log.
     #[schema(required)]
@@ -379,7 +270,7 @@ struct MessageTail {
 
 /// What to send to a model: `messages`, or with `format` a `request`.
 #[derive(ToSchema)]
-struct Window {
+pub(crate) struct Window {
     version: u64,
     /// Without `format`.
     messages: Option<Vec<WindowMessage>>,
@@ -408,20 +299,20 @@ struct Window {
 
 /// A message that must be in the window, but does not fit into the budget.
 #[derive(ToSchema)]
-struct OverBudget {
+pub(crate) struct OverBudget {
     seq: u64,
     token_count: u64,
 }
 
 #[derive(ToSchema)]
-struct RequestNote {
+pub(crate) struct RequestNote {
     seq: u64,
     text: String,
 }
 
 /// A message of a window. It comes from the log or from a summary.
 #[derive(ToSchema)]
-struct WindowMessage {
+pub(crate) struct WindowMessage {
     seq: u64,
     /// For a message of a summary: the last seq that the summary covers. `seq` is the first.
     #[schema(nullable = false)]
@@ -437,7 +328,7 @@ struct WindowMessage {
 
 /// A range of the log that the window covers.
 #[derive(ToSchema)]
-struct Segment {
+pub(crate) struct Segment {
     r#type: SegmentType,
     from_seq: u64,
     to_seq: u64,
@@ -445,14 +336,14 @@ struct Segment {
 
 #[derive(ToSchema)]
 #[schema(rename_all = "snake_case")]
-enum SegmentType {
+pub(crate) enum SegmentType {
     Summary,
     Live,
 }
 
 /// A range of the log that is not in the window, and why.
 #[derive(ToSchema)]
-struct LeftOut {
+pub(crate) struct LeftOut {
     from_seq: u64,
     to_seq: u64,
     reason: String,
@@ -463,7 +354,7 @@ struct LeftOut {
 
 /// Replaces a range of the window by a summary. The log stays as it is.
 #[derive(ToSchema)]
-struct Compact {
+pub(crate) struct Compact {
     /// The first seq to replace. By default, the first one of the log.
     #[schema(minimum = 1)]
     from_seq: Option<u64>,
@@ -489,14 +380,9 @@ struct Compact {
     system: Option<String>,
 }
 
-#[derive(ToSchema)]
-struct Compacted {
-    version: u64,
-}
-
 /// Takes back everything after `to_seq`.
 #[derive(ToSchema)]
-struct Rewind {
+pub(crate) struct Rewind {
     /// The last seq that stays. 0 takes back everything, and a negative number as many of the newest.
     to_seq: i64,
     /// The SDK in whose form the answer has the messages that were taken back.
@@ -512,7 +398,7 @@ macro_rules! rewound {
     ($name:ident { $events:ident }) => {
         /// The messages that were taken back, without those that had been taken back before.
         #[derive(ToSchema)]
-        struct $name {
+        pub(crate) struct $name {
             version: u64,
             from_seq: u64,
             /// Below `from_seq` if there was nothing to take back. Then the version has not changed.
@@ -527,44 +413,59 @@ macro_rules! rewound {
 rewound!(RewoundEvents { events });
 rewound!(RewoundMessages { messages });
 
-/// Why a request was not served.
+/// Names a node. By default, the one that receives the request.
 #[derive(ToSchema)]
-struct Error {
-    /// A code for programs.
-    error: String,
-    /// A sentence for people. It names the field that is wrong.
-    message: String,
-    /// With `conflict`.
-    expected_version: Option<u64>,
-    /// With `conflict`.
-    current_version: Option<u64>,
-    /// With `invalid_range`: the summary that the range would cut through, or the range that was taken back
-    /// before.
-    covering: Option<Range>,
-    /// With `too_large`.
-    limit_bytes: Option<u64>,
-    /// With `over_budget`: the message that does not fit. With `event_id_taken`: the one that has the id.
-    seq: Option<u64>,
-    /// With `over_budget`.
-    token_count: Option<u64>,
-    /// With `over_budget`.
-    budget_tokens: Option<u64>,
-    /// With `awaiting_results`.
-    tool_call_ids: Option<Vec<String>>,
-    /// With `replying`: the ids of the open replies.
-    replies: Option<Vec<String>>,
-    /// With `reply_ended`.
-    status: Option<String>,
-    /// With `chunk_gap`: the number of the first missing chunk.
-    next: Option<u64>,
-    /// With `rate_limited` and `erased`.
-    retry_after_ms: Option<u64>,
-    /// With `internal` and `unknown_outcome`: the id under which the server's log has the request.
-    request_id: Option<String>,
+#[serde(deny_unknown_fields)]
+pub(crate) struct NodeName {
+    name: Option<String>,
 }
 
 #[derive(ToSchema)]
-struct Range {
-    from_seq: u64,
-    to_seq: u64,
+pub(crate) struct BeginReply {
+    /// A provider's format, `text` (chunks are strings), or `json` (chunks are relayed, never assembled).
+    format: String,
+    /// The metadata of the finished message.
+    metadata: Option<Map<String, Value>>,
+    /// Counts the tokens of the finished message in place of the node's estimator.
+    estimator: Option<String>,
+    /// How long the writer may be silent before the reply is abandoned, 30 by default.
+    #[schema(minimum = 5, maximum = 600)]
+    idle_seconds: Option<u32>,
+    /// For `ai-sdk`: the seq of the message that this reply continues and replaces.
+    continues: Option<u64>,
+    /// Returns a new `writer` for a reply that is open, and fences the old one.
+    take_over: Option<bool>,
+    if_version: Option<u64>,
+    if_replying: Option<IfReplying>,
+}
+
+/// What happens while a reply is open: `reject` (the default), `stop` it first, or `proceed` beside it.
+#[derive(ToSchema)]
+#[schema(rename_all = "lowercase")]
+pub(crate) enum IfReplying {
+    Reject,
+    Stop,
+    Proceed,
+}
+
+#[derive(ToSchema)]
+pub(crate) struct Chunks {
+    /// Empty for a heartbeat.
+    chunks: Vec<Value>,
+}
+
+#[derive(ToSchema)]
+pub(crate) struct EndReply {
+    /// The number of chunks that were sent.
+    next: Option<u64>,
+    /// Reports that the model call has failed.
+    failed: Option<bool>,
+    /// Appended in place of the assembled message.
+    events: Option<Vec<NewMessage>>,
+    /// Another name of `events`.
+    messages: Option<Vec<NewMessage>>,
+    /// The format of these messages, by default that of the reply.
+    format: Option<Format>,
+    /// Counts the tokens of these messages in place of the node's estimator.
+    estimator: Option<String>,
 }

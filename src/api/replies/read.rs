@@ -13,7 +13,7 @@ use super::{RETRY_PAUSE, ReplyName, find};
 use crate::api::dialect::Dialect;
 use crate::api::error::ApiError;
 use crate::api::extract::{AcceptsJson, Id, Params};
-use crate::api::openapi::{Kind, Operation, describe};
+use crate::api::openapi::{Kind, Operation, body, describe};
 use crate::api::scope::{Scope, StreamPermit};
 use crate::api::wire::answer;
 use crate::api::wire::query::{FromQuery, Query};
@@ -90,7 +90,7 @@ pub(crate) fn list_doc(dialect: Dialect) -> Operation {
     describe(&format!("list_replies_of_{}", dialect.resource()), "List the open replies")
         .id()
         .freshness()
-        .answers(200, "The open replies, oldest first.", "OpenReplies")
+        .answers(200, "The open replies, oldest first.", body::<OpenReplies>())
         .fails(&[400, 404])
 }
 
@@ -132,7 +132,7 @@ pub(crate) fn get_doc(dialect: Dialect) -> Operation {
         .id()
         .reply()
         .query("wait", Kind::Within(0, WAIT_SECONDS_MAX), "Wait up to this many seconds for the end.")
-        .answers(200, "Its status and `next`, or its outcome.", "ReplyState")
+        .answers(200, "Its status and `next`, or its outcome.", body::<ReplyState>())
         .fails(&[400, 404])
 }
 

@@ -15,7 +15,7 @@ use crate::api::body_parser::Counter;
 use crate::api::dialect::Dialect;
 use crate::api::error::ApiError;
 use crate::api::extract::{AcceptsJson, BatchBody, Id, JsonBody, Params};
-use crate::api::openapi::{Kind, Operation, describe};
+use crate::api::openapi::{Kind, Operation, body, describe, schema};
 use crate::api::precondition::Preconditions;
 use crate::api::scope::{Scope, StreamPermit};
 use crate::api::wire::answer;
@@ -82,9 +82,9 @@ pub(crate) fn begin_doc(dialect: Dialect) -> Operation {
         .id()
         .reply()
         .guarded()
-        .takes("BeginReply", true)
-        .answers(200, "Taken over, or begun before.", "ReplyBegun")
-        .answers(201, "Begun.", "ReplyBegun")
+        .takes(body::<schema::BeginReply>(), true)
+        .answers(200, "Taken over, or begun before.", body::<ReplyBegun>())
+        .answers(201, "Begun.", body::<ReplyBegun>())
         .fails(&[400, 404, 408, 409, 413, 415])
 }
 
@@ -142,8 +142,8 @@ pub(crate) fn chunks_doc(dialect: Dialect) -> Operation {
             Kind::Number,
             "The number of the first chunk. Required, except for a pipe or a heartbeat.",
         )
-        .takes("Chunks", true)
-        .answers(200, "Committed. A pipe gets the outcome instead, as from `/end`.", "ChunksWritten")
+        .takes(body::<schema::Chunks>(), true)
+        .answers(200, "Committed. A pipe gets the outcome instead, as from `/end`.", body::<ChunksWritten>())
         .fails(&[400, 404, 408, 409, 413, 415])
 }
 
@@ -191,8 +191,8 @@ pub(crate) fn end_doc(dialect: Dialect) -> Operation {
         .id()
         .reply()
         .query("writer", Kind::Text, WRITER)
-        .takes("EndReply", false)
-        .answers(200, "The outcome, also if the reply had ended before.", "ReplyState")
+        .takes(body::<schema::EndReply>(), false)
+        .answers(200, "The outcome, also if the reply had ended before.", body::<ReplyState>())
         .fails(&[400, 404, 408, 409, 413, 415])
 }
 
@@ -209,6 +209,6 @@ pub(crate) fn stop_doc(dialect: Dialect) -> Operation {
     describe(&format!("stop_reply_of_{}", dialect.resource()), "Stop a reply and append its text so far")
         .id()
         .reply()
-        .answers(200, "The outcome, also if the reply had ended before.", "ReplyState")
+        .answers(200, "The outcome, also if the reply had ended before.", body::<ReplyState>())
         .fails(&[400, 404])
 }

@@ -6,6 +6,7 @@ use std::ops::RangeInclusive;
 use axum::body::Body;
 use axum::response::Response;
 use http::{HeaderValue, StatusCode, header};
+use serde::Serialize;
 
 use super::cursor;
 use super::json_writer::Json;
@@ -19,7 +20,7 @@ use crate::formats::Format;
 use crate::formats::original::Original;
 use crate::formats::request::{Note, Request};
 use crate::formats::view::View;
-use crate::shards::{ErasureStatus, EventPage, ListPage, Obstacle, StoredEvent, Window, WindowMessage};
+use crate::shards::{EventPage, ListPage, StoredEvent, Window, WindowMessage};
 
 /// Bytes that an event takes in an answer besides its body: seq, token count, time and their keys.
 const STAMPS_BYTES: usize = 128;
@@ -181,11 +182,9 @@ pub(crate) fn json(status: StatusCode, value: &impl serde::Serialize) -> Respons
     respond(status, serde_json::to_vec(value).expect("a response has only strings as keys"))
 }
 
-/// The answer to a write that only has a new version to tell.
-pub(crate) fn version(version: u64) -> Response {
-    let mut json = Json::with_capacity(32);
-    json.raw(r#"{"version":"#).number(version).raw("}");
-    respond(StatusCode::OK, json)
+/// Answers with a type from which the API document also takes the schema.
+pub(crate) fn json(status: StatusCode, body: &impl Serialize) -> Response {
+    respond(status, serde_json::to_vec(body).expect("responses have only strings as keys"))
 }
 
 /// A conversation with its settings and state.
@@ -198,60 +197,6 @@ pub(crate) fn conversation(
     let mut json = Json::with_capacity(512);
     json.conversation(scope, id, description);
     respond(status, json)
-}
-
-/// The answer to an erasure, which begins here: the number by which a client asks how far it is.
-pub(crate) fn erasing(number: u64) -> Response {
-    let mut json = Json::with_capacity(40);
-    json.raw(r#"{"erasure":"#).number(number).raw("}");
-    respond(StatusCode::ACCEPTED, json)
-}
-
-/// The same for what one event said. `summaries` are the ranges of those that may still tell of it.
-pub(crate) fn erasing_event(number: u64, version: u64, summaries: &[(u64, u64)]) -> Response {
-    let mut json = Json::with_capacity(96);
-    json.raw(r#"{"erasure":"#).number(number).raw(r#","version":"#).number(version);
-    json.summaries(summaries);
-    json.raw("}");
-    respond(StatusCode::ACCEPTED, json)
-}
-
-/// How far an erasure is. A confined caller gets only the times, since the number may be another tenant's.
-pub(crate) fn erasure(number: u64, status: &ErasureStatus, is_confined: bool) -> Response {
-    let mut json = Json::with_capacity(256);
-    json.raw(r#"{"erasure":"#).number(number);
-    if !is_confined {
-        json.raw(r#","of":"#).string(if status.seq == 0 { "conversation" } else { "event" });
-    }
-    json.raw(r#","erased_at":"#).time(status.erased_at_ms);
-    json.raw(r#","due_at":"#).time(status.due_at_ms).raw(r#","done_at":"#);
-    match status.done_at_ms {
-        Some(ms) => json.time(ms),
-        None => json.raw("null"),
-    };
-    if is_confined {
-        json.raw("}");
-        return respond(StatusCode::OK, json);
-    }
-    json.raw(r#","waits_for":"#).list(&status.waits_for, |json, obstacle| {
-        match obstacle {
-            Obstacle::Node { name, why } => {
-                json.raw(r#"{"node":"#).string(name).raw(r#","why":"#).string(why);
-            }
-            Obstacle::Archive { why } => {
-                json.raw(r#"{"archive":"#).string(why);
-            }
-            Obstacle::Forks => {
-                json.raw(r#"{"forks":"one is still being copied""#);
-            }
-        }
-        json.raw("}");
-    });
-    json.raw(r#","left_with":"#).list(&status.left_with, |json, name| {
-        json.string(name);
-    });
-    json.raw("}");
-    respond(StatusCode::OK, json)
 }
 
 /// A page of conversations.
@@ -279,53 +224,6 @@ pub(crate) fn listing(scope: &Scope, page: &ListPage) -> Result<Response, ApiErr
     };
     json.raw("}");
     Ok(respond(StatusCode::OK, json))
-}
-
-/// What an append has done.
-pub(crate) struct Appended {
-    pub first_seq: u64,
-    pub last_seq: u64,
-    pub version: u64,
-    pub token_counts: Vec<u32>,
-    /// The seq of every event, if some of them may have been there before. Else empty.
-    pub seqs: Vec<u64>,
-    /// The append has created the conversation.
-    pub created: bool,
-    /// An earlier request has done it.
-    pub deduped: bool,
-}
-
-/// The answer to an append. A client that sent a list of events gets lists.
-pub(crate) fn appended(appended: &Appended, is_batch: bool) -> Response {
-    let Appended { first_seq, last_seq, version, token_counts, seqs, created, deduped } = appended;
-    let mut json = Json::with_capacity(96 + 8 * (token_counts.len() + seqs.len()));
-    if is_batch {
-        json.raw(r#"{"first_seq":"#).number(*first_seq).raw(r#","last_seq":"#).number(*last_seq);
-    } else {
-        json.raw(r#"{"seq":"#).number(*first_seq);
-    }
-    json.raw(r#","version":"#).number(*version);
-    if is_batch {
-        json.raw(r#","token_estimates":"#).list(token_counts, |json, count| {
-            json.number((*count).into());
-        });
-        if !seqs.is_empty() {
-            json.raw(r#","seqs":"#).list(seqs, |json, seq| {
-                json.number(*seq);
-            });
-        }
-    } else {
-        let count = token_counts.first().copied().unwrap_or_default();
-        json.raw(r#","token_estimate":"#).number(count.into());
-    }
-    if *created {
-        json.raw(r#","created":true"#);
-    }
-    if *deduped {
-        json.raw(r#","deduped":true"#);
-    }
-    json.raw("}");
-    respond(if *deduped { StatusCode::OK } else { StatusCode::CREATED }, json)
 }
 
 /// One event of the log.

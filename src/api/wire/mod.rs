@@ -1,8 +1,8 @@
 //! Converts between bytes on the wire and domain values: JSON bodies, query parameters, entity tags.
 
 pub(crate) mod answer;
-pub(crate) mod cluster_status;
 pub(crate) mod cursor;
+pub(crate) mod error_body;
 pub(crate) mod etag;
 pub(crate) mod json_writer;
 pub(crate) mod media_type;

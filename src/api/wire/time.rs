@@ -22,6 +22,17 @@ pub(crate) fn parse(text: &str) -> Option<u64> {
     Some(ms.clamp(0, LAST_MS.into()) as u64)
 }
 
+/// Milliseconds since 1970, as a field of a response.
+pub(crate) struct Time(pub u64);
+
+impl serde::Serialize for Time {
+    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let mut text = Vec::new();
+        Timestamps::new().push(&mut text, self.0);
+        serializer.serialize_str(&String::from_utf8_lossy(&text))
+    }
+}
+
 /// Formats timestamps. Those of one answer are mostly of one day, so it keeps the date of the last one.
 pub(crate) struct Timestamps {
     days: u32,

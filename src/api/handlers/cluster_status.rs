@@ -1,0 +1,113 @@
+//! The status of the cluster, as operators get it.
+
+use std::collections::BTreeMap;
+
+use serde::Serialize;
+use utoipa::ToSchema;
+
+use crate::shards::placement::GROUPS;
+use crate::shards::{ClusterStatus, LinkStatus, NodeState, NodeStatus};
+
+#[derive(Serialize, ToSchema)]
+pub(super) struct Cluster {
+    /// Null until the node belongs to a cluster.
+    cluster_id: Option<String>,
+    /// The name of the node that answers. Links and lag are as it sees them.
+    answered_by: String,
+    /// The version of the cluster state. It rises with every change.
+    version: u64,
+    /// Number of groups that conversations are spread over. Here and below, the group of the cluster state
+    /// does not count.
+    groups: u64,
+    /// Groups that no node in reach leads.
+    groups_without_leader: u64,
+    /// The numbers of the groups that cannot elect a leader, because most of their nodes are unreachable.
+    groups_without_quorum: Vec<u16>,
+    /// The numbers of the groups of which no node is reachable.
+    groups_without_replica: Vec<u16>,
+    /// Groups that do not have all the members they should have.
+    moving: u64,
+    /// For each group number, the name of the node that leads it. 256 is the group of the cluster state.
+    #[schema(value_type = Object)]
+    leaders_by_group: BTreeMap<u16, String>,
+    nodes: Vec<Node>,
+}
+
+#[derive(Serialize, ToSchema)]
+struct Node {
+    name: String,
+    id: String,
+    address: String,
+    #[schema(pattern = "^(joining|active|draining)$")]
+    state: &'static str,
+    /// Whether the node that answers has a link to this one.
+    #[schema(pattern = "^(up|down)$")]
+    link: &'static str,
+    /// For how long the link has been up or down.
+    link_seconds: Option<u64>,
+    /// Why the link is down.
+    link_error: Option<String>,
+    /// Round-trip time of the last ping.
+    rtt_us: Option<u64>,
+    /// Conversation groups that the node hosts. If it does not answer, those that it should host.
+    groups: u64,
+    /// Conversation groups that the node leads.
+    leaders: u64,
+    /// Committed log entries that the node has not applied yet. Null if it does not answer.
+    lag: Option<u64>,
+    /// Rises with every start of the node.
+    incarnation: Option<u64>,
+    /// The lowest and the highest version of the peer protocol that the node speaks.
+    #[schema(min_items = 2, max_items = 2)]
+    protocol: Vec<u16>,
+}
+
+impl Cluster {
+    pub(super) fn new(answered_by: &str, status: ClusterStatus) -> Cluster {
+        Cluster {
+            cluster_id: status.cluster.map(hex),
+            answered_by: answered_by.to_owned(),
+            version: status.version,
+            groups: GROUPS.into(),
+            groups_without_leader: status.groups_without_leader as u64,
+            groups_without_quorum: status.groups_without_quorum,
+            groups_without_replica: status.groups_without_replica,
+            moving: status.moving as u64,
+            leaders_by_group: status.leaders,
+            nodes: status.nodes.into_iter().map(Node::from).collect(),
+        }
+    }
+}
+
+impl From<NodeStatus> for Node {
+    fn from(node: NodeStatus) -> Node {
+        let (link, lasting, link_error, round_trip) = match node.link {
+            LinkStatus::Here => ("up", None, None, None),
+            LinkStatus::Up { lasting, round_trip } => ("up", Some(lasting), None, round_trip),
+            LinkStatus::Down { lasting, why } => ("down", lasting, why, None),
+        };
+        Node {
+            name: node.name,
+            id: hex(node.id),
+            address: node.address,
+            state: match node.standing {
+                NodeState::Joining => "joining",
+                NodeState::Active => "active",
+                NodeState::Draining => "draining",
+            },
+            link,
+            link_seconds: lasting.map(|lasting| lasting.as_secs()),
+            link_error,
+            rtt_us: round_trip.map(|round_trip| round_trip.as_micros() as u64),
+            groups: node.groups as u64,
+            leaders: node.leaders as u64,
+            lag: node.lag,
+            incarnation: node.incarnation,
+            protocol: vec![node.protocol.0, node.protocol.1],
+        }
+    }
+}
+
+fn hex(id: u128) -> String {
+    format!("{id:032x}")
+}
