@@ -146,6 +146,22 @@ async fn with_cut_to_photos_go_in_batches() {
 }
 
 #[tokio::test]
+async fn an_old_request_stays_the_same_when_cut_to_changes() {
+    let (client, id) = (Client::shared(CONVERSATIONS), fresh("old-request"));
+    let settings = |cut_to: f64| json!({"token_budget": 1_000_000, "policy": {"config": {"cut_to": cut_to}}});
+    client.put(&id, settings(0.5)).await.expect(201);
+    let image = json!({"type": "image_url", "image_url": {"url": "https://example.com/a.png"}});
+    // One more than Anthropic takes.
+    let events = vec![json!({"role": "user", "content": [image]}); 101];
+    client.post(&id, json!({"events": events})).await.expect(201);
+    let images = async |query| window(&client, &id, query).await.to_string().matches(r#""image""#).count();
+    assert_eq!(images("format=anthropic").await, 50);
+    client.put(&id, settings(0.9)).await.expect(200);
+    assert_eq!(images("format=anthropic").await, 90);
+    assert_eq!(images("format=anthropic&at_version=101").await, 50);
+}
+
+#[tokio::test]
 async fn a_request_may_name_its_estimator() {
     let (client, id) = (Client::shared(CONVERSATIONS), fresh("estimator"));
     let message = json!({"role": "user", "content": "twelve chars"});

@@ -16,7 +16,7 @@ use crate::api::window_cache::Rendered;
 use crate::api::wire::answer;
 use crate::api::wire::etag::ConditionalGet;
 use crate::api::wire::query::{FromQuery, Query};
-use crate::conversation::{ConversationId, Description, OverBudget, Policy, Revision, WindowQuery};
+use crate::conversation::{ConversationId, Description, OverBudget, Revision, WindowQuery};
 use crate::formats::Format;
 use crate::formats::request::{self, Target};
 use crate::shards::{Consistency, ReadOptions, Window};
@@ -148,13 +148,13 @@ async fn render(
     let window = window.ok_or(ApiError::NotFound)?;
     let body = match target {
         None => answer::window(&window, query.explain).finish().into(),
-        Some(target) => request_of(&window, target, &current.policy, query.explain)?,
+        Some(target) => request_of(&window, target, query.explain)?,
     };
     Ok(Rendered { version: window.version, used_tokens: window.used_tokens, body })
 }
 
 /// The window as the next request to a provider's model.
-fn request_of(window: &Window, target: Target, policy: &Bytes, explain: bool) -> Result<Bytes, ApiError> {
+fn request_of(window: &Window, target: Target, explain: bool) -> Result<Bytes, ApiError> {
     if let Some(OverBudget { seq, token_count, budget_tokens }) = window.over_budget {
         return Err(ApiError::OverBudget { seq, token_count, budget_tokens });
     }
@@ -164,12 +164,8 @@ fn request_of(window: &Window, target: Target, policy: &Bytes, explain: bool) ->
     });
     let messages: Vec<_> = shown.collect();
     let rebound = window.cut.map_or(u64::MAX, |cut| cut.rebound);
-    let make = |cut_to| request::request(request::Window { messages: &messages, rebound, cut_to }, target);
-    // The policy is parsed only in the rare case that it matters.
-    let made = make(None).and_then(|made| {
-        let cut_to = || Policy::parse(policy.clone()).ok()?.cut_to();
-        (made.displaced_by > 0).then(cut_to).flatten().map_or(Ok(made), |share| make(Some(share)))
-    });
+    let made =
+        request::request(request::Window { messages: &messages, rebound, cut_to: window.cut_to }, target);
     let made = made.map_err(|unready| match unready {
         request::Unready::AwaitingResults { ids } => ApiError::AwaitingResults(ids),
         damaged @ request::Unready::Damaged { .. } => ApiError::Internal(damaged.to_string()),

@@ -74,7 +74,7 @@ pub(super) fn assemble(parts: WindowParts<'_, '_>, explain: bool) -> WindowPlan 
         messages: out.messages,
         left_out: merged(left_out),
         shortened,
-        cut_to_percent: view.settings.policy.cut_to().map(|share| (share * 100.0).round() as u8),
+        cut_to: view.settings.policy.cut_to(),
     }
 }
 

@@ -77,7 +77,7 @@ pub enum PlanError {
 }
 
 /// A window. Its messages are in the order in which a model reads them.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Debug)]
 pub struct WindowPlan {
     /// The version as of which the window is planned.
     pub version: u64,
@@ -100,7 +100,7 @@ pub struct WindowPlan {
     /// Sorted by seq.
     pub shortened: Vec<Shortened>,
     /// The policy's `cut_to`, for limits that are applied after planning.
-    pub cut_to_percent: Option<u8>,
+    pub cut_to: Option<f64>,
 }
 
 /// A tool result of which a window shows only the beginning and the end.

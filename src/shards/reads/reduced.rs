@@ -126,7 +126,7 @@ impl Reduced {
         cache: &PlaceholderCache,
         limits: SizeLimits,
     ) -> Result<(), ReadError> {
-        let after_cut = limits.with_media / 100 * u64::from(plan.cut_to_percent.unwrap_or(100));
+        let after_cut = limits.with_media / 100 * (plan.cut_to.unwrap_or(1.0) * 100.0).round() as u64;
         let (mut bytes, mut oldest) = (WINDOW_FRAME_BYTES, 0);
         for (index, newest) in plan.messages.iter().enumerate() {
             bytes += WINDOW_ENTRY_BYTES + self.bytes(newest);

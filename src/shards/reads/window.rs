@@ -119,6 +119,7 @@ async fn fetch(
         compaction_due: summaries.is_due,
         over_budget: plan.over_budget,
         cut: plan.cut,
+        cut_to: plan.cut_to,
         segments: plan.segments,
         messages,
         left_out: plan.left_out,

@@ -325,6 +325,7 @@ prop_compose! {
             messages: messages.into_iter().map(message).collect(),
             left_out: left_out.into_iter().map(left).collect(),
             compaction_due: needs_compaction,
+            cut_to: cut.map(|_| 0.5),
             summaries_left_out: vec![(used_tokens, version)],
             notes: notes.into_iter().map(|(seq, text)| WindowNote { seq, text }).collect(),
         }

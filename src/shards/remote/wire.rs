@@ -188,6 +188,8 @@ pub(in crate::shards) struct Window {
     pub over_budget: Option<OverBudget>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cut: Option<Cut>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cut_to: Option<f64>,
     pub segments: Vec<Segment>,
     pub messages: Vec<WindowMessage>,
     pub left_out: Vec<LeftOut>,

@@ -39,6 +39,8 @@ pub struct Window {
     pub over_budget: Option<OverBudget>,
     /// Only for windows that are rendered as provider requests.
     pub cut: Option<Cut>,
+    /// The policy's `cut_to` at this version.
+    pub cut_to: Option<f64>,
     pub segments: Vec<Segment>,
     pub messages: Vec<WindowMessage>,
     /// Only if the query asked for an explanation.
