@@ -5,6 +5,8 @@
 use serde_json::{Map, Value};
 use utoipa::ToSchema;
 
+use crate::api::wire::error_body::Range;
+
 /// A conversation's settings and state.
 #[derive(ToSchema)]
 pub(crate) struct Conversation {

@@ -192,7 +192,7 @@ pub(crate) fn end_doc(dialect: Dialect) -> Operation {
         .reply()
         .query("writer", Kind::Text, WRITER)
         .takes(body::<schema::EndReply>(), false)
-        .answers(200, "The outcome, also if the reply had ended before.", body::<ReplyState>())
+        .answers(200, "The outcome, also if the reply had ended before.", body::<read::ReplyState>())
         .fails(&[400, 404, 408, 409, 413, 415])
 }
 
@@ -209,6 +209,6 @@ pub(crate) fn stop_doc(dialect: Dialect) -> Operation {
     describe(&format!("stop_reply_of_{}", dialect.resource()), "Stop a reply and append its text so far")
         .id()
         .reply()
-        .answers(200, "The outcome, also if the reply had ended before.", body::<ReplyState>())
+        .answers(200, "The outcome, also if the reply had ended before.", body::<read::ReplyState>())
         .fails(&[400, 404])
 }

@@ -178,13 +178,8 @@ pub(crate) fn respond(status: StatusCode, text: impl Into<Body>) -> Response {
 }
 
 /// Answers with a value whose type is also its schema in the API document.
-pub(crate) fn json(status: StatusCode, value: &impl serde::Serialize) -> Response {
+pub(crate) fn json(status: StatusCode, value: &impl Serialize) -> Response {
     respond(status, serde_json::to_vec(value).expect("a response has only strings as keys"))
-}
-
-/// Answers with a type from which the API document also takes the schema.
-pub(crate) fn json(status: StatusCode, body: &impl Serialize) -> Response {
-    respond(status, serde_json::to_vec(body).expect("responses have only strings as keys"))
 }
 
 /// A conversation with its settings and state.

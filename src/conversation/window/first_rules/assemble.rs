@@ -51,7 +51,7 @@ pub(super) fn assemble(
             rebound: u64::MAX,
         }),
         shortened: Vec::new(),
-        cut_to: None,
+        cut_to: view.settings.policy.cut_to(),
         segments: out.segments,
         messages: out.messages,
         left_out: merged(left_out),
