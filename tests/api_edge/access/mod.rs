@@ -1,6 +1,7 @@
 //! Named keys and tokens: who may do what, and who sees what.
 
 mod browser;
+mod chunks;
 #[path = "../../support/jwt.rs"]
 mod jwt;
 mod keys;

@@ -10,7 +10,7 @@ use crate::rng::Rng;
 use crate::streams::Events;
 use crate::support::{Answer, Client, fresh};
 
-const VIEWS: [&str; 3] = ["text", "messages", "all"];
+pub(super) const VIEWS: [&str; 3] = ["text", "messages", "all"];
 
 /// Messages of each format.
 fn messages() -> [(&'static str, Value); 6] {
@@ -89,7 +89,7 @@ fn messages() -> [(&'static str, Value); 6] {
 }
 
 /// Adds fields that no version of the server knows to some of the objects in a value.
-fn add_new_fields(value: &mut Value, rng: &mut Rng) {
+pub(super) fn add_new_fields(value: &mut Value, rng: &mut Rng) {
     match value {
         Value::Array(items) => items.iter_mut().for_each(|item| add_new_fields(item, rng)),
         Value::Object(fields) => {
@@ -104,24 +104,33 @@ fn add_new_fields(value: &mut Value, rng: &mut Rng) {
     }
 }
 
-/// Checks that a view sees its own markers and those of narrower views, and no others.
+pub(super) fn seed() -> u64 {
+    std::env::var("FASTPACA_SEED").map_or(std::process::id().into(), |seed| seed.parse().unwrap())
+}
+
+/// The markers up to that of this view, and the rest. No view is called "", which thus sees none.
+fn markers(view: &str) -> (&[&str], &[&str]) {
+    VIEWS.split_at(VIEWS.iter().position(|name| *name == view).map_or(0, |at| at + 1))
+}
+
 #[track_caller]
-fn check(seen: &str, view: &str, what: &str) {
-    let widest = VIEWS.iter().position(|name| *name == view).unwrap();
-    for (at, marker) in VIEWS.iter().enumerate() {
-        let found = seen
-            .find(&format!("§{marker}"))
-            .map(|start| &seen[seen.floor_char_boundary(start.saturating_sub(300))..]);
-        assert_eq!(
-            found.is_some(),
-            at <= widest,
-            "§{marker} in {what} as {view}: {:.400}",
-            found.unwrap_or(seen)
-        );
+pub(super) fn check_hidden(seen: &str, view: &str, what: &str) {
+    for marker in markers(view).1 {
+        let line = seen.lines().find(|line| line.contains(&format!("§{marker}")));
+        assert_eq!(line, None, "§{marker} in {what} as {view}");
     }
 }
 
-fn whole(answer: &Answer) -> String {
+/// Checks that a view sees its own markers and those of narrower views, and no others.
+#[track_caller]
+pub(super) fn check(seen: &str, view: &str, what: &str) {
+    check_hidden(seen, view, what);
+    for marker in markers(view).0 {
+        assert!(seen.contains(&format!("§{marker}")), "no §{marker} in {what} as {view}: {seen}");
+    }
+}
+
+pub(super) fn whole(answer: &Answer) -> String {
     format!("{:?} {}\n", answer.headers, answer.text)
 }
 
@@ -151,9 +160,8 @@ async fn everything(id: &str, format: &str, view: &str) -> String {
 
 #[tokio::test]
 async fn no_response_or_frame_has_what_the_view_hides() {
-    let random = || std::process::id().into();
-    let seed = std::env::var("FASTPACA_SEED").map_or_else(|_| random(), |seed| seed.parse().unwrap());
-    let (backend, mut rng) = (client(ROOT), Rng::new(seed));
+    let (backend, seed) = (client(ROOT), seed());
+    let mut rng = Rng::new(seed);
     for (format, mut events) in messages() {
         let id = format!("acme/{}/chat", fresh("views"));
         let path = in_path(&id);
