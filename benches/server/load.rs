@@ -44,18 +44,19 @@ pub(crate) struct Signed<T> {
     pub(crate) work: T,
     /// Reads take turns with these.
     #[serde(default)]
-    pub(crate) readers: Vec<String>,
-    pub(crate) writer: Option<String>,
+    pub(crate) reads_with: Vec<String>,
+    pub(crate) writes_with: Option<String>,
 }
 
 impl<T> Signed<T> {
     pub(crate) fn reader(&self, number: usize) -> Option<&String> {
-        self.readers.get(number.checked_rem(self.readers.len())?)
+        self.reads_with.get(number.checked_rem(self.reads_with.len())?)
     }
 
     /// Adds the credential to the request with this number, after its first line.
     pub(crate) fn sign(&self, number: usize, request: &mut Vec<u8>) {
-        let bearer = if request.starts_with(b"GET") { self.reader(number) } else { self.writer.as_ref() };
+        let bearer =
+            if request.starts_with(b"GET") { self.reader(number) } else { self.writes_with.as_ref() };
         let Some(bearer) = bearer else { return };
         let end = request.iter().position(|byte| *byte == b'\r').unwrap_or_default();
         request.splice(end..end, format!("\r\nauthorization: Bearer {bearer}").into_bytes());

@@ -34,7 +34,7 @@ impl Bench {
                 Load { addresses, connections: 1, extent, request, conversations, order: Order::InTurn };
             measure_as(
                 Role::Load,
-                &Signed { work, readers: Vec::new(), writer: Some(SECRET.into()) },
+                &Signed { work, reads_with: Vec::new(), writes_with: Some(SECRET.into()) },
                 &[pid],
             )?;
         }
@@ -66,8 +66,9 @@ impl Bench {
             jwt::sign(&json!({"alg": "HS256", "kid": "web"}), &claims, SECRET)
         };
         let tokens: Vec<String> = (0..USERS).map(token).collect();
-        let measure =
-            |readers| measure_as(role, &Signed { work: &work, readers, writer: Some(SECRET.into()) }, &[pid]);
+        let measure = |reads_with| {
+            measure_as(role, &Signed { work: &work, reads_with, writes_with: Some(SECRET.into()) }, &[pid])
+        };
         let rounds =
             (0..self.scale.rounds).map(|_| Ok((measure(vec![SECRET.into()])?, measure(tokens.clone())?)));
         let ratio = |(by_key, by_token): &(Measured, Measured)| by_token.cpu_us() / by_key.cpu_us();
