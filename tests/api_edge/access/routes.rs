@@ -42,6 +42,7 @@ const ROWS: &[(&str, &[&str])] = &[
     ("GET /v1/conversations/{id}/compaction", &[READERS, "all"]),
     ("POST /v1/conversations/{id}/compact", &[WRITERS]),
     ("POST /v1/conversations/{id}/rewind", &[WRITERS]),
+    ("GET /v1/conversations/{id}/edits", &[READERS]),
     ("GET /v1/conversations/{id}/stream", &[READERS, TOKENS, STREAMS]),
     ("GET /v1/conversations/{id}/replies", &[READERS, TOKENS]),
     ("PUT /v1/conversations/{id}/replies/{reply}", &[WRITERS]),
