@@ -1,6 +1,6 @@
-//! A client that streams one reply after another into a conversation of its own, at any node. It writes, takes
-//! over, ends and stops them, while a reader follows each. It checks that the reader saw every chunk once and in
-//! order, and that the log has each reply once, with all text that was acknowledged or read.
+//! A client that streams one reply after another into a conversation of its own, at any node. It writes,
+//! takes over, ends and stops them, while a reader follows each. It checks that the reader saw every chunk
+//! once and in order, and that the log has each reply once, with all text that was acknowledged or read.
 
 use crate::support::client::{Answer, Client, message, text_of};
 use crate::support::cluster::Addresses;

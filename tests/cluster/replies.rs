@@ -38,8 +38,8 @@ async fn stream(client: &Client, id: &str) -> Result<String, u16> {
     bytes.map(|bytes| String::from_utf8(bytes).unwrap())
 }
 
-/// A node is away while replies are written, erased and redacted, and while the others wipe their files and purge
-/// their logs. So open replies go through images, and reach that node in a snapshot.
+/// A node is away while replies are written, erased and redacted, and while the others wipe their files and
+/// purge their logs. So open replies go through images, and reach that node in a snapshot.
 #[tokio::test(flavor = "multi_thread")]
 async fn open_replies_survive_wipes_and_snapshots_and_erased_chunks_are_in_no_file() {
     let _alone = ONE_AT_A_TIME.lock().await;

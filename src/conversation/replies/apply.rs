@@ -198,8 +198,8 @@ impl ChangeTo<'_> {
 }
 
 impl Reply {
-    /// Puts one piece in the place of the first pieces that are not packed yet. Returns false if the chunks are
-    /// not exactly those of some such pieces.
+    /// Puts one piece in the place of the first pieces that are not packed yet. Returns false if the chunks
+    /// are not exactly those of some such pieces.
     fn pack(&mut self, from: u64, chunks: &Chunks, location: Location) -> bool {
         let loose = &self.pieces[self.packed..];
         let upto = from.saturating_add(chunks.count());

@@ -5,8 +5,9 @@
 //! ```
 //!
 //! Assembling a message needs the providers' formats, which this crate does not know. So one entry *closes* a
-//! reply, which fixes its chunks and its status, and a second one *finishes* it with the events. Only the first
-//! finish has an effect. Until then the reply counts as open for the rule of one turn at a time (`turns`).
+//! reply, which fixes its chunks and its status, and a second one *finishes* it with the events. Only the
+//! first finish has an effect. Until then the reply counts as open for the rule of one turn at a time
+//! (`turns`).
 //!
 //! Chunks stay in the journal. The conversation's record has their locations, as it has those of messages. So
 //! checkpoints, snapshots, images, digests and erasures cover replies without knowing of them.

@@ -73,8 +73,8 @@ impl ReplyOptions {
 /// What a leader has to do for a reply.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ReplyNeed {
-    /// The reply is open: abandon it if `heard` stays the same for too long. If `pack_from` is set, pack a page
-    /// of its chunks from that number on.
+    /// The reply is open: abandon it if `heard` stays the same for too long. If `pack_from` is set, pack a
+    /// page of its chunks from that number on.
     Watch {
         heard: u64,
         pack_from: Option<u64>,

@@ -80,7 +80,8 @@ impl Reply {
         (self.pieces, self.packed, self.info.has_chunks) = (Vec::new(), 0, false);
     }
 
-    /// When the next part of an ended reply is forgotten. 0 for an unfinished one, which leaders always watch.
+    /// When the next part of an ended reply is forgotten. 0 for an unfinished one, which leaders always
+    /// watch.
     pub(super) fn due_ms(&self) -> u64 {
         let kept_ms = if self.info.has_chunks { CHUNKS_KEPT_MS } else { OUTCOME_KEPT_MS };
         if self.is_unfinished() { 0 } else { self.since_ms.saturating_add(kept_ms) }
@@ -127,8 +128,8 @@ impl Replies {
         }
     }
 
-    /// Drops the chunks that say what a redacted event said. An unfinished reply that continues the event would
-    /// bring its text back, so it ends without events.
+    /// Drops the chunks that say what a redacted event said. An unfinished reply that continues the event
+    /// would bring its text back, so it ends without events.
     pub(crate) fn redact(&mut self, seq: u64, version: u64, at_ms: u64) {
         for reply in &mut self.0 {
             if reply.continues == Some(seq) || reply.seqs().contains(&seq) {

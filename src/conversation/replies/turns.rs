@@ -6,7 +6,8 @@ use crate::commands::apply::ChangeTo;
 use crate::messages::kinds::{is_silent, is_whole_exchange};
 use crate::{Action, Command, NewMessage, Refusal, Revisions, RoleKind, ToolRef};
 
-/// What a beginning, a rewind or a message of the user does while a reply is open. The ordinals are persisted.
+/// What a beginning, a rewind or a message of the user does while a reply is open. The ordinals are
+/// persisted.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum IfReplying {
     #[default]
@@ -70,8 +71,9 @@ impl Command {
         }
     }
 
-    /// Prepares the command for another attempt. Its conditions held when it was refused, and then the stopped
-    /// replies brought the conversation to `version`. So if it required a version, it now requires that one.
+    /// Prepares the command for another attempt. Its conditions held when it was refused, and then the
+    /// stopped replies brought the conversation to `version`. So if it required a version, it now requires
+    /// that one.
     pub fn follow_replies(&mut self, version: u64) {
         let named_revisions = self.guard.one_of.take_if(|one_of| *one_of != Revisions::Any);
         if self.guard.version.is_some() || named_revisions.is_some() {

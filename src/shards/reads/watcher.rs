@@ -35,8 +35,8 @@ enum News {
     Failed,
 }
 
-/// Wakes when a conversation gets a new version. One from [`Shards::watch_replies`] has the mark of the replies
-/// in place of the version.
+/// Wakes when a conversation gets a new version. One from [`Shards::watch_replies`] has the mark of the
+/// replies in place of the version.
 pub struct Watcher {
     shards: Shards,
     id: ConversationId,

@@ -1,7 +1,7 @@
 //! Finishes a closed reply: reads its chunks, has them assembled, and proposes the events.
 //!
-//! The node that has closed the reply does this at once. If it dies, the leader does. Several nodes may try at
-//! the same time, since only the first finish has an effect.
+//! The node that has closed the reply does this at once. If it dies, the leader does. Several nodes may try
+//! at the same time, since only the first finish has an effect.
 
 use std::sync::Arc;
 

@@ -28,7 +28,10 @@ impl Shards {
     ) -> Result<Outcome, WriteError> {
         let decoded = Command::decode(command, FrameLocation::default());
         let (mut command, _) = decoded.map_err(WriteError::Undecodable)?;
-        for _ in 0..if command.stops_replies() { ROUNDS_MAX } else { 0 } {
+        if !command.stops_replies() {
+            return Ok(outcome);
+        }
+        for _ in 0..ROUNDS_MAX {
             let Outcome::Refused(Refusal::Replying { replies }) = &outcome else { break };
             let mut version = None;
             for reply in replies {

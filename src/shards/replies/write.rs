@@ -35,8 +35,8 @@ impl Shards {
         })
     }
 
-    /// Adds chunks, of which the first has the number `from`. Returns the number of chunks that the reply has,
-    /// once they are committed. Without chunks, this only tells that the writer is alive.
+    /// Adds chunks, of which the first has the number `from`. Returns the number of chunks that the reply
+    /// has, once they are committed. Without chunks, this only tells that the writer is alive.
     pub async fn write_chunks(
         &self,
         id: &ConversationId,

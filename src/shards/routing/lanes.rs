@@ -1,8 +1,8 @@
 //! What the leader of a group does with the writes of replies before it proposes them.
 //!
 //! An entry costs far more than a chunk. So the waiting chunks of a group go into one entry per interval, and
-//! the interval grows with the number of busy groups. After a pause, and for the first chunk of a reply, nothing
-//! waits.
+//! the interval grows with the number of busy groups. After a pause, and for the first chunk of a reply,
+//! nothing waits.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};

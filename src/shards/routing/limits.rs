@@ -14,7 +14,8 @@ use crate::shards::Unavailable;
 /// each other must never reach that limit.
 const FORWARDED_WRITES_MAX: usize = 256;
 const FORWARDED_READS_MAX: usize = 256;
-/// The same for chunks of replies. They wait at the leader for their entry, and must not hold up other writes.
+/// The same for chunks of replies. They wait at the leader for their entry, and must not hold up other
+/// writes.
 const FORWARDED_CHUNKS_MAX: usize = 768;
 /// The same for reads of a fork's source, which a read of the fork waits for. With one limit for both, nodes
 /// could wait for each other for ever.
