@@ -47,10 +47,10 @@ async def lifespan(_: FastAPI) -> AsyncIterator[None]:
 app = FastAPI(lifespan=lifespan)
 
 
-def sign_in(response: Response, user: Annotated[str | None, Cookie(pattern="^[0-9a-f]{32}$")] = None) -> str:
+def sign_in(response: Response, chat_user: Annotated[str | None, Cookie(pattern="^[0-9a-f]{32}$")] = None) -> str:
     """Stands in for your login: each browser is a user."""
-    user = user or secrets.token_hex(16)
-    response.set_cookie("user", user, max_age=365 * 86400, httponly=True, samesite="strict")
+    user = chat_user or secrets.token_hex(16)
+    response.set_cookie("chat_user", user, max_age=365 * 86400, httponly=True, samesite="strict")
     return user
 
 
