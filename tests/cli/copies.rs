@@ -37,7 +37,7 @@ async fn chat(client: &Client, mut id: String, mut rng: Rng) {
     for step in 0..STEPS {
         let path = format!("/v1/conversations/{id}");
         let last_seq = client.get(&path).await.body["last_seq"].as_u64().unwrap() as usize;
-        let (seq, near) = (1 + rng.below(last_seq), last_seq.saturating_sub(rng.below(4)));
+        let (seq, near) = (1 + rng.below(last_seq), last_seq.saturating_sub(rng.below(4)).max(1));
         let summary = json!([{"role": "user", "content": format!("summary {step}")}]);
         let (method, route, body) = match rng.below(20) {
             _ if step == STEPS / 2 && rng.below(2) == 0 => {
@@ -55,7 +55,7 @@ async fn chat(client: &Client, mut id: String, mut rng: Rng) {
                 let event = named(step / 6, rng.below(3));
                 (Method::POST, "/events".into(), json!({"event": event, "format": "ai-sdk", "replace": true}))
             }
-            11..14 => (Method::POST, "/rewind".into(), json!({"to_seq": near.max(1)})),
+            11..14 => (Method::POST, "/rewind".into(), json!({"to_seq": near})),
             14..16 => (Method::POST, "/compact".into(), json!({"to_seq": seq, "replacement": summary})),
             16 => (
                 Method::POST,

@@ -399,6 +399,10 @@ fn an_import_pairs_results_with_the_same_calls() {
         fed(to.run(&["import"]), succeeds(&mut from.run(&["export", "a"])));
         assert_eq!(left_out(&to), left_out(&from));
     }
+    // Older exports have only `taken_back`.
+    let (older, export) = (Desk::new(), succeeds(&mut from.run(&["export", "a"])));
+    fed(older.run(&["import"]), export.replace(r#""edits":"#, r#""unknown":"#));
+    assert_eq!(left_out(&older), left_out(&from));
 }
 
 #[test]

@@ -66,8 +66,8 @@ pub(crate) async fn read(
     let found = scope.app.shards.edits(&id, at_version, options).await?;
     let Edits { version, has_ids, edits, messages } = found.ok_or(ApiError::NotFound)?;
     let edits = edits.into_iter().filter_map(|edit| Edit::of(edit, &messages)).collect::<Result<_, _>>();
-    let json = edits.and_then(|edits| serde_json::to_vec(&EditList { version, has_ids, edits }));
-    Ok(answer::respond(StatusCode::OK, json.map_err(|error| ApiError::Internal(error.to_string()))?))
+    let edits = edits.map_err(|error| ApiError::Internal(format!("a summary cannot be read: {error}")))?;
+    Ok(answer::json(StatusCode::OK, &EditList { version, has_ids, edits }))
 }
 
 pub(crate) fn read_doc(dialect: Dialect) -> Operation {
