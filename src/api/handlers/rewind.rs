@@ -14,6 +14,7 @@ use crate::api::transport::admission::hold_until_sent;
 use crate::api::wire::answer;
 use crate::api::wire::request::Rewind;
 use crate::conversation::{Action, ConversationId, IfReplying, Outcome, Refusal};
+use crate::peer::KNOWS_CHAT;
 use crate::shards::{Consistency, EventPage, EventsQuery, ReadOptions};
 
 pub(crate) async fn rewind(
@@ -29,16 +30,15 @@ pub(crate) async fn rewind(
         return Err(ApiError::InvalidRequest("if_replying of a rewind must be reject or stop".into()));
     }
     let propose = async |action| conditions.clone().propose(&scope, &id, if_version, action).await;
-    // The older command is used where it suffices, so that rewinds keep working during an upgrade.
-    let reply = match idempotency {
-        Some(_) => None,
-        None => Some(propose(Action::Rewind { to_seq }).await?),
-    };
-    let reply = match reply {
-        None | Some(Outcome::Refused(Refusal::TooManySummaries)) => {
-            propose(Action::RewindOnce { to_seq, idempotency }).await?
+    let once = Action::RewindOnce { to_seq, idempotency };
+    let reply = if idempotency.is_some() || scope.app.shards.requires_protocol(KNOWS_CHAT) {
+        propose(once).await?
+    } else {
+        // A request that older nodes can serve must not make an upgrade final.
+        match propose(Action::Rewind { to_seq }).await? {
+            Outcome::Refused(Refusal::TooManySummaries) => propose(once).await?,
+            reply => reply,
         }
-        Some(reply) => reply,
     };
     let Outcome::Rewound { version, from_seq, to_seq, earlier } = reply else {
         return Err(ApiError::unexpected(reply));

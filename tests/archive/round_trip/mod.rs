@@ -12,7 +12,7 @@ use futures_util::future::join_all;
 use reqwest::Method;
 use serde_json::json;
 
-use self::steps::{Family, call, crowd, result};
+use self::steps::{Family, call, crowd, regenerated, result};
 use crate::support::client::Client;
 use crate::support::postgres::Postgres;
 use crate::support::process::Node;
@@ -37,7 +37,7 @@ async fn random_commands_survive_snapshots_images_backups_and_archives() {
     let client = world.client.clone();
     let families = (0..FAMILIES * cycles(1))
         .map(|n| Family::new(&client, format!("family-{n}"), Rng::new(seed).split(n)).run(STEPS));
-    tokio::join!(join_all(families), crowd(&client));
+    tokio::join!(join_all(families), crowd(&client), regenerated(&client));
     world.caught_up().await;
     world
         .until("events are trimmed", async || client.metric("fastpaca_trimmed_events_total").await > 0.0)

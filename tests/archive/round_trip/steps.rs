@@ -290,6 +290,14 @@ pub(super) async fn crowd(client: &Client) {
     }
 }
 
+/// A conversation with more separate rewound ranges than it may have summaries.
+pub(super) async fn regenerated(client: &Client) {
+    let turn = json!({"events": [message("kept"), message("discarded")], "rewind_to": -1, "create": {}});
+    let regenerate = |_| send(client, Method::POST, "regenerated/events", turn.clone());
+    let answers = stream::iter(0..MAX_SUMMARIES + 10).map(regenerate).buffer_unordered(16);
+    answers.for_each(async |answer| drop(answer.expect(201))).await;
+}
+
 /// Sends a request below `/v1/conversations/`. It may be rejected, but must not fail.
 async fn send(client: &Client, method: Method, path: &str, body: Value) -> Answer {
     let (path, body) = (format!("/v1/conversations/{path}"), Some(&body).filter(|body| !body.is_null()));

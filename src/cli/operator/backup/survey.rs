@@ -25,6 +25,8 @@ pub(super) struct Survey {
 struct Current {
     dry_run: DryRun,
     lookahead: Lookahead,
+    /// It lacks the inherited ranges, which affect how results are paired, but not what is accepted.
+    replay: Replay,
 }
 
 impl Survey {
@@ -41,7 +43,7 @@ impl Survey {
             self.rejected.insert(id.clone(), why);
         }
         if next.is_none() {
-            let Current { dry_run, lookahead } = std::mem::take(&mut self.current);
+            let Current { dry_run, lookahead, .. } = std::mem::take(&mut self.current);
             if dry_run.expiry().is_some_and(|expiry| self.expiries.is_over(expiry)) {
                 self.expired.insert(id.clone());
             }
@@ -54,8 +56,7 @@ impl Current {
     fn apply(&mut self, stored: &RestoringCommand) -> Result<(), String> {
         let command = edited(stored, |created_at_ms, piece| {
             self.lookahead.read(created_at_ms, piece);
-            // Inherited ranges only affect how results are paired, not whether the piece is accepted.
-            Replay::default().complete(piece, &stored.links);
+            self.replay.complete(piece, &stored.links);
         })?;
         match self.dry_run.apply(command)? {
             version if version == stored.upto => Ok(()),
