@@ -53,6 +53,16 @@ mod tests {
     }
 
     #[test]
+    fn dates_that_released_versions_took_for_fields_stay_in_the_digest() {
+        let with = |date: &str| {
+            sent(&format!(r#"{{"id":"m","role":"user","parts":[]{date}}}"#), Some(Format::AiSdk))
+        };
+        assert_eq!(with(r#","created_at":"2029-05-11T08:00:01Z""#), with(""));
+        assert_ne!(with(r#","created_at":"2029-05-11T08:00:01""#), with(""));
+        assert_ne!(with(r#","created_at":1873180801000"#), with(""));
+    }
+
+    #[test]
     fn messages_of_every_format_may_have_an_id() {
         for (format, json, id) in [
             (Format::AiSdk, r#"{"id":"m1","role":"user","parts":[{"type":"text","text":"a"}]}"#, Some("m1")),

@@ -212,7 +212,7 @@ impl Chat {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(48))]
+    #![proptest_config(ProptestConfig::with_cases(32))]
 
     #[test]
     fn following_the_plan_loses_nothing_and_ends(

@@ -140,7 +140,7 @@ impl<C: Fn(&str) -> u64> Transcript<C> {
     pub fn finish(self) -> String {
         let whole = self.write(u64::MAX);
         let mut excess = (self.count)(&whole).saturating_sub(self.limits.whole);
-        if excess == 0 {
+        if excess == 0 && whole.len() as u64 <= self.limits.whole * BYTES_PER_TOKEN_MAX {
             return whole;
         }
         // Texts that are counted one by one do not add up exactly.

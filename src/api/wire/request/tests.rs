@@ -428,7 +428,8 @@ fn compactions() {
     for (body, expected) in [
         (json!({"from_seq": -1, "replacement": summary}), "from_seq must be a whole number"),
         (json!({"to_seq": "9", "replacement": summary}), "to_seq must be a whole number"),
-        (json!({}), "replacement must be an array of messages"),
+        (json!({}), "replacement must be an array of messages, unless summary is given"),
+        (json!({"summary": 7}), "summary must be a string"),
         (json!({"replacement": {}}), "replacement must be an array"),
         (json!({"replacement": vec![1; 1_001]}), "replacement must be an array of 0 to 1000, not 1001"),
         (json!({"replacement": [{}]}), "replacement[0].role must be a non-empty string"),

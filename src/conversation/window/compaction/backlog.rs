@@ -17,8 +17,10 @@ use crate::window::view::View;
 /// Tokens that a transcript adds to a message, and to a tool call or result.
 const LABEL_TOKENS: u64 = 4;
 const TOOL_LABEL_TOKENS: u64 = 12;
-/// A text is taken to have at least one token for this many bytes, whatever count its client has sent.
-const BYTES_PER_TOKEN_MAX: u64 = 8;
+/// A single text counts at least one token for this many bytes, whatever count its client has sent.
+const TEXT_BYTES_PER_TOKEN_MAX: u64 = 8;
+/// The same for other messages, which may have media. It bounds the bytes that one step reads.
+const BYTES_PER_TOKEN_MAX: u64 = 1_024;
 /// How many messages after a user message are searched for the result of an earlier call.
 const RESULT_REACH: usize = 64;
 
@@ -90,6 +92,8 @@ pub(super) struct Backlog {
     totals: Totals,
     /// Position of the entry that begins the last turn with rounds in the backlog.
     turn: usize,
+    /// Whether that turn has anything but plain texts, so that a call may wait for its result.
+    may_wait: bool,
 }
 
 impl Backlog {
@@ -101,7 +105,8 @@ impl Backlog {
         let has_system = planner.conversation.leading_system.is_some() && view.covering(1).is_none();
         let first_seq = 1 + u64::from(has_system);
         let (entries, sources, totals) = Default::default();
-        let mut backlog = Backlog { first_seq, end: End::Log, entries, sources, totals, turn: 0 };
+        let mut backlog =
+            Backlog { first_seq, end: End::Log, entries, sources, totals, turn: 0, may_wait: false };
         let kept_from = compactor.kept_from(compactor.keep_tokens);
         let mut next = first_seq;
         while next <= view.last_seq {
@@ -209,12 +214,14 @@ impl Backlog {
         self.add_source(seq, meta, SourceKind::Message, limits);
         let last_spoken = self.entries.last().filter(|last| last.side == Some(Side::Assistant));
         let boundary = match side {
-            Side::User => (!is_result_ahead(seq, view, events)?).then_some(Boundary::Turn),
+            Side::User if self.may_wait && is_result_ahead(seq, view, events)? => None,
+            Side::User => Some(Boundary::Turn),
             Side::Assistant => {
                 last_spoken.is_none_or(|last| last.is_plain && is_plain).then_some(Boundary::Round)
             }
             Side::Results | Side::System => None,
         };
+        self.may_wait = (self.may_wait || !is_plain) && boundary != Some(Boundary::Turn);
         self.entries.push(Entry { seq, side: Some(side), is_plain, boundary, before });
         Ok(boundary)
     }
@@ -250,10 +257,9 @@ fn cost(meta: &MessageMeta, limits: TranscriptLimits) -> u64 {
             ToolLink::None => tokens + LABEL_TOKENS,
         }
     };
-    match meta.parts.listed() {
-        Some(parts) => LABEL_TOKENS + parts.iter().map(of_part).sum::<u64>(),
-        None => {
-            LABEL_TOKENS + u64::from(meta.token_count).max(u64::from(meta.location.len) / BYTES_PER_TOKEN_MAX)
-        }
-    }
+    let (tokens, bytes_per_token) = match meta.parts.listed() {
+        Some(parts) => (parts.iter().map(of_part).sum(), BYTES_PER_TOKEN_MAX),
+        None => (u64::from(meta.token_count), TEXT_BYTES_PER_TOKEN_MAX),
+    };
+    LABEL_TOKENS + tokens.max(u64::from(meta.location.len) / bytes_per_token)
 }
