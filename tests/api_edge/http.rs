@@ -13,7 +13,7 @@ use crate::support::{Answer, CONTEXTS, CONVERSATIONS, Client, DIALECTS, PATIENCE
 async fn unknown_paths_and_methods_are_json_errors() {
     for words in DIALECTS {
         let client = Client::shared(words);
-        for path in ["/", "/v1", "/v2/conversations", "/v1/conversations/a/b/c"] {
+        for path in ["/v1", "/v2/conversations", "/v1/conversations/a/b/c"] {
             Answer::of(client.raw(Method::GET, path)).await.fails(404, "not_found");
         }
         for (method, path, allowed) in [

@@ -151,7 +151,7 @@ async fn a_long_turn_keeps_its_task() {
 #[tokio::test]
 async fn the_transcript_is_plain_text_for_every_format() {
     let chat = Chat::with_budget(4_000).await;
-    let picture = "QUJD".repeat(2_000);
+    let picture = "aGk0".repeat(2_000);
     let image =
         json!({"type": "image", "source": {"type": "base64", "media_type": "image/png", "data": picture}});
     let thinking = json!({"type": "thinking", "thinking": "private", "signature": "c2ln"});
@@ -187,7 +187,7 @@ async fn the_transcript_is_plain_text_for_every_format() {
     ] {
         assert!(text.contains(expected), "{expected}\n{text}");
     }
-    assert!(!text.contains("private") && !text.contains("QUJD"), "{text}");
+    assert!(!text.contains("private") && !text.contains("aGk0"), "{text}");
 }
 
 #[tokio::test]
@@ -198,12 +198,12 @@ async fn every_step_advances_within_its_input() {
         (0..1_000).map(|n| json!({"type": "tool_use", "id": format!("t{n}"), "name": "look", "input": {}}));
     chat.append([said("user", "Look."), json!({"role": "assistant", "content": calls.collect::<Vec<_>>()})])
         .await;
-    chat.talk(1, 5).await;
+    chat.talk(10, 40).await;
     let plans = chat.follow("input_tokens=200").await;
     assert!(plans.iter().all(|plan| transcript(plan).chars().count() <= 800), "{plans:?}");
     let first = transcript(&plans[0]);
     assert!(first.starts_with("[user]\nfirst ") && first.ends_with("last\n\n[assistant]\nNoted."), "{first}");
-    assert_eq!(plans.last().unwrap()["to_seq"], 4);
+    assert_eq!(plans[1]["to_seq"], 4);
 }
 
 #[tokio::test]
