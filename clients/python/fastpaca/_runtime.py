@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import contextvars
+import functools
 import inspect
 import os
 import threading
@@ -21,8 +22,13 @@ import httpx2
 T = TypeVar("T")
 Work = Coroutine[Any, Any, T]
 
-# Every stream holds a connection, so a bounded pool would let followers block appends.
-LIMITS = httpx2.Limits(max_connections=None, max_keepalive_connections=32)
+
+@functools.cache
+def pool_options(trust_env: bool) -> dict[str, Any]:
+    """Cached, because loading the certificates takes longer than many requests."""
+    # Every stream holds a connection, so a bounded pool would let followers block appends.
+    limits = httpx2.Limits(max_connections=None, max_keepalive_connections=32)
+    return {"limits": limits, "trust_env": trust_env, "verify": httpx2.create_ssl_context(trust_env=trust_env)}
 
 
 def finish(work: Work[T]) -> T:
@@ -79,7 +85,7 @@ class Threads:
 
     async def send(self, request: httpx2.Request) -> httpx2.Response:
         if (pool := self._pools.get(os.getpid())) is None:
-            pool = self._pools.setdefault(os.getpid(), httpx2.Client(limits=LIMITS, trust_env=self._trust_env))
+            pool = self._pools.setdefault(os.getpid(), httpx2.Client(**pool_options(self._trust_env)))
         return pool.send(request, stream=True, follow_redirects=request.method == "GET")
 
     async def body(self, response: httpx2.Response) -> AsyncGenerator[bytes, None]:
@@ -156,7 +162,7 @@ class Tasks:
     async def send(self, request: httpx2.Request) -> httpx2.Response:
         loop = asyncio.get_running_loop()
         if (pool := self._pools.get(loop)) is None:
-            pool = httpx2.AsyncClient(limits=LIMITS, trust_env=self._trust_env)
+            pool = httpx2.AsyncClient(**pool_options(self._trust_env))
             self._pools = {loop: pool} | {other: kept for other, kept in self._pools.items() if not other.is_closed()}
         return await pool.send(request, stream=True, follow_redirects=request.method == "GET")
 
