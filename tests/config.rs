@@ -127,6 +127,7 @@ fn the_sample_uncommented_changes_nothing_but_what_has_no_default() {
     expected.otlp_endpoint.clone_from(&settings.config().otlp_endpoint);
     expected.run_as = settings.config().run_as;
     expected.api_keys.clone_from(&settings.config().api_keys);
+    expected.keys_file.clone_from(&settings.config().keys_file);
     expected.cors_origins.clone_from(&settings.config().cors_origins);
     expected.cluster_seeds.clone_from(&settings.config().cluster_seeds);
     expected.cluster_secrets.clone_from(&settings.config().cluster_secrets);

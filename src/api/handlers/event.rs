@@ -57,7 +57,7 @@ pub(crate) fn read_doc(dialect: Dialect) -> Operation {
     describe(&format!("read_{event}"), &format!("Read one {event}"))
         .id()
         .seq(event)
-        .as_sent()
+        .in_format()
         .freshness()
         .conditional()
         .answers(200, "The same as on a page.", body::<schema::Message>())

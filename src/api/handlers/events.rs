@@ -74,7 +74,7 @@ pub(crate) fn read_doc(dialect: Dialect) -> Operation {
         )
         .query("id", Kind::Text, "Only the message with this id, which the client gave it.")
         .query("after", Kind::Text, "In place of `cursor`: the id that the client gave to the message.")
-        .as_sent()
+        .in_format()
         .freshness()
         .conditional()
         .answers(200, "A page.", dialect.pick(body::<schema::EventPage>(), body::<schema::MessagePage>()))
@@ -228,7 +228,7 @@ pub(crate) fn tail_doc(dialect: Dialect) -> Operation {
         .query("offset", Kind::Number, "How many of the newest messages to skip. 0 by default.")
         .limit()
         .query("include_taken_back", Kind::Flag, INCLUDE_TAKEN_BACK)
-        .as_sent()
+        .in_format()
         .freshness()
         .conditional()
         .answers(

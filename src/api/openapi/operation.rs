@@ -121,7 +121,7 @@ impl OperationDraft {
     }
 
     /// The parameter `format` of reads of the log.
-    pub(crate) fn as_sent(self) -> OperationDraft {
+    pub(crate) fn in_format(self) -> OperationDraft {
         let text = "Return messages of this SDK as they were sent, in the member `message`.";
         self.query("format", Kind::FORMAT, text)
     }

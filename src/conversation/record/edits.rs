@@ -12,6 +12,9 @@ use crate::{Conversation, ConversationId};
 /// A change other than an append, after the seq of the event that it followed.
 pub type LogEdit = (u64, StreamedVersion<()>);
 
+/// A summary, with the version that made it.
+type SummaryAt = (u64, Summary);
+
 impl Conversation {
     /// The rewinds, the redactions, the summaries in force and the last change of settings, up to a version
     /// and in order. Also returns those summaries, each with its version.
@@ -20,7 +23,7 @@ impl Conversation {
         id: &ConversationId,
         history: &dyn History,
         at_version: u64,
-    ) -> Result<(Vec<LogEdit>, Vec<(u64, Summary)>), HistoryError> {
+    ) -> Result<(Vec<LogEdit>, Vec<SummaryAt>), HistoryError> {
         let changes = Changes::new(self, id, history);
         let at_version = self.inner(at_version).min(self.version);
         let mut events = Events::new(self, id, history);

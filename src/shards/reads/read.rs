@@ -32,6 +32,7 @@ const HOST_WAIT: Duration = Duration::from_secs(1);
 const LOCAL: ReadOptions = ReadOptions { consistency: Consistency::Local, min_version: None };
 
 /// Where a read can be answered.
+#[allow(clippy::large_enum_variant, reason = "it is only returned, and a box would cost an allocation")]
 enum ReadSource {
     /// From this state, which is as fresh as asked for.
     Here(Arc<GroupStore>),
