@@ -1,8 +1,8 @@
-//! Encrypts the listing cursors of confined callers. A cursor names the last conversation that the node looked
-//! at, which may be another tenant's.
+//! Encrypts the listing cursors of confined callers. A cursor names the last conversation that the node
+//! looked at, which may be another tenant's.
 //!
-//! The keys derive from the cluster's secrets, so that any node can continue a listing, also while a secret is
-//! being rotated.
+//! The keys derive from the cluster's secrets, so that any node can continue a listing, also while a secret
+//! is being rotated.
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;

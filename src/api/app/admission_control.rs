@@ -1,4 +1,5 @@
-//! Decides which requests are served: by the caller's rights, by origin, by rate, and by how many are at work.
+//! Decides which requests are served: by the caller's rights, by origin, by rate, and by how many are at
+//! work.
 
 use std::sync::Arc;
 

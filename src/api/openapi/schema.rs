@@ -1,5 +1,5 @@
-//! The schemas of requests, and of the responses that are spliced from stored bytes. Every other response is a
-//! type beside its handler.
+//! The schemas of requests, and of the responses that are spliced from stored bytes. Every other response is
+//! a type beside its handler.
 #![allow(dead_code, reason = "only their schemas are used")]
 
 use serde_json::{Map, Value};
@@ -180,7 +180,8 @@ macro_rules! append {
             metadata: Option<Map<String, Value>>,
             /// Deletes the conversation after that, so that it can only be read.
             close: Option<bool>,
-            /// First takes back everything after this seq. A negative number takes back as many of the newest.
+            /// First takes back everything after this seq. A negative number takes back as many of the
+            /// newest.
             rewind_to: Option<i64>,
             /// With `format`: a message with a known id and new content takes back that message and all after
             /// it, and is appended.

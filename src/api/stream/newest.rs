@@ -22,8 +22,8 @@ use crate::formats::view::View;
 /// Most `window` frames that are kept.
 const WINDOWS_MAX: usize = 16;
 
-/// Streams share frames if they follow the same conversation, in the same dialect and view, and all or none of
-/// them include events.
+/// Streams share frames if they follow the same conversation, in the same dialect and view, and all or none
+/// of them include events.
 pub(super) type Audience = (ConversationId, Dialect, View, bool);
 
 /// What the streams of this node share. Has an entry for each audience, which goes with its last stream.

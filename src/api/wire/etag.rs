@@ -1,8 +1,8 @@
 //! Entity tags: `W/"VERSION-LIFE-QUESTION"`. They depend on the conversation and on the request.
 //!
-//! VERSION and LIFE are those of a [`Revision`]. QUESTION is a hash of path and query as they were sent, which
-//! covers the dialect too, and of a token's view. Tags are weak because a compressed answer has other bytes;
-//! RFC 9110 (13.1.2) compares `If-None-Match` weakly anyway.
+//! VERSION and LIFE are those of a [`Revision`]. QUESTION is a hash of path and query as they were sent,
+//! which covers the dialect too, and of a token's view. Tags are weak because a compressed answer has other
+//! bytes; RFC 9110 (13.1.2) compares `If-None-Match` weakly anyway.
 
 use std::convert::Infallible;
 use std::fmt::Write as _;

@@ -1,5 +1,5 @@
-//! Query parameters with types; errors name the parameter. Unknown ones are ignored, see `names`. A known one that
-//! is given twice or has a wrong value is refused, and so is a query string that is not UTF-8 once
+//! Query parameters with types; errors name the parameter. Unknown ones are ignored, see `names`. A known one
+//! that is given twice or has a wrong value is refused, and so is a query string that is not UTF-8 once
 //! percent-decoded.
 
 use std::borrow::Cow;

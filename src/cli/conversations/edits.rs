@@ -1,5 +1,5 @@
-//! What was done to a log besides appending. An export lists it, and an import repeats it. Otherwise the model
-//! would lose its summaries, and see messages that the user has corrected.
+//! What was done to a log besides appending. An export lists it, and an import repeats it. Otherwise the
+//! model would lose its summaries, and see messages that the user has corrected.
 
 use bytes::Bytes;
 use http::Method;

@@ -1,7 +1,7 @@
 //! `fastpaca export`: writes whole conversations as lines of JSON, for other tools and other clusters.
 //!
-//! A line with `conversation` begins a conversation and has its settings and edits. Its events follow, one per
-//! line. Use a backup for an exact copy.
+//! A line with `conversation` begins a conversation and has its settings and edits. Its events follow, one
+//! per line. Use a backup for an exact copy.
 
 use std::fs::File;
 use std::io::{BufWriter, Write};

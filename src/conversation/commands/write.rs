@@ -1,5 +1,5 @@
-//! An append that may also create the conversation, change its metadata, rewind it and close it. All of that is
-//! applied in one step, or nothing of it.
+//! An append that may also create the conversation, change its metadata, rewind it and close it. All of that
+//! is applied in one step, or nothing of it.
 //!
 //! Messages with an id of their own are appended once, however often they are sent. A write that brings
 //! nothing new changes nothing and is answered, whatever it requires.

@@ -53,8 +53,8 @@ impl GroupStore {
         Ok(Some(answer))
     }
 
-    /// Finds the events with this id. Returns their seqs, oldest first, and the conversation's version. `None`
-    /// if the conversation does not exist.
+    /// Finds the events with this id. Returns their seqs, oldest first, and the conversation's version.
+    /// `None` if the conversation does not exist.
     pub(crate) fn find_event(
         &self,
         id: &ConversationId,

@@ -92,7 +92,8 @@ fn row_of(route: &str) -> String {
     words.collect::<Vec<_>>().join("/")
 }
 
-/// A request that changes nothing even if it is admitted: what it names does not exist, or its body is invalid.
+/// A request that changes nothing even if it is admitted: what it names does not exist, or its body is
+/// invalid.
 fn request(client: &Client, route: &str, id: &str, caller: &str) -> RequestBuilder {
     let (method, path) = route.split_once(' ').unwrap();
     let parts = path.split('/').map(|part| match part {

@@ -87,8 +87,8 @@ impl<'a> Target<'a> {
     }
 
     async fn compact(&mut self, edit: &Edit) -> Result<(), ClientError> {
-        // Without the summaries that once separated them, rewound ranges have joined. The server would widen a
-        // summary that ends inside one, perhaps over the next summary.
+        // Without the summaries that once separated them, rewound ranges have joined. The server would widen
+        // a summary that ends inside one, perhaps over the next summary.
         let (mut from_seq, mut to_seq) = (edit.from_seq, edit.to_seq);
         if self.taken_back.at_or_after(from_seq) <= to_seq {
             if self.taken_back.contains(from_seq.saturating_sub(1)) {
@@ -109,7 +109,8 @@ impl<'a> Target<'a> {
         }
     }
 
-    /// Changes the budget and changes it back. Where a window begins depends on when its settings last changed.
+    /// Changes the budget and changes it back. Where a window begins depends on when its settings last
+    /// changed.
     async fn touch_settings(&mut self) -> Result<(), ClientError> {
         let other = if self.token_budget == 1 { 2 } else { self.token_budget - 1 };
         for budget in [other, self.token_budget] {
