@@ -48,7 +48,7 @@ pub(crate) async fn read(
 }
 
 pub(crate) fn read_doc(dialect: Dialect) -> Operation {
-    let lines = "The whole range, one event per line. The header `Fastpaca-First-Version` is the version at \
+    let lines = "The whole range, as lines of JSON. The header `Fastpaca-First-Version` is the version at \
                  which the conversation began.";
     describe(&format!("read_{}", dialect.events()), "Read the log by range or cursor; long poll; export")
         .id()
