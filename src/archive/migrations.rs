@@ -187,6 +187,7 @@ mod tests {
             "6 expiry 1d7f3f7cf9708554",
             "1 erasure e2cd762b2d029cce",
             "2 tool_links f54bc956ec2b8564",
+            "3 taken_back c753c9d1291c067d",
         ];
         assert_eq!(sums, released);
     }

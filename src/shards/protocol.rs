@@ -14,7 +14,7 @@ use tokio::time::timeout;
 
 use super::handle::Shards;
 use super::types::errors::Unavailable;
-use crate::peer::KNOWS_LIVES;
+use crate::peer::{KNOWS_CHAT, KNOWS_LIVES};
 
 /// Longest wait until the cluster requires a version.
 const ASK_MAX: Duration = Duration::from_secs(5);
@@ -61,8 +61,13 @@ impl Shards {
         matches!(self.require_protocol(KNOWS_LIVES).await, Err(Unavailable::OlderNode { .. }))
     }
 
+    /// Whether every node can read the commands of chats, so that using them no longer prevents a rollback.
+    pub fn requires_chat_commands(&self) -> bool {
+        self.requires_protocol(KNOWS_CHAT)
+    }
+
     /// Whether the cluster is known to require a version already. Never makes it do so.
-    pub fn requires_protocol(&self, protocol: u16) -> bool {
+    fn requires_protocol(&self, protocol: u16) -> bool {
         self.0.protocol.known.load(Ordering::Relaxed) >= protocol
     }
 

@@ -21,7 +21,6 @@ use crate::conversation::{
     Action, CompactRange, ConversationId, Harm, NewMessage, Outcome, Refusal, RoleKind, SummaryDraft,
 };
 use crate::formats::json::{member, string};
-use crate::peer::KNOWS_CHAT;
 use crate::shards::{ReadError, ReadOptions};
 
 #[derive(Serialize, ToSchema)]
@@ -152,7 +151,7 @@ impl Compaction {
         let (shards, replacement) = (&scope.app.shards, self.replacement.clone());
         let read_version = self.options.read_version;
         // A request that older nodes understand must not make an upgrade final.
-        let action = if read_version.is_some() || shards.requires_protocol(KNOWS_CHAT) {
+        let action = if read_version.is_some() || shards.requires_chat_commands() {
             Action::Summarise { range, replacement, if_version, read_version }
         } else {
             Action::Compact { range, replacement, if_version }

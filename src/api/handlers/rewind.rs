@@ -14,7 +14,6 @@ use crate::api::transport::admission::hold_until_sent;
 use crate::api::wire::answer;
 use crate::api::wire::request::Rewind;
 use crate::conversation::{Action, ConversationId, IfReplying, Outcome, Refusal};
-use crate::peer::KNOWS_CHAT;
 use crate::shards::{Consistency, EventPage, EventsQuery, ReadOptions};
 
 pub(crate) async fn rewind(
@@ -31,7 +30,7 @@ pub(crate) async fn rewind(
     }
     let propose = async |action| conditions.clone().propose(&scope, &id, if_version, action).await;
     let once = Action::RewindOnce { to_seq, idempotency };
-    let reply = if idempotency.is_some() || scope.app.shards.requires_protocol(KNOWS_CHAT) {
+    let reply = if idempotency.is_some() || scope.app.shards.requires_chat_commands() {
         propose(once).await?
     } else {
         // A request that older nodes can serve must not make an upgrade final.

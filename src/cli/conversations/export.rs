@@ -176,7 +176,8 @@ mod tests {
 
     #[tokio::test]
     async fn an_export_ends_if_a_shorter_conversation_takes_the_id() {
-        let (client, asked) = node_with(&[(200, "{}\n"), (200, "")]);
+        let (client, asked) =
+            node_with(&[(200, r#"{"has_ids":false,"edits":[]}"#), (200, "{}\n"), (200, "")]);
         let dir = tempfile::tempdir().expect("a temporary directory");
         let mut out = Out::to(Some(&dir.path().join("export"))).expect("a file");
         let described = r#"{"id":"a","status":"active","version":3,"last_seq":3,"token_budget":1,
@@ -185,6 +186,6 @@ mod tests {
         let said =
             one(&client, &described, &mut out, &ProgressBar::hidden()).await.expect_err("it has one event");
         assert!(said.contains("erased during the export"), "{said}");
-        assert!(asked.lock()[1].contains("from_seq=2&to_seq=3"), "{asked:?}");
+        assert!(asked.lock()[2].contains("from_seq=2&to_seq=3"), "{asked:?}");
     }
 }

@@ -10,7 +10,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use prometheus::IntCounter;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep_until, timeout};
 
@@ -21,6 +20,7 @@ use crate::conversation::{
     Action, CHUNK_PAGE_BYTES, ChunkWrite, Command, FrameLocation, IfReplying, MAX_CHUNK_WRITES, Outcome,
     Refusal,
 };
+use crate::metrics::Metrics;
 use crate::peer::Beats;
 use crate::raft::WriteFailure;
 
@@ -89,7 +89,7 @@ impl Attached {
                 replicas: self.placement().hosts(replica.group()).len().max(1) as u32,
                 busy_replicas: self.reply_lanes.busy_replicas.clone(),
                 beats: self.local.beats(),
-                entries: self.metrics().reply_entries_total.clone(),
+                metrics: self.metrics().clone(),
             };
             tokio::spawn(task.run());
         }
@@ -125,7 +125,7 @@ struct LaneTask {
     replicas: u32,
     busy_replicas: Arc<AtomicU32>,
     beats: Beats,
-    entries: IntCounter,
+    metrics: Metrics,
 }
 
 impl LaneTask {
@@ -163,7 +163,7 @@ impl LaneTask {
 
     /// Proposes one entry, and gives each write its part of the outcome. Returns false if that has failed.
     async fn propose(&self, batch: Vec<Waiting>) -> bool {
-        self.entries.inc();
+        self.metrics.reply_entries_total.inc();
         let entry = ChunkWrite::join(batch.iter().map(|write| &write.entry));
         let senders = batch.into_iter().map(|write| write.outcome).collect::<Vec<_>>();
         match timeout(COMMIT_MAX, self.replica.write(entry)).await {

@@ -373,7 +373,7 @@ fn settings_are_checked() {
         (json!({"metadata": []}), "metadata"),
         (json!({"metadata": "a"}), "metadata"),
         (json!({"created_at": "yesterday"}), "created_at"),
-        (json!({"updated_at": 1_873_180_801}), "updated_at"),
+        (json!({"updated_at": true}), "updated_at"),
         (json!({"expires_in_seconds": 0}), "expires_in_seconds"),
         (json!({"expires_in_seconds": 3_153_600_001_u64}), "expires_in_seconds"),
         (json!({"expires_in_seconds": "60"}), "expires_in_seconds"),
