@@ -144,7 +144,7 @@ export class Fastpaca {
 
   /**
    * The frames after `cursor` (the last version processed; by default, from now), until the conversation is
-   * deleted or erased. Reconnects by itself. After `gap` and `reset`, read the log again.
+   * deleted or erased. Reconnects automatically. After `gap` and `reset`, read the log again.
    */
   follow(conversation: string, cursor?: number, options: FollowOptions = {}): AsyncGenerator<Frame> {
     return follow(this.http, conversation, cursor, options);

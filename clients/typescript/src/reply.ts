@@ -1,4 +1,4 @@
-// Writes a model's stream to a reply. Writing runs by itself, whether or not anybody reads along.
+// Writes a model's stream to a reply. Writing runs in the background, whether or not anybody reads along.
 
 import { encode, Http, isRefused, path, randomId, Refused, segment, sleep } from "./http.js";
 import type { IfReplying, Metadata, Outcome, ReplyFormat } from "./types.js";

@@ -1,4 +1,4 @@
-//! The limits on tokens: for each user, and for all of them together. They apply on each node by itself.
+//! The limits on tokens: for each user, and for all of them together. Each node counts separately.
 
 use std::sync::Arc;
 
