@@ -142,7 +142,7 @@ async fn start(dir: &Path) -> (Arc<Node>, Shards) {
             erase_within: Duration::from_secs(24 * 3_600),
             group_of,
         },
-        snapshot_bytes_per_second: 64 << 20,
+        snapshot_bytes_per_second: None,
     };
     let disk = Arc::new(RealDisk::open(&dir.join("journal")).expect("a directory"));
     let failure = Failure::default();

@@ -113,6 +113,10 @@ impl Cluster {
         Ok(begin.elapsed())
     }
 
+    pub(crate) fn data_dir(&self, index: usize) -> &Path {
+        self.nodes[index].data_dir()
+    }
+
     /// Deletes the data of a stopped node, and lets it replace its former self at the next start.
     pub(crate) fn wipe(&mut self, index: usize) -> Result<(), Error> {
         std::fs::remove_dir_all(self.nodes[index].data_dir())?;

@@ -39,8 +39,8 @@ pub const NODES: Rule = Rule {
     inputs: "--nodes, --users, tier.recommended",
     source: "one node stops for each of its restarts, and is lost with its disk; for some hundred people who work with it, two small machines more are cheap against that. \
              16 vCPU: a node that is lost takes its share along, so many middling ones lose less at once than a few large ones. \
-             2,000 GB: a node whose disk is lost gets everything from the others again, 8 MiB/s of each (FASTPACA_SNAPSHOT_BYTES_PER_SECOND). From two of them that takes half a \
-             day to a day, and until then the loss of another node stops writes",
+             2,000 GB: a node whose disk is lost gets everything from the others again, as fast as the latency of their appends allows. That takes \
+             hours with cores and disks to spare, and up to a day and a half at the lowest rate, 8 MiB/s from each of two nodes. Until then the loss of another node stops writes",
     departs: "two nodes are both needed for a write: they survive less than one. Each message is on three nodes, however many there are; beyond three they share the load and the disk.",
 };
 

@@ -52,6 +52,8 @@ pub(super) enum Field<'a> {
     /// An optional number.
     Bound(&'a mut Option<u64>, RangeInclusive<u64>),
     Size(&'a mut u64, RangeInclusive<u64>),
+    /// An optional size.
+    SizeBound(&'a mut Option<u64>, RangeInclusive<u64>),
     Millis(&'a mut Duration, RangeInclusive<u64>),
 }
 
@@ -88,6 +90,7 @@ impl Field<'_> {
             Field::Rate(rate, range) => **rate = parse_number(raw, range)?,
             Field::Bound(bound, range) => **bound = Some(parse_number(raw, range)?),
             Field::Size(bytes, range) => **bytes = within(spelling::size(raw), range)?,
+            Field::SizeBound(bound, range) => **bound = Some(within(spelling::size(raw), range)?),
             Field::Millis(duration, range) => {
                 **duration = Duration::from_millis(within(spelling::millis(raw), range)?);
             }
@@ -140,7 +143,7 @@ impl Field<'_> {
             Field::Count(_, range) | Field::Rate(_, range) | Field::Bound(_, range) => {
                 format!("a whole number from {} to {}", range.start(), range.end())
             }
-            Field::Size(_, range) => {
+            Field::Size(_, range) | Field::SizeBound(_, range) => {
                 format!(
                     "bytes, or a size such as 64MiB, from {} to {}",
                     show_size(*range.start()),
@@ -176,10 +179,8 @@ impl Field<'_> {
             Field::Count(count, _) => count.to_string(),
             Field::Rate(rate, _) => rate.to_string(),
             Field::Bound(bound, _) => bound.map_or_else(|| quote(""), |bound| bound.to_string()),
-            Field::Size(bytes, _) => match show_size(**bytes) {
-                text if text.ends_with('B') => quote(&text),
-                plain => plain,
-            },
+            Field::Size(bytes, _) => size_as_toml(**bytes),
+            Field::SizeBound(bound, _) => bound.map_or_else(|| quote(""), size_as_toml),
             Field::Millis(duration, _) => duration.as_millis().to_string(),
         }
     }
@@ -193,6 +194,11 @@ impl Field<'_> {
 /// Formats `text` as a TOML string.
 pub(super) fn quote(text: &str) -> String {
     toml::Value::String(text.to_owned()).to_string()
+}
+
+fn size_as_toml(bytes: u64) -> String {
+    let text = show_size(bytes);
+    if text.ends_with('B') { quote(&text) } else { text }
 }
 
 fn show_size(bytes: u64) -> String {

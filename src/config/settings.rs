@@ -254,11 +254,12 @@ pub(super) static SETTINGS: &[Setting] = &[
     Setting {
         section: CLUSTER,
         key: "snapshot_bytes_per_second",
-        default: Some("8MiB"),
-        example: "",
+        default: None,
+        example: "64MiB",
         doc: "How many bytes of snapshots this node sends per second, to new, replaced and lagging \
-              nodes together. With more they catch up sooner, and appends are slower meanwhile.",
-        field: |c| Field::Size(&mut c.snapshot_bytes_per_second, MIB..=64 * GIB),
+              nodes together. With more they catch up sooner, and appends are slower meanwhile. Unset: \
+              as fast as the latency of appends allows, and at least 8 MiB.",
+        field: |c| Field::SizeBound(&mut c.snapshot_bytes_per_second, MIB..=64 * GIB),
     },
     Setting {
         section: CLUSTER,

@@ -1,18 +1,24 @@
-//! A node that lost its disk is replaced by an empty one: how long it takes to copy the data, and how much
-//! slower appends are meanwhile.
+//! A node that lost its disk is replaced by an empty one: how fast it gets the data, beside a plain copy
+//! under the same load, and how much slower appends are meanwhile.
 
 use super::{Bench, MESSAGE_BYTES};
 use crate::Error;
 use crate::clients::{Client, Crowd, History};
 use crate::load::{Conversations, Extent, Load, Order, Request};
 use crate::nodes::{Cluster, LOOK, NODES};
-use crate::report::{Verdict, megabytes};
+use crate::report::megabytes;
 use crate::run::measure_over;
 use crate::watch::{Moment, Watch, failures, in_words, rate};
+use std::fs::{self, File};
+use std::io;
+use std::net::{TcpListener, TcpStream};
+use std::path::Path;
 use std::time::{Duration, Instant};
 
-/// Lowest allowed append rate while data is copied, as a share of the rate before.
-const RATE_KEPT_MIN: f64 = 0.8;
+/// Lowest allowed rate of the transfer, as a share of a plain copy's.
+const COPY_SHARE_MIN: f64 = 0.5;
+/// Highest allowed p99 of appends during the transfer, as a multiple of that before.
+const P99_RATIO_MAX: f64 = 1.5;
 /// Events in each request that fills the cluster.
 const BATCH: usize = 100;
 /// The node that is replaced.
@@ -44,14 +50,18 @@ impl Bench {
         let sent_before = bulk_bytes(&cluster)?;
         let times = self.replace_node(&mut cluster, &watch)?;
         let fetched = bulk_bytes(&cluster)? - sent_before;
+        let journal = cluster.data_dir(0).join("journal");
+        let copied = plain_copy(&journal, self.temp_dir()?.path(), fetched as u64)?;
+        let copy = (copied, watch.now());
         let seen = watch.stop()?.clients;
-        self.replace_figures(&times, fetched, &seen);
+        self.replace_figures(&times, fetched, copy, &seen);
         let alike = cluster.wait_alike()?;
         self.report.detail("load ended: all replicas alike after", format!("{:.1} s", alike.as_secs_f64()));
         Ok(())
     }
 
-    fn replace_figures(&mut self, times: &Replaced, fetched: f64, seen: &[History]) {
+    /// `copy` is the number of bytes of the plain copy, and when it ended. It began at the end of `times`.
+    fn replace_figures(&mut self, times: &Replaced, fetched: f64, copy: (f64, Moment), seen: &[History]) {
         let Replaced { killed, admitted, whole, even, end } = *times;
         let times = [("let in", admitted), ("whole", whole), ("leaders even", even)];
         for (what, at) in times {
@@ -60,31 +70,28 @@ impl Bench {
                 format!("{:.1}", at.seconds_since(killed)),
             );
         }
-        let fetching = whole.seconds_since(admitted);
-        let speed = fetched / fetching / 1e6;
-        self.report.figure(
-            "sent as snapshots",
-            format!("{} in {fetching:.1} s, {speed:.0} MB/s", megabytes(fetched as u64)),
-        );
-        let (before, alone) = (rate(seen, Moment(0), killed), rate(seen, killed, admitted));
-        let meanwhile = rate(seen, admitted, whole);
-        for (what, rate) in [
-            ("before, three nodes", before),
-            ("from the kill on, two nodes", alone),
-            ("while it fetches", meanwhile),
-            ("afterwards, three nodes", rate(seen, even, end)),
+        let (copied, copy_end) = copy;
+        let mut speed = |what, bytes: f64, seconds: f64| {
+            let (size, speed) = (megabytes(bytes as u64), bytes / seconds / 1e6);
+            self.report.figure(what, format!("{size} in {seconds:.1} s, {speed:.0} MB/s"));
+            speed
+        };
+        let fed = speed("sent as snapshots", fetched, whole.seconds_since(admitted));
+        let plain = speed("a plain copy under the same load", copied, copy_end.seconds_since(end));
+        for (what, from, to) in [
+            ("before, three nodes", Moment(0), killed),
+            ("from the kill on, two nodes", killed, admitted),
+            ("while it fetches", admitted, whole),
+            ("afterwards, three nodes", even, end),
+            ("during the plain copy", end, copy_end),
         ] {
-            self.report.detail(&format!("appends per second, {what}"), format!("{rate:.0}"));
+            let (rate, p99) = (rate(seen, from, to), p99_ms(seen, from, to));
+            self.report.detail(&format!("appends, {what}"), format!("{rate:.0} a second, p99 {p99:.1} ms"));
         }
         self.report.detail("attempts that failed", in_words(&failures(seen, Moment(0), end)));
-        let kept = meanwhile / before;
-        let verdict = Verdict::of(kept >= RATE_KEPT_MIN);
-        self.report.bar(
-            "append rate while a node is fed, × before",
-            format!("{kept:.2}"),
-            format!("≥ {RATE_KEPT_MIN}"),
-            verdict,
-        );
+        self.report.at_least("rate at which a node is fed, × a plain copy", fed / plain, COPY_SHARE_MIN);
+        let slowdown = p99_ms(seen, admitted, whole) / p99_ms(seen, Moment(0), killed);
+        self.report.at_most("append p99 while a node is fed, × before", slowdown, P99_RATIO_MAX);
     }
 
     fn fill(&self, cluster: &Cluster) -> Result<(), Error> {
@@ -152,4 +159,37 @@ fn bulk_bytes(cluster: &Cluster) -> Result<f64, Error> {
     let name = r#"fastpaca_peer_bytes_sent_total{lane="bulk"}"#;
     let sent = |node| Ok(cluster.metrics(node)?.value(name));
     (0..NODES).filter(|node| *node != REPLACED).map(sent).sum()
+}
+
+/// The 99th percentile of the latency of appends that ended between two moments. Clients do not pause, so a
+/// latency is the time between two acknowledgements.
+fn p99_ms(clients: &[History], from: Moment, to: Moment) -> f64 {
+    let pairs = clients.iter().flat_map(|history| history.acknowledged.windows(2));
+    let within = pairs.filter(|pair| (from.0..to.0).contains(&pair[1]));
+    let mut latencies: Vec<u32> = within.map(|pair| pair[1] - pair[0]).collect();
+    latencies.sort_unstable();
+    latencies.get(latencies.len() * 99 / 100).map_or(f64::NAN, |latency| f64::from(*latency) / 10.0)
+}
+
+/// Sends the oldest files in `from` over TCP to a file in `to`, until at least `bytes` are sent, and syncs
+/// it. Returns how many bytes that were.
+fn plain_copy(from: &Path, to: &Path, bytes: u64) -> Result<f64, Error> {
+    let mut files = fs::read_dir(from)?.map(|entry| Ok(entry?.path())).collect::<io::Result<Vec<_>>>()?;
+    files.sort();
+    let listener = TcpListener::bind("127.0.0.1:0")?;
+    let mut link = TcpStream::connect(listener.local_addr()?)?;
+    let sender = std::thread::spawn(move || {
+        let mut sent = 0;
+        for file in files {
+            if sent < bytes {
+                sent += io::copy(&mut File::open(file)?, &mut link)?;
+            }
+        }
+        io::Result::Ok(())
+    });
+    let mut copy = File::create(to.join("copy"))?;
+    let copied = io::copy(&mut listener.accept()?.0, &mut copy)?;
+    copy.sync_all()?;
+    sender.join().map_err(|_| "the sender of the copy panicked")??;
+    Ok(copied as f64)
 }

@@ -73,7 +73,7 @@ async fn start_node(me: NodeId, dir: &Path, failure: Failure) -> Node {
         journal: journal_options(),
         checkpoint_bytes: u64::MAX,
         checkpoint_interval: hour,
-        snapshot_bytes_per_second: 64 << 20,
+        snapshot_bytes_per_second: None,
         reclaim: ReclaimSettings {
             bytes_per_second: 1 << 30,
             dead_percent: 50,

@@ -193,9 +193,14 @@ impl Group {
     }
 
     async fn replicate(&self, command: Bytes) -> Result<Outcome, WriteFailure> {
+        let snapshot_pace = &self.node.network.snapshot_pace;
+        let measured = snapshot_pace.begin_write();
         for _ in 0..LEASE_RENEWALS_MAX {
             match self.raft.client_write(Proposal { command: command.clone(), at: None }).await {
                 Ok(response) => {
+                    if let Some(begun) = measured {
+                        snapshot_pace.end_write(begun);
+                    }
                     let Answered { reply, times } = response.data;
                     if let (Some((begun, ended)), Some(mut span)) =
                         (times, trace::begin("apply", Kind::Internal))

@@ -46,8 +46,8 @@ pub struct NodeSettings {
     pub checkpoint_bytes: u64,
     /// A checkpoint is due after this time if anything has changed.
     pub checkpoint_interval: Duration,
-    /// Limits what the node sends of snapshots to all other nodes together.
-    pub snapshot_bytes_per_second: u64,
+    /// Limits what the node sends of snapshots to all other nodes together. `None`: the rate adapts.
+    pub snapshot_bytes_per_second: Option<u64>,
     pub reclaim: ReclaimSettings,
 }
 

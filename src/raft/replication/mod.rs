@@ -6,3 +6,4 @@ pub(super) mod losses;
 pub(super) mod network;
 pub(super) mod rpc;
 pub(super) mod send_snapshot;
+mod snapshot_pace;

@@ -31,11 +31,11 @@ use super::log_ends::LogEnds;
 use super::losses::{Acknowledged, Refusals};
 use super::rpc::{self, Address, Appended, method};
 use super::send_snapshot;
+use super::snapshot_pace::SnapshotPace;
 use crate::metrics::{Metrics, Retried};
 use crate::peer::{CallError, Lane, Peers};
 use crate::raft::log::codec::RecordError;
 use crate::raft::log::log_store::LogStore;
-use crate::raft::pace::Pace;
 use crate::raft::snapshots::snapshot::{GroupSnapshot, Snapshot};
 use crate::raft::types::{Host, LogId, ReplicaId, TypeConfig, Vote};
 
@@ -109,7 +109,7 @@ pub(crate) enum Confirmation {
 pub(crate) struct Network {
     transport: Arc<dyn RaftTransport>,
     commits: Commits,
-    pace: Arc<Pace>,
+    pub(in crate::raft) snapshot_pace: Arc<SnapshotPace>,
     metrics: Metrics,
 }
 
@@ -117,11 +117,12 @@ impl Network {
     /// `snapshot_bytes_per_second` limits what the node sends of snapshots to all other nodes together.
     pub(crate) fn new(
         transport: Arc<dyn RaftTransport>,
-        snapshot_bytes_per_second: u64,
+        snapshot_bytes_per_second: Option<u64>,
         metrics: Metrics,
     ) -> Self {
         let commits = Commits::new(transport.clone(), metrics.clone());
-        Self { transport, commits, pace: Arc::new(Pace::new(snapshot_bytes_per_second)), metrics }
+        let snapshot_pace = Arc::new(SnapshotPace::new(snapshot_bytes_per_second));
+        Self { transport, commits, snapshot_pace, metrics }
     }
 
     /// Asks a replica on another node whether it has voted for a later leader than this one.
@@ -208,8 +209,8 @@ pub(crate) struct Client {
 }
 
 impl Client {
-    pub(in crate::raft) fn pace(&self) -> &Pace {
-        &self.network.pace
+    pub(in crate::raft) fn pace(&self) -> &SnapshotPace {
+        &self.network.snapshot_pace
     }
 
     async fn call(

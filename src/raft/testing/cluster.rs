@@ -221,7 +221,7 @@ impl TestNode {
             config: config.clone(),
             network: Network::new(
                 Arc::new(Loopback { from: id, net: net.clone() }),
-                64 << 20,
+                None,
                 shared.metrics.clone(),
             ),
             liveness: liveness.clone(),

@@ -55,7 +55,7 @@ pub(crate) async fn start_on(
         journal,
         checkpoint_bytes: u64::MAX,
         checkpoint_interval: interval,
-        snapshot_bytes_per_second: 64 << 20,
+        snapshot_bytes_per_second: None,
         reclaim,
     };
     let node = Node::start(settings, disk, NoPeers, Metrics::new(), failure).await.unwrap();
