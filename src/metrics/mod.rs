@@ -269,7 +269,7 @@ metrics! {
     /// Bytes of the journal's segment files, as of the last look at what can be reclaimed.
     journal_disk_bytes: Gauge() = "fastpaca_journal_disk_bytes",
     /// Bytes of messages and records in the journal that are still needed, as of the last look at what can be
-    /// reclaimed.
+    /// reclaimed. On a large node it is mostly estimated from a sample.
     journal_live_bytes: Gauge() = "fastpaca_journal_live_bytes",
     /// Bytes of segment files that were removed. What was still needed of them was first written again.
     reclaimed_bytes_total: Counter() = "fastpaca_reclaimed_bytes_total",

@@ -13,6 +13,9 @@
 //! rebuilt from the images of the turn before. After that, it leaves segments that are not needed, and a
 //! later pass finds them.
 //!
+//! A survey reads the whole index, and mostly finds that nothing pays. So a pass first estimates that from a
+//! few groups, which are a fair sample: conversations are spread over them by a hash.
+//!
 //! Reading and writing are throttled, and there is no pass while nothing was appended. If there is no room
 //! for a single turn, the log, a metric and the node's health say how much is missing.
 //!
@@ -28,7 +31,7 @@ mod wipe;
 
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -60,6 +63,8 @@ const SHORT_INTERVAL: Duration = Duration::from_secs(10);
 const SPACE_POLL: Duration = Duration::from_secs(1);
 /// How many bytes of the index are read between two waits for the throttle.
 const SURVEY_STEP_BYTES: usize = 256 << 10;
+/// A sample ends with the group in which its records reach this many bytes.
+const SAMPLE_BYTES: u64 = 4 << 20;
 /// While passes fail, the pause between them doubles up to this many times: from a minute to about 17 hours.
 const BACKOFF_DOUBLINGS_MAX: u32 = 10;
 /// How often the reclaimer checks whether the last earlier reader has finished.
@@ -131,6 +136,8 @@ pub(crate) struct Reclaimer {
     /// With this many free bytes there would have been room for the last pass. 0 if it did not lack any.
     wanted_bytes: AtomicU64,
     lacking: Retried,
+    /// How many groups were surveyed so far. Each sample continues where the last one ended.
+    surveyed: AtomicUsize,
 }
 
 /// The bounds of a turn.
@@ -166,6 +173,7 @@ impl Reclaimer {
             is_short: AtomicBool::new(false),
             wanted_bytes: AtomicU64::new(0),
             lacking: Retried::default(),
+            surveyed: AtomicUsize::new(0),
         }
     }
 
@@ -268,7 +276,7 @@ impl Reclaimer {
     /// Runs one pass. `None` if nothing is worth reclaiming.
     pub(crate) async fn pass(self: &Arc<Self>) -> Result<Option<Reclaimed>, ReclaimError> {
         let _one_at_a_time = self.passing.lock().await;
-        let passed = self.reclaim_what_pays().await;
+        let passed = self.reclaim_what_pays(SAMPLE_BYTES).await;
         let mut wanted = 0;
         match &passed {
             Err(ReclaimError::NoRoom { missing_bytes }) => {
@@ -284,8 +292,17 @@ impl Reclaimer {
         passed
     }
 
-    async fn reclaim_what_pays(self: &Arc<Self>) -> Result<Option<Reclaimed>, ReclaimError> {
-        let seen = self.look().await?;
+    async fn reclaim_what_pays(
+        self: &Arc<Self>,
+        sample_bytes: u64,
+    ) -> Result<Option<Reclaimed>, ReclaimError> {
+        let mut seen = self.look_at_sample(sample_bytes).await?;
+        if seen.survey.is_estimate {
+            if !seen.is_short() && !seen.would_pay(self.settings.dead_percent) {
+                return Ok(None);
+            }
+            seen = self.look().await?;
+        }
         let must_gain = seen.must_gain(self.settings.dead_percent);
         self.reclaim(Aim::Gain(must_gain), seen).await
     }
@@ -372,6 +389,11 @@ impl Reclaimer {
 
     /// Surveys the index and the disk.
     async fn look(self: &Arc<Self>) -> Result<plan::Journal, ReclaimError> {
+        self.look_at_sample(u64::MAX).await
+    }
+
+    /// Like [`Self::look`], but only estimates if the index has more than about `sample_bytes`.
+    async fn look_at_sample(self: &Arc<Self>, sample_bytes: u64) -> Result<plan::Journal, ReclaimError> {
         self.check_none_halted()?;
         // Without a checkpoint, recovery needs all segments.
         let needed_from = self.journal.stats().checkpoint.map_or(0, |scan_from| scan_from.segment);
@@ -379,7 +401,7 @@ impl Reclaimer {
         // kept.
         let segments = self.journal.segments();
         let this = self.clone();
-        let survey = self.blocking(move || this.survey()).await?;
+        let survey = self.blocking(move || this.survey(sample_bytes)).await?;
         let disk = self.journal.stats();
         let seen = plan::Journal {
             segments,
@@ -396,10 +418,18 @@ impl Reclaimer {
         Ok(seen)
     }
 
-    fn survey(&self) -> Result<Survey, StoreError> {
+    fn survey(&self, sample_bytes: u64) -> Result<Survey, StoreError> {
         let (mut survey, mut unpaid) = (Survey::default(), 0);
         let handle = Handle::current();
-        for slot in self.slots.iter() {
+        // Groups that are hosted elsewhere would distort the estimate.
+        let mut slots: Vec<&Slot> = self.slots.iter().filter(|slot| slot.store.applied().is_some()).collect();
+        let first = self.surveyed.load(Ordering::Relaxed).checked_rem(slots.len());
+        slots.rotate_left(first.unwrap_or(0));
+        for (done, slot) in slots.iter().enumerate() {
+            if survey.record_bytes >= sample_bytes {
+                return Ok(survey.extrapolated(done as u64, slots.len() as u64));
+            }
+            self.surveyed.fetch_add(1, Ordering::Relaxed);
             slot.store.survey(&mut survey, &mut |bytes| {
                 unpaid += bytes;
                 if unpaid >= SURVEY_STEP_BYTES {

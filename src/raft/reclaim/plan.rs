@@ -104,6 +104,12 @@ impl Journal {
         self.goal_with(self.free_bytes, aim)
     }
 
+    /// Whether there is a goal, or would be with more room.
+    pub(super) fn would_pay(&self, dead_percent: u64) -> bool {
+        let aim = Aim::Gain(dead_percent);
+        self.goal(aim).is_some() || self.missing_bytes(aim).is_some()
+    }
+
     fn goal_with(&self, free_bytes: u64, aim: Aim) -> Option<Plan> {
         let mut plans = self.plans(free_bytes).into_iter();
         match aim {
@@ -215,7 +221,11 @@ mod tests {
         let segment = |segment| SegmentStats { segment, used_bytes: 100, file_bytes: 100 };
         Journal {
             segments: (5..).take(live.len()).map(segment).collect(),
-            survey: Survey { live: (5..).zip(live.iter().copied()).collect(), record_bytes },
+            survey: Survey {
+                live: (5..).zip(live.iter().copied()).collect(),
+                record_bytes,
+                is_estimate: false,
+            },
             needed_from,
             prepared_bytes: 0,
             free_bytes,

@@ -15,6 +15,8 @@ pub(crate) struct Survey {
     pub(crate) live: BTreeMap<u32, u64>,
     /// Bytes of the index records, which is about the size of an image.
     pub(crate) record_bytes: u64,
+    /// Whether only some groups were read.
+    pub(crate) is_estimate: bool,
 }
 
 impl GroupStore {
@@ -44,6 +46,14 @@ impl GroupStore {
 }
 
 impl Survey {
+    /// What `groups` hold, if this is what `sampled` of them do.
+    pub(crate) fn extrapolated(mut self, sampled: u64, groups: u64) -> Self {
+        for bytes in self.live.values_mut().chain([&mut self.record_bytes]) {
+            *bytes = *bytes * groups / sampled;
+        }
+        Self { is_estimate: true, ..self }
+    }
+
     fn add(&mut self, key: &[u8], document: Vec<u8>) {
         let is = |kind: Kind| key.get(2) == Some(&(kind as u8));
         if !is(Kind::Meta) {

@@ -110,6 +110,36 @@ async fn reclaiming_loses_no_data() {
     node.shutdown().await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_sample_decides_whether_the_whole_index_is_surveyed() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = start(dir.path()).await;
+    for n in 0..usize::from(GROUPS) {
+        write(&node, n, put()).await;
+    }
+    for n in 0..16 * usize::from(GROUPS) {
+        write(&node, n % usize::from(GROUPS), append(&["x".repeat(60_000)], None)).await;
+    }
+    settle(&node).await;
+    let reclaimer = &node.reclaimer;
+    let surveyed = || reclaimer.surveyed.swap(0, Ordering::Relaxed);
+    assert_eq!(reclaimer.reclaim_what_pays(1).await.unwrap(), None, "all of it is live");
+    assert_eq!(surveyed(), 1);
+    let estimate = node.shared.metrics.journal_live_bytes.get() as u64;
+    let live = reclaimer.look().await.unwrap().live_bytes();
+    assert!(estimate.abs_diff(live) < live / 100, "{estimate} for {live}");
+    assert_eq!(surveyed(), usize::from(GROUPS));
+
+    for n in 0..usize::from(GROUPS) {
+        write(&node, n, Action::Erase).await;
+        write(&node, n, put()).await;
+    }
+    settle(&node).await;
+    assert!(reclaimer.reclaim_what_pays(1).await.unwrap().is_some());
+    assert_eq!(surveyed(), 1 + usize::from(GROUPS), "only a whole survey is planned with");
+    node.shutdown().await;
+}
+
 /// The log grows while an image is written, and checkpoints would purge the entries that the image needs.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn appends_reads_and_checkpoints_work_while_reclaiming() {
