@@ -184,6 +184,8 @@ impl GroupLog {
         while self.entries.front().is_some_and(|entry| entry.log_id.index <= upto.index) {
             self.entries.pop_front();
         }
+        // Otherwise each group would keep the memory of its largest burst.
+        self.entries.shrink_to(2 * self.entries.len());
         if self.purged.is_none_or(|purged| purged.index < upto.index) {
             self.purged = Some(upto);
         }

@@ -55,13 +55,18 @@ impl GroupStore {
     /// Leaves out a group that failed to apply an entry. The index keeps its earlier state, and the journal
     /// keeps the entries since then.
     pub(crate) fn checkpoint_all<'a>(groups: impl Iterator<Item = &'a Self>) -> Result<bool, StoreError> {
+        let groups: Vec<&Self> = groups.collect();
         let mut changed = None;
-        for group in groups {
+        for group in &groups {
             match group.checkpoint() {
                 Ok(true) => changed = Some(&group.shared.lists),
                 Ok(false) | Err(StoreError::Broken { .. }) => {}
                 Err(error) => return Err(error),
             }
+        }
+        // A group's own sweep spares what it has just written, which may be several times the limit.
+        for group in groups {
+            group.state.lock().records.sweep(&group.shared.record_memory);
         }
         changed.map_or(Ok(()), Lists::save)?;
         Ok(changed.is_some())

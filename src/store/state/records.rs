@@ -8,7 +8,7 @@ use bytes::Bytes;
 use super::view::GroupView;
 use crate::conversation::{
     self, Action, ChunkWrite, ChunksWritten, Command, Conversation, ConversationId, EVENT_RUN, Effects,
-    EventIds, EventRun, HistoryError, Location, Trim,
+    EventIds, EventRun, HistoryError, Location, Settings, Trim,
 };
 use crate::store::event_ids::known_ids::KnownIds;
 use crate::store::idempotency::known_keys::KnownKeys;
@@ -191,7 +191,8 @@ impl LiveRecord {
     fn add_up_bytes(&mut self, memory: &RecordMemory, id: &ConversationId) {
         const MAP_ENTRY_BYTES: usize = 64;
         let heap = self.conversation_bytes + self.keys.heap_bytes() + self.event_ids.heap_bytes();
-        let bytes = heap + size_of::<Self>() + id.as_str().len() + MAP_ENTRY_BYTES;
+        let fixed = size_of::<Self>() + size_of::<Conversation>() + size_of::<Settings>() + MAP_ENTRY_BYTES;
+        let bytes = heap + fixed + id.as_str().len();
         if bytes != self.bytes {
             memory.resized(std::mem::replace(&mut self.bytes, bytes), bytes);
         }
@@ -351,6 +352,7 @@ impl LiveRecords {
             }
             keep
         });
+        self.by_id.shrink_to(2 * self.by_id.len());
     }
 
     pub(super) fn clear(&mut self, memory: &RecordMemory) {

@@ -88,6 +88,19 @@ fn appends_are_counted_as_memory_now_and_then() {
 }
 
 #[test]
+fn a_checkpoint_brings_records_within_their_limit() {
+    for (limit, is_kept) in [(1 << 20, true), (10_000, false)] {
+        let mut fixture = Fixture::new(limit);
+        (0..100).for_each(|name| fixture.put(name));
+        let unsaved = fixture.store.shared.record_bytes();
+        assert!(unsaved > 100 * size_of::<crate::conversation::Conversation>());
+        fixture.store.checkpoint_synced().unwrap();
+        assert_eq!(fixture.store.shared.record_bytes(), if is_kept { unsaved } else { 0 });
+        assert_eq!(fixture.append(7, 1), (false, 1));
+    }
+}
+
+#[test]
 fn keys_count_as_memory_once_they_are_read() {
     let mut fixture = Fixture::new(1 << 20);
     fixture.put(0);
