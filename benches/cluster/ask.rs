@@ -38,4 +38,10 @@ impl Metrics {
         let of_name = |line: &str| line.strip_prefix(name)?.strip_prefix(' ')?.trim().parse().ok();
         self.0.lines().find_map(of_name).unwrap_or_default()
     }
+
+    /// The sum of a metric over all its labels.
+    pub(crate) fn sum(&self, name: &str) -> f64 {
+        let of_name = self.0.lines().filter(|line| line.split([' ', '{']).next() == Some(name));
+        of_name.filter_map(|line| line.rsplit(' ').next()?.parse::<f64>().ok()).sum()
+    }
 }

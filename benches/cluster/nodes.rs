@@ -1,4 +1,4 @@
-//! The cluster under measurement: three servers that share only a list of addresses.
+//! The cluster under measurement: servers that share only a list of addresses.
 
 use crate::Error;
 use crate::ask::{self, Metrics};
@@ -13,6 +13,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 use tempfile::TempDir;
 
+/// The usual size.
 pub(crate) const NODES: usize = 3;
 
 /// Shared by all nodes. The value does not matter.
@@ -46,11 +47,20 @@ impl Cluster {
 
     /// Like [`Cluster::start`], with nodes whose settings `change` may change.
     pub(crate) fn start_with(dir: TempDir, change: impl Fn(Node) -> Node) -> Result<Cluster, Error> {
-        let addresses: Vec<SocketAddr> = (0..NODES).map(|_| ([127, 0, 0, 1], free_port()).into()).collect();
-        let nodes = (0..NODES).map(|index| change(configured(dir.path(), &addresses, index))).collect();
-        let processes = (0..NODES).map(|_| None).collect();
+        Cluster::start_of(NODES, dir, change)
+    }
+
+    /// Like [`Cluster::start_with`], with any number of nodes.
+    pub(crate) fn start_of(
+        size: usize,
+        dir: TempDir,
+        change: impl Fn(Node) -> Node,
+    ) -> Result<Cluster, Error> {
+        let addresses: Vec<SocketAddr> = (0..size).map(|_| ([127, 0, 0, 1], free_port()).into()).collect();
+        let nodes = (0..size).map(|index| change(configured(dir.path(), &addresses, index))).collect();
+        let processes = (0..size).map(|_| None).collect();
         let mut cluster = Cluster { nodes, addresses, processes, _dir: dir };
-        for index in 0..NODES {
+        for index in 0..size {
             cluster.spawn(index)?;
         }
         for process in cluster.processes.iter_mut().flatten() {
@@ -138,7 +148,7 @@ impl Cluster {
     }
 
     fn running(&self) -> impl Iterator<Item = usize> {
-        (0..NODES).filter(|index| self.processes[*index].is_some())
+        (0..self.nodes.len()).filter(|index| self.processes[*index].is_some())
     }
 
     /// Waits until the leaderships are balanced and do not change any more. Returns how long they changed.
@@ -167,7 +177,7 @@ impl Cluster {
             let named = self.status()?["leaders_by_group"].take();
             let leader = |group: u16| {
                 let name = named[group.to_string()].as_str()?;
-                (0..NODES).find(|index| name == node_name(*index))
+                (0..self.nodes.len()).find(|index| name == node_name(*index))
             };
             if let Some(leaders) = (0..GROUPS).map(leader).collect() {
                 return Ok(leaders);

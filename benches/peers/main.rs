@@ -4,6 +4,7 @@
 //! smoke test. Every server answers when the message is on disk. All share one machine, so compare only
 //! ratios within one run.
 //!
+//! `-- turn` measures what applications do: append, read the window, append. `--help` lists its filters.
 //! `-- replies` measures streaming replies instead; with `--quick` it runs one round in place of three.
 //! `-- retention` measures what finished replies leave behind.
 
@@ -13,6 +14,7 @@ mod protocols;
 mod replies;
 mod servers;
 mod systems;
+mod turn;
 
 #[path = "../server/arguments.rs"]
 mod arguments;
@@ -62,7 +64,7 @@ use std::process::ExitCode;
 pub(crate) type Error = Box<dyn std::error::Error + Send + Sync>;
 
 #[derive(Parser)]
-#[command(about = "Durable appends and streaming replies beside those of other systems")]
+#[command(about = "Turns, durable appends and streaming replies beside those of other systems")]
 struct Arguments {
     #[arg(value_enum, default_value = "appends")]
     scenario: Scenario,
@@ -70,10 +72,13 @@ struct Arguments {
     common: arguments::Common,
     #[arg(long, hide = true)]
     role: Option<Role>,
+    #[command(flatten)]
+    filters: turn::Filters,
 }
 
 #[derive(Clone, Copy, clap::ValueEnum)]
 enum Scenario {
+    Turn,
     Appends,
     Replies,
     Retention,
@@ -87,6 +92,7 @@ fn main() -> ExitCode {
         Some(_) => Err("this bench has no such role".into()),
         None if !arguments.common.bench => run::explain(),
         None => match arguments.scenario {
+            Scenario::Turn => turn::run(&arguments.common, &arguments.filters),
             Scenario::Appends => systems::run(&arguments.common),
             Scenario::Replies => replies::run(&arguments.common),
             Scenario::Retention => replies::retention(&arguments.common),

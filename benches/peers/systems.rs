@@ -52,7 +52,7 @@ const SYSTEMS: [System; 9] = [
 const MESSAGES: &str = "CREATE TABLE messages (
         conversation text, id bigint GENERATED ALWAYS AS IDENTITY, body text NOT NULL, PRIMARY KEY (conversation, id)
     );
-    GRANT INSERT ON messages TO fastpaca";
+    GRANT INSERT, SELECT ON messages TO fastpaca";
 
 impl System {
     /// The program that must be installed, and how to install it. `RUNLEVEL=1` keeps Debian from starting a
@@ -85,6 +85,14 @@ impl System {
 pub(crate) fn is_installed(program: &str) -> bool {
     let path = std::env::var_os("PATH").unwrap_or_default();
     std::env::split_paths(&path).any(|dir| dir.join(program).exists())
+}
+
+/// Starts Postgres with an empty table of messages. It has no parallel workers, whose CPU would be missed.
+pub(crate) fn start_postgres() -> Result<Postgres, Error> {
+    let settings = ["shared_buffers=256MB", "max_wal_size=4GB", "max_parallel_workers_per_gather=0"];
+    let postgres = Postgres::start_with(&settings).ok_or("not installed")?;
+    postgres.sql(MESSAGES);
+    Ok(postgres)
 }
 
 pub(crate) fn run(common: &Common) -> Result<(), Error> {
@@ -193,9 +201,7 @@ impl Bench {
                 self.append(Protocol::Redis, &redis.addresses, &redis.pids())
             }
             System::Postgres => {
-                let postgres = Postgres::start_with(&["shared_buffers=256MB", "max_wal_size=4GB"]);
-                let postgres = postgres.ok_or("not installed")?;
-                postgres.sql(MESSAGES);
+                let postgres = start_postgres()?;
                 let address: SocketAddr = ([127, 0, 0, 1], postgres.port()).into();
                 // Its CPU is not counted, because it has a process for each connection.
                 self.append(Protocol::Postgres { url: postgres.url() }, &[address], &[])

@@ -1,5 +1,4 @@
-//! A minimal HTTP/1.1 client for measurements: one keep-alive connection, one request at a time, and only
-//! answers with a `content-length`.
+//! A minimal HTTP/1.1 client for measurements: one keep-alive connection, and one request at a time.
 //!
 //! It shares the machine with the server that it measures, so it parses only what it needs and does not
 //! allocate per request.
@@ -50,11 +49,36 @@ impl Connection {
                 break head;
             }
         };
-        while self.inbox.len() < head.end + head.content_length {
+        let end =
+            if head.chunked { self.join_chunks(head.end).await? } else { head.end + head.content_length };
+        while self.inbox.len() < end {
             self.fill().await?;
         }
         self.closing = head.close;
-        Ok((head.status, &self.inbox[head.end..head.end + head.content_length]))
+        Ok((head.status, &self.inbox[head.end..end]))
+    }
+
+    /// Reads a chunked body that begins at `start`, and moves its chunks together. Returns where they end.
+    async fn join_chunks(&mut self, start: usize) -> Result<usize> {
+        let (mut end, mut next) = (start, start);
+        loop {
+            let Some(line) = self.inbox[next..].iter().position(|byte| *byte == b'\n') else {
+                self.fill().await?;
+                continue;
+            };
+            let data = next + line + 1;
+            let size = usize::from_str_radix(String::from_utf8_lossy(&self.inbox[next..data]).trim(), 16)
+                .map_err(|_| Error::new(ErrorKind::InvalidData, "the size of a chunk is not a number"))?;
+            next = data + size + "\r\n".len();
+            while self.inbox.len() < next {
+                self.fill().await?;
+            }
+            if size == 0 {
+                return Ok(end);
+            }
+            self.inbox.copy_within(data..data + size, end);
+            end += size;
+        }
     }
 
     async fn fill(&mut self) -> Result<()> {
@@ -73,6 +97,7 @@ struct Head {
     /// The offset of the body.
     end: usize,
     content_length: usize,
+    chunked: bool,
     /// `connection: close`
     close: bool,
 }
@@ -85,7 +110,7 @@ impl Head {
         let text = std::str::from_utf8(&bytes[..end]).map_err(|_| invalid("answer head is not UTF-8"))?;
         let mut lines = text.split("\r\n");
         let status = lines.next().and_then(|line| line.split(' ').nth(1)).and_then(|code| code.parse().ok());
-        let (mut content_length, mut close) = (0, false);
+        let (mut content_length, mut chunked, mut close) = (0, false, false);
         for (name, value) in lines.filter_map(|line| line.split_once(':')) {
             if name.eq_ignore_ascii_case("content-length") {
                 content_length =
@@ -93,9 +118,15 @@ impl Head {
             } else if name.eq_ignore_ascii_case("connection") {
                 close = value.trim().eq_ignore_ascii_case("close");
             } else if name.eq_ignore_ascii_case("transfer-encoding") {
-                return Err(invalid("chunked answers are not understood"));
+                chunked = true;
             }
         }
-        Ok(Some(Head { status: status.ok_or(invalid("no status"))?, end: end + 4, content_length, close }))
+        Ok(Some(Head {
+            status: status.ok_or(invalid("no status"))?,
+            end: end + 4,
+            content_length,
+            chunked,
+            close,
+        }))
     }
 }

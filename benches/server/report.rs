@@ -130,7 +130,7 @@ impl Report {
 }
 
 /// A whole number with a comma before each group of three digits.
-fn grouped(number: f64) -> String {
+pub(crate) fn grouped(number: f64) -> String {
     let digits = format!("{number:.0}");
     let mut grouped = String::new();
     for (index, digit) in digits.chars().enumerate() {

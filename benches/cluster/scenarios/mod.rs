@@ -3,6 +3,7 @@
 mod faults;
 mod idle;
 mod replace;
+mod scale_out;
 mod steady;
 mod uploads;
 
@@ -28,6 +29,8 @@ pub(crate) enum Scenario {
     Forwarded,
     /// Linearizable reads at the leader's node and at another one
     Reads,
+    /// CPU of all nodes per append on 3, 6 and 9 nodes
+    ScaleOut,
     /// Small appends while twenty clients upload photos
     Uploads,
     /// kill -9 of one node after the other under load, and their return
@@ -143,6 +146,9 @@ impl Bench {
             if wanted(Scenario::Reads) {
                 self.reads(&servers)?;
             }
+        }
+        if wanted(Scenario::ScaleOut) {
+            self.scale_out()?;
         }
         if wanted(Scenario::Uploads) {
             self.uploads()?;

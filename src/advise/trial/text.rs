@@ -71,7 +71,7 @@ impl Random {
 }
 
 /// Exactly `len` ASCII bytes of prose that needs no escaping in JSON.
-fn prose(random: &mut Random, len: usize) -> String {
+pub fn prose(random: &mut Random, len: usize) -> String {
     let mut text = String::with_capacity(len + 16);
     while text.len() < len {
         if !text.is_empty() {

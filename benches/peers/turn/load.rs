@@ -1,0 +1,112 @@
+//! Takes turns in the conversations of one system, all on this thread, and measures the server meanwhile.
+//!
+//! A measurement ends when every client has finished its turn, because a turn with a large window can take a
+//! good part of it.
+
+use super::Variant;
+use super::clients::Client;
+use super::history::History;
+use crate::Error;
+use crate::load::Outcome;
+use crate::run::Measured;
+use futures_util::future::try_join_all;
+use std::collections::HashMap;
+use std::ffi::OsString;
+use std::fs;
+use std::time::{Duration, Instant};
+
+/// Turns in one append while a conversation is filled.
+const BATCH: usize = 500;
+
+pub(super) struct Load<C> {
+    pub(super) history: History,
+    /// Each client, with the number of its next turn.
+    pub(super) clients: Vec<(C, u64)>,
+    /// The processes of the server.
+    pub(super) pids: Vec<u32>,
+}
+
+impl<C: Client> Load<C> {
+    /// Opens the conversations, and fills each with this many turns.
+    pub(super) async fn fill(
+        history: History,
+        conversations: usize,
+        turns: u64,
+        open: impl AsyncFn(u64) -> Result<C, Error>,
+    ) -> Result<Load<C>, Error> {
+        let mut clients = Vec::new();
+        for conversation in 0..conversations {
+            let mut client = open(conversation as u64).await?;
+            for first in (0..turns).step_by(BATCH) {
+                let batch = (first..turns).take(BATCH).flat_map(|turn| history.turn(conversation, turn));
+                client.append(&batch.collect::<Vec<_>>()).await?;
+            }
+            clients.push((client, turns));
+        }
+        Ok(Load { history, clients, pids: Vec::new() })
+    }
+
+    pub(super) async fn measure(&mut self, variant: Variant, length: Duration) -> Result<Measured, Error> {
+        // Caches hold what the variant before this one has read.
+        self.run(variant, length / 5).await?;
+        let (server, own) = (Cpu::of(&self.pids), Cpu::of(&[std::process::id()]));
+        let outcome = self.run(variant, length).await?;
+        let server_cpu = Cpu::of(&self.pids).since(&server);
+        if server_cpu.is_zero() {
+            return Err("this kernel has no /proc/PID/schedstat".into());
+        }
+        let load_cpu = Cpu::of(&[std::process::id()]).since(&own);
+        Ok(Measured { outcome, server_cpu, cpu_of_each: vec![server_cpu], load_cpu })
+    }
+
+    /// Every client takes at least one turn.
+    async fn run(&mut self, variant: Variant, length: Duration) -> Result<Outcome, Error> {
+        let (history, begin) = (self.history, Instant::now());
+        let drive = async |(conversation, (client, next)): (usize, &mut (C, u64))| {
+            let mut turns = Vec::new();
+            while turns.is_empty() || begin.elapsed() < length {
+                let ([input, reply], sent) = (history.turn(conversation, *next), Instant::now());
+                client.append(&[input]).await?;
+                let bytes = client.read(variant).await?;
+                client.append(&[reply]).await?;
+                turns.push((sent.elapsed().as_micros() as u64, bytes));
+                *next += 1;
+            }
+            Ok::<_, Error>(turns)
+        };
+        let mut turns = try_join_all(self.clients.iter_mut().enumerate().map(drive)).await?.concat();
+        let seconds = begin.elapsed().as_secs_f64();
+        turns.sort_unstable();
+        let [p50_us, p99_us, max_us] = [50, 99, 100].map(|rank| turns[(turns.len() - 1) * rank / 100].0);
+        Ok(Outcome {
+            requests: turns.len() as u64,
+            seconds,
+            p50_us,
+            p99_us,
+            max_us,
+            answer_bytes: turns.iter().map(|(_, bytes)| bytes).sum::<usize>() / turns.len(),
+            ..Outcome::default()
+        })
+    }
+}
+
+/// The nanoseconds of CPU of each thread of some processes. The totals in `/proc/PID/stat` count in steps of
+/// 10 ms, which is more than a backend of Postgres may take in a whole measurement.
+struct Cpu(HashMap<OsString, u64>);
+
+impl Cpu {
+    /// Leaves out what has ended: an idle thread of a pool, or `psql`'s backend.
+    fn of(pids: &[u32]) -> Cpu {
+        let threads = pids.iter().filter_map(|pid| fs::read_dir(format!("/proc/{pid}/task")).ok()).flatten();
+        let used = |thread: fs::DirEntry| {
+            let stat = fs::read_to_string(thread.path().join("schedstat")).ok()?;
+            Some((thread.file_name(), stat.split(' ').next()?.parse().ok()?))
+        };
+        Cpu(threads.flatten().filter_map(used).collect())
+    }
+
+    fn since(&self, before: &Cpu) -> Duration {
+        let used = self.0.iter().map(|(thread, now)| now - before.0.get(thread).unwrap_or(&0));
+        Duration::from_nanos(used.sum())
+    }
+}

@@ -1,0 +1,193 @@
+//! The turn, beside Redis and Postgres: append the user's message, read the window once, append the reply.
+//!
+//! Each client has its own conversation, which is beyond its budget, so every turn moves both ends of the
+//! window. Fastpaca counts tokens and selects the messages. The others are only asked for the newest ones, as
+//! many as Fastpaca's first window had.
+
+mod clients;
+mod history;
+mod load;
+
+use self::history::History;
+use self::load::Load;
+use crate::arguments::Common;
+use crate::load::Id;
+use crate::process::Node;
+use crate::report::{Report, grouped};
+use crate::run::{Measured, median_by};
+use crate::servers::Servers;
+use crate::systems::{System, is_installed, start_postgres};
+use crate::{Error, machine};
+use clap::ValueEnum;
+use std::time::Duration;
+
+/// Budgets, each with the most CPU that a turn of a single client should take, × Redis.
+const GOALS: [(u64, f64); 3] = [(8_000, 2.0), (128_000, 1.3), (1_000_000, 0.6)];
+/// Most tokens in the windows of all clients. More would take minutes to fill, so fewer clients run.
+const TOKENS_MAX: u64 = 64 * 128_000;
+
+#[derive(clap::Args)]
+#[command(next_help_heading = "Of the scenario `turn`")]
+pub(crate) struct Filters {
+    /// Budgets of the windows
+    #[arg(long, value_delimiter = ',', default_values_t = GOALS.map(|(tokens, _)| tokens))]
+    tokens: Vec<u64>,
+    #[arg(long, value_delimiter = ',', default_value = "chat,agent")]
+    history: Vec<History>,
+    /// Numbers of clients; windows above 128,000 tokens get fewer than 64
+    #[arg(long, value_delimiter = ',', default_value = "1,64")]
+    clients: Vec<u64>,
+    /// What to measure, each for a tenth of --seconds in a round [default: all]
+    #[arg(long, value_delimiter = ',')]
+    variants: Vec<Variant>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
+enum Variant {
+    Redis,
+    Postgres,
+    /// The stored messages
+    Plain,
+    /// The same with `Accept-Encoding: gzip`, as most HTTP clients send it
+    Gzip,
+    /// A request for the provider whose messages were appended
+    SameFormat,
+    /// A request for another provider
+    Translated,
+    /// Like gzip, through a proxy, so that the response is compressed
+    Distant,
+}
+
+impl Variant {
+    fn label(self) -> &'static str {
+        match self {
+            Variant::Redis => "Redis",
+            Variant::Postgres => "Postgres",
+            Variant::Plain => "plain window",
+            Variant::Gzip => "gzip accepted",
+            Variant::SameFormat => "format=openai-chat",
+            Variant::Translated => "format=anthropic",
+            Variant::Distant => "gzip to a distant host",
+        }
+    }
+
+    fn is_installed(self) -> bool {
+        let needs = match self {
+            Variant::Redis => System::Redis.needs(),
+            Variant::Postgres => System::Postgres.needs(),
+            _ => None,
+        };
+        let missing = needs.filter(|(program, _)| !is_installed(program));
+        missing.inspect(|(program, how)| eprintln!("SKIPPED: {program} is not installed: {how}")).is_none()
+    }
+
+    fn has_goal(self) -> bool {
+        !matches!(self, Variant::Redis | Variant::Postgres | Variant::Distant)
+    }
+}
+
+/// One table of the report.
+#[derive(Clone, Copy)]
+struct Case {
+    tokens: u64,
+    history: History,
+    clients: usize,
+}
+
+pub(crate) fn run(common: &Common, filters: &Filters) -> Result<(), Error> {
+    std::fs::create_dir_all(&common.dir)?;
+    machine::introduce(common)?;
+    let wanted = |variant: &Variant| filters.variants.is_empty() || filters.variants.contains(variant);
+    let all = Variant::value_variants().iter().copied();
+    let variants: Vec<Variant> = all.filter(|variant| wanted(variant) && variant.is_installed()).collect();
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let mut report = Report::default();
+    for &history in &filters.history {
+        for &tokens in &filters.tokens {
+            for &clients in &filters.clients {
+                let clients = clients.min(TOKENS_MAX / tokens.max(1)).max(1) as usize;
+                let case = Case { tokens, history, clients };
+                case.report(&mut report, &runtime.block_on(case.measure(common, &variants))?);
+            }
+        }
+    }
+    report.summary();
+    Ok(())
+}
+
+impl Case {
+    /// Starts and fills the servers, and returns the round with the median CPU of each variant.
+    async fn measure(self, common: &Common, variants: &[Variant]) -> Result<Vec<(Variant, Measured)>, Error> {
+        let Case { tokens, history, clients } = self;
+        let dir = tempfile::Builder::new().prefix("bench-").tempdir_in(&common.dir)?;
+        let turns = history.turns_beyond(tokens);
+
+        let node = Node::in_dir(dir.path()).start()?;
+        let open = async |number| clients::Fastpaca::open(node.address(), Id(number), tokens).await;
+        let mut ours = Load { pids: vec![node.pid()], ..Load::fill(history, clients, turns, open).await? };
+        let window = ours.clients[0].0.messages_in_window().await?;
+        if window as u64 >= 2 * turns {
+            return Err("the conversations do not fill their windows".into());
+        }
+        let mut redis = None;
+        if variants.contains(&Variant::Redis) {
+            let server = Servers::redis(dir.path())?;
+            let open = async |number| clients::Redis::open(server.addresses[0], Id(number), window).await;
+            redis = Some((
+                Load { pids: server.pids(), ..Load::fill(history, clients, turns, open).await? },
+                server,
+            ));
+        }
+        let mut postgres = None;
+        if variants.contains(&Variant::Postgres) {
+            let server = start_postgres()?;
+            let open = async |number| clients::Postgres::open(&server.url(), Id(number), window).await;
+            let load = Load::fill(history, clients, turns, open).await?;
+            server.sql("VACUUM ANALYZE messages");
+            let pids = server
+                .sql("SELECT pid FROM pg_stat_activity")
+                .lines()
+                .map(str::parse)
+                .collect::<Result<_, _>>()?;
+            postgres = Some((Load { pids, ..load }, server));
+        }
+        eprintln!("\nwindows of {window} messages; Fastpaca is process {}", node.pid());
+
+        let (seconds, rounds) = if common.quick { (0.1, 1) } else { (common.seconds / 10.0, common.rounds) };
+        let length = Duration::from_secs_f64(seconds);
+        let mut runs = vec![Vec::new(); variants.len()];
+        for _ in 0..rounds {
+            for (&variant, runs) in variants.iter().zip(&mut runs) {
+                runs.push(match (variant, &mut redis, &mut postgres) {
+                    (Variant::Redis, Some((load, _)), _) => load.measure(variant, length).await?,
+                    (Variant::Postgres, _, Some((load, _))) => load.measure(variant, length).await?,
+                    _ => ours.measure(variant, length).await?,
+                });
+            }
+        }
+        Ok(variants
+            .iter()
+            .copied()
+            .zip(runs.into_iter().map(|runs| median_by(runs, Measured::cpu_us)))
+            .collect())
+    }
+
+    fn report(self, report: &mut Report, measured: &[(Variant, Measured)]) {
+        let name = format!("{}, {} tokens", self.history.name(), grouped(self.tokens as f64));
+        report.title(&format!("Turns: {name}, clients: {}", self.clients));
+        for (variant, one) in measured {
+            let kilobytes = grouped(one.outcome.answer_bytes as f64 / 1e3);
+            report.row(&format!("{}, {kilobytes} kB", variant.label()), one, 1, &measured[0].1);
+        }
+        let [(Variant::Redis, redis), others @ ..] = measured else { return };
+        let goal = GOALS.iter().find(|(tokens, _)| *tokens == self.tokens && self.clients == 1);
+        for (variant, one) in others {
+            let (what, ratio) =
+                (format!("CPU × Redis: {name}, {}", variant.label()), one.cpu_us() / redis.cpu_us());
+            match goal.filter(|_| variant.has_goal()) {
+                Some((_, most)) => report.at_most(&what, ratio, *most),
+                None => report.figure(&what, format!("{ratio:.2}")),
+            }
+        }
+    }
+}
