@@ -26,12 +26,12 @@ pub(super) async fn propose(
 
 /// The settings as all nodes can store them: without dates if there are such nodes. A client can send the
 /// dates again later.
-pub(super) async fn storable(scope: &Scope, put: Put) -> Put {
+pub(super) async fn storable(scope: &Scope, put: Put) -> Result<Put, ApiError> {
     let has_dates = put.created_at_ms.is_some() || put.updated_at_ms.is_some();
-    if has_dates && !scope.app.shards.knows_guards().await {
-        return Put { created_at_ms: None, updated_at_ms: None, ..put };
+    if has_dates && scope.app.shards.has_older_nodes().await? {
+        return Ok(Put { created_at_ms: None, updated_at_ms: None, ..put });
     }
-    put
+    Ok(put)
 }
 
 /// Appends the messages that are not there yet. While there are older nodes, appends all of them.
@@ -42,7 +42,7 @@ pub(super) async fn append_new(
     if_version: Option<u64>,
 ) -> Result<Outcome, ApiError> {
     let shards = &scope.app.shards;
-    if shards.has_older_nodes().await {
+    if shards.has_older_nodes().await? {
         let Write { messages, idempotency, .. } = *write;
         return Ok(shards.propose(id, Action::Append { messages, idempotency, if_version }).await?);
     }

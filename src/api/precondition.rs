@@ -90,7 +90,7 @@ impl Preconditions {
             return Ok(shards.propose(id, action).await?);
         }
         // Such a cluster never took `if_version` here, so only the headers go on working.
-        if guard.version.is_none() && !shards.knows_guards().await {
+        if guard.version.is_none() && shards.has_older_nodes().await? {
             return mixed_cluster::propose(scope, id, &guard, action).await;
         }
         Ok(shards.propose_if(id, guard, action).await?)

@@ -13,7 +13,7 @@ use tokio::sync::Mutex;
 use tokio::time::timeout;
 
 use super::handle::Shards;
-use super::types::errors::Unavailable;
+use super::types::errors::{Unavailable, WriteError};
 use crate::peer::{KNOWS_CHAT, KNOWS_LIVES};
 
 /// Longest wait until the cluster requires a version.
@@ -25,9 +25,7 @@ pub trait RequireProtocol: Send + Sync + 'static {
     fn require(&self, protocol: u16) -> BoxFuture<'_, Result<(), Unavailable>>;
 
     /// Fails if a member speaks less now. Such a node may still join afterwards.
-    fn check(&self, _protocol: u16) -> Result<(), Unavailable> {
-        Ok(())
-    }
+    fn check(&self, protocol: u16) -> Result<(), Unavailable>;
 }
 
 /// What this node knows of the cluster's requirement.
@@ -51,14 +49,10 @@ impl Shards {
         self.0.protocol.known.fetch_max(protocol, Ordering::Relaxed);
     }
 
-    /// Whether every node can judge a [`Guard`](crate::conversation::Guard), now and from now on.
-    pub async fn knows_guards(&self) -> bool {
-        self.require_protocol(KNOWS_LIVES).await.is_ok()
-    }
-
-    /// Whether the cluster has a node that cannot read every command. False also if that cannot be found out.
-    pub async fn has_older_nodes(&self) -> bool {
-        matches!(self.require_protocol(KNOWS_LIVES).await, Err(Unavailable::OlderNode { .. }))
+    /// Whether the cluster has a node that cannot judge a [`Guard`](crate::conversation::Guard). If not,
+    /// it never will. Fails if that is unknown, so that no client's condition is dropped on a guess.
+    pub async fn has_older_nodes(&self) -> Result<bool, WriteError> {
+        Ok(is_older(self.require_protocol(KNOWS_LIVES).await)?)
     }
 
     /// Whether every node can read the commands of chats, so that using them no longer prevents a rollback.
@@ -93,5 +87,13 @@ impl Shards {
             Ok::<(), Unavailable>(())
         };
         timeout(ASK_MAX, asking).await.unwrap_or(Err(Unavailable::ProtocolUnsettled))
+    }
+}
+
+/// Whether a check of the protocol has found an older node. Any other failure of it stays one.
+pub(super) fn is_older(checked: Result<(), Unavailable>) -> Result<bool, Unavailable> {
+    match checked {
+        Err(Unavailable::OlderNode { .. }) => Ok(true),
+        checked => checked.map(|()| false),
     }
 }

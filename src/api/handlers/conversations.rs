@@ -40,7 +40,7 @@ pub(crate) async fn put(
         let forked = Box::pin(conditions.fork(&scope, &id, if_version, &fork_of)).await?;
         return settled(&scope, &id, forked);
     }
-    let action = Action::Put(mixed_cluster::storable(&scope, put).await);
+    let action = Action::Put(mixed_cluster::storable(&scope, put).await?);
     settled(&scope, &id, conditions.propose_or_create(&scope, &id, if_version, action).await?)
 }
 

@@ -10,6 +10,7 @@ use crate::formats::request::Transcript;
 use crate::peer::KNOWS_CHAT;
 use crate::shards::blocking::run_blocking;
 use crate::shards::bodies::BodyReader;
+use crate::shards::protocol::is_older;
 use crate::shards::types::question::{Answer, Question};
 use crate::shards::{CompactionAsked, CompactionStep, ReadError, ReadOptions, Shards};
 use crate::tokens::Estimator;
@@ -39,7 +40,7 @@ impl Shards {
         id: &ConversationId,
         draft: SummaryDraft,
     ) -> Result<Option<(u64, Option<Harm>)>, ReadError> {
-        if self.check_protocol(KNOWS_CHAT).is_err() {
+        if is_older(self.check_protocol(KNOWS_CHAT))? {
             return Ok(None);
         }
         match self.ask(id, ReadOptions::default(), Question::Harm(draft)).await? {

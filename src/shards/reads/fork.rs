@@ -8,6 +8,7 @@ use crate::peer::KNOWS_EXACT_COPIES;
 use crate::shards::bodies::BodyReader;
 use crate::shards::bodies::source::Sources;
 use crate::shards::history::restore_pieces::new_message;
+use crate::shards::protocol::is_older;
 use crate::shards::types::question::{Answer, Question};
 use crate::shards::{ReadError, ReadOptions, Shards, StoredMessage, Unavailable};
 
@@ -62,11 +63,8 @@ impl Shards {
     /// Drops the superseded summaries of a fork while the cluster has a node that cannot read them. So forks
     /// keep working during an upgrade.
     pub(in crate::shards) async fn fit_to_cluster(&self, fork: &mut Fork) -> Result<(), Unavailable> {
-        if !fork.superseded.is_empty() {
-            match self.require_protocol(KNOWS_EXACT_COPIES).await {
-                Err(Unavailable::OlderNode { .. }) => fork.drop_superseded(),
-                required => required?,
-            }
+        if !fork.superseded.is_empty() && is_older(self.require_protocol(KNOWS_EXACT_COPIES).await)? {
+            fork.drop_superseded();
         }
         Ok(())
     }

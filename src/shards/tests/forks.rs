@@ -163,9 +163,14 @@ struct Mixed {
 
 impl RequireProtocol for Mixed {
     fn require(&self, protocol: u16) -> BoxFuture<'_, Result<(), Unavailable>> {
-        let is_known = protocol <= KNOWS_LIVES || self.is_upgraded.load(Ordering::Relaxed);
-        let older = || Unavailable::OlderNode { name: "node-3".into(), protocol: KNOWS_LIVES };
-        Box::pin(async move { if is_known { Ok(()) } else { Err(older()) } })
+        Box::pin(async move { self.check(protocol) })
+    }
+
+    fn check(&self, protocol: u16) -> Result<(), Unavailable> {
+        if protocol <= KNOWS_LIVES || self.is_upgraded.load(Ordering::Relaxed) {
+            return Ok(());
+        }
+        Err(Unavailable::OlderNode { name: "node-3".into(), protocol: KNOWS_LIVES })
     }
 }
 

@@ -26,11 +26,15 @@ impl RequireProtocol for Others {
         self.asked.fetch_add(1, Ordering::Relaxed);
         Box::pin(async {
             sleep(Duration::from_millis(10)).await;
-            if self.are_older.load(Ordering::Relaxed) {
-                return Err(Unavailable::OlderNode { name: "node-3".into(), protocol: 3 });
-            }
-            Ok(())
+            self.check(KNOWS_LIVES)
         })
+    }
+
+    fn check(&self, _: u16) -> Result<(), Unavailable> {
+        if self.are_older.load(Ordering::Relaxed) {
+            return Err(Unavailable::OlderNode { name: "node-3".into(), protocol: 3 });
+        }
+        Ok(())
     }
 }
 
@@ -39,7 +43,7 @@ async fn a_new_command_waits_until_all_nodes_can_read_it() {
     let (cluster, id) = (Cluster::of_three(), id("chat"));
     cluster.create(&id).await;
     let (node, others) = (cluster.node(1), Arc::new(Others::default()));
-    assert!(!node.has_older_nodes().await, "unknown");
+    assert!(node.has_older_nodes().await.is_err(), "a node that is starting does not guess");
     node.require_protocol_by(others.clone());
     let at = |version| Guard { version: Some(version), ..Guard::default() };
 
@@ -47,7 +51,7 @@ async fn a_new_command_waits_until_all_nodes_can_read_it() {
     let refused = node.propose_if(&id, at(0), say("hello")).await;
     let Err(WriteError::NotApplied(why)) = refused else { panic!("{refused:?}") };
     assert_eq!(why.to_string(), "node-3 speaks protocol 3: upgrade it");
-    assert!(!node.knows_guards().await && node.has_older_nodes().await);
+    assert!(node.has_older_nodes().await.unwrap());
     assert_eq!(cluster.group(&id).commands(), 1);
     cluster.say(1, &id, "as always").await.unwrap();
 
@@ -59,7 +63,7 @@ async fn a_new_command_waits_until_all_nodes_can_read_it() {
         matches!(reply, Ok(Outcome::Refused(Refusal::Conflict { expected: 1, current: 2 })))
     };
     assert_eq!((replies.iter().filter(appended).count(), replies.iter().filter(late).count()), (1, 4));
-    assert!(node.knows_guards().await && !node.has_older_nodes().await);
+    assert!(!node.has_older_nodes().await.unwrap());
     assert_eq!(others.asked.load(Ordering::Relaxed), asked + 1, "the answer is remembered");
 }
 
