@@ -1,6 +1,6 @@
 # `make check` changes no files here; `make fix` does.
 .DEFAULT_GOAL := help
-.PHONY: help run check lint fix test soak tools sbom pgo bench bench-cluster bench-archive bench-peers bench-replies advise-proof test-container drill fuzz-api
+.PHONY: help run check lint fix test soak tools sbom bench bench-cluster bench-archive bench-peers bench-replies advise-proof test-container drill fuzz-api
 
 help: ## List the targets.
 	@grep -E '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 15
@@ -31,9 +31,6 @@ test: tools ## All tests. Installs the tools they need.
 sbom: ## Write target/fastpaca.cdx.json: what a release is made of, with licences and checksums (CycloneDX). Needs jq.
 	@mkdir -p target
 	.ci/sbom >target/fastpaca.cdx.json
-
-pgo: ## Build target/pgo/fastpaca, the fastest server: `dist`, optimised by a profile of it under load. Needs llvm-profdata.
-	.ci/pgo
 
 soak: tools ## The long fault suite: 30 kill cycles, as many of every other fault, and an upgrade of the last release and back.
 	.ci/soak
