@@ -128,6 +128,7 @@ pub struct Config {
     pub console: bool,
     /// Each is `scheme://host[:port]`, or `*`.
     pub cors_origins: Vec<String>,
+    pub compress_nearby: bool,
 
     pub log: String,
     pub log_format: LogFormat,
@@ -216,6 +217,7 @@ impl Config {
             metrics_public: true,
             console: true,
             cors_origins: Vec::new(),
+            compress_nearby: false,
             log: String::new(),
             log_format: LogFormat::Json,
             otlp_endpoint: None,

@@ -173,6 +173,15 @@ pub(super) static SETTINGS: &[Setting] = &[
         field: |c| Field::WebOrigins(&mut c.cors_origins),
     },
     Setting {
+        section: ACCESS,
+        key: "compress_nearby",
+        default: Some("false"),
+        example: "",
+        doc: "Whether responses are also compressed for clients at loopback or private addresses. Set it if \
+              that network is slow or metered.",
+        field: |c| Field::Flag(&mut c.compress_nearby),
+    },
+    Setting {
         section: LOGS,
         key: "log",
         default: Some("info,openraft=error,sled=warn"),
@@ -526,7 +535,7 @@ pub(super) static SETTINGS: &[Setting] = &[
         key: "window_cache_bytes",
         default: Some("48MiB"),
         example: "",
-        doc: "Memory for windows as they were last answered.",
+        doc: "Memory for windows as they were last sent. The next turn reuses most of such a window.",
         field: |c| Field::Size(&mut c.window_cache_bytes, CACHE),
     },
     Setting {

@@ -247,17 +247,19 @@ async fn a_tag_does_not_outlive_the_conversation() {
 }
 
 #[tokio::test]
-async fn large_answers_are_compressed_on_request() {
+async fn large_answers_are_compressed_for_distant_clients() {
     let client = Client::shared(CONVERSATIONS);
     let id = fresh("compressed");
     client.create(&id).await;
     let get = async |accepted: &str| {
         let path = client.log(&id);
-        client.request(Method::GET, &path).header(ACCEPT_ENCODING, accepted).send().await.unwrap()
+        let request = client.request(Method::GET, &path).header("x-forwarded-for", "203.0.113.9");
+        request.header(ACCEPT_ENCODING, accepted).send().await.unwrap()
     };
     assert!(!get("gzip").await.headers().contains_key("content-encoding"), "small");
     client.say_all(&id, (0..100).map(|n| format!("{n} and so on"))).await;
-    let plain = client.get(&client.log(&id)).await.expect(200);
+    let nearby = client.request(Method::GET, &client.log(&id)).header(ACCEPT_ENCODING, "gzip");
+    let plain = Answer::of(nearby).await.expect(200);
     assert_eq!(plain.header("content-encoding"), "");
     for (accepted, coding) in [("gzip", "gzip"), ("zstd", "zstd"), ("gzip;q=0, zstd", "zstd"), ("br", "")] {
         let answer = get(accepted).await;
@@ -268,7 +270,10 @@ async fn large_answers_are_compressed_on_request() {
     }
     let reader = reqwest::Client::builder().no_proxy().gzip(true).build().unwrap();
     let url = format!("http://{}/v1/conversations/{}", client.address, client.log(&id));
-    assert_eq!(reader.get(url).send().await.unwrap().text().await.unwrap(), plain.text);
+    assert_eq!(
+        reader.get(url).header("via", "1.1 proxy").send().await.unwrap().text().await.unwrap(),
+        plain.text
+    );
 }
 
 #[tokio::test]
@@ -279,6 +284,7 @@ async fn no_accepted_coding_causes_a_refusal() {
     let events = vec![json!({"role": "user", "content": "a"}); 1_000];
     for (accepted, last_seq) in [("br, *;q=0", 1_000), ("identity;q=0", 2_000), ("gzip;q=0, *;q=0", 3_000)] {
         let request = client.request(Method::POST, &client.log(&id)).header(ACCEPT_ENCODING, accepted);
+        let request = request.header("forwarded", "for=203.0.113.9");
         let answer = Answer::of(request.json(&json!({"events": events}))).await.expect(201);
         assert!(answer.text.len() > 1_024);
         assert_eq!(answer.header("content-encoding"), "");

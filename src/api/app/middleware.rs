@@ -19,7 +19,7 @@ use super::request_ids::REQUEST_ID;
 use crate::api::error::{ApiError, render};
 use crate::api::routes::Class;
 use crate::api::transport::admission::{Admission, hold_until_sent};
-use crate::api::transport::compress::compress;
+use crate::api::transport::compress::{compress, is_nearby};
 use crate::api::transport::unread_body::UnreadBody;
 use crate::api::wire::names::listing_ignored;
 use crate::trace::{self, Span};
@@ -39,7 +39,9 @@ impl App {
         let uri = request.uri().clone();
         let method = request.method().clone();
         let request_id = inner.ids.of(request.headers());
-        let accepted_encoding = request.headers().get(header::ACCEPT_ENCODING).cloned();
+        let accepted_encoding = request.headers().get(header::ACCEPT_ENCODING).cloned().filter(|_| {
+            inner.compresses_nearby || !peer.is_some_and(|peer| is_nearby(peer.ip(), request.headers()))
+        });
         let metrics = &inner.state.metrics;
         let mut span = begin_span(&request);
         let (request, unread) = UnreadBody::of(request);

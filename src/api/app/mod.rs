@@ -43,6 +43,7 @@ struct AppInner {
     admission: AdmissionControl,
     /// Answers preflight requests. Set if pages of other origins may use the node.
     cors: Option<CorsLayer>,
+    compresses_nearby: bool,
     connections: Arc<ConnectionCaps>,
     /// Places for other nodes and monitoring.
     reserved: Arc<ConnectionCaps>,
@@ -65,6 +66,7 @@ impl App {
         App(Arc::new(AppInner {
             routes: Routes::new(&config),
             cors: origins.cors(),
+            compresses_nearby: config.compress_nearby,
             admission: AdmissionControl::new(state.clone(), origins),
             connections: ConnectionCaps::new(limits.connections, limits.connections_per_address, connections),
             reserved: ConnectionCaps::new(RESERVED, RESERVED_PER_ADDRESS_MAX, None),

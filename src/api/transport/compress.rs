@@ -1,14 +1,18 @@
-//! Compresses complete answers of 1 KiB or more for clients that accept it.
+//! Compresses complete responses of 1 KiB or more for distant clients that accept it.
+//!
+//! Most HTTP libraries accept it by default. But within a host or a data centre, compressing and decompressing
+//! take longer than sending the bytes, and several times the CPU.
 //!
 //! Streams are not compressed: a compressor would hold their frames back. If the client accepts none of the
 //! codings, the answer goes out uncompressed, since the request has been served by then. For a client that
 //! does not ask for compression, the only cost is a look at its headers.
 
 use std::convert::Infallible;
+use std::net::IpAddr;
 
 use axum::body::Body;
 use axum::response::{IntoResponse as _, Response};
-use http::{HeaderValue, Request, StatusCode, header};
+use http::{HeaderMap, HeaderValue, Request, StatusCode, header};
 use http_body::Body as _;
 use http_body_util::BodyExt as _;
 use tokio::runtime::Handle;
@@ -21,6 +25,18 @@ use tower_http::compression::CompressionLayer;
 const SIZE_MIN: u64 = 1 << 10;
 /// Compressing larger answers takes milliseconds, so it runs on a thread that may block.
 const LARGE: u64 = 64 << 10;
+
+/// Whether a request comes from this host or a private network. One that a proxy has passed on may come from
+/// anywhere.
+pub(crate) fn is_nearby(address: IpAddr, headers: &HeaderMap) -> bool {
+    let is_private = match address.to_canonical() {
+        IpAddr::V4(address) => address.is_loopback() || address.is_private() || address.is_link_local(),
+        IpAddr::V6(address) => {
+            address.is_loopback() || address.is_unique_local() || address.is_unicast_link_local()
+        }
+    };
+    is_private && !["forwarded", "x-forwarded-for", "via"].iter().any(|name| headers.contains_key(*name))
+}
 
 /// Compresses an answer with gzip or zstd, whichever `accepted` prefers.
 pub(crate) async fn compress(response: Response, accepted: &HeaderValue) -> Response {
@@ -64,6 +80,16 @@ async fn compress_on_blocking_pool(response: Response) -> Response {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn private_addresses_are_nearby() {
+        let is_nearby = |address: &str| is_nearby(address.parse().unwrap(), &HeaderMap::new());
+        assert!(
+            ["127.0.0.1", "10.1.2.3", "172.17.0.1", "::ffff:192.168.0.9", "::1", "fd00::7"].map(is_nearby)
+                == [true; 6]
+        );
+        assert!(["203.0.113.9", "100.64.0.1", "2001:db8::1"].map(is_nearby) == [false; 3]);
+    }
 
     /// A body whose size is known is compressed already. Any other is compressed by the thread that sends it.
     #[tokio::test]
