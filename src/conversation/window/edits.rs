@@ -120,6 +120,9 @@ impl<'a> Editor<'a> {
         round: &Round,
         standing: RoundPosition,
     ) -> Result<(), HistoryError> {
+        if (!standing.is_ruled || self.rules.keep_all()) && is_regular(turns, round)? {
+            return Ok(());
+        }
         let mut known = None;
         for position in round.lines.clone() {
             let mut line = turns.lines[position];
@@ -334,6 +337,40 @@ impl RoundFacts {
         self.user_follows |= side == Side::User;
         self.next_is_left = (side == Side::Assistant).then_some(is_left);
     }
+}
+
+/// Whether a round has no reasoning, and each of its calls is followed by its result before any other message
+/// calls. Without rules, such a round stays as it is. An agent's window has thousands, and this check takes a
+/// fraction of the time of editing them.
+fn is_regular(turns: &mut Turns<'_>, round: &Round) -> Result<bool, HistoryError> {
+    // The message whose calls the results so far answer, and one bit for each of these calls.
+    let (mut call_seq, mut answered) = (0, 0_u64);
+    let bit = |part: u32| 1_u64.checked_shl(part);
+    for line in turns.lines[round.lines.clone()].iter().filter(|line| line.is_listed) {
+        let mut calls = 0;
+        for (index, part) in (0..).zip(turns.events.get(line.seq)?.parts.listed().unwrap_or_default()) {
+            let kind = part.kind.as_str();
+            match (part.tool, bit(index)) {
+                (ToolLink::None, _) if !is_reasoning(kind) => {}
+                (ToolLink::Call, Some(bit)) if needs_result(part) => calls |= bit,
+                (ToolLink::Result(Some(call)), _) if call.back > 0 && !is_silent(kind) => {
+                    let seq = line.seq.saturating_sub(call.back.into());
+                    let Some(bit) = bit(call.part).filter(|_| answered == 0 || seq == call_seq) else {
+                        return Ok(false);
+                    };
+                    (call_seq, answered) = (seq, answered | bit);
+                }
+                _ => return Ok(false),
+            }
+        }
+        if calls != 0 {
+            if (line.seq, calls) != (call_seq, answered) {
+                return Ok(false);
+            }
+            answered = 0;
+        }
+    }
+    Ok(answered == 0)
 }
 
 fn kept<'p>(parts: &'p [StoredPart], edits: &'p [PartEdit]) -> impl Iterator<Item = &'p StoredPart> {

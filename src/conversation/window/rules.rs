@@ -29,6 +29,10 @@ impl<'a> Rules<'a> {
         !self.skip_kinds.is_empty()
     }
 
+    pub(super) fn keep_all(&self) -> bool {
+        !self.skips() && !self.strips_results
+    }
+
     pub(super) fn edit(&self, part: &StoredPart) -> PartEdit {
         match part.tool {
             ToolLink::Result(_) if self.strips_results => PartEdit::Drop,
