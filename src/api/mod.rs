@@ -26,7 +26,7 @@ mod scope;
 mod serve;
 mod stream;
 mod transport;
-mod window_cache;
+mod windows;
 mod wire;
 
 pub(crate) use self::access::{check_claims, sign_token};

@@ -17,7 +17,7 @@ use super::transport::admission::AnswerBudget;
 use super::transport::body::Bodies;
 use super::transport::limits::Limits;
 use super::transport::uploads::Uploads;
-use super::window_cache::WindowCache;
+use super::windows::WindowCache;
 use crate::config::Config;
 use crate::metrics::{Counted, Metrics};
 use crate::shards::{ClusterControl, ListOrder, Shards};

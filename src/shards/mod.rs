@@ -64,6 +64,7 @@ pub use self::types::errors::{ReadError, Unanswered, Unavailable, WriteError};
 pub use self::types::lists::{ListOrder, ListPage, ListQuery};
 pub use self::types::reads::{
     ChangePage, CompactionAsked, CompactionStep, Consistency, EventPage, EventsQuery, FoundEvent, Order,
-    ReadOptions, StoredEvent, StreamedVersion, Usage, Window, WindowMessage, WindowNote,
+    ReadOptions, Skipped, StoredEvent, StreamedVersion, Stretch, Usage, Window, WindowMessage, WindowNote,
+    WindowRead,
 };
 pub use crate::store::{Place, Trimmable};

@@ -34,4 +34,5 @@ mod streams;
 mod summaries;
 mod support;
 mod transcript;
+mod turns;
 mod windows;

@@ -4,7 +4,6 @@ use std::time::Instant;
 
 use axum::extract::State;
 use axum::response::Response;
-use bytes::Bytes;
 use http::StatusCode;
 
 use crate::api::dialect::Dialect;
@@ -12,14 +11,14 @@ use crate::api::error::ApiError;
 use crate::api::extract::{AcceptsJson, Id, Params};
 use crate::api::openapi::{Kind, Operation, body, describe, schema};
 use crate::api::scope::Scope;
-use crate::api::window_cache::Rendered;
+use crate::api::windows::{self, Asked};
 use crate::api::wire::answer;
 use crate::api::wire::etag::ConditionalGet;
 use crate::api::wire::query::{FromQuery, Query};
-use crate::conversation::{ConversationId, Description, OverBudget, Revision, WindowQuery};
+use crate::conversation::{Revision, WindowQuery};
 use crate::formats::Format;
-use crate::formats::request::{self, Target};
-use crate::shards::{Consistency, ReadOptions, Window};
+use crate::formats::request::Target;
+use crate::shards::ReadOptions;
 
 pub(crate) async fn read(
     State(scope): State<Scope>,
@@ -30,18 +29,14 @@ pub(crate) async fn read(
 ) -> Result<Response, ApiError> {
     let started = Instant::now();
     // The guard and the condition refer to the current version. The window itself may be of an older one.
-    let described = scope.app.shards.describe(&id, asked.options).await?.ok_or(ApiError::NotFound)?;
+    let described = scope.app.shards.describe(&id, asked.window.options).await?.ok_or(ApiError::NotFound)?;
     let (current, revision) = (described.version, Revision::from(&described));
     asked.check_version(current)?;
     if cached.has(revision) {
         return Ok(cached.not_modified(revision));
     }
-    let is_current = asked.query.at_version.is_none();
-    let rendered = if is_current && !asked.query.explain {
-        current_window(&scope, &id, asked, &described).await?
-    } else {
-        render(&scope, &id, asked, &described).await?
-    };
+    let is_current = asked.window.query.at_version.is_none();
+    let rendered = windows::render(&scope, &id, asked.window, current).await?;
     if is_current {
         // The conversation may have changed since the guard was checked.
         asked.check_version(rendered.version)?;
@@ -50,7 +45,7 @@ pub(crate) async fn read(
     metrics.window_latency_ms.observe(started.elapsed().as_secs_f64() * 1_000.0);
     metrics.snapshot_token_count.observe(rendered.used_tokens as f64);
     let is_as_described = !is_current || rendered.version == current;
-    let response = answer::respond(StatusCode::OK, rendered.body);
+    let response = answer::respond(StatusCode::OK, rendered.into_body());
     Ok(if is_as_described { cached.mark(response, revision) } else { response })
 }
 
@@ -74,10 +69,7 @@ pub(crate) fn read_doc(dialect: Dialect) -> Operation {
 /// The parameters of a request for a window.
 #[derive(Clone, Copy)]
 pub(crate) struct WindowRequest {
-    query: WindowQuery,
-    options: ReadOptions,
-    /// If set, the answer is a request to this provider's model instead of the window.
-    target: Option<Target>,
+    window: Asked,
     /// A guard, as for writes: the answer is `409` unless this is the current version. A client that wants to
     /// skip an unchanged window sends `If-None-Match` instead.
     if_version: Option<u64>,
@@ -101,7 +93,10 @@ impl FromQuery for WindowRequest {
             for_request: format.is_some(),
         };
         let if_version = params.number("if_version", 0..=u64::MAX)?;
-        Ok(WindowRequest { query, options: ReadOptions::from_query(params)?, target, if_version })
+        Ok(WindowRequest {
+            window: Asked { query, options: ReadOptions::from_query(params)?, target },
+            if_version,
+        })
     }
 }
 
@@ -112,64 +107,4 @@ impl WindowRequest {
             _ => Ok(()),
         }
     }
-}
-
-/// The current window, from the cache if it was rendered at this version before.
-async fn current_window(
-    scope: &Scope,
-    id: &ConversationId,
-    asked: WindowRequest,
-    current: &Description,
-) -> Result<Rendered, ApiError> {
-    let key = (id.clone(), asked.query.budget_tokens, asked.target);
-    if let Some(rendered) = scope.app.windows.get(&key, current.version) {
-        return Ok(rendered);
-    }
-    let rendered = render(scope, id, asked, current).await?;
-    scope.app.windows.put(key, rendered.clone());
-    Ok(rendered)
-}
-
-/// Renders the window of a conversation that was as `current` describes it a moment ago.
-async fn render(
-    scope: &Scope,
-    id: &ConversationId,
-    asked: WindowRequest,
-    current: &Description,
-) -> Result<Rendered, ApiError> {
-    let WindowRequest { query, options, target, .. } = asked;
-    let shards = &scope.app.shards;
-    let window = match options.consistency {
-        // The leader has just confirmed `current`. A state with that version has every write that was
-        // acknowledged before this request, whichever replica it is on, so one confirmation is enough.
-        Consistency::Linearizable => shards.window_since(id, query, current.version).await?,
-        Consistency::Local => shards.window(id, query, options).await?,
-    };
-    let window = window.ok_or(ApiError::NotFound)?;
-    let body = match target {
-        None => answer::window(&window, query.explain).finish().into(),
-        Some(target) => request_of(&window, target, query.explain)?,
-    };
-    Ok(Rendered { version: window.version, used_tokens: window.used_tokens, body })
-}
-
-/// The window as the next request to a provider's model.
-fn request_of(window: &Window, target: Target, explain: bool) -> Result<Bytes, ApiError> {
-    if let Some(OverBudget { seq, token_count, budget_tokens }) = window.over_budget {
-        return Err(ApiError::OverBudget { seq, token_count, budget_tokens });
-    }
-    let shown = window.messages.iter().map(|message| {
-        let (seq, to_seq) = (message.seq, message.to_seq);
-        request::Shown { seq, to_seq, body: &message.body }
-    });
-    let messages: Vec<_> = shown.collect();
-    let rebound = window.cut.map_or(u64::MAX, |cut| cut.rebound);
-    let made =
-        request::request(request::Window { messages: &messages, rebound, cut_to: window.cut_to }, target);
-    let made = made.map_err(|unready| match unready {
-        request::Unready::AwaitingResults { ids } => ApiError::AwaitingResults(ids),
-        damaged @ request::Unready::Damaged { .. } => ApiError::Internal(damaged.to_string()),
-        other => ApiError::NothingToAnswer(other.to_string()),
-    })?;
-    Ok(answer::request(window, &made, explain).finish().into())
 }

@@ -18,7 +18,7 @@ use crate::api::scope::Scope;
 use crate::conversation::{ConversationId, Cut, Description, LeftOut, OverBudget, Reason, Segment};
 use crate::formats::Format;
 use crate::formats::original::Original;
-use crate::formats::request::{Note, Request};
+use crate::formats::request::{Gap, Note, Request, Seam};
 use crate::formats::view::View;
 use crate::shards::{EventPage, ListPage, StoredEvent, Window, WindowMessage};
 
@@ -121,8 +121,9 @@ impl Json {
     }
 
     /// Appends the number of notes, if there are any. With `explain`, also the notes.
-    fn notes(&mut self, window: &Window, of_request: &[Note<'_>], explain: bool) {
-        let count = window.notes.len() + of_request.len();
+    fn notes(&mut self, window: &Window, of_request: &[Note<'_>], gaps: &[Gap<'_>], explain: bool) {
+        let in_gaps: usize = gaps.iter().map(|gap| gap.section.notes).sum();
+        let count = window.notes.len() + of_request.len() + in_gaps;
         if count > 0 {
             self.raw(r#","omitted":"#).number(count as u64);
         }
@@ -286,12 +287,14 @@ fn events(dialect: Dialect, view: View, format: Option<Format>, events: &[Stored
     json
 }
 
-/// The window of a conversation. With `explain`, also what was left out.
-pub(crate) fn window(window: &Window, explain: bool) -> Json {
+/// The window of a conversation, and the places between its messages. With `explain`, also what was left out.
+pub(crate) fn window(window: &Window, explain: bool) -> (Vec<u8>, Vec<Seam>) {
     let bodies: usize = window.messages.iter().map(|message| message.body.len() + STAMPS_BYTES).sum();
     let mut json = Json::with_capacity(bodies + 256);
     json.raw(r#"{"version":"#).number(window.version);
-    json.raw(r#","messages":"#).list(&window.messages, |json, message| {
+    let mut seams = Vec::with_capacity(window.messages.len());
+    json.raw(r#","messages":"#).list(window.messages.iter().enumerate(), |json, (before, message)| {
+        seams.extend((before > 0).then(|| Seam { before, offset: json.len() - ",".len() }));
         json.message(message);
     });
     json.raw(r#","used_tokens":"#).number(window.used_tokens);
@@ -316,13 +319,19 @@ pub(crate) fn window(window: &Window, explain: bool) -> Json {
         }
         None => {}
     }
-    json.notes(window, &[], explain && !window.notes.is_empty());
+    json.notes(window, &[], &[], explain && !window.notes.is_empty());
     json.raw("}");
-    json
+    (json.finish(), seams)
 }
 
-/// A request to a vendor's model. With `explain`, also what happened to each message.
-pub(crate) fn request(window: &Window, request: &Request<'_>, explain: bool) -> Json {
+/// A request to a provider's model, and its seams. With `explain`, also what happened to each message.
+pub(crate) fn request(
+    window: &Window,
+    request: &Request<'_>,
+    gaps: &[Gap<'_>],
+    explain: bool,
+) -> (Vec<u8>, Vec<Seam>) {
+    let mut seams = Vec::new();
     let mut json = Json::with_capacity(request.bytes() + 256);
     json.raw(r#"{"version":"#).number(window.version);
     json.raw(r#","used_tokens":"#).number(window.used_tokens);
@@ -333,13 +342,13 @@ pub(crate) fn request(window: &Window, request: &Request<'_>, explain: bool) -> 
         .number(cut.seq)
         .raw(r#","cut_version":"#)
         .number(cut.version.max(version_of(window, request.displaced_by)));
-    json.raw(r#","request":"#).written(|out| request.write(out));
+    json.raw(r#","request":"#).written(|out| seams = request.write(out));
     if explain {
         json.left_out(&window.left_out, &window.summaries_left_out);
     }
-    json.notes(window, &request.notes, explain);
+    json.notes(window, &request.notes, gaps, explain);
     json.raw("}");
-    json
+    (json.finish(), seams)
 }
 
 /// The version that appended an event of the window, or a later one if the conversation was changed in other

@@ -75,6 +75,8 @@ pub(crate) struct Arranged<'a> {
     pub(crate) turns: Vec<Turn<'a>>,
     /// Whether the provider may continue the assistant's last words.
     pub(crate) is_open: bool,
+    /// Positions of the messages that begin a round.
+    pub(crate) rounds: Vec<usize>,
 }
 
 pub(crate) struct Arranger<'a> {
@@ -91,7 +93,8 @@ pub(crate) struct Arranger<'a> {
 impl<'a> Arranger<'a> {
     /// Begins a request of about this many messages.
     pub(crate) fn new(target: Target, messages: usize) -> Arranger<'a> {
-        let done = Arranged { system: Vec::new(), turns: Vec::with_capacity(messages), is_open: false };
+        let turns = Vec::with_capacity(messages);
+        let done = Arranged { system: Vec::new(), turns, is_open: false, rounds: Vec::new() };
         Arranger {
             target,
             follows: true,
@@ -100,6 +103,11 @@ impl<'a> Arranger<'a> {
             running: BTreeMap::new(),
             done,
         }
+    }
+
+    /// Goes on behind a section, which `follows` the last message or not.
+    pub(crate) fn pass(&mut self, follows: bool) {
+        self.follows &= follows;
     }
 
     /// Adds the next message. `at` is its position.
@@ -112,6 +120,11 @@ impl<'a> Arranger<'a> {
         notes: &mut Notes<'a>,
     ) {
         self.follows &= message.follows;
+        if message.speaker == Speaker::Assistant
+            && self.round.as_ref().is_none_or(|round| round.end.is_some())
+        {
+            self.done.rounds.push(at);
+        }
         match (message.speaker, content) {
             (Speaker::Assistant, Content::Text(text)) => {
                 self.current_round();
@@ -336,6 +349,8 @@ impl<'a> Arranger<'a> {
             Some(round) => round.answer(at, piece),
             None => Taken::No(piece),
         };
+        // Such results look for their call in earlier rounds.
+        notes.ties.is_entangled |= is_running || matches!(taken, Taken::No(_));
         match taken {
             Taken::Yes(sent_id) => self.running.extend(open.filter(|_| is_running).map(|id| (id, sent_id))),
             Taken::Again => notes.add(seq, Change::RepeatedResult),

@@ -12,6 +12,8 @@
 //! old one. The exceptions are a late result for a call that was shown as interrupted, media that newer media
 //! displace, and cache breakpoints, which are no part of the prompt.
 //!
+//! A request can leave gaps for messages that an earlier one has written: see [`section`].
+//!
 //! Nothing is fetched: links are passed on as they are. The model that is asked is not known here, only the
 //! format.
 
@@ -23,6 +25,7 @@ pub(super) mod out;
 pub(super) mod read;
 mod repair;
 pub(super) mod round;
+mod section;
 mod transcript;
 pub(super) mod write;
 
@@ -34,6 +37,8 @@ use block::{Block, MessagePart, Served};
 pub use note::{Change, Note};
 use out::Out;
 use read::{Message, Reader, Speaker};
+use section::Ties;
+pub use section::{Gap, Seam, Section};
 pub use transcript::Transcript;
 
 use super::Format;
@@ -85,6 +90,8 @@ pub struct Request<'a> {
     target: Target,
     messages: Vec<Message<'a>>,
     arranged: Arranged<'a>,
+    rebound: u64,
+    ties: Ties,
 }
 
 impl Request<'_> {
@@ -93,13 +100,16 @@ impl Request<'_> {
         self.messages.iter().map(|message| message.bytes).sum()
     }
 
-    /// Appends the request: a JSON object that can be sent to the provider as it is.
-    pub fn write(&self, out: &mut Vec<u8>) {
+    /// Appends the request: a JSON object that can be sent to the provider as it is, once its gaps are filled.
+    /// Returns its seams in order. A gap that is not at one of them cannot be filled.
+    pub fn write(&self, out: &mut Vec<u8>) -> Vec<Seam> {
         let start = out.len();
         let mut json = Out::after(mem::take(out));
         write::write(&mut json, self.target, &self.messages, &self.arranged);
         json.mend(start);
+        let starts = json.take_starts();
         *out = json.finish();
+        self.seams(starts, out)
     }
 }
 
@@ -122,12 +132,31 @@ pub enum Unready {
 
 /// Makes the next request.
 pub fn request(window: Window<'_>, target: Target) -> Result<Request<'_>, Unready> {
+    make(window, &[], target)
+}
+
+/// Makes the next request without the sections in `gaps`, which earlier requests for this target have written.
+/// `None` if that takes all messages, also to tell why there is no request.
+pub fn request_around<'a>(window: Window<'a>, gaps: &[Gap<'_>], target: Target) -> Option<Request<'a>> {
+    make(window, gaps, target).ok().filter(|request| gaps.iter().all(|gap| request.has_room_for(gap)))
+}
+
+fn make<'a>(window: Window<'a>, gaps: &[Gap<'_>], target: Target) -> Result<Request<'a>, Unready> {
     let count = window.messages.len();
     let (mut reader, mut messages) = (Reader::new(target, window.rebound), Vec::with_capacity(count));
     let mut arranger = Arranger::new(target, count);
-    for shown in window.messages {
+    let mut ahead = gaps.iter().peekable();
+    for (at, shown) in window.messages.iter().enumerate() {
+        let mut is_behind_gap = false;
+        while let Some(gap) = ahead.next_if(|gap| gap.before == at) {
+            let follows = reader.pass(gap.section);
+            arranger.pass(follows);
+            reader.notes.ties.is_entangled |= is_behind_gap && !follows;
+            is_behind_gap = true;
+        }
         let (message, content) = reader.next(shown)?;
-        arranger.message(messages.len(), &message, content, &mut reader.notes);
+        reader.notes.ties.is_entangled |= is_behind_gap && !message.follows;
+        arranger.message(at, &message, content, &mut reader.notes);
         messages.push(message);
     }
     let mut notes = reader.notes;
@@ -135,7 +164,7 @@ pub fn request(window: Window<'_>, target: Target) -> Result<Request<'_>, Unread
     let displaced_by = repair::all(&mut arranged, &messages, target, window.cut_to, &mut notes);
     if displaced_by > window.rebound && reader.has_sealed {
         // Earlier reasoning is bound to media that are not shown any more.
-        return request(Window { rebound: displaced_by, ..window }, target);
+        return make(Window { rebound: displaced_by, ..window }, gaps, target);
     }
     match arranged.turns.last() {
         // OpenAI accepts a request of nothing but instructions.
@@ -146,7 +175,8 @@ pub fn request(window: Window<'_>, target: Target) -> Result<Request<'_>, Unread
         }
         Some(_) => {}
     }
-    Ok(Request { notes: notes.finish(), displaced_by, target, messages, arranged })
+    let (notes, ties) = notes.finish();
+    Ok(Request { notes, displaced_by, target, messages, arranged, rebound: window.rebound, ties })
 }
 
 /// Whether the provider accepts a request that ends with these words of the assistant. All providers do if

@@ -4,6 +4,8 @@
 
 use std::borrow::Cow;
 
+use super::section::Ties;
+
 /// What a request has left out of a message, or changed about it.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Note<'a> {
@@ -87,7 +89,11 @@ impl Note<'_> {
 
 /// The notes of a request. Their texts are only made if a client asks for them.
 #[derive(Default, Debug)]
-pub(crate) struct Notes<'a>(Vec<Note<'a>>);
+pub(crate) struct Notes<'a> {
+    list: Vec<Note<'a>>,
+    /// What is noted for later requests, not for the client.
+    pub(crate) ties: Ties,
+}
 
 impl<'a> Notes<'a> {
     pub(crate) fn add(&mut self, seq: u64, change: Change) {
@@ -95,13 +101,14 @@ impl<'a> Notes<'a> {
     }
 
     pub(crate) fn about(&mut self, seq: u64, change: Change, subject: impl Into<Cow<'a, str>>) {
-        self.0.push(Note { seq, change, subject: subject.into() });
+        self.list.push(Note { seq, change, subject: subject.into() });
     }
 
     /// The notes in the order of the messages, each once.
-    pub(crate) fn finish(mut self) -> Vec<Note<'a>> {
-        self.0.sort_unstable();
-        self.0.dedup();
-        self.0
+    pub(super) fn finish(mut self) -> (Vec<Note<'a>>, Ties) {
+        self.list.sort_unstable();
+        self.list.dedup();
+        self.ties.sort();
+        (self.list, self.ties)
     }
 }

@@ -2,61 +2,76 @@
 
 use memchr::{memchr, memmem};
 
+use super::Seam;
+
 /// Bytes and not a `String`, so that stored texts are copied without checking their UTF-8 again.
 #[derive(Default, Debug)]
-pub(crate) struct Out(Vec<u8>);
+pub(crate) struct Out {
+    json: Vec<u8>,
+    starts: Vec<Seam>,
+}
 
 impl Out {
     /// Goes on after what was written before.
     pub(crate) fn after(written: Vec<u8>) -> Out {
-        Out(written)
+        Out { json: written, starts: Vec::new() }
+    }
+
+    /// Notes that the next entry of the list of messages begins with the message at this position.
+    #[inline]
+    pub(crate) fn start(&mut self, at: usize) {
+        self.starts.push(Seam { before: at, offset: self.json.len() });
+    }
+
+    pub(super) fn take_starts(&mut self) -> Vec<Seam> {
+        std::mem::take(&mut self.starts)
     }
 
     pub(crate) fn finish(self) -> Vec<u8> {
-        self.0
+        self.json
     }
 
     #[inline]
     pub(crate) fn push(&mut self, byte: u8) {
-        self.0.push(byte);
+        self.json.push(byte);
     }
 
     pub(crate) fn pop(&mut self) {
-        self.0.pop();
+        self.json.pop();
     }
 
     #[inline]
     pub(crate) fn push_str(&mut self, json: &str) {
-        self.0.extend_from_slice(json.as_bytes());
+        self.json.extend_from_slice(json.as_bytes());
     }
 
     /// Copies a text as it is stored, with its quotes.
     #[inline]
     pub(crate) fn push_text(&mut self, text: &[u8]) {
-        self.0.extend_from_slice(text);
+        self.json.extend_from_slice(text);
     }
 
     /// Takes back what was written after the first `len` bytes, and returns it.
     pub(crate) fn split_off(&mut self, len: usize) -> String {
-        String::from_utf8_lossy(&self.0.split_off(len)).into_owned()
+        String::from_utf8_lossy(&self.json.split_off(len)).into_owned()
     }
 
     pub(crate) fn len(&self) -> usize {
-        self.0.len()
+        self.json.len()
     }
 
     /// Writes a comma, unless this is the first entry of a list or an object.
     #[inline]
     pub(crate) fn comma(&mut self) {
-        if !matches!(self.0.last(), Some(b'[' | b'{')) {
-            self.0.push(b',');
+        if !matches!(self.json.last(), Some(b'[' | b'{')) {
+            self.json.push(b',');
         }
     }
 
     /// Replaces each half of a surrogate pair from `at` on by the replacement character. It is valid JSON but
     /// not valid text, and vendors and their SDKs refuse it.
     pub(crate) fn mend(&mut self, mut at: usize) {
-        let json = &mut self.0;
+        let json = &mut self.json;
         // A search for one byte is faster, and enough for texts without escapes.
         let Some(first) = memchr(b'\\', &json[at..]) else { return };
         at += first;

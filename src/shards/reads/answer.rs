@@ -44,9 +44,9 @@ impl Shards {
         Ok(match *question {
             Question::Describe => store.read(id, |c, _| c.describe())?.map(Answer::Description),
             Question::Version => store.read(id, |c, _| c.version())?.map(Answer::Version),
-            Question::Window(ref query) => {
+            Question::Window(ref read) => {
                 let (placeholders, bytes_max) = (&self.0.placeholders, self.window_bytes_max());
-                window(bodies().within(memory), placeholders, query, bytes_max).await?.map(Answer::Window)
+                window(bodies().within(memory), placeholders, read, bytes_max).await?.map(Answer::Window)
             }
             Question::Usage { at_version } => usage(store, id, at_version).await?.map(Answer::Usage),
             Question::Compaction(ref asked) => compaction(bodies().within(memory), asked).await?,

@@ -7,6 +7,7 @@ mod erasure;
 mod erasures;
 mod events;
 mod fork;
+mod known;
 mod list;
 mod newest;
 pub(super) mod read;

@@ -7,8 +7,9 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::conversation::{ConversationId, Description, EventId, WindowQuery};
+use crate::conversation::{ConversationId, Description, EventId};
 use crate::peer::KNOWS_CHAT;
+use crate::shards::WindowRead;
 use crate::shards::routing::attached::Attached;
 use crate::shards::routing::attempt::{Deadline, Missed};
 use crate::shards::routing::freshness::await_version;
@@ -65,10 +66,10 @@ impl Shards {
     pub async fn window(
         &self,
         id: &ConversationId,
-        query: WindowQuery,
+        read: impl Into<WindowRead>,
         options: ReadOptions,
     ) -> Result<Option<Window>, ReadError> {
-        match self.ask(id, options, Question::Window(query)).await? {
+        match self.ask(id, options, Question::Window(read.into())).await? {
             Some(Answer::Window(window)) => Ok(Some(window)),
             other => none(other),
         }
@@ -80,14 +81,14 @@ impl Shards {
     pub async fn window_since(
         &self,
         id: &ConversationId,
-        query: WindowQuery,
+        read: impl Into<WindowRead>,
         confirmed: u64,
     ) -> Result<Option<Window>, ReadError> {
         let options = ReadOptions { min_version: Some(confirmed), ..LOCAL };
         // If the leader was lost since then, the other replicas may apply this version only once there is a
         // new one. A linearizable read would wait for that too.
         let version_wait = self.0.request_timeout;
-        match self.ask_within(version_wait, id, options, Question::Window(query)).await? {
+        match self.ask_within(version_wait, id, options, Question::Window(read.into())).await? {
             Some(Answer::Window(window)) => Ok(Some(window)),
             other => none(other),
         }

@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use super::known::{fingerprint, skip_known};
 use super::reduced::{PlaceholderCache, Reduced, SizeLimits};
 use crate::conversation::{
     self, Conversation, ConversationId, Edit, History, PlanError, SummaryStatus, WindowPlan, WindowQuery,
@@ -10,7 +11,7 @@ use crate::conversation::{
 };
 use crate::shards::blocking::run_blocking;
 use crate::shards::bodies::BodyReader;
-use crate::shards::{ReadError, Usage, Window, WindowMessage};
+use crate::shards::{ReadError, Stretch, Usage, Window, WindowMessage, WindowRead};
 use crate::store::{GroupStore, UnlockedRead};
 
 /// Upper bound of what one entry of a window takes besides its body, both between nodes and in JSON. An entry
@@ -27,7 +28,7 @@ const RUNS_READ_MAX: usize = 8;
 pub(super) async fn window(
     bodies: BodyReader<'_>,
     placeholders: &PlaceholderCache,
-    query: &WindowQuery,
+    WindowRead { query, known }: &WindowRead,
     bytes_max: u64,
 ) -> Result<Option<Window>, ReadError> {
     let Some((mut plan, summaries)) = planned(&bodies, query, bytes_max, 0).await? else { return Ok(None) };
@@ -48,7 +49,7 @@ pub(super) async fn window(
         };
         plan = again.0;
     }
-    fetch(bodies, plan, summaries, reduced, bytes_max).await.map(Some)
+    fetch(bodies, plan, summaries, reduced, known, bytes_max).await.map(Some)
 }
 
 /// See [`plan_served_window`] for `changed_by`.
@@ -67,12 +68,13 @@ async fn planned(
     }
 }
 
-/// Reads the bodies that were not reduced, and edits the parts of all.
+/// Reads the bodies that are neither known nor reduced, and edits the parts of all.
 async fn fetch(
     bodies: BodyReader<'_>,
-    plan: WindowPlan,
+    mut plan: WindowPlan,
     summaries: SummaryStatus,
     reduced: Reduced,
+    known: &[Stretch],
     bytes_max: u64,
 ) -> Result<Window, ReadError> {
     let entries = (plan.messages.len()
@@ -85,6 +87,9 @@ async fn fetch(
         if bytes > bytes_max { Err(ReadError::WindowTooLarge { bytes_max }) } else { Ok(()) }
     };
     check(plan.messages.iter().map(|message| reduced.bytes(message)).sum())?;
+    let fingerprint = |message: &_| fingerprint(message).filter(|_| reduced.body(message).is_none());
+    let skipped = skip_known(&mut plan.messages, known, fingerprint);
+    let fingerprints = plan.messages.iter().map(fingerprint).collect();
     let stored = plan.messages.iter().filter(|m| reduced.body(m).is_none()).map(|m| (m.seq, m.location));
     let calls = plan.messages.iter().flat_map(|m| m.edit.calls()).map(|call| (call.seq, call.location));
     let stored_count = stored.clone().count();
@@ -111,7 +116,8 @@ async fn fetch(
         });
     }
     // A marker may be longer than the call that it replaces, so check again.
-    check(messages.iter().map(|message| message.body.len() as u64).sum())?;
+    let skipped_bytes: u64 = skipped.iter().map(|skipped| known[skipped.known].body_bytes).sum();
+    check(skipped_bytes + messages.iter().map(|message| message.body.len() as u64).sum::<u64>())?;
     Ok(Window {
         version: plan.version,
         used_tokens: plan.used_tokens,
@@ -125,6 +131,8 @@ async fn fetch(
         left_out: plan.left_out,
         summaries_left_out: summaries.left_out,
         notes: reduced.notes,
+        skipped,
+        fingerprints,
     })
 }
 

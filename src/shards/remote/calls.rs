@@ -48,7 +48,7 @@ impl From<&Question> for wire::Question {
         match *question {
             Question::Describe => Self::Describe,
             Question::Version => Self::Version,
-            Question::Window(query) => Self::Window(query.into()),
+            Question::Window(ref read) => Self::Window(read.query.into()),
             Question::Usage { at_version } => Self::Usage { at_version },
             Question::Compaction(ref asked) => Self::Compaction(asked.clone()),
             Question::Harm(draft) => Self::Harm(draft),
@@ -72,7 +72,9 @@ impl From<wire::Question> for Question {
         match question {
             wire::Question::Describe => Self::Describe,
             wire::Question::Version => Self::Version,
-            wire::Question::Window(asked) => Self::Window(asked.into()),
+            wire::Question::Window(asked) => {
+                Self::Window(crate::conversation::WindowQuery::from(asked).into())
+            }
             wire::Question::Usage { at_version } => Self::Usage { at_version },
             wire::Question::Compaction(asked) => Self::Compaction(asked),
             wire::Question::Harm(draft) => Self::Harm(draft),

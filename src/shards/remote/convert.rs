@@ -117,6 +117,8 @@ impl From<Window> for shards::Window {
             messages: all(window.messages),
             left_out: all(window.left_out),
             summaries_left_out: window.summaries_left_out,
+            skipped: Vec::new(),
+            fingerprints: Vec::new(),
             notes: all(window.notes),
         }
     }

@@ -5,10 +5,9 @@ use bytes::Bytes;
 use super::backup::{Cursor, DigestPage, Excerpt};
 use super::reads::{
     ChangePage, CompactionAsked, CompactionStep, EventPage, EventsQuery, FoundEvent, Usage, Window,
+    WindowRead,
 };
-use crate::conversation::{
-    ConversationId, Description, Fork, Harm, IdDigest, RepliesPage, SummaryDraft, WindowQuery,
-};
+use crate::conversation::{ConversationId, Description, Fork, Harm, IdDigest, RepliesPage, SummaryDraft};
 use crate::shards::Edits;
 
 /// What is asked about one conversation. The answer is the variant of [`Answer`] in the same place.
@@ -16,7 +15,7 @@ use crate::shards::Edits;
 pub(in crate::shards) enum Question {
     Describe,
     Version,
-    Window(WindowQuery),
+    Window(WindowRead),
     /// How full the window was at a version.
     Usage {
         at_version: u64,

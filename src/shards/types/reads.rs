@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::conversation::{CompactionQuery, Cut, LeftOut, OverBudget, Segment, Status};
+use crate::conversation::{CompactionQuery, Cut, LeftOut, OverBudget, Segment, Status, WindowQuery};
 
 /// How long a read waits for `min_version`.
 pub(in crate::shards) const MIN_VERSION_WAIT: Duration = Duration::from_secs(5);
@@ -28,6 +28,39 @@ pub struct ReadOptions {
     pub min_version: Option<u64>,
 }
 
+/// Asks for a window.
+#[derive(Debug, Clone, Default)]
+pub struct WindowRead {
+    pub query: WindowQuery,
+    /// What the caller still has of an earlier window, in order. The answer may leave these messages out.
+    pub known: Vec<Stretch>,
+}
+
+impl From<WindowQuery> for WindowRead {
+    fn from(query: WindowQuery) -> WindowRead {
+        WindowRead { query, known: Vec::new() }
+    }
+}
+
+/// Consecutive messages of a window.
+#[derive(Debug, Clone, Copy)]
+pub struct Stretch {
+    pub(in crate::shards) first_seq: u64,
+    pub(in crate::shards) messages: usize,
+    pub(in crate::shards) body_bytes: u64,
+    /// The sum of their fingerprints.
+    pub(in crate::shards) fingerprint: u64,
+}
+
+/// A known stretch that is in a window, but not among its `messages`.
+#[derive(Debug, Clone, Copy)]
+pub struct Skipped {
+    /// Position of the message after it.
+    pub before: usize,
+    /// Its position in [`WindowRead::known`].
+    pub known: usize,
+}
+
 /// A window that is ready to be sent.
 #[derive(Debug, Clone)]
 pub struct Window {
@@ -48,6 +81,9 @@ pub struct Window {
     /// The ranges of the summaries among that.
     pub summaries_left_out: Vec<(u64, u64)>,
     pub notes: Vec<WindowNote>,
+    pub skipped: Vec<Skipped>,
+    /// One for each of `messages`, if this node has planned the window: see [`Stretch`].
+    pub(in crate::shards) fingerprints: Vec<Option<u64>>,
 }
 
 /// Says how a message was reduced to fit the window.

@@ -28,6 +28,7 @@ pub(super) fn write(out: &mut Out, messages: &[Message<'_>], arranged: &Arranged
     }
     let mut groups = grouped(&arranged.turns, Join::OpenReplies).peekable();
     while let Some(group) = groups.next() {
+        out.start(group[0].at);
         if let Said::Results(results) = &group[0].said {
             entry(out, &["{\"role\":\"tool\",\"content\":["]);
             results.iter().for_each(|result| write_result(out, result));

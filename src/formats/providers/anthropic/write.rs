@@ -25,6 +25,7 @@ pub(super) fn write(out: &mut Out, messages: &[Message<'_>], arranged: &Arranged
         push(out, &["{\"role\":\"user\",\"content\":", OPENING, "}"]);
     }
     for group in grouped(&arranged.turns, Join::Replies) {
+        out.start(group[0].at);
         begin(out, group[0].speaker, false);
         write_content(out, messages, group);
         end(out, messages, group);

@@ -30,6 +30,7 @@ pub(super) fn write(out: &mut Out, messages: &[Message<'_>], arranged: &Arranged
     }
     let role = |turn: &Turn<'_>| if turn.speaker == Speaker::Tool { Speaker::User } else { turn.speaker };
     for group in arranged.turns.chunk_by(|one, next| role(one) == role(next)) {
+        out.start(group[0].at);
         begin(out, role(&group[0]), false);
         out.push(b'[');
         group.iter().for_each(|turn| write_turn(out, turn));

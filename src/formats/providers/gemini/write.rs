@@ -29,6 +29,7 @@ pub(super) fn write(out: &mut Out, messages: &[Message<'_>], arranged: &Arranged
         push(out, &["{\"role\":\"user\",\"parts\":[{\"text\":", OPENING, "}]}"]);
     }
     for group in grouped(&arranged.turns, Join::Replies) {
+        out.start(group[0].at);
         let is_model = group[0].speaker == Speaker::Assistant;
         entry(out, &[if is_model { r#"{"role":"model","parts":["# } else { r#"{"role":"user","parts":["# }]);
         if let [Turn { said: Said::Text(text), .. }] = group {

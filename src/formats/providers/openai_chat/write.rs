@@ -28,6 +28,7 @@ pub(super) fn write(out: &mut Out, messages: &[Message<'_>], arranged: &Arranged
     }
     let mut before = Speaker::System;
     for group in grouped(&arranged.turns, if strict { Join::Speakers } else { Join::OpenReplies }) {
+        out.start(group[0].at);
         if strict && (before, group[0].speaker) == (Speaker::Tool, Speaker::User) {
             entry(out, &[NO_REPLY]);
         }

@@ -20,6 +20,7 @@ use crate::formats::request::write::{
 pub(super) fn write(out: &mut Out, messages: &[Message<'_>], turns: &[Turn<'_>]) {
     out.push_str("\"input\":[");
     for turn in turns {
+        out.start(turn.at);
         let message = &messages[turn.at];
         match &turn.said {
             Said::Results(results) => results.iter().for_each(|result| write_result(out, result)),

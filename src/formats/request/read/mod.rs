@@ -16,7 +16,7 @@ use std::mem;
 
 use super::block::{Block, MessagePart};
 use super::note::{Change, Notes};
-use super::{Shown, Target, Unready};
+use super::{Section, Shown, Target, Unready};
 pub(crate) use crate::conversation::Speaker;
 use crate::formats::Format;
 use crate::formats::fields::{Object, inner, is_blank, scalar};
@@ -92,6 +92,12 @@ impl<'a> Reader<'a> {
     pub(crate) fn new(target: Target, rebound: u64) -> Reader<'a> {
         let (notes, source, served, part) = Default::default();
         Reader { notes, has_sealed: false, target, rebound, end: 0, source, served, part }
+    }
+
+    /// Goes on behind a section. Returns whether it directly follows the last message.
+    pub(crate) fn pass(&mut self, section: &Section) -> bool {
+        self.has_sealed |= section.has_signed;
+        mem::replace(&mut self.end, *section.seqs.end()) + 1 == *section.seqs.start()
     }
 
     #[inline]

@@ -46,8 +46,10 @@ impl<'a> Reader<'a> {
         };
         let is_blank = part.literal(&["thinking", "text"]) == Some("\"\"");
         if !is_signed {
-            Err(Change::UnsignedReasoning)
-        } else if self.source.seq <= self.rebound && is_bound(self.source.body, is_blank) {
+            return Err(Change::UnsignedReasoning);
+        }
+        self.notes.ties.signed(self.source.seq);
+        if self.source.seq <= self.rebound && is_bound(self.source.body, is_blank) {
             Err(Change::ReboundReasoning)
         } else {
             self.has_sealed = true;

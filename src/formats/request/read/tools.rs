@@ -84,6 +84,7 @@ impl<'a> Reader<'a> {
     }
 
     fn served_call(&mut self, id: Option<Cow<'a, str>>) -> Block<'a> {
+        self.notes.ties.is_entangled |= id.is_some();
         self.served.extend(id.clone());
         Block::Served(id.map_or(Served::Whole, Served::Call))
     }

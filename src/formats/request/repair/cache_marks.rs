@@ -38,6 +38,7 @@ pub(super) fn drop_old<'a>(
                 marked.extend(pieces.iter_mut().filter(|piece| is_marked(piece)).map(|piece| (at, piece)));
             }
         }
+        marked.iter().for_each(|(at, _)| notes.ties.counted(messages[*at].seq));
         let old = marked.len().saturating_sub(most);
         for (at, piece) in marked.into_iter().take(old) {
             notes.add(messages[at].seq, Change::CacheBreakpoint);

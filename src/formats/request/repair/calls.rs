@@ -29,11 +29,12 @@ pub(in crate::formats::request) struct Calls<'a> {
     target: Target,
     /// How often each id was requested.
     given: BTreeMap<Cow<'a, str>, u32>,
+    has_repeated: bool,
 }
 
 impl<'a> Calls<'a> {
     pub(in crate::formats::request) fn new(target: Target) -> Calls<'a> {
-        Calls { target, given: BTreeMap::new() }
+        Calls { target, given: BTreeMap::new(), has_repeated: false }
     }
 
     /// Repairs the next call, the block of `piece` at `place`. Afterwards it has what the request says.
@@ -56,7 +57,10 @@ impl<'a> Calls<'a> {
         let id = if format == Format::Gemini {
             call.id.clone().unwrap_or_default()
         } else {
-            self.give(call.id.clone())
+            let id = self.give(call.id.clone());
+            notes.ties.id(seq, &id);
+            notes.ties.is_entangled |= self.has_repeated;
+            id
         };
         if format != Format::Gemini && call.id.as_ref() != Some(&id) {
             // The provider accepts no other id for its built-in tools, so the call becomes one of a function.
@@ -130,6 +134,7 @@ impl<'a> Calls<'a> {
             if *count == 1 {
                 return candidate;
             }
+            self.has_repeated = true;
             let next = match candidate.split_once(SIGNATURE_IN_ID) {
                 Some((id, signature)) => format!("{id}_{count}{SIGNATURE_IN_ID}{signature}"),
                 None => format!("{candidate}_{count}"),

@@ -44,6 +44,7 @@ pub(super) fn fit<'a>(
     each_media(arranged, |at, speaker, piece| {
         let seq = messages[at].seq;
         let Block::Media(media) = &mut piece.block else { return false };
+        notes.ties.counted(seq);
         let (kind, bytes) = (media.kind, media.bytes());
         let side = match &media.body {
             Body::Base64(data)

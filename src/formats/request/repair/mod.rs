@@ -28,20 +28,19 @@ pub(super) fn all<'a>(
     notes: &mut Notes<'a>,
 ) -> u64 {
     let format = target.format;
-    let has_id = |turn: &Turn<'_>| format == Format::OpenaiResponses && !messages[turn.at].fields.is_empty();
-    let is_plain = |turn: &Turn<'_>| matches!(turn.said, Said::Text(_)) && !has_id(turn);
+    let is_plain = |turn: &Turn<'_>| matches!(turn.said, Said::Text(_));
     if matches!(format, Format::Anthropic | Format::Bedrock) {
         place_directives(&mut arranged.turns, messages, notes);
     }
-    if arranged.system.iter().chain(&arranged.turns).all(is_plain) {
+    if format != Format::OpenaiResponses && arranged.system.iter().chain(&arranged.turns).all(is_plain) {
         return 0;
     }
-    served::keep_pairs(&mut arranged.turns, format, arranged.is_open);
+    served::keep_pairs(&mut arranged.turns, format, arranged.is_open, notes);
     reasoning::drop_stranded(&mut arranged.turns, messages, format);
     if format == Format::OpenaiResponses {
         drop_old_triggers(&mut arranged.turns);
         reasoning::drop_stale_ids(&mut arranged.turns, messages, notes);
-        served::keep_pairs(&mut arranged.turns, format, arranged.is_open);
+        served::keep_pairs(&mut arranged.turns, format, arranged.is_open, notes);
         reasoning::drop_stranded(&mut arranged.turns, messages, format);
     }
     for turn in &mut arranged.turns {

@@ -60,10 +60,20 @@ pub(super) fn drop_stranded(turns: &mut [Turn<'_>], messages: &[Message<'_>], fo
 pub(super) fn drop_stale_ids<'a>(turns: &mut [Turn<'a>], messages: &[Message<'a>], notes: &mut Notes<'a>) {
     let (mut whole, mut led) = (true, false);
     let mut seen = BTreeSet::new();
-    let mut is_repeated = |json: &str| member(json, "id").is_some_and(|id| !seen.insert(id.to_owned()));
     for turn in turns {
         let message = &messages[turn.at];
         whole &= turn.follows;
+        let ties = &mut notes.ties;
+        if !whole {
+            ties.whole_before = ties.whole_before.min(message.seq);
+        }
+        let mut is_repeated = |json: &str| {
+            let Some(id) = member(json, "id") else { return false };
+            let is_repeated = !seen.insert(id.to_owned());
+            ties.id(message.seq, id);
+            ties.is_entangled |= is_repeated;
+            is_repeated
+        };
         led &= turn.follows && turn.speaker == Speaker::Assistant;
         let pieces: &mut [MessagePart<'a>] =
             if let Said::Pieces(pieces) = &mut turn.said { pieces } else { &mut [] };

@@ -15,6 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::super::arrange::{Said, Turn};
 use super::super::block::{Block, MessagePart, Served};
+use super::super::note::Notes;
 use super::super::read::Speaker;
 use crate::formats::Format;
 use crate::formats::fields::Object;
@@ -22,7 +23,7 @@ use crate::formats::json::member;
 
 /// Removes calls and results that lack their other half. `open` says whether the provider may continue the
 /// assistant's last words. A call may still wait for its result then, or if results of the client come last.
-pub(super) fn keep_pairs(turns: &mut [Turn<'_>], format: Format, open: bool) {
+pub(super) fn keep_pairs(turns: &mut [Turn<'_>], format: Format, open: bool, notes: &mut Notes<'_>) {
     let is_concerned =
         |piece: &MessagePart<'_>| matches!(piece.block, Block::Served(_)) || caller_of(piece).is_some();
     if matches!(format, Format::OpenaiChat | Format::Gemini)
@@ -30,6 +31,7 @@ pub(super) fn keep_pairs(turns: &mut [Turn<'_>], format: Format, open: bool) {
     {
         return;
     }
+    notes.ties.is_entangled = true;
     if format == Format::OpenaiResponses {
         // There, most such calls have no result of their own.
         return remove_others(turns, |_| true);

@@ -5,6 +5,7 @@ mod open;
 mod rare;
 mod repairs;
 mod sdk;
+mod sections;
 
 use proptest::collection::vec;
 use proptest::prelude::*;

@@ -1,31 +1,23 @@
-//! Caches windows as they were last rendered, so that reading an unchanged window again costs only a lookup.
+//! Keeps windows as they were last rendered. An unchanged window then costs only a lookup, and the next one
+//! only what is new in it.
 //!
 //! A window depends only on conversation, version, budget and format, so an entry of the current version is
-//! never stale. Agents and retries read a window several times between two appends; planning it again would
-//! give the same bytes.
+//! never stale.
 
-use bytes::Bytes;
 use quick_cache::Weighter;
 use quick_cache::sync::Cache;
 
+use super::rendered::Rendered;
 use crate::conversation::ConversationId;
 use crate::formats::request::Target;
 
 /// What a request for a current window asks for: the conversation, `budget_tokens` and whom it is for.
-pub(crate) type Key = (ConversationId, Option<u64>, Option<Target>);
+type Key = (ConversationId, Option<u64>, Option<Target>);
 
 /// Bytes that an entry takes besides the answer.
 const ENTRY_OVERHEAD_BYTES: u64 = 256;
 /// The assumed size of an answer, to size the cache's own tables.
 const TYPICAL_ANSWER_BYTES: u64 = 16 * 1024;
-
-/// An answer, with the version and the tokens of its window.
-#[derive(Clone)]
-pub(crate) struct Rendered {
-    pub version: u64,
-    pub used_tokens: u64,
-    pub body: Bytes,
-}
 
 /// The newest answer for each key, up to a limit in bytes.
 pub(crate) struct WindowCache(Cache<Key, Rendered, Weight>);
@@ -35,12 +27,11 @@ impl WindowCache {
         WindowCache(Cache::with_weighter((bytes / TYPICAL_ANSWER_BYTES) as usize + 16, bytes, Weight))
     }
 
-    /// The cached answer, if it is of this version.
-    pub(crate) fn get(&self, key: &Key, version: u64) -> Option<Rendered> {
-        self.0.get(key).filter(|rendered| rendered.version == version)
+    pub(super) fn get(&self, key: &Key) -> Option<Rendered> {
+        self.0.get(key)
     }
 
-    pub(crate) fn put(&self, key: Key, rendered: Rendered) {
+    pub(super) fn put(&self, key: Key, rendered: Rendered) {
         self.0.insert(key, rendered);
     }
 
@@ -54,6 +45,6 @@ struct Weight;
 
 impl Weighter<Key, Rendered> for Weight {
     fn weight(&self, (id, ..): &Key, rendered: &Rendered) -> u64 {
-        ENTRY_OVERHEAD_BYTES + (id.as_str().len() + rendered.body.len()) as u64
+        ENTRY_OVERHEAD_BYTES + (id.as_str().len() + rendered.heap_bytes()) as u64
     }
 }

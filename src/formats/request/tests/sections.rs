@@ -1,0 +1,132 @@
+//! A request with gaps, filled with the sections of an earlier request, equals the one of all messages.
+
+use std::ops::Range;
+
+use proptest::collection::vec;
+use proptest::prelude::*;
+use proptest::sample::Index;
+
+use super::super::{Gap, Section, Shown, Target, Window, request, request_around};
+use super::sdk::{EVENTS, Event};
+use super::{ODD, ROUNDS, STEPS, bodies, shown, window};
+use crate::formats::Format;
+
+/// Every section of a request that reaches from one seam to the next: its seqs and its JSON.
+fn sections(window: Window<'_>, target: Target) -> Vec<(Range<u64>, Vec<u8>, Section)> {
+    let Ok(request) = request(window, target) else { return Vec::new() };
+    let mut json = Vec::new();
+    let seams = request.write(&mut json);
+    let sections = seams.windows(2).filter_map(|pair| {
+        let (from, to) = (pair[0], pair[1]);
+        let section = request.section(from.before..to.before)?;
+        let seqs = window.messages[from.before].seq..window.messages[to.before].seq;
+        Some((seqs, json[from.offset..to.offset].to_vec(), section))
+    });
+    sections.collect()
+}
+
+/// Checks the later request with those sections of the earlier one that it has and `is_chosen` picks. Returns
+/// how many it has reused.
+fn check(earlier: Window<'_>, later: Window<'_>, target: Target, is_chosen: impl Fn(usize) -> bool) -> usize {
+    let sections = sections(earlier, target);
+    let seqs_in = |window: Window<'_>, seqs: &Range<u64>| -> Vec<u64> {
+        window.messages.iter().map(|shown| shown.seq).filter(|seq| seqs.contains(seq)).collect()
+    };
+    let chosen =
+        sections.iter().enumerate().filter(|(index, _)| is_chosen(*index)).map(|(_, section)| section);
+    let reused: Vec<_> = chosen.filter(|(seqs, ..)| seqs_in(earlier, seqs) == seqs_in(later, seqs)).collect();
+    let is_read = |shown: &&Shown<'_>| !reused.iter().any(|(seqs, ..)| seqs.contains(&shown.seq));
+    let read: Vec<Shown<'_>> = later.messages.iter().filter(is_read).copied().collect();
+    let before = |seqs: &Range<u64>| read.partition_point(|shown| shown.seq < seqs.start);
+    let gaps: Vec<_> =
+        reused.iter().map(|(seqs, _, section)| Gap { before: before(seqs), section }).collect();
+
+    let Some(made) = request_around(Window { messages: &read, ..later }, &gaps, target) else { return 0 };
+    let mut json = Vec::new();
+    let seams = made.write(&mut json);
+    for (gap, (_, filling, _)) in gaps.iter().zip(&reused).rev() {
+        let Some(seam) = seams.iter().find(|seam| seam.before == gap.before) else { return 0 };
+        json.splice(seam.offset..seam.offset, filling.iter().copied());
+    }
+    let (whole, mut expected) = (request(later, target).unwrap(), Vec::new());
+    whole.write(&mut expected);
+    assert_eq!(String::from_utf8(json), String::from_utf8(expected), "{target:?}");
+    let notes = made.notes.len() + gaps.iter().map(|gap| gap.section.notes).sum::<usize>();
+    assert_eq!((notes, made.displaced_by), (whole.notes.len(), whole.displaced_by), "{target:?}");
+    gaps.len()
+}
+
+fn targets() -> impl Iterator<Item = Target> {
+    let strict = Target { format: Format::OpenaiChat, strict: true, names: true };
+    Format::ALL.into_iter().map(Target::from).chain([strict])
+}
+
+/// Mostly orderly rounds, since a single stray result leaves a request without sections.
+fn events() -> impl Strategy<Value = Vec<(Event, Format)>> {
+    let step = prop_oneof![
+        12 => (0..3_usize).prop_map(|round| ROUNDS[round].to_vec()),
+        4 => Just(vec![Event::Call(1), Event::Answer { count: 1, reversed: false }]),
+        4 => (0..STEPS.len()).prop_map(|step| STEPS[step].to_vec()),
+        2 => (0..EVENTS.len()).prop_map(|event| vec![EVENTS[event]]),
+    ];
+    (vec((step, 0..2_usize), 3..14), [0..Format::ALL.len(), 0..Format::ALL.len()]).prop_map(
+        |(steps, formats)| {
+            let events = steps.into_iter().flat_map(|(step, format)| {
+                step.into_iter().map(move |event| (event, Format::ALL[formats[format]]))
+            });
+            events.chain([(Event::Ask, Format::OpenaiChat)]).collect()
+        },
+    )
+}
+
+/// Which messages a window has: how many are cut off at each end, which are missing between, and `rebound`.
+type Choice = (usize, usize, Vec<Index>, u64);
+
+fn choice() -> impl Strategy<Value = Choice> {
+    (prop_oneof![Just(0), 0..8_usize], 0..4_usize, vec(any::<Index>(), 0..2), prop_oneof![Just(0), 0..30_u64])
+}
+
+fn chosen<'a>(all: &[Shown<'a>], (cut, cut_end, gone, _): &Choice) -> Vec<Shown<'a>> {
+    let is_shown = |(at, _): &(usize, _)| !gone.iter().any(|gone| gone.index(all.len()) == *at);
+    let end = all.len().saturating_sub(*cut_end);
+    all[..end].iter().copied().enumerate().skip(*cut).filter(is_shown).map(|(_, shown)| shown).collect()
+}
+
+proptest! {
+    #[test]
+    fn sections_are_the_same_in_any_window(
+        events in events(),
+        odd in vec((0..ODD.len(), any::<Index>()), 0..3),
+        earlier in choice(),
+        later in choice(),
+        left_out in vec(0..16_usize, 0..4),
+    ) {
+        let mut bodies = bodies(&events);
+        for (odd, place) in &odd {
+            bodies.insert(place.index(bodies.len() + 1), ODD[*odd].to_owned());
+        }
+        let all = shown(&bodies);
+        let messages = [chosen(&all, &earlier), chosen(&all, &later)];
+        let earlier = Window { rebound: earlier.3, ..window(&messages[0]) };
+        let later = Window { rebound: later.3, ..window(&messages[1]) };
+        for target in targets() {
+            check(earlier, later, target, |index| !left_out.contains(&index));
+        }
+    }
+}
+
+#[test]
+fn a_sliding_window_reuses_chat_and_tool_rounds_in_every_format() {
+    for (sent, target) in Format::ALL.into_iter().flat_map(|sent| targets().map(move |target| (sent, target)))
+    {
+        for round in [ROUNDS[0], ROUNDS[2]] {
+            let events = round.repeat(8).into_iter().chain([Event::Ask]);
+            let bodies = bodies(&events.map(|event| (event, sent)).collect::<Vec<_>>());
+            let (all, turn) = (shown(&bodies), bodies.len() / 8);
+            let (earlier, later) = (window(&all[turn..all.len() - turn]), window(&all[2 * turn..]));
+            let reused = check(earlier, later, target, |_| true);
+            // Gemini's calls may have no ids. Those that other formats make up depend on all earlier calls.
+            assert!(reused >= 4 || sent == Format::Gemini, "{reused} from {sent:?} to {target:?}");
+        }
+    }
+}
