@@ -247,15 +247,24 @@ impl Client {
         self.network.commits.tell(self.node, self.to, commit);
     }
 
-    async fn append(&self, rpc: &AppendEntriesRequest<TypeConfig>) -> Result<Appended, RPCError<TypeConfig>> {
+    async fn append(
+        &self,
+        rpc: &AppendEntriesRequest<TypeConfig>,
+        lane: Lane,
+    ) -> Result<Appended, RPCError<TypeConfig>> {
         self.log.send_delays.will_tell(rpc.leader_commit);
         let body = rpc::encode_append(self.to, rpc);
-        let answer = self.call(lane_of(rpc), method::APPEND, body, APPEND_LIMIT).await?;
+        let answer = self.call(lane, method::APPEND, body, APPEND_LIMIT).await?;
         rpc::decode_append_answer(&answer).map_err(undecodable)
     }
 
     /// Sends one request of a stream. Returns its answer, and whether the stream continues after it.
-    async fn append_of_stream(&self, rpc: AppendEntriesRequest<TypeConfig>, told: &Mutex<Told>) -> Streamed {
+    async fn append_of_stream(
+        &self,
+        rpc: AppendEntriesRequest<TypeConfig>,
+        lane: Lane,
+        told: &Mutex<Told>,
+    ) -> Streamed {
         let last = rpc.entries.last().map(|entry| entry.log_id).or(rpc.prev_log_id);
         let asked = Instant::now();
         if let Some(known) = self.ends.known_answer(self.to.replica, &rpc) {
@@ -263,7 +272,7 @@ impl Client {
             let is_success = matches!(answer, Ok(Ok(_)));
             return (answer, if is_success { ControlFlow::Continue(()) } else { ControlFlow::Break(()) });
         }
-        let answer = match self.append(&rpc).await {
+        let answer = match self.append(&rpc, lane).await {
             Ok(Appended { answer: AppendEntriesResponse::Conflict, .. }) if rpc.prev_log_id.is_none() => {
                 let reason = "a conflict without a log id to conflict with";
                 Err(RPCError::Network(NetworkError::from_string(reason)))
@@ -391,7 +400,7 @@ impl RaftNetworkV2<TypeConfig> for Client {
         rpc: AppendEntriesRequest<TypeConfig>,
         _option: RPCOption,
     ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
-        self.append(&rpc).await.map(|appended| appended.answer)
+        self.append(&rpc, lane_of(&rpc)).await.map(|appended| appended.answer)
     }
 
     /// The pipeline of requests to one follower:
@@ -430,12 +439,13 @@ impl RaftNetworkV2<TypeConfig> for Client {
             let shared = shared.clone();
             async move {
                 let (told, flight) = &*shared;
+                let lane = lane_of(&rpc);
                 // Unconstrained, since a request that yielded here could be overtaken.
-                let _turn = match lane_of(&rpc) {
+                let _turn = match lane {
                     Lane::Bulk => Either::Left(unconstrained(flight.write()).await),
                     _ => Either::Right(unconstrained(flight.read()).await),
                 };
-                client.append_of_stream(rpc, told).await
+                client.append_of_stream(rpc, lane, told).await
             }
         };
         let answers = sent.map(append).buffered(APPENDS_IN_FLIGHT).boxed();
