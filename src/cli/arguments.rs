@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use clap::Args;
+use serde::Serialize;
 use serde_json::json;
 use serde_json::value::RawValue;
 
@@ -27,6 +28,11 @@ impl MetadataArgs {
         let merged: BTreeMap<_, _> = self.metadata.iter().map(String::as_str).flat_map(fields).collect();
         serde_json::to_string(&merged).ok()
     }
+}
+
+/// An option as a further field of a JSON object, with its leading comma. Empty if it was not given.
+pub(super) fn field(name: &str, value: Option<impl Serialize>) -> String {
+    value.map(|value| format!(r#","{name}":{}"#, json!(value))).unwrap_or_default()
 }
 
 fn object_or_pair(given: &str) -> Result<String, String> {

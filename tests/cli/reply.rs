@@ -42,4 +42,13 @@ async fn standard_input_becomes_a_reply() {
     let log = client.log("chat").await;
     let texts: Vec<&str> = log.iter().map(text_of).collect();
     assert_eq!(texts, ["Grüße\n\ndata: 7", "Grüße", "Hi", "fine\nGr", "café"]);
+
+    let commands = [(["append", "chat", "Wait"], "#6"), (["rewind", "chat", "5"], "took back #6")];
+    for (number, (command, said)) in commands.into_iter().enumerate() {
+        let path = format!("/v1/conversations/chat/replies/r{number}");
+        client.put(&path, &json!({"format": "text"})).await.expect(201);
+        fails(&mut asking(&server, &command), 1);
+        assert!(succeeds(asking(&server, &command).args(["--if-replying", "stop"])).starts_with(said));
+        assert_eq!(client.get(&path).await.body["status"], "stopped");
+    }
 }

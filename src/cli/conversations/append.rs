@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use super::batches::{Appended, Batch, Batches, Run, refused};
 use super::recognise;
-use crate::cli::arguments::{MetadataArgs, number};
+use crate::cli::arguments::{MetadataArgs, field, number};
 use crate::cli::client::{Client, NodeArgs, path_of};
 use crate::cli::input::{Input, read_text, standard_input};
 use crate::cli::{Failed, progress, remark, show};
@@ -53,6 +53,9 @@ pub(crate) struct AppendArgs {
     /// First take back the events after this one, in the same step; -1 is the newest event.
     #[arg(long, value_name = "SEQ", allow_negative_numbers = true, conflicts_with = "ndjson")]
     rewind_to: Option<i64>,
+    /// What a user message or a rewind does if a reply is open [default: reject].
+    #[arg(long, value_name = "WHAT", value_parser = ["reject", "stop", "proceed"], conflicts_with = "ndjson")]
+    if_replying: Option<String>,
     /// Create the conversation if it does not exist, as `fastpaca put` does.
     #[arg(long)]
     create: bool,
@@ -108,10 +111,10 @@ async fn one(args: &AppendArgs, client: &Client) -> Result<String, String> {
     }
     // With its own key, the request can be sent again if its answer gets lost.
     let key = args.key.clone().unwrap_or_else(|| format!("cli-{}", uuid::Uuid::new_v4().simple()));
-    let if_version = args.if_version.map(|version| format!(r#","if_version":{version}"#)).unwrap_or_default();
-    let rewind_to = args.rewind_to.map(|seq| format!(r#","rewind_to":{seq}"#)).unwrap_or_default();
-    let body =
-        format!(r#"{{"event":{{{event}}},"idempotency_key":{}{if_version}{rewind_to}{extras}}}"#, json!(key));
+    let options = field("if_version", args.if_version)
+        + &field("rewind_to", args.rewind_to)
+        + &field("if_replying", args.if_replying.as_deref());
+    let body = format!(r#"{{"event":{{{event}}},"idempotency_key":{}{options}{extras}}}"#, json!(key));
     let path = format!("{}/events", path_of(&args.id));
     let answer = client.patiently(Method::POST, &path, body.into()).await;
     let answer = answer.map_err(|error| refused(&args.id, error))?;

@@ -40,7 +40,7 @@ pub(crate) struct ReplyArgs {
     #[arg(long, value_name = "ID")]
     reply: Option<String>,
     /// What to do if another reply is open.
-    #[arg(long, default_value = "reject", value_parser = ["reject", "stop", "proceed"])]
+    #[arg(long, value_name = "WHAT", default_value = "reject", value_parser = ["reject", "stop", "proceed"])]
     if_replying: String,
     #[command(flatten)]
     metadata: MetadataArgs,

@@ -2,8 +2,9 @@
 
 use clap::Args;
 use http::Method;
-use serde_json::{Value, json};
+use serde_json::Value;
 
+use crate::cli::arguments::field;
 use crate::cli::client::{NodeArgs, path_of};
 use crate::cli::{Failed, show};
 use crate::config::Config;
@@ -20,6 +21,9 @@ pub(crate) struct RewindArgs {
     /// Only if the conversation is at this version.
     #[arg(long, value_name = "VERSION")]
     if_version: Option<u64>,
+    /// What to do if a reply is open [default: reject].
+    #[arg(long, value_name = "WHAT", value_parser = ["reject", "stop"])]
+    if_replying: Option<String>,
     /// Idempotency key: the same rewind under the same key is made once.
     #[arg(long)]
     key: Option<String>,
@@ -29,10 +33,10 @@ pub(crate) struct RewindArgs {
 }
 
 pub(crate) async fn run(args: &RewindArgs, config: &Config) -> Result<String, Failed> {
-    let if_version = args.if_version.map(|version| format!(r#","if_version":{version}"#)).unwrap_or_default();
-    let key =
-        args.key.as_ref().map(|key| format!(r#","idempotency_key":{}"#, json!(key))).unwrap_or_default();
-    let body = format!(r#"{{"to_seq":{}{if_version}{key}}}"#, args.seq);
+    let options = field("if_version", args.if_version)
+        + &field("if_replying", args.if_replying.as_deref())
+        + &field("idempotency_key", args.key.as_deref());
+    let body = format!(r#"{{"to_seq":{}{options}}}"#, args.seq);
     let path = format!("{}/rewind", path_of(&args.id));
     // Sent only once: a second -1 would take back one more event.
     let answer = args.node.client(config)?.exchange(Method::POST, &path, body.into()).await;
