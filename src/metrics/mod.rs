@@ -181,9 +181,9 @@ metrics! {
     reply_entries_total: Counter() = "fastpaca_reply_entries_total",
     /// Replies that this node ended as leader, because their writer was silent or took more than an hour.
     replies_abandoned_total: Counter() = "fastpaca_replies_abandoned_total",
-    /// Events appended.
+    /// Events appended to the groups that this node leads, finished replies included.
     appended_events_total: Counter() = "fastpaca_appended_events_total",
-    /// Bytes of message bodies appended.
+    /// Bytes of message bodies appended to the groups that this node leads.
     appended_bytes_total: Counter() = "fastpaca_appended_bytes_total",
     /// Appends whose messages were there already, as their idempotency key or their own ids showed.
     idempotent_replays_total: Counter() = "fastpaca_idempotent_replays_total",

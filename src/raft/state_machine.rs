@@ -80,11 +80,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         let mut applied: Option<(u64, u64)> = None;
         while let Some((entry, responder)) = entries.try_next().await? {
             let index = entry.log_id.index;
-            if responder.is_some() {
-                // A responder means that the entry was proposed here. Clients usually read next where they
-                // appended.
-                self.store.expect_reads();
-            }
+            self.store.set_proposed_here(responder.is_some());
             let begun = trace::is_on().then(SystemTime::now);
             let reply = apply_entry(&self.store, entry).map_err(|e| self.fatal(e))?;
             applied = Some((applied.map_or(index, |range| range.0), index));

@@ -47,3 +47,6 @@ pub(crate) use self::state::watchers::{ERASED, Topic};
 pub(crate) use self::testing::head_key;
 pub(crate) use self::wipes::Covered;
 pub use self::wipes::{WipeReport, Wipes};
+
+/// The groups below this number hold clients' conversations. The cluster state is in the next one.
+pub(crate) const CONVERSATION_GROUPS: u16 = 256;

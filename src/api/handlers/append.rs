@@ -90,9 +90,8 @@ pub(crate) async fn append(
     body.bytes = Bytes::new();
     scope.app.uploads.admit(&messages).await?;
     let (is_batch, conditions) = (options.is_batch, conditions.with_if_replying(options.if_replying)?);
-    let body_bytes: usize = messages.iter().map(|message| message.body.len()).sum();
     let started = Instant::now();
-    let (count, has_ids) = (messages.len() as u64, !options.event_ids.is_empty());
+    let has_ids = !options.event_ids.is_empty();
     let appended = match apply(&scope, &id, conditions, messages, options).await? {
         Outcome::Appended { first_seq, last_seq, version, token_counts, deduped } => {
             Appended::new([first_seq, last_seq], version, token_counts, deduped, is_batch)
@@ -113,10 +112,6 @@ pub(crate) async fn append(
     metrics.append_latency_ms.observe(started.elapsed().as_secs_f64() * 1_000.0);
     if deduped {
         metrics.idempotent_replays_total.inc();
-    } else {
-        // If only some of the messages are new, all of them count: the outcome does not tell which.
-        metrics.appended_events_total.inc_by(count);
-        metrics.appended_bytes_total.inc_by(body_bytes as u64);
     }
     let seq = appended.seq.or(appended.last_seq);
     tracing::debug!(event = "appended", conversation_id = id.as_str(), seq, deduped);

@@ -41,6 +41,8 @@ pub struct Effects {
     pub created: Option<Box<Conversation>>,
     /// Whether the record changed, so that the next checkpoint must write it.
     pub changed: bool,
+    /// How many new events a client has appended, and the bytes of their messages.
+    pub appended: (u64, u64),
     /// Runs that left the record. The store must keep them from this command on.
     pub sealed_events: Vec<EventRun>,
     /// Runs in place of those that the store has under their numbers.
@@ -68,6 +70,7 @@ impl Effects {
             reply,
             created: None,
             changed: false,
+            appended: (0, 0),
             sealed_events: Vec::new(),
             replaced_events: Vec::new(),
             sealed_changes: Vec::new(),
@@ -349,6 +352,7 @@ impl ChangeTo<'_> {
         };
         Ok(Effects {
             changed: !messages.is_empty(),
+            appended: (count as u64, messages.iter().map(|message| message.body.len() as u64).sum()),
             sealed_events,
             idempotency_put: remembered.put.into_iter().collect(),
             idempotency_remove: remembered.remove,

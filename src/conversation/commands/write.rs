@@ -129,9 +129,11 @@ impl ChangeTo<'_> {
         if let Some(rewound) = rewound {
             sealed_changes.extend(self.take_back(rewound));
         }
+        let mut bytes = 0;
         for range in new {
             let (messages, locations) = (&write.messages[range.clone()], &entry.locations[range]);
             sealed_events.extend(self.append_messages(messages, locations));
+            bytes += messages.iter().map(|message| message.body.len() as u64).sum::<u64>();
         }
         self.conversation.life.events_with_id += new_ids.len() as u64;
         if closes {
@@ -141,6 +143,7 @@ impl ChangeTo<'_> {
         let written = Written { seqs, token_counts, version, created, deduped: false };
         Ok(Effects {
             changed: true,
+            appended: (appended as u64, bytes),
             sealed_events,
             sealed_changes,
             idempotency_put: remembered.put.into_iter().collect(),

@@ -10,7 +10,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use crate::conversation::ConversationId;
 
 /// Number of Raft groups that conversations are spread over.
-pub const GROUPS: u16 = 256;
+pub const GROUPS: u16 = crate::store::CONVERSATION_GROUPS;
 
 /// The group of the cluster's own state. It holds no client's conversations.
 pub const META_GROUP: u16 = GROUPS;

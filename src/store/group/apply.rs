@@ -14,7 +14,7 @@ use crate::conversation::{
 use crate::store::lists::Listed;
 use crate::store::state::GroupState;
 use crate::store::state::records::LiveRecord;
-use crate::store::{Applied, StoreError, Topic};
+use crate::store::{Applied, CONVERSATION_GROUPS, StoreError, Topic};
 
 /// What is known of a conversation outside its record, as it was before a command. All of it is empty if the
 /// conversation did not exist.
@@ -32,6 +32,16 @@ impl GroupStore {
         state.progress.advance(at);
         if let Some(membership) = membership {
             state.progress.set_membership(membership);
+        }
+    }
+
+    /// Tells whether this replica has proposed the entries that are applied next. Only then are their events
+    /// counted, so that a cluster counts each one once.
+    pub(crate) fn set_proposed_here(&self, is_proposed_here: bool) {
+        self.is_proposed_here.store(is_proposed_here, Ordering::Relaxed);
+        if is_proposed_here {
+            // Clients usually read next where they appended.
+            self.expect_reads();
         }
     }
 
@@ -137,6 +147,13 @@ impl GroupStore {
             }
             unarchived.lag_changed(id, before.unarchived, live.conversation().unarchived());
             self.cache_new_bodies(command, locations);
+        }
+        if let (events @ 1.., bytes) = effects.appended
+            && self.is_proposed_here.load(Ordering::Relaxed)
+            && self.group() < CONVERSATION_GROUPS
+        {
+            self.shared.metrics.appended_events_total.inc_by(events);
+            self.shared.metrics.appended_bytes_total.inc_by(bytes);
         }
         if let Some(record) = effects.erased_event {
             self.note_erasure(erasures, index, record);

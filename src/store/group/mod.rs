@@ -61,6 +61,8 @@ pub struct GroupStore {
     /// Whether messages were read here since the last checkpoint, or are about to be. Only then are new ones
     /// cached.
     is_read: AtomicBool,
+    /// See [`Self::set_proposed_here`].
+    is_proposed_here: AtomicBool,
     /// False if certainly no conversation here is lent to forks, or hidden.
     may_lend: AtomicBool,
     /// No conversation ends before this time.
@@ -86,6 +88,7 @@ impl GroupStore {
             index_lock: Mutex::new(()),
             may_have_listeners: AtomicBool::new(false),
             is_read: AtomicBool::new(true),
+            is_proposed_here: AtomicBool::new(false),
             may_lend: AtomicBool::new(true),
             next_end_ms: AtomicU64::new(0),
             next_reply_ms: AtomicU64::new(0),
