@@ -30,8 +30,8 @@ impl Assembler for MessageAssembler {
             assembly.of(reply.chunks.iter().filter_map(|chunk| str::from_utf8(chunk).ok()))
         };
         let (mut status, mut assembled) = (reply.status, assemble(reply.status));
-        // A writer that relays chunks need not notice that one of them reports an error.
-        if status == ReplyStatus::Completed && assembled.progress == Progress::Failed {
+        // A writer that relays chunks need not notice that its stream reported an error or broke off.
+        if status == ReplyStatus::Completed && assembled.progress != Progress::Complete {
             status = ReplyStatus::Failed;
             assembled = assemble(status);
         }

@@ -27,8 +27,7 @@ use crate::api::wire::media_type;
 use crate::api::wire::request::chunk_too_large;
 use crate::conversation::{ConversationId, EndReply, ReplyId, ReplyInfo, ReplyStatus};
 use crate::formats::json_check;
-use crate::formats::reply::{Progress, ReplyFormat};
-use crate::shards::ReadOptions;
+use crate::formats::reply::ReplyFormat;
 
 /// The body is not read on while this many bytes wait for their write.
 const BATCH_BYTES_MAX: usize = 256 << 10;
@@ -62,7 +61,7 @@ pub(super) async fn pipe(
         return Err(ApiError::ChunkGap { next: reply.next });
     }
     let pipe = Pipe { scope, id, reply, writer };
-    let mut inlet = Inlet::new(request.into_body(), writer.format, pipe.progress_before(from).await?);
+    let mut inlet = Inlet::new(request.into_body(), writer.format);
     // In a task of its own, so that what has arrived is written even if the sender dies.
     let piped = tokio::spawn(async move {
         let _permit = permit;
@@ -92,22 +91,6 @@ struct Pipe {
 }
 
 impl Pipe {
-    /// A pipe that continues a reply may come after the chunk that ends the provider's stream.
-    async fn progress_before(&self, from: u64) -> Result<Progress, ApiError> {
-        let format = self.writer.format;
-        let (mut progress, mut next) = (Progress::new(format), 0);
-        while next < from {
-            let page =
-                self.scope.app.shards.reply(&self.id, &self.reply.id, Some(next), ReadOptions::default());
-            let page = page.await?.filter(|page| !page.chunks.is_empty()).ok_or(ApiError::NoSuchReply)?;
-            for (chunk, _) in page.chunks.iter().zip(next..from) {
-                progress = progress.after(format, &String::from_utf8_lossy(chunk));
-            }
-            next += page.chunks.len() as u64;
-        }
-        Ok(progress)
-    }
-
     /// Writes the whole body, and ends the reply.
     async fn relay(&self, inlet: &mut Inlet, from: u64) -> Result<ReplyInfo, ApiError> {
         let (app, id, reply) = (&self.scope.app, &self.id, &self.reply.id);
@@ -115,7 +98,7 @@ impl Pipe {
             Err(ApiError::ReplyEnded(_)) => return read::ended(&self.scope, id, &self.reply).await,
             written => written?,
         };
-        let failed = inlet.progress != Progress::Complete;
+        let failed = inlet.has_failed;
         let end = || EndReply { writer: self.writer.number, next: Some(next), failed, events: None };
         self.retried(|| async { Ok(app.shards.end_reply(id, reply, end()).await?) }).await
     }
@@ -180,7 +163,8 @@ struct Inlet {
     body: Body,
     events: EventReader,
     format: ReplyFormat,
-    progress: Progress,
+    /// An event was named `error`. What the chunks themselves report is judged when they are assembled.
+    has_failed: bool,
     state: State,
     batch: Vec<Bytes>,
     batch_bytes: usize,
@@ -198,12 +182,12 @@ enum State {
 }
 
 impl Inlet {
-    fn new(body: Body, format: ReplyFormat, progress: Progress) -> Inlet {
+    fn new(body: Body, format: ReplyFormat) -> Inlet {
         Inlet {
             body,
             events: EventReader::default(),
             format,
-            progress,
+            has_failed: false,
             state: State::Open,
             batch: Vec::new(),
             batch_bytes: 0,
@@ -247,14 +231,11 @@ impl Inlet {
     }
 
     fn push(&mut self, event: Event, scope: &Scope) -> Result<(), ApiError> {
-        if event.is_error {
-            self.progress = Progress::Failed;
-        }
+        self.has_failed |= event.is_error;
         let Some(chunk) = chunk_of(&event.data, self.format) else { return Ok(()) };
         if chunk.len() > scope.app.limits.body_bytes {
             return Err(chunk_too_large(scope.app.limits.body_bytes));
         }
-        self.progress = self.progress.after(self.format, &chunk);
         self.batch_bytes += chunk.len();
         self.batch.push(chunk.into());
         Ok(())

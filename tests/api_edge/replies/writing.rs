@@ -4,7 +4,7 @@ use reqwest::Method;
 use serde_json::json;
 
 use super::{Events, Reply, delta};
-use crate::support::{CONVERSATIONS, Client, DIALECTS, TestServer};
+use crate::support::{Answer, CONVERSATIONS, Client, DIALECTS, TestServer};
 
 #[tokio::test]
 async fn a_reply_is_appended_once_although_every_request_is_repeated() {
@@ -61,6 +61,14 @@ async fn a_stop_keeps_the_text_and_rejects_the_writer() {
 }
 
 #[tokio::test]
+async fn a_stream_without_its_last_chunk_has_failed() {
+    let reply = Reply::fresh("openai-chat").await;
+    reply.write(0, json!([delta("Half", None)])).await.expect(200);
+    assert_eq!(reply.end(json!({"next": 1})).await.json["status"], "failed");
+    assert_eq!(reply.event(2).await["metadata"]["interrupted"], "failed");
+}
+
+#[tokio::test]
 async fn a_takeover_fences_the_old_writer() {
     let old = Reply::fresh("text").await;
     old.write(0, json!(["a"])).await.expect(200);
@@ -104,6 +112,26 @@ async fn a_continued_message_is_rebuilt_for_readers_and_replaced() {
     let event = again.event(3).await;
     assert_eq!((&event["id"], &event["parts"][1]["text"]), (&json!("r"), &json!("Done.")));
     assert_eq!(again.event(2).await["taken_back"], true);
+}
+
+#[tokio::test]
+async fn each_new_event_is_counted_once() {
+    let server = TestServer::start(|_| ());
+    let reply = Reply::at(&Client::new(CONVERSATIONS, server.address), "text").await;
+    reply.write(0, json!(["a"])).await.expect(200);
+    for _ in 0..2 {
+        reply.end(json!({})).await.expect(200);
+    }
+    let (client, log) = (&reply.client, reply.client.log(&reply.id));
+    let said = |id, text| json!({"id": id, "role": "user", "parts": [{"type": "text", "text": text}]});
+    for events in [json!([said("a", "1")]), json!([said("a", "1"), said("b", "2")]), json!([said("b", "3")])]
+    {
+        let body = json!({"format": "ai-sdk", "events": events, "replace": true});
+        client.send(Method::POST, &log, body.clone()).await.expect(201);
+        client.send(Method::POST, &log, body).await.expect(200);
+    }
+    let metrics = Answer::of(client.raw(Method::GET, "/metrics")).await.text;
+    assert!(metrics.contains("\nfastpaca_appended_events_total 5\n"), "{metrics}");
 }
 
 #[tokio::test]
