@@ -175,7 +175,7 @@ impl Replay {
             let visible = self.focus.chunk(chunk);
             self.last_hidden = visible.is_none().then_some(number);
             if let Some(chunk) = visible {
-                format.write_event(block, format_args!("{reply}:{number}"), &chunk);
+                format.write_event(block, reply, number, &chunk);
             }
         }
         self.scope.app.metrics.reply_chunks_sent_total.inc_by(chunks.len() as u64);

@@ -8,7 +8,6 @@ mod cut;
 pub(super) mod draft;
 
 use std::borrow::Cow;
-use std::fmt::Display;
 
 pub use self::assembly::{Assembled, Assembly};
 use self::draft::kind;
@@ -87,9 +86,11 @@ impl ReplyFormat {
         (text.starts_with('"') && text != "\"\"").then_some(text)
     }
 
-    /// Appends a chunk as a server-sent event, as the provider frames it. `id` must have no line break.
-    pub fn write_event(self, out: &mut Vec<u8>, id: impl Display, chunk: &str) {
-        write_line(out, "id: ", &id.to_string());
+    /// Appends a chunk as a server-sent event, as the provider frames it. `reply` must have no line break.
+    pub fn write_event(self, out: &mut Vec<u8>, reply: &str, number: u64, chunk: &str) {
+        for piece in ["id: ", reply, ":", itoa::Buffer::new().format(number), "\n"] {
+            out.extend_from_slice(piece.as_bytes());
+        }
         if self.of_messages().is_some_and(|format| format.provider().stream.names_events) {
             let name = kind(chunk.trim_ascii());
             if !name.is_empty() {

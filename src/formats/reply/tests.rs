@@ -218,7 +218,7 @@ fn the_chunks_for_a_continuation_rebuild_the_message() {
 fn chunks_are_framed_as_their_provider_does() {
     let framed = |name, chunk, interrupted| {
         let (format, mut out) = (ReplyFormat::parse(name).unwrap(), Vec::new());
-        format.write_event(&mut out, "r:0", chunk);
+        format.write_event(&mut out, "r", 0, chunk);
         format.write_end(&mut out, interrupted);
         String::from_utf8(out).unwrap()
     };

@@ -1,8 +1,9 @@
 //! What the leader of a group does with the writes of replies before it proposes them.
 //!
-//! An entry costs far more than a chunk. So the waiting chunks of a group go into one entry per interval, and
-//! the interval grows with the number of busy groups. After a pause, and for the first chunk of a reply,
-//! nothing waits.
+//! An entry costs far more than a chunk. So the writers of a group are answered together, once per interval,
+//! and the interval grows with the load. Each keeps one write in flight, so their next writes arrive together
+//! too, and share an entry. Delaying the answers instead of the entry halves a chunk's time to its readers.
+//! After a pause, and for the first chunk of a reply, nothing waits.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -10,6 +11,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
+use prometheus::IntCounter;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep_until, timeout};
 
@@ -20,22 +22,25 @@ use crate::conversation::{
     Action, CHUNK_PAGE_BYTES, ChunkWrite, Command, FrameLocation, IfReplying, MAX_CHUNK_WRITES, Outcome,
     Refusal,
 };
-use crate::metrics::Metrics;
 use crate::peer::Beats;
 use crate::raft::WriteFailure;
 
 /// Most open replies of one group.
 const OPEN_PER_GROUP_MAX: usize = 256;
 
-/// Bounds of the time between two entries with chunks in one group.
+/// Bounds of the time between two answers to a writer.
 const INTERVAL_MIN: Duration = Duration::from_millis(40);
-const INTERVAL_MAX: Duration = Duration::from_millis(250);
-/// What each replica of a busy group adds to the interval. Between the bounds, a node thus stores about 500
-/// entries a second.
+const INTERVAL_MAX: Duration = Duration::from_millis(240);
+/// What a write in progress adds to the interval, for each replica of its group. Between the bounds, a node
+/// thus stores about 500 writes a second.
 const INTERVAL_PER_REPLICA: Duration = Duration::from_millis(2);
-/// Intervals end at common times, so that the entries of many groups share a sync and a packet.
+/// An entry waits for more writes for up to one of this many parts of the interval.
+const GATHER_PARTS: u32 = 4;
+/// A writer that sends this much at once has more waiting. Pacing would only slow it down.
+const BULK_BYTES: usize = CHUNK_PAGE_BYTES / 2;
+/// Waits end at common times, so that the entries of many groups share a sync and a packet.
 const GRID: Duration = Duration::from_millis(20);
-/// How long to wait for an entry's outcome before the next entry is proposed anyway.
+/// How long to wait for an entry's outcome before it counts as unknown.
 const COMMIT_MAX: Duration = Duration::from_secs(10);
 
 type Written = Result<Outcome, WriteFailure>;
@@ -43,16 +48,23 @@ type Written = Result<Outcome, WriteFailure>;
 /// The writes of replies that wait at this node, for the groups that it leads.
 pub(super) struct ReplyLanes {
     lanes: Vec<Arc<Lane>>,
-    /// Number of replicas, on all nodes, of the groups whose lane is running.
-    busy_replicas: Arc<AtomicU32>,
+    /// The writes in progress, each counted once for every replica of its group.
+    load: AtomicU32,
 }
 
 #[derive(Default)]
 struct Lane {
-    /// `None` unless a task is running for the lane. Proposals are limited in bytes, which bounds this queue.
-    waiting: Mutex<Option<Vec<Waiting>>>,
+    gathered: Mutex<Gathered>,
     /// Held from counting the open replies until the beginning is applied.
     beginning: tokio::sync::Mutex<()>,
+}
+
+#[derive(Default)]
+struct Gathered {
+    /// A task will propose these. Proposals are limited in bytes, which bounds this queue.
+    waiting: Vec<Waiting>,
+    /// The end of the newest interval.
+    answer_at: Option<Instant>,
 }
 
 struct Waiting {
@@ -63,39 +75,39 @@ struct Waiting {
 
 impl ReplyLanes {
     pub(super) fn new() -> Self {
-        Self { lanes: (0..=META_GROUP).map(|_| Arc::default()).collect(), busy_replicas: Arc::default() }
+        Self { lanes: (0..=META_GROUP).map(|_| Arc::default()).collect(), load: AtomicU32::new(0) }
     }
 }
 
 impl Attached {
     /// Proposes an entry with one write of chunks, together with others.
     pub(super) async fn write_chunks_here(&self, replica: &Arc<dyn LocalReplica>, entry: Bytes) -> Written {
-        if ChunkWrite::is_first(&entry) {
+        if ChunkWrite::is_first(&entry) || entry.len() >= BULK_BYTES {
             self.metrics().reply_entries_total.inc();
             return replica.write(entry).await;
         }
-        let lane = &self.reply_lanes.lanes[usize::from(replica.group())];
-        let (outcome, written) = oneshot::channel();
-        let is_running = {
-            let mut waiting = lane.waiting.lock();
-            let is_running = waiting.is_some();
-            waiting.get_or_insert_default().push(Waiting { entry, outcome });
-            is_running
+        let ReplyLanes { lanes, load } = &self.reply_lanes;
+        let lane = &lanes[usize::from(replica.group())];
+        let counted = Counted::new(load, self.placement().hosts(replica.group()).len().max(1) as u32);
+        let ((outcome, written), now) = (oneshot::channel(), Instant::now());
+        let answer_at = {
+            let mut gathered = lane.gathered.lock();
+            if gathered.waiting.is_empty() {
+                let propose_at = gathered.schedule(now, counted.interval(), self.local.beats());
+                let entries_total = self.metrics().reply_entries_total.clone();
+                tokio::spawn(propose(lane.clone(), replica.clone(), propose_at, entries_total));
+            }
+            gathered.waiting.push(Waiting { entry, outcome });
+            gathered.answer_at.unwrap_or(now)
         };
-        if !is_running {
-            let task = LaneTask {
-                lane: lane.clone(),
-                replica: replica.clone(),
-                replicas: self.placement().hosts(replica.group()).len().max(1) as u32,
-                busy_replicas: self.reply_lanes.busy_replicas.clone(),
-                beats: self.local.beats(),
-                metrics: self.metrics().clone(),
-            };
-            tokio::spawn(task.run());
-        }
-        written
+        let outcome = written
             .await
-            .unwrap_or_else(|_| Err(WriteFailure::Unknown("the entry was not answered in time".into())))
+            .map_err(|_| WriteFailure::Unknown("the entry was not answered in time".into()))??;
+        // A writer that is refused has to abort its model call, which must not wait.
+        if matches!(&outcome, Outcome::Chunks(results) if results.iter().all(Result::is_ok)) {
+            wait_until(answer_at).await;
+        }
+        Ok(outcome)
     }
 
     /// Proposes the beginning of a reply, unless the group has too many open ones.
@@ -118,71 +130,73 @@ impl Attached {
     }
 }
 
-/// Proposes the waiting chunks of one group, until an interval passes without any.
-struct LaneTask {
-    lane: Arc<Lane>,
-    replica: Arc<dyn LocalReplica>,
-    replicas: u32,
-    busy_replicas: Arc<AtomicU32>,
-    beats: Beats,
-    metrics: Metrics,
+impl Gathered {
+    /// Begins an interval, unless one is running. Returns when the next entry is to be proposed.
+    fn schedule(&mut self, now: Instant, interval: Duration, beats: Beats) -> Instant {
+        let within = |wait: Duration| beats.after(now + wait.saturating_sub(GRID), GRID);
+        let Some(last) = self.answer_at.filter(|last| now < *last + interval) else {
+            self.answer_at = Some(now);
+            return now;
+        };
+        if last <= now {
+            self.answer_at = Some(within(interval));
+        }
+        within(interval / GATHER_PARTS)
+    }
 }
 
-impl LaneTask {
-    async fn run(self) {
-        self.busy_replicas.fetch_add(self.replicas, Ordering::Relaxed);
-        while let Some((batch, is_all)) = self.next_batch() {
-            let interval = interval(self.busy_replicas.load(Ordering::Relaxed));
-            let due = self.beats.after(Instant::now() + interval - GRID / 2, GRID);
-            if !self.propose(batch).await {
-                // The writers look for the leader again, and may find a new replica here.
-                let left = self.lane.waiting.lock().take().unwrap_or_default();
-                left.into_iter().for_each(|write| drop(write.outcome.send(Err(WriteFailure::NotLeader))));
-                break;
-            }
-            if is_all {
-                sleep_until(due).await;
-            }
-        }
-        self.busy_replicas.fetch_sub(self.replicas, Ordering::Relaxed);
+/// Counts a write in the load while it is in progress.
+struct Counted<'a> {
+    load: &'a AtomicU32,
+    replicas: u32,
+}
+
+impl Counted<'_> {
+    fn new(load: &AtomicU32, replicas: u32) -> Counted<'_> {
+        load.fetch_add(replicas, Ordering::Relaxed);
+        Counted { load, replicas }
     }
 
-    /// Takes the writes for one entry, and tells whether those are all. Ends the lane if none is waiting.
-    fn next_batch(&self) -> Option<(Vec<Waiting>, bool)> {
-        let mut lane = self.lane.waiting.lock();
-        let mut waiting = lane.take().filter(|waiting| !waiting.is_empty())?;
+    fn interval(&self) -> Duration {
+        (INTERVAL_PER_REPLICA * self.load.load(Ordering::Relaxed)).clamp(INTERVAL_MIN, INTERVAL_MAX)
+    }
+}
+
+impl Drop for Counted<'_> {
+    fn drop(&mut self) {
+        self.load.fetch_sub(self.replicas, Ordering::Relaxed);
+    }
+}
+
+/// Proposes the writes that a lane has gathered by `at`, and gives each its part of the outcome.
+async fn propose(lane: Arc<Lane>, replica: Arc<dyn LocalReplica>, at: Instant, entries_total: IntCounter) {
+    wait_until(at).await;
+    let mut waiting = std::mem::take(&mut lane.gathered.lock().waiting);
+    while !waiting.is_empty() {
         let mut bytes = 0;
         let fitting = waiting.iter().take(MAX_CHUNK_WRITES).take_while(|write| {
             bytes += write.entry.len();
             bytes <= CHUNK_PAGE_BYTES
         });
-        let rest = lane.insert(waiting.split_off(fitting.count().max(1)));
-        // A writer that has filled an entry sends more at once. Waiting would only slow it down.
-        Some((waiting, rest.is_empty() && bytes < CHUNK_PAGE_BYTES / 2))
-    }
-
-    /// Proposes one entry, and gives each write its part of the outcome. Returns false if that has failed.
-    async fn propose(&self, batch: Vec<Waiting>) -> bool {
-        self.metrics.reply_entries_total.inc();
-        let entry = ChunkWrite::join(batch.iter().map(|write| &write.entry));
-        let senders = batch.into_iter().map(|write| write.outcome).collect::<Vec<_>>();
-        match timeout(COMMIT_MAX, self.replica.write(entry)).await {
-            Ok(Ok(Outcome::Chunks(results))) => {
-                for (sender, result) in senders.into_iter().zip(results) {
-                    let _ = sender.send(Ok(Outcome::Chunks(vec![result])));
-                }
-                return true;
-            }
-            Ok(Err(failure)) => {
-                senders.into_iter().for_each(|sender| drop(sender.send(Err(failure.clone()))))
-            }
+        let count = fitting.count();
+        let entry = ChunkWrite::join(waiting[..count].iter().map(|write| &write.entry));
+        entries_total.inc();
+        let written = timeout(COMMIT_MAX, replica.write(entry)).await;
+        let senders = waiting.drain(..count).map(|write| write.outcome);
+        match written {
+            Ok(Ok(Outcome::Chunks(results))) => senders
+                .zip(results)
+                .for_each(|(sender, result)| drop(sender.send(Ok(Outcome::Chunks(vec![result]))))),
+            Ok(Err(failure)) => senders.for_each(|sender| drop(sender.send(Err(failure.clone())))),
             // Dropping the senders tells that the outcome is unknown.
             Ok(Ok(_)) | Err(_) => {}
         }
-        false
     }
 }
 
-fn interval(busy_replicas: u32) -> Duration {
-    (INTERVAL_PER_REPLICA * busy_replicas).clamp(INTERVAL_MIN, INTERVAL_MAX)
+/// Unlike a timer, this does not round a time that has passed up to the next millisecond.
+async fn wait_until(time: Instant) {
+    if Instant::now() < time {
+        sleep_until(time).await;
+    }
 }
