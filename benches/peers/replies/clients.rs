@@ -94,7 +94,7 @@ impl Writer {
 
     pub(super) async fn end(self) -> Result<(), Error> {
         match self {
-            Writer::Requests(reply) => reply.end().await,
+            Writer::Requests(reply) => reply.end(Value::Null).await,
             Writer::Pipe(mut stream) => {
                 stream.write_all(b"0\r\n\r\n").await?;
                 expect_ok(&mut BufReader::new(stream)).await
@@ -113,7 +113,7 @@ pub(super) struct Reply {
 }
 
 impl Reply {
-    async fn begin(address: SocketAddr, name: &str) -> Result<Reply, Error> {
+    pub(super) async fn begin(address: SocketAddr, name: &str) -> Result<Reply, Error> {
         let mut connection = Connection::open(address).await?;
         let conversation = format!("/v1/conversations/{name}");
         exchange(&mut connection, "PUT", &conversation, b"{}").await?;
@@ -124,7 +124,7 @@ impl Reply {
         Ok(Reply { connection, path, writer, next: 0 })
     }
 
-    async fn write(&mut self, chunks: &[Chunk]) -> Result<(), Error> {
+    pub(super) async fn write(&mut self, chunks: &[Chunk]) -> Result<(), Error> {
         let path = format!("{}/chunks?writer={}&from={}", self.path, self.writer, self.next);
         let chunks: Vec<&[u8]> = chunks.iter().map(|chunk| &chunk[..]).collect();
         let body = [br#"{"chunks":["#, &chunks.join(&b',')[..], b"]}"].concat();
@@ -132,9 +132,10 @@ impl Reply {
         exchange(&mut self.connection, "POST", &path, &body).await.map(drop)
     }
 
-    async fn end(mut self) -> Result<(), Error> {
+    /// Unless `events` is null, they are appended in place of the assembled message.
+    pub(super) async fn end(mut self, events: Value) -> Result<(), Error> {
         let path = format!("{}/end?writer={}", self.path, self.writer);
-        let body = json!({"next": self.next}).to_string();
+        let body = json!({"next": self.next, "events": events}).to_string();
         exchange(&mut self.connection, "POST", &path, body.as_bytes()).await.map(drop)
     }
 }

@@ -3,12 +3,13 @@
 //! A chunk's latency counts from the moment at which it was due, so it includes the time that it waited in
 //! the writer's batch.
 
-use super::clients::{Protocol, Reader, Writer, chunk, exchange};
+use super::clients::{Protocol, Reader, Reply, Writer, chunk, exchange};
 use crate::Error;
 use crate::http::Connection;
 use crate::process::cpu_time;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use hdrhistogram::Histogram;
+use serde_json::json;
 use std::net::SocketAddr;
 use std::time::Duration;
 use tokio::task::JoinSet;
@@ -17,9 +18,9 @@ use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 /// 50 chunks a second.
 const CHUNK_EVERY: Duration = Duration::from_millis(20);
 /// Not measured: the servers adapt their batches.
-const WARM_UP: Duration = Duration::from_secs(2);
+const WARM_UP: Duration = Duration::from_millis(1_500);
 /// Longest wait for the last chunks.
-const DRAIN_MAX: Duration = Duration::from_secs(30);
+const DRAIN_MAX: Duration = Duration::from_secs(10);
 /// Replies that are begun or ended concurrently.
 const CONCURRENCY: usize = 16;
 /// Longer than any leader batches, so that the next chunk comes after a pause.
@@ -168,14 +169,15 @@ pub(super) async fn first_chunk(addresses: &[SocketAddr], times: usize) -> Resul
     Ok([chunks, appends].map(|times| crate::run::median_by(times, Duration::as_secs_f64)))
 }
 
-/// Writes whole replies as fast as the node takes them.
+/// Writes whole replies as fast as the node takes them. Their events are short, as they are for providers,
+/// whose chunks are mostly framing.
 pub(super) async fn finish(address: SocketAddr, replies: usize, chunks: usize) -> Result<(), Error> {
     let batch = vec![chunk(0); chunks];
     let one = async |_| {
         let name = uuid::Uuid::new_v4().simple().to_string();
-        let mut writer = Writer::open(Protocol::Requests, address, &name).await?;
-        writer.send(&batch).await?;
-        writer.end().await
+        let mut reply = Reply::begin(address, &name).await?;
+        reply.write(&batch).await?;
+        reply.end(json!([{"role": "assistant", "content": "Done."}])).await
     };
     stream::iter(0..replies).map(one).buffer_unordered(CONCURRENCY).try_collect().await
 }

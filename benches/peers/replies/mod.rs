@@ -3,6 +3,7 @@
 //! Fastpaca's writer keeps one request in flight and batches meanwhile. The others acknowledge sooner, which
 //! would make their batches smaller and dearer. So their writers send at the mean interval that Fastpaca's
 //! had: each batch is one write of pipelined commands, with an entry or a message for each chunk.
+//! Those writers are spread evenly over the interval. Fastpaca's come in bursts, as its responses do.
 
 mod clients;
 mod load;
@@ -26,12 +27,13 @@ use tokio::runtime::Runtime;
 
 /// The load under which CPU is compared.
 const REPLIES: usize = 200;
-/// The loads that three nodes are tried with, until one is too much. The last is the target.
-const CAPACITIES: [usize; 4] = [250, 500, 750, 1_000];
+/// The loads that three nodes are tried with, until one is too much.
+const CAPACITIES: [usize; 5] = [500, 750, 1_000, 1_500, 2_000];
+const CARRIED_MIN: usize = 1_000;
 const CARRIED_P99_MAX: Duration = Duration::from_millis(600);
 const LIGHT_P99_MAX: Duration = Duration::from_millis(120);
 /// Chunks stay for two minutes after the end of their reply. Then their space is reclaimed.
-const RETENTION: Duration = Duration::from_secs(180);
+const RETENTION: Duration = Duration::from_secs(140);
 
 struct Bench<'a> {
     common: &'a Common,
@@ -65,24 +67,40 @@ pub(crate) fn run(common: &Common) -> Result<(), Error> {
     Ok(())
 }
 
-/// Shows that finished replies leave nothing but their events.
+/// Shows that finished replies leave nothing but their events: one node gets ten times as many as another.
 pub(crate) fn retention(common: &Common) -> Result<(), Error> {
-    const CHUNKS: usize = 500;
+    const CHUNKS: usize = 250;
+    const FINISHED: [usize; 2] = [2_000, 20_000];
     let mut bench = Bench::new(common)?;
-    bench.report.title(&format!("Memory and disk after finished replies of {CHUNKS} chunks"));
-    let dir = bench.dir()?;
-    let node = Node::in_dir(dir.path()).start()?;
-    let mut finished = 0;
-    for replies in [2_000, 20_000] {
-        bench.runtime.block_on(load::finish(node.address(), replies - finished, CHUNKS))?;
-        finished = replies;
-        std::thread::sleep(RETENTION);
-        let events = (replies * CHUNKS * CHUNK_BYTES) as u64;
-        for (what, bytes) in
-            [("events", events), ("disk", bytes_below(dir.path())?), ("memory", resident_bytes(node.pid())?)]
-        {
-            bench.report.figure(&format!("{replies} replies: {what}"), megabytes(bytes));
-        }
+    bench.report.title(&format!("Memory and disk after replies of {CHUNKS} chunks, each with a short event"));
+    let mut nodes = Vec::new();
+    for replies in FINISHED {
+        let dir = bench.dir()?;
+        // Small segments and caches, which the fewer replies fill too, and no long wait for reclaiming.
+        let node = Node::in_dir(dir.path())
+            .with_env("FASTPACA_SEGMENT_BYTES", "16MiB")
+            .with_env("FASTPACA_MESSAGE_CACHE_BYTES", "16MiB")
+            .with_env("FASTPACA_CHECKPOINT_INTERVAL_MS", "3s")
+            .with_env("FASTPACA_RECLAIM_INTERVAL_MS", "3s")
+            .start()?;
+        bench.runtime.block_on(load::finish(node.address(), replies, CHUNKS))?;
+        nodes.push((node, dir));
+    }
+    std::thread::sleep(RETENTION);
+    let mut sizes = Vec::new();
+    for ((node, dir), replies) in nodes.iter().zip(FINISHED) {
+        let (disk, memory) = (bytes_below(dir.path())?, resident_bytes(node.pid())?);
+        let [chunks, on_disk, in_memory] =
+            [(replies * CHUNKS * CHUNK_BYTES) as u64, disk, memory].map(megabytes);
+        let figures = format!("{chunks} of chunks written; disk {on_disk}, memory {in_memory}");
+        bench.report.figure(&format!("{replies} replies"), figures);
+        sizes.push([disk, memory]);
+    }
+    for (at, what) in ["disk", "memory"].into_iter().enumerate() {
+        let growth = (sizes[1][at] as f64 - sizes[0][at] as f64) / (FINISHED[1] - FINISHED[0]) as f64;
+        bench
+            .report
+            .figure(&format!("{what} per further reply and its conversation"), format!("{growth:.0} bytes"));
     }
     Ok(())
 }
@@ -108,9 +126,13 @@ impl Bench<'_> {
         Load { protocol, addresses, pids, replies: REPLIES, batch_every: Duration::ZERO, measure }
     }
 
+    /// How often the loads are run whose CPU is compared. The others are run once.
+    fn rounds(&self) -> u16 {
+        if self.common.quick { 1 } else { self.common.rounds }
+    }
+
     /// Runs a load, and prints the round with the median CPU.
-    fn measure(&mut self, label: &str, load: &Load<'_>) -> Result<Measured, Error> {
-        let rounds = if self.common.quick { 1 } else { self.common.rounds };
+    fn measure(&mut self, label: &str, load: &Load<'_>, rounds: u16) -> Result<Measured, Error> {
         let runs = (0..rounds).map(|_| self.runtime.block_on(load.run())).collect::<Result<_, _>>()?;
         let median = crate::run::median_by(runs, |run: &Measured| run.cpu_us_per_chunk);
         let figures = format!(
@@ -126,23 +148,22 @@ impl Bench<'_> {
 
     /// Returns the measurement that the other system is compared with.
     fn fastpaca(&mut self, addresses: &[SocketAddr], pids: &[u32]) -> Result<Measured, Error> {
-        let [chunk, append] = self.runtime.block_on(load::first_chunk(addresses, 15))?;
+        let [chunk, append] = self.runtime.block_on(load::first_chunk(addresses, 11))?;
         self.report.figure("first chunk to its reader; one append", format!("{chunk:.2?}; {append:.2?}"));
         self.report.at_most("first chunk, × append", chunk.div_duration_f64(append), 2.0);
         let light = Load { replies: 20, ..self.load(Protocol::Requests, addresses, pids) };
-        let p99 = self.measure("fastpaca", &light)?.p99;
+        let p99 = self.measure("fastpaca", &light, 1)?.p99;
         let (limit, verdict) = (format!("< {LIGHT_P99_MAX:?}"), Verdict::of(p99 < LIGHT_P99_MAX));
         self.report.bar("20 replies: p99 of chunk to reader", format!("{p99:.0?}"), limit, verdict);
-        self.measure("fastpaca, pipes", &self.load(Protocol::Pipe, addresses, pids))?;
-        self.measure("fastpaca", &self.load(Protocol::Requests, addresses, pids))
+        self.measure("fastpaca, pipes", &self.load(Protocol::Pipe, addresses, pids), 1)?;
+        self.measure("fastpaca", &self.load(Protocol::Requests, addresses, pids), self.rounds())
     }
 
     fn capacity(&mut self, addresses: &[SocketAddr], pids: &[u32]) -> Result<(), Error> {
         let mut carried = 0;
         for replies in CAPACITIES {
-            match self
-                .measure("fastpaca", &Load { replies, ..self.load(Protocol::Requests, addresses, pids) })
-            {
+            let load = Load { replies, ..self.load(Protocol::Requests, addresses, pids) };
+            match self.measure("fastpaca", &load, 1) {
                 Ok(measured) if measured.p99 < CARRIED_P99_MAX => carried = replies,
                 Ok(_) => break,
                 Err(error) => {
@@ -151,9 +172,8 @@ impl Bench<'_> {
                 }
             }
         }
-        let (what, target) =
-            (format!("replies with p99 under {CARRIED_P99_MAX:?}"), CAPACITIES[CAPACITIES.len() - 1]);
-        self.report.bar(&what, carried, format!("≥ {target}"), Verdict::of(carried >= target));
+        let what = format!("replies with p99 under {CARRIED_P99_MAX:?}");
+        self.report.bar(&what, carried, format!("≥ {CARRIED_MIN}"), Verdict::of(carried >= CARRIED_MIN));
         Ok(())
     }
 
@@ -173,7 +193,8 @@ impl Bench<'_> {
         let servers = start(dir.path())?;
         let pids = servers.pids();
         let load = Load { batch_every: ours.batch_every, ..self.load(protocol, &servers.addresses, &pids) };
-        let ratio = ours.cpu_us_per_chunk / self.measure(&system.label(), &load)?.cpu_us_per_chunk;
+        let ratio =
+            ours.cpu_us_per_chunk / self.measure(&system.label(), &load, self.rounds())?.cpu_us_per_chunk;
         self.report.at_most(&format!("CPU per chunk, × {}", system.label()), ratio, 0.5);
         Ok(())
     }
