@@ -7,8 +7,10 @@ use super::load::{Load, nodes_left};
 use super::rule::Rule;
 use super::workload::Workload;
 
-/// A model's 50 chunks a second, in a leader's 40 ms.
-const CHUNKS_PER_BATCH: f64 = 2.0;
+/// A model's 50 chunks a second, in a leader's shortest and longest interval.
+const CHUNKS_PER_BATCH: (f64, f64) = (2.0, 12.0);
+/// In between, a leader stretches the interval so that a node stores this many batches a second.
+const BATCHES_PER_SECOND: f64 = 500.0;
 
 /// Cores of one node, by what they are used for.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize)]
@@ -65,15 +67,17 @@ pub const STREAMS: Rule = Rule {
     id: "cpu.streams",
     title: "CPU of streams and of streaming replies",
     formula: "frames = stream_frames_per_second_peak / max(nodes - 1, 1); \
-              batches = appends_per_second_peak × chunks_per_message / 2 / max(nodes - 1, 1); \
+              chunks = appends_per_second_peak × chunks_per_message / max(nodes - 1, 1); \
+              batches = min(chunks / 2, max(500 / min(nodes, 3), chunks / 12)); \
               wake = append_wake_us / (1 + batches × append_wake_seconds); \
               cold = append_cold_us / (1 + batches × append_cold_seconds); \
               batch_us = (append_busy_us + wake + cold) × if(nodes > 1, cluster_append_factor, 1); \
               cpu_peak_one_lost.stream_cores = ((frames + batches) × frame_us + batches × batch_us) / 1000000",
     inputs: "load.streams, --chunks-per-message, nodes, figures",
     source: "the same appends with a stream on half of their conversations: `cargo bench --bench advise -- points`. \
-              A reply of 50 chunks a second is written in batches of two, each counted as a small append and a frame to one reader",
-    departs: "under load, batches grow and chunks cost less: `cargo bench --bench peers -- replies`. The disk, network and connections of replies are not counted.",
+              A reply of 50 chunks a second is written in batches of 2, or of up to 12 under load, each counted as a small append and a frame to one reader. \
+              For 20 and for 200 replies, that is a fifth to a third above `cargo bench --bench peers -- replies`",
+    departs: "beyond some hundred replies, batches share entries: 1,000 replies on three nodes cost less than half of this. The disk, network and connections of replies are not counted.",
 };
 
 pub const IDLE: Rule = Rule {
@@ -112,7 +116,9 @@ impl Cpu {
         let repeat_us = figures.window_repeat_us + confirm_us;
         let cores = |per_second: f64, us: f64| per_second / serving * us / 1e6;
         let frames = load.stream_frames_per_second_peak * appends / load.appends_per_second_peak;
-        let batches = appends * workload.chunks_per_message / CHUNKS_PER_BATCH;
+        let (chunks, (fewest, most)) = (appends * workload.chunks_per_message, CHUNKS_PER_BATCH);
+        let paced = BATCHES_PER_SECOND * serving / nodes.min(3) as f64;
+        let batches = paced.clamp(chunks / most, chunks / fewest);
         let batch_us = figures.append_us(batches / serving, 0.0) * factor;
         Cpu {
             idle_cores: if nodes > 1 { figures.cluster_idle_cores } else { figures.idle_cores },
