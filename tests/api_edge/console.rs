@@ -211,6 +211,8 @@ async fn a_rewind_shows_in_the_open_log_and_in_the_list() {
     page.until("document.querySelectorAll('.message')[1].innerText.includes('rewound')").await;
     assert_eq!(page.eval("document.querySelector('.message .body').innerText").await, "kept");
 
+    let rating = json!({"event": {"role": "user", "parts": [{"type": "data-rating", "data": 5}]}});
+    client.send(Method::POST, &format!("{id}/events"), rating).await.expect(201);
     page.click("nav a", "Conversations").await;
     page.until("document.querySelector('[name=prefix]')").await;
     page.eval(&format!("document.querySelector('[name=prefix]').value = {id:?}")).await;
@@ -345,14 +347,19 @@ async fn an_operator_watches_a_reply_grow_and_stops_it() {
     let Some(mut page) = Browser::open().await else { return };
     let client = Client::shared(CONVERSATIONS);
     let reply = Reply::at(&client, "text").await;
+    let earlier = json!({"events": vec![json!({"role": "assistant", "content": "earlier"}); 40]});
+    client.send(Method::POST, &format!("{}/events", reply.id), earlier).await.expect(201);
     reply.write(0, json!(["<b>Once"])).await.expect(200);
     page.go(&format!("http://{}/console#/conversations/{}", client.address, reply.id)).await;
     page.until("document.querySelector('.replies .text')?.textContent === '<b>Once'").await;
     reply.write(1, json!([" upon"])).await.expect(200);
     page.until("document.querySelector('.replies .text').textContent === '<b>Once upon'").await;
+    let hides_nothing = "(([last, open]) => last?.bottom <= open.top && open.bottom <= innerHeight)\
+        (['[role=log] > :last-child', '.replies'].map((it) => document.querySelector(it)?.getBoundingClientRect()))";
+    page.until(hides_nothing).await;
     fits_a_phone(&mut page).await;
     page.click(".replies button", "Stop").await;
-    page.until("document.querySelector('[role=log]').textContent.includes('<b>Once upon')").await;
+    page.until("document.querySelector('[role=log]').textContent.includes('<b>Once uponstopped')").await;
     page.until("!document.querySelector('.replies .message')").await;
     assert_eq!(page.complaints, [""; 0]);
 }

@@ -7,6 +7,7 @@ import { gist } from "./parts.js";
 
 const PAGE = 50;
 const TITLE_CHARS_MAX = 200;
+const PREVIEW_READS_MAX = 5;
 const CHIPS_MAX = 6;
 const CHIP_CHARS_MAX = 60;
 
@@ -86,11 +87,17 @@ function linkTo(id) {
   return `#/conversations/${encodeURIComponent(id)}`;
 }
 
-/** The role and gist of the newest message that was not rewound. */
+/** The role and gist of the newest message that was not rewound. Notes, such as ratings, have no gist. */
 async function lastMessage({ id }, signal) {
   const newest = { order: "desc", limit: 1, include_taken_back: "false" };
-  const { events: [event] } = await getLocal(conversationPath(id, "/events"), signal, newest);
-  return event ? [h("b", {}, `${event.role}: `), h("bdi", {}, gist(event))] : [];
+  for (let reads = 0; reads < PREVIEW_READS_MAX; reads++) {
+    const { events: [event] } = await getLocal(conversationPath(id, "/events"), signal, newest);
+    if (!event) break;
+    const line = gist(event);
+    if (line !== "") return [h("b", {}, `${event.role}: `), h("bdi", {}, line)];
+    newest.cursor = event.seq;
+  }
+  return [];
 }
 
 /** The `title` in a conversation's metadata, or else its ID. */

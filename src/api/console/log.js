@@ -32,6 +32,14 @@ export function log({ root, id, signal, load }) {
     if (belowView() - target.height < AT_END) list.scrollTop = list.scrollHeight;
   }, { capture: true });
   const belowView = () => list.scrollHeight - list.scrollTop - list.clientHeight;
+  // So would a growing reply, which takes height from the list.
+  let height = 0;
+  const resized = new ResizeObserver(() => {
+    if (belowView() - (height - list.clientHeight) < AT_END) list.scrollTop = list.scrollHeight;
+    height = list.clientHeight;
+  });
+  resized.observe(list);
+  signal.addEventListener("abort", () => resized.disconnect());
 
   /** The messages on the page, in order and without gaps. */
   let shown = [];

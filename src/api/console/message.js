@@ -9,6 +9,8 @@ const LINES_MAX = 12;
 const TOOL_LINES_MAX = 6;
 const LINE_CHARS = 80;
 const ROLES = ["system", "user", "assistant", "tool"];
+/** Why a reply was cut short, by its `metadata.interrupted`. */
+const INTERRUPTIONS = new Map([["stopped", "stopped"], ["failed", "failed"], ["abandoned", "abandoned"], ["too_large", "too large"]]);
 
 /** The role for use in styles. Clients may send any role, so unknown ones become `other`. */
 export function roleClass(role) {
@@ -42,7 +44,8 @@ export function message(event, actions = () => []) {
     h("div", { class: "body" },
       h("span", { class: "chip if-rewound" }, "rewound"),
       event.erased === true ? h("span", { class: "chip" }, "redacted") : blocks.map(draw),
-      event.erased !== true && blocks.length === 0 && h("p", { class: "muted" }, "No content")),
+      event.erased !== true && blocks.length === 0 && h("p", { class: "muted" }, "No content"),
+      INTERRUPTIONS.has(event.metadata?.interrupted) && h("span", { class: "chip", "data-level": "warn" }, INTERRUPTIONS.get(event.metadata.interrupted))),
     h("time", { class: "muted", datetime: date }, time(date)), toggle, details);
 }
 
