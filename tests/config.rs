@@ -154,3 +154,21 @@ fn the_documentation_is_made_from_the_settings() {
         format!("{before}{BEGIN}{}{END}{after}", config::markdown_tables())
     });
 }
+
+#[test]
+fn a_replacement_needs_the_name_of_the_lost_node() {
+    let dir = tempfile::tempdir().unwrap();
+    let data = dir.path().to_str().unwrap();
+    let prepare = |replace: &str| {
+        let variables = [("FASTPACA_DATA_DIR", data), ("FASTPACA_REPLACE", replace)];
+        LoadedConfig::load(None, &variables).unwrap().prepare()
+    };
+    // The first attempt must not leave a generated name for the second.
+    for _ in 0..2 {
+        let error = prepare("true").unwrap_err().to_string();
+        assert!(error.starts_with("FASTPACA_NODE_NAME") && error.contains("cluster status"), "{error}");
+    }
+    // A node that has its data keeps its generated name, even if the setting was left on.
+    let name = prepare("false").unwrap().node_name;
+    assert_eq!(prepare("true").unwrap().node_name, name);
+}

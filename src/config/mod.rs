@@ -516,6 +516,12 @@ impl LoadedConfig {
         let dir = self.config.data_dir.clone();
         prove_writable(&dir).map_err(|error| ConfigError::DataDir { path: dir.clone(), error })?;
         if self.config.node_name.is_empty() {
+            // Under a random name the node would join as one more member, and the lost one would stay.
+            if self.config.replace {
+                let rule = "the lost node's name, as in `fastpaca cluster status`, because replace is set";
+                let (key, value, rule) = ("node_name", "unset".to_owned(), rule.to_owned());
+                return Err(ConfigError::Combination { name: settings::env_name(key), key, value, rule });
+            }
             let name = uuid::Uuid::new_v4().to_string();
             files::replace(&dir.join(NODE_NAME_FILE), format!("{name}\n").as_bytes())
                 .map_err(|error| ConfigError::DataDir { path: dir, error })?;
