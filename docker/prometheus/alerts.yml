@@ -164,7 +164,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }}: answers that are errors of the server above 1 %"
+          summary: "{{ $labels.instance }}: responses that are server errors above 1 %"
           description: "Is {{ $value | humanizePercentage }}. read the logs for what fails; with overload above, it is that."
           runbook_url: "docs/operations.md#errors"
       - alert: FastpacaErrorsCritical
@@ -173,7 +173,7 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "{{ $labels.instance }}: answers that are errors of the server above 5 %"
+          summary: "{{ $labels.instance }}: responses that are server errors above 5 %"
           description: "Is {{ $value | humanizePercentage }}. read the logs for what fails; with overload above, it is that."
           runbook_url: "docs/operations.md#errors"
       - alert: FastpacaDisk
@@ -215,8 +215,8 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "{{ $labels.instance }}: appends refused for lack of disk space above 0"
-          description: "Is {{ $value | humanize }}. free space below FASTPACA_DATA_DIR now; appends go on by themselves once there is some."
+          summary: "{{ $labels.instance }}: appends rejected for lack of disk space above 0"
+          description: "Is {{ $value | humanize }}. free space below FASTPACA_DATA_DIR now; appends resume automatically once there is some."
           runbook_url: "docs/operations.md#disk_full"
       - alert: FastpacaStreams
         expr: "(fastpaca_streams / fastpaca_stream_limit) > 0.8"
@@ -285,7 +285,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }}: trims refused in an hour, since Postgres lacks events that were archived above 0"
+          summary: "{{ $labels.instance }}: trims rejected in an hour, because Postgres lacks events that were archived above 0"
           description: "Is {{ $value | humanize }}. Postgres has lost rows (a standby promoted too early, an older restore, another database): `fastpaca archive verify` names them; the nodes keep what they have and send it again."
           runbook_url: "docs/operations.md#trims_refused"
       - alert: FastpacaEntriesLost

@@ -12,8 +12,7 @@ use crate::config::spelling;
 /// Metadata to write.
 #[derive(Debug, Args)]
 pub(super) struct MetadataArgs {
-    /// Metadata: a JSON object, or KEY=VALUE with a string value. May be repeated. With `put`, it replaces
-    /// all old metadata.
+    /// A JSON object, or KEY=VALUE for a string. May be repeated. With `put`, it replaces all metadata.
     #[arg(long, value_name = "JSON|KEY=VALUE", value_parser = object_or_pair)]
     metadata: Vec<String>,
 }

@@ -82,27 +82,27 @@ enum Command {
     Reply(reply::ReplyArgs),
     /// Print events of a conversation.
     Events(events::EventsArgs),
-    /// Print the newest events of a conversation, and with -f new ones as they come.
+    /// Print the newest events of a conversation, and follow it with -f.
     Tail(events::TailArgs),
     /// Print a conversation's window: the messages that a model should see.
     Window(window::WindowArgs),
     /// Replace a range of the window by a summary.
     Compact(compact::CompactArgs),
-    /// Take back what was said last: it leaves the window, and the log keeps it.
+    /// Remove the newest events from the window. The log keeps them.
     Rewind(rewind::RewindArgs),
-    /// Begin a conversation as a copy of another one, up to an event.
+    /// Copy a conversation up to an event.
     Fork(fork::ForkArgs),
-    /// List conversations: id, status, version, events, last change.
+    /// List conversations: ID, status, version, events, last change.
     List(list::ListArgs),
-    /// End a conversation for good: it can be read, and takes no more writes.
+    /// Make a conversation permanently read-only.
     Delete(delete::DeleteArgs),
-    /// Erase conversations: nothing of them remains, and their ids are free again.
+    /// Erase conversations from every disk, or redact one message.
     Erase(erase::EraseArgs),
-    /// Tell how far an erasure is: when nothing was left on any node and in the archive.
+    /// Show the progress of an erasure, or list erasures.
     Erasures(erase::ErasuresArgs),
     /// Write conversations with their events as lines of JSON.
     Export(export::ExportArgs),
-    /// Append what was exported to the conversations of its ids. May be repeated after a failure.
+    /// Import an export. Safe to repeat after a failure.
     Import(import::ImportArgs),
     /// Sign a token with which a browser may read conversations, for trying things out.
     Token(TokenArgs),

@@ -51,13 +51,23 @@ pub(super) fn markdown() -> String {
     let mut text = String::new();
     let mut root = Cli::command();
     root.build();
+    let mut tables = Vec::new();
     for command in root.get_subcommands().filter(|command| command.get_name() != "help") {
-        section(command, NAME, &mut text);
+        section(command, NAME, &mut tables, &mut text);
     }
     text
 }
 
-fn section(command: &clap::Command, parent: &str, text: &mut String) {
+/// A command that shares at least this many options with an earlier one refers to that one's table.
+const SHARED_ROWS_MIN: usize = 10;
+
+/// `tables` has the name and the rows of each command so far.
+fn section(
+    command: &clap::Command,
+    parent: &str,
+    tables: &mut Vec<(String, Vec<String>)>,
+    text: &mut String,
+) {
     let name = format!("{parent} {}", command.get_name());
     let below: Vec<&clap::Command> =
         command.get_subcommands().filter(|command| command.get_name() != "help").collect();
@@ -68,12 +78,20 @@ fn section(command: &clap::Command, parent: &str, text: &mut String) {
             "\n### `{name}`\n\n{about}.\n\n    {}\n",
             usage.trim_start_matches("Usage: ")
         ));
-        let rows: String = command.get_arguments().filter_map(row).collect();
-        if !rows.is_empty() {
-            text.push_str(&format!("\n| argument | meaning |\n| --- | --- |\n{rows}"));
+        let mut rows: Vec<String> = command.get_arguments().filter_map(row).collect();
+        let shared = |earlier: &[String]| rows.iter().filter(|row| earlier.contains(row)).count();
+        if let Some((other, earlier)) = tables.iter().find(|(_, rows)| shared(rows) >= SHARED_ROWS_MIN) {
+            let options = rows.iter().filter(|row| earlier.contains(row));
+            let options: Vec<&str> = options.filter_map(|row| row.split(['`', ' ']).nth(2)).collect();
+            text.push_str(&format!("\nAs for `{other}`: `{}`.\n", options.join("`, `")));
+            rows.retain(|row| !earlier.contains(row));
         }
+        if !rows.is_empty() {
+            text.push_str(&format!("\n| Argument | Meaning |\n| --- | --- |\n{}", rows.concat()));
+        }
+        tables.push((name.clone(), rows));
     }
-    below.iter().for_each(|command| section(command, &name, text));
+    below.iter().for_each(|command| section(command, &name, tables, text));
 }
 
 /// A table row for an argument; `None` for options that every command has.

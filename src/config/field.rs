@@ -156,6 +156,24 @@ impl Field<'_> {
         }
     }
 
+    /// Like [`Field::accepts`], for the page of settings, which explains the syntax of each type once.
+    pub(super) fn accepts_briefly(&self) -> String {
+        match self {
+            Field::Path(_) | Field::File(_) => "a path".to_owned(),
+            Field::Estimator(_) => "an [estimator](tokens.md#estimators)".to_owned(),
+            Field::Count(_, range)
+            | Field::Rate(_, range)
+            | Field::Bound(_, range)
+            | Field::Millis(_, range) => {
+                format!("{} to {}", range.start(), range.end())
+            }
+            Field::Size(_, range) | Field::SizeBound(_, range) => {
+                format!("{} to {}", show_size(*range.start()), show_size(*range.end()))
+            }
+            _ => self.accepts(),
+        }
+    }
+
     /// The value as TOML, with secrets masked.
     pub(super) fn show(&self) -> String {
         match self {

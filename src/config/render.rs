@@ -58,15 +58,14 @@ pub fn markdown_tables() -> String {
         if setting.section != section {
             section = setting.section;
             text.push_str(&format!(
-                "\n### {section}\n\n| Variable | Key | Default | Accepts | Meaning |\n| --- | --- | --- | --- | --- |\n"
+                "\n### {section}\n\n| Variable | Default | Accepts | Meaning |\n| --- | --- | --- | --- |\n"
             ));
         }
         text.push_str(&format!(
-            "| `{}` | `{}` | {} | {} | {} |\n",
+            "| `{}` | {} | {} | {} |\n",
             setting.env_name(),
-            setting.key,
             setting.default.map_or_else(|| "unset".to_owned(), |default| format!("`{default}`")),
-            setting.accepts(),
+            (setting.field)(&mut Config::unset()).accepts_briefly(),
             setting.doc,
         ));
     }

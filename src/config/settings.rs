@@ -74,7 +74,8 @@ pub(super) static SETTINGS: &[Setting] = &[
         key: "node_name",
         default: None,
         example: "node-1",
-        doc: "Name of this node. Unset: a random UUID, made at the first start and kept in the data directory.",
+        doc: "Name of this node. Unset: a random UUID, generated at the first start and kept in the data \
+              directory.",
         field: |c| Field::Name(&mut c.node_name),
     },
     Setting {
@@ -82,7 +83,7 @@ pub(super) static SETTINGS: &[Setting] = &[
         key: "data_dir",
         default: Some("./data"),
         example: "",
-        doc: "Where the node keeps everything it must not lose. The container image sets /data.",
+        doc: "The node's data directory. The container image sets /data.",
         field: |c| Field::Path(&mut c.data_dir),
     },
     Setting {
@@ -90,8 +91,8 @@ pub(super) static SETTINGS: &[Setting] = &[
         key: "run_as",
         default: None,
         example: "10001:10001",
-        doc: "If the server is started as root, it gives data_dir to this user and continues as that user. \
-              Otherwise this has no effect. The container image sets 10001:10001.",
+        doc: "If started as root, the server gives data_dir to this user and continues as that user. The \
+              container image sets 10001:10001.",
         field: |c| Field::RunAs(&mut c.run_as),
     },
     Setting {
@@ -99,7 +100,7 @@ pub(super) static SETTINGS: &[Setting] = &[
         key: "listen",
         default: Some("0.0.0.0:4000"),
         example: "",
-        doc: "Address and port of the one listener: REST, streams, health and metrics.",
+        doc: "Address and port for clients, other nodes, health checks and metrics.",
         field: |c| Field::Address(&mut c.listen),
     },
     Setting {
@@ -115,8 +116,8 @@ pub(super) static SETTINGS: &[Setting] = &[
         key: "pin_workers",
         default: Some("true"),
         example: "",
-        doc: "Pin each worker thread to its own core, if there are exactly as many cores as threads. The \
-              same goes for the threads of the links between nodes.",
+        doc: "Pin each worker thread to its own core, if there are exactly as many cores as threads. This \
+              also applies to the threads for links between nodes.",
         field: |c| Field::Flag(&mut c.pin_workers),
     },
     Setting {
@@ -133,8 +134,8 @@ pub(super) static SETTINGS: &[Setting] = &[
         key: "api_key",
         default: None,
         example: "key-in-use,key-coming-next",
-        doc: "Keys that are accepted as `Authorization: Bearer KEY`, comma-separated so that they can be \
-              rotated. Unset: no authentication. Prefer the environment to a file for secrets.",
+        doc: "Keys that are accepted as `Authorization: Bearer KEY`. List two to rotate them. Unset: no \
+              authentication. Prefer the environment to a file for secrets.",
         field: |c| Field::Secrets(&mut c.api_keys),
     },
     Setting {
@@ -151,7 +152,7 @@ pub(super) static SETTINGS: &[Setting] = &[
         key: "metrics_public",
         default: Some("true"),
         example: "",
-        doc: "Whether /metrics is answered without a key. Health always is.",
+        doc: "Serve /metrics without a key. Health checks never need one.",
         field: |c| Field::Flag(&mut c.metrics_public),
     },
     Setting {
@@ -159,8 +160,7 @@ pub(super) static SETTINGS: &[Setting] = &[
         key: "console",
         default: Some("true"),
         example: "",
-        doc: "Whether /console serves the operator's page. The page itself needs no key, but all that \
-              it shows does.",
+        doc: "Serve the console at /console. The page itself needs no key, but its data does.",
         field: |c| Field::Flag(&mut c.console),
     },
     Setting {
@@ -168,8 +168,7 @@ pub(super) static SETTINGS: &[Setting] = &[
         key: "cors_origins",
         default: None,
         example: "https://app.example.org,http://localhost:3000",
-        doc: "Other origins whose web pages may use this node, or * for all. Unset: only the pages \
-              that it serves itself.",
+        doc: "Origins whose web pages may use this node, or * for all. Unset: only its own pages.",
         field: |c| Field::WebOrigins(&mut c.cors_origins),
     },
     Setting {
@@ -219,9 +218,8 @@ pub(super) static SETTINGS: &[Setting] = &[
         key: "cluster_seed",
         default: None,
         example: "node-1:4000,node-2:4000,node-3:4000",
-        doc: "Where other nodes may be found. A name may resolve to several addresses, and to the node \
-              itself. Names are resolved again while the node runs. Unset: a cluster of one, which \
-              others may join.",
+        doc: "Addresses of the cluster's nodes. A name may resolve to several, including this node's, and \
+              is resolved again at run time. Unset: a cluster of one, which others may join.",
         field: |c| Field::Hosts(&mut c.cluster_seeds),
     },
     Setting {
@@ -229,9 +227,8 @@ pub(super) static SETTINGS: &[Setting] = &[
         key: "cluster_secret",
         default: None,
         example: "secret-in-use,secret-coming-next",
-        doc: "Secrets by which nodes prove that they belong together, comma-separated so that they can \
-              be rotated: two nodes need one in common. At most 16. Unset: derived from the first 16 \
-              keys of api_key. If that is unset, too, any node that reaches this one is let in.",
+        doc: "Up to 16 secrets that authenticate nodes. Two nodes need one in common. Unset: derived from \
+              the first 16 keys of api_key. If that is unset too, any node can join.",
         field: |c| Field::Secrets(&mut c.cluster_secrets),
     },
     Setting {
@@ -248,7 +245,7 @@ pub(super) static SETTINGS: &[Setting] = &[
         key: "cluster_size",
         default: Some("3"),
         example: "",
-        doc: "How many nodes with seeds must meet before they found a cluster. Later ones join it.",
+        doc: "How many nodes with seeds must connect before they bootstrap a cluster.",
         field: |c| Field::Count(&mut c.cluster_size, 1..=64),
     },
     Setting {
@@ -256,8 +253,8 @@ pub(super) static SETTINGS: &[Setting] = &[
         key: "replace",
         default: Some("false"),
         example: "",
-        doc: "Let this empty node replace a lost node of the same name. Requires cluster_seed. Such a node \
-              never bootstraps a new cluster.",
+        doc: "Let this empty node replace a lost node of the same name. Requires node_name and cluster_seed. \
+              Such a node never bootstraps a new cluster.",
         field: |c| Field::Flag(&mut c.replace),
     },
     Setting {
@@ -265,9 +262,9 @@ pub(super) static SETTINGS: &[Setting] = &[
         key: "snapshot_bytes_per_second",
         default: None,
         example: "64MiB",
-        doc: "How many bytes of snapshots this node sends per second, to new, replaced and lagging \
-              nodes together. With more they catch up sooner, and appends are slower meanwhile. Unset: \
-              as fast as the latency of appends allows, and at least 8 MiB.",
+        doc: "Rate at which this node sends snapshots to new, replaced and lagging nodes, in total. A \
+              higher rate lets them catch up sooner, and slows appends meanwhile. Unset: as fast as \
+              append latency allows, and at least 8 MiB.",
         field: |c| Field::SizeBound(&mut c.snapshot_bytes_per_second, MIB..=64 * GIB),
     },
     Setting {
@@ -275,8 +272,8 @@ pub(super) static SETTINGS: &[Setting] = &[
         key: "tls_cert",
         default: None,
         example: "/etc/fastpaca/tls.crt",
-        doc: "PEM file with the certificate chain of this node. Set together with tls_key: the listener then \
-              speaks TLS only, with clients and with nodes. Unset: no TLS.",
+        doc: "PEM file with this node's certificate chain. With tls_key, the port accepts only TLS, from \
+              clients and nodes. Unset: no TLS.",
         field: |c| Field::File(&mut c.tls_cert),
     },
     Setting {
@@ -292,9 +289,8 @@ pub(super) static SETTINGS: &[Setting] = &[
         key: "tls_ca",
         default: None,
         example: "/etc/fastpaca/ca.crt",
-        doc: "PEM file with the certificates that other nodes' certificates must be signed by. They must be \
-              valid for the IP address that is dialled or for the host of a seed. A node that has it must have \
-              tls_cert too. Unset: those in tls_cert.",
+        doc: "PEM file with the authorities that sign other nodes' certificates, which must cover the \
+              dialled IP address or a seed's host. Requires tls_cert. Unset: the certificates in tls_cert.",
         field: |c| Field::File(&mut c.tls_ca),
     },
     Setting {
@@ -302,7 +298,8 @@ pub(super) static SETTINGS: &[Setting] = &[
         key: "stream_max_connections",
         default: Some("512"),
         example: "",
-        doc: "Open streams (websocket and SSE), exports and long polls on this node; beyond it 503 too_many_streams.",
+        doc: "Open streams (WebSocket and SSE), exports and long polls on this node; beyond it 503 \
+              too_many_streams.",
         field: |c| Field::Count(&mut c.stream_max_connections, COUNT),
     },
     Setting {
@@ -329,8 +326,7 @@ pub(super) static SETTINGS: &[Setting] = &[
         default: Some("8MiB"),
         example: "",
         doc: "Largest body of a batch append or a compaction; beyond it 413 too_large. At least \
-              body_max_bytes. Set the same on all nodes of a cluster: what a group's leader accepts \
-              and another node does not is answered with 503 unavailable.",
+              body_max_bytes. Use the same value on all nodes, or large writes may get 503 unavailable.",
         field: |c| Field::Size(&mut c.batch_body_max_bytes, KIB..=256 * MIB),
     },
     Setting {
@@ -338,8 +334,8 @@ pub(super) static SETTINGS: &[Setting] = &[
         key: "upload_bytes_per_second",
         default: Some("8MiB"),
         example: "",
-        doc: "How many bytes of messages larger than 1 MiB this node appends per second; more wait their \
-              turn. A higher value speeds up uploads and slows down small appends meanwhile.",
+        doc: "Rate at which this node appends messages larger than 1 MiB; others wait. A higher rate \
+              speeds up uploads, and slows small appends meanwhile.",
         field: |c| Field::Size(&mut c.upload_bytes_per_second, MIB..=64 * GIB),
     },
     Setting {
@@ -347,9 +343,8 @@ pub(super) static SETTINGS: &[Setting] = &[
         key: "max_connections",
         default: Some("4096"),
         example: "",
-        doc: "Open client connections; beyond it new ones are closed at once. At least \
-              max_connections_per_address. Fewer if the process may open too few files: then the log \
-              has file_limit_low.",
+        doc: "Open client connections; beyond it new ones are closed. At least \
+              max_connections_per_address. A low open-file limit reduces it, and logs file_limit_low.",
         field: |c| Field::Count(&mut c.max_connections, COUNT),
     },
     Setting {
@@ -366,8 +361,8 @@ pub(super) static SETTINGS: &[Setting] = &[
         key: "max_inflight_requests",
         default: Some("1024"),
         example: "",
-        doc: "Requests served at once; beyond it 503 unavailable. Streams and requests of operators do \
-              not count.",
+        doc: "Concurrent requests; beyond it 503 unavailable. Streams and operators' requests do not \
+              count.",
         field: |c| Field::Count(&mut c.max_inflight_requests, COUNT),
     },
     Setting {
@@ -375,8 +370,8 @@ pub(super) static SETTINGS: &[Setting] = &[
         key: "rate_limit_per_second",
         default: Some("0"),
         example: "",
-        doc: "Requests per second that this node accepts from all clients together; beyond it 429 \
-              rate_limited. Requests of operators do not count. 0 = no limit.",
+        doc: "Requests per second from all clients together; beyond it 429 rate_limited. Operators' \
+              requests do not count. 0 = no limit.",
         field: |c| Field::Rate(&mut c.rate_limit_per_second, 0..=10_000_000),
     },
     Setting {
@@ -384,7 +379,7 @@ pub(super) static SETTINGS: &[Setting] = &[
         key: "rate_limit_burst",
         default: Some("0"),
         example: "",
-        doc: "Requests accepted at once after a quiet time; 0 = as many as one second allows.",
+        doc: "Largest burst under the rate limit; 0 = one second's worth.",
         field: |c| Field::Rate(&mut c.rate_limit_burst, 0..=10_000_000),
     },
     Setting {
@@ -392,8 +387,8 @@ pub(super) static SETTINGS: &[Setting] = &[
         key: "idle_timeout_ms",
         default: Some("75000"),
         example: "",
-        doc: "How long a connection is kept open between requests. Set it longer than a load balancer \
-              in front keeps connections for reuse: 620000 behind Google Cloud's.",
+        doc: "How long a connection stays open between requests. Set it above your load balancer's idle \
+              timeout: 620000 for Google Cloud.",
         field: |c| Field::Millis(&mut c.idle_timeout, 1_000..=86_400_000),
     },
     Setting {
@@ -401,9 +396,8 @@ pub(super) static SETTINGS: &[Setting] = &[
         key: "ping_interval_ms",
         default: Some("30000"),
         example: "",
-        doc: "How often a stream is pinged. Set it shorter than the time after which proxies and load \
-              balancers close silent connections. A websocket's client that is silent for three times \
-              as long is disconnected.",
+        doc: "How often a stream is pinged. Set it below the idle timeout of your proxies. A WebSocket \
+              client is disconnected after three silent intervals.",
         field: |c| Field::Millis(&mut c.ping_interval, 1_000..=60_000),
     },
     Setting {
@@ -436,8 +430,8 @@ pub(super) static SETTINGS: &[Setting] = &[
         key: "shutdown_timeout_ms",
         default: Some("25000"),
         example: "",
-        doc: "Time for a shutdown to finish requests, close streams and checkpoint; then the process \
-              exits anyway. Keep it below the time after which the process would be killed.",
+        doc: "Time to finish requests, close streams and checkpoint before the process exits anyway. Keep \
+              it below your supervisor's kill timeout.",
         field: |c| Field::Millis(&mut c.shutdown_timeout, TIMEOUT),
     },
     Setting {
@@ -454,8 +448,8 @@ pub(super) static SETTINGS: &[Setting] = &[
         key: "disk_reserve_bytes",
         default: Some("256MiB"),
         example: "",
-        doc: "Free space below which appends are refused (503 unavailable) while reads go on; what is left \
-              is for erasures, expiry and the node's own bookkeeping.",
+        doc: "Free space below which appends are rejected with 503 unavailable. Reads continue, and the \
+              reserve serves erasures, expiry and bookkeeping.",
         field: |c| Field::Size(&mut c.disk_reserve_bytes, MIB..=TIB),
     },
     Setting {
@@ -479,9 +473,8 @@ pub(super) static SETTINGS: &[Setting] = &[
         key: "reclaim_interval_ms",
         default: Some("60000"),
         example: "",
-        doc: "How often the node checks whether segments of the journal can be reclaimed, if anything \
-              was appended. If a check takes long because the index is large, the next one waits for \
-              nine times as long.",
+        doc: "How often the node looks for journal segments to reclaim, if anything was appended. After a \
+              slow scan, it waits nine times as long as the scan took.",
         field: |c| Field::Millis(&mut c.reclaim_interval, 100..=86_400_000),
     },
     Setting {
@@ -489,10 +482,9 @@ pub(super) static SETTINGS: &[Setting] = &[
         key: "reclaim_dead_percent",
         default: Some("50"),
         example: "",
-        doc: "Removing the oldest segments must gain at least this percentage of their space. Their \
-              live messages, and one copy of all records, are first written again at the end of the \
-              journal. A lower value keeps the disk smaller and writes more. On a disk that runs \
-              short, 20 is enough. 100 turns reclaiming off.",
+        doc: "Share of the oldest segments' space that removing them must free, after their live messages \
+              and all records are written again. A lower value uses less disk and writes more. On a nearly \
+              full disk, 20 is enough. 100 turns reclaiming off.",
         field: |c| Field::Count(&mut c.reclaim_dead_percent, 10..=100),
     },
     Setting {
@@ -508,10 +500,9 @@ pub(super) static SETTINGS: &[Setting] = &[
         key: "erase_within_ms",
         default: Some("86400000"),
         example: "",
-        doc: "Time within which erased data is removed from all files below data_dir, even if \
-              reclaiming is turned off. For that, all live data is written again: once in half of this \
-              time, if anything was erased or a replica moved to another node. A shorter time writes \
-              more.",
+        doc: "Deadline for removing erased data from data_dir, even if reclaiming is off. The node \
+              rewrites all live data halfway to the deadline after an erasure, or after a replica has \
+              moved away. A shorter time writes more.",
         field: |c| Field::Millis(&mut c.erase_within, 1_000..=2_592_000_000),
     },
     Setting {
@@ -551,10 +542,9 @@ pub(super) static SETTINGS: &[Setting] = &[
         key: "indexed_metadata",
         default: None,
         example: "user,tenant",
-        doc: "Metadata keys of conversations that are indexed, comma-separated, at most 8. Listings \
-              that name a value of one of them (`metadata.user=42`) read only the conversations that \
-              have it. Each key costs appends a little. After a change the node reads all records \
-              once, in the background. Set it on all nodes. Unset: none.",
+        doc: "Metadata keys to index, so that a listing with `metadata.user=42` reads only matching \
+              conversations. Each key slows appends a little. After a change, the node rebuilds its lists \
+              in the background. Set it on all nodes.",
         field: |c| Field::MetadataKeys(&mut c.indexed_metadata),
     },
     Setting {
@@ -595,9 +585,9 @@ pub(super) static SETTINGS: &[Setting] = &[
         key: "tail_keep",
         default: None,
         example: "1000",
-        doc: "How many of the newest events of a conversation stay in its log. Older ones are trimmed \
-              once they are archived and no window shows them, and are then read from the archive. \
-              Needs postgres_url. Unset: all stay.",
+        doc: "How many of a conversation's newest events stay on the nodes. Older ones are trimmed once \
+              they are archived and outside the window, and are then read from the archive. Requires \
+              postgres_url. Unset: all stay.",
         field: |c| Field::Bound(&mut c.tail_keep, 0..=1_000_000_000),
     },
     Setting {
@@ -614,8 +604,8 @@ pub(super) static SETTINGS: &[Setting] = &[
         key: "url",
         default: None,
         example: "http://127.0.0.1:4000",
-        doc: "The node that commands ask, unless `--url` names one. Unset: the node on this machine, \
-              at the address in listen. The server does not use it.",
+        doc: "The node that commands use, unless `--url` names one. Unset: the node on this machine, at \
+              the address in listen.",
         field: |c| Field::NodeUrl(&mut c.url),
     },
 ];

@@ -129,21 +129,20 @@ macro_rules! metrics {
 }
 
 metrics! {
-    /// Always 1. The labels have the version, and the beginning of the commit's hash or `unknown`.
+    /// Always 1. The labels have the version and the commit, or `unknown`.
     build_info: BuildInfo() = "fastpaca_build_info",
-    /// Time to answer an append, from the parsed request to the reply, in milliseconds.
+    /// Append latency from the parsed request to the response, in milliseconds.
     append_latency_ms: Histogram(LATENCY_MS) = "fastpaca_append_latency_ms",
-    /// Time to answer a window, in milliseconds.
+    /// Window latency, in milliseconds.
     window_latency_ms: Histogram(LATENCY_MS) = "fastpaca_window_latency_ms",
-    /// Tokens of the windows served, a distribution over conversations.
+    /// Tokens of the windows served.
     snapshot_token_count: Histogram(TOKENS) = "fastpaca_snapshot_token_count",
     /// Compaction requests that were applied.
     compaction_requests_total: Counter() = "fastpaca_compaction_requests_total",
     /// Committed versions (messages and other changes) that the archive lacks, of the groups that this node
     /// leads. After a change of leader they are counted step by step. 0 without an archive.
     raft_pending_flush_messages: Gauge() = "fastpaca_raft_pending_flush_messages",
-    /// How long the archive has lacked something of the groups that this node leads, in seconds; 0 if it
-    /// lacks nothing.
+    /// How far the archive lags for the groups that this node leads, in seconds.
     archive_lag_seconds: Float() = "fastpaca_archive_lag_seconds",
     /// Time to write one batch to the archive, in seconds.
     archive_flush_seconds: Histogram(FLUSH_SECONDS) = "fastpaca_archive_flush_seconds",
@@ -155,25 +154,22 @@ metrics! {
     archive_rows_inserted_total: Counter() = "fastpaca_archive_rows_inserted_total",
     /// Failures to write the archive, by kind.
     archive_failures: Counters("kind", ARCHIVE_FAILURES) = "fastpaca_archive_failures_total",
-    /// Conversations that are not archived any further because the archive has different data for them, of
-    /// the groups that this node leads.
+    /// Conversations that are no longer archived because of a conflict, of the groups that this node leads.
     archive_stopped_conversations: Gauge() = "fastpaca_archive_stopped_conversations",
-    /// Events that were trimmed, of the groups that this node leads. Only the archive has their bytes from
-    /// then on.
+    /// Events that were trimmed, of the groups that this node leads.
     trimmed_events_total: Counter() = "fastpaca_trimmed_events_total",
-    /// Times that a conversation was not trimmed further because the archive lacks events that it should
-    /// have.
+    /// Trims that were skipped because the archive has lost events.
     trims_refused_total: Counter() = "fastpaca_trims_refused_total",
     /// Trimmed events that were read from the archive.
     archive_reads_total: Counter() = "fastpaca_archive_read_events_total",
     /// Failures to read trimmed events from the archive.
     archive_read_failures_total: Counter() = "fastpaca_archive_read_failures_total",
-    /// Heartbeats sent to other nodes; one tells of all groups.
+    /// Heartbeats sent to other nodes; one covers all groups.
     heartbeats_total: Counter() = "fastpaca_heartbeats_total",
-    /// 1 while this node's clock differs by 5 seconds or more from those of most nodes. Then it ends no
+    /// 1 while this node's clock differs by 5 seconds or more from the majority's. It then expires no
     /// conversations.
     clock_wrong: Gauge() = "fastpaca_clock_wrong",
-    /// Conversations that ended because their time was over, of the groups that this node leads.
+    /// Conversations that expired, of the groups that this node leads.
     expired_conversations_total: Counter() = "fastpaca_expired_conversations_total",
     /// Open replies in the groups that this node leads.
     replies_open: Gauge() = "fastpaca_replies_open",
@@ -185,31 +181,31 @@ metrics! {
     appended_events_total: Counter() = "fastpaca_appended_events_total",
     /// Bytes of message bodies appended to the groups that this node leads.
     appended_bytes_total: Counter() = "fastpaca_appended_bytes_total",
-    /// Appends whose messages were there already, as their idempotency key or their own ids showed.
+    /// Appends that were deduplicated by idempotency key or message ID.
     idempotent_replays_total: Counter() = "fastpaca_idempotent_replays_total",
     /// Time to count the tokens of one request, in seconds.
     token_count_seconds: Histogram(COUNT_SECONDS) = "fastpaca_token_count_seconds",
-    /// HTTP requests answered, by class of status. Health checks are not counted.
+    /// HTTP responses, by status class. Health checks are not counted.
     http_requests: StatusClasses() = "fastpaca_http_requests_total",
     /// HTTP requests being served.
     http_inflight: Gauge() = "fastpaca_http_requests_inflight",
-    /// Requests refused by the rate limit.
+    /// Requests rejected by the rate limit.
     rate_limited_total: Counter() = "fastpaca_rate_limited_total",
-    /// Requests refused because too many requests, or too large answers, were being served.
+    /// Requests rejected by the limits on concurrency and response memory.
     overloaded_total: Counter() = "fastpaca_overloaded_total",
-    /// Open client connections that are allowed.
+    /// Limit of open client connections.
     connection_limit: Gauge() = "fastpaca_connection_limit",
     /// Open client connections.
     connections: Gauge() = "fastpaca_connections",
-    /// Connections refused because there were too many.
+    /// Connections rejected at a limit.
     connections_refused_total: Counter() = "fastpaca_connections_refused_total",
-    /// Open streams, exports and long polls that are allowed.
+    /// Limit of open streams, exports and long polls.
     stream_limit: Gauge() = "fastpaca_stream_limit",
-    /// Open streams (websocket and server-sent events), exports and long polls.
+    /// Open streams (WebSocket and SSE), exports and long polls.
     streams: Gauge() = "fastpaca_streams",
     /// Frames sent on streams.
     stream_frames_total: Counter() = "fastpaca_stream_frames_total",
-    /// Streams closed because their reader took nothing for too long.
+    /// Streams closed because their reader stalled.
     slow_streams_closed_total: Counter() = "fastpaca_slow_streams_closed_total",
     /// Streaming replies that were begun through this node.
     replies_begun_total: Counter() = "fastpaca_replies_begun_total",
@@ -221,9 +217,9 @@ metrics! {
     reply_write_latency_ms: Histogram(LATENCY_MS) = "fastpaca_reply_write_latency_ms",
     /// Open streams of single replies, and waits for their ends.
     reply_readers: Gauge() = "fastpaca_reply_readers",
-    /// Open pipes, and writes of chunks that are under way.
+    /// Open pipes, and writes of chunks in progress.
     reply_writers: Gauge() = "fastpaca_reply_writers",
-    /// Readers of replies that are allowed. As many writers are.
+    /// Limit of reply readers, and separately of writers.
     reply_connection_limit: Gauge() = "fastpaca_reply_connection_limit",
     /// Raft groups with a replica on this node, including the group of the cluster state (256).
     groups_hosted: Gauge() = "fastpaca_groups_hosted",
@@ -237,22 +233,21 @@ metrics! {
     /// Log entries that replicas lost after they had acknowledged them to this node, because their disks
     /// failed. They were sent again.
     lost_entries_total: Counter() = "fastpaca_lost_entries_total",
-    /// Calls to other replicas that failed and are made again after a pause, by what they carried.
+    /// Retried calls to other replicas, by what they carried.
     replication_retries: Counters("of", RETRIED) = "fastpaca_replication_retries_total",
-    /// Commands proposed and not yet answered.
+    /// Pending Raft proposals.
     proposals_inflight: Gauge() = "fastpaca_proposals_inflight",
-    /// Bytes of commands proposed and not yet answered.
+    /// Bytes of pending Raft proposals.
     proposed_bytes: Gauge() = "fastpaca_proposed_bytes",
-    /// Requests sent on to another node because it leads or hosts their group.
+    /// Requests forwarded to another node.
     forwarded_requests_total: Counter() = "fastpaca_forwarded_requests_total",
-    /// Requests sent on without getting an answer: not sent, lost, refused, or unreadable.
+    /// Forwarded requests that got no usable response.
     forward_failures_total: Counter() = "fastpaca_forward_failures_total",
-    /// Times that a request was tried again because no leader was known, or the node that was asked did not
-    /// lead.
+    /// Requests retried because the leader was unknown or had changed.
     routing_retries_total: Counter() = "fastpaca_routing_retries_total",
     /// Requests served for other nodes.
     served_for_peers_total: Counter() = "fastpaca_served_for_peers_total",
-    /// Appends whose outcome was unknown when they were answered.
+    /// Appends that returned `unknown_outcome`.
     unknown_outcomes_total: Counter() = "fastpaca_unknown_outcomes_total",
     /// Time of a journal fsync, in seconds.
     journal_fsync_seconds: Histogram(SYNC_SECONDS) = "fastpaca_journal_fsync_seconds",
@@ -266,38 +261,35 @@ metrics! {
     journal_bytes_total: Counter() = "fastpaca_journal_bytes_total",
     /// Segment files of the journal.
     journal_segments: Gauge() = "fastpaca_journal_segments",
-    /// Bytes of the journal's segment files, as of the last look at what can be reclaimed.
+    /// Bytes of the journal's segment files, as of the last scan for reclaiming.
     journal_disk_bytes: Gauge() = "fastpaca_journal_disk_bytes",
-    /// Bytes of messages and records in the journal that are still needed, as of the last look at what can be
-    /// reclaimed. On a large node it is mostly estimated from a sample.
+    /// Bytes of messages and records in the journal that are still needed, as of the last scan for
+    /// reclaiming. On a large node it is mostly estimated from a sample.
     journal_live_bytes: Gauge() = "fastpaca_journal_live_bytes",
-    /// Bytes of segment files that were removed. What was still needed of them was first written again.
+    /// Bytes of segment files that were removed.
     reclaimed_bytes_total: Counter() = "fastpaca_reclaimed_bytes_total",
     /// Bytes that were written again so that segments could be removed.
     reclaim_written_bytes_total: Counter() = "fastpaca_reclaim_written_bytes_total",
-    /// Times that reclaiming was given up because of an error.
+    /// Reclaiming passes that failed.
     reclaim_failures_total: Counter() = "fastpaca_reclaim_failures_total",
     /// How many more bytes must be free on the disk before the journal can shrink; 0 if there is room.
     reclaim_missing_bytes: Gauge() = "fastpaca_reclaim_missing_bytes",
-    /// Times that everything erased was removed from this node's files.
+    /// Completed wipes of erased data from this node's files.
     wipes_total: Counter() = "fastpaca_wipes_total",
-    /// How long the oldest erased data has been waiting to be removed from this node's files, in seconds; 0
-    /// if there is none. The data of removed replicas counts, too.
+    /// Age of the oldest erased data or removed replica that awaits a wipe, in seconds; 0 if there is none.
     wipe_oldest_seconds: Gauge() = "fastpaca_wipe_oldest_seconds",
-    /// How many bytes per second may be written to remove erased data from this node's files; 0 while none is
-    /// being removed.
+    /// Write rate allowed for the running wipe; 0 if there is none.
     wipe_bytes_per_second: Gauge() = "fastpaca_wipe_bytes_per_second",
-    /// Erasures that are not done yet, of the groups that this node leads.
+    /// Open erasures, of the groups that this node leads.
     erasures_open: Gauge() = "fastpaca_erasures_open",
-    /// How long the oldest erasure that is not done has been waiting, of the groups that this node leads, in
-    /// seconds; 0 if there is none.
+    /// Age of the oldest open erasure, of the groups that this node leads, in seconds; 0 if there is none.
     erasure_oldest_seconds: Gauge() = "fastpaca_erasure_oldest_seconds",
-    /// How long the oldest erasure that is not done has been overdue, of the groups that this node leads, in
-    /// seconds; 0 if it is not.
+    /// How long the oldest open erasure is overdue, of the groups that this node leads, in seconds; 0 if it
+    /// is not.
     erasure_late_seconds: Gauge() = "fastpaca_erasure_late_seconds",
     /// Free bytes on the disk of the data directory.
     disk_free_bytes: Gauge() = "fastpaca_disk_free_bytes",
-    /// 1 while appends are refused for lack of disk space.
+    /// 1 while appends are rejected for lack of disk space.
     disk_full: Gauge() = "fastpaca_disk_full",
     /// Bytes the index occupies on disk.
     index_disk_bytes: Gauge() = "fastpaca_index_disk_bytes",
@@ -327,9 +319,9 @@ metrics! {
     peer_frames_sent: Counters("lane", LANES) = "fastpaca_peer_frames_sent_total",
     /// Bytes of frames sent to other nodes, by lane.
     peer_bytes_sent: Counters("lane", LANES) = "fastpaca_peer_bytes_sent_total",
-    /// Time from a call of another node to its answer, in seconds, by lane.
+    /// Latency of calls to other nodes, in seconds, by lane.
     peer_call_seconds: LaneHistograms(CALL_SECONDS) = "fastpaca_peer_call_seconds",
-    /// Connections between nodes that one of them refused, by reason.
+    /// Connections between nodes that one of them rejected, by reason.
     peer_refusals: Counters("reason", REFUSALS) = "fastpaca_peer_refusals_total",
 }
 

@@ -105,7 +105,7 @@ impl Seen {
 pub const TREE: Rule = Rule {
     id: "check.tree",
     title: "what is looked at first, and what explains what",
-    formula: "nodes that do not answer; memory, the node's and the machine's; latency, and its cause: a machine that others keep busy, a CPU quota, fsync and who else \
+    formula: "nodes that do not respond; memory, the node's and the machine's; latency, and its cause: a machine that others keep busy, a CPU quota, fsync and who else \
               writes to that disk, the node's own CPU, memory, what is turned away, the way between nodes, else the requests themselves; errors; disk, and when it is full; \
               streams and connections; the archive's backlog, and what it does not take; leaders and links",
     inputs: "check.thresholds",

@@ -165,29 +165,19 @@ pub enum Level {
     Now,
 }
 
-/// The table of the documentation.
+/// The table of the documentation. The expressions are in the alert rules, and the actions in the runbooks.
 pub fn markdown_table() -> String {
-    let mut text = String::from(
-        "| id | what | soon | now | for | expression | what to do | source |\n| --- | --- | --- | --- | --- | --- | --- | --- |\n",
-    );
+    let mut text =
+        String::from("| ID | Measures | Soon | Now | For | Why |\n| --- | --- | --- | --- | --- | --- |\n");
     for row in THRESHOLDS {
         let limit = |limit: Option<f64>| {
             limit.map_or("-".to_owned(), |limit| format!("{} {}", row.worse.operator(), row.show(limit)))
         };
-        let expr = match row.expr {
-            Some(expr) => format!("`{expr}`"),
-            None if row.signal == Signal::NodeDown => "`up == 0`".to_owned(),
-            None => "only `advise check`, by `/v1/cluster`".to_owned(),
-        };
-        let lasting = if row.minutes == 0 { "at once".to_owned() } else { format!("{} min", row.minutes) };
+        let lasting = if row.minutes == 0 { "-".to_owned() } else { format!("{} min", row.minutes) };
+        let (soon, now) = (limit(row.soon), limit(row.now));
         text.push_str(&format!(
-            "| `{}` | {} | {} | {} | {lasting} | {expr} | {} | {} |\n",
-            row.id,
-            row.title,
-            limit(row.soon),
-            limit(row.now),
-            row.action,
-            row.source
+            "| `{}` | {} | {soon} | {now} | {lasting} | {} |\n",
+            row.id, row.title, row.source
         ));
     }
     text

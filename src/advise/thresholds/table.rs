@@ -7,7 +7,7 @@ pub static THRESHOLDS: &[Threshold] = &[
     Threshold {
         signal: Signal::NodeDown,
         id: "node_down",
-        title: "nodes that do not answer",
+        title: "nodes that do not respond",
         scope: Scope::Cluster,
         worse: Worse::Higher,
         unit: Unit::Count,
@@ -18,7 +18,7 @@ pub static THRESHOLDS: &[Threshold] = &[
         minutes: 1,
         essential: true,
         action: "start them again",
-        source: "a cluster of three goes on with two, and takes no writes with one",
+        source: "a cluster of three continues with two nodes, but not with one",
     },
     Threshold {
         signal: Signal::Memory,
@@ -33,7 +33,7 @@ pub static THRESHOLDS: &[Threshold] = &[
         minutes: 5,
         essential: true,
         action: "move to a machine with more memory, or make the FASTPACA_*_CACHE_BYTES smaller",
-        source: "above 85 % one import or one burst of streams is enough for the kernel to kill the process; caches are bounded, so that the rest is room",
+        source: "above 85 %, one import or burst of streams can get the process killed",
     },
     Threshold {
         signal: Signal::HostMemory,
@@ -48,7 +48,7 @@ pub static THRESHOLDS: &[Threshold] = &[
         minutes: 5,
         essential: false,
         action: "find who has it (`top -o %MEM`), or move to a machine with more",
-        source: "what is left holds the pages of the index; without them reads wait for the disk, and near 100 % the kernel kills the largest process",
+        source: "free memory caches the index; near 100 % the kernel kills the largest process",
     },
     Threshold {
         signal: Signal::HostCpu,
@@ -65,7 +65,7 @@ pub static THRESHOLDS: &[Threshold] = &[
         minutes: 5,
         essential: false,
         action: "find who uses it (`top`), and move them or the node",
-        source: "a node that uses little waits for a core all the same when others leave none",
+        source: "even an idle node waits for a core when other processes leave none",
     },
     Threshold {
         signal: Signal::CpuThrottled,
@@ -80,7 +80,7 @@ pub static THRESHOLDS: &[Threshold] = &[
         minutes: 5,
         essential: false,
         action: "raise the container's CPU limit: a burst uses it up within a period, though the average is low",
-        source: "a period is 100 ms; a process that has used up the quota waits for the next one",
+        source: "a process that has used up its quota waits up to 100 ms",
     },
     Threshold {
         signal: Signal::FsyncP99,
@@ -95,7 +95,7 @@ pub static THRESHOLDS: &[Threshold] = &[
         minutes: 5,
         essential: false,
         action: "give the journal a faster disk (NVMe), of its own; look for neighbours that write",
-        source: "every append waits for one; NVMe takes below 1 ms, and 10 ms is what logs of consensus ask of their disk",
+        source: "every append waits for one; NVMe takes under 1 ms, and consensus logs expect under 10 ms",
     },
     Threshold {
         signal: Signal::Cpu,
@@ -110,7 +110,7 @@ pub static THRESHOLDS: &[Threshold] = &[
         minutes: 5,
         essential: true,
         action: "move to a machine with more cores; at the largest, add nodes",
-        source: "requests come in bunches: above 70 % on average they begin to queue, above 80 % each burst does",
+        source: "requests come in bursts, which begin to queue above 70 % on average",
     },
     Threshold {
         signal: Signal::AppendLatencyP95,
@@ -125,7 +125,7 @@ pub static THRESHOLDS: &[Threshold] = &[
         minutes: 5,
         essential: false,
         action: "look for the cause: a machine that others keep busy, a slow disk, a busy CPU, or too many requests at once",
-        source: "soon: several times the p99 of a server with both cores busy (docs/benchmarks.md); now: people notice a second",
+        source: "100 ms is several times the p99 of a saturated server, and people notice a second",
     },
     Threshold {
         signal: Signal::WindowLatencyP95,
@@ -140,7 +140,7 @@ pub static THRESHOLDS: &[Threshold] = &[
         minutes: 5,
         essential: false,
         action: "raise FASTPACA_MESSAGE_CACHE_BYTES if reads miss it, then more CPU",
-        source: "as append_latency; windows that are not cached take about as long (docs/benchmarks.md)",
+        source: "uncached windows take about as long as appends",
     },
     Threshold {
         signal: Signal::Overload,
@@ -157,12 +157,12 @@ pub static THRESHOLDS: &[Threshold] = &[
         minutes: 5,
         essential: false,
         action: "raise FASTPACA_MAX_INFLIGHT_REQUESTS, FASTPACA_MAX_CONNECTIONS or the rate limit if CPU and memory allow; else more CPU",
-        source: "this server counts what it refuses; any of it for 5 minutes means a limit that is too low or a node that is too small",
+        source: "lasting rejections mean that a limit is too low or the node too small",
     },
     Threshold {
         signal: Signal::Errors,
         id: "errors",
-        title: "answers that are errors of the server",
+        title: "responses that are server errors",
         scope: Scope::Node,
         worse: Worse::Higher,
         unit: Unit::Share,
@@ -174,7 +174,7 @@ pub static THRESHOLDS: &[Threshold] = &[
         minutes: 5,
         essential: false,
         action: "read the logs for what fails; with overload above, it is that",
-        source: "a server that is well answers none; some follow the loss of a node",
+        source: "a healthy server returns none, except briefly after a node is lost",
     },
     Threshold {
         signal: Signal::DiskUsed,
@@ -189,7 +189,7 @@ pub static THRESHOLDS: &[Threshold] = &[
         minutes: 0,
         essential: true,
         action: "make the disk larger, or move the node to one that is",
-        source: "time to get a larger disk, at 80 %; at 90 % reclaiming has little room to write what it keeps",
+        source: "80 % leaves time to get a larger disk; at 90 % reclaiming has little room",
     },
     Threshold {
         signal: Signal::DiskDays,
@@ -209,7 +209,7 @@ pub static THRESHOLDS: &[Threshold] = &[
     Threshold {
         signal: Signal::DiskFull,
         id: "disk_full",
-        title: "appends refused for lack of disk space",
+        title: "appends rejected for lack of disk space",
         scope: Scope::Node,
         worse: Worse::Higher,
         unit: Unit::Count,
@@ -218,8 +218,8 @@ pub static THRESHOLDS: &[Threshold] = &[
         now: Some(0.0),
         minutes: 0,
         essential: true,
-        action: "free space below FASTPACA_DATA_DIR now; appends go on by themselves once there is some",
-        source: "this server refuses appends below FASTPACA_DISK_RESERVE_BYTES",
+        action: "free space below FASTPACA_DATA_DIR now; appends resume automatically once there is some",
+        source: "the node rejects appends below FASTPACA_DISK_RESERVE_BYTES",
     },
     Threshold {
         signal: Signal::Streams,
@@ -234,7 +234,7 @@ pub static THRESHOLDS: &[Threshold] = &[
         minutes: 5,
         essential: true,
         action: "raise FASTPACA_STREAM_MAX_CONNECTIONS; a stream takes little memory (advise explain memory.streams)",
-        source: "512 a node; beyond the limit users are turned away, and raising it takes a restart",
+        source: "beyond the limit clients are rejected, and raising it takes a restart",
     },
     Threshold {
         signal: Signal::Connections,
@@ -249,7 +249,7 @@ pub static THRESHOLDS: &[Threshold] = &[
         minutes: 5,
         essential: true,
         action: "raise FASTPACA_MAX_CONNECTIONS, or have clients keep fewer",
-        source: "beyond the limit clients are turned away, and raising it takes a restart",
+        source: "beyond the limit clients are rejected, and raising it takes a restart",
     },
     Threshold {
         signal: Signal::ArchiveBacklog,
@@ -280,12 +280,12 @@ pub static THRESHOLDS: &[Threshold] = &[
         minutes: 0,
         essential: false,
         action: "the archive holds something else for them (archive_conflict in the log): `fastpaca archive verify --conversation ID` names what differs",
-        source: "this server stops a conversation that conflicts, and tries it again every five minutes (docs/archive.md)",
+        source: "a conflict does not resolve itself",
     },
     Threshold {
         signal: Signal::TrimsRefused,
         id: "trims_refused",
-        title: "trims refused in an hour, since Postgres lacks events that were archived",
+        title: "trims rejected in an hour, because Postgres lacks events that were archived",
         scope: Scope::Node,
         worse: Worse::Higher,
         unit: Unit::Count,
@@ -296,7 +296,7 @@ pub static THRESHOLDS: &[Threshold] = &[
         minutes: 0,
         essential: false,
         action: "Postgres has lost rows (a standby promoted too early, an older restore, another database): `fastpaca archive verify` names them; the nodes keep what they have and send it again",
-        source: "this server trims nothing that Postgres does not hold (docs/archive.md)",
+        source: "events that were already trimmed may be lost",
     },
     Threshold {
         signal: Signal::EntriesLost,
@@ -311,7 +311,7 @@ pub static THRESHOLDS: &[Threshold] = &[
         minutes: 0,
         essential: false,
         action: "a disk lost what it had confirmed: `acknowledged_entries_lost` in the log names the node; replace that disk, or turn off its volatile write cache",
-        source: "this server sends a replica again what it lost; a second loss before that may be for good (docs/cluster.md)",
+        source: "a second loss before the entries are resent could be permanent",
     },
     Threshold {
         signal: Signal::ErasureLate,
@@ -356,7 +356,7 @@ pub static THRESHOLDS: &[Threshold] = &[
         minutes: 1,
         essential: true,
         action: "bring lost nodes back: a group without a majority takes no writes",
-        source: "this server: 256 groups and that of the cluster state; an election takes seconds. The leaders of a node that is not scraped are missing here",
+        source: "an election takes only seconds",
     },
     Threshold {
         signal: Signal::LinksMissing,
@@ -373,7 +373,7 @@ pub static THRESHOLDS: &[Threshold] = &[
         minutes: 5,
         essential: false,
         action: "look at `fastpaca cluster status`: a node is down, or the network between two of them",
-        source: "docs/cluster.md",
+        source: "a restart takes far less time",
     },
     Threshold {
         signal: Signal::RoundTrip,
@@ -387,8 +387,8 @@ pub static THRESHOLDS: &[Threshold] = &[
         now: None,
         minutes: 0,
         essential: false,
-        action: "every write waits for it: keep the nodes in one zone or region; look at the network between them, and at the CPU of the one that answers late",
-        source: "nodes of one zone or region are below 5 ms apart",
+        action: "every write waits for it: keep the nodes in one zone or region; look at the network between them, and at the CPU of the one that responds late",
+        source: "every write waits for it, and nodes of one region are closer than that",
     },
     Threshold {
         signal: Signal::LeaderImbalance,
@@ -405,6 +405,6 @@ pub static THRESHOLDS: &[Threshold] = &[
         minutes: 15,
         essential: false,
         action: "the cluster evens leaders out by itself over the nodes that are up and active: look for one that is draining, undrain or remove it",
-        source: "this server: leaders move a few at a time; with one of three nodes drained it is 1.5 or more for good, one that is down is not counted",
+        source: "leaders move a few at a time; with one of three nodes drained, it stays at 1.5 or more",
     },
 ];

@@ -46,7 +46,7 @@ const PROSE: &str = "The order arrived late because the warehouse moved and nobo
 
 #[derive(Debug, Args)]
 pub(super) struct CalibrateArgs {
-    /// Write the measured figures to this file.
+    /// Write the measurements to this file.
     #[arg(long, value_name = "FILE", default_value = "calibration.toml")]
     output: PathBuf,
     /// A directory on the disk that nodes will use. Files written there are removed at the end.

@@ -23,7 +23,7 @@ pub(super) struct CheckArgs {
     /// this machine].
     #[arg(long = "node", visible_alias = "url", value_name = "URL")]
     nodes: Vec<String>,
-    /// A Prometheus that scrapes the nodes. It tells what lasts.
+    /// A Prometheus that scrapes the nodes. It shows whether a problem persists.
     #[arg(long, value_name = "URL")]
     prometheus: Option<String>,
     /// Trust what the certificates in this PEM file signed, for https [default: FASTPACA_TLS_CA].

@@ -51,9 +51,9 @@ enum AdviseCommand {
         #[arg(long, default_value = "docs/operations.md", value_name = "URL")]
         runbooks: String,
     },
-    /// Measure this machine for a minute, so that plans can use its figures.
+    /// Measure this machine for a minute, so that plans can use the results.
     Calibrate(CalibrateArgs),
-    /// Say where a figure comes from: a rule's formula, worked out for a plan, and its reason.
+    /// Explain a value in a plan: its rule's formula, inputs and reason.
     Explain(Box<ExplainArgs>),
 }
 

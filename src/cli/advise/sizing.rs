@@ -33,7 +33,7 @@ struct Asked {
     /// Use the prices in this file instead of the built-in ones.
     #[arg(long, value_name = "FILE")]
     catalog: Option<PathBuf>,
-    /// Use what `fastpaca advise calibrate` has measured, instead of the built-in figures.
+    /// Use what `fastpaca advise calibrate` has measured, instead of the built-in values.
     #[arg(long, value_name = "FILE")]
     calibration: Option<PathBuf>,
 }

@@ -28,13 +28,13 @@ pub(super) struct TodayArgs {
     /// precedence.
     #[arg(long = "node", visible_alias = "url", value_name = "URL")]
     node_urls: Vec<String>,
-    /// A Prometheus that scrapes the nodes. It tells peaks and growth.
+    /// A Prometheus that scrapes the nodes. It provides peaks and growth.
     #[arg(long, value_name = "URL", requires = "node_urls")]
     prometheus: Option<String>,
     /// Trust what the certificates in this PEM file signed, for https [default: FASTPACA_TLS_CA].
     #[arg(long, value_name = "FILE", requires = "node_urls")]
     ca: Option<PathBuf>,
-    /// Seconds between the two readings of each node, which tell the current rate.
+    /// Seconds between the two readings of each node, which give the current rate.
     #[arg(long, default_value_t = 10, value_name = "SECONDS", value_parser = measuring_seconds::<1>)]
     interval: u64,
 }

@@ -19,15 +19,14 @@ use crate::text::with_line_feeds;
 pub(crate) struct AppendArgs {
     #[command(flatten)]
     node: NodeArgs,
-    /// Id of the conversation.
+    /// ID of the conversation.
     id: String,
     /// The message [default: standard input, without the last line break].
     text: Option<String>,
     /// Read this file instead; - is standard input.
     #[arg(long, value_name = "PATH", conflicts_with = "text")]
     file: Option<PathBuf>,
-    /// Every line is an event in JSON, as `fastpaca events --json` prints them. May be repeated after a
-    /// failure: what was appended is not appended again.
+    /// Read one JSON event per line. After a failure, the same command resumes.
     #[arg(long, conflicts_with_all = ["text", "role", "metadata", "token_count", "key", "if_version"])]
     ndjson: bool,
     /// Append the lines only once, however often the same command is run.
@@ -50,7 +49,7 @@ pub(crate) struct AppendArgs {
     /// Only if the conversation is at this version.
     #[arg(long, value_name = "VERSION")]
     if_version: Option<u64>,
-    /// First take back the events after this one, in the same step; -1 is the newest event.
+    /// First rewind to this seq, in the same step; -1 rewinds the newest event.
     #[arg(long, value_name = "SEQ", allow_negative_numbers = true, conflicts_with = "ndjson")]
     rewind_to: Option<i64>,
     /// What a user message or a rewind does if a reply is open [default: reject].
@@ -59,10 +58,10 @@ pub(crate) struct AppendArgs {
     /// Create the conversation if it does not exist, as `fastpaca put` does.
     #[arg(long)]
     create: bool,
-    /// End the conversation for good with this message, as `fastpaca delete` does.
+    /// Then make the conversation read-only, as `fastpaca delete` does.
     #[arg(long, conflicts_with = "ndjson")]
     close: bool,
-    /// Print the server's answer as JSON, or with --ndjson a summary in JSON.
+    /// Print the response as JSON, or with --ndjson a summary in JSON.
     #[arg(long)]
     json: bool,
 }

@@ -20,14 +20,14 @@ const EMPTY: &str = "the summary is empty, and would hide what it replaces: noth
 pub(crate) struct CompactArgs {
     #[command(flatten)]
     node: NodeArgs,
-    /// Id of the conversation.
+    /// ID of the conversation.
     id: String,
     /// The summary [default: standard input].
     text: Option<String>,
-    /// First event that it replaces [default: the first one of the log].
+    /// First event that it replaces [default: the first].
     #[arg(long, value_name = "SEQ")]
     from: Option<u64>,
-    /// Last event that it replaces [default: the last one of the log].
+    /// Last event that it replaces [default: the last].
     #[arg(long, value_name = "SEQ")]
     to: Option<u64>,
     /// Role of the summary.
@@ -36,18 +36,18 @@ pub(crate) struct CompactArgs {
     /// A JSON array of messages instead of a text.
     #[arg(long, value_name = "PATH", conflicts_with = "text")]
     file: Option<PathBuf>,
-    /// Put nothing in the place of the range, which takes it out of the window.
+    /// Remove the range from the window, without a summary.
     #[arg(long, conflicts_with_all = ["text", "file", "role"])]
     nothing: bool,
     /// Only if the conversation is at this version.
     #[arg(long, value_name = "VERSION")]
     if_version: Option<u64>,
-    /// Store the summary even if it seems to do harm, such as a second one that does not fit the budget.
+    /// Skip the protections, such as that against a second summary that does not fit the budget.
     #[arg(long)]
     force: bool,
     #[command(flatten)]
     planned: PlanArgs,
-    /// Print the server's answer as JSON.
+    /// Print the response as JSON.
     #[arg(long)]
     json: bool,
 }

@@ -15,7 +15,7 @@ use crate::config::Config;
 pub(crate) struct DeleteArgs {
     #[command(flatten)]
     node: NodeArgs,
-    /// Id of the conversation.
+    /// ID of the conversation.
     id: String,
     /// Do not ask for confirmation.
     #[arg(short, long)]

@@ -26,16 +26,16 @@ const ASKED_APART: Duration = Duration::from_secs(2);
 pub(crate) struct EraseArgs {
     #[command(flatten)]
     node: NodeArgs,
-    /// Ids of the conversations.
+    /// IDs of the conversations.
     #[arg(value_name = "ID", required_unless_present = "metadata", conflicts_with = "metadata")]
     ids: Vec<String>,
     /// All conversations with this value in their metadata. May be repeated.
     #[arg(long, value_name = "KEY=VALUE", value_parser = pair)]
     metadata: Vec<(String, String)>,
-    /// Only what this event said, by its seq or its own id. Its place in the log stays.
+    /// Redact only this message, named by its seq or message ID.
     #[arg(long, value_name = "SEQ", conflicts_with = "metadata")]
     event: Option<String>,
-    /// Wait until no file of any node and no row of the archive has anything of them.
+    /// Wait until the data is gone from every node and the archive.
     #[arg(long)]
     wait: bool,
     /// Do not ask for confirmation.
@@ -50,14 +50,14 @@ pub(crate) struct ErasuresArgs {
     /// The number that `erase` printed.
     #[arg(required_unless_present = "since")]
     number: Option<u64>,
-    /// Instead, list everything that was erased since this time, for `restore --erasures`. The list has no
-    /// names.
+    /// Instead, list everything that was erased since this time, for `restore --erasures`. The list has
+    /// hashed IDs.
     #[arg(long, value_name = "TIME", value_parser = time, conflicts_with_all = ["number", "wait", "json"])]
     since: Option<Timestamp>,
     /// Wait until it is done.
     #[arg(long)]
     wait: bool,
-    /// Print the server's answer as JSON.
+    /// Print the response as JSON.
     #[arg(long, conflicts_with = "wait")]
     json: bool,
 }

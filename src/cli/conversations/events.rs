@@ -25,21 +25,21 @@ const RECONNECT: [Duration; 2] = [Duration::from_millis(100), Duration::from_sec
 pub(crate) struct EventsArgs {
     #[command(flatten)]
     node: NodeArgs,
-    /// Id of the conversation.
+    /// ID of the conversation.
     id: String,
-    /// First event [default: the first one of the log].
+    /// First event [default: the first].
     #[arg(long, value_name = "SEQ")]
     from: Option<u64>,
-    /// Last event [default: the last one of the log].
+    /// Last event [default: the last].
     #[arg(long, value_name = "SEQ")]
     to: Option<u64>,
     /// Only this many of the newest events.
     #[arg(long, value_name = "COUNT", conflicts_with = "from", value_parser = clap::value_parser!(i64).range(1..))]
     last: Option<i64>,
-    /// Only the events after the one with this id, which its client gave it.
+    /// Only the events after this message ID.
     #[arg(long, value_name = "EVENT", conflicts_with_all = ["from", "last"])]
     after: Option<String>,
-    /// Leave out the events that were taken back, as a chat page does.
+    /// Leave out rewound events.
     #[arg(long)]
     skip_taken_back: bool,
     /// Print one JSON object per line.
@@ -51,12 +51,12 @@ pub(crate) struct EventsArgs {
 pub(crate) struct TailArgs {
     #[command(flatten)]
     node: NodeArgs,
-    /// Id of the conversation.
+    /// ID of the conversation.
     id: String,
     /// Begin with this many of the newest events.
     #[arg(short = 'n', long, value_name = "COUNT", default_value_t = 10, value_parser = clap::value_parser!(i64).range(0..))]
     lines: i64,
-    /// Go on with new events as they come. None is missed while the server is away.
+    /// Follow new events, also across server restarts.
     #[arg(short, long)]
     follow: bool,
     /// Print one JSON object per line.

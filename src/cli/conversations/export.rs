@@ -27,13 +27,13 @@ const FIRST_VERSION: &str = "fastpaca-first-version";
 pub(crate) struct ExportArgs {
     #[command(flatten)]
     node: NodeArgs,
-    /// Ids of the conversations.
+    /// IDs of the conversations.
     #[arg(required_unless_present_any = ["all", "prefix"])]
     ids: Vec<String>,
     /// Every conversation.
     #[arg(long, conflicts_with_all = ["ids", "prefix"])]
     all: bool,
-    /// Every conversation whose id begins with this.
+    /// Every conversation with this ID prefix.
     #[arg(long, conflicts_with = "ids")]
     prefix: Option<String>,
     /// Write to this file instead of standard output.

@@ -13,14 +13,14 @@ use crate::config::Config;
 pub(crate) struct ForkArgs {
     #[command(flatten)]
     node: NodeArgs,
-    /// Id of the conversation to copy.
+    /// The conversation to copy.
     id: String,
-    /// Id of the new conversation.
+    /// ID of the new conversation.
     new: String,
     /// The last event that is copied [default: the newest].
     #[arg(long, value_name = "SEQ")]
     at: Option<u64>,
-    /// Print the server's answer as JSON.
+    /// Print the response as JSON.
     #[arg(long)]
     json: bool,
 }

@@ -12,9 +12,9 @@ use crate::config::Config;
 pub(crate) struct GetArgs {
     #[command(flatten)]
     node: NodeArgs,
-    /// Id of the conversation.
+    /// ID of the conversation.
     id: String,
-    /// Print the server's answer as JSON.
+    /// Print the response as JSON.
     #[arg(long)]
     json: bool,
 }

@@ -14,10 +14,10 @@ use crate::config::Config;
 pub(crate) struct ListArgs {
     #[command(flatten)]
     node: NodeArgs,
-    /// Begin with the conversations that changed last [default: in the order of ids].
+    /// Most recently changed first [default: by ID].
     #[arg(long)]
     newest: bool,
-    /// Only ids that begin with this.
+    /// Only IDs with this prefix.
     #[arg(long)]
     prefix: Option<String>,
     /// Only conversations with this status.

@@ -13,7 +13,7 @@ use crate::config::Config;
 pub(crate) struct PutArgs {
     #[command(flatten)]
     node: NodeArgs,
-    /// Id of the conversation.
+    /// ID of the conversation.
     id: String,
     /// Token budget of its windows.
     #[arg(long, value_name = "TOKENS", value_parser = number)]
@@ -36,7 +36,7 @@ pub(crate) struct PutArgs {
     /// Only if the conversation is at this version.
     #[arg(long, value_name = "VERSION")]
     if_version: Option<u64>,
-    /// Print the server's answer as JSON.
+    /// Print the response as JSON.
     #[arg(long)]
     json: bool,
 }

@@ -30,13 +30,13 @@ const FAILURE: &str = "\n\nevent: error\ndata: [DONE]\n\n";
 pub(crate) struct ReplyArgs {
     #[command(flatten)]
     node: NodeArgs,
-    /// Id of the conversation.
+    /// ID of the conversation.
     id: String,
     /// What standard input is: plain text, or server-sent events in this format.
     #[arg(long, default_value = "text", ignore_case = true)]
     #[arg(value_parser = PossibleValuesParser::new(ReplyFormat::ALL.map(ReplyFormat::name)))]
     format: String,
-    /// Id of the reply [default: a new one].
+    /// ID of the reply [default: a new one].
     #[arg(long, value_name = "ID")]
     reply: Option<String>,
     /// What to do if another reply is open.

@@ -13,9 +13,9 @@ use crate::config::Config;
 pub(crate) struct RewindArgs {
     #[command(flatten)]
     node: NodeArgs,
-    /// Id of the conversation.
+    /// ID of the conversation.
     id: String,
-    /// The last event that stays: 0 takes back everything, -1 only the newest event.
+    /// The last event to keep: 0 rewinds everything, -1 only the newest event.
     #[arg(allow_negative_numbers = true)]
     seq: i64,
     /// Only if the conversation is at this version.
@@ -27,7 +27,7 @@ pub(crate) struct RewindArgs {
     /// Idempotency key: the same rewind under the same key is made once.
     #[arg(long)]
     key: Option<String>,
-    /// Print the server's answer as JSON, with the events that were taken back.
+    /// Print the response as JSON, with the rewound events.
     #[arg(long)]
     json: bool,
 }

@@ -15,7 +15,7 @@ use crate::formats::Format;
 pub(crate) struct WindowArgs {
     #[command(flatten)]
     node: NodeArgs,
-    /// Id of the conversation.
+    /// ID of the conversation.
     id: String,
     /// Token budget of this window [default: that of the conversation].
     #[arg(long, value_name = "TOKENS", value_parser = number)]
@@ -35,7 +35,7 @@ pub(crate) struct WindowArgs {
     /// Say what was left out, and why.
     #[arg(long)]
     explain: bool,
-    /// Print the server's answer as JSON.
+    /// Print the response as JSON.
     #[arg(long)]
     json: bool,
 }

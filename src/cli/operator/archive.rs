@@ -40,7 +40,7 @@ enum ArchiveCommand {
     /// Delete all rows of a cluster that is gone for good, such as the one that the node's cluster was
     /// restored from.
     Retire {
-        /// The id of the cluster that is gone.
+        /// The ID of the cluster that is gone.
         #[arg(value_parser = cluster_id)]
         cluster: u128,
         /// Also delete history that the node's cluster has not archived.

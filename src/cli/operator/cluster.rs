@@ -26,7 +26,7 @@ pub(crate) struct ClusterArgs {
 enum ClusterCommand {
     /// Show nodes, groups and leaders.
     Status {
-        /// Print the server's answer as JSON.
+        /// Print the response as JSON.
         #[arg(long)]
         json: bool,
     },

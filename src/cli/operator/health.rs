@@ -24,7 +24,7 @@ pub(crate) struct HealthArgs {
     #[arg(long)]
     live: bool,
 
-    /// Print the server's answer as JSON.
+    /// Print the response as JSON.
     #[arg(long)]
     json: bool,
 }

@@ -20,7 +20,7 @@ pub(crate) struct TokenArgs {
     /// The conversation that the token may read.
     #[arg(long, value_name = "ID", group = "reach")]
     conversation: Option<String>,
-    /// The token may read and list all conversations whose id begins with this. It ends in /.
+    /// The token may read and list all conversations with this ID prefix, which ends in /.
     #[arg(long, group = "reach")]
     prefix: Option<String>,
     /// What the token sees.

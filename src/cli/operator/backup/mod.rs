@@ -33,8 +33,7 @@ use crate::config::Config;
 pub(crate) struct BackupArgs {
     #[command(flatten)]
     node: NodeArgs,
-    /// The file to write. Until it is complete it is called PATH.partial. After an interruption, the same
-    /// command goes on with that.
+    /// The file to write. It is named PATH.partial until complete, and the same command resumes it.
     #[arg(required = true)]
     path: Option<PathBuf>,
     /// After a lost majority: save what the reachable nodes still have, and report what may be missing.
