@@ -1,7 +1,7 @@
 //! Compresses complete responses of 1 KiB or more for distant clients that accept it.
 //!
-//! Most HTTP libraries accept it by default. But within a host or a data centre, compressing and decompressing
-//! take longer than sending the bytes, and several times the CPU.
+//! Most HTTP libraries accept it by default. But within a host or a data centre, compressing and
+//! decompressing take longer than sending the bytes, and several times the CPU.
 //!
 //! Streams are not compressed: a compressor would hold their frames back. If the client accepts none of the
 //! codings, the answer goes out uncompressed, since the request has been served by then. For a client that

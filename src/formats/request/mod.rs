@@ -100,7 +100,7 @@ impl Request<'_> {
         self.messages.iter().map(|message| message.bytes).sum()
     }
 
-    /// Appends the request: a JSON object that can be sent to the provider as it is, once its gaps are filled.
+    /// Appends the request: a JSON object that can be sent to the provider once its gaps are filled.
     /// Returns its seams in order. A gap that is not at one of them cannot be filled.
     pub fn write(&self, out: &mut Vec<u8>) -> Vec<Seam> {
         let start = out.len();
@@ -135,7 +135,7 @@ pub fn request(window: Window<'_>, target: Target) -> Result<Request<'_>, Unread
     make(window, &[], target)
 }
 
-/// Makes the next request without the sections in `gaps`, which earlier requests for this target have written.
+/// Makes the next request without the sections in `gaps`, which earlier requests for this target wrote.
 /// `None` if that takes all messages, also to tell why there is no request.
 pub fn request_around<'a>(window: Window<'a>, gaps: &[Gap<'_>], target: Target) -> Option<Request<'a>> {
     make(window, gaps, target).ok().filter(|request| gaps.iter().all(|gap| request.has_room_for(gap)))

@@ -121,6 +121,7 @@ pub(in crate::shards) struct ForwardedRead<'a> {
 
 /// A node's answer when it is asked for a read.
 #[derive(Debug)]
+#[allow(clippy::large_enum_variant, reason = "it is only returned, and a box would cost an allocation")]
 pub(in crate::shards) enum ReadOutcome {
     /// `None` if the conversation does not exist.
     Answered(Result<Option<Answer>, ReadError>),
