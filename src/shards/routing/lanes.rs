@@ -11,7 +11,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use prometheus::IntCounter;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep_until, timeout};
 
@@ -95,7 +94,7 @@ impl Attached {
             if gathered.waiting.is_empty() {
                 let propose_at = gathered.schedule(now, counted.interval(), self.local.beats());
                 let entries_total = self.metrics().reply_entries_total.clone();
-                tokio::spawn(propose(lane.clone(), replica.clone(), propose_at, entries_total));
+                tokio::spawn(propose(lane.clone(), replica.clone(), propose_at, move || entries_total.inc()));
             }
             gathered.waiting.push(Waiting { entry, outcome });
             gathered.answer_at.unwrap_or(now)
@@ -169,7 +168,7 @@ impl Drop for Counted<'_> {
 }
 
 /// Proposes the writes that a lane has gathered by `at`, and gives each its part of the outcome.
-async fn propose(lane: Arc<Lane>, replica: Arc<dyn LocalReplica>, at: Instant, entries_total: IntCounter) {
+async fn propose(lane: Arc<Lane>, replica: Arc<dyn LocalReplica>, at: Instant, count_entry: impl Fn()) {
     wait_until(at).await;
     let mut waiting = std::mem::take(&mut lane.gathered.lock().waiting);
     while !waiting.is_empty() {
@@ -180,7 +179,7 @@ async fn propose(lane: Arc<Lane>, replica: Arc<dyn LocalReplica>, at: Instant, e
         });
         let count = fitting.count();
         let entry = ChunkWrite::join(waiting[..count].iter().map(|write| &write.entry));
-        entries_total.inc();
+        count_entry();
         let written = timeout(COMMIT_MAX, replica.write(entry)).await;
         let senders = waiting.drain(..count).map(|write| write.outcome);
         match written {
