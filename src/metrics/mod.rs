@@ -466,7 +466,7 @@ mod tests {
         metrics.requests(201);
         metrics.append_latency_ms.observe(0.7);
         let text = metrics.render();
-        assert!(text.contains("# HELP fastpaca_append_latency_ms Time to answer an append,"), "{text}");
+        assert!(text.contains("# HELP fastpaca_append_latency_ms Append latency from"), "{text}");
         assert!(text.contains("# TYPE fastpaca_append_latency_ms histogram"));
         assert!(text.contains("fastpaca_append_latency_ms_bucket{le=\"1\"} 1"));
         assert!(text.contains("fastpaca_http_requests_total{status=\"2xx\"} 1"));

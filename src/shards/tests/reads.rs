@@ -10,6 +10,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::fake::{CallFault, Cluster, FRESH, LOCAL, id, say};
 use crate::conversation::{Action, EventId, MAX_METADATA_BYTES, Put, Status, WindowQuery, Write};
 use crate::peer::KNOWS_LIVES;
+use crate::shards::Window;
 use crate::shards::remote::transport::Method;
 use crate::shards::remote::wire::{Question, ReadCall};
 use crate::shards::routing::placement::{Placement, group_of};
@@ -149,7 +150,9 @@ async fn a_node_that_hosts_nothing_gives_the_same_answers() {
     let text = |value: &dyn std::fmt::Debug| format!("{value:?}");
     let query = WindowQuery { explain: true, budget_tokens: Some(15), ..WindowQuery::default() };
     let windows = (far.window(&id, query, FRESH).await, near.window(&id, query, FRESH).await);
-    assert_eq!(text(&windows.0.unwrap().unwrap()), text(&windows.1.unwrap().unwrap()));
+    // Fingerprints stay on the node that has planned the window.
+    let planned_here = Window { fingerprints: Vec::new(), ..windows.1.unwrap().unwrap() };
+    assert_eq!(text(&windows.0.unwrap().unwrap()), text(&planned_here));
     let pages = (far.events(&id, page(), FRESH).await, near.events(&id, page(), FRESH).await);
     assert_eq!(text(&pages.0.unwrap().unwrap()), text(&pages.1.unwrap().unwrap()));
     let changes = (far.changes(&id, 1, 1 << 20).await, near.changes(&id, 1, 1 << 20).await);
