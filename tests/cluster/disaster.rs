@@ -118,6 +118,7 @@ async fn the_last_of_three_disks_leads_back_to_three_nodes() {
 
 /// Some groups keep their quorum, some keep one replica, and some keep none.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: `make soak` runs it"]
 async fn two_of_five_disks_and_an_earlier_backup_lead_back_to_five_nodes() {
     let _alone = ONE_AT_A_TIME.lock().await;
     let mut cluster = Cluster::start(Shape::of(5)).expect("loopback needs nothing special");

@@ -94,6 +94,7 @@ async fn disks_that_sync_slowly() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: `make soak` runs it"]
 async fn a_rolling_restart_loses_nothing() {
     scenario("rolling", ON_LOOPBACK, &[Fault::RollingRestart]).await;
 }
@@ -127,6 +128,7 @@ async fn membership_changes_while_killing() {
 
 /// Faults of all kinds, in an order that depends on the seed.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: `make soak` runs it"]
 async fn random_faults() {
     let _alone = ONE_AT_A_TIME.lock().await;
     let seed = seed();

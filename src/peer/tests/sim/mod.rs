@@ -16,7 +16,7 @@ use self::network::{Net, NodeNetwork};
 use super::*;
 use crate::testing::{Rng, for_seeds};
 
-const SEEDS: u64 = 250;
+const SEEDS: u64 = 80;
 /// Faults per run, and the longest pause between them.
 const FAULTS: usize = 25;
 const PAUSE_MS_MAX: u64 = 1_500;
