@@ -21,7 +21,7 @@ use crate::{Error, machine};
 use rustix::process::{Resource, getrlimit, setrlimit};
 use std::net::SocketAddr;
 use std::path::Path;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tempfile::TempDir;
 use tokio::runtime::Runtime;
 
@@ -34,6 +34,8 @@ const CARRIED_P99_MAX: Duration = Duration::from_millis(600);
 const LIGHT_P99_MAX: Duration = Duration::from_millis(120);
 /// Chunks stay for two minutes after the end of their reply. Then their space is reclaimed.
 const RETENTION: Duration = Duration::from_secs(140);
+/// After a pass, reclaiming pauses for nine times as long as it took.
+const RECLAIM_WAIT_MAX: Duration = Duration::from_secs(600);
 
 struct Bench<'a> {
     common: &'a Common,
@@ -86,7 +88,15 @@ pub(crate) fn retention(common: &Common) -> Result<(), Error> {
         bench.runtime.block_on(load::finish(node.address(), replies, CHUNKS))?;
         nodes.push((node, dir));
     }
+    let ended = Instant::now();
     std::thread::sleep(RETENTION);
+    let written = (FINISHED[1] * CHUNKS * CHUNK_BYTES) as u64;
+    // Files vanish while they are counted.
+    let has_chunks = || !bytes_below(nodes[1].1.path()).is_ok_and(|bytes| bytes < written / 4);
+    while has_chunks() && ended.elapsed() < RECLAIM_WAIT_MAX {
+        std::thread::sleep(Duration::from_secs(5));
+    }
+    bench.report.figure("measured after", format!("{:.0?}", ended.elapsed()));
     let mut sizes = Vec::new();
     for ((node, dir), replies) in nodes.iter().zip(FINISHED) {
         let (disk, memory) = (bytes_below(dir.path())?, resident_bytes(node.pid())?);
