@@ -264,6 +264,16 @@ async fn harmful_summaries_are_rejected() {
     rejects(compact(30, "What was cleared.").await, "cleared");
 }
 
+#[tokio::test]
+async fn a_summary_without_text_may_cover_what_was_cleared() {
+    let chat = Chat::with_budget(600).await;
+    chat.talk(1, 5).await;
+    for replacement in [json!([]), json!([{"role": "system", "parts": []}])] {
+        chat.post("compact", json!({"replacement": replacement})).await.expect(200);
+    }
+    assert_eq!(chat.window("").await["messages"], json!([]));
+}
+
 /// Two summarisers race after every turn. Each message has a word of its own, by which it is traced.
 #[tokio::test]
 async fn racing_summarisers_read_every_standing_message_and_no_other() {

@@ -71,7 +71,8 @@ pub fn check_summary(
     }
     let Some(old) = view.covering(to_seq) else { return Ok(None) };
     if old.is_taken_back() {
-        return Ok((old.from_seq <= from_seq && !draft.is_guarded).then_some(Harm::Cleared));
+        let brings_back = old.from_seq <= from_seq && !draft.is_blank;
+        return Ok((brings_back && !draft.is_guarded).then_some(Harm::Cleared));
     }
     // A range that begins with the leading system message is moved behind it.
     if from_seq.max(2) != old.from_seq.max(2) {
