@@ -29,6 +29,7 @@ pub enum Change {
     SystemAsUser,
     // Repairs, which apply in the message's own format too.
     EmptyMessage,
+    ContentAsText,
     Arguments,
     CallId,
     Name,
@@ -60,6 +61,7 @@ impl Change {
             Change::UnknownRole => "The role `{}` is unknown: the message is sent as the user's.",
             Change::SystemAsUser => "This system message is sent as a message of the user.",
             Change::EmptyMessage => "An empty message is left out.",
+            Change::ContentAsText => "The `content` is neither a text nor a list: it is sent as JSON text.",
             Change::Arguments => "The arguments for `{}` are not a JSON object: they are wrapped in one.",
             Change::CallId => "The call id `{}` is replaced: the provider would reject it.",
             Change::Name => "The name `{}` is replaced: the provider would reject it.",

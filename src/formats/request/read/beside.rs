@@ -37,6 +37,10 @@ impl<'a> Reader<'a> {
     fn keeps(&mut self, field: &Member<'a>, speaker: Speaker) -> bool {
         let (source, format) = (&mut self.source, self.target.format);
         let name = &*field.name;
+        let is_value = || source.sent_as == Some(SentAs::Beside) && !field.value.starts_with(['"', '[']);
+        if name == "content" && speaker != Speaker::Tool && is_value() {
+            self.notes.add(source.seq, Change::ContentAsText);
+        }
         let is_part = match name {
             "content" | "tool_call_id" => true,
             // OpenAI rejects these without content, and forgets a recording soon.

@@ -51,6 +51,14 @@ fn a_repaired_call_keeps_its_other_fields() {
     assert_eq!(repaired(signed.clone()), (signed, vec![]));
 }
 
+#[test]
+fn parsed_output_is_sent_as_text() {
+    let bodies = bodies(&[question(), said("assistant", json!({"age": 3})), question()]);
+    let request = written(&shown(&bodies), Format::OpenaiChat, false).unwrap();
+    assert_eq!(messages(&request)[1]["content"], r#"{"age":3}"#);
+    assert_eq!(changes(&shown(&bodies), Format::OpenaiChat), [(2, Change::ContentAsText)]);
+}
+
 /// An image block of Anthropic. Only the header of its PNG is there.
 fn image(width: u32, padding: usize) -> Value {
     let header =
