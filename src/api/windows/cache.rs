@@ -4,8 +4,8 @@
 //! A window depends only on conversation, version, budget and format, so an entry of the current version is
 //! never stale.
 
-use quick_cache::Weighter;
 use quick_cache::sync::Cache;
+use quick_cache::{OptionsBuilder, Weighter};
 
 use super::rendered::Rendered;
 use crate::conversation::ConversationId;
@@ -24,7 +24,15 @@ pub(crate) struct WindowCache(Cache<Key, Rendered, Weight>);
 
 impl WindowCache {
     pub(crate) fn new(bytes: u64) -> WindowCache {
-        WindowCache(Cache::with_weighter((bytes / TYPICAL_ANSWER_BYTES) as usize + 16, bytes, Weight))
+        // An entry must fit into its shard. By default there are four for each core, so that large windows,
+        // which gain most from the cache, would never be kept.
+        let options = OptionsBuilder::new()
+            .shards(1)
+            .estimated_items_capacity((bytes / TYPICAL_ANSWER_BYTES) as usize + 16)
+            .weight_capacity(bytes)
+            .build()
+            .expect("both capacities are set");
+        WindowCache(Cache::with_options(options, Weight, Default::default(), Default::default()))
     }
 
     pub(super) fn get(&self, key: &Key) -> Option<Rendered> {

@@ -156,3 +156,18 @@ impl http_body::Body for Pieces {
         SizeHint::with_exact(self.left as u64)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::super::WindowCache;
+    use super::*;
+    use crate::conversation::ConversationId;
+
+    #[test]
+    fn one_window_may_take_most_of_the_cache() {
+        let (cache, key) = (WindowCache::new(16 << 20), (ConversationId::parse("a").unwrap(), None, None));
+        let pieces = [Bytes::from(vec![b' '; 12 << 20])].into();
+        cache.put(key.clone(), Rendered { pieces, ..Rendered::default() });
+        assert!(cache.get(&key).is_some());
+    }
+}
