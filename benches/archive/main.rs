@@ -6,42 +6,14 @@
 
 #![allow(clippy::print_stdout, clippy::print_stderr)] // A bench reports on its standard output.
 
-#[path = "../server/arguments.rs"]
-mod arguments;
-#[allow(dead_code)] // Tests use all of it.
-#[path = "../../tests/support/faults.rs"]
-mod faults;
-#[path = "../server/http.rs"]
-mod http;
+#[path = "../harness/mod.rs"]
+mod harness;
 mod layouts;
-#[path = "../server/load.rs"]
-mod load;
-#[path = "../server/machine.rs"]
-mod machine;
-#[path = "../../tests/support/ports.rs"]
-mod ports;
-#[allow(dead_code)] // Tests use all of it.
-#[path = "../../tests/support/postgres.rs"]
-mod postgres;
-#[allow(dead_code)] // Tests use all of it.
-#[path = "../../tests/support/process.rs"]
-mod process;
-#[allow(dead_code)] // Other benches use all of it.
-#[path = "../server/report.rs"]
-mod report;
-#[allow(dead_code)] // Other benches use all of it.
-#[path = "../server/run.rs"]
-mod run;
 mod scenarios;
-#[path = "../server/text.rs"]
-mod text;
 
 use clap::Parser;
-use run::Role;
+use harness::*;
 use std::process::ExitCode;
-
-/// An error that ends the bench. It is only printed.
-pub(crate) type Error = Box<dyn std::error::Error + Send + Sync>;
 
 #[derive(Parser)]
 #[command(about = "What the archive costs, and how fast it is")]
@@ -54,24 +26,16 @@ struct Arguments {
     /// Load the same rows into tables of several layouts, too
     #[arg(long)]
     layouts: bool,
-    #[arg(long, hide = true)]
-    role: Option<Role>,
 }
 
 fn main() -> ExitCode {
     let arguments = Arguments::parse();
-    let outcome = match arguments.role {
-        Some(Role::Load) => load::run_from_stdin(),
-        Some(_) => Err("this bench has no such role".into()),
-        None if !arguments.common.bench => run::explain(),
-        None => measure(arguments),
-    };
-    run::exit_code(outcome)
+    run_or_assist(&arguments.common.start, load::run_from_stdin, || measure(&arguments))
 }
 
-fn measure(arguments: Arguments) -> Result<(), Error> {
-    let Arguments { common, backlog, layouts, .. } = arguments;
-    machine::introduce(&common)?;
+fn measure(arguments: &Arguments) -> Result<(), Error> {
+    let Arguments { ref common, backlog, layouts } = *arguments;
+    machine::introduce(common)?;
     println!(
         "A Postgres with `fsync` on shares the cores, too. Runs with an archive are compared with those without one \
          before and after them."
@@ -80,5 +44,5 @@ fn measure(arguments: Arguments) -> Result<(), Error> {
         true => (1.0, 1, 20_000),
         false => (common.seconds, common.rounds.into(), backlog),
     };
-    scenarios::run(&scenarios::Settings { seconds, rounds, backlog, layouts, dir: common.dir })
+    scenarios::run(&scenarios::Settings { seconds, rounds, backlog, layouts, dir: common.start.dir.clone() })
 }

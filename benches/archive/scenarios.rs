@@ -29,7 +29,6 @@ pub(crate) struct Settings {
 }
 
 pub(crate) fn run(settings: &Settings) -> Result<(), Error> {
-    std::fs::create_dir_all(&settings.dir)?;
     let mut report = Report::default();
     appends(settings, &mut report)?;
     backlog(settings, &mut report)?;

@@ -10,7 +10,7 @@ use crate::postgres::Postgres;
 use crate::process::Node;
 use crate::protocols::{Protocol, Traffic, jetstream};
 use crate::report::Report;
-use crate::run::{Measured, Reference, measure_over, median};
+use crate::run::{Measured, Reference, Role, measure_as, median};
 use crate::servers::Servers;
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -96,7 +96,6 @@ pub(crate) fn start_postgres() -> Result<Postgres, Error> {
 }
 
 pub(crate) fn run(common: &Common) -> Result<(), Error> {
-    std::fs::create_dir_all(&common.dir)?;
     machine::introduce(common)?;
     println!(
         "All answer when the message is on disk: Redis with `appendfsync always`, NATS JetStream with `sync_interval: \
@@ -107,7 +106,7 @@ pub(crate) fn run(common: &Common) -> Result<(), Error> {
     for (program, how) in needed.into_iter().filter(|(program, _)| !is_installed(program)) {
         eprintln!("SKIPPED: {program} is not installed: {how}");
     }
-    let dir = common.dir.clone();
+    let dir = common.start.dir.clone();
     let bench = match common.quick {
         true => Bench { measure: Duration::from_millis(800), rounds: 1, conversations: 100, dir },
         false => Bench {
@@ -222,7 +221,7 @@ impl Bench {
     fn create_and_append(&self, addresses: &[SocketAddr], pids: &[u32]) -> Result<Measured, Error> {
         let extent = Extent::Requests(self.conversations);
         let load = self.load(addresses, Request::Create { window: 50 }, extent, Order::InTurn);
-        measure_over(&Traffic { protocol: Protocol::Http, load }, pids)?;
+        measure_as(Role::Clients, &Traffic { protocol: Protocol::Http, load }, pids)?;
         self.append(Protocol::Http, addresses, pids)
     }
 
@@ -230,7 +229,7 @@ impl Bench {
         let request = Request::Append { events: 1, message_bytes: MESSAGE_BYTES, own_token_count: false };
         let extent = Extent::timed(request, CONNECTIONS, self.measure);
         let load = self.load(addresses, request, extent, Order::Scattered);
-        measure_over(&Traffic { protocol, load }, pids)
+        measure_as(Role::Clients, &Traffic { protocol, load }, pids)
     }
 
     /// A load over all conversations, by clients that are spread over the addresses.

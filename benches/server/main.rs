@@ -14,39 +14,16 @@
 
 #![allow(clippy::print_stdout, clippy::print_stderr)] // A bench reports on its standard output.
 
-mod arguments;
-mod group_commit;
-mod http;
-mod load;
-mod machine;
-mod readers;
-mod reference;
-mod report;
-mod run;
-mod scenarios;
-mod text;
-
-#[allow(dead_code)] // The bench of the cluster uses all of it.
-#[path = "../cluster/ask.rs"]
-mod ask;
+#[path = "../harness/mod.rs"]
+mod harness;
 #[path = "../../tests/support/jwt.rs"]
 mod jwt;
-#[allow(dead_code)] // The bench of the cluster uses all of it.
-#[path = "../cluster/nodes.rs"]
-mod nodes;
-#[path = "../../tests/support/ports.rs"]
-mod ports;
-// The tests' harness: the server is started and stopped in the same way.
-#[allow(dead_code)] // Tests use all of it.
-#[path = "../../tests/support/process.rs"]
-mod process;
+mod readers;
+mod scenarios;
 
 use clap::Parser;
-use run::Role;
+use harness::*;
 use std::process::ExitCode;
-
-/// An error that ends the bench. It is only printed.
-pub(crate) type Error = Box<dyn std::error::Error + Send + Sync>;
 
 #[derive(Parser)]
 #[command(about = "Fastpaca's figures beside their floors")]
@@ -61,29 +38,11 @@ struct Arguments {
     compare_with: Option<String>,
     #[command(flatten)]
     common: arguments::Common,
-    #[arg(long, hide = true)]
-    role: Option<Role>,
-    /// Size of the no-op server's answer
-    #[arg(long, hide = true)]
-    answer_bytes: Option<usize>,
 }
 
 fn main() -> ExitCode {
-    let arguments = Arguments::parse();
-    let outcome = match arguments.role {
-        Some(Role::Noop) => reference::serve_noop(arguments.answer_bytes),
-        Some(Role::Floor) => reference::serve_floor(&arguments.common.dir),
-        Some(Role::Relay) => reference::serve_relay(),
-        Some(Role::Load) => load::run_from_stdin(),
-        Some(Role::Readers) => readers::run_from_stdin(),
-        Some(_) => Err("this bench has no such role".into()),
-        None if !arguments.common.bench => run::explain(),
-        None => scenarios::run(
-            &arguments.scenarios,
-            &arguments.common,
-            arguments.conversations,
-            arguments.compare_with.as_deref(),
-        ),
-    };
-    run::exit_code(outcome)
+    let Arguments { scenarios, conversations, compare_with, common } = Arguments::parse();
+    run_or_assist(&common.start, readers::run_from_stdin, || {
+        scenarios::run(&scenarios, &common, conversations, compare_with.as_deref())
+    })
 }

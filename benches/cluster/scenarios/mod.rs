@@ -41,6 +41,7 @@ pub(crate) enum Scenario {
     Replace,
 }
 
+#[derive(Clone)]
 pub(crate) struct Settings {
     /// Empty: all scenarios.
     pub(crate) chosen: Vec<Scenario>,
@@ -84,9 +85,9 @@ struct Bench {
     report: Report,
 }
 
-pub(crate) fn run(settings: Settings) -> Result<(), Error> {
-    std::fs::create_dir_all(&settings.common.dir)?;
-    let mut bench = Bench { scale: Scale::of(&settings.common), settings, report: Report::default() };
+pub(crate) fn run(settings: &Settings) -> Result<(), Error> {
+    let mut bench =
+        Bench { scale: Scale::of(&settings.common), settings: settings.clone(), report: Report::default() };
     machine::introduce(&bench.settings.common)?;
     bench.print_settings();
     bench.run()?;
@@ -179,7 +180,7 @@ impl Bench {
     fn temp_dir(&self) -> Result<TempDir, Error> {
         let mut builder = tempfile::Builder::new();
         builder.prefix("bench-").disable_cleanup(self.settings.keep);
-        Ok(builder.tempdir_in(&self.settings.common.dir)?)
+        Ok(builder.tempdir_in(&self.settings.common.start.dir)?)
     }
 
     /// A cluster with the conversations `0..count`, all of them empty.

@@ -117,7 +117,6 @@ pub(crate) fn retention(common: &Common) -> Result<(), Error> {
 
 impl Bench<'_> {
     fn new(common: &Common) -> Result<Bench<'_>, Error> {
-        std::fs::create_dir_all(&common.dir)?;
         machine::introduce(common)?;
         // Each reply takes two connections.
         let mut files = getrlimit(Resource::Nofile);
@@ -128,7 +127,7 @@ impl Bench<'_> {
     }
 
     fn dir(&self) -> Result<TempDir, Error> {
-        Ok(tempfile::Builder::new().prefix("bench-").tempdir_in(&self.common.dir)?)
+        Ok(tempfile::Builder::new().prefix("bench-").tempdir_in(&self.common.start.dir)?)
     }
 
     fn load<'a>(&self, protocol: Protocol, addresses: &'a [SocketAddr], pids: &'a [u32]) -> Load<'a> {

@@ -95,7 +95,6 @@ struct Case {
 }
 
 pub(crate) fn run(common: &Common, filters: &Filters) -> Result<(), Error> {
-    std::fs::create_dir_all(&common.dir)?;
     machine::introduce(common)?;
     let wanted = |variant: &Variant| filters.variants.is_empty() || filters.variants.contains(variant);
     let all = Variant::value_variants().iter().copied();
@@ -119,7 +118,7 @@ impl Case {
     /// Starts and fills the servers, and returns the round with the median CPU of each variant.
     async fn measure(self, common: &Common, variants: &[Variant]) -> Result<Vec<(Variant, Measured)>, Error> {
         let Case { tokens, history, clients } = self;
-        let dir = tempfile::Builder::new().prefix("bench-").tempdir_in(&common.dir)?;
+        let dir = tempfile::Builder::new().prefix("bench-").tempdir_in(&common.start.dir)?;
         let turns = history.turns_beyond(tokens);
 
         let node = Node::in_dir(dir.path()).start()?;

@@ -48,7 +48,7 @@ impl Bench {
         }
         let audience = self.audience(address);
         let what = format!("Messages to {} websockets", fanout::READERS);
-        self.beside_a_key(&what, (Role::Readers, audience), "text", pid, FANOUT_MAX)
+        self.beside_a_key(&what, (Role::Clients, audience), "text", pid, FANOUT_MAX)
     }
 
     /// Measures the same work with a key and with tokens, in turns.

@@ -1,9 +1,6 @@
 //! The CPU that requests take on this build of the server and on another one. Both run side by side and serve
 //! short loads in turns, so that a slow minute of the machine affects both. They also take turns at being
 //! first, since the order alone can make a difference of several percent.
-//!
-//! This build's windows for models are compared with the other's plain window, because old builds have no
-//! `format=`.
 
 use super::serving::single;
 use super::{Bench, Fresh, MESSAGE_BYTES};
@@ -93,7 +90,7 @@ impl Bench {
                 // An answer that was made before would come from a cache.
                 let load = |build: usize, turn| {
                     let turn = (row * self.scale.rounds * WINDOW_TURNS + turn) as u64;
-                    let request = Request::NewWindow { format: format.filter(|_| build == 0), turn };
+                    let request = Request::NewWindow { format: *format, turn };
                     self.load_of(&served[build].0, request, count)
                 };
                 measured.extend(in_turns(order, self.scale.rounds * WINDOW_TURNS, &served, load)?);
@@ -102,7 +99,7 @@ impl Bench {
         for (format, measured) in formats.into_iter().zip(measured) {
             let label = match format {
                 None => "window".into(),
-                Some(index) => format!("format={}, beside the plain window", Format::ALL[index].name()),
+                Some(index) => format!("format={}", Format::ALL[index].name()),
             };
             self.report.figure(&label, quartiles(measured));
         }

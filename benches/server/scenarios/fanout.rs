@@ -31,7 +31,7 @@ impl Bench {
         self.create_conversations(&server.process, 1)?;
         let relay = Reference::relay()?;
         let measure =
-            |address: SocketAddr, pid: u32| measure_as(Role::Readers, &self.audience(address), &[pid]);
+            |address: SocketAddr, pid: u32| measure_as(Role::Clients, &self.audience(address), &[pid]);
         let mut rounds = Vec::new();
         for _ in 0..self.scale.rounds {
             let relayed = measure(relay.address, relay.pid())?;

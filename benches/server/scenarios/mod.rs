@@ -90,49 +90,29 @@ pub(crate) fn run(
     conversations: Option<u64>,
     other: Option<&str>,
 ) -> Result<(), Error> {
-    std::fs::create_dir_all(&common.dir)?;
     let scale = Scale::of(common, conversations);
-    let mut bench = Bench { scale, report: Report::default(), dir: common.dir.clone() };
+    let mut bench = Bench { scale, report: Report::default(), dir: common.start.dir.clone() };
     let wanted = |scenario| chosen.is_empty() || chosen.contains(&scenario);
     machine::introduce(common)?;
     if let Some(other) = other {
         return bench.compare(other);
     }
-    if wanted(Scenario::Appends) {
-        bench.appends()?;
-    }
-    if wanted(Scenario::Batch) {
-        bench.batch()?;
-    }
-    if wanted(Scenario::Hot) {
-        bench.hot()?;
-    }
-    if wanted(Scenario::Window) {
-        bench.window()?;
-    }
-    if wanted(Scenario::Fanout) {
-        bench.fanout()?;
-    }
-    if wanted(Scenario::Access) {
-        bench.access()?;
-    }
-    if wanted(Scenario::Newest) {
-        bench.newest()?;
-    }
-    if wanted(Scenario::Forks) {
-        bench.forks()?;
-    }
-    if wanted(Scenario::Transcript) {
-        bench.transcript()?;
-    }
-    if wanted(Scenario::Summaries) {
-        bench.summaries()?;
-    }
-    if wanted(Scenario::Erasures) {
-        bench.erasures()?;
-    }
-    if wanted(Scenario::Idle) {
-        bench.idle()?;
+    for scenario in Scenario::value_variants().iter().filter(|scenario| wanted(**scenario)) {
+        match scenario {
+            Scenario::Appends => bench.appends()?,
+            Scenario::Batch => bench.batch()?,
+            Scenario::Hot => bench.hot()?,
+            Scenario::Window => bench.window()?,
+            Scenario::Fanout => bench.fanout()?,
+            Scenario::Access => bench.access()?,
+            Scenario::Newest => bench.newest()?,
+            Scenario::Forks => bench.forks()?,
+            Scenario::Transcript => bench.transcript()?,
+            Scenario::Summaries => bench.summaries()?,
+            Scenario::Erasures => bench.erasures()?,
+            Scenario::Idle => bench.idle()?,
+            Scenario::Memory | Scenario::Restart => {}
+        }
     }
     if wanted(Scenario::Memory) || wanted(Scenario::Restart) {
         let data = bench.memory()?;

@@ -26,14 +26,12 @@ impl Connection {
     }
 
     /// Whether the server has closed the connection after the last answer, or announced it.
-    #[allow(dead_code)] // Only clients of a server that stops have to look.
     pub(crate) fn is_over(&self) -> bool {
         self.closing
             || !matches!(self.stream.try_read(&mut [0]), Err(error) if error.kind() == ErrorKind::WouldBlock)
     }
 
     /// Size of the last answer in bytes, with its head.
-    #[allow(dead_code)] // Only traffic that is counted has to be known.
     pub(crate) fn answer_bytes(&self) -> usize {
         self.inbox.len()
     }

@@ -6,7 +6,7 @@ use std::fs;
 use std::process::Command;
 
 pub(crate) fn introduce(common: &Common) -> Result<(), Error> {
-    let Common { dir, quick, rounds, seconds, .. } = common;
+    let Common { quick, rounds, seconds, start } = common;
     let cores = std::thread::available_parallelism()?;
     let model = field("/proc/cpuinfo", "model name").unwrap_or_else(|| "an unnamed CPU".into());
     let memory = field("/proc/meminfo", "MemTotal").ok_or("no size of the memory")?;
@@ -18,7 +18,7 @@ pub(crate) fn introduce(common: &Common) -> Result<(), Error> {
         kernel.trim(),
         commit().unwrap_or_else(|| "unknown".into())
     );
-    eprintln!("the server is {}, with its data in {}", crate::process::server(), dir.display());
+    eprintln!("the server is {}, with its data in {}", crate::process::server(), start.dir.display());
     if *quick {
         eprintln!(
             "--quick: that everything runs is all this shows; neither figures nor verdicts mean anything"

@@ -8,7 +8,7 @@ use serde::Serialize;
 use std::io::{BufRead, BufReader, Write};
 use std::net::SocketAddr;
 use std::path::Path;
-use std::process::{Child, ChildStdout, Command, ExitCode, Stdio};
+use std::process::{Child, ChildStdout, Command, Stdio};
 use std::time::Duration;
 
 /// What this executable is when a bench starts it again, as a process beside the servers.
@@ -18,7 +18,7 @@ pub(crate) enum Role {
     Floor,
     Relay,
     Load,
-    Readers,
+    /// The load generator that only this bench has.
     Clients,
 }
 
@@ -91,27 +91,8 @@ impl Measured {
     }
 
     /// CPU time of one process per request, in microseconds.
-    #[allow(dead_code)] // One server has no others to be told apart from.
     pub(crate) fn cpu_us_of(&self, process: usize) -> f64 {
         self.cpu_of_each[process].as_secs_f64() * 1e6 / self.outcome.requests as f64
-    }
-}
-
-/// For a start without `--bench`: `cargo test --all-targets` starts benches too.
-pub(crate) fn explain() -> Result<(), Error> {
-    let bench = env!("CARGO_CRATE_NAME");
-    println!("this is a benchmark: run it with `cargo bench --bench {bench}`");
-    Ok(())
-}
-
-/// Ends a bench. An error is printed.
-pub(crate) fn exit_code(outcome: Result<(), Error>) -> ExitCode {
-    match outcome {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(error) => {
-            eprintln!("bench: {error}");
-            ExitCode::FAILURE
-        }
     }
 }
 
