@@ -7,6 +7,8 @@ use std::borrow::Borrow;
 use std::fmt;
 use std::sync::Arc;
 
+use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
+
 /// Longest id in bytes, after percent-decoding.
 pub const MAX_ID_BYTES: usize = 512;
 /// The same for version 0.1.0.
@@ -26,6 +28,18 @@ pub enum InvalidId {
     TooLong(usize),
     #[error("a conversation id must not contain the control character {0:?}")]
     Control(char),
+}
+
+impl Serialize for ConversationId {
+    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        to.serialize_str(self.as_str())
+    }
+}
+
+impl<'de> Deserialize<'de> for ConversationId {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+        Self::parse(&String::deserialize(from)?).map_err(de::Error::custom)
+    }
 }
 
 impl ConversationId {

@@ -63,7 +63,7 @@ pub use self::types::erasures::{
 pub use self::types::errors::{ReadError, Unanswered, Unavailable, WriteError};
 pub use self::types::lists::{ListOrder, ListPage, ListQuery};
 pub use self::types::reads::{
-    ChangePage, CompactionAsked, CompactionStep, Consistency, EventPage, EventsQuery, FoundEvent, Order,
+    ChangePage, CompactionAsked, CompactionStep, Consistency, EventPage, EventsQuery, FoundEvent,
     ReadOptions, Skipped, StoredEvent, StreamedVersion, Stretch, Usage, Window, WindowMessage, WindowNote,
     WindowRead,
 };

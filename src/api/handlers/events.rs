@@ -20,7 +20,7 @@ use crate::api::wire::query::{FromQuery, Query};
 use crate::api::wire::{answer, media_type};
 use crate::conversation::{ConversationId, Revision, Status};
 use crate::formats::Format;
-use crate::shards::{Consistency, EventPage, EventsQuery, Order, ReadOptions, Shards, Watcher};
+use crate::shards::{Consistency, EventPage, EventsQuery, ReadOptions, Shards, Watcher};
 
 /// Events per page: by default, and at most.
 const PAGE_DEFAULT: usize = 100;
@@ -118,7 +118,7 @@ async fn first_page(
     let is_behind_the_end = |page: &EventPage| {
         query.cursor.is_some_and(|cursor| page.first_version > 0 && cursor > page.last_seq)
     };
-    if query.order == Order::Descending || !is_behind_the_end(&page) {
+    if query.descending || !is_behind_the_end(&page) {
         return Ok((page, false));
     }
     // A node that lacks the newest events finds the same. So this read is linearizable.
@@ -302,9 +302,7 @@ impl FromQuery for EventsRequest {
             from_seq: params.number("from_seq", i64::MIN..=i64::MAX)?,
             to_seq: params.number("to_seq", 0..=u64::MAX)?,
             cursor: params.number("cursor", 0..=u64::MAX)?,
-            order: params
-                .choice("order", &[("asc", Order::Ascending), ("desc", Order::Descending)])?
-                .unwrap_or_default(),
+            descending: params.choice("order", &[("asc", false), ("desc", true)])?.unwrap_or_default(),
             tail_offset: None,
             skip_taken_back: skips_taken_back(params)?,
             limit: params.number("limit", 1..=PAGE_MAX)?.unwrap_or(PAGE_DEFAULT),
@@ -316,7 +314,7 @@ impl FromQuery for EventsRequest {
             Some(Named::Cursor(_)) => Some("after"),
             _ => query.cursor.map(|_| "cursor"),
         };
-        let ascending = query.order == Order::Ascending;
+        let ascending = !query.descending;
         if let (true, Some(cursor), Some(_)) = (ascending, cursor, query.from_seq) {
             let message = format!("{cursor} and from_seq exclude each other with order=asc");
             return Err(ApiError::InvalidRequest(message));
@@ -339,8 +337,8 @@ impl EventsRequest {
         match named {
             // No event has the seq 0, so the page is empty if none was found.
             Named::Only(_) => {
-                let EventsQuery { order, skip_taken_back, .. } = self.query;
-                self.query = EventsQuery { order, skip_taken_back, ..event::only(seq.unwrap_or(0)) };
+                let EventsQuery { descending, skip_taken_back, .. } = self.query;
+                self.query = EventsQuery { descending, skip_taken_back, ..event::only(seq.unwrap_or(0)) };
             }
             Named::Cursor(_) => self.query.cursor = Some(seq.ok_or(ApiError::NoSuchEvent)?),
         }
@@ -376,10 +374,10 @@ fn skips_taken_back(params: &Query<'_>) -> Result<bool, ApiError> {
 /// Where to read on: after the last event of the page, or, if it has none, where the page would have begun.
 fn next_cursor(query: &EventsQuery, page: &EventPage) -> Option<u64> {
     let behind = page.events.last().map(|event| event.seq).or(query.cursor);
-    behind.or(match (query.order, query.from_seq) {
-        (Order::Descending, _) => None,
-        (Order::Ascending, Some(back)) if back < 0 => Some(page.last_seq.saturating_sub(back.unsigned_abs())),
-        (Order::Ascending, from) => Some(from.map_or(0, |from| from.unsigned_abs().saturating_sub(1))),
+    behind.or(match (query.descending, query.from_seq) {
+        (true, _) => None,
+        (false, Some(back)) if back < 0 => Some(page.last_seq.saturating_sub(back.unsigned_abs())),
+        (false, from) => Some(from.map_or(0, |from| from.unsigned_abs().saturating_sub(1))),
     })
 }
 

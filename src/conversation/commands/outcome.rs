@@ -1,12 +1,13 @@
 //! The outcomes of commands, and the description of a conversation.
 
 use bytes::Bytes;
+use serde::{Deserialize, Serialize};
 
 use crate::fork::Uncopied;
 use crate::replies::{ReplyId, ReplyInfo, ReplyStatus};
 
 /// Whether a conversation accepts writes.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub enum Status {
     #[default]
     Active,
@@ -24,7 +25,7 @@ impl Status {
 }
 
 /// Everything about a conversation except its messages.
-#[derive(Clone, PartialEq, Debug)]
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct Description {
     pub token_budget: u64,
     pub trigger_ratio: f64,
@@ -38,10 +39,13 @@ pub struct Description {
     pub created_at_ms: u64,
     pub updated_at_ms: u64,
     /// The version of the creation. It is not 0 if the id had an earlier life.
+    #[serde(default)]
     pub first_version: u64,
     /// When the conversation ends by itself.
+    #[serde(default)]
     pub expires_at_ms: Option<u64>,
     /// Every write moves that time to this long after its own. `None`: nothing moves it.
+    #[serde(default)]
     pub expires_after_ms: Option<u64>,
 }
 

@@ -27,6 +27,8 @@ mod summaries;
 mod turns;
 mod view;
 
+use serde::{Deserialize, Serialize};
+
 use self::assemble::{WindowParts, assemble};
 pub use self::compaction::{
     CompactionPlan, CompactionQuery, Harm, MAX_INPUT_TOKENS, MIN_INPUT_TOKENS, Source, SourceKind,
@@ -52,7 +54,7 @@ use super::record::runs::{History, HistoryError};
 use super::{Conversation, ConversationId};
 
 /// Which window is asked for.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct WindowQuery {
     /// Replaces the conversation's budget. It may be larger or smaller.
     pub budget_tokens: Option<u64>,
@@ -62,6 +64,7 @@ pub struct WindowQuery {
     pub explain: bool,
     /// The window is made into a request. Interrupted calls stay, so that the request can say so, and the
     /// plan has a `cut`.
+    #[serde(default)]
     pub for_request: bool,
 }
 
@@ -132,7 +135,7 @@ impl WindowPlan {
 }
 
 /// A message that must be in the window, but does not fit the budget.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct OverBudget {
     pub seq: u64,
     pub token_count: u32,
@@ -141,7 +144,7 @@ pub struct OverBudget {
 }
 
 /// From where on the window shows the log without gaps, and since when.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Cut {
     /// The first message after everything that is left out.
     pub seq: u64,
@@ -153,12 +156,34 @@ pub struct Cut {
 }
 
 /// A range of the log that the window shows.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(from = "SentSegment", into = "SentSegment")]
 pub enum Segment {
     /// Shown by the replacement of a compaction.
     Summary { from_seq: u64, to_seq: u64 },
     /// Shown by its own messages. Messages of which nothing is left do not end the range.
     Live { from_seq: u64, to_seq: u64 },
+}
+
+/// A [`Segment`] as nodes exchange it.
+#[derive(Serialize, Deserialize)]
+struct SentSegment {
+    is_summary: bool,
+    from_seq: u64,
+    to_seq: u64,
+}
+
+impl From<Segment> for SentSegment {
+    fn from(segment: Segment) -> Self {
+        let (Segment::Summary { from_seq, to_seq } | Segment::Live { from_seq, to_seq }) = segment;
+        Self { is_summary: matches!(segment, Segment::Summary { .. }), from_seq, to_seq }
+    }
+}
+
+impl From<SentSegment> for Segment {
+    fn from(SentSegment { is_summary, from_seq, to_seq }: SentSegment) -> Self {
+        if is_summary { Self::Summary { from_seq, to_seq } } else { Self::Live { from_seq, to_seq } }
+    }
 }
 
 /// A message of a window.
@@ -220,7 +245,7 @@ pub struct CallPlace {
 }
 
 /// Consecutive messages that are left out for the same reason, as a whole or in part.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct LeftOut {
     pub from_seq: u64,
     pub to_seq: u64,
@@ -228,7 +253,7 @@ pub struct LeftOut {
 }
 
 /// Why something is left out.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Reason {
     /// Older than the newest `limit` messages.
     OverLimit,
@@ -240,6 +265,8 @@ pub enum Reason {
     ExceedsBudget,
     /// Nothing is left that a model could be shown. The message is empty, all its parts are of skipped kinds,
     /// or its calls were interrupted.
+    // Version 0.1.0 has a reason of its own for tool results whose call was compacted away.
+    #[serde(alias = "CallCompacted")]
     MessageSkipped,
     /// Some parts are left out for one of these reasons. The others are in the window.
     PartsSkipped,

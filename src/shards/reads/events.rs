@@ -9,7 +9,7 @@ use crate::conversation::{
 };
 use crate::shards::blocking::run_blocking;
 use crate::shards::bodies::BodyReader;
-use crate::shards::{ChangePage, EventPage, EventsQuery, FoundEvent, Order, ReadError, StoredEvent};
+use crate::shards::{ChangePage, EventPage, EventsQuery, FoundEvent, ReadError, StoredEvent};
 use crate::store::GroupStore;
 
 /// Most changes in one page of a stream.
@@ -88,7 +88,7 @@ fn resolve(query: &EventsQuery, last_seq: u64, skipped: &TakenBack) -> EventRang
     let mut range = EventRange {
         from_seq: 1,
         to_seq: query.to_seq.unwrap_or(last_seq).min(last_seq),
-        newest_first: query.order == Order::Descending,
+        newest_first: query.descending,
         limit: query.limit,
         limit_bytes: query.limit_bytes,
     };
@@ -103,9 +103,9 @@ fn resolve(query: &EventsQuery, last_seq: u64, skipped: &TakenBack) -> EventRang
         Some(from) => from.unsigned_abs().max(1),
         None => 1,
     };
-    match (query.cursor, query.order) {
-        (Some(cursor), Order::Ascending) => range.from_seq = range.from_seq.max(cursor.saturating_add(1)),
-        (Some(cursor), Order::Descending) => range.to_seq = range.to_seq.min(cursor.saturating_sub(1)),
+    match (query.cursor, query.descending) {
+        (Some(cursor), false) => range.from_seq = range.from_seq.max(cursor.saturating_add(1)),
+        (Some(cursor), true) => range.to_seq = range.to_seq.min(cursor.saturating_sub(1)),
         (None, _) => {}
     }
     range
@@ -119,25 +119,24 @@ mod tests {
         EventsQuery { limit: 100, limit_bytes: 1 << 20, ..EventsQuery::default() }
     }
 
-    fn resolved(query: EventsQuery, last_seq: u64) -> (u64, u64, Order) {
+    fn resolved(query: EventsQuery, last_seq: u64) -> (u64, u64, bool) {
         let range = resolve(&query, last_seq, &TakenBack::NONE);
-        (range.from_seq, range.to_seq, if range.newest_first { Order::Descending } else { Order::Ascending })
+        (range.from_seq, range.to_seq, range.newest_first)
     }
 
     #[test]
     fn queries_resolve_to_inclusive_ranges() {
-        let asc = Order::Ascending;
-        assert_eq!(resolved(query(), 10), (1, 10, asc));
-        assert_eq!(resolved(EventsQuery { from_seq: Some(-3), ..query() }, 10), (8, 10, asc));
-        assert_eq!(resolved(EventsQuery { from_seq: Some(-30), ..query() }, 10), (1, 10, asc));
-        assert_eq!(resolved(EventsQuery { cursor: Some(4), ..query() }, 10), (5, 10, asc));
-        assert_eq!(resolved(EventsQuery { cursor: Some(99), ..query() }, 10), (100, 10, asc));
-        let desc = EventsQuery { cursor: Some(4), order: Order::Descending, ..query() };
-        assert_eq!(resolved(desc, 10), (1, 3, Order::Descending));
+        assert_eq!(resolved(query(), 10), (1, 10, false));
+        assert_eq!(resolved(EventsQuery { from_seq: Some(-3), ..query() }, 10), (8, 10, false));
+        assert_eq!(resolved(EventsQuery { from_seq: Some(-30), ..query() }, 10), (1, 10, false));
+        assert_eq!(resolved(EventsQuery { cursor: Some(4), ..query() }, 10), (5, 10, false));
+        assert_eq!(resolved(EventsQuery { cursor: Some(99), ..query() }, 10), (100, 10, false));
+        let desc = EventsQuery { cursor: Some(4), descending: true, ..query() };
+        assert_eq!(resolved(desc, 10), (1, 3, true));
         let tail = |offset, limit| EventsQuery { tail_offset: Some(offset), limit, ..query() };
-        assert_eq!(resolved(tail(0, 4), 10), (1, 10, Order::Descending));
-        assert_eq!(resolved(tail(8, 4), 10), (1, 2, Order::Descending));
-        assert_eq!(resolved(tail(10, 4), 10), (1, 0, Order::Descending));
-        assert_eq!(resolved(query(), 0), (1, 0, asc));
+        assert_eq!(resolved(tail(0, 4), 10), (1, 10, true));
+        assert_eq!(resolved(tail(8, 4), 10), (1, 2, true));
+        assert_eq!(resolved(tail(10, 4), 10), (1, 0, true));
+        assert_eq!(resolved(query(), 0), (1, 0, false));
     }
 }

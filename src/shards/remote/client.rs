@@ -87,8 +87,9 @@ impl<T: RequestTransport> Links for Client<T> {
         limit: Duration,
     ) -> BoxFuture<'a, Result<ReadOutcome, Unavailable>> {
         Box::pin(async move {
-            let answer: ReadAnswer = self.ask(to, Method::Read, ReadCall::from(read), limit).await?;
-            Ok(answer.into())
+            let body = vec![message_pack::encode(&ReadCall::from(read))];
+            let answer = self.0.call(to, Method::Read, body, limit).await?;
+            Ok(ReadAnswer::decode(&answer).map_err(undecodable)?.into())
         })
     }
 
@@ -101,7 +102,7 @@ impl<T: RequestTransport> Links for Client<T> {
     ) -> BoxFuture<'a, Result<u64, Unavailable>> {
         Box::pin(async move {
             let (wait_ms, replies) = (WAIT_MAX.as_millis() as u64, topic == Topic::Replies);
-            let call = WaitCall { id: id.as_str().to_owned(), seen, wait_ms, replies };
+            let call = WaitCall { id: id.clone(), seen, wait_ms, replies };
             let body = vec![message_pack::encode(&call)];
             let answer = self.0.call(to, Method::WaitBeyond, body, WAIT_MAX + WAIT_GRACE).await?;
             message_pack::decode::<u64>(&answer).map_err(undecodable)

@@ -3,7 +3,6 @@
 mod calls;
 pub(super) mod client;
 pub(super) mod codec;
-mod convert;
 pub(super) mod peers;
 mod service;
 #[cfg(test)]

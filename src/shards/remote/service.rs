@@ -8,10 +8,11 @@ use futures_util::future::join_all;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{timeout, timeout_at};
 
-use super::calls;
 use super::codec;
 use super::transport::{Method, unknown_method};
-use super::wire::{ErasureAnswer, ErasuresAnswer, ListAnswer, ListCall, ReadAnswer, ReadCall, WaitCall};
+use super::wire::{
+    ErasureAnswer, ErasuresAnswer, ListAnswer, ListCall, NoAnswer, ReadAnswer, ReadCall, WaitCall,
+};
 use crate::conversation::{ConversationId, GroupCommand};
 use crate::guarded_bytes::hold;
 use crate::peer::KNOWS_EXACT_COPIES;
@@ -76,7 +77,8 @@ impl Shards {
                 let call: ReadCall = message_pack::decode(&body).map_err(|e| e.to_string())?;
                 let mut permit = None;
                 let answer = self.serve_read(attached, call, &mut permit).await;
-                Ok(hold_permit(message_pack::encode(&answer.unwrap_or_else(ReadAnswer::from)), permit))
+                let answer = answer.unwrap_or_else(|error| ReadAnswer::None(error.into()));
+                Ok(hold_permit(message_pack::encode(&answer), permit))
             }
             Method::WaitBeyond => {
                 let call: WaitCall = message_pack::decode(&body).map_err(|e| e.to_string())?;
@@ -137,28 +139,29 @@ impl Shards {
         call: ReadCall,
         permit: &mut Option<OwnedSemaphorePermit>,
     ) -> Result<ReadAnswer, ReadError> {
-        let id = calls::id(&call.id)?;
-        let options = call.options();
-        let replica = attached.readable(group_of(&id)).ok_or(Unavailable::AskedStranger)?;
+        let (id, options) = (&call.id, call.options());
+        let replica = attached.readable(group_of(id)).ok_or(Unavailable::AskedStranger)?;
         if options.consistency == Consistency::Linearizable {
             let deadline = Deadline::after(self.0.request_timeout);
             match attached.confirm_leader(&*replica, &deadline).await {
                 Ok(()) => {}
                 Err(Missed { why: Unavailable::AskedFollower, leader }) => {
-                    return Ok(ReadAnswer::NotLeader { leader: leader.map(Into::into) });
+                    return Ok(ReadAnswer::None(NoAnswer::NotLeader { leader: leader.map(Into::into) }));
                 }
                 Err(Missed { why, .. }) => return Err(why.into()),
             }
         }
         let store = replica.store();
         let wait = call.wait().unwrap_or(MIN_VERSION_WAIT).min(MIN_VERSION_WAIT);
-        match attached.hasten_while(&replica, await_version(store, &id, options, wait)).await {
-            Err(ReadError::Unavailable(why)) => return Ok(ReadAnswer::Behind(why.to_string())),
+        match attached.hasten_while(&replica, await_version(store, id, options, wait)).await {
+            Err(ReadError::Unavailable(why)) => {
+                return Ok(ReadAnswer::None(NoAnswer::Behind(why.to_string())));
+            }
             reached => reached?,
         }
-        let question = call.question.into();
-        *permit = Some(self.acquire_permit_for(&question).await?);
-        Ok(self.answer(store, &id, &question).await?.into())
+        *permit = Some(self.acquire_permit_for(&call.question).await?);
+        let answer = self.answer(store, id, &call.question).await?;
+        Ok(answer.map_or(ReadAnswer::None(NoAnswer::Absent), ReadAnswer::Some))
     }
 
     /// As [`Self::acquire_read_permit`], for a question about one conversation.
@@ -198,10 +201,9 @@ impl Attached {
     }
 
     async fn serve_wait(&self, call: &WaitCall) -> Result<u64, ReadError> {
-        let id = calls::id(&call.id)?;
-        let replica = self.readable(group_of(&id)).ok_or(Unavailable::AskedStranger)?;
+        let replica = self.readable(group_of(&call.id)).ok_or(Unavailable::AskedStranger)?;
         let topic = if call.replies { Topic::Replies } else { Topic::Version };
-        let mut version = replica.store().watch_topic(&id, topic)?;
+        let mut version = replica.store().watch_topic(&call.id, topic)?;
         // Do not keep the replica's state in memory just for this wait.
         drop(replica);
         let wait = Duration::from_millis(call.wait_ms).min(WAIT_MAX);

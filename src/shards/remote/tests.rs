@@ -8,14 +8,18 @@ use proptest::option;
 use proptest::prelude::*;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use serde_json::Value;
 
 use super::codec;
 use super::transport::Method;
 use super::wire::*;
-use crate::conversation::{self, Outcome, Refusal, Uncopied, Written};
-use crate::shards::message_pack::{decode, encode};
+use crate::conversation::{ConversationId, Description, Outcome, Reason, Refusal, Status, Uncopied, Written};
+use crate::shards::message_pack::{Wide, decode, encode};
 use crate::shards::routing::links::{ErasureOutcome, ReadIndex, WriteOutcome};
-use crate::shards::{Erased, ErasurePage, ErasureStatus, ErasuresQuery, Obstacle, Unanswered, Unavailable};
+use crate::shards::types::question::{Answer, Question};
+use crate::shards::{
+    Erased, ErasurePage, ErasureStatus, ErasuresQuery, Obstacle, StoredEvent, Unanswered, Unavailable,
+};
 use crate::testing::hex;
 use crate::trace::Context;
 
@@ -99,7 +103,7 @@ fn golden_encodings() {
     ];
     assert_eq!(numbers.map(|method| method as u16), [16, 17, 18, 19, 20, 21, 22, 23]);
     let call = ReadCall {
-        id: "a".into(),
+        id: ConversationId::parse("a").unwrap(),
         linearizable: true,
         min_version: None,
         wait_ms: None,
@@ -107,7 +111,46 @@ fn golden_encodings() {
     };
     let map = "84a26964a161ac6c696e656172697a61626c65c3ab6d696e5f76657273696f6ec0a87175657374696f6ea756657273696f6e";
     assert_eq!(hex(&encode(&call)), map);
-    assert_eq!(hex(&encode(&Node::from(1u128 << 64 | 2))), "920102");
+    assert_eq!(hex(&encode(&Wide::from(1u128 << 64 | 2))), "920102");
+}
+
+/// The examples of a type in `reads.golden`, as MessagePack. Checks that each keeps all its fields.
+fn golden<T: Serialize + DeserializeOwned>(name: &str) -> Vec<Bytes> {
+    let lines =
+        include_str!("reads.golden").lines().filter_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
+    let encoded = |json: &str| {
+        let bytes = encode(&serde_json::from_str::<T>(json).expect(json));
+        let again = serde_json::to_value(decode::<T>(&bytes).expect(json)).unwrap();
+        assert!(contains(&again, &serde_json::from_str(json).unwrap()), "{json} became {again}");
+        bytes
+    };
+    let all: Vec<Bytes> = lines.map(encoded).collect();
+    assert!(!all.is_empty(), "{name} has no example");
+    all
+}
+
+/// Whether `new` is `old`, apart from added fields.
+fn contains(new: &Value, old: &Value) -> bool {
+    match (new, old) {
+        (Value::Object(new), Value::Object(old)) => {
+            old.iter().all(|(name, old)| new.get(name).is_some_and(|new| contains(new, old)))
+        }
+        (Value::Array(new), Value::Array(old)) => {
+            new.len() == old.len() && new.iter().zip(old).all(|(new, old)| contains(new, old))
+        }
+        _ => new == old,
+    }
+}
+
+#[test]
+fn reads_keep_their_names() {
+    golden::<Question>("Question");
+    golden::<WaitCall>("WaitCall");
+    golden::<ListCall>("ListCall");
+    golden::<ListAnswer>("ListAnswer");
+    for bytes in [golden::<Answer>("Answer"), golden::<NoAnswer>("NoAnswer")].concat() {
+        assert_eq!(encode(&ReadAnswer::decode(&bytes).unwrap()), bytes);
+    }
 }
 
 /// What a newer version of this call may look like.
@@ -137,7 +180,7 @@ fn unknown_members_are_ignored_and_unknown_questions_refused() {
     };
     let known: ReadCall =
         decode(&encode(&newer(NewerQuestion::Usage { at_version: 3, in_detail: true }))).unwrap();
-    assert_eq!(known.question, Question::Usage { at_version: 3 });
+    assert!(matches!(known.question, Question::Usage { at_version: 3 }));
     assert_eq!((known.id.as_str(), known.min_version), ("chat", Some(3)));
     assert!(decode::<ReadCall>(&encode(&newer(NewerQuestion::Summary))).is_err());
 }
@@ -147,9 +190,9 @@ fn a_window_of_the_first_release_has_a_reason_more() {
     assert_eq!(decode::<Reason>(&encode(&"CallCompacted")).unwrap(), Reason::MessageSkipped);
 }
 
-/// Older nodes have never seen the members that came with lives of ids.
+/// Older nodes cannot decode the outcome that came with lives of ids.
 #[test]
-fn a_description_has_no_more_members_than_it_needs() {
+fn a_plain_description_keeps_its_first_encoding() {
     let plain = Description {
         token_budget: 1,
         trigger_ratio: 0.5,
@@ -164,14 +207,8 @@ fn a_description_has_no_more_members_than_it_needs() {
         expires_at_ms: None,
         expires_after_ms: None,
     };
-    assert_eq!(encode(&plain)[0], 0x89, "a map of 9 members");
     let of_life = Description { first_version: 1, expires_at_ms: Some(6), ..plain.clone() };
-    assert_eq!(encode(&of_life)[0], 0x8b);
-    let reply = |description: Description| Outcome::Settled {
-        created: true,
-        changed: true,
-        description: description.into(),
-    };
+    let reply = |description: Description| Outcome::Settled { created: true, changed: true, description };
     assert_eq!(reply(plain).encode()[..2], [1, 0]);
     assert_eq!(reply(of_life).encode()[..2], [1, 8]);
 }
@@ -193,7 +230,7 @@ fn the_state_of_an_erasure_survives_a_round_trip() {
     survives(&ErasureAnswer::Known(status));
     for answer in [
         ErasureAnswer::Unknown,
-        ErasureAnswer::NotLeader { leader: Some(Node::from(5)) },
+        ErasureAnswer::NotLeader { leader: Some(Wide::from(5)) },
         ErasureAnswer::Unavailable("no".into()),
         ErasureAnswer::Internal("no".into()),
     ] {
@@ -208,7 +245,7 @@ fn a_page_of_erasures_survives_a_round_trip() {
     survives(&ErasuresQuery { group: 1, after: 2, since_ms: 3 });
     for answer in [
         ErasuresAnswer::Page(page),
-        ErasuresAnswer::NotLeader { leader: Some(Node::from(5)) },
+        ErasuresAnswer::NotLeader { leader: Some(Wide::from(5)) },
         ErasuresAnswer::Unavailable("no".into()),
     ] {
         survives(&answer);
@@ -218,7 +255,7 @@ fn a_page_of_erasures_survives_a_round_trip() {
 
 #[test]
 fn bodies_travel_as_bytes() {
-    let event = Event {
+    let event = StoredEvent {
         seq: 1,
         body: Bytes::from(vec![0xff; 100]),
         token_count: 2,
@@ -255,153 +292,10 @@ prop_compose! {
     }
 }
 
-prop_compose! {
-    fn event()(seq: u64, body in bytes(), token_count: u32, inserted_at_ms: u64, taken_back: bool) -> Event {
-        Event { seq, body, token_count, inserted_at_ms, taken_back }
-    }
-}
-
-fn question() -> impl Strategy<Value = Question> {
-    prop_oneof![
-        Just(Question::Describe),
-        Just(Question::Version),
-        any::<(Option<u64>, Option<u64>, bool, bool)>().prop_map(
-            |(budget_tokens, at_version, explain, for_request)| {
-                Question::Window(WindowAsked { budget_tokens, at_version, explain, for_request })
-            }
-        ),
-        any::<u64>().prop_map(|at_version| Question::Usage { at_version }),
-        any::<(Option<i64>, Option<u64>, Option<u64>, bool, Option<u64>, u64, u64)>().prop_map(
-            |(from_seq, to_seq, cursor, descending, tail_offset, limit, limit_bytes)| {
-                Question::Events(EventsAsked {
-                    from_seq,
-                    to_seq,
-                    cursor,
-                    descending,
-                    tail_offset,
-                    skip_taken_back: descending,
-                    limit,
-                    limit_bytes,
-                })
-            }
-        ),
-        any::<(u64, u64)>()
-            .prop_map(|(after_version, limit_bytes)| { Question::Changes { after_version, limit_bytes } }),
-        any::<(u64, u64)>().prop_map(|(first, limit)| Question::Digests { first, limit }),
-        any::<u64>().prop_map(|event_id| Question::FindEvent { event_id }),
-        any::<u64>().prop_map(|at_seq| Question::Fork { at_seq }),
-        vec(any::<u64>(), 0..5).prop_map(Question::Bodies),
-        any::<u64>().prop_map(Question::AtPlace),
-        any::<([u8; 16], u64)>().prop_map(|(source, at_seq)| Question::ForkOf { source, at_seq }),
-    ]
-}
-
-fn reason() -> impl Strategy<Value = Reason> {
-    proptest::sample::select(conversation::Reason::ALL.map(Reason::from).to_vec())
-}
-
-prop_compose! {
-    fn window()(
-        (version, used_tokens, needs_compaction) in any::<(u64, u64, bool)>(),
-        segments in vec(any::<(bool, u64, u64)>(), 0..3),
-        messages in vec((event(), any::<Option<u64>>()), 0..3),
-        left_out in vec((any::<u64>(), any::<u64>(), reason()), 0..3),
-        over_budget in option::of(any::<(u64, u32, u64)>()),
-        cut in option::of(any::<(u64, u64, u64)>()),
-        notes in vec(any::<(u64, String)>(), 0..3),
-    ) -> Window {
-        let segment = |(is_summary, from_seq, to_seq)| Segment { is_summary, from_seq, to_seq };
-        let message = |(event, to_seq): (Event, _)| WindowMessage {
-            seq: event.seq, to_seq, body: event.body, token_count: event.token_count,
-            inserted_at_ms: event.inserted_at_ms,
-        };
-        let left = |(from_seq, to_seq, reason)| LeftOut { from_seq, to_seq, reason };
-        Window {
-            version, used_tokens, needs_compaction,
-            over_budget: over_budget
-                .map(|(seq, token_count, budget_tokens)| OverBudget { seq, token_count, budget_tokens }),
-            cut: cut.map(|(seq, version, rebound)| Cut { seq, version, rebound }),
-            segments: segments.into_iter().map(segment).collect(),
-            messages: messages.into_iter().map(message).collect(),
-            left_out: left_out.into_iter().map(left).collect(),
-            compaction_due: needs_compaction,
-            cut_to: cut.map(|_| 0.5),
-            summaries_left_out: vec![(used_tokens, version)],
-            notes: notes.into_iter().map(|(seq, text)| WindowNote { seq, text }).collect(),
-        }
-    }
-}
-
-fn change() -> impl Strategy<Value = StreamedVersion> {
-    prop_oneof![
-        (any::<u64>(), event()).prop_map(|(version, event)| StreamedVersion::Event { version, event }),
-        any::<(u64, u64, u64)>().prop_map(|(version, from_seq, to_seq)| StreamedVersion::Compaction {
-            version,
-            from_seq,
-            to_seq
-        }),
-        any::<u64>().prop_map(|version| StreamedVersion::Settings { version }),
-        any::<u64>().prop_map(|version| StreamedVersion::Tombstoned { version }),
-        any::<(u64, u64, u64)>().prop_map(|(version, from_seq, to_seq)| StreamedVersion::Rewound {
-            version,
-            from_seq,
-            to_seq
-        }),
-        any::<(u64, u64)>().prop_map(|(version, seq)| StreamedVersion::EventErased { version, seq }),
-    ]
-}
-
-fn answer() -> impl Strategy<Value = ReadAnswer> {
-    prop_oneof![
-        Just(ReadAnswer::Absent),
-        description().prop_map(ReadAnswer::Description),
-        any::<u64>().prop_map(ReadAnswer::Version),
-        window().prop_map(ReadAnswer::Window),
-        any::<(u64, bool)>().prop_map(|(used_tokens, needs_compaction)| {
-            ReadAnswer::Usage { used_tokens, needs_compaction }
-        }),
-        (vec(event(), 0..3), any::<(bool, u64, u64)>(), status(), life()).prop_map(
-            |(events, (has_more, version, last_seq), status, (first_version, ..))| {
-                ReadAnswer::Events(EventPage { events, has_more, version, last_seq, status, first_version })
-            }
-        ),
-        (vec(change(), 0..3), any::<u64>(), status(), life()).prop_map(
-            |(changes, version, status, (first_version, ..))| {
-                ReadAnswer::Changes(ChangePage { changes, version, status, first_version })
-            }
-        ),
-        option::of(any::<u128>()).prop_map(|leader| ReadAnswer::NotLeader { leader: leader.map(Node::from) }),
-        ".{0,20}".prop_map(ReadAnswer::Unavailable),
-        ".{0,20}".prop_map(ReadAnswer::Behind),
-        ".{0,20}".prop_map(ReadAnswer::ArchiveUnavailable),
-        any::<u64>().prop_map(|bytes_max| ReadAnswer::WindowTooLarge { bytes_max }),
-        any::<(Option<u64>, Vec<u64>, u64)>().prop_map(|(seq, earlier, version)| ReadAnswer::FoundEvent {
-            seq,
-            earlier,
-            version
-        }),
-        (any::<(u64, u64)>(), option::of(any::<u64>()), vec(any::<(u64, u64)>(), 0..5)).prop_map(
-            |((first_version, version), archived_version, digests)| ReadAnswer::Digests(DigestPage {
-                version,
-                archived_version,
-                digests,
-                first_version
-            })
-        ),
-        any::<(u64, u64)>()
-            .prop_map(|(requested, current)| { ReadAnswer::VersionInFuture { requested, current } }),
-        ".{0,20}".prop_map(ReadAnswer::Internal),
-        bytes().prop_map(ReadAnswer::Fork),
-        vec(bytes(), 0..3).prop_map(ReadAnswer::Bodies),
-        ".{0,20}".prop_map(ReadAnswer::AtPlace),
-        description().prop_map(ReadAnswer::ForkOf),
-    ]
-}
-
 fn reply() -> impl Strategy<Value = Outcome> {
     prop_oneof![
         (any::<(bool, bool)>(), description()).prop_map(|((created, changed), description)| {
-            Outcome::Settled { created, changed, description: description.into() }
+            Outcome::Settled { created, changed, description }
         }),
         (any::<(u64, u64, u64, bool)>(), vec(any::<u32>(), 0..9)).prop_map(
             |((first_seq, last_seq, version, deduped), token_counts)| {
@@ -496,40 +390,10 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 200, ..ProptestConfig::default() })]
 
     #[test]
-    fn reads_survive_a_round_trip(
-        id in ".{0,20}", linearizable: bool, min_version: Option<u64>, wait_ms: Option<u64>,
-        question in question(), answer in answer(),
-    ) {
-        survives(&ReadCall { id, linearizable, min_version, wait_ms, question });
-        survives(&answer);
-    }
-
-    #[test]
-    fn lists_survive_a_round_trip(
-        groups: Vec<u16>, linearizable: bool, text: Option<String>, status in option::of(status()),
-        metadata: Vec<(String, String)>, limit: u64, conversations in vec((".{0,9}", description()), 0..3),
-    ) {
-        let (prefix, cursor) = (text.clone(), text.clone());
-        survives(&ListCall { groups, linearizable, prefix, status, metadata, cursor, limit });
-        survives(&ListAnswer::Page { conversations, upto: text });
-        survives(&WaitCall { id: "chat".into(), seen: limit, wait_ms: 1, replies: true });
-    }
-
-    #[test]
     fn outcomes_survive_a_round_trip(outcome in outcome(), indexes in vec(index(), 0..9), groups: Vec<u16>) {
         prop_assert_eq!(WriteOutcome::decode(outcome.encode()), Ok(outcome));
         prop_assert_eq!(codec::read_indexes(codec::indexes(&indexes)), Ok(indexes));
         prop_assert_eq!(codec::read_groups(codec::groups(&groups)), Ok(groups));
-    }
-
-    #[test]
-    fn domain_values_survive_a_round_trip(window in window(), description in description(), answer in answer()) {
-        prop_assert_eq!(&Window::from(crate::shards::Window::from(window.clone())), &window);
-        let there = conversation::Description::from(description.clone());
-        prop_assert_eq!(&Description::from(there), &description);
-        if let ReadAnswer::Changes(page) = answer {
-            prop_assert_eq!(&ChangePage::from(crate::shards::ChangePage::from(page.clone())), &page);
-        }
     }
 
     #[test]
@@ -545,7 +409,7 @@ proptest! {
 
     #[test]
     fn any_bytes_are_decoded_or_refused(mut bytes in vec(any::<u8>(), 0..300), versioned: bool) {
-        let _ = (decode::<ReadCall>(&bytes), decode::<ReadAnswer>(&bytes), decode::<WaitCall>(&bytes));
+        let _ = (decode::<ReadCall>(&bytes), ReadAnswer::decode(&bytes), decode::<WaitCall>(&bytes));
         let _ = (decode::<ListCall>(&bytes), decode::<ListAnswer>(&bytes));
         if let Some(first) = bytes.first_mut().filter(|_| versioned) {
             *first = 1;
@@ -557,10 +421,12 @@ proptest! {
     }
 
     #[test]
-    fn damaged_answers_are_decoded_or_refused(answer in answer(), at: prop::sample::Index, damage in 1..=255u8) {
-        let mut bytes = encode(&answer).to_vec();
+    fn damaged_answers_are_decoded_or_refused(
+        answer in proptest::sample::select(golden::<Answer>("Answer")), at: prop::sample::Index, damage in 1..=255u8,
+    ) {
+        let mut bytes = answer.to_vec();
         let at = at.index(bytes.len());
         bytes[at] ^= damage;
-        let _ = decode::<ReadAnswer>(&bytes);
+        let _ = ReadAnswer::decode(&bytes);
     }
 }

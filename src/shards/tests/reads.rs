@@ -12,8 +12,9 @@ use crate::conversation::{Action, EventId, MAX_METADATA_BYTES, Put, Status, Wind
 use crate::peer::KNOWS_LIVES;
 use crate::shards::Window;
 use crate::shards::remote::transport::Method;
-use crate::shards::remote::wire::{Question, ReadCall};
+use crate::shards::remote::wire::ReadCall;
 use crate::shards::routing::placement::{Placement, group_of};
+use crate::shards::types::question::Question;
 use crate::shards::types::reads::MIN_VERSION_WAIT;
 use crate::shards::{EventsQuery, FoundEvent, ReadError, ReadOptions, Readiness, message_pack};
 
@@ -391,7 +392,6 @@ async fn answers_keep_their_permits_until_they_are_sent() {
     let put = Action::Put(Put { metadata: Some(metadata.into()), ..Put::default() });
     cluster.node(1).propose(&id, put).await.unwrap();
     let question = Question::Describe;
-    let id = id.as_str().to_owned();
     let call = ReadCall { id, linearizable: false, min_version: None, wait_ms: None, question };
     let read = || cluster.node(1).serve(Method::Read as u16, message_pack::encode(&call));
     let mut unsent = join_all((0..64).map(|_| read())).await;

@@ -50,14 +50,16 @@ pub struct Cursor {
 }
 
 /// The digests of consecutive versions.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DigestPage {
     /// The version of the conversation's creation.
+    #[serde(default)]
     pub first_version: u64,
     /// The conversation's version when the digests were computed.
     pub version: u64,
     pub archived_version: Option<u64>,
     /// One for each version from the first one asked for, or from the creation if that is later.
+    #[serde(with = "message_pack::halves")]
     pub digests: Vec<u128>,
 }
 

@@ -1,6 +1,13 @@
 //! The questions that a node that hosts a conversation's group can answer, and their answers.
+//!
+//! Nodes of adjacent versions exchange these types and all that they contain, as MessagePack maps.
+//! `remote/reads.golden` has an example of each.
+//! - Names of fields and variants must not change.
+//! - New fields need `#[serde(default)]`. Older nodes ignore them.
+//! - An unknown variant makes the whole message invalid, so send a new one only once all nodes know it.
 
 use bytes::Bytes;
+use serde::{Deserialize, Serialize};
 
 use super::backup::{Cursor, DigestPage, Excerpt};
 use super::reads::{
@@ -11,7 +18,7 @@ use crate::conversation::{ConversationId, Description, Fork, Harm, IdDigest, Rep
 use crate::shards::Edits;
 
 /// What is asked about one conversation. The answer is the variant of [`Answer`] in the same place.
-#[derive(Debug)]
+#[derive(Debug, Serialize, Deserialize)]
 pub(in crate::shards) enum Question {
     Describe,
     Version,
@@ -73,7 +80,7 @@ impl Question {
 }
 
 /// What is said about one conversation, if it exists.
-#[derive(Debug)]
+#[derive(Debug, Serialize, Deserialize)]
 pub(in crate::shards) enum Answer {
     Description(Description),
     Version(u64),
@@ -87,9 +94,33 @@ pub(in crate::shards) enum Answer {
     Excerpt(Excerpt),
     FoundEvent(FoundEvent),
     Edits(Edits),
-    Fork(Box<Fork>),
+    Fork(#[serde(with = "fork")] Box<Fork>),
     Bodies(Vec<Bytes>),
     AtPlace(ConversationId),
     ForkOf(Description),
-    Replies(RepliesPage),
+    Replies(#[serde(with = "replies")] RepliesPage),
 }
+
+/// Defines a module for `#[serde(with)]` that sends a value in its own binary encoding.
+macro_rules! encoded {
+    ($module:ident, $type:ident) => {
+        mod $module {
+            use serde::{Deserializer, Serializer, de::Error};
+
+            use super::*;
+
+            pub(super) fn serialize<S: Serializer>(value: &$type, to: S) -> Result<S::Ok, S::Error> {
+                value.encode().serialize(to)
+            }
+
+            pub(super) fn deserialize<'de, D: Deserializer<'de>, T: From<$type>>(
+                from: D,
+            ) -> Result<T, D::Error> {
+                $type::decode(Bytes::deserialize(from)?).map(T::from).map_err(Error::custom)
+            }
+        }
+    };
+}
+
+encoded!(fork, Fork);
+encoded!(replies, RepliesPage);

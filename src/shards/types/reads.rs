@@ -1,4 +1,6 @@
 //! Reads of one conversation: how fresh they must be, what they ask for, and what they return.
+//!
+//! Nodes exchange the types that derive `Serialize`. [`super::question`] says how they may change.
 
 use std::time::Duration;
 
@@ -29,10 +31,12 @@ pub struct ReadOptions {
 }
 
 /// Asks for a window.
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(transparent)]
 pub struct WindowRead {
     pub query: WindowQuery,
     /// What the caller still has of an earlier window, in order. The answer may leave these messages out.
+    #[serde(skip)]
     pub known: Vec<Stretch>,
 }
 
@@ -62,11 +66,12 @@ pub struct Skipped {
 }
 
 /// A window that is ready to be sent.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Window {
     pub version: u64,
     pub used_tokens: u64,
     pub needs_compaction: bool,
+    #[serde(default)]
     pub compaction_due: bool,
     /// A message that had to be included but does not fit into the budget.
     pub over_budget: Option<OverBudget>,
@@ -79,21 +84,25 @@ pub struct Window {
     /// Only if the query asked for an explanation.
     pub left_out: Vec<LeftOut>,
     /// The ranges of the summaries among that.
+    #[serde(default)]
     pub summaries_left_out: Vec<(u64, u64)>,
+    #[serde(default)]
     pub notes: Vec<WindowNote>,
+    #[serde(skip)]
     pub skipped: Vec<Skipped>,
     /// One for each of `messages`, if this node has planned the window: see [`Stretch`].
+    #[serde(skip)]
     pub(in crate::shards) fingerprints: Vec<Option<u64>>,
 }
 
 /// Says how a message was reduced to fit the window.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct WindowNote {
     pub seq: u64,
     pub text: String,
 }
 
-/// Asks for the next summary to write. Sent between nodes as it is.
+/// Asks for the next summary to write.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CompactionAsked {
     pub query: CompactionQuery,
@@ -101,7 +110,7 @@ pub struct CompactionAsked {
     pub estimator: String,
 }
 
-/// The next summary to write. Sent between nodes as it is.
+/// The next summary to write.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CompactionStep {
     pub from_seq: u64,
@@ -112,14 +121,14 @@ pub struct CompactionStep {
 }
 
 /// How full a window is.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Usage {
     pub used_tokens: u64,
     pub needs_compaction: bool,
 }
 
 /// One message of a window. `body` is a JSON object without its braces.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct WindowMessage {
     pub seq: u64,
     /// For the messages of a summary: the last seq that the summary covers.
@@ -130,37 +139,31 @@ pub struct WindowMessage {
 }
 
 /// One event of the log. `body` is a JSON object without its braces.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct StoredEvent {
     pub seq: u64,
     pub body: Bytes,
     pub token_count: u32,
     pub inserted_at_ms: u64,
     /// It was rewound. Never set in streams, which deliver the rewind itself.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub taken_back: bool,
 }
 
 /// The newest event with an id that a client gave.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FoundEvent {
     /// `None` if no event has it.
     pub seq: Option<u64>,
     /// Older events with the same id, oldest first.
+    #[serde(default)]
     pub earlier: Vec<u64>,
     /// The conversation's version when the event was looked for.
     pub version: u64,
 }
 
-/// Order of a page of events.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub enum Order {
-    #[default]
-    Ascending,
-    Descending,
-}
-
 /// Which page of the log to read.
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct EventsQuery {
     /// Inclusive. A negative number counts from the end: -100 is for the last 100.
     pub from_seq: Option<i64>,
@@ -168,10 +171,11 @@ pub struct EventsQuery {
     pub to_seq: Option<u64>,
     /// Exclusive: a lower bound if ascending, an upper bound if descending.
     pub cursor: Option<u64>,
-    pub order: Order,
+    pub descending: bool,
     /// Skip this many of the newest events, then return the newest page in chronological order.
     pub tail_offset: Option<u64>,
     /// Leave out rewound events. They do not count for `tail_offset` or a negative `from_seq` either.
+    #[serde(default)]
     pub skip_taken_back: bool,
     /// Most events to return.
     pub limit: usize,
@@ -180,7 +184,7 @@ pub struct EventsQuery {
 }
 
 /// A page of the log.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct EventPage {
     pub events: Vec<StoredEvent>,
     pub has_more: bool,
@@ -188,6 +192,7 @@ pub struct EventPage {
     pub last_seq: u64,
     pub status: Status,
     /// The version of the conversation's creation. It is not 0 if the id had an earlier life.
+    #[serde(default)]
     pub first_version: u64,
 }
 
@@ -202,12 +207,13 @@ impl EventPage {
 pub type StreamedVersion = crate::conversation::StreamedVersion<StoredEvent>;
 
 /// Consecutive changes after a version.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct ChangePage {
     pub changes: Vec<StreamedVersion>,
     /// The conversation's version when the page was read.
     pub version: u64,
     pub status: Status,
     /// As in [`EventPage`].
+    #[serde(default)]
     pub first_version: u64,
 }
