@@ -1,25 +1,44 @@
 //! What the kind of a part means for windows, in the spelling of any vendor.
 //!
 //! A kind is the `type` of a part, or a label that intake gives where the `type` does not tell enough. See
-//! [`PartKind`](crate::PartKind).
+//! [`PartKind`].
 
 use super::message::{StoredPart, ToolLink};
+use super::part::PartKind;
 
-/// Whether models are never shown such a part: markers and data of user interfaces, and blank texts.
-pub(crate) fn is_silent(kind: &str) -> bool {
-    matches!(kind, "step-start" | "text-blank" | "cachePoint")
-        || kind.starts_with("data-")
-        || kind.starts_with("source-")
+/// One bit for each well-known kind that is neither silent, nor reasoning, nor a whole exchange. Planning asks
+/// about every part of a window, and comparing names would take a third of its time.
+const ORDINARY: u32 = 0b0_1100_1111_0011_1111;
+
+#[inline]
+fn is_special(kind: &PartKind, by_name: fn(&str) -> bool) -> bool {
+    !matches!(kind, PartKind::Known(code) if ORDINARY >> code & 1 == 1) && by_name(kind.as_str())
 }
 
-pub(crate) fn is_reasoning(kind: &str) -> bool {
-    kind.starts_with("reasoning") || matches!(kind, "thinking" | "redacted_thinking" | "thought")
+/// Whether models are never shown such a part: markers and data of user interfaces, and blank texts.
+#[inline]
+pub(crate) fn is_silent(kind: &PartKind) -> bool {
+    is_special(kind, |kind| {
+        matches!(kind, "step-start" | "text-blank" | "cachePoint")
+            || kind.starts_with("data-")
+            || kind.starts_with("source-")
+    })
+}
+
+#[inline]
+pub(crate) fn is_reasoning(kind: &PartKind) -> bool {
+    is_special(kind, |kind| {
+        kind.starts_with("reasoning") || matches!(kind, "thinking" | "redacted_thinking" | "thought")
+    })
 }
 
 /// Whether the vendor signs this reasoning together with everything before it. The vendor refuses it if
 /// anything before it has changed.
-pub(crate) fn is_signed(kind: &str) -> bool {
-    matches!(kind, "thinking" | "redacted_thinking" | "reasoningContent" | "reasoning-signed")
+#[inline]
+pub(crate) fn is_signed(kind: &PartKind) -> bool {
+    is_special(kind, |kind| {
+        matches!(kind, "thinking" | "redacted_thinking" | "reasoningContent" | "reasoning-signed")
+    })
 }
 
 /// Whether this is the result of a tool that the vendor runs itself, such as `web_search_tool_result`.
@@ -43,8 +62,9 @@ pub(crate) fn is_of_interface(kind: &str) -> bool {
 }
 
 /// Whether a part holds a call and its result, so that no other part has to answer it.
-pub(crate) fn is_whole_exchange(kind: &str) -> bool {
-    is_of_interface(kind) && !kind.ends_with(UNANSWERED)
+#[inline]
+pub(crate) fn is_whole_exchange(kind: &PartKind) -> bool {
+    is_special(kind, |kind| is_of_interface(kind) && !kind.ends_with(UNANSWERED))
 }
 
 /// Names for a part in `skip_kinds`, beside the beginning of its type.
@@ -52,7 +72,7 @@ fn aliases(part: &StoredPart) -> [&'static str; 2] {
     match part.tool {
         ToolLink::Call => ["tool", "tool_call"],
         ToolLink::Result(_) => ["tool", "tool_result"],
-        ToolLink::None if is_reasoning(part.kind.as_str()) => ["reasoning", "reasoning"],
+        ToolLink::None if is_reasoning(&part.kind) => ["reasoning", "reasoning"],
         ToolLink::None => ["", ""],
     }
 }
@@ -63,4 +83,19 @@ pub(crate) fn is_skipped(skip_kinds: &[String], part: &StoredPart) -> bool {
         part.kind.as_str().starts_with(skipped.as_str()) || aliases(part).contains(&skipped.as_str())
     };
     skip_kinds.iter().any(names)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_code_means_the_same_as_its_name() {
+        for known in (0..).map_while(PartKind::from_code) {
+            let named = PartKind::Other(known.as_str().into());
+            for is in [is_silent, is_reasoning, is_signed, is_whole_exchange] {
+                assert_eq!(is(&known), is(&named), "{named:?}");
+            }
+        }
+    }
 }

@@ -279,7 +279,7 @@ impl RecentCalls {
                         part,
                         exchange: recent.exchange,
                         digest: None,
-                        answered: is_whole_exchange(stored.kind.as_str()),
+                        answered: is_whole_exchange(&stored.kind),
                     }),
                     ToolLink::Result(Some(call)) => recent.mark_answered(seq, call),
                     ToolLink::Result(None) | ToolLink::None => {}

@@ -28,7 +28,7 @@ impl Side {
 
     fn of_parts(speaker: Side, parts: &[StoredPart]) -> Option<Side> {
         let (mut results, mut named, mut others) = (false, false, false);
-        for part in parts.iter().filter(|part| !is_silent(part.kind.as_str())) {
+        for part in parts.iter().filter(|part| !is_silent(&part.kind)) {
             let is_result = is_result_for_others(part);
             results |= is_result;
             named |= is_result && part.tool != ToolLink::Result(None);
@@ -46,8 +46,8 @@ impl Side {
 /// Whether a part is the result of a call in another message, or of an unknown call.
 fn is_result_for_others(part: &StoredPart) -> bool {
     match part.tool {
-        ToolLink::Result(Some(call)) => call.back > 0 && !is_whole_exchange(part.kind.as_str()),
-        ToolLink::Result(None) => !is_whole_exchange(part.kind.as_str()),
+        ToolLink::Result(Some(call)) => call.back > 0 && !is_whole_exchange(&part.kind),
+        ToolLink::Result(None) => !is_whole_exchange(&part.kind),
         _ => false,
     }
 }

@@ -78,7 +78,7 @@ impl Outline {
     fn add(&mut self, kind: &PartKind, tool: ToolLink) {
         let Some(part_kinds) = &mut self.part_kinds else { return };
         let tool = if matches!(tool, ToolLink::Result(_)) { ToolLink::Result(None) } else { tool };
-        if is_silent(kind.as_str()) || part_kinds.iter().any(|part| part.tool == tool && part.kind == *kind) {
+        if is_silent(kind) || part_kinds.iter().any(|part| part.tool == tool && part.kind == *kind) {
             return;
         }
         if part_kinds.len() == PART_KINDS_MAX {

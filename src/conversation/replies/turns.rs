@@ -52,9 +52,9 @@ impl ChangeTo<'_> {
 /// Whether the user says something. Some providers put tool results into messages with the user's role.
 fn begins_turn(message: &NewMessage) -> bool {
     let (mut says, mut answers_call) = (false, false);
-    for part in message.parts.iter().filter(|part| !is_silent(part.kind.as_str())) {
+    for part in message.parts.iter().filter(|part| !is_silent(&part.kind)) {
         match part.tool {
-            ToolRef::Result(id) if !is_whole_exchange(part.kind.as_str()) => answers_call |= id.is_some(),
+            ToolRef::Result(id) if !is_whole_exchange(&part.kind) => answers_call |= id.is_some(),
             _ => says = true,
         }
     }

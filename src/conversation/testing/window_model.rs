@@ -83,8 +83,7 @@ impl Model {
         let counts = |seq: &u64| !log.is_taken_back(*seq) && (covered(*seq) || log.who(*seq).is_some());
         let newest = (1..=log.messages.len() as u64).rev().find(counts);
         log.edit(&mut pieces, newest.is_some_and(covered));
-        let says_something =
-            |message: &NewMessage| !message.parts.iter().all(|part| is_silent(part.kind.as_str()));
+        let says_something = |message: &NewMessage| !message.parts.iter().all(|part| is_silent(&part.kind));
         let blocks = self.blocks(version, &says_something);
         let leads = summaries.first().is_some_and(|(from, _, replacement)| {
             *from == 1 && replacement.first().is_some_and(|message| message.role == RoleKind::System)
@@ -122,7 +121,7 @@ impl Log<'_> {
     }
 
     fn is_silent(&self, at: PartAt) -> bool {
-        is_silent(self.parts(at.0)[at.1].kind.as_str())
+        is_silent(&self.parts(at.0)[at.1].kind)
     }
 
     /// Whether a part is kept as a result. An exchange that answers no earlier call is kept as a call.
@@ -145,10 +144,9 @@ impl Log<'_> {
             RoleKind::Other => Who::Assistant,
         };
         let (mut results, mut named, mut others) = (0, 0, 0);
-        for (n, part) in self.parts(seq).iter().enumerate().filter(|(_, part)| !is_silent(part.kind.as_str()))
-        {
+        for (n, part) in self.parts(seq).iter().enumerate().filter(|(_, part)| !is_silent(&part.kind)) {
             let own = self.links.get(&(seq, n)).is_some_and(|call| call.0 == seq);
-            if self.is_result((seq, n)) && !own && !is_whole_exchange(part.kind.as_str()) {
+            if self.is_result((seq, n)) && !own && !is_whole_exchange(&part.kind) {
                 results += 1;
                 named += usize::from(self.call_of((seq, n)).is_some());
             } else {
@@ -164,7 +162,7 @@ impl Log<'_> {
     }
 
     fn said(&self, seq: u64) -> Option<Said> {
-        let plain = |part: &PartMeta| part.tool == ToolRef::None && !is_reasoning(part.kind.as_str());
+        let plain = |part: &PartMeta| part.tool == ToolRef::None && !is_reasoning(&part.kind);
         Some(Said {
             seq,
             who: self.who(seq)?,
@@ -240,11 +238,11 @@ impl Log<'_> {
     fn is_open(&self, piece: &Piece) -> bool {
         let last = piece.said.iter().rfind(|said| matches!(said.who, Who::Assistant | Who::Results));
         last.is_some_and(|said| {
-            let shown = |part: &&PartMeta| !is_silent(part.kind.as_str());
+            let shown = |part: &&PartMeta| !is_silent(&part.kind);
             let part = self.parts(said.seq).iter().rfind(shown);
             let waits = |at: PartAt| {
                 let is_answered = self.links.iter().any(|(result, call)| *call == at && result.0 == at.0);
-                let whole = is_whole_exchange(self.parts(at.0)[at.1].kind.as_str());
+                let whole = is_whole_exchange(&self.parts(at.0)[at.1].kind);
                 self.is_call(at) && !whole && !self.is_silent(at) && !is_answered
             };
             said.who == Who::Results
@@ -264,7 +262,7 @@ impl Log<'_> {
                     names.extend(["tool", "tool_result"]);
                 } else if self.is_call(at) {
                     names.extend(["tool", "tool_call"]);
-                } else if is_reasoning(part.kind.as_str()) {
+                } else if is_reasoning(&part.kind) {
                     names.push("reasoning");
                 }
                 let skipped = kinds
@@ -302,7 +300,7 @@ impl Log<'_> {
             if self.is_silent(call) || self.is_silent(at) {
                 continue;
             }
-            let whole = is_whole_exchange(self.parts(at.0)[at.1].kind.as_str());
+            let whole = is_whole_exchange(&self.parts(at.0)[at.1].kind);
             let apart = call.0 < first || self.is_taken_back(call.0);
             if apart && kept(piece, at) && !whole {
                 if !self.for_request || self.replaced.iter().any(|range| range.contains(&call.0)) {
@@ -317,14 +315,14 @@ impl Log<'_> {
         }
         for &at in here.iter().filter(|at| self.is_call(**at)) {
             let said = piece.said.iter().find(|said| said.seq == at.0).unwrap();
-            let whole = is_whole_exchange(self.parts(at.0)[at.1].kind.as_str());
+            let whole = is_whole_exchange(&self.parts(at.0)[at.1].kind);
             if said.edits[at.1] != PartEdit::Keep || whole || self.is_silent(at) {
                 continue;
             }
             let answers: Vec<PartAt> =
                 here.iter().filter(|result| self.links.get(result) == Some(&at)).copied().collect();
             let speaks = |said: &&Said| {
-                let words = |part: &PartMeta| part.tool == ToolRef::None && !is_silent(part.kind.as_str());
+                let words = |part: &PartMeta| part.tool == ToolRef::None && !is_silent(&part.kind);
                 said.seq > at.0
                     && self.messages[said.seq as usize - 1].role == RoleKind::User
                     && (said.who == Who::User || self.parts(said.seq).iter().any(words))
@@ -340,7 +338,7 @@ impl Log<'_> {
         self.empty(piece, newest);
         piece.signed = piece.said.iter().filter(|said| !said.gone).any(|said| {
             let mut parts = self.parts(said.seq).iter().zip(&said.edits);
-            parts.any(|(part, edit)| *edit != PartEdit::Drop && is_signed(part.kind.as_str()))
+            parts.any(|(part, edit)| *edit != PartEdit::Drop && is_signed(&part.kind))
         });
         for said in &mut piece.said {
             for (part, edit) in self.parts(said.seq).iter().zip(&said.edits) {
@@ -348,10 +346,7 @@ impl Log<'_> {
                     said.tokens = said.tokens.saturating_sub(part.tokens.into());
                 }
                 let is_result = matches!(part.tool, ToolRef::Result(_) | ToolRef::Exchange(_));
-                if is_result
-                    && matches!(edit, PartEdit::Keep | PartEdit::Text)
-                    && !is_silent(part.kind.as_str())
-                {
+                if is_result && matches!(edit, PartEdit::Keep | PartEdit::Text) && !is_silent(&part.kind) {
                     said.results.push(part.tokens.into());
                 }
                 if *edit == PartEdit::Marker {
@@ -367,8 +362,7 @@ impl Log<'_> {
         let mut next: Option<bool> = None;
         for said in piece.said.iter_mut().rev() {
             let parts = self.parts(said.seq);
-            let speaks =
-                |part: &PartMeta| !is_reasoning(part.kind.as_str()) && !is_silent(part.kind.as_str());
+            let speaks = |part: &PartMeta| !is_reasoning(&part.kind) && !is_silent(&part.kind);
             let left = |of: &dyn Fn(&PartMeta) -> bool| {
                 parts.iter().zip(&said.edits).any(|(part, edit)| *edit != PartEdit::Drop && of(part))
             };

@@ -104,7 +104,7 @@ impl<'a> Editor<'a> {
                 Side::Results => return Ok(true),
                 Side::Assistant => {
                     let parts = turns.events.get(line.seq)?.parts.listed().unwrap_or_default();
-                    let last = parts.iter().rfind(|part| !is_silent(part.kind.as_str()));
+                    let last = parts.iter().rfind(|part| !is_silent(&part.kind));
                     return Ok(last.is_some_and(|part| part.tool != ToolLink::None) || has_open_call(parts));
                 }
                 Side::User | Side::System => {}
@@ -188,7 +188,7 @@ impl<'a> Editor<'a> {
                 _ => Some(Reason::MessageSkipped),
             };
         }
-        if is_left && kept(parts, &edited.parts).any(|part| is_signed(part.kind.as_str())) {
+        if is_left && kept(parts, &edited.parts).any(|part| is_signed(&part.kind)) {
             self.signed.push(position);
         }
         line.tokens = tokens_after(&meta, &edited.parts).saturating_add(made_up + for_interrupted);
@@ -210,17 +210,17 @@ impl<'a> Editor<'a> {
     ) -> Result<u32, HistoryError> {
         let message = turns.events.get(call.0)?;
         let called = message.parts.listed().and_then(|parts| parts.get(call.1 as usize));
-        if called.is_some_and(|called| is_silent(called.kind.as_str())) {
+        if called.is_some_and(|called| is_silent(&called.kind)) {
             edited.drop_result(index);
             return Ok(0);
         }
         // A result that is silent was erased together with another call.
-        let is_kept = edited.parts[index] != PartEdit::Drop && !is_silent(part.kind.as_str());
+        let is_kept = edited.parts[index] != PartEdit::Drop && !is_silent(&part.kind);
         // Within a round, only a call that was taken back is not shown.
         let is_replaced = turns.view.covering(call.0).is_some();
         if call.0 < known.oldest_seq || is_replaced {
             let is_served = self.for_request && !is_replaced && is_served_result(part.kind.as_str());
-            if !is_kept || is_served || is_whole_exchange(part.kind.as_str()) {
+            if !is_kept || is_served || is_whole_exchange(&part.kind) {
                 return Ok(0);
             }
             if self.for_request && !is_replaced {
@@ -259,7 +259,7 @@ impl<'a> Editor<'a> {
 
     /// Whether enough is left of a message to show it to a model.
     fn is_left(&self, parts: &[StoredPart], edited: &Edited, known: &RoundFacts) -> bool {
-        let speaks = |part: &&StoredPart| !is_reasoning(part.kind.as_str()) && !is_silent(part.kind.as_str());
+        let speaks = |part: &&StoredPart| !is_reasoning(&part.kind) && !is_silent(&part.kind);
         if parts.iter().any(|part| speaks(&part)) {
             return kept(parts, &edited.parts).any(|part| speaks(&part));
         }
@@ -304,7 +304,7 @@ impl<'a> Editor<'a> {
             }
             let edited = &mut self.edits[line.edit as usize];
             for (part, edit) in parts.iter().zip(&mut edited.parts) {
-                if is_signed(part.kind.as_str()) && *edit != PartEdit::Drop {
+                if is_signed(&part.kind) && *edit != PartEdit::Drop {
                     *edit = PartEdit::Drop;
                     line.tokens = line.tokens.saturating_sub(part.tokens);
                 }
@@ -349,7 +349,7 @@ fn is_regular(turns: &mut Turns<'_>, round: &Round) -> Result<bool, HistoryError
     for line in turns.lines[round.lines.clone()].iter().filter(|line| line.is_listed) {
         let mut calls = 0;
         for (index, part) in (0..).zip(turns.events.get(line.seq)?.parts.listed().unwrap_or_default()) {
-            let kind = part.kind.as_str();
+            let kind = &part.kind;
             match (part.tool, bit(index)) {
                 (ToolLink::None, _) if !is_reasoning(kind) => {}
                 (ToolLink::Call, Some(bit)) if needs_result(part) => calls |= bit,
@@ -379,7 +379,7 @@ fn kept<'p>(parts: &'p [StoredPart], edits: &'p [PartEdit]) -> impl Iterator<Ite
 
 /// Whether a part is a call whose result is a part of its own.
 fn needs_result(part: &StoredPart) -> bool {
-    let kind = part.kind.as_str();
+    let kind = &part.kind;
     part.tool == ToolLink::Call && !is_whole_exchange(kind) && !is_silent(kind)
 }
 
@@ -396,7 +396,7 @@ fn has_open_call(parts: &[StoredPart]) -> bool {
 
 /// Whether a message has anything that is not part of a tool call.
 fn says_something(parts: &[StoredPart]) -> bool {
-    parts.iter().any(|part| part.tool == ToolLink::None && !is_silent(part.kind.as_str()))
+    parts.iter().any(|part| part.tool == ToolLink::None && !is_silent(&part.kind))
 }
 
 /// Tokens of a message after its edits. Tokens that belong to no part stay.

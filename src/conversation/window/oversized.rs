@@ -139,7 +139,7 @@ fn results_of(
 }
 
 fn can_be_shortened(part: &StoredPart) -> bool {
-    let kind = part.kind.as_str();
+    let kind = &part.kind;
     let is_result = matches!(part.tool, ToolLink::Result(_)) || is_whole_exchange(kind);
-    is_result && !is_indivisible(kind) && !is_silent(kind)
+    is_result && !is_indivisible(kind.as_str()) && !is_silent(kind)
 }

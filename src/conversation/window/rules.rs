@@ -36,7 +36,7 @@ impl<'a> Rules<'a> {
     pub(super) fn edit(&self, part: &StoredPart) -> PartEdit {
         match part.tool {
             ToolLink::Result(_) if self.strips_results => PartEdit::Drop,
-            ToolLink::Call if self.strips_results && !is_silent(part.kind.as_str()) => PartEdit::Marker,
+            ToolLink::Call if self.strips_results && !is_silent(&part.kind) => PartEdit::Marker,
             _ if is_skipped(self.skip_kinds, part) => PartEdit::Drop,
             _ => PartEdit::Keep,
         }

@@ -121,7 +121,7 @@ struct ReadPosition {
 
 /// Whether a message has no call, no result and no reasoning.
 pub(super) fn is_plain(meta: &MessageMeta) -> bool {
-    let is_plain = |part: &StoredPart| part.tool == ToolLink::None && !is_reasoning(part.kind.as_str());
+    let is_plain = |part: &StoredPart| part.tool == ToolLink::None && !is_reasoning(&part.kind);
     meta.parts.listed().is_none_or(|parts| parts.iter().all(is_plain))
 }
 
@@ -321,7 +321,7 @@ impl<'a> Turns<'a> {
                 before = Some((side, is_plain));
             }
             let mut parts = meta.parts.listed().unwrap_or_default().iter();
-            let is_signed = first.is_signed || parts.any(|part| is_signed(part.kind.as_str()));
+            let is_signed = first.is_signed || parts.any(|part| is_signed(&part.kind));
             first = FirstRound { last_seq: seq, size, is_signed };
         }
         Ok(first)

@@ -5,7 +5,7 @@
 
 use std::ops::Range;
 
-use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::conversation::{Edit, Location, PlannedMessage};
 use crate::shards::{Skipped, Stretch, Window};
@@ -15,8 +15,9 @@ use crate::shards::{Skipped, Stretch, Window};
 pub(super) fn fingerprint(message: &PlannedMessage) -> Option<u64> {
     let PlannedMessage { seq, to_seq, location, token_count, inserted_at_ms, ref edit } = *message;
     let [place, body] = words(location);
-    let words_of_all = [seq, inserted_at_ms, token_count.into(), place, body];
-    let mut digest = xxh3_64(words_of_all.map(u64::to_le_bytes).as_flattened());
+    // xxh3 takes up to 32 bytes in one step, and the fifth word as its seed.
+    let bytes = [seq.to_le_bytes(), inserted_at_ms.to_le_bytes(), place.to_le_bytes(), body.to_le_bytes()];
+    let mut digest = xxh3_64_with_seed(bytes.as_flattened(), token_count.into());
     if let Edit::Parts { parts, calls } = edit {
         let calls = calls.iter().flat_map(|call| words(call.location).into_iter().chain([call.part.into()]));
         for word in parts.iter().map(|part| *part as u64).chain(calls) {
@@ -27,7 +28,7 @@ pub(super) fn fingerprint(message: &PlannedMessage) -> Option<u64> {
 }
 
 fn words(Location { segment, offset, len, crc }: Location) -> [u64; 2] {
-    [(segment, offset), (len, crc)].map(|(high, low)| u64::from(high) << 32 | u64::from(low))
+    [u64::from(segment) << 32 | u64::from(offset), u64::from(len) << 32 | u64::from(crc)]
 }
 
 fn sum(mut fingerprints: impl Iterator<Item = Option<u64>>) -> Option<u64> {

@@ -73,7 +73,7 @@ impl Pair {
 
     fn is_signed(&self, message: &PlannedMessage) -> bool {
         let said = &self.model.events[message.seq as usize - 1].message.parts;
-        message.to_seq.is_none() && said.iter().any(|part| is_signed(part.kind.as_str()))
+        message.to_seq.is_none() && said.iter().any(|part| is_signed(&part.kind))
     }
 
     /// The window without edits of signed reasoning, which the model always keeps. Messages without edits
@@ -82,7 +82,7 @@ impl Pair {
         for Shown { seq, to_seq, parts, .. } in &mut window.shown {
             if to_seq.is_none() {
                 let said = &self.model.events[*seq as usize - 1].message.parts;
-                let signed = said.iter().zip(&mut *parts).filter(|(part, _)| is_signed(part.kind.as_str()));
+                let signed = said.iter().zip(&mut *parts).filter(|(part, _)| is_signed(&part.kind));
                 signed.for_each(|(_, edit)| *edit = PartEdit::Keep);
             }
             if parts.iter().all(|edit| *edit == PartEdit::Keep) {

@@ -249,7 +249,7 @@ fn is_result_ahead(seq: u64, view: &View<'_>, events: &mut Events<'_>) -> Result
 /// Estimates the tokens of a message in a transcript.
 fn cost(meta: &MessageMeta, limits: TranscriptLimits) -> u64 {
     let of_part = |part: &StoredPart| {
-        let (kind, tokens) = (part.kind.as_str(), u64::from(part.tokens));
+        let (kind, tokens) = (&part.kind, u64::from(part.tokens));
         match part.tool {
             _ if is_silent(kind) || is_reasoning(kind) => 0,
             _ if is_whole_exchange(kind) => tokens.min(2 * limits.tool) + 2 * TOOL_LABEL_TOKENS,

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::messages::kinds::{is_reasoning, is_silent};
 use crate::messages::message::NewMessage;
+use crate::messages::part::PartKind;
 use crate::record::runs::{History, Summary};
 use crate::window::rules::Rules;
 use crate::window::view::View;
@@ -32,7 +33,7 @@ impl SummaryDraft {
             from_seq: range.from.unwrap_or(1),
             to_seq: range.to,
             tokens: replacement.iter().map(|message| u64::from(message.token_count)).sum(),
-            is_blank: !parts.any(|part| is_visible(part.kind.as_str())),
+            is_blank: !parts.any(|part| is_visible(&part.kind)),
             is_guarded,
         }
     }
@@ -102,10 +103,10 @@ pub fn check_summary(
 
 fn has_text(summary: &Summary) -> bool {
     let mut parts = summary.replacement.iter().map(|meta| meta.parts.listed());
-    parts.any(|parts| parts.is_none_or(|parts| parts.iter().any(|part| is_visible(part.kind.as_str()))))
+    parts.any(|parts| parts.is_none_or(|parts| parts.iter().any(|part| is_visible(&part.kind))))
 }
 
 /// Whether later windows show a part of this kind. They drop the reasoning of finished rounds.
-fn is_visible(kind: &str) -> bool {
+fn is_visible(kind: &PartKind) -> bool {
     !is_silent(kind) && !is_reasoning(kind)
 }

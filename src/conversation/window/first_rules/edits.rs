@@ -33,7 +33,7 @@ impl<'a> Rules<'a> {
         let kind = part.kind.as_str();
         match part.tool {
             ToolLink::Result(_) if self.strip_tool_results => PartEdit::Drop,
-            ToolLink::Call if self.strip_tool_results && !is_silent(kind) => PartEdit::Marker,
+            ToolLink::Call if self.strip_tool_results && !is_silent(&part.kind) => PartEdit::Marker,
             _ if self.skip_kinds.iter().any(|skipped| kind.starts_with(skipped.as_str())) => PartEdit::Drop,
             _ => PartEdit::Keep,
         }
