@@ -31,6 +31,7 @@ use super::app::App;
 use super::transport::activity::Activity;
 use super::transport::chunks::{AnswerExecutor, in_chunks};
 use super::transport::connection_caps::ConnectionPermit;
+use super::transport::gathered::Gathered;
 use super::transport::watchdog::Watched;
 use crate::config::PEER_PATH;
 use crate::logging::Retried;
@@ -267,7 +268,7 @@ async fn answer(
     peer: SocketAddr,
     activity: Arc<Activity>,
     permit: Arc<ConnectionPermit>,
-) -> Result<Response, ReservedForOthers> {
+) -> Result<Response<Gathered>, ReservedForOthers> {
     let running = activity.begin();
     if request.uri().path() == PEER_PATH {
         // The upgraded connection outlives this connection's task. It counts as a client's until the other
@@ -277,7 +278,7 @@ async fn answer(
             activity.set_upgraded();
             activity.set_entitled();
         }
-        return Ok(response);
+        return Ok(response.map(Gathered::for_http1));
     }
     let is_reserved = app.is_reserved(&permit);
     if is_reserved && !app.is_probe(&request) {
@@ -311,10 +312,11 @@ async fn answer(
         };
         response = response.map(|body| Body::new(body.map_frame(hold)));
     }
-    if !is_http1 {
-        response = response.map(|body| in_chunks(body, activity, number));
-    }
-    Ok(response)
+    Ok(if is_http1 {
+        response.map(Gathered::for_http1)
+    } else {
+        response.map(|body| Gathered::piece_by_piece(in_chunks(body, activity, number)))
+    })
 }
 
 #[cfg(test)]

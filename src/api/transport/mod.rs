@@ -7,6 +7,7 @@ pub(super) mod body;
 pub(super) mod chunks;
 pub(super) mod compress;
 pub(super) mod connection_caps;
+pub(super) mod gathered;
 mod guarded_body;
 pub(super) mod limits;
 pub(super) mod peer_upgrades;
