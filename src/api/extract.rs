@@ -6,7 +6,7 @@ use http::request::Parts as Head;
 
 use super::error::ApiError;
 use super::scope::Scope;
-use super::transport::body::Received;
+use super::transport::body::{Received, content_length};
 use super::transport::limits::{BATCH_SETTING, BODY_SETTING};
 use super::wire::media_type;
 use super::wire::query::{FromQuery, Query, whole_number};
@@ -38,6 +38,9 @@ pub(crate) struct AcceptsJson;
 
 /// A JSON body of ordinary size.
 pub(crate) struct JsonBody(pub Received);
+
+/// The node is not too far behind with large messages for a body of the announced size.
+pub(crate) struct RoomForUpload;
 
 /// A JSON body that may carry a batch.
 pub(crate) struct BatchBody(pub Received);
@@ -127,6 +130,14 @@ impl FromRequest<Scope> for JsonBody {
         let (head, body) = request.into_parts();
         let app = &scope.app;
         app.bodies.receive(&head.headers, body, app.limits.body_bytes, Some(BODY_SETTING)).await.map(JsonBody)
+    }
+}
+
+impl FromRequestParts<Scope> for RoomForUpload {
+    type Rejection = ApiError;
+
+    async fn from_request_parts(head: &mut Head, scope: &Scope) -> Result<RoomForUpload, ApiError> {
+        scope.app.uploads.check_room(content_length(&head.headers)).map(|()| RoomForUpload)
     }
 }
 

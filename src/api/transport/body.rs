@@ -73,7 +73,7 @@ impl Bodies {
         setting: Option<&'static str>,
     ) -> Result<Received, ApiError> {
         let too_large = ApiError::TooLarge { what: "The request body".into(), limit_bytes, setting };
-        if content_length(headers).is_some_and(|length| length > limit_bytes as u64) {
+        if content_length(headers) > limit_bytes {
             return Err(too_large);
         }
         let last = Instant::now() + self.time_max;
@@ -145,8 +145,10 @@ fn reserve(allowance: &Arc<Semaphore>, bytes: usize) -> Result<OwnedSemaphorePer
     memory.ok_or_else(|| ApiError::Unavailable("too many request bodies at once".into()))
 }
 
-fn content_length(headers: &HeaderMap) -> Option<u64> {
-    headers.get(header::CONTENT_LENGTH)?.to_str().ok()?.parse().ok()
+/// 0 if the request does not announce it.
+pub(crate) fn content_length(headers: &HeaderMap) -> usize {
+    let length = || headers.get(header::CONTENT_LENGTH)?.to_str().ok()?.parse::<u64>().ok();
+    length().map_or(0, |length| usize::try_from(length).unwrap_or(usize::MAX))
 }
 
 /// A body must be JSON without a content encoding. A missing content type counts as JSON.

@@ -30,7 +30,7 @@ impl Uploads {
         Uploads { bytes_per_second, wait_max: request_timeout * 2 / 3, due: Mutex::new(Instant::now()) }
     }
 
-    /// Rejects a large body while no upload would be admitted, so that no time is spent on parsing it.
+    /// Rejects a large body while no upload would be admitted, so that it is neither kept nor parsed.
     pub(crate) fn check_room(&self, body_bytes: usize) -> Result<(), ApiError> {
         if body_bytes > UPLOAD_BYTES_MIN { self.reserve(0).map(drop) } else { Ok(()) }
     }
