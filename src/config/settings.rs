@@ -332,11 +332,12 @@ pub(super) static SETTINGS: &[Setting] = &[
     Setting {
         section: LIMITS,
         key: "upload_bytes_per_second",
-        default: Some("8MiB"),
-        example: "",
+        default: None,
+        example: "8MiB",
         doc: "Rate at which this node appends messages larger than 1 MiB; others wait. A higher rate \
-              speeds up uploads, and slows small appends meanwhile.",
-        field: |c| Field::Size(&mut c.upload_bytes_per_second, MIB..=64 * GIB),
+              speeds up uploads, and slows small appends meanwhile. Unset: 8 MiB, and at most 1 MiB per core \
+              while the node is busy with other writes.",
+        field: |c| Field::SizeBound(&mut c.upload_bytes_per_second, MIB..=64 * GIB),
     },
     Setting {
         section: LIMITS,

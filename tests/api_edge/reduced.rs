@@ -91,7 +91,7 @@ async fn a_policy_may_reject_oversized_results() {
 fn server_and_photo() -> (TestServer, Value) {
     let server = TestServer::start(|config| {
         (config.batch_body_max_bytes, config.body_max_bytes) = (2 << 20, 2 << 20);
-        config.upload_bytes_per_second = 1 << 30;
+        config.upload_bytes_per_second = Some(1 << 30);
     });
     let url = format!("data:image/jpeg;base64,{}", "/9j/".repeat(475_000));
     let content =
