@@ -24,6 +24,7 @@ pub(in crate::shards) struct ReadCall<Q = Question> {
 
 #[derive(Debug, Serialize)]
 #[serde(untagged)]
+#[expect(clippy::large_enum_variant, reason = "nearly all are answers, and none is stored")]
 pub(in crate::shards) enum ReadAnswer {
     Some(Answer),
     None(NoAnswer),
