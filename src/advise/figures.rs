@@ -100,23 +100,23 @@ impl Figures {
     /// This project's own.
     pub fn built_in() -> Figures {
         Figures {
-            measured_on: "2 cores of an AMD EPYC or an Intel Xeon, ext4 on a virtio disk, Linux 6.18 (this project's benches)"
+            measured_on: "2 cores of an AMD EPYC or an Intel Xeon, ext4 on a virtio disk, Linux 6.18 and 7.3 (this project's benches)"
                 .to_owned(),
             measured_at: "December 2026".to_owned(),
-            append_busy_us: 94.0,
-            append_wake_us: 500.0,
+            append_busy_us: 79.0,
+            append_wake_us: 376.0,
             append_wake_seconds: 1.0 / 600.0,
-            append_cold_us: 303.0,
+            append_cold_us: 394.0,
             append_cold_seconds: 1.0 / 15.0,
             append_us_per_kib: 6.7,
             tokens_per_core_second: 25_000_000.0,
             window_us: 57.0,
-            window_us_per_kib: 3.3,
+            window_us_per_kib: 1.0,
             window_cold_us: 0.0,
             window_cold_seconds: 0.01,
             window_repeat_us: 45.0,
             frame_us: 66.0,
-            idle_cores: 0.002_6,
+            idle_cores: 0.001_9,
             cluster_idle_cores: 0.007,
             cluster_append_factor: 3.1,
             // 86 µs where a cluster's append takes 307, which is 291 here. Without the 10 µs of a read of one
