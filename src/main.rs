@@ -10,8 +10,9 @@ use clap::Parser;
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
-/// jemalloc's settings. By default it returns buffers of 8 MiB and more to the system at once, so that each copy
-/// of an uploaded photo would fault in all its pages again. Like smaller ones, they now stay for ten seconds.
+/// jemalloc's settings. By default it returns buffers of 8 MiB and more to the system at once, so that each
+/// copy of an uploaded photo would fault in all its pages again. Like smaller ones, they now stay for ten
+/// seconds.
 #[expect(unsafe_code, reason = "jemalloc reads this symbol as a pointer to a C string, which it is")]
 #[unsafe(export_name = "_rjem_malloc_conf")]
 static ALLOCATOR_SETTINGS: &[u8; 21] = b"oversize_threshold:0\0";

@@ -139,6 +139,7 @@ fn the_sample_uncommented_changes_nothing_but_what_has_no_default() {
     expected.url.clone_from(&settings.config().url);
     expected.tail_keep = settings.config().tail_keep;
     expected.snapshot_bytes_per_second = settings.config().snapshot_bytes_per_second;
+    expected.upload_bytes_per_second = settings.config().upload_bytes_per_second;
     expected.indexed_metadata.clone_from(&settings.config().indexed_metadata);
     assert_eq!(settings.config(), &expected);
     assert!(!expected.node_name.is_empty() && !expected.api_keys.is_empty());

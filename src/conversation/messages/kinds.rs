@@ -6,8 +6,8 @@
 use super::message::{StoredPart, ToolLink};
 use super::part::PartKind;
 
-/// One bit for each well-known kind that is neither silent, nor reasoning, nor a whole exchange. Planning asks
-/// about every part of a window, and comparing names would take a third of its time.
+/// One bit for each well-known kind that is neither silent, nor reasoning, nor a whole exchange. Planning
+/// asks about every part of a window, and a bit is cheaper to test than a name.
 const ORDINARY: u32 = 0b0_1100_1111_0011_1111;
 
 #[inline]

@@ -1,5 +1,5 @@
-//! The calls with which nodes read from each other, and their answers. [`crate::shards::types::question`] says
-//! how they may change.
+//! The calls with which nodes read from each other, and their answers. [`crate::shards::types::question`]
+//! says how they may change.
 
 use serde::{Deserialize, Serialize};
 

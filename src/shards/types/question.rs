@@ -1,7 +1,7 @@
 //! The questions that a node that hosts a conversation's group can answer, and their answers.
 //!
 //! Nodes of adjacent versions exchange these types and all that they contain, as MessagePack maps.
-//! `remote/reads.golden` has an example of each.
+//! `remote/reads.golden` has examples.
 //! - Names of fields and variants must not change.
 //! - New fields need `#[serde(default)]`. Older nodes ignore them.
 //! - An unknown variant makes the whole message invalid, so send a new one only once all nodes know it.
