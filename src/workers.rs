@@ -9,13 +9,15 @@ use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
 use tokio::runtime::{Builder, Runtime};
 use tracing::{info, warn};
 
+/// How many cores the process may use: the quota of its control group, or else all of the machine.
+pub(crate) fn available_cores() -> usize {
+    thread::available_parallelism().map_or(1, NonZero::get)
+}
+
 /// Starts a runtime with `threads` workers (0 = one per core). Threads are named `name` and a number. With
 /// `pin`, each worker is pinned to one core, if there are as many cores as workers.
 pub(crate) fn runtime(name: &'static str, threads: usize, pin: bool) -> io::Result<Runtime> {
-    let threads = match threads {
-        0 => thread::available_parallelism().map_or(1, NonZero::get),
-        some => some,
-    };
+    let threads = if threads == 0 { available_cores() } else { threads };
     let mut builder = Builder::new_multi_thread();
     // Called once per thread, in the order in which threads are created: workers first. They may start in a
     // different order.

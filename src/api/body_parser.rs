@@ -1,8 +1,6 @@
 //! Parses request bodies and counts the tokens of their messages. Long texts do not hold up other requests.
 
-use std::num::NonZero;
 use std::sync::Arc;
-use std::thread::available_parallelism;
 use std::time::Instant;
 
 use tokio::sync::Semaphore;
@@ -14,6 +12,7 @@ use super::wire::request::Message;
 use crate::conversation::{NewMessage, PartMeta, RoleKind};
 use crate::metrics::Metrics;
 use crate::tokens::{Estimator, LARGE_TEXT_BYTES};
+use crate::workers::available_cores;
 
 /// Larger bodies are not even parsed on the thread of the request. That takes about a millisecond.
 const INLINE_BYTES_MAX: usize = 256 << 10;
@@ -48,8 +47,7 @@ impl From<ApiError> for NotParsed {
 
 impl BodyParser {
     pub(crate) fn new(estimator: Estimator, metrics: Metrics) -> BodyParser {
-        let cores = available_parallelism().map_or(1, NonZero::get);
-        BodyParser { estimator, metrics, threads: Arc::new(Semaphore::new(cores)) }
+        BodyParser { estimator, metrics, threads: Arc::new(Semaphore::new(available_cores())) }
     }
 
     /// Parses a body with `read`, which counts tokens with the [`Counter`] that it gets. If counting would

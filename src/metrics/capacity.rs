@@ -2,15 +2,14 @@
 //! show how much is left.
 
 use std::fs;
-use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
-use std::thread::available_parallelism;
 
 use prometheus::core::{Collector, Desc};
 use prometheus::proto::MetricFamily;
 use prometheus::{Gauge, Registry};
 
 use super::gauge;
+use crate::workers::available_cores;
 
 /// Cores and memory are read once. The disk's size can change, so it is read with each collection.
 struct Capacity {
@@ -36,7 +35,7 @@ pub(super) fn register(registry: &Registry, data_dir: &Path) {
         ),
         data_dir: data_dir.to_owned(),
     };
-    room.cores.set(available_parallelism().map_or(1, NonZeroUsize::get) as f64);
+    room.cores.set(available_cores() as f64);
     room.memory_bytes.set(available_memory_bytes());
     super::register(registry, room);
 }

@@ -3,8 +3,6 @@
 //! A message is one log entry. While a large one is sent to the replicas and synced, the appends of all other
 //! conversations wait behind it, on the link and in the journal. Pacing keeps these stalls short and rare.
 
-use std::num::NonZero;
-use std::thread::available_parallelism;
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -14,6 +12,7 @@ use tokio::time::{Instant, sleep_until};
 use crate::api::error::ApiError;
 use crate::conversation::NewMessage;
 use crate::metrics::Metrics;
+use crate::workers::available_cores;
 
 /// Larger messages are paced.
 const UPLOAD_BYTES_MIN: usize = 1 << 20;
@@ -40,11 +39,10 @@ impl Uploads {
     /// An upload waits for at most two thirds of `request_timeout`. The rest is for replicating it.
     /// A `configured` pace holds whether or not the node is busy.
     pub(crate) fn new(configured: Option<u64>, request_timeout: Duration, metrics: &Metrics) -> Uploads {
-        let cores = available_parallelism().map_or(1, NonZero::get) as u64;
+        let busy_default = BYTES_PER_SECOND.min(available_cores() as u64 * BUSY_BYTES_PER_CORE_SECOND);
         Uploads {
             bytes_per_second: configured.unwrap_or(BYTES_PER_SECOND),
-            busy_bytes_per_second: configured
-                .unwrap_or(BYTES_PER_SECOND.min(cores * BUSY_BYTES_PER_CORE_SECOND)),
+            busy_bytes_per_second: configured.unwrap_or(busy_default),
             writes: metrics.proposals_inflight.clone(),
             wait_max: request_timeout * 2 / 3,
             due: Mutex::new(Instant::now()),
@@ -117,7 +115,7 @@ mod tests {
             uploads.reserve(8 << 20).unwrap();
             uploads.due.into_inner() - Instant::now()
         };
-        let cores = available_parallelism().unwrap().get().min(8) as f64;
+        let cores = available_cores().min(8) as f64;
         assert_eq!(cost(None), Duration::from_secs_f64(8.0 / cores));
         assert_eq!(cost(Some(8 << 20)), Duration::from_secs(1));
     }

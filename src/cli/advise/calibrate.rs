@@ -5,7 +5,6 @@
 //! without the thread that plays the clients.
 
 use std::fs;
-use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -29,6 +28,7 @@ use crate::config::Config;
 use crate::journal::{Draft, FrameKind, Journal, OnBatch, Options, RealDisk, ScanFrom};
 use crate::server::Server;
 use crate::tokens::Estimator;
+use crate::workers::available_cores;
 
 /// Bytes of a message's text. With the JSON around it, a message has about [`MESSAGE_BYTES`].
 const TEXT_BYTES: usize = 550;
@@ -108,7 +108,7 @@ fn measure(home: &Path, config: &Config, whole: Duration) -> Result<Calibration,
 fn machine() -> String {
     let cpuinfo = fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
     let model = cpuinfo.lines().find_map(|line| line.strip_prefix("model name")?.split_once(": "));
-    let cores = std::thread::available_parallelism().map_or(1, NonZeroUsize::get);
+    let cores = available_cores();
     format!("{cores} cores of {}", model.map_or("an unnamed CPU", |(_, model)| model.trim()))
 }
 
