@@ -85,6 +85,8 @@ pub(crate) async fn append(
     _: RoomForUpload,
     BatchBody(mut body): BatchBody,
 ) -> Result<Response, ApiError> {
+    // A chunked body announces no size.
+    scope.app.uploads.check_room(body.bytes.len())?;
     let (messages, options) = parse(&scope, &body).await?;
     // The messages are copies. They take over the body's share of the memory limit.
     body.bytes = Bytes::new();
