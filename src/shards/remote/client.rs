@@ -103,9 +103,7 @@ impl<T: RequestTransport> Links for Client<T> {
         Box::pin(async move {
             let (wait_ms, replies) = (WAIT_MAX.as_millis() as u64, topic == Topic::Replies);
             let call = WaitCall { id: id.clone(), seen, wait_ms, replies };
-            let body = vec![message_pack::encode(&call)];
-            let answer = self.0.call(to, Method::WaitBeyond, body, WAIT_MAX + WAIT_GRACE).await?;
-            message_pack::decode::<u64>(&answer).map_err(undecodable)
+            self.ask(to, Method::WaitBeyond, call, WAIT_MAX + WAIT_GRACE).await
         })
     }
 
