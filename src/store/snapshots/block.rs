@@ -64,6 +64,7 @@ impl Block {
         out.put_u8(VERSION);
         match self {
             Self::Bodies(bodies) => {
+                out.reserve(5 + bodies.iter().map(|body| 8 + body.len()).sum::<usize>());
                 out.put_u8(1);
                 out.put_u32_le(bodies.len() as u32);
                 for body in bodies {

@@ -106,7 +106,7 @@ impl LogStore {
         Ok(from)
     }
 
-    /// Appends blocks of a snapshot. Together they must fit into one append.
+    /// Appends blocks of a snapshot.
     pub(crate) async fn write_import(&self, blocks: &[Bytes]) -> io::Result<Vec<Position>> {
         let mut positions = Vec::with_capacity(blocks.len());
         // One append for each, since they may not fit into one segment together.

@@ -5,8 +5,8 @@
 //! the group's state. After a crash before the commit, the group has its old state. After a later crash,
 //! recovery installs the snapshot from the journal.
 
-use std::io;
 use std::sync::Arc;
+use std::{io, mem};
 
 use bytes::Bytes;
 use openraft::type_config::alias;
@@ -23,8 +23,8 @@ use crate::store::{Applied, Block, GroupStore, Resume, StoreError};
 pub(crate) type SnapshotMeta = alias::SnapshotMetaOf<TypeConfig>;
 pub(crate) type Snapshot = alias::SnapshotOf<TypeConfig, GroupSnapshot>;
 
-/// How many blocks may be read ahead of the sender.
-const BLOCKS_IN_FLIGHT: usize = 4;
+/// A batch of blocks is complete with this many bytes. Tests use a small value to get many batches.
+const BATCH_BYTES: usize = if cfg!(test) { 4 << 10 } else { 1 << 20 };
 
 /// The content of a snapshot.
 pub(crate) enum GroupSnapshot {
@@ -130,37 +130,47 @@ async fn copy(
 ) -> Result<Import, StoreError> {
     let mut import = Import::begin(log.clone(), store, None, 0).await?;
     let mut export = Export::start(source, None, None);
-    while let Some(block) = export.next().await? {
-        import.write(vec![block]).await?;
+    while let Some(blocks) = export.next().await? {
+        import.write(blocks).await?;
     }
     Ok(import)
 }
 
-/// The encoded blocks of a group. They are read in the background, a few ahead of the consumer.
+/// The encoded blocks of a group, in batches. The next batch is read while the consumer handles one.
+///
+/// Most blocks are small. Passing them on one by one would cost a switch of threads for each.
 pub(crate) struct Export {
-    blocks: mpsc::Receiver<Result<Bytes, StoreError>>,
+    batches: mpsc::Receiver<Result<Vec<Bytes>, StoreError>>,
 }
 
 impl Export {
     /// Exports everything that changed after log index `base`, except what an interrupted transfer has
     /// brought.
     pub(crate) fn start(source: Arc<GroupStore>, base: Option<u64>, resume: Option<Resume>) -> Self {
-        let (tx, blocks) = mpsc::channel(BLOCKS_IN_FLIGHT);
+        let (tx, batches) = mpsc::channel(1);
         tokio::task::spawn_blocking(move || {
+            let (mut batch, mut bytes) = (Vec::new(), 0);
             let exported = source.export(base, resume.as_ref(), &mut |block: Block| {
+                let block = block.encode();
+                bytes += block.len();
+                batch.push(block);
+                if bytes < BATCH_BYTES {
+                    return Ok(());
+                }
+                bytes = 0;
                 let gone = |_| StoreError::Journal(io::Error::other("the snapshot is not read any more"));
-                tx.blocking_send(Ok(block.encode())).map_err(gone)
+                tx.blocking_send(Ok(mem::take(&mut batch))).map_err(gone)
             });
-            if let Err(error) = exported {
-                let _ = tx.blocking_send(Err(error));
+            if exported.is_err() || !batch.is_empty() {
+                let _ = tx.blocking_send(exported.map(|()| batch));
             }
         });
-        Self { blocks }
+        Self { batches }
     }
 
-    /// The next block; `None` after the last.
-    pub(crate) async fn next(&mut self) -> Result<Option<Bytes>, StoreError> {
-        self.blocks.recv().await.transpose()
+    /// The next batch; `None` after the last.
+    pub(crate) async fn next(&mut self) -> Result<Option<Vec<Bytes>>, StoreError> {
+        self.batches.recv().await.transpose()
     }
 }
 

@@ -210,8 +210,8 @@ async fn an_interrupted_install_is_finished_by_recovery() {
     let (at, membership) = source.persisted_state();
     let mut import = Import::begin(log.clone(), store, Some(here), at.unwrap().index).await.unwrap();
     let mut export = Export::start(source.clone(), Some(here), None);
-    while let Some(block) = export.next().await.unwrap() {
-        import.write(vec![block]).await.unwrap();
+    while let Some(blocks) = export.next().await.unwrap() {
+        import.write(blocks).await.unwrap();
     }
     let commit = encode_commit(at.unwrap(), &codec::membership_of(&membership).unwrap());
     log.write_synced(FrameKind::ImportCommit, &commit).await.unwrap();
