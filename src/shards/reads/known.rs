@@ -12,6 +12,7 @@ use crate::shards::{Skipped, Stretch, Window};
 
 /// A digest of everything that a message of a window is made from. `None` for the messages of a summary,
 /// which share one seq.
+#[inline]
 pub(super) fn fingerprint(message: &PlannedMessage) -> Option<u64> {
     let PlannedMessage { seq, to_seq, location, token_count, inserted_at_ms, ref edit } = *message;
     let [place, body] = words(location);

@@ -107,6 +107,7 @@ impl Reduced {
         Ok(reduced)
     }
 
+    #[inline]
     pub(super) fn body(&self, message: &PlannedMessage) -> Option<&Bytes> {
         if self.bodies.is_empty() { None } else { self.bodies.get(&BodyKey::of(message)) }
     }
