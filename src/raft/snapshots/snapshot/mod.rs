@@ -24,7 +24,7 @@ pub(crate) type SnapshotMeta = alias::SnapshotMetaOf<TypeConfig>;
 pub(crate) type Snapshot = alias::SnapshotOf<TypeConfig, GroupSnapshot>;
 
 /// A batch of blocks is complete with this many bytes. Tests use a small value to get many batches.
-const BATCH_BYTES: usize = if cfg!(test) { 4 << 10 } else { 1 << 20 };
+const BATCH_BYTES: usize = if cfg!(test) { 4 << 10 } else { 512 << 10 };
 
 /// The content of a snapshot.
 pub(crate) enum GroupSnapshot {
