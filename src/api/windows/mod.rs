@@ -67,7 +67,7 @@ fn write(
     let explain = asked.query.explain;
     let Some(target) = asked.target else {
         let (json, seams) = answer::window(window, explain);
-        return Ok(Draft { window, request: None, json, seams }.complete(last, is_cached));
+        return Ok(Draft { window, request: None, json: json.into(), seams }.complete(last, is_cached));
     };
     if let Some(OverBudget { seq, token_count, budget_tokens }) = window.over_budget {
         return Err(ApiError::OverBudget { seq, token_count, budget_tokens });
@@ -87,7 +87,7 @@ fn write(
         request
     };
     let (json, seams) = answer::request(window, &request, &gaps, explain);
-    Ok(Draft { window, request: Some(&request), json, seams }.complete(last, is_cached))
+    Ok(Draft { window, request: Some(&request), json: json.into(), seams }.complete(last, is_cached))
 }
 
 fn unready(unready: request::Unready) -> ApiError {
