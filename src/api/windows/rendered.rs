@@ -193,7 +193,7 @@ mod tests {
     #[test]
     fn a_reused_section_does_not_keep_a_whole_response_alive() {
         let whole = Bytes::from(b"[1,2,3]".to_vec());
-        let stretch = Stretch { first_seq: 2, messages: 1, body_bytes: 1, fingerprint: 0 };
+        let stretch = Stretch::default();
         let sections = [Arc::new(Section { json: whole.slice(2..4), stretch, in_request: None })].into();
         let last = Rendered { pieces: [whole.clone()].into(), sections, ..Rendered::default() };
         let reused = last.reused(&Skipped { before: 1, known: 0 });
