@@ -46,6 +46,8 @@ pub(crate) struct Seen {
 /// What one client saw. Times are in units of 0.1 ms since the crowd began.
 #[derive(Default, Serialize, Deserialize)]
 pub(crate) struct History {
+    /// When each append was first attempted.
+    pub(crate) sent: Vec<u32>,
     pub(crate) acknowledged: Vec<u32>,
     pub(crate) failed: Vec<(u32, Failure)>,
     /// Connections that the server closed between two requests. This is allowed and not a failure.
@@ -155,6 +157,7 @@ impl Driver {
         for number in 0.. {
             let conversation = self.client.conversations[number % self.client.conversations.len()];
             shared.render(self.number, number, conversation, &mut request);
+            self.history.sent.push(shared.now());
             while !shared.stop.get() {
                 let Err(failure) = self.attempt(&request, &shared).await else { break };
                 self.history.failed.push((shared.now(), failure));

@@ -35,11 +35,13 @@ struct Arguments {
     /// Keep data and logs of all nodes
     #[arg(long)]
     keep: bool,
+    #[command(flatten)]
+    replace: scenarios::Replacement,
 }
 
 fn main() -> ExitCode {
-    let Arguments { scenarios, common, pause_ms, keep } = Arguments::parse();
-    let settings =
-        scenarios::Settings { chosen: scenarios, common, pause: Duration::from_millis(pause_ms), keep };
+    let Arguments { scenarios, common, pause_ms, replace, keep } = Arguments::parse();
+    let pause = Duration::from_millis(pause_ms);
+    let settings = scenarios::Settings { chosen: scenarios, common, pause, replace, keep };
     run_or_assist(&settings.common.start, clients::run_from_stdin, || scenarios::run(&settings))
 }

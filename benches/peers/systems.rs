@@ -144,9 +144,9 @@ fn report(medians: &[(System, Measured)], conversations: u64) {
         |wanted: System| medians.iter().find(|(system, _)| *system == wanted).map(|(_, one)| one.rate());
     let (one, three) = (System::Fastpaca { nodes: 1 }, System::Fastpaca { nodes: NODES });
     for (what, ours, theirs, least) in [
-        ("append rate, tokens counted, × floor", one, System::Floor, 0.55),
-        ("append rate, tokens counted, × Redis", one, System::Redis, 0.5),
-        ("append rate of 3 nodes, × JetStream", three, System::JetStream { nodes: NODES }, 1.1),
+        ("append rate, tokens counted, × floor", one, System::Floor, 0.65),
+        ("append rate, tokens counted, × Redis", one, System::Redis, 0.55),
+        ("append rate of 3 nodes, × JetStream", three, System::JetStream { nodes: NODES }, 1.2),
     ] {
         if let (Some(ours), Some(theirs)) = (rate(ours), rate(theirs)) {
             report.at_least(what, ours / theirs, least);

@@ -7,6 +7,7 @@ mod scale_out;
 mod steady;
 mod uploads;
 
+pub(crate) use self::replace::Replacement;
 use crate::Error;
 use crate::arguments::Common;
 use crate::load::{Conversations, Extent, Load, Order, Request};
@@ -48,6 +49,7 @@ pub(crate) struct Settings {
     pub(crate) common: Common,
     /// Delay of the fault scenarios' clients between an answer and the next request.
     pub(crate) pause: Duration,
+    pub(crate) replace: Replacement,
     pub(crate) keep: bool,
 }
 
@@ -86,8 +88,7 @@ struct Bench {
 }
 
 pub(crate) fn run(settings: &Settings) -> Result<(), Error> {
-    let mut bench =
-        Bench { scale: Scale::of(&settings.common), settings: settings.clone(), report: Report::default() };
+    let mut bench = Bench { scale: Scale::of(settings), settings: settings.clone(), report: Report::default() };
     machine::introduce(&bench.settings.common)?;
     bench.print_settings();
     bench.run()?;
@@ -96,7 +97,7 @@ pub(crate) fn run(settings: &Settings) -> Result<(), Error> {
 }
 
 impl Scale {
-    fn of(common: &Common) -> Scale {
+    fn of(Settings { common, replace, .. }: &Settings) -> Scale {
         if common.quick {
             return Scale {
                 measure: Duration::from_millis(800),
@@ -122,7 +123,7 @@ impl Scale {
             rest: Duration::from_secs(15),
             before_fault: Duration::from_secs_f64(common.seconds / 2.0),
             after_fault: Duration::from_secs(6),
-            replaced_bytes: 500_000_000,
+            replaced_bytes: replace.stored_mb * 1_000_000,
             around_replacement: Duration::from_secs(30),
         }
     }

@@ -26,6 +26,17 @@ const REPLACED: usize = NODES - 1;
 /// Longest wait for the replacement to be complete.
 const WHOLE_MAX: Duration = Duration::from_secs(600);
 
+#[derive(Clone, clap::Args)]
+#[command(next_help_heading = "Of the scenario `replace`")]
+pub(crate) struct Replacement {
+    /// Megabytes of messages that the node has lost
+    #[arg(long, default_value_t = 500)]
+    pub(super) stored_mb: u64,
+    /// Milliseconds between a response and the next request of each client. With 0, they saturate the nodes
+    #[arg(long, default_value_t = 0)]
+    think_ms: u64,
+}
+
 /// The times at which the replacement made progress.
 struct Replaced {
     killed: Moment,
@@ -106,8 +117,8 @@ impl Bench {
         measure_over(&load, &cluster.pids()).map(drop)
     }
 
-    /// As many clients as the other scenarios have connections, without pauses, over all conversations, at
-    /// the nodes that keep running.
+    /// As many clients as the other scenarios have connections, over all conversations, at the nodes that
+    /// keep running.
     fn crowd_of_all(&self, cluster: &Cluster) -> Crowd {
         let (step, at) = (self.scale.connections, cluster.others(REPLACED));
         let client = |number: usize| {
@@ -117,7 +128,8 @@ impl Bench {
             Client { conversations, addresses }
         };
         let clients = (0..step).map(client).collect();
-        Crowd { clients, pause: Duration::ZERO, message_bytes: MESSAGE_BYTES }
+        let pause = Duration::from_millis(self.settings.replace.think_ms);
+        Crowd { clients, pause, message_bytes: MESSAGE_BYTES }
     }
 
     fn replace_node(&self, cluster: &mut Cluster, watch: &Watch) -> Result<Replaced, Error> {
@@ -161,12 +173,11 @@ fn bulk_bytes(cluster: &Cluster) -> Result<f64, Error> {
     (0..NODES).filter(|node| *node != REPLACED).map(sent).sum()
 }
 
-/// The 99th percentile of the latency of appends that ended between two moments. Clients do not pause, so a
-/// latency is the time between two acknowledgements.
+/// The 99th percentile of the latency of appends that ended between two moments.
 fn p99_ms(clients: &[History], from: Moment, to: Moment) -> f64 {
-    let pairs = clients.iter().flat_map(|history| history.acknowledged.windows(2));
-    let within = pairs.filter(|pair| (from.0..to.0).contains(&pair[1]));
-    let mut latencies: Vec<u32> = within.map(|pair| pair[1] - pair[0]).collect();
+    let appends = clients.iter().flat_map(|history| history.sent.iter().zip(&history.acknowledged));
+    let within = appends.filter(|(_, acknowledged)| (from.0..to.0).contains(acknowledged));
+    let mut latencies: Vec<u32> = within.map(|(sent, acknowledged)| acknowledged - sent).collect();
     latencies.sort_unstable();
     latencies.get(latencies.len() * 99 / 100).map_or(f64::NAN, |latency| f64::from(*latency) / 10.0)
 }

@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 const FEW: usize = 3;
 const SHORT_MESSAGE_BYTES: usize = 120;
 
-const RESIDENT_BYTES_MAX: u64 = 700_000_000;
+const RESIDENT_BYTES_MAX: u64 = 500_000_000;
 const READY_AFTER_KILL_MAX: Duration = Duration::from_secs(5);
 const IDLE_CORE_MAX: f64 = 0.01;
 

@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 /// A rate of durable batch appends that suffices on any disk, in events per second.
 const BATCH_EVENTS_PER_SECOND: f64 = 100_000.0;
 /// What single appends by many connections should reach of the floor's rate.
-const RATE_OF_FLOOR_MIN: f64 = 0.55;
+const RATE_OF_FLOOR_MIN: f64 = 0.65;
 
 pub(super) fn single(own_token_count: bool) -> Request {
     Request::Append { events: 1, message_bytes: MESSAGE_BYTES, own_token_count }
