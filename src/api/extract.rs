@@ -39,11 +39,11 @@ pub(crate) struct AcceptsJson;
 /// A JSON body of ordinary size.
 pub(crate) struct JsonBody(pub Received);
 
-/// The node is not too far behind with large messages for a body of the announced size.
-pub(crate) struct RoomForUpload;
-
 /// A JSON body that may carry a batch.
 pub(crate) struct BatchBody(pub Received);
+
+/// A [`BatchBody`] that is rejected if it is large and too many large messages are waiting already.
+pub(crate) struct PacedBody(pub Received);
 
 /// `if_version` in the body of a `DELETE`. Most have no body, and any other one is ignored.
 pub(crate) struct VersionInBody(pub Option<u64>);
@@ -133,14 +133,6 @@ impl FromRequest<Scope> for JsonBody {
     }
 }
 
-impl FromRequestParts<Scope> for RoomForUpload {
-    type Rejection = ApiError;
-
-    async fn from_request_parts(head: &mut Head, scope: &Scope) -> Result<RoomForUpload, ApiError> {
-        scope.app.uploads.check_room(content_length(&head.headers)).map(|()| RoomForUpload)
-    }
-}
-
 impl FromRequest<Scope> for BatchBody {
     type Rejection = ApiError;
 
@@ -151,6 +143,18 @@ impl FromRequest<Scope> for BatchBody {
             .receive(&head.headers, body, app.limits.batch_bytes, Some(BATCH_SETTING))
             .await
             .map(BatchBody)
+    }
+}
+
+impl FromRequest<Scope> for PacedBody {
+    type Rejection = ApiError;
+
+    async fn from_request(request: Request, scope: &Scope) -> Result<PacedBody, ApiError> {
+        scope.app.uploads.check_room(content_length(request.headers()))?;
+        let BatchBody(body) = BatchBody::from_request(request, scope).await?;
+        // A chunked body announces no size.
+        scope.app.uploads.check_room(body.bytes.len())?;
+        Ok(PacedBody(body))
     }
 }
 

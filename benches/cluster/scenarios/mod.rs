@@ -88,7 +88,8 @@ struct Bench {
 }
 
 pub(crate) fn run(settings: &Settings) -> Result<(), Error> {
-    let mut bench = Bench { scale: Scale::of(settings), settings: settings.clone(), report: Report::default() };
+    let mut bench =
+        Bench { scale: Scale::of(settings), settings: settings.clone(), report: Report::default() };
     machine::introduce(&bench.settings.common)?;
     bench.print_settings();
     bench.run()?;

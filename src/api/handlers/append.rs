@@ -13,7 +13,7 @@ use utoipa::ToSchema;
 use crate::api::body_parser::Counter;
 use crate::api::dialect::Dialect;
 use crate::api::error::ApiError;
-use crate::api::extract::{AcceptsJson, BatchBody, Id, RoomForUpload};
+use crate::api::extract::{AcceptsJson, Id, PacedBody};
 use crate::api::mixed_cluster;
 use crate::api::openapi::{Operation, body, describe, schema};
 use crate::api::precondition::{self, Preconditions};
@@ -82,11 +82,8 @@ pub(crate) async fn append(
     Id(id): Id,
     _: AcceptsJson,
     conditions: Preconditions,
-    _: RoomForUpload,
-    BatchBody(mut body): BatchBody,
+    PacedBody(mut body): PacedBody,
 ) -> Result<Response, ApiError> {
-    // A chunked body announces no size.
-    scope.app.uploads.check_room(body.bytes.len())?;
     let (messages, options) = parse(&scope, &body).await?;
     // The messages are copies. They take over the body's share of the memory limit.
     body.bytes = Bytes::new();

@@ -393,13 +393,8 @@ impl ChangeTo<'_> {
         let mut sealed = Vec::new();
         for (message, location) in messages.iter().zip(locations) {
             conversation.last_seq += 1;
-            let meta = MessageMeta {
-                location: *location,
-                inserted_at_ms: self.at_ms,
-                parts: link(&mut conversation.calls, conversation.last_seq, message),
-                token_count: message.token_count,
-                role: message.role,
-            };
+            let parts = link(&mut conversation.calls, conversation.last_seq, message);
+            let meta = MessageMeta::new(message.role, parts, message.token_count, *location, self.at_ms);
             if conversation.last_seq == 1 && meta.role == RoleKind::System {
                 conversation.leading_system = Some(Box::new(meta.clone()));
             }

@@ -91,14 +91,10 @@ impl ChangeTo<'_> {
     ) -> Vec<ChangeRun> {
         assert_eq!(replacement.len(), locations.len(), "a location for every message");
         let mut calls = RecentCalls::default();
-        let metas =
-            replacement.iter().zip(locations).enumerate().map(|(index, (message, location))| MessageMeta {
-                location: *location,
-                inserted_at_ms: self.at_ms,
-                parts: calls.link(index as u64 + 1, message),
-                token_count: message.token_count,
-                role: message.role,
-            });
+        let metas = replacement.iter().zip(locations).enumerate().map(|(index, (message, location))| {
+            let parts = calls.link(index as u64 + 1, message);
+            MessageMeta::new(message.role, parts, message.token_count, *location, self.at_ms)
+        });
         let summary = Summary { from_seq, to_seq, replacement: metas.collect() };
         let summaries = &mut self.conversation.summaries;
         let contained = contained(summaries, from_seq, to_seq);

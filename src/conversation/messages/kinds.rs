@@ -67,6 +67,12 @@ pub(crate) fn is_whole_exchange(kind: &PartKind) -> bool {
     is_special(kind, |kind| is_of_interface(kind) && !kind.ends_with(UNANSWERED))
 }
 
+/// Whether a part is a call whose result is a part of its own.
+pub(crate) fn needs_result(part: &StoredPart) -> bool {
+    let kind = &part.kind;
+    part.tool == ToolLink::Call && !is_whole_exchange(kind) && !is_silent(kind)
+}
+
 /// Names for a part in `skip_kinds`, beside the beginning of its type.
 fn aliases(part: &StoredPart) -> [&'static str; 2] {
     match part.tool {

@@ -4,6 +4,8 @@
 use bytes::Bytes;
 
 use super::part::{PartKind, PartMeta};
+use super::side::Side;
+use super::tool_use::{PackedToolUse, ToolUse};
 use crate::encoding::codec::{CodecError, Reader, Writer};
 
 /// Where the body of a message is in the journal. `crc` is the CRC32C of exactly these bytes, so a body can
@@ -182,7 +184,12 @@ pub struct MessageMeta {
     pub parts: Parts,
     pub token_count: u32,
     pub role: RoleKind,
+    // Derived from `role` and `parts`. Planning asks for both of every message in a window, in every turn.
+    side: Option<Side>,
+    tool_use: PackedToolUse,
 }
+
+const _: () = assert!(size_of::<MessageMeta>() <= 48);
 
 /// What is needed to read a message: its location and what the server stamped on it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -194,6 +201,30 @@ pub struct EventRef {
 }
 
 impl MessageMeta {
+    pub(crate) fn new(
+        role: RoleKind,
+        parts: Parts,
+        token_count: u32,
+        location: Location,
+        at_ms: u64,
+    ) -> Self {
+        let (side, tool_use) = (Side::of(role, &parts), PackedToolUse::of(&parts));
+        MessageMeta { location, inserted_at_ms: at_ms, parts, token_count, role, side, tool_use }
+    }
+
+    /// `None` if the message has nothing that a model is shown.
+    pub(crate) fn side(&self) -> Option<Side> {
+        self.side
+    }
+
+    pub(crate) fn tool_use(&self) -> ToolUse {
+        self.tool_use.unpack()
+    }
+
+    pub(crate) fn with_parts(&self, parts: Parts) -> MessageMeta {
+        MessageMeta::new(self.role, parts, self.token_count, self.location, self.inserted_at_ms)
+    }
+
     /// This message with the body of another one, which lies at `location`. Counts of tokens and links stay,
     /// so that windows are cut where they were. `None` if the other one has more or fewer parts.
     pub(crate) fn with_body_of(&self, other: &NewMessage, location: Location) -> Option<MessageMeta> {
@@ -208,7 +239,7 @@ impl MessageMeta {
         };
         let parts = self.parts.listed().unwrap_or(std::slice::from_ref(&text)).iter().zip(&other.parts);
         let parts = parts.map(|(own, other)| StoredPart { kind: other.kind.clone(), ..own.clone() });
-        Some(MessageMeta { location, parts: Parts::new(parts.collect()), ..self.clone() })
+        Some(MessageMeta { location, ..self.with_parts(Parts::new(parts.collect())) })
     }
 
     pub(crate) fn event(&self, seq: u64) -> EventRef {
@@ -270,7 +301,7 @@ pub(crate) fn read_metas(input: &mut Reader, base_ms: u64) -> Result<Vec<Message
             SHAPE_LISTED => Parts::new(read_parts(input)?),
             shape => return Err(CodecError::UnknownOrdinal { what: "message shape", value: shape.into() }),
         };
-        metas.push(MessageMeta { location, inserted_at_ms: before_ms, parts, token_count, role });
+        metas.push(MessageMeta::new(role, parts, token_count, location, before_ms));
     }
     Ok(metas)
 }

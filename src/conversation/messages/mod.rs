@@ -5,3 +5,4 @@ pub(crate) mod message;
 pub(crate) mod pairing;
 pub(crate) mod part;
 pub(crate) mod side;
+pub(crate) mod tool_use;

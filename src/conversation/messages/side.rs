@@ -2,7 +2,7 @@
 //! user.
 
 use super::kinds::{is_silent, is_whole_exchange};
-use super::message::{MessageMeta, RoleKind, StoredPart, ToolLink};
+use super::message::{Parts, RoleKind, StoredPart, ToolLink};
 
 /// Who speaks in a message.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -16,14 +16,13 @@ pub(crate) enum Side {
 
 impl Side {
     /// `None` if the message has nothing that a model is shown.
-    #[inline]
-    pub(crate) fn of(meta: &MessageMeta) -> Option<Side> {
-        let speaker = match meta.role {
+    pub(super) fn of(role: RoleKind, parts: &Parts) -> Option<Side> {
+        let speaker = match role {
             RoleKind::System => Side::System,
             RoleKind::User => Side::User,
             RoleKind::Other => Side::Assistant,
         };
-        meta.parts.listed().map_or(Some(speaker), |parts| Side::of_parts(speaker, parts))
+        parts.listed().map_or(Some(speaker), |parts| Side::of_parts(speaker, parts))
     }
 
     fn of_parts(speaker: Side, parts: &[StoredPart]) -> Option<Side> {

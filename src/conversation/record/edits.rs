@@ -75,6 +75,6 @@ impl Conversation {
         let is_inherited = events.get(range.to_seq)?.inserted_at_ms < self.created_at_ms
             && events.get(after_seq)?.inserted_at_ms <= self.created_at_ms;
         let is_last = range.to_seq == after_seq;
-        Ok(is_inherited && (is_last || Side::of(events.get(range.to_seq + 1)?) != Some(Side::Results)))
+        Ok(is_inherited && (is_last || events.get(range.to_seq + 1)?.side() != Some(Side::Results)))
     }
 }

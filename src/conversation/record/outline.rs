@@ -28,7 +28,7 @@ impl Outline {
         let mut outline = Outline { tokens: 0, has_question: false, part_kinds: Some(Vec::new()) };
         for meta in metas {
             outline.tokens += u64::from(meta.token_count);
-            outline.has_question |= Side::of(meta) == Some(Side::User);
+            outline.has_question |= meta.side() == Some(Side::User);
             match meta.parts.listed() {
                 None => outline.add(&PartKind::TEXT, ToolLink::None),
                 Some(parts) => parts.iter().for_each(|part| outline.add(&part.kind, part.tool)),

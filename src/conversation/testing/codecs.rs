@@ -147,7 +147,7 @@ fn commands_of_lives() -> Vec<(&'static str, Command)> {
 
 /// Commands that nodes up to protocol 5 cannot read.
 fn commands_of_protocol_6() -> Vec<(&'static str, Command)> {
-    let superseded = vec![Summary { from_seq: 1, to_seq: 1, replacement: vec![meta()].into() }];
+    let superseded = vec![Summary { from_seq: 1, to_seq: 1, replacement: vec![meta(RoleKind::User)].into() }];
     let fork = Fork { superseded, bodies: vec![tool_message().body; 2], ..fork() };
     let links = [(1, ToolLinks(Bytes::from_static(b"\x01\x01")))].into();
     let recorded = Some(Recorded { links, rewound: [(2, 1)].into(), ..Recorded::default() });
@@ -252,7 +252,7 @@ fn filled(part: FillPart) -> Command {
 }
 
 fn fork() -> Fork {
-    let summary = Summary { from_seq: 1, to_seq: 2, replacement: vec![meta()].into() };
+    let summary = Summary { from_seq: 1, to_seq: 2, replacement: vec![meta(RoleKind::User)].into() };
     Fork {
         source: source(),
         version: 305,
@@ -260,7 +260,7 @@ fn fork() -> Fork {
         metadata: Bytes::from_static(br#"{"a":1}"#),
         expiry: Some(Expiry { due_ms: 1_700_000_000_500, after_ms: None }),
         newest: records(),
-        leading_system: Some(MessageMeta { role: RoleKind::System, ..meta() }),
+        leading_system: Some(meta(RoleKind::System)),
         taken_back: Vec::new(),
         summaries: vec![summary],
         superseded: Vec::new(),
@@ -270,18 +270,17 @@ fn fork() -> Fork {
 }
 
 fn records() -> Records {
-    Records { first_seq: 129, events: vec![meta()], event_ids: vec![Some(EventId { id: 1, content: 2 })] }
+    Records {
+        first_seq: 129,
+        events: vec![meta(RoleKind::User)],
+        event_ids: vec![Some(EventId { id: 1, content: 2 })],
+    }
 }
 
 /// A message that is trimmed, or whose body is elsewhere.
-fn meta() -> MessageMeta {
-    MessageMeta {
-        location: Location { len: 43, crc: 0x0102_0304, ..Location::default() },
-        inserted_at_ms: 1_700_000_000_200,
-        parts: Parts::TEXT,
-        token_count: 5,
-        role: RoleKind::User,
-    }
+fn meta(role: RoleKind) -> MessageMeta {
+    let location = Location { len: 43, crc: 0x0102_0304, ..Location::default() };
+    MessageMeta::new(role, Parts::TEXT, 5, location, 1_700_000_000_200)
 }
 
 fn restored() -> Restore {
@@ -651,7 +650,7 @@ proptest! {
         real.apply(append(vec![text(1)]));
         real.apply(Action::Compact { range: CompactRange::default(), replacement, if_version: None });
         let summary = real.current().summaries()[0].clone();
-        let plain = summary.replacement.iter().map(|meta| MessageMeta { parts: Parts::TEXT, ..meta.clone() });
+        let plain = summary.replacement.iter().map(|meta| meta.with_parts(Parts::TEXT));
         let plain = Summary { replacement: plain.collect(), ..summary.clone() };
         let messages = plain.replacement.len();
         let change = |summary| Change { version: 2, kind: ChangeKind::Compaction(summary) };

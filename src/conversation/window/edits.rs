@@ -16,9 +16,12 @@ use std::ops::Range;
 use super::rules::Rules;
 use super::turns::{Line, Round, Turns};
 use super::{CallPlace, Edit, PartEdit, Reason};
-use crate::messages::kinds::{is_reasoning, is_served_result, is_signed, is_silent, is_whole_exchange};
+use crate::messages::kinds::{
+    is_reasoning, is_served_result, is_signed, is_silent, is_whole_exchange, needs_result,
+};
 use crate::messages::message::{MessageMeta, RoleKind, StoredPart, ToolLink};
 use crate::messages::side::Side;
+use crate::messages::tool_use::ToolUse;
 use crate::record::runs::HistoryError;
 
 /// Tokens of a text that is made up: one that replaces a missing result, or one that names the call of a late
@@ -120,7 +123,7 @@ impl<'a> Editor<'a> {
         round: &Round,
         standing: RoundPosition,
     ) -> Result<(), HistoryError> {
-        if (!standing.is_ruled || self.rules.keep_all()) && is_regular(turns, round)? {
+        if (!standing.is_ruled || self.rules.keep_all()) && is_regular(&turns.lines[round.lines.clone()]) {
             return Ok(());
         }
         let mut known = None;
@@ -342,45 +345,28 @@ impl RoundFacts {
 /// Whether a round has no reasoning, and each of its calls is followed by its result before any other message
 /// calls. Without rules, such a round stays as it is. An agent's window has thousands, and this check takes a
 /// fraction of the time of editing them.
-fn is_regular(turns: &mut Turns<'_>, round: &Round) -> Result<bool, HistoryError> {
+fn is_regular(round: &[Line]) -> bool {
     // The message whose calls the results so far answer, and one bit for each of these calls.
-    let (mut call_seq, mut answered) = (0, 0_u64);
-    let bit = |part: u32| 1_u64.checked_shl(part);
-    for line in turns.lines[round.lines.clone()].iter().filter(|line| line.is_listed) {
-        let mut calls = 0;
-        for (index, part) in (0..).zip(turns.events.get(line.seq)?.parts.listed().unwrap_or_default()) {
-            let kind = &part.kind;
-            match (part.tool, bit(index)) {
-                (ToolLink::None, _) if !is_reasoning(kind) => {}
-                (ToolLink::Call, Some(bit)) if needs_result(part) => calls |= bit,
-                (ToolLink::Result(Some(call)), _) if call.back > 0 && !is_silent(kind) => {
-                    let seq = line.seq.saturating_sub(call.back.into());
-                    let Some(bit) = bit(call.part).filter(|_| answered == 0 || seq == call_seq) else {
-                        return Ok(false);
-                    };
-                    (call_seq, answered) = (seq, answered | bit);
+    let (mut call_seq, mut answered) = (0, 0);
+    for line in round {
+        match line.tool_use {
+            ToolUse::None => {}
+            ToolUse::Calls(calls) if (line.seq, calls) == (call_seq, answered) => answered = 0,
+            ToolUse::Results { back, calls } => {
+                let seq = line.seq.saturating_sub(back.into());
+                if answered != 0 && seq != call_seq {
+                    return false;
                 }
-                _ => return Ok(false),
+                (call_seq, answered) = (seq, answered | calls);
             }
-        }
-        if calls != 0 {
-            if (line.seq, calls) != (call_seq, answered) {
-                return Ok(false);
-            }
-            answered = 0;
+            ToolUse::Calls(_) | ToolUse::Other => return false,
         }
     }
-    Ok(answered == 0)
+    answered == 0
 }
 
 fn kept<'p>(parts: &'p [StoredPart], edits: &'p [PartEdit]) -> impl Iterator<Item = &'p StoredPart> {
     parts.iter().zip(edits).filter(|(_, edit)| **edit != PartEdit::Drop).map(|(part, _)| part)
-}
-
-/// Whether a part is a call whose result is a part of its own.
-fn needs_result(part: &StoredPart) -> bool {
-    let kind = &part.kind;
-    part.tool == ToolLink::Call && !is_whole_exchange(kind) && !is_silent(kind)
 }
 
 /// Whether a message calls a tool and does not hold the result itself. Some models go on talking after a

@@ -465,7 +465,7 @@ impl<'p, 'a> Planner<'p, 'a> {
             limit: bounds.limit,
             messages_max,
         };
-        let summaries = plan_summaries(view, |meta| Side::of(meta).is_some())?;
+        let summaries = plan_summaries(view, |meta| meta.side().is_some())?;
         let system = self.leading_system();
         let first_seq = 1 + u64::from(system.is_some());
         let room = Room {
@@ -517,7 +517,7 @@ impl<'p, 'a> Planner<'p, 'a> {
         let stands = self.view.last_seq > 0 && self.view.covering(1).is_none();
         let uses_tools = |part: &StoredPart| part.tool != ToolLink::None;
         let stands_alone = !meta.parts.listed().unwrap_or_default().iter().any(uses_tools);
-        (stands && stands_alone && Side::of(meta) == Some(Side::System)).then_some(meta)
+        (stands && stands_alone && meta.side() == Some(Side::System)).then_some(meta)
     }
 
     fn steady_cut(

@@ -21,9 +21,10 @@ use std::ops::Range;
 use super::rules::Rules;
 use super::selection::Size;
 use super::view::View;
-use crate::messages::kinds::{is_reasoning, is_signed};
-use crate::messages::message::{Location, MessageMeta, StoredPart, ToolLink};
+use crate::messages::kinds::is_signed;
+use crate::messages::message::{Location, MessageMeta, ToolLink};
 use crate::messages::side::Side;
+use crate::messages::tool_use::ToolUse;
 use crate::record::history::Events;
 use crate::record::outline::{Outline, STRETCH_RUNS};
 use crate::record::runs::{EVENT_RUN, HistoryError};
@@ -40,8 +41,7 @@ pub(super) struct Line {
     pub(super) side: Side,
     /// Whether its parts are listed. If not, it is a single text.
     pub(super) is_listed: bool,
-    /// Whether it has no call, no result and no reasoning.
-    is_plain: bool,
+    pub(super) tool_use: ToolUse,
     /// Number of summaries after this line. Lines with the same number have no summary between them.
     pub(super) stretch: u32,
     /// Tokens of all messages from this one to the newest, as counted when they were appended.
@@ -59,15 +59,19 @@ impl Line {
         Size { tokens: self.tokens.into(), messages: 1 }
     }
 
+    fn is_plain(&self) -> bool {
+        self.tool_use == ToolUse::None
+    }
+
     /// `None` if a model is not shown anything of the message.
     fn of(seq: u64, meta: &MessageMeta, place: &ReadPosition) -> Option<Line> {
         Some(Line {
             seq,
             location: meta.location,
             inserted_at_ms: meta.inserted_at_ms,
-            side: Side::of(meta)?,
+            side: meta.side()?,
             is_listed: meta.parts.listed().is_some(),
-            is_plain: is_plain(meta),
+            tool_use: meta.tool_use(),
             stretch: place.stretch,
             read_tokens: place.read_tokens,
             tokens: meta.token_count,
@@ -117,12 +121,6 @@ struct ReadPosition {
     stretch: u32,
     /// Tokens of all messages after `next_seq`, as counted when they were appended.
     read_tokens: u64,
-}
-
-/// Whether a message has no call, no result and no reasoning.
-pub(super) fn is_plain(meta: &MessageMeta) -> bool {
-    let is_plain = |part: &StoredPart| part.tool == ToolLink::None && !is_reasoning(&part.kind);
-    meta.parts.listed().is_none_or(|parts| parts.iter().all(is_plain))
 }
 
 pub(super) struct Turns<'a> {
@@ -201,11 +199,14 @@ impl<'a> Turns<'a> {
             }
             spoken |= line.side == Side::Assistant;
             if line.side == Side::Results {
-                newest_call = newest_call.max(self.newest_call_of(line.seq)?);
+                newest_call = newest_call.max(match line.tool_use {
+                    ToolUse::Results { back, .. } => line.seq.saturating_sub(back.into()),
+                    _ => self.newest_call_of(line.seq)?,
+                });
             }
             let (line, older) = (&self.lines[end - 1], &self.lines[end]);
             let ends = match older.side {
-                Side::Assistant => line.side == Side::Assistant && line.is_plain && older.is_plain,
+                Side::Assistant => line.side == Side::Assistant && line.is_plain() && older.is_plain(),
                 _ if spoken => true,
                 Side::User => {
                     let is_interjection = self.is_interjection(older.seq, newest_call)?;
@@ -311,8 +312,8 @@ impl<'a> Turns<'a> {
             let meta = self.events.get(newer)?;
             size = size.plus(Size { tokens: meta.token_count.into(), messages: 1 });
             seq = newer;
-            let Some(side) = Side::of(meta) else { continue };
-            let is_plain = is_plain(meta);
+            let Some(side) = meta.side() else { continue };
+            let is_plain = meta.tool_use() == ToolUse::None;
             let ends = |(before, was_plain)| before != Side::Assistant || was_plain && is_plain;
             if side == Side::Assistant && before.is_some_and(ends) {
                 break;
@@ -349,7 +350,7 @@ impl<'a> Turns<'a> {
         }
         let (mut later, mut seq) = (Vec::new(), line.seq);
         while let Some(newer) = self.view.next_newer(seq) {
-            match Side::of(self.events.get(newer)?) {
+            match self.events.get(newer)?.side() {
                 Some(Side::Assistant) => break,
                 side => later.push((newer, side)),
             }
@@ -380,7 +381,7 @@ impl<'a> Turns<'a> {
                 Some(_) => return Ok(false),
                 None => after = before,
             }
-            match Side::of(self.events.get(before)?) {
+            match self.events.get(before)?.side() {
                 Some(Side::Assistant) if before == call_seq => return Ok(true),
                 Some(Side::Assistant) => spoken = true,
                 Some(_) if spoken => return Ok(false),

@@ -9,9 +9,9 @@ use super::{Compactor, Source, SourceKind, TranscriptLimits};
 use crate::messages::kinds::{is_reasoning, is_silent, is_whole_exchange};
 use crate::messages::message::{MessageMeta, StoredPart, ToolLink};
 use crate::messages::side::Side;
+use crate::messages::tool_use::ToolUse;
 use crate::record::history::Events;
 use crate::record::runs::{HistoryError, Summary};
-use crate::window::turns::is_plain;
 use crate::window::view::View;
 
 /// Tokens that a transcript adds to a message, and to a tool call or result.
@@ -207,8 +207,8 @@ impl Backlog {
         limits: TranscriptLimits,
     ) -> Result<Option<Boundary>, HistoryError> {
         let meta = events.get(seq)?;
-        let Some(side) = Side::of(meta) else { return Ok(None) };
-        let (is_plain, before) = (is_plain(meta), self.totals);
+        let Some(side) = meta.side() else { return Ok(None) };
+        let (is_plain, before) = (meta.tool_use() == ToolUse::None, self.totals);
         self.totals.live += 1;
         self.totals.live_tokens += u64::from(meta.token_count);
         self.add_source(seq, meta, SourceKind::Message, limits);
@@ -237,7 +237,7 @@ impl Backlog {
 fn is_result_ahead(seq: u64, view: &View<'_>, events: &mut Events<'_>) -> Result<bool, HistoryError> {
     let ahead = std::iter::successors(view.next_newer(seq), |seq| view.next_newer(*seq));
     for newer in ahead.take(RESULT_REACH) {
-        match Side::of(events.get(newer)?) {
+        match events.get(newer)?.side() {
             Some(Side::Results) => return Ok(true),
             Some(Side::Assistant) => break,
             _ => {}
