@@ -10,12 +10,16 @@ use clap::Parser;
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
-/// jemalloc's settings. By default it returns buffers of 8 MiB and more to the system at once, so that each
-/// copy of an uploaded photo would fault in all its pages again. Like smaller ones, they now stay for ten
-/// seconds.
+/// jemalloc's settings:
+///
+/// - By default it returns buffers of 8 MiB and more to the system at once, so that each copy of an uploaded
+///   photo would fault in all its pages again. Like smaller ones, they now stay for ten seconds.
+/// - Without a background thread, it returns memory only while it allocates. A node that falls idle would
+///   keep what its last burst took. Only Linux has that thread.
+#[cfg(target_os = "linux")]
 #[expect(unsafe_code, reason = "jemalloc reads this symbol as a pointer to a C string, which it is")]
 #[unsafe(export_name = "_rjem_malloc_conf")]
-static ALLOCATOR_SETTINGS: &[u8; 21] = b"oversize_threshold:0\0";
+static ALLOCATOR_SETTINGS: &[u8; 44] = b"oversize_threshold:0,background_thread:true\0";
 
 fn main() -> ExitCode {
     fastpaca::cli::run(fastpaca::cli::Cli::parse())

@@ -511,7 +511,7 @@ pub(super) static SETTINGS: &[Setting] = &[
         key: "record_cache_bytes",
         default: Some("48MiB"),
         example: "",
-        doc: "Memory for conversation records.",
+        doc: "Memory for conversation records. If changed records alone take more, the next checkpoint is made early.",
         field: |c| Field::Size(&mut c.record_cache_bytes, CACHE),
     },
     Setting {

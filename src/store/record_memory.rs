@@ -8,6 +8,8 @@ use crate::metrics::Metrics;
 pub(super) struct RecordMemory {
     /// Bytes of all records in memory, saved or not.
     bytes: AtomicUsize,
+    /// Bytes of those that wait for the next checkpoint. They cannot be evicted before it.
+    unsaved_bytes: AtomicUsize,
     /// Limit above which groups evict records that the index has, too.
     bytes_max: usize,
     metrics: Metrics,
@@ -15,7 +17,7 @@ pub(super) struct RecordMemory {
 
 impl RecordMemory {
     pub(super) fn new(bytes_max: usize, metrics: Metrics) -> Self {
-        Self { bytes: AtomicUsize::new(0), bytes_max, metrics }
+        Self { bytes: AtomicUsize::new(0), unsaved_bytes: AtomicUsize::new(0), bytes_max, metrics }
     }
 
     pub(super) fn bytes(&self) -> usize {
@@ -26,14 +28,19 @@ impl RecordMemory {
         self.bytes() > self.bytes_max
     }
 
+    /// Whether only a checkpoint can bring the records within their limit.
+    pub(super) fn needs_checkpoint(&self) -> bool {
+        self.unsaved_bytes.load(Ordering::Relaxed) > self.bytes_max
+    }
+
     /// Counts a record that takes `after` bytes now and took `before` so far.
     pub(super) fn resized(&self, before: usize, after: usize) {
         self.bytes.fetch_add(after.wrapping_sub(before), Ordering::Relaxed);
     }
 
-    /// Counts records of `bytes` in total that left the memory.
-    pub(super) fn freed(&self, bytes: usize) {
-        self.bytes.fetch_sub(bytes, Ordering::Relaxed);
+    /// The same for the bytes that wait for the next checkpoint.
+    pub(super) fn resized_unsaved(&self, before: usize, after: usize) {
+        self.unsaved_bytes.fetch_add(after.wrapping_sub(before), Ordering::Relaxed);
     }
 
     /// Counts a lookup of a record, which was in memory or not.

@@ -76,4 +76,9 @@ impl SharedStore {
     pub(crate) fn record_bytes(&self) -> usize {
         self.record_memory.bytes()
     }
+
+    /// Whether the records that changed since the last checkpoint take more memory than all records may.
+    pub(crate) fn needs_checkpoint(&self) -> bool {
+        self.record_memory.needs_checkpoint()
+    }
 }

@@ -388,7 +388,8 @@ pub(crate) fn write_changes(out: &mut Writer, changes: &[Change]) {
 /// Reads changes. Checks that their versions rise and that only version 0 is a creation.
 pub(crate) fn read_changes(input: &mut Reader) -> Result<Vec<Change>, CodecError> {
     let count = input.count()?;
-    let mut changes: Vec<Change> = Vec::new();
+    // A change takes at least two bytes. Most records have one, and would otherwise get room for four.
+    let mut changes: Vec<Change> = Vec::with_capacity(input.plausible(count, 2));
     for _ in 0..count {
         let version = input.varint()?;
         let kind = match input.u8()? {

@@ -29,10 +29,11 @@ use crate::store::{Failure, GroupStore, SharedStore, StoreError};
 
 /// How often the service checks whether a checkpoint is due.
 const POLL: Duration = Duration::from_millis(250);
-/// Once nothing was written for this long, a checkpoint is due after one part in `QUIET_PARTS` of the usual
-/// bytes. So a node is soon at rest after much was written, and its next start has little to replay.
+/// Once nothing was written for this long, a checkpoint is due early. So a node is soon at rest after much
+/// was written, and its next start has little to replay.
 const QUIET: Duration = Duration::from_secs(2);
-const QUIET_PARTS: u64 = 16;
+/// An early checkpoint needs only one part in this many of the usual bytes.
+const EARLY_PARTS: u64 = 16;
 /// The entries in this many bytes at the end of the journal are kept for replicas that have fallen behind. A
 /// replica that needs older ones gets a snapshot.
 const RETAINED_BYTES: u64 = 128 << 20;
@@ -80,7 +81,7 @@ impl Checkpointer {
     }
 
     /// Writes a checkpoint when the journal has grown by `bytes_due`, and after `interval` if anything was
-    /// written. While nothing is written, fewer bytes are enough.
+    /// written. Fewer bytes are enough while nothing is written, or changed records take too much memory.
     pub(crate) async fn serve(
         self: Arc<Self>,
         bytes_due: u64,
@@ -102,8 +103,8 @@ impl Checkpointer {
             if grown != seen {
                 (seen, quiet_since) = (grown, Instant::now());
             }
-            let is_quiet = quiet_since.elapsed() >= QUIET;
-            let enough = if is_quiet { bytes_due / QUIET_PARTS } else { bytes_due };
+            let is_early = quiet_since.elapsed() >= QUIET || self.shared.needs_checkpoint();
+            let enough = if is_early { bytes_due / EARLY_PARTS } else { bytes_due };
             if grown >= enough || (grown > 0 && last.elapsed() >= interval) {
                 self.checkpoint(&failure).await;
                 last = Instant::now();

@@ -20,7 +20,7 @@ impl GroupStore {
         let changes = state.unsaved.begin_checkpoint();
         let erasures = state.erasures.begin_checkpoint();
         let due = state.due.begin_checkpoint();
-        let records = state.records.begin_checkpoint();
+        let records = state.records.begin_checkpoint(&self.shared.record_memory);
         let referred = self.shared.bodies.journal().map(|journal| (journal, journal.end()));
         drop(state);
 

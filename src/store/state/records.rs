@@ -35,6 +35,8 @@ pub(in crate::store) struct LiveRecord {
     is_touched: bool,
     /// Bytes it takes in memory, as last counted.
     bytes: usize,
+    /// How many of these bytes count as unsaved: all or none.
+    unsaved_bytes: usize,
     /// How many of these bytes are the conversation's.
     conversation_bytes: usize,
     /// The seq of the last message when the conversation's bytes were last counted.
@@ -52,6 +54,7 @@ impl LiveRecord {
             labels: KnownLabels::default(),
             is_touched: true,
             bytes: 0,
+            unsaved_bytes: 0,
             conversation_bytes: 0,
             counted_seq: 0,
         }
@@ -192,9 +195,16 @@ impl LiveRecord {
         const MAP_ENTRY_BYTES: usize = 64;
         let heap = self.conversation_bytes + self.keys.heap_bytes() + self.event_ids.heap_bytes();
         let fixed = size_of::<Self>() + size_of::<Conversation>() + size_of::<Settings>() + MAP_ENTRY_BYTES;
-        let bytes = heap + fixed + id.as_str().len();
+        self.set_bytes(memory, heap + fixed + id.as_str().len());
+    }
+
+    fn set_bytes(&mut self, memory: &RecordMemory, bytes: usize) {
         if bytes != self.bytes {
             memory.resized(std::mem::replace(&mut self.bytes, bytes), bytes);
+        }
+        let unsaved = if self.is_dirty { bytes } else { 0 };
+        if unsaved != self.unsaved_bytes {
+            memory.resized_unsaved(std::mem::replace(&mut self.unsaved_bytes, unsaved), unsaved);
         }
     }
 }
@@ -294,8 +304,8 @@ impl LiveRecords {
         id: &ConversationId,
         memory: &RecordMemory,
     ) -> Option<Box<LiveRecord>> {
-        let erased = self.by_id.remove(id)?;
-        memory.freed(erased.bytes);
+        let mut erased = self.by_id.remove(id)?;
+        erased.set_bytes(memory, 0);
         Some(erased)
     }
 
@@ -311,11 +321,15 @@ impl LiveRecords {
 
     /// Returns all records that changed since the last checkpoint, encoded. They stay in memory until
     /// [`Self::end_checkpoint`].
-    pub(in crate::store) fn begin_checkpoint(&mut self) -> Vec<(ConversationId, Bytes)> {
+    pub(in crate::store) fn begin_checkpoint(
+        &mut self,
+        memory: &RecordMemory,
+    ) -> Vec<(ConversationId, Bytes)> {
         let mut changed = Vec::new();
         for (id, live) in self.by_id.iter_mut().filter(|(_, live)| live.is_dirty) {
             live.is_dirty = false;
             live.is_writing = true;
+            live.set_bytes(memory, live.bytes);
             changed.push((id.clone(), live.conversation.encode()));
         }
         changed
@@ -348,7 +362,7 @@ impl LiveRecords {
         self.by_id.retain(|_, live| {
             let keep = live.is_dirty || live.is_writing || std::mem::take(&mut live.is_touched);
             if !keep {
-                memory.freed(live.bytes);
+                live.set_bytes(memory, 0);
             }
             keep
         });
@@ -356,7 +370,6 @@ impl LiveRecords {
     }
 
     pub(super) fn clear(&mut self, memory: &RecordMemory) {
-        memory.freed(self.by_id.values().map(|live| live.bytes).sum());
-        self.by_id.clear();
+        self.by_id.drain().for_each(|(_, mut live)| live.set_bytes(memory, 0));
     }
 }

@@ -94,7 +94,9 @@ fn a_checkpoint_brings_records_within_their_limit() {
         (0..100).for_each(|name| fixture.put(name));
         let unsaved = fixture.store.shared.record_bytes();
         assert!(unsaved > 100 * size_of::<crate::conversation::Conversation>());
+        assert_eq!(fixture.store.shared.needs_checkpoint(), !is_kept);
         fixture.store.checkpoint_synced().unwrap();
+        assert!(!fixture.store.shared.needs_checkpoint());
         assert_eq!(fixture.store.shared.record_bytes(), if is_kept { unsaved } else { 0 });
         assert_eq!(fixture.append(7, 1), (false, 1));
     }
