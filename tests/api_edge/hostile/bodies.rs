@@ -208,3 +208,19 @@ async fn millions_of_items_are_refused_in_bounded_memory() {
     let grown = peak_resident_bytes(server.pid()).unwrap().saturating_sub(before);
     assert!(grown < 48 << 20, "grew by {} MiB", grown >> 20);
 }
+
+#[tokio::test]
+async fn a_large_body_is_rejected_while_uploads_are_behind() {
+    let server = TestServer::start(|config| config.upload_bytes_per_second = Some(1 << 20));
+    let (client, id) = (Client::new(CONVERSATIONS, server.address), fresh("uploads"));
+    client.create(&id).await;
+    // The first upload is admitted at once, and takes up the next 14 seconds.
+    let photo = json!({"role": "user", "content": "a".repeat(7 << 20), "token_count": 1});
+    client.post(&id, json!({"events": [photo, photo]})).await.expect(201);
+
+    // This body is not JSON, so a 503 shows that it was not parsed.
+    let chunks = futures_util::stream::iter([1, 2].map(|_| std::io::Result::Ok(vec![b'?'; 1 << 20])));
+    let message = post_text(&client, &id, reqwest::Body::wrap_stream(chunks)).await.fails(503, "unavailable");
+    assert!(message.contains("FASTPACA_UPLOAD_BYTES_PER_SECOND"), "{message}");
+    client.say(&id, "small", 1).await.expect(201);
+}
