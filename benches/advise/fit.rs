@@ -17,13 +17,14 @@ pub(crate) struct Point {
 type Set = fn(&mut Figures, f64);
 
 /// The figures to find. `idle_cores` is measured by itself, and all others stay as built in.
-pub(crate) const SOUGHT: [(&str, Set); 9] = [
+pub(crate) const SOUGHT: [(&str, Set); 10] = [
     ("append_busy_us", |figures, us| figures.append_busy_us = us),
     ("append_wake_us", |figures, us| figures.append_wake_us = us),
     ("append_cold_us", |figures, us| figures.append_cold_us = us),
     ("append_us_per_kib", |figures, us| figures.append_us_per_kib = us),
     ("tokens_per_core_second", |figures, us| figures.tokens_per_core_second = 1e6 / us),
     ("window_us", |figures, us| figures.window_us = us),
+    ("window_us_per_kib", |figures, us| figures.window_us_per_kib = us),
     ("window_cold_us", |figures, us| figures.window_cold_us = us),
     ("window_repeat_us", |figures, us| figures.window_repeat_us = us),
     ("frame_us", |figures, us| figures.frame_us = us),

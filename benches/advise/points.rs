@@ -19,6 +19,12 @@ use std::time::Duration;
 const CONVERSATIONS: u64 = 1_000;
 const WINDOW_MESSAGES: u64 = 50;
 const WARMUP: Duration = Duration::from_secs(2);
+/// Room for all streams and windows, as a plan would advise.
+const SETTINGS: [(&str, &str); 3] = [
+    ("FASTPACA_STREAM_MAX_CONNECTIONS", "1000"),
+    ("FASTPACA_MESSAGE_CACHE_BYTES", "192MiB"),
+    ("FASTPACA_WINDOW_CACHE_BYTES", "192MiB"),
+];
 const BASE: Traffic = Traffic {
     appends_per_second: 1_000.0,
     windows_per_append: 0.0,
@@ -37,9 +43,9 @@ pub(crate) async fn run(dir: &Path, seconds: f64) -> Result<(), Error> {
     );
     println!("|{}", " --- |".repeat(12));
     let mut points = Vec::new();
+    let settings = SETTINGS.map(|(name, value)| (name.to_owned(), value.to_owned()));
     for (name, traffic) in cases() {
-        let server =
-            Server::start(dir, &[("FASTPACA_STREAM_MAX_CONNECTIONS".to_owned(), "1000".to_owned())])?;
+        let server = Server::start(dir, &settings)?;
         server.create(CONVERSATIONS, WINDOW_MESSAGES)?;
         if traffic.windows_per_append > 0.0 {
             server.fill(CONVERSATIONS, WINDOW_MESSAGES, traffic.message_bytes)?;
@@ -77,6 +83,10 @@ fn cases() -> Vec<(String, Traffic)> {
     ));
     cases
         .push(named("a window each", Traffic { windows_per_append: 1.0, appends_per_second: 500.0, ..BASE }));
+    cases.push(named(
+        "a window each, 2,400 bytes",
+        Traffic { windows_per_append: 1.0, appends_per_second: 500.0, message_bytes: 2_400, ..BASE },
+    ));
     cases.push(named(
         "three windows each",
         Traffic { windows_per_append: 3.0, appends_per_second: 500.0, ..BASE },

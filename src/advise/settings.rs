@@ -85,10 +85,10 @@ pub const WINDOW_CACHE: Rule = Rule {
     id: "settings.window_cache",
     title: "FASTPACA_WINDOW_CACHE_BYTES",
     formula: "window = min(window_messages, messages_per_conversation) × (message_bytes + 90) + 200; \
-              needed = if(windows_per_message > 1, conversations_active × window, 0); \
+              needed = if(windows_per_message > 0, conversations_active × window, 0); \
               limits.window_cache_bytes = min(doubling(min(needed, 4294967296), 50331648), 4294967296)",
     inputs: "load.active_users, --windows-per-message, --window-messages, --message-bytes",
-    source: "an answer is kept until the conversation changes: only where windows are read more than once a message is a larger cache of use",
+    source: "a turn reuses most of the last response of its conversation, if that is still cached (docs/decisions/022)",
     departs: "",
 };
 
@@ -120,8 +120,8 @@ impl NodeLimits {
         let cached = workload.window_messages.min(workload.messages_per_conversation) as f64;
         let bodies =
             load.conversations_active * cached * (workload.message_bytes as f64 + BODY_OVERHEAD_BYTES);
-        let repeats = workload.windows_per_message > 1.0;
-        let windows = if repeats { load.conversations_active * window_bytes(workload) } else { 0.0 };
+        let is_read = workload.windows_per_message > 0.0;
+        let windows = if is_read { load.conversations_active * window_bytes(workload) } else { 0.0 };
         let cache = |needed: f64, default_mib: u64| {
             (doubling(needed.min(CACHE_MAX as f64), (default_mib * MIB) as f64) as u64).min(CACHE_MAX)
         };
@@ -233,7 +233,7 @@ fn limit_settings(all: &mut Advised<'_>, workload: &Workload, nodes: u64, limits
         (
             "FASTPACA_WINDOW_CACHE_BYTES",
             limits.window_cache_bytes,
-            "windows are read more than once a message: the answers stay in memory",
+            "the last response of each active conversation stays in memory, for its next turn to reuse",
         ),
     ];
     for (name, bytes, why) in caches {
