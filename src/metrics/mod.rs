@@ -309,6 +309,10 @@ metrics! {
     body_cache_hits: Counter() = "fastpaca_body_cache_hits_total",
     /// Message bodies read from the journal.
     body_cache_misses: Counter() = "fastpaca_body_cache_misses_total",
+    /// Reads of a window whose last response was still cached, so that it could be reused.
+    window_cache_hits: Counter() = "fastpaca_window_cache_hits_total",
+    /// Reads of a window without a cached response. If most reads miss, raise `FASTPACA_WINDOW_CACHE_BYTES`.
+    window_cache_misses: Counter() = "fastpaca_window_cache_misses_total",
     /// Other nodes that this node has a link to.
     peer_links_up: Gauge() = "fastpaca_peer_links_up",
     /// Open connections that other nodes have made to this one.

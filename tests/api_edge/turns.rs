@@ -81,11 +81,12 @@ async fn the_last_response_does_not_show_in_the_next() {
 async fn a_turn_reads_few_of_the_messages_in_its_window() {
     let server = TestServer::start(|_| {});
     let client = Client::new(CONVERSATIONS, server.address);
-    let bodies_read = async || -> u64 {
+    let count = async |prefix: &str| -> u64 {
         let metrics = Answer::of(client.raw(Method::GET, "/metrics")).await.text;
-        let reads = metrics.lines().filter(|line| line.starts_with("fastpaca_body_cache_"));
+        let reads = metrics.lines().filter(|line| line.starts_with(prefix));
         reads.map(|line| line.rsplit(' ').next().unwrap().parse::<u64>().unwrap()).sum()
     };
+    let bodies_read = || count("fastpaca_body_cache_");
     let id = start(&client, 370, json!({"token_budget": 35_000, "policy": {"strategy": "manual"}})).await;
     for (number, query) in (370..).zip(QUERIES) {
         let mut reads = [0; 2];
@@ -96,5 +97,8 @@ async fn a_turn_reads_few_of_the_messages_in_its_window() {
             *reads = bodies_read().await - before;
         }
         assert!(reads[0] > 500 && reads[1] < reads[0] / 5, "{query}: {reads:?}");
+    }
+    for name in ["fastpaca_window_cache_misses_total", "fastpaca_window_cache_hits_total"] {
+        assert_eq!(count(name).await, QUERIES.len() as u64, "{name}");
     }
 }

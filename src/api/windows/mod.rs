@@ -32,7 +32,13 @@ pub(crate) async fn render(
     let Asked { query, options, target } = asked;
     let is_cached = query.at_version.is_none() && !query.explain;
     let key = is_cached.then(|| (id.clone(), query.budget_tokens, target));
-    let mut last = key.as_ref().and_then(|key| scope.app.windows.get(key)).unwrap_or_default();
+    let cached = key.as_ref().and_then(|key| scope.app.windows.get(key));
+    match cached {
+        Some(_) => scope.app.metrics.window_cache_hits.inc(),
+        None if is_cached => scope.app.metrics.window_cache_misses.inc(),
+        None => {}
+    }
+    let mut last = cached.unwrap_or_default();
     if last.is_of(version) {
         return Ok(last);
     }
@@ -67,7 +73,7 @@ fn write(
     let explain = asked.query.explain;
     let Some(target) = asked.target else {
         let (json, seams) = answer::window(window, explain);
-        return Ok(Draft { window, request: None, json: json.into(), seams }.complete(last, is_cached));
+        return Ok(Draft { window, request: None, json, seams }.complete(last, is_cached));
     };
     if let Some(OverBudget { seq, token_count, budget_tokens }) = window.over_budget {
         return Err(ApiError::OverBudget { seq, token_count, budget_tokens });
@@ -87,7 +93,7 @@ fn write(
         request
     };
     let (json, seams) = answer::request(window, &request, &gaps, explain);
-    Ok(Draft { window, request: Some(&request), json: json.into(), seams }.complete(last, is_cached))
+    Ok(Draft { window, request: Some(&request), json, seams }.complete(last, is_cached))
 }
 
 fn unready(unready: request::Unready) -> ApiError {

@@ -18,15 +18,12 @@ use crate::shards::{Skipped, Stretch, Window};
 pub(crate) struct Rendered {
     pub version: u64,
     pub used_tokens: u64,
-    /// A response that reuses nothing is one piece, and its sections are slices of that. Otherwise each
-    /// piece has memory of its own, so that a section keeps nothing else alive.
     pieces: Arc<[Bytes]>,
-    /// The parts that can be reused, in order.
+    /// The pieces that can be reused, in order.
     sections: Arc<[Arc<Section>]>,
 }
 
 /// The JSON of consecutive messages.
-#[derive(Clone)]
 struct Section {
     json: Bytes,
     stretch: Stretch,
@@ -46,21 +43,11 @@ impl Rendered {
         Some(Gap { before: skipped.before, section: self.sections[skipped.known].in_request.as_ref()? })
     }
 
-    /// A section for the next response, with memory of its own.
-    fn reused(&self, skipped: &Skipped) -> Arc<Section> {
-        let section = &self.sections[skipped.known];
-        if self.pieces.len() > 1 {
-            return section.clone();
-        }
-        Arc::new(Section { json: Bytes::copy_from_slice(&section.json), ..Section::clone(section) })
-    }
-
     /// About the memory that it takes.
     pub(super) fn heap_bytes(&self) -> usize {
         let ids =
             self.sections.iter().flat_map(|section| &section.in_request).map(request::Section::heap_bytes);
-        let parts = self.pieces.len().max(self.sections.len());
-        self.len() + parts * (size_of::<Section>() + 2 * size_of::<Bytes>()) + ids.sum::<usize>()
+        self.len() + self.pieces.len() * (size_of::<Section>() + 2 * size_of::<Bytes>()) + ids.sum::<usize>()
     }
 
     fn len(&self) -> usize {
@@ -76,7 +63,7 @@ impl Rendered {
 pub(super) struct Draft<'a> {
     pub window: &'a Window,
     pub request: Option<&'a Request<'a>>,
-    pub json: Bytes,
+    pub json: Vec<u8>,
     pub seams: Vec<Seam>,
 }
 
@@ -84,35 +71,27 @@ impl Draft<'_> {
     /// Puts in the sections of `last`, and makes new ones if it `is_cached`. `None` if one is not at a seam.
     pub(super) fn complete(self, last: &Rendered, is_cached: bool) -> Option<Rendered> {
         let placed = if is_cached { self.place(last)? } else { Vec::new() };
-        let pieces = if self.is_whole() { [self.json.clone()].into() } else { self.pieces(&placed).into() };
-        let sections = placed.into_iter().map(|(_, section)| section).collect();
-        let Window { version, used_tokens, .. } = *self.window;
-        Some(Rendered { version, used_tokens, pieces, sections })
-    }
-
-    fn is_whole(&self) -> bool {
-        self.window.skipped.is_empty()
-    }
-
-    fn pieces(&self, placed: &[(Range<usize>, Arc<Section>)]) -> Vec<Bytes> {
         let (mut pieces, mut done) = (Vec::with_capacity(placed.len() + 2), 0);
-        for (range, section) in placed {
+        // Each piece has memory of its own, so that a section keeps nothing else alive.
+        for (range, section) in &placed {
             if done < range.start {
                 pieces.push(Bytes::copy_from_slice(&self.json[done..range.start]));
             }
             pieces.push(section.json.clone());
             done = range.end;
         }
-        pieces.push(Bytes::copy_from_slice(&self.json[done..]));
-        pieces
+        pieces.push(if done == 0 { self.json.into() } else { Bytes::copy_from_slice(&self.json[done..]) });
+        let sections = placed.into_iter().map(|(_, section)| section).collect();
+        let Window { version, used_tokens, .. } = *self.window;
+        Some(Rendered { version, used_tokens, pieces: pieces.into(), sections })
     }
 
     /// The old and the new sections, each after the part of the JSON that it stands for.
     fn place(&self, last: &Rendered) -> Option<Vec<(Range<usize>, Arc<Section>)>> {
-        let old = |skipped: &Skipped| last.sections[skipped.known].json.len();
-        let reused: usize = self.window.skipped.iter().map(old).sum();
+        let old = |skipped: &Skipped| &last.sections[skipped.known];
+        let reused: usize = self.window.skipped.iter().map(|skipped| old(skipped).json.len()).sum();
         let size = section_bytes(reused + self.json.len());
-        let mut placed = Vec::with_capacity(self.window.skipped.len() + self.json.len() / size + 1);
+        let mut placed = Vec::with_capacity(self.window.skipped.len() + 1);
         let (mut skipped, mut start) = (self.window.skipped.iter().peekable(), None);
         for &seam in &self.seams {
             let is_here = |skipped: &&Skipped| skipped.before == seam.before;
@@ -122,7 +101,7 @@ impl Draft<'_> {
                 start = Some(seam);
             }
             while let Some(skipped) = skipped.next_if(is_here) {
-                placed.push((seam.offset..seam.offset, last.reused(skipped)));
+                placed.push((seam.offset..seam.offset, old(skipped).clone()));
             }
         }
         skipped.next().is_none().then_some(placed)
@@ -134,9 +113,11 @@ impl Draft<'_> {
             Some(request) => Some(request.section(from.before..to.before)?),
             None => None,
         };
-        let json = self.json.slice(from.offset..to.offset);
-        let json = if self.is_whole() { json } else { Bytes::copy_from_slice(&json) };
-        Some(Section { json, stretch, in_request })
+        Some(Section {
+            json: Bytes::copy_from_slice(&self.json[from.offset..to.offset]),
+            stretch,
+            in_request,
+        })
     }
 }
 
@@ -188,17 +169,5 @@ mod tests {
         let pieces = [Bytes::from(vec![b' '; 12 << 20])].into();
         cache.put(key.clone(), Rendered { pieces, ..Rendered::default() });
         assert!(cache.get(&key).is_some());
-    }
-
-    #[test]
-    fn a_reused_section_does_not_keep_a_whole_response_alive() {
-        let whole = Bytes::from(b"[1,2,3]".to_vec());
-        let stretch = Stretch::default();
-        let sections = [Arc::new(Section { json: whole.slice(2..4), stretch, in_request: None })].into();
-        let last = Rendered { pieces: [whole.clone()].into(), sections, ..Rendered::default() };
-        let reused = last.reused(&Skipped { before: 1, known: 0 });
-        drop(last);
-        assert_eq!(reused.json, ",2");
-        assert!(whole.is_unique());
     }
 }

@@ -22,7 +22,7 @@ pub struct Seam {
 }
 
 /// What a request must know about messages that it does not read.
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 pub struct Section {
     /// The number of their notes.
     pub notes: usize,

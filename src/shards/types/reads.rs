@@ -48,7 +48,6 @@ impl From<WindowQuery> for WindowRead {
 
 /// Consecutive messages of a window.
 #[derive(Debug, Clone, Copy)]
-#[cfg_attr(test, derive(Default))]
 pub struct Stretch {
     pub(in crate::shards) first_seq: u64,
     pub(in crate::shards) messages: usize,
