@@ -13,6 +13,7 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
+use super::regular::is_regular;
 use super::rules::Rules;
 use super::turns::{Line, Round, Turns};
 use super::{CallPlace, Edit, PartEdit, Reason};
@@ -21,7 +22,6 @@ use crate::messages::kinds::{
 };
 use crate::messages::message::{MessageMeta, RoleKind, StoredPart, ToolLink};
 use crate::messages::side::Side;
-use crate::messages::tool_use::ToolUse;
 use crate::record::runs::HistoryError;
 
 /// Tokens of a text that is made up: one that replaces a missing result, or one that names the call of a late
@@ -340,29 +340,6 @@ impl RoundFacts {
         self.user_follows |= side == Side::User;
         self.next_is_left = (side == Side::Assistant).then_some(is_left);
     }
-}
-
-/// Whether a round has no reasoning, and each of its calls is followed by its result before any other message
-/// calls. Without rules, such a round stays as it is. An agent's window has thousands, and this check takes a
-/// fraction of the time of editing them.
-fn is_regular(round: &[Line]) -> bool {
-    // The message whose calls the results so far answer, and one bit for each of these calls.
-    let (mut call_seq, mut answered) = (0, 0);
-    for line in round {
-        match line.tool_use {
-            ToolUse::None => {}
-            ToolUse::Calls(calls) if (line.seq, calls) == (call_seq, answered) => answered = 0,
-            ToolUse::Results { back, calls } => {
-                let seq = line.seq.saturating_sub(back.into());
-                if answered != 0 && seq != call_seq {
-                    return false;
-                }
-                (call_seq, answered) = (seq, answered | calls);
-            }
-            ToolUse::Calls(_) | ToolUse::Other => return false,
-        }
-    }
-    answered == 0
 }
 
 fn kept<'p>(parts: &'p [StoredPart], edits: &'p [PartEdit]) -> impl Iterator<Item = &'p StoredPart> {

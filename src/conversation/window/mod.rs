@@ -18,6 +18,7 @@ mod compaction;
 mod edits;
 mod first_rules;
 mod oversized;
+mod regular;
 pub(crate) mod render;
 mod rules;
 mod select;

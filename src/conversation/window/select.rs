@@ -398,9 +398,7 @@ impl Selector<'_, '_> {
         let mut turn = Vec::new();
         loop {
             self.check_messages()?;
-            if self.choose_texts()? {
-                continue;
-            }
+            self.choose_regular()?;
             turn.clear();
             let (mut size, mut is_whole) = (Size::default(), true);
             while let Some(mut round) = self.turns.next_round()? {
@@ -458,21 +456,22 @@ impl Selector<'_, '_> {
         }
     }
 
-    /// Takes the next turns at once, if they are single texts and all of them fit. That holds for most chats,
-    /// and saves a look at each turn. Returns whether it did.
-    fn choose_texts(&mut self) -> Result<bool, HistoryError> {
-        let texts = self.turns.texts_ahead()?;
-        let lines = &self.turns.lines[texts.clone()];
-        let Some(oldest) = lines.last() else { return Ok(false) };
-        let size = lines.iter().map(Line::size).fold(Size::default(), Size::plus);
-        let is_cut = self.steady.is_some_and(|cut| oldest.seq < cut.seq);
-        let fits = !is_cut && !self.rules.skips_text && matches!(self.selection.room(size), Fit::Enough);
-        if fits {
-            self.selection.take(size);
-            self.selection.mark_lines(texts.clone(), Choice::In);
-            self.turns.pass(texts);
+    /// Takes the next turns in one pass, as long as they fit and nothing edits or shortens them. That holds
+    /// for most of a window.
+    fn choose_regular(&mut self) -> Result<(), HistoryError> {
+        let caps = self.selection.caps;
+        let most = Size { tokens: caps.tokens(), messages: caps.limit.min(caps.messages_max) };
+        let mut room = most.minus(self.selection.taken);
+        room.tokens = room.tokens.min(self.room.tokens);
+        if room.tokens == 0 || self.rules.skips_text {
+            return Ok(());
         }
-        Ok(fits)
+        let (cut, keeps_parts) = (self.steady.map_or(0, |cut| cut.seq), self.rules.keep_all());
+        let (lines, size) =
+            self.turns.pass_regular(room, |line| line.seq >= cut && (keeps_parts || !line.is_listed))?;
+        self.selection.take(size);
+        self.selection.mark_lines(lines, Choice::In);
+        Ok(())
     }
 
     /// Takes the question and the answer of a turn that is too large for any window. Returns whether the

@@ -18,6 +18,7 @@
 
 use std::ops::Range;
 
+use super::regular::Regular;
 use super::rules::Rules;
 use super::selection::Size;
 use super::view::View;
@@ -225,20 +226,32 @@ impl<'a> Turns<'a> {
         Ok(Some(Round { lines: start..end, size, is_listed, is_question, is_first }))
     }
 
-    /// Positions of the next lines that are single texts and make up whole turns. Reads on only if there is
-    /// no next line yet.
-    pub(super) fn texts_ahead(&mut self) -> Result<Range<usize>, HistoryError> {
+    /// Passes the next turns without returning their rounds, as long as they are [regular](super::regular),
+    /// fit `room` together and have only lines that are `wanted`. Returns their positions and their size.
+    pub(super) fn pass_regular(
+        &mut self,
+        room: Size,
+        wanted: impl Fn(&Line) -> bool,
+    ) -> Result<(Range<usize>, Size), HistoryError> {
         let start = self.place.returned;
-        self.reach(start)?;
-        let texts = self.lines[start..].iter().take_while(|line| !line.is_listed);
-        // Without tool results there are no interjections.
-        let questions = texts.enumerate().filter(|(_, line)| line.side == Side::User);
-        Ok(start..questions.last().map_or(start, |(oldest, _)| start + oldest + 1))
-    }
-
-    /// Goes on behind these lines, without returning them in rounds.
-    pub(super) fn pass(&mut self, lines: Range<usize>) {
-        self.place.returned = lines.end;
+        let (mut end, mut read, mut regular) = (start, Size::default(), Regular::default());
+        let mut passed = (start..start, read);
+        'turns: while self.reach(end)? {
+            let stretch = self.lines[start].stretch;
+            for line in &self.lines[end..] {
+                (end, read) = (end + 1, read.plus(line.size()));
+                let fits = read.tokens <= room.tokens && read.messages <= room.messages;
+                if !(fits && line.stretch == stretch && wanted(line) && regular.accepts(line)) {
+                    break 'turns;
+                }
+                // Regular lines have no interjections.
+                if line.side == Side::User {
+                    passed = (start..end, read);
+                }
+            }
+        }
+        self.place.returned = passed.0.end;
+        Ok(passed)
     }
 
     /// Finds the newest question that was not returned yet, and skips the rounds after it. Does not look

@@ -1,0 +1,41 @@
+//! Recognises rounds and turns that need no repair: they have no reasoning, and each call is directly
+//! followed by its results. An agent's window has thousands of them, and this takes a fraction of the time of
+//! editing them.
+
+use super::turns::Line;
+use crate::messages::side::Side;
+use crate::messages::tool_use::ToolUse;
+
+/// Matches results with their calls, from the newest line to the oldest.
+#[derive(Default)]
+pub(super) struct Regular {
+    /// The message whose calls the results so far answer.
+    call_seq: u64,
+    /// One bit for each of these calls. 0 once that message is reached.
+    answered: u8,
+}
+
+impl Regular {
+    /// Whether the lines are still regular with the next older one.
+    #[inline]
+    pub(super) fn accepts(&mut self, line: &Line) -> bool {
+        match (line.tool_use, line.side) {
+            (ToolUse::None, _) => self.answered == 0,
+            (ToolUse::Calls(calls), Side::Assistant) => {
+                (line.seq, calls) == (self.call_seq, std::mem::take(&mut self.answered))
+            }
+            (ToolUse::Results { back, calls }, Side::Results) => {
+                let call_seq = line.seq.saturating_sub(back.into());
+                let is_same_round = self.answered == 0 || call_seq == self.call_seq;
+                *self = Regular { call_seq, answered: self.answered | calls };
+                is_same_round
+            }
+            _ => false,
+        }
+    }
+}
+
+pub(super) fn is_regular(round: &[Line]) -> bool {
+    let mut regular = Regular::default();
+    round.iter().all(|line| regular.accepts(line)) && regular.answered == 0
+}
