@@ -35,6 +35,7 @@ use super::transport::gathered::Gathered;
 use super::transport::watchdog::Watched;
 use crate::config::PEER_PATH;
 use crate::logging::Retried;
+use crate::own_waker::OwnWaker;
 
 /// Read and write buffer of an HTTP/1 connection. A request head must fit into it.
 const HTTP1_BUFFER_BYTES: usize = 32 << 10;
@@ -233,7 +234,7 @@ impl Connection {
         tokio::pin!(connection);
         tokio::select! {
             // The result is ignored: a peer may end its connection in any way.
-            _ = connection.as_mut() => return,
+            _ = OwnWaker::new(connection.as_mut()) => return,
             () = shutdown.cancelled() => {}
         }
         let finish = async {

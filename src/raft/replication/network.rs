@@ -33,6 +33,7 @@ use super::rpc::{self, Address, Appended, method};
 use super::send_snapshot;
 use super::snapshot_pace::SnapshotPace;
 use crate::metrics::{Metrics, Retried};
+use crate::own_waker::OwnWaker;
 use crate::peer::{CallError, Lane, Peers};
 use crate::raft::log::codec::RecordError;
 use crate::raft::log::log_store::LogStore;
@@ -448,7 +449,7 @@ impl RaftNetworkV2<TypeConfig> for Client {
                 client.append_of_stream(rpc, lane, told).await
             }
         };
-        let answers = sent.map(append).buffered(APPENDS_IN_FLIGHT).boxed();
+        let answers = OwnWaker::new(sent.map(append).buffered(APPENDS_IN_FLIGHT)).boxed();
         let until_broken = stream::unfold(Some(answers), |answers| async {
             let mut answers = answers?;
             let (answer, flow) = answers.next().await?;
