@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 
 /// Lowest allowed rate of the transfer, as a share of a plain copy's.
 const COPY_SHARE_MIN: f64 = 0.5;
-/// Highest allowed p99 of appends during the transfer, as a multiple of that before.
+/// Highest allowed p99 of appends during the transfer, as a multiple of the usual one.
 const P99_RATIO_MAX: f64 = 1.5;
 /// Events in each request that fills the cluster.
 const BATCH: usize = 100;
@@ -101,8 +101,10 @@ impl Bench {
         }
         self.report.detail("attempts that failed", in_words(&failures(seen, Moment(0), end)));
         self.report.at_least("rate at which a node is fed, × a plain copy", fed / plain, COPY_SHARE_MIN);
-        let slowdown = p99_ms(seen, admitted, whole) / p99_ms(seen, Moment(0), killed);
-        self.report.at_most("append p99 while a node is fed, × before", slowdown, P99_RATIO_MAX);
+        // The filling may still slow the appends before the kill, which would flatter the ratio.
+        let usual = p99_ms(seen, Moment(0), killed).min(p99_ms(seen, even, end));
+        let slowdown = p99_ms(seen, admitted, whole) / usual;
+        self.report.at_most("append p99 while a node is fed, × usual", slowdown, P99_RATIO_MAX);
     }
 
     fn fill(&self, cluster: &Cluster) -> Result<(), Error> {

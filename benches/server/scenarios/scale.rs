@@ -19,8 +19,9 @@ const RESIDENT_BYTES_MAX: u64 = 500_000_000;
 const READY_AFTER_KILL_MAX: Duration = Duration::from_secs(5);
 const IDLE_CORE_MAX: f64 = 0.01;
 
-/// Time for the server to finish its background work before its memory is read.
-const SETTLE: Duration = Duration::from_secs(5);
+/// Time for the server to finish its background work before its memory is read. jemalloc returns freed
+/// pages over ten seconds.
+const SETTLE: Duration = Duration::from_secs(10);
 
 impl Bench {
     pub(super) fn idle(&mut self) -> Result<(), Error> {
