@@ -180,7 +180,8 @@ impl GroupStore {
             };
             if live.conversation().changed_index() < at.index {
                 let lacked = live.conversation().unarchived();
-                let is_further = live.mark_archived(at.index, mark.archived_version);
+                let is_further =
+                    live.mark_archived(&self.shared.record_memory, at.index, mark.archived_version);
                 unarchived.lag_changed(&mark.id, lacked, live.conversation().unarchived());
                 moved += u32::from(is_further);
             }
@@ -204,7 +205,8 @@ impl GroupStore {
             };
             if live.conversation().changed_index() < at.index {
                 let before = live.conversation().trimmed_seq();
-                let runs = live.trim(at.index, &self.view(unsaved, erasures), trims.keep(), trim)?;
+                let view = self.view(unsaved, erasures);
+                let runs = live.trim(&self.shared.record_memory, at.index, &view, trims.keep(), trim)?;
                 events += live.conversation().trimmed_seq() - before;
                 runs.into_iter().for_each(|run| unsaved.replace(&self.shared.runs, id, run));
             }

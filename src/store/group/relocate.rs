@@ -16,7 +16,7 @@ impl GroupStore {
         let mut state = self.lock_verified_for([id])?;
         self.load(&mut state, id)?;
         let Some(live) = state.records.get_mut(id) else { return Ok(false) };
-        live.relocate(relocate);
+        live.relocate(&self.shared.record_memory, relocate);
         state.progress.note_change();
         Ok(true)
     }

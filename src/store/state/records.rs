@@ -132,9 +132,15 @@ impl LiveRecord {
     }
 
     /// Applies an archive mark. Returns false if the archive was that far already.
-    pub(in crate::store) fn mark_archived(&mut self, index: u64, version: u64) -> bool {
+    pub(in crate::store) fn mark_archived(
+        &mut self,
+        memory: &RecordMemory,
+        index: u64,
+        version: u64,
+    ) -> bool {
         let is_further = Arc::make_mut(&mut self.conversation).mark_archived(index, version);
         self.is_dirty |= is_further;
+        self.set_bytes(memory, self.bytes);
         is_further
     }
 
@@ -155,6 +161,7 @@ impl LiveRecord {
     /// Applies a trim. Returns the runs that replace those with trimmed messages.
     pub(in crate::store) fn trim(
         &mut self,
+        memory: &RecordMemory,
         index: u64,
         view: &GroupView<'_>,
         keep: u64,
@@ -162,13 +169,19 @@ impl LiveRecord {
     ) -> Result<Vec<EventRun>, HistoryError> {
         let runs = Arc::make_mut(&mut self.conversation).trim(index, view, keep, trim)?;
         self.is_dirty |= !runs.is_empty();
+        self.set_bytes(memory, self.bytes);
         Ok(runs)
     }
 
     /// Calls `relocate` with the location of each message, which it may change.
-    pub(in crate::store) fn relocate(&mut self, relocate: &mut dyn FnMut(&mut Location)) {
+    pub(in crate::store) fn relocate(
+        &mut self,
+        memory: &RecordMemory,
+        relocate: &mut dyn FnMut(&mut Location),
+    ) {
         Arc::make_mut(&mut self.conversation).visit_locations(relocate);
         self.is_dirty = true;
+        self.set_bytes(memory, self.bytes);
     }
 
     /// Counts again how many bytes the record takes in memory, including its share of the map.
