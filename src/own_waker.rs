@@ -29,7 +29,9 @@ pin_project! {
     }
 }
 
-struct Signal {
+/// The state behind such a waker.
+#[derive(Default)]
+pub(crate) struct Signal {
     flags: AtomicU8,
     task: AtomicWaker,
 }
@@ -48,7 +50,12 @@ impl Wake for Signal {
 
 impl<T> OwnWaker<T> {
     pub(crate) fn new(inner: T) -> Self {
-        let signal = Arc::new(Signal { flags: AtomicU8::new(WOKEN), task: AtomicWaker::new() });
+        Self::reusing(Arc::default(), inner)
+    }
+
+    /// Takes over the waker of a predecessor, which must not be polled any more.
+    pub(crate) fn reusing(signal: Arc<Signal>, inner: T) -> Self {
+        signal.flags.fetch_or(WOKEN, AcqRel);
         Self { inner, waker: signal.clone().into(), signal }
     }
 
