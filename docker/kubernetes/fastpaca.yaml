@@ -122,7 +122,7 @@ spec:
               memory: 3584Mi
             requests:
               cpu: "0.5"
-              memory: 513Mi
+              memory: 449Mi
           volumeMounts:
             - name: data
               mountPath: /data

@@ -100,7 +100,7 @@ fn a_checkpoint_brings_records_within_their_limit() {
         assert_eq!(fixture.store.shared.record_bytes(), if is_kept { unsaved } else { 0 });
         assert_eq!(fixture.append(7, 1), (false, 1));
         for name in 0..100 {
-            let id = crate::store::testing::id(&format!("c{name}"));
+            let id = id(&format!("c{name}"));
             assert!(fixture.store.relocate_in_record(&id, &mut |_| {}).unwrap());
         }
         assert_eq!(fixture.store.shared.needs_checkpoint(), !is_kept);
