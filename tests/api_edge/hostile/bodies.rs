@@ -211,12 +211,12 @@ async fn millions_of_items_are_refused_in_bounded_memory() {
 
 #[tokio::test]
 async fn a_large_body_is_rejected_while_uploads_are_behind() {
-    let server = TestServer::start(|config| config.upload_bytes_per_second = Some(1 << 20));
+    let server = TestServer::start(|config| config.upload_bytes_per_second = Some(16 << 10));
     let (client, id) = (Client::new(CONVERSATIONS, server.address), fresh("uploads"));
     client.create(&id).await;
-    // The first upload is admitted at once, and takes up the next 14 seconds.
-    let photo = json!({"role": "user", "content": "a".repeat(7 << 20), "token_count": 1});
-    client.post(&id, json!({"events": [photo, photo]})).await.expect(201);
+    // The first upload is admitted at once, and takes up the next two minutes.
+    let photo = json!({"role": "user", "content": "a".repeat(2 << 20), "token_count": 1});
+    client.post(&id, json!({"events": [photo]})).await.expect(201);
 
     // This body is not JSON, so a 503 shows that it was not parsed.
     let chunks = futures_util::stream::iter([1, 2].map(|_| std::io::Result::Ok(vec![b'?'; 1 << 20])));
