@@ -121,7 +121,6 @@ impl Assembly {
         self.show(line, edited.map(Edited::take).unwrap_or_default());
     }
 
-    #[inline(always)]
     fn show(&mut self, line: &Line, edit: Edit) {
         self.show_live(line.seq);
         self.messages.push(PlannedMessage {

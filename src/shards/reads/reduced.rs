@@ -109,14 +109,7 @@ impl Reduced {
 
     #[inline]
     pub(super) fn body(&self, message: &PlannedMessage) -> Option<&Bytes> {
-        if self.bodies.is_empty() { None } else { self.look_up(message) }
-    }
-
-    /// Kept out of the loops over a window's messages, since most windows have no reduced body.
-    #[cold]
-    #[inline(never)]
-    fn look_up(&self, message: &PlannedMessage) -> Option<&Bytes> {
-        self.bodies.get(&BodyKey::of(message))
+        if self.bodies.is_empty() { None } else { self.bodies.get(&BodyKey::of(message)) }
     }
 
     /// Size of the body that is shown for a message, before its parts are edited.
