@@ -208,7 +208,7 @@ impl MessageMeta {
         location: Location,
         at_ms: u64,
     ) -> Self {
-        let (side, tool_use) = (Side::of(role, &parts), PackedToolUse::of(&parts));
+        let (side, tool_use) = (Side::of(role, &parts), PackedToolUse::of(role, &parts));
         MessageMeta { location, inserted_at_ms: at_ms, parts, token_count, role, side, tool_use }
     }
 

@@ -42,6 +42,12 @@ impl Side {
     }
 }
 
+/// Whether the user says something in a message, alone or beside tool results. That interrupts the calls that
+/// still wait for a result.
+pub(crate) fn user_speaks(role: RoleKind, parts: &[StoredPart]) -> bool {
+    role == RoleKind::User && parts.iter().any(|part| part.tool == ToolLink::None && !is_silent(&part.kind))
+}
+
 /// Whether a part is the result of a call in another message, or of an unknown call.
 fn is_result_for_others(part: &StoredPart) -> bool {
     match part.tool {

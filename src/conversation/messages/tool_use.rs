@@ -1,7 +1,8 @@
 //! Sums up the calls and results of a message, so that planning need not read the parts of most messages.
 
 use super::kinds::{is_reasoning, is_silent, needs_result};
-use super::message::{Parts, ToolLink};
+use super::message::{Parts, RoleKind, ToolLink};
+use super::side::user_speaks;
 
 /// What a message has besides plain content. It is derived from the parts, and never stored.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -10,7 +11,7 @@ pub(crate) enum ToolUse {
     None,
     /// Calls that await results, with one bit for the position of each.
     Calls(u8),
-    /// Results for these calls of the message that is `back` messages earlier.
+    /// Results for these calls of the message that is `back` messages earlier, without words of the user.
     Results { back: u8, calls: u8 },
     /// Reasoning, or anything that the other variants cannot express. The parts must be read.
     Other,
@@ -27,9 +28,9 @@ impl PackedToolUse {
     const NONE: PackedToolUse = PackedToolUse { back: 0, calls: 0 };
     const OTHER: PackedToolUse = PackedToolUse { back: 1, calls: 0 };
 
-    pub(super) fn of(parts: &Parts) -> PackedToolUse {
-        let mut parts = (0..).zip(parts.listed().unwrap_or_default());
-        let packed = parts.try_fold(PackedToolUse::NONE, |before, (index, part)| {
+    pub(super) fn of(role: RoleKind, parts: &Parts) -> PackedToolUse {
+        let parts = parts.listed().unwrap_or_default();
+        let packed = (0..).zip(parts).try_fold(PackedToolUse::NONE, |before, (index, part)| {
             let (back, call) = match part.tool {
                 ToolLink::None if !is_reasoning(&part.kind) => return Some(before),
                 ToolLink::Call if needs_result(part) => (0, index),
@@ -41,7 +42,7 @@ impl PackedToolUse {
             let calls = before.calls | 1_u8.checked_shl(call)?;
             (before.calls == 0 || before.back == back).then_some(PackedToolUse { back, calls })
         });
-        packed.unwrap_or(PackedToolUse::OTHER)
+        packed.filter(|packed| packed.back == 0 || !user_speaks(role, parts)).unwrap_or(PackedToolUse::OTHER)
     }
 
     #[inline]
@@ -81,7 +82,8 @@ mod tests {
             (vec![call(), result(0, 0)], ToolUse::Other),
             (vec![part("reasoning", ToolLink::None), text()], ToolUse::Other),
         ] {
-            assert_eq!(PackedToolUse::of(&Parts::new(parts.clone())).unpack(), expected, "{parts:?}");
+            let packed = PackedToolUse::of(RoleKind::Other, &Parts::new(parts.clone()));
+            assert_eq!(packed.unpack(), expected, "{parts:?}");
         }
     }
 }

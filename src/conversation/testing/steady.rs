@@ -126,23 +126,35 @@ fn the_version_of_the_cut_tells_of_rounds_that_go_and_of_late_results() {
         }
         assert_eq!((requests.count, requests.steady), (2, 1), "{policy}: {:#?}", requests.before);
     }
-    let (mut chat, mut requests) =
-        (begun(r#"{"strategy":"manual"}"#), Requests { count: 0, steady: 0, before: None });
-    for messages in [vec![said(50), call(1), said(10)], vec![result(1)], vec![call(2), result(2)]] {
-        chat.apply(append(messages));
-        requests.ask(&chat);
+    // The user interrupts call 1 in a message of its own, or beside the result of another call.
+    for interrupted in [
+        vec![said(50), call(1), said(10)],
+        vec![said(50), joined(call(0), call(1)), joined(result(0), said(10))],
+    ] {
+        let (mut chat, mut requests) =
+            (begun(r#"{"strategy":"manual"}"#), Requests { count: 0, steady: 0, before: None });
+        for messages in [interrupted, vec![result(1)], vec![call(2), result(2)], vec![said(10)]] {
+            chat.apply(append(messages));
+            requests.ask(&chat);
+        }
+        assert_eq!((requests.count, requests.steady), (3, 2), "{:#?}", requests.before);
+        assert_eq!(requests.before.unwrap().cut.unwrap().version, chat.current().version() - 3);
     }
-    assert_eq!((requests.count, requests.steady), (2, 1), "{:#?}", requests.before);
+}
+
+/// One message with the parts of both.
+fn joined(mut first: NewMessage, second: NewMessage) -> NewMessage {
+    first.token_count += second.token_count;
+    first.parts.extend(second.parts);
+    first
 }
 
 /// A call with signed reasoning before it, and its result.
 fn called(id: u64, rng: &mut Rng) -> [NewMessage; 2] {
-    let [mut thought, call] = [("thinking", ToolRef::None), ("tool_use", ToolRef::Call(Some(id)))]
+    let [thought, call] = [("thinking", ToolRef::None), ("tool_use", ToolRef::Call(Some(id)))]
         .map(|(kind, tool)| spoken(RoleKind::Other, kind, tool, 20 + rng.below(40) as u32));
-    thought.token_count += call.token_count;
-    thought.parts.extend(call.parts);
     let result = ToolRef::Result(Some(id));
-    [thought, spoken(RoleKind::User, "tool_result", result, 30 + rng.below(300) as u32)]
+    [joined(thought, call), spoken(RoleKind::User, "tool_result", result, 30 + rng.below(300) as u32)]
 }
 
 /// Claude's tool rounds since the question are one turn. Its older models refuse it without the reasoning.

@@ -20,8 +20,8 @@ use super::{CallPlace, Edit, PartEdit, Reason};
 use crate::messages::kinds::{
     is_reasoning, is_served_result, is_signed, is_silent, is_whole_exchange, needs_result,
 };
-use crate::messages::message::{MessageMeta, RoleKind, StoredPart, ToolLink};
-use crate::messages::side::Side;
+use crate::messages::message::{MessageMeta, StoredPart, ToolLink};
+use crate::messages::side::{Side, user_speaks};
 use crate::record::runs::HistoryError;
 
 /// Tokens of a text that is made up: one that replaces a missing result, or one that names the call of a late
@@ -80,6 +80,8 @@ pub(super) struct Editor<'a> {
     pub(super) signed: Vec<usize>,
     /// Positions of the lines with interrupted calls, and the tokens that were made up for these.
     pub(super) interrupted: Vec<(usize, u32)>,
+    /// Positions of the rounds in which a result came after the user spoke, and the seq of the newest result.
+    pub(super) resumed: Vec<(usize, u64)>,
 }
 
 /// What is known about a round while its messages are edited, from the newest to the oldest.
@@ -90,13 +92,24 @@ struct RoundFacts {
     answered: BTreeMap<PartAt, bool>,
     /// Whether the user says something after the current message.
     user_follows: bool,
+    /// Seq of the newest message with a result, if it comes after the current one.
+    newest_result: Option<u64>,
+    /// The same, once the user is known to have spoken before it.
+    resumed_by: Option<u64>,
     /// Whether anything is left of the next message, if that is the assistant's.
     next_is_left: Option<bool>,
 }
 
 impl<'a> Editor<'a> {
     pub(super) fn new(rules: &'a Rules<'a>, for_request: bool) -> Editor<'a> {
-        Editor { rules, for_request, edits: Vec::new(), signed: Vec::new(), interrupted: Vec::new() }
+        Editor {
+            rules,
+            for_request,
+            edits: Vec::new(),
+            signed: Vec::new(),
+            interrupted: Vec::new(),
+            resumed: Vec::new(),
+        }
     }
 
     /// Whether the model has to continue this round: it called a tool and has not answered since.
@@ -144,6 +157,9 @@ impl<'a> Editor<'a> {
             self.edit_parts(turns, position, &mut line, known)?;
             turns.lines[position] = line;
         }
+        if let Some(seq) = known.and_then(|known| known.resumed_by) {
+            self.resumed.push((round.lines.start, seq));
+        }
         Ok(())
     }
 
@@ -179,9 +195,14 @@ impl<'a> Editor<'a> {
         if for_interrupted > 0 {
             self.interrupted.push((position, for_interrupted));
         }
-        known.user_follows |= meta.role == RoleKind::User && says_something(parts);
+        if user_speaks(meta.role, parts) {
+            known.pass_user();
+        }
         let is_left = self.is_left(parts, &edited, known);
         known.pass(line.side, is_left);
+        if parts.iter().any(|part| matches!(part.tool, ToolLink::Result(_))) {
+            known.newest_result.get_or_insert(line.seq);
+        }
         if !is_left {
             edited.parts.fill(PartEdit::Drop);
             edited.calls.clear();
@@ -328,6 +349,8 @@ impl RoundFacts {
             oldest_seq: turns.lines[round.lines.end - 1].seq,
             answered: BTreeMap::new(),
             user_follows: false,
+            newest_result: None,
+            resumed_by: None,
             next_is_left: None,
         };
         for line in &turns.lines[round.lines.start..position] {
@@ -337,8 +360,15 @@ impl RoundFacts {
     }
 
     fn pass(&mut self, side: Side, is_left: bool) {
-        self.user_follows |= side == Side::User;
+        if side == Side::User {
+            self.pass_user();
+        }
         self.next_is_left = (side == Side::Assistant).then_some(is_left);
+    }
+
+    fn pass_user(&mut self) {
+        self.user_follows = true;
+        self.resumed_by = self.newest_result;
     }
 }
 
@@ -355,11 +385,6 @@ fn has_open_call(parts: &[StoredPart]) -> bool {
     };
     let is_open = |(index, part)| needs_result(part) && !parts.iter().any(|other| answers(other, index));
     parts.iter().enumerate().any(is_open)
-}
-
-/// Whether a message has anything that is not part of a tool call.
-fn says_something(parts: &[StoredPart]) -> bool {
-    parts.iter().any(|part| part.tool == ToolLink::None && !is_silent(&part.kind))
 }
 
 /// Tokens of a message after its edits. Tokens that belong to no part stay.

@@ -562,7 +562,7 @@ impl<'p, 'a> Planner<'p, 'a> {
         let dropped_by = selection.dropped_by(turns, editor, steady).max(self.changed_by).min(view.last_seq);
         let changed = view.last_change(self.conversation, self.id, self.history)?;
         // These change only what comes after the reasoning of their round.
-        let within_rounds = selection.answered_by(turns).max(selection.shortened_by.min(view.last_seq));
+        let within_rounds = selection.answered_by(editor).max(selection.shortened_by.min(view.last_seq));
         let appended = match dropped_by.max(within_rounds) {
             0 => 0,
             seq => version_of_event(self.conversation, self.id, self.history, seq)?,

@@ -6,7 +6,6 @@ use super::edits::Editor;
 use super::steady::SteadyCut;
 use super::turns::{Line, Round, Turns};
 use super::{OverBudget, Reason};
-use crate::messages::side::Side;
 
 /// Most rounds and turns that are skipped because they are too large for any window.
 pub(crate) const SKIPPED_MAX: u32 = 16;
@@ -141,14 +140,12 @@ impl Selection {
         }
     }
 
-    /// The newest result in the window that came after an interjection. 0 if there is none. Until it came,
-    /// its call was shown as interrupted. Nothing before the call has changed, so reasoning there stays
-    /// valid.
-    pub(super) fn answered_by(&self, turns: &Turns<'_>) -> u64 {
-        let taken = turns.interjected.iter().filter(|newest| self.has(**newest));
-        let results =
-            taken.filter_map(|newest| turns.lines[*newest..].iter().find(|line| line.side == Side::Results));
-        results.map(|line| line.seq).max().unwrap_or(0)
+    /// The newest result in the window that came after the user spoke in its round. 0 if there is none. Until
+    /// it came, its call was shown as interrupted. Nothing before the call has changed, so reasoning there
+    /// stays valid.
+    pub(super) fn answered_by(&self, editor: &Editor<'_>) -> u64 {
+        let taken = editor.resumed.iter().filter(|(position, _)| self.has(*position));
+        taken.map(|(_, seq)| *seq).max().unwrap_or(0)
     }
 
     /// The newest message whose arrival changed how something in the window is shown. 0 if none did.

@@ -138,8 +138,6 @@ pub(super) struct Turns<'a> {
     without_question: Option<u32>,
     /// Messages that were skipped on the way to a question: first and last seq of each range.
     pub(super) skipped: Vec<(u64, u64)>,
-    /// Positions of the newest lines of rounds with an interjection.
-    pub(super) interjected: Vec<usize>,
 }
 
 impl<'a> Turns<'a> {
@@ -162,7 +160,6 @@ impl<'a> Turns<'a> {
             skipping: None,
             without_question: None,
             skipped: Vec::new(),
-            interjected: Vec::new(),
         }
     }
 
@@ -209,13 +206,7 @@ impl<'a> Turns<'a> {
             let ends = match older.side {
                 Side::Assistant => line.side == Side::Assistant && line.is_plain() && older.is_plain(),
                 _ if spoken => true,
-                Side::User => {
-                    let is_interjection = self.is_interjection(older.seq, newest_call)?;
-                    if is_interjection {
-                        self.interjected.push(start);
-                    }
-                    !is_interjection
-                }
+                Side::User => !self.is_interjection(older.seq, newest_call)?,
                 Side::Results | Side::System => false,
             };
             if ends {
