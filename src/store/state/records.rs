@@ -139,8 +139,7 @@ impl LiveRecord {
         version: u64,
     ) -> bool {
         let is_further = Arc::make_mut(&mut self.conversation).mark_archived(index, version);
-        self.is_dirty |= is_further;
-        self.set_bytes(memory, self.bytes);
+        self.set_dirty(memory, self.is_dirty || is_further);
         is_further
     }
 
@@ -168,8 +167,7 @@ impl LiveRecord {
         trim: &Trim,
     ) -> Result<Vec<EventRun>, HistoryError> {
         let runs = Arc::make_mut(&mut self.conversation).trim(index, view, keep, trim)?;
-        self.is_dirty |= !runs.is_empty();
-        self.set_bytes(memory, self.bytes);
+        self.set_dirty(memory, self.is_dirty || !runs.is_empty());
         Ok(runs)
     }
 
@@ -180,7 +178,12 @@ impl LiveRecord {
         relocate: &mut dyn FnMut(&mut Location),
     ) {
         Arc::make_mut(&mut self.conversation).visit_locations(relocate);
-        self.is_dirty = true;
+        self.set_dirty(memory, true);
+    }
+
+    /// Also updates the node's count of unsaved bytes, which triggers early checkpoints.
+    fn set_dirty(&mut self, memory: &RecordMemory, is_dirty: bool) {
+        self.is_dirty = is_dirty;
         self.set_bytes(memory, self.bytes);
     }
 
@@ -340,9 +343,8 @@ impl LiveRecords {
     ) -> Vec<(ConversationId, Bytes)> {
         let mut changed = Vec::new();
         for (id, live) in self.by_id.iter_mut().filter(|(_, live)| live.is_dirty) {
-            live.is_dirty = false;
+            live.set_dirty(memory, false);
             live.is_writing = true;
-            live.set_bytes(memory, live.bytes);
             changed.push((id.clone(), live.conversation.encode()));
         }
         changed
