@@ -25,7 +25,7 @@
 //! conversation
 //! logging
 //! config, metrics, trace
-//! files, guarded_bytes, own_waker, testing, tls, workers
+//! files, guarded_bytes, testing, tls, workers
 //! clock, text, version
 //! ```
 
@@ -44,7 +44,6 @@ mod guarded_bytes;
 pub mod journal;
 mod logging;
 pub mod metrics;
-mod own_waker;
 pub mod peer;
 pub mod raft;
 pub mod server;

@@ -32,10 +32,10 @@ use super::transport::activity::Activity;
 use super::transport::chunks::{AnswerExecutor, in_chunks};
 use super::transport::connection_caps::ConnectionPermit;
 use super::transport::gathered::Gathered;
+use super::transport::repoll::repoll;
 use super::transport::watchdog::Watched;
 use crate::config::PEER_PATH;
 use crate::logging::Retried;
-use crate::own_waker::OwnWaker;
 
 /// Read and write buffer of an HTTP/1 connection. A request head must fit into it.
 const HTTP1_BUFFER_BYTES: usize = 32 << 10;
@@ -234,7 +234,7 @@ impl Connection {
         tokio::pin!(connection);
         tokio::select! {
             // The result is ignored: a peer may end its connection in any way.
-            _ = OwnWaker::new(connection.as_mut()) => return,
+            _ = repoll(connection.as_mut()) => return,
             () = shutdown.cancelled() => {}
         }
         let finish = async {

@@ -19,7 +19,6 @@ use super::beats::Beats;
 use super::frame::{FRAME_BYTES_MAX, Frame, Violation};
 use super::outbox::Outbox;
 use crate::metrics::Metrics;
-use crate::own_waker::OwnWaker;
 
 /// Time between two heartbeats on the control connection, and on the others. A heartbeat sends a ping if
 /// nothing was received since the last one.
@@ -82,7 +81,7 @@ where
     tokio::select! {
         biased;
         why = write(sink, outbox, lane, metrics, &pulse) => why,
-        why = OwnWaker::new(read(stream, outbox, handler, &pulse)) => why,
+        why = read(stream, outbox, handler, &pulse) => why,
         why = beat(outbox, lane, beats, &pulse) => why,
     }
 }

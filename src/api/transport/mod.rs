@@ -12,6 +12,7 @@ mod guarded_body;
 pub(super) mod limits;
 pub(super) mod peer_upgrades;
 pub(super) mod rate_limit;
+pub(super) mod repoll;
 pub(super) mod unread_body;
 mod unsent_chunks;
 pub(super) mod uploads;

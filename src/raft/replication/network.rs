@@ -33,7 +33,6 @@ use super::rpc::{self, Address, Appended, method};
 use super::send_snapshot;
 use super::snapshot_pace::SnapshotPace;
 use crate::metrics::{Metrics, Retried};
-use crate::own_waker::{OwnWaker, Signal};
 use crate::peer::{CallError, Lane, Peers};
 use crate::raft::log::codec::RecordError;
 use crate::raft::log::log_store::LogStore;
@@ -189,7 +188,6 @@ impl RaftNetworkFactory<TypeConfig> for NetworkFactory {
             to: Address { group: self.log.group, replica: target },
             has_listeners: AtomicBool::new(true),
             snapshot_refused: AtomicBool::new(false),
-            signal: Arc::default(),
         }
     }
 }
@@ -208,8 +206,6 @@ pub(crate) struct Client {
     has_listeners: AtomicBool,
     /// Whether a refusal of a snapshot was logged.
     snapshot_refused: AtomicBool,
-    /// Shared by successive streams. Watch channels would keep the waker of each until their next change.
-    signal: Arc<Signal>,
 }
 
 impl Client {
@@ -452,8 +448,7 @@ impl RaftNetworkV2<TypeConfig> for Client {
                 client.append_of_stream(rpc, lane, told).await
             }
         };
-        let answers = sent.map(append).buffered(APPENDS_IN_FLIGHT);
-        let answers = OwnWaker::reusing(client.signal.clone(), answers).boxed();
+        let answers = sent.map(append).buffered(APPENDS_IN_FLIGHT).boxed();
         let until_broken = stream::unfold(Some(answers), |answers| async {
             let mut answers = answers?;
             let (answer, flow) = answers.next().await?;
