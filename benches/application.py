@@ -11,6 +11,7 @@ a quarter more messages from Redis than fit, where its `RedisChatMessageHistory`
 
 import argparse
 import json
+import os
 import random
 import socket
 import statistics
@@ -104,7 +105,9 @@ def serving(command: list[str]) -> Iterator[tuple[int, int]]:
     with socket.create_server(("127.0.0.1", 0)) as free:
         port = free.getsockname()[1]
     command = [*command, "--port", str(port)]
-    with subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as process:
+    # The server is measured with its defaults, and rejects variables that are not settings.
+    env = {name: value for name, value in os.environ.items() if not name.startswith("FASTPACA_")}
+    with subprocess.Popen(command, env=env, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as process:
         try:
             while process.poll() is None:
                 with socket.socket() as probe:
