@@ -25,7 +25,7 @@ const LAYERS: &[&[&str]] = &[
     &["logging"],
     &["config", "metrics", "trace"],
     // `testing` is for unit tests.
-    &["files", "guarded_bytes", "own_waker", "testing", "tls", "workers"],
+    &["files", "guarded_bytes", "testing", "tls", "workers"],
     &["clock", "text", "version"],
 ];
 
