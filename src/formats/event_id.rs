@@ -5,8 +5,9 @@
 use std::borrow::Cow;
 
 use super::date::is_left_out_of_digests;
-use super::json::{member, string};
+use super::json::{member, members, string};
 use super::json_digest::{digest, of_array, of_object, of_string};
+use super::reply::report::is_report;
 use super::stored::{SentAs, Stored, kind};
 use crate::conversation::EventId;
 
@@ -30,11 +31,12 @@ fn own_id<'a>(stored: &Stored<'a>) -> Option<Cow<'a, str>> {
 }
 
 /// The digest of the message as one object. Where it had its parts makes no difference, and neither does what
-/// belongs to the server: its token count, and its date in the usual forms.
+/// belongs to the server: its token count, its date in the usual forms, and the report of its reply.
 fn content(stored: &Stored<'_>) -> u64 {
     let parts = of_array(stored.parts.iter().map(|part| digest(part)));
-    let own = [("role", of_string(&stored.role)), ("parts", parts), ("metadata", digest(stored.metadata))]
-        .into_iter();
+    let metadata = members(stored.metadata).filter(|field| !is_report(field));
+    let metadata = of_object(metadata.map(|field| (of_string(&field.name), digest(field.value))));
+    let own = [("role", of_string(&stored.role)), ("parts", parts), ("metadata", metadata)].into_iter();
     let beside = stored.beside.iter().map(|member| (&*member.name, digest(member.value)));
     let date = stored.created_at.filter(|date| !is_left_out_of_digests(date));
     let date = date.map(|date| ("created_at", digest(date)));
@@ -107,6 +109,21 @@ mod tests {
         for metadata in ["{}", "null"] {
             let given = plain.replace("\"parts\"", &format!("\"metadata\":{metadata},\"parts\""));
             assert_eq!(read(&given), read(plain));
+        }
+    }
+
+    #[test]
+    fn the_report_of_a_reply_is_no_content() {
+        let with = |metadata: &str| {
+            sent(
+                &format!(r#"{{"id":"m","role":"assistant","parts":[],"metadata":{metadata}}}"#),
+                Some(Format::AiSdk),
+            )
+        };
+        assert_eq!(with(r#"{"reply":{"finish_reason":"stop"}}"#), with("null"));
+        assert_eq!(with(r#"{"reply":{"finish_reason":"length"},"by":7}"#), with(r#"{"by":7}"#));
+        for own in [r#"{"reply":"finish_reason"}"#, r#"{"reply":{"to":1}}"#, r#"{"finish_reason":"stop"}"#] {
+            assert_ne!(with(own), with("null"), "{own}");
         }
     }
 

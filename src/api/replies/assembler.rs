@@ -18,22 +18,20 @@ pub(crate) struct MessageAssembler {
 impl Assembler for MessageAssembler {
     fn assemble(&self, reply: &ClosedReply) -> (ReplyStatus, Write) {
         let format = format_named(&reply.format);
-        let assemble = |status: ReplyStatus| {
-            let assembly = Assembly {
-                format,
-                id: reply.id.as_str(),
-                interrupted: (status != ReplyStatus::Completed).then(|| status.as_str()),
-                metadata: reply.metadata.as_deref().and_then(|json| str::from_utf8(json).ok()),
-                max_bytes: self.bytes_max,
-                max_messages: BATCH_MAX,
-            };
-            assembly.of(reply.chunks.iter().filter_map(|chunk| str::from_utf8(chunk).ok()))
+        let mut status = reply.status;
+        let assembly = Assembly {
+            format,
+            id: reply.id.as_str(),
+            interrupted: (status != ReplyStatus::Completed).then(|| status.as_str()),
+            metadata: reply.metadata.as_deref().and_then(|json| str::from_utf8(json).ok()),
+            continued: None,
+            max_bytes: self.bytes_max,
+            max_messages: BATCH_MAX,
         };
-        let (mut status, mut assembled) = (reply.status, assemble(reply.status));
+        let assembled = assembly.of(reply.chunks.iter().filter_map(|chunk| str::from_utf8(chunk).ok()));
         // A writer that relays chunks need not notice that its stream reported an error or broke off.
         if status == ReplyStatus::Completed && assembled.progress != Progress::Complete {
             status = ReplyStatus::Failed;
-            assembled = assemble(status);
         }
         if assembled.is_cut {
             status = ReplyStatus::TooLarge;

@@ -21,10 +21,13 @@ pub(super) mod rules;
 
 use std::borrow::Cow;
 
+pub(super) use self::ai_sdk::rebuild::continued_message;
 pub use self::ai_sdk::rebuild::rebuilding_chunks;
+pub(super) use self::ai_sdk::steps::{Steps, is_preliminary, surviving_chunks};
 use super::Format;
-use super::reply::Progress;
+use super::reply::attempts::Cue;
 use super::reply::draft::Draft;
+use super::reply::report::Report;
 use super::request::arrange::Arranged;
 use super::request::out::Out;
 use super::request::read::Message;
@@ -83,19 +86,25 @@ pub(super) struct CallShape {
 
 /// How the chunks of a streamed reply are read and framed.
 pub(super) struct Stream {
-    /// Whether a chunk begins a response that numbers its parts from 0. One reply may have several, for
-    /// example if a writer takes over and calls the model again. Each is assembled by itself.
-    pub(super) begins_anew: fn(&str) -> bool,
-    /// How far the stream has come after this chunk. `None` if the chunk does not say.
-    pub(super) progress: fn(&str) -> Option<Progress>,
+    /// What a chunk says about its response. Every reader asks for each chunk, so this must be cheap.
+    pub(super) cue: fn(&str) -> Cue<'_>,
     /// The JSON of the text that a chunk adds.
     pub(super) text_delta: fn(&str) -> Option<Cow<'_, str>>,
-    /// The messages that chunks add up to. The flag says whether the reply was interrupted.
-    pub(super) assemble: fn(&[&str], bool) -> Vec<Draft>,
+    /// The messages that a response adds up to. It also notes in the report what the provider says beside them.
+    pub(super) assemble: fn(&Response<'_>, &mut Report) -> Vec<Draft>,
     /// Whether each server-sent event is named after the `type` of its chunk.
     pub(super) names_events: bool,
     /// Whether `[DONE]` follows the last chunk.
     pub(super) ends_with_done: bool,
+}
+
+/// One response of a model. A reply may have several.
+pub(super) struct Response<'a> {
+    pub(super) chunks: &'a [&'a str],
+    /// Whether it lacks its last chunk, or reports an error.
+    pub(super) is_interrupted: bool,
+    /// The message that it continues, or empty.
+    pub(super) stored: &'a str,
 }
 
 impl Format {

@@ -1,22 +1,25 @@
-//! Turns the chunks of a reply into messages that can be appended.
+//! Turns the chunks of a reply into messages that can be appended, and into its report.
 
 use serde::de::IgnoredAny;
 
-use super::cut::{cut, has_too_many_parts, says_something};
-use super::draft::{Draft, PARTS_MAX, concatenated};
-use super::{Progress, ReplyFormat};
-use crate::conversation::MAX_PARTS;
+use super::cut::{cut, has_too_many_parts, prune, says_something};
+use super::draft::{Draft, PARTS_MAX};
+use super::report::{Failure, Finish, REPORT, Report, is_report};
+use super::{Attempts, Progress, ReplyFormat, Signal};
+use crate::conversation::{MAX_PARTS, ToolRef};
 use crate::formats::fields::literal;
 use crate::formats::intake::Message;
 use crate::formats::json::members;
-use crate::formats::providers::Stream;
+use crate::formats::providers::{Response, continued_message, surviving_chunks};
 use crate::formats::request::out::Out;
 use crate::formats::{Format, json_check};
 
+const AI_SDK: ReplyFormat = ReplyFormat::Of(Format::AiSdk);
+
 /// How a reply becomes messages.
 ///
-/// An interrupted reply keeps its text and its finished tool calls. Half a call and unsigned reasoning are
-/// left out, since providers reject them.
+/// A tool call is kept only if the provider finished it. An interrupted response also loses unsigned
+/// reasoning that led to no call, since providers reject it.
 #[derive(Clone, Copy, Debug)]
 pub struct Assembly<'a> {
     pub format: ReplyFormat,
@@ -26,6 +29,9 @@ pub struct Assembly<'a> {
     pub interrupted: Option<&'a str>,
     /// A JSON object for each message. Its fields take precedence over those from the stream.
     pub metadata: Option<&'a str>,
+    /// The stored form of the message that the reply continues, which its first chunks rebuild. The result
+    /// has all of that message, or is empty.
+    pub continued: Option<&'a str>,
     /// For all messages together, in their stored form.
     pub max_bytes: usize,
     /// Each response of the model is one message. In OpenAI Responses, each of its items is.
@@ -37,16 +43,26 @@ pub struct Assembly<'a> {
 pub struct Assembled {
     /// As a client would append them in [`ReplyFormat::of_messages`]. Empty if nothing is left.
     pub messages: Vec<String>,
-    /// Unless it is complete, the reply was assembled as an interrupted one.
+    /// Unless it is complete, the reply was assembled as an interrupted one: by default as `failed`.
     pub progress: Progress,
     /// Whether the messages were cut to fit. Their `metadata.interrupted` is then `too_large`.
     pub is_cut: bool,
+    /// A JSON object of less than 64 KiB that sums up the reports of all responses.
+    pub report: String,
+}
+
+/// What one response adds up to.
+struct Output {
+    drafts: Vec<Draft>,
+    report: Report,
+    /// Only the last response can have been interrupted.
+    is_last: bool,
 }
 
 /// Why drafts do not become messages.
 enum Unfit {
-    /// They are no valid messages of their format.
-    Invalid,
+    /// They are no valid messages of their format, for this reason.
+    Invalid(String),
     /// Nothing of them is left after cutting.
     TooLarge,
 }
@@ -54,107 +70,254 @@ enum Unfit {
 impl Assembly<'_> {
     /// Assembles a reply. The cost is linear in the size of its chunks.
     pub fn of<'c>(&self, chunks: impl IntoIterator<Item = &'c str>) -> Assembled {
-        let format = self.format;
-        let chunks = chunks.into_iter().map(str::trim_ascii).filter(|chunk| format.accepts(chunk));
-        let chunks: Vec<&str> = chunks.collect();
-        let mut progress = self.progress(&chunks);
-        let text_alone = || {
-            let texts: Vec<_> = chunks.iter().filter_map(|chunk| format.text_delta(chunk)).collect();
-            vec![plain_message(format, &concatenated(texts.iter().map(|text| &**text)))]
-        };
-        let drafts = match format.of_messages() {
-            Some(format) => self.drafts(&format.provider().stream, &chunks),
-            None => text_alone(),
-        };
-        // Whatever else the chunks have, their text is not lost.
-        let (messages, is_cut) = match self.fitted(drafts, false) {
-            Ok(fitted) => Ok(fitted),
-            Err(Unfit::TooLarge) => self.fitted(text_alone(), true),
-            Err(Unfit::Invalid) => {
-                progress = Progress::Failed;
-                Assembly { interrupted: self.interrupted.or(Some("failed")), ..*self }
-                    .fitted(text_alone(), false)
+        let is_known = |chunk: &&str| self.format.accepts(chunk) || Signal::parse(chunk).is_some();
+        let chunks: Vec<&str> = chunks
+            .into_iter()
+            .map(str::trim_ascii)
+            .filter(|chunk| !chunk.is_empty())
+            .filter(is_known)
+            .collect();
+        let (responses, mut progress) = self.responses(&chunks);
+        let continued = self.continued.filter(|_| self.format == AI_SDK).and_then(continued_message);
+        let stored = continued.as_deref().unwrap_or_default();
+
+        let (mut outputs, mut total, mut invalid, mut count) = (Vec::new(), Report::default(), None, 0);
+        for (at, chunks) in responses.iter().enumerate() {
+            let is_last = at + 1 == responses.len();
+            let is_interrupted = is_last && progress != Progress::Complete;
+            let (drafts, report) = self.assemble(&Response { chunks, is_interrupted, stored }, &mut invalid);
+            total.add(&report);
+            if !drafts.is_empty() && count < PARTS_MAX {
+                count += drafts.len();
+                outputs.push(Output { drafts, report, is_last });
             }
         }
-        .unwrap_or((Vec::new(), true));
-        Assembled { messages, progress, is_cut }
-    }
+        let failure = self.failure(&chunks, responses.last().map_or(&[], Vec::as_slice), progress);
+        if let Some(failure) = failure.or(invalid.as_deref().map(invalid_message)) {
+            let last = outputs.iter_mut().filter(|output| output.is_last).map(|output| &mut output.report);
+            last.chain([&mut total]).for_each(|report| report.error = Some(failure.clone()));
+        }
+        if invalid.is_some() {
+            progress = Progress::Failed;
+        }
 
-    fn progress(&self, chunks: &[&str]) -> Progress {
-        chunks.iter().fold(Progress::new(self.format), |so_far, chunk| so_far.after(self.format, chunk))
-    }
-
-    /// The messages of each response among the chunks.
-    fn drafts(&self, stream: &Stream, chunks: &[&str]) -> Vec<Draft> {
-        let responses = chunks.chunk_by(|_, next| !(stream.begins_anew)(next));
-        let drafts = responses.flat_map(|response| {
-            let is_interrupted = self.interrupted.is_some() || self.progress(response) != Progress::Complete;
-            (stream.assemble)(response, is_interrupted)
+        let ended = |progress| {
+            let interrupted = self.interrupted.or((progress != Progress::Complete).then_some("failed"));
+            Assembly { interrupted, ..*self }
+        };
+        let fitted = ended(progress).fitted(outputs, stored, false).or_else(|unfit| {
+            if let Unfit::Invalid(why) = &unfit {
+                progress = Progress::Failed;
+                total.error.get_or_insert_with(|| invalid_message(why));
+            }
+            // The text alone would replace the continued message by less than it has.
+            if continued.is_some() {
+                return Err(unfit);
+            }
+            let drafts = vec![self.text_alone(responses.iter().flatten().copied())];
+            let output = Output { drafts, report: total.clone(), is_last: true };
+            ended(progress).fitted(vec![output], "", matches!(unfit, Unfit::TooLarge))
         });
-        // As text, a message takes far less memory.
-        let said =
-            drafts.filter_map(|mut draft| says_something(&mut draft).then(|| Draft::Json(draft.to_string())));
-        said.take(PARTS_MAX).collect()
+        let (messages, is_cut) =
+            fitted.unwrap_or_else(|unfit| (Vec::new(), matches!(unfit, Unfit::TooLarge)));
+        let report = total.to_json(is_cut || self.interrupted.is_some());
+        Assembled { messages, progress, is_cut, report }
     }
 
-    /// The messages within the limits, and whether they had to be cut.
-    fn fitted(&self, mut drafts: Vec<Draft>, mut is_cut: bool) -> Result<(Vec<String>, bool), Unfit> {
-        drafts.retain_mut(says_something);
-        if drafts.len() > self.max_messages || drafts.iter_mut().any(has_too_many_parts) {
-            let most = if drafts.len() > 1 { self.max_messages.min(MAX_PARTS) } else { MAX_PARTS };
-            cut(&mut drafts, most, |_| 1);
+    /// The chunks of each response, without signals and replaced attempts, and how far the last has come.
+    fn responses<'c>(&self, chunks: &[&'c str]) -> (Vec<Vec<&'c str>>, Progress) {
+        let mut attempts = Attempts::new(self.format);
+        let (mut responses, mut current, mut begin) = (Vec::new(), Vec::new(), 0);
+        for (chunk, number) in chunks.iter().zip(0..) {
+            let Some(replaced) = attempts.boundary(number, chunk) else { continue };
+            let replaced = replaced.start as usize..replaced.end as usize;
+            current.extend(&chunks[begin..replaced.start]);
+            begin = replaced.end;
+            if self.format == AI_SDK {
+                // All calls of the model are steps of one message.
+                current.extend(surviving_chunks(&chunks[replaced]));
+            } else if !current.is_empty() {
+                responses.push(std::mem::take(&mut current));
+            }
+        }
+        current.extend(&chunks[begin..]);
+        responses.push(current);
+        responses.iter_mut().for_each(|chunks| chunks.retain(|chunk| Signal::parse(chunk).is_none()));
+        (responses, attempts.progress())
+    }
+
+    /// The messages and the report of a response. If an invalid part is left out, `invalid` gets the reason.
+    fn assemble(&self, response: &Response<'_>, invalid: &mut Option<String>) -> (Vec<Draft>, Report) {
+        let mut report = Report::new(response.is_interrupted);
+        let drafts = match self.format.of_messages() {
+            Some(format) => (format.provider().stream.assemble)(response, &mut report),
+            None => vec![self.text_alone(response.chunks.iter().copied())],
+        };
+        let (mut kept, mut waiting) = (Vec::new(), 0);
+        for mut draft in drafts.into_iter().take(PARTS_MAX) {
+            if !says_something(&mut draft) {
+                continue;
+            }
+            let mut json = mended(&draft);
+            match self.read(&json) {
+                Ok(message) => waiting += waiting_calls(&message),
+                Err(_) => {
+                    let why = prune(&mut draft, response.stored, |probe| self.read(&mended(probe)).map(drop));
+                    *invalid = invalid.take().or(why);
+                    json = mended(&draft);
+                }
+            }
+            report.sources.add_message(&json);
+            // As text, a message takes far less memory.
+            kept.extend((!draft.is_absent()).then_some(Draft::Json(json)));
+        }
+        // Gemini and OpenAI Responses have no reason of their own for this.
+        if report.finish_reason == Finish::Stop && waiting > 0 {
+            report.finish_reason = Finish::ToolCalls;
+        }
+        (kept, report)
+    }
+
+    /// Why the reply failed, if it did. What its writer reported takes precedence over the stream.
+    fn failure(&self, chunks: &[&str], last_response: &[&str], progress: Progress) -> Option<Failure> {
+        let has_failed = self.interrupted == Some("failed");
+        Some(match progress {
+            Progress::Failed => chunks
+                .iter()
+                .rev()
+                .find_map(|chunk| match Signal::parse(chunk)? {
+                    Signal::Error(json) => Some(Failure::reported(json)),
+                    Signal::Restart | Signal::Done => None,
+                })
+                .unwrap_or_else(|| {
+                    Failure::in_chunks(
+                        last_response.iter().copied().filter(|chunk| self.format.is_error(chunk)),
+                    )
+                }),
+            Progress::Unfinished if has_failed || self.interrupted.is_none() => {
+                Failure::new("incomplete_stream", "The stream ended before its last chunk.")
+            }
+            Progress::Complete if has_failed => Failure::in_chunks([]),
+            Progress::Unfinished | Progress::Complete => return None,
+        })
+    }
+
+    /// A message of the assistant that has only the text of these chunks.
+    fn text_alone<'c>(&self, chunks: impl Iterator<Item = &'c str>) -> Draft {
+        let mut text = Draft::of(r#""""#);
+        chunks.filter_map(|chunk| self.format.text_delta(chunk)).for_each(|piece| text.append(&piece));
+        Draft::Json(match self.format.of_messages() {
+            Some(Format::Gemini) => format!(r#"{{"role":"model","parts":[{{"text":{text}}}]}}"#),
+            Some(Format::Bedrock) => format!(r#"{{"role":"assistant","content":[{{"text":{text}}}]}}"#),
+            Some(Format::AiSdk) => {
+                format!(r#"{{"role":"assistant","parts":[{{"type":"text","text":{text}}}]}}"#)
+            }
+            _ => format!(r#"{{"role":"assistant","content":{text}}}"#),
+        })
+    }
+
+    /// The messages within the limits, and whether they had to be cut. `stored` is the continued message.
+    fn fitted(
+        &self,
+        mut outputs: Vec<Output>,
+        stored: &str,
+        mut is_cut: bool,
+    ) -> Result<(Vec<String>, bool), Unfit> {
+        let count = drop_empty(&mut outputs);
+        if count > self.max_messages || drafts_of(&mut outputs).into_iter().any(has_too_many_parts) {
+            let most = if count > 1 { self.max_messages.min(MAX_PARTS) } else { MAX_PARTS };
+            cut(&mut drafts_of(&mut outputs), stored, most, |_| 1);
             is_cut = true;
         }
-        let mut room = None;
-        while !(is_cut && drafts.is_empty()) {
-            let messages: Vec<String> = drafts.iter().map(|draft| self.written(draft, is_cut)).collect();
-            let bytes: Option<usize> = messages.iter().map(|message| self.stored_bytes(message)).sum();
-            let bytes = bytes.ok_or(Unfit::Invalid)?;
+        let (mut room, mut is_abridged) = (None, false);
+        while drop_empty(&mut outputs) > 0 || !is_cut {
+            let messages: Vec<String> =
+                outputs.iter().flat_map(|output| self.written(output, is_cut)).collect();
+            let bytes = messages.iter().map(|message| self.read(message).map(|message| message.body_bytes()));
+            let bytes = bytes.sum::<Result<usize, String>>().map_err(Unfit::Invalid)?;
             if bytes <= self.max_bytes {
                 return Ok((messages, is_cut));
+            } else if room == Some(0) {
+                break;
+            } else if !is_abridged {
+                outputs.iter_mut().for_each(|output| output.report.abridge());
+                is_abridged = true;
+                continue;
             }
             // The stored form adds to the parts, by an amount that only shows afterwards.
             let shrunk =
                 |room: usize| (room as u64 * self.max_bytes as u64 / bytes as u64 * 63 / 64) as usize;
-            cut(&mut drafts, *room.insert(room.map_or(self.max_bytes, shrunk)), |part| {
-                part.to_string().len()
-            });
+            let room = room.insert(room.map_or(self.max_bytes, shrunk));
+            if !cut(&mut drafts_of(&mut outputs), stored, *room, |part| part.to_string().len()) {
+                // Only the continued message is left, so less room would change nothing.
+                *room = 0;
+            }
             is_cut = true;
         }
         Err(Unfit::TooLarge)
     }
 
-    fn written(&self, draft: &Draft, is_cut: bool) -> String {
-        let mut message = draft.clone();
-        if self.format == ReplyFormat::Of(Format::AiSdk) && !message.has("id") {
-            message.set("id", &literal(self.id));
-        }
-        for field in members(self.metadata.unwrap_or_default()) {
-            message.at("metadata").set(&field.name, field.value);
-        }
-        if let Some(status) = if is_cut { Some("too_large") } else { self.interrupted } {
-            message.at("metadata").set("interrupted", &literal(status));
-        }
-        // A stream may break off between the two halves of a character.
-        let mut json = Out::after(message.to_string().into_bytes());
-        json.mend(0);
-        json.split_off(0)
+    /// The messages of a response with their metadata. The last one has the report.
+    fn written(&self, output: &Output, is_cut: bool) -> Vec<String> {
+        let status = if is_cut { Some("too_large") } else { self.interrupted };
+        let write = |(at, draft): (usize, &Draft)| {
+            let mut message = draft.clone();
+            if self.format == AI_SDK && !message.has("id") {
+                message.set("id", &literal(self.id));
+            }
+            let is_taken = members(message.get("metadata").unwrap_or_default())
+                .any(|field| field.name == REPORT && !is_report(&field))
+                || members(self.metadata.unwrap_or_default()).any(|field| field.name == REPORT);
+            for field in members(self.metadata.unwrap_or_default()) {
+                message.at("metadata").set(&field.name, field.value);
+            }
+            if let Some(status) = status {
+                message.at("metadata").set("interrupted", &literal(status));
+            }
+            if at + 1 == output.drafts.len() && !is_taken {
+                let is_interrupted = is_cut || output.is_last && status.is_some();
+                message.at("metadata").set(REPORT, &output.report.to_json(is_interrupted));
+            }
+            mended(&message)
+        };
+        output.drafts.iter().enumerate().map(write).collect()
     }
 
-    /// `None` if an append would reject the message.
-    fn stored_bytes(&self, message: &str) -> Option<usize> {
-        json_check::check(message.as_bytes(), 0).ok()?;
-        serde_json::from_str::<IgnoredAny>(message).ok()?;
-        Message::read(message, self.format.of_messages()).ok().map(|message| message.body_bytes())
+    /// Reads a message as an append would. The error says why that would be rejected.
+    fn read<'m>(&self, message: &'m str) -> Result<Message<'m>, String> {
+        json_check::check(message.as_bytes(), 0).map_err(|fault| fault.to_string())?;
+        serde_json::from_str::<IgnoredAny>(message).map_err(|error| error.to_string())?;
+        Message::read(message, self.format.of_messages()).map_err(|refused| format!("message{refused}"))
     }
 }
 
-/// A message of the assistant that has only a text.
-fn plain_message(format: ReplyFormat, text: &str) -> Draft {
-    Draft::Json(match format.of_messages() {
-        Some(Format::Gemini) => format!(r#"{{"role":"model","parts":[{{"text":{text}}}]}}"#),
-        Some(Format::Bedrock) => format!(r#"{{"role":"assistant","content":[{{"text":{text}}}]}}"#),
-        Some(Format::AiSdk) => format!(r#"{{"role":"assistant","parts":[{{"type":"text","text":{text}}}]}}"#),
-        _ => format!(r#"{{"role":"assistant","content":{text}}}"#),
-    })
+fn invalid_message(why: &str) -> Failure {
+    Failure::new("invalid_message", &format!("Invalid output was left out: {why}"))
+}
+
+/// How many more calls than results a message has.
+fn waiting_calls(message: &Message<'_>) -> isize {
+    let weights = message.parts.iter().map(|part| match part.facts.tool {
+        ToolRef::Call(_) => 1,
+        ToolRef::Result(_) => -1,
+        ToolRef::None | ToolRef::Exchange(_) => 0,
+    });
+    weights.sum()
+}
+
+/// The JSON of a message. A stream may break off between the two halves of a character.
+fn mended(message: &Draft) -> String {
+    let mut json = Out::after(message.to_string().into_bytes());
+    json.mend(0);
+    json.split_off(0)
+}
+
+fn drafts_of(outputs: &mut [Output]) -> Vec<&mut Draft> {
+    outputs.iter_mut().flat_map(|output| &mut output.drafts).collect()
+}
+
+/// Removes the messages that say nothing, and returns how many are left.
+fn drop_empty(outputs: &mut [Output]) -> usize {
+    outputs.iter_mut().for_each(|output| output.drafts.retain_mut(says_something));
+    outputs.iter().map(|output| output.drafts.len()).sum()
 }

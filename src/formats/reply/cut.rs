@@ -1,11 +1,13 @@
-//! Cuts assembled messages of any format down to a size.
+//! Removes from assembled messages of any format what cannot be kept: invalid parts, and what exceeds a size.
 //!
-//! The text is kept first, from its beginning. The other parts share the room that is left: each stays whole
-//! or is left out.
+//! Each part stays whole or is left out, in the order of [`Rank`]. Only a text is shortened, and a tool call
+//! of the AI SDK may stay without its result. `stored` is the continued message, or empty. Nothing of it is
+//! removed.
 
-use super::draft::Draft;
+use super::draft::{Draft, field};
 use crate::conversation::MAX_PARTS;
 use crate::formats::fields::{content, literal};
+use crate::formats::json::items;
 
 /// Fields of a message that are never cut.
 const ENVELOPE: [&str; 4] = ["role", "id", "type", "status"];
@@ -15,8 +17,23 @@ const PARTS: [&str; 3] = ["content", "parts", "tool_calls"];
 const SAID_BESIDE: [&str; 7] =
     ["refusal", "function_call", "audio", "images", "reasoning", "reasoning_content", "reasoning_details"];
 
+/// What gets room first.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Rank {
+    /// A part of the continued message.
+    Stored,
+    /// Text for the user.
+    Text,
+    Other,
+    /// An application's `data-*` part, which no model reads.
+    Data,
+}
+
 /// Whether a message is worth an event.
 pub(super) fn says_something(message: &mut Draft) -> bool {
+    if message.is_absent() {
+        return false;
+    }
     let is_void = |part: &Draft| {
         let is_signed = part.has("thoughtSignature") || part.has("thought_signature");
         part.is_absent()
@@ -36,47 +53,113 @@ pub(super) fn has_too_many_parts(message: &mut Draft) -> bool {
     parts.map(|(_, parts)| count(parts)).sum::<usize>() > MAX_PARTS
 }
 
-/// Removes and shortens parts until their `cost` is within `room`.
-pub(super) fn cut(messages: &mut Vec<Draft>, mut room: usize, cost: impl Fn(&Draft) -> usize) {
-    for takes_texts in [true, false] {
-        each_part(messages, |part, is_text| {
-            if is_text != takes_texts {
+/// Removes the parts and fields that `check` rejects in a message of their own. Returns the first reason.
+pub(super) fn prune(
+    message: &mut Draft,
+    stored: &str,
+    check: impl Fn(&Draft) -> Result<(), String>,
+) -> Option<String> {
+    if is_item(message) {
+        return check(message).err().inspect(|_| *message = Draft::Absent);
+    }
+    let role = if message.get("role") == Some(r#""model""#) { r#""model""# } else { r#""assistant""# };
+    let mut envelope = Draft::wrapping("role", Draft::of(role));
+    if message.get("id").is_some() && message.has("parts") {
+        envelope.set("id", r#""""#);
+    }
+    let mut first_reason = None;
+    let mut is_valid = |name: &str, value: Draft| {
+        let reason = check(&envelope.clone().with(name, value)).err();
+        reason.map(|reason| _ = first_reason.get_or_insert(reason)).is_none()
+    };
+    for (name, value) in message.fields().filter(|(name, _)| *name != "role") {
+        if PARTS.contains(&name) && value.is_list() {
+            let mut is_valid = |part: &Draft| is_valid(name, Draft::List(vec![part.clone()]));
+            value.list().retain_mut(|part| is_valid(part) || drop_result(part) && is_valid(part));
+        } else if !is_valid(name, value.clone()) {
+            *value = field(stored, &[name]).map(Draft::of).unwrap_or_default();
+        }
+    }
+    first_reason
+}
+
+/// Removes and shortens parts until their `cost` is within `room`. False if the continued message alone
+/// takes all of it.
+pub(super) fn cut(
+    messages: &mut [&mut Draft],
+    stored: &str,
+    mut room: usize,
+    cost: impl Fn(&Draft) -> usize,
+) -> bool {
+    let mut has_room = true;
+    for turn in [Rank::Stored, Rank::Text, Rank::Other, Rank::Data] {
+        each_part(messages, stored, |part, rank, before| {
+            if rank != turn {
                 return;
             }
-            let whole = cost(part);
-            if whole <= room {
-                room -= whole;
-            } else if is_text && room > 0 && shorten(part, whole - room) {
+            let mut whole = cost(part);
+            if whole > room && part.json().is_none_or(|json| Some(json) != before) && drop_result(part) {
+                whole = cost(part);
+            }
+            if whole <= room || rank == Rank::Stored {
+                has_room &= whole <= room;
+                room = room.saturating_sub(whole);
+            } else if rank == Rank::Text && room > 0 && shorten(part, whole - room) {
                 room = 0;
             } else {
-                *part = Draft::Absent;
+                *part = before.map(Draft::of).unwrap_or_default();
             }
         });
     }
-    messages.retain_mut(|message| !message.is_absent() && says_something(message));
+    has_room
 }
 
-/// Visits all that can be left out, and says whether it is text for the user.
-fn each_part(messages: &mut [Draft], mut visit: impl FnMut(&mut Draft, bool)) {
+/// Visits all that can be left out, with its rank and with what the continued message had in its place.
+fn each_part(
+    messages: &mut [&mut Draft],
+    stored: &str,
+    mut visit: impl FnMut(&mut Draft, Rank, Option<&str>),
+) {
     for message in messages.iter_mut().filter(|message| !message.is_absent()) {
         if is_item(message) {
-            visit(message, false);
+            visit(message, Rank::Other, None);
             continue;
         }
         for (name, value) in
             message.fields().filter(|(name, value)| !ENVELOPE.contains(name) && !value.is_empty())
         {
-            if !value.is_list() {
-                visit(value, matches!(name, "content" | "refusal"));
+            let (before, has_parts) = (field(stored, &[name]), PARTS.contains(&name));
+            if !value.is_list() || before.is_some() && !has_parts {
+                let is_text = matches!(name, "content" | "refusal") && before.is_none();
+                visit(value, if is_text { Rank::Text } else { Rank::Other }, before);
                 continue;
             }
+            let mut before = items(before.unwrap_or_default());
             for part in value.list() {
-                let is_text = PARTS.contains(&name) && is_text(part);
-                visit(part, is_text);
+                let before = before.next();
+                let rank = match before {
+                    Some(_) => Rank::Stored,
+                    None if has_parts && is_text(part) => Rank::Text,
+                    None if part.kind().starts_with("data-") => Rank::Data,
+                    None => Rank::Other,
+                };
+                visit(part, rank, before);
             }
             value.list().retain(|part| !part.is_absent());
         }
     }
+}
+
+/// Replaces the result in a tool part of the AI SDK by an error, so that the tool is known to have run.
+/// False if the part has no result.
+fn drop_result(part: &mut Draft) -> bool {
+    let has_result = part.has("toolCallId") && part.get("output").is_some();
+    if has_result {
+        ["output", "preliminary"].into_iter().for_each(|name| part.remove(name));
+        part.set("state", r#""output-error""#);
+        part.set("errorText", r#""The tool ran, but its result could not be stored.""#);
+    }
+    has_result
 }
 
 /// Whether it is an item of OpenAI Responses that is no message.

@@ -7,12 +7,20 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::fmt;
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+
 use crate::conversation::MAX_PARTS;
 use crate::formats::fields::{content, inner, is_blank, is_empty, is_object, literal};
-use crate::formats::json::{integer, items, member, members, string, string_len};
+use crate::formats::json::{integer, items, member, members, string};
 
-/// Assembling stops at this many parts, which bounds its memory. No message can hold them anyway.
+/// Assembly takes this many parts, which bounds its memory. No message can hold them anyway.
 pub(crate) const PARTS_MAX: usize = 4 * MAX_PARTS;
+
+/// Whether a message with `count` parts takes no more. What is kept first when it is cut gets twice the room.
+pub(crate) fn is_full(count: usize, is_kept_first: impl FnOnce() -> bool) -> bool {
+    count >= 2 * PARTS_MAX || count >= PARTS_MAX && !is_kept_first()
+}
 
 /// A JSON value. Each edit first gives it the type that the edit needs, so that no chunk can cause a panic.
 #[derive(Clone, Default, Debug)]
@@ -167,20 +175,36 @@ impl Draft {
         self.append(&format!("[{item}]"));
     }
 
-    /// The input of a tool, from the string in which it was streamed. `None` unless it is whole. No text at
-    /// all means `{}`, if the call `has_ended`.
-    pub(crate) fn whole_input(&self, has_ended: bool) -> Option<Draft> {
-        match self.json().filter(|text| !is_blank(text)) {
-            Some(text) => content(text).filter(|json| is_object(json)).map(|json| Draft::of(json.trim())),
-            None => has_ended.then(|| Draft::of("{}")),
+    /// Adds a piece of base64 to a string. Padding may only stand at the end, so a padded group is encoded
+    /// again together with the piece.
+    pub(crate) fn append_base64(&mut self, more: &str) {
+        // Some encoders escape `=` and `/`.
+        let Some(piece) = string(more) else { return self.append(more) };
+        if let Draft::Json(json) = self
+            && json.ends_with("=\"")
+            && let Some(start) = json.len().checked_sub(5)
+            && let Ok(mut bytes) = STANDARD.decode(&json.as_bytes()[start..start + 4])
+            && STANDARD.decode_vec(&*piece, &mut bytes).is_ok()
+            && !json[..start].ends_with('\\')
+        {
+            json.truncate(start);
+            STANDARD.encode_string(bytes, json);
+            return json.push('"');
         }
+        self.append(&literal(&piece));
     }
 
-    /// The same for a model that has run out of tokens within the input: the values that are whole.
-    pub(crate) fn partial_input(&self) -> Draft {
-        let text = self.json().unwrap_or("\"\"");
-        let closed = content(text).and_then(|json| closed(&json));
-        closed.map_or_else(|| Draft::wrapping("input", Draft::of(text)), Draft::Json)
+    /// The input of a tool, from the string in which it was streamed. `None` unless it is a whole object. No
+    /// text at all means `{}`.
+    pub(crate) fn whole_input(&self) -> Option<Draft> {
+        let json = self.to_string();
+        if json.starts_with('{') {
+            Some(Draft::Json(json))
+        } else if is_blank(&json) {
+            Some(Draft::of("{}"))
+        } else {
+            content(&json).filter(|json| is_object(json)).map(|json| Draft::of(json.trim()))
+        }
     }
 }
 
@@ -209,32 +233,6 @@ fn is_empty_list(json: &str) -> bool {
     json.strip_suffix(']').is_some_and(|open| open.trim_ascii_end().ends_with('['))
 }
 
-/// The beginning of a JSON object, without its last value if that is not whole, and with closing brackets.
-fn closed(json: &str) -> Option<String> {
-    let (mut closers, mut whole, mut at) = (Vec::new(), 0, 0);
-    while let Some(byte) = json.as_bytes().get(at) {
-        match byte {
-            b'"' => at += string_len(&json.as_bytes()[at..]).unwrap_or(json.len()) - 1,
-            b',' => whole = at,
-            b'{' | b'[' | b'}' | b']' => {
-                whole = at + 1;
-                match byte {
-                    b'{' => closers.push('}'),
-                    b'[' => closers.push(']'),
-                    _ => _ = closers.pop(),
-                }
-            }
-            _ => {}
-        }
-        at += 1;
-    }
-    let closers: String = closers.iter().rev().collect();
-    [json, &json[..whole]]
-        .into_iter()
-        .map(|kept| [kept.trim(), &closers].concat())
-        .find(|json| is_object(json))
-}
-
 /// The value at a path of nested objects, unless it is `null`. Python's SDKs write `null` for all that is
 /// missing.
 pub(crate) fn field<'a>(json: &'a str, path: &[&str]) -> Option<&'a str> {
@@ -255,7 +253,7 @@ pub(crate) fn index(json: &str, name: &str) -> usize {
 
 /// The `type` of an object. Empty if it has none.
 pub(crate) fn kind(json: &str) -> Cow<'_, str> {
-    field(json, &["type"]).and_then(string).unwrap_or_default()
+    given(json).find(|(name, _)| name == "type").and_then(|(_, kind)| string(kind)).unwrap_or_default()
 }
 
 /// Joins JSON strings into one. Other values are left out.

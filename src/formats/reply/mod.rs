@@ -1,18 +1,25 @@
 //! Understands the chunks of a streamed reply: their text, their framing, and the messages they add up to.
 //!
-//! A chunk is the text of one valid JSON value. Chunks that a format does not know are ignored. What is
-//! particular to a format is in the `stream.rs` of its provider.
+//! A chunk is the text of one valid JSON value, a [`Signal`], or empty. Chunks that a format does not know
+//! are ignored. What is particular to a format is in the `stream.rs` of its provider.
 
 mod assembly;
+pub(super) mod attempts;
 mod cut;
 pub(super) mod draft;
+pub(super) mod report;
+mod signal;
+pub(super) mod sources;
 
 use std::borrow::Cow;
 
 pub use self::assembly::{Assembled, Assembly};
+pub use self::attempts::Attempts;
 use self::draft::kind;
+pub use self::signal::Signal;
 use super::Format;
 use super::fields::literal;
+use super::providers::is_preliminary;
 pub use super::providers::rebuilding_chunks;
 
 /// What the chunks of a reply are.
@@ -86,6 +93,18 @@ impl ReplyFormat {
         (text.starts_with('"') && text != "\"\"").then_some(text)
     }
 
+    /// Whether a chunk is a preliminary tool result of the AI SDK, which the next result of its call
+    /// supersedes.
+    pub fn is_preliminary(self, chunk: &str) -> bool {
+        self == ReplyFormat::Of(Format::AiSdk) && is_preliminary(chunk.trim_ascii())
+    }
+
+    /// Whether the provider reports an error in this chunk.
+    fn is_error(self, chunk: &str) -> bool {
+        self.of_messages().and_then(|format| (format.provider().stream.cue)(chunk).progress)
+            == Some(Progress::Failed)
+    }
+
     /// Appends a chunk as a server-sent event, as the provider frames it. `reply` must have no line break.
     pub fn write_event(self, out: &mut Vec<u8>, reply: &str, number: u64, chunk: &str) {
         for piece in ["id: ", reply, ":", itoa::Buffer::new().format(number), "\n"] {
@@ -126,25 +145,8 @@ pub enum Progress {
     /// The format's last chunk is missing.
     Unfinished,
     Complete,
-    /// The stream has reported an error. That is final, whatever follows.
+    /// The stream has reported an error. Only a new attempt undoes that.
     Failed,
-}
-
-impl Progress {
-    /// Before the first chunk. `text` and `json` have no last chunk, so they are always complete.
-    pub fn new(format: ReplyFormat) -> Progress {
-        if format.of_messages().is_some() { Progress::Unfinished } else { Progress::Complete }
-    }
-
-    pub fn after(self, format: ReplyFormat, chunk: &str) -> Progress {
-        let Some(format) = format.of_messages().filter(|_| self != Progress::Failed) else { return self };
-        let (stream, chunk) = (&format.provider().stream, chunk.trim_ascii());
-        if (stream.begins_anew)(chunk) {
-            Progress::Unfinished
-        } else {
-            (stream.progress)(chunk).unwrap_or(self)
-        }
-    }
 }
 
 #[cfg(test)]

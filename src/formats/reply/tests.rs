@@ -36,7 +36,15 @@ pub(crate) fn streams() -> Vec<Recorded> {
 }
 
 pub(crate) fn assembly(format: ReplyFormat, interrupted: Option<&'static str>) -> Assembly<'static> {
-    Assembly { format, id: "reply", interrupted, metadata: None, max_bytes: 1 << 20, max_messages: 100 }
+    Assembly {
+        format,
+        id: "reply",
+        interrupted,
+        metadata: None,
+        continued: None,
+        max_bytes: 1 << 20,
+        max_messages: 100,
+    }
 }
 
 pub(crate) fn stored(message: &str, format: Option<Format>) -> String {

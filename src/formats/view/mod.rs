@@ -8,7 +8,8 @@ use super::Format;
 use super::date::is_date;
 use super::fields::{is_empty, is_spelling};
 use super::json::{items, member, members, string_len};
-use super::reply::ReplyFormat;
+use super::reply::report::is_report;
+use super::reply::{ReplyFormat, Signal};
 use super::stored::{SentAs, Stored, kind};
 use crate::conversation::{ERASED_PART, Speaker};
 
@@ -53,9 +54,17 @@ const BESIDE_TEXT: Fields = "id type status phase createdAt erased sent_format s
     experimental_attachments.name experimental_attachments.contentType experimental_attachments.url";
 
 /// What the view `messages` has beside that. These pass whole.
-const BESIDE_MESSAGES: Fields = "metadata content name tool_calls tool_call_id toolCallId tool_use_id call_id
+const BESIDE_MESSAGES: Fields = "content name tool_calls tool_call_id toolCallId tool_use_id call_id
     is_error function_call executed_tools toolInvocations annotations audio images
     reasoning reasoning_content reasoning_details";
+
+/// The report of a reply in the view `text`.
+const REPORT_TEXT: Fields =
+    "finish_reason sources.url sources.title sources.citations.start sources.citations.end";
+
+/// What the view `messages` has beside that. A provider's error may quote the system prompt or name the
+/// account, and the model and usage show what a reply cost.
+const REPORT_MESSAGES: Fields = "provider_finish_reason sources.file_id error.type error.code";
 
 /// The fields of a part in the view `text`. `None` if the part is hidden.
 fn fields_of_part(kind: &str) -> Option<Fields> {
@@ -124,7 +133,7 @@ impl View {
                     Some(field.value.into())
                 }
                 (_, "parts") => Some(visible_parts(&stored.parts)?.into()),
-                (_, "metadata") => picked(field.value, &["interrupted"]),
+                (_, "metadata") => Some(self.metadata(field.value).into()),
                 // The first part takes the place of the hidden field that it repeats.
                 (View::Text, "sent_as" | "refusal") if stored.sent_as == Some(SentAs::Beside) => None,
                 _ if is_date(&field) => Some(field.value.into()),
@@ -137,9 +146,37 @@ impl View {
         Some(Cow::Owned(shown.join(",")))
     }
 
+    /// What is visible of a message's metadata.
+    fn metadata(self, metadata: &str) -> String {
+        if self == View::Messages && !members(metadata).any(|field| is_report(&field)) {
+            return metadata.to_owned();
+        }
+        let shown = members(metadata).filter_map(|field| {
+            let value = match self {
+                _ if is_report(&field) => self.report(field.value),
+                View::Text => picked(field.value, &below(["interrupted"].into_iter(), &field.name))?,
+                View::Messages | View::All => field.value.into(),
+            };
+            Some([&field.text[..field.text.len() - field.value.len()], &value].concat())
+        });
+        format!("{{{}}}", shown.collect::<Vec<_>>().join(","))
+    }
+
+    /// What is visible of the report of a reply, which is a JSON object.
+    pub fn report(self, report: &str) -> Cow<'_, str> {
+        let fields: &[Fields] = match self {
+            View::Text => &[REPORT_TEXT],
+            View::Messages => &[REPORT_TEXT, REPORT_MESSAGES],
+            View::All => return Cow::Borrowed(report),
+        };
+        let paths: Vec<&str> = fields.iter().flat_map(|fields| fields.split_ascii_whitespace()).collect();
+        picked(report, &paths).unwrap_or(Cow::Borrowed("{}"))
+    }
+
     /// What is visible of a chunk, in the format that [`View::format`] gives. `None` if it is hidden.
     pub fn chunk(self, format: ReplyFormat, chunk: &str) -> Option<Cow<'_, str>> {
         match (self, format) {
+            _ if chunk.is_empty() || Signal::parse(chunk).is_some() => None,
             (View::All, _) | (View::Messages, ReplyFormat::Of(Format::AiSdk)) => Some(Cow::Borrowed(chunk)),
             (View::Text, ReplyFormat::Of(Format::AiSdk)) => match &*kind(chunk) {
                 // The page must learn that the reply has failed, but not why.

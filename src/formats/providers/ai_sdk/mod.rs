@@ -4,6 +4,7 @@ mod read;
 pub(super) mod rebuild;
 #[cfg(test)]
 mod rules;
+pub(super) mod steps;
 mod stream;
 mod write;
 

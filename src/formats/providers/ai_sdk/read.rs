@@ -10,6 +10,7 @@ use crate::formats::request::block::{
 };
 use crate::formats::request::note::Change;
 use crate::formats::request::read::Reader;
+use crate::formats::request::write::INTERRUPTED;
 
 impl<'a> Reader<'a> {
     pub(crate) fn ui_tool(&mut self, kind: &str, part: &mut Object<'a>, out: &mut Vec<MessagePart<'a>>) {
@@ -27,6 +28,11 @@ impl<'a> Reader<'a> {
             _ if is_denied => {
                 let words = [Some(DENIED), approval.literal(&["reason"])];
                 (Some(Output::Text(Cow::Owned(joined(words.into_iter().flatten())))), true)
+            }
+            // The tool reported its progress, and never finished.
+            _ if part.is("preliminary", "true") => {
+                self.notes.about(self.source.seq, Change::Interrupted, name.clone());
+                (Some(Output::Text(Cow::Borrowed(INTERRUPTED))), true)
             }
             (_, output) => {
                 (output.or((state == "output-available").then_some("null")).map(Output::of), false)

@@ -4,23 +4,41 @@
 use super::stream::{TOOL_FIELDS, WHOLE_PARTS};
 use crate::formats::Format;
 use crate::formats::fields::{inner, literal};
-use crate::formats::json::{items, member};
+use crate::formats::json::{items, member, members};
 use crate::formats::original::Original;
 use crate::formats::reply::draft::{Draft, field, kind};
+use crate::formats::reply::report::is_report;
 
 /// The chunks that add up to a stored message. `None` unless it is a `UIMessage` of the assistant that was
 /// not redacted, and whose parts all have a chunk.
 pub fn rebuilding_chunks(body: &str) -> Option<Vec<String>> {
-    let message = Original::of(body, Format::AiSdk).filter(|original| !original.is_erased)?.message;
-    field(&message, &["role"]).filter(|role| *role == r#""assistant""#)?;
-    let mut start = chunk("start", &message, &[("messageId", "id"), ("messageMetadata", "metadata")]);
-    if start.has("messageMetadata") {
-        // The reply that continues the message ends in its own way.
-        start.at("messageMetadata").remove("interrupted");
+    chunks_of(&continued_message(body)?)
+}
+
+/// A stored message as the reply that continues it finds it. That reply ends in its own way, so what the
+/// metadata says about an earlier end is left out.
+pub(crate) fn continued_message(body: &str) -> Option<String> {
+    let original = Original::of(body, Format::AiSdk).filter(|original| !original.is_erased)?;
+    let mut message = Draft::of(&original.message);
+    let metadata = members(field(&original.message, &["metadata"]).unwrap_or_default());
+    for field in metadata.filter(|field| field.name == "interrupted" || is_report(field)) {
+        message.at("metadata").remove(&field.name);
+    }
+    if let Some(date) = original.created_at {
+        message.set("created_at", date);
+    }
+    Some(message.to_string())
+}
+
+pub(super) fn chunks_of(message: &str) -> Option<Vec<String>> {
+    field(message, &["role"]).filter(|role| *role == r#""assistant""#)?;
+    let mut start = chunk("start", message, &[("messageId", "id"), ("messageMetadata", "metadata")]);
+    if !start.has("messageMetadata") {
+        start.remove("messageMetadata");
     }
     let mut chunks = vec![start];
     let mut is_in_step = false;
-    for (part, position) in items(field(&message, &["parts"])?).zip(0..) {
+    for (part, position) in items(field(message, &["parts"])?).zip(0..) {
         match &*kind(part) {
             "step-start" => {
                 chunks.extend(is_in_step.then(|| chunk("finish-step", part, &[])));

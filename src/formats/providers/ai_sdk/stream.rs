@@ -3,20 +3,17 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-use crate::formats::fields::{content, inner};
-use crate::formats::json::{member, members};
-use crate::formats::providers::Stream;
+use super::rebuild::chunks_of;
+use crate::formats::fields::{Object, content, inner};
+use crate::formats::json::{items, member, members};
+use crate::formats::providers::{Response, Stream};
 use crate::formats::reply::Progress;
-use crate::formats::reply::draft::{Draft, PARTS_MAX, field, kind};
+use crate::formats::reply::attempts::Cue;
+use crate::formats::reply::draft::{Draft, field, is_full, kind};
+use crate::formats::reply::report::{Finish, Report};
 
-pub(super) const STREAM: Stream = Stream {
-    begins_anew: |_| false,
-    progress,
-    text_delta,
-    assemble,
-    names_events: false,
-    ends_with_done: true,
-};
+pub(super) const STREAM: Stream =
+    Stream { cue, text_delta, assemble, names_events: false, ends_with_done: true };
 
 /// Chunks that are parts as they are, besides `data-*`.
 pub(super) const WHOLE_PARTS: [&str; 5] =
@@ -28,32 +25,35 @@ const SEALS: [&str; 4] = ["ignature\"", "\"redacted", "EncryptedContent\"", "\"i
 /// Metadata that is nested deeper is replaced, not merged.
 const DEPTH_MAX: usize = 16;
 
-fn progress(chunk: &str) -> Option<Progress> {
-    match &*kind(chunk) {
+/// Its mark depends on earlier chunks, so [`Steps`](super::steps::Steps) adds that.
+fn cue(chunk: &str) -> Cue<'_> {
+    let progress = match &*kind(chunk) {
         "error" => Some(Progress::Failed),
         "finish" if field(chunk, &["finishReason"]) == Some(r#""error""#) => Some(Progress::Failed),
         "finish" => Some(Progress::Complete),
         // An application may merge the streams of several calls, each with a `finish` of its own.
         "start" | "start-step" | "abort" => Some(Progress::Unfinished),
         _ => None,
-    }
+    };
+    Cue { progress, ..Cue::default() }
 }
 
 fn text_delta(chunk: &str) -> Option<Cow<'_, str>> {
     field(chunk, &["delta"]).filter(|_| kind(chunk) == "text-delta").map(Cow::Borrowed)
 }
 
-fn assemble(chunks: &[&str], is_interrupted: bool) -> Vec<Draft> {
+fn assemble(response: &Response<'_>, report: &mut Report) -> Vec<Draft> {
     let mut reply = Reply { message: Draft::of(r#"{"id":"","role":"assistant"}"#), ..Reply::default() };
-    for chunk in chunks {
-        reply.add(chunk);
-        if reply.parts.len() > PARTS_MAX {
-            break;
-        }
+    let rebuilt = chunks_of(response.stored).map_or(0, |chunks| chunks.len());
+    let (rebuilding, new) = response.chunks.split_at(rebuilt.min(response.chunks.len()));
+    rebuilding.iter().for_each(|chunk| reply.add(chunk));
+    if rebuilt > 0 {
+        reply.restore(response.stored);
     }
-    if is_interrupted {
-        reply.drop_unfinished();
-    }
+    new.iter().for_each(|chunk| reply.add(chunk));
+    reply.message.copy(response.stored, &["id"]);
+    report.set_reason(reply.reason);
+    reply.drop_unfinished(response.is_interrupted, report.finish_reason);
     reply.parts.retain(|part| !part.is_absent());
     vec![reply.message.with("parts", Draft::List(reply.parts))]
 }
@@ -71,14 +71,32 @@ struct Reply<'c> {
     step: usize,
     /// The parts before this position are from calls of the model that have ended well.
     settled: usize,
+    /// The parts before this position are those of the continued message.
+    stored: usize,
     has_failed: bool,
+    /// The finish reason, as JSON.
+    reason: Option<&'c str>,
 }
 
 impl<'c> Reply<'c> {
+    /// Puts the continued message in place of what its chunks have rebuilt. They cannot carry all fields.
+    fn restore(&mut self, stored: &str) {
+        self.message = Draft::of(stored).with("parts", Draft::Absent);
+        let parts: Vec<Draft> = items(field(stored, &["parts"]).unwrap_or_default()).map(Draft::of).collect();
+        // Chunks join parts that have the same ID.
+        if parts.len() == self.parts.len() {
+            self.parts = parts;
+        }
+        self.stored = self.parts.len();
+    }
+
     fn add(&mut self, chunk: &'c str) {
         let kind = kind(chunk);
         match &*kind {
             "start" | "finish" | "message-metadata" => {
+                if kind != "message-metadata" {
+                    self.reason = field(chunk, &["finishReason"]);
+                }
                 if let Some(id) = field(chunk, &["messageId"]) {
                     self.message.set("id", id);
                 }
@@ -89,18 +107,19 @@ impl<'c> Reply<'c> {
                 }
             }
             "start-step" => {
-                self.parts.push(Draft::of(r#"{"type":"step-start"}"#));
+                self.reason = None;
+                self.push(Draft::of(r#"{"type":"step-start"}"#));
                 self.step = self.parts.len();
             }
             "finish-step" if !self.has_failed => self.settled = self.parts.len(),
             "reset-step" => {
-                self.parts[self.step..].fill(Draft::Absent);
+                self.parts[self.step.max(self.stored)..].fill(Draft::Absent);
                 self.step = self.parts.len();
             }
             "error" => self.has_failed = true,
-            "text-start" | "text-delta" | "text-end" => self.add_words("text", &kind, chunk),
+            "text-start" | "text-delta" | "text-end" => _ = self.add_words("text", &kind, chunk),
             "reasoning-start" | "reasoning-delta" | "reasoning-end" => {
-                self.add_words("reasoning", &kind, chunk)
+                self.add_words("reasoning", &kind, chunk);
             }
             tool if tool.starts_with("tool-") => _ = self.add_to_tool(tool, chunk),
             data if data.starts_with("data-") && field(chunk, &["transient"]) != Some("true") => {
@@ -109,10 +128,10 @@ impl<'c> Reply<'c> {
                         self.parts[at].set("data", member(chunk, "data").unwrap_or("null"))
                     }
                     Some((id, None)) => _ = self.begin(kind, id, Draft::of(chunk)),
-                    None => self.parts.push(Draft::of(chunk)),
+                    None => _ = self.push(Draft::of(chunk)),
                 }
             }
-            whole if WHOLE_PARTS.contains(&whole) => self.parts.push(Draft::of(chunk)),
+            whole if WHOLE_PARTS.contains(&whole) => _ = self.push(Draft::of(chunk)),
             _ => {}
         }
     }
@@ -121,19 +140,25 @@ impl<'c> Reply<'c> {
         self.positions.get(&(kind.into(), id)).copied().filter(|at| !self.parts[*at].is_absent())
     }
 
-    fn begin(&mut self, kind: impl Into<Cow<'c, str>>, id: &'c str, part: Draft) -> usize {
-        self.positions.insert((kind.into(), id), self.parts.len());
-        self.parts.push(part);
-        self.parts.len() - 1
+    /// Adds a part, and returns its position. `None` if there are too many.
+    fn push(&mut self, part: Draft) -> Option<usize> {
+        let at = self.parts.len();
+        let is_kept_first = || part.kind() == "text" || part.has("toolCallId");
+        (!is_full(at, is_kept_first)).then(|| self.parts.push(part)).map(|()| at)
     }
 
-    fn add_words(&mut self, kind: &'static str, event: &str, chunk: &'c str) {
+    fn begin(&mut self, kind: impl Into<Cow<'c, str>>, id: &'c str, part: Draft) -> Option<usize> {
+        self.push(part).inspect(|at| _ = self.positions.insert((kind.into(), id), *at))
+    }
+
+    /// `None` if there are too many parts.
+    fn add_words(&mut self, kind: &'static str, event: &str, chunk: &'c str) -> Option<()> {
         let id = field(chunk, &["id"]).unwrap_or_default();
-        let at = self.position(kind, id).filter(|_| !event.ends_with("-start")).unwrap_or_else(|| {
+        let at = self.position(kind, id).filter(|_| !event.ends_with("-start")).or_else(|| {
             let mut part = Draft::Json(format!(r#"{{"type":"{kind}","text":"","state":"streaming"}}"#));
             part.copy(chunk, if kind == "reasoning" { &["id"] } else { &[] });
             self.begin(kind, id, part)
-        });
+        })?;
         let part = &mut self.parts[at];
         part.copy(chunk, &["providerMetadata"]);
         if let Some(text) = field(chunk, &["delta"]).filter(|text| text.starts_with('"')) {
@@ -142,11 +167,15 @@ impl<'c> Reply<'c> {
         if event.ends_with("-end") {
             part.set("state", r#""done""#);
         }
+        Some(())
     }
 
     /// `None` if the chunk names no known call.
     fn add_to_tool(&mut self, event: &str, chunk: &'c str) -> Option<()> {
-        let get = |name| field(chunk, &[name]);
+        // Results may be large and many, so the chunk is read only once.
+        let fields = Object::read(chunk)?;
+        let get = |name| fields.any(&[name]);
+        let with_null = |name| fields.iter().find(|(field, _)| *field == name).map(|(_, value)| value);
         let at = match event {
             "tool-approval-response" => self.position("approval", get("approvalId")?)?,
             "tool-input-start" | "tool-input-available" | "tool-input-error" => self.call(chunk)?,
@@ -171,7 +200,7 @@ impl<'c> Reply<'c> {
         if let Some(input) = streamed.as_ref().and_then(parsed) {
             part.set("input", input.trim());
         }
-        part.copy(chunk, &TOOL_FIELDS);
+        TOOL_FIELDS.into_iter().for_each(|name| _ = get(name).map(|value| part.set(name, value)));
         if let Some(metadata) = get("providerMetadata") {
             let is_result = state.starts_with("output");
             part.set(if is_result { "resultProviderMetadata" } else { "callProviderMetadata" }, metadata);
@@ -184,9 +213,9 @@ impl<'c> Reply<'c> {
             return Some(());
         }
         for name in ["output", "errorText", "preliminary"] {
-            *part.at(name) = member(chunk, name).map(Draft::of).unwrap_or_default();
+            *part.at(name) = with_null(name).map(Draft::of).unwrap_or_default();
         }
-        if let Some(input) = member(chunk, "input") {
+        if let Some(input) = with_null("input") {
             // The input of a tool with a schema has that schema's type, so an invalid one is kept apart.
             let is_raw = event == "tool-input-error" && part.kind() != "dynamic-tool";
             part.remove("input");
@@ -206,29 +235,36 @@ impl<'c> Reply<'c> {
             Some("true") => format!(r#"{{"type":"dynamic-tool","toolName":{name},"toolCallId":{id}}}"#),
             _ => format!(r#"{{"type":"tool-{}","toolCallId":{id}}}"#, inner(name)),
         };
-        Some(self.begin("tool", id, Draft::Json(part)))
+        self.begin("tool", id, Draft::Json(part))
     }
 
-    fn drop_unfinished(&mut self) {
-        for (at, part) in self.parts.iter_mut().enumerate() {
-            let state = part.get("state").map(inner);
+    fn drop_unfinished(&mut self, is_interrupted: bool, ending: Finish) {
+        // From the end, because unsigned reasoning stays if it led to a call.
+        let (mut is_last, mut led_to_call) = (true, false);
+        for (at, part) in self.parts.iter_mut().enumerate().skip(self.stored).rev() {
+            let (state, is_call) = (part.get("state").map(inner), part.has("toolCallId"));
             let stays = match part.kind() {
-                "text" => part.has("text") || state == Some("done"),
-                "reasoning" if at >= self.settled => {
+                "text" => part.has("text") || state == Some("done") || !is_interrupted,
+                "reasoning" if is_interrupted && at >= self.settled && !led_to_call => {
                     let metadata = part.get("providerMetadata").unwrap_or_default();
                     state == Some("done") && SEALS.iter().any(|seal| metadata.contains(seal))
                 }
+                // The SDK has checked the input against its schema, so even an empty one is meant.
+                _ if is_last && matches!(state, Some("input-available" | "approval-requested")) => {
+                    ending.confirms_last_call(true)
+                }
                 _ => state != Some("input-streaming"),
             };
+            is_last &= !is_call && !matches!(part.kind(), "text" | "reasoning" | "step-start");
+            led_to_call = is_call && stays || led_to_call && part.kind() != "step-start";
             if !stays {
                 *part = Draft::Absent;
-            } else if state == Some("streaming") {
+            } else if state == Some("streaming") && is_interrupted {
                 part.set("state", r#""done""#);
             }
         }
-        while self.parts.last().is_some_and(|part| part.is_absent() || part.kind() == "step-start") {
-            self.parts.pop();
-        }
+        let is_void = |part: &mut Draft| part.is_absent() || part.kind() == "step-start";
+        while is_interrupted && self.parts.len() > self.stored && self.parts.pop_if(is_void).is_some() {}
     }
 }
 

@@ -3,26 +3,25 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-use crate::formats::json::members;
-use crate::formats::providers::Stream;
+use crate::formats::json::{items, members};
+use crate::formats::providers::{Response, Stream};
 use crate::formats::reply::Progress;
-use crate::formats::reply::draft::{Draft, PARTS_MAX, field, given, index, kind};
+use crate::formats::reply::attempts::{Cue, Mark};
+use crate::formats::reply::draft::{Draft, field, given, index, is_full, kind};
+use crate::formats::reply::report::{Finish, Report, Usage, count, sum};
 
-pub(super) const STREAM: Stream = Stream {
-    begins_anew: |chunk| kind(chunk) == "message_start",
-    progress,
-    text_delta,
-    assemble,
-    names_events: true,
-    ends_with_done: false,
-};
+pub(super) const STREAM: Stream =
+    Stream { cue, text_delta, assemble, names_events: true, ends_with_done: false };
 
-fn progress(chunk: &str) -> Option<Progress> {
-    match &*kind(chunk) {
-        "message_stop" => Some(Progress::Complete),
-        "error" => Some(Progress::Failed),
-        _ => None,
-    }
+fn cue(chunk: &str) -> Cue<'_> {
+    let (mark, progress) = match &*kind(chunk) {
+        "message_start" => (Mark::Start, None),
+        "content_block_start" | "content_block_delta" => (Mark::Output, None),
+        "message_stop" => (Mark::Aside, Some(Progress::Complete)),
+        "error" => (Mark::Aside, Some(Progress::Failed)),
+        _ => (Mark::Aside, None),
+    };
+    Cue { mark, progress, ..Cue::default() }
 }
 
 fn text_delta(chunk: &str) -> Option<Cow<'_, str>> {
@@ -40,39 +39,71 @@ struct Block {
     /// The input of a tool, as the text that has come so far.
     input: Draft,
     has_stopped: bool,
+    /// What its `content_block_stop` says, if the request asked for that.
+    is_incomplete: Option<bool>,
 }
 
-fn assemble(chunks: &[&str], is_interrupted: bool) -> Vec<Draft> {
+fn assemble(response: &Response<'_>, report: &mut Report) -> Vec<Draft> {
     let mut message = Draft::Absent;
-    let mut blocks: BTreeMap<usize, Block> = BTreeMap::new();
-    for chunk in chunks {
+    // The block that follows an incomplete one has the same index, so the key counts those too.
+    let (mut blocks, mut incomplete) = (BTreeMap::<(usize, usize), Block>::new(), 0);
+    for chunk in response.chunks {
         let get = |name| field(chunk, &[name]).filter(|json| json.starts_with('{')).unwrap_or("{}");
-        let at = index(chunk, "index");
+        let at = (incomplete, index(chunk, "index"));
         match &*kind(chunk) {
             "message_start" => message = Draft::of(get("message")),
             "message_delta" => {
                 members(get("delta")).for_each(|field| message.set(&field.name, field.value));
                 given(get("usage")).for_each(|(name, value)| message.at("usage").set(&name, value));
-                message.copy(chunk, &["context_management"]);
+                message.copy(chunk, &["context_management", "input_transformations"]);
             }
+            _ if !blocks.contains_key(&at) && is_full(blocks.len(), || text_delta(chunk).is_some()) => {}
             "content_block_start" => {
-                _ = blocks.insert(at, Block { draft: Draft::of(get("content_block")), ..Block::default() })
+                // Another model has taken over.
+                message.copy(field(get("content_block"), &["to"]).unwrap_or_default(), &["model"]);
+                blocks.insert(at, Block { draft: Draft::of(get("content_block")), ..Block::default() });
             }
             "content_block_delta" => blocks.entry(at).or_default().add(get("delta")),
-            "content_block_stop" => blocks.entry(at).or_default().has_stopped = true,
+            "content_block_stop" => {
+                let block = blocks.entry(at).or_default();
+                block.has_stopped = true;
+                block.is_incomplete = field(chunk, &["incomplete"]).map(|flag| flag == "true");
+                incomplete += usize::from(block.is_incomplete == Some(true));
+            }
             _ => {}
         }
-        if blocks.len() > PARTS_MAX {
-            break;
-        }
     }
+    report.set_reason(message.get("stop_reason"));
+    report.set_model(message.get("model"));
+    report.usage = message.has("usage").then(|| usage(&message.at("usage").to_string()));
+
+    let (ending, last) = (report.finish_reason, blocks.keys().next_back().copied());
+    let finished = blocks
+        .into_iter()
+        .filter_map(|(at, block)| block.finish(response.is_interrupted, ending, Some(at) == last));
+    let has_invalid_calls = message.get("stop_reason") == Some(r#""schema_enforcement_failed""#);
     message.set("role", r#""assistant""#);
     // A call that the provider's own code makes is already in the first event.
-    message
-        .at("content")
-        .list()
-        .extend(blocks.into_values().filter_map(|block| block.finish(is_interrupted)));
+    let content = message.at("content").list();
+    content.extend(finished);
+    content.retain(|block| !(has_invalid_calls && block.kind() == "tool_use"));
     vec![message]
+}
+
+fn usage(json: &str) -> Usage {
+    // A compaction is billed, but is not in the totals.
+    let iterations = items(field(json, &["iterations"]).unwrap_or_default());
+    let billed: Vec<&str> = iterations.filter(|it| kind(it) == "compaction").chain([json]).collect();
+    let total = |path| sum(billed.iter().map(|json| count(json, path)));
+    let (read, written) = (total("cache_read_input_tokens"), total("cache_creation_input_tokens"));
+    Usage {
+        input_tokens: sum([total("input_tokens"), read, written]),
+        output_tokens: total("output_tokens"),
+        cache_read_tokens: read,
+        cache_write_tokens: written,
+        reasoning_tokens: total("output_tokens_details.thinking_tokens"),
+        ..Usage::verbatim(json)
+    }
 }
 
 impl Block {
@@ -81,35 +112,40 @@ impl Block {
         if self.draft.is_absent() && kind == "text_delta" {
             self.draft.set("type", r#""text""#);
         }
+        // Other fields describe the stream, as `estimated_tokens` does. Anthropic rejects them in a block.
         for (name, value) in given(delta) {
             match (&*kind, &*name) {
-                (_, "type") => {}
                 ("input_json_delta", "partial_json") => self.input.append(value),
                 ("citations_delta", "citation") => self.draft.at("citations").push(value),
                 ("signature_delta", "signature") => self.draft.set(&name, value),
-                ("text_delta" | "thinking_delta" | "compaction_delta", _) => {
-                    self.draft.at(&name).append(value)
-                }
+                ("text_delta", "text")
+                | ("thinking_delta", "thinking")
+                | ("compaction_delta", "content" | "encrypted_content") => self.draft.at(&name).append(value),
                 _ => {}
             }
         }
     }
 
-    fn finish(self, is_interrupted: bool) -> Option<Draft> {
-        let Block { mut draft, input, has_stopped } = self;
-        let is_whole = match draft.kind() {
-            "" => return None,
-            "text" => draft.has("text"),
-            "thinking" => draft.has("signature"),
-            "compaction" => has_stopped,
-            _ if input.is_empty() => has_stopped || draft.has("input") || !draft.kind().ends_with("tool_use"),
-            _ => {
-                let whole = input.whole_input(has_stopped);
-                let is_whole = whole.is_some();
-                *draft.at("input") = whole.unwrap_or_else(|| input.partial_input());
-                is_whole
+    fn finish(self, is_interrupted: bool, ending: Finish, is_last: bool) -> Option<Draft> {
+        let Block { mut draft, input, has_stopped, is_incomplete } = self;
+        let stays = match draft.kind() {
+            "" => false,
+            // Readers have seen the text, so it stays even if it is incomplete.
+            "text" => draft.has("text") || !is_interrupted,
+            _ if is_incomplete == Some(true) => false,
+            "thinking" => draft.has("signature") || !is_interrupted,
+            "compaction" => has_stopped || !is_interrupted,
+            kind if kind.ends_with("tool_use") || !input.is_empty() => {
+                if !input.is_empty() {
+                    *draft.at("input") = input.whole_input()?;
+                }
+                // The token limit stops a block too.
+                let is_confirmed =
+                    !is_last || is_incomplete == Some(false) || ending.confirms_last_call(draft.has("input"));
+                ending.is_natural() || has_stopped && is_confirmed
             }
+            _ => true,
         };
-        (is_whole || !is_interrupted).then_some(draft)
+        stays.then_some(draft)
     }
 }

@@ -4,24 +4,27 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-use crate::formats::providers::Stream;
+use crate::formats::providers::{Response, Stream};
 use crate::formats::reply::Progress;
-use crate::formats::reply::draft::{Draft, PARTS_MAX, field, given, index};
+use crate::formats::reply::attempts::{Cue, Mark};
+use crate::formats::reply::draft::{Draft, field, given, index, is_full};
+use crate::formats::reply::report::{Finish, Report, Usage, count, sum};
 
-pub(super) const STREAM: Stream = Stream {
-    begins_anew: |chunk| field(chunk, &["messageStart"]).is_some(),
-    progress,
-    text_delta,
-    assemble,
-    names_events: false,
-    ends_with_done: false,
-};
+pub(super) const STREAM: Stream =
+    Stream { cue, text_delta, assemble, names_events: false, ends_with_done: false };
 
-fn progress(chunk: &str) -> Option<Progress> {
-    given(chunk).find_map(|(event, _)| match &*event {
-        "messageStop" => Some(Progress::Complete),
-        _ => event.ends_with("Exception").then_some(Progress::Failed),
-    })
+fn cue(chunk: &str) -> Cue<'_> {
+    let mut cue = Cue::default();
+    for (event, _) in given(chunk) {
+        match &*event {
+            "messageStart" => cue.mark = Mark::Start,
+            "contentBlockStart" | "contentBlockDelta" => cue.mark = Mark::Output,
+            "messageStop" => cue.progress = Some(Progress::Complete),
+            _ if event.ends_with("Exception") => cue.progress = Some(Progress::Failed),
+            _ => {}
+        }
+    }
+    cue
 }
 
 fn text_delta(chunk: &str) -> Option<Cow<'_, str>> {
@@ -35,23 +38,44 @@ struct Block {
     has_stopped: bool,
 }
 
-fn assemble(chunks: &[&str], is_interrupted: bool) -> Vec<Draft> {
+fn assemble(response: &Response<'_>, report: &mut Report) -> Vec<Draft> {
     let mut blocks: BTreeMap<usize, Block> = BTreeMap::new();
-    for (event, body) in chunks.iter().flat_map(|chunk| given(chunk)) {
-        let block = blocks.entry(index(body, "contentBlockIndex")).or_default();
+    for (event, body) in response.chunks.iter().flat_map(|chunk| given(chunk)) {
+        let at = index(body, "contentBlockIndex");
         let fields = |name| given(field(body, &[name]).unwrap_or_default());
         match &*event {
-            "contentBlockStart" => fields("start").for_each(|(kind, value)| block.draft.set(&kind, value)),
-            "contentBlockDelta" => fields("delta").for_each(|(kind, value)| block.add(&kind, value)),
-            "contentBlockStop" => block.has_stopped = true,
+            "messageStop" => report.set_reason(field(body, &["stopReason"])),
+            "metadata" => {
+                report.usage = field(body, &["usage"]).map(usage);
+                report.set_model(field(body, &["trace", "promptRouter", "invokedModelId"]));
+            }
+            _ if !blocks.contains_key(&at)
+                && is_full(blocks.len(), || field(body, &["delta", "text"]).is_some()) => {}
+            "contentBlockStart" => fields("start")
+                .for_each(|(kind, value)| blocks.entry(at).or_default().draft.set(&kind, value)),
+            "contentBlockDelta" => {
+                fields("delta").for_each(|(kind, value)| blocks.entry(at).or_default().add(&kind, value))
+            }
+            "contentBlockStop" => _ = blocks.entry(at).and_modify(|block| block.has_stopped = true),
             _ => {}
         }
-        if blocks.len() > PARTS_MAX {
-            break;
-        }
     }
-    let content = blocks.into_values().filter_map(|block| block.finish(is_interrupted)).collect();
-    vec![Draft::of(r#"{"role":"assistant"}"#).with("content", Draft::List(content))]
+    let last = blocks.keys().next_back().copied();
+    let content = blocks.into_iter().filter_map(|(at, block)| {
+        block.finish(response.is_interrupted, report.finish_reason, Some(at) == last)
+    });
+    vec![Draft::of(r#"{"role":"assistant"}"#).with("content", Draft::List(content.collect()))]
+}
+
+fn usage(json: &str) -> Usage {
+    let (read, written) = (count(json, "cacheReadInputTokens"), count(json, "cacheWriteInputTokens"));
+    Usage {
+        input_tokens: sum([count(json, "inputTokens"), read, written]),
+        output_tokens: count(json, "outputTokens"),
+        cache_read_tokens: read,
+        cache_write_tokens: written,
+        ..Usage::verbatim(json)
+    }
 }
 
 impl Block {
@@ -62,26 +86,28 @@ impl Block {
             "toolUse" => given(delta).for_each(|(name, piece)| self.draft.at(kind).at(&name).append(piece)),
             "reasoningContent" => given(delta).for_each(|(name, piece)| match &*name {
                 "text" | "signature" => self.draft.at(kind).at("reasoningText").at(&name).append(piece),
-                _ => self.draft.at(kind).at(&name).append(piece),
+                _ => self.draft.at(kind).at(&name).append_base64(piece),
             }),
             "image" => {
                 let source = given(field(delta, &["source"]).unwrap_or_default());
-                source.for_each(|(name, piece)| self.draft.at(kind).at("source").at(&name).append(piece));
+                source.for_each(|(name, piece)| {
+                    self.draft.at(kind).at("source").at(&name).append_base64(piece)
+                });
             }
             _ => self.draft.at(kind).append(delta),
         }
     }
 
-    fn finish(self, is_interrupted: bool) -> Option<Draft> {
+    fn finish(self, is_interrupted: bool, ending: Finish, is_last: bool) -> Option<Draft> {
         let Block { mut draft, citations, has_stopped } = self;
         let is_whole = if draft.is_empty() {
             return None;
         } else if draft.has("toolUse") {
             let input = draft.at("toolUse").at("input");
-            let whole = input.whole_input(has_stopped);
-            let is_whole = whole.is_some();
-            *input = whole.unwrap_or_else(|| input.partial_input());
-            is_whole
+            *input = input.whole_input()?;
+            // The token limit stops a block too.
+            let is_confirmed = !is_last || ending.confirms_last_call(!input.is_empty());
+            return (ending.is_natural() || has_stopped && is_confirmed).then_some(draft);
         } else if draft.has("reasoningContent") {
             let reasoning = draft.at("reasoningContent");
             if reasoning.has("reasoningText") {

@@ -4,21 +4,19 @@
 //! against it. Names may be in the spelling of the Python SDK.
 
 use std::borrow::Cow;
+use std::collections::BTreeMap;
 
-use crate::formats::fields::is_spelling;
-use crate::formats::json::{items, string};
-use crate::formats::providers::Stream;
+use crate::formats::fields::{content, is_spelling};
+use crate::formats::json::{integer, items, string};
+use crate::formats::providers::{Response, Stream};
 use crate::formats::reply::Progress;
-use crate::formats::reply::draft::{Draft, PARTS_MAX, concatenated, given, index};
+use crate::formats::reply::attempts::{Cue, Mark};
+use crate::formats::reply::draft::{Draft, PARTS_MAX, concatenated, given, index, is_full};
+use crate::formats::reply::report::{Failure, Finish, Report, Usage, count, sum};
+use crate::formats::reply::sources::{Passage, Source, Sources};
 
-pub(super) const STREAM: Stream = Stream {
-    begins_anew: |_| false,
-    progress,
-    text_delta,
-    assemble,
-    names_events: false,
-    ends_with_done: false,
-};
+pub(super) const STREAM: Stream =
+    Stream { cue, text_delta, assemble, names_events: false, ends_with_done: false };
 
 /// Most steps in the path of a streamed argument.
 const PATH_MAX: usize = 64;
@@ -28,20 +26,41 @@ fn get<'a>(json: &'a str, name: &str) -> Option<&'a str> {
 }
 
 fn candidate(chunk: &str) -> Option<&str> {
-    items(get(chunk, "candidates")?).find(|candidate| index(candidate, "index") == 0)
+    first_of(get(chunk, "candidates")?)
+}
+
+fn first_of(candidates: &str) -> Option<&str> {
+    items(candidates).find(|candidate| index(candidate, "index") == 0)
 }
 
 fn parts(chunk: &str) -> impl Iterator<Item = &str> {
     items(candidate(chunk).and_then(|candidate| get(get(candidate, "content")?, "parts")).unwrap_or_default())
 }
 
-fn progress(chunk: &str) -> Option<Progress> {
-    let blocked = get(chunk, "promptFeedback").and_then(|feedback| get(feedback, "blockReason"));
-    if get(chunk, "error").or(blocked).is_some() {
-        return Some(Progress::Failed);
+fn list<'a>(json: &'a str, name: &str) -> impl Iterator<Item = &'a str> + use<'a> {
+    items(get(json, name).unwrap_or_default())
+}
+
+fn finish_reason(candidate: &str) -> Option<&str> {
+    get(candidate, "finishReason").filter(|reason| *reason != r#""FINISH_REASON_UNSPECIFIED""#)
+}
+
+fn cue(chunk: &str) -> Cue<'_> {
+    let (mut cue, mut has_failed) = (Cue { has_role: true, ..Cue::default() }, false);
+    for (name, value) in given(chunk) {
+        match &*name {
+            "responseId" | "response_id" => cue.id = Some(value),
+            "promptFeedback" | "prompt_feedback" => has_failed |= get(value, "blockReason").is_some(),
+            "error" => has_failed = true,
+            "candidates" => {
+                let first = first_of(value).unwrap_or_default();
+                cue.mark = get(first, "content").map_or(Mark::Aside, |_| Mark::Output);
+                cue.progress = finish_reason(first).map(|_| Progress::Complete);
+            }
+            _ => {}
+        }
     }
-    let reason = get(candidate(chunk)?, "finishReason")?;
-    (reason != r#""FINISH_REASON_UNSPECIFIED""#).then_some(Progress::Complete)
+    Cue { progress: if has_failed { Some(Progress::Failed) } else { cue.progress }, ..cue }
 }
 
 fn text_delta(chunk: &str) -> Option<Cow<'_, str>> {
@@ -49,17 +68,20 @@ fn text_delta(chunk: &str) -> Option<Cow<'_, str>> {
     Some(concatenated(said.filter_map(|part| get(part, "text"))))
 }
 
-fn assemble(chunks: &[&str], is_interrupted: bool) -> Vec<Draft> {
+fn assemble(response: &Response<'_>, report: &mut Report) -> Vec<Draft> {
+    describe(response.chunks, report);
     let mut all: Vec<Draft> = Vec::new();
     // A call whose arguments are still coming, and whether the last part is a text that may grow.
     let (mut open, mut may_grow) = (None::<Draft>, false);
-    for part in chunks.iter().flat_map(|chunk| parts(chunk)) {
+    for part in response.chunks.iter().flat_map(|chunk| parts(chunk)) {
         let is_thought = get(part, "thought") == Some("true");
         let text =
             get(part, "text").filter(|_| given(part).all(|(name, _)| name == "text" || name == "thought"));
         let call = get(part, "functionCall");
         let continues = call.is_some_and(|call| get(call, "willContinue") == Some("true"));
-        if let Some(call) =
+        if is_full(all.len(), || text.is_some() && !is_thought) {
+            continue;
+        } else if let Some(call) =
             call.filter(|call| continues || open.is_some() || get(call, "partialArgs").is_some())
         {
             add_to_call(open.get_or_insert_default(), part, call);
@@ -75,18 +97,99 @@ fn assemble(chunks: &[&str], is_interrupted: bool) -> Vec<Draft> {
             all.push(given(part).fold(Draft::Absent, |all, (name, value)| all.with(&name, Draft::of(value))));
         }
         may_grow = text.is_some();
-        if all.len() > PARTS_MAX {
-            break;
+    }
+    // A call arrives whole or is closed explicitly, so even an empty input is meant.
+    if open.is_none() && !report.finish_reason.confirms_last_call(true) {
+        let last = all.iter_mut().rfind(|part| part.get("text") != Some(r#""""#));
+        if let Some(call) = last.filter(|part| part.has("functionCall") || part.has("function_call")) {
+            *call = Draft::Absent;
         }
     }
-    if is_interrupted {
+    if response.is_interrupted {
         all.retain(|part| {
             !part.has("thought") || part.has("thoughtSignature") || part.has("thought_signature")
         });
-    } else {
-        all.extend(open);
     }
     vec![Draft::of(r#"{"role":"model"}"#).with("parts", Draft::List(all))]
+}
+
+/// Notes what the chunks say beside their content.
+fn describe(chunks: &[&str], report: &mut Report) {
+    let newest_first = || chunks.iter().rev().copied();
+    let ended = newest_first().filter_map(candidate).find(|candidate| finish_reason(candidate).is_some());
+    let blocked = || newest_first().find_map(|chunk| get(get(chunk, "promptFeedback")?, "blockReason"));
+    report.set_reason(ended.and_then(finish_reason).or_else(blocked));
+    if report.finish_reason == Finish::Error {
+        report.error = ended.and_then(|candidate| Failure::read(get(candidate, "finishMessage")?));
+    }
+    report.set_model(newest_first().find_map(|chunk| get(chunk, "modelVersion")));
+    let mut usages = newest_first().filter_map(|chunk| get(chunk, "usageMetadata"));
+    report.usage = usages.find(|usage| count(usage, "promptTokenCount").is_some()).map(usage);
+    add_sources(chunks, &mut report.sources);
+}
+
+fn usage(json: &str) -> Usage {
+    let thoughts = count(json, "thoughtsTokenCount");
+    Usage {
+        input_tokens: sum([count(json, "promptTokenCount"), count(json, "toolUsePromptTokenCount")]),
+        output_tokens: sum([count(json, "candidatesTokenCount"), thoughts]),
+        cache_read_tokens: count(json, "cachedContentTokenCount"),
+        reasoning_tokens: thoughts,
+        ..Usage::verbatim(json)
+    }
+}
+
+/// Adds the sources of grounding, and those of recited passages.
+fn add_sources(chunks: &[&str], sources: &mut Sources) {
+    // Each grounding chunk, and each source with the object that has the offsets of a passage.
+    let (mut grounds, mut cited) = (Vec::new(), Vec::new());
+    for candidate in chunks.iter().filter_map(|chunk| candidate(chunk)) {
+        let grounding = get(candidate, "groundingMetadata").unwrap_or_default();
+        // Indexes count across the stream, unless it repeats the list.
+        if list(grounding, "groundingChunks").next().is_some_and(|first| grounds.first() == Some(&first)) {
+            grounds.clear();
+        }
+        grounds.extend(list(grounding, "groundingChunks").take(PARTS_MAX - grounds.len()));
+        let supported = list(grounding, "groundingSupports").flat_map(|support| {
+            let segment = get(support, "segment").unwrap_or_default();
+            let indexes = list(support, "groundingChunkIndices").filter_map(integer::<usize>);
+            indexes
+                .filter_map(|at| Some(given(grounds.get(at)?).next()?.1))
+                .map(move |source| (source, segment))
+        });
+        let recited = get(candidate, "citationMetadata").unwrap_or_default();
+        let recited = list(recited, "citations").chain(list(recited, "citationSources")).map(|it| (it, it));
+        cited.extend(supported.chain(recited).take(PARTS_MAX - cited.len()));
+    }
+    for source in grounds.iter().filter_map(|ground| Source::read(given(ground).next()?.1)) {
+        sources.cite(&source, None);
+    }
+    let offsets = |segment| ["startIndex", "endIndex"].map(|name| count(segment, name).unwrap_or(0) as usize);
+    let code_points = code_points_at(chunks, cited.iter().flat_map(|(_, segment)| offsets(*segment)));
+    for (source, segment) in cited {
+        let [start, end] = offsets(segment).map(|offset| code_points[&offset]);
+        if let Some(source) = Source::read(source) {
+            sources.cite(&source, (end > 0).then_some(Passage { start, end }));
+        }
+    }
+}
+
+/// Google counts the bytes of the text. This gives the code points before each of these offsets.
+fn code_points_at(chunks: &[&str], offsets: impl Iterator<Item = usize>) -> BTreeMap<usize, u32> {
+    let mut found: BTreeMap<usize, u32> = offsets.map(|offset| (offset, 0)).collect();
+    if !found.is_empty() {
+        let pieces: Vec<_> = chunks.iter().filter_map(|chunk| text_delta(chunk)).collect();
+        let text = concatenated(pieces.iter().map(|piece| &**piece));
+        let text = content(&text).unwrap_or_default();
+        let (mut starts, mut passed) = (text.char_indices().peekable(), 0);
+        for (offset, code_points) in &mut found {
+            while starts.next_if(|(start, _)| start < offset).is_some() {
+                passed += 1;
+            }
+            *code_points = passed;
+        }
+    }
+    found
 }
 
 /// Adds a piece of a call whose arguments are streamed.

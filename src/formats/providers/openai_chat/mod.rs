@@ -1,5 +1,6 @@
 //! OpenAI Chat Completions, and the servers that imitate it.
 
+mod calls;
 #[cfg(test)]
 mod rules;
 mod stream;

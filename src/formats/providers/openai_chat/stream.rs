@@ -4,38 +4,67 @@
 //! midway. So texts are joined by the name of their field, and everything else is taken once.
 
 use std::borrow::Cow;
-use std::collections::BTreeMap;
 use std::mem;
 
+use super::calls::{Calls, is_whole};
+use crate::formats::fields::is_empty;
 use crate::formats::json::items;
-use crate::formats::providers::Stream;
+use crate::formats::providers::{Response, Stream};
 use crate::formats::reply::Progress;
-use crate::formats::reply::draft::{Draft, PARTS_MAX, concatenated, field, given, index, kind};
+use crate::formats::reply::attempts::{Cue, Mark};
+use crate::formats::reply::draft::{Draft, concatenated, field, given, index, is_full, kind};
+use crate::formats::reply::report::{Finish, Report, Usage, count};
+use crate::formats::reply::sources::Source;
 
-pub(super) const STREAM: Stream = Stream {
-    begins_anew: |_| false,
-    progress,
-    text_delta,
-    assemble,
-    names_events: false,
-    ends_with_done: true,
-};
+pub(super) const STREAM: Stream =
+    Stream { cue, text_delta, assemble, names_events: false, ends_with_done: true };
 
 /// Objects that are nested deeper are replaced, not merged.
 const DEPTH_MAX: usize = 4;
 
 fn choice(chunk: &str) -> Option<&str> {
-    items(field(chunk, &["choices"])?).find(|choice| index(choice, "index") == 0)
+    first_of(field(chunk, &["choices"])?)
 }
 
-fn progress(chunk: &str) -> Option<Progress> {
-    let reason = choice(chunk).and_then(|choice| field(choice, &["finish_reason"]));
-    match reason {
-        _ if field(chunk, &["error"]).is_some() => Some(Progress::Failed),
-        Some(r#""error""#) => Some(Progress::Failed),
-        None | Some(r#""""#) => None,
-        Some(_) => Some(Progress::Complete),
+fn first_of(choices: &str) -> Option<&str> {
+    items(choices).find(|choice| index(choice, "index") == 0)
+}
+
+fn cue(chunk: &str) -> Cue<'_> {
+    let (mut cue, mut choice, mut has_failed, mut has_output) = (Cue::default(), "", false, false);
+    for (name, value) in given(chunk) {
+        match &*name {
+            "id" => cue.id = Some(value),
+            "choices" => choice = first_of(value).unwrap_or_default(),
+            "usage" => cue.looks_final = !is_empty(value) && count(value, "completion_tokens") != Some(0),
+            "error" => has_failed = true,
+            "object" => has_failed |= value == r#""error""#,
+            _ => {}
+        }
     }
+    let mut delta = "";
+    for (name, value) in given(choice) {
+        match (&*name, value) {
+            ("delta", _) => delta = value,
+            ("finish_reason", r#""error""#) => has_failed = true,
+            ("finish_reason", _) if !is_empty(value) => cue.progress = Some(Progress::Complete),
+            _ => {}
+        }
+    }
+    for (name, value) in given(delta).filter(|(_, value)| !is_empty(value)) {
+        match &*name {
+            "role" => cue.has_role = true,
+            // OpenAI ends spoken output with its expiry, and with no finish reason.
+            "audio" if given(value).all(|(name, _)| !is_joined(&name)) => {
+                cue.looks_final |= field(value, &["expires_at"]).is_some();
+            }
+            _ => has_output |= is_joined(&name) || value.starts_with(['{', '[']),
+        }
+    }
+    if has_output || cue.has_role && cue.progress.is_none() && !cue.looks_final {
+        cue.mark = Mark::Output;
+    }
+    Cue { progress: if has_failed { Some(Progress::Failed) } else { cue.progress }, ..cue }
 }
 
 fn text_delta(chunk: &str) -> Option<Cow<'_, str>> {
@@ -45,48 +74,130 @@ fn text_delta(chunk: &str) -> Option<Cow<'_, str>> {
     Some(concatenated([content].into_iter().chain(listed).chain(field(delta, &["refusal"]))))
 }
 
-fn assemble(chunks: &[&str], is_interrupted: bool) -> Vec<Draft> {
+fn assemble(response: &Response<'_>, report: &mut Report) -> Vec<Draft> {
     let mut reply =
         Reply { message: Draft::of(r#"{"role":"assistant","content":null}"#), ..Reply::default() };
-    for choice in chunks.iter().filter_map(|chunk| choice(chunk)) {
-        given(field(choice, &["delta"]).unwrap_or_default())
-            .for_each(|(name, value)| reply.add(&name, value));
-        reply.has_ended |= matches!(field(choice, &["finish_reason"]), Some(r#""tool_calls""# | r#""stop""#));
-        if reply.calls.len() + reply.parts.len() + reply.details.len() > PARTS_MAX {
-            break;
-        }
+    response.chunks.iter().filter_map(|chunk| choice(chunk)).for_each(|choice| reply.add_choice(choice));
+    report.set_reason(reply.reason);
+    describe(response.chunks, report);
+
+    let ending = report.finish_reason;
+    // The provider vouches for its calls, even if the model has written invalid JSON.
+    let is_vouched = reply.reason.is_some() && ending.is_natural();
+    let calls = mem::take(&mut reply.calls).finished(ending, is_vouched);
+    if reply.message.has("function_call")
+        && !is_vouched
+        && !is_whole(reply.message.at("function_call"), ending, true)
+    {
+        reply.message.remove("function_call");
     }
-    if is_interrupted {
-        reply.drop_unfinished();
+    // DeepSeek never signs its reasoning, and rejects a call without it.
+    if response.is_interrupted && calls.is_empty() && !reply.message.has("function_call") {
+        reply.drop_unsigned();
     }
-    let Reply { mut message, parts, details, calls, .. } = reply;
-    for (name, list) in [("content", parts), ("reasoning_details", details), ("tool_calls", calls)] {
-        if !list.is_empty() {
-            *message.at(name) = Draft::List(list);
-        }
+    let Reply { mut message, parts, details, mut thinking, .. } = reply;
+    thinking.iter_mut().for_each(|block| block.remove("index"));
+    if !thinking.is_empty() && message.has("provider_specific_fields") {
+        // LiteLLM repeats the pieces there.
+        message.at("provider_specific_fields").remove("thinking_blocks");
+    }
+    let lists = [
+        ("content", parts),
+        ("reasoning_details", details),
+        ("thinking_blocks", thinking),
+        ("tool_calls", calls),
+    ];
+    for (name, list) in lists.into_iter().filter(|(_, list)| !list.is_empty()) {
+        *message.at(name) = Draft::List(list);
     }
     vec![message]
 }
 
+/// Notes what the chunks say beside their choices.
+fn describe(chunks: &[&str], report: &mut Report) {
+    let (mut model, mut counts, mut results, mut urls) = (None, None, None, None);
+    for (name, value) in chunks.iter().flat_map(|chunk| given(chunk)).filter(|(_, value)| !is_empty(value)) {
+        match &*name {
+            "model" => model = Some(value),
+            "usage" => counts = Some(value),
+            "x_groq" => counts = counts.or(field(value, &["usage"])),
+            // Perplexity repeats both in every chunk. Its text refers to them by position, as in `[2]`.
+            "search_results" => results = Some(value),
+            "citations" => urls = Some(value),
+            _ => {}
+        }
+    }
+    report.set_model(model);
+    report.usage = counts.map(usage);
+    items(results.or(urls).unwrap_or_default())
+        .filter_map(Source::read)
+        .for_each(|it| report.sources.list(it));
+}
+
+fn usage(json: &str) -> Usage {
+    let first = |paths: &[&str]| paths.iter().find_map(|path| count(json, path));
+    let input_tokens = count(json, "prompt_tokens");
+    // xAI and Google count reasoning only in the total.
+    let rest =
+        count(json, "total_tokens").zip(input_tokens).and_then(|(total, input)| total.checked_sub(input));
+    Usage {
+        input_tokens,
+        output_tokens: count(json, "completion_tokens").max(rest),
+        cache_read_tokens: first(&[
+            "prompt_tokens_details.cached_tokens",
+            "prompt_cache_hit_tokens",
+            "cache_read_input_tokens",
+            "cached_tokens",
+        ]),
+        cache_write_tokens: first(&[
+            "prompt_tokens_details.cache_write_tokens",
+            "cache_creation_input_tokens",
+        ]),
+        reasoning_tokens: first(&["completion_tokens_details.reasoning_tokens", "reasoning_tokens"]),
+        ..Usage::verbatim(json)
+    }
+}
+
 #[derive(Default)]
-struct Reply {
+struct Reply<'c> {
     message: Draft,
     /// The content, once a chunk has had it as a list. Mistral sends reasoning so.
     parts: Vec<Draft>,
     /// OpenRouter's `reasoning_details`.
     details: Vec<Draft>,
-    calls: Vec<Draft>,
-    /// The position in `calls` for each `index`.
-    positions: BTreeMap<usize, usize>,
-    /// Whether the model has said all that it wanted to.
-    has_ended: bool,
+    /// LiteLLM's `thinking_blocks`.
+    thinking: Vec<Draft>,
+    calls: Calls<'c>,
+    /// The finish reason, as JSON.
+    reason: Option<&'c str>,
 }
 
-impl Reply {
+impl<'c> Reply<'c> {
+    fn add_choice(&mut self, choice: &'c str) {
+        let reason = field(choice, &["finish_reason"]).filter(|reason| !is_empty(reason));
+        // Gateways hide the token limit behind `tool_calls`, or follow it with a `stop` of their own.
+        let is_cut = |reason: &&str| Finish::of(reason) == Finish::Length;
+        let native = reason.and_then(|_| field(choice, &["native_finish_reason"])).filter(is_cut);
+        let reason = reason.filter(is_cut).or(native).or(reason);
+        let is_open = self.reason.is_none_or(|reason| Finish::of(reason).is_natural());
+        for (name, value) in given(field(choice, &["delta"]).unwrap_or_default()) {
+            if name != "tool_calls" {
+                self.add(&name, value);
+            } else if !is_empty(value) {
+                self.calls.add(value, reason.is_some());
+                // An earlier reason says nothing about these calls.
+                self.reason = self.reason.filter(|_| !is_open);
+            }
+        }
+        if is_open {
+            self.reason = reason.or(self.reason);
+        }
+    }
+
     fn add(&mut self, name: &str, value: &str) {
         match name {
-            "tool_calls" => items(value).for_each(|piece| self.add_call(piece)),
-            "reasoning_details" => items(value).for_each(|piece| self.add_detail(piece)),
+            "reasoning_details" => items(value).for_each(|piece| add_reasoning(&mut self.details, piece)),
+            "thinking_blocks" => items(value).for_each(|piece| add_reasoning(&mut self.thinking, piece)),
             "content" if value.starts_with('[') => {
                 let before = mem::replace(self.message.at(name), Draft::of("null"));
                 self.add_text(before.json().unwrap_or_default());
@@ -107,52 +218,32 @@ impl Reply {
         }
     }
 
-    fn add_call(&mut self, piece: &str) {
-        let id = field(piece, &["id"]).filter(|id| *id != r#""""#);
-        let is_named = ["function", "custom"]
-            .iter()
-            .any(|kind| field(piece, &[kind, "name"]).is_some_and(|name| name != r#""""#));
-        let new = self.calls.len();
-        let position = self.positions.entry(index(piece, "index")).or_insert(new);
-        // Some servers give all calls the same index, or none.
-        let known = self.calls.get(*position).and_then(|call| call.get("id")).filter(|id| *id != r#""""#);
-        if is_named && id.zip(known).is_some_and(|(id, known)| id != known) {
-            *position = new;
-        }
-        if *position == new {
-            self.calls.push(Draft::Absent);
-        }
-        let call = &mut self.calls[*position];
-        merge(call, "", piece, 0);
-        call.remove("index");
-        if !call.has("type") {
-            call.set("type", r#""function""#);
-        }
-    }
-
-    fn add_detail(&mut self, piece: &str) {
-        let continues = |last: &&mut Draft| {
-            last.kind() == kind(piece) && last.get("index") == field(piece, &["index"]) && !is_signed(last)
-        };
-        match self.details.last_mut().filter(continues) {
-            Some(last) => merge(last, "", piece, 0),
-            None => self.details.push(Draft::of(piece)),
-        }
-    }
-
-    fn drop_unfinished(&mut self) {
-        let has_ended = self.has_ended;
-        let is_whole = |function: &mut Draft| function.at("arguments").whole_input(has_ended).is_some();
-        self.calls
-            .retain_mut(|call| if call.has("custom") { has_ended } else { is_whole(call.at("function")) });
-        if self.message.has("function_call") && !is_whole(self.message.at("function_call")) {
-            self.message.remove("function_call");
-        }
+    fn drop_unsigned(&mut self) {
         self.parts.retain(|part| part.kind() != "thinking" || is_signed(part));
         self.details.retain(is_signed);
-        if self.details.is_empty() {
+        self.thinking.retain(is_signed);
+        if self.details.is_empty() && self.thinking.is_empty() {
             ["reasoning", "reasoning_content"].into_iter().for_each(|name| self.message.remove(name));
         }
+    }
+}
+
+/// Adds a piece to a list of reasoning blocks. A signature ends a block.
+fn add_reasoning(blocks: &mut Vec<Draft>, piece: &str) {
+    let has_room = !is_full(blocks.len(), || false);
+    let continues = |last: &&mut Draft| {
+        last.kind() == kind(piece) && last.get("index") == field(piece, &["index"]) && !is_signed(last)
+    };
+    match blocks.last_mut().filter(continues) {
+        Some(last) => {
+            // LiteLLM may repeat the whole text with its signature.
+            if is_signed(&Draft::of(piece)) && last.get("thinking") == field(piece, &["thinking"]) {
+                last.remove("thinking");
+            }
+            merge(last, "", piece, 0);
+        }
+        None if has_room => blocks.push(Draft::of(piece)),
+        None => {}
     }
 }
 
@@ -163,7 +254,9 @@ fn is_signed(reasoning: &Draft) -> bool {
 /// Adds a part to a list, or to its last part if that is of the same kind.
 fn add_part(parts: &mut Vec<Draft>, part: &str) {
     let kind = kind(part);
-    if !matches!(&*kind, "text" | "thinking") {
+    if is_full(parts.len(), || kind == "text") {
+        return;
+    } else if !matches!(&*kind, "text" | "thinking") {
         return parts.push(Draft::of(part));
     }
     if parts.last().is_none_or(|last| last.kind() != kind) {
@@ -188,13 +281,16 @@ fn add_part(parts: &mut Vec<Draft>, part: &str) {
 /// Whether the string in this field comes in pieces.
 fn is_joined(name: &str) -> bool {
     matches!(name, "content" | "refusal" | "text" | "summary" | "arguments" | "input" | "data" | "transcript")
+        || name == "thinking"
         || name.starts_with("reasoning")
 }
 
 /// Adds the next piece of the field `name`.
-fn merge(so_far: &mut Draft, name: &str, piece: &str, depth: usize) {
+pub(super) fn merge(so_far: &mut Draft, name: &str, piece: &str, depth: usize) {
     if piece.starts_with('{') && depth < DEPTH_MAX {
         given(piece).for_each(|(name, piece)| merge(so_far.at(&name), &name, piece, depth + 1));
+    } else if name == "data" {
+        so_far.append_base64(piece);
     } else if piece.starts_with('[') || is_joined(name) {
         so_far.append(piece);
     } else if so_far.is_empty() {

@@ -7,30 +7,30 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use crate::formats::json::items;
-use crate::formats::providers::Stream;
+use crate::formats::providers::{Response, Stream};
 use crate::formats::reply::Progress;
-use crate::formats::reply::draft::{Draft, PARTS_MAX, field, index, kind};
+use crate::formats::reply::attempts::{Cue, Mark};
+use crate::formats::reply::draft::{Draft, field, index, is_full, kind};
+use crate::formats::reply::report::{Finish, Report, Usage, count};
 
-pub(super) const STREAM: Stream = Stream {
-    begins_anew: |chunk| kind(chunk) == "response.created",
-    progress,
-    text_delta,
-    assemble,
-    names_events: true,
-    ends_with_done: false,
-};
+pub(super) const STREAM: Stream =
+    Stream { cue, text_delta, assemble, names_events: true, ends_with_done: false };
 
 const MESSAGE: &str = r#"{"type":"message","role":"assistant","content":[]}"#;
 const TEXT: &str = r#"{"type":"output_text","annotations":[],"text":""}"#;
 const REFUSAL: &str = r#"{"type":"refusal","refusal":""}"#;
 
-fn progress(chunk: &str) -> Option<Progress> {
-    match &*kind(chunk) {
+fn cue(chunk: &str) -> Cue<'_> {
+    let (mark, progress) = match &*kind(chunk) {
+        "response.created" => (Mark::Start, None),
         // A response is incomplete if the model has run out of tokens. The stream is not.
-        "response.completed" | "response.incomplete" => Some(Progress::Complete),
-        "response.failed" | "response.error" | "error" => Some(Progress::Failed),
-        _ => field(chunk, &["error"]).map(|_| Progress::Failed),
-    }
+        "response.completed" | "response.incomplete" => (Mark::Aside, Some(Progress::Complete)),
+        "response.failed" | "response.error" | "error" => (Mark::Aside, Some(Progress::Failed)),
+        "response.output_item.added" | "response.output_item.done" => (Mark::Output, None),
+        delta if delta.ends_with(".delta") => (Mark::Output, None),
+        _ => (Mark::Aside, field(chunk, &["error"]).map(|_| Progress::Failed)),
+    };
+    Cue { mark, progress, ..Cue::default() }
 }
 
 fn text_delta(chunk: &str) -> Option<Cow<'_, str>> {
@@ -44,29 +44,66 @@ struct Item {
     is_done: bool,
 }
 
-fn assemble(chunks: &[&str], is_interrupted: bool) -> Vec<Draft> {
+fn assemble(response: &Response<'_>, report: &mut Report) -> Vec<Draft> {
     let mut output: BTreeMap<usize, Item> = BTreeMap::new();
-    for chunk in chunks {
+    for chunk in response.chunks {
         let event = kind(chunk);
-        if matches!(&*event, "response.completed" | "response.incomplete") {
-            // Some servers repeat nothing here.
-            let all = items(field(chunk, &["response", "output"]).unwrap_or_default());
-            let all = all.map(|item| Item { draft: Draft::of(item), is_done: true });
-            output = Some(all.enumerate().collect::<BTreeMap<_, _>>())
-                .filter(|all| !all.is_empty())
-                .unwrap_or(output);
-        } else if event.starts_with("response.") {
-            output.entry(index(chunk, "output_index")).or_default().add(&event, chunk);
-        }
-        if output.len() > PARTS_MAX {
-            break;
+        let Some(whole) = field(chunk, &["response"]) else {
+            let at = index(chunk, "output_index");
+            let has_room = output.contains_key(&at) || !is_full(output.len(), || text_delta(chunk).is_some());
+            if event.starts_with("response.") && has_room {
+                output.entry(at).or_default().add(&event, chunk);
+            }
+            continue;
+        };
+        describe(&event, whole, report);
+        let mut all = items(field(whole, &["output"]).unwrap_or_default()).peekable();
+        // Some servers repeat nothing here.
+        if matches!(&*event, "response.completed" | "response.incomplete") && all.peek().is_some() {
+            output.clear();
+            for item in all {
+                if !is_full(output.len(), || kind(item) == "message") {
+                    output.insert(output.len(), Item { draft: Draft::of(item), is_done: true });
+                }
+            }
         }
     }
-    let mut kept: Vec<Draft> = output.into_values().filter_map(|item| item.finish(is_interrupted)).collect();
-    while is_interrupted && kept.last().is_some_and(is_unsigned) {
-        kept.pop();
+    // From the end, because unsigned reasoning stays only with what it led to.
+    let (mut kept, mut has_call) = (Vec::<Draft>::new(), false);
+    for (position, item) in output.into_values().rev().enumerate() {
+        let Some(item) = item.finish(report.finish_reason, position == 0) else { continue };
+        // Reasoning that only refers to what OpenAI has stored stays, since later items are bound to it.
+        let is_stranded = is_unsigned(&item) && (kept.is_empty() || item.has("content") && !has_call);
+        let is_half = item.kind() == "reasoning" && item.get("status") == Some(r#""incomplete""#);
+        if !(response.is_interrupted && (is_stranded || is_half)) {
+            has_call |= item.has("call_id");
+            kept.push(item);
+        }
     }
+    kept.reverse();
     kept
+}
+
+/// Notes what an event says about the whole response.
+fn describe(event: &str, response: &str, report: &mut Report) {
+    report.set_model(field(response, &["model"]));
+    report.usage = field(response, &["usage"]).map(|json| Usage {
+        input_tokens: count(json, "input_tokens"),
+        output_tokens: count(json, "output_tokens"),
+        cache_read_tokens: count(json, "input_tokens_details.cached_tokens"),
+        cache_write_tokens: count(json, "input_tokens_details.cache_write_tokens"),
+        reasoning_tokens: count(json, "output_tokens_details.reasoning_tokens"),
+        ..Usage::verbatim(json)
+    });
+    // Gateways send `response.completed` for an incomplete response too.
+    let reason = field(response, &["incomplete_details", "reason"]).filter(|reason| *reason != r#""""#);
+    match event {
+        "response.completed" => report.set_reason(
+            reason.or(field(response, &["status"]).filter(|status| *status != r#""in_progress""#)),
+        ),
+        "response.incomplete" => report.set_reason(reason.or(Some(r#""incomplete""#))),
+        _ => {}
+    }
 }
 
 fn is_unsigned(item: &Draft) -> bool {
@@ -109,17 +146,31 @@ impl Item {
         part
     }
 
-    fn finish(self, is_interrupted: bool) -> Option<Draft> {
+    fn finish(self, ending: Finish, is_last: bool) -> Option<Draft> {
         let Item { mut draft, is_done } = self;
-        if draft.kind() == "message" {
-            if !is_done {
-                draft.set("status", if is_interrupted { r#""incomplete""# } else { r#""completed""# });
+        let stays = match (draft.kind(), draft.get("status")) {
+            ("message", _) => {
+                if !is_done {
+                    draft.set(
+                        "status",
+                        if ending.is_natural() { r#""completed""# } else { r#""incomplete""# },
+                    );
+                }
+                true
             }
-            return Some(draft);
-        }
-        // Reasoning that only refers to what OpenAI has stored stays, since later items are bound to it.
-        let is_half =
-            draft.get("status") == Some(r#""incomplete""#) || is_unsigned(&draft) && draft.has("content");
-        (is_done && !(is_interrupted && is_half)).then_some(draft)
+            _ if !is_done => false,
+            ("reasoning", _) => true,
+            (_, Some(r#""incomplete""#)) if draft.has("call_id") => false,
+            _ if ending.is_natural() => true,
+            (_, Some(r#""incomplete""# | r#""in_progress""#)) => false,
+            // Servers that imitate the API mark every call as completed, wherever it was cut.
+            ("function_call", _) => {
+                let input = draft.get("arguments").map(Draft::of).unwrap_or_default();
+                let has_input = !input.is_empty();
+                input.whole_input().is_some() && (!is_last || ending.confirms_last_call(has_input))
+            }
+            _ => !(is_last && draft.has("call_id")) || ending.confirms_last_call(true),
+        };
+        stays.then_some(draft)
     }
 }

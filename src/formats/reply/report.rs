@@ -1,0 +1,282 @@
+//! What happened to a response, in the same fields for all formats: why it ended, its model, usage and
+//! sources, and its error. Messages have it as `metadata.reply`.
+//!
+//! Every field is bounded, so that a report stays below 64 KiB whatever a stream sends.
+
+use serde::Serialize;
+use serde_json::value::RawValue;
+
+use super::draft::{field, given};
+use super::sources::Sources;
+use crate::formats::fields::{content, inner, is_object, is_spelling, scalar};
+use crate::formats::json::{Member, integer, items};
+use crate::formats::json_check;
+
+/// The field of a message's metadata that has the report.
+pub(crate) const REPORT: &str = "reply";
+
+/// Longer names, codes and titles are shortened.
+pub(super) const NAME_BYTES_MAX: usize = 200;
+const ERROR_BYTES_MAX: usize = 1 << 10;
+/// A larger usage object of a provider is left out.
+const USAGE_BYTES_MAX: usize = 4 << 10;
+/// How many objects an error may be wrapped in.
+const WRAPPERS_MAX: usize = 4;
+
+/// Whether a field of a message's metadata is a report, and not an application's own field of that name.
+pub(crate) fn is_report(metadata: &Member<'_>) -> bool {
+    metadata.name == REPORT && field(metadata.value, &["finish_reason"]).is_some()
+}
+
+/// Why a response ended.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Finish {
+    #[default]
+    Stop,
+    ToolCalls,
+    Length,
+    ContentFilter,
+    Error,
+    Interrupted,
+    Other,
+}
+
+impl Finish {
+    /// Reads the reason of any provider, as JSON. Gateways pass on each other's words, so there is one table.
+    pub(crate) fn of(reason: &str) -> Finish {
+        match &*inner(reason).to_ascii_lowercase().replace('-', "_") {
+            "stop" | "end_turn" | "stop_sequence" | "completed" | "eos" | "eos_token" => Finish::Stop,
+            "tool_calls" | "tool_call" | "tool_use" | "function_call" => Finish::ToolCalls,
+            "length" | "model_length" | "max_tokens" | "max_output_tokens" => Finish::Length,
+            "model_context_window_exceeded" | "continuation" => Finish::Length,
+            "content_filter" | "content_filtered" | "guardrail_intervened" | "refusal" | "sensitive" => {
+                Finish::ContentFilter
+            }
+            "safety" | "recitation" | "blocklist" | "prohibited_content" | "spii" | "model_armor" => {
+                Finish::ContentFilter
+            }
+            "image_safety" | "image_recitation" | "image_prohibited_content" => Finish::ContentFilter,
+            "error" | "failed" | "server_timeout" | "network_error" | "insufficient_system_resource" => {
+                Finish::Error
+            }
+            "unexpected_tool_call" | "too_many_tool_calls" | "schema_enforcement_failed" => Finish::Error,
+            other if other.starts_with("malformed_") => Finish::Error,
+            _ => Finish::Other,
+        }
+    }
+
+    /// Whether the model has said all that it wanted to.
+    pub(crate) fn is_natural(self) -> bool {
+        matches!(self, Finish::Stop | Finish::ToolCalls)
+    }
+
+    /// Whether a call at the very end of a response was finished, given that its input is valid JSON.
+    ///
+    /// That alone proves nothing. A provider that cuts a call may close its brackets, and an input that is
+    /// cut before its first byte reads as `{}`.
+    pub(crate) fn confirms_last_call(self, has_input: bool) -> bool {
+        match self {
+            Finish::Stop | Finish::ToolCalls => true,
+            Finish::Interrupted | Finish::Other => has_input,
+            Finish::Length | Finish::ContentFilter | Finish::Error => false,
+        }
+    }
+}
+
+#[derive(Clone, Default, Debug, Serialize)]
+pub(crate) struct Report {
+    pub(crate) finish_reason: Finish,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    provider_finish_reason: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    model: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) usage: Option<Usage>,
+    #[serde(skip_serializing_if = "Sources::is_empty")]
+    pub(crate) sources: Sources,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) error: Option<Failure>,
+}
+
+impl Report {
+    /// The report of a response whose provider has not said anything yet.
+    pub(super) fn new(is_interrupted: bool) -> Report {
+        let finish_reason = if is_interrupted { Finish::Interrupted } else { Finish::Stop };
+        Report { finish_reason, ..Report::default() }
+    }
+
+    /// Takes the provider's finish reason, as JSON.
+    pub(crate) fn set_reason(&mut self, reason: Option<&str>) {
+        if let Some((json, name)) = reason.and_then(|json| Some((json, shortened(json, NAME_BYTES_MAX)?))) {
+            (self.finish_reason, self.provider_finish_reason) = (Finish::of(json), Some(name));
+        }
+    }
+
+    /// Takes the name of the model, as JSON.
+    pub(crate) fn set_model(&mut self, model: Option<&str>) {
+        self.model = model.and_then(|json| shortened(json, NAME_BYTES_MAX));
+    }
+
+    /// Adds the next response of the same reply. Usage and sources add up, and the rest is the later one's.
+    pub(super) fn add(&mut self, next: &Report) {
+        self.finish_reason = next.finish_reason;
+        self.provider_finish_reason.clone_from(&next.provider_finish_reason);
+        self.error.clone_from(&next.error);
+        self.model = next.model.clone().or(self.model.take());
+        self.usage = match (self.usage.take(), &next.usage) {
+            (Some(sum), Some(more)) => Some(sum.plus(more)),
+            (sum, more) => sum.or_else(|| more.clone()),
+        };
+        self.sources.append(&next.sources);
+    }
+
+    /// Leaves out what may be large, to make room for the message.
+    pub(super) fn abridge(&mut self) {
+        self.sources = Sources::default();
+        self.usage.iter_mut().for_each(|usage| usage.provider = None);
+    }
+
+    /// The report as JSON. An error or an interruption overrides what the provider gave as the reason.
+    pub(super) fn to_json(&self, is_interrupted: bool) -> String {
+        let mut report = self.clone();
+        match self.finish_reason {
+            Finish::Error => _ = report.error.get_or_insert_with(Failure::unexplained),
+            Finish::ContentFilter if self.error.is_some() => {}
+            _ if self.error.is_some() => report.finish_reason = Finish::Error,
+            _ if is_interrupted => report.finish_reason = Finish::Interrupted,
+            _ => {}
+        }
+        serde_json::to_string(&report).expect("a report has only strings as keys")
+    }
+}
+
+/// Token counts. One that the provider did not report is absent.
+#[derive(Clone, Default, Debug, Serialize)]
+pub(crate) struct Usage {
+    /// All input, including what was read from a cache or written to it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) input_tokens: Option<u64>,
+    /// All output, including reasoning.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) output_tokens: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) cache_read_tokens: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) cache_write_tokens: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) reasoning_tokens: Option<u64>,
+    /// The provider's own object. A sum has none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) provider: Option<Box<RawValue>>,
+}
+
+impl Usage {
+    /// A usage that has only the provider's object so far.
+    pub(crate) fn verbatim(json: &str) -> Usage {
+        let fits =
+            json.len() <= USAGE_BYTES_MAX && is_object(json) && json_check::check(json.as_bytes(), 0).is_ok();
+        // An outcome is sent on one line.
+        let provider = fits.then(|| RawValue::from_string(json.replace(['\r', '\n'], " ")).ok()).flatten();
+        Usage { provider, ..Usage::default() }
+    }
+
+    fn plus(&self, other: &Usage) -> Usage {
+        Usage {
+            input_tokens: sum([self.input_tokens, other.input_tokens]),
+            output_tokens: sum([self.output_tokens, other.output_tokens]),
+            cache_read_tokens: sum([self.cache_read_tokens, other.cache_read_tokens]),
+            cache_write_tokens: sum([self.cache_write_tokens, other.cache_write_tokens]),
+            reasoning_tokens: sum([self.reasoning_tokens, other.reasoning_tokens]),
+            provider: None,
+        }
+    }
+}
+
+/// The number at a path such as `details.cached_tokens`, in either of Google's spellings.
+pub(crate) fn count(json: &str, path: &str) -> Option<u64> {
+    let step = |json, name| given(json).find(|(field, _)| is_spelling(field, name)).map(|(_, value)| value);
+    path.split('.').try_fold(json, step).and_then(integer)
+}
+
+/// The sum of the counts that are known. `None` if none is.
+pub(crate) fn sum(counts: impl IntoIterator<Item = Option<u64>>) -> Option<u64> {
+    counts.into_iter().flatten().reduce(u64::saturating_add)
+}
+
+/// Why a reply failed.
+#[derive(Clone, Debug, Serialize)]
+pub(crate) struct Failure {
+    message: String,
+    #[serde(rename = "type", skip_serializing_if = "Option::is_none")]
+    kind: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    code: Option<String>,
+}
+
+impl Failure {
+    /// A failure that the server has found itself.
+    pub(super) fn new(kind: &str, message: &str) -> Failure {
+        Failure { message: within(message, ERROR_BYTES_MAX), kind: Some(kind.to_owned()), code: None }
+    }
+
+    fn unexplained() -> Failure {
+        Failure { message: "The model call failed without a message.".to_owned(), kind: None, code: None }
+    }
+
+    /// Reads a string, or an error in the shape of any provider or the chunk that has it. `None` if it says
+    /// nothing.
+    pub(crate) fn read(json: &str) -> Option<Failure> {
+        let (mut error, mut exception) = (items(json).next().unwrap_or(json), None);
+        for _ in 0..WRAPPERS_MAX {
+            let wrapped = |names: &dyn Fn(&str) -> bool| {
+                given(error).find(|(name, value)| names(name) && value.starts_with(['{', '[']))
+            };
+            let is_wrapper = |name: &str| {
+                ["response", "choices", "promptFeedback"].iter().any(|known| is_spelling(name, known))
+                    || name.ends_with("Exception")
+            };
+            let found = wrapped(&|name| name == "error").or_else(|| wrapped(&is_wrapper));
+            let Some((name, value)) = found else { break };
+            exception = name.ends_with("Exception").then(|| within(&name, NAME_BYTES_MAX));
+            error = items(value).next().unwrap_or(value);
+        }
+        let values = |names: &'static [&str]| {
+            names.iter().filter_map(|name| Some(given(error).find(|(field, _)| is_spelling(field, name))?.1))
+        };
+        let message = values(&["message", "errorText", "blockReasonMessage", "detail", "error"])
+            .chain([error])
+            .find_map(|json| shortened(json, ERROR_BYTES_MAX));
+        // These name the chunk, not the error.
+        let is_vague = |kind: &str| {
+            ["error", "failed", "finish"].iter().any(|end| inner(kind).rsplit('.').next() == Some(end))
+        };
+        let kinds = values(&["type", "status", "blockReason"]).filter(|kind| !is_vague(kind));
+        let kind = kinds.filter_map(|json| shortened(json, NAME_BYTES_MAX)).next().or(exception);
+        let code = values(&["code"]).find_map(scalar).map(|code| within(&code, NAME_BYTES_MAX));
+        let message = message.or_else(|| kind.clone()).or_else(|| code.clone())?;
+        Some(Failure { message, kind, code })
+    }
+
+    /// Reads what a writer reported. An object of an unknown shape becomes the message.
+    pub(super) fn reported(json: &str) -> Failure {
+        Failure::read(json).unwrap_or_else(|| match given(json).next() {
+            Some(_) => Failure { message: within(json, ERROR_BYTES_MAX), kind: None, code: None },
+            None => Failure::unexplained(),
+        })
+    }
+
+    /// Reads the first of these chunks that explains the failure.
+    pub(super) fn in_chunks<'c>(chunks: impl IntoIterator<Item = &'c str>) -> Failure {
+        chunks.into_iter().find_map(Failure::read).unwrap_or_else(Failure::unexplained)
+    }
+}
+
+/// The beginning of a JSON string's content. `None` if it is empty, or no string.
+pub(super) fn shortened(json: &str, bytes_max: usize) -> Option<String> {
+    content(json).filter(|text| !text.is_empty()).map(|text| within(&text, bytes_max))
+}
+
+fn within(text: &str, bytes_max: usize) -> String {
+    text[..text.floor_char_boundary(bytes_max)].to_owned()
+}

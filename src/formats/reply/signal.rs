@@ -1,0 +1,38 @@
+//! Chunks that the server itself stores among those of a writer. They begin with `!`, so they are never JSON.
+//!
+//! They are kept in the log, so their spelling must never change.
+
+const RESTART: &str = "!restart";
+const DONE: &str = "!done";
+const ERROR: &str = "!error ";
+
+/// What a writer or a pipe said about its stream.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Signal<'a> {
+    /// The writer begins a new attempt.
+    Restart,
+    /// A pipe saw `[DONE]`. Always the last chunk.
+    Done,
+    /// The model call failed. It has one JSON value: a string, or an object in any provider's error shape.
+    /// Always the last chunk.
+    Error(&'a str),
+}
+
+impl<'a> Signal<'a> {
+    /// `None` for a writer's chunk.
+    pub fn parse(chunk: &'a str) -> Option<Signal<'a>> {
+        match chunk {
+            RESTART => Some(Signal::Restart),
+            DONE => Some(Signal::Done),
+            _ => chunk.strip_prefix(ERROR).map(Signal::Error),
+        }
+    }
+
+    pub fn to_chunk(self) -> String {
+        match self {
+            Signal::Restart => RESTART.to_owned(),
+            Signal::Done => DONE.to_owned(),
+            Signal::Error(json) => [ERROR, json].concat(),
+        }
+    }
+}
