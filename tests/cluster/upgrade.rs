@@ -19,7 +19,7 @@ use tokio::task::block_in_place;
 
 const NODES: usize = 3;
 /// The commit of the last release.
-const LAST_RELEASE: &str = "36387b45";
+const LAST_RELEASE: &str = "92a75b47";
 
 #[tokio::test(flavor = "multi_thread")]
 async fn links_speak_the_newest_version_that_both_ends_know() {
@@ -152,8 +152,8 @@ async fn what_older_nodes_cannot_read_waits_until_they_are_upgraded() {
     cluster.wait_logged(2, &["join_refused", "node-3", &speaks]).await;
 }
 
-/// Clients of the other nodes do not notice it. The way back is open until they ask for something that the
-/// last release lacks: here, forks with superseded summaries.
+/// Clients of the other nodes do not notice it. The way back stays open, since they ask for nothing that the
+/// last release lacks.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "it compiles the last release, which takes minutes: `make soak` runs it"]
 async fn the_last_release_is_upgraded_and_put_back_under_load() {
@@ -171,9 +171,8 @@ async fn the_last_release_is_upgraded_and_put_back_under_load() {
     });
     let ids = create_conversations(&cluster.client(0), "kept", 8).await;
     let ledger = Ledger::default();
-    let ways = [("upgraded", &upgraded, 1), ("put back", &released, 1), ("upgraded again", &upgraded, 2)];
-    for (way, nodes, summaries) in ways {
-        let forks = replace_under_load(&mut cluster, nodes, &ledger, &ids, summaries).await;
+    for (way, nodes) in [("upgraded", &upgraded), ("put back", &released), ("upgraded again", &upgraded)] {
+        let forks = replace_under_load(&mut cluster, nodes, &ledger, &ids).await;
         for (id, log) in &forks {
             assert_eq!(&cluster.client(0).log(id).await, log, "{way}: {id}");
         }
@@ -192,13 +191,12 @@ async fn replace_under_load(
     nodes: &[Node],
     ledger: &Ledger,
     ids: &[String],
-    summaries: u64,
 ) -> Vec<(String, Vec<Value>)> {
     let mut forks = Vec::new();
     for (index, node) in nodes.iter().enumerate() {
         let (client, stop) = (cluster.client((index + 1) % NODES), Arc::new(AtomicBool::new(false)));
         let writers = ledger.write(&client, ids, 4);
-        let forking = tokio::spawn(fork_and_erase(client, summaries, stop.clone()));
+        let forking = tokio::spawn(fork_and_erase(client, stop.clone()));
         ledger.acknowledged_more(&writers, 200).await;
         block_in_place(|| {
             cluster.terminate(index);
@@ -214,9 +212,9 @@ async fn replace_under_load(
     forks
 }
 
-/// Until `stop` is set: creates a conversation with this many nested summaries and a redacted message, forks
+/// Until `stop` is set: creates a conversation with two nested summaries and a redacted message, forks
 /// it, and erases it. Every request must succeed. Returns the forks with the logs of their sources.
-async fn fork_and_erase(client: Client, summaries: u64, stop: Arc<AtomicBool>) -> Vec<(String, Vec<Value>)> {
+async fn fork_and_erase(client: Client, stop: Arc<AtomicBool>) -> Vec<(String, Vec<Value>)> {
     let erase = async |path: &str| client.request(Method::DELETE, path, None).await.unwrap().expect(202);
     let mut forks = Vec::new();
     while !stop.load(Ordering::Relaxed) {
@@ -224,7 +222,7 @@ async fn fork_and_erase(client: Client, summaries: u64, stop: Arc<AtomicBool>) -
         let path = format!("/v1/conversations/{source}");
         let events = json!({"create": {}, "events": vec![message("hello"); 5]});
         client.post(&format!("{path}/events"), &events).await.expect(201);
-        for to_seq in 1..=summaries {
+        for to_seq in 1..=2 {
             let summary = json!({"to_seq": to_seq, "replacement": [message("summary")]});
             client.post(&format!("{path}/compact"), &summary).await.expect(200);
         }

@@ -14,14 +14,15 @@ use std::process::{Command, Stdio};
 use reqwest::Method;
 use serde_json::{Value, json};
 
-use crate::client::{Client, message};
-use crate::folder;
+use crate::client::{Answer, Client, message};
 use crate::process::{self, Node, program};
 use crate::rich::fill;
+use crate::{chats, folder};
 
 /// What is read of each conversation, after its path.
-const READS: [&str; 8] = [
+const READS: [&str; 9] = [
     "",
+    "/edits",
     "/window?format=openai-chat",
     "/window",
     "/window?budget_tokens=90&explain=true",
@@ -115,10 +116,21 @@ async fn keep_this_version() {
     let kept = folder().join(commit());
     fs::create_dir(&kept).unwrap();
     let dir = tempfile::tempdir().unwrap();
-    let mut server = Node::in_dir(dir.path()).with_data_dir(&dir.path().join("one")).start().unwrap();
+    let node = Node::in_dir(dir.path()).with_data_dir(&dir.path().join("one"));
+    let node = node
+        .with_env("FASTPACA_CHECKPOINT_INTERVAL_MS", "3600000")
+        .with_env("FASTPACA_CHECKPOINT_BYTES", "64GiB");
+    let mut server = node.start().unwrap();
+    let mut with_ids = chats::finished(&Client::of(&server), "kept-saved").await;
+    chats::leave_open(&Client::of(&server), "open-saved").await;
+    // This makes the only checkpoint. Whoever opens the data has to apply all that follows from the log.
+    server.stop();
+    let mut server = node.start().unwrap();
     let client = Client::of(&server);
 
-    let mut ids = branch(&client).await;
+    with_ids.extend(chats::finished(&client, "kept-logged").await);
+    chats::leave_open(&client, "open-logged").await;
+    let mut ids = [branch(&client).await, with_ids.clone()].concat();
     for (n, policy) in policies().into_iter().enumerate() {
         let filled = fill(&client, &format!("kept-{n}")).await;
         client.put(&format!("/v1/conversations/{}", filled[0]), &json!({"policy": policy})).await.expect(200);
@@ -129,11 +141,15 @@ async fn keep_this_version() {
         paths.extend(READS.map(|read| format!("/v1/conversations/{id}{read}")));
         paths.push(format!("/v1/contexts/{id}/context"));
     }
+    paths.extend(with_ids.iter().map(|id| format!("/v1/conversations/{id}/events/{}", chats::MESSAGE)));
     let answers = File::create(kept.join("answers.jsonl.zst")).unwrap();
     let mut answers = zstd::Encoder::new(answers, 19).unwrap();
     for path in paths {
-        let answer = client.get(&path).await.expect(200);
-        writeln!(answers, "{}", json!({"path": path, "answer": answer})).unwrap();
+        let Answer { status, body } = client.get(&path).await;
+        assert!(status < 500, "{path}: {body}");
+        // The words of an error may change.
+        let answer = if status == 200 { body } else { json!({}) };
+        writeln!(answers, "{}", json!({"path": path, "status": status, "answer": answer})).unwrap();
     }
     answers.finish().unwrap();
 

@@ -9,6 +9,7 @@
 
 #![allow(clippy::unwrap_used)] // Tests fail by panics.
 
+mod chats;
 #[path = "../support/client.rs"]
 #[allow(dead_code, reason = "shared with tests that need more of it")]
 mod client;
@@ -25,7 +26,7 @@ use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use self::process::{Node, Process, program};
 
@@ -74,7 +75,7 @@ async fn hold_to_answers(server: &Process, version: &Path) {
             continue;
         }
         let answer = reqwest::get(server.url(&path)).await.unwrap();
-        assert_eq!(answer.status(), 200, "{path}");
+        assert_eq!(u64::from(answer.status().as_u16()), asked["status"].as_u64().unwrap_or(200), "{path}");
         let answer: Value = answer.json().await.unwrap();
         differing.extend(difference(&asked["answer"].take(), &answer, &path));
         held += 1;
@@ -90,6 +91,33 @@ async fn the_data_of_a_killed_node_opens() {
         unpack(&version.join("node.tar.zst"), dir.path());
         let node = Node::in_dir(dir.path()).with_data_dir(&dir.path().join("one"));
         hold_to_answers(&node.start().unwrap(), &version).await;
+    }
+}
+
+/// Without its index, a node applies the whole log of that version again.
+#[tokio::test]
+async fn the_log_of_92a75b47_applies_as_it_did_and_its_open_replies_end() {
+    let version = folder().join("92a75b47");
+    for is_rebuilt in [false, true] {
+        let dir = tempfile::tempdir().unwrap();
+        unpack(&version.join("node.tar.zst"), dir.path());
+        let data = dir.path().join("one");
+        if is_rebuilt {
+            fs::remove_dir_all(data.join("index")).unwrap();
+        }
+        let server = Node::in_dir(dir.path()).with_data_dir(&data).start().unwrap();
+        if is_rebuilt {
+            hold_to_answers(&server, &version).await;
+        }
+        let client = client::Client::of(&server);
+        for id in ["open-saved-new", "open-saved-continuing", "open-logged-new", "open-logged-continuing"] {
+            let path = format!("/v1/conversations/{id}");
+            client.post(&format!("{path}/replies/r/stop"), &json!({})).await.expect(200);
+            let window = client.get(&format!("{path}/window")).await.expect(200);
+            let [_, reply] = window["messages"].as_array().unwrap().as_slice() else { panic!("{window}") };
+            assert!(reply.to_string().contains(chats::UNFINISHED), "{id}: {reply}");
+            assert_eq!(reply.to_string().contains("May I pay?"), id.ends_with("continuing"), "{id}: {reply}");
+        }
     }
 }
 

@@ -1,0 +1,177 @@
+//! Conversations with replies, replaced messages and redactions, for `keep.rs`.
+//!
+//! Some of these requests collide, and a version may reject them or get them wrong. Either way, later
+//! versions must apply its log to the same result. So only a failure of the server fails here.
+
+use reqwest::Method;
+use serde_json::{Value, json};
+
+use crate::client::Client;
+
+/// The ID of the message that the chats save, continue and redact.
+pub(crate) const MESSAGE: &str = "m";
+/// The text of the reply `r` that [`leave_open`] leaves open.
+pub(crate) const UNFINISHED: &str = "Half an answer";
+
+struct Chat<'a> {
+    client: &'a Client,
+    id: String,
+}
+
+fn ui(id: &str, role: &str, text: &str) -> Value {
+    json!({"id": id, "role": role, "parts": [{"type": "text", "text": text}]})
+}
+
+impl Chat<'_> {
+    /// A conversation with one user message.
+    async fn new(client: &Client, id: String) -> Chat<'_> {
+        client.create(&id).await;
+        let chat = Chat { client, id };
+        chat.say("user", "question").await;
+        chat
+    }
+
+    async fn send(&self, method: Method, route: &str, body: Value) -> Value {
+        let path = format!("/v1/conversations/{}/{route}", self.id);
+        let response = self.client.request(method, &path, Some(&body)).await.unwrap();
+        assert!(response.status < 500, "{path}: {response:?}");
+        response.body
+    }
+
+    async fn post(&self, route: &str, body: Value) -> Value {
+        self.send(Method::POST, route, body).await
+    }
+
+    async fn say(&self, role: &str, text: &str) {
+        self.post("events", json!({"event": {"role": role, "content": text}})).await;
+    }
+
+    /// Saves [`MESSAGE`], and returns its seq.
+    async fn save(&self, role: &str, text: &str, mut options: Value) -> Value {
+        (options["format"], options["event"]) = (json!("ai-sdk"), ui(MESSAGE, role, text));
+        self.post("events", options).await["seq"].take()
+    }
+
+    async fn redact(&self, event: &str) {
+        self.send(Method::DELETE, &format!("events/{event}"), json!({})).await;
+    }
+
+    /// Begins a reply and streams [`MESSAGE`] into it. Returns the route that ends it.
+    async fn stream(&self, reply: &str, text: &str, continues: Value) -> String {
+        let begin = json!({"format": "ai-sdk", "continues": continues, "idle_seconds": 600});
+        let begun = self.send(Method::PUT, &format!("replies/{reply}"), begin).await;
+        let (writer, next) = (begun["writer"].as_str().unwrap_or("0"), &begun["next"]);
+        let chunks = json!([
+            {"type": "start", "messageId": MESSAGE}, {"type": "text-start", "id": "t"},
+            {"type": "text-delta", "id": "t", "delta": text}, {"type": "text-end", "id": "t"}, {"type": "finish"},
+        ]);
+        self.post(&format!("replies/{reply}/chunks?writer={writer}&from={next}"), json!({"chunks": chunks}))
+            .await;
+        format!("replies/{reply}/end?writer={writer}")
+    }
+
+    async fn reply(&self, reply: &str, text: &str, continues: Value) {
+        self.post(&self.stream(reply, text, continues).await, json!({})).await;
+    }
+}
+
+/// Creates conversations whose replies have all ended. Returns their IDs.
+pub(crate) async fn finished(client: &Client, prefix: &str) -> Vec<String> {
+    let mut ids = Vec::new();
+    let mut new = async |name: &str| {
+        ids.push(format!("{prefix}-{name}"));
+        Chat::new(client, format!("{prefix}-{name}")).await
+    };
+    let (plain, replace) = (|| json!({}), || json!({"replace": true}));
+    let edit =
+        |to_seq: u64| json!({"replace": true, "rewind_to": to_seq, "idempotency_key": to_seq.to_string()});
+
+    let chat = new("completed").await;
+    chat.reply("r", "answer", Value::Null).await;
+
+    let chat = new("failed").await;
+    chat.post(&chat.stream("r", "answer", Value::Null).await, json!({"failed": true})).await;
+
+    let chat = new("stopped").await;
+    chat.stream("r", "answer", Value::Null).await;
+    chat.post("replies/r/stop", plain()).await;
+
+    let chat = new("stopped-by-a-rewind").await;
+    chat.stream("r", "answer", Value::Null).await;
+    chat.post("rewind", json!({"to_seq": -1, "if_replying": "stop"})).await;
+
+    let chat = new("continued").await;
+    chat.reply("r", "Paid.", chat.save("assistant", "May I pay?", plain()).await).await;
+
+    let chat = new("edited").await;
+    chat.save("user", "first", plain()).await;
+    chat.save("user", "second", replace()).await;
+    chat.say("assistant", "answer").await;
+    chat.save("user", "third", edit(1)).await;
+
+    let chat = new("redacted").await;
+    chat.reply("r", "secret", Value::Null).await;
+    chat.save("assistant", "another secret", replace()).await;
+    chat.redact(MESSAGE).await;
+
+    // The rest collide.
+    let chat = new("edit-after-a-redacted-save").await;
+    chat.save("user", "secret", plain()).await;
+    chat.save("user", "clean", edit(1)).await;
+    chat.redact("2").await;
+    chat.say("assistant", "answer").await;
+    chat.save("user", "edited", edit(2)).await;
+
+    let chat = new("edit-back-to-a-rewound-save").await;
+    chat.save("assistant", "first", plain()).await;
+    chat.post("rewind", json!({"to_seq": 1})).await;
+    chat.say("assistant", "second").await;
+    chat.save("assistant", "first", edit(1)).await;
+
+    let chat = new("reply-after-a-redacted-save").await;
+    chat.save("assistant", "secret", plain()).await;
+    let clean = chat.save("assistant", "clean", replace()).await;
+    chat.redact("2").await;
+    chat.reply("r", "Paid.", clean).await;
+
+    let chat = new("reply-equal-to-a-rewound-one").await;
+    chat.reply("r1", "Paid.", chat.save("assistant", "May I pay?", plain()).await).await;
+    chat.post("rewind", json!({"to_seq": 1})).await;
+    chat.reply("r2", "Paid.", chat.save("assistant", "May I pay?", plain()).await).await;
+
+    let chat = new("reply-with-a-redacted-id").await;
+    chat.reply("r1", "secret", Value::Null).await;
+    chat.redact("2").await;
+    chat.say("user", "another question").await;
+    chat.reply("r2", "answer", Value::Null).await;
+
+    let chat = new("append-during-a-continuation").await;
+    let end = chat.stream("r", "Paid.", chat.save("assistant", "May I pay?", plain()).await).await;
+    chat.say("system", "meanwhile").await;
+    chat.post(&end, plain()).await;
+
+    let chat = new("continuation-of-a-superseded-save").await;
+    let superseded = chat.save("assistant", "first", plain()).await;
+    chat.save("assistant", "second", replace()).await;
+    chat.say("user", "a later turn").await;
+    chat.reply("r", "continued", superseded).await;
+
+    let chat = new("saved-during-its-reply").await;
+    let end = chat.stream("r", "secret", Value::Null).await;
+    chat.save("assistant", "secret", replace()).await;
+    chat.post(&end, plain()).await;
+    chat.redact(MESSAGE).await;
+
+    let chat = new("end-with-a-taken-id").await;
+    chat.post("events", json!({"format": "ai-sdk", "event": ui("taken", "assistant", "first")})).await;
+    let events = [ui("taken", "assistant", "second"), ui(MESSAGE, "assistant", "third")];
+    chat.post(&chat.stream("r", "answer", Value::Null).await, json!({"events": events})).await;
+    ids
+}
+
+/// Creates `{prefix}-new` and `{prefix}-continuing`, each with an open reply.
+pub(crate) async fn leave_open(client: &Client, prefix: &str) {
+    Chat::new(client, format!("{prefix}-new")).await.stream("r", UNFINISHED, Value::Null).await;
+    let chat = Chat::new(client, format!("{prefix}-continuing")).await;
+    chat.stream("r", UNFINISHED, chat.save("assistant", "May I pay?", json!({})).await).await;
+}
