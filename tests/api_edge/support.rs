@@ -113,7 +113,7 @@ pub(crate) struct Client {
     pub(crate) words: Words,
     pub(crate) address: SocketAddr,
     http: reqwest::Client,
-    key: Option<&'static str>,
+    pub(crate) key: Option<&'static str>,
 }
 
 impl Client {

@@ -44,8 +44,26 @@ pub(crate) struct Key {
     pub(super) entry: NamedKey,
     /// Shared with the key's tokens.
     pub(super) rate: Option<RateLimit>,
-    /// Cancelled once the key is removed from the file, or changed.
+    /// Cancelled once the key is removed from the file, or its secret, rights or prefix change.
     pub(super) revoked: CancellationToken,
+}
+
+impl Key {
+    /// `previous` is the key that has this name so far.
+    fn new(entry: NamedKey, previous: Option<Arc<Key>>) -> Arc<Key> {
+        let revoked = match previous {
+            Some(previous) if previous.entry == entry => return previous,
+            Some(previous) if previous.grants_same_as(&entry) => previous.revoked.clone(),
+            _ => CancellationToken::new(),
+        };
+        let rate = entry.requests_per_second.map(|rate| RateLimit::new(rate, rate));
+        Arc::new(Key { entry, rate, revoked })
+    }
+
+    fn grants_same_as(&self, other: &NamedKey) -> bool {
+        let NamedKey { secret, rights, prefix, .. } = &self.entry;
+        (secret, rights, prefix) == (&other.secret, &other.rights, &other.prefix)
+    }
 }
 
 /// The named keys in force.
@@ -67,21 +85,25 @@ impl NamedKeys {
         self.0.read().by_secret.get(digest).cloned()
     }
 
+    /// Whether the file still has this key, unchanged.
+    pub(super) fn is_current(&self, key: &Arc<Key>) -> bool {
+        self.0.read().by_name.get(&key.entry.name).is_some_and(|current| Arc::ptr_eq(current, key))
+    }
+
     /// Puts the file's keys in force if it has changed. If it is faulty, the keys stay as they are.
     pub(crate) fn load(&self, file: &mut KeysFile) -> Result<(), ConfigError> {
         let Some(entries) = file.changed()? else { return Ok(()) };
         let mut index = Index::default();
         for entry in entries {
-            let unchanged = self.by_name(&entry.name).filter(|key| key.entry == entry);
-            let rate = entry.requests_per_second.map(|rate| RateLimit::new(rate, rate));
-            let key = unchanged.unwrap_or_else(|| Arc::new(Key { entry, rate, revoked: Default::default() }));
+            let previous = self.by_name(&entry.name);
+            let key = Key::new(entry, previous);
             index.by_secret.insert(digest(key.entry.secret.expose()), key.clone());
             index.by_name.insert(key.entry.name.clone(), key);
         }
         let keys = index.by_name.len();
         let before = std::mem::replace(&mut *self.0.write(), index);
         for (name, old) in before.by_name {
-            if !self.by_name(&name).is_some_and(|new| Arc::ptr_eq(&new, &old)) {
+            if !self.by_name(&name).is_some_and(|new| old.grants_same_as(&new.entry)) {
                 old.revoked.cancel();
             }
         }

@@ -10,6 +10,7 @@ mod jwt;
 mod keys;
 mod limits;
 mod principal;
+mod revocation;
 mod token;
 
 use std::sync::Arc;
@@ -24,6 +25,7 @@ use self::keys::{ApiKeys, Digest, NamedKeys, digest};
 use self::limits::Users;
 pub(super) use self::limits::{Place, Places, UserStream};
 pub(crate) use self::principal::Principal;
+pub(super) use self::revocation::until_revoked;
 use self::token::Token;
 pub(crate) use self::token::check_claims;
 use super::error::ApiError;
@@ -113,7 +115,7 @@ impl Access {
         {
             return Ok(Principal::Key(key));
         }
-        let token = match self.verified.get(&digest).filter(|token| !token.key.revoked.is_cancelled()) {
+        let token = match self.verified.get(&digest).filter(|token| named.is_current(&token.key)) {
             Some(token) => token,
             None => {
                 let token = Arc::new(Token::verify(text, named)?);

@@ -29,7 +29,7 @@ pub(crate) enum Principal {
 
 impl Principal {
     /// The named key, or the one that signed the token.
-    fn key(&self) -> Option<&Key> {
+    pub(super) fn key(&self) -> Option<&Key> {
         match self {
             Principal::Nobody | Principal::Root => None,
             Principal::Key(key) => Some(key),
@@ -112,7 +112,11 @@ impl Principal {
         of_key.map_or(Ok(()), |rate| rate.check("This key has sent too many requests"))
     }
 
-    /// Resolves once the caller's key is removed from the keys file, or changed.
+    pub(crate) fn is_revoked(&self) -> bool {
+        self.key().is_some_and(|key| key.revoked.is_cancelled())
+    }
+
+    /// Resolves once the caller's key is revoked.
     pub(crate) fn revoked(&self) -> impl Future<Output = ()> + Send + use<> {
         // With a token of its own, a stream takes no lock that all streams of the key share.
         let revoked = self.key().map(|key| key.revoked.child_token().cancelled_owned());

@@ -1,5 +1,5 @@
-//! What happens around every handler: request id, admission, panics, errors, compression, tracing, and the
-//! log line.
+//! What happens around every handler: request id, admission, revocation, panics, errors, compression,
+//! tracing, and the log line.
 
 use std::any::Any;
 use std::borrow::Cow;
@@ -16,6 +16,7 @@ use tower::{Layer, ServiceExt, service_fn};
 
 use super::App;
 use super::request_ids::REQUEST_ID;
+use crate::api::access::until_revoked;
 use crate::api::error::{ApiError, render};
 use crate::api::routes::Class;
 use crate::api::transport::admission::{Admission, hold_until_sent};
@@ -50,7 +51,8 @@ impl App {
         let is_private = admitted.as_ref().is_ok_and(|(principal, _)| principal.is_token());
         let (mut response, mut admission) = match admitted {
             Ok((principal, admission)) => {
-                let handler = catch_panic(found.call(request, &inner.state, principal));
+                let call = |request| found.call(request, &inner.state, principal.clone());
+                let handler = catch_panic(until_revoked(request, &principal, call));
                 let handler = listing_ignored(uri.query(), handler);
                 (trace::within(span.as_ref(), handler).await, Some(admission))
             }

@@ -2,7 +2,8 @@
 //!
 //! The range ends at the last event that existed when the export began. One chunk is in memory at a time, and
 //! the next one is read only when the client has taken it. An error half way breaks the transfer, so that an
-//! incomplete export cannot look complete. So does the erasure of the conversation.
+//! incomplete export cannot look complete. So does the erasure of the conversation, or the revocation of the
+//! caller's key.
 
 use std::io;
 
@@ -14,6 +15,7 @@ use http::{HeaderName, HeaderValue, header};
 
 use super::event::{check_life, only};
 use super::events::EventsRequest;
+use crate::api::access::Principal;
 use crate::api::error::ApiError;
 use crate::api::scope::{Scope, StreamPermit};
 use crate::api::wire::json_writer::Json;
@@ -21,7 +23,6 @@ use crate::api::wire::media_type;
 use crate::api::wire::viewed::Viewed;
 use crate::conversation::ConversationId;
 use crate::formats::Format;
-use crate::formats::view::View;
 use crate::shards::{Consistency, EventPage, EventsQuery, ReadError, ReadOptions, Shards};
 
 /// Events that are read at once.
@@ -53,8 +54,8 @@ pub(super) async fn lines(
     check_life(&first, found_at)?;
     fix_range(&mut query, first.last_seq);
     let (shards, version, first_version) = (scope.app.shards.clone(), first.version, first.first_version);
-    let (step, view) = (Step::Hand(first), scope.principal.view());
-    let export = Export { shards, id, query, format, view, version, first_version, step, _permit: permit };
+    let (step, caller) = (Step::Hand(first), scope.principal.clone());
+    let export = Export { shards, id, query, format, caller, version, first_version, step, _permit: permit };
     let chunks = stream::try_unfold(export, async |mut export| {
         let chunk = export.next().await.map_err(|error| export.broken_off(&error))?;
         Ok::<_, io::Error>(chunk.map(|chunk| (chunk, export)))
@@ -80,7 +81,7 @@ struct Export {
     query: EventsQuery,
     /// The vendor's format in which the client wants the messages, as they were sent.
     format: Option<Format>,
-    view: View,
+    caller: Principal,
     /// The version of the conversation when the first page was read.
     version: u64,
     /// The version at which it began. If the id gets a new life, that has another one.
@@ -112,13 +113,16 @@ impl Export {
                 page.filter(|page| page.first_version == self.first_version).ok_or(BrokenOff::Erased)?
             }
         };
+        if self.caller.is_revoked() {
+            return Err(BrokenOff::Revoked);
+        }
         let Some(last) = page.events.last() else { return Ok(None) };
         self.query.cursor = Some(last.seq);
         if page.has_more {
             self.step = Step::Read;
         }
         let mut lines = Json::with_capacity(CHUNK_BYTES as usize);
-        for event in page.events.iter().filter_map(|event| Viewed::of(self.view, event)) {
+        for event in page.events.iter().filter_map(|event| Viewed::of(self.caller.view(), event)) {
             match self.format {
                 None => lines.event_on_one_line(&event),
                 Some(format) => lines.event_as(&event, format),
@@ -134,6 +138,7 @@ impl Export {
             BrokenOff::Unreadable(error) => {
                 tracing::error!(event = "export_broken_off", conversation_id = id, seq, %error);
             }
+            BrokenOff::Revoked => tracing::info!(event = "export_broken_off", error = "the key was revoked"),
             // The log must not name it.
             BrokenOff::Erased => {
                 tracing::info!(event = "export_broken_off", error = "the conversation was erased");
@@ -146,6 +151,7 @@ impl Export {
 /// Why an export ends before the end of its range.
 enum BrokenOff {
     Unreadable(ReadError),
+    Revoked,
     Erased,
 }
 

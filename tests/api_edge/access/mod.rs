@@ -6,6 +6,7 @@ mod chunks;
 mod jwt;
 mod keys;
 mod replies;
+mod revocation;
 mod routes;
 mod tokens;
 mod views;

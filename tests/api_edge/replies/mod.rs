@@ -1,7 +1,7 @@
 //! Streaming replies, and what their tests share.
 
 mod frames;
-mod pipes;
+pub(crate) mod pipes;
 mod reading;
 mod turns;
 mod writing;

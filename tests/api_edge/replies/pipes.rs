@@ -20,10 +20,12 @@ impl Reply {
     }
 
     /// A pipe that has sent `begun`, and stays open. Returns once a reader has the chunk.
-    async fn open_pipe(&self, begun: &str) -> TcpStream {
+    pub(crate) async fn open_pipe(&self, begun: &str) -> TcpStream {
         let mut pipe = TcpStream::connect(self.client.address).await.unwrap();
+        let authorization = self.client.key.map(|key| format!("authorization: Bearer {key}\r\n"));
+        let authorization = authorization.unwrap_or_default();
         let request = format!(
-            "POST /v1/conversations/{}/chunks?writer={} HTTP/1.1\r\nhost: test\r\n\
+            "POST /v1/conversations/{}/chunks?writer={} HTTP/1.1\r\nhost: test\r\n{authorization}\
              content-type: text/event-stream\r\ntransfer-encoding: chunked\r\n\r\n{:x}\r\n{begun}\r\n",
             self.path,
             self.writer,
@@ -40,7 +42,7 @@ fn events(chunks: &[Value]) -> String {
 }
 
 /// The body of the response, once the server has closed the connection.
-async fn last_words(mut pipe: TcpStream) -> Value {
+pub(crate) async fn last_words(mut pipe: TcpStream) -> Value {
     let mut response = String::new();
     timeout(PATIENCE, pipe.read_to_string(&mut response)).await.unwrap().unwrap();
     serde_json::from_str(response.split_once("\r\n\r\n").unwrap().1).unwrap()
