@@ -68,7 +68,8 @@ pub const STREAMS: Rule = Rule {
               memory.connections = active_users / left × connection_bytes",
     inputs: "load.streams, load.active_users, nodes, figures",
     source: "buffers of a stream and of a connection, with one node of several lost. Both figures are estimates, not measured",
-    departs: "`fastpaca advise check` shows what a running node takes.",
+    departs: "this is for readers that keep up. One that does not holds up to 300 KiB, and larger messages take up to 512 MiB more until they are sent, \
+              and as much while they are read from disk (docs/limits.md). `fastpaca advise check` shows what a running node takes.",
 };
 
 pub const WORK: Rule = Rule {

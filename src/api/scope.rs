@@ -13,9 +13,9 @@ use super::dialect::Dialect;
 use super::error::ApiError;
 use super::routes::Template;
 use super::stream::Followed;
-use super::transport::admission::AnswerBudget;
 use super::transport::body::Bodies;
 use super::transport::limits::Limits;
+use super::transport::response_budget::ResponseBudget;
 use super::transport::uploads::Uploads;
 use super::windows::WindowCache;
 use crate::config::Config;
@@ -57,8 +57,8 @@ pub(crate) struct AppState {
     /// What streams of the same conversation share.
     pub followed: Followed,
     pub limits: Limits,
-    /// Memory for complete answers.
-    pub answers: AnswerBudget,
+    /// Memory for responses that are not sent yet.
+    pub unsent: Arc<ResponseBudget>,
     pub bodies: Bodies,
     pub uploads: Uploads,
     /// Cancelled when the node shuts down: streams end, long polls answer.
@@ -87,7 +87,7 @@ impl AppState {
             uploads: Uploads::new(config.upload_bytes_per_second, config.request_timeout, &metrics),
             metrics,
             closing: CancellationToken::new(),
-            answers: AnswerBudget::new(),
+            unsent: ResponseBudget::new(),
             bodies: Bodies::new(config.body_timeout, limits.piece_bytes),
             streams: Places::new(limits.streams),
             reply_readers: Places::new(limits.reply_connections),

@@ -75,7 +75,8 @@ pub async fn serve(listener: TcpListener, app: App, shutdown: CancellationToken)
     let spawn = |stream: TcpStream, peer: SocketAddr| {
         let Some(permit) = app.admit_connection(peer.ip()) else { return };
         let is_reserved = app.is_reserved(&permit);
-        let connection = Connection { app: app.clone(), permit, peer, activity: Arc::default() };
+        let activity = Arc::new(Activity::new(app.shortage()));
+        let connection = Connection { app: app.clone(), permit, peer, activity };
         // Each connection asks for the shutdown at every step. With a token of its own it takes no lock that
         // all of them share.
         let (builder, shutdown, abort) = (builder.clone(), shutdown.child_token(), abort.clone());

@@ -29,7 +29,6 @@ pub use estimator::{EstimatorError, EstimatorSpec};
 pub use field::{GIB, KIB, MIB};
 pub use keys::{KeysFile, NamedKey, Rights, read_keys};
 pub use render::{markdown_tables, sample};
-pub(crate) use settings::BODY_BYTES_MAX;
 pub use source::{ConfigError, Environment, Origin, ProcessEnvironment};
 
 use crate::files;

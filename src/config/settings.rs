@@ -10,7 +10,7 @@ use super::field::{Field, GIB, KIB, MIB, TIB};
 pub(super) const PREFIX: &str = "FASTPACA_";
 
 /// Largest request body that any setting allows.
-pub(crate) const BODY_BYTES_MAX: u64 = 64 * MIB;
+const BODY_BYTES_MAX: u64 = 64 * MIB;
 
 const COUNT: RangeInclusive<u64> = 1..=1_000_000;
 const CACHE: RangeInclusive<u64> = MIB..=TIB;

@@ -66,7 +66,7 @@ impl App {
         let needs_memory =
             method == Method::GET && !matches!(found.class(), Class::Monitoring | Class::Operator);
         if let Some(admission) = admission.as_mut().filter(|_| needs_memory) {
-            match inner.state.answers.reserve(&response) {
+            match inner.state.unsent.reserve(&response) {
                 Ok(memory) => admission.memory = memory,
                 Err(refusal) => {
                     metrics.overloaded_total.inc();

@@ -28,6 +28,7 @@ use super::transport::connection_caps::{
 };
 use super::transport::limits::Limits;
 use super::transport::peer_upgrades::{PeerAcceptor, PeerUpgrades};
+use super::transport::response_budget::Shortage;
 use crate::config::{Config, ConfigError, KeysFile};
 use crate::metrics::Metrics;
 use crate::shards::{ClusterControl, Shards};
@@ -139,6 +140,10 @@ impl App {
 
     pub(crate) fn limits(&self) -> &Limits {
         &self.0.state.limits
+    }
+
+    pub(crate) fn shortage(&self) -> Shortage {
+        self.0.state.unsent.shortage.clone()
     }
 
     pub(crate) fn metrics(&self) -> &Metrics {

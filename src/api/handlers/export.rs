@@ -18,6 +18,7 @@ use super::events::EventsRequest;
 use crate::api::access::Principal;
 use crate::api::error::ApiError;
 use crate::api::scope::{Scope, StreamPermit};
+use crate::api::transport::response_budget::StreamMemory;
 use crate::api::wire::json_writer::Json;
 use crate::api::wire::media_type;
 use crate::api::wire::viewed::Viewed;
@@ -54,8 +55,20 @@ pub(super) async fn lines(
     check_life(&first, found_at)?;
     fix_range(&mut query, first.last_seq);
     let (shards, version, first_version) = (scope.app.shards.clone(), first.version, first.first_version);
-    let (step, caller) = (Step::Hand(first), scope.principal.clone());
-    let export = Export { shards, id, query, format, caller, version, first_version, step, _permit: permit };
+    let mut export = Export {
+        shards,
+        id,
+        query,
+        format,
+        caller: scope.principal.clone(),
+        version,
+        first_version,
+        memory: scope.app.unsent.for_stream(),
+        chunk: None,
+        has_more: true,
+        _permit: permit,
+    };
+    export.encode(first);
     let chunks = stream::try_unfold(export, async |mut export| {
         let chunk = export.next().await.map_err(|error| export.broken_off(&error))?;
         Ok::<_, io::Error>(chunk.map(|chunk| (chunk, export)))
@@ -86,41 +99,36 @@ struct Export {
     version: u64,
     /// The version at which it began. If the id gets a new life, that has another one.
     first_version: u64,
-    step: Step,
+    memory: StreamMemory,
+    /// Lines that were not handed out yet.
+    chunk: Option<Bytes>,
+    /// Whether events may follow the query's cursor.
+    has_more: bool,
     _permit: StreamPermit,
-}
-
-enum Step {
-    /// Hand out this page.
-    Hand(EventPage),
-    /// Read the page at the query's cursor.
-    Read,
-    Done,
 }
 
 impl Export {
     async fn next(&mut self) -> Result<Option<Bytes>, BrokenOff> {
-        let page = match std::mem::replace(&mut self.step, Step::Done) {
-            Step::Done => return Ok(None),
-            Step::Hand(page) => page,
-            Step::Read => {
-                // The first read was as up to date as the client asked for. If another node answers this one,
-                // it must have reached the same version: events that it lacks would look like the end of the
-                // range.
-                let local = ReadOptions { consistency: Consistency::Local, min_version: Some(self.version) };
-                let page = self.shards.events(&self.id, self.query.clone(), local).await;
-                let page = page.map_err(BrokenOff::Unreadable)?;
-                page.filter(|page| page.first_version == self.first_version).ok_or(BrokenOff::Erased)?
-            }
+        while self.chunk.is_none() && self.has_more {
+            self.memory.ready().await;
+            // The first read was as up to date as the client asked for. If another node answers this one, it
+            // must have reached the same version: events that it lacks would look like the end of the range.
+            let local = ReadOptions { consistency: Consistency::Local, min_version: Some(self.version) };
+            let page = self.shards.events(&self.id, self.query.clone(), local).await;
+            let page = page.map_err(BrokenOff::Unreadable)?;
+            self.encode(
+                page.filter(|page| page.first_version == self.first_version).ok_or(BrokenOff::Erased)?,
+            );
+        }
+        if self.caller.is_revoked() { Err(BrokenOff::Revoked) } else { Ok(self.chunk.take()) }
+    }
+
+    /// Makes the next chunk, and moves the cursor past the page. Does neither if there is no memory for it.
+    fn encode(&mut self, page: EventPage) {
+        let Some(last) = page.events.last() else {
+            self.has_more = false;
+            return;
         };
-        if self.caller.is_revoked() {
-            return Err(BrokenOff::Revoked);
-        }
-        let Some(last) = page.events.last() else { return Ok(None) };
-        self.query.cursor = Some(last.seq);
-        if page.has_more {
-            self.step = Step::Read;
-        }
         let mut lines = Json::with_capacity(CHUNK_BYTES as usize);
         for event in page.events.iter().filter_map(|event| Viewed::of(self.caller.view(), event)) {
             match self.format {
@@ -129,7 +137,10 @@ impl Export {
             };
             lines.raw("\n");
         }
-        Ok(Some(lines.finish().into()))
+        self.chunk = self.memory.hold(lines.finish());
+        if self.chunk.is_some() {
+            (self.query.cursor, self.has_more) = (Some(last.seq), page.has_more);
+        }
     }
 
     fn broken_off(&self, why: &BrokenOff) -> io::Error {

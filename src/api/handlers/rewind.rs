@@ -48,7 +48,7 @@ pub(crate) async fn rewind(
     let response = answered(taken.as_ref());
     // The client must learn that the events were taken back. If there is no memory for them, it reads them
     // later.
-    Ok(match scope.app.answers.reserve(&response) {
+    Ok(match scope.app.unsent.reserve(&response) {
         Ok(Some(memory)) => hold_until_sent(response, memory),
         Ok(None) => response,
         Err(_) => answered(None),

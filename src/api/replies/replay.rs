@@ -1,8 +1,8 @@
 //! Replays the chunks of one reply as server-sent events in its format's own framing, and follows it.
 //!
 //! A reader holds one page of chunks and reads the next when the client has taken it, so a slow one delays
-//! nobody. A response ends in order only if nothing more will come. Otherwise it is broken off, because the
-//! formats cannot say "reconnect".
+//! nobody. A large page counts against the node's memory for unsent responses. A response ends in order only
+//! if nothing more will come. Otherwise it is broken off, because the formats cannot say "reconnect".
 
 use std::io;
 
@@ -24,12 +24,13 @@ use crate::api::extract::Id;
 use crate::api::openapi::{Kind, Operation, describe};
 use crate::api::scope::{Scope, StreamPermit};
 use crate::api::stream::{event_stream, pings};
+use crate::api::transport::response_budget::StreamMemory;
 use crate::api::wire::media_type;
 use crate::api::wire::query::Query;
 use crate::conversation::{ConversationId, ReplyId, ReplyInfo, ReplyStatus};
 use crate::formats::Format;
 use crate::formats::reply::ReplyFormat;
-use crate::shards::{ReadOptions, ReplyNews, ReplyReader};
+use crate::shards::{ReadError, ReadOptions, ReplyNews, ReplyReader};
 
 /// A comment. No blank line follows, which OpenAI's SDK would take for an event without data.
 const PING: Bytes = Bytes::from_static(b": ping\n");
@@ -66,7 +67,9 @@ pub(crate) async fn open(
     let focus = lens.on(&reply);
     let replay = Replay {
         reader: scope.app.shards.follow_reply(&id, &reply, Some(from))?,
-        reply: reply.id,
+        memory: scope.app.unsent.for_stream(),
+        id,
+        reply,
         focus,
         last_hidden: None,
         is_over: false,
@@ -132,8 +135,11 @@ fn last_event_id(headers: &HeaderMap) -> Result<Option<(ReplyId, u64)>, ApiError
 
 struct Replay {
     scope: Scope,
-    reply: ReplyId,
+    id: ConversationId,
+    /// As it was when the reader connected.
+    reply: ReplyInfo,
     reader: ReplyReader,
+    memory: StreamMemory,
     focus: Focus,
     /// The number of the last chunk, if the client was not sent it.
     last_hidden: Option<u64>,
@@ -146,45 +152,63 @@ struct Replay {
 
 impl Replay {
     async fn next(&mut self) -> Option<io::Result<Bytes>> {
-        let mut block = Vec::new();
-        while block.is_empty() && !self.is_over {
+        while !self.is_over {
             let broken_off = || Some(Err(io::ErrorKind::ConnectionAborted.into()));
             let news = tokio::select! {
                 biased;
                 _ = self.interrupted.next() => return broken_off(),
-                news = read::news(&self.scope, &mut self.reader) => news,
+                news = async {
+                    self.memory.ready().await;
+                    read::news(&self.scope, &mut self.reader).await
+                } => news,
                 _ = self.ping.tick() => return Some(Ok(PING)),
             };
-            match news {
-                Ok(ReplyNews::Chunks { from, chunks }) => self.write_chunks(&mut block, from, &chunks),
-                Ok(ReplyNews::Ended(reply)) => self.write_end(&mut block, reply.status),
-                Ok(ReplyNews::Gone) => self.is_over = true,
+            match news.and_then(|news| self.block(news)) {
+                Ok(block) if block.is_empty() => {}
+                Ok(block) => return Some(Ok(block)),
                 Err(error) => {
                     tracing::warn!(event = "reply_stream_broken_off", %error);
                     return broken_off();
                 }
             }
         }
-        (!block.is_empty()).then(|| Ok(block.into()))
+        None
     }
 
-    fn write_chunks(&mut self, block: &mut Vec<u8>, from: u64, chunks: &[Bytes]) {
-        let (format, reply) = (self.focus.format(), self.reply.as_str());
-        block.reserve(chunks.iter().map(|chunk| chunk.len() + reply.len() + 32).sum());
+    /// The events that tell the news. Empty if there is nothing to send yet.
+    fn block(&mut self, news: ReplyNews) -> Result<Bytes, ReadError> {
+        let mut block = Vec::new();
+        match news {
+            ReplyNews::Chunks { from, chunks } => return self.chunks_block(from, &chunks),
+            ReplyNews::Ended(reply) => self.write_end(&mut block, reply.status),
+            ReplyNews::Gone => self.is_over = true,
+        }
+        Ok(block.into())
+    }
+
+    /// If there is no memory for the block, the chunks are read again later.
+    fn chunks_block(&mut self, from: u64, chunks: &[Bytes]) -> Result<Bytes, ReadError> {
+        let (app, format, reply) = (&self.scope.app, self.focus.format(), self.reply.id.as_str());
+        let mut block = Vec::with_capacity(chunks.iter().map(|chunk| chunk.len() + reply.len() + 32).sum());
         for (chunk, number) in chunks.iter().zip(from..) {
             let visible = self.focus.chunk(chunk);
             self.last_hidden = visible.is_none().then_some(number);
             if let Some(chunk) = visible {
-                format.write_event(block, reply, number, &chunk);
+                format.write_event(&mut block, reply, number, &chunk);
             }
         }
-        self.scope.app.metrics.reply_chunks_sent_total.inc_by(chunks.len() as u64);
+        let Some(block) = self.memory.hold(block) else {
+            self.reader = app.shards.follow_reply(&self.id, &self.reply, Some(from))?;
+            return Ok(Bytes::new());
+        };
+        app.metrics.reply_chunks_sent_total.inc_by(chunks.len() as u64);
+        Ok(block)
     }
 
     fn write_end(&mut self, block: &mut Vec<u8>, status: ReplyStatus) {
         // Without this id, an `EventSource` would come back for the hidden chunks again and again.
         if let Some(number) = self.last_hidden {
-            block.extend_from_slice(format!("id: {}:{number}\n\n", self.reply.as_str()).as_bytes());
+            block.extend_from_slice(format!("id: {}:{number}\n\n", self.reply.id.as_str()).as_bytes());
         }
         self.focus.format().write_end(block, (status != ReplyStatus::Completed).then(|| status.as_str()));
         self.is_over = true;

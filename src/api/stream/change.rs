@@ -2,6 +2,7 @@
 
 use super::frame::Frame;
 use crate::api::dialect::Dialect;
+use crate::api::transport::response_budget::StreamMemory;
 use crate::api::wire::viewed::Viewed;
 use crate::formats::view::View;
 use crate::shards::StreamedVersion;
@@ -51,5 +52,15 @@ impl FramedChange {
             StreamedVersion::Settings { version } => FramedChange { version, kind: Kind::Settings },
             StreamedVersion::Tombstoned { version } => FramedChange { version, kind: Kind::Tombstoned },
         }
+    }
+
+    pub(super) fn is_large(&self) -> bool {
+        matches!(&self.kind, Kind::Content(Some(frame)) if frame.is_large())
+    }
+
+    /// See [`StreamMemory::hold`].
+    pub(super) fn held(self, memory: &mut StreamMemory) -> Option<FramedChange> {
+        let Kind::Content(Some(frame)) = self.kind else { return Some(self) };
+        Some(FramedChange { kind: Kind::Content(Some(frame.held(memory)?)), ..self })
     }
 }

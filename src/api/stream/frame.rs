@@ -2,9 +2,10 @@
 
 use std::borrow::Cow;
 
-use axum::extract::ws::Utf8Bytes;
+use bytes::Bytes;
 
 use crate::api::dialect::Dialect;
+use crate::api::transport::response_budget::{SMALL_BYTES_MAX, StreamMemory};
 use crate::api::wire::json_writer::Json;
 use crate::api::wire::viewed::Viewed;
 use crate::conversation::{ReplyId, ReplyInfo};
@@ -16,7 +17,7 @@ use crate::shards::Usage;
 pub(super) struct Frame {
     pub version: u64,
     /// JSON on one line.
-    pub text: Utf8Bytes,
+    pub text: Bytes,
 }
 
 impl Frame {
@@ -120,13 +121,26 @@ impl Frame {
         Frame::new("ping", version, 64, |_| {})
     }
 
+    /// Whether it counts against the memory for unsent responses. Then it must not be copied.
+    pub(super) fn is_large(&self) -> bool {
+        self.text.len() > SMALL_BYTES_MAX
+    }
+
+    /// See [`StreamMemory::hold`].
+    pub(super) fn held(self, memory: &mut StreamMemory) -> Option<Frame> {
+        if self.is_large() {
+            Some(Frame { text: memory.hold(self.text.into())?, ..self })
+        } else {
+            Some(self)
+        }
+    }
+
     fn new(kind: &str, version: u64, capacity: usize, members: impl FnOnce(&mut Json)) -> Frame {
         let mut json = Json::with_capacity(capacity);
         json.raw(r#"{"type":""#).raw(kind).raw(r#"","version":"#).number(version);
         members(&mut json);
         json.raw("}");
-        let text = Utf8Bytes::try_from(bytes::Bytes::from(json.finish())).unwrap_or_default();
-        Frame { version, text }
+        Frame { version, text: json.finish().into() }
     }
 }
 
@@ -139,21 +153,21 @@ mod tests {
         let body = "\"role\":\"user\",\n\"parts\":[],\"metadata\":{}".as_bytes().into();
         let event = Viewed { seq: 7, body, token_count: Some(3), inserted_at_ms: 0, taken_back: false };
         assert_eq!(
-            Frame::event(Dialect::Conversations, 9, &event).text.as_str(),
+            Frame::event(Dialect::Conversations, 9, &event).text,
             r#"{"type":"event","version":9,"seq":7,"event":{"seq":7,"role":"user", "parts":[],"metadata":{},"token_count":3,"inserted_at":"1970-01-01T00:00:00.000Z"}}"#
         );
         let message = Frame::event(Dialect::Contexts, 9, &event).text;
-        assert!(message.starts_with(r#"{"type":"message","version":9,"seq":7,"message":{"#));
+        assert!(message.starts_with(br#"{"type":"message","version":9,"seq":7,"message":{"#));
         let usage = Usage { used_tokens: 5, needs_compaction: false };
         assert_eq!(
-            Frame::window(Dialect::Contexts, 2, usage).text.as_str(),
+            Frame::window(Dialect::Contexts, 2, usage).text,
             r#"{"type":"context","version":2,"used_tokens":5,"needs_compaction":false}"#
         );
     }
 
     #[test]
     fn frames_without_words_of_a_dialect() {
-        let text = |frame: Frame| frame.text.to_string();
+        let text = |frame: Frame| frame.text;
         assert_eq!(
             text(Frame::compaction(5, 1, 4)),
             r#"{"type":"compaction","version":5,"range":{"from_seq":1,"to_seq":4}}"#

@@ -12,13 +12,8 @@ mod source;
 mod sse;
 mod websocket;
 
-use std::sync::Arc;
-
-use axum::extract::ws::WebSocketUpgrade;
-use axum::extract::ws::rejection::WebSocketUpgradeRejection;
-use axum::extract::{FromRequestParts, Request, State};
+use axum::extract::{Request, State};
 use axum::response::{IntoResponse, Response};
-use http::request::Parts as Head;
 use http::{HeaderMap, StatusCode, header};
 
 pub(crate) use self::newest::Followed;
@@ -32,7 +27,6 @@ use super::extract::Id;
 use super::openapi::{Kind, Operation, describe};
 use super::replies::Lens;
 use super::scope::{Scope, StreamPermit};
-use super::transport::connection_caps::ConnectionPermit;
 use super::wire::media_type;
 use super::wire::query::{Query, whole_number};
 
@@ -41,9 +35,9 @@ pub(super) async fn open(
     Id(id): Id,
     request: Request,
 ) -> Result<Response, ApiError> {
-    let mut head = request.into_parts().0;
-    let transport = Transport::of(&head)?;
-    let params = Query::new(head.uri.query());
+    let head = request.map(drop);
+    let transport = Transport::of(head.headers())?;
+    let params = Query::new(head.uri().query());
     // A client that uses the parameter of the first clients is answered in their words.
     if scope.dialect == Dialect::Conversations && params.text(Dialect::Mixed.include_flag())?.is_some() {
         scope.dialect = Dialect::Mixed;
@@ -54,7 +48,7 @@ pub(super) async fn open(
     let from_query = params.number("cursor", 0..=u64::MAX)?;
     // A client that reconnects by itself repeats the URL. How far it got is in the header.
     let cursor = match transport {
-        Transport::Sse => last_event_id(&head.headers)?.or(from_query),
+        Transport::Sse => last_event_id(head.headers())?.or(from_query),
         Transport::WebSocket => from_query,
     };
     let permit = StreamPermit::take(&scope)?;
@@ -64,17 +58,7 @@ pub(super) async fn open(
         // This answer makes an `EventSource` stop reconnecting.
         Transport::Sse if source.is_spent() => Ok(StatusCode::NO_CONTENT.into_response()),
         Transport::Sse => Ok(sse::respond(source, permit, &scope)),
-        Transport::WebSocket => {
-            let connection = head.extensions.remove::<Arc<ConnectionPermit>>();
-            let upgrade = WebSocketUpgrade::from_request_parts(&mut head, &scope).await;
-            let upgrade = upgrade.map_err(|rejection| match rejection {
-                WebSocketUpgradeRejection::InvalidWebSocketVersionHeader(_) => ApiError::WebSocketVersion,
-                other => {
-                    ApiError::InvalidRequest(format!("Not a websocket handshake: {}", other.body_text()))
-                }
-            })?;
-            Ok(websocket::respond(upgrade, source, (permit, connection), &scope))
-        }
+        Transport::WebSocket => websocket::respond(head, source, permit, &scope),
     }
 }
 
@@ -111,11 +95,11 @@ enum Transport {
 }
 
 impl Transport {
-    fn of(head: &Head) -> Result<Transport, ApiError> {
-        let upgrade = head.headers.get(header::UPGRADE).and_then(|value| value.to_str().ok());
+    fn of(headers: &HeaderMap) -> Result<Transport, ApiError> {
+        let upgrade = headers.get(header::UPGRADE).and_then(|value| value.to_str().ok());
         if upgrade.is_some_and(|protocol| protocol.eq_ignore_ascii_case("websocket")) {
             Ok(Transport::WebSocket)
-        } else if media_type::asks_for(&head.headers, media_type::EVENT_STREAM) {
+        } else if media_type::asks_for(headers, media_type::EVENT_STREAM) {
             Ok(Transport::Sse)
         } else {
             Err(ApiError::NotAcceptable("Connect by websocket, or send Accept: text/event-stream"))

@@ -2,7 +2,8 @@
 //!
 //! When a conversation changes, all its streams wake at once. The first one reads what is new and leaves it
 //! here, and the others take the same frames. Nothing is kept for a stream that is alone, so this takes at
-//! most one page of memory for two streams.
+//! most one page of memory for two streams. Large frames are not kept, since they would hold on to the memory
+//! for unsent responses after everybody has read them.
 //!
 //! To find out how full the window is takes longer than everything else that a stream does for a change. If
 //! hundreds of streams follow a conversation, some are a few versions behind the others. So the `window`

@@ -7,6 +7,7 @@
 use super::frame::Frame;
 use crate::api::replies::Lens;
 use crate::api::scope::Scope;
+use crate::api::transport::response_budget::StreamMemory;
 use crate::conversation::{ConversationId, RepliesPage, ReplyInfo};
 use crate::shards::{Consistency, ReadError, ReadOptions, Shards, Watcher};
 
@@ -85,8 +86,13 @@ impl Replies {
         self.followed.iter().any(|followed| followed.ends_at(position))
     }
 
-    /// The next frame that is due at `position`. Dropping the future loses no frame.
-    pub(super) async fn next(&mut self, position: u64) -> Result<Option<Frame>, ReadError> {
+    /// The next frame that is due at `position`. Also `None` if the stream must wait for `memory` first.
+    /// Dropping the future loses no frame.
+    pub(super) async fn next(
+        &mut self,
+        position: u64,
+        memory: &mut StreamMemory,
+    ) -> Result<Option<Frame>, ReadError> {
         if let Some(version) = self.stale {
             // Only the first read must have every reply that began before the client connected.
             let consistency =
@@ -102,8 +108,9 @@ impl Replies {
             return Ok(Some(self.list(position)));
         }
         for at in 0..self.followed.len() {
-            if let Some(frame) = self.chunks(at, position, seen.version).await? {
-                return Ok(Some(frame));
+            let frame = self.chunks(at, position, seen.version, memory).await?;
+            if frame.is_some() || memory.is_waiting() {
+                return Ok(frame);
             }
         }
         let ended = self.followed.iter().position(|followed| followed.ends_at(position));
@@ -145,7 +152,13 @@ impl Replies {
     }
 
     /// The next chunks of one reply, if the last read showed some that were not sent.
-    async fn chunks(&mut self, at: usize, position: u64, version: u64) -> Result<Option<Frame>, ReadError> {
+    async fn chunks(
+        &mut self,
+        at: usize,
+        position: u64,
+        version: u64,
+        memory: &mut StreamMemory,
+    ) -> Result<Option<Frame>, ReadError> {
         let Followed { reply, next } = &mut self.followed[at];
         let Some(from) = next.filter(|next| reply.has_chunks && *next < reply.next) else { return Ok(None) };
         // If this replica is behind the one that showed them, the leader has them.
@@ -154,11 +167,14 @@ impl Replies {
             let page = self.shards.reply(&self.id, &reply.id, Some(from), options).await?;
             let is_same = |page: &RepliesPage| page.replies.iter().any(|same| same.begun == reply.begun);
             let Some(page) = page.filter(|page| is_same(page) && !page.chunks.is_empty()) else { continue };
-            *next = Some(from + page.chunks.len() as u64);
-            self.chunks_total.inc_by(page.chunks.len() as u64);
             let focus = self.lens.on(reply);
             let chunks = page.chunks.iter().map(|chunk| focus.chunk(chunk));
-            return Ok(Some(Frame::chunks(position, &reply.id, from, chunks)));
+            let frame = Frame::chunks(position, &reply.id, from, chunks).held(memory);
+            if frame.is_some() {
+                *next = Some(from + page.chunks.len() as u64);
+                self.chunks_total.inc_by(page.chunks.len() as u64);
+            }
+            return Ok(frame);
         }
         reply.has_chunks = false;
         Ok(None)

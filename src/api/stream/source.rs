@@ -3,9 +3,9 @@
 //!
 //! Replay and live delivery cannot differ, because there is only one way to get a change: reading what
 //! follows the position. A notification only means that reading again is worthwhile. At most one page is
-//! buffered per stream, so a slow reader costs one page of memory and nothing else. Some changes need a
-//! lookup. It is done when the change's frame is due, so that a page with nothing but changes of settings is
-//! not one long piece of work.
+//! buffered per stream, and a large frame counts against the node's memory for unsent responses. Some changes
+//! need a lookup. It is done when the change's frame is due, so that a page with nothing but changes of
+//! settings is not one long piece of work.
 //!
 //! A stream that has caught up once takes what is new from [`Newest`], if another stream has read it already.
 
@@ -26,6 +26,7 @@ use super::replies::Replies;
 use crate::api::dialect::Dialect;
 use crate::api::error::ApiError;
 use crate::api::scope::Scope;
+use crate::api::transport::response_budget::StreamMemory;
 use crate::conversation::{ConversationId, Status};
 use crate::formats::view::View;
 use crate::shards::{ChangePage, ReadError, ReadOptions, Shards, Watcher};
@@ -57,6 +58,7 @@ pub(super) struct Source {
     frames_total: IntCounter,
     /// Shared with other streams.
     newest: Arc<Newest>,
+    memory: StreamMemory,
     /// Changes after `position` that were read and not yet turned into frames.
     page: VecDeque<FramedChange>,
     /// Nothing followed the page when it was read.
@@ -110,6 +112,7 @@ impl Source {
             delivered: position,
             frames_total: scope.app.metrics.stream_frames_total.clone(),
             newest,
+            memory: scope.app.unsent.for_stream(),
             page: VecDeque::new(),
             is_last_page: false,
             ready: VecDeque::new(),
@@ -196,11 +199,16 @@ impl Source {
             if self.is_over {
                 return Ok(None);
             }
+            self.memory.ready().await;
             // Boxed, since most streams do without it and should not take memory for it.
             if let Some(replies) = &mut self.replies
-                && let Some(frame) = Box::pin(replies.next(self.position)).await?
+                && let Some(frame) = Box::pin(replies.next(self.position, &mut self.memory)).await?
             {
                 self.ready.push_back(frame);
+            } else if self.memory.is_waiting() {
+                // The page may hold memory that other streams wait for.
+                self.page.clear();
+                self.is_last_page = false;
             } else if let Some(change) = self.page.front() {
                 let version = change.version;
                 if change.kind == Kind::Settings {
@@ -232,7 +240,7 @@ impl Source {
         }
     }
 
-    /// Gets the changes after the position.
+    /// Gets the changes after the position, unless there is no memory for them.
     async fn read(&mut self) -> Result<(), ReadError> {
         // While a stream catches up, it has little in common with others.
         let version = self.watcher.version().filter(|version| self.is_live && *version > self.position);
@@ -245,14 +253,16 @@ impl Source {
             return Ok(());
         };
         let encode = |change| FramedChange::new(change, self.dialect, self.view, self.include_events);
-        let changes: Vec<FramedChange> = changes.into_iter().map(encode).collect();
+        let changes = changes.into_iter().map(encode).map(|change| change.held(&mut self.memory));
+        let Some(changes) = changes.collect::<Option<Vec<_>>>() else { return Ok(()) };
         let Some(last) = changes.last() else {
             self.on_no_changes(current, status);
             return Ok(());
         };
         self.is_last_page = last.version == current;
         if self.is_last_page && version.is_some() {
-            self.newest.set_changes(self.position, if self.is_alone() { &[] } else { changes.as_slice() });
+            let is_shared = !self.is_alone() && !changes.iter().any(FramedChange::is_large);
+            self.newest.set_changes(self.position, if is_shared { changes.as_slice() } else { &[] });
         }
         self.page = changes.into();
         Ok(())

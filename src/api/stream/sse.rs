@@ -5,6 +5,7 @@
 //! Frames have no `event:` name, so that `onmessage` gets them all. A shutdown ends the response, and an
 //! `EventSource` then reconnects by itself.
 
+use std::collections::VecDeque;
 use std::convert::Infallible;
 
 use axum::body::Body;
@@ -26,15 +27,16 @@ use crate::api::wire::media_type;
 const CHUNK_BYTES: usize = 64 << 10;
 /// How long clients wait before they reconnect.
 const RETRY: &[u8] = b"retry: 1000\n";
+const END_OF_EVENT: &[u8] = b"\n\n";
 
 /// Answers with the frames of a source until it ends or the node shuts down.
 pub(super) fn respond(source: Source, permit: StreamPermit, scope: &Scope) -> Response {
     let events = Events {
+        queued: [first_block(&source)].into(),
         source,
         ping: pings(scope.app.config.ping_interval),
         closing: scope.app.closing.child_token(),
         expired: scope.principal.expired().boxed().fuse(),
-        has_begun: false,
         _permit: permit,
     };
     let chunks = stream::unfold(events, async |mut events| {
@@ -59,14 +61,15 @@ struct Events {
     ping: Interval,
     closing: CancellationToken,
     expired: Fuse<BoxFuture<'static, ()>>,
-    has_begun: bool,
+    /// What must be sent before the next frame.
+    queued: VecDeque<Bytes>,
     _permit: StreamPermit,
 }
 
 impl Events {
     async fn next(&mut self) -> Option<Bytes> {
-        if !std::mem::replace(&mut self.has_begun, true) {
-            return Some(self.first_block());
+        if let Some(bytes) = self.queued.pop_front() {
+            return Some(bytes);
         }
         tokio::select! {
             // Frames come first: a ping before a `reset` would already have the position after it.
@@ -92,36 +95,36 @@ impl Events {
         }
     }
 
-    /// The first block, which comes before the first frame.
-    fn first_block(&self) -> Bytes {
-        let mut first_block = RETRY.to_vec();
-        // If a `reset` is waiting, the position is already the one after it. A client that got it and was cut
-        // off before the `reset` would never learn of it.
-        if !self.source.has_ready() {
-            push_id(&mut first_block, self.source.position());
+    /// A frame, and those after it that are ready. A large frame is queued instead of copied.
+    fn chunk(&mut self, mut frame: Frame) -> Bytes {
+        let mut chunk = Vec::with_capacity(64 + if frame.is_large() { 0 } else { frame.text.len() });
+        loop {
+            push_id(&mut chunk, frame.version);
+            chunk.extend_from_slice(b"data: ");
+            if frame.is_large() {
+                self.queued.extend([frame.text, END_OF_EVENT.into()]);
+                return chunk.into();
+            }
+            chunk.extend_from_slice(&frame.text);
+            chunk.extend_from_slice(END_OF_EVENT);
+            match (chunk.len() < CHUNK_BYTES).then(|| self.source.take_ready()).flatten() {
+                Some(next) => frame = next,
+                None => return chunk.into(),
+            }
         }
-        first_block.push(b'\n');
-        first_block.into()
-    }
-
-    /// A frame, and those after it that are ready.
-    fn chunk(&mut self, first: Frame) -> Bytes {
-        let mut chunk = Vec::with_capacity(first.text.len() + 64);
-        push(&mut chunk, &first);
-        while chunk.len() < CHUNK_BYTES
-            && let Some(frame) = self.source.take_ready()
-        {
-            push(&mut chunk, &frame);
-        }
-        chunk.into()
     }
 }
 
-fn push(chunk: &mut Vec<u8>, frame: &Frame) {
-    push_id(chunk, frame.version);
-    chunk.extend_from_slice(b"data: ");
-    chunk.extend_from_slice(frame.text.as_bytes());
-    chunk.extend_from_slice(b"\n\n");
+/// The first block, which comes before the first frame.
+fn first_block(source: &Source) -> Bytes {
+    let mut first_block = RETRY.to_vec();
+    // If a `reset` is waiting, the position is already the one after it. A client that got it and was cut
+    // off before the `reset` would never learn of it.
+    if !source.has_ready() {
+        push_id(&mut first_block, source.position());
+    }
+    first_block.push(b'\n');
+    first_block.into()
 }
 
 fn push_id(chunk: &mut Vec<u8>, version: u64) {

@@ -1,40 +1,49 @@
 //! Sends frames over a websocket. One task per connection writes what the source has, and listens for signs
 //! of life.
 //!
-//! tungstenite's defaults would accept 64 MiB from a client and buffer without limit towards it. Here a
-//! client may send only little, at most one page and one event are buffered towards it, and a client that
+//! tungstenite's defaults would accept 64 MiB from a client, and it copies each frame into a buffer that
+//! never shrinks. Here a client may send only little, large messages go out in fragments, and a client that
 //! reads nothing is dropped by the connection's write deadline.
 //!
 //! The close codes; the reason names the cursor to resume from:
 //! - 1000: after `tombstoned`, or `erased` for the whole conversation
 //! - 1001: the node shuts down
 //! - 1008: after `expired`
-//! - 1011: the log cannot be read, or a frame is too large to be written
+//! - 1011: the log cannot be read
 //! - 1013: what comes next is only in the archive, which cannot be read
 
-use std::error::Error as _;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::extract::ws::{CloseFrame, Message, Utf8Bytes, WebSocket, WebSocketUpgrade, close_code};
 use axum::response::Response;
+use bytes::Bytes;
 use futures_util::stream::{
     BoxStream, FuturesUnordered, SelectAll, SplitSink, SplitStream, poll_fn, select_all,
 };
 use futures_util::{FutureExt, SinkExt, StreamExt, future};
+use http::{HeaderValue, Request, header};
+use hyper::upgrade::Upgraded;
+use hyper_util::rt::TokioIo;
 use tokio::time::timeout;
-use tokio_tungstenite::tungstenite;
+use tokio_tungstenite::WebSocketStream;
+use tokio_tungstenite::tungstenite::protocol::frame::Frame as Fragment;
+use tokio_tungstenite::tungstenite::protocol::frame::coding::{CloseCode, Data, OpCode};
+use tokio_tungstenite::tungstenite::protocol::{CloseFrame, Role, WebSocketConfig};
+use tokio_tungstenite::tungstenite::{Error, Message};
 use tokio_util::sync::CancellationToken;
 
 use super::frame::Frame;
 use super::ping::pings;
 use super::source::Source;
 use crate::api::access::{Principal, SUBPROTOCOL};
+use crate::api::error::ApiError;
 use crate::api::scope::{Scope, StreamPermit};
 use crate::api::transport::connection_caps::ConnectionPermit;
-use crate::config::BODY_BYTES_MAX;
+use crate::api::transport::websocket_handshake::{accept_key, lists, switching};
 use crate::shards::ReadError;
+
+type WebSocket = WebSocketStream<TokioIo<Upgraded>>;
 
 /// Largest message that a client may send. Only pongs are expected.
 const INBOUND_BYTES_MAX: usize = 64 << 10;
@@ -42,37 +51,45 @@ const INBOUND_BYTES_MAX: usize = 64 << 10;
 const READ_BUFFER_BYTES: usize = 4 << 10;
 /// Frames are written to the socket once this many bytes are buffered, or when no more frames are ready.
 const WRITE_BUFFER_BYTES: usize = 64 << 10;
-/// Bytes of a frame's JSON besides the event's body.
-const FRAME_BYTES: usize = 1 << 10;
-/// Most bytes that are buffered towards a client: the write buffer, and the largest event that any setting
-/// allows. An event may be older than the current limit.
-const WRITE_BUFFER_BYTES_MAX: usize = WRITE_BUFFER_BYTES + BODY_BYTES_MAX as usize + FRAME_BYTES;
+/// Longer messages are sent in fragments.
+const FRAGMENT_BYTES: usize = 64 << 10;
+/// Most bytes that are buffered towards a client: the write buffer, one fragment, and room for their headers.
+const WRITE_BUFFER_BYTES_MAX: usize = WRITE_BUFFER_BYTES + FRAGMENT_BYTES + (1 << 10);
 /// A client that sends nothing during this many pings is gone.
 const PINGS_UNANSWERED_MAX: u32 = 3;
 /// How long the closing handshake may take.
 const CLOSE_MAX: Duration = Duration::from_secs(5);
 
-/// Upgrades the connection and sends the source's frames on it. `held` is kept until the connection ends.
+/// Upgrades the connection and sends the source's frames on it.
 pub(super) fn respond(
-    upgrade: WebSocketUpgrade,
+    mut request: Request<()>,
     source: Source,
-    held: (StreamPermit, Option<Arc<ConnectionPermit>>),
+    permit: StreamPermit,
     scope: &Scope,
-) -> Response {
-    let closing = scope.app.closing.clone();
-    let ping_every = scope.app.config.ping_interval;
-    let caller = scope.principal.clone();
-    upgrade
-        .protocols([SUBPROTOCOL])
-        .max_message_size(INBOUND_BYTES_MAX)
-        .max_frame_size(INBOUND_BYTES_MAX)
+) -> Result<Response, ApiError> {
+    if request.headers().get(header::SEC_WEBSOCKET_VERSION).is_none_or(|version| version != "13") {
+        return Err(ApiError::WebSocketVersion);
+    }
+    let invalid = || ApiError::InvalidRequest("Not a websocket handshake over HTTP/1.1".into());
+    let mut response = switching(accept_key(&request).ok_or_else(invalid)?);
+    if lists(request.headers(), header::SEC_WEBSOCKET_PROTOCOL, SUBPROTOCOL) {
+        response.headers_mut().insert(header::SEC_WEBSOCKET_PROTOCOL, HeaderValue::from_static(SUBPROTOCOL));
+    }
+    let config = WebSocketConfig::default()
+        .max_message_size(Some(INBOUND_BYTES_MAX))
+        .max_frame_size(Some(INBOUND_BYTES_MAX))
         .read_buffer_size(READ_BUFFER_BYTES)
         .write_buffer_size(WRITE_BUFFER_BYTES)
-        .max_write_buffer_size(WRITE_BUFFER_BYTES_MAX)
-        .on_upgrade(async move |socket| {
-            let _held = held;
-            session(socket, source, ping_every, &closing, &caller).await;
-        })
+        .max_write_buffer_size(WRITE_BUFFER_BYTES_MAX);
+    let connection = request.extensions_mut().remove::<Arc<ConnectionPermit>>();
+    let (upgrade, Scope { app, principal, .. }) = (hyper::upgrade::on(request), scope.clone());
+    tokio::spawn(async move {
+        let _held = (permit, connection);
+        let Ok(upgraded) = upgrade.await else { return };
+        let socket = WebSocket::from_raw_socket(TokioIo::new(upgraded), Role::Server, Some(config)).await;
+        session(socket, source, app.config.ping_interval, &app.closing, &principal).await;
+    });
+    Ok(response)
 }
 
 // All streams of a conversation wake for each of its frames. So what they wait for besides is in sets, which
@@ -136,43 +153,34 @@ async fn write(
     mut interruptions: SelectAll<BoxStream<'_, Interruption>>,
 ) -> Option<CloseFrame> {
     loop {
-        let cursor = source.position();
         tokio::select! {
             biased;
             Some(interruption) = interruptions.next() => match interruption {
-                Interruption::Shutdown => return Some(close_frame(close_code::AWAY, source.position())),
+                Interruption::Shutdown => return Some(close_frame(CloseCode::Away, source.position())),
                 Interruption::Expiry => source.expire(),
                 Interruption::Ping => {
                     // The frame is for clients that read frames, the control message for libraries that
                     // answer by themselves.
-                    let frame = Frame::ping(source.position());
-                    sink.feed(Message::Text(frame.text)).await.ok()?;
-                    sink.send(Message::Ping(bytes::Bytes::new())).await.ok()?;
+                    feed(sink, Frame::ping(source.position())).await.ok()?;
+                    sink.send(Message::Ping(Bytes::new())).await.ok()?;
                 }
             },
             frame = source.next() => match frame {
                 Ok(Some(frame)) => {
-                    match sink.feed(Message::Text(frame.text)).await {
-                        Ok(()) => {}
-                        Err(error) if is_too_large(&error) => {
-                            source.broken_off(&error);
-                            return Some(close_frame(close_code::ERROR, cursor));
-                        }
-                        Err(_) => return None,
-                    }
+                    feed(sink, frame).await.ok()?;
                     if !source.has_ready() {
                         sink.flush().await.ok()?;
                     }
                 }
                 Ok(None) => {
-                    let code = if source.is_expired() { close_code::POLICY } else { close_code::NORMAL };
+                    let code = if source.is_expired() { CloseCode::Policy } else { CloseCode::Normal };
                     return Some(close_frame(code, source.position()));
                 }
                 Err(error) => {
                     source.broken_off(&error);
                     let code = match error {
-                        ReadError::ArchiveUnavailable(_) => close_code::AGAIN,
-                        _ => close_code::ERROR,
+                        ReadError::ArchiveUnavailable(_) => CloseCode::Again,
+                        _ => CloseCode::Error,
                     };
                     return Some(close_frame(code, source.position()));
                 }
@@ -181,32 +189,22 @@ async fn write(
     }
 }
 
+/// Writes a frame as one text message.
+async fn feed(sink: &mut SplitSink<WebSocket, Message>, frame: Frame) -> Result<(), Error> {
+    let (mut rest, mut kind) = (frame.text, Data::Text);
+    while rest.len() > FRAGMENT_BYTES {
+        let fragment = Fragment::message(rest.split_to(FRAGMENT_BYTES), OpCode::Data(kind), false);
+        sink.feed(Message::Frame(fragment)).await?;
+        kind = Data::Continue;
+    }
+    sink.feed(Message::Frame(Fragment::message(rest, OpCode::Data(kind), true))).await
+}
+
 /// Reads until the client is gone, has closed, or has been silent for too long. Its messages are ignored.
 async fn listen(stream: &mut SplitStream<WebSocket>, silence_max: Duration) {
     while let Ok(Some(Ok(_))) = timeout(silence_max, stream.next()).await {}
 }
 
-/// Whether the connection works but the frame is too large for it. No client can get past such a frame.
-fn is_too_large(error: &axum::Error) -> bool {
-    let error = error.source().and_then(|error| error.downcast_ref::<tungstenite::Error>());
-    matches!(error, Some(tungstenite::Error::WriteBufferFull(_) | tungstenite::Error::Capacity(_)))
-}
-
-fn close_frame(code: u16, cursor: u64) -> CloseFrame {
-    CloseFrame { code, reason: Utf8Bytes::from(format!("cursor={cursor}")) }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_frame_that_is_too_large_is_not_taken_for_a_lost_connection() {
-        let frame = Box::new(tungstenite::Message::Ping(bytes::Bytes::new()));
-        assert!(is_too_large(&axum::Error::new(tungstenite::Error::WriteBufferFull(frame))));
-        let reset = std::io::Error::from(std::io::ErrorKind::ConnectionReset);
-        for gone in [tungstenite::Error::Io(reset), tungstenite::Error::ConnectionClosed] {
-            assert!(!is_too_large(&axum::Error::new(gone)));
-        }
-    }
+fn close_frame(code: CloseCode, cursor: u64) -> CloseFrame {
+    CloseFrame { code, reason: format!("cursor={cursor}").into() }
 }

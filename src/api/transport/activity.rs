@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 
+use super::response_budget::Shortage;
 use super::unsent_chunks::UnsentChunks;
 
 /// The requests and answers of one connection.
@@ -18,9 +19,14 @@ pub(crate) struct Activity {
     entitled: AtomicBool,
     /// Answers that the peer does not take, over HTTP/2.
     pub(super) unsent: UnsentChunks,
+    shortage: Shortage,
 }
 
 impl Activity {
+    pub(crate) fn new(shortage: Shortage) -> Activity {
+        Activity { shortage, ..Activity::default() }
+    }
+
     /// Records a complete request head. The answer is complete when the returned value is dropped.
     pub(crate) fn begin(self: &Arc<Self>) -> Running {
         let number = self.started.fetch_add(1, Ordering::Relaxed);
@@ -42,6 +48,11 @@ impl Activity {
 
     pub(crate) fn is_upgraded(&self) -> bool {
         self.upgraded.load(Ordering::Relaxed)
+    }
+
+    /// Whether other clients need the memory that this connection may hold. Links to nodes hold none of it.
+    pub(super) fn must_make_room(&self) -> bool {
+        !self.was_entitled() && self.shortage.is_current()
     }
 
     /// The number of requests whose head has arrived completely.

@@ -87,7 +87,6 @@ mod tests {
 
     use bytes::Bytes;
     use http_body_util::BodyExt;
-    use tokio::time::Instant;
 
     use super::*;
 
@@ -133,13 +132,12 @@ mod tests {
         let unsent = next(&mut stalled).await;
         tokio::time::advance(STEP).await;
         queued.pop_front();
-        let begun = Instant::now() - STEP;
         let checked = activity.unsent.end_stalled(TIMEOUT);
-        assert_eq!((checked.stalled, checked.is_stuck, checked.oldest), (0, false, begun));
+        assert_eq!((checked.stalled, checked.is_stuck), (0, false));
         queued.push_back(next(&mut slow).await);
         tokio::time::advance(STEP).await;
         let checked = activity.unsent.end_stalled(TIMEOUT);
-        assert_eq!((checked.stalled, checked.is_stuck, checked.oldest), (1, false, begun + STEP));
+        assert_eq!((checked.stalled, checked.is_stuck), (1, false));
         let ended = [&slow_end, &stalled_end, &quiet_end].map(AbortHandle::is_aborted);
         assert_eq!(ended, [false, true, false]);
         drop((stalled, unsent, queued));

@@ -28,8 +28,6 @@ pub(super) struct Checked {
     pub stalled: u64,
     /// Whether there are answers that can only be ended by closing the connection.
     pub is_stuck: bool,
-    /// No answer can be overdue earlier than the timeout after this.
-    pub oldest: Instant,
 }
 
 impl UnsentChunks {
@@ -60,7 +58,7 @@ impl UnsentChunks {
     /// Aborts the answers of which no chunk was sent for as long as `timeout`.
     pub(super) fn end_stalled(&self, timeout: Duration) -> Checked {
         let now = Instant::now();
-        let mut checked = Checked { stalled: 0, is_stuck: false, oldest: now };
+        let mut checked = Checked { stalled: 0, is_stuck: false };
         for answer in self.0.lock().values_mut() {
             if answer.since + timeout <= now {
                 match answer.end.take() {
@@ -70,7 +68,6 @@ impl UnsentChunks {
                 checked.stalled += 1;
                 answer.since = now;
             }
-            checked.oldest = checked.oldest.min(answer.since);
         }
         checked
     }

@@ -12,7 +12,8 @@ use std::future::Future;
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
@@ -20,6 +21,7 @@ use tokio::time::{Instant, Sleep};
 
 use super::activity::Activity;
 use super::limits::Timeouts;
+use super::response_budget::STALL_MAX;
 use crate::metrics::Metrics;
 
 /// A stream with its timers.
@@ -71,6 +73,9 @@ impl<S> Watched<S> {
         if self.is_fresh {
             self.is_fresh = false;
             self.is_http2 = bytes.starts_with(b"PRI");
+            if self.is_http2 {
+                self.unsent_due = Instant::now();
+            }
         }
         self.idle_since = None;
         self.settle_head();
@@ -118,15 +123,21 @@ impl<S> Watched<S> {
         Poll::Pending
     }
 
+    /// How long the peer may accept nothing. A shortage can lower it at any time, so whoever waits for it
+    /// looks again after [`STALL_MAX`].
+    fn write_timeout(&self) -> Duration {
+        if self.activity.must_make_room() { STALL_MAX } else { self.timeouts.write }
+    }
+
     /// Aborts answers that the peer does not take. Ready if the whole connection must be closed for that.
     fn poll_unsent(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         while self.poll_due(cx, self.unsent_due).is_ready() {
-            let checked = self.activity.unsent.end_stalled(self.timeouts.write);
+            let checked = self.activity.unsent.end_stalled(self.write_timeout());
             self.metrics.slow_streams_closed_total.inc_by(checked.stalled);
             if checked.is_stuck {
                 return Poll::Ready(());
             }
-            self.unsent_due = checked.oldest + self.timeouts.write;
+            self.unsent_due = Instant::now() + if self.is_http2 { STALL_MAX } else { self.timeouts.write };
         }
         Poll::Pending
     }
@@ -138,10 +149,13 @@ impl<S> Watched<S> {
             return written;
         }
         let since = *self.stalled_since.get_or_insert_with(Instant::now);
-        self.poll_due(cx, since + self.timeouts.write).map(|()| {
-            self.metrics.slow_streams_closed_total.inc();
-            Err(timed_out("the peer does not read"))
-        })
+        while let Some(left) =
+            self.write_timeout().checked_sub(since.elapsed()).filter(|left| !left.is_zero())
+        {
+            ready!(self.poll_due(cx, Instant::now() + left.min(STALL_MAX)));
+        }
+        self.metrics.slow_streams_closed_total.inc();
+        Poll::Ready(Err(timed_out("the peer does not read")))
     }
 }
 
@@ -209,8 +223,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Watched<S> {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
+    use super::super::response_budget::Shortage;
     use super::*;
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::net::TcpListener;
@@ -307,5 +320,24 @@ mod tests {
         let content = vec![0; whole];
         let (written, ()) = tokio::join!(watched.write_all(&content), slowly);
         assert!(written.is_ok(), "progress counts, not speed");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_shortage_cuts_off_stalled_clients_early_but_no_node() {
+        for (is_node, after) in [(false, 3 * STALL_MAX), (true, LONG)] {
+            let (shortage, (stream, _client)) = (Shortage::default(), tokio::io::duplex(1));
+            let activity = Arc::new(Activity::new(shortage.clone()));
+            if is_node {
+                activity.set_entitled();
+            }
+            let mut watched = Watched::new(stream, activity, timeouts(LONG, LONG), Metrics::new());
+            let begun = Instant::now();
+            tokio::spawn(async move {
+                tokio::time::sleep(2 * STALL_MAX + SHORT).await;
+                shortage.report();
+            });
+            assert!(watched.write_all(b"unread").await.is_err());
+            assert_eq!(begun.elapsed().as_secs(), after.as_secs());
+        }
     }
 }

@@ -52,10 +52,8 @@ impl Shards {
             Question::Compaction(ref asked) => compaction(bodies().within(memory), asked).await?,
             Question::Harm(ref draft) => harm(bodies(), draft).await?,
             Question::Events(ref query) => events(bodies().within(memory), query).await?.map(Answer::Events),
-            // Without reserved memory: a stream keeps its events until its client has taken them. The number
-            // of streams is limited instead.
             Question::Changes { after_version, limit_bytes } => {
-                changes(bodies(), after_version, limit_bytes).await?.map(Answer::Changes)
+                changes(bodies().within(memory), after_version, limit_bytes).await?.map(Answer::Changes)
             }
             Question::Digests { first, limit } => {
                 page::digests(bodies(), first, limit).await?.map(Answer::Digests)
@@ -75,8 +73,9 @@ impl Shards {
             Question::Bodies(ref seqs) => {
                 lent_bodies(bodies().within(memory), seqs).await?.map(Answer::Bodies)
             }
-            // Without reserved memory, like other streams.
-            Question::Replies(ref query) => replies::answer(bodies(), query).await?.map(Answer::Replies),
+            Question::Replies(ref query) => {
+                replies::answer(bodies().within(memory), query).await?.map(Answer::Replies)
+            }
             Question::AtPlace(place) => store.at_place(place)?.map(Answer::AtPlace),
             Question::ForkOf { source, at_seq } => {
                 let described = store.read(id, |c, _| c.was_fork_of(source, at_seq).then(|| c.describe()))?;

@@ -3,5 +3,6 @@
 mod bodies;
 mod connections;
 mod unread;
+mod unread_streams;
 
 pub(crate) use connections::exchange;

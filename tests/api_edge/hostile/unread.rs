@@ -34,7 +34,12 @@ async fn an_unread_answer_blocks_no_other_client() {
 }
 
 /// Sends a request and does not read the answer.
-async fn ask_and_ignore(address: SocketAddr, method: &str, path: &str, headers: &str) -> TcpStream {
+pub(super) async fn ask_and_ignore(
+    address: SocketAddr,
+    method: &str,
+    path: &str,
+    headers: &str,
+) -> TcpStream {
     let socket = TcpSocket::new_v4().unwrap();
     socket.set_recv_buffer_size(4 << 10).unwrap();
     let mut socket = socket.connect(address).await.unwrap();
@@ -113,9 +118,6 @@ async fn unread_answers_share_a_limit_in_bytes() {
         assert_eq!(&begun[..peeked], b"HTTP/1.1 200");
         unread.push(socket);
     }
-    let refused = client.get("a/window").await;
-    let message = refused.fails(503, "unavailable");
-    assert!(message.contains("answers") && refused.header("retry-after") == "1", "{message}");
     client.get("a").await.expect(200);
     client.say("a", &"x".repeat(1_000_000), 1).await;
     // Answers to writes are sent whatever their size.
@@ -125,13 +127,21 @@ async fn unread_answers_share_a_limit_in_bytes() {
     let taken = client.send(Method::POST, "a/rewind", json!({"to_seq": 24})).await.expect(200).json;
     let members = ["to_seq", "events", "has_more"].map(|member| taken[member].clone());
     assert_eq!(members, [json!(25), json!([]), json!(true)]);
-    drop(unread);
-    let given_back = async {
-        while client.get("a/window").await.status != 200 {
-            tokio::time::sleep(Duration::from_millis(20)).await;
+    // From now on memory is short, and clients that read nothing are disconnected within seconds.
+    let (begun, mut ignored) = (Instant::now(), Vec::new());
+    let refused = loop {
+        let response = client.request(Method::GET, "a/window").send().await.unwrap();
+        if response.status() != 200 {
+            break Answer::read(response).await;
         }
+        ignored.push(response);
     };
-    timeout(PATIENCE, given_back).await.expect("it is given back");
+    let message = refused.fails(503, "unavailable");
+    assert!(message.contains("answers") && refused.header("retry-after") == "1", "{message}");
+    while client.get("a/window").await.status != 200 {
+        assert!(begun.elapsed() < Duration::from_secs(20), "nobody makes room");
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
 }
 
 /// An HTTP/2 connection that is used frame by frame.
