@@ -20,6 +20,8 @@ pub(crate) struct MessagePart<'a> {
     pub(crate) is_native: bool,
     /// Whether it is an item of OpenAI Responses, and no part of a message.
     pub(crate) is_item: bool,
+    /// Whether it is a text that continues the one before it, so that nothing may be put between them.
+    pub(crate) continues: bool,
     pub(crate) block: Block<'a>,
 }
 
@@ -138,7 +140,7 @@ impl<'a> Answer<'a> {
 impl<'a> MessagePart<'a> {
     /// A part that is written from its meaning.
     pub(crate) fn made(block: Block<'a>) -> MessagePart<'a> {
-        MessagePart { raw: Cow::Borrowed(""), is_native: false, is_item: false, block }
+        MessagePart { raw: Cow::Borrowed(""), is_native: false, is_item: false, continues: false, block }
     }
 
     pub(crate) fn text(text: &str) -> MessagePart<'a> {

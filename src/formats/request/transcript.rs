@@ -168,14 +168,18 @@ impl<C: Fn(&str) -> u64> Transcript<C> {
     }
 }
 
-/// The texts and media among `parts`, each on a line of its own.
+/// The texts and media among `parts`, each on a line of its own unless it continues a text.
 fn words(parts: &[MessagePart<'_>]) -> String {
-    let said = parts.iter().filter_map(|part| match &part.block {
-        Block::Text(text) => Some(unquoted(text)),
-        Block::Media(media) => Some(Cow::Owned(described(media))),
-        _ => None,
-    });
-    said.collect::<Vec<_>>().join("\n")
+    let mut words = String::new();
+    for part in parts {
+        let said = match &part.block {
+            Block::Text(text) => unquoted(text),
+            Block::Media(media) => Cow::Owned(described(media)),
+            _ => continue,
+        };
+        words.extend([if words.is_empty() || part.continues { "" } else { "\n" }, &said]);
+    }
+    words
 }
 
 fn described(media: &Media<'_>) -> String {

@@ -207,13 +207,18 @@ pub(crate) fn results<'t, 'a>(turns: &'t [Turn<'a>]) -> &'t [CallOutcome<'a>] {
     if let Some(Turn { said: Said::Results(results), .. }) = turns.first() { results } else { &[] }
 }
 
-/// All texts of these parts as one literal.
+/// All texts of these parts as one literal, with an empty line before each that continues no other.
 pub(crate) fn all_text<'t, 'a: 't>(pieces: impl Iterator<Item = Cow<'t, MessagePart<'a>>>) -> String {
-    joined(
-        pieces.filter_map(
-            |piece| if let Block::Text(text) = &piece.block { Some(text.to_string()) } else { None },
-        ),
-    )
+    let mut paragraphs = Vec::<String>::new();
+    for piece in pieces {
+        let Block::Text(text) = &piece.block else { continue };
+        match paragraphs.last_mut().filter(|_| piece.continues) {
+            // In place of the closing quote.
+            Some(last) => last.replace_range(last.len() - 1.., &text[1..]),
+            None => paragraphs.push(text.to_string()),
+        }
+    }
+    joined(paragraphs)
 }
 
 /// The id and the name of a call as literals, and its input as JSON.

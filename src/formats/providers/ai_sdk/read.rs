@@ -47,7 +47,7 @@ impl<'a> Reader<'a> {
         // Only the SDK's own format needs the JSON of the parts.
         let mut add = |block, fields: &dyn Fn() -> String| {
             let raw = if is_native { format!("{{{}}}", fields()) } else { String::new() };
-            out.push(MessagePart { raw: Cow::Owned(raw), is_native, is_item: false, block });
+            out.push(MessagePart { raw: Cow::Owned(raw), is_native, ..MessagePart::made(block) });
         };
         let call_id = literal(id.as_deref().unwrap_or_default());
         let head =

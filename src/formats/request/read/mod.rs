@@ -7,6 +7,7 @@ mod beside;
 mod media;
 mod native;
 mod part;
+mod prose;
 mod reasoning;
 mod tools;
 
@@ -14,6 +15,7 @@ use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::mem;
 
+use self::prose::Prose;
 use super::block::{Block, MessagePart};
 use super::note::{Change, Notes};
 use super::{Section, Shown, Target, Unready};
@@ -173,7 +175,7 @@ impl<'a> Reader<'a> {
         self.source = Source::new(message.seq, body, body);
         let own_bytes = body.len() - self.source.beside.len();
         self.source.beside = "";
-        let mut pieces = self.pieces(&mut walk);
+        let mut pieces = self.pieces(&mut walk, message.speaker);
         let metadata = walk.member(r#","metadata":"#).unwrap_or_default();
         self.source.beside =
             walk.rest().get(..walk.rest().len().saturating_sub(own_bytes)).unwrap_or_default();
@@ -192,21 +194,25 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads the list of parts that is next.
-    fn pieces(&mut self, walk: &mut Walk<'a>) -> Vec<MessagePart<'a>> {
+    fn pieces(&mut self, walk: &mut Walk<'a>, speaker: Speaker) -> Vec<MessagePart<'a>> {
         let mut pieces = Vec::new();
         if !walk.enter(b'[') {
             walk.value();
             return pieces;
         }
         let mut part = mem::take(&mut self.part);
+        let mut prose = Prose::new(self.source.format() == Some(Format::Gemini));
         while walk.has_item() {
-            let start = walk.next_start();
+            let (start, first) = (walk.next_start(), pieces.len());
             if let Some(text) = plain_text(walk) {
                 pieces.push(MessagePart::made(Block::Text(Cow::Borrowed(text))));
             } else if part.refill(walk) {
                 self.part(walk.since(start), &mut part, &mut pieces);
             } else {
                 walk.value();
+            }
+            if speaker == Speaker::Assistant {
+                prose.add(walk.since(start), &mut pieces, first);
             }
         }
         self.part = part;
@@ -228,6 +234,9 @@ impl<'a> Reader<'a> {
                 pieces.push(piece);
                 continue;
             };
+            if let Some(next) = rest.peek_mut().filter(|_| blank != "\"\"") {
+                next.continues &= piece.continues;
+            }
             let Some(before) = text(pieces.last())
                 .filter(|_| blank != "\"\"" && text(rest.peek()).is_some_and(|next| !is_blank(next)))
             else {

@@ -82,7 +82,7 @@ impl<'a> Reader<'a> {
             raw,
             is_native: is_native && !is_plain,
             is_item: is_item && is_native,
-            block,
+            ..MessagePart::made(block)
         });
     }
 
@@ -167,7 +167,7 @@ impl<'a> Reader<'a> {
         if is_known && !nesting.is_native && kind != "json" {
             self.note_unread(&part);
         }
-        out.push(MessagePart { raw: Cow::Borrowed(raw), is_native, is_item: false, block });
+        out.push(MessagePart { raw: Cow::Borrowed(raw), is_native, ..MessagePart::made(block) });
         is_known
     }
 

@@ -6,6 +6,7 @@ mod rare;
 mod repairs;
 mod sdk;
 mod sections;
+mod texts;
 
 use proptest::collection::vec;
 use proptest::prelude::*;
