@@ -9,7 +9,7 @@ use crate::formats::Format;
 use crate::formats::fields::{inner, literal};
 
 /// File extensions with their media types. Where several have the same type, the first is Bedrock's name.
-const TYPES: [(&str, &str); 33] = [
+const TYPES: [(&str, &str); 38] = [
     ("png", "image/png"),
     ("jpeg", "image/jpeg"),
     ("jpg", "image/jpeg"),
@@ -43,6 +43,24 @@ const TYPES: [(&str, &str); 33] = [
     ("flv", "video/x-flv"),
     ("wmv", "video/x-ms-wmv"),
     ("three_gp", "video/3gpp"),
+    ("zip", "application/zip"),
+    ("gz", "application/gzip"),
+    ("tar", "application/x-tar"),
+    ("7z", "application/x-7z-compressed"),
+    ("rar", "application/vnd.rar"),
+];
+
+/// What Gemini reads besides text, audio, video and the common images, according to Google's guides.
+const MORE_OF_GEMINI: [&str; 9] = [
+    "image/heic",
+    "image/heif",
+    "application/pdf",
+    "application/json",
+    "application/rtf",
+    "application/x-javascript",
+    "application/x-typescript",
+    "application/x-python",
+    "application/x-python-code",
 ];
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -147,7 +165,28 @@ impl Media<'_> {
         matches!(self.extension(), Some("png" | "jpeg" | "gif" | "webp"))
     }
 
-    /// Whether a request of this format can have it, if it came in another format.
+    /// Whether the provider rejects its media type, even in a part of the provider's own shape.
+    pub(crate) fn is_rejected_by(&self, format: Format) -> bool {
+        let (is_inline, extension) = (self.bytes() > 0, self.extension().unwrap_or_default());
+        match (format, self.kind) {
+            _ if matches!(self.body, Body::Text(_) | Body::Stored) => false,
+            // The SDK may call any provider.
+            (Format::AiSdk, _) => false,
+            (Format::Gemini, _) if self.mime.is_empty() => is_inline,
+            (Format::Gemini, Kind::Audio | Kind::Video) => false,
+            (Format::Gemini, _) => {
+                !(self.is_common_image()
+                    || self.mime.starts_with("text/")
+                    || MORE_OF_GEMINI.contains(&&*self.mime))
+            }
+            (_, Kind::Image) => is_inline && !self.mime.is_empty() && !self.is_common_image(),
+            (Format::Anthropic, Kind::Document) if is_inline => extension != "pdf",
+            _ => matches!(extension, "zip" | "gz" | "tar" | "7z" | "rar"),
+        }
+    }
+
+    /// Whether a request of this format can have it, if it came in another format and its media type is not
+    /// [rejected](Self::is_rejected_by).
     pub(crate) fn translates_to(&self, format: Format) -> bool {
         let is_inline = match &self.body {
             Body::Base64(_) if !self.mime.is_empty() => true,
@@ -159,8 +198,7 @@ impl Media<'_> {
         let is = |is_usual: bool| is_usual || self.mime.is_empty();
         let extension = self.extension().unwrap_or_default();
         match (format, self.kind) {
-            (Format::Gemini, _) => !self.mime.starts_with("application/vnd.") && extension != "doc",
-            (Format::AiSdk, _) => true,
+            (Format::Gemini | Format::AiSdk, _) => true,
             (Format::Bedrock, Kind::Image) => self.is_common_image(),
             (Format::Bedrock, Kind::Document) => !matches!(extension, "" | "pptx" | "json"),
             (Format::Bedrock, Kind::Audio | Kind::Video) => !extension.is_empty(),

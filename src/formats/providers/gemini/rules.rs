@@ -65,6 +65,10 @@ fn check_part(part: &Value, faults: &mut Faults) {
     faults.check(known, "unknown name in parts");
     let signed = !part["thoughtSignature"].is_null();
     faults.check(part["text"].is_null() || signed || !is_blank(&part["text"]), "a text must not be empty");
+    let mime = text(&part["inlineData"], "mimeType");
+    let is_unsupported =
+        ["svg", "zip", "octet-stream", "officedocument"].iter().any(|name| mime.contains(name));
+    faults.check(!is_unsupported, "unsupported MIME type");
     let call = &part["functionCall"];
     faults.check(
         call.is_null() || call["args"].is_object() || call["args"].is_null(),

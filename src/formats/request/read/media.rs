@@ -90,6 +90,8 @@ fn usual(mime: Cow<'_, str>) -> Option<Cow<'_, str>> {
         "image/jpg" => Cow::Borrowed("image/jpeg"),
         "audio/mp3" => Cow::Borrowed("audio/mpeg"),
         "audio/x-wav" | "audio/wave" => Cow::Borrowed("audio/wav"),
+        "application/x-zip-compressed" => Cow::Borrowed("application/zip"),
+        "application/x-gzip" => Cow::Borrowed("application/gzip"),
         "application/octet-stream" => return None,
         other if other.contains(';') => return usual(Cow::Owned(other.split(';').next()?.to_owned())),
         other if is_plain && other.contains('/') => mime,

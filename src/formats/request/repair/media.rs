@@ -119,21 +119,15 @@ fn each_media<'a>(
 
 /// Whether the provider accepts such media from this speaker.
 fn is_accepted(media: &mut Media<'_>, is_native: bool, speaker: Speaker, format: Format) -> bool {
-    let has_any_media = matches!(format, Format::Gemini | Format::AiSdk);
     let has_place = match speaker {
         Speaker::User => true,
         Speaker::Tool => format != Format::Bedrock || media.kind != Kind::Audio,
-        Speaker::Assistant => has_any_media,
+        Speaker::Assistant => matches!(format, Format::Gemini | Format::AiSdk),
         Speaker::System => format == Format::OpenaiResponses,
     };
-    let is_odd_image =
-        media.kind == Kind::Image && media.bytes() > 0 && !media.mime.is_empty() && !media.is_common_image();
-    let is_readable = if is_native {
-        has_any_media || !is_odd_image
-    } else {
-        media.normalise() && media.translates_to(format)
-    };
-    has_place && is_readable
+    has_place
+        && !media.is_rejected_by(format)
+        && (is_native || media.normalise() && media.translates_to(format))
 }
 
 /// Corrects the media type of a native part, where the provider checks it against the content. Returns
@@ -164,6 +158,12 @@ fn correct_type<'a>(
         Format::Bedrock if is_wrong => piece.set(&["image", "format"], Some(&literal(extension))),
         // OpenAI only checks that a type of image is named.
         Format::OpenaiChat | Format::OpenaiResponses if is_wrong && !piece.raw.contains("\"data:image") => {
+            piece.is_native = !media.normalise();
+        }
+        // Gemini tolerates a wrong type, but not this one. The content or the name has shown a better one.
+        Format::Gemini
+            if piece.is_native && media.bytes() > 0 && piece.raw.contains("application/octet-stream") =>
+        {
             piece.is_native = !media.normalise();
         }
         _ => return false,

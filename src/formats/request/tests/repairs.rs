@@ -116,6 +116,57 @@ fn a_link_gets_a_type_or_becomes_text() {
 }
 
 #[test]
+fn gemini_gets_only_files_that_it_reads() {
+    for (mime, is_sent) in [
+        ("image/svg+xml", false),
+        ("image/x-icon", false),
+        ("application/zip", false),
+        ("application/octet-stream", false),
+        ("application/msword", false),
+        ("image/heif", true),
+        ("audio/aiff", true),
+        ("text/csv", true),
+        ("application/pdf", true),
+    ] {
+        let own = json!({"inlineData": {"mimeType": mime, "data": "AAAA"}});
+        let foreign = said("user", json!([{"type": "file", "mediaType": mime, "data": "AAAA"}]));
+        for sent in [[json!({"role": "user", "parts": [own]})], [foreign]] {
+            assert_eq!(asked(&sent, Format::Gemini).unwrap()[0]["parts"][0] == own, is_sent, "{sent:?}");
+            let notes = changes(&shown(&bodies(&sent)), Format::Gemini);
+            assert_eq!(notes.contains(&(1, Change::UnsupportedMedia)), !is_sent, "{sent:?}");
+        }
+    }
+    let pdf =
+        |mime| json!({"role": "user", "parts": [{"inlineData": {"mimeType": mime, "data": "JVBERi0x"}}]});
+    assert_eq!(asked(&[pdf("application/octet-stream")], Format::Gemini).unwrap(), [pdf("application/pdf")]);
+}
+
+#[test]
+fn no_provider_gets_an_archive() {
+    let source = json!({"type": "base64", "media_type": "application/zip", "data": "UEsDBA=="});
+    let url = "data:application/x-zip-compressed;base64,UEsDBA==";
+    for part in [
+        json!({"type": "document", "source": source}),
+        json!({"type": "file", "file": {"filename": "a.zip", "file_data": url}}),
+        json!({"type": "input_file", "filename": "a.zip", "file_data": url}),
+        json!({"type": "input_file", "file_url": "https://example.com/a.tar.gz"}),
+    ] {
+        let bodies = bodies(&[said("user", json!([part]))]);
+        for format in Format::ALL.into_iter().filter(|format| *format != Format::AiSdk) {
+            let notes = changes(&shown(&bodies), format);
+            assert!(notes.contains(&(1, Change::UnsupportedMedia)), "{part} for {}", format.name());
+        }
+    }
+}
+
+#[test]
+fn claude_gets_a_text_file_in_base64_as_text() {
+    let source = json!({"type": "base64", "media_type": "text/csv", "data": STANDARD.encode("a,b")});
+    let sent = [said("user", json!([{"type": "document", "source": source}]))];
+    assert_eq!(asked(&sent, Format::Anthropic).unwrap()[0]["content"][0]["text"], "[file]\na,b");
+}
+
+#[test]
 fn chat_templates_get_one_system_message_and_alternating_roles() {
     let sent = [
         ("system", "A"),
