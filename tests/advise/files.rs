@@ -9,7 +9,7 @@ use std::process::Command;
 use super::{advise, has, passes, path, said};
 
 /// Files for one node and for three, the latter with an archive.
-fn written(nodes: &str) -> tempfile::TempDir {
+pub(super) fn written(nodes: &str) -> tempfile::TempDir {
     let dir = tempfile::tempdir().unwrap();
     let hosts = match nodes {
         "1" => "127.0.0.1",

@@ -15,6 +15,7 @@ mod golden;
 mod load;
 mod mock;
 mod prometheus;
+mod proxy;
 mod refusals;
 mod samples;
 mod scaling;
