@@ -8,7 +8,8 @@
 //! | `rules.rs` | what the provider rejects, for tests |
 //!
 //! Stored messages of all formats have [one reader](super::request::read), since a conversation may mix them
-//! and most differ only in names. The AI SDK adds a `read.rs` for its tool parts.
+//! and most differ only in names. The AI SDK adds a `read.rs` for its tool parts, and files for continued
+//! messages and attempts.
 
 mod ai_sdk;
 mod anthropic;

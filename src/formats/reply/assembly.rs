@@ -71,17 +71,13 @@ impl Assembly<'_> {
     /// Assembles a reply. The cost is linear in the size of its chunks.
     pub fn of<'c>(&self, chunks: impl IntoIterator<Item = &'c str>) -> Assembled {
         let is_known = |chunk: &&str| self.format.accepts(chunk) || Signal::parse(chunk).is_some();
-        let chunks: Vec<&str> = chunks
-            .into_iter()
-            .map(str::trim_ascii)
-            .filter(|chunk| !chunk.is_empty())
-            .filter(is_known)
-            .collect();
+        let chunks: Vec<&str> = chunks.into_iter().map(str::trim_ascii).filter(is_known).collect();
         let (responses, mut progress) = self.responses(&chunks);
         let continued = self.continued.filter(|_| self.format == AI_SDK).and_then(continued_message);
         let stored = continued.as_deref().unwrap_or_default();
 
-        let (mut outputs, mut total, mut invalid, mut count) = (Vec::new(), Report::default(), None, 0);
+        let (mut outputs, mut total, mut invalid) = (Vec::new(), Report::default(), None);
+        let mut count = 0;
         for (at, chunks) in responses.iter().enumerate() {
             let is_last = at + 1 == responses.len();
             let is_interrupted = is_last && progress != Progress::Complete;
@@ -154,7 +150,7 @@ impl Assembly<'_> {
             None => vec![self.text_alone(response.chunks.iter().copied())],
         };
         let (mut kept, mut waiting) = (Vec::new(), 0);
-        for mut draft in drafts.into_iter().take(PARTS_MAX) {
+        for mut draft in drafts {
             if !says_something(&mut draft) {
                 continue;
             }
@@ -181,23 +177,20 @@ impl Assembly<'_> {
     /// Why the reply failed, if it did. What its writer reported takes precedence over the stream.
     fn failure(&self, chunks: &[&str], last_response: &[&str], progress: Progress) -> Option<Failure> {
         let has_failed = self.interrupted == Some("failed");
+        let reported = |chunk: &&str| match Signal::parse(chunk)? {
+            Signal::Error(json) => Some(Failure::reported(json)),
+            Signal::Restart | Signal::Done => None,
+        };
+        let streamed = || {
+            let mut errors = last_response.iter().copied().filter(|chunk| self.format.is_error(chunk));
+            errors.find_map(Failure::read).unwrap_or_else(Failure::unexplained)
+        };
         Some(match progress {
-            Progress::Failed => chunks
-                .iter()
-                .rev()
-                .find_map(|chunk| match Signal::parse(chunk)? {
-                    Signal::Error(json) => Some(Failure::reported(json)),
-                    Signal::Restart | Signal::Done => None,
-                })
-                .unwrap_or_else(|| {
-                    Failure::in_chunks(
-                        last_response.iter().copied().filter(|chunk| self.format.is_error(chunk)),
-                    )
-                }),
+            Progress::Failed => chunks.iter().rev().find_map(reported).unwrap_or_else(streamed),
             Progress::Unfinished if has_failed || self.interrupted.is_none() => {
                 Failure::new("incomplete_stream", "The stream ended before its last chunk.")
             }
-            Progress::Complete if has_failed => Failure::in_chunks([]),
+            Progress::Complete if has_failed => Failure::unexplained(),
             Progress::Unfinished | Progress::Complete => return None,
         })
     }

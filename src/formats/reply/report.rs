@@ -115,7 +115,7 @@ impl Report {
 
     /// Takes the name of the model, as JSON.
     pub(crate) fn set_model(&mut self, model: Option<&str>) {
-        self.model = model.and_then(|json| shortened(json, NAME_BYTES_MAX));
+        self.model = model.and_then(|json| shortened(json, NAME_BYTES_MAX)).or(self.model.take());
     }
 
     /// Adds the next response of the same reply. Usage and sources add up, and the rest is the later one's.
@@ -220,7 +220,7 @@ impl Failure {
         Failure { message: within(message, ERROR_BYTES_MAX), kind: Some(kind.to_owned()), code: None }
     }
 
-    fn unexplained() -> Failure {
+    pub(super) fn unexplained() -> Failure {
         Failure { message: "The model call failed without a message.".to_owned(), kind: None, code: None }
     }
 
@@ -264,11 +264,6 @@ impl Failure {
             Some(_) => Failure { message: within(json, ERROR_BYTES_MAX), kind: None, code: None },
             None => Failure::unexplained(),
         })
-    }
-
-    /// Reads the first of these chunks that explains the failure.
-    pub(super) fn in_chunks<'c>(chunks: impl IntoIterator<Item = &'c str>) -> Failure {
-        chunks.into_iter().find_map(Failure::read).unwrap_or_else(Failure::unexplained)
     }
 }
 

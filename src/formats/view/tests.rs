@@ -67,11 +67,52 @@ fn text_shows_words_and_files_in_their_own_format() {
 fn messages_shows_all_parts_and_metadata() {
     for (format, body) in bodies() {
         let shown = View::Messages.message(&body).unwrap();
+        let [mut seen, mut all] = [&*shown, &body].map(object);
+        let report = seen["metadata"]["reply"].take();
+        assert!(!report.to_string().contains("secret"), "{report}");
+        assert_eq!(report["finish_reason"], all["metadata"]["reply"].take()["finish_reason"]);
         for name in ["role", "parts", "metadata", "tool_call_id", "reasoning_content"] {
-            assert_eq!(object(&shown)[name], object(&body)[name], "{shown}");
+            assert_eq!(seen[name], all[name], "{shown}");
         }
         assert!(format.is_none_or(|format| original(&shown, format).is_some()), "{shown}");
         assert_eq!(View::All.message(&body).unwrap(), body);
+    }
+}
+
+#[test]
+fn a_report_shows_that_a_reply_failed_but_not_the_words_of_its_error() {
+    let source = json!({"url": "u", "title": "t", "citations": [{"start": 0, "end": 1}]});
+    let text = json!({"finish_reason": "error", "sources": [source]});
+    let mut messages = text.clone();
+    messages["provider_finish_reason"] = json!("OTHER");
+    messages["error"] = json!({"type": "overloaded", "code": "529"});
+    let mut all = messages.clone();
+    (all["model"], all["usage"]) = (json!("secret"), json!({"input_tokens": 1}));
+    all["error"]["message"] = json!("secret");
+    let with = |reply| {
+        stored(&json!({"role": "assistant", "content": "Hi", "metadata": {"reply": reply}}).to_string(), None)
+    };
+    for (view, expected) in [(View::Text, &text), (View::Messages, &messages), (View::All, &all)] {
+        assert_eq!(view.report(&all.to_string()).parse::<Value>().unwrap(), *expected);
+        assert_eq!(object(&view.message(&with(&all)).unwrap())["metadata"]["reply"], *expected);
+    }
+    // An application's own field of that name is ordinary metadata.
+    let own = json!({"to": 7, "sources": [source]});
+    let seen = [View::Text, View::Messages]
+        .map(|view| object(&view.message(&with(&own)).unwrap())["metadata"].take());
+    assert_eq!(seen, [json!({}), json!({"reply": own})]);
+}
+
+#[test]
+fn no_view_shows_signals_or_empty_chunks() {
+    let signals = [Signal::Restart, Signal::Done, Signal::Error("\"secret\"")].map(Signal::to_chunk);
+    for (view, format) in [View::Text, View::Messages, View::All]
+        .into_iter()
+        .flat_map(|view| ReplyFormat::ALL.map(|format| (view, format)))
+    {
+        for chunk in signals.iter().map(String::as_str).chain([""]) {
+            assert_eq!(view.chunk(format, chunk), None, "{chunk}");
+        }
     }
 }
 

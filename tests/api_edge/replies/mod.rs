@@ -1,5 +1,6 @@
 //! Streaming replies, and what their tests share.
 
+mod assembly;
 mod frames;
 pub(crate) mod pipes;
 mod reading;

@@ -41,7 +41,7 @@ async fn a_reply_is_appended_once_although_every_request_is_repeated() {
         }
         let event = reply.event(2).await;
         assert_eq!((&event["role"], &event["parts"][0]["text"]), (&json!("assistant"), &json!("abc")));
-        assert_eq!(event["metadata"], json!({"model": "m"}));
+        assert_eq!(event["metadata"], json!({"model": "m", "reply": {"finish_reason": "stop"}}));
         assert_eq!(open().await, json!([]));
     }
 }

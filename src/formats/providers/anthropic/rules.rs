@@ -6,7 +6,8 @@ use crate::formats::providers::rules::{
     Faults, check_reasoning, count, is_blank, is_id, list, only, same, text, turns,
 };
 
-const BLOCKS: [&str; 12] = [
+const BLOCKS: [&str; 13] = [
+    "fallback",
     "text",
     "image",
     "document",

@@ -6,7 +6,7 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-use crate::formats::fields::{content, is_spelling};
+use crate::formats::fields::{content, is_empty, is_spelling};
 use crate::formats::json::{integer, items, string};
 use crate::formats::providers::{Response, Stream};
 use crate::formats::reply::Progress;
@@ -34,7 +34,7 @@ fn first_of(candidates: &str) -> Option<&str> {
 }
 
 fn parts(chunk: &str) -> impl Iterator<Item = &str> {
-    items(candidate(chunk).and_then(|candidate| get(get(candidate, "content")?, "parts")).unwrap_or_default())
+    list(candidate(chunk).and_then(|candidate| get(candidate, "content")).unwrap_or_default(), "parts")
 }
 
 fn list<'a>(json: &'a str, name: &str) -> impl Iterator<Item = &'a str> + use<'a> {
@@ -54,7 +54,8 @@ fn cue(chunk: &str) -> Cue<'_> {
             "error" => has_failed = true,
             "candidates" => {
                 let first = first_of(value).unwrap_or_default();
-                cue.mark = get(first, "content").map_or(Mark::Aside, |_| Mark::Output);
+                let mut fields = list(get(first, "content").unwrap_or_default(), "parts").flat_map(given);
+                cue.mark = if fields.any(|(_, value)| !is_empty(value)) { Mark::Output } else { Mark::Aside };
                 cue.progress = finish_reason(first).map(|_| Progress::Complete);
             }
             _ => {}

@@ -48,14 +48,12 @@ fn assemble(response: &Response<'_>, report: &mut Report) -> Vec<Draft> {
     let mut output: BTreeMap<usize, Item> = BTreeMap::new();
     for chunk in response.chunks {
         let event = kind(chunk);
-        let Some(whole) = field(chunk, &["response"]) else {
-            let at = index(chunk, "output_index");
-            let has_room = output.contains_key(&at) || !is_full(output.len(), || text_delta(chunk).is_some());
-            if event.starts_with("response.") && has_room {
-                output.entry(at).or_default().add(&event, chunk);
-            }
-            continue;
-        };
+        let at = index(chunk, "output_index");
+        let has_room = output.contains_key(&at) || !is_full(output.len(), || text_delta(chunk).is_some());
+        if event.starts_with("response.") && has_room {
+            output.entry(at).or_default().add(&event, chunk);
+        }
+        let Some(whole) = field(chunk, &["response"]) else { continue };
         describe(&event, whole, report);
         let mut all = items(field(whole, &["output"]).unwrap_or_default()).peekable();
         // Some servers repeat nothing here.

@@ -1,10 +1,16 @@
 //! Assembles the streams of `streams.txt`: whole, cut off, damaged and too large.
 
+mod attempts;
+mod calls;
+mod continued;
+mod reports;
+
 use proptest::prelude::*;
 use serde_json::{Value, json};
 
 use super::*;
 use crate::conversation::MAX_PARTS;
+use crate::formats::fields::with_field;
 use crate::formats::intake::Message;
 use crate::formats::providers::rules;
 use crate::formats::request::{Shown, Window, request};
@@ -16,6 +22,8 @@ pub(crate) struct Recorded {
     pub(crate) chunks: Vec<&'static str>,
     /// After how many chunks, how the reply ends, and its messages.
     expected: Vec<(usize, &'static str, &'static str)>,
+    /// The report of the whole stream.
+    report: Option<&'static str>,
 }
 
 pub(crate) fn streams() -> Vec<Recorded> {
@@ -23,14 +31,15 @@ pub(crate) fn streams() -> Vec<Recorded> {
         let mut lines = block.lines().filter(|line| !line.is_empty());
         let name = lines.next().unwrap();
         let format = ReplyFormat::parse(name.split(' ').next().unwrap()).unwrap();
-        let (mut chunks, mut expected) = (Vec::new(), Vec::new());
+        let (mut chunks, mut expected, mut report) = (Vec::new(), Vec::new(), None);
         for line in lines {
-            match line.split_once(' ').filter(|_| !line.starts_with(['{', '"'])) {
+            match line.split_once(' ').filter(|_| !line.starts_with(['{', '"', '!'])) {
+                Some(("report", json)) => report = Some(json),
                 Some((end, messages)) => expected.push((chunks.len(), end, messages)),
                 None => chunks.push(line),
             }
         }
-        Recorded { name, format, chunks, expected }
+        Recorded { name, format, chunks, expected, report }
     };
     include_str!("streams.txt").split("\n== ").skip(1).map(read).collect()
 }
@@ -57,30 +66,34 @@ fn value(json: &str) -> Value {
 }
 
 /// Servers that imitate OpenAI get their reasoning back in their own shape, which OpenAI itself rejects.
-const IMITATIONS: [(&str, &str); 3] = [
+const IMITATIONS: [(&str, &str); 4] = [
+    ("\"thinking_blocks\"", "additional properties are not allowed in messages"),
     ("\"reasoning", "additional properties are not allowed in messages"),
     ("\"thinking\"", "content: invalid parts"),
     ("\"reasoning_text\"", "reasoning item with id not found"),
 ];
 
-/// Checks that every provider accepts the request with these messages between two of the user.
-fn check_next_request(format: ReplyFormat, messages: &[String]) {
+/// The request with these messages between two of the user.
+fn next_request(format: ReplyFormat, messages: &[String], target: Format) -> String {
     let user = stored(r#"{"role":"user","content":"Go on."}"#, None);
     let reply = messages.iter().map(|message| stored(message, format.of_messages()));
     let bodies: Vec<String> = [user.clone()].into_iter().chain(reply).chain([user]).collect();
     let shown = bodies.iter().zip(1..).map(|(body, seq)| Shown { seq, to_seq: None, body: body.as_bytes() });
-    let shown: Vec<_> = shown.collect();
+    let (shown, mut json) = (shown.collect::<Vec<_>>(), Vec::new());
+    request(Window { messages: &shown, rebound: 0, cut_to: None }, target.into()).unwrap().write(&mut json);
+    String::from_utf8(json).unwrap()
+}
+
+/// Checks that every provider accepts the [`next_request`].
+fn check_next_request(format: ReplyFormat, messages: &[String]) {
     for target in Format::ALL {
-        let mut json = Vec::new();
-        request(Window { messages: &shown, rebound: 0, cut_to: None }, target.into())
-            .unwrap()
-            .write(&mut json);
-        let mut broken = rules::broken(target, &serde_json::from_slice(&json).unwrap());
+        let json = next_request(format, messages, target);
+        let mut broken = rules::broken(target, &value(&json));
         if format.of_messages() == Some(target) {
             let is_imitated = |mark: &str| messages.iter().any(|message| message.contains(mark));
             broken.retain(|fault| !IMITATIONS.iter().any(|(mark, rule)| fault == rule && is_imitated(mark)));
         }
-        assert_eq!(broken, [""; 0], "{}: {}", target.name(), String::from_utf8_lossy(&json));
+        assert_eq!(broken, [""; 0], "{}: {json}", target.name());
     }
 }
 
@@ -96,15 +109,41 @@ fn text_in(format: ReplyFormat, messages: &[String]) -> String {
         .collect()
 }
 
+/// The text that a reader shows after these chunks.
+fn text_of_reader(format: ReplyFormat, chunks: &[&str]) -> String {
+    let (mut attempts, mut shown) = (Attempts::new(format), Vec::new());
+    for (chunk, number) in chunks.iter().zip(0..) {
+        if let Some(first) = attempts.see(number, chunk) {
+            shown.retain(|(number, _)| *number < first);
+        }
+        shown.extend(format.text_delta(chunk).map(|delta| (number, value(&delta))));
+    }
+    shown.iter().map(|(_, text)| text.as_str().unwrap()).collect()
+}
+
+/// Assembles a reply that its writer has ended.
+fn completed(format: ReplyFormat, chunks: &[impl ToString]) -> Assembled {
+    let chunks: Vec<String> = chunks.iter().map(ToString::to_string).collect();
+    assembly(format, None).of(chunks.iter().map(String::as_str))
+}
+
 #[test]
 fn streams_add_up_to_their_messages() {
-    for Recorded { name, format, chunks, expected } in streams() {
+    for Recorded { name, format, chunks, expected, .. } in streams() {
         for (count, end, messages) in expected {
             let interrupted = (end != "complete").then_some(end);
             let assembled = assembly(format, interrupted).of(chunks[..count].iter().copied());
             let mut found: Vec<Value> = assembled.messages.iter().map(|message| value(message)).collect();
-            for message in found.iter_mut().filter(|_| interrupted.is_some()) {
-                assert_eq!(message.as_object_mut().unwrap().remove("metadata").unwrap()["interrupted"], end);
+            for message in &mut found {
+                let metadata = message["metadata"].as_object_mut().map(|metadata| {
+                    metadata.remove("reply");
+                    (metadata.remove("interrupted"), metadata.is_empty())
+                });
+                let (status, is_empty) = metadata.unwrap_or((None, true));
+                assert_eq!(status, interrupted.map(Value::from), "{name}, after {count} chunks");
+                if is_empty || interrupted.is_some() {
+                    message.as_object_mut().unwrap().remove("metadata");
+                }
             }
             assert_eq!(Value::from(found), value(messages), "{name}, after {count} chunks");
             match end {
@@ -126,11 +165,9 @@ fn a_reply_that_stops_at_any_chunk_keeps_its_text_and_allows_the_next_request() 
         streams().into_iter().filter(|s| s.format != ReplyFormat::Text)
     {
         for count in 0..=chunks.len() {
-            let so_far = chunks[..count].iter().copied();
-            let messages = assembly(format, Some("stopped")).of(so_far.clone()).messages;
+            let messages = assembly(format, Some("stopped")).of(chunks[..count].iter().copied()).messages;
             check_next_request(format, &messages);
-            let deltas = so_far.filter_map(|chunk| format.text_delta(chunk));
-            let text: String = deltas.map(|delta| value(&delta).as_str().unwrap().to_owned()).collect();
+            let text = text_of_reader(format, &chunks[..count]);
             assert_eq!(text_in(format, &messages), text, "{name}, after {count} chunks");
         }
     }
@@ -152,13 +189,17 @@ fn a_reply_is_cut_to_any_size_and_its_text_goes_last() {
         let whole = within(usize::MAX).messages;
         for max_bytes in (0..bytes(&whole)).step_by(97) {
             let cut = within(max_bytes);
-            assert!(cut.is_cut && bytes(&cut.messages) <= max_bytes, "{name}, {max_bytes}: {cut:?}");
-            assert!(
-                cut.messages.iter().all(|message| value(message)["metadata"]["interrupted"] == "too_large")
-            );
+            assert!(bytes(&cut.messages) <= max_bytes, "{name}, {max_bytes}: {cut:?}");
+            // It may be enough to abridge the report.
+            let content = |messages: &[String]| -> Vec<_> {
+                messages.iter().map(|message| with_field(message, &["metadata", "reply"], None)).collect()
+            };
+            assert_eq!(cut.is_cut, content(&cut.messages) != content(&whole), "{name}, {max_bytes}");
+            let is_marked = |message: &String| value(message)["metadata"]["interrupted"] == "too_large";
+            assert!(cut.messages.iter().all(|message| is_marked(message) == cut.is_cut));
             let (text, all) = (text_in(format, &cut.messages), text_in(format, &whole));
             assert!(all.starts_with(&text), "{name}, {max_bytes}: {text}");
-            assert!(text == all || text.len() * 3 + 400 > max_bytes, "{name}, {max_bytes}: {cut:?}");
+            assert!(text == all || text.len() * 3 + 600 > max_bytes, "{name}, {max_bytes}: {cut:?}");
             check_next_request(format, &cut.messages);
         }
     }
@@ -166,13 +207,15 @@ fn a_reply_is_cut_to_any_size_and_its_text_goes_last() {
 
 #[test]
 fn too_many_parts_or_items_are_cut() {
-    let data = vec![r#"{"type":"data-n","data":1}"#; 2 * MAX_PARTS];
-    let chunks = data.into_iter().chain([r#"{"type":"text-delta","id":"0","delta":"Hi"}"#]);
+    let data = vec![r#"{"type":"data-n","data":1}"#; 10 * MAX_PARTS];
+    let call = r#"{"type":"tool-input-available","toolCallId":"a","toolName":"pay","input":{}}"#;
+    let chunks = data.into_iter().chain([call, r#"{"type":"text-delta","id":"0","delta":"Hi"}"#]);
     let cut = assembly(ReplyFormat::Of(Format::AiSdk), None).of(chunks);
     let parts = value(&cut.messages[0])["parts"].as_array().unwrap().clone();
     assert_eq!((cut.is_cut, parts.len(), &parts[MAX_PARTS - 1]["text"]), (true, MAX_PARTS, &json!("Hi")));
+    assert_eq!(parts[MAX_PARTS - 2]["type"], "tool-pay");
 
-    let mut output = vec![json!({"type": "web_search_call"}); 200];
+    let mut output = vec![json!({"type": "web_search_call"}); 5 * MAX_PARTS];
     output.push(
         json!({"type": "message", "role": "assistant", "content": [{"type": "output_text", "text": "Hi"}]}),
     );
@@ -194,32 +237,10 @@ fn metadata_is_merged_and_numbers_keep_their_digits() {
         metadata: Some(r#"{"by":null}"#),
         ..assembly(ReplyFormat::Of(Format::AiSdk), Some("stopped"))
     };
-    let metadata = r#"{"by":null,"n":1.50,"interrupted":"stopped"}"#;
+    let metadata = r#"{"by":null,"n":1.50,"interrupted":"stopped","reply":{"finish_reason":"interrupted"}}"#;
     let expected =
         format!(r#"{{"id":"reply","role":"assistant","metadata":{metadata},"parts":[{}]}}"#, chunks[1]);
     assert_eq!(assembly.of(chunks).messages, [expected]);
-}
-
-#[test]
-fn the_chunks_for_a_continuation_rebuild_the_message() {
-    let format = ReplyFormat::Of(Format::AiSdk);
-    for Recorded { name, chunks, .. } in streams().into_iter().filter(|stream| stream.format == format) {
-        for count in 0..=chunks.len() {
-            for message in assembly(format, Some("stopped")).of(chunks[..count].iter().copied()).messages {
-                let rebuilding = rebuilding_chunks(&stored(&message, Some(Format::AiSdk))).unwrap();
-                let again = Assembly { id: "other", ..assembly(format, Some("stopped")) };
-                let again = again.of(rebuilding.iter().map(String::as_str)).messages;
-                assert_eq!(value(&again[0]), value(&message), "{name}, after {count} chunks");
-                assert!(!rebuilding[0].contains("interrupted"));
-                // A browser would run such a tool again.
-                let runs = rebuilding.iter().filter(|chunk| chunk.contains("tool-input-available")).count();
-                assert_eq!(runs, message.matches("input-available").count());
-            }
-        }
-    }
-    for other in [r#"{"id":"m","role":"user","parts":[]}"#, r#"{"role":"assistant","content":"Hi"}"#] {
-        assert_eq!(rebuilding_chunks(&stored(other, Some(Format::AiSdk))), None);
-    }
 }
 
 #[test]
@@ -271,6 +292,7 @@ proptest! {
             chunks.insert(to.index(chunks.len()), chunk.to_string());
         }
         let assembled = assembly(*format, interrupted.then_some("stopped")).of(chunks.iter().map(String::as_str));
+        prop_assert!(value(&assembled.report)["finish_reason"].is_string());
         for message in &assembled.messages {
             let body = stored(message, format.of_messages());
             value(&format!("{{{body}}}"));
