@@ -40,7 +40,10 @@ pub(super) fn says_something(message: &mut Draft) -> bool {
             || part.kind() == "step-start"
             || part.get("text") == Some("\"\"") && is_text(part) && !is_signed
     };
+    // Claude may answer with an empty text. Its response still has a model and a usage.
+    let is_deliberate = message.get("stop_reason") == Some(r#""end_turn""#) && message.has("content");
     is_item(message)
+        || is_deliberate
         || SAID_BESIDE.iter().any(|name| message.has(name))
         || message.fields().filter(|(name, _)| PARTS.contains(name)).any(|(_, parts)| {
             if parts.is_list() { !parts.list().iter().all(is_void) } else { !parts.is_empty() }

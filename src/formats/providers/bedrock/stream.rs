@@ -108,6 +108,10 @@ impl Block {
             // The token limit stops a block too.
             let is_confirmed = !is_last || ending.confirms_last_call(!input.is_empty());
             return (ending.is_natural() || has_stopped && is_confirmed).then_some(draft);
+        } else if draft.has("toolResult") && !ending.is_natural() {
+            // The result of a tool that the provider runs is cut like a call.
+            let has_content = draft.at("toolResult").has("content");
+            return (has_stopped && (!is_last || ending.confirms_last_call(has_content))).then_some(draft);
         } else if draft.has("reasoningContent") {
             let reasoning = draft.at("reasoningContent");
             if reasoning.has("reasoningText") {

@@ -204,7 +204,7 @@ impl<'c> Reply<'c> {
                 items(value).for_each(|part| add_part(&mut self.parts, part));
             }
             "content" if !self.parts.is_empty() => self.add_text(value),
-            _ if is_joined(name) || value.starts_with(['{', '[']) => {
+            _ if is_joined(name) || name == "name" || value.starts_with(['{', '[']) => {
                 merge(self.message.at(name), name, value, 0)
             }
             // The rest describes the chunk, as Groq's `channel` and Mistral's `index` do.
