@@ -94,6 +94,39 @@ async fn erasure_and_expiry_use_half_of_the_reserve() {
     assert_eq!(client.log("kept").await.len(), 1);
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn an_open_reply_prevents_neither_expiry_nor_erasure() {
+    let dir = test_dir();
+    let Some(disk) = SmallDisk::mount(&dir.path().join("disk"), DISK_BYTES) else { return };
+    let node = small_node(&dir)
+        .with_data_dir(&disk.path().join("data"))
+        .with_env("FASTPACA_DISK_RESERVE_BYTES", (DISK_BYTES / 2).to_string());
+    let process = node.start().unwrap();
+    let client = Client::of(&process);
+    for (id, seconds) in [("kept", 3_600), ("erased", 3_600), ("brief", 4)] {
+        let path = format!("/v1/conversations/{id}");
+        client.put(&path, &json!({"expires_in_seconds": seconds})).await.expect(201);
+        let begun =
+            client.put(&format!("{path}/replies/r"), &json!({"format": "text", "idle_seconds": 5})).await;
+        let chunks = format!(
+            "{path}/replies/r/chunks?from=0&writer={}",
+            begun.expect(201)["writer"].as_str().unwrap()
+        );
+        client.post(&chunks, &json!({"chunks": ["half an answer"]})).await.expect(200);
+    }
+    let filler = disk.path().join("filler");
+    fs::write(&filler, vec![0; (disk.free_bytes() - DISK_BYTES * 3 / 8) as usize]).unwrap();
+    client.readiness_becomes(200, "degraded").await;
+    client.request(Method::DELETE, "/v1/conversations/erased?erase=true", None).await.unwrap().expect(202);
+    client.ask_until(Method::GET, "/v1/conversations/brief", None, |answer| answer.status == 404).await;
+
+    // A conversation that has time left keeps the text of its reply.
+    fs::remove_file(&filler).unwrap();
+    let stop = "/v1/conversations/kept/replies/r/stop";
+    client.ask_until(Method::POST, stop, Some(&json!({})), |answer| answer.status == 200).await;
+    assert_eq!(text_of(&client.log("kept").await[0]), "half an answer");
+}
+
 /// Appends fill the disk themselves. The refusal names the reason, and no acknowledged event is lost.
 #[tokio::test(flavor = "multi_thread")]
 async fn filled_by_its_own_appends() {

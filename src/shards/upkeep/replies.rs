@@ -3,6 +3,8 @@
 //!
 //! Silence is measured on this node's own clock, from when it first saw the writer's last entry. So a new
 //! leader waits a whole idle period, and so does one that could not take chunks for a while.
+//!
+//! On a full disk no reply can go on or end. A conversation then no longer waits for its replies to expire.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Weak};
@@ -13,7 +15,7 @@ use tokio::time::Instant;
 use tracing::{debug, warn};
 
 use crate::clock::now_ms;
-use crate::conversation::{Chunks, ConversationId, ReplyInfo, ReplyNeed, ReplyStep};
+use crate::conversation::{Action, Chunks, ConversationId, Guard, Outcome, ReplyInfo, ReplyNeed, ReplyStep};
 use crate::peer::Beats;
 use crate::shards::blocking::run_blocking;
 use crate::shards::handle::{Shards, ShardsState};
@@ -46,14 +48,19 @@ enum Job {
 
 /// Runs until the shards are dropped.
 pub(in crate::shards) async fn tend_replies(shards: Weak<ShardsState>, beats: Beats) {
-    let mut seen = Seen::new();
+    let (mut seen, mut full_since) = (Seen::new(), None);
     loop {
         beats.wait(LOOK_INTERVAL).await;
         let Some(shards) = shards.upgrade().map(Shards) else { return };
-        let due = shards.due_replies().await.unwrap_or_else(|error| {
+        let mut due = shards.due_replies().await.unwrap_or_else(|error| {
             warn!(event = "reply_upkeep_failed", %error);
             Vec::new()
         });
+        let is_full = shards.attached().is_ok_and(|attached| !attached.local.has_space());
+        full_since = is_full.then(|| full_since.unwrap_or_else(Instant::now));
+        if let Some(since) = full_since {
+            shards.expire_stalled(std::mem::take(&mut due), since.elapsed()).await;
+        }
         let jobs = plan(due, &mut seen, Instant::now());
         let shards = &shards;
         let work = stream::iter(jobs).for_each_concurrent(AT_ONCE_MAX, |(due, job)| async move {
@@ -100,7 +107,7 @@ fn plan(due: Vec<Due>, seen: &mut Seen, now: Instant) -> Vec<(Due, Job)> {
 }
 
 impl Shards {
-    /// The replies that need something, in the groups that can take writes here.
+    /// The replies that need something, in the groups that are led here and can commit.
     async fn due_replies(&self) -> Result<Vec<Due>, ReadError> {
         let Ok(attached) = self.attached() else { return Ok(Vec::new()) };
         // With a wrong clock, only what needs no date is done.
@@ -109,7 +116,6 @@ impl Shards {
         replicas.retain(|replica| {
             replica.store().may_have_due_replies(now_ms) && attached.leads(replica) && replica.has_majority()
         });
-        let takes_writes = !self.refuses_writes() && attached.local.has_space();
         let due = if replicas.is_empty() {
             Vec::new()
         } else {
@@ -117,7 +123,40 @@ impl Shards {
         };
         let open = due.iter().filter(|due| due.reply.end.is_none()).count();
         attached.metrics().replies_open.set(open as i64);
-        Ok(if takes_writes { due } else { Vec::new() })
+        Ok(if self.refuses_writes() { Vec::new() } else { due })
+    }
+
+    /// Expires the overdue conversations whose replies have all been stalled for their idle time. Appending
+    /// their text first would use up the reserve that erasures need.
+    async fn expire_stalled(&self, due: Vec<Due>, stalled_for: Duration) {
+        let mut idle_seconds = HashMap::new();
+        for Due { group, id, reply, .. } in due.into_iter().filter(|due| due.reply.end.is_none()) {
+            let longest = idle_seconds.entry((group, id)).or_insert(reply.idle_seconds);
+            *longest = reply.idle_seconds.max(*longest);
+        }
+        idle_seconds.retain(|_, seconds| stalled_for.as_secs() >= u64::from(*seconds));
+        let expire = |(group, id)| async move {
+            // What fails is found again by the next look.
+            if let Err(error) = self.expire_if_overdue(group, id).await {
+                debug!(event = "reply_upkeep_deferred", %error);
+            }
+        };
+        stream::iter(idle_seconds.into_keys()).for_each_concurrent(AT_ONCE_MAX, expire).await;
+    }
+
+    async fn expire_if_overdue(&self, group: u16, id: ConversationId) -> Result<(), ReplyError> {
+        let attached = self.attached().map_err(ReadError::from)?;
+        let replica = attached.local.replica(group).filter(|_| !attached.local.has_wrong_clock());
+        let (Some(replica), read_id) = (replica, id.clone()) else { return Ok(()) };
+        let read = move || replica.store().read(&read_id, |c, _| Some((c.expiry()?.due_ms, c.version())));
+        let expiry = run_blocking(read).await?.flatten();
+        let Some((_, version)) = expiry.filter(|(due_ms, _)| *due_ms <= now_ms()) else { return Ok(()) };
+        // Whatever moves the expiry makes a new version.
+        let guard = Guard { version: Some(version), ..Guard::default() };
+        if let Outcome::Erased { .. } = self.propose_if(&id, guard, Action::Expire).await? {
+            attached.metrics().expired_conversations_total.inc();
+        }
+        Ok(())
     }
 
     async fn tend(&self, id: &ConversationId, reply: ReplyInfo, job: Job) -> Result<(), ReplyError> {
