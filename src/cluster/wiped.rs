@@ -11,7 +11,7 @@ use super::settings::NodeParts;
 use super::state::NodeId;
 use crate::peer::Peers;
 use crate::raft::Node;
-use crate::shards::{AskMembers, LinkStatus, MemberReports, Unavailable, rounded};
+use crate::shards::{AskMembers, LinkStatus, MemberReports, Shards, Unavailable, rounded};
 use crate::store::WipeReport;
 
 /// Asks the members, and reports for this one.
@@ -19,16 +19,21 @@ pub(super) struct Wiped {
     me: NodeId,
     node: Arc<Node>,
     peers: Peers,
+    shards: Shards,
     known: Arc<KnownState>,
 }
 
 impl Wiped {
     pub(super) fn new(me: NodeId, parts: &NodeParts, known: &Arc<KnownState>) -> Wiped {
-        Wiped { me, node: parts.node.clone(), peers: parts.peers.clone(), known: known.clone() }
+        let NodeParts { node, peers, shards, .. } = parts.clone();
+        Wiped { me, node, peers, shards, known: known.clone() }
     }
 
     pub(super) fn own(&self) -> WipeReport {
-        self.node.wipe_report()
+        WipeReport {
+            forking_ms: Some(self.shards.forking_for().as_millis() as u64),
+            ..self.node.wipe_report()
+        }
     }
 
     async fn gather(&self) -> Result<MemberReports, Unavailable> {

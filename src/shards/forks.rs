@@ -9,6 +9,10 @@
 //!
 //! Neither of the two groups gets the id of the other conversation (see [`Borrower`]).
 
+use std::time::Duration;
+
+use tokio::time::Instant;
+
 use super::routing::placement::group_of;
 use super::types::question::{Answer, Question};
 use super::{Consistency, ReadError, ReadOptions, Shards, Unanswered, WriteError};
@@ -25,12 +29,40 @@ pub enum ForkError {
     Write(#[from] WriteError),
 }
 
+/// Counts a request for a fork as unfinished until this is dropped.
+struct Forking<'a> {
+    shards: &'a Shards,
+    since: Instant,
+}
+
+impl Forking<'_> {
+    fn begin(shards: &Shards) -> Forking<'_> {
+        let since = Instant::now();
+        shards.0.forking.lock().push(since);
+        Forking { shards, since }
+    }
+}
+
+impl Drop for Forking<'_> {
+    fn drop(&mut self) {
+        let mut forking = self.shards.0.forking.lock();
+        if let Some(at) = forking.iter().position(|since| *since == self.since) {
+            forking.swap_remove(at);
+        }
+    }
+}
+
 impl Shards {
+    /// The age of the oldest unfinished request for a fork on this node. A pin that is older was not made by
+    /// any of them.
+    pub fn forking_for(&self) -> Duration {
+        self.0.forking.lock().iter().min().map_or(Duration::ZERO, Instant::elapsed)
+    }
+
     /// Creates `id` as a copy of the first `at_seq` events of `source`, if it is as `guard` requires it. The
     /// reply is that to a `Put`, or a refusal of one of the two conversations.
     ///
-    /// Goes on if the caller gives up. Otherwise the source would wait some minutes for a fork that never
-    /// comes.
+    /// Goes on if the caller gives up. Otherwise the source would wait for a fork that never comes.
     pub async fn fork(
         &self,
         id: &ConversationId,
@@ -54,6 +86,7 @@ impl Shards {
         source: &ConversationId,
         at_seq: u64,
     ) -> Result<Outcome, ForkError> {
+        let _unfinished = Forking::begin(self);
         self.require_protocol(KNOWS_LOANS).await.map_err(WriteError::from)?;
         let fork = Borrower::In(group_of(id));
         let lent = self.propose(source, Action::Lend { fork: fork.clone(), at_seq }).await?;

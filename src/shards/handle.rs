@@ -45,6 +45,8 @@ pub(super) struct ShardsState {
     pub served: ServedLimits,
     pub protocol: RequiredProtocol,
     pub erasing: ErasureUpkeep,
+    /// When each unfinished request for a fork began.
+    pub forking: Mutex<Vec<Instant>>,
     pub assembly: Assembly,
     pub request_timeout: Duration,
     /// An operator has told this node, the only one of its cluster, to take no more writes.
@@ -79,6 +81,7 @@ impl Shards {
             served: ServedLimits::new(),
             protocol: RequiredProtocol::default(),
             erasing: ErasureUpkeep::default(),
+            forking: Mutex::default(),
             assembly: Assembly::default(),
             request_timeout,
             refuses_writes: AtomicBool::new(false),

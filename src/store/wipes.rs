@@ -85,6 +85,10 @@ pub struct WipeReport {
     pub due_at: Option<u64>,
     /// What the wipe under way waits for.
     pub waits_for: Option<String>,
+    /// The age of the node's oldest unfinished request for a fork, which may still need an erased source.
+    /// 0 if it has none. Older nodes do not say.
+    #[serde(default)]
+    pub forking_ms: Option<u64>,
 }
 
 impl WipeReport {
@@ -194,6 +198,7 @@ impl Wipes {
             removed: removed.keys().copied().collect(),
             due_at,
             waits_for: state.waits_for.clone(),
+            forking_ms: None,
         }
     }
 

@@ -18,7 +18,8 @@ use crate::peer::{KNOWS_LIVES, KNOWS_LOANS};
 use crate::shards::remote::transport::Method;
 use crate::shards::routing::local::LocalReplica;
 use crate::shards::routing::placement::group_of;
-use crate::shards::{RequireProtocol, Unavailable};
+use crate::shards::{AskMembers, MemberReports, RequireProtocol, Shards, Unavailable};
+use crate::store::WipeReport;
 
 const NODES: u128 = 4;
 const EVENTS: u64 = 5;
@@ -294,6 +295,63 @@ async fn an_erased_source_is_freed_in_the_end_if_its_fork_never_comes() {
     assert_eq!(family.loans(), 0);
     cluster.create(source).await;
     assert!(family.bodies(1, source).await.is_empty());
+}
+
+/// Reports for the nodes of a cluster, of which one may be unreachable.
+struct Members {
+    nodes: Vec<Shards>,
+    is_one_down: AtomicBool,
+}
+
+impl Members {
+    fn of(cluster: &Cluster) -> Arc<Members> {
+        let members = Arc::new(Members { nodes: cluster.nodes.clone(), is_one_down: AtomicBool::new(false) });
+        cluster.nodes.iter().for_each(|node| node.ask_members_by(members.clone()));
+        members
+    }
+}
+
+impl AskMembers for Members {
+    fn wiped(&self) -> BoxFuture<'_, Result<MemberReports, Unavailable>> {
+        let forking = self.nodes.iter().map(|node| Some(node.forking_for().as_millis() as u64));
+        let up = forking.map(|forking_ms| Ok(WipeReport { forking_ms, ..WipeReport::default() }));
+        let down = self.is_one_down.load(Ordering::Relaxed).then(|| Err("out of reach".to_owned()));
+        let reports = up.chain(down).map(|report| (String::new(), report)).collect();
+        Box::pin(async { Ok(MemberReports { reports, removed: Vec::new() }) })
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_pin_without_a_fork_is_released_soon_after_all_members_are_back() {
+    let family = Family::new().await;
+    let Family { cluster, source, fork } = &family;
+    let members = Members::of(cluster);
+    members.is_one_down.store(true, Ordering::Relaxed);
+    let lend = Action::Lend { fork: Borrower::In(group_of(fork)), at_seq: EVENTS };
+    cluster.node(1).propose(source, lend).await.unwrap();
+    cluster.node(1).propose(source, Action::Erase).await.unwrap();
+    sleep(Duration::from_secs(20)).await;
+    assert_eq!(family.loans(), 1, "the unreachable member may be creating the fork");
+    members.is_one_down.store(false, Ordering::Relaxed);
+    sleep(Duration::from_secs(6)).await;
+    assert_eq!(family.loans(), 0);
+    cluster.create(source).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_pin_stays_for_a_member_that_is_slow_to_create_the_fork() {
+    let family = Family::new().await;
+    let expected = family.bodies(1, &family.source).await;
+    Members::of(&family.cluster);
+    family.cluster.net.held.send_replace(Some(Method::ForwardWrite));
+    let slow = async {
+        sleep(Duration::from_secs(9)).await;
+        family.cluster.net.held.send_replace(None);
+    };
+    let (forked, ()) = tokio::join!(family.fork(1, EVENTS), slow);
+    assert!(matches!(forked, Outcome::Settled { created: true, .. }), "{forked:?}");
+    timeout(Duration::from_secs(5), family.copy()).await.expect("the source is still pinned");
+    family.check_bodies(&expected).await;
 }
 
 #[tokio::test(start_paused = true)]

@@ -5,6 +5,9 @@
 //! The loans are in the source's record, and the fork says itself what it lacks. So a new leader goes on
 //! where the old one was stopped, and it does no harm if two of them copy at the same time.
 //!
+//! A node that dies between pinning the source and creating the fork leaves a pin without a fork. That pin is
+//! released once all members confirm that they are not creating the fork, or else after a long timeout.
+//!
 //! While any group on this node has loans, the node looks for them every 100 ms. That includes groups that
 //! another node leads, since this one may become their leader. Without loans it waits until the store tells
 //! of a new one.
@@ -20,9 +23,11 @@ use tokio::task::{JoinHandle, spawn_blocking};
 use tokio::time::{Instant, sleep};
 use tracing::warn;
 
+use crate::clock::now_ms;
 use crate::conversation::{
     Action, Borrower, Conversation, ConversationId, EVENT_RUN, EventRange, Fill, FillPart, ForkSource,
-    HistoryError, Loan, Outcome, Records, Refusal, Uncopied, place_of_fork, plan_events,
+    HistoryError, Loan, Outcome, OverdueConversations, Records, Refusal, Uncopied, place_of_fork,
+    plan_events,
 };
 use crate::formats::erased::stand_in;
 use crate::logging::Retried;
@@ -57,6 +62,10 @@ const BODIES_BYTES: u64 = 256 << 10;
 const BYTES_PER_SECOND: u64 = 32 << 20;
 /// The command that creates a fork is no longer on its way once its loan is this many request timeouts old.
 const CREATION_TIMEOUTS: u32 = 6;
+/// The members are asked about a pin without a fork once it is this old.
+const ASK_AFTER: Duration = Duration::from_secs(2);
+/// Time for a command to reach the log of a running leader, after its sender has died or given up.
+const IN_TRANSIT: Duration = Duration::from_secs(5);
 
 /// A fork that is to be copied.
 #[derive(Clone, PartialEq, Eq, Hash)]
@@ -158,14 +167,33 @@ impl Shards {
     /// Copies until the fork has everything, and ends the loan. Returns false if the fork may still be
     /// created. `since` is when the loan was first seen.
     async fn copy(&self, lent: &Lent, since: Instant, pace: &Pace) -> Result<bool, ForkError> {
-        let has_all = match self.find_fork(lent).await? {
-            Some(fork) => self.fill(&fork, lent, pace).await?,
-            None => false,
-        };
-        if !has_all && since.elapsed() < self.0.request_timeout * CREATION_TIMEOUTS {
-            return Ok(false);
+        let is_done = self.fill_if_created(lent, pace).await?;
+        if !is_done && since.elapsed() < self.0.request_timeout * CREATION_TIMEOUTS {
+            if !self.settle_creation(lent, since.elapsed()).await? {
+                return Ok(false);
+            }
+            self.fill_if_created(lent, pace).await?;
         }
         self.apply_to(&lent.id, Action::Repay(lent.loan.clone())).await?;
+        Ok(true)
+    }
+
+    /// Returns true if the fork either exists by now or never will. `age` is the least age of its pin.
+    async fn settle_creation(&self, lent: &Lent, age: Duration) -> Result<bool, ForkError> {
+        let Borrower::In(group) = lent.loan.fork else { return Ok(false) };
+        if age < ASK_AFTER {
+            return Ok(false);
+        }
+        let Ok(members) = self.0.erasing.members().await else { return Ok(false) };
+        // The request for the fork began before its pin. Half of the age allows for clocks that drift.
+        let is_younger = |ms| Duration::from_millis(ms) < age / 2;
+        let mut reports = members.reports.iter().map(|(_, report)| report.as_ref().ok()?.forking_ms);
+        if !reports.all(|forking_ms| forking_ms.is_some_and(is_younger)) {
+            return Ok(false);
+        }
+        sleep(IN_TRANSIT).await;
+        // An entry without effect. Once it is applied, any earlier one is applied too, or lost for good.
+        self.end(group, OverdueConversations::new(now_ms(), Vec::new())).await?;
         Ok(true)
     }
 
@@ -180,11 +208,12 @@ impl Shards {
     }
 
     /// Copies until the fork has everything. Returns false if there is no such fork.
-    async fn fill(&self, fork: &ConversationId, lent: &Lent, pace: &Pace) -> Result<bool, ForkError> {
+    async fn fill_if_created(&self, lent: &Lent, pace: &Pace) -> Result<bool, ForkError> {
+        let Some(fork) = self.find_fork(lent).await? else { return Ok(false) };
         let mut part = FillPart::Nothing;
         loop {
             let fill = Fill { source: lent.source.clone(), part };
-            let uncopied = match self.apply_to(fork, Action::Fill(fill)).await? {
+            let uncopied = match self.apply_to(&fork, Action::Fill(fill)).await? {
                 Outcome::Filled(Uncopied::NOTHING) => return Ok(true),
                 Outcome::Filled(uncopied) => uncopied,
                 // If the id has another conversation, that may be erased, and only stay for its own forks.
