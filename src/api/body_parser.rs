@@ -135,6 +135,13 @@ impl Counter<'_> {
             tokens,
             tool: part.facts.tool,
         }));
+        for (part, (tokens, marker_tokens)) in parts.iter_mut().zip(message.part_tokens) {
+            part.tokens = tokens;
+            // A restore tells calls from other parts by whether their marker has tokens.
+            if part.marker_tokens > 0 && marker_tokens > 0 {
+                part.marker_tokens = marker_tokens;
+            }
+        }
         NewMessage { body, token_count: measured.total, role, parts }
     }
 }

@@ -2,12 +2,13 @@
 //! The first that fails is the answer.
 
 use axum::extract::{FromRequest, FromRequestParts, Request};
+use http::Uri;
 use http::request::Parts as Head;
 
 use super::error::ApiError;
 use super::scope::Scope;
 use super::transport::body::{Received, content_length};
-use super::transport::limits::{BATCH_SETTING, BODY_SETTING};
+use super::transport::limits::{BATCH_SETTING, BODY_SETTING, Limits};
 use super::wire::media_type;
 use super::wire::query::{FromQuery, Query, whole_number};
 use crate::conversation::{ConversationId, InvalidId, MAX_ID_BYTES};
@@ -38,6 +39,9 @@ pub(crate) struct AcceptsJson;
 
 /// A JSON body of ordinary size.
 pub(crate) struct JsonBody(pub Received);
+
+/// The size limit for each message of a [`BatchBody`].
+pub(crate) struct MessageBytes(pub usize);
 
 /// A JSON body that may carry a batch.
 pub(crate) struct BatchBody(pub Received);
@@ -138,12 +142,22 @@ impl FromRequest<Scope> for BatchBody {
 
     async fn from_request(request: Request, scope: &Scope) -> Result<BatchBody, ApiError> {
         let (head, body) = request.into_parts();
-        let app = &scope.app;
-        app.bodies
-            .receive(&head.headers, body, app.limits.batch_bytes, Some(BATCH_SETTING))
-            .await
-            .map(BatchBody)
+        let bytes_max = limits(&head.uri, scope)?.batch_bytes;
+        scope.app.bodies.receive(&head.headers, body, bytes_max, Some(BATCH_SETTING)).await.map(BatchBody)
     }
+}
+
+impl FromRequestParts<Scope> for MessageBytes {
+    type Rejection = ApiError;
+
+    async fn from_request_parts(head: &mut Head, scope: &Scope) -> Result<MessageBytes, ApiError> {
+        Ok(MessageBytes(limits(&head.uri, scope)?.body_bytes))
+    }
+}
+
+fn limits(uri: &Uri, scope: &Scope) -> Result<Limits, ApiError> {
+    let limits = scope.app.limits;
+    Ok(if Query::new(uri.query()).is_for_copy()? { limits.for_copies() } else { limits })
 }
 
 impl FromRequest<Scope> for PacedBody {

@@ -44,8 +44,8 @@ pub use record::edits::LogEdit;
 pub use record::event_ids::{EventId, EventIds};
 pub use record::idempotency::{IdempotencyIndex, IdempotencyRecord, KEPT_KEYS, KEPT_MS, MAX_KEYS};
 pub use record::log::{
-    EventRange, StreamedVersion, Version, VersionKind, changes_after, plan_events, plan_events_without,
-    version_after_event, versions_from,
+    EventRange, StreamedVersion, Version, VersionKind, changes_after, part_tokens, plan_events,
+    plan_events_without, version_after_event, versions_from,
 };
 pub use record::metadata::member_texts;
 pub use record::outline::{Outline, STRETCH_RUNS};

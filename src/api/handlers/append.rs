@@ -13,7 +13,7 @@ use utoipa::ToSchema;
 use crate::api::body_parser::Counter;
 use crate::api::dialect::Dialect;
 use crate::api::error::ApiError;
-use crate::api::extract::{AcceptsJson, Id, PacedBody};
+use crate::api::extract::{AcceptsJson, Id, MessageBytes, PacedBody};
 use crate::api::mixed_cluster;
 use crate::api::openapi::{Operation, body, describe, schema};
 use crate::api::precondition::{self, Preconditions};
@@ -82,9 +82,10 @@ pub(crate) async fn append(
     Id(id): Id,
     _: AcceptsJson,
     conditions: Preconditions,
+    MessageBytes(one_bytes_max): MessageBytes,
     PacedBody(mut body): PacedBody,
 ) -> Result<Response, ApiError> {
-    let (messages, options) = parse(&scope, &body).await?;
+    let (messages, options) = parse(&scope, &body, one_bytes_max).await?;
     // The messages are copies. They take over the body's share of the memory limit.
     body.bytes = Bytes::new();
     scope.app.uploads.admit(&messages).await?;
@@ -121,6 +122,7 @@ pub(crate) fn append_doc(dialect: Dialect) -> Operation {
     describe(&format!("append_{}", dialect.events()), &format!("Append one {0} or a batch", dialect.event()))
         .id()
         .guarded()
+        .takes_copies()
         .takes(dialect.pick(body::<schema::AppendEvents>(), body::<schema::AppendMessages>()), true)
         .answers(201, "Appended.", body::<Appended>())
         .answers(
@@ -131,8 +133,12 @@ pub(crate) fn append_doc(dialect: Dialect) -> Operation {
         .fails(&[400, 404, 408, 409, 413, 415])
 }
 
-async fn parse(scope: &Scope, body: &Received) -> Result<(Vec<NewMessage>, AppendOptions), ApiError> {
-    let (dialect, one_bytes_max) = (scope.dialect, scope.app.limits.body_bytes);
+async fn parse(
+    scope: &Scope,
+    body: &Received,
+    one_bytes_max: usize,
+) -> Result<(Vec<NewMessage>, AppendOptions), ApiError> {
+    let dialect = scope.dialect;
     let read = move |bytes: &[u8], counter: &Counter<'_>| {
         let request::Append { messages, estimator, options } =
             request::Append::parse(bytes, dialect, one_bytes_max)?;

@@ -10,7 +10,7 @@ use super::event::only;
 use crate::api::body_parser::Counter;
 use crate::api::dialect::Dialect;
 use crate::api::error::ApiError;
-use crate::api::extract::{AcceptsJson, BatchBody, Id};
+use crate::api::extract::{AcceptsJson, BatchBody, Id, MessageBytes};
 use crate::api::openapi::{Operation, body, describe, schema};
 use crate::api::precondition::{self, Preconditions};
 use crate::api::scope::Scope;
@@ -33,10 +33,11 @@ pub(crate) async fn compact(
     Id(id): Id,
     _: AcceptsJson,
     conditions: Preconditions,
+    MessageBytes(one_bytes_max): MessageBytes,
     BatchBody(body): BatchBody,
 ) -> Result<Response, ApiError> {
     let expected = conditions.expected_version(&scope, &id).await?;
-    match parse(&scope, &body, conditions, expected).await?.propose(&scope, &id).await? {
+    match parse(&scope, &body, one_bytes_max, conditions, expected).await?.propose(&scope, &id).await? {
         Outcome::Compacted { version } => {
             scope.app.metrics.compaction_requests_total.inc();
             Ok(answer::json(StatusCode::OK, &Compacted { version }))
@@ -49,6 +50,7 @@ pub(crate) fn compact_doc(dialect: Dialect) -> Operation {
     describe(&format!("compact_{}", dialect.resource()), "Replace a range of the window by a summary")
         .id()
         .guarded()
+        .takes_copies()
         .takes(body::<schema::Compact>(), true)
         .answers(200, "Compacted.", body::<Compacted>())
         .fails(&[400, 404, 408, 409, 413, 415])
@@ -65,10 +67,10 @@ struct Compaction {
 async fn parse(
     scope: &Scope,
     body: &Received,
+    one_bytes_max: usize,
     conditions: Preconditions,
     expected: Option<u64>,
 ) -> Result<Compaction, ApiError> {
-    let one_bytes_max = scope.app.limits.body_bytes;
     let read = move |bytes: &[u8], counter: &Counter<'_>| {
         let mut summary = String::new();
         let Compact { range, replacement, estimator, if_version, options } =

@@ -47,13 +47,18 @@ struct Edit {
 
 pub(crate) struct EditsRequest {
     at_version: Option<u64>,
+    is_for_copy: bool,
     options: ReadOptions,
 }
 
 impl FromQuery for EditsRequest {
     fn from_query(params: &Query<'_>) -> Result<EditsRequest, ApiError> {
         let at_version = params.number("at_version", 0..=u64::MAX)?;
-        Ok(EditsRequest { at_version, options: ReadOptions::from_query(params)? })
+        Ok(EditsRequest {
+            at_version,
+            is_for_copy: params.is_for_copy()?,
+            options: ReadOptions::from_query(params)?,
+        })
     }
 }
 
@@ -61,10 +66,13 @@ pub(crate) async fn read(
     State(scope): State<Scope>,
     Id(id): Id,
     _: AcceptsJson,
-    Params(EditsRequest { at_version, options }): Params<EditsRequest>,
+    Params(EditsRequest { at_version, is_for_copy, options }): Params<EditsRequest>,
 ) -> Result<Response, ApiError> {
     let found = scope.app.shards.edits(&id, at_version, options).await?;
-    let Edits { version, has_ids, edits, messages } = found.ok_or(ApiError::NotFound)?;
+    let Edits { version, has_ids, edits, mut messages } = found.ok_or(ApiError::NotFound)?;
+    if !is_for_copy {
+        messages.iter_mut().for_each(|message| message.part_tokens.clear());
+    }
     let edits = edits.into_iter().filter_map(|edit| Edit::of(edit, &messages)).collect::<Result<_, _>>();
     let edits = edits.map_err(|error| ApiError::Internal(format!("a summary cannot be read: {error}")))?;
     Ok(answer::json(StatusCode::OK, &EditList { version, has_ids, edits }))
@@ -74,6 +82,7 @@ pub(crate) fn read_doc(dialect: Dialect) -> Operation {
     describe(&format!("read_{}_edits", dialect.resource()), "List rewinds, summaries and redactions")
         .id()
         .query("at_version", Kind::Number, "Only those up to this version.")
+        .query("copy", Kind::Flag, "Adds the `part_tokens` that an exact copy needs to the summaries.")
         .freshness()
         .answers(200, "The edits.", body::<EditList>())
         .fails(&[400, 404])
@@ -95,6 +104,7 @@ impl Edit {
             let mut json = Json::with_capacity(message.body.len() + 32);
             json.raw("{")
                 .raw(&message.body)
+                .part_tokens(&message.part_tokens)
                 .raw(r#","token_count":"#)
                 .number(message.token_count.into())
                 .raw("}");

@@ -74,6 +74,7 @@ pub(crate) fn read_doc(dialect: Dialect) -> Operation {
         )
         .query("id", Kind::Text, "Only the message with this id, which the client gave it.")
         .query("after", Kind::Text, "In place of `cursor`: the id that the client gave to the message.")
+        .query("copy", Kind::Flag, "In lines of JSON, adds the `part_tokens` that an exact copy needs.")
         .in_format()
         .freshness()
         .conditional()
@@ -305,6 +306,7 @@ impl FromQuery for EventsRequest {
             descending: params.choice("order", &[("asc", false), ("desc", true)])?.unwrap_or_default(),
             tail_offset: None,
             skip_taken_back: skips_taken_back(params)?,
+            with_part_tokens: params.is_for_copy()?,
             limit: params.number("limit", 1..=PAGE_MAX)?.unwrap_or(PAGE_DEFAULT),
             limit_bytes: PAGE_BYTES_MAX,
         };

@@ -24,6 +24,7 @@ use crate::api::wire::media_type;
 use crate::api::wire::viewed::Viewed;
 use crate::conversation::ConversationId;
 use crate::formats::Format;
+use crate::formats::view::View;
 use crate::shards::{Consistency, EventPage, EventsQuery, ReadError, ReadOptions, Shards};
 
 /// Events that are read at once.
@@ -130,7 +131,15 @@ impl Export {
             return;
         };
         let mut lines = Json::with_capacity(CHUNK_BYTES as usize);
-        for event in page.events.iter().filter_map(|event| Viewed::of(self.caller.view(), event)) {
+        let view = self.caller.view();
+        for stored in &page.events {
+            let Some(mut event) = Viewed::of(view, stored) else { continue };
+            // Other views hide parts, whose sizes the counts would reveal.
+            if !stored.part_tokens.is_empty() && view == View::All && self.format.is_none() {
+                let mut body = Json::with_capacity(stored.body.len());
+                body.raw(&stored.body).part_tokens(&stored.part_tokens);
+                event.body = body.finish().into();
+            }
             match self.format {
                 None => lines.event_on_one_line(&event),
                 Some(format) => lines.event_as(&event, format),

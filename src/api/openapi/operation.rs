@@ -147,6 +147,11 @@ impl OperationDraft {
         )
     }
 
+    /// `copy`, for a write.
+    pub(crate) fn takes_copies(self) -> OperationDraft {
+        self.query("copy", Kind::Flag, "Widens the size limits by what an export adds to messages.")
+    }
+
     /// `If-None-Match`, and the answer if the client has the newest.
     pub(crate) fn conditional(self) -> OperationDraft {
         self.header("If-None-Match", "The `ETag` of an earlier answer.")

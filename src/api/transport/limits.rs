@@ -15,6 +15,10 @@ const PIECE_BYTES: u64 = 8 << 20;
 /// Room for what the journal and the calls between nodes add to a piece.
 const PIECE_ENVELOPE_BYTES: u64 = 64 << 10;
 
+/// Room for what the server adds to a message when it stores and exports it: some fields, and a type and
+/// token counts for each part.
+const COPY_BYTES: usize = 64 << 10;
+
 /// How long a peer may take none of the bytes that are sent to it.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -79,6 +83,13 @@ impl Limits {
             },
             finish: config.shutdown_timeout * 2 / 3,
         }
+    }
+
+    /// The limits under which an exported copy of anything that these limits admit is admitted too. A batch
+    /// gets more room, because a summary can have many messages.
+    pub(crate) fn for_copies(self) -> Limits {
+        let batch_bytes = self.batch_bytes + self.batch_bytes / 4 + COPY_BYTES;
+        Limits { body_bytes: self.body_bytes + COPY_BYTES, batch_bytes, ..self }
     }
 }
 

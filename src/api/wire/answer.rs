@@ -84,6 +84,16 @@ impl Json {
         self.stamps(Some(message.token_count), message.inserted_at_ms)
     }
 
+    /// Appends the field with the token counts of a message's parts, if it has any.
+    pub(crate) fn part_tokens(&mut self, counts: &[(u32, u32)]) -> &mut Json {
+        if counts.is_empty() {
+            return self;
+        }
+        self.raw(r#","part_tokens":"#).list(counts, |json, (tokens, marker_tokens)| {
+            json.raw("[").number((*tokens).into()).raw(",").number((*marker_tokens).into()).raw("]");
+        })
+    }
+
     fn event_stamps(&mut self, event: &Viewed<'_>) -> &mut Json {
         if event.taken_back {
             self.raw(r#","taken_back":true"#);

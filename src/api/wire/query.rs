@@ -87,6 +87,11 @@ impl<'a> Query<'a> {
         self.choice("format", &Format::ALL.map(|format| (format.name(), format)))
     }
 
+    /// `copy`: the request reads or writes messages in order to copy a conversation.
+    pub(crate) fn is_for_copy(&self) -> Result<bool, ApiError> {
+        self.flag("copy", false)
+    }
+
     /// Every `PREFIX.KEY=VALUE` or `PREFIX[KEY]=VALUE`, as (KEY, VALUE), in the given order.
     pub(crate) fn prefixed(&self, prefix: &str) -> impl Iterator<Item = (&str, &str)> {
         self.read(move |name| {

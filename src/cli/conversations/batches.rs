@@ -95,6 +95,8 @@ pub(crate) struct Run<'a> {
     pub(crate) done: Appended,
     /// Whether the server is to remember the ids of the messages.
     pub(super) keeps_ids: bool,
+    /// Whether the lines were exported, which has made them larger than they were when they were accepted.
+    pub(super) is_copy: bool,
     /// The last line that is stored; 0 if none is.
     line: u64,
     /// The position of a batch whose answer got lost. It may be stored or not.
@@ -105,7 +107,17 @@ impl<'a> Run<'a> {
     /// The first run with these lines, or the resumption of it.
     pub(crate) fn first(client: &'a Client, id: &str) -> Run<'a> {
         let (done, id) = (Appended::default(), id.to_owned());
-        Run { client, id, life: None, repetition: 0, done, keeps_ids: false, line: 0, lost: None }
+        Run {
+            client,
+            id,
+            life: None,
+            repetition: 0,
+            done,
+            keeps_ids: false,
+            is_copy: false,
+            line: 0,
+            lost: None,
+        }
     }
 
     /// The same, but for this conversation only.
@@ -220,7 +232,8 @@ impl<'a> Run<'a> {
         let key = key(&self.id, batch.first, repetition, &batch.events);
         let ids = if self.keeps_ids { r#","keep_ids":true"# } else { "" };
         let body = format!(r#"{{"events":[{}],"idempotency_key":"{key}"{ids}{more}}}"#, batch.events);
-        self.client.patiently(Method::POST, &format!("{}/events", path_of(&self.id)), body.into()).await
+        let path = format!("{}/events{}", path_of(&self.id), if self.is_copy { "?copy=true" } else { "" });
+        self.client.patiently(Method::POST, &path, body.into()).await
     }
 
     /// Names the refused line, or the lines of the batch if the server does not say which one.

@@ -162,6 +162,11 @@ impl Parts {
         self.0.as_deref()
     }
 
+    /// For each part, its tokens and those of the marker that may replace it. `None` for one `text` part.
+    pub fn token_counts(&self) -> Option<Vec<(u32, u32)>> {
+        Some(self.listed()?.iter().map(|part| (part.tokens, part.marker_tokens)).collect())
+    }
+
     pub(crate) fn count(&self) -> usize {
         self.listed().map_or(1, <[_]>::len)
     }

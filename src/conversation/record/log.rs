@@ -57,6 +57,17 @@ pub fn plan_events_without(
     Ok(page.items)
 }
 
+/// The [token counts](crate::Parts::token_counts) of the parts of these events.
+pub fn part_tokens(
+    conversation: &Conversation,
+    id: &ConversationId,
+    history: &dyn History,
+    of: &[EventRef],
+) -> Result<Vec<Vec<(u32, u32)>>, HistoryError> {
+    let mut events = Events::new(conversation, id, history);
+    of.iter().map(|event| Ok(events.get(event.seq)?.parts.token_counts().unwrap_or_default())).collect()
+}
+
 /// One version of a conversation, as streams deliver it. `E` is the form of an event.
 ///
 /// Nodes exchange these, so the names of variants and fields must not change. A new variant makes the whole

@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 
 use super::{EMPTY_METADATA, Format, NO_METADATA, NULL_METADATA, Refused, string};
+use crate::conversation::MAX_PARTS;
 use crate::formats::date::is_date;
 use crate::formats::json::{Member, integer, members};
 use crate::formats::stored::format_in;
@@ -36,6 +37,7 @@ pub(super) struct Sent<'a> {
     pub(super) sent_format: Option<Format>,
     metadata: Option<&'a str>,
     token_count: Option<&'a str>,
+    pub(super) part_tokens: Vec<(u32, u32)>,
     /// Whether the message was read from a conversation: it has members that the server adds.
     is_stamped: bool,
     pub(super) beside: Vec<Member<'a>>,
@@ -57,6 +59,10 @@ impl<'a> Sent<'a> {
                 "token_count" => (&mut sent.token_count, 16),
                 "sent_format" if format_in(member.value).is_some() => {
                     sent.sent_format = format_in(member.value);
+                    continue;
+                }
+                "part_tokens" if token_pairs(member.value).is_some() => {
+                    sent.part_tokens = token_pairs(member.value).unwrap_or_default();
                     continue;
                 }
                 name if STAMPS.contains(&name) => {
@@ -208,6 +214,13 @@ impl<'a> Sent<'a> {
         let item = format!("{{{}}}", kept.join(","));
         Cow::Owned(if is_typed { item } else { bare::retyped(&item, "item_reference") })
     }
+}
+
+/// Reads `part_tokens` as the server writes it. With any other value, it is an ordinary field.
+fn token_pairs(json: &str) -> Option<Vec<(u32, u32)>> {
+    const BYTES_MAX: usize = 32 * MAX_PARTS;
+    let pairs: Vec<_> = serde_json::from_str(Some(json).filter(|json| json.len() <= BYTES_MAX)?).ok()?;
+    (!pairs.is_empty()).then_some(pairs)
 }
 
 pub(super) fn must_be(field: &str, expected: &str) -> Refused {

@@ -43,6 +43,8 @@ pub struct Message<'a> {
     pub parts: Vec<Part<'a>>,
     /// Token count given by the client.
     pub token_count: Option<u32>,
+    /// For a copy of a stored message: the tokens of each part, and of the marker that may replace it.
+    pub part_tokens: Vec<(u32, u32)>,
     /// The message's own id. `None` if it has none, or was read without a `format`.
     pub event_id: Option<EventId>,
     role_json: &'a str,
@@ -68,6 +70,12 @@ impl<'a> Message<'a> {
             Message::of_members(&sent, format)?
         };
         message.token_count = sent.token_count()?;
+        // The counts no longer fit if somebody has edited the copy.
+        let in_parts: u64 = sent.part_tokens.iter().map(|(tokens, _)| u64::from(*tokens)).sum();
+        let fits = message.token_count.is_some_and(|total| in_parts <= total.into());
+        if fits && sent.part_tokens.len() == message.parts.len() {
+            message.part_tokens.clone_from(&sent.part_tokens);
+        }
         let call = sent.beside("tool_call_id");
         PartFacts::answer_call(&mut message.parts, &message.role, call, message.metadata);
         match format {
@@ -88,6 +96,7 @@ impl<'a> Message<'a> {
             role,
             parts,
             token_count: None,
+            part_tokens: Vec::new(),
             event_id: None,
             role_json,
             parts_json: json,
@@ -112,6 +121,7 @@ impl<'a> Message<'a> {
             role,
             parts: vec![part],
             token_count: None,
+            part_tokens: Vec::new(),
             event_id: None,
             role_json,
             parts_json: None,

@@ -4,7 +4,7 @@
 use bytes::Bytes;
 use xxhash_rust::xxh3::Xxh3;
 
-use crate::conversation::{ChangeKind, EventId, MessageMeta, Settings, StoredPart, ToolLinks};
+use crate::conversation::{ChangeKind, EventId, MessageMeta, Settings, ToolLinks};
 
 /// First byte of the input of [`StoredVersion::digest`]. Archives keep these digests, so they must not
 /// change.
@@ -24,13 +24,11 @@ pub struct StoredMessage {
 
 impl StoredMessage {
     pub(in crate::shards) fn new(meta: &MessageMeta, body: Bytes) -> Self {
-        let tokens =
-            |parts: &[StoredPart]| parts.iter().map(|part| (part.tokens, part.marker_tokens)).collect();
         Self {
             body,
             token_count: meta.token_count,
             inserted_at_ms: meta.inserted_at_ms,
-            part_tokens: meta.parts.listed().map(tokens),
+            part_tokens: meta.parts.token_counts(),
         }
     }
 }

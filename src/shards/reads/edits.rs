@@ -28,6 +28,8 @@ pub struct SummaryMessage {
     /// A JSON object without its braces.
     pub body: Bytes,
     pub token_count: u32,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub part_tokens: Vec<(u32, u32)>,
 }
 
 impl Shards {
@@ -73,6 +75,7 @@ pub(super) async fn edits(
         version,
         body,
         token_count: meta.token_count,
+        part_tokens: meta.parts.token_counts().unwrap_or_default(),
     });
     Ok(Some(Edits { version, has_ids, edits, messages: messages.collect() }))
 }

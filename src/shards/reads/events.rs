@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use crate::conversation::{
-    ConversationId, Description, EventRange, EventRef, HistoryError, TakenBack, changes_after,
+    ConversationId, Description, EventRange, EventRef, HistoryError, TakenBack, changes_after, part_tokens,
     plan_events_without,
 };
 use crate::shards::blocking::run_blocking;
@@ -29,12 +29,15 @@ pub(super) async fn events(
             false => skipped.at_or_after(last.seq + 1) <= range.to_seq,
         });
         let marks: Vec<bool> = metas.iter().map(|meta| taken_back.contains(meta.seq)).collect();
-        Ok::<_, HistoryError>((metas, marks, has_more, c.describe()))
+        let counts = part_tokens(c, bodies.id, history, if query.with_part_tokens { &metas } else { &[] })?;
+        Ok::<_, HistoryError>((metas, marks, counts, has_more, c.describe()))
     })?;
     let Some(planned) = planned else { return Ok(None) };
-    let (metas, marks, has_more, Description { version, last_seq, status, first_version, .. }) = planned?;
+    let (metas, marks, counts, has_more, Description { version, last_seq, status, first_version, .. }) =
+        planned?;
     let mut events = stored_events(bodies, metas).await?;
     events.iter_mut().zip(marks).for_each(|(event, taken_back)| event.taken_back = taken_back);
+    events.iter_mut().zip(counts).for_each(|(event, counts)| event.part_tokens = counts);
     if query.tail_offset.is_some() {
         events.reverse();
     }
@@ -79,6 +82,7 @@ async fn stored_events(bodies: BodyReader<'_>, metas: Vec<EventRef>) -> Result<V
         token_count: meta.token_count,
         inserted_at_ms: meta.inserted_at_ms,
         taken_back: false,
+        part_tokens: Vec::new(),
     });
     Ok(events.collect())
 }

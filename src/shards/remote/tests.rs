@@ -261,6 +261,7 @@ fn bodies_travel_as_bytes() {
         token_count: 2,
         inserted_at_ms: 3,
         taken_back: false,
+        part_tokens: Vec::new(),
     };
     assert!(encode(&event).len() < 160);
 }

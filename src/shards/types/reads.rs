@@ -148,6 +148,9 @@ pub struct StoredEvent {
     /// It was rewound. Never set in streams, which deliver the rewind itself.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub taken_back: bool,
+    /// The token counts of its parts, if the query asked for them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub part_tokens: Vec<(u32, u32)>,
 }
 
 /// The newest event with an id that a client gave.
@@ -177,6 +180,9 @@ pub struct EventsQuery {
     /// Leave out rewound events. They do not count for `tail_offset` or a negative `from_seq` either.
     #[serde(default)]
     pub skip_taken_back: bool,
+    /// Add the token counts of the parts. Older hosts do not.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub with_part_tokens: bool,
     /// Most events to return.
     pub limit: usize,
     /// About how many bytes of bodies to return. At least one event is returned.

@@ -210,7 +210,7 @@ impl<'a> Begun<'a> {
         let mut target = Target::of(self, &self.edits).await.map_err(unfinished)?;
         let mut run = Run::first(self.client, &self.id).only_in(self.life.clone());
         run.done = Appended { events: known, known };
-        run.keeps_ids = self.edits.has_ids;
+        (run.keeps_ids, run.is_copy) = (self.edits.has_ids, true);
         let mut batches = Batches::behind(known);
         for _ in 0..known {
             next_event(input)?;
