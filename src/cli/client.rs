@@ -43,8 +43,10 @@ pub(super) const ATTEMPTS_MAX: usize = 30;
 pub(super) const ATTEMPTS_APART: Duration = Duration::from_secs(1);
 /// The error code of a request that had no effect and may be retried.
 pub(super) const UNAVAILABLE: &str = "unavailable";
+/// In the message of that error if the group needs an operator, so that a retry is useless.
+const HALTED: &str = " is halted, ";
 /// A request that has been failing for this long is reported. An ordinary election ends sooner.
-const QUIET_MAX: Duration = Duration::from_secs(4);
+pub(super) const QUIET_MAX: Duration = Duration::from_secs(4);
 
 /// Which node is asked: the options of every command that asks one.
 #[derive(Debug, Args)]
@@ -89,8 +91,9 @@ pub(super) enum ClientError {
     HasNoTls { to: String },
     #[error("the answer to {what} cannot be read: {why}")]
     Unreadable { what: String, why: String },
+    /// Too little of the cluster works for the command. The text says why.
     #[error("{0}")]
-    NoQuorum(String),
+    Outage(String),
     /// The server answered with an error. `said` is its message.
     #[error("{said}")]
     Refused { status: u16, code: String, current_version: Option<u64>, said: String },
@@ -212,7 +215,7 @@ impl Client {
         };
         tokio::select! {
             biased;
-            Err(problem) = lost_quorum, if is_first && method == Method::GET => Err(ClientError::NoQuorum(problem)),
+            Err(problem) = lost_quorum, if is_first && method == Method::GET => Err(ClientError::Outage(problem)),
             answer = self.retrying(&method, path, body, is_first) => answer,
         }
     }
@@ -232,21 +235,27 @@ impl Client {
             };
             if report_at.take_if(|at| Instant::now() >= *at).is_some() {
                 if is_first && matches!(&error, ClientError::Refused { code, .. } if code == UNAVAILABLE) {
-                    quorum::require(self).await.map_err(ClientError::NoQuorum)?;
+                    quorum::require(self).await.map_err(ClientError::Outage)?;
                 }
-                if !self.has_reported_retries.swap(true, Ordering::Relaxed) {
-                    remark(&format!("{error}; retrying"));
-                }
+                self.report_retry(&error);
             }
             attempts += 1;
             sleep(ATTEMPTS_APART).await;
         }
     }
 
+    pub(super) fn report_retry(&self, error: &ClientError) {
+        if !self.has_reported_retries.swap(true, Ordering::Relaxed) {
+            remark(&format!("{error}; retrying"));
+        }
+    }
+
     /// Whether a retry can succeed.
     pub(super) fn may_pass(&self, error: &ClientError) -> bool {
         match error {
-            ClientError::Refused { status, .. } => matches!(status, 429 | 503),
+            ClientError::Refused { status, said, .. } => {
+                matches!(status, 429 | 503) && !said.contains(HALTED)
+            }
             ClientError::Unreachable { .. } | ClientError::NoAnswer { .. } => {
                 self.was_reached.load(Ordering::Relaxed)
             }

@@ -2,15 +2,17 @@
 
 use super::answers::{Described, Page};
 use super::client::{Client, ClientError, encoded};
+use super::rescue::Rescue;
 use crate::api::cursor;
 
+pub(super) const PATH: &str = "/v1/conversations";
 /// Conversations asked for at a time.
 const PAGE: usize = 500;
 
 /// A position in the listing.
 pub(super) struct Listing<'a> {
     client: &'a Client,
-    path: &'static str,
+    rescue: Option<&'a Rescue<'a>>,
     /// Parameters that restrict the listing, encoded for a query.
     filter: String,
     /// Conversations to ask for at a time.
@@ -21,15 +23,12 @@ pub(super) struct Listing<'a> {
 
 impl<'a> Listing<'a> {
     pub(super) fn of(client: &'a Client) -> Listing<'a> {
-        let path = "/v1/conversations";
-        Listing { client, path, filter: String::new(), page: PAGE, cursor: None, ended: false }
+        Listing { client, rescue: None, filter: String::new(), page: PAGE, cursor: None, ended: false }
     }
 
-    /// Lists only these groups. The `stale` ones have no leader, and are read from any replica.
-    pub(super) fn of_groups(client: &'a Client, current: &[u16], stale: &[u16]) -> Listing<'a> {
-        let list = |groups: &[u16]| groups.iter().map(u16::to_string).collect::<Vec<_>>().join(",");
-        let listing = Listing { path: "/internal/conversations", ..Listing::of(client) };
-        listing.with("current", &list(current)).with("stale", &list(stale))
+    /// Lists the groups that can be read, instead of failing if one cannot.
+    pub(super) fn of_readable(rescue: &'a Rescue<'a>) -> Listing<'a> {
+        Listing { rescue: Some(rescue), ..Listing::of(rescue.client) }
     }
 
     /// Does not ask for more than this many at a time.
@@ -60,8 +59,11 @@ impl<'a> Listing<'a> {
         while !self.ended {
             let cursor = self.cursor.as_deref().map(|id| format!("&cursor={}", encoded(id)));
             let (limit, cursor) = (self.page, cursor.unwrap_or_default());
-            let path = format!("{}?limit={limit}{}{cursor}", self.path, self.filter);
-            let Page { conversations, next_cursor } = self.client.read(&path).await?;
+            let query = format!("limit={limit}{}{cursor}", self.filter);
+            let Page { conversations, next_cursor } = match self.rescue {
+                Some(rescue) => rescue.list(&query).await?,
+                None => self.client.read(&format!("{PATH}?{query}")).await?,
+            };
             self.cursor = next_cursor;
             self.ended = self.cursor.is_none();
             // A page can be empty although more follow.

@@ -1,7 +1,7 @@
 //! The command line: its commands, and how they report errors.
 //!
-//! Exit codes: 0 success, 1 failure, 2 a wrong option or setting. Errors are one line on standard error.
-//! Standard output has answers only; logs go to standard error.
+//! Exit codes: 0 success, 1 failure, 2 a wrong option or setting, 3 an incomplete result. Errors are one line
+//! on standard error. Standard output has answers only; logs go to standard error.
 
 mod advise;
 mod answers;
@@ -10,10 +10,12 @@ mod client;
 mod conversations;
 mod input;
 mod listing;
+mod missing;
 mod operator;
 mod progress;
 mod quorum;
 mod reference;
+mod rescue;
 mod show;
 #[cfg(test)]
 mod testing;
@@ -39,6 +41,8 @@ use crate::{logging, server, trace, version};
 /// A wrong option or setting. The same code that clap uses.
 const EXIT_USAGE: u8 = 2;
 const EXIT_FAILURE: u8 = 1;
+/// A backup, an export or a list of erasures was written, but lacks what could not be read.
+const EXIT_INCOMPLETE: u8 = 3;
 
 /// A replicated conversation log: append, window, compact, replay, stream.
 ///

@@ -21,7 +21,7 @@ const GRACE: Duration = Duration::from_secs(3);
 #[derive(Debug, Deserialize)]
 pub(super) struct Availability {
     #[serde(default)]
-    groups_without_quorum: Vec<u16>,
+    pub(super) groups_without_quorum: Vec<u16>,
     nodes: Vec<Node>,
 }
 
@@ -48,17 +48,25 @@ impl Availability {
     }
 }
 
-/// Fails if some groups have no quorum. If the node does not report its status, the caller's own request
-/// will show why.
-pub(super) async fn require(client: &Client) -> Result<(), String> {
+/// `None` if the node does not report its status. The caller's own request will then show why.
+pub(super) async fn status(client: &Client) -> Option<Availability> {
+    let status = client.exchange(Method::GET, STATUS_PATH, Bytes::new()).await;
+    status.and_then(|status| parse(&status, STATUS_PATH)).ok()
+}
+
+/// The status, if some groups have no quorum for more than a moment.
+pub(super) async fn lasting_loss(client: &Client) -> Option<Availability> {
     let deadline = Instant::now() + GRACE;
     loop {
-        let status = client.exchange(Method::GET, STATUS_PATH, Bytes::new()).await;
-        let status = status.and_then(|status| parse::<Availability>(&status, STATUS_PATH));
-        match status.ok().and_then(|status| status.problem()) {
-            None => return Ok(()),
-            Some(problem) if Instant::now() >= deadline => return Err(problem),
-            Some(_) => sleep(ATTEMPTS_APART).await,
+        let status = status(client).await.filter(|status| !status.groups_without_quorum.is_empty())?;
+        if Instant::now() >= deadline {
+            return Some(status);
         }
+        sleep(ATTEMPTS_APART).await;
     }
+}
+
+/// Fails if some groups have no quorum.
+pub(super) async fn require(client: &Client) -> Result<(), String> {
+    lasting_loss(client).await.and_then(|status| status.problem()).map_or(Ok(()), Err)
 }

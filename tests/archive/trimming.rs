@@ -5,8 +5,8 @@ use crate::support::client::{Answer, Client, message, text_of};
 use crate::support::postgres::{PgBouncer, Postgres, ROLE};
 use crate::support::process::Node;
 use crate::support::stream::{Next, Stream};
-use crate::support::{create_conversations, until};
-use crate::world::{World, archiving_cluster, failures, text};
+use crate::support::{create_conversations, test_dir, until};
+use crate::world::{World, archiving_cluster, failures, fastpaca, text};
 use reqwest::Method;
 use serde_json::{Value, json};
 
@@ -375,6 +375,29 @@ async fn another_database_gets_the_events_before_they_are_trimmed() {
     world.postgres.sql("INSERT INTO fastpaca.events SELECT * FROM public.saved");
     trimmed_to(&world, 7 * EVENT_RUN).await;
     world.archive_is_the_log().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backup_leaves_out_what_the_archive_cannot_return() {
+    let Some((mut world, _)) = archived_narrow().await else { return };
+    restart_trimming(&mut world);
+    trimmed_to(&world, 5 * EVENT_RUN).await;
+    world.client.create("short").await;
+    let (dir, node, archive) = (test_dir(), world.process.url(""), world.url.clone());
+    let back_up = |name: &str| {
+        let file = dir.path().join(name);
+        let output = fastpaca(&["backup", "--local", "--url", &node, file.to_str().unwrap()], &archive);
+        assert!(
+            output.status.code() == Some(3) && text(&output.stdout).contains(": 1 conversations"),
+            "{output:?}"
+        );
+        text(&output.stderr).to_owned()
+    };
+    world.postgres.sql("DELETE FROM fastpaca.events WHERE seq = 300");
+    let said = back_up("without-a-row");
+    assert!(said.contains("left out narrow: ") && said.contains("does not hold seq 300"), "{said}");
+    world.postgres.kill();
+    assert!(back_up("without-postgres").contains("left out narrow: "));
 }
 
 /// With four nodes, some nodes have no replica of the conversation that they are asked for.

@@ -341,7 +341,7 @@ async fn an_export_does_not_go_on_in_another_conversation() {
     client.append("b", "words of somebody else").await.expect(201);
     let output = export.wait_with_output().unwrap();
     let said = text(&output.stderr);
-    assert!(output.status.code() == Some(1) && said.contains("b: the conversation was erased"), "{said}");
+    assert!(output.status.code() == Some(3) && said.contains("b: the conversation was erased"), "{said}");
     assert!(!text(&output.stdout).contains("somebody else"));
 }
 

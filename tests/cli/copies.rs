@@ -6,7 +6,7 @@ use futures_util::future::join_all;
 use reqwest::Method;
 use serde_json::{Value, json};
 
-use crate::run::{asking, fed, succeeds};
+use crate::run::{asking, fed, json_of, succeeds};
 use crate::support::client::Client;
 use crate::support::rng::Rng;
 use crate::support::{cycles, small_node, test_dir};
@@ -92,6 +92,79 @@ async fn behaviour(client: &Client) -> BTreeMap<String, Value> {
         );
     }
     seen
+}
+
+/// The policies that drop parts of messages depend on the count of each part.
+#[tokio::test(flavor = "multi_thread")]
+async fn an_import_keeps_the_token_counts_of_parts() {
+    let dirs = [(); 2].map(|()| test_dir());
+    let [from, to] = [0, 1].map(|at| small_node(&dirs[at]).start().unwrap());
+    let (original, copy) = (Client::of(&from), Client::of(&to));
+    let function = json!({"name": "search_the_timetable", "arguments": r#"{"to": "Naxos"}"#});
+    let calls = json!([{"id": "c", "type": "function", "function": function}]);
+    let call = json!({"role": "assistant", "content": "Let me look that up.", "tool_calls": calls});
+    let result = json!({"role": "tool", "tool_call_id": "c", "content": "Daily at 7:25."});
+    let turn = [json!({"role": "user", "content": "When is the ferry?"}), call, result];
+    let mut windows = Vec::new();
+    for strategy in ["strip_tool_results", "skip_parts"] {
+        for estimator in ["o200k_base", "chars:2"] {
+            let path = format!("/v1/conversations/{strategy}-{estimator}");
+            let create = json!({"policy": {"strategy": strategy}});
+            let events: Vec<&Value> = turn.iter().cycle().take(31).collect();
+            let append = json!({"create": create, "events": events, "estimator": estimator});
+            original.post(&format!("{path}/events"), &append).await.expect(201);
+            let summary = json!({"to_seq": 6, "replacement": turn, "estimator": estimator, "force": true});
+            original.post(&format!("{path}/compact"), &summary).await.expect(200);
+            windows.extend(
+                [150, 8_000].map(|at| format!("{path}/window?format=openai-chat&budget_tokens={at}")),
+            );
+        }
+    }
+    fed(asking(&to, &["import"]), succeeds(&mut asking(&from, &["export", "--all"])));
+    for path in windows {
+        let (original, copy) = (original.get(&path).await.expect(200), copy.get(&path).await.expect(200));
+        for field in ["request", "used_tokens"] {
+            assert!(
+                !original[field].is_null() && original[field] == copy[field],
+                "{path}:\n{original}\n{copy}"
+            );
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_largest_messages_and_summaries_are_imported() {
+    const LIMIT: usize = 256 << 10;
+    let dirs = [(); 3].map(|()| test_dir());
+    let node = |at: usize| small_node(&dirs[at]).with_env("FASTPACA_BATCH_BODY_MAX_BYTES", LIMIT.to_string());
+    let servers = [0, 1, 2].map(|at| node(at).start().unwrap());
+    let client = Client::of(&servers[0]);
+    let filled = |body: Value, bytes: usize| {
+        let text = body.to_string();
+        json_of(&text.replace('*', &"word ".repeat(bytes)[..bytes + 1 - text.len()]))
+    };
+    let text = json!({"role": "user", "content": "*"});
+    // Each of these parts gets a type and token counts.
+    let parts = [vec![json!({"text": "a"}); 1_023], vec![json!({"text": "*"})]].concat();
+    let summary = [vec![json!({"role": "user", "content": "a"}); 999], vec![text.clone()]].concat();
+    client.create("large").await;
+    for (route, body, status) in [
+        ("events", json!({"event": text}), 201),
+        ("events", json!({"event": {"role": "user", "parts": parts}}), 201),
+        ("compact", json!({"to_seq": 1, "replacement": summary, "force": true}), 200),
+    ] {
+        let path = format!("/v1/conversations/large/{route}");
+        client.post(&path, &filled(body.clone(), LIMIT + 1)).await.expect(413);
+        client.post(&format!("{path}?copy=true"), &filled(body.clone(), 2 * LIMIT)).await.expect(413);
+        client.post(&path, &filled(body, LIMIT)).await.expect(status);
+    }
+    let window = "/v1/conversations/large/window?format=openai-chat&budget_tokens=1000000";
+    let original = client.get(window).await.expect(200)["request"].take();
+    // A copy of the copy fits too.
+    for pair in servers.windows(2) {
+        fed(asking(&pair[1], &["import"]), succeeds(&mut asking(&pair[0], &["export", "large"])));
+        assert!(Client::of(&pair[1]).get(window).await.expect(200)["request"] == original);
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

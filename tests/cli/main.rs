@@ -8,6 +8,7 @@ mod copies;
 mod files;
 mod health;
 mod reply;
+mod rescue;
 mod run;
 mod run_as;
 #[path = "../support/mod.rs"]

@@ -21,8 +21,17 @@ fn run(cluster: &Cluster, node: usize, arguments: &[&str]) -> Output {
     command.output().unwrap()
 }
 
+/// Runs a command whose result is incomplete. Returns its output, followed by its errors.
 #[track_caller]
-fn succeeds(cluster: &Cluster, node: usize, arguments: &[&str]) -> String {
+pub(crate) fn is_incomplete(cluster: &Cluster, node: usize, arguments: &[&str]) -> String {
+    let Output { status, stdout, stderr } = run(cluster, node, arguments);
+    let said = String::from_utf8([stdout, stderr].concat()).unwrap();
+    assert!(status.code() == Some(3) && said.contains("is incomplete"), "{arguments:?}: {said}");
+    said
+}
+
+#[track_caller]
+pub(crate) fn succeeds(cluster: &Cluster, node: usize, arguments: &[&str]) -> String {
     let output = run(cluster, node, arguments);
     assert!(output.status.success(), "{arguments:?}: {}", String::from_utf8_lossy(&output.stderr));
     String::from_utf8(output.stdout).unwrap()
@@ -139,7 +148,11 @@ async fn two_of_five_disks_and_an_earlier_backup_lead_back_to_five_nodes() {
     let leaderless = ids.iter().filter(|id| is_in("groups_without_quorum", id)).count();
     assert!(0 < lost && lost < leaderless && leaderless < ids.len(), "{lost}, {leaderless}");
 
-    let said = succeeds(&cluster, survivors[0], &["backup", "--local", "partial"]);
+    let said = is_incomplete(&cluster, survivors[0], &["backup", "ordinary"]);
+    assert!(said.contains(&format!(": {} conversations", ids.len() - leaderless)), "{said}");
+    let said = is_incomplete(&cluster, survivors[0], &["export", "--all"]);
+    assert_eq!(said.matches(r#"{"conversation":"#).count(), ids.len() - leaderless, "{said}");
+    let said = is_incomplete(&cluster, survivors[0], &["backup", "--local", "partial"]);
     assert!(
         said.contains(&format!(": {} conversations", ids.len() - lost)) && said.contains("MISSING"),
         "{said}"

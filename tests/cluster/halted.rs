@@ -2,6 +2,7 @@
 
 use std::path::Path;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use fastpaca::conversation::ConversationId;
 use fastpaca::journal::{Draft, FrameKind, Journal, Options, RealDisk, ScanFrom};
@@ -10,6 +11,7 @@ use reqwest::Method;
 use serde_json::json;
 
 use crate::ONE_AT_A_TIME;
+use crate::disaster::{is_incomplete, succeeds};
 use crate::support::client::{Answer, message};
 use crate::support::cluster::{Cluster, Shape};
 
@@ -56,6 +58,7 @@ async fn only_its_group_halts(size: usize) {
     for id in ["halted", "served"] {
         cluster.client(0).create(id).await;
     }
+    succeeds(&cluster, 0, &["backup", "nightly"]);
     loop {
         assert_eq!(cluster.compare_digests().await, [""; 0]);
         (0..size).for_each(|node| cluster.kill(node));
@@ -93,13 +96,39 @@ async fn only_its_group_halts(size: usize) {
             if health.body["reason"] == format!("groups halted on this node: {group}") {
                 halted += 1;
                 while client.metric("fastpaca_groups_halted").await != 1.0 {
-                    tokio::time::sleep(std::time::Duration::from_millis(50)).await;
+                    tokio::time::sleep(Duration::from_millis(50)).await;
                 }
             }
         }
         // The last replica may never learn that the entry is committed.
         assert!(halted * 2 > size, "{halted} replicas are halted");
     }
+    the_other_groups_are_saved(&cluster, group).await;
+}
+
+async fn the_other_groups_are_saved(cluster: &Cluster, group: u16) {
+    // The last replica may still serve what it has applied.
+    let mut node = 0;
+    while cluster.client(node).metric("fastpaca_groups_halted").await == 0.0 {
+        node += 1;
+    }
+    let named = format!("left out group {group}: ");
+    for (arguments, saved) in [
+        (&["backup", "ordinary"][..], "ordinary: 1 conversations"),
+        (&["backup", "verify", "ordinary"], "incomplete: 1 conversations"),
+        (&["export", "--all"], r#"{"conversation":{"id":"served""#),
+        (&["erasures", "--since", "2026-01-01"], r#"{"erasures":0,"missing":"#),
+    ] {
+        let began = Instant::now();
+        let said = is_incomplete(cluster, node, arguments);
+        assert!(said.contains(saved) && said.contains(&named) && said.contains("is halted"), "{said}");
+        assert!(began.elapsed() < Duration::from_secs(25), "{arguments:?} waits for the halted group");
+    }
+    if cluster.members.len() == 1 {
+        assert!(is_incomplete(cluster, node, &["backup", "--local", "rescue"]).contains(&named));
+    }
+    let said = succeeds(cluster, node, &["backup", "--local", "--fill-from", "nightly", "filled"]);
+    assert!(said.contains("filled: 2 conversations"), "{said}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -2,12 +2,11 @@
 //! model would lose its summaries, and see messages that the user has corrected.
 
 use bytes::Bytes;
-use http::Method;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
 use crate::cli::answers::{LeftOut, parse};
-use crate::cli::client::{Client, ClientError, path_of};
+use crate::cli::client::{ClientError, path_of};
 use crate::conversation::TakenBack;
 
 /// The response to `GET .../edits`.
@@ -70,19 +69,22 @@ impl Edit {
 impl Edits {
     /// The edits of a conversation as of a version. An older server only names the rewound ranges that no
     /// summary covers.
-    pub(super) async fn of(client: &Client, id: &str, version: u64) -> Result<Edits, ClientError> {
+    pub(super) async fn of(
+        get: impl AsyncFn(&str) -> Result<Bytes, ClientError>,
+        id: &str,
+        version: u64,
+    ) -> Result<Edits, ClientError> {
         #[derive(Deserialize)]
         struct Explained {
             left_out: Vec<LeftOut>,
         }
-        let path = format!("{}/edits?at_version={version}", path_of(id));
-        match client.patiently(Method::GET, &path, Bytes::new()).await {
+        let path = format!("{}/edits?copy=true&at_version={version}", path_of(id));
+        match get(&path).await {
             Err(ClientError::Refused { status: 404, .. }) => {}
             response => return parse(&response?, &path),
         }
         let path = format!("{}/window?explain=true&budget_tokens=1&at_version={version}", path_of(id));
-        let Explained { left_out } =
-            parse(&client.patiently(Method::GET, &path, Bytes::new()).await?, &path)?;
+        let Explained { left_out } = parse(&get(&path).await?, &path)?;
         let ranges = left_out.into_iter().filter(|out| out.reason == "taken_back");
         let edits = ranges.map(|LeftOut { from_seq, to_seq, .. }| Range { from_seq, to_seq }.into());
         Ok(Edits { has_ids: false, edits: edits.collect() })

@@ -15,7 +15,9 @@ use crate::cli::answers::parse;
 use crate::cli::arguments::pair;
 use crate::cli::client::{Client, ClientError, NodeArgs, encoded, path_of};
 use crate::cli::listing::Listing;
+use crate::cli::missing::Missing;
 use crate::cli::operator::backup::erased;
+use crate::cli::rescue::Rescue;
 use crate::cli::{Failed, remark, show};
 use crate::config::Config;
 
@@ -197,8 +199,11 @@ fn told(client: &Client, id: &str, erasure: Option<u64>) -> Result<u64, String> 
 pub(crate) async fn erasures(args: &ErasuresArgs, config: &Config) -> Result<String, Failed> {
     let client = args.node.client(config)?;
     let Some(number) = args.number else {
-        let since = args.since.unwrap_or_default();
-        return Ok(erased::file_of(&erased::since(&client, since).await?));
+        let rescue = Rescue::begin(&client).await?;
+        let erasures = erased::since(&rescue, args.since.unwrap_or_default()).await?;
+        let missing = Missing::of_groups(rescue.lost(|_| true));
+        show::put(erased::file_of(&erasures, missing.clone()).as_bytes())?;
+        return missing.check("the list").map(|()| String::new());
     };
     if args.wait {
         return Ok(done(&client, number).await?);

@@ -2,24 +2,32 @@
 //!
 //! A line with `conversation` begins a conversation and has its settings and edits. Its events follow, one
 //! per line. Use a backup for an exact copy.
+//!
+//! Of several conversations, each is written whole or left out and named, so the result can always be
+//! imported. A single one is written as it is read, up to the first failure.
 
-use std::fs::File;
-use std::io::{BufWriter, Write};
-use std::path::PathBuf;
+use std::fs::{self, File};
+use std::io::{self, BufRead, BufReader, BufWriter, Seek, Write};
+use std::ops::RangeInclusive;
+use std::path::{Path, PathBuf};
 
 use clap::Args;
 use indicatif::ProgressBar;
-use tokio::time::sleep;
+use tempfile::SpooledTempFile;
 
 use super::edits::Edits;
 use super::events::{NDJSON, RANGE_PATIENCE};
-use crate::cli::answers::{Conversation, Described};
-use crate::cli::client::{ATTEMPTS_APART, ATTEMPTS_MAX, Client, ClientError, NodeArgs, path_of};
+use crate::cli::answers::{Conversation, Described, parse};
+use crate::cli::client::{Client, ClientError, NodeArgs, path_of};
 use crate::cli::listing::{Amount, Listing};
-use crate::cli::{Failed, progress, quorum, show};
+use crate::cli::missing::Missing;
+use crate::cli::rescue::Rescue;
+use crate::cli::{Failed, progress, show};
 use crate::config::Config;
 use crate::files;
 
+/// A longer conversation waits in a temporary file until it is whole.
+const MEMORY_BYTES_MAX: usize = 64 << 20;
 /// The header that says at which version the exported conversation began. Older nodes do not send it.
 const FIRST_VERSION: &str = "fastpaca-first-version";
 
@@ -43,67 +51,150 @@ pub(crate) struct ExportArgs {
 
 pub(crate) async fn run(args: &ExportArgs, config: &Config) -> Result<String, Failed> {
     let client = args.node.client(config)?;
-    if args.ids.is_empty() {
-        quorum::require(&client).await?;
-    }
-    let mut out = Out::to(args.output.as_ref())?;
-    if !args.ids.is_empty() {
-        let bar = progress::counting("exporting", None);
-        for id in &args.ids {
-            let described = client.read(&path_of(id)).await.map_err(|error| error.about(id))?;
-            one(&client, &described, &mut out, &bar).await?;
-        }
-        out.finish()?;
-        return Ok(String::new());
-    }
+    let rescue = Rescue::begin(&client).await?;
     let listing = || {
-        let listing = Listing::of(&client);
+        let listing = Listing::of_readable(&rescue);
         args.prefix.iter().fold(listing, |listing, prefix| listing.with("prefix", prefix))
     };
-    let total = if progress::is_seen() { Some(Amount::of(listing()).await?.events) } else { None };
-    let bar = progress::counting("exporting", total);
-    let mut pages = listing();
-    while let Some(page) = pages.next().await? {
-        for described in page {
-            one(&client, &described, &mut out, &bar).await?;
+    let is_listed = args.ids.is_empty();
+    let total =
+        if is_listed && progress::is_seen() { Some(Amount::of(listing()).await?.events) } else { None };
+    let mut export = Export {
+        rescue: &rescue,
+        out: Out::to(args.output.as_deref())?,
+        bar: progress::counting("exporting", total),
+        is_single: args.ids.len() == 1,
+        missing: Missing::default(),
+    };
+    if is_listed {
+        let mut pages = listing();
+        while let Some(page) = pages.next().await? {
+            for described in page {
+                export.add(&described).await?;
+            }
+        }
+        export.missing.groups = rescue.lost(|_| true);
+    }
+    for id in &args.ids {
+        match describe(&rescue, id).await {
+            Ok(described) => export.add(&described).await?,
+            Err(error) => export.leave_out(id, Stopped::At(FailedAt::Node(error))).await?,
         }
     }
+    let Export { out, bar, missing, .. } = export;
     bar.finish_and_clear();
-    out.finish()?;
+    missing.check(out.finish(missing.is_empty())?)?;
     Ok(String::new())
 }
 
+async fn describe(rescue: &Rescue<'_>, id: &str) -> Result<Described, ClientError> {
+    rescue.check_group_of(id)?;
+    let path = path_of(id);
+    parse(&rescue.get(&path).await?, &path)
+}
+
+/// An export that is being written.
+struct Export<'a> {
+    rescue: &'a Rescue<'a>,
+    out: Out,
+    bar: ProgressBar,
+    /// Whether there is only one conversation, so that nothing else is to be saved if it fails.
+    is_single: bool,
+    missing: Missing,
+}
+
+impl Export<'_> {
+    async fn add(&mut self, described: &Described) -> Result<(), String> {
+        let mut held = SpooledTempFile::new(MEMORY_BYTES_MAX);
+        let temporary = |error: io::Error| format!("a temporary file: {error}");
+        let mut write = |line: &[u8]| match self.is_single {
+            true => self.out.write(line),
+            false => held.write_all(line).map_err(temporary),
+        };
+        if let Err(stopped) = one(self.rescue, described, &mut write, &self.bar).await {
+            return self.leave_out(&described.conversation.id, stopped).await;
+        }
+        held.rewind().map_err(temporary)?;
+        let mut held = BufReader::with_capacity(64 << 10, held);
+        while let chunk @ [_, ..] = held.fill_buf().map_err(temporary)? {
+            self.out.write(chunk)?;
+            let len = chunk.len();
+            held.consume(len);
+        }
+        Ok(())
+    }
+
+    /// Fails unless the other conversations can still be exported.
+    async fn leave_out(&mut self, id: &str, stopped: Stopped) -> Result<(), String> {
+        let why = match stopped {
+            Stopped::Erased => "the conversation was erased during the export".to_owned(),
+            Stopped::At(FailedAt::Node(error)) => {
+                self.rescue.reason(error).await.map_err(|error| error.about(id))?
+            }
+            Stopped::At(FailedAt::Here(error)) => return Err(error),
+        };
+        if self.is_single {
+            return Err(format!("{}: {why}", show::on_one_line(id)));
+        }
+        self.missing.conversations.insert(id.to_owned(), why);
+        Ok(())
+    }
+}
+
+/// Why a conversation was not exported to its end.
+enum Stopped {
+    Erased,
+    At(FailedAt),
+}
+
+impl From<ClientError> for Stopped {
+    fn from(error: ClientError) -> Stopped {
+        match error {
+            ClientError::Refused { status: 404, .. } => Stopped::Erased,
+            error => Stopped::At(FailedAt::Node(error)),
+        }
+    }
+}
+
 /// Exports one conversation, up to the last event that it had when it was described.
-async fn one(client: &Client, described: &Described, out: &mut Out, bar: &ProgressBar) -> Result<(), String> {
-    let (id, last_seq) = (&described.conversation.id, described.conversation.last_seq);
-    let beginning = beginning(client, described).await?;
-    out.write(show::line(beginning.as_bytes()).as_bytes())?;
-    let (mut next, mut attempts) = (1, 0);
-    while next <= last_seq {
+async fn one(
+    rescue: &Rescue<'_>,
+    described: &Described,
+    write: &mut impl FnMut(&[u8]) -> Result<(), String>,
+    bar: &ProgressBar,
+) -> Result<(), Stopped> {
+    let Conversation { id, version, last_seq, .. } = &described.conversation;
+    rescue.check_group_of(id)?;
+    let edits = Edits::of(async |path| rescue.get(path).await, id, *version).await?;
+    let begun = beginning(described, &edits).and_then(|line| write(show::line(line.as_bytes()).as_bytes()));
+    begun.map_err(|error| Stopped::At(FailedAt::Here(error)))?;
+    let (mut next, mut to_seq, mut retries) = (1, *last_seq, rescue.retries());
+    while next <= *last_seq {
         let before = next;
-        match events(client, &described.conversation, &mut next, out, bar).await {
-            // The events that were there are gone, and another conversation has the id.
-            Ok(()) if next == before => {
-                let id = show::on_one_line(id);
-                return Err(format!("{id}: the conversation was erased during the export"));
-            }
-            Ok(()) => {}
+        let mut write_event = |line: &[u8]| {
+            write(&[line, b"\n"].concat())?;
+            next += 1;
+            bar.inc(1);
+            Ok(())
+        };
+        match events(rescue.client, &described.conversation, before..=to_seq, &mut write_event).await {
+            Err(here @ FailedAt::Here(_)) => return Err(Stopped::At(here)),
             // Continues after the last line that was received.
-            Err(FailedAt::Node(error)) if attempts < ATTEMPTS_MAX && client.may_pass(&error) => {
-                attempts = if next > before { 0 } else { attempts + 1 };
-                sleep(ATTEMPTS_APART).await;
+            _ if next > before => (to_seq, retries) = (*last_seq, rescue.retries()),
+            // The events that were there are gone, and another conversation has the id.
+            Ok(()) => return Err(Stopped::Erased),
+            Err(FailedAt::Node(error)) => {
+                // A response that breaks off at an unreadable event can lose the end of the one before it.
+                to_seq = next;
+                retries.wait_after(error).await?;
             }
-            Err(FailedAt::Node(error)) => return Err(error.about(id).into()),
-            Err(FailedAt::Here(error)) => return Err(error),
         }
     }
     Ok(())
 }
 
 /// The line that begins a conversation.
-async fn beginning(client: &Client, described: &Described) -> Result<String, String> {
-    let Conversation { id, version, .. } = &described.conversation;
-    let edits = Edits::of(client, id, *version).await.map_err(|error| error.about(id))?;
+fn beginning(described: &Described, edits: &Edits) -> Result<String, String> {
     let more = edits.fields().map_err(|error| error.to_string())?;
     let fields = described.text.get().strip_suffix('}').ok_or("the conversation is no object")?;
     Ok(format!(r#"{{"conversation":{fields}{more}}}}}"#))
@@ -116,76 +207,94 @@ pub(crate) enum FailedAt {
     Here(String),
 }
 
-/// Exports the events from `next` on. `next` advances with each event, so that a retry continues after it.
-/// Exports nothing of a later conversation with the same id.
+/// Passes the lines of these events to `write`, but none of a later conversation with the same id.
 async fn events(
     client: &Client,
-    Conversation { id, version, last_seq, .. }: &Conversation,
-    next: &mut u64,
-    out: &mut Out,
-    bar: &ProgressBar,
+    Conversation { id, version, .. }: &Conversation,
+    seqs: RangeInclusive<u64>,
+    write: &mut impl FnMut(&[u8]) -> Result<(), String>,
 ) -> Result<(), FailedAt> {
-    let range = format!("{}/events?from_seq={next}&to_seq={last_seq}", path_of(id));
+    let range = format!("{}/events?copy=true&from_seq={}&to_seq={}", path_of(id), seqs.start(), seqs.end());
     let mut lines = client.lines(&range, NDJSON).await.map_err(FailedAt::Node)?;
     let first_version = lines.headers.get(FIRST_VERSION).and_then(|value| value.to_str().ok()?.parse().ok());
     if first_version > Some(*version) {
         return Ok(());
     }
     while let Some(line) = lines.next(RANGE_PATIENCE).await.map_err(FailedAt::Node)? {
-        out.write(&[&line[..], b"\n"].concat()).map_err(FailedAt::Here)?;
-        *next += 1;
-        bar.inc(1);
+        write(&line).map_err(FailedAt::Here)?;
     }
     Ok(())
 }
 
-/// A file, or standard output if `None`.
-struct Out(Option<(BufWriter<File>, PathBuf)>);
+/// Where an export goes.
+enum Out {
+    Standard,
+    /// `replaces` is an earlier file, which stays until this one is complete.
+    File {
+        file: BufWriter<File>,
+        path: PathBuf,
+        replaces: Option<PathBuf>,
+    },
+}
 
 impl Out {
-    fn to(path: Option<&PathBuf>) -> Result<Out, String> {
-        let Some(path) = path else { return Ok(Out(None)) };
-        let file = files::private()
-            .truncate(true)
-            .open(path)
-            .map_err(|error| format!("{}: {error}", path.display()))?;
-        Ok(Out(Some((BufWriter::new(file), path.clone()))))
+    fn to(path: Option<&Path>) -> Result<Out, String> {
+        let Some(path) = path else { return Ok(Out::Standard) };
+        let open =
+            |path: PathBuf, replaces: Option<PathBuf>| match files::private().truncate(true).open(&path) {
+                Ok(file) => Ok(Out::File { file: BufWriter::new(file), path, replaces }),
+                Err(error) => Err(format!("{}: {error}", path.display())),
+            };
+        let in_place = || open(path.to_owned(), None);
+        if !fs::metadata(path).is_ok_and(|earlier| earlier.is_file() && earlier.len() > 0) {
+            return in_place();
+        }
+        // The directory may be read-only although the file is not.
+        open(format!("{}.partial", path.display()).into(), Some(path.to_owned())).or_else(|_| in_place())
     }
 
-    fn write(&mut self, line: &[u8]) -> Result<(), String> {
-        match &mut self.0 {
-            None => show::put(line),
-            Some((file, path)) => {
-                file.write_all(line).map_err(|error| format!("{}: {error}", path.display()))
+    fn write(&mut self, bytes: &[u8]) -> Result<(), String> {
+        match self {
+            Out::Standard => show::put(bytes),
+            Out::File { file, path, .. } => {
+                file.write_all(bytes).map_err(|error| format!("{}: {error}", path.display()))
             }
         }
     }
 
-    fn finish(self) -> Result<(), String> {
-        match self.0 {
-            None => Ok(()),
-            Some((mut file, path)) => file.flush().map_err(|error| format!("{}: {error}", path.display())),
-        }
+    /// Returns the name of the result.
+    fn finish(self, is_complete: bool) -> Result<String, String> {
+        let Out::File { mut file, path, replaces } = self else { return Ok("the export".to_owned()) };
+        file.flush().map_err(|error| format!("{}: {error}", path.display()))?;
+        let Some(earlier) = replaces.filter(|_| is_complete) else { return Ok(path.display().to_string()) };
+        // Copied, not renamed, so that the file keeps its mode, its owner and its links.
+        let copied = File::open(&path).and_then(|mut from| io::copy(&mut from, &mut File::create(&earlier)?));
+        copied
+            .and_then(|_| fs::remove_file(&path))
+            .map_err(|error| format!("{}: {error}", earlier.display()))?;
+        Ok(earlier.display().to_string())
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cli::testing::node_with;
+    use crate::cli::testing::{NO_ANSWER, node_with};
 
     #[tokio::test]
     async fn an_export_ends_if_a_shorter_conversation_takes_the_id() {
-        let (client, asked) =
-            node_with(&[(200, r#"{"has_ids":false,"edits":[]}"#), (200, "{}\n"), (200, "")]);
-        let dir = tempfile::tempdir().expect("a temporary directory");
-        let mut out = Out::to(Some(&dir.path().join("export"))).expect("a file");
+        let edits = (200, r#"{"has_ids":false,"edits":[]}"#);
+        let (client, asked) = node_with(&[edits, NO_ANSWER, (200, "{}\n"), (200, "")]);
+        let rescue = Rescue::after_outage(&client, Default::default());
         let described = r#"{"id":"a","status":"active","version":3,"last_seq":3,"token_budget":1,
             "policy":{"strategy":"manual"},"created_at":"1","updated_at":"2"}"#;
         let described = serde_json::from_str(described).expect("a conversation");
-        let said =
-            one(&client, &described, &mut out, &ProgressBar::hidden()).await.expect_err("it has one event");
-        assert!(said.contains("erased during the export"), "{said}");
-        assert!(asked.lock()[2].contains("from_seq=2&to_seq=3"), "{asked:?}");
+        let exported = one(&rescue, &described, &mut |_| Ok(()), &ProgressBar::hidden()).await;
+        assert!(matches!(exported, Err(Stopped::Erased)));
+        let asked = asked.lock();
+        assert!(
+            asked[2].contains("from_seq=1&to_seq=1") && asked[3].contains("from_seq=2&to_seq=3"),
+            "{asked:?}"
+        );
     }
 }

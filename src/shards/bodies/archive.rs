@@ -61,7 +61,7 @@ impl Archive {
                     conversation_id = exists.then(|| id.as_str()),
                     seq
                 );
-                ReadError::ArchiveUnavailable(format!("it does not hold seq {seq} as it was appended"))
+                ReadError::not_archived(*seq)
             })
         });
         checked.collect()

@@ -3,9 +3,9 @@
 //! Following the cursors from the beginning returns every version up to the newest one at the time of the
 //! last excerpt, with the metadata and all idempotency keys of that time.
 
-use super::page::{HistoryLimits, Planned, with_bodies};
+use super::page::{HistoryLimits, NOT_THERE, Planned, with_bodies};
 use super::restore_pieces::{Piece, Pieces};
-use super::version::StoredVersion;
+use super::version::{StoredKind, StoredVersion};
 use crate::conversation::{
     Action, ApplyContext, Command, Conversation, ConversationId, Expiry, HistoryError, MAX_KEYS, RestoreEnd,
     RestoredKeys,
@@ -36,6 +36,13 @@ pub(in crate::shards) async fn read_excerpt(
     let Some(planned) = planned else { return Ok(None) };
     let (versions, pieces, tail, created_at_ms) = planned?;
     let versions = with_bodies(bodies, versions).await?;
+    for version in &versions {
+        if let StoredKind::Event { seq, message, .. } = &version.kind
+            && message.body == NOT_THERE
+        {
+            return Err(ReadError::not_archived(*seq));
+        }
+    }
     let id = id.clone();
     // The messages are parsed again, which takes too long for a thread that serves requests.
     let make =

@@ -19,7 +19,7 @@ const DIGESTED_BYTES: u64 = 4 << 20;
 
 /// Stands for a trimmed body that the archive lacks or has with other bytes. No message has this body, so the
 /// digest matches no message either.
-const NOT_THERE: Bytes = Bytes::from_static(b"\0");
+pub(super) const NOT_THERE: Bytes = Bytes::from_static(b"\0");
 
 /// Consecutive versions of a conversation, and its description when they were read.
 #[derive(Debug, Clone)]

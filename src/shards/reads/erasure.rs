@@ -42,6 +42,7 @@ impl Shards {
                 ErasureOutcome::Failed(why) => return Err(ReadError::Internal(why)),
                 ErasureOutcome::Missed(missed) => missed,
             };
+            attached.check_not_halted(group)?;
             if !search.wait_to_retry(leader, &deadline).await {
                 return Err(why.into());
             }

@@ -32,6 +32,7 @@ impl Shards {
                 Ok(page) => return Ok(page),
                 Err(missed) => missed,
             };
+            attached.check_not_halted(query.group)?;
             if !search.wait_to_retry(leader, &deadline).await {
                 return Err(why.into());
             }

@@ -142,6 +142,13 @@ pub enum Unanswered {
     Reported(String),
 }
 
+impl ReadError {
+    /// The archive lacks a trimmed event, or has it with other bytes.
+    pub(in crate::shards) fn not_archived(seq: u64) -> ReadError {
+        ReadError::ArchiveUnavailable(format!("it does not hold seq {seq} as it was appended"))
+    }
+}
+
 impl From<StoreError> for ReadError {
     fn from(error: StoreError) -> Self {
         match error {

@@ -30,7 +30,8 @@ impl<'a> Target<'a> {
     pub(super) async fn of(begun: &super::Begun<'a>, wanted: &Edits) -> Result<Target<'a>, ClientError> {
         let super::Begun { client, id, life, last_seq, token_budget, .. } = begun;
         let is_new = *last_seq == 0 || wanted.edits.is_empty();
-        let had = if is_new { Edits::default() } else { Edits::of(client, id, life.version).await? };
+        let get = async |path: &str| client.patiently(Method::GET, path, Bytes::new()).await;
+        let had = if is_new { Edits::default() } else { Edits::of(get, id, life.version).await? };
         let (taken_back, in_file) = (had.taken_back(), wanted.taken_back());
         let has_own_rewinds = taken_back.ranges().iter().any(|(from, to)| in_file.at_or_after(*from) <= *to);
         Ok(Target {
@@ -102,7 +103,7 @@ impl<'a> Target<'a> {
         let fields = format!(
             r#""from_seq":{from_seq},"to_seq":{to_seq},"replacement":[{replacement}],"system":"replace","force":true"#
         );
-        match self.post(Method::POST, "/compact", &fields).await {
+        match self.post(Method::POST, "/compact?copy=true", &fields).await {
             // It cuts through a summary that was made here.
             Err(ClientError::Refused { status: 400, .. }) if edit.from_seq <= self.had_events => Ok(()),
             done => done,

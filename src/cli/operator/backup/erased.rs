@@ -8,7 +8,8 @@
 //! {"erasures":1}
 //! ```
 //!
-//! Only files have the last line. Without it, a file that was cut off would bring people back.
+//! Only files have the last line. Without it, a file that was cut off would bring people back. It also names
+//! the groups that could not be read, if there were any.
 
 use std::collections::{BTreeMap, HashMap};
 use std::fs;
@@ -22,6 +23,9 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use crate::cli::client::{Client, ClientError, path_of};
+use crate::cli::missing::Missing;
+use crate::cli::rescue::Rescue;
+use crate::cli::{answers, remark};
 use crate::conversation::{ConversationId, IdDigest};
 use crate::shards::placement::GROUPS;
 use crate::text;
@@ -48,6 +52,8 @@ pub(in crate::cli) struct Erasure {
 #[derive(Debug, Serialize, Deserialize)]
 struct End {
     erasures: usize,
+    #[serde(default, skip_serializing_if = "Missing::is_empty")]
+    missing: Missing,
 }
 
 /// A part of what a group of the cluster remembers.
@@ -60,23 +66,23 @@ struct Page {
     forgotten_ms: u64,
 }
 
-/// Returns everything that was erased in the cluster since then.
+/// Returns everything that was erased since then, in the groups that have a leader. Those that cannot be read
+/// are given up.
 ///
 /// # Errors
 /// Also if the cluster has forgotten some of it.
-pub(in crate::cli) async fn since(client: &Client, since: Timestamp) -> Result<Vec<Erasure>, String> {
-    since_in(client, 0..GROUPS, since).await
-}
-
-/// As [`since`], for some groups.
-pub(super) async fn since_in(
-    client: &Client,
-    groups: impl IntoIterator<Item = u16>,
-    since: Timestamp,
-) -> Result<Vec<Erasure>, String> {
+pub(in crate::cli) async fn since(rescue: &Rescue<'_>, since: Timestamp) -> Result<Vec<Erasure>, String> {
     let since_ms = since.as_millisecond().max(0) as u64;
-    let (erasures, forgotten_ms) =
-        remembered(client, groups, since_ms.saturating_sub(CLOCKS_DIFFER_MS)).await?;
+    let groups = stream::iter(rescue.groups().0).map(async |group| {
+        match of_group(async |path| rescue.get(path).await, group, since_ms.saturating_sub(CLOCKS_DIFFER_MS))
+            .await
+        {
+            Err(error) => rescue.lose([group], &rescue.reason(error).await?).map(|()| Default::default()),
+            found => found,
+        }
+    });
+    let groups: Vec<(Vec<Erasure>, u64)> = groups.buffered(AT_ONCE).try_collect().await?;
+    let forgotten_ms = groups.iter().map(|(_, forgotten_ms)| *forgotten_ms).max().unwrap_or(0);
     if forgotten_ms > since_ms {
         let forgotten =
             Timestamp::from_millisecond(forgotten_ms as i64).map_err(|error| error.to_string())?;
@@ -84,27 +90,19 @@ pub(super) async fn since_in(
             "the cluster has forgotten erasures until {forgotten:.0}, and knows only later ones"
         ));
     }
-    Ok(erasures)
+    Ok(groups.into_iter().flat_map(|(erasures, _)| erasures).collect())
 }
 
-/// Returns what the cluster remembers of erasures since then, and up to which time it may have forgotten
-/// some.
-pub(super) async fn remembered(
-    client: &Client,
-    groups: impl IntoIterator<Item = u16>,
+/// Returns what a group remembers of erasures since then, and up to which time it may have forgotten some.
+async fn of_group(
+    get: impl AsyncFn(&str) -> Result<Bytes, ClientError>,
+    group: u16,
     since_ms: u64,
 ) -> Result<(Vec<Erasure>, u64), ClientError> {
-    let groups = stream::iter(groups).map(|group| of_group(client, group, since_ms));
-    let groups: Vec<(Vec<Erasure>, u64)> = groups.buffered(AT_ONCE).try_collect().await?;
-    let forgotten_ms = groups.iter().map(|(_, forgotten_ms)| *forgotten_ms).max();
-    Ok((groups.into_iter().flat_map(|(erasures, _)| erasures).collect(), forgotten_ms.unwrap_or(0)))
-}
-
-async fn of_group(client: &Client, group: u16, since_ms: u64) -> Result<(Vec<Erasure>, u64), ClientError> {
     let (mut all, mut after) = (Vec::new(), 0);
     loop {
         let path = format!("/internal/erasures?group={group}&after={after}&since_ms={since_ms}");
-        let Page { erasures, next, forgotten_ms } = client.read(&path).await?;
+        let Page { erasures, next, forgotten_ms } = answers::parse(&get(&path).await?, &path)?;
         all.extend(erasures);
         match next {
             Some(next) => after = next,
@@ -127,8 +125,8 @@ pub(super) fn parse(lines: &str) -> Result<Vec<Erasure>, String> {
 }
 
 /// The text of a file.
-pub(in crate::cli) fn file_of(erasures: &[Erasure]) -> String {
-    let end = End { erasures: erasures.len() };
+pub(in crate::cli) fn file_of(erasures: &[Erasure], missing: Missing) -> String {
+    let end = End { erasures: erasures.len(), missing };
     format!("{}{}\n", lines(erasures), serde_json::to_string(&end).expect("plain values become JSON"))
 }
 
@@ -143,6 +141,9 @@ fn read(path: &Path) -> Result<Vec<Erasure>, String> {
     let erasures = parse(lines)?;
     if erasures.len() != end.erasures {
         return Err(format!("it has {} erasures, but should have {}", erasures.len(), end.erasures));
+    }
+    if !end.missing.is_empty() {
+        remark(&format!("warning: {} is incomplete: {}", path.display(), end.missing));
     }
     Ok(erasures)
 }
@@ -168,7 +169,11 @@ impl Erased {
             let read = read(file).and_then(|erasures| erased.add(&erasures));
             read.map_err(|error| format!("{}: {error}", file.display()))?;
         }
-        erased.add(&remembered(client, 0..GROUPS, 0).await?.0)?;
+        let get = async |path: &str| client.patiently(Method::GET, path, Bytes::new()).await;
+        let mut groups = stream::iter(0..GROUPS).map(|group| of_group(&get, group, 0)).buffered(AT_ONCE);
+        while let Some((erasures, _)) = groups.try_next().await? {
+            erased.add(&erasures)?;
+        }
         Ok(erased)
     }
 
@@ -267,7 +272,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("erasures");
         let erasures = [erasure("abc", None, 85), erasure("b", Some(7), 9)];
-        let text = file_of(&erasures);
+        let text = file_of(&erasures, Missing::default());
         assert!(text.starts_with(
             "{\"digest\":\"ba7816bf8f01cfea414140de5dae2223\",\"below_version\":85,\"erased_at\":\"then\"}\n"
         ));
@@ -276,7 +281,7 @@ mod tests {
         let from_windows = format!("\u{feff}{}", text.replace('\n', "\r\n"));
         fs::write(&path, from_windows.encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<_>>()).unwrap();
         assert_eq!(read(&path).unwrap(), erasures);
-        fs::write(&path, file_of(&[])).unwrap();
+        fs::write(&path, file_of(&[], Missing::default())).unwrap();
         assert_eq!(read(&path), Ok(Vec::new()));
         let (first, rest) = text.split_once('\n').unwrap();
         for wrong in ["", "[]", first, rest, &text[..text.len() - 3]] {

@@ -2,10 +2,11 @@
 //!
 //! ```text
 //! "fastpaca backup\n"
-//! start block    the header, as JSON
-//! data block*    length-prefixed excerpts, compressed
-//! erased block*  what was erased since the backup began, as lines of JSON
-//! end block      what the backup holds, as JSON; nothing follows
+//! start block     the header, as JSON
+//! data block*     length-prefixed excerpts, compressed
+//! missing block*  what could not be read, as JSON; among the other blocks, before the data that lacks it
+//! erased block*   what was erased since the backup began, as lines of JSON
+//! end block       what the backup holds, as JSON; nothing follows
 //!
 //! block: kind u8, 3 zeros, stored u32, raw u32, 4 zeros, digest u128, payload (stored bytes, zstd);
 //!        all numbers are little-endian
@@ -16,7 +17,8 @@
 //! file without an end block is an interrupted backup that can be resumed. The format has no encryption;
 //! encrypt the place where the file is stored. Only the user who makes a backup can read it.
 //!
-//! Format 1 has no erased blocks.
+//! Format 1 has no erased blocks. Versions that know no missing blocks reject an incomplete backup, so they
+//! never take it for a complete one.
 
 use std::fs::{File, TryLockError};
 use std::io::{self, BufReader, Read, Seek, SeekFrom, Write};
@@ -28,6 +30,7 @@ use xxhash_rust::xxh3::Xxh3;
 use super::erased::{self, Erased, Erasure};
 use super::local::Gaps;
 use super::walk::{Sum, Walk};
+use crate::cli::missing::Missing;
 use crate::files;
 use crate::shards::Excerpt;
 use crate::version;
@@ -39,6 +42,7 @@ const HEAD_BYTES: usize = 32;
 const BLOCK_BYTES: usize = 4 << 20;
 /// A block of these is of about the same size.
 const ERASURES_PER_BLOCK: usize = 32_768;
+const MISSING_PER_BLOCK: usize = 4_096;
 /// The default level of zstd.
 const LEVEL: i32 = 3;
 
@@ -46,6 +50,7 @@ const START: u8 = 1;
 const DATA: u8 = 2;
 const END: u8 = 3;
 const ERASED: u8 = 4;
+const MISSING: u8 = 5;
 
 /// The header: describes the backup at the beginning of its file.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -83,6 +88,8 @@ pub(super) struct Writer {
     offset: u64,
     /// Uncompressed contents of the next block.
     waiting: Vec<u8>,
+    /// What is missing from these contents.
+    missing: Missing,
 }
 
 impl Writer {
@@ -104,7 +111,8 @@ impl Writer {
             _ => resume(path, header, walk)?,
         };
         file.set_len(offset).map_err(failed)?;
-        let mut writer = Writer { file, path: path.to_owned(), id, begun_at, offset, waiting: Vec::new() };
+        let (waiting, missing) = Default::default();
+        let mut writer = Writer { file, path: path.to_owned(), id, begun_at, offset, waiting, missing };
         writer.file.seek(SeekFrom::Start(offset)).map_err(failed)?;
         if offset == 0 {
             writer.write(MAGIC)?;
@@ -121,6 +129,12 @@ impl Writer {
         self.waiting.extend_from_slice(&len.to_le_bytes());
         self.waiting.extend_from_slice(excerpt);
         if self.waiting.len() >= BLOCK_BYTES { self.flush() } else { Ok(()) }
+    }
+
+    /// Notes what could not be read.
+    pub(super) fn add_missing(&mut self, missing: Missing) -> Result<(), String> {
+        self.missing.extend(missing);
+        if self.missing.len() >= MISSING_PER_BLOCK { self.flush() } else { Ok(()) }
     }
 
     pub(super) fn begun_at(&self) -> &str {
@@ -143,6 +157,10 @@ impl Writer {
     }
 
     fn flush(&mut self) -> Result<(), String> {
+        if !self.missing.is_empty() {
+            let missing = std::mem::take(&mut self.missing);
+            self.block(MISSING, &serde_json::to_vec(&missing).expect("plain values become JSON"))?;
+        }
         if self.waiting.is_empty() {
             return Ok(());
         }
@@ -195,8 +213,11 @@ fn resume(path: &Path, ours: &Header, walk: &mut Walk) -> Result<(u128, String, 
     }
     let (mut offset, mut reading) = (reader.offset, Walk::default());
     // The last block may be incomplete, because the backup was interrupted while writing it. If a
-    // conversation's keys are incomplete, they are read again from the first one.
-    while let Ok(Some(_)) = reader.next(&mut reading) {
+    // conversation's keys are incomplete, they are read again from the first one. What was missing gets
+    // another try.
+    while let Ok(Some(_)) = reader.next(&mut reading)
+        && reading.missing().is_empty()
+    {
         if !reading.is_amid_keys() {
             (offset, *walk) = (reader.offset, reading.clone());
         }
@@ -318,7 +339,15 @@ impl Reader {
                 walk.take_erased(&erasures(&raw)?)?;
                 Ok(Some(Vec::new()))
             }
+            (MISSING, raw) => {
+                walk.take_missing(serde_json::from_slice(&raw).map_err(|error| error.to_string())?);
+                Ok(Some(Vec::new()))
+            }
             (END, raw) => {
+                // Before there were missing blocks, only the header named lost groups.
+                if let Some(gaps) = self.header.local.as_ref().filter(|_| walk.missing().is_empty()) {
+                    walk.take_missing(gaps.missing());
+                }
                 let sum: Sum = serde_json::from_slice(&raw).map_err(|error| error.to_string())?;
                 walk.check_end(sum)?;
                 if self.offset != self.size {
@@ -446,6 +475,23 @@ mod tests {
         keep(&excerpt("b", None, &[2, 3], Some(amid)), &mut walk, &mut writer);
         let again = walk.take(&excerpt("b", Some(0), &[4, 2], None)).unwrap_err();
         assert!(again.contains("forgotten and used again"), "{again}");
+    }
+
+    #[test]
+    fn an_interrupted_backup_resumes_before_what_was_missing() {
+        let dir = tempfile::tempdir().unwrap();
+        let (path, header, mut walk) =
+            (dir.path().join("b.partial"), Header::new("cluster"), Walk::default());
+        let mut writer = Writer::open(&path, &header, &mut walk).unwrap();
+        keep(&excerpt("a", None, &[], None), &mut walk, &mut writer);
+        let conversations = [("b".to_owned(), "damaged".to_owned())].into();
+        writer.add_missing(Missing { conversations, ..Missing::default() }).unwrap();
+        keep(&excerpt("c", None, &[], None), &mut walk, &mut writer);
+        drop(writer);
+
+        let mut walk = Walk::default();
+        Writer::open(&path, &header, &mut walk).unwrap();
+        assert_eq!((walk.position(), walk.missing().len()), ((Some("a"), None), 0));
     }
 
     /// A backup that ends with these erasures. Conversation `a` breaks off after its creation.

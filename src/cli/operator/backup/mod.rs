@@ -3,8 +3,9 @@
 //!
 //! Reading order: `file` is the format on disk, `walk` checks that the contents are complete and in order,
 //! `take` writes a backup, `restore` reads one. `erased` keeps a restore from bringing back what was erased.
-//! `local` writes a backup of a cluster that has lost its quorum.
+//! `local` writes a backup of a cluster that has lost its quorum, with the help of an `earlier` one.
 
+mod earlier;
 pub(crate) mod erased;
 mod file;
 mod local;
@@ -25,7 +26,7 @@ use self::walk::{Sum, Walk};
 use super::restoring::Expiries;
 use crate::cli::client::NodeArgs;
 use crate::cli::show::on_one_line;
-use crate::cli::{Failed, progress, remark};
+use crate::cli::{Failed, progress, remark, show};
 use crate::config::Config;
 
 #[derive(Debug, Args)]
@@ -39,7 +40,7 @@ pub(crate) struct BackupArgs {
     /// After a lost majority: save what the reachable nodes still have, and report what may be missing.
     #[arg(long)]
     local: bool,
-    /// Take the groups that have no replica left from this earlier backup.
+    /// Take the groups that have no readable replica from this earlier backup.
     #[arg(long, value_name = "BACKUP", requires = "local")]
     fill_from: Option<PathBuf>,
     #[command(subcommand)]
@@ -81,16 +82,24 @@ pub(crate) struct RestoreArgs {
     restart_expiry: bool,
 }
 
-/// Returns the text to print.
+/// Prints its result itself, since an incomplete backup has both a result and an error.
 pub(crate) async fn run(args: &BackupArgs, config: &Config) -> Result<String, Failed> {
-    Ok(match (&args.command, &args.path) {
+    match (&args.command, &args.path) {
         (Some(BackupCommand::Verify { path }), _) => verify(path, args.json)?,
-        (None, Some(path)) if args.local => {
-            local::run(&args.node.client(config)?, path, args.fill_from.as_deref(), args.json).await?
-        }
-        (None, Some(path)) => take::run(&args.node.client(config)?, path, args.json).await?,
         (None, None) => return Err("PATH is missing".to_owned().into()),
-    })
+        (None, Some(path)) => {
+            let client = args.node.client(config)?;
+            if path.exists() {
+                return Err(format!("{}: exists already, and is left as it is", path.display()).into());
+            }
+            if args.local {
+                local::run(&client, path, args.fill_from.as_deref(), args.json).await?;
+            } else {
+                take::run(&client, path, args.json).await?;
+            }
+        }
+    }
+    Ok(String::new())
 }
 
 /// Returns the text to print.
@@ -104,7 +113,7 @@ pub(crate) async fn restore(args: &RestoreArgs, config: &Config) -> Result<Strin
     })
 }
 
-fn verify(path: &Path, json: bool) -> Result<String, String> {
+fn verify(path: &Path, json: bool) -> Result<(), Failed> {
     let mut reader = Reader::open(path)?;
     let bar = progress::bytes("verifying", reader.size());
     let (mut walk, mut survey) = (Walk::default(), Survey::new(Expiries { restart: false }));
@@ -116,29 +125,35 @@ fn verify(path: &Path, json: bool) -> Result<String, String> {
     if !survey.rejected.is_empty() {
         survey.rejected.iter().for_each(|(id, why)| remark(&on_one_line(&format!("{id}: {why}"))));
         let count = survey.rejected.len();
-        return Err(format!("{}: {count} of its conversations cannot be restored", path.display()));
+        return Err(format!("{}: {count} of its conversations cannot be restored", path.display()).into());
     }
-    let (header, sum) = (reader.header(), walk.sum());
-    if json {
+    let header = reader.header();
+    let text = if json {
         let more =
             json!({"cluster_id": header.cluster_id, "begun_at": header.begun_at, "local": header.local});
-        return Ok(summary(path, sum, reader.size(), more));
-    }
-    Ok(format!(
-        "{} is whole: {sum}, of cluster {}, begun at {}\n{}",
-        path.display(),
-        header.cluster_id,
-        header.begun_at,
-        header.local.as_ref().map(ToString::to_string).unwrap_or_default()
-    ))
+        summary(path, &walk, reader.size(), more)
+    } else {
+        format!(
+            "{} is {}: {}, of cluster {}, begun at {}\n{}",
+            path.display(),
+            if walk.missing().is_empty() { "whole" } else { "undamaged but incomplete" },
+            walk.saved(),
+            header.cluster_id,
+            header.begun_at,
+            header.local.as_ref().map(ToString::to_string).unwrap_or_default()
+        )
+    };
+    show::put(text.as_bytes())?;
+    walk.missing().check(path.display())
 }
 
 /// Describes the contents of a backup as a line of JSON.
-fn summary(path: &Path, sum: Sum, bytes: u64, more: Value) -> String {
-    let Sum { conversations, versions, keys, erasures } = sum;
+fn summary(path: &Path, walk: &Walk, bytes: u64, more: Value) -> String {
+    let Sum { conversations, versions, keys, erasures } = walk.saved();
     let mut summary = json!({
         "path": path.to_string_lossy(), "conversations": conversations, "versions": versions,
         "idempotency_keys": keys, "erasures": erasures, "bytes": bytes,
+        "complete": walk.missing().is_empty(), "missing": walk.missing(),
     });
     if let (Some(summary), Value::Object(mut more)) = (summary.as_object_mut(), more) {
         summary.append(&mut more);

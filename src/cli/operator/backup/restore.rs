@@ -1,8 +1,9 @@
 //! Restores a backup into a cluster that is empty, or holds only what an interrupted restore of the same
 //! backup wrote.
 //!
-//! Erased and expired conversations are left out. Redacted messages are redacted again, once their
-//! conversation is there. A conversation that cannot be restored does not stop the others.
+//! Erased and expired conversations are left out, and so are those that the backup has only in part. Redacted
+//! messages are redacted again, once their conversation is there.
+//! A conversation that cannot be restored does not stop the others.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -18,6 +19,7 @@ use crate::archive::RestoreError;
 use crate::cli::answers::Described;
 use crate::cli::client::Client;
 use crate::cli::listing::Listing;
+use crate::cli::missing::Missing;
 use crate::cli::operator::digests;
 use crate::cli::operator::restoring;
 use crate::cli::operator::restoring::{Expiries, Omitted};
@@ -83,7 +85,7 @@ pub(super) async fn run(
     let target = Arc::new(Target { client, erased });
     // A damaged backup, or a cluster with other contents, is refused before anything is written.
     let mut survey = Survey::new(expiries);
-    let is_empty = check_contents(&target, path, &mut survey).await?;
+    let (is_empty, missing) = check_contents(&target, path, &mut survey).await?;
     let (mut senders, mut workers) = (Vec::new(), JoinSet::new());
     for _ in 0..WORKERS {
         let (sender, receiver) = mpsc::channel(WAITING);
@@ -101,6 +103,9 @@ pub(super) async fn run(
             let is_last = excerpt.next.is_none();
             if selection.leaves_out(&id, &excerpt) {
                 omitted.erased += u64::from(is_last);
+                continue;
+            }
+            if missing.conversations.contains_key(&excerpt.id) {
                 continue;
             }
             if let Some(why) = survey.rejected.get(&excerpt.id) {
@@ -138,13 +143,20 @@ pub(super) async fn run(
         omitted.failed.extend(failed);
     }
     bar.finish_and_clear();
-    omitted.report(&restored.to_string(), expiries)
+    missing.name_all();
+    let lacks =
+        if missing.is_empty() { String::new() } else { format!("; the backup is incomplete: {missing}") };
+    omitted.report(&format!("{restored}{lacks}"), expiries)
 }
 
 /// Surveys the whole backup and compares the cluster's contents with it. Returns whether the cluster is
-/// empty. It is an error if the cluster holds conversations that are not in the backup, or other versions of
-/// those that are.
-async fn check_contents(target: &Arc<Target>, path: &Path, survey: &mut Survey) -> Result<bool, String> {
+/// empty, and what the backup lacks. It is an error if the cluster holds conversations that are not in the
+/// backup, or other versions of those that are.
+async fn check_contents(
+    target: &Arc<Target>,
+    path: &Path,
+    survey: &mut Survey,
+) -> Result<(bool, Missing), String> {
     let mut reader = Reader::open(path)?;
     let bar = progress::bytes("verifying", reader.size());
     let mut selection = Selection { erased: &target.erased, is_erased: false };
@@ -198,7 +210,7 @@ async fn check_contents(target: &Arc<Target>, path: &Path, survey: &mut Survey) 
         Some(id) => {
             Err(format!("the cluster holds {id}, which the backup does not: restore into an empty one"))
         }
-        None => differs.map(|()| is_empty),
+        None => differs.map(|()| (is_empty, walk.missing().clone())),
     }
 }
 

@@ -4,7 +4,8 @@
 //! - The excerpts of a conversation follow each other, and its versions have no gap, from creation to the
 //!   last one.
 //! - No idempotency key comes twice in a conversation.
-//! - A conversation may break off if it was erased while it was read. Then the backup says so at its end.
+//! - A conversation may break off if it was erased or became unreadable while it was read. Then the backup
+//!   says so.
 
 use std::collections::HashSet;
 use std::ops::AddAssign;
@@ -12,6 +13,7 @@ use std::ops::AddAssign;
 use serde::{Deserialize, Serialize};
 
 use super::erased::{Erased, Erasure};
+use crate::cli::missing::Missing;
 use crate::conversation::{Action, Command, ConversationId, FrameLocation};
 use crate::shards::{Cursor, Excerpt, RestoringCommand};
 
@@ -63,6 +65,7 @@ pub(super) struct Walk {
     /// Conversations that broke off, each with the version of its creation.
     broken_off: Vec<(String, u64)>,
     erased: Erased,
+    missing: Missing,
     sum: Sum,
 }
 
@@ -147,13 +150,33 @@ impl Walk {
         self.sum
     }
 
-    /// Checks that all conversations are complete, but for erased ones, and that the totals are as promised
-    /// in the end block.
-    pub(super) fn check_end(&self, promised: Sum) -> Result<(), String> {
-        let is_erased = |(id, first_version): &&(String, u64)| {
-            ConversationId::parse(id).is_ok_and(|id| self.erased.has(&id, *first_version))
+    /// The totals, in which a missing conversation that broke off does not count as one.
+    pub(super) fn saved(&self) -> Sum {
+        let in_part = self.broken_off.iter().filter(|(id, _)| self.missing.conversations.contains_key(id));
+        Sum { conversations: self.sum.conversations.saturating_sub(in_part.count() as u64), ..self.sum }
+    }
+
+    pub(super) fn take_missing(&mut self, missing: Missing) {
+        self.missing.extend(missing);
+    }
+
+    pub(super) fn missing(&self) -> &Missing {
+        &self.missing
+    }
+
+    /// The conversations that broke off, although they are neither erased nor missing.
+    pub(super) fn unexplained(&self) -> impl Iterator<Item = &String> {
+        let is_explained = |(id, first_version): &&(String, u64)| {
+            self.missing.conversations.contains_key(id)
+                || ConversationId::parse(id).is_ok_and(|id| self.erased.has(&id, *first_version))
         };
-        if let Some((id, _)) = self.broken_off.iter().find(|broken_off| !is_erased(broken_off)) {
+        self.broken_off.iter().filter(move |broken_off| !is_explained(broken_off)).map(|(id, _)| id)
+    }
+
+    /// Checks that all conversations are complete, but for erased and missing ones, and that the totals are
+    /// as promised in the end block.
+    pub(super) fn check_end(&self, promised: Sum) -> Result<(), String> {
+        if let Some(id) = self.unexplained().next() {
             return Err(format!("{id} is not whole"));
         }
         match &self.id {
