@@ -284,7 +284,8 @@ impl ApiError {
             ApiError::IdempotencyConflict => "idempotency_key was used before with another body".into(),
             ApiError::NoSuchReply => format!("{subject} has no such reply, or it has ended too long ago"),
             ApiError::Replying(replies) => format!(
-                "A reply is open ({}): wait for its end, stop it, or set if_replying",
+                "A reply is open ({}): wait for its end, stop it, or set if_replying. That field cannot stop a \
+                 reply which continues a message that this request keeps",
                 replies.iter().map(ReplyId::as_str).collect::<Vec<_>>().join(", ")
             ),
             ApiError::ReplyEnded(status) => format!("The reply has ended: {}", status.as_str()),
@@ -409,7 +410,7 @@ impl From<Refusal> for ApiError {
             Refusal::Erased { retry_after_ms } => ApiError::Erased { retry_after_ms },
             Refusal::EventIdTaken { seq } => ApiError::EventIdTaken { seq },
             Refusal::ConversationExists => ApiError::Exists,
-            Refusal::Replying { replies } => ApiError::Replying(replies),
+            Refusal::Replying { replies } | Refusal::StopFirst { replies, .. } => ApiError::Replying(replies),
             Refusal::ReplyEnded { status } => ApiError::ReplyEnded(status),
             Refusal::TakenOver => ApiError::TakenOver,
             Refusal::ChunkGap { next } => ApiError::ChunkGap { next },

@@ -73,7 +73,13 @@ impl Preconditions {
     /// What must hold for the conversation when the write is applied.
     pub(crate) fn guard(self, in_body: Option<u64>) -> Result<Guard, ApiError> {
         let (version, if_replying) = (self.if_version(in_body)?, self.if_replying());
-        Ok(Guard { version, one_of: self.if_match, none_of: self.if_none_match, if_replying })
+        Ok(Guard {
+            version,
+            one_of: self.if_match,
+            none_of: self.if_none_match,
+            if_replying,
+            stopped_at: None,
+        })
     }
 
     /// Replicates a write that is applied only if the conversation is as the client expects it.

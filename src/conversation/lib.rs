@@ -17,7 +17,7 @@ mod retention;
 mod window;
 
 pub use commands::apply::{ApplyContext, Effects, apply};
-pub use commands::command::{Action, Command, CompactRange, FrameLocation, Idempotency, Put};
+pub use commands::command::{Action, Command, CompactRange, FrameLocation, Idempotency, Put, Rules};
 pub use commands::compaction::Counted;
 pub use commands::group_command::GroupCommand;
 pub use commands::guard::{Guard, Revision, Revisions};

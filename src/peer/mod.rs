@@ -46,7 +46,8 @@ use crate::tls::{Dialler, TlsError};
 
 pub(crate) use beats::Beats;
 pub use hello::{
-    KNOWS_CHAT, KNOWS_EXACT_COPIES, KNOWS_LIVES, KNOWS_LOANS, KNOWS_PLANNED_TRIMS, KNOWS_TRIMS, PROTOCOLS,
+    KNOWS_CHAT, KNOWS_EXACT_COPIES, KNOWS_LIVES, KNOWS_LOANS, KNOWS_PLANNED_TRIMS, KNOWS_REPORTS,
+    KNOWS_TRIMS, PROTOCOLS,
 };
 pub use hello::{Reason, Refusal};
 pub use links::{LinkInfo, LinkState};

@@ -50,7 +50,7 @@ pub use self::protocol::RequireProtocol;
 pub use self::readiness::Readiness;
 pub use self::reads::edits::{Edits, SummaryMessage};
 pub use self::reads::watcher::Watcher;
-pub use self::replies::{Assembler, Begun, ClosedReply, ReplyError, ReplyNews, ReplyReader};
+pub use self::replies::{Assembler, Begun, ClosedReply, Finished, ReplyError, ReplyNews, ReplyReader};
 pub use self::routing::placement::{self, Placement};
 pub use self::types::backup::{Cursor, DigestPage, Excerpt, RestoringCommand};
 pub use self::types::control::{

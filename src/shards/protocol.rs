@@ -14,7 +14,8 @@ use tokio::time::timeout;
 
 use super::handle::Shards;
 use super::types::errors::{Unavailable, WriteError};
-use crate::peer::{KNOWS_CHAT, KNOWS_LIVES};
+use crate::conversation::Rules;
+use crate::peer::{KNOWS_CHAT, KNOWS_LIVES, KNOWS_REPORTS};
 
 /// Longest wait until the cluster requires a version.
 const ASK_MAX: Duration = Duration::from_secs(5);
@@ -58,6 +59,19 @@ impl Shards {
     /// Whether every node can read the commands of chats, so that using them no longer prevents a rollback.
     pub fn requires_chat_commands(&self) -> bool {
         self.requires_protocol(KNOWS_CHAT)
+    }
+
+    /// The newest rules that every node can apply. So writes go on during a rolling upgrade.
+    pub(super) async fn rules(&self) -> Result<Rules, Unavailable> {
+        // Boxed, since it is needed only until the cluster requires the version.
+        let has_older_nodes = !self.requires_protocol(KNOWS_REPORTS)
+            && is_older(Box::pin(self.require_protocol(KNOWS_REPORTS)).await)?;
+        Ok(if has_older_nodes { Rules::Protocol7 } else { Rules::Current })
+    }
+
+    /// Fails while some node would pass the signals of a reply on to its readers.
+    pub async fn require_signals(&self) -> Result<(), WriteError> {
+        Ok(self.require_protocol(KNOWS_REPORTS).await?)
     }
 
     /// Whether the cluster is known to require a version already. Never makes it do so.

@@ -42,9 +42,15 @@ impl Shards {
         if guard.if_replying != IfReplying::Reject {
             Box::pin(self.fit_guard(&mut guard)).await;
         }
-        let command = Command { guard, ..Command::new(id.clone(), now_ms(), action) }.encode();
+        let command = {
+            let mut command = Command { guard, ..Command::new(id.clone(), now_ms(), action) };
+            if command.depends_on_rules() {
+                command.rules = self.rules().await?;
+            }
+            command.encode()
+        };
         match self.replicate(group_of(id), command.clone()).await? {
-            refused @ Outcome::Refused(Refusal::Replying { .. }) => {
+            refused @ Outcome::Refused(Refusal::Replying { .. } | Refusal::StopFirst { .. }) => {
                 Box::pin(self.take_turn(command, refused)).await
             }
             outcome => Ok(outcome),

@@ -6,6 +6,7 @@
 
 mod access;
 mod browser;
+mod collisions;
 mod command;
 mod console;
 mod conveniences;

@@ -17,6 +17,7 @@ from ._http import Http, Refused, log, path
 HEARTBEAT_SECONDS = 1
 BATCH_BYTES_MAX = 256 * 1024
 BATCH_CHUNKS_MAX = 1_000
+ERROR_CHARACTERS_MAX = 2_000
 
 
 class AsyncReply:
@@ -119,7 +120,11 @@ class AsyncReply:
             while True:
                 await self._changed.until(lambda: self._is_read or is_behind(), HEARTBEAT_SECONDS)
                 if self._is_read and not is_behind():
-                    end = {"next": number, "failed": self._error is not None}
+                    end: Json = {"next": number, "failed": self._error is not None}
+                    if self._error is not None:
+                        # The server rejects half a character, and the reply would stay open.
+                        message = str(self._error)[:ERROR_CHARACTERS_MAX].encode(errors="replace").decode()
+                        end["error"] = {"type": type(self._error).__name__, "message": message}
                     return await self._http.json("POST", self._path("end"), end, writer=writer)
                 batch = self._batch()
                 chunks = [chunk for chunk in batch if chunk is not None]

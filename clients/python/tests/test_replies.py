@@ -105,6 +105,7 @@ def test_a_failing_provider_fails_the_reply_and_keeps_its_text(chat):
         list(chat.reply(stream(), format="text"))
     last = list(chat.events())[-1]
     assert (last["parts"][0]["text"], last["metadata"]["interrupted"]) == ("We ", "failed")
+    assert last["metadata"]["reply"]["error"] == {"message": "overloaded", "type": "RuntimeError"}
 
 
 def test_stopping_from_elsewhere_closes_the_provider(fp, chat, fastpaca_server):

@@ -76,7 +76,10 @@ export async function turn(client: Fastpaca, body: TurnBody, options: TurnOption
 export async function history<Message = any>(client: Fastpaca, id: string): Promise<{ messages: Message[]; version: number }> {
   // In this order, a reply that ends in between is replayed rather than missed.
   const { version } = await client.get(id).catch((error) => (isRefused(error, "not_found") ? { version: 0 } : Promise.reject(error)));
-  return { messages: await client.conversation(id, { format: "ai-sdk" }).messages(), version };
+  const messages = await client.conversation(id, { format: "ai-sdk" }).messages();
+  // Like the SDK, keep the words of an error from the browser. `finish_reason` still tells it of the failure.
+  for (const { metadata } of messages) if (metadata?.reply?.finish_reason) delete metadata.reply.error;
+  return { messages, version };
 }
 
 /**

@@ -8,6 +8,7 @@ const HEARTBEAT_MS = 1_000;
 /** A request takes no further chunk beyond either bound. */
 const BATCH_CHUNKS_MAX = 500;
 const BATCH_CHARACTERS_MAX = 250_000;
+const ERROR_CHARACTERS_MAX = 2_000;
 
 type Stream<T> = AsyncIterable<T> | ReadableStream<T>;
 
@@ -27,6 +28,8 @@ export interface ReplyOptions {
   estimator?: string;
   /** Adds to the chunks of an open reply with this ID, and fences its writer. */
   take_over?: boolean;
+  /** The same for a new model call, whose output replaces what was unfinished. */
+  restart?: boolean;
   /** The seq of an AI SDK message that the reply continues. */
   continues?: number;
 }
@@ -134,7 +137,7 @@ export class Reply<T> implements AsyncIterable<T> {
         this.next += batch.length;
       }
       const { failed, error } = this.modelEnd;
-      const outcome = await post<Outcome>(`end?writer=${this.writer}`, { next: this.next, failed });
+      const outcome = await post<Outcome>(`end?writer=${this.writer}`, { next: this.next, failed, error: failed ? describe(error) : undefined });
       if (failed) throw error;
       return outcome;
     } catch (error) {
@@ -151,6 +154,12 @@ export class Reply<T> implements AsyncIterable<T> {
     const end = this.unsent.findIndex(isBeyond);
     return this.unsent.splice(0, end < 0 ? this.unsent.length : end);
   }
+}
+
+/** An error's message, made safe to send: the server rejects half a character, and the reply would stay open. */
+function describe(error: unknown): string {
+  const message = error instanceof Error ? error.message : String(error);
+  return new TextDecoder().decode(new TextEncoder().encode(message.slice(0, ERROR_CHARACTERS_MAX)));
 }
 
 function iterate<T>(stream: Stream<T>): { next(): Promise<IteratorResult<T, unknown>>; close(): void } {

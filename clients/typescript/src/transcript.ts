@@ -8,6 +8,7 @@ export interface OpenReply {
   id: string;
   /** The text so far. Of a provider's format, only a token that may not see `all` receives text. */
   text: string;
+  /** Those that are hidden, or that a new attempt has replaced, are `null`. */
   chunks: unknown[];
 }
 
@@ -71,8 +72,11 @@ function apply(transcript: Transcript, frame: Frame): Transcript {
       return { status, events, replies: open };
     }
     case "chunks": {
-      const extend = ({ id, text, chunks }: OpenReply) =>
-        ({ id, text: text + frame.chunks.map(textOf).join(""), chunks: chunks.concat(frame.chunks) });
+      const extend = ({ id, text, chunks: before }: OpenReply) => {
+        const chunks = before.concat(frame.chunks);
+        for (const { from, next } of frame.replaced ?? []) chunks.fill(null, from, next);
+        return { id, chunks, text: frame.replaced ? chunks.map(textOf).join("") : text + frame.chunks.map(textOf).join("") };
+      };
       return { status, events, replies: replies.map((reply) => (reply.id === frame.reply ? extend(reply) : reply)) };
     }
     case "reply_ended":

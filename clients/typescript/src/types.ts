@@ -140,6 +140,13 @@ export interface Outcome {
   /** The events that the reply became. */
   seqs: number[];
   version: number;
+  /** Why the model's output ended, such as `stop`, `tool_calls` or `length`. */
+  finish_reason?: string;
+  provider_finish_reason?: string;
+  model?: string;
+  usage?: { input_tokens?: number; output_tokens?: number; [field: string]: unknown };
+  sources?: { url?: string; title?: string; [field: string]: unknown }[];
+  error?: { message: string; type?: string; code?: string | number };
 }
 
 export interface FollowOptions {
@@ -157,5 +164,5 @@ export type Frame =
   | { type: "erased"; version: number; seq?: number }
   | { type: "reset" | "tombstoned" | "ping"; version: number }
   | { type: "replies"; version: number; open: { id: string; format: ReplyFormat }[] }
-  | { type: "chunks"; version: number; reply: string; from: number; chunks: unknown[] }
+  | { type: "chunks"; version: number; reply: string; from: number; chunks: unknown[]; replaced?: { from: number; next: number }[] }
   | { type: "reply_ended"; version: number; reply: string; status: Outcome["status"]; seqs: number[] };

@@ -68,7 +68,22 @@ test("a model's error fails the reply", async (t) => {
   await assert.rejects(reply.wait(), /overloaded/);
   await until(() => views.at(-1).replies.length === 0);
   const outcome = await fetch(`${fp.url}/v1/conversations/failed/replies/${reply.id}`, { headers: { authorization: `Bearer ${KEY}` } });
-  assert.equal((await outcome.json()).status, "failed");
+  const { status, error } = await outcome.json();
+  assert.deepEqual([status, error.message], ["failed", "overloaded"]);
+});
+
+test("a page drops the text of an attempt that was restarted", async (t) => {
+  const chat = await asked("restarted");
+  const views = collect(t, (signal) => chat.watch({ signal }));
+  const [first, second] = [model("At nine"), model("At seven")];
+  const dead = await chat.reply(first.stream, { id: "job" });
+  await until(() => views.at(-1)?.replies[0]?.text === "At nine");
+  const retried = await chat.reply(second.stream, { id: "job", restart: true });
+  await until(() => views.at(-1).replies[0].text === "At seven");
+  second.end();
+  assert.equal((await retried.wait()).finish_reason, "stop");
+  assert.equal(textOf((await chat.messages())[1]), "At seven");
+  await assert.rejects(dead.wait(), { code: "taken_over" });
 });
 
 test("a page follows a reply, a rewind and an erasure across cuts and new tokens", async (t) => {

@@ -23,7 +23,7 @@ export function openReplies(id, signal) {
         list.append(open.get(listed.id).element);
       }
     } else if (frame.type === "chunks") {
-      open.get(frame.reply)?.add(frame.chunks);
+      open.get(frame.reply)?.add(frame);
     } else if (frame.type === "reply_ended") {
       forget(frame.reply);
     }
@@ -48,8 +48,12 @@ function growing(id, reply) {
   const element = h("article", { class: "message", "data-role": "assistant", "aria-busy": "true" },
     h("header", {}, h("b", { class: "role" }, "assistant"), h("span", { class: "muted", title: reply }, "replying")),
     body, h("button", { type: "button", class: "stop", onclick: stop }, "Stop"));
-  const add = (chunks) => {
-    text.append(chunks.join(""));
+  const all = [];
+  const add = ({ chunks, replaced }) => {
+    for (const chunk of chunks) all.push(chunk);
+    for (const { from, next } of replaced ?? []) all.fill(null, from, next);
+    if (replaced) text.replaceChildren(all.join(""));
+    else text.append(chunks.join(""));
     body.scrollTop = body.scrollHeight;
   };
   return { element, add };

@@ -438,6 +438,8 @@ pub(crate) struct BeginReply {
     continues: Option<u64>,
     /// Returns a new `writer` for a reply that is open, and fences the old one.
     take_over: Option<bool>,
+    /// Takes the reply over for a new attempt, which replaces its unfinished output.
+    restart: Option<bool>,
     if_version: Option<u64>,
     if_replying: Option<IfReplying>,
 }
@@ -463,6 +465,8 @@ pub(crate) struct EndReply {
     next: Option<u64>,
     /// Reports that the model call has failed.
     failed: Option<bool>,
+    /// Why it has failed: a string, or the provider's error object. Implies `failed`.
+    error: Option<Value>,
     /// Appended in place of the assembled message.
     events: Option<Vec<NewMessage>>,
     /// Another name of `events`.

@@ -1,13 +1,18 @@
 //! Turns the chunks of a closed reply into the messages that are appended.
 
+use serde_json::Value;
+
 use super::format_named;
 use crate::api::body_parser::BodyParser;
 use crate::api::wire::request::{self, BATCH_MAX};
 use crate::conversation::{ReplyStatus, Write};
 use crate::formats::intake::Message;
-use crate::formats::reply::{Assembly, Progress};
-use crate::shards::{Assembler, ClosedReply};
+use crate::formats::reply::{Assembly, Progress, ReplyFormat, Signal};
+use crate::shards::{Assembler, ClosedReply, Finished};
 use crate::tokens::Estimator;
+
+/// A longer error is cut, so that it cannot keep a reply from ending.
+const ERROR_BYTES_MAX: usize = 16 << 10;
 
 pub(crate) struct MessageAssembler {
     pub parser: BodyParser,
@@ -16,7 +21,7 @@ pub(crate) struct MessageAssembler {
 }
 
 impl Assembler for MessageAssembler {
-    fn assemble(&self, reply: &ClosedReply) -> (ReplyStatus, Write) {
+    fn assemble(&self, reply: &ClosedReply) -> Finished {
         let format = format_named(&reply.format);
         let mut status = reply.status;
         let assembly = Assembly {
@@ -24,7 +29,7 @@ impl Assembler for MessageAssembler {
             id: reply.id.as_str(),
             interrupted: (status != ReplyStatus::Completed).then(|| status.as_str()),
             metadata: reply.metadata.as_deref().and_then(|json| str::from_utf8(json).ok()),
-            continued: None,
+            continued: reply.continued.as_deref().and_then(|body| str::from_utf8(body).ok()),
             max_bytes: self.bytes_max,
             max_messages: BATCH_MAX,
         };
@@ -45,6 +50,31 @@ impl Assembler for MessageAssembler {
         let event_ids = request::event_ids(&messages, "events", true).unwrap_or_default();
         let estimator = reply.estimator.as_deref().and_then(|name| Estimator::parse(name).ok());
         let messages = self.parser.count_blocking(messages, estimator);
-        (status, Write { messages, event_ids, ..Write::default() })
+        // A `json` reply never has messages, so its regular end is nothing to tell a page about.
+        let is_reported = format != ReplyFormat::Json || status != ReplyStatus::Completed;
+        let events = Write { messages, event_ids, ..Write::default() };
+        Finished { status, events, report: is_reported.then(|| assembled.report.into()) }
     }
+}
+
+/// The signal that tells the assembler why a reply has failed.
+pub(super) fn error_signal(json: &str) -> String {
+    if json.len() <= ERROR_BYTES_MAX {
+        return Signal::Error(json).to_chunk();
+    }
+    Signal::Error(&Value::from(&json[..json.floor_char_boundary(ERROR_BYTES_MAX)]).to_string()).to_chunk()
+}
+
+/// The report of a failed reply whose chunks are not assembled.
+pub(super) fn report_of_failure(signal: Option<&str>) -> String {
+    let assembly = Assembly {
+        format: ReplyFormat::Json,
+        id: "",
+        interrupted: Some(ReplyStatus::Failed.as_str()),
+        metadata: None,
+        continued: None,
+        max_bytes: 0,
+        max_messages: 0,
+    };
+    assembly.of(signal).report
 }

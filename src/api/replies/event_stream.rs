@@ -1,6 +1,8 @@
 //! Reads server-sent events as their bytes arrive (HTML Standard, 9.2.6), in time linear to their length.
 
 const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
+/// Further lines that are no part of an event are dropped.
+const STRAY_BYTES_MAX: usize = 64 << 10;
 
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Event {
@@ -16,6 +18,8 @@ pub(super) struct EventReader {
     event: Event,
     /// The last line ended with CR, so an LF that follows belongs to it.
     is_after_cr: bool,
+    /// The lines that are no part of an event. Providers send their errors like that, also after events.
+    pub stray: Vec<u8>,
 }
 
 impl EventReader {
@@ -66,7 +70,11 @@ impl EventReader {
                 self.event.data.push(b'\n');
             }
             b"event" => self.event.is_error = value == b"error",
-            _ => {}
+            b"" | b"id" | b"retry" => {}
+            _ => {
+                let room = STRAY_BYTES_MAX.saturating_sub(self.stray.len());
+                self.stray.extend(line.iter().chain(b"\n").take(room));
+            }
         }
         None
     }

@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use crate::api::error::ApiError;
 use crate::api::wire::query::Query;
 use crate::conversation::ReplyInfo;
-use crate::formats::reply::ReplyFormat;
+use crate::formats::reply::{Attempts, ReplyFormat};
 use crate::formats::view::View;
 
 /// How one reader sees chunks.
@@ -38,10 +38,16 @@ impl Focus {
         if self.lens.as_text { ReplyFormat::Text } else { self.lens.view.format(self.written) }
     }
 
+    pub(crate) fn attempts(self) -> Attempts {
+        Attempts::new(self.written)
+    }
+
     /// `None` if the reader gets nothing of this chunk.
     pub(crate) fn chunk(self, chunk: &[u8]) -> Option<Cow<'_, str>> {
         let Lens { view, as_text } = self.lens;
-        let visible = view.chunk(self.written, str::from_utf8(chunk).ok()?)?;
+        // A preliminary result that was not stored is empty.
+        let chunk = str::from_utf8(chunk).ok().filter(|chunk| !chunk.is_empty())?;
+        let visible = view.chunk(self.written, chunk)?;
         if !as_text {
             return Some(visible);
         }

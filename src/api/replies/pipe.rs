@@ -14,9 +14,11 @@ use bytes::Bytes;
 use http::{HeaderValue, header};
 use http_body_util::BodyExt;
 use serde::de::IgnoredAny;
+use serde_json::Value;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, sleep, timeout_at};
 
+use super::assembler::error_signal;
 use super::event_stream::{Event, EventReader};
 use super::writer::Writer;
 use super::{RETRY_PAUSE, find, read, write};
@@ -26,8 +28,9 @@ use crate::api::transport::body::require_no_encoding;
 use crate::api::wire::media_type;
 use crate::api::wire::request::chunk_too_large;
 use crate::conversation::{ConversationId, EndReply, ReplyId, ReplyInfo, ReplyStatus};
+use crate::formats::json::{items, member};
 use crate::formats::json_check;
-use crate::formats::reply::ReplyFormat;
+use crate::formats::reply::{ReplyFormat, Signal};
 
 /// The body is not read on while this many bytes wait for their write.
 const BATCH_BYTES_MAX: usize = 256 << 10;
@@ -36,6 +39,9 @@ const FIRST_HEARTBEAT: Duration = Duration::from_millis(100);
 /// How long an unfinished body outlives the response. A client that gets the response and the reset together
 /// may report only the reset.
 const LINGER: Duration = Duration::from_millis(200);
+/// The error of a reply whose body had no events, and no error of its own.
+const NOT_A_STREAM: &str =
+    "The piped body is not an event stream: ask the provider for one, with \"stream\": true or alt=sse";
 
 /// Whether a request to write chunks is a pipe.
 pub(super) fn is_pipe(request: &Request) -> bool {
@@ -69,7 +75,10 @@ pub(super) async fn pipe(
             ended = read::ended(&pipe.scope, &pipe.id, &pipe.reply) => ended,
             outcome = pipe.relay(&mut inlet, from) => outcome,
         };
-        let mut response = outcome.map(|reply| read::respond(&reply)).into_response();
+        let mut response = match outcome {
+            Ok(reply) => read::respond(&pipe.scope, &pipe.id, &reply).await,
+            Err(error) => error.into_response(),
+        };
         if inlet.state != State::Ended {
             // Some HTTP clients look at a response only when they can no longer send.
             response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
@@ -98,8 +107,11 @@ impl Pipe {
             Err(ApiError::ReplyEnded(_)) => return read::ended(&self.scope, id, &self.reply).await,
             written => written?,
         };
-        let failed = inlet.has_failed;
-        let end = || EndReply { writer: self.writer.number, next: Some(next), failed, events: None };
+        let error = inlet.error().map(|json| error_signal(&json));
+        let failed = error.is_some();
+        let note = error.or(inlet.is_done.then(|| Signal::Done.to_chunk())).map(Bytes::from);
+        let writer = self.writer.number;
+        let end = || EndReply { writer, next: Some(next), failed, events: None, note: note.clone() };
         self.retried(|| async { Ok(app.shards.end_reply(id, reply, end()).await?) }).await
     }
 
@@ -163,8 +175,12 @@ struct Inlet {
     body: Body,
     events: EventReader,
     format: ReplyFormat,
-    /// An event was named `error`. What the chunks themselves report is judged when they are assembled.
-    has_failed: bool,
+    /// The data of the first event named `error`. What the chunks themselves report is judged when they are
+    /// assembled.
+    error_event: Option<Vec<u8>>,
+    has_events: bool,
+    /// The last event was `[DONE]`.
+    is_done: bool,
     state: State,
     batch: Vec<Bytes>,
     batch_bytes: usize,
@@ -187,7 +203,9 @@ impl Inlet {
             body,
             events: EventReader::default(),
             format,
-            has_failed: false,
+            error_event: None,
+            has_events: false,
+            is_done: false,
             state: State::Open,
             batch: Vec::new(),
             batch_bytes: 0,
@@ -231,8 +249,14 @@ impl Inlet {
     }
 
     fn push(&mut self, event: Event, scope: &Scope) -> Result<(), ApiError> {
-        self.has_failed |= event.is_error;
-        let Some(chunk) = chunk_of(&event.data, self.format) else { return Ok(()) };
+        (self.has_events, self.is_done) = (true, event.data.trim_ascii() == b"[DONE]");
+        // In the format `text`, an error would become the model's words.
+        let is_chunk = !(self.is_done || event.is_error && self.format == ReplyFormat::Text);
+        let chunk = is_chunk.then(|| chunk_of(&event.data, self.format)).flatten();
+        if event.is_error {
+            self.error_event.get_or_insert(event.data);
+        }
+        let Some(chunk) = chunk else { return Ok(()) };
         if chunk.len() > scope.app.limits.body_bytes {
             return Err(chunk_too_large(scope.app.limits.body_bytes));
         }
@@ -240,16 +264,45 @@ impl Inlet {
         self.batch.push(chunk.into());
         Ok(())
     }
+
+    /// Why the stream has failed, as JSON: it had an error event, or an error in the place of events.
+    fn error(&self) -> Option<String> {
+        if let Some(data) = &self.error_event {
+            return Some(json_of(data).map_or_else(|| string_of(data), str::to_owned));
+        }
+        let stray = self.events.stray.trim_ascii();
+        match json_of(stray) {
+            Some(json) if is_error_body(json) => Some(json.to_owned()),
+            _ if self.has_events || stray.is_empty() => None,
+            // A whole response, or Gemini's list of chunks.
+            _ if stray.starts_with(b"{") || stray.starts_with(b"[") => {
+                Some(string_of(NOT_A_STREAM.as_bytes()))
+            }
+            _ => Some(string_of(stray)),
+        }
+    }
 }
 
 /// The chunk that an event's data stands for. Data that is no chunk of the format is taken as a string if the
 /// format has strings, and is skipped otherwise.
 fn chunk_of(data: &[u8], format: ReplyFormat) -> Option<String> {
-    if data.trim_ascii() == b"[DONE]" {
-        return None;
-    }
-    let is_chunk = |text: &&str| serde_json::from_str::<IgnoredAny>(text).is_ok() && format.accepts(text);
-    let chunk = json_check::check(data.trim_ascii(), 0).ok().map(|(text, _)| text).filter(is_chunk);
-    let literal = || serde_json::to_string(&String::from_utf8_lossy(data)).ok();
-    chunk.map(str::to_owned).or_else(|| literal().filter(|string| format.accepts(string)))
+    let chunk = json_of(data).filter(|json| format.accepts(json)).map(str::to_owned);
+    chunk.or_else(|| Some(string_of(data)).filter(|string| format.accepts(string)))
+}
+
+fn json_of(data: &[u8]) -> Option<&str> {
+    let (text, _) = json_check::check(data.trim_ascii(), 0).ok()?;
+    serde_json::from_str::<IgnoredAny>(text).is_ok().then_some(text)
+}
+
+fn string_of(data: &[u8]) -> String {
+    Value::from(String::from_utf8_lossy(data)).to_string()
+}
+
+/// Whether JSON has the shape of a provider's or a gateway's error response. Gemini puts it into a list.
+fn is_error_body(json: &str) -> bool {
+    let object = if json.starts_with('[') { items(json).last().unwrap_or_default() } else { json };
+    let is_set = |name| member(object, name).is_some_and(|value| value != "null");
+    let is_message = member(object, "message").is_some_and(|message| message.starts_with('"'));
+    is_set("error") || is_set("detail") || is_message
 }

@@ -5,8 +5,9 @@ use std::time::Duration;
 use axum::extract::{Request, State};
 use axum::response::Response;
 use http::StatusCode;
-use serde::Serialize;
-use tokio::time::{Instant, sleep};
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
+use tokio::time::{Instant, sleep, timeout};
 use utoipa::ToSchema;
 
 use super::{RETRY_PAUSE, ReplyName, find};
@@ -18,30 +19,74 @@ use crate::api::scope::{Scope, StreamPermit};
 use crate::api::wire::answer;
 use crate::api::wire::query::{FromQuery, Query};
 use crate::conversation::{ConversationId, ReplyInfo, ReplyStatus};
+use crate::formats::view::View;
 use crate::shards::{ReadError, ReadOptions, ReplyNews, ReplyReader};
 
 const WAIT_SECONDS_MAX: u32 = 60;
 
-/// The state of a reply. Once it has ended, this is its outcome.
-#[derive(Serialize, ToSchema)]
-pub(crate) struct ReplyState<'a> {
+/// The state of a reply. Once it has ended, this is its outcome, which also has the fields of the message's
+/// `metadata.reply`.
+#[derive(Default, Deserialize, Serialize, ToSchema)]
+pub(crate) struct ReplyState {
+    /// Only in a list.
+    #[serde(skip_deserializing, skip_serializing_if = "Option::is_none")]
+    id: Option<String>,
     /// `open`, `completed`, `stopped`, `failed`, `abandoned` or `too_large`.
+    #[serde(skip_deserializing)]
+    #[schema(required = true)]
     status: &'static str,
     /// While it is open: the number of its next chunk.
     #[serde(skip_serializing_if = "Option::is_none")]
     next: Option<u64>,
     /// Once it has ended: the seqs of what was appended. Empty if nothing was.
     #[serde(skip_serializing_if = "Option::is_none")]
-    seqs: Option<&'a [u64]>,
+    seqs: Option<Vec<u64>>,
     /// Once it has ended: the version after the append.
     #[serde(skip_serializing_if = "Option::is_none")]
     version: Option<u64>,
+    /// Why the model's output ended, in the same words for all formats.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    finish_reason: Option<String>,
+    /// The same in the provider's words.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    provider_finish_reason: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    model: Option<String>,
+    /// The tokens that the provider has counted.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    usage: Option<Map<String, Value>>,
+    /// What the model has cited.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    sources: Option<Vec<Value>>,
+    /// Why the reply has failed, with at least a `message`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    error: Option<Map<String, Value>>,
 }
 
-/// The open replies of a conversation, oldest first.
+impl ReplyState {
+    /// Has as much of the report as the view shows.
+    fn new(reply: &ReplyInfo, report: Option<&[u8]>, view: View) -> ReplyState {
+        let report = report.and_then(|report| str::from_utf8(report).ok());
+        let reported = report.and_then(|report| serde_json::from_str(&view.report(report)).ok());
+        let end = reply.end.as_ref();
+        ReplyState {
+            status: status_of(reply),
+            next: end.is_none().then_some(reply.next),
+            seqs: end.map(|end| end.seqs.clone()),
+            version: end.map(|end| end.version),
+            ..reported.unwrap_or_default()
+        }
+    }
+}
+
+/// The replies of a conversation that are not in its log.
 #[derive(Serialize, ToSchema)]
 pub(crate) struct OpenReplies<'a> {
+    /// The open ones, oldest first.
     replies: Vec<OpenReply<'a>>,
+    /// The outcome of the last reply, if it ended without a message and the conversation has not gone on.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    last: Option<ReplyState>,
 }
 
 #[derive(Serialize, ToSchema)]
@@ -59,15 +104,14 @@ pub(super) fn status_of(reply: &ReplyInfo) -> &'static str {
     if reply.end.is_some() { reply.status } else { ReplyStatus::Open }.as_str()
 }
 
-pub(super) fn respond(reply: &ReplyInfo) -> Response {
-    let end = reply.end.as_ref();
-    let state = ReplyState {
-        status: status_of(reply),
-        next: end.is_none().then_some(reply.next),
-        seqs: end.map(|end| &end.seqs[..]),
-        version: end.map(|end| end.version),
+/// Responds with a reply's state. The caller must learn that the reply has ended, so a report that cannot be
+/// read now is left out.
+pub(super) async fn respond(scope: &Scope, id: &ConversationId, reply: &ReplyInfo) -> Response {
+    let report = match reply.end {
+        Some(_) => scope.app.shards.reply_report(id, reply).await.ok().flatten(),
+        None => None,
     };
-    answer::json(StatusCode::OK, &state)
+    answer::json(StatusCode::OK, &ReplyState::new(reply, report.as_deref(), scope.principal.view()))
 }
 
 pub(crate) async fn list(
@@ -83,14 +127,18 @@ pub(crate) async fn list(
         status: status_of(reply),
         next: reply.next,
     });
-    Ok(answer::json(StatusCode::OK, &OpenReplies { replies: open.collect() }))
+    let last = scope.app.shards.last_empty_reply(&id, options).await?.map(|(reply, report)| ReplyState {
+        id: Some(reply.id.to_string()),
+        ..ReplyState::new(&reply, Some(&report), scope.principal.view())
+    });
+    Ok(answer::json(StatusCode::OK, &OpenReplies { replies: open.collect(), last }))
 }
 
 pub(crate) fn list_doc(dialect: Dialect) -> Operation {
     describe(&format!("list_replies_of_{}", dialect.resource()), "List the open replies")
         .id()
         .freshness()
-        .answers(200, "The open replies, oldest first.", body::<OpenReplies>())
+        .answers(200, "The open replies, and the last one if it left no message.", body::<OpenReplies>())
         .fails(&[400, 404])
 }
 
@@ -118,13 +166,14 @@ pub(crate) async fn get(
 ) -> Result<Response, ApiError> {
     let _permit = wait.map(|_| StreamPermit::to_read_reply(&scope)).transpose()?;
     let found = find(&scope, &id, &reply).await?;
-    let Some(wait) = wait.filter(|_| found.end.is_none()) else { return Ok(respond(&found)) };
-    tokio::select! {
-        ended = ended(&scope, &id, &found) => return Ok(respond(&ended?)),
-        () = sleep(wait) => {}
-        () = scope.app.closing.cancelled() => {}
-    }
-    Ok(respond(&find(&scope, &id, &reply).await?))
+    let state = match wait.filter(|_| found.end.is_none()) {
+        None => found,
+        Some(wait) => tokio::select! {
+            ended = ended(&scope, &id, &found) => ended?,
+            _ = timeout(wait, scope.app.closing.cancelled()) => find(&scope, &id, &reply).await?,
+        },
+    };
+    Ok(respond(&scope, &id, &state).await)
 }
 
 pub(crate) fn get_doc(dialect: Dialect) -> Operation {

@@ -29,7 +29,7 @@ use crate::api::wire::media_type;
 use crate::api::wire::query::Query;
 use crate::conversation::{ConversationId, ReplyId, ReplyInfo, ReplyStatus};
 use crate::formats::Format;
-use crate::formats::reply::ReplyFormat;
+use crate::formats::reply::{Attempts, ReplyFormat};
 use crate::shards::{ReadError, ReadOptions, ReplyNews, ReplyReader};
 
 /// A comment. No blank line follows, which OpenAI's SDK would take for an event without data.
@@ -66,8 +66,10 @@ pub(crate) async fn open(
     }
     let focus = lens.on(&reply);
     let replay = Replay {
-        reader: scope.app.shards.follow_reply(&id, &reply, Some(from))?,
+        reader: scope.app.shards.follow_reply(&id, &reply, Some(0))?,
         memory: scope.app.unsent.for_stream(),
+        from,
+        attempts: focus.attempts(),
         id,
         reply,
         focus,
@@ -140,6 +142,9 @@ struct Replay {
     reply: ReplyInfo,
     reader: ReplyReader,
     memory: StreamMemory,
+    /// The first chunk to send. Earlier ones are read only to recognise a new attempt.
+    from: u64,
+    attempts: Attempts,
     focus: Focus,
     /// The number of the last chunk, if the client was not sent it.
     last_hidden: Option<u64>,
@@ -190,7 +195,15 @@ impl Replay {
     fn chunks_block(&mut self, from: u64, chunks: &[Bytes]) -> Result<Bytes, ReadError> {
         let (app, format, reply) = (&self.scope.app, self.focus.format(), self.reply.id.as_str());
         let mut block = Vec::with_capacity(chunks.iter().map(|chunk| chunk.len() + reply.len() + 32).sum());
+        let mut attempts = self.attempts.clone();
         for (chunk, number) in chunks.iter().zip(from..) {
+            let replaced = str::from_utf8(chunk).ok().and_then(|chunk| attempts.see(number, chunk));
+            if number < self.from {
+                continue;
+            }
+            if let Some(first) = replaced {
+                format.write_restart(&mut block, first);
+            }
             let visible = self.focus.chunk(chunk);
             self.last_hidden = visible.is_none().then_some(number);
             if let Some(chunk) = visible {
@@ -201,7 +214,10 @@ impl Replay {
             self.reader = app.shards.follow_reply(&self.id, &self.reply, Some(from))?;
             return Ok(Bytes::new());
         };
-        app.metrics.reply_chunks_sent_total.inc_by(chunks.len() as u64);
+        self.attempts = attempts;
+        app.metrics
+            .reply_chunks_sent_total
+            .inc_by((from + chunks.len() as u64).saturating_sub(self.from.max(from)));
         Ok(block)
     }
 

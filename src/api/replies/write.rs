@@ -9,6 +9,7 @@ use http::StatusCode;
 use serde::Serialize;
 use utoipa::ToSchema;
 
+use super::assembler::{error_signal, report_of_failure};
 use super::writer::Writer;
 use super::{ReplyName, pipe, read};
 use crate::api::body_parser::Counter;
@@ -22,10 +23,14 @@ use crate::api::wire::answer;
 use crate::api::wire::query::Query;
 use crate::api::wire::request::{self, Begin, End};
 use crate::conversation::{BeginReply, ConversationId, EndReply, ReplyId, Write};
-use crate::formats::reply::rebuilding_chunks;
-use crate::shards::{Begun, EventsQuery, ReadOptions};
+use crate::formats::reply::{Signal, rebuilding_chunks};
+use crate::shards::{Begun, Consistency, EventsQuery, ReadOptions};
 
 const WRITER: &str = "Required: the `writer` from the response to the `PUT`.";
+/// Preliminary tool results are sampled once a reply has more bytes than this.
+const SAMPLED_FROM_BYTES: u64 = 32 << 20;
+/// What they take on average from then on.
+const SAMPLED_CHUNK_BYTES: usize = 512;
 
 /// A reply that was begun or taken over.
 #[derive(Serialize, ToSchema)]
@@ -55,9 +60,21 @@ pub(crate) async fn begin(
     conditions: Preconditions,
     JsonBody(body): JsonBody,
 ) -> Result<Response, ApiError> {
-    let Begin { format, estimator, metadata, idle_seconds, continues, take_over, if_version, if_replying } =
-        Begin::parse(&body.bytes)?;
+    let Begin {
+        format,
+        estimator,
+        metadata,
+        idle_seconds,
+        continues,
+        take_over,
+        restart,
+        if_version,
+        if_replying,
+    } = Begin::parse(&body.bytes)?;
     let guard = conditions.with_if_replying(if_replying)?.guard(if_version)?;
+    if restart {
+        scope.app.shards.require_signals().await?;
+    }
     let chunks = match continues {
         Some(seq) => rebuilt(&scope, &id, seq).await?,
         None => Vec::new(),
@@ -69,7 +86,14 @@ pub(crate) async fn begin(
             scope.app.metrics.replies_begun_total.inc();
             (StatusCode::CREATED, Some(Writer::of(&reply)), reply)
         }
-        Begun::TakenOver(reply) => (StatusCode::OK, Some(Writer::of(&reply)), reply),
+        Begun::TakenOver(mut reply) => {
+            let writer = Writer::of(&reply);
+            if restart {
+                let signal = [Signal::Restart.to_chunk().into()];
+                reply.next = commit(&scope, &id, &reply.id, writer, reply.next, &signal).await?;
+            }
+            (StatusCode::OK, Some(writer), reply)
+        }
         Begun::Repeated(reply) => (StatusCode::OK, None, reply),
     };
     let status = writer.is_none().then(|| read::status_of(&reply));
@@ -157,10 +181,38 @@ pub(super) async fn commit(
     chunks: &[Bytes],
 ) -> Result<u64, ApiError> {
     let (started, metrics) = (Instant::now(), &scope.app.metrics);
-    let next = scope.app.shards.write_chunks(id, reply, writer.number, from, chunks).await?;
+    let sampled = sampled(scope, id, reply, writer, from, chunks).await?;
+    let stored = sampled.as_deref().unwrap_or(chunks);
+    let next = scope.app.shards.write_chunks(id, reply, writer.number, from, stored).await?;
     metrics.reply_write_latency_ms.observe(started.elapsed().as_secs_f64() * 1_000.0);
     metrics.reply_chunks_written_total.inc_by(chunks.len() as u64);
     Ok(next)
+}
+
+/// The batch with only a sample of its preliminary tool results, if the reply has grown large. Each of them
+/// repeats all that its tool has said so far, so their sum grows with the square of that. The others become
+/// empty chunks, which keep their numbers.
+async fn sampled(
+    scope: &Scope,
+    id: &ConversationId,
+    reply: &ReplyId,
+    writer: Writer,
+    from: u64,
+    chunks: &[Bytes],
+) -> Result<Option<Vec<Bytes>>, ApiError> {
+    let is_left_out = |(number, chunk): &(u64, &Bytes)| {
+        let every = (chunk.len() / SAMPLED_CHUNK_BYTES).max(1) as u64;
+        number % every != 0 && str::from_utf8(chunk).is_ok_and(|chunk| writer.format.is_preliminary(chunk))
+    };
+    let numbered = || (from..).zip(chunks);
+    if !numbered().any(|chunk| is_left_out(&chunk)) {
+        return Ok(None);
+    }
+    let options = ReadOptions { consistency: Consistency::Local, min_version: None };
+    let page = scope.app.shards.reply(id, reply, None, options).await?;
+    let is_large = page.is_some_and(|page| page.replies.iter().any(|reply| reply.bytes > SAMPLED_FROM_BYTES));
+    let sample = |chunk| if is_left_out(&chunk) { Bytes::new() } else { chunk.1.clone() };
+    Ok(is_large.then(|| numbered().map(sample).collect()))
 }
 
 pub(crate) async fn end(
@@ -173,17 +225,21 @@ pub(crate) async fn end(
 ) -> Result<Response, ApiError> {
     let bytes_max = scope.app.limits.body_bytes;
     let parse = move |bytes: &[u8], counter: &Counter<'_>| {
-        let End { next, failed, messages, event_ids, estimator } =
+        let End { next, failed, error, messages, event_ids, estimator } =
             End::parse(bytes, writer.format, bytes_max)?;
         let messages = messages.map(|messages| counter.count(messages, estimator)).transpose()?;
         let events = messages.map(|messages| Write { messages, event_ids, ..Write::default() });
-        Ok(EndReply { writer: writer.number, next, failed, events })
+        let signal = error.map(error_signal);
+        // Nothing is assembled if the writer supplies the events, so their report is made here.
+        let note =
+            if events.is_some() { failed.then(|| report_of_failure(signal.as_deref())) } else { signal };
+        Ok(EndReply { writer: writer.number, next, failed, events, note: note.map(Bytes::from) })
     };
     let end = scope.app.body_parser.parse(&body, parse).await?;
     if let Some(events) = &end.events {
         scope.app.uploads.admit(&events.messages).await?;
     }
-    Ok(read::respond(&scope.app.shards.end_reply(&id, &reply, end).await?))
+    Ok(read::respond(&scope, &id, &scope.app.shards.end_reply(&id, &reply, end).await?).await)
 }
 
 pub(crate) fn end_doc(dialect: Dialect) -> Operation {
@@ -202,7 +258,7 @@ pub(crate) async fn stop(
     ReplyName(reply): ReplyName,
     _: AcceptsJson,
 ) -> Result<Response, ApiError> {
-    Ok(read::respond(&scope.app.shards.stop_reply(&id, &reply).await?))
+    Ok(read::respond(&scope, &id, &scope.app.shards.stop_reply(&id, &reply).await?).await)
 }
 
 pub(crate) fn stop_doc(dialect: Dialect) -> Operation {

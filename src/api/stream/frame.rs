@@ -1,6 +1,7 @@
 //! The frames that a stream sends: JSON objects with a `type` and a `version`, in the dialect's words.
 
 use std::borrow::Cow;
+use std::ops::Range;
 
 use bytes::Bytes;
 
@@ -90,18 +91,25 @@ impl Frame {
         })
     }
 
-    /// A chunk that the client does not get is `null`, so that the others keep their numbers.
+    /// A chunk that the client does not get is `null`, so that the others keep their numbers. `replaced`
+    /// are the numbers of chunks that new attempts among these have replaced.
     pub(super) fn chunks<'a>(
         version: u64,
         reply: &ReplyId,
         from: u64,
         chunks: impl Iterator<Item = Option<Cow<'a, str>>>,
+        replaced: Vec<Range<u64>>,
     ) -> Frame {
         Frame::new("chunks", version, 512, |json| {
             json.raw(r#","reply":"#).string(reply.as_str()).raw(r#","from":"#).number(from);
             json.raw(r#","chunks":"#).list(chunks, |json, chunk| {
                 json.raw_on_one_line(chunk.as_deref().unwrap_or("null"));
             });
+            if !replaced.is_empty() {
+                json.raw(r#","replaced":"#).list(replaced, |json, Range { start, end }| {
+                    json.raw(r#"{"from":"#).number(start).raw(r#","next":"#).number(end).raw("}");
+                });
+            }
         })
     }
 

@@ -9,6 +9,7 @@ use crate::api::replies::Lens;
 use crate::api::scope::Scope;
 use crate::api::transport::response_budget::StreamMemory;
 use crate::conversation::{ConversationId, RepliesPage, ReplyInfo};
+use crate::formats::reply::Attempts;
 use crate::shards::{Consistency, ReadError, ReadOptions, Shards, Watcher};
 
 /// The replies that one stream follows.
@@ -41,6 +42,7 @@ struct Followed {
     reply: ReplyInfo,
     /// The number of the next chunk to send. `None` until the reply is announced.
     next: Option<u64>,
+    attempts: Attempts,
 }
 
 impl Followed {
@@ -127,12 +129,13 @@ impl Replies {
         let mut begun = self.seen.map_or(0, |seen| seen.begun);
         for reply in page.replies {
             if let Some(at) = before.iter().position(|known| known.reply.begun == reply.begun) {
-                self.followed.push(Followed { reply, next: before.swap_remove(at).next });
+                self.followed.push(Followed { reply, ..before.swap_remove(at) });
             } else if reply.begun > begun {
                 begun = reply.begun;
                 // A reply that begins while the client is connected is announced, however soon it ends.
                 if self.seen.is_some() || reply.end.as_ref().is_none_or(|end| end.version > position) {
-                    self.followed.push(Followed { reply, next: None });
+                    let attempts = self.lens.on(&reply).attempts();
+                    self.followed.push(Followed { reply, next: None, attempts });
                     self.owes_list = true;
                 }
             }
@@ -159,7 +162,7 @@ impl Replies {
         version: u64,
         memory: &mut StreamMemory,
     ) -> Result<Option<Frame>, ReadError> {
-        let Followed { reply, next } = &mut self.followed[at];
+        let Followed { reply, next, attempts } = &mut self.followed[at];
         let Some(from) = next.filter(|next| reply.has_chunks && *next < reply.next) else { return Ok(None) };
         // If this replica is behind the one that showed them, the leader has them.
         for consistency in [Consistency::Local, Consistency::Linearizable] {
@@ -169,9 +172,13 @@ impl Replies {
             let Some(page) = page.filter(|page| is_same(page) && !page.chunks.is_empty()) else { continue };
             let focus = self.lens.on(reply);
             let chunks = page.chunks.iter().map(|chunk| focus.chunk(chunk));
-            let frame = Frame::chunks(position, &reply.id, from, chunks).held(memory);
+            let mut advanced = attempts.clone();
+            let replaced = page.chunks.iter().zip(from..).filter_map(|(chunk, number)| {
+                Some(advanced.see(number, str::from_utf8(chunk).ok()?)?..number)
+            });
+            let frame = Frame::chunks(position, &reply.id, from, chunks, replaced.collect()).held(memory);
             if frame.is_some() {
-                *next = Some(from + page.chunks.len() as u64);
+                (*next, *attempts) = (Some(from + page.chunks.len() as u64), advanced);
                 self.chunks_total.inc_by(page.chunks.len() as u64);
             }
             return Ok(frame);

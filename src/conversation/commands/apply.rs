@@ -177,7 +177,7 @@ impl Applying<'_> {
             }
             Action::Tombstone => {
                 let mut change = self.change_existing(conversation)?;
-                change.check_no_reply()?;
+                change.check_no_reply(None)?;
                 Ok(change.tombstone())
             }
             Action::EraseEvent { seq, stand_in, at_version } => {
@@ -338,7 +338,7 @@ impl ChangeTo<'_> {
             return Ok(self.answer_again(&first, reply));
         }
         self.may_write(if_version)?;
-        self.check_turn_of(messages)?;
+        self.check_turn_of(messages, None)?;
         let count = messages.len();
         let remembered = self.remember(idempotency.filter(|_| count > 0), count, count, |record| record)?;
         let first_seq = self.conversation.last_seq + 1;
@@ -390,6 +390,7 @@ impl ChangeTo<'_> {
         assert_eq!(messages.len(), locations.len(), "a location for every message");
         let Some(last) = messages.len().checked_sub(1) else { return Vec::new() };
         let conversation = &mut *self.conversation;
+        conversation.replies.follow_append(messages);
         let mut sealed = Vec::new();
         for (message, location) in messages.iter().zip(locations) {
             conversation.last_seq += 1;

@@ -24,12 +24,32 @@ pub struct Command {
     /// What the conversation must be like. Otherwise the command is refused.
     pub guard: Guard,
     pub action: Action,
+    pub rules: Rules,
+}
+
+/// The rules by which a command is applied. An entry of an old log must apply as it did then, so a corrected
+/// rule counts only for commands that say so.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Rules {
+    /// Those of nodes up to peer protocol 7, see `protocol_7`.
+    Protocol7,
+    Current,
 }
 
 impl Command {
-    /// A command that requires nothing of the conversation.
+    /// A command that requires nothing of the conversation, under the rules that all nodes know.
     pub fn new(id: ConversationId, now_ms: u64, action: Action) -> Command {
-        Command { id, now_ms, guard: Guard::default(), action }
+        Command { id, now_ms, guard: Guard::default(), action, rules: Rules::Protocol7 }
+    }
+
+    /// Whether the command may have another effect under [`Rules::Current`].
+    pub fn depends_on_rules(&self) -> bool {
+        let is_conditional_stop = !self.guard.is_empty() && self.stops_replies();
+        match &self.action {
+            Action::Write(write) => !write.event_ids.is_empty() || write.may_rewind() || is_conditional_stop,
+            Action::BeginReply(_) => true,
+            _ => is_conditional_stop,
+        }
     }
 }
 

@@ -68,6 +68,8 @@ pub struct Guard {
     pub none_of: Option<Revisions>,
     /// What a new turn does while a reply is open.
     pub if_replying: IfReplying,
+    /// The command was judged at this version, and has stopped replies since. See `replies::turns`.
+    pub stopped_at: Option<u64>,
 }
 
 impl Guard {
@@ -91,6 +93,9 @@ impl Guard {
         if self.is_empty() {
             return Ok(());
         }
+        if self.stopped_at.zip(conversation).is_some_and(|(version, c)| c.only_replies_ended_since(version)) {
+            return Ok(());
+        }
         let current = conversation.map(Revision::from);
         self.check_revision(current)?;
         match (self.version, current) {
@@ -103,9 +108,10 @@ impl Guard {
     }
 
     pub(crate) fn write_to(&self, out: &mut Writer) {
-        // `if_replying` shares the flag of the version, so that guards without it keep their encoding.
-        out.u8((self.if_replying as u8) << 1 | u8::from(self.version.is_some()));
-        self.version.iter().for_each(|version| out.varint(*version));
+        // Later fields share the flag of the version, so that guards without them keep their encoding.
+        let has_stopped = if self.stopped_at.is_some() { HAS_STOPPED } else { 0 };
+        out.u8(has_stopped | (self.if_replying as u8) << 1 | u8::from(self.version.is_some()));
+        self.version.iter().chain(&self.stopped_at).for_each(|version| out.varint(*version));
         write_revisions(out, self.one_of.as_ref());
         write_revisions(out, self.none_of.as_ref());
     }
@@ -113,18 +119,21 @@ impl Guard {
     pub(crate) fn read_from(input: &mut Reader) -> Result<Guard, CodecError> {
         let flags = input.u8()?;
         Ok(Guard {
-            if_replying: match flags >> 1 {
+            if_replying: match (flags & !HAS_STOPPED) >> 1 {
                 0 => IfReplying::Reject,
                 1 => IfReplying::Stop,
                 2 => IfReplying::Proceed,
                 _ => return Err(CodecError::Invalid("flag")),
             },
             version: (flags & 1 != 0).then(|| input.varint()).transpose()?,
+            stopped_at: (flags & HAS_STOPPED != 0).then(|| input.varint()).transpose()?,
             one_of: read_revisions(input)?,
             none_of: read_revisions(input)?,
         })
     }
 }
+
+const HAS_STOPPED: u8 = 1 << 3;
 
 const NOT_NAMED: u8 = 0;
 const ANY: u8 = 1;

@@ -6,6 +6,7 @@ pub(crate) mod compaction;
 pub(crate) mod group_command;
 pub(crate) mod guard;
 pub(crate) mod outcome;
-pub(crate) mod replace;
+pub(crate) mod plan;
+mod protocol_7;
 pub(crate) mod rewind;
 pub(crate) mod write;

@@ -193,6 +193,9 @@ pub enum Refusal {
     BeingCopied,
     #[error("a reply is in progress")]
     Replying { replies: Vec<ReplyId> },
+    /// The command asks to stop these replies. Nothing else keeps it from being applied at `version`.
+    #[error("replies must be stopped first")]
+    StopFirst { replies: Vec<ReplyId>, version: u64 },
     #[error("the reply has ended as {}", status.as_str())]
     ReplyEnded { status: ReplyStatus },
     #[error("another writer has taken the reply over")]

@@ -4,10 +4,11 @@
 //! messages, so that what is appended later goes on from what is left. `in_force` says what becomes of other
 //! summaries. Old changes are read only if one of them is lifted.
 
-use super::apply::{ChangeTo, Effects, Stopped};
+use super::apply::{Applying, ChangeTo, Effects, Stopped};
 use super::command::Idempotency;
 use super::compaction::{Counted, check_room};
 use super::outcome::{Outcome, Refusal};
+use super::plan::Transcript;
 use crate::record::history::Changes;
 use crate::record::idempotency::IdempotencyRecord;
 use crate::record::in_force::{join_taken_back, summaries_upto};
@@ -99,9 +100,9 @@ impl ChangeTo<'_> {
         entry.command.guard.check(Some(&*self.conversation))?;
         self.may_write(None)?;
         let upto_seq = self.last_seq_kept(to_seq)?;
-        let rewound = Rewound::plan(upto_seq, counted, self.conversation, &entry.command.id, entry.outside)?;
-        self.check_no_reply()?;
-        let (from_seq, to_seq, earlier) = (upto_seq + 1, rewound.to_seq, rewound.earlier.clone());
+        let rewound = self.plan_rewind(upto_seq, counted)?;
+        self.check_no_reply(Some(upto_seq))?;
+        let (from_seq, to_seq, earlier) = (rewound.upto_seq + 1, rewound.to_seq, rewound.earlier.clone());
         let changes = rewound.changes();
         let with_range = |record| IdempotencyRecord { rewound: Some((from_seq, to_seq)), ..record };
         let remembered = self.remember(idempotency, 0, changes.into(), with_range)?;
@@ -120,10 +121,25 @@ impl ChangeTo<'_> {
     /// still stands.
     pub(crate) fn last_seq_kept(&self, to_seq: i64) -> Result<u64, Stopped> {
         let Ok(seq) = u64::try_from(to_seq) else {
-            let taken_back = self.conversation.taken_back(&self.entry.command.id, self.entry.outside)?;
-            return Ok(taken_back.before_newest(to_seq.unsigned_abs(), self.conversation.last_seq));
+            let Transcript { last_seq, rewound } = self.transcript_at(self.entry.command.guard.stopped_at)?;
+            return Ok(rewound.before_newest(to_seq.unsigned_abs(), last_seq));
         };
         Ok(seq)
+    }
+
+    /// What a write rewinds if it keeps the events up to `upto_seq`. `None` if that is nothing.
+    pub(crate) fn rewound_after(&self, upto_seq: Option<u64>) -> Result<Option<Rewound>, Stopped> {
+        let rewound = upto_seq.map(|upto_seq| self.plan_rewind(upto_seq, Counted::Summaries));
+        Ok(rewound.transpose()?.filter(Rewound::changes))
+    }
+
+    fn plan_rewind(&self, mut upto_seq: u64, counted: Counted) -> Result<Rewound, Stopped> {
+        let Applying { command, outside, .. } = *self.entry;
+        // A stopped reply that replaced its message may have extended the rewound range that ended here.
+        if command.guard.stopped_at.is_some() {
+            upto_seq = self.conversation.taken_back(&command.id, outside)?.at_or_before(upto_seq);
+        }
+        Rewound::plan(upto_seq, counted, self.conversation, &command.id, outside)
     }
 
     /// The outcome of a rewind that was applied before.
@@ -139,6 +155,7 @@ impl ChangeTo<'_> {
     pub(crate) fn take_back(&mut self, rewound: Rewound) -> Vec<ChangeRun> {
         let Rewound { upto_seq, to_seq, summaries, .. } = rewound;
         self.conversation.summaries = summaries;
+        self.conversation.replies.forget_last();
         self.conversation.calls.take_back_after(upto_seq);
         self.record(ChangeKind::Rewound { from_seq: upto_seq + 1, to_seq })
     }

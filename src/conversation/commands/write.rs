@@ -1,8 +1,8 @@
 //! An append that may also create the conversation, change its metadata, rewind it and close it. All of that
 //! is applied in one step, or nothing of it.
 //!
-//! Messages with an id of their own are appended once, however often they are sent. A write that brings
-//! nothing new changes nothing and is answered, whatever it requires.
+//! `plan` decides what is rewound and appended. A write that brings nothing new changes nothing and is
+//! answered, whatever it requires.
 
 use bytes::Bytes;
 
@@ -14,7 +14,7 @@ use crate::Conversation;
 use crate::encoding::codec::{CodecError, Reader, Writer};
 use crate::encoding::commands::{read_idempotency, read_messages, write_idempotency, write_messages};
 use crate::messages::message::{Location, NewMessage};
-use crate::record::event_ids::{EventId, Matched, read_event_ids, seqs_answered, write_event_ids};
+use crate::record::event_ids::{EventId, read_event_ids, seqs_answered, write_event_ids};
 use crate::record::idempotency::IdempotencyRecord;
 use crate::record::metadata::merged;
 use crate::record::runs::ChangeKind;
@@ -93,68 +93,51 @@ impl ChangeTo<'_> {
             let written = Written { seqs, token_counts, version, created: first.created, deduped: true };
             return Ok(self.answer_again(&first, Outcome::Written(written)));
         }
-        // A range that does not fit is often the result of a change that the guard is there to detect.
-        let rewound =
-            self.rewind_of(write).or_else(|stopped| self.check_writable(created).and(Err(stopped)))?;
-        let upto_seq = rewound.as_ref().map_or(u64::MAX, |rewound| rewound.upto_seq);
-        let Matched { seqs, token_counts, new, new_ids } =
-            Matched::of(write, upto_seq, self.conversation, entry)?;
-        let appended: usize = new.iter().map(|range| range.len()).sum();
+        let plan = self.plan(write, created)?.counted(write, self)?;
+        let (appended, rewinds) = (plan.new_messages(&write.messages).count(), plan.rewound.is_some());
         let patch = write.metadata.as_ref();
         let metadata = patch.map_or(Ok(None), |patch| merged(&self.conversation.metadata, patch));
         let closes = write.close && self.conversation.status == Status::Active;
-        if !created && appended == 0 && rewound.is_none() && metadata == Ok(None) && !closes {
-            let version = self.conversation.version();
-            let written = Written { seqs, token_counts, version, created, deduped: true };
-            return Ok(Effects::reply(Outcome::Written(written)));
-        }
-        self.check_writable(created)?;
-        let metadata = metadata?;
-        if closes || rewound.is_some() {
-            self.check_no_reply()?;
-        }
-        self.check_turn_of(new.iter().flat_map(|range| &write.messages[range.clone()]))?;
-        let changes = [metadata.is_some(), rewound.is_some(), closes];
-        let versions = appended + changes.into_iter().map(usize::from).sum::<usize>();
         // Other writes need no key: if they are sent again, their messages are found by their ids.
-        let key = write.idempotency.filter(|_| appended > 0 || rewound.is_some());
+        let key = write.idempotency.filter(|_| appended > 0 || rewinds || plan.keeps.is_some());
+        let is_deduped = !created && appended == 0 && !rewinds && metadata == Ok(None) && !closes;
+        if !is_deduped {
+            self.check_writable(created)?;
+        }
+        let metadata = metadata?;
+        if closes || rewinds {
+            self.check_no_reply(plan.keeps)?;
+        }
+        self.check_turn_of(plan.new_messages(&write.messages), plan.keeps)?;
+        let versions = appended + [metadata.is_some(), rewinds, closes].into_iter().filter(|is| *is).count();
         let remembered =
             self.remember(key, appended, versions, |record| IdempotencyRecord { created, ..record })?;
         // Nothing is refused from here on.
-        let (mut sealed_events, mut sealed_changes) = (Vec::new(), Vec::new());
+        let mut sealed_changes = Vec::new();
         if let Some(metadata) = metadata {
             self.conversation.metadata = metadata;
             sealed_changes.extend(self.record(ChangeKind::Metadata));
         }
-        if let Some(rewound) = rewound {
-            sealed_changes.extend(self.take_back(rewound));
-        }
-        let mut bytes = 0;
-        for range in new {
-            let (messages, locations) = (&write.messages[range.clone()], &entry.locations[range]);
-            sealed_events.extend(self.append_messages(messages, locations));
-            bytes += messages.iter().map(|message| message.body.len() as u64).sum::<u64>();
-        }
-        self.conversation.life.events_with_id += new_ids.len() as u64;
+        let mut effects = self.carry_out(plan, &write.messages);
+        sealed_changes.append(&mut effects.sealed_changes);
         if closes {
             sealed_changes.extend(self.tombstone().sealed_changes);
         }
-        let version = self.conversation.version();
-        let written = Written { seqs, token_counts, version, created, deduped: false };
+        if let Outcome::Written(written) = &mut effects.reply {
+            (written.version, written.created) = (self.conversation.version(), created);
+            written.deduped = is_deduped;
+        }
         Ok(Effects {
-            changed: true,
-            appended: (appended as u64, bytes),
-            sealed_events,
+            changed: !is_deduped || remembered.put.is_some(),
             sealed_changes,
             idempotency_put: remembered.put.into_iter().collect(),
             idempotency_remove: remembered.remove,
-            event_ids: new_ids,
-            ..Effects::reply(Outcome::Written(written))
+            ..effects
         })
     }
 
     /// The guard of a write that has `created` the conversation was judged before that.
-    fn check_writable(&self, created: bool) -> Result<(), Stopped> {
+    pub(super) fn check_writable(&self, created: bool) -> Result<(), Stopped> {
         if !created {
             self.may_write(None)?;
             self.entry.command.guard.check(Some(&*self.conversation))?;
@@ -179,6 +162,10 @@ const OF_PROTOCOL_7: u64 = REWINDS | REPLACES | KEEPS_IDS;
 impl Write {
     pub fn may_rewind(&self) -> bool {
         self.rewind_to.is_some() || self.replace
+    }
+
+    pub(crate) fn event_id(&self, position: usize) -> Option<EventId> {
+        self.event_ids.get(position).copied().flatten()
     }
 
     pub(crate) fn needs_protocol_7(&self) -> bool {

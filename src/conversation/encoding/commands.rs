@@ -9,12 +9,14 @@
 //!
 //! `Lend`, `Repay`, `Fork` and `Fill` are about a conversation of another group, too. An empty id says that
 //! they do not name it. Nodes up to protocol 4 cannot read that.
+//!
+//! Format 3 has the layout of format 2, and stands for [`Rules::Current`].
 
 use bytes::Bytes;
 
 use super::codec::{CodecError, Reader, Writer};
 use crate::ConversationId;
-use crate::commands::command::{Action, Command, CompactRange, FrameLocation, Idempotency, Put};
+use crate::commands::command::{Action, Command, CompactRange, FrameLocation, Idempotency, Put, Rules};
 use crate::commands::compaction::Counted;
 use crate::commands::guard::Guard;
 use crate::commands::rewind;
@@ -32,6 +34,7 @@ use crate::restore::Restore;
 const FORMAT: u8 = 1;
 /// First byte of a command with a guard, or with an id or an action that the first release does not know.
 const FORMAT_GUARDED: u8 = 2;
+const FORMAT_OF_CURRENT_RULES: u8 = 3;
 
 /// Fewest bytes of an encoded message, and of one part. They bound how much memory is reserved before
 /// reading.
@@ -110,6 +113,7 @@ impl Action {
             Action::Fork(fork) if fork.needs_protocol_6() => 6,
             Action::Write(write) if write.needs_protocol_7() => 7,
             Action::Restore(restore) if restore.has_keys_of_rewinds() => 7,
+            Action::ChangeReply(change) if change.note().is_some() => 8,
             _ => match self.ordinal() {
                 ..=LAST_OF_FORMAT_1 => 1,
                 PUT_WITH_TIMES..=ERASE_EVENT_AS_READ => 4,
@@ -235,6 +239,9 @@ impl Action {
 impl Command {
     /// See [`GroupCommand::required_protocol`](crate::GroupCommand::required_protocol).
     pub fn required_protocol(&self) -> u16 {
+        if self.rules == Rules::Current {
+            return 8;
+        }
         if self.guard.if_replying != IfReplying::Reject {
             return self.action.required_protocol().max(7);
         }
@@ -245,7 +252,11 @@ impl Command {
     /// Encodes the command for the log. Copies each body once and computes its checksum.
     pub fn encode(&self) -> Bytes {
         let is_guarded = self.required_protocol() > 1;
-        let format = if is_guarded { FORMAT_GUARDED } else { FORMAT };
+        let format = match self.rules {
+            Rules::Current => FORMAT_OF_CURRENT_RULES,
+            Rules::Protocol7 if is_guarded => FORMAT_GUARDED,
+            Rules::Protocol7 => FORMAT,
+        };
         let mut out = Writer::new(format, self.encoded_capacity());
         out.bytes(self.id.as_str().as_bytes());
         out.varint(self.now_ms);
@@ -259,24 +270,25 @@ impl Command {
 
     /// The conversation that an encoded command names. `None` for other entries of a log.
     pub fn id_of(encoded: &Bytes) -> Option<ConversationId> {
-        let (mut input, _) = Reader::up_to(encoded.clone(), FORMAT_GUARDED).ok()?;
+        let (mut input, _) = Reader::up_to(encoded.clone(), FORMAT_OF_CURRENT_RULES).ok()?;
         input.id().ok()
     }
 
     /// Whether an encoded entry begins a reply. Reads only its first bytes, since every write is looked at.
     pub fn begins_reply(encoded: &Bytes) -> bool {
         let ordinal = || {
-            let mut input = Reader::new(encoded.clone(), FORMAT_GUARDED)?;
+            let (mut input, _) = Reader::up_to(encoded.clone(), FORMAT_OF_CURRENT_RULES)?;
             let (_id, _now_ms, _guard) = (input.bytes()?, input.varint()?, Guard::read_from(&mut input)?);
             input.u8()
         };
-        encoded.first() == Some(&FORMAT_GUARDED) && ordinal() == Ok(BEGIN_REPLY)
+        matches!(encoded.first(), Some(&(FORMAT_GUARDED | FORMAT_OF_CURRENT_RULES)))
+            && ordinal() == Ok(BEGIN_REPLY)
     }
 
     /// Reads a command back. `base` is where its encoding begins in the journal. Also returns the location of
     /// every message body, in order.
     pub fn decode(bytes: Bytes, base: FrameLocation) -> Result<(Command, Vec<Location>), CodecError> {
-        let (mut input, format) = Reader::up_to(bytes, FORMAT_GUARDED)?;
+        let (mut input, format) = Reader::up_to(bytes, FORMAT_OF_CURRENT_RULES)?;
         let mut locations = Vec::new();
         let id = input.id()?;
         let now_ms = input.varint()?;
@@ -287,7 +299,11 @@ impl Command {
         }
         let action = Action::read_from(&mut input, ordinal, base, &mut locations)?;
         input.expect_end()?;
-        Ok((Command { id, now_ms, guard, action }, locations))
+        let rules = if format == FORMAT_OF_CURRENT_RULES { Rules::Current } else { Rules::Protocol7 };
+        if guard.stopped_at.is_some() && rules != Rules::Current {
+            return Err(CodecError::Invalid("flag"));
+        }
+        Ok((Command { id, now_ms, guard, action, rules }, locations))
     }
 
     fn encoded_capacity(&self) -> usize {

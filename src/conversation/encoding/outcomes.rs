@@ -54,6 +54,7 @@ const TAKEN_OVER: u8 = 50;
 const CHUNK_GAP: u8 = 51;
 const NO_SUCH_REPLY: u8 = 52;
 const TOO_MANY_REPLIES: u8 = 53;
+const STOP_FIRST: u8 = 54;
 
 impl Outcome {
     pub fn encode(&self) -> Bytes {
@@ -363,6 +364,11 @@ fn write_refusal(out: &mut Writer, refusal: &Refusal) {
             out.u8(REPLYING);
             write_list(out, replies, write_reply_id);
         }
+        Refusal::StopFirst { replies, version } => {
+            out.u8(STOP_FIRST);
+            write_list(out, replies, write_reply_id);
+            out.varint(*version);
+        }
         Refusal::ReplyEnded { status } => out.raw(&[REPLY_ENDED, *status as u8]),
         Refusal::TakenOver => out.u8(TAKEN_OVER),
         Refusal::ChunkGap { next } => {
@@ -395,6 +401,9 @@ fn read_refusal(input: &mut Reader) -> Result<Refusal, CodecError> {
         TOO_MANY_LOANS => Refusal::TooManyLoans,
         BEING_COPIED => Refusal::BeingCopied,
         REPLYING => Refusal::Replying { replies: read_list(input, read_reply_id)? },
+        STOP_FIRST => {
+            Refusal::StopFirst { replies: read_list(input, read_reply_id)?, version: input.varint()? }
+        }
         REPLY_ENDED => Refusal::ReplyEnded { status: read_status(input)? },
         TAKEN_OVER => Refusal::TakenOver,
         CHUNK_GAP => Refusal::ChunkGap { next: input.varint()? },

@@ -1,7 +1,6 @@
 //! The ids that clients give their messages.
 //!
-//! An id stands for one event of its conversation. A message that is sent again is the event that is there
-//! already. Only the id of an event that was taken back is free again.
+//! A message that is sent again is the event that is there already. `commands::plan` has the rules.
 //!
 //! Ids are kept as digests, beside the log. The store has them all.
 
@@ -10,10 +9,9 @@ use std::ops::{Range, RangeInclusive};
 
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::history::Events;
-use super::runs::{HistoryError, Summary};
-use crate::commands::apply::{Applying, Stopped};
-use crate::commands::outcome::Refusal;
+use super::runs::HistoryError;
+use crate::commands::apply::Applying;
+use crate::commands::command::Rules;
 use crate::commands::write::Write;
 use crate::encoding::codec::{CodecError, Reader, Writer};
 use crate::encoding::commands::{read_some, write_some};
@@ -25,7 +23,6 @@ pub struct EventId {
     /// Digest of the id.
     pub id: u64,
     /// Digest of the whole message. It tells a repeated message from another one under the same id.
-    /// [`EventId::ERASED`] is the same as any other.
     pub content: u64,
 }
 
@@ -66,10 +63,6 @@ impl EventId {
         EventId { id: (both >> 64) as u64, content: both as u64 }
     }
 
-    pub(crate) fn has_same_content(self, other: EventId) -> bool {
-        self.content == other.content || [self.content, other.content].contains(&EventId::ERASED)
-    }
-
     pub(crate) fn write_to(&self, out: &mut Writer) {
         out.fixed_u64(self.id);
         out.fixed_u64(self.content);
@@ -101,31 +94,14 @@ impl Conversation {
         self.life.events_with_id
     }
 
-    /// Whether a plain write may use the id of this event again: it was taken back, and no summary covers it.
-    fn frees_its_id(&self, seq: u64) -> bool {
-        let at = self.summaries.partition_point(|summary| summary.to_seq < seq);
-        let covering = self.summaries.get(at).filter(|summary| summary.from_seq <= seq);
-        covering.is_some_and(Summary::is_taken_back)
-    }
-
-    /// The event that has this id now.
-    fn event_under(
-        &self,
-        event_id: u64,
-        entry: &Applying<'_>,
-    ) -> Result<Option<(u64, EventId)>, HistoryError> {
-        let newest = entry.outside.events_with(&entry.command.id, event_id)?.pop();
-        Ok(newest.filter(|(seq, _)| !self.frees_its_id(*seq)))
-    }
-
-    /// An event that was erased, and whose message a write brings once more.
+    /// A redacted event whose message a write may bring once more.
     pub(crate) fn erased_event_in(
         &self,
         write: &Write,
         entry: &Applying<'_>,
     ) -> Result<Option<u64>, HistoryError> {
         for own in write.event_ids.iter().flatten() {
-            let saves = if write.may_rewind() {
+            let saves = if write.may_rewind() || entry.command.rules == Rules::Current {
                 entry.outside.events_with(&entry.command.id, own.id)?
             } else {
                 self.event_under(own.id, entry)?.into_iter().collect()
@@ -135,72 +111,6 @@ impl Conversation {
             }
         }
         Ok(None)
-    }
-}
-
-/// The messages of a write, each as an event: one that is there already, or a new one.
-#[derive(Default)]
-pub(crate) struct Matched {
-    /// One for each message, in order.
-    pub(crate) seqs: Vec<u64>,
-    pub(crate) token_counts: Vec<u32>,
-    /// The positions of the messages to append.
-    pub(crate) new: Vec<Range<usize>>,
-    /// The ids of the new events, each with its seq.
-    pub(crate) new_ids: Vec<(u64, EventId)>,
-}
-
-impl Matched {
-    /// Refuses if an event with another content has the id of a message. The events after `upto_seq` are
-    /// about to be rewound.
-    pub(crate) fn of(
-        write: &Write,
-        upto_seq: u64,
-        conversation: &Conversation,
-        entry: &Applying<'_>,
-    ) -> Result<Matched, Stopped> {
-        let mut events = Events::new(conversation, &entry.command.id, entry.outside);
-        let mut matched = Matched::default();
-        // The same message may be in the write twice.
-        let mut added: BTreeMap<u64, (u64, EventId)> = BTreeMap::new();
-        let mut last_seq = conversation.last_seq;
-        for (position, message) in write.messages.iter().enumerate() {
-            let own = write.event_ids.get(position).copied().flatten();
-            let known = match own.filter(|_| !write.keep_ids) {
-                None => None,
-                Some(own) => match added.get(&own.id) {
-                    Some(known) => Some(*known),
-                    None if write.may_rewind() => conversation.kept_under(own, write, upto_seq, entry)?,
-                    None => conversation.event_under(own.id, entry)?,
-                },
-            };
-            // It may be the id of an event whose record comes later.
-            if own.is_some() && known.is_none() && conversation.lacks_records() {
-                return Err(Refusal::BeingCopied.into());
-            }
-            if let (Some(own), Some((seq, known))) = (own, known) {
-                if !own.has_same_content(known) {
-                    return Err(Refusal::EventIdTaken { seq }.into());
-                }
-                let is_added = seq > conversation.last_seq;
-                let tokens = if is_added { message.token_count } else { events.get(seq)?.token_count };
-                matched.seqs.push(seq);
-                matched.token_counts.push(tokens);
-                continue;
-            }
-            last_seq += 1;
-            if let Some(own) = own {
-                added.insert(own.id, (last_seq, own));
-                matched.new_ids.push((last_seq, own));
-            }
-            match matched.new.last_mut() {
-                Some(range) if range.end == position => range.end += 1,
-                _ => matched.new.push(position..position + 1),
-            }
-            matched.seqs.push(last_seq);
-            matched.token_counts.push(message.token_count);
-        }
-        Ok(matched)
     }
 }
 

@@ -70,6 +70,8 @@ const FORMAT_OF_LIFE: u8 = 4;
 const FORMAT_WITH_LOAN: u8 = 5;
 /// Bit of the status, in any format. Set if replies follow the rest.
 const HAS_REPLIES: u8 = 0x80;
+/// The same for what peer protocol 8 has added to replies, which follows them.
+const HAS_REPLY_DETAILS: u8 = 0x40;
 
 /// One conversation as of the last applied command.
 #[derive(Clone, PartialEq, Debug)]
@@ -283,7 +285,8 @@ impl Conversation {
             Status::Active => 0,
             Status::Tombstoned => 1,
         };
-        out.u8(if self.replies.is_empty() { status } else { status | HAS_REPLIES });
+        let details = if self.replies.has_details() { HAS_REPLY_DETAILS } else { 0 };
+        out.u8(if self.replies.is_empty() { status } else { status | HAS_REPLIES | details });
         out.varint(self.version);
         out.varint(self.last_seq);
         out.varint(self.created_at_ms);
@@ -320,7 +323,7 @@ impl Conversation {
         let (mut input, format) = Reader::up_to(bytes, FORMAT_WITH_LOAN)?;
         let input = &mut input;
         let flags = input.u8()?;
-        let status = match flags & !HAS_REPLIES {
+        let status = match flags & !(HAS_REPLIES | HAS_REPLY_DETAILS) {
             0 => Status::Active,
             1 => Status::Tombstoned,
             other => return Err(CodecError::UnknownOrdinal { what: "status", value: other.into() }),
@@ -350,7 +353,11 @@ impl Conversation {
         let leading_system = read_leading_system(input, created_at_ms, last_seq, &open)?;
         let keys = KeyWindow::read(input)?;
         let calls = RecentCalls::read(input, last_seq)?;
-        let replies = if flags & HAS_REPLIES == 0 { Replies::default() } else { Replies::read_from(input)? };
+        let mut replies =
+            if flags & HAS_REPLIES == 0 { Replies::default() } else { Replies::read_from(input)? };
+        if flags & HAS_REPLY_DETAILS != 0 {
+            replies.read_details(input)?;
+        }
         input.expect_end()?;
         let conversation = Conversation {
             settings,

@@ -1,13 +1,13 @@
-//! Applies the commands of replies. Only finishing makes a version.
+//! Applies the commands of replies. Only finishing makes a version, see `finish`.
 
 use super::chunks::{ChunkWrite, Chunks};
-use super::state::{MAX_PIECES, OUTCOME_KEPT_MS, Piece, Reply};
+use super::state::{Details, MAX_PIECES, OUTCOME_KEPT_MS, Piece, Reply};
 use super::{
-    BeginReply, ChangeReply, EndReply, MAX_OPEN_REPLIES, MAX_REPLY_BYTES, ReplyEnd, ReplyInfo, ReplyStatus,
-    ReplyStep,
+    BeginReply, ChangeReply, EndReply, MAX_OPEN_REPLIES, MAX_REPLY_BYTES, MAX_REPLY_BYTES_OF_PROTOCOL_7,
+    ReplyInfo, ReplyStatus, ReplyStep,
 };
 use crate::commands::apply::{ChangeTo, Effects, Stopped};
-use crate::{Conversation, ConversationId, ErasureRecord, EventId, Location, Outcome, Refusal, Write};
+use crate::{Conversation, ConversationId, ErasureRecord, EventId, Location, Outcome, Refusal, Rules};
 
 impl ChangeTo<'_> {
     /// The locations of the entry are those of [`BeginReply::bodies`].
@@ -15,7 +15,7 @@ impl ChangeTo<'_> {
         let entry = self.entry;
         // A repetition is recognised before the guard is judged, so that it stops nothing.
         if let Some(at) = self.conversation.replies.position(&begin.reply) {
-            let reply = &mut self.conversation.replies.0[at];
+            let reply = &mut self.conversation.replies.list[at];
             if begin.take_over {
                 reply.check_open()?;
                 (reply.info.writer, reply.heard) = (entry.index, entry.index);
@@ -31,8 +31,13 @@ impl ChangeTo<'_> {
                 let refused = Stopped::from(Refusal::InvalidRange { message, covering: None }).effects()?;
                 return Ok(self.repeating(Some(seq), refused));
             }
+            // Replacing an outdated save would rewind all turns after it.
+            if entry.command.rules == Rules::Current && self.transcript_at(None)?.rewound.contains(seq) {
+                let message = format!("event {seq} was rewound or replaced, so it cannot be continued");
+                return Err(Refusal::InvalidRange { message, covering: None }.into());
+            }
         }
-        self.check_turn()?;
+        self.check_turn(begin.continues)?;
         if self.conversation.open_replies() >= MAX_OPEN_REPLIES {
             return Err(Refusal::TooManyReplies.into());
         }
@@ -48,6 +53,7 @@ impl ChangeTo<'_> {
             end: None,
             has_chunks: true,
         };
+        let details = Details { began_at: self.conversation.version, versions_made: 0, note: None };
         let mut reply = Reply {
             info,
             options: Some(entry.locations[0]),
@@ -57,30 +63,33 @@ impl ChangeTo<'_> {
             pieces: Vec::new(),
             packed: 0,
             redacted: None,
+            details: (entry.command.rules == Rules::Current).then_some(details),
         };
         reply.add(&Chunks::new(&begin.chunks), 0, entry.locations[1]);
-        self.conversation.replies.0.push(reply);
-        Ok(self.replied(self.conversation.replies.0.len() - 1, true))
+        self.conversation.replies.forget_last();
+        self.conversation.replies.list.push(reply);
+        Ok(self.replied(self.conversation.replies.list.len() - 1, true))
     }
 
     pub(crate) fn change_reply(&mut self, change: &ChangeReply) -> Result<Effects, Stopped> {
         let replies = &self.conversation.replies;
-        let is_meant = |at: &usize| change.begun.is_none_or(|begun| begun == replies.0[*at].info.begun);
+        let is_meant = |at: &usize| change.begun.is_none_or(|begun| begun == replies.list[*at].info.begun);
         let at = replies.position(&change.reply).filter(is_meant).ok_or(Refusal::NoSuchReply)?;
-        let reply = &replies.0[at];
+        let reply = &replies.list[at];
         let (is_open, is_unfinished) = (reply.check_open().is_ok(), reply.is_unfinished());
         let redacted = reply.redacted.filter(|_| !self.entry.locations.is_empty());
+        let note = change.note().and(self.entry.locations.last().copied());
         let effects = match &change.step {
-            ReplyStep::End(end) => self.end(at, end).or_else(Stopped::effects)?,
+            ReplyStep::End(end) => self.end(at, end, note).or_else(Stopped::effects)?,
             ReplyStep::Stop if is_open => self.close(at, ReplyStatus::Stopped),
             ReplyStep::Abandon { heard } if is_open && reply.heard <= *heard => {
                 self.close(at, ReplyStatus::Abandoned)
             }
-            ReplyStep::Finish { status, events } if !is_open && is_unfinished => {
-                self.finish(at, *status, events)?
+            ReplyStep::Finish { status, events, .. } if !is_open && is_unfinished => {
+                self.finish(at, *status, events, note)?
             }
             ReplyStep::Pack { from, chunks } => {
-                let changed = self.conversation.replies.0[at].pack(*from, chunks, self.entry.locations[0]);
+                let changed = self.conversation.replies.list[at].pack(*from, chunks, self.entry.locations[0]);
                 self.replied(at, changed)
             }
             ReplyStep::Forget if !is_unfinished && reply.due_ms() <= self.entry.command.now_ms => {
@@ -91,8 +100,8 @@ impl ChangeTo<'_> {
         Ok(self.repeating(redacted, effects))
     }
 
-    fn end(&mut self, at: usize, end: &EndReply) -> Result<Effects, Stopped> {
-        let ReplyInfo { writer, next, status, .. } = self.conversation.replies.0[at].info;
+    fn end(&mut self, at: usize, end: &EndReply, note: Option<Location>) -> Result<Effects, Stopped> {
+        let ReplyInfo { writer, next, status, .. } = self.conversation.replies.list[at].info;
         if end.writer != writer {
             return Err(Refusal::TakenOver.into());
         }
@@ -103,63 +112,20 @@ impl ChangeTo<'_> {
             return Err(Refusal::ChunkGap { next }.into());
         }
         let status = if end.failed { ReplyStatus::Failed } else { ReplyStatus::Completed };
-        match &end.events {
-            Some(events) => self.finish(at, status, events),
-            None => Ok(self.close(at, status)),
+        if let Some(events) = &end.events {
+            return self.finish(at, status, events, note);
         }
+        self.conversation.replies.list[at].details.iter_mut().for_each(|details| details.note = note);
+        Ok(self.close(at, status))
     }
 
     fn close(&mut self, at: usize, status: ReplyStatus) -> Effects {
-        self.conversation.replies.0[at].info.status = status;
+        self.conversation.replies.list[at].info.status = status;
         self.replied(at, true)
     }
 
-    fn finish(&mut self, at: usize, status: ReplyStatus, events: &Write) -> Result<Effects, Stopped> {
-        // The client may have appended the message itself, and redacted it since.
-        let redacted = self.conversation.erased_event_in(events, self.entry)?;
-        let appended = self.append_events(events, self.conversation.replies.0[at].continues)?;
-        let seqs = match &appended.reply {
-            Outcome::Written(written) => written.seqs.clone(),
-            _ => Vec::new(),
-        };
-        let end = ReplyEnd { seqs, version: self.conversation.version() };
-        let reply = &mut self.conversation.replies.0[at];
-        reply.finish(status, end, self.entry.command.now_ms);
-        if redacted.is_some() {
-            reply.drop_chunks();
-            reply.redacted = redacted;
-        }
-        let Effects { reply, changed, .. } = self.replied(at, true);
-        self.conversation.replies.make_room();
-        Ok(self.repeating(redacted, Effects { reply, changed, ..appended }))
-    }
-
-    /// Appends the events of a reply. A reply must end and its text must stay, so what is refused is tried
-    /// again with less: without replacing the continued event, and then without ids.
-    fn append_events(&mut self, events: &Write, continues: Option<u64>) -> Result<Effects, Stopped> {
-        let nameless = Write { messages: events.messages.clone(), ..Write::default() };
-        let named = Write { event_ids: events.event_ids.clone(), ..nameless.clone() };
-        let mut attempts = Vec::new();
-        if let Some(seq) = continues.filter(|_| !events.messages.is_empty()) {
-            let first_id = events.event_ids.first().copied().flatten();
-            let replace = self.own_id(seq)?.is_some_and(|own| first_id.is_some_and(|id| id.id == own.id));
-            let rewind_to = (!replace).then_some(seq as i64 - 1);
-            attempts.push(Write { replace, rewind_to, ..named.clone() });
-        }
-        attempts.extend([named, nameless]);
-        let mut refused = Refusal::Tombstoned;
-        for write in &attempts {
-            match self.write(write, false) {
-                // A fork that is being copied will accept the write in a moment.
-                Err(Stopped::Refused(refusal)) if refusal != Refusal::BeingCopied => refused = refusal,
-                result => return result,
-            }
-        }
-        Stopped::Refused(refused).effects().map_err(Stopped::from)
-    }
-
     /// The id that the client gave an event.
-    fn own_id(&self, seq: u64) -> Result<Option<EventId>, Stopped> {
+    pub(crate) fn own_id(&self, seq: u64) -> Result<Option<EventId>, Stopped> {
         if self.conversation.events_with_id() == 0 {
             return Ok(None);
         }
@@ -170,27 +136,27 @@ impl ChangeTo<'_> {
     }
 
     fn forget(&mut self, at: usize) -> Effects {
-        let reply = &mut self.conversation.replies.0[at];
+        let reply = &mut self.conversation.replies.list[at];
         reply.drop_chunks();
         let is_over = reply.since_ms.saturating_add(OUTCOME_KEPT_MS) <= self.entry.command.now_ms;
         let effects = self.replied(at, true);
         if is_over {
-            self.conversation.replies.0.remove(at);
+            self.conversation.replies.list.remove(at);
         }
         effects
     }
 
     /// Answers with the state of a reply.
-    fn replied(&mut self, at: usize, changed: bool) -> Effects {
+    pub(super) fn replied(&mut self, at: usize, changed: bool) -> Effects {
         if changed {
             self.conversation.changed_index = self.entry.index;
         }
-        let reply = Box::new(self.conversation.replies.0[at].info.clone());
+        let reply = Box::new(self.conversation.replies.list[at].info.clone());
         Effects { changed, ..Effects::reply(Outcome::Replied { reply, changed }) }
     }
 
     /// Notes that the entry has brought the text of a redacted event to the disk again.
-    fn repeating(&self, redacted: Option<u64>, effects: Effects) -> Effects {
+    pub(super) fn repeating(&self, redacted: Option<u64>, effects: Effects) -> Effects {
         let record =
             redacted.map(|seq| ErasureRecord::of_repeated_event(&self.entry.command.id, seq, self.at_ms));
         Effects { erased_event: record.or(effects.erased_event), ..effects }
@@ -232,7 +198,7 @@ impl Conversation {
             let refusal = if self.is_hidden() { Refusal::NotFound } else { Refusal::NoSuchReply };
             return ChunksWritten { next: Err(refusal), changed: false, erased_event: None };
         };
-        let reply = &mut self.replies.0[at];
+        let reply = &mut self.replies.list[at];
         let status = reply.info.status;
         let next = reply.write(index, write, location);
         let changed = next.is_ok() || reply.info.status != status;
@@ -254,7 +220,9 @@ impl Reply {
         let known = next.checked_sub(write.from).ok_or(Refusal::ChunkGap { next })?;
         if known < write.chunks.count() {
             let added = write.chunks.location_after(known, location).len;
-            if self.info.bytes + u64::from(added) > MAX_REPLY_BYTES || self.pieces.len() >= MAX_PIECES {
+            let bytes_max =
+                if self.details.is_some() { MAX_REPLY_BYTES } else { MAX_REPLY_BYTES_OF_PROTOCOL_7 };
+            if self.info.bytes + u64::from(added) > bytes_max || self.pieces.len() >= MAX_PIECES {
                 self.info.status = ReplyStatus::TooLarge;
                 self.check_open()?;
             }

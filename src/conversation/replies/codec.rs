@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use super::chunks::Chunks;
 use super::read::{RepliesPage, RepliesQuery, ReplyOptions};
-use super::state::{Piece, Replies, Reply};
+use super::state::{Details, Piece, Replies, Reply};
 use super::{
     BeginReply, ChangeReply, EndReply, MAX_REPLY_ID_BYTES, ReplyEnd, ReplyId, ReplyInfo, ReplyStatus,
     ReplyStep,
@@ -22,11 +22,15 @@ const ABANDON: u8 = 2;
 const FINISH: u8 = 3;
 const PACK: u8 = 4;
 const FORGET: u8 = 5;
+/// The same steps, followed by a note.
+const END_WITH_NOTE: u8 = 6;
+const FINISH_WITH_NOTE: u8 = 7;
 
 const ALL: u8 = 0;
 const ONE: u8 = 1;
 const CHUNKS: u8 = 2;
 const OPTIONS: u8 = 3;
+const LAST: u8 = 4;
 
 impl BeginReply {
     /// What stays in the journal, in order: the [`ReplyOptions`] and the first chunks.
@@ -51,7 +55,7 @@ impl BeginReply {
     ) -> Result<BeginReply, CodecError> {
         let (reply, format) = (read_reply_id(input)?, read_format(input)?);
         let (idle_seconds, continues, take_over) = (input.varint_u32()?, read_number(input)?, input.flag()?);
-        let ReplyOptions { estimator, metadata } =
+        let ReplyOptions { estimator, metadata, .. } =
             ReplyOptions::from_chunks(read_chunks(input, base, locations)?.iter());
         let chunks = read_chunks(input, base, locations)?.iter().collect();
         Ok(BeginReply { reply, format, estimator, metadata, idle_seconds, continues, chunks, take_over })
@@ -63,8 +67,8 @@ impl ChangeReply {
         write_reply_id(out, &self.reply);
         write_number(out, self.begun);
         match &self.step {
-            ReplyStep::End(EndReply { writer, next, failed, events }) => {
-                out.u8(END);
+            ReplyStep::End(EndReply { writer, next, failed, events, note }) => {
+                out.u8(if note.is_some() { END_WITH_NOTE } else { END });
                 out.varint(*writer);
                 write_number(out, *next);
                 out.flag(*failed);
@@ -75,8 +79,8 @@ impl ChangeReply {
                 out.u8(ABANDON);
                 out.varint(*heard);
             }
-            ReplyStep::Finish { status, events } => {
-                out.u8(FINISH);
+            ReplyStep::Finish { status, events, report } => {
+                out.u8(if report.is_some() { FINISH_WITH_NOTE } else { FINISH });
                 out.u8(*status as u8);
                 events.write_to(out);
             }
@@ -87,6 +91,7 @@ impl ChangeReply {
             }
             ReplyStep::Forget => out.u8(FORGET),
         }
+        self.note().into_iter().for_each(|note| Chunks::new(&[note]).write_to(out));
     }
 
     pub(crate) fn read_from(
@@ -95,24 +100,45 @@ impl ChangeReply {
         locations: &mut Vec<Location>,
     ) -> Result<ChangeReply, CodecError> {
         let (reply, begun) = (read_reply_id(input)?, read_number(input)?);
-        let step = match input.u8()? {
-            END => ReplyStep::End(EndReply {
+        let ordinal = input.u8()?;
+        let read_note = |input: &mut Reader, locations: &mut Vec<Location>| match ordinal {
+            END | FINISH => Ok(None),
+            _ => match read_chunks(input, base, locations)? {
+                note if note.count() == 1 => Ok(note.iter().next()),
+                _ => Err(CodecError::Invalid("note of a reply")),
+            },
+        };
+        let step = match ordinal {
+            END | END_WITH_NOTE => ReplyStep::End(EndReply {
                 writer: input.varint()?,
                 next: read_number(input)?,
                 failed: input.flag()?,
                 events: read_some(input, |input| Write::read_from(input, base, locations))?,
+                note: read_note(input, locations)?,
             }),
             STOP => ReplyStep::Stop,
             ABANDON => ReplyStep::Abandon { heard: input.varint()? },
-            FINISH => match read_status(input)? {
+            FINISH | FINISH_WITH_NOTE => match read_status(input)? {
                 ReplyStatus::Open => return Err(CodecError::Invalid("status of a finished reply")),
-                status => ReplyStep::Finish { status, events: Write::read_from(input, base, locations)? },
+                status => ReplyStep::Finish {
+                    status,
+                    events: Write::read_from(input, base, locations)?,
+                    report: read_note(input, locations)?,
+                },
             },
             PACK => ReplyStep::Pack { from: input.varint()?, chunks: read_chunks(input, base, locations)? },
             FORGET => ReplyStep::Forget,
             other => return Err(CodecError::UnknownOrdinal { what: "step of a reply", value: other.into() }),
         };
         Ok(ChangeReply { reply, begun, step })
+    }
+
+    /// The note or report that the step brings. Its location is the last one of the entry.
+    pub(crate) fn note(&self) -> Option<&Bytes> {
+        match &self.step {
+            ReplyStep::End(EndReply { note, .. }) | ReplyStep::Finish { report: note, .. } => note.as_ref(),
+            _ => None,
+        }
     }
 
     /// The events that the step brings.
@@ -160,7 +186,7 @@ impl ReplyInfo {
 
 impl Replies {
     pub(crate) fn write_to(&self, out: &mut Writer) {
-        write_list(out, &self.0, |out, reply| {
+        write_list(out, &self.list, |out, reply| {
             reply.info.write_to(out);
             write_some(out, &reply.options, write_location);
             write_number(out, reply.continues);
@@ -173,10 +199,44 @@ impl Replies {
             out.count(reply.packed);
             write_number(out, reply.redacted);
         });
+        if self.has_details() {
+            self.write_details(out);
+        }
+    }
+
+    /// Whether the record needs more than nodes up to peer protocol 7 can read.
+    pub(crate) fn has_details(&self) -> bool {
+        self.last.is_some() || self.list.iter().any(|reply| reply.details.is_some())
+    }
+
+    fn write_details(&self, out: &mut Writer) {
+        for reply in &self.list {
+            write_some(out, &reply.details, |out, details| {
+                out.varint(details.began_at);
+                out.varint(details.versions_made);
+                write_some(out, &details.note, write_location);
+            });
+        }
+        write_some(out, &self.last, |out, last| {
+            last.0.write_to(out);
+            write_location(out, &last.1);
+        });
+    }
+
+    pub(crate) fn read_details(&mut self, input: &mut Reader) -> Result<(), CodecError> {
+        for reply in &mut self.list {
+            reply.details = read_some(input, |input| {
+                let (began_at, versions_made) = (input.varint()?, input.varint()?);
+                Ok(Details { began_at, versions_made, note: read_some(input, read_location)? })
+            })?;
+        }
+        self.last =
+            read_some(input, |input| Ok(Box::new((ReplyInfo::read_from(input)?, read_location(input)?))))?;
+        if self.has_details() { Ok(()) } else { Err(CodecError::Invalid("details of replies")) }
     }
 
     pub(crate) fn read_from(input: &mut Reader) -> Result<Replies, CodecError> {
-        read_list(input, read_reply).map(Replies)
+        Ok(Replies { list: read_list(input, read_reply)?, last: None })
     }
 }
 
@@ -192,6 +252,7 @@ fn read_reply(input: &mut Reader) -> Result<Reply, CodecError> {
         })?,
         packed: input.varint_u32()? as usize,
         redacted: read_number(input)?,
+        details: None,
     };
     let is_in_order = reply.pieces.is_sorted_by(|a, b| a.from < b.from);
     if !is_in_order || reply.packed > reply.pieces.len() {
@@ -207,6 +268,7 @@ impl RepliesQuery {
             RepliesQuery::One(id) => (ONE, Some(id), None),
             RepliesQuery::Chunks(id, from) => (CHUNKS, Some(id), Some(*from)),
             RepliesQuery::Options(id) => (OPTIONS, Some(id), None),
+            RepliesQuery::Last => (LAST, None, None),
         };
         let mut out = Writer::new(FORMAT, 64);
         out.u8(kind);
@@ -222,6 +284,7 @@ impl RepliesQuery {
             ONE => RepliesQuery::One(read_reply_id(input)?),
             CHUNKS => RepliesQuery::Chunks(read_reply_id(input)?, input.varint()?),
             OPTIONS => RepliesQuery::Options(read_reply_id(input)?),
+            LAST => RepliesQuery::Last,
             other => {
                 return Err(CodecError::UnknownOrdinal { what: "query of replies", value: other.into() });
             }

@@ -15,6 +15,7 @@
 pub(crate) mod apply;
 pub(crate) mod chunks;
 pub(crate) mod codec;
+mod finish;
 pub(crate) mod read;
 pub(crate) mod state;
 #[cfg(test)]
@@ -34,7 +35,9 @@ pub const MAX_REPLY_ID_BYTES: usize = 128;
 /// Most open replies of one conversation.
 pub const MAX_OPEN_REPLIES: usize = 8;
 /// A reply ends as too large before its chunks take more than this.
-pub const MAX_REPLY_BYTES: u64 = 32 << 20;
+pub const MAX_REPLY_BYTES: u64 = 128 << 20;
+/// The same for a reply that began under [`Rules::Protocol7`](crate::Rules).
+const MAX_REPLY_BYTES_OF_PROTOCOL_7: u64 = 32 << 20;
 
 /// The name that a client gave a reply. Cheap to clone.
 #[derive(Clone, PartialEq, Eq, Hash, PartialOrd, Ord, Debug)]
@@ -159,6 +162,8 @@ pub struct EndReply {
     pub failed: bool,
     /// Finishes the reply with these messages, in place of the assembled ones.
     pub events: Option<Write>,
+    /// With `events`, the reply's report. Otherwise one more chunk for the assembler, which readers never get.
+    pub note: Option<Bytes>,
 }
 
 /// Changes a reply that has begun. All steps can be repeated.
@@ -178,8 +183,9 @@ pub enum ReplyStep {
     Stop,
     /// Closes the reply, unless its writer was heard after the entry with this index.
     Abandon { heard: u64 },
-    /// Appends the events of a closed reply. Only the messages of the write and their ids count.
-    Finish { status: ReplyStatus, events: Write },
+    /// Appends the events of a closed reply. Only the messages of the write and their ids count. The
+    /// report says how the reply ended, and is kept with the outcome.
+    Finish { status: ReplyStatus, events: Write, report: Option<Bytes> },
     /// Stores chunks again in one piece, so that the record needs one location for them instead of many.
     Pack { from: u64, chunks: Chunks },
     /// Drops the chunks of an ended reply, or all of it, if their time is over.

@@ -21,8 +21,10 @@ pub enum RepliesQuery {
     One(ReplyId),
     /// One reply, and a page of its chunks from this number on.
     Chunks(ReplyId, u64),
-    /// One reply, and its [`ReplyOptions`] in the place of chunks.
+    /// One reply, and in the place of chunks its [`ReplyOptions`], or its report once it has ended.
     Options(ReplyId),
+    /// The last reply and its report, if it ended without events and the conversation has not gone on.
+    Last,
 }
 
 /// The replies that a query has found.
@@ -44,29 +46,45 @@ pub struct RepliesPlan {
     pub locations: Vec<Location>,
     /// Chunks of the first location that were not asked for.
     skipped: u64,
+    /// Set if the chunks are [`ReplyOptions`], whose stored form lacks this.
+    continues: Option<Bytes>,
 }
 
 impl RepliesPlan {
     /// Completes the page with the bytes at `locations`.
     pub fn fill(self, pieces: Vec<Bytes>) -> Result<RepliesPage, CodecError> {
         let pieces = pieces.into_iter().map(Chunks::decode).collect::<Result<Vec<_>, _>>()?;
-        let chunks = pieces.iter().flat_map(Chunks::iter).skip(self.skipped as usize).collect();
+        let mut chunks: Vec<_> = pieces.iter().flat_map(Chunks::iter).skip(self.skipped as usize).collect();
+        if let Some(continues) = self.continues {
+            chunks.insert(STORED_OPTIONS.min(chunks.len()), continues);
+        }
         Ok(RepliesPage { chunks, ..self.page })
     }
 }
 
-/// What assembling needs beside the chunks. It is stored like two chunks, each empty if it is not set.
+/// What assembling needs beside the chunks. Each field travels as a chunk, which is empty if it is not set.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct ReplyOptions {
     pub estimator: Option<String>,
     pub metadata: Option<Bytes>,
+    pub continues: Option<u64>,
+    /// See [`EndReply::note`](super::EndReply::note).
+    pub note: Option<Bytes>,
 }
+
+/// How many of the first options are stored together when a reply begins.
+const STORED_OPTIONS: usize = 2;
 
 impl ReplyOptions {
     pub fn from_chunks(chunks: impl IntoIterator<Item = Bytes>) -> ReplyOptions {
         let mut chunks = chunks.into_iter();
         let mut next = || chunks.next().filter(|chunk| !chunk.is_empty());
-        ReplyOptions { estimator: next().map(|name| String::from_utf8_lossy(&name).into()), metadata: next() }
+        ReplyOptions {
+            estimator: next().map(|name| String::from_utf8_lossy(&name).into()),
+            metadata: next(),
+            continues: next().and_then(|seq| Some(u64::from_le_bytes(seq[..].try_into().ok()?))),
+            note: next(),
+        }
     }
 }
 
@@ -87,26 +105,43 @@ pub enum ReplyNeed {
 
 impl Conversation {
     pub fn plan_replies(&self, query: &RepliesQuery) -> RepliesPlan {
+        let page = RepliesPage {
+            version: self.version(),
+            mark: self.changed_index,
+            replies: Vec::new(),
+            chunks: Vec::new(),
+        };
+        let mut plan = RepliesPlan { page, locations: Vec::new(), skipped: 0, continues: None };
         let found = match query {
-            RepliesQuery::All => &self.replies.0[..],
+            RepliesQuery::All => &self.replies.list[..],
             RepliesQuery::One(id) | RepliesQuery::Chunks(id, _) | RepliesQuery::Options(id) => {
-                self.replies.position(id).map_or(&[][..], |at| &self.replies.0[at..=at])
+                self.replies.position(id).map_or(&[][..], |at| &self.replies.list[at..=at])
+            }
+            RepliesQuery::Last => {
+                (plan.page.replies, plan.locations) =
+                    self.replies.last.as_deref().cloned().into_iter().unzip();
+                return plan;
             }
         };
-        let (locations, skipped) = match (query, found) {
-            (RepliesQuery::Chunks(_, from), [reply]) => reply.page_from(*from),
-            (RepliesQuery::Options(_), [reply]) => (reply.options.into_iter().collect(), 0),
-            _ => (Vec::new(), 0),
-        };
-        let replies = found.iter().map(|reply| reply.info.clone()).collect();
-        let page =
-            RepliesPage { version: self.version(), mark: self.changed_index, replies, chunks: Vec::new() };
-        RepliesPlan { page, locations, skipped }
+        plan.page.replies = found.iter().map(|reply| reply.info.clone()).collect();
+        match (query, found) {
+            (RepliesQuery::Chunks(_, from), [reply]) => {
+                (plan.locations, plan.skipped) = reply.page_from(*from)
+            }
+            (RepliesQuery::Options(_), [reply]) => {
+                let note = reply.details.as_ref().and_then(|details| details.note);
+                plan.locations = reply.options.into_iter().chain(note).collect();
+                let continues = reply.continues.into_iter().flat_map(u64::to_le_bytes);
+                plan.continues = reply.is_unfinished().then(|| continues.collect());
+            }
+            _ => {}
+        }
+        plan
     }
 
     /// The replies that need something from the leader at this time.
     pub fn reply_needs(&self, now_ms: u64) -> Vec<(ReplyInfo, ReplyNeed)> {
-        let due = self.replies.0.iter().filter(|reply| reply.due_ms() <= now_ms);
+        let due = self.replies.list.iter().filter(|reply| reply.due_ms() <= now_ms);
         due.map(|reply| (reply.info.clone(), reply.need(now_ms))).collect()
     }
 

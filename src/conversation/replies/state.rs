@@ -2,7 +2,8 @@
 
 use super::chunks::Chunks;
 use super::{ReplyEnd, ReplyId, ReplyInfo, ReplyStatus};
-use crate::{Conversation, Location, Refusal};
+use crate::messages::kinds::is_silent;
+use crate::{Conversation, Location, NewMessage, Refusal};
 
 /// How long the chunks of a reply stay after its end, and how long the rest does.
 pub(super) const CHUNKS_KEPT_MS: u64 = 2 * 60 * 1_000;
@@ -17,14 +18,20 @@ pub(super) const MAX_ENDED: usize = 256;
 /// Most pieces of all ended replies together, and most seqs. The same applies.
 const MAX_ENDED_ITEMS: usize = 8_192;
 
-/// The replies of one conversation, open and ended, in the order in which they began.
+/// The replies of one conversation.
 #[derive(Clone, PartialEq, Debug, Default)]
-pub(crate) struct Replies(pub(super) Vec<Reply>);
+pub(crate) struct Replies {
+    /// Open and ended, in the order in which they began.
+    pub(super) list: Vec<Reply>,
+    /// The last reply and its report, if it ended without events. Nothing else would tell a page that loads
+    /// later what happened, so it stays until the conversation goes on.
+    pub(super) last: Option<Box<(ReplyInfo, Location)>>,
+}
 
 #[derive(Clone, PartialEq, Debug)]
 pub(super) struct Reply {
     pub(super) info: ReplyInfo,
-    /// What assembling needs beside the chunks, see [`super::read::ReplyOptions`]. Dropped at the end.
+    /// What assembling needs beside the chunks, see [`super::read::ReplyOptions`]. After the end, the report.
     pub(super) options: Option<Location>,
     pub(super) continues: Option<u64>,
     /// The Raft index of the last entry that came from the writer.
@@ -37,6 +44,18 @@ pub(super) struct Reply {
     pub(super) packed: usize,
     /// An event with the reply's text that was redacted.
     pub(super) redacted: Option<u64>,
+    /// `None` if the reply began under [`Rules::Protocol7`](crate::Rules), which then apply until its end.
+    pub(super) details: Option<Details>,
+}
+
+#[derive(Clone, PartialEq, Debug)]
+pub(super) struct Details {
+    /// The version of the record when the reply began.
+    pub(super) began_at: u64,
+    /// How many versions its end has made.
+    pub(super) versions_made: u64,
+    /// The note of the writer's end, until the reply is finished.
+    pub(super) note: Option<Location>,
 }
 
 /// Chunks that lie together in the journal, see [`Chunks`].
@@ -74,6 +93,7 @@ impl Reply {
     pub(super) fn finish(&mut self, status: ReplyStatus, end: ReplyEnd, at_ms: u64) {
         (self.info.status, self.info.end) = (status, Some(end));
         (self.options, self.since_ms) = (None, at_ms);
+        self.details.iter_mut().for_each(|details| details.note = None);
     }
 
     pub(super) fn drop_chunks(&mut self) {
@@ -94,34 +114,44 @@ impl Reply {
 
 impl Replies {
     pub(crate) fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.list.is_empty() && self.last.is_none()
+    }
+
+    pub(crate) fn forget_last(&mut self) {
+        self.last = None;
+    }
+
+    /// Any message but a note continues the conversation.
+    pub(crate) fn follow_append(&mut self, messages: &[NewMessage]) {
+        let says = |message: &NewMessage| message.parts.iter().any(|part| !is_silent(&part.kind));
+        self.last.take_if(|_| messages.iter().any(says));
     }
 
     /// Looks from the end, where the open replies are.
     pub(super) fn position(&self, id: &ReplyId) -> Option<usize> {
-        self.0.iter().rposition(|reply| reply.info.id == *id)
+        self.list.iter().rposition(|reply| reply.info.id == *id)
     }
 
     pub(super) fn unfinished(&self) -> impl Iterator<Item = &Reply> {
-        self.0.iter().filter(|reply| reply.is_unfinished())
+        self.list.iter().filter(|reply| reply.is_unfinished())
     }
 
     /// When a leader has to look at the replies next.
     pub(crate) fn due_ms(&self) -> Option<u64> {
-        self.0.iter().map(Reply::due_ms).min()
+        self.list.iter().map(Reply::due_ms).min()
     }
 
     /// Forgets early what does not fit the bounds for ended replies.
     pub(super) fn make_room(&mut self) {
         let (mut ended, mut pieces, mut seqs) = (0, 0, 0);
-        for at in (0..self.0.len()).rev() {
-            let reply = &mut self.0[at];
+        for at in (0..self.list.len()).rev() {
+            let reply = &mut self.list[at];
             if reply.is_unfinished() {
                 continue;
             }
             (ended, pieces, seqs) = (ended + 1, pieces + reply.pieces.len(), seqs + reply.seqs().len());
             if ended > MAX_ENDED || seqs > MAX_ENDED_ITEMS {
-                self.0.remove(at);
+                self.list.remove(at);
             } else if pieces > MAX_ENDED_ITEMS {
                 reply.drop_chunks();
             }
@@ -131,22 +161,29 @@ impl Replies {
     /// Drops the chunks that say what a redacted event said. An unfinished reply that continues the event
     /// would bring its text back, so it ends without events.
     pub(crate) fn redact(&mut self, seq: u64, version: u64, at_ms: u64) {
-        for reply in &mut self.0 {
+        // A provider's error may quote any message, and no event holds it that could be redacted itself.
+        self.last = None;
+        for reply in &mut self.list {
+            if !reply.is_unfinished() && reply.seqs().is_empty() {
+                reply.options = None;
+            }
             if reply.continues == Some(seq) || reply.seqs().contains(&seq) {
                 if reply.is_unfinished() {
                     reply.finish(ReplyStatus::Stopped, ReplyEnd { seqs: Vec::new(), version }, at_ms);
                 }
                 reply.drop_chunks();
-                reply.redacted = Some(seq);
+                (reply.options, reply.redacted) = (None, Some(seq));
             }
         }
     }
 
     pub(crate) fn visit_locations(&mut self, visit: &mut dyn FnMut(&mut Location)) {
-        for reply in &mut self.0 {
+        for reply in &mut self.list {
             let pieces = reply.pieces.iter_mut().map(|piece| &mut piece.location);
-            reply.options.iter_mut().chain(pieces).for_each(&mut *visit);
+            let note = reply.details.iter_mut().filter_map(|details| details.note.as_mut());
+            reply.options.iter_mut().chain(pieces).chain(note).for_each(&mut *visit);
         }
+        self.last.iter_mut().for_each(|last| visit(&mut last.1));
     }
 
     pub(crate) fn heap_bytes(&self) -> usize {
@@ -154,7 +191,8 @@ impl Replies {
             let names = reply.info.id.as_str().len() + reply.info.format.len();
             names + reply.pieces.capacity() * size_of::<Piece>() + size_of_val(reply.seqs())
         };
-        self.0.capacity() * size_of::<Reply>() + self.0.iter().map(of_one).sum::<usize>()
+        let last = self.last.as_ref().map_or(0, |last| size_of_val(&**last) + last.0.id.as_str().len());
+        last + self.list.capacity() * size_of::<Reply>() + self.list.iter().map(of_one).sum::<usize>()
     }
 }
 

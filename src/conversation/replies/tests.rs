@@ -64,6 +64,12 @@ impl Rig {
         Rig { real, journal: BTreeMap::new() }
     }
 
+    fn under(rules: Rules) -> Rig {
+        let mut rig = Rig::new();
+        rig.real.rules = rules;
+        rig
+    }
+
     /// Stores the next entry where the harness says that it is.
     fn log(&mut self, encoded: Bytes) -> FrameLocation {
         let offset = (self.real.index as u32 + 1) * 4096;
@@ -72,8 +78,7 @@ impl Rig {
     }
 
     fn apply(&mut self, guard: Guard, action: Action) -> Result<ReplyInfo, Refusal> {
-        let (id, now_ms) = (self.real.id.clone(), self.real.now_ms);
-        self.log(Command { id, now_ms, guard: guard.clone(), action: action.clone() }.encode());
+        self.log(self.real.command(guard.clone(), action.clone()).encode());
         let outcome = self.real.apply_if(guard, action);
         assert_eq!(Outcome::decode(outcome.encode()).as_ref(), Ok(&outcome));
         match outcome {
@@ -95,7 +100,7 @@ impl Rig {
     /// Stops and finishes a reply, and returns its seqs.
     fn finish(&mut self, name: &str, events: Write) -> Vec<u64> {
         let status = self.step(name, ReplyStep::Stop).unwrap().status;
-        self.step(name, ReplyStep::Finish { status, events }).unwrap().end.unwrap().seqs
+        self.step(name, ReplyStep::Finish { status, events, report: None }).unwrap().end.unwrap().seqs
     }
 
     fn write_these(&mut self, name: &str, writer: u64, from: u64, chunks: &[Bytes]) -> ChunksWritten {
@@ -155,7 +160,10 @@ impl Rig {
     }
 
     fn is_refused_as_replying(&mut self, guard: Guard, action: Action) -> bool {
-        matches!(self.real.apply_if(guard, action), Outcome::Refused(Refusal::Replying { .. }))
+        matches!(
+            self.real.apply_if(guard, action),
+            Outcome::Refused(Refusal::Replying { .. } | Refusal::StopFirst { .. })
+        )
     }
 }
 
@@ -211,7 +219,7 @@ proptest! {
                     rig.step(name, ReplyStep::Pack { from: a, chunks }).unwrap();
                 }
                 (9, Some(reply)) if b == 0 => {
-                    let end = EndReply { writer: reply.writer, next: Some(reply.next), failed: false, events: None };
+                    let end = EndReply { writer: reply.writer, next: Some(reply.next), failed: false, events: None, note: None };
                     let (step, status) = match a {
                         0 => (ReplyStep::End(end), ReplyStatus::Completed),
                         1 => (ReplyStep::End(EndReply { failed: true, ..end }), ReplyStatus::Failed),
@@ -226,7 +234,7 @@ proptest! {
                         last_seq += 1;
                         reply.seq = Some(last_seq);
                     }
-                    rig.step(name, ReplyStep::Finish { status, events: events(None) }).unwrap();
+                    rig.step(name, ReplyStep::Finish { status, events: events(None), report: None }).unwrap();
                 }
             }
             prop_assert_eq!((rig.real.current().last_seq(), rig.real.current().version()), (last_seq, last_seq));
@@ -240,8 +248,8 @@ proptest! {
     }
 
     #[test]
-    fn damaged_encodings_never_panic(which in 0..5_usize, at in any::<usize>(), byte in any::<u8>()) {
-        let mut bytes = encodings().swap_remove(which).to_vec();
+    fn damaged_encodings_never_panic(which in 0..6_usize, at in any::<usize>(), byte in any::<u8>()) {
+        let mut bytes = encodings(Rules::Current).swap_remove(which).to_vec();
         let at = at % bytes.len();
         bytes[at] = byte;
         let _ = GroupCommand::decode(bytes.clone().into(), FrameLocation::default());
@@ -257,8 +265,12 @@ fn beginning_and_writing_leave_the_description_alone() {
     let mut rig = Rig::new();
     let before = rig.real.current().describe();
     rig.real.now_ms += 5;
-    let options = ReplyOptions { estimator: Some("o200k".into()), metadata: Some("{}".into()) };
-    let ReplyOptions { estimator, metadata } = options.clone();
+    let options = ReplyOptions {
+        estimator: Some("o200k".into()),
+        metadata: Some("{}".into()),
+        ..ReplyOptions::default()
+    };
+    let ReplyOptions { estimator, metadata, .. } = options.clone();
     let begun =
         rig.begin(BeginReply { estimator, metadata, chunks: vec![chunk(0), chunk(1)], ..beginning("r") });
     assert_eq!(rig.write("r", begun.unwrap().writer, 2..4), Ok(4));
@@ -308,8 +320,8 @@ fn only_turns_wait_for_a_reply() {
 }
 
 #[test]
-fn a_taken_id_is_dropped_and_a_continued_event_is_replaced() {
-    let mut rig = Rig::new();
+fn under_protocol_7_a_taken_id_is_dropped_and_a_continued_event_is_replaced() {
+    let mut rig = Rig::under(Rules::Protocol7);
     rig.real.apply(writing(events(Some((7, 1)))));
     for (name, continues, own, seqs, version) in [
         ("same", None, Some((7, 1)), 1, 1),
@@ -327,6 +339,102 @@ fn a_taken_id_is_dropped_and_a_continued_event_is_replaced() {
     assert_eq!(rig.real.current().events_with_id(), 2);
     rig.begin(BeginReply { continues: Some(4), ..beginning("empty") }).unwrap();
     assert_eq!((rig.finish("empty", Write::default()), rig.real.current().version()), (vec![], 6));
+}
+
+#[test]
+fn a_reply_is_appended_whoever_has_its_id() {
+    let mut rig = Rig::new();
+    rig.real.apply(writing(events(Some((7, 1)))));
+    let reply = |rig: &mut Rig, continues, content| {
+        let name = rig.real.index.to_string();
+        rig.begin(BeginReply { continues, ..beginning(&name) }).unwrap();
+        (rig.finish(&name, events(Some((7, content)))), rig.real.standing())
+    };
+    assert_eq!(reply(&mut rig, None, 1), (vec![1], vec![1]), "the client has just saved it");
+    assert_eq!(reply(&mut rig, Some(1), 2), (vec![2], vec![2]));
+    assert_eq!(reply(&mut rig, Some(2), 1), (vec![3], vec![3]), "as a rewound save");
+    rig.real.apply(Action::EraseEvent { seq: 1, stand_in: text(0), at_version: None });
+    assert_eq!(reply(&mut rig, Some(3), 3), (vec![4], vec![4]), "an older save was redacted");
+    rig.real.apply(append(vec![user()]));
+    assert_eq!(reply(&mut rig, None, 3), (vec![6], vec![4, 5, 6]), "as the reply of an earlier turn");
+    assert_eq!(rig.real.current().events_with_id(), 5, "so that a redaction by ID finds each");
+    let outdated = rig.begin(BeginReply { continues: Some(3), ..beginning("outdated") });
+    assert!(matches!(outdated, Err(Refusal::InvalidRange { .. })), "{outdated:?}");
+}
+
+#[test]
+fn a_continuation_keeps_what_was_appended_meanwhile() {
+    let mut rig = Rig::new();
+    rig.real.apply(append(vec![user(), text(1), text(1)]));
+    rig.begin(BeginReply { continues: Some(2), ..beginning("r") }).unwrap();
+    rig.real.apply(append(vec![text(1)]));
+    assert_eq!((rig.finish("r", events(None)), rig.real.standing()), (vec![5], vec![1, 4, 5]));
+}
+
+#[test]
+fn a_message_that_was_redacted_meanwhile_does_not_come_back() {
+    let mut rig = Rig::new();
+    rig.begin(BeginReply { chunks: vec![chunk(1)], ..beginning("r") }).unwrap();
+    rig.real.apply(writing(events(Some((7, 1)))));
+    rig.real.apply(Action::EraseEvent { seq: 1, stand_in: text(0), at_version: None });
+    let writer = rig.info("r").unwrap().writer;
+    let (events, note) = (Some(events(Some((7, 2)))), Some("report".into()));
+    let ended =
+        rig.step("r", ReplyStep::End(EndReply { writer, next: None, failed: false, events, note })).unwrap();
+    assert_eq!((ended.status, ended.has_chunks, rig.real.standing()), (ReplyStatus::Stopped, false, vec![1]));
+    assert_eq!(rig.read(RepliesQuery::Options(id("r"))).chunks, [""; 0]);
+}
+
+#[test]
+fn a_stop_changes_neither_the_meaning_nor_the_conditions_of_a_command() {
+    for (is_overtaken, expected) in [(false, vec![1, 5]), (true, vec![1, 2, 3, 4, 5])] {
+        let mut rig = Rig::new();
+        rig.real.apply(append(vec![user(), text(1), user()]));
+        rig.begin(beginning("r")).unwrap();
+        let edit = writing(Write { rewind_to: Some(-2), ..events(Some((7, 1))) });
+        let first = Guard { version: Some(3), ..guard(IfReplying::Stop) };
+        let stop_first = Outcome::Refused(Refusal::StopFirst { replies: vec![id("r")], version: 3 });
+        assert_eq!(rig.real.apply_if(first.clone(), edit.clone()), stop_first);
+        assert_eq!(Outcome::decode(stop_first.encode()), Ok(stop_first));
+        if is_overtaken {
+            rig.real.apply(append(vec![text(1)]));
+        }
+        rig.finish("r", events(Some((7, 2))));
+        let second = rig.real.apply_if(Guard { stopped_at: Some(3), ..first }, edit);
+        assert_eq!(matches!(second, Outcome::Refused(Refusal::Conflict { .. })), is_overtaken, "{second:?}");
+        assert_eq!(rig.real.standing(), expected);
+    }
+}
+
+#[test]
+fn the_report_of_an_empty_reply_stays_until_the_conversation_goes_on() {
+    let rating = PartMeta { kind: PartKind::new("data-rating").unwrap(), ..text(1).parts[0].clone() };
+    for (next, stays) in [
+        (append(vec![NewMessage { parts: vec![rating], ..user() }]), true),
+        (Action::PatchMetadata { patch: r#"{"title":"t"}"#.into() }, true),
+        (append(vec![user()]), false),
+        (Action::RewindOnce { to_seq: 0, idempotency: None }, false),
+        (Action::EraseEvent { seq: 1, stand_in: text(0), at_version: None }, false),
+        (Action::BeginReply(Box::new(beginning("r"))), false),
+    ] {
+        let mut rig = Rig::new();
+        rig.real.apply(append(vec![user()]));
+        let writer = rig.begin(beginning("r")).unwrap().writer;
+        let end = EndReply { writer, next: None, failed: true, events: None, note: Some("why".into()) };
+        let status = rig.step("r", ReplyStep::End(end)).unwrap().status;
+        assert_eq!(
+            ReplyOptions::from_chunks(rig.read(RepliesQuery::Options(id("r"))).chunks).note.unwrap(),
+            "why"
+        );
+        rig.step("r", ReplyStep::Finish { status, events: Write::default(), report: Some("report".into()) })
+            .unwrap();
+        assert_eq!(rig.read(RepliesQuery::Options(id("r"))).chunks, ["report"]);
+        rig.real.now_ms += OUTCOME_KEPT_MS;
+        rig.step("r", ReplyStep::Forget).unwrap();
+        assert_eq!((rig.info("r"), rig.real.current().due_times().len()), (None, 0));
+        rig.real.apply(next.clone());
+        assert_eq!(rig.read(RepliesQuery::Last).chunks, ["report"][..stays.into()], "{next:?}");
+    }
 }
 
 #[test]
@@ -427,6 +535,9 @@ fn limits_end_or_refuse_replies() {
     let all = Bytes::from(vec![0; MAX_REPLY_BYTES as usize - Chunks::stored_len(b"")]);
     assert_eq!(rig.write_these("0", writers[0], 0, &[all]).next, Ok(1));
     assert_eq!(rig.write("0", writers[0], 1..2), too_large);
+    let mut older = Rig::under(Rules::Protocol7);
+    let writer = older.begin(beginning("r")).unwrap().writer;
+    assert_eq!(older.write_these("r", writer, 0, &[vec![0; 32 << 20].into()]).next, too_large);
     let pieces = MAX_PIECES as u64;
     (0..pieces).for_each(|number| assert!(rig.write("1", writers[1], number..number + 1).is_ok()));
     assert_eq!(rig.write("1", writers[1], pieces..pieces + 1), too_large);
@@ -440,33 +551,38 @@ fn limits_end_or_refuse_replies() {
     assert_eq!((rig.read(RepliesQuery::All).replies.len(), rig.info("0")), (MAX_ENDED, None));
 }
 
-/// A beginning, an entry with chunks, an end, a finish, and the record of the open reply.
-fn encodings() -> Vec<Bytes> {
-    let mut rig = Rig::new();
+/// A beginning, an entry with chunks, an end, a finish, and the record of the open reply. Under the current
+/// rules the reply ends with a report and no events, and the record after that comes last.
+fn encodings(rules: Rules) -> Vec<Bytes> {
+    let mut rig = Rig::under(rules);
     let writer = rig.begin(BeginReply { metadata: Some("{}".into()), ..beginning("r") }).unwrap().writer;
     rig.write("r", writer, 0..2).unwrap();
     let record = rig.real.current().encode();
-    rig.step("r", ReplyStep::End(EndReply { writer, next: Some(2), failed: false, events: None })).unwrap();
-    rig.step("r", ReplyStep::Finish { status: ReplyStatus::Completed, events: events(None) }).unwrap();
-    rig.journal.into_values().chain([record]).collect()
+    let note = (rules == Rules::Current).then(|| Bytes::from("note"));
+    let end = EndReply { writer, next: Some(2), failed: false, events: None, note: note.clone() };
+    rig.step("r", ReplyStep::End(end)).unwrap();
+    let events = if note.is_some() { Write::default() } else { events(None) };
+    rig.step("r", ReplyStep::Finish { status: ReplyStatus::Completed, events, report: note.clone() })
+        .unwrap();
+    let ended = note.map(|_| rig.real.current().encode());
+    rig.journal.into_values().chain([record]).chain(ended).collect()
 }
 
 #[test]
 fn encodings_have_not_changed() {
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/replies/golden_bytes.txt");
-    let found: String = encodings().iter().map(|bytes| hex(bytes) + "\n").collect();
+    let both = [Rules::Protocol7, Rules::Current].map(encodings);
+    let stopping = Guard { stopped_at: Some(300), ..guard(IfReplying::Stop) };
+    let stopping = Harness::new().command(stopping, Action::Tombstone).encode();
+    let found: String = both.iter().flatten().chain([&stopping]).map(|bytes| hex(bytes) + "\n").collect();
     if std::env::var_os("BLESS").is_some() {
         std::fs::write(path, &found).unwrap();
     }
     assert_eq!(found, std::fs::read_to_string(path).unwrap());
-    for entry in &encodings()[..4] {
-        assert_eq!(
-            GroupCommand::decode(entry.clone(), FrameLocation::default()).unwrap().required_protocol(),
-            7
-        );
+    for (encodings, protocols) in both.iter().zip([[7, 7, 7, 7], [8, 7, 8, 8]]) {
+        let decode =
+            |at: usize| GroupCommand::decode(encodings[at].clone(), FrameLocation::default()).unwrap();
+        assert_eq!([0, 1, 2, 3].map(|at| decode(at).required_protocol()), protocols);
+        assert_eq!([0, 1, 2, 3].map(|at| Command::begins_reply(&encodings[at])), [true, false, false, false]);
     }
-    assert_eq!(
-        encodings().iter().map(Command::begins_reply).collect::<Vec<_>>(),
-        [true, false, false, false, false]
-    );
 }

@@ -1,10 +1,19 @@
 //! One turn at a time: nothing that begins or takes back a turn lands while a reply is open.
 //!
-//! Apply only refuses. To stop the replies, the proposer does so after the refusal and proposes again.
+//! Apply only refuses. For `if_replying: "stop"`, it does so once everything else about the command holds,
+//! and names the version. The proposer stops the replies and proposes the command again with that version in
+//! [`Guard::stopped_at`](crate::Guard::stopped_at). The second attempt is judged by the log at that version,
+//! so the events of the stopped replies do not change what the command means.
 
-use crate::commands::apply::ChangeTo;
+use std::borrow::Cow;
+
+use crate::commands::apply::{Applying, ChangeTo, Stopped};
+use crate::commands::plan::Transcript;
 use crate::messages::kinds::{is_silent, is_whole_exchange};
-use crate::{Action, Command, NewMessage, Refusal, Revisions, RoleKind, ToolRef};
+use crate::record::history::Changes;
+use crate::{
+    Action, Command, Conversation, NewMessage, Refusal, Revisions, RoleKind, Rules, TakenBack, ToolRef,
+};
 
 /// What a beginning, a rewind or a message of the user does while a reply is open. The ordinals are
 /// persisted.
@@ -18,24 +27,29 @@ pub enum IfReplying {
 }
 
 impl ChangeTo<'_> {
-    /// Refuses while a reply is open. For rewinds and for closing the conversation.
-    pub(crate) fn check_no_reply(&self) -> Result<(), Refusal> {
+    /// Refuses while a reply is open. For rewinds and for closing the conversation. `keeps` is the last event
+    /// that the command relies on, if it names one.
+    pub(crate) fn check_no_reply(&self, keeps: Option<u64>) -> Result<(), Refusal> {
+        let (command, open) = (self.entry.command, || self.conversation.replies.unfinished());
         // The events of a reply end its turn, whatever they are.
-        if self.conversation.replies.is_empty() || matches!(self.entry.command.action, Action::ChangeReply(_))
-        {
+        if open().next().is_none() || matches!(command.action, Action::ChangeReply(_)) {
             return Ok(());
         }
-        let replies: Vec<_> =
-            self.conversation.replies.unfinished().map(|open| open.info.id.clone()).collect();
-        if replies.is_empty() { Ok(()) } else { Err(Refusal::Replying { replies }) }
+        let replies = open().map(|reply| reply.info.id.clone()).collect();
+        // A stop replaces the message that a reply continues, so the command could not keep it.
+        let keeps_continued = open().any(|reply| reply.continues.is_some() && reply.continues <= keeps);
+        if command.rules == Rules::Current && command.stops_replies() && !keeps_continued {
+            return Err(Refusal::StopFirst { replies, version: self.conversation.version() });
+        }
+        Err(Refusal::Replying { replies })
     }
 
     /// Refuses a new turn while a reply is open, unless the command is to proceed.
-    pub(super) fn check_turn(&self) -> Result<(), Refusal> {
+    pub(super) fn check_turn(&self, keeps: Option<u64>) -> Result<(), Refusal> {
         if self.entry.command.guard.if_replying == IfReplying::Proceed {
             Ok(())
         } else {
-            self.check_no_reply()
+            self.check_no_reply(keeps)
         }
     }
 
@@ -43,9 +57,42 @@ impl ChangeTo<'_> {
     pub(crate) fn check_turn_of<'m>(
         &self,
         messages: impl IntoIterator<Item = &'m NewMessage>,
+        keeps: Option<u64>,
     ) -> Result<(), Refusal> {
         let is_turn = !self.conversation.replies.is_empty() && messages.into_iter().any(begins_turn);
-        if is_turn { self.check_turn() } else { Ok(()) }
+        if is_turn { self.check_turn(keeps) } else { Ok(()) }
+    }
+
+    /// The log by which the IDs of a command's messages are judged. It lacks the events of the replies that
+    /// the command has stopped, unless others have written too: one of them may be a retry of this command.
+    pub(crate) fn transcript(&self) -> Result<Transcript<'_>, Stopped> {
+        let stopped_at = self.entry.command.guard.stopped_at;
+        self.transcript_at(stopped_at.filter(|version| self.conversation.only_replies_ended_since(*version)))
+    }
+
+    /// The log at a version of this generation. Otherwise the current log.
+    pub(crate) fn transcript_at(&self, version: Option<u64>) -> Result<Transcript<'_>, Stopped> {
+        let (conversation, Applying { command, outside, .. }) = (&*self.conversation, self.entry);
+        let earlier = conversation.first_version()..conversation.version();
+        let Some(version) = version.filter(|version| earlier.contains(version)) else {
+            let rewound = Cow::Borrowed(conversation.taken_back(&command.id, *outside)?);
+            return Ok(Transcript { last_seq: conversation.last_seq, rewound });
+        };
+        let (version, changes) =
+            (conversation.inner(version), Changes::new(conversation, &command.id, *outside));
+        let rewound = Cow::Owned(TakenBack::as_of(version, &changes)?);
+        Ok(Transcript { last_seq: changes.last_seq_at(version)?, rewound })
+    }
+}
+
+impl Conversation {
+    /// Whether every version after this one was made by the end of a reply.
+    pub(crate) fn only_replies_ended_since(&self, version: u64) -> bool {
+        let made = self.replies.list.iter().filter_map(|reply| {
+            let end = reply.info.end.as_ref().filter(|end| end.version > version)?;
+            Some(reply.details.as_ref().map_or(end.seqs.len() as u64, |details| details.versions_made))
+        });
+        version >= self.first_version() && version.checked_add(made.sum()) == Some(self.version())
     }
 }
 
@@ -71,9 +118,9 @@ impl Command {
         }
     }
 
-    /// Prepares the command for another attempt. Its conditions held when it was refused, and then the
-    /// stopped replies brought the conversation to `version`. So if it required a version, it now requires
-    /// that one.
+    /// Prepares a command under [`Rules::Protocol7`] for another attempt. Its conditions held when it was
+    /// refused, and then the stopped replies brought the conversation to `version`. So if it required a
+    /// version, it now requires that one.
     pub fn follow_replies(&mut self, version: u64) {
         let named_revisions = self.guard.one_of.take_if(|one_of| *one_of != Revisions::Any);
         if self.guard.version.is_some() || named_revisions.is_some() {

@@ -549,9 +549,9 @@ fn decoding_a_command_locates_its_bodies() {
 #[test]
 fn versions_and_ordinals_from_the_future_are_refused() {
     let mut encoded = command(Action::Tombstone).encode().to_vec();
-    encoded[0] = 3;
+    encoded[0] = 4;
     let decoded = Command::decode(encoded.clone().into(), FrameLocation::default());
-    assert_eq!(decoded, Err(CodecError::UnknownVersion(3)));
+    assert_eq!(decoded, Err(CodecError::UnknownVersion(4)));
     encoded[0] = 1;
     *encoded.last_mut().unwrap() = 9;
     let decoded = Command::decode(encoded.into(), FrameLocation::default());

@@ -150,7 +150,12 @@ fn write(messages: &[Option<EventId>], idempotency: Option<Idempotency>) -> Acti
 }
 
 fn run(real: &mut Harness, model: &mut Model, op: Op) {
+    let has_conflict = |ids: &[Option<EventId>]| {
+        ids.iter().flatten().any(|a| ids.iter().flatten().any(|b| a.id == b.id && a != b))
+    };
     match op {
+        // The API rejects these, so the current rules say nothing about them.
+        Op::Write { messages, .. } if real.rules == Rules::Current && has_conflict(&messages) => {}
         Op::Write { messages, key, version_off_by } => {
             let version = real.current().version();
             let if_version = version_off_by.map(|off_by| version + off_by);
@@ -179,15 +184,20 @@ fn run(real: &mut Harness, model: &mut Model, op: Op) {
         }
     }
     let taken_back = real.current().summaries().iter().filter(|summary| summary.is_taken_back());
-    model.taken_back = taken_back.map(|summary| (summary.from_seq, summary.to_seq)).collect();
+    model.taken_back = match real.rules {
+        // A summary over a rewound message kept its ID taken.
+        Rules::Protocol7 => taken_back.map(|summary| (summary.from_seq, summary.to_seq)).collect(),
+        Rules::Current => real.current().taken_back(&real.id, &real.store).unwrap().ranges().to_vec(),
+    };
 }
 
 proptest! {
     #[test]
     fn an_id_stands_for_one_event(
         first_version in select(&FIRST_VERSIONS[..]), ops in vec(op(), 1..40), late in vec(op(), 0..6),
+        rules in select(&[Rules::Protocol7, Rules::Current][..]),
     ) {
-        let (mut real, mut model) = (Harness::of_life(first_version), Model::default());
+        let (mut real, mut model) = (Harness { rules, ..Harness::of_life(first_version) }, Model::default());
         real.apply(put());
         for op in ops.into_iter().chain([Op::Tombstone]).chain(late) {
             run(&mut real, &mut model, op);

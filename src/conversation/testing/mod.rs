@@ -97,6 +97,8 @@ pub(super) struct Harness {
     pub(super) conversation: Option<Conversation>,
     pub(super) index: u64,
     pub(super) now_ms: u64,
+    /// For the commands that depend on them.
+    pub(super) rules: Rules,
 }
 
 impl Harness {
@@ -107,6 +109,7 @@ impl Harness {
             conversation: None,
             index: 0,
             now_ms: 1_700_000_000_000,
+            rules: Rules::Current,
         }
     }
 
@@ -123,10 +126,16 @@ impl Harness {
         self.apply_if(Guard::default(), action)
     }
 
-    /// The same with a guard.
+    /// The command that a proposer would make.
+    pub(super) fn command(&self, guard: Guard, action: Action) -> Command {
+        let command = Command { guard, ..Command::new(self.id.clone(), self.now_ms, action) };
+        if command.depends_on_rules() { Command { rules: self.rules, ..command } } else { command }
+    }
+
+    /// As [`Harness::apply`], with a guard.
     pub(super) fn apply_if(&mut self, guard: Guard, action: Action) -> Outcome {
         self.index += 1;
-        let command = Command { id: self.id.clone(), now_ms: self.now_ms, guard, action };
+        let command = self.command(guard, action);
         let base = FrameLocation { segment: 3, offset: (self.index as u32).wrapping_mul(4096) };
         let encoded = command.encode();
         let (decoded, locations) = Command::decode(encoded.clone(), base).unwrap();
@@ -208,6 +217,12 @@ impl Harness {
 
     pub(super) fn current(&self) -> &Conversation {
         self.conversation.as_ref().expect("the conversation was created")
+    }
+
+    /// The seqs of the events that are not rewound.
+    pub(super) fn standing(&self) -> Vec<u64> {
+        let taken_back = self.current().taken_back(&self.id, &self.store).unwrap();
+        (1..=self.current().last_seq()).filter(|seq| !taken_back.contains(*seq)).collect()
     }
 
     pub(super) fn window(&self, query: &WindowQuery) -> Result<WindowPlan, PlanError> {

@@ -1,4 +1,5 @@
-//! Writes that rewind, compared with a chat as its user sees it. Also the limits of rewinds.
+//! Writes that rewind: the decided cases, a model of the rules that old logs need, and the limits of rewinds.
+//! `tests/api_edge/collisions.rs` checks the current rules as a user would.
 
 use std::sync::Arc;
 
@@ -72,7 +73,7 @@ impl Chat {
     fn regenerate(&mut self, count: usize, own: EventId) {
         let kept = self.shown.len().saturating_sub(count);
         match self.place_of(own).filter(|at| *at < kept).map(|at| self.log[self.shown[at]]) {
-            Some(known) if !known.has_same_content(own) => {}
+            Some(known) if ![own.content, EventId::ERASED].contains(&known.content) => {}
             Some(_) => self.shown.truncate(kept),
             None => {
                 self.shown.truncate(kept);
@@ -87,15 +88,11 @@ fn write(messages: &[EventId]) -> Write {
     Write { messages: vec![text(1); messages.len()], event_ids, ..Write::default() }
 }
 
-fn standing(real: &Harness) -> Vec<u64> {
-    let taken_back = real.current().taken_back(&real.id, &real.store).unwrap();
-    (1..=real.current().last_seq()).filter(|seq| !taken_back.contains(*seq)).collect()
-}
-
 proptest! {
     #[test]
-    fn the_log_shows_what_the_user_saved_last_and_retries_change_nothing(ops in vec(op(), 1..60)) {
-        let (mut real, mut chat, mut sent) = (Harness::new(), Chat::default(), Vec::new());
+    fn writes_of_protocol_7_apply_as_they_did(ops in vec(op(), 1..60)) {
+        let mut real = Harness { rules: Rules::Protocol7, ..Harness::new() };
+        let (mut chat, mut sent) = (Chat::default(), Vec::new());
         real.apply(put());
         for op in ops {
             let request = match op {
@@ -132,9 +129,56 @@ proptest! {
             }
             let log = real.store.event_ids(&real.id, 1..u64::MAX).unwrap();
             assert_eq!(log, Vec::from_iter((1..).zip(chat.log.iter().copied())));
-            assert_eq!(standing(&real), Vec::from_iter(chat.shown.iter().map(|at| *at as u64 + 1)));
+            assert_eq!(real.standing(), Vec::from_iter(chat.shown.iter().map(|at| *at as u64 + 1)));
         }
     }
+}
+
+#[test]
+fn a_write_is_a_repetition_or_applied_as_a_whole_or_rejected() {
+    let own = |id, content| EventId { id, content };
+    let save = |ids: &[EventId]| Write { replace: true, ..write(ids) };
+    let unkeyed = |to_seq, ids: &[EventId]| Write { rewind_to: Some(to_seq), ..save(ids) };
+    let idempotency = Some(Idempotency { key: [1; 16], body: [1; 16] });
+    let edit = |to_seq, ids: &[EventId]| Write { idempotency, ..unkeyed(to_seq, ids) };
+    // Event 2 has replaced event 1. Event 3 was rewound. `None` means that the write is rejected.
+    for (case, redacted, request, expected) in [
+        ("late retry", None, save(&[own(1, 1)]), Some(vec![2, 4])),
+        ("late retry of a rewound message", None, save(&[own(2, 1)]), Some(vec![2, 4])),
+        ("outdated history", None, save(&[own(1, 1), own(9, 1)]), Some(vec![2, 4, 5])),
+        ("rewound message in a new write", None, save(&[own(2, 1), own(9, 1)]), Some(vec![2, 4, 5, 6])),
+        ("edit back to an earlier text", None, edit(1, &[own(1, 1)]), Some(vec![5])),
+        ("the same without a key", None, unkeyed(1, &[own(1, 1)]), Some(vec![5])),
+        ("back to a rewound reply", None, edit(3, &[own(2, 1)]), Some(vec![2, 5])),
+        ("edit after an older save was redacted", Some(1), edit(1, &[own(1, 3)]), Some(vec![5])),
+        ("the same may be the redacted text", Some(1), save(&[own(1, 3)]), None),
+        ("redacted message again", Some(2), save(&[own(1, 3)]), Some(vec![2, 4])),
+        ("edit of a redacted message", Some(2), edit(1, &[own(1, 3)]), None),
+    ] {
+        let mut real = Harness::new();
+        real.apply(put());
+        for write in [save(&[own(1, 1)]), save(&[own(1, 2), own(2, 1)]), unkeyed(2, &[own(3, 1)])] {
+            real.apply(Action::Write(Box::new(write)));
+        }
+        if let Some(seq) = redacted {
+            real.apply(Action::EraseEvent { seq, stand_in: text(0), at_version: None });
+        }
+        let is_applied = matches!(real.apply(Action::Write(Box::new(request))), Outcome::Written(_));
+        assert_eq!(is_applied.then(|| real.standing()), expected, "{case}");
+    }
+}
+
+#[test]
+fn a_retry_rewinds_nothing_although_its_first_attempt_changed_nothing() {
+    let mut real = Harness::new();
+    real.apply(put());
+    let message = write(&[EventId { id: 1, content: 1 }]);
+    let idempotency = Some(Idempotency { key: [1; 16], body: [1; 16] });
+    let regenerate = Action::Write(Box::new(Write { rewind_to: Some(1), idempotency, ..message.clone() }));
+    for action in [Action::Write(Box::new(message)), regenerate.clone(), append(vec![text(1)]), regenerate] {
+        real.apply(action);
+    }
+    assert_eq!(real.standing(), [1, 2]);
 }
 
 #[test]
@@ -144,7 +188,7 @@ fn ids_show_a_retry_that_has_no_key() {
     let own = |id| EventId { id, content: 1 };
     let mut send = |rewind_to, ids: &[EventId]| {
         real.apply(Action::Write(Box::new(Write { rewind_to, ..write(ids) })));
-        standing(&real)
+        real.standing()
     };
     send(None, &[own(1), own(2)]);
     assert_eq!(send(Some(0), &[own(1)]), [3], "the user message is sent again, for another reply");
@@ -182,7 +226,7 @@ fn only_older_commands_count_rewinds_as_summaries() {
     assert_eq!(restored.apply(Action::Restore(as_in_old_logs)), Outcome::Refused(Refusal::TooManySummaries));
     Replay::default().complete(&mut piece, &[]);
     restored.apply(Action::Restore(piece));
-    assert_eq!(standing(&restored), standing(&real));
+    assert_eq!(restored.standing(), real.standing());
 }
 
 #[test]

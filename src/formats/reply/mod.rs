@@ -120,6 +120,16 @@ impl ReplyFormat {
         out.push(b'\n');
     }
 
+    /// Appends the event that tells a reader to discard the chunks from `first` on.
+    pub fn write_restart(self, out: &mut Vec<u8>, first: u64) {
+        let data = match self {
+            // `useChat` rejects chunks that it does not know, and discards the current step for this one.
+            ReplyFormat::Of(Format::AiSdk) => r#"{"type":"reset-step"}"#.to_owned(),
+            _ => format!(r#"{{"type":"restart","from":{first}}}"#),
+        };
+        out.extend_from_slice(format!("event: restart\ndata: {data}\n\n").as_bytes());
+    }
+
     /// Appends what follows the last chunk. `interrupted` is the reply's status, unless that is `completed`.
     pub fn write_end(self, out: &mut Vec<u8>, interrupted: Option<&str>) {
         if let (ReplyFormat::Of(Format::AiSdk), Some(status)) = (self, interrupted) {

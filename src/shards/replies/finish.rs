@@ -13,12 +13,28 @@ use super::{ASSEMBLED_BYTES_MAX, ReplyError};
 use crate::conversation::{
     ConversationId, Refusal, RepliesQuery, ReplyId, ReplyInfo, ReplyOptions, ReplyStatus, ReplyStep, Write,
 };
-use crate::shards::{ReadError, ReadOptions, Shards, Unavailable, WriteError};
+use crate::shards::{EventsQuery, ReadError, ReadOptions, Shards, Unavailable, WriteError};
 
 /// Turns chunks into messages. That needs the formats and the token counts of the layers above.
 pub trait Assembler: Send + Sync + 'static {
-    /// Returns the final status, and the messages with their ids. May block.
-    fn assemble(&self, reply: &ClosedReply) -> (ReplyStatus, Write);
+    /// May block.
+    fn assemble(&self, reply: &ClosedReply) -> Finished;
+}
+
+/// What a reply adds up to.
+#[derive(Debug)]
+pub struct Finished {
+    pub status: ReplyStatus,
+    /// The messages with their ids.
+    pub events: Write,
+    /// Says how the reply ended. It is kept with the outcome.
+    pub report: Option<Bytes>,
+}
+
+impl Finished {
+    fn empty(status: ReplyStatus) -> Finished {
+        Finished { status, events: Write::default(), report: None }
+    }
 }
 
 /// A reply that takes no more chunks.
@@ -28,7 +44,10 @@ pub struct ClosedReply {
     pub format: String,
     pub estimator: Option<String>,
     pub metadata: Option<Bytes>,
+    /// The body of the message that it continues.
+    pub continued: Option<Bytes>,
     pub status: ReplyStatus,
+    /// The note of the writer's end comes last.
     pub chunks: Vec<Bytes>,
 }
 
@@ -64,30 +83,48 @@ impl Shards {
         if current.end.is_some() {
             return Ok(current);
         }
-        let ReplyOptions { estimator, metadata } = ReplyOptions::from_chunks(options);
+        let ReplyOptions { estimator, metadata, continues, note } = ReplyOptions::from_chunks(options);
+        chunks.extend(note);
+        let continued = match continues {
+            Some(seq) => self.continued_body(id, seq).await?,
+            None => None,
+        };
         let ReplyInfo { format, status, .. } = current;
-        let closed = ClosedReply { id: current.id, format, estimator, metadata, status, chunks };
+        let closed = ClosedReply { id: current.id, format, estimator, metadata, continued, status, chunks };
         let assembled = spawn_blocking(move || {
             let _memory = memory;
             assembler.assemble(&closed)
         });
         // A reply that cannot end would block its conversation. So it ends without events if it must.
-        let (status, events) = match assembled.await {
+        let assembled = match assembled.await {
             Ok(assembled) => assembled,
             Err(error) if error.is_panic() => {
                 error!(event = "reply_not_assembled", conversation = id.alias());
-                (ReplyStatus::Failed, Write::default())
+                Finished::empty(ReplyStatus::Failed)
             }
             Err(_) => return Err(ReadError::from(Unavailable::Stopping).into()),
         };
-        let finished = match self.step_reply(id, &reply, ReplyStep::Finish { status, events }).await {
+        let finish = |Finished { status, events, report }| {
+            self.step_reply(id, &reply, ReplyStep::Finish { status, events, report })
+        };
+        let finished = match finish(assembled).await {
             Err(ReplyError::Write(WriteError::TooLarge { .. })) => {
-                let empty = ReplyStep::Finish { status: ReplyStatus::TooLarge, events: Write::default() };
-                self.step_reply(id, &reply, empty).await
+                finish(Finished::empty(ReplyStatus::TooLarge)).await
             }
             finished => finished,
         };
         Ok(finished?.0)
+    }
+
+    /// `None` if the body is unreadable. The reply's first chunks have the parts of that message, so it can
+    /// end all the same.
+    async fn continued_body(&self, id: &ConversationId, seq: u64) -> Result<Option<Bytes>, ReadError> {
+        let from_seq = i64::try_from(seq).ok();
+        let query = EventsQuery { from_seq, to_seq: Some(seq), limit: 1, ..EventsQuery::default() };
+        match self.events(id, query, ReadOptions::default()).await {
+            Err(error @ ReadError::Unavailable(_)) => Err(error),
+            page => Ok(page.ok().flatten().and_then(|mut page| page.events.pop()).map(|event| event.body)),
+        }
     }
 
     /// Reads from a state that has the closing of this reply.

@@ -15,15 +15,15 @@ use std::sync::{Arc, OnceLock};
 
 use tokio::sync::Semaphore;
 
-pub use self::finish::{Assembler, ClosedReply};
+pub use self::finish::{Assembler, ClosedReply, Finished};
 pub(super) use self::read::answer;
 pub use self::read::{ReplyNews, ReplyReader};
 pub use self::write::Begun;
 use super::{ReadError, WriteError};
-use crate::conversation::Refusal;
+use crate::conversation::{MAX_REPLY_BYTES, Refusal};
 
 /// Most bytes of chunks that are being assembled on this node. More replies wait.
-const ASSEMBLED_BYTES_MAX: u32 = 64 << 20;
+const ASSEMBLED_BYTES_MAX: u32 = MAX_REPLY_BYTES as u32;
 
 /// Why a request about a reply has failed. All such requests are safe to repeat.
 #[derive(Debug, thiserror::Error)]

@@ -5,7 +5,9 @@
 use bytes::Bytes;
 
 use crate::conversation::{ConversationId, RepliesPage, RepliesQuery, ReplyId, ReplyInfo};
+use crate::peer::KNOWS_REPORTS;
 use crate::shards::bodies::BodyReader;
+use crate::shards::protocol::is_older;
 use crate::shards::types::question::{Answer, Question};
 use crate::shards::{Consistency, ReadError, ReadOptions, Shards, Watcher};
 use crate::store::Topic;
@@ -33,6 +35,39 @@ impl Shards {
             None => RepliesQuery::One(reply.clone()),
         };
         self.ask_replies(id, query, options).await
+    }
+
+    /// The report of an ended reply, if it has one.
+    pub async fn reply_report(
+        &self,
+        id: &ConversationId,
+        reply: &ReplyInfo,
+    ) -> Result<Option<Bytes>, ReadError> {
+        // Usually this replica has just applied the end. Only if it has not, the leader must be asked.
+        for consistency in [Consistency::Local, Consistency::Linearizable] {
+            let (query, options) =
+                (RepliesQuery::Options(reply.id.clone()), ReadOptions { consistency, min_version: None });
+            let has_end = |page: &RepliesPage| {
+                page.replies.iter().any(|same| same.begun == reply.begun && same.end.is_some())
+            };
+            if let Some(mut page) = self.ask_replies(id, query, options).await?.filter(has_end) {
+                return Ok(page.chunks.pop());
+            }
+        }
+        Ok(None)
+    }
+
+    /// The last reply with its report, if it ended without events and the conversation has not gone on.
+    pub async fn last_empty_reply(
+        &self,
+        id: &ConversationId,
+        options: ReadOptions,
+    ) -> Result<Option<(ReplyInfo, Bytes)>, ReadError> {
+        if is_older(self.check_protocol(KNOWS_REPORTS))? {
+            return Ok(None);
+        }
+        let page = self.ask_replies(id, RepliesQuery::Last, options).await?;
+        Ok(page.and_then(|mut page| page.replies.pop().zip(page.chunks.pop())))
     }
 
     /// Follows [`RepliesPage::mark`].

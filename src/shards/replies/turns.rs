@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use super::ReplyError;
 use crate::clock::now_ms;
-use crate::conversation::{Command, FrameLocation, Guard, IfReplying, Outcome, Refusal};
+use crate::conversation::{Command, FrameLocation, Guard, IfReplying, Outcome, Refusal, Rules};
 use crate::peer::KNOWS_CHAT;
 use crate::shards::routing::placement::group_of;
 use crate::shards::{Shards, Unavailable, WriteError};
@@ -32,7 +32,16 @@ impl Shards {
             return Ok(outcome);
         }
         for _ in 0..ROUNDS_MAX {
-            let Outcome::Refused(Refusal::Replying { replies }) = &outcome else { break };
+            let replies = match &outcome {
+                Outcome::Refused(Refusal::StopFirst { replies, version }) => {
+                    command.guard.stopped_at.get_or_insert(*version);
+                    replies
+                }
+                Outcome::Refused(Refusal::Replying { replies }) if command.rules == Rules::Protocol7 => {
+                    replies
+                }
+                _ => break,
+            };
             let mut version = None;
             for reply in replies {
                 match self.stop_reply(&command.id, reply).await {
@@ -46,7 +55,9 @@ impl Shards {
                     Err(error) => return Err(Unavailable::Reported(error.to_string()).into()),
                 }
             }
-            version.into_iter().for_each(|version| command.follow_replies(version));
+            if let (Rules::Protocol7, Some(version)) = (command.rules, version) {
+                command.follow_replies(version);
+            }
             command.now_ms = now_ms();
             outcome = self.replicate(group_of(&command.id), command.encode()).await?;
         }

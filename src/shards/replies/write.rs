@@ -6,7 +6,7 @@ use super::ReplyError;
 use crate::clock::now_ms;
 use crate::conversation::{
     Action, BeginReply, CHUNK_PAGE_BYTES, ChangeReply, ChunkWrite, Chunks, Command, ConversationId, EndReply,
-    Guard, Outcome, ReplyId, ReplyInfo, ReplyStep,
+    Guard, Outcome, ReplyId, ReplyInfo, ReplyStep, Rules,
 };
 use crate::shards::routing::placement::group_of;
 use crate::shards::{ReadError, Shards, WriteError};
@@ -98,8 +98,16 @@ impl Shards {
     async fn change_reply(
         &self,
         id: &ConversationId,
-        change: ChangeReply,
+        mut change: ChangeReply,
     ) -> Result<(ReplyInfo, bool), ReplyError> {
+        if let ReplyStep::End(EndReply { note, .. }) | ReplyStep::Finish { report: note, .. } =
+            &mut change.step
+            && note.is_some()
+            && !matches!(self.rules().await, Ok(Rules::Current))
+        {
+            // The reply must end, even if some node could not read why.
+            *note = None;
+        }
         let command = Command::new(id.clone(), now_ms(), Action::ChangeReply(Box::new(change))).encode();
         replied(self.replicate(group_of(id), command).await?)
     }

@@ -12,18 +12,22 @@ use crate::conversation::{
     Action, BeginReply, ConversationId, Guard, IfReplying, NewMessage, Outcome, Refusal, ReplyId, ReplyInfo,
     ReplyStatus, ReplyStep, RoleKind, Write,
 };
-use crate::peer::KNOWS_CHAT;
-use crate::shards::{Assembler, Begun, ClosedReply, ReplyNews, Shards};
+use crate::peer::KNOWS_REPORTS;
+use crate::shards::{Assembler, Begun, ClosedReply, Finished, ReplyNews, Shards};
 
 /// Makes one message that has a token for each chunk.
 struct Counting;
 
 impl Assembler for Counting {
-    fn assemble(&self, reply: &ClosedReply) -> (ReplyStatus, Write) {
+    fn assemble(&self, reply: &ClosedReply) -> Finished {
         assert_ne!(reply.chunks, ["panic"]);
         let (body, token_count) = (reply.chunks.concat().into(), reply.chunks.len() as u32);
         let message = NewMessage { body, token_count, role: RoleKind::Other, parts: Vec::new() };
-        (reply.status, Write { messages: vec![message], ..Write::default() })
+        Finished {
+            status: reply.status,
+            events: Write { messages: vec![message], ..Write::default() },
+            report: None,
+        }
     }
 }
 
@@ -31,7 +35,7 @@ impl Assembler for Counting {
 async fn start() -> (Cluster, ConversationId) {
     let (cluster, id) = (Cluster::new(4, |_| vec![1, 2, 3]), id("chat"));
     for node in 1..=4 {
-        cluster.node(node).protocol_is_required(KNOWS_CHAT);
+        cluster.node(node).protocol_is_required(KNOWS_REPORTS);
         cluster.node(node).set_assembler(Arc::new(Counting));
     }
     let followers = [2, 3].map(|node| cluster.replica(node, &id));

@@ -4,6 +4,7 @@ mod assembly;
 mod frames;
 pub(crate) mod pipes;
 mod reading;
+mod reports;
 mod turns;
 mod writing;
 
@@ -79,6 +80,11 @@ impl Reply {
     async fn text(&self, seq: u64) -> Value {
         self.event(seq).await["parts"][0]["text"].take()
     }
+}
+
+/// An outcome without the fields of its report.
+fn ended(outcome: &Value) -> Value {
+    json!({"status": outcome["status"], "seqs": outcome["seqs"], "version": outcome["version"]})
 }
 
 /// A chunk of OpenAI's Chat Completions.

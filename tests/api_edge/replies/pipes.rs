@@ -6,11 +6,11 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use super::{Events, Reply, delta};
+use super::{Events, Reply, delta, ended};
 use crate::support::{Answer, PATIENCE};
 
 impl Reply {
-    async fn pipe(&self, from: u64, body: String) -> Answer {
+    pub(super) async fn pipe(&self, from: u64, body: String) -> Answer {
         let path = format!("{}/chunks?writer={}&from={from}", self.path, self.writer);
         let request = self
             .client
@@ -37,7 +37,7 @@ impl Reply {
     }
 }
 
-fn events(chunks: &[Value]) -> String {
+pub(super) fn events(chunks: &[Value]) -> String {
     chunks.iter().map(|chunk| format!("data: {chunk}\r\n\r\n")).collect()
 }
 
@@ -60,12 +60,12 @@ async fn the_end_of_the_body_ends_the_reply() {
     ] {
         let reply = Reply::fresh("openai-chat").await;
         let outcome = reply.pipe(0, body.clone()).await.expect(200).json;
-        assert_eq!(outcome, json!({"status": status, "seqs": [2], "version": 2}), "{body}");
+        assert_eq!(ended(&outcome), json!({"status": status, "seqs": [2], "version": 2}), "{body}");
         assert_eq!(reply.text(2).await, "Hi");
         reply.pipe(0, body).await.fails(409, "reply_ended");
     }
     let rejected = Reply::fresh("anthropic").await.pipe(0, json!({"type": "error"}).to_string()).await;
-    assert_eq!(rejected.json, json!({"status": "failed", "seqs": [], "version": 1}));
+    assert_eq!(ended(&rejected.json), json!({"status": "failed", "seqs": [], "version": 1}));
     let plain = Reply::fresh("text").await;
     plain.pipe(0, "data: \"a\\n\"\n\ndata: b\ndata: c\n\ndata: 7\n\n".into()).await.expect(200);
     assert_eq!(plain.text(2).await, "a\nb\nc7");

@@ -3,7 +3,7 @@
 use reqwest::Method;
 use serde_json::{Value, json};
 
-use super::Reply;
+use super::{Reply, ended};
 use crate::support::Answer;
 
 /// The three requests that begin a turn, each with these further fields.
@@ -32,7 +32,7 @@ async fn a_new_turn_is_rejected_or_stops_the_reply() {
         let done = turn(&reply, kind, json!({"if_replying": "stop", "if_version": 1})).await;
         assert!(done.status.is_success(), "{kind}: {}", done.text);
         assert_eq!(
-            reply.get("").await.json,
+            ended(&reply.get("").await.json),
             json!({"status": "stopped", "seqs": [2], "version": 2}),
             "{kind}"
         );

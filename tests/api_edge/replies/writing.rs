@@ -37,7 +37,10 @@ async fn a_reply_is_appended_once_although_every_request_is_repeated() {
 
         let end = || reply.end(json!({"next": 3}));
         for outcome in [end().await, end().await, reply.stop().await, reply.get("?wait=60").await] {
-            assert_eq!(outcome.expect(200).json, json!({"status": "completed", "seqs": [2], "version": 2}));
+            assert_eq!(
+                outcome.expect(200).json,
+                json!({"status": "completed", "seqs": [2], "version": 2, "finish_reason": "stop"})
+            );
         }
         let event = reply.event(2).await;
         assert_eq!((&event["role"], &event["parts"][0]["text"]), (&json!("assistant"), &json!("abc")));
@@ -51,7 +54,7 @@ async fn a_stop_keeps_the_text_and_rejects_the_writer() {
     let reply = Reply::fresh("openai-chat").await;
     reply.write(0, json!([delta("Half", None)])).await.expect(200);
     let (waited, stopped) = tokio::join!(reply.get("?wait=60"), reply.stop());
-    let outcome = json!({"status": "stopped", "seqs": [2], "version": 2});
+    let outcome = json!({"status": "stopped", "seqs": [2], "version": 2, "finish_reason": "interrupted"});
     assert_eq!([&waited.json, &stopped.json, &reply.end(json!({})).await.json], [&outcome; 3]);
     let late = reply.write(1, json!([delta(" more", None)])).await;
     late.fails(409, "reply_ended");

@@ -172,13 +172,32 @@ impl<'a> Family<'a> {
             Step::Expire => (Method::PUT, id.clone(), json!({"expires_at": "2001-01-01T00:00:00Z"})),
             Step::Reply => {
                 let path = format!("{id}/replies/r{}", self.rng.below(1_000));
-                let begun = send(client, Method::PUT, &path, json!({"format": "text"})).await;
-                let writer = begun.body["writer"].as_str().unwrap_or("0");
-                let chunks = json!({"chunks": vec!["a word "; self.rng.below(3)]});
-                send(client, Method::POST, &format!("{path}/chunks?writer={writer}&from=0"), chunks).await;
-                let last =
-                    if self.rng.below(2) == 0 { "stop".into() } else { format!("end?writer={writer}") };
-                (Method::POST, format!("{path}/{last}"), json!({}))
+                let continues = (self.rng.below(2) == 0).then(|| self.seq(last_seq));
+                let begin = json!({"format": "ai-sdk", "continues": continues});
+                let begun = send(client, Method::PUT, &path, begin).await.body;
+                let (writer, from) = (begun["writer"].as_str().unwrap_or("0"), &begun["next"]);
+                let chunks = [
+                    json!({"type": "start", "messageId": format!("m{}", self.rng.below(8))}),
+                    json!({"type": "text-delta", "id": "t", "delta": "a word"}),
+                    json!({"type": "finish"}),
+                ];
+                let chunks = json!({"chunks": chunks[..self.rng.below(4)]});
+                send(client, Method::POST, &format!("{path}/chunks?writer={writer}&from={from}"), chunks)
+                    .await;
+                if self.rng.below(3) == 0 {
+                    send(client, Method::POST, &format!("{id}/events"), json!({"event": result(0)})).await;
+                }
+                let end = format!("{path}/end?writer={writer}");
+                match self.rng.below(4) {
+                    0 => (Method::POST, format!("{path}/stop"), json!({})),
+                    1 => (Method::POST, end, json!({"error": "overloaded"})),
+                    2 => (Method::POST, end, json!({})),
+                    _ => {
+                        let edit = json!({"event": message("edit"), "rewind_to": -1, "if_replying": "stop"});
+                        send(client, Method::POST, &format!("{id}/events"), edit).await;
+                        (Method::POST, end, json!({}))
+                    }
+                }
             }
         };
         let answer = send(client, method, &path, body).await;
@@ -228,7 +247,9 @@ impl<'a> Family<'a> {
             9..12 => result(n),
             12 => of_assistant(json!([{"type": "tool_call", "name": "unnamed"}])),
             13 => json!({"role": "tool", "content": text}),
-            14 => of_assistant(json!([{"type": "tool-find", "toolCallId": id, "input": {}, "output": text}])),
+            14 => of_assistant(json!([
+                {"type": "tool-find", "toolCallId": id, "state": "output-available", "input": {}, "output": text},
+            ])),
             _ => of_assistant(json!([
                 {"type": "server_tool_use", "id": id, "name": "web_search", "input": {}},
                 {"type": "web_search_tool_result", "tool_use_id": id, "content": []},

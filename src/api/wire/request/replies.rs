@@ -35,6 +35,8 @@ pub(crate) struct Begin {
     pub idle_seconds: u32,
     pub continues: Option<u64>,
     pub take_over: bool,
+    /// The new writer begins a new attempt. Implies `take_over`.
+    pub restart: bool,
     pub if_version: Option<u64>,
     pub if_replying: Option<IfReplying>,
 }
@@ -50,6 +52,7 @@ impl Begin {
             idle_seconds: Option<&'a RawValue>,
             continues: Option<&'a RawValue>,
             take_over: Option<&'a RawValue>,
+            restart: Option<&'a RawValue>,
             if_version: Option<&'a RawValue>,
             if_replying: Option<&'a RawValue>,
         }
@@ -68,13 +71,15 @@ impl Begin {
         let idle_seconds =
             optional(fields.idle_seconds, "idle_seconds", "a whole number from 5 to 600", idle)?;
         let metadata = optional(fields.metadata, "metadata", "an object", object)?;
+        let restart = flag(fields.restart, "restart")?;
         Ok(Begin {
             format,
             estimator: fields.estimator.and_then(string).map(String::from),
             metadata: metadata.map(bounded_metadata).transpose()?,
             idle_seconds: idle_seconds.unwrap_or(IDLE_SECONDS_DEFAULT),
             continues,
-            take_over: flag(fields.take_over, "take_over")?,
+            take_over: flag(fields.take_over, "take_over")? || restart,
+            restart,
             if_version: optional_number(fields.if_version, "if_version")?,
             if_replying: if_replying(fields.if_replying)?,
         })
@@ -118,7 +123,10 @@ pub(crate) fn chunk_too_large(limit_bytes: usize) -> ApiError {
 /// `POST .../replies/{reply}/end`.
 pub(crate) struct End<'a> {
     pub next: Option<u64>,
+    /// Also if there is an `error`.
     pub failed: bool,
+    /// Any JSON that says why the model call has failed.
+    pub error: Option<&'a str>,
     /// Appended in place of the assembled message.
     pub messages: Option<Vec<Message<'a>>>,
     pub event_ids: Vec<Option<EventId>>,
@@ -133,6 +141,7 @@ impl<'a> End<'a> {
             #[serde(borrow)]
             next: Option<&'a RawValue>,
             failed: Option<&'a RawValue>,
+            error: Option<&'a RawValue>,
             events: Option<Messages<'a>>,
             messages: Option<Messages<'a>>,
             format: Option<&'a RawValue>,
@@ -146,7 +155,8 @@ impl<'a> End<'a> {
         let messages = fields.events.or(fields.messages).map(read).transpose()?;
         Ok(End {
             next: optional_number(fields.next, "next")?,
-            failed: flag(fields.failed, "failed")?,
+            failed: flag(fields.failed, "failed")? || fields.error.is_some(),
+            error: fields.error.map(RawValue::get),
             event_ids: event_ids(messages.as_deref().unwrap_or_default(), field, false)?,
             messages,
             estimator: named_estimator(fields.estimator)?,

@@ -1,0 +1,282 @@
+//! Decides the whole effect of a write before anything changes: what it rewinds, and for each message
+//! whether it is appended or is there already.
+//!
+//! A *save* is an event with the ID of a message. One ID may have several, of which most are rewound. A write
+//! has one of three results:
+//!
+//! - It *repeats* an earlier write, and then rewinds and appends nothing. So a late retry cannot undo what
+//!   came after its first attempt.
+//! - It is applied, and then each of its messages is in the transcript. Only `replace` without `rewind_to`
+//!   has exceptions, since it is how clients send a whole history again: an outdated message stands for its
+//!   newer save, and a redacted one is left out.
+//! - It is rejected.
+
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use super::apply::{ChangeTo, Effects, Stopped};
+use super::command::Rules;
+use super::outcome::{Outcome, Refusal, Written};
+use super::rewind::Rewound;
+use super::write::Write;
+use crate::record::event_ids::EventId;
+use crate::record::history::Events;
+use crate::{Conversation, NewMessage, TakenBack};
+
+/// What a write does to the log.
+#[derive(Default)]
+pub(crate) struct Plan {
+    /// The last seq that the write keeps, if it asks for a rewind. There may be nothing after it.
+    pub(crate) keeps: Option<u64>,
+    pub(crate) rewound: Option<Rewound>,
+    /// The seq of each message, in order.
+    seqs: Vec<u64>,
+    token_counts: Vec<u32>,
+    /// The positions of the messages to append.
+    new: Vec<Range<usize>>,
+    /// The IDs of the new events, each with its seq.
+    new_ids: Vec<(u64, EventId)>,
+    /// The seq of the last event, once the new ones are appended.
+    last_seq: u64,
+}
+
+impl Plan {
+    pub(crate) fn new(conversation: &Conversation) -> Plan {
+        Plan { last_seq: conversation.last_seq, ..Plan::default() }
+    }
+
+    /// The next message is the event at `seq`.
+    pub(crate) fn reuse(&mut self, seq: u64) {
+        self.seqs.push(seq);
+    }
+
+    /// The next message is appended. Returns its seq.
+    pub(crate) fn append(&mut self, own: Option<EventId>) -> u64 {
+        let position = self.seqs.len();
+        match self.new.last_mut() {
+            Some(range) if range.end == position => range.end += 1,
+            _ => self.new.push(position..position + 1),
+        }
+        self.last_seq += 1;
+        self.seqs.push(self.last_seq);
+        self.new_ids.extend(own.map(|own| (self.last_seq, own)));
+        self.last_seq
+    }
+
+    /// Places all messages of a write. `existing` finds the event for the message at a position, if it is
+    /// not to be appended. A message that is in the write twice is appended once.
+    pub(crate) fn place(
+        &mut self,
+        write: &Write,
+        mut existing: impl FnMut(usize) -> Result<Option<u64>, Stopped>,
+    ) -> Result<(), Stopped> {
+        let mut appended = BTreeMap::new();
+        for position in 0..write.messages.len() {
+            let own = write.event_id(position);
+            let Some(digests) = own.filter(|_| !write.keep_ids).map(EventId::to_bytes) else {
+                self.append(own);
+                continue;
+            };
+            match existing(position)?.or_else(|| appended.get(&digests).copied()) {
+                Some(seq) => self.reuse(seq),
+                None => _ = appended.insert(digests, self.append(own)),
+            }
+        }
+        Ok(())
+    }
+
+    /// Completes the plan with the token counts. Messages that are there already keep theirs.
+    pub(crate) fn counted(mut self, write: &Write, change: &ChangeTo<'_>) -> Result<Plan, Stopped> {
+        let mut events = Events::new(change.conversation, &change.entry.command.id, change.entry.outside);
+        for (seq, message) in self.seqs.iter().zip(&write.messages) {
+            let is_new = *seq > change.conversation.last_seq;
+            self.token_counts.push(if is_new { message.token_count } else { events.get(*seq)?.token_count });
+        }
+        Ok(self)
+    }
+
+    pub(crate) fn new_messages<'m>(&self, all: &'m [NewMessage]) -> impl Iterator<Item = &'m NewMessage> {
+        self.new.iter().flat_map(|range| &all[range.clone()])
+    }
+}
+
+/// The log as the sender of a command knew it.
+pub(crate) struct Transcript<'a> {
+    pub(crate) last_seq: u64,
+    pub(crate) rewound: Cow<'a, TakenBack>,
+}
+
+/// The saves of one message's ID, oldest first.
+pub(crate) struct Saves {
+    own: EventId,
+    all: Vec<Save>,
+}
+
+#[derive(Clone, Copy)]
+pub(crate) struct Save {
+    pub(crate) seq: u64,
+    content: u64,
+    is_rewound: bool,
+}
+
+impl Save {
+    fn is_redacted(self) -> bool {
+        self.content == EventId::ERASED
+    }
+}
+
+impl Saves {
+    /// The saves that are in the transcript up to `upto_seq`, newest first.
+    fn standing(&self, upto_seq: u64) -> impl Iterator<Item = Save> {
+        self.all.iter().rev().copied().filter(move |save| !save.is_rewound && save.seq <= upto_seq)
+    }
+
+    /// The seq of the newest save in the transcript that has the message's content.
+    pub(crate) fn equal(&self, upto_seq: u64) -> Option<u64> {
+        self.standing(upto_seq).find(|save| save.content == self.own.content).map(|save| save.seq)
+    }
+
+    pub(crate) fn redacted(&self) -> impl Iterator<Item = u64> {
+        self.all.iter().filter(|save| save.is_redacted()).map(|save| save.seq)
+    }
+
+    /// The save that the ID names: the newest in the transcript, or else the newest of all.
+    fn current(&self) -> Option<Save> {
+        self.standing(u64::MAX).next().or(self.all.last().copied())
+    }
+
+    fn is_redacted(&self) -> bool {
+        self.current().is_some_and(Save::is_redacted)
+    }
+
+    /// The saves that an earlier attempt of the same write may have made. The content of a redacted one is
+    /// unknown, so it passes for any.
+    fn repeated(&self, replace: bool) -> impl Iterator<Item = Save> {
+        let is_redacted = self.is_redacted();
+        let is_same =
+            move |save: &Save| save.content == self.own.content || is_redacted && save.is_redacted();
+        self.all.iter().copied().filter(is_same).filter(move |save| replace || !save.is_rewound)
+    }
+
+    fn was_saved(&self) -> bool {
+        self.repeated(true).next().is_some()
+    }
+
+    /// The event that the message replaces in a write with `replace`.
+    fn replaced(&self, write: &Write) -> Result<Option<u64>, Refusal> {
+        let Some(current) = self.current() else { return Ok(None) };
+        // The message may be the one that was redacted, and must not come back unless the client insists.
+        let insists = write.rewind_to.is_some() && write.idempotency.is_some();
+        if !insists && !self.was_saved() && self.redacted().next().is_some() {
+            return Err(Refusal::EventIdTaken { seq: current.seq });
+        }
+        let is_outdated = write.rewind_to.is_none() && self.was_saved();
+        let stays = current.is_redacted() || is_outdated || self.equal(u64::MAX).is_some();
+        Ok((!current.is_rewound && !stays).then_some(current.seq))
+    }
+
+    /// The event that the message stands for once everything after `upto_seq` is rewound. `None` if the
+    /// message is appended.
+    fn existing(&self, write: &Write, upto_seq: u64) -> Result<Option<u64>, Refusal> {
+        if let Some(seq) = self.equal(upto_seq) {
+            return Ok(Some(seq));
+        }
+        if !write.replace {
+            return match self.standing(upto_seq).next() {
+                Some(other) if !other.is_redacted() => Err(Refusal::EventIdTaken { seq: other.seq }),
+                redacted => Ok(redacted.map(|save| save.seq)),
+            };
+        }
+        match self.current() {
+            Some(current) if !current.is_rewound && current.seq <= upto_seq => Ok(Some(current.seq)),
+            Some(current) if current.is_redacted() && write.rewind_to.is_none() => Ok(Some(current.seq)),
+            Some(current) if current.is_redacted() => Err(Refusal::EventIdTaken { seq: current.seq }),
+            _ => Ok(None),
+        }
+    }
+}
+
+impl ChangeTo<'_> {
+    /// `created`: the same write has just created the conversation.
+    pub(crate) fn plan(&self, write: &Write, created: bool) -> Result<Plan, Stopped> {
+        if self.entry.command.rules == Rules::Protocol7 {
+            return self.plan_as_protocol_7(write, created);
+        }
+        let (transcript, mut plan) = (self.transcript()?, Plan::new(self.conversation));
+        let saves = self.saves(write, &transcript)?;
+        if let Some(seqs) = repetition(write, &saves, &transcript) {
+            seqs.into_iter().for_each(|seq| plan.reuse(seq));
+            return Ok(plan);
+        }
+        plan.keeps = write.rewind_to.map(|to_seq| self.last_seq_kept(to_seq)).transpose()?;
+        for saves in saves.iter().flatten().filter(|_| write.replace) {
+            plan.keeps = saves.replaced(write)?.map(|seq| seq - 1).into_iter().chain(plan.keeps).min();
+        }
+        // A range that does not fit is often the result of a change that the guard is there to detect.
+        plan.rewound =
+            self.rewound_after(plan.keeps).or_else(|e| self.check_writable(created).and(Err(e)))?;
+        let upto_seq = plan.keeps.unwrap_or(u64::MAX);
+        plan.place(write, |position| match &saves[position] {
+            Some(saves) => Ok(saves.existing(write, upto_seq)?),
+            None => Ok(None),
+        })?;
+        Ok(plan)
+    }
+
+    /// The saves for each message of a write that has an ID.
+    pub(crate) fn saves(&self, write: &Write, of: &Transcript<'_>) -> Result<Vec<Option<Saves>>, Stopped> {
+        let saves_of = |own: EventId| {
+            let events = self.entry.outside.events_with(&self.entry.command.id, own.id)?;
+            let all = events.into_iter().filter(|(seq, _)| *seq <= of.last_seq).map(|(seq, saved)| Save {
+                seq,
+                content: saved.content,
+                is_rewound: of.rewound.contains(seq),
+            });
+            let saves = Saves { own, all: all.collect() };
+            // A fork gets its older records later. Until then, it can only recognise a plain duplicate.
+            if self.conversation.lacks_records() && (write.may_rewind() || saves.equal(u64::MAX).is_none()) {
+                return Err(Refusal::BeingCopied.into());
+            }
+            Ok(saves)
+        };
+        (0..write.messages.len()).map(|position| write.event_id(position).map(saves_of).transpose()).collect()
+    }
+
+    /// Rewinds and appends as planned. This cannot fail, so a plan is applied as a whole.
+    pub(crate) fn carry_out(&mut self, plan: Plan, all: &[NewMessage]) -> Effects {
+        let changed = plan.rewound.is_some() || !plan.new.is_empty();
+        let sizes = plan.new_messages(all).map(|message| message.body.len() as u64);
+        let appended = sizes.fold((0, 0), |(count, bytes), size| (count + 1, bytes + size));
+        let Plan { rewound, seqs, token_counts, new, new_ids, .. } = plan;
+        let sealed_changes = rewound.map(|rewound| self.take_back(rewound)).unwrap_or_default();
+        let mut sealed_events = Vec::new();
+        for range in new {
+            sealed_events.extend(self.append_messages(&all[range.clone()], &self.entry.locations[range]));
+        }
+        self.conversation.life.events_with_id += new_ids.len() as u64;
+        let version = self.conversation.version();
+        let written = Written { seqs, token_counts, version, created: false, deduped: !changed };
+        let outcome = Effects::reply(Outcome::Written(written));
+        Effects { changed, appended, sealed_events, sealed_changes, event_ids: new_ids, ..outcome }
+    }
+}
+
+/// The seqs of a write's messages, if their IDs show that it repeats an earlier write that may rewind.
+fn repetition(write: &Write, saves: &[Option<Saves>], transcript: &Transcript<'_>) -> Option<Vec<u64>> {
+    let is_repeated = |saves: &&Saves| saves.repeated(write.replace).next().is_some();
+    let saves: Vec<&Saves> =
+        saves.iter().map(|saves| saves.as_ref().filter(is_repeated)).collect::<Option<_>>()?;
+    let is_repetition = match write.rewind_to {
+        None => write.replace,
+        // The key was not found, so this is the first attempt.
+        Some(_) if write.idempotency.is_some() => false,
+        // One of the messages directly follows a rewind that this write could have made.
+        Some(to_seq) => saves.iter().flat_map(|saves| saves.repeated(write.replace)).any(|save| {
+            let (before, kept) = (save.seq - 1, transcript.rewound.at_or_before(save.seq - 1));
+            kept < before && u64::try_from(to_seq).ok().is_none_or(|to_seq| (kept..before).contains(&to_seq))
+        }),
+    };
+    let seq = |saves: &Saves| saves.equal(u64::MAX).or(saves.current().map(|save| save.seq));
+    saves.into_iter().map(seq).collect::<Option<_>>().filter(|_| is_repetition && !write.keep_ids)
+}

@@ -1,0 +1,121 @@
+//! Appends the events of a reply.
+//!
+//! Nobody can correct and repeat this write, so nothing rejects it. It loses neither the reply's messages nor
+//! what others wrote while the reply was open.
+
+use super::{ReplyEnd, ReplyInfo, ReplyStatus};
+use crate::commands::apply::{ChangeTo, Effects, Stopped};
+use crate::commands::plan::Plan;
+use crate::record::history::Changes;
+use crate::{ChangeKind, CompactRange, Counted, Location, Outcome, Refusal, Write};
+
+impl ChangeTo<'_> {
+    pub(super) fn finish(
+        &mut self,
+        at: usize,
+        mut status: ReplyStatus,
+        events: &Write,
+        report: Option<Location>,
+    ) -> Result<Effects, Stopped> {
+        let (reply, version_before) = (&self.conversation.replies.list[at], self.conversation.version);
+        let (continues, began_at) = (reply.continues, reply.details.as_ref().map(|details| details.began_at));
+        // The client may have appended the message itself, and redacted it since.
+        let (redacted, appended) = match began_at {
+            Some(began_at) => self.append_reply(events, continues, began_at)?,
+            None => (
+                self.conversation.erased_event_in(events, self.entry)?,
+                self.append_reply_as_protocol_7(events, continues)?,
+            ),
+        };
+        let seqs = match &appended.reply {
+            Outcome::Written(written) => written.seqs.clone(),
+            _ => Vec::new(),
+        };
+        if began_at.is_some() && redacted.is_some() {
+            status = ReplyStatus::Stopped;
+        }
+        let (has_events, versions_made) = (!seqs.is_empty(), self.conversation.version - version_before);
+        let end = ReplyEnd { seqs, version: self.conversation.version() };
+        let replies = &mut self.conversation.replies;
+        let reply = &mut replies.list[at];
+        reply.finish(status, end, self.entry.command.now_ms);
+        if let Some(details) = &mut reply.details {
+            details.versions_made = versions_made;
+            reply.options = report.filter(|_| redacted.is_none());
+        }
+        if redacted.is_some() {
+            reply.drop_chunks();
+            reply.redacted = redacted;
+        }
+        if let Some(report) = reply.options.filter(|_| !has_events) {
+            replies.last = Some(Box::new((ReplyInfo { has_chunks: false, ..reply.info.clone() }, report)));
+        }
+        let Effects { reply, changed, .. } = self.replied(at, true);
+        self.conversation.replies.make_room();
+        Ok(self.repeating(redacted, Effects { reply, changed, ..appended }))
+    }
+
+    /// Appends each message, whoever else has its ID, so that redacting by that ID reaches it. There are two
+    /// exceptions for a client that saves the message itself: it is not stored twice, and it does not come
+    /// back if it was redacted while the reply was open. Also returns the seq of such a redacted event.
+    fn append_reply(
+        &mut self,
+        events: &Write,
+        continues: Option<u64>,
+        began_at: u64,
+    ) -> Result<(Option<u64>, Effects), Stopped> {
+        let changes = Changes::new(self.conversation, &self.entry.command.id, self.entry.outside);
+        let transcript = self.transcript_at(None)?;
+        let last_before = transcript.rewound.at_or_before(changes.last_seq_at(began_at)?);
+        let continued = continues.filter(|seq| !transcript.rewound.contains(*seq));
+        let is_saved_for_reply = |seq: u64| seq > last_before || seq == last_before && continued.is_none();
+
+        let saves = self.saves(events, &transcript)?;
+        let redactions = redacted_since(began_at, &changes)?;
+        // A continued message has replaced its older saves, so their redaction does not concern it.
+        let is_redacted_meanwhile = |seq: &u64| Some(*seq) > continues && redactions.contains(seq);
+        let (mut plan, mut redacted) = (Plan::new(self.conversation), None);
+        plan.place(events, |position| {
+            let Some(saves) = &saves[position] else { return Ok(None) };
+            let found = saves.redacted().find(is_redacted_meanwhile);
+            redacted = redacted.or(found);
+            Ok(found.or(saves.equal(u64::MAX).filter(|seq| is_saved_for_reply(*seq))))
+        })?;
+        let mut plan = plan.counted(events, self)?;
+
+        let mut sealed_changes = Vec::new();
+        let replaced = continued.filter(|_| plan.new_messages(&events.messages).next().is_some());
+        let has_newer_events = transcript.rewound.at_or_before(transcript.last_seq) > last_before;
+        // If the continued message cannot be removed, both stay.
+        match replaced {
+            None => {}
+            // A rewind would remove the newer events too, so only the range before them is taken out.
+            Some(seq) if has_newer_events => {
+                let range = CompactRange { from: Some(seq), to: Some(last_before) };
+                if let Ok(range) = self.compactable(range, &[], Counted::Summaries) {
+                    sealed_changes = self.summarise(range, &[], &[]);
+                }
+            }
+            Some(seq) => match self.rewound_after(Some(seq - 1)) {
+                Err(Stopped::Refused(refusal)) if refusal != Refusal::BeingCopied => {}
+                rewound => plan.rewound = rewound?,
+            },
+        }
+        let mut effects = self.carry_out(plan, &events.messages);
+        effects.sealed_changes.extend(sealed_changes);
+        Ok((redacted, effects))
+    }
+}
+
+/// The events that were redacted after this version of the record.
+fn redacted_since(version: u64, changes: &Changes<'_>) -> Result<Vec<u64>, Stopped> {
+    let mut seqs = Vec::new();
+    for number in changes.chunk_at(version)?..=changes.last_chunk() {
+        for change in changes.chunk(number)?.changes().iter().filter(|change| change.version > version) {
+            if let ChangeKind::EventErased { seq } = change.kind {
+                seqs.push(seq);
+            }
+        }
+    }
+    Ok(seqs)
+}
