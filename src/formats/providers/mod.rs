@@ -91,7 +91,7 @@ pub(super) struct Stream {
     pub(super) cue: fn(&str) -> Cue<'_>,
     /// The JSON of the text that a chunk adds.
     pub(super) text_delta: fn(&str) -> Option<Cow<'_, str>>,
-    /// The messages that a response adds up to. It also notes in the report what the provider says beside them.
+    /// The messages that a response adds up to. What the provider says beside them goes into the report.
     pub(super) assemble: fn(&Response<'_>, &mut Report) -> Vec<Draft>,
     /// Whether each server-sent event is named after the `type` of its chunk.
     pub(super) names_events: bool,

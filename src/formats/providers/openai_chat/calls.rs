@@ -142,7 +142,7 @@ impl<'c> Piece<'c> {
 }
 
 impl<'c> Call<'c> {
-    /// `may_sum_up` says that the piece is in a last chunk, which some servers fill with all that came before.
+    /// `may_sum_up` says that the piece is in a last chunk, where some servers repeat all that came before.
     fn relation(&self, piece: &Piece<'_>, may_sum_up: bool) -> Relation {
         let differs =
             |own: Option<&str>, other: Option<&str>| own.zip(other).is_some_and(|(own, other)| own != other);
