@@ -145,7 +145,9 @@ impl ReplyFormat {
 /// Appends one line of an event. A line break would end it, and in JSON a space means the same.
 fn write_line(out: &mut Vec<u8>, name: &str, value: &str) {
     out.extend_from_slice(name.as_bytes());
-    out.extend(value.bytes().map(|byte| if matches!(byte, b'\r' | b'\n') { b' ' } else { byte }));
+    let start = out.len();
+    out.extend_from_slice(value.as_bytes());
+    memchr::memchr2_iter(b'\r', b'\n', value.as_bytes()).for_each(|at| out[start + at] = b' ');
     out.push(b'\n');
 }
 
