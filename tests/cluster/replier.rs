@@ -61,8 +61,7 @@ impl Replier {
 
     async fn turn(&mut self, name: &str) -> Result<(), String> {
         let path = format!("/replies/{name}");
-        let begin =
-            |take_over| json!({"format": "text", "metadata": {"reply": name}, "take_over": take_over});
+        let begin = |take_over| json!({"format": "text", "metadata": {"job": name}, "take_over": take_over});
         let mut begun = self.send(Method::PUT, &path, begin(false)).await?;
         let (text, total) = watch::channel(None);
         let stream = format!("{}{path}/stream", self.path);
@@ -106,7 +105,11 @@ impl Replier {
         if asks {
             ensure!(events.pop().is_some_and(|last| last["role"] == "user"), "the question is not the last");
         }
-        let is_ours = |event: &Value| event["metadata"]["reply"] == name;
+        let is_ours = |event: &Value| {
+            let (metadata, report) = (&event["metadata"], &event["metadata"]["reply"]);
+            let has_reason = metadata["interrupted"] != "failed" || report["error"]["message"] == path;
+            metadata["job"] == name && report["finish_reason"].is_string() && has_reason
+        };
         ensure!(events.len() <= 1 && events.iter().all(is_ours), "the log has {events:?}");
         let said = events.first().map_or("", text_of);
         let chunks: Vec<&str> = said.split_inclusive(' ').collect();
@@ -131,13 +134,11 @@ impl Replier {
         let stop = format!("{path}/stop");
         let first =
             if way == 1 || writer == "0" { stop.clone() } else { format!("{path}/end?writer={writer}") };
-        let ended = self.send(Method::POST, &first, json!({})).await?;
+        let ended = self.send(Method::POST, &first, json!({"error": (way == 2).then_some(path)})).await?;
         let again = self.send(Method::POST, &stop, json!({})).await?;
         ensure!(again.status == 200 || has_ended(&again), "the stop: {again:?}");
-        ensure!(
-            ended == again || has_ended(&ended) || has_ended(&again),
-            "ended twice: {ended:?}, {again:?}"
-        );
+        let is_same = ["status", "seqs", "version"].iter().all(|name| ended.body[name] == again.body[name]);
+        ensure!(is_same || has_ended(&ended) || has_ended(&again), "ended twice: {ended:?}, {again:?}");
         Ok(false)
     }
 

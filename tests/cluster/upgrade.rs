@@ -7,7 +7,7 @@ use crate::support::cluster::{Cluster, Shape};
 use crate::support::ledger::{Counts, Ledger};
 use crate::support::process::Node;
 use crate::support::{create_conversations, word};
-use fastpaca::peer::{KNOWS_LIVES, PROTOCOLS};
+use fastpaca::peer::{KNOWS_LIVES, KNOWS_REPORTS, PROTOCOLS};
 use reqwest::Method;
 use serde_json::{Value, json};
 use std::fs;
@@ -150,6 +150,37 @@ async fn what_older_nodes_cannot_read_waits_until_they_are_upgraded() {
     cluster.spawn(2);
     let speaks = format!("speaks protocol {}", older.1);
     cluster.wait_logged(2, &["join_refused", "node-3", &speaks]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn replies_go_on_without_reports_until_all_nodes_know_them() {
+    let _alone = ONE_AT_A_TIME.lock().await;
+    let mut cluster = prepared();
+    let older = (PROTOCOLS.0, KNOWS_REPORTS - 1);
+    speak(&mut cluster, 2, older);
+    cluster.start_all();
+    cluster.wait_ready();
+    cluster.wait_view("known", |view| protocol_of(view, "node-3") == Some(older)).await;
+    let client = cluster.client(0);
+    client.create("chat").await;
+    let fail = async |name: &str| {
+        let path = format!("/v1/conversations/chat/replies/{name}");
+        let begun = client.put(&path, &json!({"format": "text"})).await.expect(201);
+        let end = format!("{path}/end?writer={}", begun["writer"].as_str().unwrap());
+        assert_eq!(client.post(&end, &json!({"error": "overloaded"})).await.expect(200)["status"], "failed");
+        client.get("/v1/conversations/chat/replies").await.expect(200)["last"]["error"]["message"].clone()
+    };
+    assert_eq!(fail("mixed").await, Value::Null);
+    let restart = json!({"format": "text", "restart": true});
+    let rejected = client.put("/v1/conversations/chat/replies/again", &restart).await;
+    assert!(rejected.status == 503 && rejected.body.to_string().contains("node-3"), "{rejected:?}");
+
+    cluster.terminate(2);
+    speak(&mut cluster, 2, PROTOCOLS);
+    cluster.spawn(2);
+    cluster.wait_ready();
+    cluster.wait_view("upgraded", |view| protocol_of(view, "node-3") == Some(PROTOCOLS)).await;
+    assert_eq!(fail("upgraded").await, "overloaded");
 }
 
 /// Clients of the other nodes do not notice it. The way back stays open, since they ask for nothing that the

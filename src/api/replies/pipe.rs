@@ -76,7 +76,7 @@ pub(super) async fn pipe(
             outcome = pipe.relay(&mut inlet, from) => outcome,
         };
         let mut response = match outcome {
-            Ok(reply) => read::respond(&pipe.scope, &pipe.id, &reply).await,
+            Ok(reply) => pipe.retried(|| read::respond(&pipe.scope, &pipe.id, &reply)).await.into_response(),
             Err(error) => error.into_response(),
         };
         if inlet.state != State::Ended {
@@ -154,7 +154,7 @@ impl Pipe {
         }
     }
 
-    /// Repeats a write through a change of leaders, for as long as a request may take.
+    /// Repeats a step through a change of leaders, for as long as a request may take.
     async fn retried<T, F>(&self, write: impl Fn() -> F) -> Result<T, ApiError>
     where
         F: Future<Output = Result<T, ApiError>>,

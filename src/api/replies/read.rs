@@ -104,14 +104,17 @@ pub(super) fn status_of(reply: &ReplyInfo) -> &'static str {
     if reply.end.is_some() { reply.status } else { ReplyStatus::Open }.as_str()
 }
 
-/// Responds with a reply's state. The caller must learn that the reply has ended, so a report that cannot be
-/// read now is left out.
-pub(super) async fn respond(scope: &Scope, id: &ConversationId, reply: &ReplyInfo) -> Response {
+/// Responds with a reply's state, and with its report if it has ended.
+pub(super) async fn respond(
+    scope: &Scope,
+    id: &ConversationId,
+    reply: &ReplyInfo,
+) -> Result<Response, ApiError> {
     let report = match reply.end {
-        Some(_) => scope.app.shards.reply_report(id, reply).await.ok().flatten(),
+        Some(_) => scope.app.shards.reply_report(id, reply).await?,
         None => None,
     };
-    answer::json(StatusCode::OK, &ReplyState::new(reply, report.as_deref(), scope.principal.view()))
+    Ok(answer::json(StatusCode::OK, &ReplyState::new(reply, report.as_deref(), scope.principal.view())))
 }
 
 pub(crate) async fn list(
@@ -173,7 +176,7 @@ pub(crate) async fn get(
             _ = timeout(wait, scope.app.closing.cancelled()) => find(&scope, &id, &reply).await?,
         },
     };
-    Ok(respond(&scope, &id, &state).await)
+    respond(&scope, &id, &state).await
 }
 
 pub(crate) fn get_doc(dialect: Dialect) -> Operation {

@@ -239,7 +239,7 @@ pub(crate) async fn end(
     if let Some(events) = &end.events {
         scope.app.uploads.admit(&events.messages).await?;
     }
-    Ok(read::respond(&scope, &id, &scope.app.shards.end_reply(&id, &reply, end).await?).await)
+    read::respond(&scope, &id, &scope.app.shards.end_reply(&id, &reply, end).await?).await
 }
 
 pub(crate) fn end_doc(dialect: Dialect) -> Operation {
@@ -258,7 +258,7 @@ pub(crate) async fn stop(
     ReplyName(reply): ReplyName,
     _: AcceptsJson,
 ) -> Result<Response, ApiError> {
-    Ok(read::respond(&scope, &id, &scope.app.shards.stop_reply(&id, &reply).await?).await)
+    read::respond(&scope, &id, &scope.app.shards.stop_reply(&id, &reply).await?).await
 }
 
 pub(crate) fn stop_doc(dialect: Dialect) -> Operation {
