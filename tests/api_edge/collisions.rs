@@ -196,7 +196,7 @@ impl User<'_> {
         last_seq.saturating_sub(self.rng.below(reach)) as u64
     }
 
-    fn to_seq(&mut self) -> i64 {
+    fn rewind_target(&mut self) -> i64 {
         if self.chance(4) {
             -1 - self.rng.below(2) as i64
         } else {
@@ -240,7 +240,7 @@ impl User<'_> {
             json!({"id": id, "role": role, "parts": [{"type": "text", "text": text, "state": "done"}]})
         });
         let (replace, has_key, to_seq) =
-            (self.chance(6), self.chance(6), self.chance(4).then(|| self.to_seq()));
+            (self.chance(6), self.chance(6), self.chance(4).then(|| self.rewind_target()));
         let body = json!({"format": "ai-sdk", "events": Vec::from_iter(events), "replace": replace, "rewind_to": to_seq});
         let body = self.guarded(body, has_key);
         let Some(answer) = self.send(Method::POST, "events", body).await? else { return Ok(()) };
@@ -285,7 +285,7 @@ impl User<'_> {
     }
 
     async fn rewind(&mut self) -> Checked {
-        let (to_seq, has_key) = (self.to_seq(), self.chance(5));
+        let (to_seq, has_key) = (self.rewind_target(), self.chance(5));
         let body = self.guarded(json!({"to_seq": to_seq}), has_key);
         let Some(_) = self.send(Method::POST, "rewind", body).await? else { return Ok(()) };
         self.stopped();

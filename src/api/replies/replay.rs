@@ -201,8 +201,8 @@ impl Replay {
             if number < self.from {
                 continue;
             }
-            if let Some(first) = replaced {
-                format.write_restart(&mut block, first);
+            if let Some(replaced) = replaced {
+                format.write_restart(&mut block, replaced);
             }
             let visible = self.focus.chunk(chunk);
             self.last_hidden = visible.is_none().then_some(number);

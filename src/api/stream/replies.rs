@@ -173,9 +173,11 @@ impl Replies {
             let focus = self.lens.on(reply);
             let chunks = page.chunks.iter().map(|chunk| focus.chunk(chunk));
             let mut advanced = attempts.clone();
-            let replaced = page.chunks.iter().zip(from..).filter_map(|(chunk, number)| {
-                Some(advanced.see(number, str::from_utf8(chunk).ok()?)?..number)
-            });
+            let replaced = page
+                .chunks
+                .iter()
+                .zip(from..)
+                .filter_map(|(chunk, number)| advanced.see(number, str::from_utf8(chunk).ok()?));
             let frame = Frame::chunks(position, &reply.id, from, chunks, replaced.collect()).held(memory);
             if frame.is_some() {
                 (*next, *attempts) = (Some(from + page.chunks.len() as u64), advanced);

@@ -162,7 +162,7 @@ pub struct EndReply {
     pub failed: bool,
     /// Finishes the reply with these messages, in place of the assembled ones.
     pub events: Option<Write>,
-    /// With `events`, the reply's report. Otherwise one more chunk for the assembler, which readers never get.
+    /// With `events`, the reply's report. Otherwise a last chunk that only the assembler gets.
     pub note: Option<Bytes>,
 }
 

@@ -86,13 +86,10 @@ impl Attempts {
         }
     }
 
-    /// Takes the next chunk. If it begins an attempt that replaces output, returns the number of the first
-    /// replaced chunk. All chunks from there to this one are replaced, apart from tool results.
-    ///
-    /// An attempt that had only one chunk is recognised too late for this. Only assembly leaves it out.
-    pub fn see(&mut self, number: u64, chunk: &str) -> Option<u64> {
-        let replaced = self.boundary(number, chunk)?;
-        (replaced.start < number && replaced.end >= number).then_some(replaced.start)
+    /// Takes the next chunk. If it shows that a new attempt has begun, returns the numbers of the chunks that
+    /// this replaces, apart from tool results.
+    pub fn see(&mut self, number: u64, chunk: &str) -> Option<Range<u64>> {
+        self.boundary(number, chunk).filter(|replaced| !replaced.is_empty())
     }
 
     /// How far the last response has come.

@@ -12,6 +12,7 @@ mod signal;
 pub(super) mod sources;
 
 use std::borrow::Cow;
+use std::ops::Range;
 
 pub use self::assembly::{Assembled, Assembly};
 pub use self::attempts::Attempts;
@@ -120,12 +121,12 @@ impl ReplyFormat {
         out.push(b'\n');
     }
 
-    /// Appends the event that tells a reader to discard the chunks from `first` on.
-    pub fn write_restart(self, out: &mut Vec<u8>, first: u64) {
+    /// Appends the event that tells a reader to discard the chunks with these numbers.
+    pub fn write_restart(self, out: &mut Vec<u8>, Range { start, end }: Range<u64>) {
         let data = match self {
             // `useChat` rejects chunks that it does not know, and discards the current step for this one.
             ReplyFormat::Of(Format::AiSdk) => r#"{"type":"reset-step"}"#.to_owned(),
-            _ => format!(r#"{{"type":"restart","from":{first}}}"#),
+            _ => format!(r#"{{"type":"restart","from":{start},"next":{end}}}"#),
         };
         out.extend_from_slice(format!("event: restart\ndata: {data}\n\n").as_bytes());
     }

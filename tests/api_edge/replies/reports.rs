@@ -118,7 +118,7 @@ async fn a_new_attempt_replaces_the_unfinished_one_and_readers_are_told() {
         let told = [
             json!("At "),
             json!("nine"),
-            json!({"type": "restart", "from": 0}),
+            json!({"type": "restart", "from": 0, "next": 2}),
             json!("At "),
             json!("seven."),
         ];

@@ -113,8 +113,8 @@ fn text_in(format: ReplyFormat, messages: &[String]) -> String {
 fn text_of_reader(format: ReplyFormat, chunks: &[&str]) -> String {
     let (mut attempts, mut shown) = (Attempts::new(format), Vec::new());
     for (chunk, number) in chunks.iter().zip(0..) {
-        if let Some(first) = attempts.see(number, chunk) {
-            shown.retain(|(number, _)| *number < first);
+        if let Some(replaced) = attempts.see(number, chunk) {
+            shown.retain(|(number, _)| !replaced.contains(number));
         }
         shown.extend(format.text_delta(chunk).map(|delta| (number, value(&delta))));
     }
