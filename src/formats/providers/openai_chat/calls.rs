@@ -102,7 +102,8 @@ impl<'c> Calls<'c> {
     }
 
     /// The calls that the provider finished. `is_vouched` says that its finish reason covers all of them.
-    pub(super) fn finished(mut self, ending: Finish, is_vouched: bool) -> Vec<Draft> {
+    /// Also returns whether any was left out.
+    pub(super) fn finished(mut self, ending: Finish, is_vouched: bool) -> (Vec<Draft>, bool) {
         self.all.retain(|call| !call.may_be_echo || call.pieces > 0);
         let count = self.all.len();
         let finish = |(at, Call { mut draft, is_displaced, .. }): (usize, Call<'_>)| {
@@ -118,7 +119,9 @@ impl<'c> Calls<'c> {
             }
             is_finished.then_some(draft)
         };
-        self.all.into_iter().enumerate().filter_map(finish).collect()
+        let finished: Vec<_> = self.all.into_iter().enumerate().filter_map(finish).collect();
+        let has_lost_one = finished.len() < count;
+        (finished, has_lost_one)
     }
 }
 

@@ -84,7 +84,11 @@ fn assemble(response: &Response<'_>, report: &mut Report) -> Vec<Draft> {
     let ending = report.finish_reason;
     // The provider vouches for its calls, even if the model has written invalid JSON.
     let is_vouched = reply.reason.is_some() && ending.is_natural();
-    let calls = mem::take(&mut reply.calls).finished(ending, is_vouched);
+    let (calls, has_lost_call) = mem::take(&mut reply.calls).finished(ending, is_vouched);
+    // Without a reason from the provider, half a call is the only sign that the response was cut off.
+    if has_lost_call && reply.reason.is_none() && ending.is_natural() {
+        report.finish_reason = Finish::Other;
+    }
     if reply.message.has("function_call")
         && !is_vouched
         && !is_whole(reply.message.at("function_call"), ending, true)

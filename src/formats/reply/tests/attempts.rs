@@ -49,6 +49,15 @@ fn a_new_response_id_replaces_only_unfinished_output() {
 }
 
 #[test]
+fn half_a_call_without_a_finish_reason_is_no_regular_stop() {
+    let call =
+        json!({"index": 0, "id": "c", "function": {"name": "drop", "arguments": "{\"where\":\"id = 4"}});
+    let usage = json!({"choices": [], "usage": {"completion_tokens": 1}});
+    let assembled = completed(CHAT, &[json!({"choices": [{"delta": {"tool_calls": [call]}}]}), usage]);
+    assert_eq!((assembled.messages.len(), &value(&assembled.report)["finish_reason"]), (0, &json!("other")));
+}
+
+#[test]
 fn servers_with_unreliable_ids_lose_no_text() {
     for words in [
         "a:1 b:2 c:3 stub:.",
