@@ -251,8 +251,7 @@ impl User<'_> {
         let is_there = |message: &(&str, &str)| {
             let is_save = |event: &Event| event.id == message.0;
             let is_redacted = after.transcript.iter().any(|event| is_save(event) && event.text.is_none());
-            let is_outdated = after.transcript.iter().any(is_save) && has(&before.log, *message);
-            let is_history = replace && to_seq.is_none() && (is_outdated || before.was_redacted(message.0));
+            let is_history = replace && to_seq.is_none() && is_known(message);
             has(&after.transcript, *message)
                 || is_redacted
                 || is_history
@@ -268,7 +267,9 @@ impl User<'_> {
         }
         check(sent.iter().all(is_there), "a message was acknowledged and is not in the transcript")?;
         let is_new = |message: &&(&str, &str)| before.transcript.iter().all(|event| event.id != message.0);
-        if let Some(last) = sent.last().filter(is_new).filter(|last| !before.was_redacted(last.0)) {
+        if let Some(last) =
+            sent.last().filter(is_new).filter(|last| !(replace && to_seq.is_none() && is_known(last)))
+        {
             check(
                 has(after.kept(i64::MAX).rchunks(1).next().unwrap(), *last),
                 "the transcript does not end with the message",

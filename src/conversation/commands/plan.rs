@@ -8,7 +8,7 @@
 //!   came after its first attempt.
 //! - It is applied, and then each of its messages is in the transcript. Only `replace` without `rewind_to`
 //!   has exceptions, since it is how clients send a whole history again: an outdated message stands for its
-//!   newer save, and a redacted one is left out.
+//!   newer save. One that was redacted is left out, and so is a rewound one if the conversation went on.
 //! - It is rejected.
 
 use std::borrow::Cow;
@@ -111,6 +111,8 @@ pub(crate) struct Transcript<'a> {
 pub(crate) struct Saves {
     own: EventId,
     all: Vec<Save>,
+    /// The save that the write has caused itself, by stopping a reply. It is not among the others.
+    stopped: Option<Save>,
 }
 
 #[derive(Clone, Copy)]
@@ -165,19 +167,23 @@ impl Saves {
 
     /// The event that the message replaces in a write with `replace`.
     fn replaced(&self, write: &Write) -> Result<Option<u64>, Refusal> {
-        let Some(current) = self.current() else { return Ok(None) };
+        // A client that interrupts a reply may send its own copy of it.
+        let stopped = self.stopped.filter(|save| save.content != self.own.content).map(|save| save.seq);
+        let Some(current) = self.current() else { return Ok(stopped) };
         // The message may be the one that was redacted, and must not come back unless the client insists.
         let insists = write.rewind_to.is_some() && write.idempotency.is_some();
         if !insists && !self.was_saved() && self.redacted().next().is_some() {
             return Err(Refusal::EventIdTaken { seq: current.seq });
         }
         let is_outdated = write.rewind_to.is_none() && self.was_saved();
-        let stays = current.is_redacted() || is_outdated || self.equal(u64::MAX).is_some();
-        Ok((!current.is_rewound && !stays).then_some(current.seq))
+        if current.is_redacted() || is_outdated || self.equal(u64::MAX).is_some() {
+            return Ok(None);
+        }
+        Ok(if current.is_rewound { stopped } else { Some(current.seq) })
     }
 
-    /// The event that the message stands for once everything after `upto_seq` is rewound. `None` if the
-    /// message is appended.
+    /// The event that the message stands for, if `upto_seq` is the last one that the write keeps. `None` if
+    /// the message is appended.
     fn existing(&self, write: &Write, upto_seq: u64) -> Result<Option<u64>, Refusal> {
         if let Some(seq) = self.equal(upto_seq) {
             return Ok(Some(seq));
@@ -192,6 +198,10 @@ impl Saves {
             Some(current) if !current.is_rewound && current.seq <= upto_seq => Ok(Some(current.seq)),
             Some(current) if current.is_redacted() && write.rewind_to.is_none() => Ok(Some(current.seq)),
             Some(current) if current.is_redacted() => Err(Refusal::EventIdTaken { seq: current.seq }),
+            // A stale history must not bring back what the conversation has left behind.
+            Some(current) if current.seq < upto_seq && write.rewind_to.is_none() && self.was_saved() => {
+                Ok(Some(current.seq))
+            }
             _ => Ok(None),
         }
     }
@@ -216,10 +226,18 @@ impl ChangeTo<'_> {
         // A range that does not fit is often the result of a change that the guard is there to detect.
         plan.rewound =
             self.rewound_after(plan.keeps).or_else(|e| self.check_writable(created).and(Err(e)))?;
-        let upto_seq = plan.keeps.unwrap_or(u64::MAX);
-        plan.place(write, |position| match &saves[position] {
-            Some(saves) => Ok(saves.existing(write, upto_seq)?),
-            None => Ok(None),
+        let keeps = plan.keeps.unwrap_or(u64::MAX);
+        let last_kept = transcript.rewound.at_or_before(keeps.min(transcript.last_seq));
+        let rewound_by_now = self.transcript_at(None)?.rewound;
+        plan.place(write, |position| {
+            let Some(saves) = &saves[position] else { return Ok(None) };
+            let stopped = saves.stopped.filter(|save| save.seq <= keeps);
+            Ok(match (saves.existing(write, last_kept)?, stopped) {
+                // The stopped reply has continued this message.
+                (Some(seq), Some(stopped)) if rewound_by_now.contains(seq) => Some(stopped.seq),
+                (None, Some(stopped)) if stopped.content == saves.own.content => Some(stopped.seq),
+                (existing, _) => existing,
+            })
         })?;
         Ok(plan)
     }
@@ -228,12 +246,14 @@ impl ChangeTo<'_> {
     pub(crate) fn saves(&self, write: &Write, of: &Transcript<'_>) -> Result<Vec<Option<Saves>>, Stopped> {
         let saves_of = |own: EventId| {
             let events = self.entry.outside.events_with(&self.entry.command.id, own.id)?;
-            let all = events.into_iter().filter(|(seq, _)| *seq <= of.last_seq).map(|(seq, saved)| Save {
+            let save = |(seq, saved): (u64, EventId)| Save {
                 seq,
                 content: saved.content,
                 is_rewound: of.rewound.contains(seq),
-            });
-            let saves = Saves { own, all: all.collect() };
+            };
+            let (all, mut later): (Vec<_>, _) =
+                events.into_iter().map(save).partition(|save| save.seq <= of.last_seq);
+            let saves = Saves { own, all, stopped: later.pop() };
             // A fork gets its older records later. Until then, it can only recognise a plain duplicate.
             if self.conversation.lacks_records() && (write.may_rewind() || saves.equal(u64::MAX).is_none()) {
                 return Err(Refusal::BeingCopied.into());

@@ -164,8 +164,8 @@ impl Replies {
         // A provider's error may quote any message, and no event holds it that could be redacted itself.
         self.last = None;
         for reply in &mut self.list {
-            if !reply.is_unfinished() && reply.seqs().is_empty() {
-                reply.options = None;
+            if !reply.is_unfinished() && reply.seqs().is_empty() && reply.options.take().is_some() {
+                reply.drop_chunks();
             }
             if reply.continues == Some(seq) || reply.seqs().contains(&seq) {
                 if reply.is_unfinished() {

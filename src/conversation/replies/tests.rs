@@ -407,6 +407,23 @@ fn a_stop_changes_neither_the_meaning_nor_the_conditions_of_a_command() {
 }
 
 #[test]
+fn a_history_that_stops_a_reply_does_not_store_its_message_twice() {
+    // The client's copy of the reply differs, is the same, or is the message that the reply continues.
+    for (continues, content, seqs) in [(None, 3, [3, 4]), (None, 2, [2, 3]), (Some(1), 1, [2, 3])] {
+        let mut rig = Rig::new();
+        let id = if continues.is_some() { 7 } else { 6 };
+        rig.real.apply(writing(events(Some((id, 1)))));
+        rig.begin(BeginReply { continues, ..beginning("r") }).unwrap();
+        rig.finish("r", events(Some((7, 2))));
+        let (messages, event_ids) = (vec![text(2), user()], vec![Some(EventId { id: 7, content }), None]);
+        let history = writing(Write { messages, event_ids, replace: true, ..Write::default() });
+        let outcome = rig.real.apply_if(Guard { stopped_at: Some(1), ..guard(IfReplying::Stop) }, history);
+        assert!(matches!(&outcome, Outcome::Written(written) if written.seqs == seqs), "{outcome:?}");
+        assert_eq!(rig.real.standing()[usize::from(continues.is_none())..], seqs);
+    }
+}
+
+#[test]
 fn the_report_of_an_empty_reply_stays_until_the_conversation_goes_on() {
     let rating = PartMeta { kind: PartKind::new("data-rating").unwrap(), ..text(1).parts[0].clone() };
     for (next, stays) in [
@@ -458,6 +475,17 @@ fn a_redaction_removes_the_chunks_and_ends_a_continuation() {
         "a late retry is wiped, too"
     );
     assert!(matches!(rig.begin(continuing("late")), Err(Refusal::InvalidRange { .. })));
+
+    rig.real.apply(append(vec![user()]));
+    rig.begin(BeginReply { chunks: vec!["an error that quotes it".into()], ..beginning("empty") }).unwrap();
+    let status = rig.step("empty", ReplyStep::Stop).unwrap().status;
+    rig.step("empty", ReplyStep::Finish { status, events: Write::default(), report: Some("it".into()) })
+        .unwrap();
+    rig.real.apply(Action::EraseEvent { seq: 2, stand_in: text(0), at_version: None });
+    assert_eq!(
+        (rig.chunks("empty", 0), rig.read(RepliesQuery::Options(id("empty"))).chunks),
+        (vec![], vec![])
+    );
 }
 
 #[test]
