@@ -1,4 +1,4 @@
-"""The whole cost of a turn for a Python application: our package beside LangChain's `trim_messages` over Redis.
+"""The whole cost of a turn for a Python application: our package against LangChain's `trim_messages` over Redis.
 
     PYTHONPATH=clients/python $(.ci/packages install) benches/application.py target/release/fastpaca
 
@@ -149,8 +149,8 @@ def compare(budget: int, fastpaca: tuple[int, int], redis: tuple[int, int]) -> N
     rounds = [(measure(theirs, redis[1], messages), measure(ours, fastpaca[1], messages)) for _ in range(ROUNDS)]
     costs = [statistics.median_low(each) for each in zip(*rounds, strict=True)]
     for name, cost in zip(["LangChain over Redis", "Fastpaca"], costs, strict=True):
-        figures = " | ".join(f"{figure:.2f} ms" for figure in cost)
-        print(f"| {budget:,} tokens | {name} | {figures} | {cost.cpu / costs[0].cpu:.2f} |", flush=True)
+        values = " | ".join(f"{value:.2f} ms" for value in cost)
+        print(f"| {budget:,} tokens | {name} | {values} | {cost.cpu / costs[0].cpu:.2f} |", flush=True)
 
 
 def main() -> None:

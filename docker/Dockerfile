@@ -19,14 +19,17 @@ WORKDIR /src
 COPY Cargo.toml Cargo.lock build.rs ./
 COPY benches benches
 COPY patches patches
+COPY tests/support/Cargo.toml tests/support/
 COPY src/conversation/Cargo.toml src/conversation/
-RUN echo 'fn main() {}' > src/main.rs && touch src/lib.rs src/conversation/lib.rs && \
+COPY src/formats/Cargo.toml src/formats/build.rs src/formats/
+RUN echo 'fn main() {}' > src/main.rs && \
+    touch src/lib.rs src/conversation/lib.rs src/formats/lib.rs tests/support/lib.rs && \
     cargo build --profile dist --locked --bin fastpaca
 COPY migrations migrations
 COPY src src
 ARG SOURCE_COMMIT
 # cargo compares modification times, and the copied sources are older than the empty crate's.
-RUN touch src/main.rs src/lib.rs src/conversation/lib.rs && \
+RUN touch src/main.rs src/lib.rs src/conversation/lib.rs src/formats/lib.rs && \
     cargo build --profile dist --locked --bin fastpaca
 
 FROM ${RUNTIME_IMAGE} AS debug

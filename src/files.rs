@@ -11,8 +11,8 @@ use std::path::Path;
 /// Any of these bits lets every user of the machine into a directory.
 const OTHERS: u32 = 0o005;
 
-/// Replaces a file atomically: writes a temporary file beside it and renames that. After a crash, either the
-/// old or the new content is there, complete.
+/// Replaces a file atomically: writes a temporary file in the same directory and renames that. After a crash,
+/// either the old or the new content is there, complete.
 pub fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let mut temporary = path.as_os_str().to_owned();
     temporary.push(".new");

@@ -6,8 +6,8 @@
 //! Read in this order: [`conversation`] (what a conversation is, pure), [`journal`] (the bytes on disk),
 //! [`store`] (records over the journal), [`raft`] (the two joined by consensus), [`peer`] (the links between
 //! nodes), [`shards`] (what the API calls), [`api`] (HTTP), [`server`] (all of it wired); then [`cluster`]
-//! (which nodes are members, and which groups they host), [`archive`] (Postgres), [`formats`] (the vendors'
-//! message formats), [`tokens`] and [`advise`]. `docs/ARCHITECTURE.md` has the picture and the invariants.
+//! (which nodes are members, and which groups they host), [`archive`] (Postgres), [`formats`] (the providers'
+//! message formats), [`tokens`] and [`advise`]. `docs/ARCHITECTURE.md` has the diagrams and the invariants.
 //!
 //! The layers. Each may use only those below it, which `tests/architecture.rs` checks:
 //!
@@ -20,16 +20,16 @@
 //! raft
 //! store, peer
 //! journal
-//! formats
-//! tokens
-//! conversation
 //! logging
 //! config, metrics, trace
+//! formats, tokens
+//! conversation
 //! files, guarded_bytes, testing, tls, workers
 //! clock, text, version
 //! ```
 
 pub use fastpaca_conversation as conversation;
+pub use fastpaca_formats::{self as formats, tokens};
 
 pub mod advise;
 pub mod api;
@@ -39,7 +39,6 @@ mod clock;
 pub mod cluster;
 pub mod config;
 pub mod files;
-pub mod formats;
 mod guarded_bytes;
 pub mod journal;
 mod logging;
@@ -53,7 +52,6 @@ pub mod store;
 mod testing;
 mod text;
 mod tls;
-pub mod tokens;
 mod trace;
 mod version;
 mod workers;

@@ -12,8 +12,8 @@ static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
 /// jemalloc's settings:
 ///
-/// - By default it returns buffers of 8 MiB and more to the system at once, so that each copy of an uploaded
-///   photo would fault in all its pages again. Like smaller ones, they now stay for ten seconds.
+/// - By default it returns buffers of 8 MiB and more to the system immediately, so that each copy of an
+///   uploaded photo would fault in all its pages again. Like smaller ones, they now stay for ten seconds.
 /// - Without a background thread, it returns memory only while it allocates. A node that falls idle would
 ///   keep what its last burst took. Only Linux has that thread.
 #[cfg(target_os = "linux")]

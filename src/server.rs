@@ -64,7 +64,7 @@ pub enum StartError {
     DataDir { dir: String, source: io::Error },
     #[error(
         "data directory {dir} is of a member of a cluster, and there is no journal in {dir}/journal: is it mounted? If it is lost, \
-         empty the directory: a node beside others then starts with FASTPACA_REPLACE=true, a lone one is restored from a backup"
+         empty the directory: a node with peers then starts with FASTPACA_REPLACE=true, a lone one is restored from a backup"
     )]
     JournalGone { dir: String },
     #[error(
@@ -198,7 +198,8 @@ pub struct Server {
 }
 
 impl Server {
-    /// Binds the port and answers health checks at once. Then recovers the node's data and serves everything.
+    /// Binds the port and serves health checks immediately. Then recovers the node's data and serves
+    /// everything.
     pub async fn start(config: Config) -> Result<Self, StartError> {
         let metrics = Metrics::new();
         metrics.register_machine(&config.data_dir);
@@ -240,7 +241,7 @@ impl Server {
             return Err(StartError::JournalGone { dir: config.data_dir.display().to_string() });
         }
         let links = PeerRuntime::start(config.pin_workers).map_err(StartError::Threads)?;
-        let start = (file.incarnation(), file.marks());
+        let start = (file.incarnation(), file.markers());
         let settings = PeerSettings::of(&config, node_id, start, address.port())?;
         if settings.secrets.is_open() && !config.cluster_seeds.is_empty() {
             warn!(event = "cluster_is_open", reason = OPEN_CLUSTER);
@@ -251,7 +252,7 @@ impl Server {
         if node.is_halted_on(node_id, META_GROUP) {
             return Err(StartError::ClusterState(cluster::STATE_HALTED.into()));
         }
-        cluster::remember_marks(&node, &peers).await.map_err(StartError::ClusterState)?;
+        cluster::remember_markers(&node, &peers).await.map_err(StartError::ClusterState)?;
         node.meet_peers(&peers, &links.handle());
         tokio::spawn(forget_windows(app.clone(), node.wiped(), stop.clone()));
         shards.promise_erasure(config.erase_within);

@@ -1,7 +1,7 @@
 //! Decodes text files as people save them: UTF-8 or UTF-16, with or without a byte-order mark.
 //!
 //! Code pages are not guessed, because a wrong guess would silently give wrong letters. Such a file is
-//! refused, and the error names the line.
+//! rejected, and the error names the line.
 
 /// Why bytes are not text.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn invalid_text_is_refused_with_its_line() {
+    fn invalid_text_is_rejected_with_its_line() {
         assert_eq!(decode(b"a\nZo\xeb\n".to_vec()), Err(NotText::Utf8 { line: 2 }));
         let mut cut = utf16("\u{feff}a\nb\nc", u16::to_le_bytes);
         cut.pop();

@@ -88,7 +88,7 @@ impl Dialler {
 }
 
 /// Whether a handshake has failed because the other side does not speak TLS.
-pub(crate) fn is_answered_without_tls(error: &io::Error) -> bool {
+pub(crate) fn is_plaintext_response(error: &io::Error) -> bool {
     let cause = error.get_ref().and_then(|cause| cause.downcast_ref::<Error>());
     matches!(cause, Some(Error::InvalidMessage(InvalidMessage::InvalidContentType)))
 }

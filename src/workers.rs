@@ -83,7 +83,7 @@ mod tests {
     }
 
     /// The cores of each worker, and those of a blocking thread that the worker created. All workers are
-    /// asked at once.
+    /// asked concurrently.
     fn cores_of_threads(threads: usize, pin: bool) -> Vec<(Vec<usize>, Vec<usize>)> {
         let runtime = runtime("test", threads, pin).unwrap();
         let all_there = Arc::new(Barrier::new(threads));

@@ -5,7 +5,7 @@
 //! This works because modules are always named from `crate::`, not from `super` above their own top-level
 //! module.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -19,22 +19,24 @@ const LAYERS: &[&[&str]] = &[
     &["raft"],
     &["store", "peer"],
     &["journal"],
-    &["formats"],
-    &["tokens"],
-    &["conversation"],
     &["logging"],
     &["config", "metrics", "trace"],
+    &["formats", "tokens"],
+    &["conversation"],
     // `testing` is for unit tests.
     &["files", "guarded_bytes", "testing", "tls", "workers"],
     &["clock", "text", "version"],
 ];
 
+/// Modules that are crates of their own, so that their manifests say what they may use.
+const CRATES: &[&str] = &["conversation", "formats"];
+
 /// Modules that may not use some of the modules below them.
 const BLIND: &[(&str, &[&str])] = &[
-    // The API uses `shards`, which hides everything behind it.
+    // The API uses `shards`, which hides the layers below it.
     ("api", &["raft", "store", "journal", "peer"]),
     // The journal stores bytes without knowing their meaning.
-    ("journal", &["conversation", "tokens", "config"]),
+    ("journal", &["conversation", "formats", "tokens", "config"]),
 ];
 
 /// The modules that may use a library. Libraries that are not listed may be used anywhere.
@@ -46,16 +48,25 @@ const LIBRARIES: &[(&str, &[&str])] = &[
     ("utoipa", &["api"]),
     ("clap", &["cli", "main"]),
     ("toml", &["config", "advise"]),
-    ("tiktoken_rs", &["tokens", "config"]),
+    ("tiktoken_rs", &["formats"]),
     // The API has gauges for its own state, such as open streams.
     ("prometheus", &["metrics", "api"]),
     ("tracing_subscriber", &["logging"]),
 ];
 
-/// Code whose result depends only on its arguments, by directory and by file name.
+/// Code whose result depends only on its arguments, by directory and by the end of the file's path.
 const PURE_DIRS: &[&str] = &["src/conversation", "src/formats", "src/advise"];
-const PURE_FILES: &[&str] =
-    &["placement.rs", "plan.rs", "route.rs", "state.rs", "change.rs", "founding.rs", "membership.rs"];
+const PURE_FILES: &[&str] = &[
+    "placement.rs",
+    "plan.rs",
+    "route.rs",
+    "state.rs",
+    "change.rs",
+    "bootstrap/protocol.rs",
+    "membership.rs",
+];
+/// Uses a hash set, but only for lookups, so the seed cannot change a result.
+const NOT_CHECKED: &str = "src/formats/tokens/bpe/vocabulary.rs";
 /// Names that pure code may not contain, because a clock, a random generator, the system or the seed of a
 /// hash could change the result.
 const IMPURE: &[&str] = &[
@@ -82,8 +93,7 @@ const IMPURE: &[&str] = &[
 #[test]
 fn dependencies_point_downwards() {
     let mut faults = Vec::new();
-    // `conversation` is a crate, so its manifest says what it may use.
-    for source in sources().into_iter().filter(|source| source.module != "conversation") {
+    for source in sources().into_iter().filter(|source| !CRATES.contains(&source.module.as_str())) {
         for used in source.paths_from("crate") {
             if !may_use(&source.module, &used) {
                 faults.push(format!("{}: {} must not use {used}", source.path.display(), source.module));
@@ -91,6 +101,32 @@ fn dependencies_point_downwards() {
         }
     }
     assert!(faults.is_empty(), "against the layers:\n{}", faults.join("\n"));
+}
+
+#[test]
+fn the_parts_of_the_api_form_no_import_circle() {
+    // The parts are the files and folders directly in `src/api`.
+    let mut imports = BTreeMap::<String, BTreeSet<String>>::new();
+    for source in sources() {
+        let Ok(path) = source.path.strip_prefix("src/api") else { continue };
+        let path = path.to_string_lossy();
+        let module = path.trim_end_matches("/mod.rs").trim_end_matches(".rs");
+        let (part, _) = module.split_once('/').unwrap_or((module, ""));
+        let used = imports.entry(part.to_owned()).or_default();
+        used.extend(source.paths_from("api"));
+        if module == part {
+            used.extend(source.paths_from("super"));
+        }
+        used.remove(part);
+    }
+    assert!(imports["routes"].contains("handlers") && imports["scope"].contains("access"), "{imports:?}");
+    // Remove the layers from the bottom up. A part that remains is in a circle, or imports one.
+    while let Some((part, _)) =
+        imports.iter().find(|(_, used)| !used.iter().any(|it| imports.contains_key(it)))
+    {
+        imports.remove(&part.clone());
+    }
+    assert!(imports.is_empty(), "there is a circle among these imports: {imports:?}");
 }
 
 #[test]
@@ -139,11 +175,13 @@ fn pure_code_names_nothing_impure() {
     let mut pure = 0;
     for source in sources().iter().filter(|source| source.is_pure()) {
         pure += 1;
-        for word in source.production().iter().filter(|word| IMPURE.contains(&word.as_str())) {
-            faults.push(format!("{} names {word}", source.path.display()));
+        // The macro `env!(..)` is evaluated by the compiler.
+        let is_impure = |pair: &&[String]| IMPURE.contains(&pair[0].as_str()) && *pair != ["env", "("];
+        for pair in source.production().windows(2).filter(is_impure) {
+            faults.push(format!("{} names {}", source.path.display(), pair[0]));
         }
     }
-    assert!(pure > 10, "the pure core was looked for in the wrong place");
+    assert!(pure > 10, "the pure core was looked for in the wrong directory");
     assert!(faults.is_empty(), "{}", faults.join("\n"));
 }
 
@@ -235,7 +273,8 @@ impl Source {
 
     fn is_pure(&self) -> bool {
         let in_dir = PURE_DIRS.iter().any(|dir| self.path.starts_with(dir));
-        in_dir || self.path.file_name().is_some_and(|name| PURE_FILES.iter().any(|file| name == *file))
+        let is_listed = in_dir || PURE_FILES.iter().any(|file| self.path.ends_with(file));
+        is_listed && self.path != Path::new(NOT_CHECKED)
     }
 }
 
@@ -288,9 +327,9 @@ fn words(text: &str) -> Vec<String> {
                 words.push(rest[..len].iter().collect());
                 len
             }
-            [mark, ..] => {
-                if "{},#[]()".contains(*mark) {
-                    words.push(mark.to_string());
+            [sign, ..] => {
+                if "{},#[]()".contains(*sign) {
+                    words.push(sign.to_string());
                 }
                 1
             }
@@ -344,13 +383,13 @@ fn sources() -> Vec<Source> {
             let path = entry.expect("the sources can be listed").path();
             if path.is_dir() {
                 dirs.push(path);
-            } else if path.extension().is_some_and(|extension| extension == "rs") {
+            } else if path.extension().is_some_and(|it| it == "rs") && !path.ends_with("build.rs") {
                 let text = fs::read_to_string(&path).expect("a source is UTF-8 text");
                 let path = path.strip_prefix(root).expect("below the root").to_owned();
                 sources.push(Source::new(path, text));
             }
         }
     }
-    assert!(sources.len() > 20, "the sources were looked for in the wrong place");
+    assert!(sources.len() > 20, "the sources were looked for in the wrong directory");
     sources
 }

@@ -7,9 +7,7 @@ use std::path::Path;
 use std::process::{Command, Output};
 
 use fastpaca::config::{self, LoadedConfig};
-
-#[path = "support/golden.rs"]
-mod golden;
+use support::golden;
 
 /// Runs the binary in an empty directory, with only these variables in its environment.
 fn run(arguments: &[&str], variables: &[(&str, &str)]) -> Output {
@@ -23,9 +21,9 @@ fn run(arguments: &[&str], variables: &[(&str, &str)]) -> Output {
         .expect("the binary runs")
 }
 
-/// Runs the binary, which must refuse its settings, and returns the error line.
+/// Runs the binary, which must reject its settings, and returns the error line.
 #[track_caller]
-fn refusal(arguments: &[&str], variables: &[(&str, &str)]) -> String {
+fn rejection(arguments: &[&str], variables: &[(&str, &str)]) -> String {
     let output = run(arguments, variables);
     let line = String::from_utf8(output.stderr).expect("UTF-8");
     assert_eq!(output.status.code(), Some(2), "{line}");
@@ -64,32 +62,32 @@ fn config_prints_what_is_in_force_and_where_it_comes_from() {
 }
 
 #[test]
-fn a_bad_value_is_refused_with_one_line_and_code_2() {
-    let line = refusal(&[], &[("FASTPACA_TOKEN_ESTIMATOR", "tiktoken:nobody-knows")]);
+fn a_bad_value_is_rejected_with_one_line_and_code_2() {
+    let line = rejection(&[], &[("FASTPACA_TOKEN_ESTIMATOR", "tiktoken:nobody-knows")]);
     assert!(line.contains("FASTPACA_TOKEN_ESTIMATOR = \"tiktoken:nobody-knows\""), "{line}");
     assert!(line.contains("chars:N"), "{line}");
-    let line = refusal(&["serve"], &[("FASTPACA_LISTEN", "4000\nand more")]);
+    let line = rejection(&["serve"], &[("FASTPACA_LISTEN", "4000\nand more")]);
     assert!(line.contains("FASTPACA_LISTEN") && line.contains("0.0.0.0:4000"), "{line}");
-    let line = refusal(&["config"], &[("FASTPACA_STREAM_MAX_CONNECTIONS", "many")]);
+    let line = rejection(&["config"], &[("FASTPACA_STREAM_MAX_CONNECTIONS", "many")]);
     assert!(line.contains("\"many\"") && line.contains("a whole number from 1 to 1000000"), "{line}");
 }
 
 #[test]
-fn unknown_names_are_refused() {
-    let line = refusal(&[], &[("FASTPACA_LISTN", "0.0.0.0:4000")]);
+fn unknown_names_are_rejected() {
+    let line = rejection(&[], &[("FASTPACA_LISTN", "0.0.0.0:4000")]);
     assert!(line.contains("FASTPACA_LISTN") && line.contains("FASTPACA_LISTEN?"), "{line}");
     let (_dir, path) = file("listn = \"0.0.0.0:4000\"\n");
-    let line = refusal(&["--config", &path], &[]);
+    let line = rejection(&["--config", &path], &[]);
     assert!(line.contains("listn") && line.contains(&path), "{line}");
-    let line = refusal(&["--config", "/nowhere.toml"], &[]);
+    let line = rejection(&["--config", "/nowhere.toml"], &[]);
     assert!(line.contains("/nowhere.toml"), "{line}");
 }
 
 #[test]
-fn a_data_directory_that_cannot_be_written_is_refused() {
+fn a_data_directory_that_cannot_be_written_is_rejected() {
     let (_dir, path) = file("");
     let inside_a_file = format!("{path}/data");
-    let line = refusal(&["serve"], &[("FASTPACA_DATA_DIR", &inside_a_file)]);
+    let line = rejection(&["serve"], &[("FASTPACA_DATA_DIR", &inside_a_file)]);
     assert!(line.contains("FASTPACA_DATA_DIR") && line.contains(&inside_a_file), "{line}");
 }
 
@@ -109,7 +107,9 @@ fn web_origins_are_taken_as_browsers_write_them() {
     let expected = "https://app.example,http://localhost:3000,capacitor://localhost";
     assert_eq!(in_force["cors_origins"].as_str(), Some(expected));
     for wrong in ["app.example", "https://app.example/path", "https://", "https://a b", ""] {
-        assert!(refusal(&["config"], &[("FASTPACA_CORS_ORIGINS", wrong)]).contains("FASTPACA_CORS_ORIGINS"));
+        assert!(
+            rejection(&["config"], &[("FASTPACA_CORS_ORIGINS", wrong)]).contains("FASTPACA_CORS_ORIGINS")
+        );
     }
 }
 

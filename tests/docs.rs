@@ -1,4 +1,4 @@
-//! The documentation: its links lead to existing places, the index lists every page, generated tables are up
+//! The documentation: its links lead to existing targets, the index lists every page, generated tables are up
 //! to date, and its examples work. `BLESS=1 cargo test --test docs` updates the tables.
 #![allow(clippy::unwrap_used, clippy::print_stderr)] // Tests panic on failure and print what they did.
 
@@ -14,11 +14,9 @@ use serde_json::{Value, json};
 
 #[path = "docs/examples.rs"]
 mod examples;
-#[path = "support/mod.rs"]
-mod support;
 
-use self::support::golden;
-use self::support::process::{Node, Process};
+use support::golden;
+use support::process::{Node, Process};
 
 fn root() -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR"))
@@ -115,7 +113,7 @@ fn links_lead_somewhere() {
             }
         }
     }
-    assert!(seen > 50, "links were looked for in the wrong place");
+    assert!(seen > 50, "links were looked for in the wrong directory");
     assert!(broken.is_empty(), "these lead nowhere:\n{broken}");
 }
 
@@ -138,7 +136,7 @@ fn the_index_has_every_page_once() {
 fn every_limit_that_can_be_set_is_on_the_page_of_limits() {
     let tables = config::markdown_tables();
     let (_, limits) = tables.split_once("### Limits").expect("the section of limits");
-    let (limits, _) = limits.split_once("\n### ").expect("a section behind it");
+    let (limits, _) = limits.split_once("\n### ").expect("a section after it");
     let page = &pages()[Path::new("docs/limits.md")];
     let names: Vec<&str> = limits.split('`').filter(|word| word.starts_with("FASTPACA_")).collect();
     assert!(names.len() > 5);
@@ -152,7 +150,7 @@ fn the_reference_of_metrics_is_made_from_the_code() {
     hold("docs/metrics.md", "metrics", &metrics_table());
 }
 
-/// Checks that the table between the marks of `what` equals `table`, or writes it if `BLESS` is set.
+/// Checks that the table between the markers of `what` equals `table`, or writes it if `BLESS` is set.
 #[track_caller]
 fn hold(file: &str, what: &str, table: &str) {
     let begin = format!("<!-- {what}: generated, see tests/docs.rs -->\n");
@@ -217,7 +215,7 @@ const WINDOWS: [(&str, &str); 8] = [
 ];
 
 #[tokio::test]
-async fn the_worked_example_of_policies_is_what_a_server_answers() {
+async fn the_worked_example_of_policies_is_what_a_server_returns() {
     let dir = tempfile::tempdir().unwrap();
     let server = start(dir.path());
     let http = reqwest::Client::builder().no_proxy().build().unwrap();

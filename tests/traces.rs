@@ -3,20 +3,15 @@
 
 #![allow(clippy::unwrap_used, clippy::print_stderr)] // Tests panic on failure and print what they did.
 
-#[path = "support/jwt.rs"]
-mod jwt;
-#[path = "support/mod.rs"]
-mod support;
-
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
-
 use support::client::message;
 use support::cluster::{Cluster, Shape};
+use support::jwt;
 use support::process::Node;
 
 /// Longest wait for spans to arrive.
@@ -128,7 +123,7 @@ async fn a_write_is_followed_through_forward_raft_and_apply() {
     }
     cluster.start_all();
     cluster.wait_ready();
-    let view = cluster.client(0).get("/v1/cluster").await.expect(200);
+    let view = cluster.client(0).get("/v1/cluster").await.expect(200).json;
     let http = reqwest::Client::builder().no_proxy().build().unwrap();
     let caller = "00f067aa0ba902b7";
     let append = async |id: &str, traceparent: String| {
@@ -136,8 +131,8 @@ async fn a_write_is_followed_through_forward_raft_and_apply() {
         let url = format!("http://{}/v1/conversations/{id}/events", cluster.addresses().all()[0]);
         let request = http.post(url).header("traceparent", traceparent);
         let body = json!({"event": message("hello")}).to_string();
-        let answer = request.header("content-type", "application/json").body(body).send().await.unwrap();
-        assert_eq!(answer.status(), 201);
+        let response = request.header("content-type", "application/json").body(body).send().await.unwrap();
+        assert_eq!(response.status(), 201);
     };
 
     append("not-sampled", format!("00-{:032x}-{caller}-00", 77)).await;
@@ -145,7 +140,7 @@ async fn a_write_is_followed_through_forward_raft_and_apply() {
     for trace in &traces {
         append(&format!("chat-{trace}"), format!("00-{trace}-{caller}-01")).await;
     }
-    let after = cluster.client(0).get("/v1/cluster").await.expect(200);
+    let after = cluster.client(0).get("/v1/cluster").await.expect(200).json;
     let (mut here, mut elsewhere) = (0, 0);
     for trace in &traces {
         if collector.node_that_applied(trace).await != "node-1" {

@@ -1,14 +1,13 @@
-//! The sizing model beside the server it speaks of.
+//! Compares the sizing model with a running server.
 //!
 //! `cargo bench --bench advise` (or `make advise-proof`) runs the release server under presets of `fastpaca
-//! advise plan`, scaled to one machine, until it reclaims its disk, and prints what was predicted beside what
-//! was measured. `-- points` measures the figures that the model is built on.
+//! advise plan`, scaled to one machine, until it reclaims its disk, and prints what was predicted and what
+//! was measured. `-- points` measures the values that the model is built on.
 //!
-//! What it deliberately lacks: several nodes, and a network; what three nodes cost is `--bench cluster`'s.
+//! It runs one node, without a network. `--bench cluster` measures what three nodes cost.
 
 #![allow(clippy::print_stdout, clippy::print_stderr)] // A bench reports on its standard output.
 
-mod drive;
 mod fit;
 #[path = "../harness/mod.rs"]
 mod harness;
@@ -17,13 +16,14 @@ mod proof;
 mod reclaim;
 mod server;
 mod speed;
+mod traffic;
 
 use clap::{Parser, Subcommand};
 use harness::*;
 use std::process::ExitCode;
 
 #[derive(Parser)]
-#[command(about = "The sizing model beside the server it speaks of")]
+#[command(about = "Compares the sizing model with a running server")]
 struct Arguments {
     #[command(subcommand)]
     command: Option<Command>,
@@ -41,14 +41,9 @@ enum Command {
 }
 
 fn main() -> ExitCode {
-    let arguments = Arguments::parse();
-    run_or_assist(&arguments.start, load::run_from_stdin, || compare(&arguments))
-}
-
-fn compare(arguments: &Arguments) -> Result<(), Error> {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    match arguments.command {
-        None => runtime.block_on(proof::run(&arguments.start.dir, arguments.seconds)),
-        Some(Command::Points) => runtime.block_on(points::run(&arguments.start.dir, arguments.seconds)),
-    }
+    let Arguments { command, seconds, start } = Arguments::parse();
+    run_or_assist(&start, load::run_from_stdin, || match command {
+        None => driver::block_on(proof::run(&start.dir, seconds)),
+        Some(Command::Points) => driver::block_on(points::run(&start.dir, seconds)),
+    })
 }

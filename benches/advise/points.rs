@@ -1,16 +1,16 @@
-//! The figures of the model: CPU for a request by rate, size and kind, memory and disk for what is kept.
+//! The values of the model: CPU for a request by rate, size and kind, memory and disk for what is kept.
 //!
-//! CPU is converted to that of the reference machine ([`crate::speed`]). The last table has the figures that
-//! follow from it, beside those of `Figures::built_in`.
+//! CPU is converted to that of the reference machine ([`crate::speed`]). The last table has the values that
+//! follow from it, and those of `Factors::built_in`.
 
 use crate::Error;
-use crate::drive::Traffic;
 use crate::fit::{Point, SOUGHT, fit};
-use crate::proof::watched;
 use crate::server::Server;
 use crate::speed::Machine;
-use fastpaca::advise::figures::Figures;
+use crate::traffic;
+use fastpaca::advise::factors::Factors;
 use fastpaca::advise::load::Load;
+use fastpaca::advise::trial::Traffic;
 use fastpaca::advise::units::{number, percent};
 use fastpaca::advise::workload::Workload;
 use std::path::Path;
@@ -43,9 +43,8 @@ pub(crate) async fn run(dir: &Path, seconds: f64) -> Result<(), Error> {
     );
     println!("|{}", " --- |".repeat(12));
     let mut points = Vec::new();
-    let settings = SETTINGS.map(|(name, value)| (name.to_owned(), value.to_owned()));
     for (name, traffic) in cases() {
-        let server = Server::start(dir, &settings)?;
+        let server = Server::start(dir, &SETTINGS)?;
         server.create(CONVERSATIONS, WINDOW_MESSAGES)?;
         if traffic.windows_per_append > 0.0 {
             server.fill(CONVERSATIONS, WINDOW_MESSAGES, traffic.message_bytes)?;
@@ -53,18 +52,18 @@ pub(crate) async fn run(dir: &Path, seconds: f64) -> Result<(), Error> {
         points.push(one(&server, &machine, &name, traffic, measure).await?);
     }
     memory(dir).await?;
-    compare_figures(&points, idle_cores)
+    compare_values(&points, idle_cores)
 }
 
-/// What `src/advise/figures.rs` has, beside what was measured.
-fn compare_figures(points: &[Point], idle_cores: f64) -> Result<(), Error> {
+/// What `src/advise/factors.rs` has, compared with what was measured.
+fn compare_values(points: &[Point], idle_cores: f64) -> Result<(), Error> {
     let (measured, missed) = fit(points, idle_cores);
-    let [built_in, measured] = [&Figures::built_in(), &measured].map(serde_json::to_value);
+    let [built_in, measured] = [&Factors::built_in(), &measured].map(serde_json::to_value);
     let (built_in, measured) = (built_in?, measured?);
-    println!("\n| figure | built in | measured |\n| --- | --- | --- |");
+    println!("\n| value | built in | measured |\n| --- | --- | --- |");
     for name in SOUGHT.iter().map(|(name, _)| *name).chain(["idle_cores"]) {
         let [built_in, measured] =
-            [&built_in, &measured].map(|figures| figures[name].as_f64().map_or("none".to_owned(), number));
+            [&built_in, &measured].map(|factors| factors[name].as_f64().map_or("none".to_owned(), number));
         println!("| {name} | {built_in} | {measured} |");
     }
     println!("\nA plan with the measured ones misses no CPU above by more than {}.", percent(missed));
@@ -72,31 +71,20 @@ fn compare_figures(points: &[Point], idle_cores: f64) -> Result<(), Error> {
 }
 
 fn cases() -> Vec<(String, Traffic)> {
-    let named = |name: &str, traffic| (name.to_owned(), traffic);
     let rates = [10.0, 50.0, 200.0, 1_000.0, 3_000.0, 6_000.0];
     let rate = |rate: f64| (format!("{rate} appends a second"), Traffic { appends_per_second: rate, ..BASE });
-    let mut cases: Vec<(String, Traffic)> = rates.into_iter().map(rate).collect();
-    cases.push(named("2,400 bytes", Traffic { message_bytes: 2_400, ..BASE }));
-    cases.push(named(
-        "2,400 bytes, counted here",
-        Traffic { message_bytes: 2_400, own_token_count: false, ..BASE },
-    ));
-    cases
-        .push(named("a window each", Traffic { windows_per_append: 1.0, appends_per_second: 500.0, ..BASE }));
-    cases.push(named(
-        "a window each, 2,400 bytes",
-        Traffic { windows_per_append: 1.0, appends_per_second: 500.0, message_bytes: 2_400, ..BASE },
-    ));
-    cases.push(named(
-        "three windows each",
-        Traffic { windows_per_append: 3.0, appends_per_second: 500.0, ..BASE },
-    ));
-    cases.push(named(
-        "a window each, calm",
-        Traffic { windows_per_append: 1.0, appends_per_second: 20.0, ..BASE },
-    ));
-    cases.push(named("a stream on half of them", Traffic { streams: CONVERSATIONS / 2, ..BASE }));
-    cases
+    let windows =
+        |windows_per_append, appends_per_second| Traffic { windows_per_append, appends_per_second, ..BASE };
+    let others = [
+        ("2,400 bytes", Traffic { message_bytes: 2_400, ..BASE }),
+        ("2,400 bytes, counted here", Traffic { message_bytes: 2_400, own_token_count: false, ..BASE }),
+        ("a window each", windows(1.0, 500.0)),
+        ("a window each, 2,400 bytes", Traffic { message_bytes: 2_400, ..windows(1.0, 500.0) }),
+        ("three windows each", windows(3.0, 500.0)),
+        ("a window each, calm", windows(1.0, 20.0)),
+        ("a stream on half of them", Traffic { streams: CONVERSATIONS / 2, ..BASE }),
+    ];
+    rates.map(rate).into_iter().chain(others.map(|(name, traffic)| (name.to_owned(), traffic))).collect()
 }
 
 async fn one(
@@ -106,8 +94,8 @@ async fn one(
     traffic: Traffic,
     measure: Duration,
 ) -> Result<Point, Error> {
-    let work = watched(server, traffic, (WARMUP, measure));
-    let ((seen, before, after), slowness) = machine.beside(work).await?;
+    let work = traffic::run(server, traffic, (WARMUP, measure));
+    let ((seen, before, after), slowness) = machine.around(work).await?;
     let taken = after.since(&before);
     let cores = taken.cores / slowness;
     let per = |value: f64| value / seen.appends as f64;
@@ -116,8 +104,8 @@ async fn one(
         seen.appends as f64 / taken.seconds,
         seen.windows as f64 / taken.seconds,
         cores * taken.seconds * 1e6 / taken.appended,
-        before.resident() / 1e6,
-        taken.resident_bytes as f64 / 1e6,
+        before.resident_bytes / 1e6,
+        after.resident_bytes / 1e6,
         taken.journal_bytes / taken.appended,
         taken.index_bytes / taken.appended,
         per(seen.sent_bytes as f64),
@@ -157,18 +145,18 @@ async fn idle(dir: &Path, machine: &Machine, measure: Duration) -> Result<f64, E
     let waiting = async {
         let before = server.sample().await?;
         tokio::time::sleep(measure).await;
-        Ok::<_, Error>(server.sample().await?.since(&before))
+        Ok::<_, Error>((before, server.sample().await?))
     };
-    let (taken, slowness) = machine.beside(waiting).await?;
-    let cores = taken.cores / slowness;
-    println!("idle: {cores:.4} cores, {:.1} MB resident", taken.resident_bytes as f64 / 1e6);
+    let ((before, after), slowness) = machine.around(waiting).await?;
+    let cores = after.since(&before).cores / slowness;
+    println!("idle: {cores:.4} cores, {:.1} MB resident", after.resident_bytes / 1e6);
     Ok(cores)
 }
 
 /// A server without a vocabulary, and one that is filled.
 async fn memory(dir: &Path) -> Result<(), Error> {
-    let server = Server::start(dir, &[("FASTPACA_TOKEN_ESTIMATOR".to_owned(), "chars:4".to_owned())])?;
-    println!("\nwithout a vocabulary: {:.1} MB resident", server.resident_bytes()? as f64 / 1e6);
+    let server = Server::start(dir, &[("FASTPACA_TOKEN_ESTIMATOR", "chars:4")])?;
+    println!("\nwithout a vocabulary: {:.1} MB resident", server.0.resident_bytes()? as f64 / 1e6);
     for (conversations, each) in
         [(1_000, 1), (20_000, 1), (20_000, 10), (20_000, 10), (20_000, 20), (20_000, 40)]
     {
@@ -177,9 +165,9 @@ async fn memory(dir: &Path) -> Result<(), Error> {
         let sample = server.sample().await?;
         println!(
             "{conversations} conversations, {each} messages more each: {:.0} messages, {:.1} MB resident, {:.1} MB of index",
-            sample.appended(),
-            sample.resident() / 1e6,
-            sample.index() / 1e6
+            sample.appended,
+            sample.resident_bytes / 1e6,
+            sample.index_bytes / 1e6
         );
     }
     Ok(())

@@ -1,23 +1,24 @@
-//! What the model predicts of a server, beside what the server takes, under presets scaled to one machine.
+//! Compares what the model predicts with what a server takes, under presets scaled to one machine.
 //!
-//! A preset is scaled by its number of users, to a rate that one machine serves beside the load generator,
+//! A preset is scaled by its number of users, to a rate that one machine serves alongside the load generator,
 //! and runs with its own size of messages and with twice that. First the traffic of the peak shows CPU,
 //! memory and network. Then the same conversations grow until the server reclaims, which shows the disk.
 //! Predictions are for what was written by then, and CPU is predicted for a machine as fast as this one is
 //! meanwhile ([`crate::speed`]).
 
 use crate::Error;
-use crate::drive::{self, Seen, Traffic};
 use crate::reclaim::{self, PREPARED_BYTES, QUICKLY};
 use crate::server::{Sample, Server, Taken};
 use crate::speed::Machine;
+use crate::traffic::{self, Seen};
 use fastpaca::advise::cpu::{At, Cpu};
-use fastpaca::advise::disk;
-use fastpaca::advise::figures::Figures;
+use fastpaca::advise::disk::Disk;
+use fastpaca::advise::factors::Factors;
 use fastpaca::advise::load::Load;
-use fastpaca::advise::memory::{Memory, Written};
+use fastpaca::advise::memory::Memory;
 use fastpaca::advise::network::Network;
 use fastpaca::advise::settings::{Known, NodeLimits, PER_SITE, settings};
+use fastpaca::advise::trial::Traffic;
 use fastpaca::advise::workload::{Nodes, Workload};
 use std::path::Path;
 use std::time::Duration;
@@ -42,11 +43,11 @@ struct Part {
     seen: Seen,
     taken: Taken,
     after: Sample,
-    /// See [`Machine::beside`].
+    /// See [`Machine::around`].
     slowness: f64,
 }
 
-/// One figure, predicted and measured.
+/// One value, predicted and measured.
 struct Row {
     what: String,
     unit: &'static str,
@@ -57,7 +58,7 @@ struct Row {
 pub(crate) async fn run(dir: &Path, seconds: f64) -> Result<(), Error> {
     let machine = Machine::start(dir)?;
     println!(
-        "| preset | message | figure | predicted | measured | off by | |\n| --- | --- | --- | --- | --- | --- | --- |"
+        "| preset | message | value | predicted | measured | off by | |\n| --- | --- | --- | --- | --- | --- | --- |"
     );
     let mut missed = 0;
     for (preset, users) in CASES {
@@ -84,7 +85,7 @@ pub(crate) async fn run(dir: &Path, seconds: f64) -> Result<(), Error> {
             }
         }
     }
-    if missed == 0 { Ok(()) } else { Err(format!("{missed} figures are off by more than 20 %").into()) }
+    if missed == 0 { Ok(()) } else { Err(format!("{missed} values are off by more than 20 %").into()) }
 }
 
 async fn prove(
@@ -96,8 +97,8 @@ async fn prove(
     let load = Load::of(workload);
     let limits = NodeLimits::of(workload, &load, 1);
     let advised = settings(workload, 1, &limits, &Known::this_build());
-    let advised: Vec<(String, String)> =
-        advised.into_iter().filter(|s| s.value != PER_SITE).map(|s| (s.name.to_owned(), s.value)).collect();
+    let advised: Vec<(&str, &str)> =
+        advised.iter().filter(|s| s.value != PER_SITE).map(|s| (s.name, s.value.as_str())).collect();
     let mut server = Server::start(dir, &advised)?;
     let traffic = Traffic {
         appends_per_second: load.appends_per_second_peak,
@@ -111,15 +112,15 @@ async fn prove(
     server.fill(traffic.conversations, workload.window_messages, traffic.message_bytes)?;
     let mut parts = Vec::new();
     for _ in 0..PARTS {
-        let part = watched(&server, traffic, (WARMUP, measure / PARTS));
-        let ((seen, before, after), slowness) = machine.beside(part).await?;
+        let part = traffic::run(&server, traffic, (WARMUP, measure / PARTS));
+        let ((seen, before, after), slowness) = machine.around(part).await?;
         parts.push(Part { seen, taken: after.since(&before), after, slowness });
     }
     let after = parts.last().ok_or("there was no traffic")?.after;
-    let mut rows = rows(workload, &load, &limits, &parts, &after);
-    server.restart(&QUICKLY)?;
-    let fullest = reclaim::fullest(&server, traffic, after.appended()).await?;
-    let messages = after.appended() + fullest.messages;
+    let mut rows = rows(workload, &load, &parts, &after);
+    server.0.restart(&QUICKLY)?;
+    let fullest = reclaim::fullest(&server, traffic, after.appended).await?;
+    let messages = after.appended + fullest.messages;
     rows.push(Row {
         what: "disk before segments go".to_owned(),
         unit: "MB",
@@ -131,48 +132,33 @@ async fn prove(
 
 /// The largest size that the data reaches on disk, including the copies that reclaiming writes.
 fn disk_when_fullest(workload: &Workload, conversations: f64, messages: f64) -> f64 {
-    let figures = Figures::built_in();
-    let live = messages * (workload.message_bytes as f64 + figures.live_bytes_per_message)
-        + conversations * figures.live_bytes_per_conversation;
-    let journal = disk::Fullest::of(f64::INFINITY, live, 1, false);
+    let factors = Factors::built_in();
+    let live = messages * (workload.message_bytes as f64 + factors.live_bytes_per_message)
+        + conversations * factors.live_bytes_per_conversation;
+    let journal =
+        Disk { written_bytes: f64::INFINITY, live_bytes: live, ..Disk::default() }.fullest(1, 1, None);
     let index =
-        conversations * figures.index_bytes_per_conversation + messages * figures.index_bytes_per_message;
+        conversations * factors.index_bytes_per_conversation + messages * factors.index_bytes_per_message;
     journal.journal_bytes + journal.reclaim_bytes + index + PREPARED_BYTES
 }
 
-/// Runs the traffic, and looks at the server at both ends of the measurement.
-pub(crate) async fn watched(
-    server: &Server,
-    traffic: Traffic,
-    times: (Duration, Duration),
-) -> Result<(Seen, Sample, Sample), Error> {
-    let (tell, mut edges) = tokio::sync::mpsc::unbounded_channel();
-    let load = drive::run(server.address(), traffic, times, move || Ok(tell.send(())?));
-    let samples = async {
-        edges.recv().await.ok_or("the load did not begin")?;
-        let before = server.sample().await?;
-        edges.recv().await.ok_or("the load did not end")?;
-        Ok::<_, Error>((before, server.sample().await?))
-    };
-    let (seen, samples) = tokio::join!(load, samples);
-    let (before, after) = samples?;
-    Ok((seen?, before, after))
-}
-
-fn rows(workload: &Workload, load: &Load, limits: &NodeLimits, parts: &[Part], after: &Sample) -> Vec<Row> {
-    let figures = Figures::built_in();
+fn rows(workload: &Workload, load: &Load, parts: &[Part], after: &Sample) -> Vec<Row> {
+    let factors = Factors::built_in();
     let mean = |of: fn(&Part) -> f64| parts.iter().map(of).sum::<f64>() / parts.len() as f64;
     let slowness = mean(|part| part.slowness);
-    let cpu = Cpu::of(workload, load, &figures, 1, At::Peak).total_cores();
+    let cpu = Cpu::of(workload, load, &factors, 1, At::Peak).total_cores();
     // In the journal's log, an entry is an append: the first messages of a conversation came in one.
-    let messages = after.appended();
+    let messages = after.appended;
     let entries = messages - load.conversations_active * (workload.window_messages as f64 - 2.0);
-    let written = Written { messages, entries, conversations: load.conversations_active };
-    let memory = Memory::after(workload, load, &figures, (1, limits), written, after.index());
+    let factors =
+        Factors { ring_bytes_per_append: factors.ring_bytes_per_append * entries / messages, ..factors };
+    let kept = Load { messages_kept: messages, conversations_kept: load.conversations_active, ..*load };
+    let disk = Disk { index_bytes: after.index_bytes, ..Disk::default() };
+    let memory = Memory::of(workload, &kept, &factors, 1, &disk);
     // The load generator's clients share a few connections.
-    let connections = load.active_users - drive::CONNECTIONS as f64;
-    let resident = memory.resident_bytes() - connections * figures.connection_bytes;
-    let network = Network::of(workload, load, &figures, 1);
+    let connections = load.active_users - traffic::CONNECTIONS as f64;
+    let resident = memory.resident_bytes() - connections * factors.connection_bytes;
+    let network = Network::of(workload, load, &factors, 1);
     let out = network.clients_out_bytes_per_second + network.streams_out_bytes_per_second;
     let row =
         |what: &str, unit, predicted, measured| Row { what: what.to_owned(), unit, predicted, measured };
@@ -180,7 +166,7 @@ fn rows(workload: &Workload, load: &Load, limits: &NodeLimits, parts: &[Part], a
     let received = mean(|part| part.seen.received_bytes as f64 / part.taken.seconds);
     vec![
         row(&format!("CPU × {slowness:.2}"), "cores", cpu * slowness, mean(|part| part.taken.cores)),
-        row("resident memory", "MB", resident / 1e6, after.resident() / 1e6),
+        row("resident memory", "MB", resident / 1e6, after.resident_bytes / 1e6),
         row("network in", "kB/s", network.clients_in_bytes_per_second / 1e3, sent / 1e3),
         row("network out", "kB/s", out / 1e3, received / 1e3),
     ]

@@ -2,11 +2,11 @@
 //! padding in the journal, until old segments have gone.
 
 use crate::Error;
-use crate::drive::Traffic;
 use crate::http::Connection;
 use crate::load::Id;
 use crate::server::Server;
 use crate::text::{Random, append_body};
+use fastpaca::advise::trial::Traffic;
 
 /// Message bytes that the server holds, at least, before messages come one by one.
 const TOGETHER_BYTES: u64 = 60_000_000;
@@ -49,22 +49,11 @@ pub(crate) async fn fullest(server: &Server, traffic: Traffic, messages: f64) ->
     let mut connection = Connection::open(server.address()).await?;
     let body = append_body(&mut Random::new(12), 1, traffic.message_bytes, true);
     let mut before = Fullest { disk_bytes: 0.0, messages: together };
-    let mut request = Vec::new();
     for number in 0..APPENDS_MAX {
-        let conversation = Id(number * 7 % traffic.conversations);
-        let head = format!(
-            "POST /v1/conversations/{conversation}/events HTTP/1.1\r\nhost: proof\r\ncontent-type: application/json\r\ncontent-length: {}\r\n\r\n",
-            body.len()
-        );
-        request.clear();
-        request.extend_from_slice(head.as_bytes());
-        request.extend_from_slice(&body);
-        let (status, answer) = connection.exchange(&request).await?;
-        if status != 201 {
-            return Err(format!("{status} {}", String::from_utf8_lossy(answer)).into());
-        }
+        let id = Id(number * 7 % traffic.conversations);
+        connection.call(format_args!("POST /v1/conversations/{id}/events"), "", &body).await?;
         if number % LOOK_EVERY == 0 {
-            let disk_bytes = server.disk_bytes()?;
+            let disk_bytes = server.disk_bytes();
             if disk_bytes < before.disk_bytes - REMOVED_BYTES_MIN {
                 return Ok(before);
             }

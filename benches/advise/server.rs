@@ -1,129 +1,76 @@
 //! The server under proof, and what it takes: CPU, memory, disk.
 
 use crate::Error;
+use crate::arguments::temp_dir_in;
 use crate::http::Connection;
-use crate::load::{Conversations, Extent, Load, Order, Request};
-use crate::process::{Node, Process, cpu_time, resident_bytes};
-use crate::run::measure;
-use std::collections::BTreeMap;
+use crate::load::Request;
+use crate::nodes::{Single, bytes_below, metric, with_settings};
+use std::fs::Metadata;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::time::{Duration, Instant};
-use tempfile::TempDir;
+use support::process::cpu_time;
 
-/// For a last checkpoint.
-const STOP_MAX: Duration = Duration::from_secs(60);
 /// Connections that prepare data.
 const PREPARING_CONNECTIONS: usize = 16;
 
-/// A release server with a directory of its own, which goes when it does.
-pub(crate) struct Server {
-    node: Node,
-    process: Process,
-    /// Last, so that the server has ended when the directory is removed.
-    _dir: TempDir,
-}
+pub(crate) struct Server(pub(crate) Single);
 
-/// A look at a server.
+/// The state of a server at one moment. Counters count from its start.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Sample {
     at: Instant,
     cpu: Duration,
-    resident_bytes: u64,
+    pub(crate) resident_bytes: f64,
     journal_bytes: f64,
-    index_bytes: f64,
-    appended: f64,
+    pub(crate) index_bytes: f64,
+    pub(crate) appended: f64,
 }
 
-/// What lay between two looks.
+/// The difference between two samples.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Taken {
     pub(crate) seconds: f64,
     pub(crate) cores: f64,
-    /// At the end.
-    pub(crate) resident_bytes: u64,
     pub(crate) journal_bytes: f64,
     pub(crate) index_bytes: f64,
     pub(crate) appended: f64,
 }
 
 impl Server {
-    pub(crate) fn start(dir: &Path, settings: &[(String, String)]) -> Result<Server, Error> {
-        let dir = tempfile::Builder::new().prefix("proof-").tempdir_in(dir)?;
-        let node = Node::in_dir(dir.path());
-        let node = settings.iter().fold(node, |node, (name, value)| node.with_env(name, value));
-        Ok(Server { process: node.start()?, node, _dir: dir })
+    pub(crate) fn start(dir: &Path, settings: &[(&str, &str)]) -> Result<Server, Error> {
+        Single::start(temp_dir_in(dir)?, |node| with_settings(node, settings)).map(Server)
     }
 
-    /// Ends it as a supervisor does, and starts it on the same data with these settings more.
-    pub(crate) fn restart(&mut self, settings: &[(&str, &str)]) -> Result<(), Error> {
-        self.process.terminate();
-        self.process.wait_exit(STOP_MAX).ok_or("the server does not stop")?;
-        let node = self.node.clone();
-        self.node = settings.iter().fold(node, |node, (name, value)| node.with_env(name, *value));
-        self.process = self.node.start()?;
-        Ok(())
-    }
-
-    /// What its files take, journal and index.
-    pub(crate) fn disk_bytes(&self) -> Result<f64, Error> {
-        let mut bytes = 0;
-        for part in ["journal", "index"] {
-            for file in std::fs::read_dir(self.node.data_dir().join(part))? {
-                // A file that went meanwhile takes nothing.
-                bytes += file?.metadata().map_or(0, |file| file.len());
-            }
-        }
-        Ok(bytes as f64)
+    /// The size of the journal's and the index's files.
+    pub(crate) fn disk_bytes(&self) -> f64 {
+        let size = |part| bytes_below(&self.0.node.data_dir().join(part), Metadata::len) as f64;
+        size("journal") + size("index")
     }
 
     pub(crate) fn address(&self) -> SocketAddr {
-        self.process.address()
-    }
-
-    pub(crate) fn resident_bytes(&self) -> Result<u64, Error> {
-        Ok(resident_bytes(self.process.pid())?)
+        self.0.process.address()
     }
 
     /// Creates conversations `0..count` whose window is their newest `window` messages.
     pub(crate) fn create(&self, count: u64, window: u64) -> Result<(), Error> {
-        self.send_to_each(count, Request::Create { window: window as usize })
+        self.0.at().load(Request::Create { window }, 0..count, PREPARING_CONNECTIONS).send()
     }
 
     /// Appends messages to each of them, in one request.
     pub(crate) fn fill(&self, count: u64, messages: u64, message_bytes: usize) -> Result<(), Error> {
-        let request = Request::Append { events: messages as usize, message_bytes, own_token_count: true };
-        self.send_to_each(count, request)
-    }
-
-    fn send_to_each(&self, count: u64, request: Request) -> Result<(), Error> {
-        let load = Load {
-            addresses: vec![self.address()],
-            connections: PREPARING_CONNECTIONS,
-            extent: Extent::Requests(count),
-            request,
-            conversations: Conversations::first(count),
-            order: Order::InTurn,
-        };
-        measure(&load, self.process.pid()).map(drop)
-    }
-
-    /// What the server says on `/metrics`: the samples without labels.
-    pub(crate) async fn metrics(&self) -> Result<BTreeMap<String, f64>, Error> {
-        let mut connection = Connection::open(self.address()).await?;
-        let (_, body) = connection.exchange(b"GET /metrics HTTP/1.1\r\nhost: proof\r\n\r\n").await?;
-        let text = std::str::from_utf8(body)?;
-        let samples = text.lines().filter_map(|line| line.split_once(' '));
-        Ok(samples.filter_map(|(name, value)| Some((name.to_owned(), value.parse().ok()?))).collect())
+        let request = Request::append(messages as usize, message_bytes);
+        self.0.at().load(request, 0..count, PREPARING_CONNECTIONS).send()
     }
 
     pub(crate) async fn sample(&self) -> Result<Sample, Error> {
-        let metrics = self.metrics().await?;
-        let value = |name: &str| metrics.get(name).copied().ok_or(format!("no {name}"));
+        let mut connection = Connection::open(self.address()).await?;
+        let metrics = str::from_utf8(connection.call(format_args!("GET /metrics"), "", b"").await?)?;
+        let value = |name: &str| metric(metrics, name).ok_or(format!("no {name}"));
         Ok(Sample {
             at: Instant::now(),
-            cpu: cpu_time(self.process.pid())?,
-            resident_bytes: self.resident_bytes()?,
+            cpu: cpu_time(self.0.process.pid())?,
+            resident_bytes: self.0.resident_bytes()? as f64,
             journal_bytes: value("fastpaca_journal_bytes_total")?,
             index_bytes: value("fastpaca_index_disk_bytes")?,
             appended: value("fastpaca_appended_events_total")?,
@@ -132,26 +79,11 @@ impl Server {
 }
 
 impl Sample {
-    /// Messages appended since the start.
-    pub(crate) fn appended(&self) -> f64 {
-        self.appended
-    }
-
-    /// Bytes of the index on disk.
-    pub(crate) fn index(&self) -> f64 {
-        self.index_bytes
-    }
-
-    pub(crate) fn resident(&self) -> f64 {
-        self.resident_bytes as f64
-    }
-
     pub(crate) fn since(&self, before: &Sample) -> Taken {
         let seconds = (self.at - before.at).as_secs_f64();
         Taken {
             seconds,
             cores: (self.cpu - before.cpu).as_secs_f64() / seconds,
-            resident_bytes: self.resident_bytes,
             journal_bytes: self.journal_bytes - before.journal_bytes,
             index_bytes: self.index_bytes - before.index_bytes,
             appended: self.appended - before.appended,

@@ -5,14 +5,16 @@
 //! a server that becomes slower than its plan is still noticed.
 
 use crate::Error;
-use crate::load::{Conversations, Extent, Load, Order, Request};
-use crate::run::{Reference, measure};
+use crate::arguments::temp_dir_in;
+use crate::driver::Extent;
+use crate::load::{APPEND, Load};
+use crate::run::Reference;
 use std::path::Path;
 use std::time::Duration;
 use tempfile::TempDir;
 
 /// CPU of the floor for an append by a single client, on the reference machine. If this changes, measure the
-/// CPU figures in `src/advise/figures.rs` again with `-- points`.
+/// CPU values in `src/advise/factors.rs` again with `-- points`.
 const APPEND_US: f64 = 128.8;
 
 const WARMUP: Duration = Duration::from_millis(500);
@@ -28,13 +30,13 @@ pub(crate) struct Machine {
 impl Machine {
     /// Starts the floor. It writes below `dir`, as the server does.
     pub(crate) fn start(dir: &Path) -> Result<Machine, Error> {
-        let dir = tempfile::Builder::new().prefix("floor-").tempdir_in(dir)?;
+        let dir = temp_dir_in(dir)?;
         Ok(Machine { floor: Reference::floor(dir.path())?, _dir: dir })
     }
 
     /// Does the work. Also returns the slowness: the CPU time of an append to the floor on this machine, ×
     /// that on the reference machine. It is the mean of a measurement before and one after.
-    pub(crate) async fn beside<T>(
+    pub(crate) async fn around<T>(
         &self,
         work: impl Future<Output = Result<T, Error>>,
     ) -> Result<(T, f64), Error> {
@@ -44,14 +46,8 @@ impl Machine {
     }
 
     fn slowness(&self) -> Result<f64, Error> {
-        let load = Load {
-            addresses: vec![self.floor.address],
-            connections: 1,
-            extent: Extent::Time { warmup: WARMUP, measure: MEASURE },
-            request: Request::Append { events: 1, message_bytes: 600, own_token_count: true },
-            conversations: Conversations::first(1_000),
-            order: Order::Scattered,
-        };
-        Ok(measure(&load, self.floor.pid())?.cpu_us() / APPEND_US)
+        let extent = Extent::Time { warmup: WARMUP, measure: MEASURE };
+        let load = Load { extent, ..self.floor.at.load(APPEND, 0..1_000, 1).scattered() };
+        Ok(load.measure()?.cpu_us() / APPEND_US)
     }
 }

@@ -1,37 +1,30 @@
 //! Appends with and without an archive, and a backlog compared with a plain `COPY` of the same rows.
 
-use crate::Error;
-use crate::layouts::{self, psql};
-use crate::load::{Conversations, Extent, Load, Order, Request};
-use crate::postgres::Postgres;
-use crate::process::{Node, Process};
+use crate::arguments::Common;
+use crate::load::{APPEND, BATCH, CONNECTIONS, MESSAGE_BYTES, Request};
+use crate::nodes::Single;
 use crate::report::{Report, seconds};
-use crate::run::{Measured, measure};
-use std::path::{Path, PathBuf};
+use crate::run::{Measured, median_by};
+use crate::{Error, machine};
+use std::path::Path;
+use std::process::Command;
 use std::time::{Duration, Instant};
-use tempfile::TempDir;
+use support::postgres::Postgres;
 
-const MESSAGE_BYTES: usize = 600;
 const CONVERSATIONS: u64 = 1_000;
-const CONNECTIONS: usize = 64;
-/// Events in each request that builds the backlog.
-const BATCH: usize = 100;
+const PREPARING_CONNECTIONS: usize = 32;
 /// Longest wait for a backlog to drain.
 const DRAIN_MAX: Duration = Duration::from_secs(600);
 
-pub(crate) struct Settings {
-    pub(crate) seconds: f64,
-    pub(crate) rounds: usize,
-    pub(crate) backlog: u64,
-    /// Compare table layouts too.
-    pub(crate) layouts: bool,
-    pub(crate) dir: PathBuf,
-}
-
-pub(crate) fn run(settings: &Settings) -> Result<(), Error> {
+pub(crate) fn run(common: &Common, backlog_messages: u64) -> Result<(), Error> {
+    machine::introduce(common)?;
+    println!(
+        "A Postgres with `fsync` on shares the cores, too. Runs with an archive are compared with those without one \
+         before and after them."
+    );
     let mut report = Report::default();
-    appends(settings, &mut report)?;
-    backlog(settings, &mut report)?;
+    appends(common, &mut report)?;
+    backlog(common, common.size(backlog_messages, 20_000), &mut report)?;
     report.summary();
     Ok(())
 }
@@ -45,16 +38,16 @@ enum Archive {
     Stopped,
 }
 
-fn appends(settings: &Settings, report: &mut Report) -> Result<(), Error> {
+fn appends(common: &Common, report: &mut Report) -> Result<(), Error> {
     report.title("Durable single appends, 600 bytes, 1,000 conversations, 64 connections");
     let mut postgres = start_postgres()?;
-    let first = appended(settings, &mut postgres, Archive::Off)?;
+    let first = appended(common, &mut postgres, Archive::Off)?;
     report.row("no archive", &first, 1, &first);
     let (mut rates, mut paused_p99s, mut stopped_p99s) = (Vec::new(), Vec::new(), Vec::new());
     let (mut rate_before, mut p99_before) = (first.rate(), first.outcome.p99_us);
-    for _ in 0..settings.rounds {
+    for _ in 0..common.rounds() {
         let mut measured = |label: &str, archive| {
-            let measured = appended(settings, &mut postgres, archive)?;
+            let measured = appended(common, &mut postgres, archive)?;
             report.row(label, &measured, 1, &first);
             Ok::<_, Error>(measured)
         };
@@ -70,40 +63,27 @@ fn appends(settings: &Settings, report: &mut Report) -> Result<(), Error> {
         stopped_p99s.push(stopped.outcome.p99_us as f64 / p99);
         (rate_before, p99_before) = (off.rate(), off.outcome.p99_us);
     }
+    let median = |ratios| median_by(ratios, |ratio: &f64| *ratio);
     report.at_least("append rate with archive, × without", median(rates), 0.8);
     report.at_most("append p99, Postgres paused, × without", median(paused_p99s), 1.1);
     report.at_most("append p99, Postgres stopped, × without", median(stopped_p99s), 1.1);
     Ok(())
 }
 
-fn median(mut values: Vec<f64>) -> f64 {
-    values.sort_by(f64::total_cmp);
-    values[values.len() / 2]
-}
-
-/// Measures a new server. Postgres runs before and after, and beside a server without an archive too.
-fn appended(settings: &Settings, postgres: &mut Postgres, archive: Archive) -> Result<Measured, Error> {
-    let dir = scratch(&settings.dir)?;
-    let node = Node::in_dir(dir.path());
-    let node =
-        if archive == Archive::Off { node } else { node.with_env("FASTPACA_POSTGRES_URL", postgres.url()) };
-    let server = node.start()?;
-    prepare(&server)?;
+/// Measures a new server. Postgres also runs alongside a server without an archive.
+fn appended(common: &Common, postgres: &mut Postgres, archive: Archive) -> Result<Measured, Error> {
+    let server = Single::start(common.temp_dir()?, |node| match archive {
+        Archive::Off => node,
+        _ => node.with_env("FASTPACA_POSTGRES_URL", postgres.url()),
+    })?;
+    server.at().create(0..CONVERSATIONS, PREPARING_CONNECTIONS)?;
     match archive {
         Archive::Off | Archive::On => {}
         Archive::Paused => postgres.pause(),
         Archive::Stopped => postgres.kill(),
     }
-    let request = Request::Append { events: 1, message_bytes: MESSAGE_BYTES, own_token_count: true };
-    let load = Load {
-        addresses: vec![server.address()],
-        connections: CONNECTIONS,
-        extent: Extent::timed(request, CONNECTIONS, Duration::from_secs_f64(settings.seconds)),
-        request,
-        conversations: Conversations::first(CONVERSATIONS),
-        order: Order::Scattered,
-    };
-    let measured = measure(&load, server.pid());
+    let length = Duration::from_secs_f64(common.size(common.seconds, 1.0));
+    let measured = server.at().load(APPEND, 0..CONVERSATIONS, CONNECTIONS).timed(length).measure();
     drop(server);
     match archive {
         Archive::Off | Archive::On => {}
@@ -113,48 +93,35 @@ fn appended(settings: &Settings, postgres: &mut Postgres, archive: Archive) -> R
     measured
 }
 
-fn backlog(settings: &Settings, report: &mut Report) -> Result<(), Error> {
+fn backlog(common: &Common, messages: u64, report: &mut Report) -> Result<(), Error> {
     report.title("A backlog of messages of 600 bytes, 1,000 conversations");
     let postgres = start_postgres()?;
-    let dir = scratch(&settings.dir)?;
-    let node = Node::in_dir(dir.path());
-    let mut server = node.start()?;
-    prepare(&server)?;
-    let requests = settings.backlog / BATCH as u64;
-    let load = Load {
-        addresses: vec![server.address()],
-        connections: CONNECTIONS / 2,
-        extent: Extent::Requests(requests),
-        request: Request::Append { events: BATCH, message_bytes: MESSAGE_BYTES, own_token_count: true },
-        conversations: Conversations::first(CONVERSATIONS),
-        order: Order::InTurn,
-    };
-    measure(&load, server.pid())?;
-    server.terminate();
-    server.wait_exit(DRAIN_MAX).ok_or("the server does not stop")?;
-    let node = node.with_env("FASTPACA_POSTGRES_URL", postgres.url());
-    let server = node.start()?;
+    let mut server = Single::start(common.temp_dir()?, |node| node)?;
+    server.at().create(0..CONVERSATIONS, PREPARING_CONNECTIONS)?;
+    let (append, requests) = (Request::append(BATCH, MESSAGE_BYTES), messages / BATCH as u64);
+    server.at().load(append, 0..CONVERSATIONS, PREPARING_CONNECTIONS).requests(requests).send()?;
+    server.restart(&[("FASTPACA_POSTGRES_URL", &postgres.url())])?;
     let begun = Instant::now();
     let rows = requests * BATCH as u64;
     let mut first = None;
     while count(&postgres) < rows {
         first = first.or_else(|| (count(&postgres) > 0).then(|| (Instant::now(), count(&postgres))));
         if begun.elapsed() > DRAIN_MAX {
-            return Err(format!("the backlog does not drain:\n{}", server.log_end()).into());
+            return Err(format!("the backlog does not drain:\n{}", server.process.log_end()).into());
         }
         // Counting reads the whole table, so do it seldom.
         std::thread::sleep(Duration::from_secs(1));
     }
     // Start after the first rows have arrived: the first scan of the groups and the creation of the schema do
     // not count.
-    let (at, there) = first.ok_or("the backlog drained at once")?;
+    let (at, there) = first.ok_or("the backlog drained immediately")?;
     let drained = (rows - there) as f64 / at.elapsed().as_secs_f64();
-    drop(server);
-    report.figure("drained, rows a second", format!("{drained:.0}"));
-    let (took, copied) = copy(&postgres, dir.path(), rows)?;
-    report.figure("bare COPY, rows a second", format!("{copied:.0} (in {})", seconds(took)));
+    server.process.kill();
+    report.value("drained, rows a second", format!("{drained:.0}"));
+    let (took, copied) = copy(&postgres, server.dir.path(), rows)?;
+    report.value("bare COPY, rows a second", format!("{copied:.0} (in {})", seconds(took)));
     report.at_least("drain rate, × bare COPY", drained / copied, 0.5);
-    if settings.layouts { layouts::run(&postgres, dir.path(), report) } else { Ok(()) }
+    Ok(())
 }
 
 /// Measures how long `psql` takes to load the same rows into an equal table.
@@ -176,23 +143,13 @@ fn count(postgres: &Postgres) -> u64 {
     postgres.sql("SELECT count(*) FROM fastpaca.events").parse().unwrap_or(0)
 }
 
-fn prepare(server: &Process) -> Result<(), Error> {
-    let load = Load {
-        addresses: vec![server.address()],
-        connections: 32,
-        extent: Extent::Requests(CONVERSATIONS),
-        request: Request::Create { window: 50 },
-        conversations: Conversations::first(CONVERSATIONS),
-        order: Order::InTurn,
-    };
-    measure(&load, server.pid()).map(drop)
-}
-
 fn start_postgres() -> Result<Postgres, Error> {
     Postgres::start_with(&["shared_buffers=256MB", "max_wal_size=4GB"])
         .ok_or_else(|| "Postgres is not installed".into())
 }
 
-fn scratch(dir: &Path) -> Result<TempDir, Error> {
-    Ok(tempfile::Builder::new().prefix("bench-").tempdir_in(dir)?)
+/// Runs SQL or a `psql` command as the archive's user.
+fn psql(postgres: &Postgres, sql: &str) -> Result<(), Error> {
+    let arguments = [&postgres.url(), "-X", "-q", "-v", "ON_ERROR_STOP=1", "-c", sql];
+    if Command::new("psql").args(arguments).status()?.success() { Ok(()) } else { Err("psql failed".into()) }
 }

@@ -1,6 +1,6 @@
 //! Runs three servers on one machine as a cluster. Measures what replication costs, and what clients notice
-//! when a node dies, stops or is replaced. Each figure is printed with its limit, or with the single node's
-//! figure from the same run.
+//! when a node dies, stops or is replaced. Each value is printed with its target, or with the single node's
+//! value from the same run.
 //!
 //! `cargo bench --bench cluster` runs every scenario; `-- appends kill` runs the named ones, `-- --quick`
 //! scales all of them down to a smoke test. The servers, the load generator and the clients of the fault
@@ -23,13 +23,13 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 #[derive(Parser)]
-#[command(about = "What three nodes cost and survive, beside one")]
+#[command(about = "What three nodes cost and survive, compared with one")]
 struct Arguments {
     /// Scenarios to run; all of them when none is named
     scenarios: Vec<scenarios::Scenario>,
     #[command(flatten)]
     common: arguments::Common,
-    /// Milliseconds between an answer and the next request of each client while nodes are killed and stopped
+    /// Milliseconds between a response and the next request of each client while nodes are killed and stopped
     #[arg(long, default_value_t = 20)]
     pause_ms: u64,
     /// Keep data and logs of all nodes
@@ -43,5 +43,5 @@ fn main() -> ExitCode {
     let Arguments { scenarios, common, pause_ms, replace, keep } = Arguments::parse();
     let pause = Duration::from_millis(pause_ms);
     let settings = scenarios::Settings { chosen: scenarios, common, pause, replace, keep };
-    run_or_assist(&settings.common.start, clients::run_from_stdin, || scenarios::run(&settings))
+    run_or_assist(&settings.common.start, || run::assist(clients::generate), || scenarios::run(&settings))
 }

@@ -1,18 +1,14 @@
 //! Runs a crowd of clients in another process, and evaluates what they saw.
 
 use crate::Error;
-use crate::clients::{Crowd, Failure, History, Seen};
-use crate::run::{LineReader, Role, this_executable};
+use crate::clients::{Crowd, Failure, History};
+use crate::run::{Assistant, Role};
 use std::collections::BTreeMap;
-use std::io::Write;
-use std::process::{Child, ChildStdin, Stdio};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 /// A running crowd. Dropping the value ends it.
 pub(crate) struct Watch {
-    child: Child,
-    input: Option<ChildStdin>,
-    lines: LineReader,
+    clients: Assistant,
     began_us: u64,
 }
 
@@ -28,17 +24,9 @@ impl Moment {
 
 impl Watch {
     pub(crate) fn start(crowd: &Crowd) -> Result<Watch, Error> {
-        let mut child =
-            this_executable(Role::Clients)?.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
-        let lines = LineReader::of(&mut child)?;
-        let input = child.stdin.take();
-        // From here on, `drop` ends the process, also after an error.
-        let mut watch = Watch { child, input, lines, began_us: 0 };
-        let input = watch.input.as_mut().ok_or("the clients have no input")?;
-        writeln!(input, "{}", serde_json::to_string(crowd)?)?;
-        input.flush()?;
-        watch.began_us = watch.lines.next()?.parse()?;
-        Ok(watch)
+        let mut clients = Assistant::start(Role::Clients, &[])?;
+        clients.send(crowd)?;
+        Ok(Watch { began_us: clients.line()?.parse()?, clients })
     }
 
     pub(crate) fn now(&self) -> Moment {
@@ -46,18 +34,10 @@ impl Watch {
         Moment(((now.as_micros() as u64).saturating_sub(self.began_us) / 100) as u32)
     }
 
-    /// Ends the crowd and returns what it saw.
-    pub(crate) fn stop(mut self) -> Result<Seen, Error> {
-        drop(self.input.take());
-        Ok(serde_json::from_str(&self.lines.next()?)?)
-    }
-}
-
-impl Drop for Watch {
-    fn drop(&mut self) {
-        // The process may have ended already. In either case it has ended after `wait`.
-        self.child.kill().ok();
-        self.child.wait().ok();
+    /// Ends the crowd and returns what each client saw.
+    pub(crate) fn stop(mut self) -> Result<Vec<History>, Error> {
+        self.clients.close_input();
+        Ok(serde_json::from_str(&self.clients.line()?)?)
     }
 }
 
@@ -99,9 +79,9 @@ pub(crate) fn failures(clients: &[History], from: Moment, to: Moment) -> BTreeMa
 /// Describes the failures in words.
 pub(crate) fn in_words(failures: &BTreeMap<Failure, u64>) -> String {
     let word = |(failure, count): (&Failure, &u64)| match failure {
-        Failure::Refused => format!("{count} refused connections"),
+        Failure::Rejected => format!("{count} rejected connections"),
         Failure::Broken => format!("{count} broken connections"),
-        Failure::Answer(answer) => format!("{count} × {answer}"),
+        Failure::Response(response) => format!("{count} × {response}"),
     };
     let words: Vec<String> = failures.iter().map(word).collect();
     if words.is_empty() { "none".into() } else { words.join(", ") }

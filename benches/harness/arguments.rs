@@ -1,11 +1,14 @@
 //! Arguments that the benches of servers share.
 
+use crate::Error;
 use crate::run::Role;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+use tempfile::TempDir;
 
 #[derive(Clone, clap::Args)]
 pub(crate) struct Common {
-    /// Scale everything down to a smoke test of about a minute: the figures mean nothing
+    /// Scale everything down to a smoke test of about a minute: the values mean nothing
     #[arg(long)]
     pub(crate) quick: bool,
     /// Seconds of the longest measurements, after a warm-up; others take a third
@@ -19,6 +22,35 @@ pub(crate) struct Common {
     pub(crate) start: Start,
 }
 
+impl Common {
+    /// Chooses between the size for a measurement and the size for a smoke test.
+    pub(crate) fn size<T>(&self, full: T, quick: T) -> T {
+        if self.quick { quick } else { full }
+    }
+
+    /// The length of the longest measurements.
+    pub(crate) fn longest(&self) -> Duration {
+        Duration::from_secs_f64(self.size(self.seconds, 0.8))
+    }
+
+    pub(crate) fn rounds(&self) -> usize {
+        self.size(self.rounds.into(), 1)
+    }
+
+    /// The usual number of conversations.
+    pub(crate) fn conversations(&self) -> u64 {
+        self.size(1_000, 100)
+    }
+
+    pub(crate) fn temp_dir(&self) -> Result<TempDir, Error> {
+        temp_dir_in(&self.start.dir)
+    }
+}
+
+pub(crate) fn temp_dir_in(dir: &Path) -> Result<TempDir, Error> {
+    Ok(tempfile::Builder::new().prefix("bench-").tempdir_in(dir)?)
+}
+
 #[derive(Clone, clap::Args)]
 pub(crate) struct Start {
     /// Where data goes while the bench runs; should be a real disk, not a tmpfs
@@ -29,7 +61,7 @@ pub(crate) struct Start {
     pub(crate) bench: bool,
     #[arg(long, hide = true)]
     pub(crate) role: Option<Role>,
-    /// Size of the no-op server's answer
-    #[arg(long, hide = true)]
-    pub(crate) answer_bytes: Option<usize>,
+    /// Size of the no-op server's response
+    #[arg(long = "answer-bytes", hide = true)]
+    pub(crate) response_bytes: Option<usize>,
 }

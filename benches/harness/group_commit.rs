@@ -57,7 +57,7 @@ impl GroupCommit {
             queue.waiting.push(durable);
         }
         self.0.arrived.notify_one();
-        waiting.await.expect("the writer answers every record or ends the process");
+        waiting.await.expect("the writer acknowledges every record or ends the process");
     }
 }
 

@@ -3,43 +3,92 @@
 //! It shares the machine with the server that it measures, so it parses only what it needs and does not
 //! allocate per request.
 
-use std::io::{Error, ErrorKind, Result};
+use std::fmt::Arguments;
+use std::io::{Error, ErrorKind, Result, Write};
 use std::net::SocketAddr;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-/// Largest accepted answer, so that a faulty server cannot fill the memory.
-const ANSWER_BYTES_MAX: usize = 64 << 20;
+/// Largest accepted response, so that a faulty server cannot fill the memory.
+const RESPONSE_BYTES_MAX: usize = 64 << 20;
+
+/// Opens a TCP connection without Nagle's delay.
+pub(crate) async fn connect(address: SocketAddr) -> Result<TcpStream> {
+    let stream = TcpStream::connect(address).await?;
+    stream.set_nodelay(true)?;
+    Ok(stream)
+}
+
+/// Replaces the contents of `into` with a request. `line` has the method and the path, each of the `headers`
+/// ends with CRLF, and `body` is JSON or empty.
+pub(crate) fn render(into: &mut Vec<u8>, line: Arguments<'_>, headers: &str, body: &[u8]) -> Result<()> {
+    into.clear();
+    write!(into, "{line} HTTP/1.1\r\nhost: bench\r\n{headers}")?;
+    if !body.is_empty() {
+        write!(into, "content-type: application/json\r\ncontent-length: {}\r\n", body.len())?;
+    }
+    into.extend_from_slice(b"\r\n");
+    into.extend_from_slice(body);
+    Ok(())
+}
+
+/// Describes an unexpected response.
+pub(crate) fn describe(status: u16, body: &[u8]) -> String {
+    format!("{status} {}", String::from_utf8_lossy(&body[..body.len().min(200)]))
+}
 
 pub(crate) struct Connection {
     stream: TcpStream,
+    outbox: Vec<u8>,
     inbox: Vec<u8>,
-    /// The server will close the connection after this answer.
+    /// The server will close the connection after this response.
     closing: bool,
 }
 
 impl Connection {
     pub(crate) async fn open(address: SocketAddr) -> Result<Connection> {
-        let stream = TcpStream::connect(address).await?;
-        stream.set_nodelay(true)?;
-        Ok(Connection { stream, inbox: Vec::with_capacity(16 << 10), closing: false })
+        let stream = connect(address).await?;
+        Ok(Connection { stream, outbox: Vec::new(), inbox: Vec::with_capacity(16 << 10), closing: false })
     }
 
-    /// Whether the server has closed the connection after the last answer, or announced it.
+    /// Whether the server has closed the connection after the last response, or announced it.
     pub(crate) fn is_over(&self) -> bool {
         self.closing
             || !matches!(self.stream.try_read(&mut [0]), Err(error) if error.kind() == ErrorKind::WouldBlock)
     }
 
-    /// Size of the last answer in bytes, with its head.
-    pub(crate) fn answer_bytes(&self) -> usize {
-        self.inbox.len()
+    /// The sizes of the last request and the last response in bytes, with their heads.
+    pub(crate) fn sizes(&self) -> (usize, usize) {
+        (self.outbox.len(), self.inbox.len())
     }
 
-    /// Sends a complete request and reads the answer. Returns the status and the body, which is borrowed from
-    /// the connection's buffer.
+    /// Like [`Connection::send`], but a status other than 200 or 201 is an error.
+    pub(crate) async fn call(&mut self, line: Arguments<'_>, headers: &str, body: &[u8]) -> Result<&[u8]> {
+        match self.send(line, headers, body).await? {
+            (200 | 201, body) => Ok(body),
+            (status, body) => Err(Error::other(format!("{line}: {}", describe(status, body)))),
+        }
+    }
+
+    /// Sends a request with the arguments of [`render`]. Returns the status and the body of the response.
+    pub(crate) async fn send(
+        &mut self,
+        line: Arguments<'_>,
+        headers: &str,
+        body: &[u8],
+    ) -> Result<(u16, &[u8])> {
+        render(&mut self.outbox, line, headers, body)?;
+        self.stream.write_all(&self.outbox).await?;
+        self.receive().await
+    }
+
+    /// Like [`Connection::send`], for a request that is already rendered.
     pub(crate) async fn exchange(&mut self, request: &[u8]) -> Result<(u16, &[u8])> {
         self.stream.write_all(request).await?;
+        self.receive().await
+    }
+
+    async fn receive(&mut self) -> Result<(u16, &[u8])> {
         self.inbox.clear();
         let head = loop {
             self.fill().await?;
@@ -80,8 +129,8 @@ impl Connection {
     }
 
     async fn fill(&mut self) -> Result<()> {
-        if self.inbox.len() > ANSWER_BYTES_MAX {
-            return Err(Error::new(ErrorKind::InvalidData, "answer too long"));
+        if self.inbox.len() > RESPONSE_BYTES_MAX {
+            return Err(Error::new(ErrorKind::InvalidData, "response too long"));
         }
         match self.stream.read_buf(&mut self.inbox).await? {
             0 => Err(ErrorKind::UnexpectedEof.into()),
@@ -105,7 +154,7 @@ impl Head {
     fn parse(bytes: &[u8]) -> Result<Option<Head>> {
         let Some(end) = bytes.windows(4).position(|four| four == b"\r\n\r\n") else { return Ok(None) };
         let invalid = |what| Error::new(ErrorKind::InvalidData, what);
-        let text = std::str::from_utf8(&bytes[..end]).map_err(|_| invalid("answer head is not UTF-8"))?;
+        let text = std::str::from_utf8(&bytes[..end]).map_err(|_| invalid("response head is not UTF-8"))?;
         let mut lines = text.split("\r\n");
         let status = lines.next().and_then(|line| line.split(' ').nth(1)).and_then(|code| code.parse().ok());
         let (mut content_length, mut chunked, mut close) = (0, false, false);

@@ -18,10 +18,10 @@ pub(crate) fn introduce(common: &Common) -> Result<(), Error> {
         kernel.trim(),
         commit().unwrap_or_else(|| "unknown".into())
     );
-    eprintln!("the server is {}, with its data in {}", crate::process::server(), start.dir.display());
+    eprintln!("the server is {}, with its data in {}", support::process::server(), start.dir.display());
     if *quick {
         eprintln!(
-            "--quick: that everything runs is all this shows; neither figures nor verdicts mean anything"
+            "--quick: that everything runs is all this shows; neither values nor verdicts mean anything"
         );
     }
     Ok(())
@@ -34,9 +34,9 @@ fn field(path: &str, name: &str) -> Option<String> {
     Some(value.trim().to_owned())
 }
 
-/// The commit that is checked out, with a mark if files differ from it.
+/// The commit that is checked out, with a suffix if files differ from it.
 fn commit() -> Option<String> {
-    let asked = ["-C", env!("CARGO_MANIFEST_DIR"), "describe", "--always", "--dirty", "--exclude=*"];
-    let said = Command::new("git").args(asked).output().ok()?;
-    said.status.success().then(|| String::from_utf8_lossy(&said.stdout).trim().to_owned())
+    let arguments = ["-C", env!("CARGO_MANIFEST_DIR"), "describe", "--always", "--dirty", "--exclude=*"];
+    let output = Command::new("git").args(arguments).output().ok()?;
+    output.status.success().then(|| String::from_utf8_lossy(&output.stdout).trim().to_owned())
 }

@@ -4,20 +4,12 @@
 #![allow(dead_code)] // Every bench is its own crate and uses only a part of this.
 
 pub(crate) mod arguments;
-pub(crate) mod ask;
-#[path = "../../tests/support/faults.rs"]
-pub(crate) mod faults;
+pub(crate) mod driver;
 pub(crate) mod group_commit;
 pub(crate) mod http;
 pub(crate) mod load;
 pub(crate) mod machine;
 pub(crate) mod nodes;
-#[path = "../../tests/support/ports.rs"]
-pub(crate) mod ports;
-#[path = "../../tests/support/postgres.rs"]
-pub(crate) mod postgres;
-#[path = "../../tests/support/process.rs"]
-pub(crate) mod process;
 pub(crate) mod reference;
 pub(crate) mod report;
 pub(crate) mod run;
@@ -37,7 +29,7 @@ pub(crate) fn run_or_assist(
     bench: impl FnOnce() -> Result<(), Error>,
 ) -> ExitCode {
     let outcome = match start.role {
-        Some(Role::Noop) => reference::serve_noop(start.answer_bytes),
+        Some(Role::Noop) => reference::serve_noop(start.response_bytes),
         Some(Role::Floor) => reference::serve_floor(&start.dir),
         Some(Role::Relay) => reference::serve_relay(),
         Some(Role::Load) => load::run_from_stdin(),

@@ -1,16 +1,16 @@
-//! The cluster under measurement: servers that share only a list of addresses.
+//! The servers under measurement: a single node, or a cluster of nodes that share only a list of addresses.
 
 use crate::Error;
-use crate::ask::{self, Metrics};
-use crate::load::Id;
-use crate::ports::free_port;
-use crate::process::{Node, Process, START_MAX, cpu_time};
+use crate::load::{Endpoints, Id};
 use fastpaca::conversation::ConversationId;
 use fastpaca::shards::placement::{GROUPS, group_of};
 use serde_json::Value;
+use std::fs::Metadata;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::time::{Duration, Instant};
+use support::ports::free_port;
+use support::process::{self, Node, Process, START_MAX};
 use tempfile::TempDir;
 
 /// The usual size.
@@ -31,6 +31,51 @@ const SETTLE_MAX: Duration = Duration::from_secs(60);
 /// Time between two checks of the nodes.
 pub(crate) const LOOK: Duration = Duration::from_millis(100);
 
+/// Longer than a server takes to time out a request, or to compute the digests of all its data.
+const RESPONSE_MAX: Duration = Duration::from_secs(120);
+
+/// A single node with its own directory.
+pub(crate) struct Single {
+    pub(crate) process: Process,
+    pub(crate) node: Node,
+    /// The last field, so that the directory is removed after the server has ended.
+    pub(crate) dir: TempDir,
+}
+
+impl Single {
+    /// Starts a node whose settings `change` may change, and waits until it is ready.
+    pub(crate) fn start(dir: TempDir, change: impl FnOnce(Node) -> Node) -> Result<Single, Error> {
+        let node = change(Node::in_dir(dir.path()));
+        Ok(Single { process: node.start()?, node, dir })
+    }
+
+    pub(crate) fn at(&self) -> Endpoints {
+        Endpoints { addresses: vec![self.process.address()], pids: vec![self.process.pid()] }
+    }
+
+    /// Stops the node with SIGTERM, and starts it on the same data with these additional settings.
+    pub(crate) fn restart(&mut self, settings: &[(&str, &str)]) -> Result<(), Error> {
+        self.process.terminate();
+        self.process.wait_exit(START_MAX).ok_or("the server does not stop")?;
+        self.node = with_settings(self.node.clone(), settings);
+        self.process = self.node.start()?;
+        Ok(())
+    }
+
+    pub(crate) fn resident_bytes(&self) -> Result<u64, Error> {
+        Ok(process::resident_bytes(self.process.pid())?)
+    }
+}
+
+pub(crate) fn with_settings(node: Node, settings: &[(&str, &str)]) -> Node {
+    settings.iter().fold(node, |node, (name, value)| node.with_env(name, value))
+}
+
+/// Sums a size over the files below a directory. Files that are removed meanwhile are skipped.
+pub(crate) fn bytes_below(dir: &Path, size: fn(&Metadata) -> u64) -> u64 {
+    support::files::files(dir).iter().filter_map(|file| file.metadata().ok()).map(|file| size(&file)).sum()
+}
+
 pub(crate) struct Cluster {
     nodes: Vec<Node>,
     addresses: Vec<SocketAddr>,
@@ -42,15 +87,10 @@ pub(crate) struct Cluster {
 impl Cluster {
     /// Starts three empty nodes and waits until they form a cluster and are ready.
     pub(crate) fn start(dir: TempDir) -> Result<Cluster, Error> {
-        Cluster::start_with(dir, |node| node)
+        Cluster::start_of(NODES, dir, |node| node)
     }
 
-    /// Like [`Cluster::start`], with nodes whose settings `change` may change.
-    pub(crate) fn start_with(dir: TempDir, change: impl Fn(Node) -> Node) -> Result<Cluster, Error> {
-        Cluster::start_of(NODES, dir, change)
-    }
-
-    /// Like [`Cluster::start_with`], with any number of nodes.
+    /// Like [`Cluster::start`], with any number of nodes, whose settings `change` may change.
     pub(crate) fn start_of(
         size: usize,
         dir: TempDir,
@@ -70,13 +110,10 @@ impl Cluster {
         Ok(cluster)
     }
 
-    pub(crate) fn addresses(&self) -> &[SocketAddr] {
-        &self.addresses
-    }
-
-    /// The process ids of all nodes. All of them must be running.
-    pub(crate) fn pids(&self) -> Vec<u32> {
-        self.processes.iter().flatten().map(Process::pid).collect()
+    /// The addresses and processes of all nodes. All of them must be running.
+    pub(crate) fn at(&self) -> Endpoints {
+        let pids = self.processes.iter().flatten().map(Process::pid).collect();
+        Endpoints { addresses: self.addresses.clone(), pids }
     }
 
     /// The addresses of all nodes but one.
@@ -138,13 +175,14 @@ impl Cluster {
         self.processes[index].as_mut().ok_or_else(|| format!("node-{} does not run", index + 1).into())
     }
 
-    pub(crate) fn metrics(&self, index: usize) -> Result<Metrics, Error> {
-        Metrics::of(self.addresses[index])
+    /// A node's metric, summed over its labels unless `name` includes them; 0 if there is none.
+    pub(crate) fn metric(&self, index: usize, name: &str) -> Result<f64, Error> {
+        Ok(metric(&get(self.addresses[index], "/metrics")?, name).unwrap_or_default())
     }
 
     /// The number of groups that each running node leads, including the group of the cluster state.
     pub(crate) fn leaderships(&self) -> Result<Vec<u64>, Error> {
-        self.running().map(|index| Ok(self.metrics(index)?.value("fastpaca_group_leaders") as u64)).collect()
+        self.running().map(|index| Ok(self.metric(index, "fastpaca_group_leaders")? as u64)).collect()
     }
 
     fn running(&self) -> impl Iterator<Item = usize> {
@@ -196,7 +234,7 @@ impl Cluster {
 
     /// The status of the cluster, from the first node.
     fn status(&self) -> Result<Value, Error> {
-        ask::json(self.addresses[0], "/v1/cluster")
+        get_json(self.addresses[0], "/v1/cluster")
     }
 
     /// Waits until all nodes have the same digests of all groups. There must be no writes meanwhile. Returns
@@ -204,7 +242,7 @@ impl Cluster {
     pub(crate) fn wait_alike(&self) -> Result<Duration, Error> {
         let begin = Instant::now();
         loop {
-            let digests = self.addresses.iter().map(|address| ask::json(*address, DIGESTS_PATH));
+            let digests = self.addresses.iter().map(|address| get_json(*address, DIGESTS_PATH));
             let digests = digests.collect::<Result<Vec<Value>, Error>>()?;
             if digests.windows(2).all(|two| two[0]["groups"] == two[1]["groups"]) {
                 return Ok(begin.elapsed());
@@ -215,19 +253,25 @@ impl Cluster {
             std::thread::sleep(LOOK);
         }
     }
+}
 
-    /// The CPU of each running node without requests, as a share of one core.
-    pub(crate) fn cores_used(&self, length: Duration) -> Result<Vec<f64>, Error> {
-        let used = || self.pids().into_iter().map(cpu_time).collect::<Result<Vec<_>, _>>();
-        let (begin, before) = (Instant::now(), used()?);
-        std::thread::sleep(length);
-        let (after, seconds) = (used()?, begin.elapsed().as_secs_f64());
-        Ok(after
-            .iter()
-            .zip(&before)
-            .map(|(after, before)| (*after - *before).as_secs_f64() / seconds)
-            .collect())
+/// Sends a `GET` on a new connection. A status other than 200 is an error.
+fn get(address: SocketAddr, path: &str) -> Result<String, Error> {
+    match process::get(address, path, RESPONSE_MAX)? {
+        (200, body) => Ok(body),
+        (status, body) => Err(format!("GET {path}: {status} {body}").into()),
     }
+}
+
+fn get_json(address: SocketAddr, path: &str) -> Result<Value, Error> {
+    Ok(serde_json::from_str(&get(address, path)?)?)
+}
+
+/// Finds a metric in the text of `/metrics`. It is summed over its labels, unless `name` includes them.
+pub(crate) fn metric(text: &str, name: &str) -> Option<f64> {
+    let samples =
+        text.lines().filter_map(|line| line.strip_prefix(name)).filter(|rest| rest.starts_with([' ', '{']));
+    samples.filter_map(|rest| rest.rsplit(' ').next()?.parse::<f64>().ok()).reduce(|sum, value| sum + value)
 }
 
 fn node_name(index: usize) -> String {
@@ -253,17 +297,6 @@ pub(crate) fn group_of_number(number: u64) -> usize {
 
 /// For each group, in order: the lowest conversation number that belongs to it.
 pub(crate) fn one_of_each_group() -> Vec<u64> {
-    let mut found = vec![None; usize::from(GROUPS)];
-    let mut missing = found.len();
-    for number in 0.. {
-        let slot = &mut found[group_of_number(number)];
-        if slot.is_none() {
-            *slot = Some(number);
-            missing -= 1;
-        }
-        if missing == 0 {
-            break;
-        }
-    }
-    found.into_iter().flatten().collect()
+    let lowest = |group| (0..).find(|number| group_of_number(*number) == group);
+    (0..usize::from(GROUPS)).filter_map(lowest).collect()
 }

@@ -31,19 +31,19 @@ const WINDOW: &str = "/v1/conversations/{id}/window";
 const STREAM: &str = "/v1/conversations/{id}/stream";
 const JSON: [(header::HeaderName, &str); 1] = [(header::CONTENT_TYPE, "application/json")];
 
-/// Answers every append and every window with the same bytes: `answer_bytes` blanks, or else the answer to an
-/// append.
-pub(crate) fn serve_noop(answer_bytes: Option<usize>) -> Result<(), Error> {
-    let answer = match answer_bytes {
+/// Responds to every append and every window with the same bytes: `response_bytes` spaces, or else the
+/// response to an append.
+pub(crate) fn serve_noop(response_bytes: Option<usize>) -> Result<(), Error> {
+    let response = match response_bytes {
         Some(len) => Bytes::from(vec![b' '; len]),
         None => Bytes::from_static(br#"{"seq":42,"version":42,"token_estimate":128}"#),
     };
-    let reply = {
-        let answer = answer.clone();
-        async move || (JSON, answer.clone())
+    let window = {
+        let response = response.clone();
+        async move || (JSON, response.clone())
     };
-    let created = async move |_body: Bytes| (StatusCode::CREATED, JSON, answer.clone());
-    serve(Router::new().route(EVENTS, post(created)).route(WINDOW, get(reply)))
+    let created = async move |_body: Bytes| (StatusCode::CREATED, JSON, response.clone());
+    serve(Router::new().route(EVENTS, post(created)).route(WINDOW, get(window)))
 }
 
 /// Serves durable appends. The file is in `dir`.
@@ -89,9 +89,9 @@ async fn append(State(floor): State<Floor>, body: Bytes) -> impl IntoResponse {
     };
     floor.file.append(&body).await;
     let seq = floor.last_seq.fetch_add(1, Ordering::Relaxed) + 1;
-    let answer =
+    let response =
         serde_json::to_vec(&Appended { seq, version: seq, token_estimate }).expect("plain numbers are JSON");
-    (StatusCode::CREATED, JSON, answer)
+    (StatusCode::CREATED, JSON, response)
 }
 
 impl Append<'_> {

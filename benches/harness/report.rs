@@ -1,11 +1,11 @@
 //! Prints results as Markdown tables, each row when it is measured. `docs/benchmarks.md` has a selection of
-//! them. Details go to standard error, and so do the limits that were missed, at the end.
+//! them. Details go to standard error, and so do the targets that were missed, at the end.
 
 use crate::run::Measured;
 use std::fmt::Display;
 use std::time::Duration;
 
-/// Prints figures and remembers which of them miss their limit.
+/// Prints values and remembers which of them miss their target.
 #[derive(Default)]
 pub(crate) struct Report {
     /// The table that the last row belongs to.
@@ -17,7 +17,7 @@ pub(crate) struct Report {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Table {
     Measurements,
-    Figures,
+    Values,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -63,8 +63,8 @@ impl Report {
                 );
                 println!("| --- | --- | --- | --- | --- | --- | --- | --- |");
             }
-            Table::Figures => {
-                println!("\n| {:48} | {:>14} | {:10} | |", "", "measured", "bar");
+            Table::Values => {
+                println!("\n| {:48} | {:>14} | {:10} | |", "", "measured", "target");
                 println!("| --- | --- | --- | --- |");
             }
         }
@@ -89,20 +89,27 @@ impl Report {
         );
     }
 
-    /// Prints a single figure.
-    pub(crate) fn figure(&mut self, label: &str, value: impl Display) {
-        self.continue_table(Table::Figures);
+    /// Prints measurements, each compared with the first.
+    pub(crate) fn rows<const N: usize>(&mut self, labels: [&str; N], measured: &[Measured; N]) {
+        for (label, one) in labels.into_iter().zip(measured) {
+            self.row(label, one, 1, &measured[0]);
+        }
+    }
+
+    /// Prints a single value.
+    pub(crate) fn value(&mut self, label: &str, value: impl Display) {
+        self.continue_table(Table::Values);
         println!("| {label:48} | {:>14} | {:10} | |", value.to_string(), "");
     }
 
-    /// Prints a figure that is too detailed for the page.
+    /// Prints a value that is too detailed for the page.
     pub(crate) fn detail(&self, label: &str, value: impl Display) {
         eprintln!("  {label:48} {value}");
     }
 
-    /// Prints a figure with its limit.
-    pub(crate) fn bar(&mut self, what: &str, value: impl Display, limit: impl Display, verdict: Verdict) {
-        self.continue_table(Table::Figures);
+    /// Prints a value with its target.
+    pub(crate) fn target(&mut self, what: &str, value: impl Display, limit: impl Display, verdict: Verdict) {
+        self.continue_table(Table::Values);
         let (value, limit) = (value.to_string(), limit.to_string());
         println!("| {what:48} | {value:>14} | {limit:10} | {} |", verdict.name());
         if verdict != Verdict::Pass {
@@ -112,17 +119,28 @@ impl Report {
 
     /// Prints a ratio that should be at least `least`.
     pub(crate) fn at_least(&mut self, what: &str, ratio: f64, least: f64) {
-        self.bar(what, format!("{ratio:.2}"), format!("≥ {least}"), Verdict::of(ratio >= least));
+        self.target(what, format!("{ratio:.2}"), format!("≥ {least}"), Verdict::of(ratio >= least));
     }
 
     /// Prints a ratio that should be at most `most`.
     pub(crate) fn at_most(&mut self, what: &str, ratio: f64, most: f64) {
-        self.bar(what, format!("{ratio:.2}"), format!("≤ {most}"), Verdict::of(ratio <= most));
+        self.target(what, format!("{ratio:.2}"), format!("≤ {most}"), Verdict::of(ratio <= most));
     }
 
-    /// Names the limits that were missed.
+    /// Prints a value that should be below `limit`.
+    pub(crate) fn below<T: PartialOrd + Copy>(
+        &mut self,
+        what: &str,
+        value: T,
+        limit: T,
+        show: fn(T) -> String,
+    ) {
+        self.target(what, show(value), format!("< {}", show(limit)), Verdict::of(value < limit));
+    }
+
+    /// Names the targets that were missed.
     pub(crate) fn summary(&self) {
-        eprintln!("\nmissed bars: {}", self.missed.len());
+        eprintln!("\nmissed targets: {}", self.missed.len());
         for missed in &self.missed {
             eprintln!("  {missed}");
         }

@@ -1,17 +1,18 @@
-//! Runs the reference servers, and the load generator against a server.
+//! The processes that assist a bench, which are reference servers and load generators, and their results.
 
 use crate::Error;
-use crate::load::{Load, MEASURING, Outcome};
-use crate::process::cpu_time;
+use crate::driver::{Outcome, block_on};
+use crate::load::{Endpoints, Load};
 use clap::ValueEnum;
 use serde::Serialize;
+use serde::de::DeserializeOwned;
+use std::ffi::OsStr;
 use std::io::{BufRead, BufReader, Write};
-use std::net::SocketAddr;
 use std::path::Path;
 use std::process::{Child, ChildStdout, Command, Stdio};
 use std::time::Duration;
 
-/// What this executable is when a bench starts it again, as a process beside the servers.
+/// What this executable does when a bench starts it again, as a process alongside the servers.
 #[derive(Clone, Copy, ValueEnum)]
 pub(crate) enum Role {
     Noop,
@@ -22,46 +23,42 @@ pub(crate) enum Role {
     Clients,
 }
 
-/// A running reference server. Dropping the value ends it.
-pub(crate) struct Reference {
+/// This executable, running in a role. Dropping the value ends it.
+pub(crate) struct Assistant {
     child: Child,
-    pub(crate) address: SocketAddr,
+    output: BufReader<ChildStdout>,
 }
 
-impl Reference {
-    pub(crate) fn noop(answer_bytes: Option<usize>) -> Result<Reference, Error> {
-        let mut command = this_executable(Role::Noop)?;
-        if let Some(bytes) = answer_bytes {
-            command.arg("--answer-bytes").arg(bytes.to_string());
-        }
-        Reference::start(&mut command)
-    }
-
-    /// Starts the floor server. Its file is in `dir`, which should be on the same disk as the real server's
-    /// data.
-    pub(crate) fn floor(dir: &Path) -> Result<Reference, Error> {
-        Reference::start(this_executable(Role::Floor)?.arg("--dir").arg(dir))
-    }
-
-    pub(crate) fn relay() -> Result<Reference, Error> {
-        Reference::start(&mut this_executable(Role::Relay)?)
-    }
-
-    fn start(command: &mut Command) -> Result<Reference, Error> {
-        let mut child = command.stdin(Stdio::null()).stdout(Stdio::piped()).spawn()?;
-        let mut lines = LineReader::of(&mut child)?;
-        // From here on, `drop` ends the process, also after an error.
-        let mut reference = Reference { child, address: ([127, 0, 0, 1], 0).into() };
-        reference.address = lines.next()?.parse()?;
-        Ok(reference)
+impl Assistant {
+    pub(crate) fn start(role: Role, arguments: &[&OsStr]) -> Result<Assistant, Error> {
+        let role = role.to_possible_value().ok_or("the role has no name")?;
+        let mut command = Command::new(std::env::current_exe()?);
+        command.args(["--role", role.get_name()]).args(arguments);
+        let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
+        Ok(Assistant { output: BufReader::new(child.stdout.take().expect("the output is piped")), child })
     }
 
     pub(crate) fn pid(&self) -> u32 {
         self.child.id()
     }
+
+    /// Sends the input that [`assist`] reads.
+    pub(crate) fn send(&mut self, input: &impl Serialize) -> Result<(), Error> {
+        let line = serde_json::to_string(input)? + "\n";
+        Ok(self.child.stdin.as_mut().ok_or("the input is closed")?.write_all(line.as_bytes())?)
+    }
+
+    pub(crate) fn close_input(&mut self) {
+        self.child.stdin = None;
+    }
+
+    /// Reads the next line of the output.
+    pub(crate) fn line(&mut self) -> Result<String, Error> {
+        Ok((&mut self.output).lines().next().ok_or("the process ended early")??)
+    }
 }
 
-impl Drop for Reference {
+impl Drop for Assistant {
     fn drop(&mut self) {
         // The process may have ended already. In either case it has ended after `wait`.
         self.child.kill().ok();
@@ -69,12 +66,45 @@ impl Drop for Reference {
     }
 }
 
-/// The result of a run of the load generator, and the CPU it took.
+/// Runs a load generator in this process: reads its input as one line of JSON, and prints its result as one.
+pub(crate) fn assist<I: DeserializeOwned, O: Serialize>(
+    generate: impl AsyncFnOnce(I) -> Result<O, Error>,
+) -> Result<(), Error> {
+    let input = serde_json::from_str(&std::io::stdin().lines().next().ok_or("there is no input")??)?;
+    println!("{}", serde_json::to_string(&block_on(generate(input))?)?);
+    Ok(())
+}
+
+/// A running reference server.
+pub(crate) struct Reference {
+    pub(crate) at: Endpoints,
+    _process: Assistant,
+}
+
+impl Reference {
+    pub(crate) fn noop(response_bytes: Option<usize>) -> Result<Reference, Error> {
+        let size = response_bytes.map(|bytes| format!("--answer-bytes={bytes}"));
+        Reference::start(Role::Noop, size.as_ref().map(OsStr::new).as_slice())
+    }
+
+    /// Starts the floor server. Its file is in `dir`, which should be on the same disk as the real server's
+    /// data.
+    pub(crate) fn floor(dir: &Path) -> Result<Reference, Error> {
+        Reference::start(Role::Floor, &["--dir".as_ref(), dir.as_ref()])
+    }
+
+    pub(crate) fn start(role: Role, arguments: &[&OsStr]) -> Result<Reference, Error> {
+        let mut process = Assistant::start(role, arguments)?;
+        let at = Endpoints { addresses: vec![process.line()?.parse()?], pids: vec![process.pid()] };
+        Ok(Reference { at, _process: process })
+    }
+}
+
+/// The outcome of a load, and the CPU that it took.
 #[derive(Clone, Debug)]
 pub(crate) struct Measured {
     pub(crate) outcome: Outcome,
-    pub(crate) server_cpu: Duration,
-    /// The CPU time of each server process, in the order of the given ids.
+    /// The CPU time of each server process, in the order of their IDs.
     pub(crate) cpu_of_each: Vec<Duration>,
     pub(crate) load_cpu: Duration,
 }
@@ -85,9 +115,17 @@ impl Measured {
         self.outcome.requests as f64 / self.outcome.seconds
     }
 
+    pub(crate) fn p50_us(&self) -> f64 {
+        self.outcome.p50_us as f64
+    }
+
+    pub(crate) fn p99_us(&self) -> f64 {
+        self.outcome.p99_us as f64
+    }
+
     /// CPU time of all server processes per request, in microseconds.
     pub(crate) fn cpu_us(&self) -> f64 {
-        self.server_cpu.as_secs_f64() * 1e6 / self.outcome.requests as f64
+        (0..self.cpu_of_each.len()).map(|process| self.cpu_us_of(process)).sum()
     }
 
     /// CPU time of one process per request, in microseconds.
@@ -96,109 +134,31 @@ impl Measured {
     }
 }
 
-/// Runs a load against the server with this process id. Any unexpected answer is an error, because figures
-/// with failures would mean nothing.
-pub(crate) fn measure(load: &Load, server_pid: u32) -> Result<Measured, Error> {
-    measure_over(load, &[server_pid])
-}
-
-/// Like [`measure`], for several server processes, and for all that the bench's load generator understands.
-pub(crate) fn measure_over(load: &impl Serialize, server_pids: &[u32]) -> Result<Measured, Error> {
-    measure_as(Role::Load, load, server_pids)
-}
-
-/// Like [`measure_over`], with this executable in another role as the load generator.
-pub(crate) fn measure_as(role: Role, load: &impl Serialize, server_pids: &[u32]) -> Result<Measured, Error> {
-    let cpu_of_each = || server_pids.iter().map(|pid| cpu_time(*pid)).collect::<Result<Vec<_>, _>>();
-    let mut child = this_executable(role)?.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
-    let mut lines = LineReader::of(&mut child)?;
-    let mut input = child.stdin.take().ok_or("the load generator has no input")?;
-    input.write_all(&serde_json::to_vec(load)?)?;
-    drop(input);
-    let run = (|| {
-        let line = lines.next()?;
-        if line != MEASURING {
-            return Err(format!("the load generator said {line:?}").into());
+/// Runs several loads in turns, so that a slow minute of the machine affects all of them. Returns the median
+/// of each by rate.
+pub(crate) fn in_turns<const N: usize>(loads: [Load; N], rounds: usize) -> Result<[Measured; N], Error> {
+    let mut runs = [const { Vec::new() }; N];
+    for _ in 0..rounds {
+        for (load, runs) in loads.iter().zip(&mut runs) {
+            runs.push(load.measure()?);
         }
-        let (servers_before, load_before) = (cpu_of_each()?, cpu_time(child.id())?);
-        let outcome: Outcome = serde_json::from_str(&lines.next()?)?;
-        // The generator may have ended, but /proc has its CPU time until `wait` is called.
-        let (servers_after, load_after) = (cpu_of_each()?, cpu_time(child.id())?);
-        let cpu_of_each: Vec<Duration> =
-            servers_after.iter().zip(&servers_before).map(|(after, before)| *after - *before).collect();
-        Ok::<_, Error>(Measured {
-            outcome,
-            server_cpu: cpu_of_each.iter().sum(),
-            cpu_of_each,
-            load_cpu: load_after - load_before,
-        })
-    })();
-    child.kill().ok();
-    child.wait()?;
-    let measured = run?;
-    match &measured.outcome.first_failure {
-        None => Ok(measured),
-        Some(first) => Err(format!(
-            "{} of {} requests failed, the first with {first}",
-            measured.outcome.failures, measured.outcome.requests
-        )
-        .into()),
     }
+    Ok(runs.map(|runs| median_by(runs, Measured::rate)))
 }
 
-/// Runs several loads in turns and returns the median of each by rate. With turns, a slow minute of the
-/// machine affects all of them.
-pub(crate) fn measure_in_turns(loads: &[(Load, u32)], rounds: usize) -> Result<Vec<Measured>, Error> {
-    let loads: Vec<_> = loads.iter().map(|(load, pid)| (load.clone(), vec![*pid])).collect();
-    measure_over_in_turns(&loads, rounds)
-}
-
-/// Like [`measure_in_turns`], for loads that several processes serve.
-pub(crate) fn measure_over_in_turns(
-    loads: &[(Load, Vec<u32>)],
+/// Measures a pair `rounds` times. Returns the median ratio of the second's value to the first's, and the
+/// pair that has it.
+pub(crate) fn median_pair(
     rounds: usize,
-) -> Result<Vec<Measured>, Error> {
-    let mut runs: Vec<Vec<Measured>> = vec![Vec::new(); loads.len()];
-    for _ in 0..rounds.max(1) {
-        for ((load, server_pids), runs) in loads.iter().zip(&mut runs) {
-            runs.push(measure_over(load, server_pids)?);
-        }
-    }
-    Ok(runs.into_iter().map(median).collect())
+    value: fn(&Measured) -> f64,
+    pair: impl Fn() -> Result<[Measured; 2], Error>,
+) -> Result<(f64, [Measured; 2]), Error> {
+    let pairs = (0..rounds).map(|_| pair().map(|pair| (value(&pair[1]) / value(&pair[0]), pair)));
+    Ok(median_by(pairs.collect::<Result<_, _>>()?, |(ratio, _)| *ratio))
 }
 
-/// The median by rate.
-pub(crate) fn median(runs: Vec<Measured>) -> Measured {
-    median_by(runs, Measured::rate)
-}
-
-/// The median by the figure that `figure` takes from each run.
-pub(crate) fn median_by<T>(mut runs: Vec<T>, figure: impl Fn(&T) -> f64) -> T {
-    runs.sort_by(|one, other| figure(one).total_cmp(&figure(other)));
+/// The run with the median value.
+pub(crate) fn median_by<T>(mut runs: Vec<T>, value: impl Fn(&T) -> f64) -> T {
+    runs.sort_by(|one, other| value(one).total_cmp(&value(other)));
     runs.swap_remove(runs.len() / 2)
-}
-
-/// A command that starts this bench in another role.
-pub(crate) fn this_executable(role: Role) -> Result<Command, Error> {
-    let role = role.to_possible_value().ok_or("the role has no name")?;
-    let mut command = Command::new(std::env::current_exe()?);
-    command.arg("--role").arg(role.get_name());
-    Ok(command)
-}
-
-/// Reads the output of a child process line by line.
-pub(crate) struct LineReader(BufReader<ChildStdout>);
-
-impl LineReader {
-    pub(crate) fn of(child: &mut Child) -> Result<LineReader, Error> {
-        Ok(LineReader(BufReader::new(child.stdout.take().ok_or("the process has no output")?)))
-    }
-
-    pub(crate) fn next(&mut self) -> Result<String, Error> {
-        let mut line = String::new();
-        match self.0.read_line(&mut line)? {
-            0 => Err("the process ended early".into()),
-            _ => Ok(line.trim_end().into()),
-        }
-    }
 }

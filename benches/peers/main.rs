@@ -1,7 +1,7 @@
-//! Durable appends of Fastpaca beside Redis Streams, Postgres, etcd and NATS JetStream, and beside the floor.
+//! Durable appends of Fastpaca, compared with Redis Streams, Postgres, etcd, NATS JetStream and the floor.
 //!
 //! `cargo bench --bench peers` measures all that are installed, on one node and on three; `-- --quick` is a
-//! smoke test. Every server answers when the message is on disk. All share one machine, so compare only
+//! smoke test. Every server responds when the message is on disk. All share one machine, so compare only
 //! ratios within one run.
 //!
 //! `-- turn` measures what applications do: append, read the window, append. `--help` lists its filters.
@@ -23,7 +23,7 @@ use harness::*;
 use std::process::ExitCode;
 
 #[derive(Parser)]
-#[command(about = "Turns, durable appends and streaming replies beside those of other systems")]
+#[command(about = "Turns, durable appends and streaming replies, compared with those of other systems")]
 struct Arguments {
     #[arg(value_enum, default_value = "appends")]
     scenario: Scenario,
@@ -43,10 +43,14 @@ enum Scenario {
 
 fn main() -> ExitCode {
     let Arguments { scenario, common, filters } = Arguments::parse();
-    run_or_assist(&common.start, protocols::run_from_stdin, || match scenario {
-        Scenario::Turn => turn::run(&common, &filters),
-        Scenario::Appends => systems::run(&common),
-        Scenario::Replies => replies::run(&common),
-        Scenario::Retention => replies::retention(&common),
-    })
+    run_or_assist(
+        &common.start,
+        || run::assist(protocols::generate),
+        || match scenario {
+            Scenario::Turn => turn::run(&common, &filters),
+            Scenario::Appends => systems::run(&common),
+            Scenario::Replies => replies::run(&common),
+            Scenario::Retention => replies::retention(&common),
+        },
+    )
 }

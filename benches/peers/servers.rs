@@ -1,15 +1,16 @@
 //! Starts Redis, etcd and NATS: on loopback, with their data in the given directory, and synced to disk
-//! before each answer. Everything else is as by default.
+//! before each response. Everything else is as by default.
 
 use crate::Error;
-use crate::ports::free_port;
-use crate::process::probe;
+use crate::load::Endpoints;
 use rustix::process::{Pid, Signal, kill_process};
 use std::fs::{self, File};
 use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
+use support::ports::free_port;
+use support::process::probe;
 
 /// Longest wait for a server to start.
 const START_MAX: Duration = Duration::from_secs(60);
@@ -47,7 +48,7 @@ impl Servers {
             command.args(["--listen-client-urls", &client, "--advertise-client-urls", &client]);
             command.args(["--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer]);
             command.args(["--initial-cluster", &members.join(",")]);
-            // By default, etcd refuses writes from 2 GB on. 8 GB is the most that its documentation advises.
+            // By default, etcd rejects writes from 2 GB on. 8 GB is the most that its documentation advises.
             command.args(["--quota-backend-bytes", "8589934592"]);
             (address, command)
         };
@@ -104,8 +105,8 @@ impl Servers {
         Ok(servers)
     }
 
-    pub(crate) fn pids(&self) -> Vec<u32> {
-        self.processes.iter().map(Child::id).collect()
+    pub(crate) fn at(&self) -> Endpoints {
+        Endpoints { addresses: self.addresses.clone(), pids: self.processes.iter().map(Child::id).collect() }
     }
 }
 

@@ -1,26 +1,27 @@
 //! Many websockets that follow one conversation, and a client that appends to it at a fixed rate. Measures
 //! how long each message takes to reach each websocket.
 //!
-//! Like the load generator, this is a separate process with one thread. It reads an [`Audience`] as JSON from
-//! standard input, and prints the same as the load generator. Each message has the time at which it was sent.
+//! This is a load generator of its own. It reads a timed [`Load`] of single appends, and opens a websocket
+//! for each of its connections. Each message has the time at which it was sent.
 
 use crate::Error;
-use crate::http::Connection;
-use crate::load::{self, Id, MEASURING, Outcome, Signed};
+use crate::driver::{Extent, Outcome, Run};
+use crate::http::{Connection, connect};
+use crate::load::{Id, Load, announce};
+use crate::run::{Measured, Role};
 use futures_util::StreamExt;
-use hdrhistogram::Histogram;
-use serde::{Deserialize, Serialize};
-use std::cell::RefCell;
-use std::io::Write;
 use std::net::SocketAddr;
-use std::rc::Rc;
 use std::time::Duration;
 use tokio::net::TcpStream;
-use tokio::time::{Instant, interval, timeout};
+use tokio::time::timeout;
 use tokio_tungstenite::tungstenite::client::IntoClientRequest;
 use tokio_tungstenite::tungstenite::protocol::WebSocketConfig;
 use tokio_tungstenite::{WebSocketStream, client_async_with_config};
 
+pub(crate) const READERS: usize = 500;
+pub(crate) const MESSAGES_PER_SECOND: u32 = 100;
+/// With such a text, a message has 600 bytes.
+const TEXT_BYTES: usize = 549;
 /// Longest wait for the last message.
 const ARRIVE_MAX: Duration = Duration::from_secs(30);
 /// tungstenite fills its free read buffer with zeros each time it looks for a message.
@@ -29,123 +30,54 @@ const READ_BUFFER_BYTES: usize = 4 << 10;
 const SENT: &str = "sent at ";
 const DIGITS: usize = 12;
 
-#[derive(Clone, Copy, Serialize, Deserialize)]
-pub(crate) struct Audience {
-    pub(crate) address: SocketAddr,
-    pub(crate) readers: usize,
-    pub(crate) messages_per_second: u32,
-    /// Messages that are sent before the measurement.
-    pub(crate) warmup: u64,
-    pub(crate) messages: u64,
-    /// Length of a message's text.
-    pub(crate) text_bytes: usize,
+type Socket = WebSocketStream<TcpStream>;
+
+pub(crate) fn measure(load: &Load) -> Result<Measured, Error> {
+    load.measure_as(Role::Clients, load)
 }
 
-/// The time that messages took, in microseconds. All readers run on one thread.
-type Latencies = Rc<RefCell<Histogram<u64>>>;
-
-pub(crate) fn run_from_stdin() -> Result<(), Error> {
-    let signed: Signed<Audience> = serde_json::from_reader(std::io::stdin().lock())?;
-    load::print_outcome(run(signed))
-}
-
-async fn run(signed: Signed<Audience>) -> Result<Outcome, Error> {
-    let audience = signed.work;
-    let latencies: Latencies = Rc::new(RefCell::new(Histogram::new(3)?));
-    let began = Instant::now();
-    let mut readers = Vec::new();
-    for number in 0..audience.readers {
-        let socket = follow(audience.address, signed.reader(number)).await?;
-        readers.push(tokio::task::spawn_local(read(socket, audience, began, Rc::clone(&latencies))));
+pub(crate) async fn generate(load: Load) -> Result<Outcome, Error> {
+    let Extent::Time { warmup, measure } = load.extent else { return Err("the load is not timed".into()) };
+    let (address, mut sockets) = (load.at.addresses[0], Vec::new());
+    for number in 0..load.connections {
+        sockets.push(follow(address, load.keys.reader(number)).await?);
     }
-    let seconds = write(&signed, began).await?;
-    for reader in readers {
-        timeout(ARRIVE_MAX, reader).await???;
-    }
-    let latencies = latencies.borrow();
-    Ok(Outcome {
-        requests: latencies.len(),
-        seconds,
-        p50_us: latencies.value_at_quantile(0.50),
-        p99_us: latencies.value_at_quantile(0.99),
-        max_us: latencies.max(),
-        ..Outcome::default()
-    })
+    let every = Duration::from_secs(1) / MESSAGES_PER_SECOND;
+    let messages = (warmup + measure).div_duration_f64(every) as u32;
+    let mut writers = [(Connection::open(address).await?, 0..messages)];
+    let run = Run::start(warmup);
+    // If the last response came late, the message has waited for it since it was due.
+    let next = |(_, numbers): &mut (Connection, std::ops::Range<u32>)| {
+        let due = every * numbers.next()?;
+        Some((due, (run.now() > due).then_some(due)))
+    };
+    let append = async |(connection, _): &mut (Connection, _), waiting_since: Option<Duration>| {
+        let time = format!("{SENT}{:0DIGITS$}", waiting_since.unwrap_or_else(|| run.now()).as_micros());
+        let part = format!(r#"{{"type":"text","text":"{time:.<TEXT_BYTES$}"}}"#);
+        let body = format!(r#"{{"event":{{"role":"user","parts":[{part}],"token_count":120}}}}"#);
+        let line = format_args!("POST /v1/conversations/{}/events", Id(0));
+        connection.call(line, load.keys.writer(), body.as_bytes()).await?;
+        Ok(())
+    };
+    let read = async |socket: &mut Socket| {
+        let frame = socket.next().await.ok_or("a stream ended early")??;
+        // Frames without a time say how full the window is.
+        let stamp = frame.to_text()?.split_once(SENT).and_then(|(_, after)| after.get(..DIGITS));
+        Ok(stamp.and_then(|digits| digits.parse::<u64>().ok()))
+    };
+    let writing = async { run.paced(&mut writers, next, append).await.map(|()| run.now()) };
+    let reading =
+        async { timeout(warmup + measure + ARRIVE_MAX, run.receive(&mut sockets, messages, read)).await? };
+    let ((), end, ()) = tokio::try_join!(announce(warmup), writing, reading)?;
+    Ok(run.outcome(end))
 }
 
-/// Opens a websocket that gets all messages from now on.
-async fn follow(address: SocketAddr, bearer: Option<&String>) -> Result<WebSocketStream<TcpStream>, Error> {
-    let stream = TcpStream::connect(address).await?;
-    stream.set_nodelay(true)?;
+/// Opens a websocket that gets all messages from now on. `key` is a header line, or empty.
+async fn follow(address: SocketAddr, key: &str) -> Result<Socket, Error> {
     let mut request = format!("ws://{address}/v1/conversations/{}/stream", Id(0)).into_client_request()?;
-    if let Some(bearer) = bearer {
-        request.headers_mut().insert("authorization", format!("Bearer {bearer}").parse()?);
+    if let Some((_, bearer)) = key.split_once(':') {
+        request.headers_mut().insert("authorization", bearer.trim().parse()?);
     }
     let config = WebSocketConfig::default().read_buffer_size(READ_BUFFER_BYTES);
-    Ok(client_async_with_config(request, stream, Some(config)).await?.0)
-}
-
-/// Reads until all messages have arrived.
-async fn read(
-    mut socket: WebSocketStream<TcpStream>,
-    audience: Audience,
-    began: Instant,
-    latencies: Latencies,
-) -> Result<(), Error> {
-    let mut arrived = 0;
-    while arrived < audience.warmup + audience.messages {
-        let frame = socket.next().await.ok_or("a stream ended early")??;
-        // Other frames say how full the window is.
-        let Some(sent_us) = sent_us(frame.to_text()?) else { continue };
-        if arrived >= audience.warmup {
-            let now_us = began.elapsed().as_micros() as u64;
-            latencies.borrow_mut().record(now_us.saturating_sub(sent_us))?;
-        }
-        arrived += 1;
-    }
-    Ok(())
-}
-
-fn sent_us(frame: &str) -> Option<u64> {
-    let (_, after) = frame.split_once(SENT)?;
-    after.get(..DIGITS)?.parse().ok()
-}
-
-/// Appends the messages. Returns the seconds that this took after the warm-up.
-async fn write(signed: &Signed<Audience>, began: Instant) -> Result<f64, Error> {
-    let audience = &signed.work;
-    let mut connection = Connection::open(audience.address).await?;
-    let mut times = interval(Duration::from_secs(1) / audience.messages_per_second);
-    let (mut answered, mut measuring) = (began, began);
-    for number in 0..audience.warmup + audience.messages {
-        let due = times.tick().await;
-        if number == audience.warmup {
-            println!("{MEASURING}");
-            std::io::stdout().flush()?;
-            measuring = Instant::now();
-        }
-        // If the last answer came late, the message has waited for it.
-        let sent = if answered > due { due } else { Instant::now() };
-        let mut request = append((sent - began).as_micros(), audience.text_bytes).into_bytes();
-        signed.sign(0, &mut request);
-        let (status, body) = connection.exchange(&request).await?;
-        if status != 201 {
-            return Err(format!("{status} {}", String::from_utf8_lossy(body)).into());
-        }
-        answered = Instant::now();
-    }
-    Ok(measuring.elapsed().as_secs_f64())
-}
-
-/// A request that appends a message with this time.
-fn append(sent_us: u128, text_bytes: usize) -> String {
-    let time = format!("{SENT}{sent_us:0DIGITS$}");
-    let body = format!(
-        r#"{{"event":{{"role":"user","parts":[{{"type":"text","text":"{time:.<text_bytes$}"}}],"token_count":120}}}}"#
-    );
-    format!(
-        "POST /v1/conversations/{}/events HTTP/1.1\r\nhost: bench\r\ncontent-type: application/json\r\ncontent-length: {}\r\n\r\n{body}",
-        Id(0),
-        body.len()
-    )
+    Ok(client_async_with_config(request, connect(address).await?, Some(config)).await?.0)
 }

@@ -3,7 +3,7 @@
 
 When the file given by --stop appears, it reads every log at every node and compares it with the acknowledgements.
 
-The exit code is 0 if every acknowledged message is in its log once, with the seq of its answer, if no message is there
+The exit code is 0 if every acknowledged message is in its log once, at its acknowledged seq, if no message is there
 twice, if the seqs have no gap, and if all nodes return the same. Uses only the standard library.
 """
 
@@ -20,7 +20,7 @@ from collections.abc import Callable, Iterator
 from typing import Any
 from urllib.parse import urlsplit
 
-ANSWER_SECONDS_MAX = 15
+RESPONSE_SECONDS_MAX = 15
 RETRY_SECONDS = 0.05
 
 Json = dict[str, Any]
@@ -34,15 +34,15 @@ class Nodes:
         self.connection: http.client.HTTPConnection | None = None
 
     def ask(self, method: str, path: str, body: Json | None = None) -> tuple[int, bytes]:
-        """Return the status and the body. Raise OSError or HTTPException if no complete answer arrived."""
+        """Return the status and the body. Raise OSError or HTTPException if no complete response arrived."""
         if self.connection is None:
             address = urlsplit(self.urls[self.at % len(self.urls)]).netloc
-            self.connection = http.client.HTTPConnection(address, timeout=ANSWER_SECONDS_MAX)
+            self.connection = http.client.HTTPConnection(address, timeout=RESPONSE_SECONDS_MAX)
         try:
             data = None if body is None else json.dumps(body)
             self.connection.request(method, path, data, {"content-type": "application/json"})
-            answer = self.connection.getresponse()
-            return answer.status, answer.read()
+            response = self.connection.getresponse()
+            return response.status, response.read()
         except (OSError, http.client.HTTPException):
             self.turn()
             raise
@@ -60,15 +60,15 @@ class Nodes:
         accepted: tuple[int, ...],
         on_retry: Callable[[str], None] = lambda why: None,
     ) -> Any:
-        """Repeat a request, which must be safe to repeat, until the answer has an accepted status."""
+        """Repeat a request, which must be safe to repeat, until the response has an accepted status."""
         while True:
             try:
-                status, answer = self.ask(method, path, body)
+                status, response = self.ask(method, path, body)
                 if status in accepted:
-                    return json.loads(answer)
+                    return json.loads(response)
                 on_retry(str(status))
                 if status < 500 and status != 429:
-                    sys.exit(f"{method} {path}: {status} {answer[:300].decode(errors='replace')}")
+                    sys.exit(f"{method} {path}: {status} {response[:300].decode(errors='replace')}")
                 self.turn()
             except (OSError, http.client.HTTPException) as error:
                 on_retry(type(error).__name__)
@@ -112,8 +112,8 @@ def work(number: int, urls: list[str], conversations: list[str], ledger: Ledger,
         event = {"role": "user", "content": f"message {name}", "metadata": {"key": name}}
         body = {"event": event, "idempotency_key": name}
         path = f"/v1/conversations/{conversation}/events"
-        answer = nodes.insist("POST", path, body, (200, 201), ledger.retry)
-        ledger.acknowledge(conversation, name, answer["seq"])
+        response = nodes.insist("POST", path, body, (200, 201), ledger.retry)
+        ledger.acknowledge(conversation, name, response["seq"])
 
 
 def read_log(url: str, conversation: str) -> list[Json]:
@@ -140,7 +140,7 @@ def faults_of(conversation: str, events: list[Json], acknowledged: dict[str, int
         yield f"{conversation}: {len(lost)} acknowledged messages are lost, such as {lost[0]}"
     moved = [key for key, seq in acknowledged.items() if key in seqs and seqs[key] != seq]
     if moved:
-        yield f"{conversation}: {len(moved)} are not where the answer said, such as {moved[0]}"
+        yield f"{conversation}: {len(moved)} are not where the response said, such as {moved[0]}"
 
 
 def judge(urls: list[str], conversations: list[str], ledger: Ledger) -> tuple[list[str], int]:
@@ -162,7 +162,7 @@ def main() -> None:
     parser.add_argument("--conversations", type=int, default=40)
     parser.add_argument("--stop", required=True, metavar="FILE", help="its appearance ends the load")
     parser.add_argument(
-        "--report", required=True, metavar="DIR", help="a file there named NAME.ask is answered by NAME.json"
+        "--report", required=True, metavar="DIR", help="a file there named NAME.ask gets its report in NAME.json"
     )
     args = parser.parse_args()
 
@@ -179,10 +179,10 @@ def main() -> None:
     while any(worker.is_alive() for worker in workers):
         for name in os.listdir(args.report):
             if name.endswith(".ask"):
-                answer = os.path.join(args.report, name[: -len(".ask")] + ".json")
-                with open(answer + ".new", "w") as file:
+                report_path = os.path.join(args.report, name[: -len(".ask")] + ".json")
+                with open(report_path + ".new", "w") as file:
                     json.dump(ledger.take(), file)
-                os.rename(answer + ".new", answer)
+                os.rename(report_path + ".new", report_path)
                 os.unlink(os.path.join(args.report, name))
         time.sleep(0.05)
     faults, messages = judge(args.node, conversations, ledger)

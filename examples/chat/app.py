@@ -71,7 +71,7 @@ def open_chat(user: User, name: str) -> AsyncConversation:
 Chat = Annotated[AsyncConversation, Depends(open_chat)]
 
 
-async def answer(chat: AsyncConversation) -> None:
+async def begin_reply(chat: AsyncConversation) -> None:
     """Returns once the reply has begun. The package writes it in the background."""
 
     async def call_model() -> Any:
@@ -103,13 +103,13 @@ async def send(
         metadata={"title": title} if title else None,
         if_replying="stop",
     )
-    await answer(chat)
+    await begin_reply(chat)
 
 
 @app.post("/chats/{name}/regenerate", status_code=204)
 async def regenerate(chat: Chat, question: Annotated[int, Body(embed=True, ge=1)]) -> None:
     await chat.rewind(question, if_replying="stop")
-    await answer(chat)
+    await begin_reply(chat)
 
 
 @app.post("/chats/{name}/ratings", status_code=204)
@@ -123,8 +123,8 @@ async def erase(chat: Chat) -> None:
 
 
 @app.exception_handler(Refused)
-async def pass_on(_: Request, refused: Refused) -> Response:
-    return JSONResponse(refused.body, refused.status)
+async def pass_on(_: Request, rejection: Refused) -> Response:
+    return JSONResponse(rejection.body, rejection.status)
 
 
 app.mount("/fastpaca", StaticFiles(directory=HERE / "../../clients/typescript/dist"))

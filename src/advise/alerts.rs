@@ -13,7 +13,7 @@ const CLUSTERS_MIXED: &str = "clusters_mixed";
 const LEADERS_MAX: u64 = 300;
 
 /// A rule file: an alert for each level of each threshold that Prometheus sees, one for a node that is not
-/// scraped, and one for clusters that Prometheus cannot tell apart, whose figures would hide each other's.
+/// scraped, and one for clusters that Prometheus cannot tell apart, whose values would hide each other's.
 ///
 /// `job` is what Prometheus calls the nodes; alerts are confined to it where their expression names metrics
 /// that any process has. `runbooks` is where the page with what to do lies; it has a heading for each id.

@@ -1,27 +1,23 @@
 //! How many users a machine carries, and what stops them.
 
+use super::cost::Need;
 use super::disk::DISK_SHARE_MAX;
-use super::figures::Figures;
+use super::factors::Factors;
 use super::rule::Rule;
 use super::tiers::{CPU_SHARE_MAX, Demand, MEMORY_SHARE_MAX};
+use super::units::{GB, GIB};
 use super::workload::Workload;
 
 pub const CAPACITY: Rule = Rule {
     id: "topology.capacity",
     title: "users that a machine carries",
-    formula: "the most users whose load leaves CPU (one node lost) below 70 %, memory and disk below 80 % of the machine, with room on the disk for reclaiming",
+    words: Some(
+        "the most users whose load leaves CPU (one node lost) below 70 %, memory and disk below 80 % of the machine, with room on the disk for reclaiming",
+    ),
     inputs: "the machine, cpu.*, memory.*, disk.reclaiming, --retention-days",
     source: "the levels `soon` of the thresholds: with more users `advise check` would say to act",
     departs: "users are those of `--users`, active and not, and their messages those of --retention-days",
 };
-
-/// What a node runs on.
-#[derive(Debug, Clone, Copy, PartialEq)]
-pub struct Machine {
-    pub vcpu: f64,
-    pub memory_bytes: f64,
-    pub disk_bytes: f64,
-}
 
 /// The most users, and the limit that the next ones would cross.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -37,25 +33,25 @@ pub const DISK: &str = "disk";
 /// No plan is for more.
 const USERS_MAX: f64 = 1e10;
 
-impl Machine {
-    /// The first limit that this load crosses.
+impl Need {
+    /// The first limit that this load crosses on a machine of this size.
     pub fn crossed_by(&self, demand: &Demand) -> Option<&'static str> {
         let needs = &demand.needs;
         let limits = [
-            (DISK, demand.disk.to_have_bytes(DISK_SHARE_MAX), self.disk_bytes),
-            (CPU, needs.cores_one_lost / CPU_SHARE_MAX, self.vcpu),
-            (MEMORY, needs.memory_bytes / MEMORY_SHARE_MAX, self.memory_bytes),
+            (DISK, demand.disk.to_have_bytes(DISK_SHARE_MAX), self.disk_gb as f64 * GB as f64),
+            (CPU, needs.cores_one_lost / CPU_SHARE_MAX, self.vcpu as f64),
+            (MEMORY, needs.memory_bytes / MEMORY_SHARE_MAX, self.memory_gib as f64 * GIB as f64),
         ];
         limits.into_iter().find(|(_, needed, there)| needed > there).map(|(limit, ..)| limit)
     }
 
     /// Found by halving, since more users never ask for less.
-    pub fn capacity(&self, workload: &Workload, figures: &Figures, nodes: u64) -> Capacity {
+    pub fn capacity(&self, workload: &Workload, factors: &Factors, nodes: u64) -> Capacity {
         /// Enough to tell one user in [`USERS_MAX`].
         const HALVINGS: u32 = 40;
         let crossed = |users: f64| {
             let workload = Workload { users: users.max(1.0) as u64, ..workload.clone() };
-            self.crossed_by(&Demand::of(&workload, figures, nodes))
+            self.crossed_by(&Demand::of(&workload, factors, nodes))
         };
         let (mut low, mut high, mut limited_by) = (0.0, USERS_MAX, CPU);
         for _ in 0..HALVINGS {

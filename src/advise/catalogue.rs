@@ -62,20 +62,20 @@ impl Catalogue {
 
     /// From the text of a file.
     pub fn parse(file: &str, text: &str) -> Result<Catalogue, BadInput> {
-        let refuse = |why: String| BadInput::File { file: file.to_owned(), why };
-        let catalogue: Catalogue = toml::from_str(text).map_err(|error| refuse(toml_fault(text, &error)))?;
+        let reject = |why: String| BadInput::File { file: file.to_owned(), why };
+        let catalogue: Catalogue = toml::from_str(text).map_err(|error| reject(toml_fault(text, &error)))?;
         if catalogue.version != VERSION {
-            return Err(refuse(format!("version {}: expected {VERSION}", catalogue.version)));
+            return Err(reject(format!("version {}: expected {VERSION}", catalogue.version)));
         }
         for provider in &catalogue.providers {
             let of_disks = [provider.disk_gb_month, provider.database_disk_gb_month];
             if of_disks.into_iter().flatten().any(|price| !(price >= 0.0 && price.is_finite())) {
-                return Err(refuse(format!("{}: the price of a GB is no amount", provider.name)));
+                return Err(reject(format!("{}: the price of a GB is no amount", provider.name)));
             }
             for plan in provider.plans.iter().chain(&provider.databases()) {
                 let fits = plan.vcpu > 0 && plan.memory_gib > 0 && plan.price_low >= 0.0;
                 if !fits || plan.price_high < plan.price_low || !plan.price_high.is_finite() {
-                    return Err(refuse(format!(
+                    return Err(reject(format!(
                         "{}, {}: sizes above 0 and prices from low to high",
                         provider.name, plan.name
                     )));
@@ -183,12 +183,12 @@ mod tests {
         let unknown_disk = OWN.replace("disk_gb_month = 0.1\n", "").replace("disk_gb = 10\n", "");
         assert_eq!(cost(&unknown_disk, None).without, ["30 GB of disk a node"]);
         let catalogue = Catalogue::parse("c.toml", OWN).unwrap();
-        let refusal = catalogue.only(Some("X")).unwrap().only(Some("y")).unwrap_err().to_string();
-        assert!(refusal.contains("--provider y: expected one of x"), "{refusal}");
+        let rejection = catalogue.only(Some("X")).unwrap().only(Some("y")).unwrap_err().to_string();
+        assert!(rejection.contains("--provider y: expected one of x"), "{rejection}");
     }
 
     #[test]
-    fn what_is_no_catalogue_is_refused() {
+    fn what_is_no_catalogue_is_rejected() {
         for bad in [
             "version = 2\nprovider = []",
             "version = 1",

@@ -6,10 +6,12 @@ use super::rule::Rule;
 pub(super) const BACKUP: Rule = Rule {
     id: "backup",
     title: "what to keep in case all nodes are lost",
-    formula: "without an archive, `fastpaca backup` on a schedule, kept elsewhere, and one of them restored for a try; with one, the backups of its database",
+    words: Some(
+        "without an archive, `fastpaca backup` on a schedule, kept elsewhere, and one of them restored for a try; with one, the backups of its database",
+    ),
     inputs: "--postgres",
     source: "three nodes survive the loss of one, not a mistake or a fire that takes all of them (docs/backup.md, docs/archive.md)",
-    departs: "a snapshot of one node's volume is no backup of a cluster: it has forgotten votes and entries that its node promised to others since, so that it is refused, and where \
+    departs: "a snapshot of one node's volume is no backup of a cluster: it has forgotten votes and entries that its node promised to others since, so that it is rejected, and where \
               it is too young to be told apart it may lose acknowledged writes (docs/cluster.md). What can be gone back to are copies of all nodes' volumes, made while all were \
               stopped, and of a node that is alone one atomic snapshot (docs/backup.md).",
 };
@@ -17,10 +19,12 @@ pub(super) const BACKUP: Rule = Rule {
 pub(super) const COMPLIANCE: Rule = Rule {
     id: "compliance",
     title: "what auditors and people whose data it is ask for",
-    formula: "`fastpaca export ID...` for one person's conversations, `fastpaca export --all` on a schedule where records must be kept apart; what nodes write to standard error \
+    words: Some(
+        "`fastpaca export ID...` for one person's conversations, `fastpaca export --all` on a schedule where records must be kept apart; what nodes write to standard error \
               forwarded to where those who run them cannot change it; `fastpaca erase` for what a person wants erased",
+    ),
     inputs: "the rules that you are under",
-    source: "an export is whole conversations as lines of JSON, which any tool reads and `fastpaca import` takes back. A node logs one JSON object a line and keeps no log of its own",
+    source: "an export is whole conversations as lines of JSON, which any tool reads and `fastpaca import` loads again. A node logs one JSON object a line and keeps no log of its own",
     departs: "deleting a conversation only ends writing. Erasing removes it from all nodes and the archive within FASTPACA_ERASE_WITHIN_MS (a day), but not from backups and \
               exports. What that writes: disk.erasing.",
 };

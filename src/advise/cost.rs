@@ -3,6 +3,7 @@
 use serde::Serialize;
 
 use super::catalogue::{MachinePlan, Provider};
+use super::formula::formula;
 use super::rule::Rule;
 
 /// What a machine must have.
@@ -14,7 +15,7 @@ pub struct Need {
 }
 
 /// A price a month, from low to high, what it is made of, and what is not in it.
-#[derive(Debug, Clone, PartialEq, Serialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize)]
 pub struct Cost {
     pub provider: String,
     pub currency: String,
@@ -41,8 +42,7 @@ pub struct Cost {
 pub const COST: Rule = Rule {
     id: "topology.cost",
     title: "what a topology costs a month",
-    formula: "cost.low = nodes × (cost.machine_low + cost.volume_gb × cost.volume_gb_month) + cost.database_low; \
-              cost.high = nodes × (cost.machine_high + cost.volume_gb × cost.volume_gb_month) + cost.database_high",
+    words: None,
     inputs: "tier.recommended, postgres.database, --provider, --catalog",
     source: "of each provider the cheapest machine with the vCPU, memory and disk of the recommended tier. Where its own disk is too small, it gets a volume for all of the data. \
              A database is a managed one, or one more machine where the provider sells none",
@@ -129,11 +129,9 @@ impl Provider {
                 None => without.push("the database".to_owned()),
             }
         }
-        Some(Cost {
+        let parts = Cost {
             provider: self.name.clone(),
             currency: self.currency.clone(),
-            low: node.low() * nodes as f64 + database_low,
-            high: node.high() * nodes as f64 + database_high,
             machine: node.plan.name.clone(),
             of,
             without,
@@ -144,7 +142,9 @@ impl Provider {
             volume_gb_month: node.volume_gb_month,
             database_low,
             database_high,
-        })
+            ..Cost::default()
+        };
+        Some(parts.summed(nodes))
     }
 }
 
@@ -155,6 +155,18 @@ pub fn preferred(costs: &[Cost]) -> Option<&Cost> {
 }
 
 impl Cost {
+    /// Sets `low` and `high` from the prices of the parts.
+    pub(super) fn summed(self, nodes: u64) -> Cost {
+        let (mut cost, nodes) = (self, nodes as f64);
+        formula! { COST:
+            cost.low = nodes * (cost.machine_low + cost.volume_gb as f64 * cost.volume_gb_month)
+                + cost.database_low;
+            cost.high = nodes * (cost.machine_high + cost.volume_gb as f64 * cost.volume_gb_month)
+                + cost.database_high;
+        }
+        cost
+    }
+
     /// `EUR 13.50`, `USD 150 to 200`.
     pub fn amount(&self) -> String {
         self.amount_of(1)

@@ -2,15 +2,12 @@
 
 use serde::Serialize;
 
-use super::figures::Figures;
-use super::load::{Load, nodes_left};
+use super::factors::Factors;
+use super::formula::formula;
+use super::load::Load;
 use super::rule::Rule;
+use super::settings::window_bytes;
 use super::workload::Workload;
-
-/// A model's 50 chunks a second, in a leader's shortest and longest interval.
-const CHUNKS_PER_BATCH: (f64, f64) = (2.0, 12.0);
-/// In between, a leader stretches the interval so that a node stores this many batches a second.
-const BATCHES_PER_SECOND: f64 = 500.0;
 
 /// Cores of one node, by what they are used for.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize)]
@@ -25,22 +22,17 @@ pub struct Cpu {
 pub const APPEND: Rule = Rule {
     id: "cpu.append",
     title: "CPU of appends",
-    formula: "rate = appends_per_second_peak / max(nodes - 1, 1); \
-              factor = if(nodes > 1, cluster_append_factor, 1); \
-              wake = append_wake_us / (1 + rate × append_wake_seconds); \
-              cold = append_cold_us / (1 + rate × append_cold_seconds); \
-              us = append_busy_us + wake + cold + append_us_per_kib × message_bytes / 1024; \
-              cpu_peak_one_lost.append_cores = rate × us × factor / 1000000",
+    words: None,
     inputs: "load.appends, --message-bytes, nodes, figures",
     source: "what arrives while a batch is written shares its fsync and its wake-ups, so a request costs less on a busy node: `cargo bench --bench advise -- points`. \
-              In a cluster three nodes do the work: `make bench-cluster` measures the CPU of all of them beside that of one alone",
+              In a cluster three nodes do the work: `make bench-cluster` measures the CPU of all of them, and that of one alone",
     departs: "the factor depends on the machine. It was up to 5.3 on others.",
 };
 
 pub const TOKENS: Rule = Rule {
     id: "cpu.tokens",
     title: "CPU of counting tokens",
-    formula: "cpu_peak_one_lost.token_cores = appends_per_second_peak × tokens_per_message / tokens_per_core_second / max(nodes - 1, 1)",
+    words: None,
     inputs: "load.appends, --tokens-per-message, figures",
     source: "the same appends with and without counts of their own: `cargo bench --bench advise -- points`",
     departs: "",
@@ -49,30 +41,17 @@ pub const TOKENS: Rule = Rule {
 pub const WINDOWS: Rule = Rule {
     id: "cpu.windows",
     title: "CPU of windows",
-    formula: "rate = appends_per_second_peak / max(nodes - 1, 1); \
-              reads = windows_per_second_peak / max(nodes - 1, 1); \
-              first = min(reads, rate); \
-              confirm = if(nodes > 1, cluster_read_us, 0); \
-              kib = (min(window_messages, messages_per_conversation) × (message_bytes + 90) + 200) / 1024; \
-              first_us = window_us + window_cold_us / (1 + rate × window_cold_seconds) + window_us_per_kib × kib + confirm; \
-              again = (reads - first) × (window_repeat_us + confirm); \
-              cpu_peak_one_lost.window_cores = (first × first_us + again) / 1000000",
+    words: None,
     inputs: "load.windows, --window-messages, --message-bytes, figures",
-    source: "the first read of a version makes the answer, later ones find it: `cargo bench --bench advise -- points`. \
-              In a cluster a majority confirms each read: docs/benchmarks.md, brought to the machine of the figures",
+    source: "the first read of a version builds the response, later ones find it: `cargo bench --bench advise -- points`. \
+              In a cluster a majority confirms each read: docs/benchmarks.md, brought to the reference machine",
     departs: "",
 };
 
 pub const STREAMS: Rule = Rule {
     id: "cpu.streams",
     title: "CPU of streams and of streaming replies",
-    formula: "frames = stream_frames_per_second_peak / max(nodes - 1, 1); \
-              chunks = appends_per_second_peak × chunks_per_message / max(nodes - 1, 1); \
-              batches = min(chunks / 2, max(500 / min(nodes, 3), chunks / 12)); \
-              wake = append_wake_us / (1 + batches × append_wake_seconds); \
-              cold = append_cold_us / (1 + batches × append_cold_seconds); \
-              batch_us = (append_busy_us + wake + cold) × if(nodes > 1, cluster_append_factor, 1); \
-              cpu_peak_one_lost.stream_cores = ((frames + batches) × frame_us + batches × batch_us) / 1000000",
+    words: None,
     inputs: "load.streams, --chunks-per-message, nodes, figures",
     source: "the same appends with a stream on half of their conversations: `cargo bench --bench advise -- points`. \
               A reply of 50 chunks a second is written in batches of 2, or of up to 12 under load, each counted as a small append and a frame to one reader. \
@@ -83,7 +62,7 @@ pub const STREAMS: Rule = Rule {
 pub const IDLE: Rule = Rule {
     id: "cpu.idle",
     title: "CPU of a node with nothing to do",
-    formula: "cpu_peak_one_lost.idle_cores = if(nodes > 1, cluster_idle_cores, idle_cores)",
+    words: None,
     inputs: "nodes, figures",
     source: "docs/benchmarks.md: `make bench` for one node, `make bench-cluster` for three",
     departs: "",
@@ -98,37 +77,73 @@ pub enum At {
     PeakOneLost,
 }
 
+/// The CPU time of an append at `rate` appends a second.
+pub(super) fn append_us(factors: &Factors, rate: f64, message_bytes: f64) -> f64 {
+    formula! { APPEND:
+        wake = factors.append_wake_us / (1.0 + rate * factors.append_wake_seconds);
+        cold = factors.append_cold_us / (1.0 + rate * factors.append_cold_seconds);
+        us = factors.append_busy_us + wake + cold + factors.append_us_per_kib * message_bytes / 1024.0;
+    }
+    us
+}
+
 impl Cpu {
-    /// Of one of `nodes`.
-    pub fn of(workload: &Workload, load: &Load, figures: &Figures, nodes: u64, at: At) -> Cpu {
-        let (appends, windows) = match at {
+    /// The cores of one of `nodes`. The formulas are named for [`At::PeakOneLost`], which `explain` prints.
+    #[expect(unused_variables, reason = "`frames` and `chunks` are for readers of `explain`")]
+    pub fn of(workload: &Workload, load: &Load, factors: &Factors, nodes: u64, at: At) -> Cpu {
+        let (appends_per_second_peak, windows_per_second_peak) = match at {
             At::Mean => (load.appends_per_second_mean, load.windows_per_second_mean),
             At::Peak | At::PeakOneLost => (load.appends_per_second_peak, load.windows_per_second_peak),
         };
-        let serving = if at == At::PeakOneLost { nodes_left(nodes) } else { nodes as f64 };
-        let (factor, confirm_us) =
-            if nodes > 1 { (figures.cluster_append_factor, figures.cluster_read_us) } else { (1.0, 0.0) };
-        let kib = workload.message_bytes as f64 / 1_024.0;
-        let append_us = figures.append_us(appends / serving, kib) * factor;
-        let window_kib = super::settings::window_bytes(workload) / 1_024.0;
-        let first = windows.min(appends);
-        let first_us = figures.window_us(appends / serving, window_kib) + confirm_us;
-        let repeat_us = figures.window_repeat_us + confirm_us;
-        let cores = |per_second: f64, us: f64| per_second / serving * us / 1e6;
-        let frames = load.stream_frames_per_second_peak * appends / load.appends_per_second_peak;
-        let (chunks, (fewest, most)) = (appends * workload.chunks_per_message, CHUNKS_PER_BATCH);
-        let paced = BATCHES_PER_SECOND * serving / nodes.min(3) as f64;
-        let batches = paced.clamp(chunks / most, chunks / fewest);
-        let batch_us = figures.append_us(batches / serving, 0.0) * factor;
-        Cpu {
-            idle_cores: if nodes > 1 { figures.cluster_idle_cores } else { figures.idle_cores },
-            append_cores: cores(appends, append_us),
-            token_cores: appends * workload.tokens_per_message as f64
-                / figures.tokens_per_core_second
-                / serving,
-            window_cores: cores(first, first_us) + cores(windows - first, repeat_us),
-            stream_cores: cores(frames + batches, figures.frame_us) + cores(batches, batch_us),
+        let stream_frames_per_second_peak =
+            load.stream_frames_per_second_peak * appends_per_second_peak / load.appends_per_second_peak;
+        let (nodes, lost) = (nodes as f64, if at == At::PeakOneLost { 1.0 } else { 0.0 });
+        formula! { IDLE:
+            "cpu_peak_one_lost." idle_cores =
+                if nodes > 1.0 { factors.cluster_idle_cores } else { factors.idle_cores };
         }
+        formula! { APPEND, lost:
+            rate = appends_per_second_peak / f64::max(nodes - lost, 1.0);
+            factor = if nodes > 1.0 { factors.cluster_append_factor } else { 1.0 };
+        }
+        let us = append_us(factors, rate, workload.message_bytes as f64);
+        formula! { APPEND: "cpu_peak_one_lost." append_cores = rate * (us * factor) / 1e6; }
+        formula! { TOKENS, lost:
+            "cpu_peak_one_lost." token_cores = appends_per_second_peak * workload.tokens_per_message as f64
+                / factors.tokens_per_core_second / f64::max(nodes - lost, 1.0);
+        }
+        let window = window_bytes(&WINDOWS, workload);
+        formula! { WINDOWS, lost:
+            rate = appends_per_second_peak / f64::max(nodes - lost, 1.0);
+            reads = windows_per_second_peak / f64::max(nodes - lost, 1.0);
+            first = f64::min(reads, rate);
+            confirm = if nodes > 1.0 { factors.cluster_read_us } else { 0.0 };
+            kib = window / 1024.0;
+            first_us = factors.window_us + factors.window_cold_us / (1.0 + rate * factors.window_cold_seconds)
+                + factors.window_us_per_kib * kib + confirm;
+            again = f64::max(windows_per_second_peak - appends_per_second_peak, 0.0)
+                / f64::max(nodes - lost, 1.0) * (factors.window_repeat_us + confirm);
+            "cpu_peak_one_lost." window_cores = first * first_us / 1e6 + again / 1e6;
+        }
+        // At 50 chunks a second, a batch has from 2 to 12 chunks. In between, a leader stretches its interval
+        // so that a node stores 500 batches a second.
+        formula! { STREAMS, lost:
+            serving = f64::max(nodes - lost, 1.0);
+            all_chunks = appends_per_second_peak * workload.chunks_per_message;
+            all_batches = f64::min(all_chunks / 2.0,
+                f64::max(500.0 * serving / f64::min(nodes, 3.0), all_chunks / 12.0));
+            frames = stream_frames_per_second_peak / serving;
+            chunks = all_chunks / serving;
+            batches = all_batches / serving;
+            wake = factors.append_wake_us / (1.0 + batches * factors.append_wake_seconds);
+            cold = factors.append_cold_us / (1.0 + batches * factors.append_cold_seconds);
+            batch_us = (factors.append_busy_us + wake + cold)
+                * if nodes > 1.0 { factors.cluster_append_factor } else { 1.0 };
+            "cpu_peak_one_lost." stream_cores =
+                (stream_frames_per_second_peak + all_batches) / serving * factors.frame_us / 1e6
+                    + batches * batch_us / 1e6;
+        }
+        Cpu { idle_cores, append_cores, token_cores, window_cores, stream_cores }
     }
 
     pub fn total_cores(&self) -> f64 {

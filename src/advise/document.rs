@@ -36,8 +36,8 @@ pub enum Block {
     Checklist(Vec<String>),
     /// Things to do in this order.
     Steps(Vec<String>),
-    /// Questions, each with its answer beside it.
-    Answers(Vec<(&'static str, String)>),
+    /// Labels, each followed by its text.
+    Labelled(Vec<(&'static str, String)>),
 }
 
 impl Section {
@@ -74,8 +74,8 @@ impl Section {
     }
 
     #[must_use]
-    pub fn answers(mut self, answers: Vec<(&'static str, String)>) -> Section {
-        self.blocks.push(Block::Answers(answers));
+    pub fn labelled(mut self, lines: Vec<(&'static str, String)>) -> Section {
+        self.blocks.push(Block::Labelled(lines));
         self
     }
 
@@ -179,19 +179,19 @@ fn block_text(out: &mut String, block: &Block, colour: bool) {
         Block::Steps(items) => {
             items.iter().zip(1..).for_each(|(item, number)| hang(out, &format!("{number}. "), item));
         }
-        Block::Answers(answers) => {
-            let width = answers.iter().map(|(question, _)| question.chars().count()).max().unwrap_or(0) + 2;
-            answers.iter().for_each(|(question, answer)| hang(out, &format!("{question:width$}"), answer));
+        Block::Labelled(lines) => {
+            let width = lines.iter().map(|(label, _)| label.chars().count()).max().unwrap_or(0) + 2;
+            lines.iter().for_each(|(label, text)| hang(out, &format!("{label:width$}"), text));
         }
         Block::Table { head, rows } => table_text(out, head, rows, colour),
     }
 }
 
-/// `mark` and the text, its further lines indented below its first.
-fn hang(out: &mut String, mark: &str, text: &str) {
-    let indent = " ".repeat(mark.len());
-    for (at, text) in wrap(text, COLUMNS - mark.len()).iter().enumerate() {
-        line(out, &format!("{}{text}", if at == 0 { mark } else { &indent }));
+/// `bullet` and the text, its further lines indented below its first.
+fn hang(out: &mut String, bullet: &str, text: &str) {
+    let indent = " ".repeat(bullet.len());
+    for (at, text) in wrap(text, COLUMNS - bullet.len()).iter().enumerate() {
+        line(out, &format!("{}{text}", if at == 0 { bullet } else { &indent }));
     }
 }
 
@@ -204,7 +204,7 @@ fn table_text(out: &mut String, head: &[&str], rows: &[Vec<String>], colour: boo
     let widths: Vec<usize> = (0..last).map(width).collect();
     let indent: usize = widths.iter().map(|width| width + 2).sum();
     let room = COLUMNS.saturating_sub(indent).max(1);
-    let numeric = |column: usize| rows.iter().all(|row| is_figure(&row[column]));
+    let numeric = |column: usize| rows.iter().all(|row| is_number(&row[column]));
     let right: Vec<bool> = (0..head.len()).map(numeric).collect();
     let tail = width(last).min(room);
     let render = |cells: &[&str]| {
@@ -228,7 +228,7 @@ fn table_text(out: &mut String, head: &[&str], rows: &[Vec<String>], colour: boo
 }
 
 /// Whether a column of such cells is set flush right.
-fn is_figure(cell: &str) -> bool {
+fn is_number(cell: &str) -> bool {
     let number_and_unit = cell.split(' ').count() <= 2 && !cell.contains(':');
     cell.is_empty() || cell == "-" || (number_and_unit && cell.starts_with(|c: char| c.is_ascii_digit()))
 }
@@ -268,9 +268,9 @@ fn block_markdown(out: &mut String, block: &Block) {
                 .zip(1..)
                 .for_each(|(item, number)| line(out, &format!("{number}. {}", escaped(item))));
         }
-        Block::Answers(answers) => answers
-            .iter()
-            .for_each(|(question, answer)| line(out, &format!("- **{question}**: {}", escaped(answer)))),
+        Block::Labelled(lines) => {
+            lines.iter().for_each(|(label, text)| line(out, &format!("- **{label}**: {}", escaped(text))))
+        }
         Block::Table { head, rows } => {
             line(out, &format!("| {} |", head.join(" | ")));
             line(out, &format!("|{}", " --- |".repeat(head.len())));
@@ -298,7 +298,7 @@ mod tests {
                 .table(["name", "n", "why"], rows)
                 .checklist(vec!["do".into()])
                 .steps(vec!["first".into()])
-                .answers(vec![("What", "this".into()), ("Whom", "you".into())]),
+                .labelled(vec![("What", "this".into()), ("Whom", "you".into())]),
         );
         document
     }

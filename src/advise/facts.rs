@@ -1,7 +1,8 @@
-//! The figures of a plan by name, for the formulas of rules: the members of its JSON form.
+//! The values of a plan by name, which `explain` prints as the inputs of formulas: the fields of its JSON
+//! form.
 //!
-//! A name may leave out where it stands (`users` for `workload.users`); [`PLACES`] says in which order it is
-//! looked for.
+//! A name may leave out its prefix (`users` for `workload.users`); [`PREFIXES`] lists the prefixes in the
+//! order in which they are tried.
 
 use std::collections::BTreeMap;
 
@@ -10,8 +11,7 @@ use serde_json::Value;
 
 use super::Plan;
 
-/// Where a name is looked for, the first place first.
-const PLACES: [&str; 7] = ["", "workload.", "load.", "figures.", "limits.", "node.", "tiers."];
+const PREFIXES: [&str; 7] = ["", "workload.", "load.", "figures.", "limits.", "node.", "tiers."];
 
 /// Every number of a plan.
 pub struct Facts(BTreeMap<String, f64>);
@@ -32,15 +32,15 @@ impl Facts {
         facts
     }
 
-    /// The figure of this name, and where it stands.
+    /// The value of this name.
     pub fn get(&self, name: &str) -> Option<f64> {
-        PLACES.iter().find_map(|place| self.0.get(&format!("{place}{name}")).copied())
+        PREFIXES.iter().find_map(|prefix| self.0.get(&format!("{prefix}{name}")).copied())
     }
 
     fn add(&mut self, path: &str, value: &Value) {
         let number = match value {
-            Value::Object(members) => {
-                return members.iter().for_each(|(name, value)| self.add(&joined(path, name), value));
+            Value::Object(fields) => {
+                return fields.iter().for_each(|(name, value)| self.add(&joined(path, name), value));
             }
             Value::Array(items) => {
                 return items.iter().for_each(|item| {

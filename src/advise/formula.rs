@@ -1,227 +1,180 @@
-//! The formulas of rules: `explain` shows them and works them out, so what people read is what the plan does.
-//!
-//! A formula is lines of `name = expression`, parted by `;`. A name is a member of the plan's JSON form (see
-//! [`super::facts`]) or one that an earlier line made. There are numbers, `+ - × / ^`, `>`, brackets and
-//! [`call`]'s functions.
+//! The formulas of rules. Each is written once, as Rust inside [`formula!`]. A plan runs that code, and
+//! `explain` prints it in the notation of arithmetic, with the values that it produced.
 
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 
-use super::units::{disk_size, doubling, machine_size};
+use super::Plan;
+use super::facts::Facts;
+use super::rule::Rule;
 
-/// Functions may be called within one another so deep; the formulas of this project stay far below.
-const DEPTH_MAX: usize = 32;
+/// Runs steps of a rule: `formula! { RULE, CONSTANT, ...: step; ... }`.
+///
+/// - `rate = ...` declares a variable, and `disk.live_bytes = ...` sets a field. The value is an `f64`.
+/// - A string before the name, as in `"memory." streams = ...`, is a prefix for `explain`.
+/// - `explain` prints the listed constants as numbers. Every other name must be an earlier step, one of the
+///   [`FUNCTIONS`], or a value that [`Facts`] finds in the plan. A test checks this.
+macro_rules! formula {
+    ($rule:ident $(, $constant:ident)*: $($($prefix:literal)? $($name:ident).+ = $value:expr;)+) => {
+        let constants = [$((stringify!($constant), $constant as f64)),*];
+        let is_recording = super::formula::is_recording();
+        $(
+            let value: f64 = $value;
+            if is_recording {
+                let name = concat!($($prefix,)? stringify!($($name).+));
+                super::formula::record($rule.id, name, stringify!($value), &constants, value);
+            }
+            formula!(@set $($name).+ = value);
+        )+
+    };
+    (@set $variable:ident = $value:ident) => { let $variable = $value; };
+    (@set $($field:ident).+ = $value:ident) => { $($field).+ = $value as _; };
+}
+pub(super) use formula;
 
-/// A line, worked out.
-#[derive(Debug, Clone, PartialEq)]
+/// The functions that a formula may call, as `explain` prints them, and the meaning of the uncommon ones.
+pub const FUNCTIONS: [(&str, Option<&str>); 9] = [
+    ("if(", Some("if(a, b, c) is b where a holds, else c")),
+    ("size(", Some("size(x) is the next size that machines come in: 1, 2, 3, 4, 6, 8, 12, 16, ...")),
+    ("disk(", Some("disk(x) is the next size of a disk: two digits that count, in steps of 10 GB at least")),
+    ("doubling(", Some("doubling(x, y) is the first of y, 2 y, 4 y, ... that is not below x")),
+    ("min(", None),
+    ("max(", None),
+    ("floor(", None),
+    ("ceil(", None),
+    ("exp(", None),
+];
+
+/// Pieces of Rust, and what `explain` prints for them. They are replaced in this order.
+const NOTATION: [(&str, &str); 14] = [
+    (" as f64", ""),
+    ("f64::", ""),
+    ("workload.", ""),
+    ("load.", ""),
+    ("factors.", ""),
+    ("limits.", ""),
+    ("recommended.", "tiers.recommended."),
+    ("machine_size(", "size("),
+    ("disk_size(", "disk("),
+    (" * ", " × "),
+    ("if ", "if("),
+    (" } else { ", ", "),
+    (" { ", ", "),
+    (" }", ")"),
+];
+
+/// One line of a formula, with its result.
+#[derive(Debug)]
 pub struct Step {
-    pub name: String,
+    rule: &'static str,
+    pub name: &'static str,
     pub expression: String,
     pub value: f64,
 }
 
-/// A formula, worked out.
-#[derive(Debug, Clone, PartialEq)]
-pub struct Worked {
-    pub steps: Vec<Step>,
-    /// What went in, by name.
-    pub inputs: BTreeMap<String, f64>,
+thread_local! {
+    /// Is `Some` only during [`Formulas::of`]. Recording changes no result, so the functions of a plan take
+    /// no argument for it.
+    static RECORDED: RefCell<Option<Vec<Step>>> = const { RefCell::new(None) };
 }
 
-/// Every line of a formula. The error names what could not be read or is not known.
-pub fn work_out(formula: &str, known: impl Fn(&str) -> Option<f64>) -> Result<Worked, String> {
-    let mut worked = Worked { steps: Vec::new(), inputs: BTreeMap::new() };
-    for line in formula.split(';').map(str::trim).filter(|line| !line.is_empty()) {
-        let (name, expression) = line.split_once(" = ").ok_or_else(|| format!("no `=` in `{line}`"))?;
-        if name.is_empty() || !name.chars().all(is_name) {
-            return Err(format!("`{name}` is no name"));
+pub(super) fn is_recording() -> bool {
+    RECORDED.with_borrow(Option::is_some)
+}
+
+/// Records a step the first time that it runs. Later runs are for other loads, such as twice the users.
+pub(super) fn record(
+    rule: &'static str,
+    name: &'static str,
+    code: &str,
+    constants: &[(&str, f64)],
+    value: f64,
+) {
+    RECORDED.with_borrow_mut(|steps| {
+        let steps = steps.get_or_insert_default();
+        if !steps.iter().any(|step| (step.rule, step.name) == (rule, name)) {
+            steps.push(Step { rule, name, expression: notation(code, constants), value });
         }
-        let mut reader = Reader { rest: expression, known: &known, worked: &mut worked, depth: 0 };
-        let value = reader.comparison()?;
-        if !reader.rest.trim().is_empty() {
-            return Err(format!("`{}` is left over", reader.rest.trim()));
-        }
-        let expression = expression.split_whitespace().collect::<Vec<_>>().join(" ");
-        worked.steps.push(Step { name: name.to_owned(), expression, value });
-    }
-    Ok(worked)
+    });
 }
 
-fn is_name(c: char) -> bool {
-    c.is_ascii_alphanumeric() || c == '_' || c == '.'
+fn notation(code: &str, constants: &[(&str, f64)]) -> String {
+    let code = code.split_whitespace().collect::<Vec<_>>().join(" ");
+    let mut text = NOTATION.iter().fold(code, |text, (rust, printed)| text.replace(rust, printed));
+    while let Some((base, rest)) = text.split_once(".powf(") {
+        text = format!("{base} ^ {}", rest.replacen(')', "", 1));
+    }
+    let printed = |(word, sign): (&str, &str)| {
+        let constant = constants.iter().find(|(name, _)| *name == word).map(|(_, value)| *value);
+        constant.or(word.parse().ok()).map_or(word.to_owned(), |number| number.to_string()) + sign
+    };
+    words(&text).map(printed).collect()
 }
 
-struct Reader<'a, F> {
-    rest: &'a str,
-    known: &'a F,
-    worked: &'a mut Worked,
-    depth: usize,
+/// Splits an expression into names and numbers, each with the character that follows it.
+fn words(text: &str) -> impl Iterator<Item = (&str, &str)> {
+    let is_sign = |c: char| !(c.is_ascii_alphanumeric() || c == '_' || c == '.');
+    text.split_inclusive(is_sign).map(move |piece| piece.split_at(piece.trim_end_matches(is_sign).len()))
 }
 
-impl<F: Fn(&str) -> Option<f64>> Reader<'_, F> {
-    /// Whether the next sign is this one; it is taken then.
-    fn takes(&mut self, sign: char) -> bool {
-        let rest = self.rest.trim_start().strip_prefix(sign);
-        self.rest = rest.unwrap_or(self.rest);
-        rest.is_some()
+/// The formulas of all rules, evaluated for one plan.
+pub struct Formulas {
+    steps: Vec<Step>,
+    facts: Facts,
+}
+
+/// The steps of one rule, and the values of the plan that they read.
+pub struct Worked<'a> {
+    pub steps: Vec<&'a Step>,
+    pub inputs: BTreeMap<&'a str, f64>,
+}
+
+impl Formulas {
+    pub fn of(plan: &Plan) -> Formulas {
+        RECORDED.set(Some(Vec::new()));
+        plan.run_formulas();
+        Formulas { steps: RECORDED.take().unwrap_or_default(), facts: Facts::of(plan) }
     }
 
-    fn comparison(&mut self) -> Result<f64, String> {
-        let left = self.sum()?;
-        if !self.takes('>') {
-            return Ok(left);
-        }
-        Ok(if left > self.sum()? { 1.0 } else { 0.0 })
+    fn steps(&self, rule: &Rule) -> Vec<&Step> {
+        self.steps.iter().filter(|step| step.rule == rule.id).collect()
     }
 
-    fn sum(&mut self) -> Result<f64, String> {
-        let mut value = self.product()?;
-        loop {
-            if self.takes('+') {
-                value += self.product()?;
-            } else if self.takes('-') {
-                value -= self.product()?;
-            } else {
-                return Ok(value);
+    /// The rule on one line: its steps, or else its words.
+    pub fn text(&self, rule: &Rule) -> String {
+        let lines = self.steps(rule).into_iter().map(|step| format!("{} = {}", step.name, step.expression));
+        rule.words.map_or_else(|| lines.collect::<Vec<_>>().join("; "), str::to_owned)
+    }
+
+    /// `None` if the rule is in words, or if the plan lacks one of its inputs.
+    pub fn worked(&self, rule: &Rule) -> Option<Worked<'_>> {
+        let (steps, mut inputs) = (self.steps(rule), BTreeMap::new());
+        for (at, step) in steps.iter().enumerate() {
+            for (word, sign) in
+                words(&step.expression).filter(|(word, _)| word.starts_with(char::is_alphabetic))
+            {
+                let is_function = FUNCTIONS.iter().any(|(call, _)| call.strip_suffix(sign) == Some(word));
+                if !is_function && !steps[..at].iter().any(|earlier| earlier.name == word) {
+                    inputs.insert(word, self.facts.get(word)?);
+                }
             }
         }
+        (!steps.is_empty()).then_some(Worked { steps, inputs })
     }
-
-    fn product(&mut self) -> Result<f64, String> {
-        let mut value = self.power()?;
-        loop {
-            if self.takes('×') {
-                value *= self.power()?;
-            } else if self.takes('/') {
-                value /= self.power()?;
-            } else {
-                return Ok(value);
-            }
-        }
-    }
-
-    fn power(&mut self) -> Result<f64, String> {
-        let base = self.part()?;
-        if self.takes('^') { Ok(base.powf(self.part()?)) } else { Ok(base) }
-    }
-
-    /// A number, a name, a call, or what stands in brackets.
-    fn part(&mut self) -> Result<f64, String> {
-        if self.takes('(') {
-            return match self.arguments()?.as_slice() {
-                [value] => Ok(*value),
-                _ => Err("a `,` outside of a function".to_owned()),
-            };
-        }
-        let rest = self.rest.trim_start();
-        let end = rest.find(|c| !is_name(c)).unwrap_or(rest.len());
-        let (word, after) = rest.split_at(end);
-        self.rest = after;
-        if word.is_empty() {
-            return Err(format!("a number or a name is missing before `{after}`"));
-        }
-        if let Ok(number) = word.parse() {
-            return Ok(number);
-        }
-        if self.takes('(') {
-            let arguments = self.arguments()?;
-            return call(word, &arguments)
-                .ok_or_else(|| format!("no function {word} of {}", arguments.len()));
-        }
-        let earlier = self.worked.steps.iter().rev().find(|step| step.name == word);
-        if let Some(step) = earlier {
-            return Ok(step.value);
-        }
-        let value = (self.known)(word).ok_or_else(|| format!("{word} is not known"))?;
-        self.worked.inputs.insert(word.to_owned(), value);
-        Ok(value)
-    }
-
-    /// At least one expression, up to the closing bracket.
-    fn arguments(&mut self) -> Result<Vec<f64>, String> {
-        self.depth += 1;
-        if self.depth > DEPTH_MAX {
-            return Err("too many brackets within one another".to_owned());
-        }
-        let mut arguments = vec![self.comparison()?];
-        while self.takes(',') {
-            arguments.push(self.comparison()?);
-        }
-        self.depth -= 1;
-        if self.takes(')') { Ok(arguments) } else { Err(format!("`)` is missing before `{}`", self.rest)) }
-    }
-}
-
-/// The functions that need a word, and it. The others are min, max, floor, ceil and exp.
-pub const FUNCTIONS: [(&str, &str); 4] = [
-    ("if(a, b, c)", "b where a holds, else c"),
-    ("size(x)", "the next size that machines come in: 1, 2, 3, 4, 6, 8, 12, 16, ..."),
-    ("disk(x)", "the next size of a disk: two digits that count, in steps of 10 GB at least"),
-    ("doubling(x, y)", "the first of y, 2 y, 4 y, ... that is not below x"),
-];
-
-fn call(function: &str, arguments: &[f64]) -> Option<f64> {
-    Some(match (function, arguments) {
-        ("if", [condition, yes, no]) => {
-            if *condition > 0.0 {
-                *yes
-            } else {
-                *no
-            }
-        }
-        ("size", [value]) => machine_size(*value),
-        ("disk", [value]) => disk_size(*value),
-        ("doubling", [value, least]) => doubling(*value, *least),
-        ("floor", [value]) => value.floor(),
-        ("ceil", [value]) => value.ceil(),
-        ("exp", [value]) => value.exp(),
-        ("min", [first, rest @ ..]) => rest.iter().copied().fold(*first, f64::min),
-        ("max", [first, rest @ ..]) => rest.iter().copied().fold(*first, f64::max),
-        _ => return None,
-    })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn worked(formula: &str) -> Result<f64, String> {
-        let known =
-            |name: &str| [("users", 50.0), ("a.b", 2.0)].iter().find(|(n, _)| *n == name).map(|(_, v)| *v);
-        Ok(work_out(formula, known)?.steps.last().ok_or("empty")?.value)
-    }
-
     #[test]
-    fn formulas_mean_what_they_say() {
-        let cases = [
-            ("x = 1 + 2 × 3", 7.0),
-            ("x = (1 + 2) × 3 / users", 0.18),
-            ("x = 10 - 2 - 3", 5.0),
-            ("x = 2 × 3 ^ 2", 18.0),
-            ("x = max(1, a.b, 1.5) + min(4, 3)", 5.0),
-            ("x = if(users > 49, 1, 2); y = x + 1", 2.0),
-            ("x = size(5) + size(0.2) + size(9)", 19.0),
-            ("x = disk(41) + disk(123)", 180.0),
-            ("x = doubling(5, 4) + floor(1.9) + exp(0)", 10.0),
-        ];
-        for (formula, value) in cases {
-            assert_eq!(worked(formula), Ok(value), "{formula}");
+    fn rust_is_printed_as_arithmetic() {
+        for (code, text) in [
+            ("f64::max(workload.users as f64 *\n load.share, 1.0) / 1e6", "max(users × share, 1) / 1000000"),
+            ("if nodes > 1.0 { disk_size(MAX) } else { MAXIMUM }", "if(nodes > 1, disk(0.8), MAXIMUM)"),
+            ("((1.0 + rate).powf(months) - 1.0) * x.powf(1.4)", "((1 + rate) ^ months - 1) × x ^ 1.4"),
+        ] {
+            assert_eq!(notation(code, &[("MAX", 0.8)]), text);
         }
-    }
-
-    #[test]
-    fn what_is_wrong_is_named() {
-        let cases = [
-            ("x = nobody", "nobody is not known"),
-            ("users × 2", "no `=`"),
-            ("x = 1 2", "`2` is left over"),
-            ("x = (1", "`)` is missing"),
-            ("x = 1 +", "a number or a name is missing"),
-            ("x = size(1, 2)", "no function size of 2"),
-        ];
-        for (formula, why) in cases {
-            let error = worked(formula).unwrap_err();
-            assert!(error.contains(why), "{formula}: {error}");
-        }
-        assert!(worked(&format!("x = {}1{}", "(".repeat(99), ")".repeat(99))).is_err());
     }
 }

@@ -1,4 +1,4 @@
-//! What a plan has found for the rules that have no formula, because their figures come from trying.
+//! What a plan has found for the rules that have no formula, because their values come from trying.
 
 use super::capacity::CAPACITY;
 use super::tiers::tiers;
@@ -7,7 +7,7 @@ use super::topology::NODES;
 use super::units::count;
 use super::{Plan, Rule};
 
-/// A line for each figure that the rule has given this plan.
+/// A line for each value that the rule has given this plan.
 pub(super) fn found(rule: &Rule, plan: &Plan) -> Vec<String> {
     if *rule == NODES {
         // Beyond three, size decides. Two nodes fewer show why the plan has as many.
@@ -30,7 +30,7 @@ pub(super) fn found(rule: &Rule, plan: &Plan) -> Vec<String> {
 }
 
 fn size_of_each(plan: &Plan, nodes: u64) -> String {
-    let tier = tiers(&plan.workload, &plan.figures, nodes).swap_remove(1);
+    let tier = tiers(&plan.workload, &plan.factors, nodes).swap_remove(1);
     let (users, disk_gb) = (count(plan.workload.users), count(tier.disk_gb));
     let each = if nodes == 1 { "one node needs".to_owned() } else { format!("each of {nodes} nodes needs") };
     format!("for {users} users, {each} {} vCPU and {disk_gb} GB", tier.vcpu)

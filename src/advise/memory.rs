@@ -2,11 +2,12 @@
 
 use serde::Serialize;
 
-use super::figures::Figures;
-use super::load::{Load, nodes_left};
+use super::disk::Disk;
+use super::factors::Factors;
+use super::formula::formula;
+use super::load::Load;
 use super::rule::Rule;
 use super::settings::{BODY_OVERHEAD_BYTES, NodeLimits, window_bytes};
-use super::units::MIB;
 use super::workload::Workload;
 
 /// A component and what it takes at most once everything is warm.
@@ -28,8 +29,7 @@ pub struct Memory {
 pub const BASE: Rule = Rule {
     id: "memory.base",
     title: "the process with all groups and nothing in them, and the tokenizer's vocabulary",
-    formula: "memory.process_and_its_groups = base_bytes; \
-              memory.tokenizers_vocabulary = if(tokens_per_message > 0, vocabulary_bytes, 0)",
+    words: None,
     inputs: "--tokens-per-message, figures",
     source: "a server with all groups and nothing in them: `cargo bench --bench advise -- points`",
     departs: "clients that send their own token_count, and FASTPACA_TOKEN_ESTIMATOR=chars:4, save the vocabulary.",
@@ -38,8 +38,7 @@ pub const BASE: Rule = Rule {
 pub const RAFT: Rule = Rule {
     id: "memory.raft",
     title: "Raft's rings",
-    formula: "share = min(3 / nodes, 1); \
-              memory.rafts_rings = min(messages_kept × share × ring_bytes_per_append, ring_bytes_max × share)",
+    words: None,
     inputs: "load.kept, nodes, figures",
     source: "every group keeps its newest 4,096 commands and 8,192 responders, which fill by use and never beyond (docs/decisions/002)",
     departs: "",
@@ -48,26 +47,18 @@ pub const RAFT: Rule = Rule {
 pub const CACHES: Rule = Rule {
     id: "memory.caches",
     title: "caches of records, messages, windows and the index",
-    formula: "share = min(3 / nodes, 1); \
-              memory.conversation_records = heap_factor × min(conversations_kept × share × record_bytes_per_conversation, record_cache_bytes); \
-              memory.message_bodies = heap_factor × min(messages_kept × share × (message_bytes + 160), message_cache_bytes); \
-              window = min(window_messages, messages_per_conversation) × (message_bytes + 90) + 200; \
-              read = if(windows_per_message > 0, conversations_active / max(nodes - 1, 1) × window, 0); \
-              memory.windows = heap_factor × min(read, window_cache_bytes); \
-              memory.pages_of_the_index = heap_factor × min(disk.index_bytes, index_cache_bytes)",
+    words: None,
     inputs: "settings.*_cache, load.*, disk.index, figures",
-    source: "each cache fills up to its setting, or until it has all there is. heap_factor is what the allocator takes beside: `cargo bench --bench advise -- points`",
-    departs: "while a node removes what was erased from its files it has a second index: up to FASTPACA_INDEX_CACHE_BYTES more for a time, which is not in the figure.",
+    source: "each cache fills up to its setting, or until it has all there is. heap_factor is what the allocator adds: `cargo bench --bench advise -- points`",
+    departs: "while a node removes what was erased from its files it has a second index: up to FASTPACA_INDEX_CACHE_BYTES more for a time, which is not included.",
 };
 
 pub const STREAMS: Rule = Rule {
     id: "memory.streams",
     title: "connections and streams",
-    formula: "left = max(nodes - 1, 1); \
-              memory.streams = open_streams / left × stream_bytes; \
-              memory.connections = active_users / left × connection_bytes",
+    words: None,
     inputs: "load.streams, load.active_users, nodes, figures",
-    source: "buffers of a stream and of a connection, with one node of several lost. Both figures are estimates, not measured",
+    source: "buffers of a stream and of a connection, with one node of several lost. Both values are estimates, not measured",
     departs: "this is for readers that keep up. One that does not holds up to 300 KiB, and larger messages take up to 512 MiB more until they are sent, \
               and as much while they are read from disk (docs/limits.md). `fastpaca advise check` shows what a running node takes.",
 };
@@ -75,92 +66,79 @@ pub const STREAMS: Rule = Rule {
 pub const WORK: Rule = Rule {
     id: "memory.work",
     title: "requests under way, the journal's queue, a checkpoint",
-    formula: "memory.work_under_way = appends_per_second_peak / max(nodes - 1, 1) × checkpoint_bytes_per_append_second + work_bytes",
+    words: None,
     inputs: "load.appends, nodes, figures",
-    source: "bodies of requests, the journal's buffers, and what changed since the last checkpoint. Both figures are estimates, not measured; the journal's queue is bounded by 32 MiB and mostly empty",
+    source: "bodies of requests, the journal's buffers, and what changed since the last checkpoint. Both values are estimates, not measured; the journal's queue is bounded by 32 MiB and mostly empty",
     departs: "",
 };
 
 pub const SYSTEM: Rule = Rule {
     id: "memory.system",
     title: "the rest of the machine",
-    formula: "memory.system_bytes = 314572800 + min(disk.index_bytes / 10, 2147483648)",
+    words: None,
     inputs: "disk.index",
     source: "300 MiB for the kernel and an agent that watches, and a page cache for a tenth of the index. An estimate, to be held to `fastpaca advise check`",
     departs: "what else runs on the machine comes on top: let it run elsewhere.",
 };
 
-/// What has been written by the time that memory is looked at.
-#[derive(Debug, Clone, Copy, PartialEq)]
-pub struct Written {
-    pub messages: f64,
-    /// Entries of Raft's log: a batch is one.
-    pub entries: f64,
-    pub conversations: f64,
-}
-
 impl Memory {
-    /// Of one of `nodes`, once the days that its disk is sized for are over.
-    pub fn of(workload: &Workload, load: &Load, figures: &Figures, nodes: u64, index_bytes: f64) -> Memory {
-        let limits = NodeLimits::of(workload, load, nodes);
-        let written = Written {
-            messages: load.messages_kept,
-            entries: load.messages_kept,
-            conversations: load.conversations_kept,
-        };
-        Memory::after(workload, load, figures, (nodes, &limits), written, index_bytes)
-    }
-
-    /// The same after so much was written.
-    pub fn after(
-        workload: &Workload,
-        load: &Load,
-        figures: &Figures,
-        (nodes, limits): (u64, &NodeLimits),
-        written: Written,
-        index_bytes: f64,
-    ) -> Memory {
-        let left = nodes_left(nodes);
-        let share = super::disk::replica_share(nodes);
-        let messages = written.messages * share;
-        let bodies = messages * (workload.message_bytes as f64 + BODY_OVERHEAD_BYTES);
-        let windows = load.conversations_active / left * window_bytes(workload);
-        let windows = if workload.windows_per_message > 0.0 { windows } else { 0.0 };
-        let records = written.conversations * share * figures.record_bytes_per_conversation;
-        let cache = |limit: u64, kept: f64| kept.min(limit as f64) * figures.heap_factor;
-        let counts_tokens = workload.tokens_per_message > 0;
-        let streams = load.open_streams / left * figures.stream_bytes;
-        let connections = load.active_users / left * figures.connection_bytes;
-        let component = |name, bytes, rule: &Rule| Component { name, bytes, rule: rule.id };
-        let components = vec![
-            component("process and its groups", figures.base_bytes, &BASE),
-            component(
-                "tokenizer's vocabulary",
-                if counts_tokens { figures.vocabulary_bytes } else { 0.0 },
-                &BASE,
-            ),
-            component(
-                "Raft's rings",
-                (written.entries * share * figures.ring_bytes_per_append).min(figures.ring_bytes_max * share),
-                &RAFT,
-            ),
-            component("conversation records", cache(limits.record_cache_bytes, records), &CACHES),
-            component("message bodies", cache(limits.message_cache_bytes, bodies), &CACHES),
-            component("windows", cache(limits.window_cache_bytes, windows), &CACHES),
-            component("pages of the index", cache(limits.index_cache_bytes, index_bytes), &CACHES),
-            component("streams", streams, &STREAMS),
-            component("connections", connections, &STREAMS),
-            component(
-                "work under way",
-                load.appends_per_second_peak / left * figures.checkpoint_bytes_per_append_second
-                    + figures.work_bytes,
-                &WORK,
-            ),
-        ];
-        Memory {
-            components,
-            system_bytes: (300 * MIB) as f64 + (index_bytes / 10.0).min((2048 * MIB) as f64),
+    /// The memory of one of `nodes`, once its disk holds `disk`.
+    pub fn of(workload: &Workload, load: &Load, factors: &Factors, nodes: u64, disk: &Disk) -> Memory {
+        let (limits, nodes) = (NodeLimits::of(workload, load, nodes), nodes as f64);
+        formula! { BASE:
+            "memory." process_and_its_groups = factors.base_bytes;
+            "memory." tokenizers_vocabulary =
+                if workload.tokens_per_message > 0 { factors.vocabulary_bytes } else { 0.0 };
         }
+        formula! { RAFT:
+            share = f64::min(3.0 / nodes, 1.0);
+            "memory." rafts_rings = f64::min(load.messages_kept * share * factors.ring_bytes_per_append,
+                factors.ring_bytes_max * share);
+        }
+        formula! { CACHES, BODY_OVERHEAD_BYTES:
+            share = f64::min(3.0 / nodes, 1.0);
+            "memory." conversation_records = factors.heap_factor * f64::min(
+                load.conversations_kept * share * factors.record_bytes_per_conversation,
+                limits.record_cache_bytes as f64);
+            "memory." message_bodies = factors.heap_factor * f64::min(
+                load.messages_kept * share * (workload.message_bytes as f64 + BODY_OVERHEAD_BYTES),
+                limits.message_cache_bytes as f64);
+        }
+        let window = window_bytes(&CACHES, workload);
+        formula! { CACHES:
+            read = if workload.windows_per_message > 0.0 {
+                load.conversations_active / f64::max(nodes - 1.0, 1.0) * window
+            } else { 0.0 };
+            "memory." windows = factors.heap_factor * f64::min(read, limits.window_cache_bytes as f64);
+            "memory." pages_of_the_index =
+                factors.heap_factor * f64::min(disk.index_bytes, limits.index_cache_bytes as f64);
+        }
+        formula! { STREAMS:
+            left = f64::max(nodes - 1.0, 1.0);
+            "memory." streams = load.open_streams / left * factors.stream_bytes;
+            "memory." connections = load.active_users / left * factors.connection_bytes;
+        }
+        formula! { WORK:
+            "memory." work_under_way = load.appends_per_second_peak / f64::max(nodes - 1.0, 1.0)
+                * factors.checkpoint_bytes_per_append_second + factors.work_bytes;
+        }
+        formula! { SYSTEM:
+            "memory." system_bytes = 314572800.0 + f64::min(disk.index_bytes / 10.0, 2147483648.0);
+        }
+        let component = |name, bytes, rule: Rule| Component { name, bytes, rule: rule.id };
+        let components = vec![
+            component("process and its groups", process_and_its_groups, BASE),
+            component("tokenizer's vocabulary", tokenizers_vocabulary, BASE),
+            component("Raft's rings", rafts_rings, RAFT),
+            component("conversation records", conversation_records, CACHES),
+            component("message bodies", message_bodies, CACHES),
+            component("windows", windows, CACHES),
+            component("pages of the index", pages_of_the_index, CACHES),
+            component("streams", streams, STREAMS),
+            component("connections", connections, STREAMS),
+            component("work under way", work_under_way, WORK),
+        ];
+        Memory { components, system_bytes }
     }
 
     /// Resident memory of the process.

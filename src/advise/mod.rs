@@ -2,19 +2,18 @@
 //! running system shows to what to do.
 //!
 //! Pure: everything here is a function of its arguments. Reading nodes, Prometheus, files and this machine is
-//! the command line's (`cli/advise`). Every figure follows from a [`Rule`](rule::Rule), whose formula
-//! `explain` works out; quantities carry their unit in their name.
+//! the command line's (`cli/advise`). Every value follows from a [`Rule`](rule::Rule), whose formula
+//! `explain` prints; quantities carry their unit in their name.
 //!
-//! Reading order: [`workload`] and [`figures`] (what goes in), [`load`], [`cpu`], [`memory`], [`disk`],
+//! Reading order: [`workload`] and [`factors`] (what goes in), [`load`], [`cpu`], [`memory`], [`disk`],
 //! [`network`] (what one node has to carry), [`tiers`] and [`topology`] (what carries it), [`cost`] and
-//! [`offers`] (what that costs), [`Plan`], [`answer`] and [`report`] (the answer); [`thresholds`] with
+//! [`offers`] (what that costs), [`Plan`], [`summary`] and [`report`] (the output); [`thresholds`] with
 //! [`alerts`] and [`check`] for systems that run.
 //!
 //! Deliberately lacking: a model of what is not Fastpaca. Model calls, other databases and the application
 //! have their own.
 
 pub mod alerts;
-pub mod answer;
 pub mod capacity;
 pub mod catalogue;
 pub mod check;
@@ -24,8 +23,8 @@ pub mod cost;
 pub mod cpu;
 pub mod disk;
 pub mod document;
+pub mod factors;
 pub mod facts;
-pub mod figures;
 pub mod files;
 pub mod formula;
 mod found;
@@ -39,6 +38,7 @@ pub mod report;
 pub mod rule;
 pub mod scaling;
 pub mod settings;
+pub mod summary;
 pub mod thresholds;
 pub mod tiers;
 pub mod timeline;
@@ -53,36 +53,37 @@ mod tests;
 
 use serde::Serialize;
 
-use answer::Answer;
 use catalogue::{Catalogue, Provider};
 use cost::Cost;
-use figures::Figures;
+use factors::Factors;
 use kernel::{Container, Kernel};
 use load::Load;
 use offers::Offer;
 use postgres::Postgres;
 use rule::Rule;
 use settings::{Known, NodeLimits, Setting};
+use summary::Summary;
 use tiers::{Demand, Tier};
 use timeline::Crossing;
 use topology::Topology;
 use workload::{BadInput, Workload};
 
-/// The version of the JSON form of a [`Plan`]: raised when a member changes its meaning or goes.
+/// The version of the JSON form of a [`Plan`]: raised when a field changes its meaning or is removed.
 pub const SCHEMA_VERSION: u64 = 1;
 
-/// The answer for a workload.
+/// What a workload needs.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct Plan {
     pub schema_version: u64,
-    /// In six lines.
-    pub answer: Answer,
+    #[serde(rename = "answer")]
+    pub summary: Summary,
     /// Of all clusters together.
     pub total_users: u64,
     /// More than one if the largest cluster is too small. Everything below describes one of them.
     pub clusters: u64,
     pub workload: Workload,
-    pub figures: Figures,
+    #[serde(rename = "figures")]
+    pub factors: Factors,
     pub load: Load,
     /// Of the topology that is advised.
     pub nodes: u64,
@@ -112,7 +113,7 @@ pub const RULES: &[&Rule] = &[
     &load::STREAMS,
     &load::DAY,
     &load::KEPT,
-    &figures::FIGURES,
+    &factors::FACTORS,
     &cpu::IDLE,
     &cpu::APPEND,
     &cpu::TOKENS,
@@ -172,37 +173,37 @@ impl Plan {
     /// The plan for a workload on a build with these settings.
     pub fn of(
         workload: Workload,
-        figures: Figures,
+        factors: Factors,
         catalogue: Catalogue,
         known: &Known,
     ) -> Result<Plan, BadInput> {
         workload.check()?;
         let catalogue = catalogue.only(workload.provider.as_deref())?;
-        let (clusters, nodes) = topology::clusters_and_nodes(&workload, &figures)?;
+        let (clusters, nodes) = topology::clusters_and_nodes(&workload, &factors)?;
         let (total_users, workload) = (workload.users, topology::share_of_one(&workload, clusters));
         let load = Load::of(&workload);
-        let node = Demand::of(&workload, &figures, nodes);
-        let tiers = tiers::tiers(&workload, &figures, nodes);
+        let node = Demand::of(&workload, &factors, nodes);
+        let tiers = tiers::tiers(&workload, &factors, nodes);
         let limits = NodeLimits::of(&workload, &load, nodes);
         let postgres = workload.postgres.then(|| Postgres::of(&load, nodes));
-        let offers = offers::offers(&workload, &figures, &catalogue, nodes, &tiers[1]);
+        let offers = offers::offers(&workload, &factors, &catalogue, nodes, &tiers[1]);
         let costs = topology::costs(&workload, &catalogue, &tiers[1], (nodes, workload.postgres));
         let bought = bought(&offers, cost::preferred(&costs), &tiers[1]);
         let mut plan = Plan {
             schema_version: SCHEMA_VERSION,
-            answer: Answer::default(),
+            summary: Summary::default(),
             total_users,
             clusters,
             offers,
-            topologies: topology::options(&workload, &figures, &catalogue, nodes, &bought),
+            topologies: topology::options(&workload, &factors, &catalogue, nodes, &bought),
             settings: settings::settings(&workload, nodes, &limits, known),
             kernel: Kernel::of(&workload, &load, nodes, &limits),
-            container: Container::of(&tiers[1], node.memory.resident_bytes()),
-            growth: timeline::timeline(&workload, &figures, nodes, &bought, &limits),
+            container: Container::of(&tiers[1], &node.needs),
+            growth: timeline::timeline(&workload, &factors, nodes, &bought, &limits),
             checklist: Vec::new(),
             providers: catalogue.providers,
             workload,
-            figures,
+            factors,
             load,
             nodes,
             node,
@@ -211,8 +212,18 @@ impl Plan {
             postgres,
         };
         plan.checklist = checklist::checklist(&plan);
-        plan.answer = Answer::of(&plan);
+        plan.summary = Summary::of(&plan);
         Ok(plan)
+    }
+
+    /// Runs every formula again with the inputs of this plan, so that [`formula::Formulas`] can record them.
+    fn run_formulas(&self) {
+        tiers::tiers(&self.workload, &self.factors, self.nodes);
+        topology::requests_at_once(self.nodes);
+        self.cost().cloned().unwrap_or_default().summed(self.nodes);
+        Postgres::of(&self.load, self.nodes);
+        Kernel::of(&self.workload, &self.load, self.nodes, &self.limits);
+        Container::of(self.recommended(), &self.node.needs);
     }
 
     /// The size of node to take.
@@ -233,7 +244,7 @@ impl Plan {
     /// When this many nodes of a size reach their first limit, as the plan's own growth is calculated.
     pub fn first_limit(&self, nodes: u64, size: &Tier) -> String {
         let limits = NodeLimits::of(&self.workload, &self.load, nodes);
-        match timeline::timeline(&self.workload, &self.figures, nodes, size, &limits).first() {
+        match timeline::timeline(&self.workload, &self.factors, nodes, size, &limits).first() {
             Some(first) => format!("month {} ({})", first.month, first.limit),
             None => format!("after month {}", timeline::MONTHS),
         }

@@ -2,12 +2,11 @@
 
 use serde::Serialize;
 
-use super::capacity::{Capacity, Machine};
-use super::catalogue::{Catalogue, Provider};
+use super::capacity::Capacity;
+use super::catalogue::{Catalogue, MachinePlan, Provider};
 use super::cost::{Cost, Need, amount};
-use super::figures::Figures;
+use super::factors::Factors;
 use super::tiers::Tier;
-use super::units::{GB, GIB};
 use super::workload::Workload;
 
 /// All nodes on machines of one kind.
@@ -33,38 +32,20 @@ pub struct Offer {
 /// Every machine of the catalogue that carries the load, by provider, the cheapest first.
 pub fn offers(
     workload: &Workload,
-    figures: &Figures,
+    factors: &Factors,
     catalogue: &Catalogue,
     nodes: u64,
     tier: &Tier,
 ) -> Vec<Offer> {
-    let of = |provider| of_provider(workload, figures, provider, nodes, tier);
-    catalogue.providers.iter().flat_map(of).collect()
-}
-
-fn of_provider(
-    workload: &Workload,
-    figures: &Figures,
-    provider: &Provider,
-    nodes: u64,
-    tier: &Tier,
-) -> Vec<Offer> {
-    let nearest = provider.cost(nodes, tier.need(), None).map(|cost| cost.machine);
-    let mut offers: Vec<Offer> = provider
-        .plans
-        .iter()
-        .filter_map(|plan| {
+    let of_provider = |provider: &Provider| {
+        let nearest = provider.cost(nodes, tier.need(), None).map(|cost| cost.machine);
+        let offer = |plan: &MachinePlan| {
             let need = Need { vcpu: plan.vcpu, memory_gib: plan.memory_gib, disk_gb: tier.disk_gb };
             let alone = Provider { plans: vec![plan.clone()], ..provider.clone() };
             let cost = alone.cost(nodes, need, None)?;
             let own_gb = plan.disk_gb.filter(|_| cost.volume_gb == 0);
             let disk_gb = own_gb.unwrap_or(tier.disk_gb);
-            let machine = Machine {
-                vcpu: plan.vcpu as f64,
-                memory_bytes: (plan.memory_gib * GIB) as f64,
-                disk_bytes: (disk_gb * GB) as f64,
-            };
-            let Capacity { users, limited_by } = machine.capacity(workload, figures, nodes);
+            let Capacity { users, limited_by } = Need { disk_gb, ..need }.capacity(workload, factors, nodes);
             (users >= workload.users).then(|| Offer {
                 provider: provider.name.clone(),
                 machine: plan.name.clone(),
@@ -79,10 +60,12 @@ fn of_provider(
                 date: cost.date.clone(),
                 nearest: nearest.as_ref() == Some(&plan.name),
             })
-        })
-        .collect();
-    offers.sort_by(|one, other| one.high.total_cmp(&other.high));
-    offers
+        };
+        let mut offers: Vec<Offer> = provider.plans.iter().filter_map(offer).collect();
+        offers.sort_by(|one, other| one.high.total_cmp(&other.high));
+        offers
+    };
+    catalogue.providers.iter().flat_map(of_provider).collect()
 }
 
 /// The machine that this cost is for. It is often larger than the recommended tier.

@@ -4,9 +4,10 @@
 use serde::Serialize;
 
 use super::cost::Need;
+use super::formula::formula;
 use super::load::Load;
 use super::rule::Rule;
-use super::units::{GB, GIB, MIB, disk_size, doubling};
+use super::units::{GIB, disk_size, doubling};
 
 /// Connections of a node's archive (the default of FASTPACA_POSTGRES_POOL_SIZE).
 pub const POOL_SIZE: u64 = 20;
@@ -14,18 +15,11 @@ pub const POOL_SIZE: u64 = 20;
 pub const FLUSH_INTERVAL_MS: u64 = 5_000;
 /// Messages of a batch (the default of FASTPACA_FLUSH_BATCH_SIZE).
 pub const FLUSH_BATCH_SIZE: u64 = 5_000;
-
-/// Postgres' default.
-const MAX_CONNECTIONS_DEFAULT: u64 = 100;
-/// The most that Postgres is given; beyond it connections are pooled in front.
-const MAX_CONNECTIONS_DIRECT: u64 = 200;
-/// For administrators, backups, monitoring and analytics.
-const OTHER_CONNECTIONS: u64 = 15;
-/// Share of `max_connections` that the nodes may take together.
-const SHARE_MAX: f64 = 0.8;
+/// The largest `max_connections` that is advised. Beyond it, PgBouncer pools the connections.
+const DIRECT_MAX: f64 = 200.0;
 
 /// What the archive needs of its database.
-#[derive(Debug, Clone, PartialEq, Serialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize)]
 pub struct Postgres {
     pub pool_per_node: u64,
     pub connections_of_all_nodes: u64,
@@ -42,7 +36,7 @@ pub struct Postgres {
 }
 
 /// A pooler between the nodes and Postgres.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 pub struct PgBouncer {
     pub max_client_conn: u64,
     pub default_pool_size: u64,
@@ -52,8 +46,10 @@ pub struct PgBouncer {
 pub const WHEN: Rule = Rule {
     id: "postgres.when",
     title: "when an archive in Postgres pays",
-    formula: "take one (--postgres) for any of these: people ask questions in SQL about what was said; conversations go on for months, so that their old messages shall leave the \
+    words: Some(
+        "take one (--postgres) for any of these: people query the messages in SQL; conversations go on for months, so that their old messages shall leave the \
               nodes' disks (--tail-keep); a copy outside of the cluster shall lag by seconds, not by the hours of a backup",
+    ),
     inputs: "what the messages are for, --messages-per-conversation, --tail-keep",
     source: "appends never wait for it, so it makes nothing faster, and nothing slower. It costs a database, its backups and somebody who looks after both. A GB of messages that was \
              trimmed saves up to 9 GB on three nodes, each of which keeps it up to twice and needs room to reclaim it; in Postgres it takes about 3",
@@ -64,11 +60,13 @@ pub const WHEN: Rule = Rule {
 pub const REPLICAS: Rule = Rule {
     id: "postgres.replicas",
     title: "when analytics get a replica of the archive's database",
-    formula: "a streaming replica once queries run for more than a minute, or in the busy hours; one for each team that needs its own indexes. Until then a role with \
+    words: Some(
+        "a streaming replica once queries run for more than a minute, or in the busy hours; one for each team that needs its own indexes. Until then a role with \
               `SELECT` and a `statement_timeout` on the database itself",
+    ),
     inputs: "what is asked of the archive, the threshold archive_backlog",
     source: "a long query takes disk and CPU from what the nodes write, so the backlog grows; and it keeps Postgres from cleaning up. Rows of messages are never changed: a replica that is minutes \
-             behind answers as rightly, about a little less",
+             behind returns correct results, only without the newest messages",
     departs: "nodes write to the primary and read trimmed messages from it, never from a replica. A replica that is promoted too early lacks rows that were marked as archived: run \
               `fastpaca archive verify` before anything else.",
 };
@@ -76,9 +74,7 @@ pub const REPLICAS: Rule = Rule {
 pub const POOL: Rule = Rule {
     id: "postgres.pool",
     title: "connections of all nodes, and max_connections",
-    formula: "postgres.connections_of_all_nodes = nodes × 20; \
-              direct = 100 × ceil(max(postgres.connections_of_all_nodes / 0.8, postgres.connections_of_all_nodes + 15) / 100); \
-              postgres.max_connections = if(direct > 200, 100, direct)",
+    words: None,
     inputs: "nodes, FASTPACA_POSTGRES_POOL_SIZE (20)",
     source: "each node has one pool, and writing takes up to four of its connections, so this is the most there can be. 15 are left for administrators, backups and \
              analytics, and a fifth for what was not foreseen. 100 is Postgres' default",
@@ -88,9 +84,7 @@ pub const POOL: Rule = Rule {
 pub const PGBOUNCER: Rule = Rule {
     id: "postgres.pgbouncer",
     title: "PgBouncer, where it is needed, and its sizes",
-    formula: "postgres.pgbouncer.max_client_conn = 2 × postgres.connections_of_all_nodes; \
-              postgres.pgbouncer.default_pool_size = 20; \
-              postgres.pgbouncer.memory_bytes = 67108864",
+    words: None,
     inputs: "postgres.pool, nodes",
     source: "needed from 9 nodes on, when max_connections would exceed 200: each connection is a process of Postgres with memory of its own, whether it works or not. What \
              is archived can wait a moment for a connection",
@@ -100,10 +94,7 @@ pub const PGBOUNCER: Rule = Rule {
 pub const DATABASE: Rule = Rule {
     id: "postgres.database",
     title: "the database's machine and shared_buffers",
-    formula: "postgres.vcpu = doubling(appends_per_second_peak / 500, 2); \
-              postgres.memory_gib = 2 × postgres.vcpu; \
-              postgres.shared_buffers_bytes = postgres.memory_gib × 1073741824 / 4; \
-              postgres.disk_gb = max(disk(3 × message_bytes × messages_kept / 1000000000), 20)",
+    words: None,
     inputs: "load.appends, load.kept, --message-bytes",
     source: "a quarter of the memory is what PostgreSQL's manual begins with. A message takes its bytes twice, as it came and as jsonb, and its share of indexes and of the log",
     departs: "500 appends/s for a core and the factor of 3 are estimates, not measured.",
@@ -112,41 +103,42 @@ pub const DATABASE: Rule = Rule {
 pub const FLUSH: Rule = Rule {
     id: "postgres.flush",
     title: "messages that arrive between two looks, and the batches they fill",
-    formula: "postgres.messages_per_flush_peak = appends_per_second_peak / nodes × 5; \
-              postgres.batches_per_flush_peak = postgres.messages_per_flush_peak / 5000",
+    words: None,
     inputs: "load.appends, nodes, FASTPACA_FLUSH_INTERVAL_MS (5 s), FASTPACA_FLUSH_BATCH_SIZE (5,000)",
     source: "a node looks every 5 s for what the archive lacks, and writes up to 5,000 rows in a transaction",
-    departs: "neither setting needs to grow with the load: up to four batches are written at once, the next ones follow without a wait, and a batch reads \
+    departs: "neither setting needs to grow with the load: up to four batches are written concurrently, the next ones follow without a wait, and a batch reads \
               about 4 MiB of messages whatever its rows.",
 };
 
 impl Postgres {
     pub fn of(load: &Load, nodes: u64) -> Postgres {
-        let all = nodes * POOL_SIZE;
-        let needed = all as f64 / SHARE_MAX;
-        let hundreds = (needed.max((all + OTHER_CONNECTIONS) as f64) / 100.0).ceil() as u64 * 100;
-        let direct = hundreds.max(MAX_CONNECTIONS_DEFAULT);
-        let pgbouncer = (direct > MAX_CONNECTIONS_DIRECT).then_some(PgBouncer {
-            max_client_conn: 2 * all,
-            default_pool_size: POOL_SIZE,
-            memory_bytes: 64 * MIB,
-        });
-        let vcpu = doubling(load.appends_per_second_peak / 500.0, 2.0) as u64;
-        let memory_gib = 2 * vcpu;
-        let stored = 3.0 * load.message_bytes_per_day / load.messages_per_day * load.messages_kept;
-        let per_flush = load.appends_per_second_peak / nodes as f64 * FLUSH_INTERVAL_MS as f64 / 1_000.0;
-        Postgres {
-            pool_per_node: POOL_SIZE,
-            connections_of_all_nodes: all,
-            max_connections: if pgbouncer.is_some() { MAX_CONNECTIONS_DEFAULT } else { direct },
-            pgbouncer,
-            vcpu,
-            memory_gib,
-            disk_gb: disk_size(stored / GB as f64).max(20.0) as u64,
-            shared_buffers_bytes: memory_gib * (GIB / 4),
-            messages_per_flush_peak: per_flush,
-            batches_per_flush_peak: per_flush / FLUSH_BATCH_SIZE as f64,
+        let (mut postgres, nodes) =
+            (Postgres { pool_per_node: POOL_SIZE, ..Postgres::default() }, nodes as f64);
+        formula! { POOL, POOL_SIZE, DIRECT_MAX:
+            postgres.connections_of_all_nodes = nodes * POOL_SIZE as f64;
+            direct = 100.0 * f64::ceil(f64::max(postgres.connections_of_all_nodes as f64 / 0.8,
+                postgres.connections_of_all_nodes as f64 + 15.0) / 100.0);
+            postgres.max_connections = if direct > DIRECT_MAX { 100.0 } else { direct };
         }
+        let mut pgbouncer = PgBouncer::default();
+        formula! { PGBOUNCER, POOL_SIZE:
+            "postgres." pgbouncer.max_client_conn = 2.0 * postgres.connections_of_all_nodes as f64;
+            "postgres." pgbouncer.default_pool_size = POOL_SIZE as f64;
+            "postgres." pgbouncer.memory_bytes = 67108864.0;
+        }
+        formula! { DATABASE, GIB:
+            postgres.vcpu = doubling(load.appends_per_second_peak / 500.0, 2.0);
+            postgres.memory_gib = 2.0 * postgres.vcpu as f64;
+            postgres.shared_buffers_bytes = postgres.memory_gib as f64 * GIB as f64 / 4.0;
+            postgres.disk_gb = f64::max(disk_size(
+                3.0 * load.message_bytes_per_day / load.messages_per_day * load.messages_kept / 1e9), 20.0);
+        }
+        formula! { FLUSH, FLUSH_INTERVAL_MS, FLUSH_BATCH_SIZE:
+            postgres.messages_per_flush_peak =
+                load.appends_per_second_peak / nodes * FLUSH_INTERVAL_MS as f64 / 1000.0;
+            postgres.batches_per_flush_peak = postgres.messages_per_flush_peak / FLUSH_BATCH_SIZE as f64;
+        }
+        Postgres { pgbouncer: (direct > DIRECT_MAX).then_some(pgbouncer), ..postgres }
     }
 
     /// Its machine.

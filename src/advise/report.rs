@@ -1,20 +1,20 @@
-//! A plan as a report for people: the answer first, then the reasons. What is not here is in the JSON form,
+//! A plan as a report for people: the summary first, then the reasons. What is not here is in the JSON form,
 //! in the files of `--write`, and worked out by `explain`.
 
-use super::Plan;
 use super::cost::amount;
 use super::document::{Document, Section};
 use super::offers::shortlist;
-use super::rule::Rule;
 use super::settings::PER_SITE;
+use super::tiers::Tier;
 use super::topology::{NODES_MAX, is_too_large};
 use super::units::{bits_per_second, bytes, count, memory, number, percent, setting_size};
 use super::workload::{PRESETS, Workload};
+use super::{Plan, Rule, cpu, disk, memory, network};
 
 /// The whole plan.
 pub fn report(plan: &Plan) -> Document {
     let mut document = Document::new(title(plan));
-    document.push(Section::new("").answers(plan.answer.lines()));
+    document.push(Section::new("").labelled(plan.summary.lines()));
     if plan.clusters > 1 {
         document.push(Section::new("Several clusters").paragraph(format!(
             "One cluster has at most {NODES_MAX} nodes, so your application must assign each user to one of {}. The rest of \
@@ -74,44 +74,23 @@ fn load_section(plan: &Plan) -> Section {
     ))
 }
 
-/// What it takes beside the sizes: a row for each of what a machine has.
+/// A row for each resource: what the load takes, and the three sizes.
 fn size_section(plan: &Plan) -> Section {
     let (needs, tiers) = (&plan.node.needs, &plan.tiers);
-    let row = |what: &str, takes: String, size: fn(&super::tiers::Tier) -> String, used: f64, rule: &Rule| {
+    let row = |what: &str, takes: String, size: fn(&Tier) -> String, used: f64, rule: Rule| {
         let [minimum, recommended, high] = [0, 1, 2].map(|at| size(&tiers[at]));
         [what.to_owned(), takes, minimum, recommended, high, percent(used), rule.id.to_owned()]
     };
-    let network = |tier: &super::tiers::Tier| bits_per_second(tier.network_mbit as f64 * 125_000.0);
-    let tier = plan.recommended();
+    let vcpu = |tier: &Tier| format!("{} vCPU", tier.vcpu);
+    let gib = |tier: &Tier| format!("{} GiB", tier.memory_gib);
+    let gb = |tier: &Tier| format!("{} GB", count(tier.disk_gb));
+    let link = |tier: &Tier| bits_per_second(tier.network_mbit as f64 * 125_000.0);
+    let (tier, traffic) = (plan.recommended(), bits_per_second(needs.network_mbit * 125_000.0));
     let rows = vec![
-        row(
-            "CPU",
-            format!("{} cores", number(needs.cores_one_lost)),
-            |tier| format!("{} vCPU", tier.vcpu),
-            tier.cpu_share,
-            &super::cpu::APPEND,
-        ),
-        row(
-            "memory",
-            memory(needs.memory_bytes),
-            |tier| format!("{} GiB", tier.memory_gib),
-            tier.memory_share,
-            &super::memory::CACHES,
-        ),
-        row(
-            "disk",
-            bytes(needs.disk_bytes),
-            |tier| format!("{} GB", count(tier.disk_gb)),
-            needs.disk_bytes / tier.disk_bytes(),
-            &super::disk::RECLAIMING,
-        ),
-        row(
-            "network",
-            bits_per_second(needs.network_mbit * 125_000.0),
-            network,
-            needs.network_mbit / tier.network_mbit as f64,
-            &super::network::NETWORK,
-        ),
+        row("CPU", format!("{} cores", number(needs.cores_one_lost)), vcpu, tier.cpu_share, cpu::APPEND),
+        row("memory", memory(needs.memory_bytes), gib, tier.memory_share, memory::CACHES),
+        row("disk", bytes(needs.disk_bytes), gb, needs.disk_bytes / tier.disk_bytes(), disk::RECLAIMING),
+        row("network", traffic, link, needs.network_mbit / tier.network_mbit as f64, network::NETWORK),
     ];
     let section = Section::new(if plan.nodes == 1 { "Size of the node" } else { "Size of each node" })
         .table(["", "takes", "minimum", "recommended", "for twice", "used", "explain"], rows);
@@ -240,13 +219,13 @@ fn settings_section(plan: &Plan) -> Section {
 }
 
 fn more_section(plan: &Plan) -> Section {
-    let figures = &plan.figures;
+    let factors = &plan.factors;
     Section::new("More").list(vec![
         "`fastpaca advise explain RULE` takes the same options and works a figure out".into(),
         "`--write DIR` writes the files, `--provider NAME` shows all of its machines, `--format json` every figure".into(),
         format!(
             "Measured on {}, {}; `fastpaca advise calibrate` measures yours",
-            figures.measured_on, figures.measured_at
+            factors.measured_on, factors.measured_at
         ),
     ])
 }

@@ -1,4 +1,4 @@
-//! What a rule says of itself: every figure of a plan comes from one, and `fastpaca advise explain` prints
+//! What a rule says of itself: every value of a plan comes from one, and `fastpaca advise explain` prints
 //! them.
 
 use std::collections::BTreeMap;
@@ -7,21 +7,20 @@ use serde_json::{Value, json};
 
 use super::Plan;
 use super::document::{Document, Section};
-use super::facts::Facts;
-use super::formula::{FUNCTIONS, Worked, work_out};
+use super::formula::{FUNCTIONS, Formulas, Worked};
 use super::found::found;
 use super::scaling;
 use super::units::{bytes, count, memory, number};
 
-/// Why a figure is what it is.
+/// Why a value is what it is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Rule {
     /// `area.name`.
     pub id: &'static str,
     pub title: &'static str,
-    /// As [`super::formula`] reads it, where the rule makes a figure of the plan; else in words.
-    pub formula: &'static str,
-    /// What goes in: options of the workload, figures, results of other rules.
+    /// The rule in words. `None` if it is computed by a [`formula`](super::formula).
+    pub words: Option<&'static str>,
+    /// What goes in: options of the workload, factors, results of other rules.
     pub inputs: &'static str,
     /// Why it is so: what was measured, what the code does.
     pub source: &'static str,
@@ -34,65 +33,59 @@ impl Rule {
     fn is_named(&self, id: &str) -> bool {
         self.id == id || self.id.split_once('.').is_some_and(|(area, _)| area == id)
     }
-
-    /// The formula with the figures of a plan put in. None if it is in words, or the plan lacks what it is
-    /// about.
-    pub fn worked(&self, facts: &Facts) -> Option<Worked> {
-        work_out(self.formula, |name| facts.get(name)).ok()
-    }
 }
 
-/// One rule or those of an area, with the plan's figures; or all of them in a table.
+/// One rule or those of an area, with the plan's values; or all of them in a table.
 pub fn explain(rules: &[&Rule], id: Option<&str>, plan: &Plan) -> Option<Document> {
     let mut document = Document::new("");
     let Some(id) = id else {
         let rows = rules.iter().map(|rule| [rule.id.to_owned(), rule.title.to_owned()]).collect();
         let all = Section::new("Rules").paragraph(
-            "`fastpaca advise explain RULE` works one out, or all of an area such as `memory`. It takes the options of `plan`, for your figures.",
+            "`fastpaca advise explain RULE` works one out, or all of an area such as `memory`. It takes the options of `plan`, for your workload.",
         );
-        document.push(all.table(["rule", "answers"], rows));
+        document.push(all.table(["rule", "title"], rows));
         return Some(document);
     };
     let named: Vec<&&Rule> = rules.iter().filter(|rule| rule.is_named(id)).collect();
-    let facts = Facts::of(plan);
-    let worked: Vec<Option<Worked>> = named.iter().map(|rule| rule.worked(&facts)).collect();
-    for (rule, worked) in named.iter().zip(&worked) {
-        document.push(section(rule, worked.as_ref(), plan));
+    let formulas = Formulas::of(plan);
+    let worked: Vec<Worked<'_>> = named.iter().filter_map(|rule| formulas.worked(rule)).collect();
+    for rule in &named {
+        document.push(section(rule, &formulas, plan));
     }
-    if worked.iter().any(Option::is_some) {
-        document.push(legend(plan, worked.iter().flatten()));
+    if !worked.is_empty() {
+        document.push(legend(plan, &worked));
     }
     (!named.is_empty()).then_some(document)
 }
 
-/// The same for programs: a list, of each rule what it says, and the figures it makes.
+/// The same for programs: a list, of each rule what it says, and the values it makes.
 pub fn json(rules: &[&Rule], id: Option<&str>, plan: &Plan) -> Value {
-    let facts = Facts::of(plan);
+    let formulas = Formulas::of(plan);
     let wanted = rules.iter().filter(|rule| id.is_none_or(|id| rule.is_named(id)));
     let rules = wanted.map(|rule| {
-        let worked = rule.worked(&facts).map(|worked| worked.steps).unwrap_or_default();
-        let figures = worked.iter().map(|step| json!({"name": step.name, "value": step.value, "formula": step.expression}));
+        let worked = formulas.worked(rule).map(|worked| worked.steps).unwrap_or_default();
+        let values = worked.iter().map(|step| json!({"name": step.name, "value": step.value, "formula": step.expression}));
         let steps = scaling::steps(rule.id).map(|steps| {
             Value::Object(steps.ways().into_iter().map(|(way, steps)| (way.to_lowercase(), json!(steps))).collect())
         });
-        json!({"id": rule.id, "title": rule.title, "formula": rule.formula, "inputs": rule.inputs,
-            "source": rule.source, "departs": rule.departs, "figures": figures.collect::<Vec<Value>>(), "steps": steps})
+        json!({"id": rule.id, "title": rule.title, "formula": formulas.text(rule), "inputs": rule.inputs,
+            "source": rule.source, "departs": rule.departs, "figures": values.collect::<Vec<Value>>(), "steps": steps})
     });
     Value::Array(rules.collect())
 }
 
-fn section(rule: &Rule, worked: Option<&Worked>, plan: &Plan) -> Section {
+fn section(rule: &Rule, formulas: &Formulas, plan: &Plan) -> Section {
     let mut section = Section::new(format!("{}: {}", rule.id, rule.title));
     let mut items = Vec::new();
-    if let Some(worked) = worked {
+    if let Some(worked) = formulas.worked(rule) {
         let rows = worked
             .steps
             .iter()
-            .map(|step| [step.name.clone(), figure(&step.name, step.value), step.expression.clone()]);
-        section = section.table(["figure", "is", "formula"], rows.collect());
+            .map(|step| [step.name.to_owned(), shown(step.name, step.value), step.expression.clone()]);
+        section = section.table(["name", "is", "formula"], rows.collect());
         items.extend(put_in(&worked.inputs));
     } else {
-        items.push(format!("Rule: {}", rule.formula));
+        items.push(format!("Rule: {}", formulas.text(rule)));
         items.push(format!("Inputs: {}", rule.inputs));
         items.extend(found(rule, plan).into_iter().map(|line| format!("Found: {line}")));
     }
@@ -107,14 +100,14 @@ fn section(rule: &Rule, worked: Option<&Worked>, plan: &Plan) -> Section {
     }
 }
 
-fn put_in(inputs: &BTreeMap<String, f64>) -> Option<String> {
+fn put_in(inputs: &BTreeMap<&str, f64>) -> Option<String> {
     let inputs: Vec<String> =
-        inputs.iter().map(|(name, value)| format!("{name} = {}", figure(name, *value))).collect();
+        inputs.iter().map(|(name, value)| format!("{name} = {}", shown(name, *value))).collect();
     (!inputs.is_empty()).then(|| format!("Inputs: {}", inputs.join(", ")))
 }
 
 /// As the plan prints it: what lies on disks in powers of ten, what is in memory in powers of two.
-fn figure(name: &str, value: f64) -> String {
+fn shown(name: &str, value: f64) -> String {
     if value.is_infinite() {
         return "none".to_owned();
     }
@@ -130,16 +123,11 @@ fn figure(name: &str, value: f64) -> String {
 }
 
 /// Whom it is for, and what the functions mean that were used.
-fn legend<'a>(plan: &Plan, worked: impl Iterator<Item = &'a Worked>) -> Section {
+fn legend(plan: &Plan, worked: &[Worked<'_>]) -> Section {
     let nodes = if plan.nodes == 1 { "1 node".to_owned() } else { format!("{} nodes", plan.nodes) };
-    let used: Vec<&str> =
-        worked.flat_map(|worked| &worked.steps).map(|step| step.expression.as_str()).collect();
-    let is_used = |call: &str| {
-        let name = call.split_inclusive('(').next().unwrap_or(call);
-        used.iter().any(|expression| expression.contains(name))
-    };
-    let functions = FUNCTIONS.iter().filter(|(call, _)| is_used(call));
-    let functions: String = functions.map(|(call, what)| format!(" {call} is {what}.")).collect();
+    let steps = worked.iter().flat_map(|worked| &worked.steps);
+    let used = FUNCTIONS.iter().filter(|(call, _)| steps.clone().any(|step| step.expression.contains(call)));
+    let functions: String = used.filter_map(|(_, meaning)| Some(format!(" {}.", (*meaning)?))).collect();
     Section::new("").paragraph(format!(
         "For {} users ({}), {nodes}; the options of `plan` change that.{functions}",
         count(plan.workload.users),

@@ -19,7 +19,9 @@ pub struct Steps {
 pub const SETTING: Rule = Rule {
     id: "scaling.setting",
     title: "another value of a setting, one node after the other",
-    formula: "when a limit of the server is reached and its machine has room: streams, connections, caches",
+    words: Some(
+        "when a limit of the server is reached and its machine has room: streams, connections, caches",
+    ),
     inputs: "the thresholds streams, connections, overload",
     source: "a node reads its settings when it starts. Clients notice no more than a pause if the next one waits until the one before is ready",
     departs: "",
@@ -28,7 +30,7 @@ pub const SETTING: Rule = Rule {
 pub const DISK: Rule = Rule {
     id: "scaling.disk",
     title: "a larger disk",
-    formula: "when `advise check` or the plan says that disks fill, up to 2,000 GB a node",
+    words: Some("when `advise check` or the plan says that disks fill, up to 2,000 GB a node"),
     inputs: "the threshold disk, growth.timeline",
     source: "a volume grows while the node serves, and what is live fits in again with room to reclaim the rest",
     departs: "a disk that cannot grow: move to a larger machine. Beyond 2,000 GB take more nodes (topology.nodes).",
@@ -37,7 +39,7 @@ pub const DISK: Rule = Rule {
 pub const MACHINE: Rule = Rule {
     id: "scaling.machine",
     title: "a larger machine, one node after the other",
-    formula: "when CPU or memory stay above their thresholds, up to 16 vCPU a node",
+    words: Some("when CPU or memory stay above their thresholds, up to 16 vCPU a node"),
     inputs: "the thresholds cpu and memory, growth.timeline",
     source: "the same nodes stay, so nothing has to move. With three of them the others serve meanwhile",
     departs: "one node alone is away while its machine restarts: some minutes.",
@@ -46,25 +48,25 @@ pub const MACHINE: Rule = Rule {
 pub const THREE_NODES: Rule = Rule {
     id: "scaling.three_nodes",
     title: "from one node to three",
-    formula: "when an outage costs more than two machines: from some hundred users on",
+    words: Some("when an outage costs more than two machines: from some hundred users on"),
     inputs: "topology.nodes",
-    source: "the new nodes join the one that is there and fetch everything from it; it goes on serving. From the second node on both are needed for a write, so start the third at once",
+    source: "the new nodes join the one that is there and fetch everything from it; it goes on serving. From the second node on both are needed for a write, so start the third immediately",
     departs: "",
 };
 
 pub const MORE_NODES: Rule = Rule {
     id: "scaling.more_nodes",
     title: "more than three nodes",
-    formula: "when a node would need more than 16 vCPU or 2,000 GB",
+    words: Some("when a node would need more than 16 vCPU or 2,000 GB"),
     inputs: "topology.nodes",
-    source: "new nodes join and take over their share of groups and leaders by themselves, at most 8 groups at once",
+    source: "new nodes join and take over their share of groups and leaders by themselves, at most 8 groups at a time",
     departs: "each message stays on three nodes: from three to five the load and the disk of each fall to three fifths.",
 };
 
 pub const FEWER_NODES: Rule = Rule {
     id: "scaling.fewer_nodes",
     title: "a node less",
-    formula: "when the nodes that are left carry the load: `fastpaca advise plan` says how many that are",
+    words: Some("when the nodes that are left carry the load: `fastpaca advise plan` says how many that are"),
     inputs: "topology.capacity",
     source: "a node that is drained hands its replicas over before it goes, so that no message is on fewer than three",
     departs: "never go below three: two nodes survive less than one.",
@@ -117,12 +119,12 @@ pub const ALL: [Steps; 6] = [
         compose: &[
             "Make the volume larger at the provider",
             "Tell the file system, ext4 by `resize2fs /dev/DISK`, XFS by `xfs_growfs /MOUNT_POINT`",
-            "The node sees it at once: `docker compose exec fastpaca-1 fastpaca advise check`",
+            "The node sees it immediately: `docker compose exec fastpaca-1 fastpaca advise check`",
         ],
         systemd: &[
             "Make the volume larger at the provider",
             "Tell the file system, ext4 by `resize2fs /dev/DISK`, XFS by `xfs_growfs /MOUNT_POINT`",
-            "The node sees it at once: `fastpaca advise check`",
+            "The node sees it immediately: `fastpaca advise check`",
         ],
         kubernetes: &[
             "Each volume, of a StorageClass with allowVolumeExpansion, with a NEW_SIZE such as 160G: \

@@ -5,8 +5,9 @@
 
 use serde::Serialize;
 
-use super::disk::untrimmed_share;
-use super::load::{Load, nodes_left};
+use super::disk::trimmed;
+use super::formula::formula;
+use super::load::Load;
 use super::rule::Rule;
 use super::units::{MIB, doubling, setting_size};
 use super::workload::Workload;
@@ -43,7 +44,7 @@ pub struct Setting {
 }
 
 /// The limits of a node, defaults or not.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
 pub struct NodeLimits {
     pub streams: u64,
     pub max_connections: u64,
@@ -56,7 +57,7 @@ pub struct NodeLimits {
 pub const STREAM_LIMIT: Rule = Rule {
     id: "settings.streams",
     title: "FASTPACA_STREAM_MAX_CONNECTIONS",
-    formula: "limits.streams = min(doubling(open_streams / max(nodes - 1, 1) / 0.8, 512), 1000000)",
+    words: None,
     inputs: "load.streams, nodes",
     source: "with one node lost the others stay below the threshold `streams`; 512 is the default",
     departs: "",
@@ -65,28 +66,25 @@ pub const STREAM_LIMIT: Rule = Rule {
 pub const CONNECTION_LIMIT: Rule = Rule {
     id: "settings.connections",
     title: "FASTPACA_MAX_CONNECTIONS and ..._PER_ADDRESS",
-    formula: "limits.max_connections = min(doubling((open_streams + active_users) / max(nodes - 1, 1) / 0.8, 4096), 1000000)",
+    words: None,
     inputs: "load.streams, load.active_users, nodes",
-    source: "as if every active user had a connection beside the stream. Behind a load balancer all of them come from one address",
+    source: "as if every active user had a connection in addition to the stream. Behind a load balancer all of them come from one address",
     departs: "a backend usually keeps far fewer connections than it has users.",
 };
 
 pub const MESSAGE_CACHE: Rule = Rule {
     id: "settings.message_cache",
     title: "FASTPACA_MESSAGE_CACHE_BYTES",
-    formula: "needed = conversations_active × min(window_messages, messages_per_conversation) × (message_bytes + 160); \
-              limits.message_cache_bytes = min(doubling(min(needed, 4294967296), 50331648), 4294967296)",
+    words: None,
     inputs: "load.active_users, --window-messages, --messages-per-conversation, --message-bytes",
-    source: "a window whose messages are cached is answered without reading the disk, for a fraction of the CPU (docs/benchmarks.md). 160 bytes are what the cache keeps beside a body",
+    source: "a window whose messages are cached is served without reading the disk, for a fraction of the CPU (docs/benchmarks.md). 160 bytes are what the cache keeps in addition to a body",
     departs: "beyond 4 GiB the page cache serves as well.",
 };
 
 pub const WINDOW_CACHE: Rule = Rule {
     id: "settings.window_cache",
     title: "FASTPACA_WINDOW_CACHE_BYTES",
-    formula: "window = min(window_messages, messages_per_conversation) × (message_bytes + 90) + 200; \
-              needed = if(windows_per_message > 0, conversations_active × window, 0); \
-              limits.window_cache_bytes = min(doubling(min(needed, 4294967296), 50331648), 4294967296)",
+    words: None,
     inputs: "load.active_users, --windows-per-message, --window-messages, --message-bytes",
     source: "a turn reuses most of the last response of its conversation, if that is still cached (docs/decisions/022)",
     departs: "",
@@ -95,103 +93,94 @@ pub const WINDOW_CACHE: Rule = Rule {
 pub const RECORD_CACHE: Rule = Rule {
     id: "settings.record_cache",
     title: "FASTPACA_RECORD_CACHE_BYTES",
-    formula: "limits.record_cache_bytes = min(doubling(min(conversations_active × 2048, 4294967296), 50331648), 4294967296)",
+    words: None,
     inputs: "load.active_users",
     source: "a record holds settings, the last idempotency keys and the open run of up to 128 message locations: about 2 KiB",
     departs: "",
 };
 
 /// The largest cache that is advised; beyond it the page cache serves as well.
-const CACHE_MAX: u64 = 4 << 30;
-const RECORD_BYTES: f64 = 2_048.0;
-/// What the message cache keeps beside a body.
+const CACHE_MAX: f64 = (4096 * MIB) as f64;
+const CACHE_DEFAULT: f64 = (48 * MIB) as f64;
+/// What the message cache keeps in addition to a body.
 pub const BODY_OVERHEAD_BYTES: f64 = 160.0;
-/// What the answer of a window has for each message beside its bytes.
-pub const WINDOW_MESSAGE_OVERHEAD_BYTES: f64 = 90.0;
-/// Of a limit, what the load may take.
-const SHARE_MAX: f64 = 0.8;
 
 impl NodeLimits {
     /// What each of `nodes` must allow.
     pub fn of(workload: &Workload, load: &Load, nodes: u64) -> NodeLimits {
-        let left = nodes_left(nodes);
-        let streams = load.open_streams / left;
-        let connections = (load.open_streams + load.active_users) / left;
-        let cached = workload.window_messages.min(workload.messages_per_conversation) as f64;
-        let bodies =
-            load.conversations_active * cached * (workload.message_bytes as f64 + BODY_OVERHEAD_BYTES);
-        let is_read = workload.windows_per_message > 0.0;
-        let windows = if is_read { load.conversations_active * window_bytes(workload) } else { 0.0 };
-        let cache = |needed: f64, default_mib: u64| {
-            (doubling(needed.min(CACHE_MAX as f64), (default_mib * MIB) as f64) as u64).min(CACHE_MAX)
-        };
-        NodeLimits {
-            streams: (doubling(streams / SHARE_MAX, 512.0) as u64).min(1_000_000),
-            max_connections: (doubling(connections / SHARE_MAX, 4_096.0) as u64).min(1_000_000),
-            record_cache_bytes: cache(load.conversations_active * RECORD_BYTES, 48),
-            message_cache_bytes: cache(bodies, 48),
-            window_cache_bytes: cache(windows, 48),
-            index_cache_bytes: 32 * MIB,
+        let (mut limits, nodes) =
+            (NodeLimits { index_cache_bytes: 32 * MIB, ..NodeLimits::default() }, nodes as f64);
+        formula! { STREAM_LIMIT:
+            limits.streams =
+                f64::min(doubling(load.open_streams / f64::max(nodes - 1.0, 1.0) / 0.8, 512.0), 1e6);
         }
+        formula! { CONNECTION_LIMIT:
+            limits.max_connections = f64::min(doubling(
+                (load.open_streams + load.active_users) / f64::max(nodes - 1.0, 1.0) / 0.8, 4096.0), 1e6);
+        }
+        formula! { RECORD_CACHE, CACHE_MAX, CACHE_DEFAULT:
+            limits.record_cache_bytes = f64::min(
+                doubling(f64::min(load.conversations_active * 2048.0, CACHE_MAX), CACHE_DEFAULT), CACHE_MAX);
+        }
+        formula! { MESSAGE_CACHE, CACHE_MAX, CACHE_DEFAULT, BODY_OVERHEAD_BYTES:
+            needed = load.conversations_active
+                * f64::min(workload.window_messages as f64, workload.messages_per_conversation as f64)
+                * (workload.message_bytes as f64 + BODY_OVERHEAD_BYTES);
+            limits.message_cache_bytes =
+                f64::min(doubling(f64::min(needed, CACHE_MAX), CACHE_DEFAULT), CACHE_MAX);
+        }
+        let window = window_bytes(&WINDOW_CACHE, workload);
+        formula! { WINDOW_CACHE, CACHE_MAX, CACHE_DEFAULT:
+            needed =
+                if workload.windows_per_message > 0.0 { load.conversations_active * window } else { 0.0 };
+            limits.window_cache_bytes =
+                f64::min(doubling(f64::min(needed, CACHE_MAX), CACHE_DEFAULT), CACHE_MAX);
+        }
+        limits
     }
 }
 
-/// Bytes of the answer to a window.
-pub fn window_bytes(workload: &Workload) -> f64 {
-    let messages = workload.window_messages.min(workload.messages_per_conversation) as f64;
-    messages * (workload.message_bytes as f64 + WINDOW_MESSAGE_OVERHEAD_BYTES) + 200.0
+/// The size of a window's response, as a step of `rule`. The response adds 90 bytes to each message.
+pub(super) fn window_bytes(rule: &Rule, workload: &Workload) -> f64 {
+    formula! { rule:
+        window = f64::min(workload.window_messages as f64, workload.messages_per_conversation as f64)
+            * (workload.message_bytes as f64 + 90.0) + 200.0;
+    }
+    window
 }
 
 /// All that differ from their defaults.
 pub fn settings(workload: &Workload, nodes: u64, limits: &NodeLimits, known: &Known) -> Vec<Setting> {
     let mut all = Advised { known, settings: Vec::new() };
-    let own = || PER_SITE.to_owned();
-    all.add(
-        "FASTPACA_API_KEY",
-        own(),
-        "without it everybody who reaches the port can read and write everything".into(),
-    );
-    all.add(
+    all.own("FASTPACA_API_KEY", "without it everybody who reaches the port can read and write everything");
+    all.own(
         "FASTPACA_NODE_NAME",
-        own(),
-        "names in logs, metrics and `fastpaca cluster` that people know; one for each node".into(),
+        "names in logs, metrics and `fastpaca cluster` that people know; one for each node",
     );
-    all.add(
-        "FASTPACA_DATA_DIR",
-        own(),
-        "a disk of its own: /data in a container, /var/lib/fastpaca under systemd".into(),
-    );
+    all.own("FASTPACA_DATA_DIR", "a disk of its own: /data in a container, /var/lib/fastpaca under systemd");
     if nodes > 1 {
-        all.add(
-            "FASTPACA_CLUSTER_SEED",
-            own(),
-            "where the nodes find each other: the same list on all of them".into(),
-        );
-        all.add(
-            "FASTPACA_CLUSTER_SECRET",
-            own(),
-            "otherwise it is derived from the API key, and changes with it".into(),
-        );
+        all.own("FASTPACA_CLUSTER_SEED", "where the nodes find each other: the same list on all of them");
+        all.own("FASTPACA_CLUSTER_SECRET", "otherwise it is derived from the API key, and changes with it");
     }
     if nodes > 3 {
         let size = (nodes / 2 + 1).max(3);
         all.add(
             "FASTPACA_CLUSTER_SIZE",
-            size.to_string(),
-            format!("more than half of {nodes} nodes must meet to found the cluster"),
+            size,
+            format!("more than half of {nodes} nodes must meet to bootstrap the cluster"),
         );
     }
     limit_settings(&mut all, workload, nodes, limits);
     if workload.postgres {
-        all.add("FASTPACA_POSTGRES_URL", own(), "the archive's database, or PgBouncer in front of it".into());
+        all.own("FASTPACA_POSTGRES_URL", "the archive's database, or PgBouncer in front of it");
     }
     if let Some(keep) = workload.tail_keep {
-        let why = if untrimmed_share(workload) < 1.0 {
+        let why = if trimmed(workload) > 0.0 {
             "--tail-keep: the disks are sized for what stays of each conversation"
         } else {
             "--tail-keep: it saves nothing here, as conversations this short are never trimmed"
         };
-        all.add("FASTPACA_TAIL_KEEP", keep.to_string(), why.into());
+        all.add("FASTPACA_TAIL_KEEP", keep, why);
     }
     all.settings
 }
@@ -200,54 +189,35 @@ fn limit_settings(all: &mut Advised<'_>, workload: &Workload, nodes: u64, limits
     let lost = if nodes > 1 { ", one of the nodes being lost" } else { "" };
     all.add(
         "FASTPACA_STREAM_MAX_CONNECTIONS",
-        limits.streams.to_string(),
+        limits.streams,
         format!("open streams stay below 80 % of it{lost}"),
     );
     all.add(
         "FASTPACA_MAX_CONNECTIONS",
-        limits.max_connections.to_string(),
+        limits.max_connections,
         format!("streams and clients stay below 80 % of it{lost}"),
     );
-    let from_one_address = if nodes > 1 {
-        limits.max_connections
+    let (from_one_address, why) = if nodes > 1 {
+        (limits.max_connections, "all connections come from the load balancer")
     } else {
-        limits.max_connections.min(2_048).max(limits.max_connections / 2)
+        (limits.max_connections / 2, "half of FASTPACA_MAX_CONNECTIONS from one backend")
     };
-    let why = if nodes > 1 {
-        "all connections come from the load balancer"
-    } else {
-        "half of FASTPACA_MAX_CONNECTIONS from one backend"
-    };
-    all.add("FASTPACA_MAX_CONNECTIONS_PER_ADDRESS", from_one_address.to_string(), why.into());
-    let caches = [
-        (
-            "FASTPACA_RECORD_CACHE_BYTES",
-            limits.record_cache_bytes,
-            "records of all active conversations stay in memory",
-        ),
-        (
-            "FASTPACA_MESSAGE_CACHE_BYTES",
-            limits.message_cache_bytes,
-            "messages of all active windows stay in memory",
-        ),
-        (
-            "FASTPACA_WINDOW_CACHE_BYTES",
-            limits.window_cache_bytes,
-            "the last response of each active conversation stays in memory, for its next turn to reuse",
-        ),
-    ];
-    for (name, bytes, why) in caches {
-        all.add(name, setting_size(bytes), why.into());
-    }
+    all.add("FASTPACA_MAX_CONNECTIONS_PER_ADDRESS", from_one_address, why);
+    let why = "records of all active conversations stay in memory";
+    all.add("FASTPACA_RECORD_CACHE_BYTES", setting_size(limits.record_cache_bytes), why);
+    let why = "messages of all active windows stay in memory";
+    all.add("FASTPACA_MESSAGE_CACHE_BYTES", setting_size(limits.message_cache_bytes), why);
+    let why = "the last response of each active conversation stays in memory, for its next turn to reuse";
+    all.add("FASTPACA_WINDOW_CACHE_BYTES", setting_size(limits.window_cache_bytes), why);
     // A request is a little more than its message.
     let body = doubling(1.25 * workload.message_bytes as f64 + 1_024.0, (8u64 << 20) as f64) as u64;
-    let (body, batch) = (body.min(64 << 20), body.min(64 << 20));
-    all.add("FASTPACA_BODY_MAX_BYTES", setting_size(body), "a request with one message must fit".into());
-    all.add("FASTPACA_BATCH_BODY_MAX_BYTES", setting_size(batch), "at least FASTPACA_BODY_MAX_BYTES".into());
+    let body = body.min(64 << 20);
+    all.add("FASTPACA_BODY_MAX_BYTES", setting_size(body), "a request with one message must fit");
+    all.add("FASTPACA_BATCH_BODY_MAX_BYTES", setting_size(body), "at least FASTPACA_BODY_MAX_BYTES");
     all.add(
         "FASTPACA_SEGMENT_BYTES",
-        setting_size((64 << 20).max(2 * batch)),
-        "at least twice FASTPACA_BATCH_BODY_MAX_BYTES".into(),
+        setting_size((64 << 20).max(2 * body)),
+        "at least twice FASTPACA_BATCH_BODY_MAX_BYTES",
     );
 }
 
@@ -257,8 +227,14 @@ struct Advised<'a> {
 }
 
 impl Advised<'_> {
+    /// Adds a setting whose value each installation chooses.
+    fn own(&mut self, name: &'static str, why: &str) {
+        self.add(name, PER_SITE, why);
+    }
+
     /// Unless it is the default, or this build has no such setting.
-    fn add(&mut self, name: &'static str, value: String, why: String) {
+    fn add(&mut self, name: &'static str, value: impl ToString, why: impl Into<String>) {
+        let (value, why) = (value.to_string(), why.into());
         let default = self.known.default(name);
         if self.known.knows(name) && default != Some(value.as_str()) {
             let default = default.unwrap_or("unset").to_owned();

@@ -4,9 +4,9 @@
 use serde::Serialize;
 
 use super::capacity::{CPU, DISK, MEMORY};
-use super::disk::{DISK_SHARE_MAX, Disk, Fullest, could_trim_more};
-use super::figures::Figures;
-use super::load::{Load, nodes_left};
+use super::disk::{DISK_SHARE_MAX, Disk, could_trim_more};
+use super::factors::Factors;
+use super::load::Load;
 use super::memory::Memory;
 use super::rule::Rule;
 use super::scaling;
@@ -38,9 +38,11 @@ pub struct Crossing {
 pub const TIMELINE: Rule = Rule {
     id: "growth.timeline",
     title: "when growth crosses a limit",
-    formula: "users × (1 + growth_per_month)^month, and the load of that many; on the disk, which begins empty, 30 days of messages for every month, by the users at its \
+    words: Some(
+        "users × (1 + growth_per_month)^month, and the load of that many; on the disk, which begins empty, 30 days of messages for every month, by the users at its \
               beginning, less what has expired, and what reclaiming leaves of them; a limit is crossed in the first month at whose end CPU (one node lost) is above 70 %, memory or disk \
               above 80 % of the machine that is priced, reclaiming has no room left, or streams are above 80 % of their setting",
+    ),
     inputs: "--growth-per-month, --expires-in, load.day, disk.reclaiming, disk.index, topology.cost, settings.streams",
     source: "the levels `soon` of the thresholds: in that month `advise check` begins to say so",
     departs: "it takes a month or two to order, move and try: begin in the month before.",
@@ -49,20 +51,22 @@ pub const TIMELINE: Rule = Rule {
 /// Every limit that growth crosses within [`MONTHS`], the first first.
 pub fn timeline(
     workload: &Workload,
-    figures: &Figures,
+    factors: &Factors,
     nodes: u64,
     tier: &Tier,
     limits: &NodeLimits,
 ) -> Vec<Crossing> {
+    let crossed = |month, nodes| crossed(month, workload, factors, nodes, tier, limits);
     let mut crossings: Vec<Crossing> = Vec::new();
     for month in 1..=MONTHS {
-        let stored = Stored::after(month, workload, figures, nodes);
-        let grown = after(workload, month);
-        for (limit, value) in crossed(&grown, stored, figures, nodes, tier, limits) {
+        for (limit, value) in crossed(month, nodes) {
             if !crossings.iter().any(|crossing| crossing.limit == limit) {
-                let more = || more_nodes(limit, month, workload, figures, nodes, tier, limits);
-                let (steps, action) = action(limit, workload, tier, more);
-                crossings.push(Crossing { month, users: grown.users, limit, value, action, steps });
+                let are_enough = |nodes: &u64| {
+                    crossed(month + RESPITE_MONTHS, *nodes).iter().all(|(other, _)| *other != limit)
+                };
+                let (steps, action) = action(limit, workload, tier, || more_nodes(nodes, are_enough));
+                let users = after(workload, month).users;
+                crossings.push(Crossing { month, users, limit, value, action, steps });
             }
         }
     }
@@ -76,51 +80,39 @@ fn after(workload: &Workload, months: u32) -> Workload {
     Workload { users, ..workload.clone() }
 }
 
-/// Bytes that have come to a node's disk since it was empty, and have not expired.
-#[derive(Debug, Clone, Copy, Default)]
-struct Stored {
-    written_bytes: f64,
-    live_bytes: f64,
-    index_bytes: f64,
-    is_expiring: bool,
-}
-
-impl Stored {
-    fn after(months: u32, workload: &Workload, figures: &Figures, nodes: u64) -> Stored {
-        let mut days_left = workload.days_on_disk().unwrap_or(u64::MAX);
-        let mut stored = Stored { is_expiring: days_left <= u64::from(months) * DAYS, ..Stored::default() };
-        for month in (0..months).rev() {
-            let month = Workload { retention_days: days_left.min(DAYS), ..after(workload, month) };
-            let disk = Disk::of(&month, &Load::of(&month), figures, nodes);
-            stored.written_bytes += disk.written_bytes;
-            stored.live_bytes += disk.live_bytes;
-            stored.index_bytes += disk.index_bytes;
-            days_left -= month.retention_days;
-            if days_left == 0 {
-                break;
-            }
+/// The disk of a node that was empty `months` ago: what was written since then, and has not expired.
+fn disk_after(months: u32, workload: &Workload, factors: &Factors, nodes: u64) -> Disk {
+    let mut days_left = workload.days_on_disk().unwrap_or(u64::MAX);
+    let mut stored = Disk::default();
+    for month in (0..months).rev() {
+        let month = Workload { retention_days: days_left.min(DAYS), ..after(workload, month) };
+        let disk = Disk::of(&month, &Load::of(&month), factors, nodes);
+        stored.written_bytes += disk.written_bytes;
+        stored.live_bytes += disk.live_bytes;
+        stored.index_bytes += disk.index_bytes;
+        days_left -= month.retention_days;
+        if days_left == 0 {
+            break;
         }
-        stored
     }
+    stored.fullest(nodes, u64::from(months) * DAYS, workload.expires_in_days)
 }
 
 const STREAMS: &str = "streams";
 
-/// The limits that this many users cross, with what they take then.
+/// The limits that are crossed after `months`, with the usage at that time.
 fn crossed(
+    months: u32,
     workload: &Workload,
-    stored: Stored,
-    figures: &Figures,
+    factors: &Factors,
     nodes: u64,
     tier: &Tier,
     limits: &NodeLimits,
 ) -> Vec<(&'static str, String)> {
-    let (demand, load) = (Demand::of(workload, figures, nodes), Load::of(workload));
-    let memory = Memory::of(workload, &load, figures, nodes, stored.index_bytes);
-    let Fullest { journal_bytes, reclaim_bytes } =
-        Fullest::of(stored.written_bytes, stored.live_bytes, nodes, stored.is_expiring);
-    let disk = Disk { journal_bytes, reclaim_bytes, index_bytes: stored.index_bytes, ..demand.disk };
-    let left = nodes_left(nodes);
+    let (disk, workload) = (disk_after(months, workload, factors, nodes), &after(workload, months));
+    let (demand, load) = (Demand::of(workload, factors, nodes), Load::of(workload));
+    let memory = Memory::of(workload, &load, factors, nodes, &disk);
+    let left = nodes.saturating_sub(1).max(1) as f64;
     let shares = [
         (CPU, demand.needs.cores_one_lost / tier.vcpu as f64, CPU_SHARE_MAX),
         (MEMORY, memory.total_bytes() / tier.memory_bytes(), MEMORY_SHARE_MAX),
@@ -130,11 +122,11 @@ fn crossed(
     if disk.to_have_bytes(DISK_SHARE_MAX) > tier.disk_bytes() {
         // The first of the two that does not fit: the disk as it is, or as it is while old segments are
         // copied.
-        let reclaiming = disk.total_bytes() + reclaim_bytes;
+        let reclaiming = disk.total_bytes + disk.reclaim_bytes;
         let value = if reclaiming > tier.disk_bytes() {
             format!("{} of {}, reclaiming", bytes(reclaiming), bytes(tier.disk_bytes()))
         } else {
-            format!("{} of {}", bytes(disk.total_bytes()), bytes(tier.disk_bytes()))
+            format!("{} of {}", bytes(disk.total_bytes), bytes(tier.disk_bytes()))
         };
         crossed.push((DISK, value));
     }
@@ -147,22 +139,8 @@ fn crossed(
     crossed
 }
 
-/// How many nodes stay within a limit for [`RESPITE_MONTHS`] after the month in which `nodes` cross it.
-fn more_nodes(
-    limit: &str,
-    month: u32,
-    workload: &Workload,
-    figures: &Figures,
-    nodes: u64,
-    tier: &Tier,
-    limits: &NodeLimits,
-) -> String {
-    let until = month + RESPITE_MONTHS;
-    let are_enough = |nodes: &u64| {
-        let stored = Stored::after(until, workload, figures, *nodes);
-        let crossed = crossed(&after(workload, until), stored, figures, *nodes, tier, limits);
-        crossed.iter().all(|(other, _)| *other != limit)
-    };
+/// Advises the fewest nodes beyond `nodes` that are enough for [`RESPITE_MONTHS`].
+fn more_nodes(nodes: u64, are_enough: impl Fn(&u64) -> bool) -> String {
     // Up to three nodes, each has everything.
     match (nodes.max(3) + 2..NODES_MAX).step_by(2).find(are_enough) {
         Some(nodes) => format!("{nodes} nodes, enough for {RESPITE_MONTHS} more months"),
@@ -200,7 +178,7 @@ mod tests {
     /// A message of 750 bytes takes 1,000 of the journal and none of the index. 1,000 users who send one a
     /// minute for 10 hours send 600,000 a day: 18 GB in a month of 30 days. The reserve is 384 MiB, 0.403 GB.
     fn disk_of_100_gb(change: impl FnOnce(&mut Workload)) -> Vec<Crossing> {
-        let figures = Figures {
+        let factors = Factors {
             frame_bytes: 250.0,
             block_bytes: 1_000.0,
             quiet_seconds: 1e9,
@@ -208,7 +186,7 @@ mod tests {
             index_bytes_per_message: 0.0,
             live_bytes_per_conversation: 0.0,
             live_bytes_per_message: 0.0,
-            ..Figures::built_in()
+            ..Factors::built_in()
         };
         let mut workload = Workload {
             peak_share: 1.0,
@@ -221,18 +199,9 @@ mod tests {
             ..Workload::preset("1k-users").unwrap()
         };
         change(&mut workload);
-        let tier = Tier {
-            name: "of the test",
-            vcpu: 64,
-            memory_gib: 1_024,
-            disk_gb: 100,
-            network_mbit: 1_000,
-            cpu_share: 0.0,
-            memory_share: 0.0,
-            disk_share: 0.0,
-        };
+        let tier = Tier { vcpu: 64, memory_gib: 1_024, disk_gb: 100, ..Tier::default() };
         let limits = NodeLimits::of(&workload, &Load::of(&workload), 1);
-        timeline(&workload, &figures, 1, &tier, &limits)
+        timeline(&workload, &factors, 1, &tier, &limits)
     }
 
     #[track_caller]

@@ -162,7 +162,8 @@ impl Today {
             read("nodes", "3".to_owned(), format!("the cluster has {}", self.members));
         }
         if let Some(growth) = self.history.and_then(|history| history.growth_per_month) {
-            let from = "messages of a week in Prometheus, beside those of four weeks before".to_owned();
+            let from =
+                "messages of a week in Prometheus, compared with those of four weeks before".to_owned();
             read("growth-per-month", plain(growth.clamp(0.0, 10.0)), from);
         }
         Ok(inputs)

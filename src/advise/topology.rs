@@ -3,10 +3,11 @@
 
 use serde::Serialize;
 
-use super::capacity::{Capacity, Machine};
+use super::capacity::Capacity;
 use super::catalogue::Catalogue;
 use super::cost::Cost;
-use super::figures::Figures;
+use super::factors::Factors;
+use super::formula::formula;
 use super::load::Load;
 use super::postgres::Postgres;
 use super::rule::Rule;
@@ -35,10 +36,12 @@ pub struct Topology {
 pub const NODES: Rule = Rule {
     id: "topology.nodes",
     title: "how many nodes",
-    formula: "auto: one up to 500 users, else three; then two more at a time, while a node would need more than 16 vCPU or a disk of more than 2,000 GB; beyond 63 nodes, the fewest clusters that can share the users",
+    words: Some(
+        "auto: one up to 500 users, else three; then two more at a time, while a node would need more than 16 vCPU or a disk of more than 2,000 GB; beyond 63 nodes, the fewest clusters that can share the users",
+    ),
     inputs: "--nodes, --users, tier.recommended",
     source: "one node stops for each of its restarts, and is lost with its disk; for some hundred people who work with it, two small machines more are cheap against that. \
-             16 vCPU: a node that is lost takes its share along, so many middling ones lose less at once than a few large ones. \
+             16 vCPU: a node that is lost takes its share along, so many middling ones lose less in one failure than a few large ones. \
              2,000 GB: a node whose disk is lost gets everything from the others again, as fast as the latency of their appends allows. That takes \
              hours with cores and disks to spare, and up to a day and a half at the lowest rate, 8 MiB/s from each of two nodes. Until then the loss of another node stops writes",
     departs: "two nodes are both needed for a write: they survive less than one. Each message is on three nodes, however many there are; beyond three they share the load and the disk.",
@@ -46,11 +49,11 @@ pub const NODES: Rule = Rule {
 
 pub const CONCURRENCY: Rule = Rule {
     id: "topology.concurrency",
-    title: "requests at once over all nodes",
-    formula: "chosen.requests_at_once = nodes × 1024",
+    title: "concurrent requests over all nodes",
+    words: None,
     inputs: "nodes, FASTPACA_MAX_INFLIGHT_REQUESTS (1,024)",
-    source: "each node counts the requests that it is serving, and answers 503 beyond its limit",
-    departs: "three nodes write every message together: they take more requests at once than one node, and no more messages a second. Beyond three they do.",
+    source: "each node counts the requests that it is serving, and responds with 503 beyond its limit",
+    departs: "three nodes write every message together: they take more concurrent requests than one node, and no more messages a second. Beyond three they do.",
 };
 
 /// The most nodes of a cluster (docs/cluster.md).
@@ -65,14 +68,14 @@ pub const NODE_DISK_GB_MAX: u64 = 2_000;
 pub const SINGLE_NODE_USERS_MAX: u64 = 500;
 
 /// How many clusters the workload needs, and how many nodes each of them has.
-pub fn clusters_and_nodes(workload: &Workload, figures: &Figures) -> Result<(u64, u64), BadInput> {
+pub fn clusters_and_nodes(workload: &Workload, factors: &Factors) -> Result<(u64, u64), BadInput> {
     match workload.nodes {
         Nodes::One => return Ok((1, 1)),
         Nodes::Three => return Ok((1, 3)),
         Nodes::Auto => {}
     }
     let node =
-        |clusters: u64, nodes: u64| tiers(&share_of_one(workload, clusters), figures, nodes).swap_remove(1);
+        |clusters: u64, nodes: u64| tiers(&share_of_one(workload, clusters), factors, nodes).swap_remove(1);
     let fits = |clusters: u64, nodes: u64| !is_too_large(&node(clusters, nodes));
     if let Some(clusters) = (1..=CLUSTERS_MAX).find(|clusters| fits(*clusters, NODES_MAX - 1)) {
         let single = (workload.users <= SINGLE_NODE_USERS_MAX && clusters == 1).then_some(1);
@@ -118,57 +121,47 @@ pub fn is_too_large(node: &Tier) -> bool {
 /// Every option, the chosen one marked. Their capacities are those of the machine that is `bought`.
 pub fn options(
     workload: &Workload,
-    figures: &Figures,
+    factors: &Factors,
     catalogue: &Catalogue,
     chosen: u64,
     bought: &Tier,
 ) -> Vec<Topology> {
-    let node = tiers(workload, figures, chosen).swap_remove(1);
+    let node = tiers(workload, factors, chosen).swap_remove(1);
     let more = if chosen > 3 { chosen } else { 5 };
     let mut wanted = vec![(1, false), (3, false), (3, true), (more, workload.postgres)];
     if !wanted.contains(&(chosen, workload.postgres)) {
         wanted.insert(1, (chosen, workload.postgres));
     }
-    let option = |(nodes, archive)| Topology {
-        chosen: (nodes, archive) == (chosen, workload.postgres),
-        ..option(workload, figures, catalogue, (&node, bought), (nodes, archive))
+    let option = |(nodes, archive): (u64, bool)| {
+        let postgres = archive.then(|| Postgres::of(&Load::of(workload), nodes));
+        let pgbouncer = postgres.as_ref().is_some_and(|postgres| postgres.pgbouncer.is_some());
+        let Capacity { users, limited_by } = bought.need().capacity(workload, factors, nodes);
+        let base = if nodes == 1 { "one node".to_owned() } else { format!("{nodes} nodes") };
+        Topology {
+            name: match (archive, pgbouncer) {
+                (true, true) => format!("{base} + Postgres behind PgBouncer"),
+                (true, false) => format!("{base} + Postgres"),
+                (false, _) => base,
+            },
+            nodes,
+            archive,
+            pgbouncer,
+            node: node.clone(),
+            capacity_users: users,
+            limited_by,
+            requests_at_once: requests_at_once(nodes),
+            survives: survives(nodes, archive),
+            costs: costs(workload, catalogue, &node, (nodes, archive)),
+            chosen: (nodes, archive) == (chosen, workload.postgres),
+        }
     };
     wanted.into_iter().map(option).collect()
 }
 
-fn option(
-    workload: &Workload,
-    figures: &Figures,
-    catalogue: &Catalogue,
-    (node, bought): (&Tier, &Tier),
-    (nodes, archive): (u64, bool),
-) -> Topology {
-    let postgres = archive.then(|| Postgres::of(&Load::of(workload), nodes));
-    let pgbouncer = postgres.as_ref().is_some_and(|postgres| postgres.pgbouncer.is_some());
-    let machine = Machine {
-        vcpu: bought.vcpu as f64,
-        memory_bytes: bought.memory_bytes(),
-        disk_bytes: bought.disk_bytes(),
-    };
-    let Capacity { users, limited_by } = machine.capacity(workload, figures, nodes);
-    let base = if nodes == 1 { "one node".to_owned() } else { format!("{nodes} nodes") };
-    Topology {
-        name: match (archive, pgbouncer) {
-            (true, true) => format!("{base} + Postgres behind PgBouncer"),
-            (true, false) => format!("{base} + Postgres"),
-            (false, _) => base,
-        },
-        nodes,
-        archive,
-        pgbouncer,
-        node: node.clone(),
-        capacity_users: users,
-        limited_by,
-        requests_at_once: nodes * crate::config::defaults().max_inflight_requests as u64,
-        survives: survives(nodes, archive),
-        costs: costs(workload, catalogue, node, (nodes, archive)),
-        chosen: false,
-    }
+pub(super) fn requests_at_once(nodes: u64) -> u64 {
+    let limit = crate::config::defaults().max_inflight_requests;
+    formula! { CONCURRENCY, limit: "chosen." requests_at_once = nodes as f64 * limit as f64; }
+    requests_at_once as u64
 }
 
 fn survives(nodes: u64, archive: bool) -> &'static str {

@@ -1,7 +1,7 @@
 //! The workload that a plan is for: how many users do what, and how often. Read from options and files, and
 //! checked.
 //!
-//! A value is the option's, else the file's, else the preset's. What is wrong is refused with one line that
+//! A value is the option's, else the file's, else the preset's. What is wrong is rejected with one line that
 //! names the option, whether it came from the command line or a file, where the key is the option without
 //! dashes in front.
 
@@ -86,8 +86,10 @@ pub const PRESETS: [&str; 5] = ["development", "small-team", "medium", "large", 
 pub const SIZES: Rule = Rule {
     id: "workload.presets",
     title: "what a preset stands for",
-    formula: "users: development 5, all of them active and none added; small-team 50, 1k-users 1,000, medium 5,000 and large 50,000, of whom 30 % are active at once, and \
+    words: Some(
+        "users: development 5, all of them active and none added; small-team 50, 1k-users 1,000, medium 5,000 and large 50,000, of whom 30 % are active concurrently, and \
               5 % more every month; disks are sized for 90 days, of development and large for 30; machines and nodes follow from that (tier.*, topology.nodes)",
+    ),
     inputs: "--preset, --from, and every other option, which wins over the preset",
     source: "round numbers to begin with, a step of five to twenty between them; `fastpaca advise plan --all` shows them side by side",
     departs: "",
@@ -228,8 +230,8 @@ impl Workload {
         self.peak_share.max(1.0 / self.users as f64)
     }
 
-    /// People chat at much the same pace, so fewer messages a day mean fewer users at once, unless that share
-    /// is known.
+    /// People chat at much the same pace, so fewer messages a day mean fewer concurrent users, unless that
+    /// share is known.
     fn set_messages_per_day(&mut self, messages: f64, keeps_share: bool) {
         let per_minute = messages / (60.0 * self.busy_hours_per_day);
         if !keeps_share {
@@ -255,7 +257,7 @@ impl Workload {
             ));
         }
         if let (Some(keep), false) = (self.tail_keep, self.postgres) {
-            let expected = "--postgres true beside it: what is trimmed must be archived";
+            let expected = "--postgres true as well: what is trimmed must be archived";
             return Err(BadInput::value("tail-keep", &keep.to_string(), expected));
         }
         Ok(())
@@ -456,8 +458,8 @@ mod tests {
                 [(PER_DAY, text.as_str()), ("users", users)].into_iter().chain(more).collect();
             let workload = said(&options).unwrap();
             let load = crate::advise::load::Load::of(&workload);
-            for figure in [load.messages_per_day / workload.users as f64, workload.messages_per_user_day()] {
-                assert!((figure / per_day - 1.0).abs() < 1e-9 && workload.peak_share <= 1.0, "{workload:?}");
+            for value in [load.messages_per_day / workload.users as f64, workload.messages_per_user_day()] {
+                assert!((value / per_day - 1.0).abs() < 1e-9 && workload.peak_share <= 1.0, "{workload:?}");
             }
             assert_eq!(workload.peak_share == 0.5, more == Some(("peak-share", "0.5")));
         }
@@ -466,7 +468,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_absurd_is_refused_by_name() {
+    fn what_is_absurd_is_rejected_by_name() {
         let cases = [
             ("users", "0"),
             ("users", "-1"),

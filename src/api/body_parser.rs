@@ -34,14 +34,14 @@ pub(crate) struct Counter<'a> {
 
 /// Why a body was not parsed.
 pub(crate) enum NotParsed {
-    Refused(ApiError),
+    Rejected(ApiError),
     /// It must be parsed again on a thread that may block.
     TooLong,
 }
 
 impl From<ApiError> for NotParsed {
     fn from(error: ApiError) -> NotParsed {
-        NotParsed::Refused(error)
+        NotParsed::Rejected(error)
     }
 }
 
@@ -61,7 +61,7 @@ impl BodyParser {
         if body.bytes.len() <= INLINE_BYTES_MAX {
             match read(&body.bytes, &self.counter(false)) {
                 Ok(value) => return Ok(value),
-                Err(NotParsed::Refused(error)) => return Err(error),
+                Err(NotParsed::Rejected(error)) => return Err(error),
                 Err(NotParsed::TooLong) => {}
             }
         }
@@ -79,7 +79,7 @@ impl BodyParser {
         };
         match task.await.map(adopted) {
             Ok(Ok(value)) => Ok(value),
-            Ok(Err(NotParsed::Refused(error))) => Err(error),
+            Ok(Err(NotParsed::Rejected(error))) => Err(error),
             Ok(Err(NotParsed::TooLong)) => Err(ApiError::Internal("counting was put off twice".into())),
             Err(error) => Err(ApiError::Internal(format!("counting tokens: {error}"))),
         }
@@ -123,7 +123,7 @@ impl Counter<'_> {
         let parts: Vec<&str> = message.parts.iter().map(|part| &*part.json).collect();
         let mut measured = estimator.measure(&message.role, &parts, message.token_count);
         if message.token_count.is_none() {
-            let other_text = message.words_beside().map(|words| estimator.count(&words));
+            let other_text = message.extra_text().map(|words| estimator.count(&words));
             measured.total = other_text.fold(measured.total, u32::saturating_add);
         }
         let body = message.body();
@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn text_beside_the_parts_counts() {
+    fn text_outside_the_parts_counts() {
         let count = |event: &str| {
             let message = Message::read(event, None).unwrap_or_else(|error| panic!("{error}"));
             let Ok(counted) = body_parser().counter(true).count(vec![message], None) else {
@@ -207,7 +207,7 @@ mod tests {
     #[tokio::test]
     async fn counting_goes_on_after_an_abort_and_keeps_its_permit_and_body() {
         let parser = body_parser();
-        let (places, memory) = (parser.threads.available_permits(), Arc::new(Semaphore::new(1)));
+        let (permits, memory) = (parser.threads.available_permits(), Arc::new(Semaphore::new(1)));
         let permit = memory.clone().try_acquire_owned().expect("there is one");
         let body = Received::for_test(Bytes::from_static(b"long"), permit);
         let (begun, mut began) = tokio::sync::mpsc::unbounded_channel();
@@ -228,9 +228,9 @@ mod tests {
         began.recv().await.expect("begun");
         request.abort();
         assert!(request.await.expect_err("aborted").is_cancelled());
-        assert_eq!((parser.threads.available_permits(), memory.available_permits()), (places - 1, 0));
+        assert_eq!((parser.threads.available_permits(), memory.available_permits()), (permits - 1, 0));
         end.send(()).expect("waited for");
-        let _place = parser.threads.acquire_many(places as u32).await.expect("given back");
+        let _permit = parser.threads.acquire_many(permits as u32).await.expect("given back");
         let _memory = memory.acquire().await.expect("given back");
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! Every route exists once per dialect and has the same handler; the dialect only chooses words. A client of
 //! one dialect never sees a word of the other, error messages included. The first clients use a mixture:
-//! messages and contexts in conversations. They are answered in the same mixture.
+//! messages and contexts in conversations. Their responses use the same mixture.
 
 /// The vocabulary of a request. The path decides. For a stream of a conversation, the parameter
 /// `include_messages` decides too.

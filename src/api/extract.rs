@@ -1,14 +1,17 @@
 //! What handlers take from a request: arguments that axum makes, in the order in which a handler names them.
-//! The first that fails is the answer.
+//! The error of the first one that fails becomes the response.
+
+use std::convert::Infallible;
 
 use axum::extract::{FromRequest, FromRequestParts, Request};
 use http::Uri;
 use http::request::Parts as Head;
 
-use super::error::ApiError;
+use super::error::{ApiError, BATCH_SETTING, BODY_SETTING};
 use super::scope::Scope;
 use super::transport::body::{Received, content_length};
-use super::transport::limits::{BATCH_SETTING, BODY_SETTING, Limits};
+use super::transport::limits::Limits;
+use super::wire::etag::ConditionalGet;
 use super::wire::media_type;
 use super::wire::query::{FromQuery, Query, whole_number};
 use crate::conversation::{ConversationId, InvalidId, MAX_ID_BYTES};
@@ -34,7 +37,7 @@ pub(crate) struct ErasureNumber(pub u64);
 /// The parameters of the query, as what the handler makes of them.
 pub(crate) struct Params<T>(pub T);
 
-/// Refuses a client that does not accept JSON.
+/// Rejects a client that does not accept JSON.
 pub(crate) struct AcceptsJson;
 
 /// A JSON body of ordinary size.
@@ -144,6 +147,18 @@ impl FromRequest<Scope> for BatchBody {
         let (head, body) = request.into_parts();
         let bytes_max = limits(&head.uri, scope)?.batch_bytes;
         scope.app.bodies.receive(&head.headers, body, bytes_max, Some(BATCH_SETTING)).await.map(BatchBody)
+    }
+}
+
+impl FromRequestParts<Scope> for ConditionalGet {
+    type Rejection = Infallible;
+
+    async fn from_request_parts(head: &mut Head, scope: &Scope) -> Result<ConditionalGet, Infallible> {
+        let cached = ConditionalGet::of(&head.uri, &head.headers);
+        Ok(match scope.principal.visible_metadata() {
+            Some(keys) => cached.in_view(scope.principal.view(), keys),
+            None => cached,
+        })
     }
 }
 

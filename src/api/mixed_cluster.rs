@@ -6,7 +6,6 @@
 //! They also ignore the dates of a conversation, and the ids that messages bring.
 
 use super::error::ApiError;
-use super::precondition::current;
 use super::scope::Scope;
 use crate::conversation::{Action, ConversationId, Guard, Outcome, Put, Revisions, Write};
 
@@ -17,7 +16,7 @@ pub(super) async fn propose(
     guard: &Guard,
     action: Action,
 ) -> Result<Outcome, ApiError> {
-    guard.check_revision(current(scope, id).await?)?;
+    guard.check_revision(scope.revision(id).await?)?;
     match action {
         Action::Put(settings) if guard.none_of == Some(Revisions::Any) => create(scope, id, settings).await,
         action => Ok(scope.app.shards.propose(id, action).await?),
@@ -51,23 +50,23 @@ pub(super) async fn append_new(
 }
 
 /// Creates a conversation. Fails if it exists. The settings are written after the creation: if several
-/// clients create it at once, only the one that succeeds may write its settings.
+/// clients create it concurrently, only the one that succeeds may write its settings.
 async fn create(scope: &Scope, id: &ConversationId, settings: Put) -> Result<Outcome, ApiError> {
     let shards = &scope.app.shards;
-    let reply = shards.propose(id, Action::Put(Put::default())).await?;
-    match reply {
+    let outcome = shards.propose(id, Action::Put(Put::default())).await?;
+    match outcome {
         Outcome::Settled { created: false, description, .. } => {
             Err(ApiError::PreconditionFailed { current: Some(description.version) })
         }
         Outcome::Settled { .. } if settings != Put::default() => {
-            let reply = shards.propose(id, Action::Put(settings)).await?;
-            Ok(match reply {
+            let outcome = shards.propose(id, Action::Put(settings)).await?;
+            Ok(match outcome {
                 Outcome::Settled { changed, description, .. } => {
                     Outcome::Settled { created: true, changed, description }
                 }
                 other => other,
             })
         }
-        reply => Ok(reply),
+        outcome => Ok(outcome),
     }
 }

@@ -1,5 +1,5 @@
 //! The HTTP and websocket API: translates requests into calls of `shards`. Only this module knows JSON
-//! members and status codes.
+//! fields and status codes.
 //!
 //! Reading order: `routes::table`, a handler (`handlers::append`), `extract` for what handlers take from a
 //! request, `wire` for the bytes, `error` for the table of errors, `access` for who may do what,
@@ -15,6 +15,7 @@ mod console;
 mod dialect;
 mod error;
 mod extract;
+mod frames;
 mod handlers;
 mod mixed_cluster;
 mod openapi;

@@ -2,7 +2,7 @@
 //!
 //! A browser sends whatever a page tells it to, to any address that it reaches, and names the page's origin
 //! in `Origin`. If no API key is required, nothing else distinguishes such a request from the user's own.
-//! Programs that are not browsers send no `Origin`. Browsers enforce what CORS answers allow
+//! Programs that are not browsers send no `Origin`. Browsers enforce what CORS responses allow
 //! (<https://fetch.spec.whatwg.org/#http-cors-protocol>).
 
 use std::time::Duration;
@@ -13,7 +13,7 @@ use tower_http::cors::{AllowHeaders, AllowOrigin, Any, CorsLayer};
 
 use super::error::ApiError;
 
-/// How long a browser may remember a preflight answer. No browser remembers it for longer.
+/// How long a browser may remember a preflight response. No browser remembers it for longer.
 const REMEMBERED: Duration = Duration::from_secs(86_400);
 const SEC_FETCH_SITE: HeaderName = HeaderName::from_static("sec-fetch-site");
 /// Stands for every origin.
@@ -27,7 +27,7 @@ impl Origins {
         Origins(named.to_vec())
     }
 
-    /// Refuses requests from foreign pages.
+    /// Rejects requests from foreign pages.
     pub(crate) fn admit(&self, request: &Request) -> Result<(), ApiError> {
         let origin = request.headers().get(header::ORIGIN).map(|origin| origin.to_str().unwrap_or_default());
         let is_admitted = match origin {
@@ -43,8 +43,8 @@ impl Origins {
         self.0.iter().any(|named| named == ANY || named == origin)
     }
 
-    /// Answers preflight requests, and tells browsers that pages of the named origins may read answers with
-    /// all headers. `None` if no origin is named.
+    /// Responds to preflight requests, and tells browsers that pages of the named origins may read responses
+    /// with all headers. `None` if no origin is named.
     pub(crate) fn cors(&self) -> Option<CorsLayer> {
         if self.0.is_empty() {
             return None;
@@ -98,12 +98,13 @@ fn is_own(origin: &str, request: &Request) -> bool {
 }
 
 /// Whether the host of an origin is the requested one. Proxies often leave out the port.
-fn is_same_host(own: &str, asked: &str) -> bool {
+fn is_same_host(own: &str, requested: &str) -> bool {
     let name = |host: &str| match host.rsplit_once(':') {
         Some((name, port)) if port.bytes().all(|byte| byte.is_ascii_digit()) => name.to_owned(),
         _ => host.to_owned(),
     };
-    own.eq_ignore_ascii_case(asked) || (name(asked) == asked && name(own).eq_ignore_ascii_case(asked))
+    own.eq_ignore_ascii_case(requested)
+        || (name(requested) == requested && name(own).eq_ignore_ascii_case(requested))
 }
 
 #[cfg(test)]
@@ -148,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn foreign_pages_are_refused() {
+    fn foreign_pages_are_rejected() {
         for headers in [
             &[("host", "localhost:4000"), ("origin", "https://elsewhere.example")][..],
             &[("host", "localhost:4000"), ("origin", "http://localhost:3000")],

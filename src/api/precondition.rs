@@ -1,11 +1,11 @@
 //! Conditional writes: `If-Match` and `If-None-Match` (RFC 9110, 13.1), and `if_version`. If a header does
-//! not hold, the answer is `412`. If the version is another, it is `409`.
+//! not hold, the response is `412`. If the version differs, it is `409`.
 //!
 //! Conditions are judged when the write is applied. So if several clients write at the same moment under the
 //! same condition, only one of them succeeds.
 //!
 //! For compactions, and for appends that do nothing else, `If-Match` stands for an `if_version`. So a retry
-//! under the same idempotency key still gets its first answer, although the first attempt has changed the
+//! under the same idempotency key still gets its first response, although the first attempt has changed the
 //! version.
 
 use axum::extract::FromRequestParts;
@@ -18,8 +18,7 @@ use super::scope::Scope;
 use super::wire::etag;
 use super::wire::query::Query;
 use super::wire::request::{ForkOf, IF_REPLYING};
-use crate::conversation::{Action, ConversationId, Guard, IfReplying, Outcome, Refusal, Revision, Revisions};
-use crate::shards::ReadOptions;
+use crate::conversation::{Action, ConversationId, Guard, IfReplying, Outcome, Rejection, Revisions};
 
 /// The conditions in the headers and the query of a write.
 #[derive(Clone)]
@@ -45,8 +44,8 @@ impl<S: Send + Sync> FromRequestParts<S> for Preconditions {
 }
 
 impl Preconditions {
-    /// `if_version` of the body or the query. Every write takes it in both places, since a condition that is
-    /// ignored lets through what the client wanted to prevent.
+    /// `if_version` of the body or the query. Every write accepts it in both, since ignoring a condition
+    /// would allow a write that the client wanted to prevent.
     pub(crate) fn if_version(&self, in_body: Option<u64>) -> Result<Option<u64>, ApiError> {
         match (in_body, self.in_query) {
             (Some(in_body), Some(in_query)) if in_body != in_query => {
@@ -102,8 +101,8 @@ impl Preconditions {
         Ok(shards.propose_if(id, guard, action).await?)
     }
 
-    /// As [`Preconditions::propose`], for an action that creates the conversation if there is none. Refuses
-    /// to create one whose id passes for another. Those that exist go on working.
+    /// As [`Preconditions::propose`], for an action that creates the conversation if there is none. A new
+    /// conversation is rejected if its ID can be mistaken for another one. Existing ones keep working.
     pub(crate) async fn propose_or_create(
         mut self,
         scope: &Scope,
@@ -116,11 +115,11 @@ impl Preconditions {
         };
         self.if_match.get_or_insert(Revisions::Any);
         match self.propose(scope, id, if_version, action).await {
-            Ok(Outcome::Refused(Refusal::PreconditionFailed { current: None }))
+            Ok(Outcome::Rejected(Rejection::PreconditionFailed { current: None }))
             | Err(ApiError::PreconditionFailed { current: None }) => {
                 Err(ApiError::invalid_id(scope.dialect, fault))
             }
-            answer => answer,
+            result => result,
         }
     }
 
@@ -153,7 +152,7 @@ impl Preconditions {
             return Ok(None);
         }
         // Boxed, since most appends do without it and should not take memory for it.
-        let current = Box::pin(current(scope, id)).await?.ok_or(ApiError::NotFound)?;
+        let current = Box::pin(scope.revision(id)).await?.ok_or(ApiError::NotFound)?;
         let guard = Guard { none_of: self.if_none_match.clone(), ..Guard::default() };
         guard.check_revision(Some(current))?;
         let Some(required) = required else { return Ok(None) };
@@ -178,18 +177,12 @@ pub(crate) fn agreed(if_version: Option<u64>, expected: Option<u64>) -> Result<O
     }
 }
 
-/// The error for a reply that is not a success. A version conflict is `412` if the request had `If-Match`.
-pub(crate) fn refusal(expected: Option<u64>, reply: Outcome) -> ApiError {
-    match reply {
-        Outcome::Refused(Refusal::Conflict { current, .. }) if expected.is_some() => {
+/// The error for an outcome that is not a success. A version conflict is `412` if the request had `If-Match`.
+pub(crate) fn rejection(expected: Option<u64>, outcome: Outcome) -> ApiError {
+    match outcome {
+        Outcome::Rejected(Rejection::Conflict { current, .. }) if expected.is_some() => {
             ApiError::PreconditionFailed { current: Some(current) }
         }
         other => ApiError::unexpected(other),
     }
-}
-
-/// The revision that a conversation is at. `None` if it does not exist.
-pub(super) async fn current(scope: &Scope, id: &ConversationId) -> Result<Option<Revision>, ApiError> {
-    let described = scope.app.shards.describe(id, ReadOptions::default()).await?;
-    Ok(described.as_ref().map(Revision::from))
 }

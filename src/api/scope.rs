@@ -1,4 +1,4 @@
-//! What handlers work with: the state of the node, the dialect to answer in, and the permits for streams.
+//! What handlers work with: the state of the node, the dialect of the response, and the permits for streams.
 
 use std::borrow::Cow;
 use std::sync::{Arc, OnceLock};
@@ -7,23 +7,24 @@ use prometheus::IntGauge;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::{TaskTracker, task_tracker::TaskTrackerToken};
 
-use super::access::{Access, Place, Places, Principal, UserStream};
+use super::access::{Access, CursorSeal, Principal, Slot, Slots, UserStream};
 use super::body_parser::BodyParser;
 use super::dialect::Dialect;
 use super::error::ApiError;
-use super::routes::Template;
-use super::stream::Followed;
+use super::frames::Followed;
 use super::transport::body::Bodies;
 use super::transport::limits::Limits;
 use super::transport::response_budget::ResponseBudget;
 use super::transport::uploads::Uploads;
 use super::windows::WindowCache;
+use super::wire::template::Template;
 use crate::config::Config;
+use crate::conversation::{ConversationId, Revision};
 use crate::metrics::{Counted, Metrics};
-use crate::shards::{ClusterControl, ListOrder, Shards};
+use crate::shards::{ClusterControl, ListOrder, ReadOptions, Shards};
 use crate::tokens::Estimator;
 
-/// What a handler gets: the node's state, the caller, and the dialect to answer in.
+/// What a handler gets: the node's state, the caller, and the dialect of the response.
 #[derive(Clone)]
 pub(crate) struct Scope {
     pub app: Arc<AppState>,
@@ -38,9 +39,15 @@ impl Scope {
         self.template.param(path, name)
     }
 
-    /// Whether the cursors of a listing are encrypted, because they may name ids outside the caller's prefix.
-    pub(crate) fn seals_cursors(&self, order: ListOrder) -> bool {
-        order == ListOrder::Updated && self.principal.prefix().is_some()
+    /// What encrypts the cursors of a listing, if they may name ids outside the caller's prefix.
+    pub(super) fn cursor_seal(&self, order: ListOrder) -> Option<&CursorSeal> {
+        (order == ListOrder::Updated && self.principal.prefix().is_some()).then_some(&self.app.access.cursors)
+    }
+
+    /// The current revision of a conversation. `None` if it does not exist.
+    pub(crate) async fn revision(&self, id: &ConversationId) -> Result<Option<Revision>, ApiError> {
+        let described = self.app.shards.describe(id, ReadOptions::default()).await?;
+        Ok(described.as_ref().map(Revision::from))
     }
 }
 
@@ -61,11 +68,11 @@ pub(crate) struct AppState {
     pub unsent: Arc<ResponseBudget>,
     pub bodies: Bodies,
     pub uploads: Uploads,
-    /// Cancelled when the node shuts down: streams end, long polls answer.
+    /// Cancelled when the node shuts down: streams end, long polls return.
     pub closing: CancellationToken,
-    streams: Places,
-    reply_readers: Places,
-    reply_writers: Places,
+    streams: Slots,
+    reply_readers: Slots,
+    reply_writers: Slots,
     streams_open: TaskTracker,
 }
 
@@ -81,7 +88,7 @@ impl AppState {
             shards,
             access: Access::new(&config),
             control: OnceLock::new(),
-            windows: WindowCache::new(config.window_cache_bytes),
+            windows: WindowCache::new(config.window_cache_bytes, &metrics),
             followed: Followed::default(),
             body_parser: BodyParser::new(estimator, metrics.clone()),
             uploads: Uploads::new(config.upload_bytes_per_second, config.request_timeout, &metrics),
@@ -89,9 +96,9 @@ impl AppState {
             closing: CancellationToken::new(),
             unsent: ResponseBudget::new(),
             bodies: Bodies::new(config.body_timeout, limits.piece_bytes),
-            streams: Places::new(limits.streams),
-            reply_readers: Places::new(limits.reply_connections),
-            reply_writers: Places::new(limits.reply_connections),
+            streams: Slots::new(limits.streams),
+            reply_readers: Slots::new(limits.reply_connections),
+            reply_writers: Slots::new(limits.reply_connections),
             streams_open: TaskTracker::new(),
             limits,
             config,
@@ -114,7 +121,7 @@ impl AppState {
 pub(crate) struct StreamPermit {
     /// Dropped before the permit, so that the gauge never exceeds the limit.
     _counted: Counted,
-    _place: Place,
+    _slot: Slot,
     _of_user: UserStream,
     _open: TaskTrackerToken,
 }
@@ -131,16 +138,16 @@ impl StreamPermit {
         StreamPermit::of(scope, &app.reply_readers, app.limits.reply_connections, &app.metrics.reply_readers)
     }
 
-    /// For a pipe, or a batch of chunks that waits for its log entry. Readers cannot take these places.
+    /// For a pipe, or a batch of chunks that waits for its log entry. Readers cannot take these slots.
     pub(crate) fn to_write_reply(scope: &Scope) -> Result<StreamPermit, ApiError> {
         let app = &scope.app;
         StreamPermit::of(scope, &app.reply_writers, app.limits.reply_connections, &app.metrics.reply_writers)
     }
 
-    fn of(scope: &Scope, places: &Places, limit: usize, gauge: &IntGauge) -> Result<StreamPermit, ApiError> {
+    fn of(scope: &Scope, slots: &Slots, limit: usize, gauge: &IntGauge) -> Result<StreamPermit, ApiError> {
         Ok(StreamPermit {
             _of_user: scope.principal.open_stream()?,
-            _place: places.take(&scope.principal, || ApiError::TooManyStreams { limit })?,
+            _slot: slots.take(&scope.principal, || ApiError::TooManyStreams { limit })?,
             _counted: Counted::one(gauge),
             _open: scope.app.streams_open.token(),
         })

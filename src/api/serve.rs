@@ -29,7 +29,7 @@ use tokio_util::task::TaskTracker;
 
 use super::app::App;
 use super::transport::activity::Activity;
-use super::transport::chunks::{AnswerExecutor, in_chunks};
+use super::transport::chunks::{ResponseExecutor, in_chunks};
 use super::transport::connection_caps::ConnectionPermit;
 use super::transport::gathered::Gathered;
 use super::transport::repoll::repoll;
@@ -46,23 +46,23 @@ const HTTP2_STREAMS_MAX: u32 = 128;
 /// Bytes that an HTTP/2 client may send before they are read, per stream and per connection.
 const HTTP2_STREAM_WINDOW_BYTES: u32 = 256 << 10;
 const HTTP2_CONNECTION_WINDOW_BYTES: u32 = 1 << 20;
-/// Bytes of an answer that are queued per HTTP/2 stream.
+/// Bytes of a response that are queued per HTTP/2 stream.
 const HTTP2_SEND_BUFFER_BYTES: usize = 64 << 10;
-/// A silent HTTP/2 peer is sent a ping this often. If it does not answer within the timeout, the connection
+/// A silent HTTP/2 peer is sent a ping this often. If it does not respond within the timeout, the connection
 /// is closed.
 const HTTP2_PING_EVERY: Duration = Duration::from_secs(30);
 const HTTP2_PING_TIMEOUT: Duration = Duration::from_secs(20);
 /// A peer that acknowledges none of the bytes sent to it for this long is gone. Without this limit, a stream
 /// would go on writing into the system's send buffer, and the system retransmits for a quarter of an hour.
 const UNACKNOWLEDGED_MAX_MS: u32 = 60_000;
-/// Pause after a failed accept. The most likely cause is a lack of file descriptors, which does not pass at
-/// once.
+/// Pause after a failed accept. The most likely cause is a lack of file descriptors, which does not end
+/// immediately.
 const ACCEPT_RETRY: Duration = Duration::from_millis(100);
-/// How long a connection with a reserved place may take to show that it comes from another node or from
+/// How long a connection with a reserved slot may take to show that it comes from another node or from
 /// monitoring.
 const SHOWS_MAX: Duration = Duration::from_secs(5);
 /// How long a shutdown waits for one more request on each connection. The request may be on its way, and its
-/// answer tells the client that the connection ends.
+/// response tells the client that the connection ends.
 const LAST_REQUEST_MAX: Duration = Duration::from_secs(1);
 
 /// Serves connections until `shutdown`. Then closes the listener and the streams, and finishes, within a time
@@ -134,8 +134,8 @@ fn close(listener: TcpListener) -> Vec<(TcpStream, SocketAddr)> {
     made_ready.collect()
 }
 
-fn builder() -> auto::Builder<AnswerExecutor> {
-    let mut builder = auto::Builder::new(AnswerExecutor);
+fn builder() -> auto::Builder<ResponseExecutor> {
+    let mut builder = auto::Builder::new(ResponseExecutor);
     builder.http1().max_buf_size(HTTP1_BUFFER_BYTES).half_close(false);
     builder
         .http2()
@@ -163,34 +163,34 @@ struct Connection {
     activity: Arc<Activity>,
 }
 
-/// Why a connection with a reserved place ends without an answer.
+/// Why a connection with a reserved slot ends without a response.
 #[derive(Debug, thiserror::Error)]
-#[error("this place is kept for other nodes and for monitoring")]
+#[error("this slot is reserved for other nodes and for monitoring")]
 struct ReservedForOthers;
 
 impl Connection {
-    /// Runs a connection with a reserved place. It is closed unless it soon shows that it comes from another
+    /// Runs a connection with a reserved slot. It is closed unless it soon shows that it comes from another
     /// node or from monitoring.
     async fn run_reserved(
         self,
         stream: TcpStream,
-        builder: Arc<auto::Builder<AnswerExecutor>>,
+        builder: Arc<auto::Builder<ResponseExecutor>>,
         shutdown: CancellationToken,
         abort: CancellationToken,
     ) {
-        let (activity, refused) =
+        let (activity, rejected) =
             (self.activity.clone(), self.app.metrics().connections_refused_total.clone());
         // After an upgrade, the connection goes on in another task.
         let _ = timeout(SHOWS_MAX, self.run(stream, builder, shutdown, abort)).await;
         if !activity.was_entitled() {
-            refused.inc();
+            rejected.inc();
         }
     }
 
     async fn run(
         self,
         stream: TcpStream,
-        builder: Arc<auto::Builder<AnswerExecutor>>,
+        builder: Arc<auto::Builder<ResponseExecutor>>,
         shutdown: CancellationToken,
         abort: CancellationToken,
     ) {
@@ -214,7 +214,7 @@ impl Connection {
     async fn serve_http<IO>(
         self,
         stream: IO,
-        builder: Arc<auto::Builder<AnswerExecutor>>,
+        builder: Arc<auto::Builder<ResponseExecutor>>,
         shutdown: CancellationToken,
         abort: CancellationToken,
     ) where
@@ -227,7 +227,7 @@ impl Connection {
             let activity = activity.clone();
             let permit = permit.clone();
             move |request: Request<Incoming>| {
-                answer(app.clone(), request, peer, activity.clone(), permit.clone())
+                handle_request(app.clone(), request, peer, activity.clone(), permit.clone())
             }
         });
         let io = TokioIo::new(Watched::new(stream, activity, timeouts, metrics));
@@ -253,7 +253,7 @@ impl Connection {
 
 /// Errors are ignored. They mean that the connection has ended, which the next read shows.
 fn set_options(stream: &TcpStream) {
-    // Answers are written whole, so waiting for more data would only delay them.
+    // Responses are written whole, so waiting for more data would only delay them.
     let _ = stream.set_nodelay(true);
     let _ = set_tcp_user_timeout(stream, UNACKNOWLEDGED_MAX_MS);
 }
@@ -264,7 +264,7 @@ async fn last_request_over(shutdown: &CancellationToken) {
     tokio::time::sleep(LAST_REQUEST_MAX).await;
 }
 
-async fn answer(
+async fn handle_request(
     app: App,
     request: Request<Incoming>,
     peer: SocketAddr,
@@ -307,7 +307,7 @@ async fn answer(
     }
     let number = running.number;
     if response.body().size_hint().exact().is_none() {
-        // The answer is streamed, so the request is at work until the body ends.
+        // The response is streamed, so the request is at work until the body ends.
         let hold = move |frame| {
             let _running = &running;
             frame

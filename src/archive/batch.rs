@@ -1,5 +1,5 @@
 //! One batch: reads the versions that the archive lacks, writes them in one transaction, and replicates the
-//! marks.
+//! archive watermarks.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::time::Instant;
@@ -13,7 +13,7 @@ use super::plan::SendOutcome;
 use super::postgres::{FailureKind, Postgres, WriteError};
 use super::rows::{Rows, Unreadable};
 use super::write::Written;
-use crate::conversation::{ArchiveMark, ArchiveMarks, ChangeKind, ConversationId, MAX_MARKS};
+use crate::conversation::{ChangeKind, ConversationId, MAX_WATERMARKS, Watermark, Watermarks};
 use crate::metrics::Metrics;
 use crate::shards::placement::group_of;
 use crate::shards::{HistoryLimits, HistoryPage, ReadError, Shards, StoredKind, StoredSummary};
@@ -22,7 +22,7 @@ use crate::shards::{HistoryLimits, HistoryPage, ReadError, Shards, StoredKind, S
 /// much memory.
 pub(super) const BATCH_BYTES: u64 = 4 << 20;
 
-/// When Postgres does not answer, the logs of the conversations tell since when the archive lags. Only those
+/// When Postgres does not respond, the logs of the conversations tell since when the archive lags. Only those
 /// of the first conversations of a batch are read for this, and only a few versions of each.
 const WAITING_LONGEST: usize = 16;
 const FIRST_VERSIONS: HistoryLimits = HistoryLimits { versions: 16, bytes: 64 << 10 };
@@ -98,7 +98,7 @@ async fn run(context: Context, ids: Vec<ConversationId>) -> Report {
     let mut report = Report { outcomes: Vec::with_capacity(ids.len()), failure: None };
     let held = match context.postgres.archived(context.cluster, &ids.iter().collect::<Vec<_>>()).await {
         Ok(held) => held,
-        Err(error) => return unanswered(&context, ids, error).await,
+        Err(error) => return report_unreachable(&context, ids, error).await,
     };
     let mut shares = read(&context, ids, &held, &mut report).await;
     if let Err(error) = write_all(&context, &mut shares, &mut report).await {
@@ -108,13 +108,13 @@ async fn run(context: Context, ids: Vec<ConversationId>) -> Report {
         report.outcomes.extend(shares.into_iter().map(failed));
         return report;
     }
-    mark(&context, shares, &mut report).await;
+    watermark(&context, shares, &mut report).await;
     report
 }
 
 /// Postgres did not say what it holds. The conversations' logs still tell since when the archive lags: those
-/// that have waited longest are read from their archive marks on.
-async fn unanswered(context: &Context, ids: Vec<ConversationId>, error: WriteError) -> Report {
+/// that have waited longest are read from their archive watermarks on.
+async fn report_unreachable(context: &Context, ids: Vec<ConversationId>, error: WriteError) -> Report {
     let mut outcomes = Vec::with_capacity(ids.len());
     for (n, id) in ids.into_iter().enumerate() {
         let page = if n < WAITING_LONGEST {
@@ -234,7 +234,7 @@ async fn write_all(
     }
 }
 
-/// Writes each share in its own transaction, so that rows which Postgres refuses hold up no other
+/// Writes each share in its own transaction, so that rows which Postgres rejects hold up no other
 /// conversation.
 async fn write_each(context: &Context, shares: &mut Vec<BatchShare>, report: &mut Report) {
     let mut kept = Vec::with_capacity(shares.len());
@@ -284,8 +284,9 @@ pub(super) async fn counted(
     Ok(written)
 }
 
-/// Replicates the archive marks: one entry for each group, or more if a group has over [`MAX_MARKS`].
-async fn mark(context: &Context, shares: Vec<BatchShare>, report: &mut Report) {
+/// Replicates the archive watermarks: one entry for each group, or more if a group has over
+/// [`MAX_WATERMARKS`].
+async fn watermark(context: &Context, shares: Vec<BatchShare>, report: &mut Report) {
     let mut groups: BTreeMap<u16, Vec<BatchShare>> = BTreeMap::new();
     for share in shares {
         groups.entry(group_of(&share.id)).or_default().push(share);
@@ -293,20 +294,20 @@ async fn mark(context: &Context, shares: Vec<BatchShare>, report: &mut Report) {
     let mut entries = Vec::new();
     for (group, mut shares) in groups {
         while !shares.is_empty() {
-            let rest = shares.split_off(shares.len().min(MAX_MARKS));
+            let rest = shares.split_off(shares.len().min(MAX_WATERMARKS));
             entries.push((group, std::mem::replace(&mut shares, rest)));
         }
     }
-    let marked = join_all(entries.iter().map(|(group, shares)| {
-        let mark = |share: &BatchShare| ArchiveMark { id: share.id.clone(), archived_version: share.upto };
-        context.shards.mark(*group, ArchiveMarks::new(shares.iter().map(mark).collect()))
+    let replicated = join_all(entries.iter().map(|(group, shares)| {
+        let watermark = |share: &BatchShare| Watermark { id: share.id.clone(), archived_version: share.upto };
+        context.shards.watermark(*group, Watermarks::new(shares.iter().map(watermark).collect()))
     }));
-    for ((_, shares), marked) in entries.iter().zip(marked.await) {
-        if let Err(error) = &marked {
+    for ((_, shares), replicated) in entries.iter().zip(replicated.await) {
+        if let Err(error) = &replicated {
             report.failure = Some(Failure { kind: FailureKind::Mark, why: error.to_string() });
         }
         for share in shares {
-            let outcome = match marked {
+            let outcome = match replicated {
                 Ok(()) => SendOutcome::Sent { behind: share.page.description.version - share.upto },
                 Err(_) => SendOutcome::Failed { oldest_ms: oldest_ms(&share.page) },
             };

@@ -17,8 +17,8 @@ use crate::shards::ColdStore;
 
 /// Longest wait for one read, including the wait for a connection.
 const READ_MAX: Duration = Duration::from_secs(5);
-/// For this long after a failure, reads fail at once with the same error, so that not every client waits for
-/// a timeout.
+/// For this long after a failure, reads fail immediately with the same error, so that not every client waits
+/// for a timeout.
 const FAILURE_KEPT: Duration = Duration::from_secs(1);
 
 /// Reads message bodies from the archive's rows.
@@ -40,7 +40,7 @@ impl ColdRows {
         let found = match timeout(READ_MAX, self.postgres.bodies(cluster, id, &seqs)).await {
             Ok(Ok(found)) => found,
             Ok(Err(error)) => return Err(self.note(error.to_string())),
-            Err(_) => return Err(self.note(format!("it did not answer within {READ_MAX:?}"))),
+            Err(_) => return Err(self.note(format!("it did not respond within {READ_MAX:?}"))),
         };
         self.metrics.archive_reads_total.inc_by(found.len() as u64);
         let found: HashMap<u64, Bytes> = found.into_iter().collect();

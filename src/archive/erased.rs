@@ -22,7 +22,7 @@ use crate::conversation::ErasureRecord;
 /// Rows deleted in one transaction.
 const ROWS_AT_A_TIME: i64 = 5_000;
 
-/// An erased conversation or event, with the id that the archive has for it.
+/// An erased conversation or a redacted message, with the id that the archive has for it.
 #[derive(Debug, Clone)]
 pub(super) struct Doomed {
     pub(super) id: String,
@@ -35,7 +35,7 @@ fn lock_of(cluster: Uuid) -> i64 {
     (high ^ low) as i64
 }
 
-const REFUSED: &str = "SELECT r.n
+const REJECTED: &str = "SELECT r.n
     FROM unnest($2::bytea[], $3::bigint[]) WITH ORDINALITY AS r (digest, changed_index, n)
     WHERE EXISTS (
         SELECT FROM fastpaca.erased AS e
@@ -45,7 +45,7 @@ const REFUSED: &str = "SELECT r.n
 /// Takes the lock of writers, and returns the conversations that must not be written: they were read before
 /// they were erased, or rows of an earlier one by the same id are still there. Call this before anything is
 /// written.
-pub(super) async fn refused(
+pub(super) async fn rejected(
     connection: &mut PgConnection,
     cluster: Uuid,
     states: &[ReadState],
@@ -54,7 +54,7 @@ pub(super) async fn refused(
     lock.bind(lock_of(cluster)).execute(&mut *connection).await?;
     let digests: Vec<Vec<u8>> = states.iter().map(|state| state.id.digest().to_vec()).collect();
     let changed: Vec<i64> = states.iter().map(|state| state.changed_index as i64).collect();
-    let query = sqlx::query(REFUSED).persistent(false).bind(cluster).bind(digests).bind(changed);
+    let query = sqlx::query(REJECTED).persistent(false).bind(cluster).bind(digests).bind(changed);
     let rows = query.fetch_all(connection).await?;
     let id = |row: &PgRow| {
         let number: i64 = row.try_get(0)?;
@@ -89,7 +89,7 @@ const OPEN: &str = "SELECT r.n
             AND e.rows_gone)
     ORDER BY r.n";
 
-/// A writing transaction that begins meanwhile waits behind this lock, so it must not take long.
+/// A writing transaction that begins meanwhile waits for this lock, so it must not take long.
 const LOCK_TIMEOUT: &str = "SET LOCAL lock_timeout = '5s'";
 
 const NOTE: &str = "INSERT INTO fastpaca.erased AS known
@@ -186,15 +186,15 @@ async fn find(
 /// Events go first, since the creation among the changes may be needed to find the id again.
 const DELETE_ROWS: [&str; 2] = [
     "DELETE FROM fastpaca.events WHERE ctid = ANY (ARRAY(
-        SELECT known.place FROM unnest($2::text[], $3::bigint[]) AS r (id, below_version)
+        SELECT known.location FROM unnest($2::text[], $3::bigint[]) AS r (id, below_version)
         CROSS JOIN LATERAL (
-            SELECT e.ctid AS place FROM fastpaca.events AS e
+            SELECT e.ctid AS location FROM fastpaca.events AS e
             WHERE e.cluster_id = $1 AND e.conversation_id = r.id AND e.version < r.below_version LIMIT $4
         ) AS known LIMIT $4))",
     "DELETE FROM fastpaca.changes WHERE ctid = ANY (ARRAY(
-        SELECT known.place FROM unnest($2::text[], $3::bigint[]) AS r (id, below_version)
+        SELECT known.location FROM unnest($2::text[], $3::bigint[]) AS r (id, below_version)
         CROSS JOIN LATERAL (
-            SELECT c.ctid AS place FROM fastpaca.changes AS c
+            SELECT c.ctid AS location FROM fastpaca.changes AS c
             WHERE c.cluster_id = $1 AND c.conversation_id = r.id AND c.version < r.below_version
             ORDER BY c.version DESC LIMIT $4
         ) AS known LIMIT $4))",

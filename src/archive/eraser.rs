@@ -1,12 +1,12 @@
 //! The eraser: removes from the archive what was erased in the groups that are led here.
 //!
-//! Each node keeps in memory how far it has come, and begins again after a start: the archive tells at once
-//! what is gone already. It also begins again when another database answers, since a backup of it may have
-//! brought rows back. Until the rows of an erased conversation are gone, a new one by the same id is not
-//! archived.
+//! Each node keeps in memory how far it has come, and begins again after a start: the archive immediately
+//! reports what is gone already. It also begins again when another database responds, since a backup of it
+//! may have brought rows back. Until the rows of an erased conversation are gone, a new one by the same id is
+//! not archived.
 //!
-//! While Postgres is down or refuses, the eraser tries again and again. The erasures stay open meanwhile, and
-//! `GET /v1/erasures/{n}` gives the reason.
+//! While Postgres is down or rejects the deletes, the eraser keeps retrying. The erasures stay open
+//! meanwhile, and `GET /v1/erasures/{n}` gives the reason.
 //!
 //! Deleting the cluster's own rows is not enough for an erasure to be done: the database must also have no
 //! [copies](super::copies) under other clusters' ids and no [statistics](super::statistics) with samples of
@@ -47,11 +47,11 @@ pub(super) struct Eraser {
     progress: Arc<Progress>,
     /// Whether the schema was checked since the start.
     prepared: bool,
-    /// The database that answered last, when it was asked, and [`Postgres::uses`] before that.
+    /// The database that responded last, when it was asked, and [`Postgres::uses`] before that.
     database: Option<(String, Instant, u64)>,
     /// Up to where the archive has forgotten erasures, by group.
     forgotten: BTreeMap<u16, u64>,
-    /// The group at which the last pass failed. The next one begins behind it, so that it does not hold up
+    /// The group at which the last pass failed. The next one begins after it, so that it does not hold up
     /// the others.
     failed: Option<u16>,
     /// Notified whenever a `VACUUM` may be pending, including one from before the start.
@@ -138,8 +138,8 @@ impl Eraser {
         Ok(())
     }
 
-    /// Begins again if another database answers than before, or the same one after a restart. While the
-    /// archive is not used, it is not asked for that, because some databases sleep without queries.
+    /// Starts over if a different database responds, or the same one after a restart. An unused archive is
+    /// not checked, because some databases sleep without queries.
     async fn notice_another_database(&mut self) -> Result<(), WriteError> {
         let uses = self.postgres.uses();
         let is_due = |(_, at, uses_before): &(String, Instant, u64)| {
@@ -214,7 +214,7 @@ impl Eraser {
         Ok(copy.is_none() && last > after)
     }
 
-    /// Replaces the row of an erased event by what stands in its place in the log.
+    /// Replaces the row of a redacted message with its stand-in from the log.
     async fn replace_event(&self, cluster: u128, event: &Doomed) -> Result<(), GapError> {
         let Ok(id) = ConversationId::parse(&event.id) else { return Ok(()) };
         let Some(page) = self.shards.event_version(&id, event.erased.seq).await? else {

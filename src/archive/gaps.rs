@@ -1,7 +1,7 @@
 //! Gaps in the archive: checks that the archive still holds what is about to be trimmed, and sends again what
 //! it has lost.
 //!
-//! The archive mark only says what was committed once. The rows can be missing afterwards: a standby was
+//! The archive watermark only says what was committed once. The rows can be missing afterwards: a standby was
 //! promoted without the newest commits, the database was restored to an earlier time, or the URL names
 //! another database. The check reads the same rows that a client's read of a trimmed message would, and
 //! compares their length and checksum with the log.
@@ -19,9 +19,9 @@ use super::write::Written;
 use crate::conversation::{ConversationId, Location};
 use crate::shards::{HistoryLimits, ReadError};
 
-/// Limit of one query, so that an answer arrives within seconds even over a slow connection. After each
-/// answer the archive gets a pause as long as the query took.
-const QUESTION: HistoryLimits = HistoryLimits { versions: 512, bytes: 1 << 20 };
+/// Limit of one query, so that a response arrives within seconds even over a slow connection. After each
+/// response the archive gets a pause as long as the query took.
+const QUERY_LIMITS: HistoryLimits = HistoryLimits { versions: 512, bytes: 1 << 20 };
 
 /// Why the archive could not be checked or repaired.
 #[derive(Debug, thiserror::Error)]
@@ -63,7 +63,7 @@ pub(super) async fn held(
 ) -> Result<Held, GapError> {
     while after_seq < upto_seq {
         let begun = Instant::now();
-        let wanted = context.shards.locations(id, after_seq, upto_seq, QUESTION).await?;
+        let wanted = context.shards.locations(id, after_seq, upto_seq, QUERY_LIMITS).await?;
         if wanted.is_empty() {
             return Ok(Held::Gone);
         }

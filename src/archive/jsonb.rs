@@ -2,7 +2,7 @@
 //!
 //! JSON allows two things that `jsonb` does not: U+0000 in a string, and numbers outside the range of
 //! `numeric`. They are replaced by U+FFFD, and by a string with the number's spelling. The exact bytes are
-//! kept in a text column beside it.
+//! kept in a text column alongside it.
 
 use std::borrow::Cow;
 

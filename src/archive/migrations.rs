@@ -4,7 +4,7 @@
 //! This also works through a pooler that gives each transaction another session. The migrator of sqlx does
 //! not.
 //!
-//! There are two series of scripts. A server refuses to archive if [`REQUIRED`] has a script that it does not
+//! There are two series of scripts. A server does not archive if [`REQUIRED`] has a script that it does not
 //! know, which would stop the older nodes during a rolling upgrade. So every change that they can ignore
 //! belongs in [`COMPATIBLE`].
 
@@ -166,7 +166,7 @@ fn checksum(script: &str) -> Vec<u8> {
 mod tests {
     use super::*;
 
-    /// Servers refuse databases where a changed script was applied in its released form.
+    /// Servers reject databases where a changed script was applied in its released form.
     #[test]
     fn released_scripts_are_unchanged() {
         let sums: Vec<String> = REQUIRED

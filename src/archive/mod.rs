@@ -3,20 +3,21 @@
 //!
 //! Guarantees:
 //!
-//! - What is marked as archived was committed in Postgres and is on disk.
-//! - The marks are replicated, so the next leader of a group continues where the last one stopped.
+//! - Everything up to an archive watermark was committed in Postgres and is on disk.
+//! - The watermarks are replicated, so the next leader of a group continues where the last one stopped.
 //! - The rows of a conversation are written in the order of its versions. Writing rows again changes nothing.
 //! - If rows differ from those in the archive, only that conversation stops.
 //! - Once the rows of an erased conversation are gone, none comes back.
 //! - Appends never wait for the archive, and memory does not grow with the backlog.
 //!
 //! Reading order: `plan` decides what goes next (pure), `rows` makes rows (pure), and `write` writes them
-//! over the connections of `postgres`. `batch` takes one batch from log to mark, `flusher` finds what is
-//! lacking and runs the batches. `reconciler` finds out what the archive has lost. `read` reads the archive
-//! back, for `verify` and `restore`. `trimmer` trims from the log what the archive holds, `gaps` checks first
-//! that it does, and `cold` reads trimmed messages back for clients. `eraser` removes what was erased, and
-//! `erased` keeps batches that are under way from bringing it back. `copies`, `statistics` and `vacuum` deal
-//! with what deleting a cluster's own rows leaves behind. `service` starts and stops all of them.
+//! over the connections of `postgres`. `batch` takes one batch from the log to its watermarks, `flusher`
+//! finds what is lacking and runs the batches. `reconciler` finds out what the archive has lost. `read` reads
+//! the archive back, for `verify` and `restore`. `trimmer` trims from the log what the archive holds, `gaps`
+//! checks first that it does, and `cold` reads trimmed messages back for clients. `eraser` removes what was
+//! erased, and `erased` keeps batches that are under way from bringing it back. `copies`, `statistics` and
+//! `vacuum` deal with what deleting a cluster's own rows leaves behind. `service` starts and stops all of
+//! them.
 
 mod backoff;
 mod batch;

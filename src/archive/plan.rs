@@ -28,12 +28,12 @@ struct Lag {
 /// The result of sending a conversation's versions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum SendOutcome {
-    /// Sent and marked; `behind` versions are left.
+    /// Written, and the watermark is replicated; `behind` versions are left.
     Sent { behind: u64 },
     /// Not read, because the batch was full.
     Untouched,
-    /// Not written or not marked. `oldest_ms` is the time of the oldest message that the archive lacks, if
-    /// known.
+    /// Not written, or the watermark was not replicated. `oldest_ms` is the time of the oldest message that
+    /// the archive lacks, if known.
     Failed { oldest_ms: Option<u64> },
     /// The archive holds different rows.
     Conflict,
@@ -247,23 +247,24 @@ mod tests {
     }
 
     proptest! {
-        /// In any order of calls, no conversation is in two batches at once, and none that lags is forgotten.
+        /// In any order of calls, no conversation is in two batches concurrently, and none that lags is
+        /// forgotten.
         #[test]
-        fn nothing_is_sent_twice_at_once_and_nothing_is_forgotten(
+        fn nothing_is_sent_twice_concurrently_and_nothing_is_forgotten(
             steps in proptest::collection::vec((0u32..6, 0u32..7, any::<bool>()), 1..200)
         ) {
             let mut planner = Planner::new(2, 100);
-            let (mut flying, mut owed) = (Vec::new(), std::collections::BTreeSet::new());
+            let (mut flying, mut pending) = (Vec::new(), std::collections::BTreeSet::new());
             for (n, what, more) in steps {
                 match what {
                     0 | 1 => {
                         planner.lags(id(n), 1, 1);
-                        owed.insert(id(n));
+                        pending.insert(id(n));
                     }
                     2 => {
                         for id in planner.next_batch() {
                             prop_assert!(!flying.contains(&id));
-                            owed.remove(&id);
+                            pending.remove(&id);
                             flying.push(id);
                         }
                     }
@@ -276,9 +277,9 @@ mod tests {
                             5 => SendOutcome::Failed { oldest_ms: None },
                             _ => SendOutcome::Gone,
                         };
-                        let owes = matches!(outcome, SendOutcome::Untouched | SendOutcome::Failed { .. } | SendOutcome::Sent { behind: 1 });
-                        if owes {
-                            owed.insert(id.clone());
+                        let is_pending = matches!(outcome, SendOutcome::Untouched | SendOutcome::Failed { .. } | SendOutcome::Sent { behind: 1 });
+                        if is_pending {
+                            pending.insert(id.clone());
                         }
                         planner.settle(id, outcome, 2);
                     }
@@ -296,8 +297,8 @@ mod tests {
                 }
             }
             // A conversation that changed while it was under way is queued again only when its batch returns.
-            owed.retain(|id| !flying.contains(id));
-            prop_assert_eq!(rest, owed);
+            pending.retain(|id| !flying.contains(id));
+            prop_assert_eq!(rest, pending);
         }
     }
 }

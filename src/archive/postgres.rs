@@ -58,20 +58,20 @@ pub(super) enum FailureKind {
     /// No connection became free in time.
     PoolExhausted,
     Timeout,
-    /// Postgres refuses the values of some rows.
+    /// Postgres rejects the values of some rows.
     Data,
     /// Rows differ from those in the archive.
     Conflict,
     /// This node could not read its log.
     Log,
-    /// The mark was not replicated.
+    /// The archive watermark was not replicated. Logs show the name of this variant, so it must not change.
     Mark,
 }
 
 /// Why a batch was not written.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum WriteError {
-    #[error("no answer in time")]
+    #[error("no response in time")]
     Timeout,
     #[error(transparent)]
     Schema(#[from] SchemaError),
@@ -160,7 +160,7 @@ impl Postgres {
         let options = url::options(url)?
             .application_name("fastpaca")
             .statement_cache_capacity(0)
-            // A pooler refuses connections with settings that it does not know.
+            // A pooler rejects connections with settings that it does not know.
             .extra_float_digits(None)
             .disable_statement_logging();
         let pool = PgPoolOptions::new()
@@ -196,7 +196,7 @@ impl Postgres {
         keep_or_close(connection, done)
     }
 
-    /// Writes rows of one conversation. If Postgres refuses their values, writes them again without their
+    /// Writes rows of one conversation. If Postgres rejects their values, writes them again without their
     /// `jsonb` columns, because only these can be invalid.
     pub(super) async fn write_one(&self, cluster: u128, rows: &mut Rows) -> Result<Written, WriteError> {
         let done = self.write(cluster, rows).await;
@@ -223,8 +223,8 @@ impl Postgres {
         keep_or_close(connection, done.map(|done| done.map_err(WriteError::from)))
     }
 
-    /// Identifies the database behind the connection: the start time of its server, and the object ids of the
-    /// database and of the table. It changes after a failover, a restore or a restart.
+    /// Identifies the database at the other end of the connection: the start time of its server, and the
+    /// object ids of the database and of the table. It changes after a failover, a restore or a restart.
     pub(super) async fn instance(&self) -> Result<String, WriteError> {
         let mut connection = self.connection().await?;
         let done = timeout(WRITE_MAX, instance(&mut connection)).await;
@@ -331,7 +331,7 @@ impl Postgres {
     pub(super) async fn connection(&self) -> Result<PoolConnection<sqlx::Postgres>, WriteError> {
         match self.pool.acquire().await {
             // The pool reports this error both when all connections are in use and when the database does not
-            // answer. A direct connection tells which of the two it is.
+            // respond. A direct connection tells which of the two it is.
             Err(sqlx::Error::PoolTimedOut) => match timeout(DIAGNOSIS_MAX, self.options.connect()).await {
                 Ok(Ok(_)) => Err(sqlx::Error::PoolTimedOut.into()),
                 Ok(Err(error)) => Err(error.into()),
@@ -343,7 +343,7 @@ impl Postgres {
 
     /// Closes the connections.
     pub(super) async fn close(&self) {
-        // Those that do not answer end with the process.
+        // Those that do not respond end with the process.
         let _ = timeout(GOODBYE_MAX, self.pool.close()).await;
     }
 }
@@ -354,8 +354,8 @@ pub(super) async fn within<T>(step: impl Future<Output = Result<T, sqlx::Error>>
 }
 
 /// After an error the connection is closed instead of going back to the pool: it may be broken, or lead to a
-/// database that has become a read-only replica. Conflicts and refused rows say nothing about the connection,
-/// so it is kept.
+/// database that has become a read-only replica. Conflicts and rejected rows say nothing about the
+/// connection, so it is kept.
 fn keep_or_close<T>(
     connection: PoolConnection<sqlx::Postgres>,
     done: Result<Result<T, WriteError>, Elapsed>,

@@ -84,7 +84,7 @@ const ERASING: &str = "SELECT digest, seq, below_version FROM fastpaca.erased
 /// Something that was erased in the cluster, and whose rows are not gone yet.
 pub(super) struct PendingErasure {
     pub(super) id: IdDigest,
-    /// The erased event; 0 for the whole conversation.
+    /// The redacted event, or 0 if the whole conversation was erased.
     pub(super) seq: u64,
     /// Rows of lower versions still have it.
     pub(super) below_version: u64,
@@ -175,8 +175,8 @@ const VERSIONS: &str = "(SELECT found.*, NULL AS kind, NULL AS payload
     ORDER BY version LIMIT $5";
 
 /// The archived versions of a conversation from `first` on, in order, each with its number. `after_seq` is
-/// the seq of the last event before `first`. A row that cannot be read is an error in its own place, so that
-/// the others are still returned.
+/// the seq of the last event before `first`. A row that cannot be read is an error at its own position, so
+/// that the others are still returned.
 pub(super) async fn versions(
     connection: &mut PgConnection,
     cluster: u128,
@@ -257,7 +257,7 @@ struct RewoundPayload {
 }
 
 #[derive(serde::Deserialize)]
-struct EventErasedPayload {
+struct RedactedPayload {
     seq: u64,
 }
 
@@ -278,7 +278,7 @@ fn change_of(kind: &str, payload: &str) -> Result<ChangeKind<StoredSummary>, Str
         "rewound" => {
             json(payload).map(|RewoundPayload { from_seq, to_seq }| ChangeKind::Rewound { from_seq, to_seq })
         }
-        "event_erased" => json(payload).map(|EventErasedPayload { seq }| ChangeKind::EventErased { seq }),
+        "event_erased" => json(payload).map(|RedactedPayload { seq }| ChangeKind::Redacted { seq }),
         "compaction" => {
             let CompactionPayload { from_seq, to_seq, replacement } = json(payload)?;
             let replacement = replacement.into_iter().map(|message| replacement_of(message.get()));
@@ -301,7 +301,7 @@ fn settings_of(payload: &str) -> Result<Arc<Settings>, String> {
 }
 
 fn replacement_of(message: &str) -> Result<StoredMessage, String> {
-    // The message's own members come first and may have the same names. The last occurrence is the one that
+    // The message's own fields come first and may have the same names. The last occurrence is the one that
     // the archive appended.
     let at = message.rfind(AFTER_BODY).ok_or("a message of a summary has no stamps")?;
     let stamps: ReplacementStamps = json(&format!("{{{}", &message[at + 1..]))?;
@@ -334,7 +334,7 @@ mod tests {
     fn changes_survive_the_round_trip() {
         let policy = Policy::parse(Bytes::from_static(br#"{ "strategy" : "manual", "x": 1.50 }"#)).unwrap();
         let settings = Arc::new(Settings { token_budget: 9, trigger_ratio: 0.1 + 0.2, policy });
-        // The message itself has members with the names that the archive appends.
+        // The message itself has fields with the names that the archive appends.
         let nasty = r#""role":"a","parts":[ {"type":"text","t":",\"token_count\":9"} ],"metadata":{"x":0,"token_count":1}"#;
         let replacement = vec![message(nasty, None), message(r#""role":"b""#, Some(vec![(3, 1), (4, 0)]))];
         let kinds = [
@@ -345,7 +345,7 @@ mod tests {
             ChangeKind::Compaction(StoredSummary { from_seq: 1, to_seq: 2, replacement: Vec::new() }),
             ChangeKind::Tombstoned,
             ChangeKind::Rewound { from_seq: 1, to_seq: 2 },
-            ChangeKind::EventErased { seq: 1 },
+            ChangeKind::Redacted { seq: 1 },
         ];
         for kind in kinds {
             let (name, text) = payload(&kind).unwrap();
@@ -359,7 +359,7 @@ mod tests {
     }
 
     #[test]
-    fn invalid_payloads_are_refused() {
+    fn invalid_payloads_are_rejected() {
         for (kind, payload) in [
             ("created", "{}"),
             ("created", r#"{"token_budget":1,"trigger_ratio":"a","policy":{}}"#),

@@ -1,11 +1,11 @@
-//! The reconciler: finds conversations whose archive mark is ahead of what Postgres holds, and has the
+//! The reconciler: finds conversations whose archive watermark is ahead of what Postgres holds, and has the
 //! missing versions sent again.
 //!
 //! This happens when a standby is promoted without the newest commits, when the database is restored to an
 //! earlier time, or when the URL names another database. Postgres itself tells: the `archived_version` of a
 //! conversation is committed with its rows. Each batch compares it for the conversations it writes. The
 //! reconciler covers the conversations that get no writes: it checks them once after this node starts to
-//! lead them, and again whenever another or a restarted database answers. It passes what is missing to the
+//! lead them, and again whenever another or a restarted database responds. It passes what is missing to the
 //! flusher, as if the conversation had changed.
 //!
 //! While the archive is not used, the reconciler sends no queries, because some databases sleep without
@@ -37,7 +37,7 @@ pub(super) struct Reconciler {
     /// Tells the flusher what the archive lacks.
     pub(super) lost: mpsc::Sender<Vec<Lagging>>,
     /// For each group that was checked: the number of the leadership it was checked in, and the database that
-    /// answered.
+    /// responded.
     pub(super) asked: HashMap<u16, (u64, String)>,
     /// The value of [`Postgres::uses`] before the last check of all groups.
     pub(super) asked_at_use: u64,
@@ -90,15 +90,15 @@ impl Reconciler {
         let mut after: Option<ConversationId> = None;
         loop {
             let begun = Instant::now();
-            let (marked, last) = self.shards.look_for_archived(group, after).await?;
-            let ids: Vec<&ConversationId> = marked.iter().map(|(id, _)| id).collect();
+            let (watermarks, last) = self.shards.look_for_archived(group, after).await?;
+            let ids: Vec<&ConversationId> = watermarks.iter().map(|(id, _)| id).collect();
             let held = self.postgres.archived(cluster, &ids).await?;
             let lacks = |(id, upto): (ConversationId, u64)| {
                 let held = held.get(id.as_str()).copied();
-                // The archive may hold more than the mark says, because the mark follows the write.
+                // The archive may hold more than the watermark says, because the watermark follows the write.
                 (held < Some(upto)).then(|| Lagging { id, behind: unarchived(upto, held) })
             };
-            let lost: Vec<Lagging> = marked.into_iter().filter_map(lacks).collect();
+            let lost: Vec<Lagging> = watermarks.into_iter().filter_map(lacks).collect();
             sleep(begun.elapsed() * SCAN_PAUSE).await;
             if let Some(first) = lost.first() {
                 warn!(event = "archive_lost", conversations = lost.len(), first = %first.id, "sent again");

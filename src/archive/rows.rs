@@ -1,7 +1,7 @@
 //! Converts versions of conversations into rows of the archive. Pure.
 //!
-//! Some columns are for queries in SQL. The exact bytes are stored beside them, because `jsonb` keeps neither
-//! the order and repetition of members nor the spelling of numbers.
+//! Some columns are for queries in SQL. The exact bytes are stored alongside them, because `jsonb` keeps
+//! neither the order and repetition of fields nor the spelling of numbers.
 
 use std::borrow::Cow;
 use std::fmt::Write as _;
@@ -12,10 +12,10 @@ use serde_json::value::RawValue;
 use super::jsonb::{holdable, holdable_text};
 use crate::conversation::{ChangeKind, ConversationId, Description, Settings};
 use crate::formats::date::date;
-use crate::formats::erased::is_erased;
+use crate::formats::redacted::is_erased;
 use crate::shards::{HistoryPage, StoredKind, StoredMessage, StoredSummary, StoredVersion};
 
-/// Separates a message's own members from those that the archive appends in the payload of a compaction.
+/// Separates a message's own fields from those that the archive appends in the payload of a compaction.
 /// Readers look for the last occurrence.
 pub(super) const AFTER_BODY: &str = ",\"token_count\":";
 
@@ -79,7 +79,7 @@ pub(super) struct ConversationRows {
     pub(super) metadata_text: Vec<String>,
     pub(super) created_at_ms: Vec<i64>,
     pub(super) updated_at_ms: Vec<i64>,
-    /// `None` if the conversation does not end by itself.
+    /// `None` if the conversation does not expire.
     pub(super) expires_at_ms: Vec<Option<i64>>,
     pub(super) expires_after_ms: Vec<Option<i64>>,
     /// The archived version that Postgres reported before these rows were made; the rows continue from there.
@@ -103,8 +103,8 @@ pub(super) struct Rows {
     /// One for each conversation. Not written.
     pub(super) states: Vec<ReadState>,
     pub(super) events: EventRows,
-    /// Events whose words were erased. If the archive still has those, these rows replace them.
-    pub(super) erased: EventRows,
+    /// Redacted messages. If the archive still has their original content, these rows replace it.
+    pub(super) redacted: EventRows,
     pub(super) changes: ChangeRows,
     pub(super) conversations: ConversationRows,
 }
@@ -119,15 +119,15 @@ impl Rows {
         let columns = [
             &mut self.events.parts,
             &mut self.events.metadata,
-            &mut self.erased.parts,
-            &mut self.erased.metadata,
+            &mut self.redacted.parts,
+            &mut self.redacted.metadata,
             &mut self.changes.payload,
             &mut self.conversations.policy,
             &mut self.conversations.metadata,
         ];
         columns.into_iter().flatten().for_each(|json| "null".clone_into(json));
         self.events.escaped.fill(true);
-        self.erased.escaped.fill(true);
+        self.redacted.escaped.fill(true);
     }
 
     /// Adds the versions of a page.
@@ -141,15 +141,15 @@ impl Rows {
                 StoredKind::Event { message, .. } => {
                     self.events.add(id, version, digest.clone()).map_err(unreadable)?;
                     if is_erased(&message.body) {
-                        self.erased.add(id, version, digest).map_err(unreadable)?;
+                        self.redacted.add(id, version, digest).map_err(unreadable)?;
                     }
                 }
                 _ => self.changes.add(id, version, digest).map_err(unreadable)?,
             }
         }
-        for version in &page.erased {
+        for version in &page.redacted {
             let unreadable = |reason| Unreadable { id: id.clone(), version: version.version, reason };
-            self.erased.add(id, version, version.digest().to_be_bytes().to_vec()).map_err(unreadable)?;
+            self.redacted.add(id, version, version.digest().to_be_bytes().to_vec()).map_err(unreadable)?;
         }
         Ok(())
     }
@@ -175,11 +175,11 @@ impl EventRows {
         };
         let body = text(&message.body)?;
         let object = format!("{{{body}}}");
-        let members: Members<'_> = serde_json::from_str(&object).map_err(|error| error.to_string())?;
+        let fields: MessageFields<'_> = serde_json::from_str(&object).map_err(|error| error.to_string())?;
         let (role, parts, metadata) =
-            (holdable_text(&members.role), holdable(members.parts.get()), holdable(members.metadata.get()));
+            (holdable_text(&fields.role), holdable(fields.parts.get()), holdable(fields.metadata.get()));
         let is_owned = |text: &Cow<'_, str>| matches!(text, Cow::Owned(_));
-        self.escaped.push(members.role != role || is_owned(&parts) || is_owned(&metadata));
+        self.escaped.push(fields.role != role || is_owned(&parts) || is_owned(&metadata));
         self.role.push(role.into_owned());
         self.parts.push(parts.into_owned());
         self.metadata.push(metadata.into_owned());
@@ -187,13 +187,13 @@ impl EventRows {
         self.seq.push(number(*seq));
         self.version.push(number(version.version));
         self.inserted_at_ms.push(number(message.inserted_at_ms));
-        let created_at = members.created_at.and_then(|created_at| date(created_at.get()));
+        let created_at = fields.created_at.and_then(|created_at| date(created_at.get()));
         self.created_at_ms.push(created_at.map(Timestamp::as_millisecond));
         self.token_count.push(message.token_count.into());
         let parts = message.part_tokens.as_deref();
         self.part_tokens.push(parts.map(|parts| array(parts.iter().map(|part| part.0))));
-        let marked = parts.filter(|parts| parts.iter().any(|part| part.1 > 0));
-        self.marker_tokens.push(marked.map(|parts| array(parts.iter().map(|part| part.1))));
+        let with_markers = parts.filter(|parts| parts.iter().any(|part| part.1 > 0));
+        self.marker_tokens.push(with_markers.map(|parts| array(parts.iter().map(|part| part.1))));
         self.body.push(body.to_owned());
         self.digest.push(digest);
         self.event_id.push(event_id.map(|own| own.to_bytes().to_vec()));
@@ -236,9 +236,9 @@ impl ConversationRows {
     }
 }
 
-/// The members of a stored message, each as it was written.
+/// The fields of a stored message, each as it was written.
 #[derive(serde::Deserialize)]
-struct Members<'a> {
+struct MessageFields<'a> {
     #[serde(borrow)]
     role: Cow<'a, str>,
     #[serde(borrow)]
@@ -259,7 +259,7 @@ pub(super) fn payload(kind: &ChangeKind<StoredSummary>) -> Result<(&'static str,
         ChangeKind::Rewound { from_seq, to_seq } => {
             ("rewound", format!(r#"{{"from_seq":{from_seq},"to_seq":{to_seq}}}"#))
         }
-        ChangeKind::EventErased { seq } => ("event_erased", format!(r#"{{"seq":{seq}}}"#)),
+        ChangeKind::Redacted { seq } => ("event_erased", format!(r#"{{"seq":{seq}}}"#)),
         ChangeKind::Compaction(StoredSummary { from_seq, to_seq, replacement }) => {
             ("compaction", compaction_payload(*from_seq, *to_seq, replacement)?)
         }

@@ -18,7 +18,7 @@ const BEGIN: &str = "BEGIN ISOLATION LEVEL READ COMMITTED;
 /// A lock wait outlasts an abandoned transaction. A statement ends when the client gives up on it.
 const TIMEOUTS: &str = "SET LOCAL lock_timeout = '30s'; SET LOCAL statement_timeout = '60s'";
 
-/// Every later query on a table queues behind a waiting `ALTER TABLE`, so the wait is short. It is still
+/// Every later query on a table is blocked by a waiting `ALTER TABLE`, so the wait is short. It is still
 /// longer than the default `deadlock_timeout`, after which autovacuum gives way.
 const MAINTENANCE_TIMEOUTS: &str = "SET LOCAL lock_timeout = '2s'; SET LOCAL statement_timeout = '1h'";
 

@@ -1,9 +1,10 @@
 //! The trimmer: trims conversations of the groups led here to their newest messages, once the archive holds
 //! the rest.
 //!
-//! The trimmer only proposes; apply decides what may go. Apply knows only the archive mark, which says what
-//! was written to the archive once. So the trimmer checks before each proposal that the archive still holds
-//! the events. If the archive does not answer, nothing is trimmed. What the archive has lost is sent again.
+//! The trimmer only proposes; apply decides what may go. Apply knows only the archive watermark, which says
+//! what was written to the archive once. So the trimmer checks before each proposal that the archive still
+//! holds the events. If the archive does not respond, nothing is trimmed. What the archive has lost is sent
+//! again.
 //!
 //! The trimmer scans all records again and again, so it needs no state of its own. It limits its load by a
 //! pause after every scan, every query and every entry.
@@ -51,13 +52,13 @@ struct Pass {
     context: Context,
     /// Number of events trimmed, plus rows sent again that were missing.
     moved: u64,
-    /// Number of conversations that were not trimmed as far as their marks allow.
-    refused: u64,
-    /// False after the archive refused rows for a reason that concerns all conversations.
+    /// Number of conversations that were not trimmed as far as their watermarks allow.
+    rejected: u64,
+    /// False after the archive rejected rows for a reason that concerns all conversations.
     writable: bool,
 }
 
-/// A place where the archive lacks events of a conversation.
+/// A range of a conversation's events that the archive lacks.
 struct Gap {
     id: ConversationId,
     /// The last event that the archive holds before the gap.
@@ -78,7 +79,7 @@ impl Trimmer {
         }
     }
 
-    /// Scans every record of the groups led here once, or until the archive does not answer. Returns the
+    /// Scans every record of the groups led here once, or until the archive does not respond. Returns the
     /// number of events trimmed and rows sent again.
     async fn pass(&self) -> u64 {
         let Some(cluster) = self.cluster.id() else { return 0 };
@@ -89,7 +90,7 @@ impl Trimmer {
             cluster,
             batch_rows: self.batch_rows,
         };
-        let mut pass = Pass { context, moved: 0, refused: 0, writable: true };
+        let mut pass = Pass { context, moved: 0, rejected: 0, writable: true };
         for group in self.shards.led_groups() {
             match self.look(group, &mut pass).await {
                 Ok(()) => {}
@@ -132,7 +133,7 @@ impl Trimmer {
                 Held::All => {}
                 Held::Gone => continue,
                 Held::Until(held) => {
-                    pass.refuse(&trim.id, held + 1);
+                    pass.reject(&trim.id, held + 1);
                     if held < frontier {
                         continue;
                     }
@@ -167,10 +168,10 @@ impl Trimmer {
 
 impl Pass {
     /// Records that a conversation is not trimmed further, because the archive lacks event `seq`.
-    fn refuse(&mut self, id: &ConversationId, seq: u64) {
+    fn reject(&mut self, id: &ConversationId, seq: u64) {
         self.context.metrics.trims_refused_total.inc();
-        self.refused += 1;
-        if self.refused <= TOLD_MAX {
+        self.rejected += 1;
+        if self.rejected <= TOLD_MAX {
             let why = "the archive lacks it, or has it otherwise";
             error!(event = "trim_refused", conversation_id = id.as_str(), seq, "{why}");
         }
@@ -185,7 +186,7 @@ impl Pass {
         match gaps::send_again(&self.context, id, *after_seq).await {
             Ok(written) => {
                 self.moved += written.inserted;
-                if written.inserted > 0 && self.refused <= TOLD_MAX {
+                if written.inserted > 0 && self.rejected <= TOLD_MAX {
                     let rows = written.inserted;
                     info!(event = "archive_sent_again", conversation_id = id.as_str(), after_seq, rows);
                 }

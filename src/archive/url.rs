@@ -97,8 +97,8 @@ mod tests {
     fn known_parameters_are_passed_on() {
         let url = "postgres://me%40a:b@db:5433/chats?application_name=a%26b&options=-c%20a%3Db";
         let options = options(url).unwrap();
-        let place = (options.get_username(), options.get_host(), options.get_port(), options.get_database());
-        assert_eq!(place, ("me@a", "db", 5433, Some("chats")));
+        let target = (options.get_username(), options.get_host(), options.get_port(), options.get_database());
+        assert_eq!(target, ("me@a", "db", 5433, Some("chats")));
         assert_eq!(options.get_application_name(), Some("a&b"));
         assert_eq!(options.get_options(), Some("-c a=b"));
     }

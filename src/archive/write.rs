@@ -4,8 +4,8 @@
 //!
 //! - A batch is written completely or not at all, and it is on disk, whatever the database's default is.
 //! - Writing a batch again changes nothing.
-//! - If an existing row has another digest, this is reported and the row stays. Only the row of an event that
-//!   was erased gets the message that stands in for it.
+//! - If an existing row has another digest, this is reported and the row stays. Only the row of a redacted
+//!   message is replaced, by its stand-in.
 //! - What was read from the log before it was erased is not written after that.
 
 use std::collections::BTreeSet;
@@ -32,12 +32,12 @@ pub(super) async fn batch(
     rows: &Rows,
 ) -> Result<Written, WriteError> {
     let mut transaction = transaction::write(connection).await?;
-    let refused = erased::refused(&mut transaction, cluster, &rows.states).await?;
-    if !refused.is_empty() {
+    let rejected = erased::rejected(&mut transaction, cluster, &rows.states).await?;
+    if !rejected.is_empty() {
         transaction.rollback().await?;
-        return Err(WriteError::Erased(refused));
+        return Err(WriteError::Erased(rejected));
     }
-    replace_erased(&mut transaction, cluster, &rows.erased).await?;
+    replace_redacted(&mut transaction, cluster, &rows.redacted).await?;
     let events = insert_events(&mut transaction, cluster, &rows.events).await?;
     let changes = insert_changes(&mut transaction, cluster, &rows.changes).await?;
     let mut conflicts = BTreeSet::new();
@@ -109,8 +109,8 @@ const REPLACE_ERASED: &str = "UPDATE fastpaca.events AS e
             event_id)
     WHERE e.cluster_id = $1 AND e.conversation_id = r.conversation_id AND e.seq = r.seq AND e.digest <> r.digest";
 
-/// Replaces what the archive still has of erased events.
-async fn replace_erased(
+/// Replaces what the archive still has of redacted messages.
+async fn replace_redacted(
     connection: &mut PgConnection,
     cluster: Uuid,
     rows: &EventRows,

@@ -22,22 +22,22 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::answers::parse;
+use super::responses::parse;
 use super::{EXIT_USAGE, Failed, quorum, remark, show};
 use crate::config::Config;
 use crate::tls::{self, Dialler};
 
-/// Longest wait for an answer. The server's own timeouts for these requests are shorter.
-const ANSWER_MAX: Duration = Duration::from_secs(30);
+/// Longest wait for a response. The server's own timeouts for these requests are shorter.
+const RESPONSE_MAX: Duration = Duration::from_secs(30);
 /// Longest wait for a connection to each address of the node.
 const CONNECT_MAX: Duration = Duration::from_secs(5);
-/// Largest answer, and longest line of a streamed one. Nodes answer less: the largest answer is a summary
+/// Largest response, and longest line of a streamed one. Nodes send less: their largest response is a summary
 /// within a backup, which can have as many bytes as a batch (at most 256 MiB).
-const ANSWER_BYTES_MAX: usize = 512 << 20;
+const RESPONSE_BYTES_MAX: usize = 512 << 20;
 /// The characters that are encoded in paths and queries. Usual ids stay as they are, so that they can be
 /// found in logs.
 const ENCODED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_');
-/// How often a request is sent while the node is temporarily unable to answer, and the delay between
+/// How often a request is sent while the node is temporarily unavailable, and the delay between
 /// attempts.
 pub(super) const ATTEMPTS_MAX: usize = 30;
 pub(super) const ATTEMPTS_APART: Duration = Duration::from_secs(1);
@@ -83,29 +83,29 @@ pub(super) enum ClientError {
     Tls(#[from] crate::tls::TlsError),
     #[error("{to} cannot be reached: {why}")]
     Unreachable { to: String, why: String },
-    #[error("{to} did not answer: {why}")]
-    NoAnswer { to: String, why: String },
+    #[error("{to} did not respond: {why}")]
+    NoResponse { to: String, why: String },
     #[error("{to} seems to speak TLS: use https://{to}")]
     HasTls { to: String },
     #[error("{to} seems to speak no TLS: use http://{to}")]
     HasNoTls { to: String },
-    #[error("the answer to {what} cannot be read: {why}")]
+    #[error("the response to {what} cannot be read: {why}")]
     Unreadable { what: String, why: String },
     /// Too little of the cluster works for the command. The text says why.
     #[error("{0}")]
     Outage(String),
-    /// The server answered with an error. `said` is its message.
+    /// The server responded with an error. `said` is its message.
     #[error("{said}")]
-    Refused { status: u16, code: String, current_version: Option<u64>, said: String },
+    Rejected { status: u16, code: String, current_version: Option<u64>, said: String },
 }
 
 impl ClientError {
     /// Adds the conversation's id to a server's message, which does not name it.
     pub(super) fn about(self, id: &str) -> ClientError {
         match self {
-            ClientError::Refused { status, code, current_version, said } => {
+            ClientError::Rejected { status, code, current_version, said } => {
                 let said = format!("{}: {said}", show::on_one_line(id));
-                ClientError::Refused { status, code, current_version, said }
+                ClientError::Rejected { status, code, current_version, said }
             }
             error => error,
         }
@@ -124,9 +124,9 @@ pub(super) struct Client {
     port: u16,
     tls: Option<Dialler>,
     key: Option<String>,
-    answer_max: Duration,
+    response_max: Duration,
     idle: Mutex<Vec<Sender>>,
-    /// Whether the node has answered before. If it has, it is worth retrying.
+    /// Whether the node has responded before. If it has, it is worth retrying.
     was_reached: AtomicBool,
     /// Concurrent requests fail together, and one line is enough for all of them.
     has_reported_retries: AtomicBool,
@@ -151,13 +151,13 @@ impl Client {
             (true, Some(ca)) => Some(Dialler::new(ca, &config.tls_names())?),
         };
         let key = config.api_keys.first().map(|key| key.expose().to_owned());
-        let (answer_max, idle, was_reached) = (ANSWER_MAX, Mutex::default(), AtomicBool::new(false));
+        let (response_max, idle, was_reached) = (RESPONSE_MAX, Mutex::default(), AtomicBool::new(false));
         Ok(Client {
             host,
             port,
             tls,
             key,
-            answer_max,
+            response_max,
             idle,
             was_reached,
             has_reported_retries: AtomicBool::new(false),
@@ -168,9 +168,9 @@ impl Client {
         self.host == "localhost" || self.host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
     }
 
-    /// Limits the wait for an answer.
-    pub(super) fn within(mut self, answer_max: Duration) -> Client {
-        self.answer_max = answer_max;
+    /// Limits the wait for a response.
+    pub(super) fn within(mut self, response_max: Duration) -> Client {
+        self.response_max = response_max;
         self
     }
 
@@ -180,7 +180,7 @@ impl Client {
         self
     }
 
-    /// Sends a request without a body. Returns the answer's JSON, or null if the answer is empty.
+    /// Sends a request without a body. Returns the response's JSON, or null if the response is empty.
     pub(super) async fn ask(&self, method: Method, path: &str) -> Result<Value, ClientError> {
         let body = self.exchange(method, path, Bytes::new()).await?;
         if body.is_empty() { Ok(Value::Null) } else { parse(&body, path) }
@@ -191,13 +191,13 @@ impl Client {
         parse(&self.patiently(Method::GET, path, Bytes::new()).await?, path)
     }
 
-    /// Returns the answer as text.
+    /// Returns the response as text.
     pub(super) async fn ask_text(&self, path: &str) -> Result<String, ClientError> {
         let body = self.exchange(Method::GET, path, Bytes::new()).await?;
         Ok(String::from_utf8_lossy(&body).into_owned())
     }
 
-    /// Returns the answer's bytes. Retries while the node is temporarily unable to answer, so use it only for
+    /// Returns the response's bytes. Retries while the node is temporarily unavailable, so use it only for
     /// requests that may be sent twice. A command that is under way also waits for a lost quorum to return,
     /// but its first request does not.
     pub(super) async fn patiently(
@@ -216,7 +216,7 @@ impl Client {
         tokio::select! {
             biased;
             Err(problem) = lost_quorum, if is_first && method == Method::GET => Err(ClientError::Outage(problem)),
-            answer = self.retrying(&method, path, body, is_first) => answer,
+            response = self.retrying(&method, path, body, is_first) => response,
         }
     }
 
@@ -231,10 +231,10 @@ impl Client {
         loop {
             let error = match self.exchange(method.clone(), path, body.clone()).await {
                 Err(error) if attempts < ATTEMPTS_MAX && self.may_pass(&error) => error,
-                answer => return answer,
+                response => return response,
             };
             if report_at.take_if(|at| Instant::now() >= *at).is_some() {
-                if is_first && matches!(&error, ClientError::Refused { code, .. } if code == UNAVAILABLE) {
+                if is_first && matches!(&error, ClientError::Rejected { code, .. } if code == UNAVAILABLE) {
                     quorum::require(self).await.map_err(ClientError::Outage)?;
                 }
                 self.report_retry(&error);
@@ -253,10 +253,10 @@ impl Client {
     /// Whether a retry can succeed.
     pub(super) fn may_pass(&self, error: &ClientError) -> bool {
         match error {
-            ClientError::Refused { status, said, .. } => {
+            ClientError::Rejected { status, said, .. } => {
                 matches!(status, 429 | 503) && !said.contains(HALTED)
             }
-            ClientError::Unreachable { .. } | ClientError::NoAnswer { .. } => {
+            ClientError::Unreachable { .. } | ClientError::NoResponse { .. } => {
                 self.was_reached.load(Ordering::Relaxed)
             }
             _ => false,
@@ -269,7 +269,7 @@ impl Client {
         path: &str,
         body: Bytes,
     ) -> Result<Bytes, ClientError> {
-        let answered = async {
+        let exchanged = async {
             let (response, sender) = self.respond(method, path, "*/*", body).await?;
             let body = self.body_of(response).await?;
             if !sender.is_closed() {
@@ -277,20 +277,20 @@ impl Client {
             }
             Ok(body)
         };
-        let late = format!("no answer within {} seconds", self.answer_max.as_secs());
-        timeout(self.answer_max, answered).await.unwrap_or_else(|_| Err(self.no_answer(&late)))
+        let late = format!("no response within {} seconds", self.response_max.as_secs());
+        timeout(self.response_max, exchanged).await.unwrap_or_else(|_| Err(self.no_response(&late)))
     }
 
-    /// Opens an answer that is read line by line, in the media type `accept`.
+    /// Opens a response that is read line by line, in the media type `accept`.
     pub(super) async fn lines(&self, path: &str, accept: &'static str) -> Result<Lines, ClientError> {
-        let responded = timeout(self.answer_max, self.respond(Method::GET, path, accept, Bytes::new()));
-        let late = format!("no answer within {} seconds", self.answer_max.as_secs());
-        let (response, sender) = responded.await.unwrap_or_else(|_| Err(self.no_answer(&late)))?;
+        let responded = timeout(self.response_max, self.respond(Method::GET, path, accept, Bytes::new()));
+        let late = format!("no response within {} seconds", self.response_max.as_secs());
+        let (response, sender) = responded.await.unwrap_or_else(|_| Err(self.no_response(&late)))?;
         let (http::response::Parts { status, headers, .. }, body) = response.into_parts();
         Ok(Lines { status, headers, body, waiting: BytesMut::new(), from: self.name(), _sender: sender })
     }
 
-    /// Sends a request and returns the head of the answer. A status other than 2xx is an error.
+    /// Sends a request and returns the head of the response. A status other than 2xx is an error.
     async fn respond(
         &self,
         method: Method,
@@ -299,22 +299,23 @@ impl Client {
         body: Bytes,
     ) -> Result<(Response<Incoming>, Sender), ClientError> {
         let request = self.request(method, path).header(header::ACCEPT, accept);
-        let request = request.body(Full::new(body).boxed_unsync()).map_err(|error| self.no_answer(&error))?;
+        let request =
+            request.body(Full::new(body).boxed_unsync()).map_err(|error| self.no_response(&error))?;
         let (response, sender) = self.first_response(request).await?;
         self.was_reached.store(true, Ordering::Relaxed);
         if response.status().is_success() {
             return Ok((response, sender));
         }
-        Err(self.refused(response.status(), &self.body_of(response).await?))
+        Err(self.rejected(response.status(), &self.body_of(response).await?))
     }
 
-    /// Sends server-sent events as they come, for as long as that takes. Returns the answer's bytes.
+    /// Sends server-sent events as they come, for as long as that takes. Returns the response's bytes.
     pub(super) async fn pipe(&self, path: &str, events: RequestBody) -> Result<Bytes, ClientError> {
         let request = self.request(Method::POST, path).header(header::CONTENT_TYPE, "text/event-stream");
-        let request = request.body(events).map_err(|error| self.no_answer(&error))?;
+        let request = request.body(events).map_err(|error| self.no_response(&error))?;
         let (response, _sender) = self.first_response(request).await?;
         let (status, body) = (response.status(), self.body_of(response).await?);
-        if status.is_success() { Ok(body) } else { Err(self.refused(status, &body)) }
+        if status.is_success() { Ok(body) } else { Err(self.rejected(status, &body)) }
     }
 
     fn request(&self, method: Method, path: &str) -> http::request::Builder {
@@ -326,8 +327,8 @@ impl Client {
     }
 
     async fn body_of(&self, response: Response<Incoming>) -> Result<Bytes, ClientError> {
-        let body = Limited::new(response.into_body(), ANSWER_BYTES_MAX).collect().await;
-        Ok(body.map_err(|error| self.no_answer(&*error))?.to_bytes())
+        let body = Limited::new(response.into_body(), RESPONSE_BYTES_MAX).collect().await;
+        Ok(body.map_err(|error| self.no_response(&*error))?.to_bytes())
     }
 
     /// Sends the request over an idle connection if one accepts it, or else over a new one.
@@ -344,22 +345,22 @@ impl Client {
                 // The server closed this connection before anything was sent.
                 Err(mut error) => match error.take_message() {
                     Some(unsent) => request = unsent,
-                    None => return Err(self.no_answer(error.error())),
+                    None => return Err(self.no_response(error.error())),
                 },
             }
         }
         let mut sender = self.connect().await?;
         match sender.send_request(request).await {
             Ok(response) => Ok((response, sender)),
-            // A server with TLS answers plain HTTP with an alert.
+            // A server with TLS responds to plain HTTP with an alert.
             Err(error) if error.is_parse() && self.tls.is_none() => {
                 Err(ClientError::HasTls { to: self.name() })
             }
-            Err(error) => Err(self.no_answer(&error)),
+            Err(error) => Err(self.no_response(&error)),
         }
     }
 
-    fn refused(&self, status: StatusCode, body: &[u8]) -> ClientError {
+    fn rejected(&self, status: StatusCode, body: &[u8]) -> ClientError {
         let value: Value = serde_json::from_slice(body).unwrap_or(Value::Null);
         let state = || Some(format!("{}: {}", value["status"].as_str()?, value["reason"].as_str()?));
         let said = value["message"].as_str().map(str::to_owned).or_else(state);
@@ -373,15 +374,15 @@ impl Client {
                     self.name()
                 )
             }
-            _ => said.unwrap_or_else(|| format!("{} answered {status}", self.name())),
+            _ => said.unwrap_or_else(|| format!("{} responded with {status}", self.name())),
         };
         let current_version = value["current_version"].as_u64();
         let code = value["error"].as_str().unwrap_or_default().to_owned();
-        ClientError::Refused { status: status.as_u16(), code, current_version, said }
+        ClientError::Rejected { status: status.as_u16(), code, current_version, said }
     }
 
-    fn no_answer(&self, why: &dyn std::fmt::Display) -> ClientError {
-        ClientError::NoAnswer { to: self.name(), why: why.to_string() }
+    fn no_response(&self, why: &dyn std::fmt::Display) -> ClientError {
+        ClientError::NoResponse { to: self.name(), why: why.to_string() }
     }
 
     async fn connect(&self) -> Result<Sender, ClientError> {
@@ -390,7 +391,7 @@ impl Client {
         let addresses = addresses.map_err(|error| unreachable(error.to_string()))?;
         let mut why = "the name has no address".to_owned();
         for address in addresses {
-            let connected = timeout(CONNECT_MAX.min(self.answer_max), TcpStream::connect(address)).await;
+            let connected = timeout(CONNECT_MAX.min(self.response_max), TcpStream::connect(address)).await;
             why = match connected {
                 Ok(Ok(io)) => return self.shake_hands(io, address).await,
                 Ok(Err(error)) => error.to_string(),
@@ -405,10 +406,10 @@ impl Client {
             None => self.speak(io).await,
             Some(tls) => match tls.connect(address.ip(), io).await {
                 Ok(io) => self.speak(io).await,
-                Err(error) if tls::is_answered_without_tls(&error) => {
+                Err(error) if tls::is_plaintext_response(&error) => {
                     Err(ClientError::HasNoTls { to: self.name() })
                 }
-                Err(error) => Err(self.no_answer(&error)),
+                Err(error) => Err(self.no_response(&error)),
             },
         }
     }
@@ -418,8 +419,8 @@ impl Client {
         IO: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
         let shaken = hyper::client::conn::http1::handshake(TokioIo::new(io)).await;
-        let (sender, connection) = shaken.map_err(|error| self.no_answer(&error))?;
-        // The task ends with the process. Its errors also appear in the answer.
+        let (sender, connection) = shaken.map_err(|error| self.no_response(&error))?;
+        // The task ends with the process. Its errors also appear in the response.
         tokio::spawn(connection);
         Ok(sender)
     }
@@ -430,7 +431,7 @@ impl Client {
     }
 }
 
-/// An answer that is read line by line while it arrives.
+/// A response that is read line by line while it arrives.
 pub(super) struct Lines {
     pub(super) status: StatusCode,
     pub(super) headers: HeaderMap,
@@ -453,18 +454,18 @@ impl Lines {
                 return Ok(Some(line.freeze()));
             }
             looked = self.waiting.len();
-            let no_answer = |why: String| ClientError::NoAnswer { to: self.from.clone(), why };
-            if looked > ANSWER_BYTES_MAX {
-                return Err(no_answer("a line is too long".to_owned()));
+            let no_response = |why: String| ClientError::NoResponse { to: self.from.clone(), why };
+            if looked > RESPONSE_BYTES_MAX {
+                return Err(no_response("a line is too long".to_owned()));
             }
             match timeout(patience, self.body.frame()).await {
                 Ok(Some(Ok(frame))) => {
                     self.waiting.extend_from_slice(frame.data_ref().map_or(&[], |data| data))
                 }
-                Ok(Some(Err(error))) => return Err(no_answer(error.to_string())),
+                Ok(Some(Err(error))) => return Err(no_response(error.to_string())),
                 Ok(None) if self.waiting.is_empty() => return Ok(None),
                 Ok(None) => return Ok(Some(self.waiting.split().freeze())),
-                Err(_) => return Err(no_answer(format!("silent for {} seconds", patience.as_secs()))),
+                Err(_) => return Err(no_response(format!("silent for {} seconds", patience.as_secs()))),
             }
         }
     }

@@ -102,10 +102,10 @@ impl Input {
         }
     }
 
-    /// Continues at `place`.
-    pub(super) fn go_to(&mut self, place: InputPosition) -> Result<(), String> {
-        self.source.seek(SeekFrom::Start(place.offset)).map_err(|error| error.to_string())?;
-        self.at = place;
+    /// Continues at `position`.
+    pub(super) fn go_to(&mut self, position: InputPosition) -> Result<(), String> {
+        self.source.seek(SeekFrom::Start(position.offset)).map_err(|error| error.to_string())?;
+        self.at = position;
         Ok(())
     }
 
@@ -113,7 +113,7 @@ impl Input {
         self.go_to(self.begin)
     }
 
-    pub(super) fn place(&self) -> InputPosition {
+    pub(super) fn position(&self) -> InputPosition {
         self.at
     }
 
@@ -219,22 +219,22 @@ mod tests {
     }
 
     #[test]
-    fn reading_continues_at_a_saved_place() {
+    fn reading_continues_at_a_saved_position() {
         let mut input = input("\u{feff}a\n\nb\nc\n".as_bytes());
         input.next().unwrap();
-        let place = input.place();
+        let position = input.position();
         for _ in 0..2 {
             assert_eq!(
                 input.next().unwrap().map(|line| (line.number, line.text)),
                 Some((3, "b\n".to_owned()))
             );
-            input.go_to(place).unwrap();
+            input.go_to(position).unwrap();
         }
         assert_eq!((input.bytes(), input.read_bytes(), &*input.beginning().unwrap()), (7, 2, "a\n\nb\nc\n"));
     }
 
     #[test]
-    fn text_that_is_not_utf8_is_refused_with_its_line() {
+    fn text_that_is_not_utf8_is_rejected_with_its_line() {
         let mut input = input(b"a\nZo\xeb\n");
         input.next().unwrap();
         let error = input.next().err().unwrap();

@@ -1,8 +1,8 @@
 //! Lists the conversations of a cluster page by page, in the order of their ids unless told otherwise.
 
-use super::answers::{Described, Page};
 use super::client::{Client, ClientError, encoded};
 use super::rescue::Rescue;
+use super::responses::{Described, Page};
 use crate::api::cursor;
 
 pub(super) const PATH: &str = "/v1/conversations";
@@ -79,7 +79,8 @@ impl<'a> Listing<'a> {
 #[derive(Debug, Default, Clone, Copy)]
 pub(super) struct Amount {
     pub(super) events: u64,
-    /// Includes the creation of each conversation. Too many for a conversation whose id had an earlier life.
+    /// Includes the creation of each conversation. Too many for a conversation whose id had an earlier
+    /// generation.
     pub(super) versions: u64,
 }
 

@@ -1,10 +1,9 @@
 //! The command line: its commands, and how they report errors.
 //!
 //! Exit codes: 0 success, 1 failure, 2 a wrong option or setting, 3 an incomplete result. Errors are one line
-//! on standard error. Standard output has answers only; logs go to standard error.
+//! on standard error. Standard output has results only; logs go to standard error.
 
 mod advise;
-mod answers;
 mod arguments;
 mod client;
 mod conversations;
@@ -16,6 +15,7 @@ mod progress;
 mod quorum;
 mod reference;
 mod rescue;
+mod responses;
 mod show;
 #[cfg(test)]
 mod testing;
@@ -141,15 +141,15 @@ pub fn run(cli: Cli) -> ExitCode {
     match cli.command.unwrap_or(Command::Serve { port: None, stop_on_stdin_close: false }) {
         Command::Serve { port, stop_on_stdin_close } => match settings() {
             Ok(settings) => serve(settings.with_port(port), stop_on_stdin_close),
-            Err(error) => refuse(&error),
+            Err(error) => reject(&error),
         },
-        Command::Config { sample: true } => answer(&config::sample()),
+        Command::Config { sample: true } => print_output(&config::sample()),
         Command::Advise(args) => advise::run(&args, &settings),
-        Command::Completions(args) => answer(&reference::completions(&args)),
+        Command::Completions(args) => print_output(&reference::completions(&args)),
         Command::Man(args) => ended(reference::man(&args).map_err(Failed::from)),
         command => match settings() {
             Ok(settings) => ask_with(command, &settings),
-            Err(error) => refuse(&error),
+            Err(error) => reject(&error),
         },
     }
 }
@@ -158,7 +158,7 @@ pub fn run(cli: Cli) -> ExitCode {
 fn ask_with(command: Command, settings: &LoadedConfig) -> ExitCode {
     let config = settings.config();
     match command {
-        Command::Config { .. } => answer(&settings.render()),
+        Command::Config { .. } => print_output(&settings.render()),
         Command::Put(args) => ask(put::run(&args, config)),
         Command::Get(args) => ask(get::run(&args, config)),
         Command::Append(args) => ask(append::run(&args, config)),
@@ -206,18 +206,18 @@ impl From<ClientError> for Failed {
     }
 }
 
-/// Runs a command to its end and prints its answer.
-fn ask<E: Into<Failed>>(answering: impl Future<Output = Result<String, E>>) -> ExitCode {
+/// Runs a command to its end and prints its output.
+fn ask<E: Into<Failed>>(command: impl Future<Output = Result<String, E>>) -> ExitCode {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     ended(match &runtime {
-        Ok(runtime) => runtime.block_on(answering).map_err(Into::into),
+        Ok(runtime) => runtime.block_on(command).map_err(Into::into),
         Err(error) => Err(error.to_string().into()),
     })
 }
 
 fn ended(result: Result<String, Failed>) -> ExitCode {
     match result {
-        Ok(text) => answer(&text),
+        Ok(text) => print_output(&text),
         Err(Failed { why, code }) => {
             complain(&why);
             ExitCode::from(code)
@@ -249,7 +249,7 @@ fn serve(settings: LoadedConfig, stop_on_stdin_close: bool) -> ExitCode {
                     event = "data_dir_quoted",
                     data_dir = ?config.data_dir,
                     ?meant,
-                    "the data lie in a folder whose name has quotes or blanks around it: move them while the node is stopped"
+                    "the data lie in a folder whose name has quotes or whitespace around it: move them while the node is stopped"
                 );
             }
             if config.is_open_to_others() {
@@ -264,19 +264,20 @@ fn serve(settings: LoadedConfig, stop_on_stdin_close: bool) -> ExitCode {
             }
             server::run(config, stop_on_stdin_close)
         }
-        Err(error) => refuse(&error),
+        Err(error) => reject(&error),
     }
 }
 
-/// Prints an answer. It is no failure if the reader has closed the pipe (`fastpaca config | head -1`).
-fn answer(text: &str) -> ExitCode {
+/// Prints a command's output. It is no failure if the reader has closed the pipe (`fastpaca config | head
+/// -1`).
+fn print_output(text: &str) -> ExitCode {
     match io::stdout().write_all(text.as_bytes()) {
         Err(error) if error.kind() != io::ErrorKind::BrokenPipe => ExitCode::FAILURE,
         _ => ExitCode::SUCCESS,
     }
 }
 
-fn refuse(error: &ConfigError) -> ExitCode {
+fn reject(error: &ConfigError) -> ExitCode {
     complain(error);
     ExitCode::from(EXIT_USAGE)
 }

@@ -8,8 +8,8 @@ use http::Method;
 use serde::Deserialize;
 use tokio::time::{Instant, sleep};
 
-use super::answers::parse;
 use super::client::{ATTEMPTS_APART, Client};
+use super::responses::parse;
 use super::show::on_one_line;
 
 pub(super) const STATUS_PATH: &str = "/v1/cluster";

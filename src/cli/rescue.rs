@@ -13,17 +13,17 @@ use http::Method;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
-use super::answers::{Page, parse};
 use super::client::{ATTEMPTS_APART, ATTEMPTS_MAX, Client, ClientError, QUIET_MAX, UNAVAILABLE};
 use super::listing;
 use super::quorum::{self, Availability};
+use super::responses::{Page, parse};
 use crate::conversation::ConversationId;
 use crate::shards::placement::{GROUPS, group_of};
 
 /// How long an outage may last before what it affects is given up.
 const PATIENCE: Duration = ATTEMPTS_APART.saturating_mul(ATTEMPTS_MAX as u32);
-/// Number of groups that are listed at once, to find those that fail.
-const PROBES_AT_ONCE: usize = 64;
+/// Number of groups that are listed concurrently, to find those that fail.
+const CONCURRENT_PROBES: usize = 64;
 
 pub(super) struct Rescue<'a> {
     pub(super) client: &'a Client,
@@ -87,7 +87,7 @@ impl<'a> Rescue<'a> {
             return Ok(());
         };
         let said = format!("its group {group} cannot be read");
-        Err(ClientError::Refused { status: 503, code: GROUP_LOST.to_owned(), current_version: None, said })
+        Err(ClientError::Rejected { status: 503, code: GROUP_LOST.to_owned(), current_version: None, said })
     }
 
     /// The reason to leave out what a request has failed to read. Other errors, which would hit the next
@@ -97,7 +97,7 @@ impl<'a> Rescue<'a> {
             return Err(error);
         }
         // Each further request to a group without a quorum would take seconds to fail.
-        if matches!(&error, ClientError::Refused { code, .. } if code == UNAVAILABLE)
+        if matches!(&error, ClientError::Rejected { code, .. } if code == UNAVAILABLE)
             && let Some(status) = quorum::status(self.client).await
         {
             self.lose_without_quorum(&status)?;
@@ -127,7 +127,7 @@ impl<'a> Rescue<'a> {
             let error = match self.get(&path).await {
                 Ok(page) => return parse(&page, &path),
                 Err(error) if is_about_data(&error) => error,
-                Err(ClientError::Refused { status: 403, .. }) if !self.lost.lock().is_empty() => {
+                Err(ClientError::Rejected { status: 403, .. }) if !self.lost.lock().is_empty() => {
                     let why = self.lost(|_| true).into_values().next().unwrap_or_default();
                     return Err(ClientError::Outage(format!("{why}. {NEEDS_RIGHT}")));
                 }
@@ -138,7 +138,7 @@ impl<'a> Rescue<'a> {
             self.reason(error).await?;
             if !has_lost_more() {
                 self.probe(query).await.map_err(|error| match error {
-                    ClientError::Refused { status: 403, .. } => {
+                    ClientError::Rejected { status: 403, .. } => {
                         ClientError::Outage(format!("{why}. {NEEDS_RIGHT}"))
                     }
                     error => error,
@@ -157,7 +157,7 @@ impl<'a> Rescue<'a> {
         let stale = stale.into_iter().map(|group| (group, list_path(&[], &[group], query)));
         let probes =
             stream::iter(current.chain(stale)).map(async |(group, path)| (group, self.get(&path).await));
-        let mut probes = probes.buffer_unordered(PROBES_AT_ONCE);
+        let mut probes = probes.buffer_unordered(CONCURRENT_PROBES);
         while let Some((group, response)) = probes.next().await {
             match response {
                 Ok(_) => {}
@@ -211,7 +211,7 @@ impl Retries<'_> {
 /// Whether the node works, but cannot read what was asked for.
 fn is_about_data(error: &ClientError) -> bool {
     let codes = [UNAVAILABLE, "archive_unavailable", "internal", GROUP_LOST];
-    matches!(error, ClientError::Refused { code, .. } if codes.contains(&code.as_str()))
+    matches!(error, ClientError::Rejected { code, .. } if codes.contains(&code.as_str()))
 }
 
 /// The server's message, without the advice to retry.

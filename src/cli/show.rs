@@ -5,10 +5,10 @@ use std::io::{self, Write};
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::answers::{Conversation, Described, LeftOut, Message, TextPart, Window, parse};
 use super::client::ClientError;
+use super::responses::{Conversation, Described, LeftOut, Message, TextPart, WindowResponse, parse};
 use crate::formats::date::date;
-use crate::formats::json::{member, string};
+use crate::formats::json::{get_field, string};
 
 /// Writes to standard output and flushes. If the reader has closed the pipe (`fastpaca events ID | head`),
 /// the program exits with success.
@@ -25,20 +25,20 @@ pub(super) fn put_line(bytes: &[u8]) -> Result<(), String> {
     put(&[bytes, b"\n"].concat())
 }
 
-/// Puts JSON on one line. Line breaks in JSON are only white space between tokens.
+/// Puts JSON on one line. Line breaks in JSON are only whitespace between tokens.
 pub(super) fn line(json: &[u8]) -> String {
     format!("{}\n", String::from_utf8_lossy(json).replace(['\n', '\r'], " "))
 }
 
 /// Returns the server's JSON on one line if `json` is set, or else its `meaning`. `what` names the request in
 /// errors.
-pub(super) fn answered<'a, T: Deserialize<'a>>(
-    answer: &'a [u8],
+pub(super) fn response<'a, T: Deserialize<'a>>(
+    response: &'a [u8],
     what: &str,
     json: bool,
     meaning: impl FnOnce(T) -> String,
 ) -> Result<String, ClientError> {
-    if json { Ok(line(answer)) } else { parse(answer, what).map(meaning) }
+    if json { Ok(line(response)) } else { parse(response, what).map(meaning) }
 }
 
 /// Describes a conversation on one line.
@@ -54,10 +54,10 @@ pub(super) fn conversation(described: &Conversation) -> String {
 /// Describes a conversation without its messages.
 pub(super) fn details(described: &Described) -> String {
     let text = described.text.get();
-    let created_at = member(text, "created_at").and_then(string).unwrap_or_default();
-    let at = member(text, "expires_at").and_then(string);
+    let created_at = get_field(text, "created_at").and_then(string).unwrap_or_default();
+    let at = get_field(text, "expires_at").and_then(string);
     let at = at.map(|at| format!(", to be erased {}", on_one_line(&at)));
-    let after = member(text, "expires_in_seconds");
+    let after = get_field(text, "expires_in_seconds");
     let after = after.map(|after| format!(", to be erased {} s after its last write", on_one_line(after)));
     format!(
         "{}    created {}, changed {}{}\n    metadata {}\n",
@@ -65,7 +65,7 @@ pub(super) fn details(described: &Described) -> String {
         on_one_line(&created_at),
         on_one_line(&described.conversation.updated_at),
         at.or(after).unwrap_or_default(),
-        on_one_line(member(text, "metadata").unwrap_or("{}")),
+        on_one_line(get_field(text, "metadata").unwrap_or("{}")),
     )
 }
 
@@ -104,7 +104,7 @@ pub(super) fn message(message: &Message) -> String {
     let at = own_date.map_or_else(|| message.inserted_at.clone(), |date| format!("{date:.3}"));
     let seqs = match message.to_seq {
         Some(to_seq) => format!("{seq}-{to_seq} (summary)"),
-        None if message.taken_back => format!("{seq} (taken back)"),
+        None if message.rewound => format!("{seq} (rewound)"),
         None => seq.to_string(),
     };
     let mut out = format!("#{seqs} {at} {} ({token_count} tokens)\n", on_one_line(&message.role));
@@ -121,7 +121,7 @@ pub(super) fn message(message: &Message) -> String {
 }
 
 /// Formats the messages of a window and its size.
-pub(super) fn window(window: &Window) -> String {
+pub(super) fn window(window: &WindowResponse) -> String {
     let mut out: String = window.messages.iter().map(message).collect();
     let needs = if window.needs_compaction { ", needs compaction" } else { "" };
     let due = if window.compaction_due { ", a summary is due" } else { "" };

@@ -13,18 +13,18 @@ use serde::{Deserialize, Serialize};
 use super::change::StateChange;
 use super::membership::Membership;
 use super::state::{ClusterId, NodeId};
-use crate::peer::{CallError, Lane, Peers, Refused};
+use crate::peer::{CallError, Lane, Peers, Rejected};
 
 /// The range of these methods.
 pub(super) const METHODS: RangeInclusive<u16> = 32..=47;
-/// Carries a [`super::founding::FoundingMessage`]. The answer is empty.
-pub(super) const FOUNDING: u16 = 32;
+/// Carries a [`super::bootstrap::protocol::BootstrapMessage`]. The response is empty.
+pub(super) const BOOTSTRAP: u16 = 32;
 /// Returns [`NodeIdentity`].
 pub(super) const STATUS: u16 = 33;
-/// Carries a [`ChangeRequest`] and returns [`ChangeAnswer`].
+/// Carries a [`ChangeRequest`] and returns [`ChangeResponse`].
 pub(super) const CHANGE: u16 = 34;
-/// Carries a [`StateRequest`] and returns the newest state that the node knows, as a [`StateAnswer`]. Returns
-/// `null` if the caller has that one.
+/// Carries a [`StateRequest`] and returns the newest state that the node knows, as a [`StateResponse`].
+/// Returns `null` if the caller has that one.
 pub(super) const STATE: u16 = 35;
 /// Returns [`Report`].
 pub(super) const REPORT: u16 = 36;
@@ -40,7 +40,7 @@ pub(super) const LIMIT: Duration = Duration::from_secs(5);
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct NodeIdentity {
     pub(super) cluster: Option<ClusterId>,
-    /// The caller's address as the answering node sees it.
+    /// The caller's address as the called node sees it.
     pub(super) you: String,
 }
 
@@ -54,7 +54,7 @@ pub(super) struct ChangeRequest {
 
 /// The result of a change.
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) struct ChangeAnswer {
+pub(super) struct ChangeResponse {
     /// `None` if the change was made.
     pub(super) failure: Option<ChangeFailure>,
 }
@@ -70,13 +70,14 @@ pub(super) struct ChangeFailure {
 #[serde(rename_all = "snake_case")]
 pub(super) enum FailureKind {
     NoSuchNode,
-    Refused,
+    #[serde(rename = "refused")]
+    Rejected,
     /// Not made, but may succeed later.
     Unavailable,
     UnknownOutcome,
 }
 
-/// Older versions send `null` instead, and answer as if `known` were 0.
+/// Older versions send `null` instead, and respond as if `known` were 0.
 #[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct StateRequest {
     /// The version that the caller has.
@@ -84,7 +85,7 @@ pub(super) struct StateRequest {
 }
 
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) struct StateAnswer {
+pub(super) struct StateResponse {
     pub(super) version: u64,
     /// Encoded by [`super::state::ClusterState::encode`].
     pub(super) state: String,
@@ -114,23 +115,23 @@ pub(super) struct Report {
     pub(super) lost: BTreeSet<NodeId>,
 }
 
-/// Calls a method and decodes the answer.
+/// Calls a method and decodes the response.
 pub(super) async fn call<A: DeserializeOwned>(
     peers: &Peers,
     to: NodeId,
     method: u16,
     body: &impl Serialize,
 ) -> Result<A, CallError> {
-    let body = encode(body).map_err(|refused| CallError::NotSent(refused.0))?;
-    let answer = peers.call(to.0, Lane::Control, method, &[body], LIMIT).await?;
-    // The call was served, even if its answer cannot be read.
-    decode(&answer).map_err(|refused| CallError::Lost(refused.0))
+    let body = encode(body).map_err(|rejected| CallError::NotSent(rejected.0))?;
+    let response = peers.call(to.0, Lane::Control, method, &[body], LIMIT).await?;
+    // The call was served, even if its response cannot be read.
+    decode(&response).map_err(|rejected| CallError::Lost(rejected.0))
 }
 
-pub(super) fn encode(value: &impl Serialize) -> Result<Bytes, Refused> {
-    serde_json::to_vec(value).map(Bytes::from).map_err(|e| Refused(e.to_string()))
+pub(super) fn encode(value: &impl Serialize) -> Result<Bytes, Rejected> {
+    serde_json::to_vec(value).map(Bytes::from).map_err(|e| Rejected(e.to_string()))
 }
 
-pub(super) fn decode<T: DeserializeOwned>(body: &[u8]) -> Result<T, Refused> {
-    serde_json::from_slice(body).map_err(|e| Refused(format!("undecodable body: {e}")))
+pub(super) fn decode<T: DeserializeOwned>(body: &[u8]) -> Result<T, Rejected> {
+    serde_json::from_slice(body).map_err(|e| Rejected(format!("undecodable body: {e}")))
 }

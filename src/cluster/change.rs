@@ -1,8 +1,8 @@
 //! What joining nodes and operators do to the cluster state: admit, drain, undrain, remove. Also what the
 //! first command does that older nodes cannot read: require a version of the peer protocol. Pure.
 //!
-//! No change moves replicas; [`crate::cluster::plan`] does that afterwards. A refused change leaves the state
-//! as it was.
+//! No change moves replicas; [`crate::cluster::plan`] does that afterwards. A rejected change leaves the
+//! state as it was.
 
 use std::fmt;
 
@@ -43,16 +43,16 @@ impl fmt::Display for StateChange {
     }
 }
 
-/// Why a change was refused.
+/// Why a change was rejected.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Refusal {
+pub enum Rejection {
     #[error(
-        "two nodes are called `{0}`: another node of that name is up, or was until a moment ago; give each its own FASTPACA_NODE_NAME, or, where this one takes the place of a node whose disk is lost, start it with FASTPACA_REPLACE=true"
+        "two nodes are called `{0}`: another node of that name is up, or was until a moment ago; give each its own FASTPACA_NODE_NAME, or, where this one replaces a node whose disk is lost, start it with FASTPACA_REPLACE=true"
     )]
     NameTaken(String),
     /// Of a node that may replace the one with its name. That one is not lost yet, or not at all.
     #[error(
-        "another node called `{0}` was up a moment ago: this one takes its place once that one has been out of reach for {seconds} s; if both are to run, give each its own FASTPACA_NODE_NAME",
+        "another node called `{0}` was up a moment ago: this one replaces it once that one has been out of reach for {seconds} s; if both are to run, give each its own FASTPACA_NODE_NAME",
         seconds = DEAD_AFTER.as_secs()
     )]
     NotLost(String),
@@ -79,20 +79,20 @@ pub enum Refusal {
     #[error("`{name}` cannot be spared: without it, group {group} has no majority of its voters")]
     Majority { name: String, group: u16 },
     #[error(
-        "group {0} has no leader that answers and reaches a majority of its voters, so no node can be spared; try again once enough of them are back"
+        "group {0} has no leader that responds and reaches a majority of its voters, so no node can be spared; try again once enough of them are back"
     )]
     NoLeader(u16),
 }
 
 impl NodeRecord {
-    fn too_old(&self, needs: u16) -> Refusal {
-        Refusal::Older { name: self.name.clone(), speaks: self.protocol.1, needs }
+    fn too_old(&self, needs: u16) -> Rejection {
+        Rejection::Older { name: self.name.clone(), speaks: self.protocol.1, needs }
     }
 }
 
 impl ClusterState {
     /// Makes a change. Returns whether anything changed.
-    pub fn apply(&mut self, change: &StateChange, seen: &Observed) -> Result<bool, Refusal> {
+    pub fn apply(&mut self, change: &StateChange, seen: &Observed) -> Result<bool, Rejection> {
         match change {
             StateChange::Admit { node, record, replace } => self.admit(*node, record.clone(), *replace, seen),
             StateChange::Drain { name } => self.drain(name),
@@ -102,9 +102,9 @@ impl ClusterState {
         }
     }
 
-    /// Keeps out nodes that do not speak this version of the peer protocol. Refused while any member, also
+    /// Keeps out nodes that do not speak this version of the peer protocol. Rejected while any member, also
     /// one that is down, speaks less. Returns whether anything changed.
-    pub fn require(&mut self, protocol: u16) -> Result<bool, Refusal> {
+    pub fn require(&mut self, protocol: u16) -> Result<bool, Rejection> {
         if let Some(older) = self.older_than(protocol) {
             return Err(older.too_old(protocol));
         }
@@ -123,21 +123,21 @@ impl ClusterState {
         record: NodeRecord,
         replace: bool,
         seen: &Observed,
-    ) -> Result<bool, Refusal> {
+    ) -> Result<bool, Rejection> {
         if record.protocol.1 < self.needs {
             return Err(record.too_old(self.needs));
         }
         let holder = self.named(&record.name).filter(|holder| *holder != node);
         if let Some(known) = self.nodes.get(&node) {
             if known.state == NodeState::Removed {
-                return Err(Refusal::WasRemoved(record.name));
+                return Err(Rejection::WasRemoved(record.name));
             }
             if holder.is_some() {
-                return Err(Refusal::Renamed(record.name));
+                return Err(Rejection::Renamed(record.name));
             }
             // A message of an earlier start may arrive after one of a later start.
             if record.incarnation < known.incarnation {
-                return Err(Refusal::Outdated(record.name));
+                return Err(Rejection::Outdated(record.name));
             }
             let updated = NodeRecord { state: known.state, joined_ms: known.joined_ms, ..record };
             let changed = *known != updated;
@@ -146,14 +146,14 @@ impl ClusterState {
         }
         if let Some(holder) = holder {
             match (seen.reachability(holder) == Reachability::Dead, replace) {
-                (false, false) => return Err(Refusal::NameTaken(record.name)),
-                (false, true) => return Err(Refusal::NotLost(record.name)),
-                (true, false) => return Err(Refusal::NameKnown(record.name)),
+                (false, false) => return Err(Rejection::NameTaken(record.name)),
+                (false, true) => return Err(Rejection::NotLost(record.name)),
+                (true, false) => return Err(Rejection::NameKnown(record.name)),
                 (true, true) => self.can_spare(holder, seen)?,
             }
         }
         if self.members().count() - usize::from(holder.is_some()) >= NODES_MAX {
-            return Err(Refusal::Full);
+            return Err(Rejection::Full);
         }
         if let Some(holder) = holder {
             self.mark_removed(holder);
@@ -164,30 +164,30 @@ impl ClusterState {
 
     /// Starts to move a node's replicas elsewhere. The node goes on serving. Returns whether anything
     /// changed.
-    pub fn drain(&mut self, name: &str) -> Result<bool, Refusal> {
+    pub fn drain(&mut self, name: &str) -> Result<bool, Rejection> {
         let node = self.find(name)?;
         if self.active().all(|other| other == node) {
-            return Err(Refusal::LastActive(name.to_owned()));
+            return Err(Rejection::LastActive(name.to_owned()));
         }
         Ok(self.set(node, NodeState::Draining))
     }
 
     /// Lets a node host replicas again. Returns whether anything changed.
-    pub fn undrain(&mut self, name: &str) -> Result<bool, Refusal> {
+    pub fn undrain(&mut self, name: &str) -> Result<bool, Rejection> {
         let node = self.find(name)?;
         Ok(self.set(node, NodeState::Active))
     }
 
     /// Removes a node for good. It must be drained, or dead and possible to spare.
-    pub fn remove(&mut self, name: &str, seen: &Observed) -> Result<(), Refusal> {
+    pub fn remove(&mut self, name: &str, seen: &Observed) -> Result<(), Rejection> {
         let node = self.find(name)?;
         if self.active().all(|other| other == node) {
-            return Err(Refusal::LastActive(name.to_owned()));
+            return Err(Rejection::LastActive(name.to_owned()));
         }
         if seen.reachability(node) == Reachability::Dead {
             self.can_spare(node, seen)?;
         } else if !self.is_empty(node) {
-            return Err(Refusal::NotDrained(name.to_owned()));
+            return Err(Rejection::NotDrained(name.to_owned()));
         }
         self.mark_removed(node);
         Ok(())
@@ -208,20 +208,20 @@ impl ClusterState {
 
     /// Checks that every group can go on without the node. In each group where it is a voter, the other
     /// voters that are up must be a majority, since they have to agree to its removal.
-    fn can_spare(&self, node: NodeId, seen: &Observed) -> Result<(), Refusal> {
+    fn can_spare(&self, node: NodeId, seen: &Observed) -> Result<(), Rejection> {
         for (group, _) in self.hosted_by(node) {
-            let actual = seen.groups.get(&group).ok_or(Refusal::NoLeader(group))?;
+            let actual = seen.groups.get(&group).ok_or(Rejection::NoLeader(group))?;
             let others = actual.voters.values().filter(|voter| **voter != node);
             let up = others.filter(|voter| seen.reachability(**voter) == Reachability::Up).count();
             if actual.voters.values().any(|voter| *voter == node) && up <= actual.voters.len() / 2 {
-                return Err(Refusal::Majority { name: self.nodes[&node].name.clone(), group });
+                return Err(Rejection::Majority { name: self.nodes[&node].name.clone(), group });
             }
         }
         Ok(())
     }
 
-    fn find(&self, name: &str) -> Result<NodeId, Refusal> {
-        self.named(name).ok_or_else(|| Refusal::Unknown(name.to_owned()))
+    fn find(&self, name: &str) -> Result<NodeId, Rejection> {
+        self.named(name).ok_or_else(|| Rejection::Unknown(name.to_owned()))
     }
 
     fn set(&mut self, node: NodeId, state: NodeState) -> bool {

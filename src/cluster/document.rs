@@ -147,12 +147,12 @@ mod tests {
             address: "10.0.0.1:4000".into(),
             state: NodeState::Active,
             incarnation: Some(1),
-            mark: None,
+            marker: None,
             protocol: (1, 1),
             joined_ms: 5,
             removed_ms: None,
         };
-        let state = ClusterState::found(ClusterId(9), BTreeMap::from([(NodeId(1), record)]));
+        let state = ClusterState::initial(ClusterId(9), BTreeMap::from([(NodeId(1), record)]));
         assert_eq!(decode_body(&encode_body(&state)).unwrap(), state);
     }
 }

@@ -22,7 +22,8 @@ use super::state::{GroupPlacement, META_GROUP, NodeId, NodeState};
 use crate::raft::{Group, Members, Node};
 use crate::store::Failure;
 
-/// Most leaderships to transfer at once. Each transfer is an election, and the groups have to wait meanwhile.
+/// Most leaderships to transfer concurrently. Each transfer is an election, and the groups have to wait
+/// meanwhile.
 const TRANSFERS_MAX: usize = 4;
 /// Time between two rounds when there is nothing to do.
 const IDLE_INTERVAL: Duration = Duration::from_secs(1);
@@ -127,7 +128,7 @@ impl Keeper {
         let has_space = self.node.has_space();
         let may_lead = has_space && !self.leaving.load(Ordering::Relaxed);
         let busy = self.carry_out(document, may_lead && self.started.elapsed() > SETTLE_TIME).await;
-        // Without disk space this node refuses appends. Others may accept them, so hand over all leaderships.
+        // Without disk space this node rejects appends. Others may accept them, so hand over all leaderships.
         busy | (!has_space && !self.hand_over().await)
     }
 

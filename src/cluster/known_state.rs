@@ -10,10 +10,10 @@ use tokio::time::sleep;
 use tracing::debug;
 
 use super::bootstrap::Bootstrap;
-use super::calls::{self, StateAnswer, StateRequest};
+use super::calls::{self, StateRequest, StateResponse};
 use super::document::{self, Document, DocumentError};
 use super::last_seen::LastSeen;
-use super::own::marks;
+use super::own::markers;
 use super::settings::NodeParts;
 use super::state::{ClusterState, META_GROUP, NodeId, NodeState};
 use crate::shards::Placement;
@@ -139,8 +139,9 @@ impl KnownState {
     async fn newest_elsewhere(&self) -> Option<Arc<Document>> {
         let request = StateRequest { known: self.version() };
         for remote in self.parts.peers.reached() {
-            let answer = calls::call(&self.parts.peers, NodeId(remote.node_id), calls::STATE, &request).await;
-            let Ok(Some(StateAnswer { version, state })) = answer else { continue };
+            let response =
+                calls::call(&self.parts.peers, NodeId(remote.node_id), calls::STATE, &request).await;
+            let Ok(Some(StateResponse { version, state })) = response else { continue };
             // A newer version may write a state that this one cannot read. Another node may still have an
             // older state. Older versions send their state even if it is known here.
             if version > request.known
@@ -163,12 +164,12 @@ impl KnownState {
         debug!(event = "cluster_state", version = document.version);
         self.parts.shards.set_moving_out(document.state.is(self.me, NodeState::Draining));
         if !document.state.has_one_member() {
-            // Only a cluster of one refuses writes to drain its node. With a second member, replicas can
+            // Only a cluster of one rejects writes to drain its node. With a second member, replicas can
             // move.
-            self.parts.shards.refuse_writes(false);
+            self.parts.shards.reject_writes(false);
         }
         self.parts.shards.protocol_is_required(document.state.needs);
-        self.parts.peers.set_marks(marks::of(&document.state));
+        self.parts.peers.set_markers(markers::of(&document.state));
         self.last_seen.expect_members(&document.state);
         let hosts = (0..).zip(&document.state.groups).map(|(group, placement)| {
             (group, placement.replicas.iter().map(|replica| replica.node.0).collect())
@@ -186,7 +187,7 @@ mod tests {
     use tokio::time::timeout;
 
     use super::*;
-    use crate::cluster::tests::found;
+    use crate::cluster::tests::initial_state;
     use crate::cluster::tests::lone::LoneNode;
     use crate::raft::testing::PATIENCE;
 
@@ -194,13 +195,13 @@ mod tests {
     async fn an_older_state_never_replaces_a_newer_one() {
         let LoneNode { parts, known, .. } = &LoneNode::start().await;
         let hosts = |known: &KnownState| known.placement.borrow().hosts(0).to_vec();
-        known.publish(Arc::new(Document { version: 5, state: found(1) }));
+        known.publish(Arc::new(Document { version: 5, state: initial_state(1) }));
         assert_eq!((known.version(), hosts(known)), (5, vec![1]));
         for version in [4, 5] {
-            known.publish(Arc::new(Document { version, state: found(3) }));
+            known.publish(Arc::new(Document { version, state: initial_state(3) }));
             assert_eq!((known.version(), hosts(known)), (5, vec![1]), "after version {version}");
         }
-        known.publish(Arc::new(Document { version: 6, state: found(3) }));
+        known.publish(Arc::new(Document { version: 6, state: initial_state(3) }));
         assert_eq!((known.version(), hosts(known).len()), (6, 3));
         parts.node.shutdown().await;
     }
@@ -212,7 +213,7 @@ mod tests {
         tokio::spawn(known.clone().follow());
         let (mut documents, mut version) = (known.subscribe(), None);
         for _ in 0..3 {
-            version = Some(document::save(&parts.shards, version, &found(1)).await.unwrap());
+            version = Some(document::save(&parts.shards, version, &initial_state(1)).await.unwrap());
             let is_known = |document: &Option<Arc<Document>>| {
                 document.as_ref().map(|document| document.version) == version
             };

@@ -1,4 +1,5 @@
-//! Finds other nodes for as long as this one runs. Until it is a member of a cluster, it founds or joins one.
+//! Finds other nodes for as long as this one runs. Until it belongs to a cluster, it bootstraps or joins
+//! one.
 //! From then on it keeps its record in the cluster state up to date.
 
 use std::sync::Arc;
@@ -8,9 +9,9 @@ use tracing::{info, warn};
 
 use super::bootstrap::Bootstrap;
 use super::bootstrap::discovery::Discovery;
+use super::bootstrap::protocol::Event;
 use super::calls;
 use super::change::StateChange;
-use super::founding::Event;
 use super::known_state::KnownState;
 use super::leading::state_writer::StateWriter;
 use super::own::record::OwnRecord;
@@ -101,7 +102,7 @@ impl Meeting {
             let until_check = REMOVAL_CHECK_INTERVAL.saturating_sub(checked_at.elapsed());
             tokio::select! {
                 () = tokio::time::sleep(if may_rest { until_check } else { MEET_INTERVAL }) => {}
-                // Check at once when another node comes into reach, and after any other news.
+                // Check immediately when another node comes into reach, and after any other news.
                 changed = links.changed() => if changed.is_err() { return },
                 changed = inbound.changed(), if may_rest => if changed.is_err() { return },
                 changed = documents.changed(), if may_rest => if changed.is_err() { return },
@@ -122,8 +123,8 @@ impl Meeting {
         }
     }
 
-    /// Updates this node's record in the cluster state if its address or mark has changed. Returns whether
-    /// the state has the record as it should be.
+    /// Updates this node's record in the cluster state if its address or restore marker has changed. Returns
+    /// whether the state has the record as it should be.
     async fn update_own_record(&self) -> bool {
         let Some(document) = self.known.document() else { return false };
         let other = document.state.active().find(|node| *node != self.me && self.peers.is_up(node.0));
@@ -133,7 +134,7 @@ impl Meeting {
             self.own.learn_address(other).await;
         }
         let Some(known) = document.state.nodes.get(&self.me) else { return false };
-        if let Err(error) = self.own.renew_mark(known, other.is_some()) {
+        if let Err(error) = self.own.renew_marker(known, other.is_some()) {
             self.failure.raise(format!("cluster.json: {error}"), false);
             return false;
         }
@@ -168,24 +169,24 @@ mod tests {
     use super::*;
     use crate::cluster::document;
     use crate::cluster::leading::reports::Reports;
-    use crate::cluster::tests::found;
+    use crate::cluster::tests::initial_state;
     use crate::cluster::tests::lone::LoneNode;
     use crate::raft::testing::PATIENCE;
 
     /// A member whose record is right rests until the state changes. The next check would come too late.
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn a_member_at_rest_corrects_its_record_at_once() {
+    async fn a_member_at_rest_corrects_its_record_immediately() {
         let LoneNode { me, parts, own, bootstrap, last_seen, known, .. } = &LoneNode::start().await;
         let reports = Arc::new(Reports::new(*me, parts, last_seen));
         let writer = Arc::new(StateWriter::new(*me, parts, known, &reports));
         tokio::spawn(known.clone().follow());
         tokio::spawn(Meeting::new(*me, parts, Vec::new(), own, bootstrap, known, &writer).run());
-        document::save(&parts.shards, None, &found(1)).await.unwrap();
+        document::save(&parts.shards, None, &initial_state(1)).await.unwrap();
         let is_correct = || {
             let document = known.document()?;
             let (record, wanted) = (&document.state.nodes[me], own.current());
-            let is_correct = record.address == wanted.address && record.mark == wanted.mark;
-            (is_correct && record.mark.is_some()).then_some(document.clone())
+            let is_correct = record.address == wanted.address && record.marker == wanted.marker;
+            (is_correct && record.marker.is_some()).then_some(document.clone())
         };
         let corrected = async || {
             let mut documents = known.subscribe();

@@ -8,9 +8,9 @@ use super::state::{
 
 impl ClusterState {
     /// The state of a new cluster. The placement depends on nothing but the members' ids and must never
-    /// change, since nodes of different versions compute it independently when they found a cluster.
-    pub fn found(cluster: ClusterId, nodes: BTreeMap<NodeId, NodeRecord>) -> ClusterState {
-        let groups = founding_placement(&nodes.keys().copied().collect(), META_GROUP);
+    /// change, since nodes of different versions compute it independently when they bootstrap a cluster.
+    pub fn initial(cluster: ClusterId, nodes: BTreeMap<NodeId, NodeRecord>) -> ClusterState {
+        let groups = initial_placement(&nodes.keys().copied().collect(), META_GROUP);
         ClusterState { cluster, needs: 0, nodes, groups }
     }
 }
@@ -25,9 +25,9 @@ pub(super) fn meta_voters(nodes: usize) -> usize {
 }
 
 /// Places the groups of a new cluster. Consecutive members host a group, which balances the replicas. The one
-/// that leads the fewest groups is the preferred leader. Every other round, the second and third change
-/// places, so that a lost node's groups do not all go to the same node.
-pub(super) fn founding_placement(members: &BTreeSet<NodeId>, conversations: u16) -> Vec<GroupPlacement> {
+/// that leads the fewest groups is the preferred leader. Every other round, the second and third swap
+/// positions, so that a lost node's groups do not all go to the same node.
+pub(super) fn initial_placement(members: &BTreeSet<NodeId>, conversations: u16) -> Vec<GroupPlacement> {
     let members: Vec<NodeId> = members.iter().copied().collect();
     let (nodes, width) = (members.len(), members.len().min(REPLICATION));
     let mut leads = vec![0; nodes];

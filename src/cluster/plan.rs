@@ -7,7 +7,7 @@
 //! remembered anywhere, so everything resumes after a crash.
 //!
 //! What always holds:
-//! - At most [`MOVES_MAX`] groups move at once, that is, differ from their placement.
+//! - At most [`MOVES_MAX`] groups move concurrently, that is, differ from their placement.
 //! - A moving group finishes before it is planned again, unless it cannot or need not. It cannot if its new
 //!   voter died or is lost to the leader, or if one of its nodes was removed. It need not if the node of its
 //!   new voter is being drained.
@@ -28,8 +28,8 @@ use super::membership::Membership;
 use super::placement::meta_voters;
 use super::state::{ClusterState, GroupPlacement, NodeId, NodeState, REPLICATION, Replica, ReplicaId, Role};
 
-/// Most groups that move at once. Each sends a snapshot to some node, and all of them share the nodes' bulk
-/// links.
+/// Most groups that move concurrently. Each sends a snapshot to some node, and all of them share the nodes'
+/// bulk links.
 pub const MOVES_MAX: usize = 8;
 
 /// What was observed of the cluster.
@@ -37,7 +37,7 @@ pub const MOVES_MAX: usize = 8;
 pub struct Observed {
     /// A node that is not listed counts as silent.
     pub nodes: BTreeMap<NodeId, Reachability>,
-    /// Reported by the group leaders. A group is missing if no leader answers or its membership is changing.
+    /// Reported by the group leaders. A group is missing if no leader responds or its membership is changing.
     pub groups: BTreeMap<u16, Membership>,
     /// The nodes that each group's leader reaches. A group is missing if its leader does not report this.
     pub reached: BTreeMap<u16, BTreeSet<NodeId>>,

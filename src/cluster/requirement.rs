@@ -25,7 +25,7 @@ impl Requirement {
 impl RequireProtocol for Requirement {
     fn require(&self, protocol: u16) -> BoxFuture<'_, Result<(), Unavailable>> {
         Box::pin(async move {
-            // The leader of the meta group would refuse it for the same reason.
+            // The leader of the meta group would reject it for the same reason.
             self.check(protocol)?;
             let writer = self.writer.upgrade().ok_or(Unavailable::Stopping)?;
             let required = writer.change(StateChange::Require { protocol }, calls::HOPS_MAX).await;

@@ -1,123 +1,87 @@
-//! This node's membership in its cluster: puts the parts together and runs their loops.
+//! Serves other nodes' calls about the cluster.
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use tokio::runtime::Handle;
-use tokio::sync::watch;
-use tokio_util::sync::CancellationToken;
-use tokio_util::task::TaskTracker;
 
-use super::answers::ClusterService;
 use super::bootstrap::Bootstrap;
-use super::calls;
-use super::control::{Control, StatusView};
-use super::founding::Durable;
-use super::keeper::Keeper;
+use super::bootstrap::protocol::Event;
+use super::calls::{self, ChangeRequest, ChangeResponse, NodeIdentity, StateRequest, StateResponse};
 use super::known_state::KnownState;
-use super::last_seen::LastSeen;
-use super::leading::Leading;
 use super::leading::reports::Reports;
 use super::leading::state_writer::StateWriter;
-use super::meeting::Meeting;
-use super::own::file::DurableFile;
-use super::own::record::OwnRecord;
-use super::requirement::Requirement;
-use super::settings::{ClusterSettings, NodeParts};
-use super::share;
-use super::state::{ClusterId, NodeId};
-use super::wiped::{AskAll, Wiped};
-use crate::shards::{ClusterControl, Placement};
+use super::state::NodeId;
+use super::wiped::Wiped;
+use crate::peer::{Rejected, Remote, ResponseFuture, Service, served_by};
 
-/// This node's membership in its cluster. Clones share it.
+/// Serves the methods of [`calls`].
 #[derive(Clone)]
-pub struct Cluster {
+pub(super) struct ClusterService {
+    /// Calls arrive on the threads of the links, which must not be blocked. So they are served here.
+    runtime: Handle,
     bootstrap: Arc<Bootstrap>,
     known: Arc<KnownState>,
-    keeper: Arc<Keeper>,
-    control: Arc<Control>,
-    stop: CancellationToken,
-    tasks: TaskTracker,
+    reports: Arc<Reports>,
+    writer: Arc<StateWriter>,
+    wiped: Arc<Wiped>,
 }
 
-impl Cluster {
-    /// Starts the loops. Call it within the runtime of requests. `membership` is what `file` remembers.
-    /// `placement` receives who hosts which group, once that is known.
-    pub fn start(
-        settings: ClusterSettings,
-        parts: NodeParts,
-        file: DurableFile,
-        membership: Durable,
-        placement: watch::Sender<Arc<Placement>>,
-    ) -> Cluster {
-        let me = NodeId(settings.node_id);
-        let file = Arc::new(file);
-        let own = Arc::new(OwnRecord::new(&settings, &parts, &file));
-        let last_seen = Arc::new(LastSeen::new(me, &parts));
-        let bootstrap = Arc::new(Bootstrap::new(&settings, &parts, &file, membership, &own));
-        let known = Arc::new(KnownState::new(me, &parts, &bootstrap, &last_seen, placement));
-        let keeper = Arc::new(Keeper::new(me, &parts, &bootstrap, &known));
-        let reports = Arc::new(Reports::new(me, &parts, &last_seen));
-        let writer = Arc::new(StateWriter::new(me, &parts, &known, &reports));
-        let status = StatusView::new(me, &parts, &own, &bootstrap, &known, &reports);
-        let control = Arc::new(Control::new(me, &parts, &known, &writer, status));
-        let wiped = Arc::new(Wiped::new(me, &parts, &known));
-        let answers = ClusterService::new(Handle::current(), &bootstrap, &known, &reports, &writer, &wiped);
-        let meeting = Meeting::new(me, &parts, settings.seeds, &own, &bootstrap, &known, &writer);
-        let leading = Leading::new(&parts, &bootstrap, &known, &last_seen, &reports, &writer);
-        let (stop, tasks) = (CancellationToken::new(), TaskTracker::new());
-        let cluster = Cluster { bootstrap, known, keeper, control, stop, tasks };
+impl Service for ClusterService {
+    fn call<'a>(&'a self, from: &'a Remote, method: u16, body: Bytes) -> ResponseFuture<'a> {
+        let (service, from) = (self.clone(), from.clone());
+        let serving = self.runtime.spawn(async move { service.serve(&from, method, body).await });
+        Box::pin(served_by(serving))
+    }
+}
 
-        // The shards must not keep alive what holds them.
-        let (weak, node) = (Arc::downgrade(&cluster.known), parts.node.clone());
-        parts.shards.require_share(move || share::lacking(me, &node, &*weak.upgrade()?));
-        parts.shards.require_protocol_by(Arc::new(Requirement::new(&cluster.known, &writer)));
-        parts.shards.ask_members_by(Arc::new(AskAll(Arc::downgrade(&wiped))));
-        parts.peers.serve(calls::METHODS, Arc::new(answers));
-
-        cluster.run(meeting.run());
-        cluster.run(last_seen.note_links());
-        cluster.run(cluster.known.clone().follow());
-        cluster.run(cluster.keeper.clone().keep());
-        cluster.run(leading.run());
-        cluster
+impl ClusterService {
+    /// `runtime` is that of requests and Raft.
+    pub(super) fn new(
+        runtime: Handle,
+        bootstrap: &Arc<Bootstrap>,
+        known: &Arc<KnownState>,
+        reports: &Arc<Reports>,
+        writer: &Arc<StateWriter>,
+        wiped: &Arc<Wiped>,
+    ) -> ClusterService {
+        ClusterService {
+            runtime,
+            bootstrap: bootstrap.clone(),
+            known: known.clone(),
+            reports: reports.clone(),
+            writer: writer.clone(),
+            wiped: wiped.clone(),
+        }
     }
 
-    /// The cluster that this node belongs to, if any.
-    pub fn id(&self) -> Option<u128> {
-        self.bootstrap.cluster().map(|ClusterId(id)| id)
-    }
-
-    /// Whether every node of the cluster speaks this version of the peer protocol or a newer one, as far as
-    /// this node knows.
-    pub fn speaks(&self, protocol: u16) -> bool {
-        self.known.document().is_some_and(|document| document.state.all_speak(protocol))
-    }
-
-    /// What operators may see and change.
-    pub fn control(&self) -> Arc<dyn ClusterControl> {
-        self.control.clone()
-    }
-
-    /// Hands all leaderships to other nodes before this one stops. Gives up after some seconds.
-    pub async fn hand_over(&self) {
-        self.keeper.leave().await;
-    }
-
-    /// Stops all loops. Links to other nodes stay open.
-    pub async fn stop(&self) {
-        self.stop.cancel();
-        self.tasks.close();
-        self.tasks.wait().await;
-    }
-
-    /// Runs a loop until [`Cluster::stop`].
-    fn run(&self, work: impl Future<Output = ()> + Send + 'static) {
-        let stop = self.stop.clone();
-        self.tasks.spawn(async move {
-            tokio::select! {
-                () = stop.cancelled() => {}
-                () = work => {}
+    async fn serve(&self, from: &Remote, method: u16, body: Bytes) -> Result<Bytes, Rejected> {
+        match method {
+            calls::BOOTSTRAP => {
+                self.bootstrap.on(Event::Received(NodeId(from.node_id), calls::decode(&body)?)).await;
+                calls::encode(&())
             }
-        });
+            calls::STATUS => {
+                let (cluster, you) = (self.bootstrap.cluster(), from.address.to_string());
+                calls::encode(&NodeIdentity { cluster, you })
+            }
+            calls::CHANGE => {
+                let ChangeRequest { change, hops_left } = calls::decode(&body)?;
+                let changed = self.writer.change(change, hops_left).await;
+                calls::encode(&ChangeResponse { failure: changed.err().map(|error| error.describe()) })
+            }
+            calls::STATE => {
+                let StateRequest { known } =
+                    calls::decode::<Option<StateRequest>>(&body)?.unwrap_or_default();
+                let newer = self.known.document().filter(|document| document.version > known);
+                calls::encode(&newer.map(|document| StateResponse {
+                    version: document.version,
+                    state: document.state.encode(),
+                }))
+            }
+            calls::REPORT => calls::encode(&self.reports.own(self.known.document().as_deref())),
+            calls::WIPED => calls::encode(&self.wiped.own()),
+            _ => Err(Rejected(format!("there is no method {method}"))),
+        }
     }
 }

@@ -12,7 +12,7 @@ pub struct ClusterSettings {
     pub node_id: u128,
     pub name: String,
     pub seeds: Vec<String>,
-    /// How many nodes must meet before they found a cluster.
+    /// How many nodes must meet before they bootstrap a cluster.
     pub cluster_size: usize,
     /// Whether to take over the name of a node whose data is lost.
     pub replace: bool,

@@ -70,7 +70,7 @@ hex_id! {
     NodeId
 }
 hex_id! {
-    /// A cluster's permanent id, which is the id of its founding. As text: 32 hexadecimal digits.
+    /// A cluster's permanent ID, which is that of its bootstrap attempt. As text: 32 hexadecimal digits.
     ClusterId
 }
 
@@ -98,8 +98,8 @@ pub struct NodeRecord {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub incarnation: Option<u64>,
     /// Proves after a restart that the node has its newest data.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub mark: Option<DataMark>,
+    #[serde(default, rename = "mark", skip_serializing_if = "Option::is_none")]
+    pub marker: Option<RestoreMarker>,
     /// The lowest and the highest peer protocol it speaks.
     pub protocol: (u16, u16),
     /// Unix milliseconds.
@@ -109,10 +109,10 @@ pub struct NodeRecord {
     pub removed_ms: Option<i64>,
 }
 
-/// A node writes a mark to its own disk before it puts it into the state. If the node comes back without the
-/// mark, its data is older than the mark. See [`crate::peer::DataMark`].
+/// A node writes a marker to its own disk before it puts it into the state. If the node comes back without
+/// the marker, its data is older than the marker. See [`crate::peer::RestoreMarker`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct DataMark {
+pub struct RestoreMarker {
     pub value: u64,
     /// Random number of the process that reported it.
     pub instance: u64,

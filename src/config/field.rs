@@ -6,7 +6,8 @@ use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use super::{CLUSTER_SECRETS_MAX, EstimatorSpec, INDEXED_KEYS_MAX, LogFormat, RunAs, Secret, spelling};
+use super::{CLUSTER_SECRETS_MAX, INDEXED_KEYS_MAX, LogFormat, RunAs, Secret, spelling};
+use crate::tokens::EstimatorSpec;
 
 pub const KIB: u64 = 1 << 10;
 pub const MIB: u64 = 1 << 20;
@@ -98,11 +99,12 @@ impl Field<'_> {
         Ok(())
     }
 
-    /// Like [`Field::parse`], for an environment variable: quotes and blanks around the value are removed, as
-    /// a shell would.
+    /// Like [`Field::parse`], for an environment variable: quotes and whitespace around the value are
+    /// removed, as a shell would.
     pub(super) fn parse_variable(&mut self, raw: &str) -> Result<(), Rejected> {
         match self {
-            // Version 0.1.0 kept quotes and blanks as part of the path. If that path exists, it stays in use.
+            // Version 0.1.0 kept quotes and whitespace as part of the path. If that path exists, it stays in
+            // use.
             Field::Path(_) | Field::File(_) if spelling::is_there(raw) => self.parse(raw),
             Field::Secrets(secrets) => {
                 **secrets = parse_variable_of_secrets(raw)?;
@@ -258,7 +260,7 @@ fn parse_web_origin(raw: &str) -> Result<String, Rejected> {
 
 fn parse_metadata_keys(raw: &str) -> Result<Vec<String>, Rejected> {
     let keys: Vec<String> = raw.split(',').map(|key| key.trim().to_owned()).collect();
-    // What is left of JSON or of a comment would be indexed in place of the key.
+    // What is left of JSON or of a comment would be indexed instead of the key.
     let is_plain = |key: &&String| !key.is_empty() && !key.contains('"') && !key.contains(" #");
     let different: BTreeSet<&String> = keys.iter().filter(is_plain).collect();
     if different.len() == keys.len() && keys.len() <= INDEXED_KEYS_MAX { Ok(keys) } else { Err(Rejected) }

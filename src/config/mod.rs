@@ -7,7 +7,6 @@
 //!
 //! Settings cannot be reloaded: a node reads them when it starts. Only the file of named keys is read again.
 
-mod estimator;
 mod field;
 mod keys;
 mod render;
@@ -24,8 +23,7 @@ use std::time::Duration;
 
 use tokio_rustls::TlsAcceptor;
 
-pub(crate) use estimator::Method;
-pub use estimator::{EstimatorError, EstimatorSpec};
+use crate::tokens::EstimatorSpec;
 pub use field::{GIB, KIB, MIB};
 pub use keys::{KeysFile, NamedKey, Rights, read_keys};
 pub use render::{markdown_tables, sample};
@@ -42,9 +40,9 @@ pub const CLUSTER_SECRETS_MAX: usize = 16;
 /// Most metadata keys that can be indexed. Each costs every append a little.
 pub(crate) const INDEXED_KEYS_MAX: usize = 8;
 
-/// Open files that a node needs beside those for client connections: segments of the journal, the index, and
-/// links to other nodes.
-pub(crate) const FILES_BESIDE_CONNECTIONS: u64 = 1_024;
+/// Open files that a node needs in addition to those for client connections: segments of the journal, the
+/// index, and links to other nodes.
+pub(crate) const RESERVED_FILES: u64 = 1_024;
 
 /// The path at which a node takes connections from other nodes. It is part of their protocol.
 pub const PEER_PATH: &str = "/internal/peer/v1";
@@ -288,15 +286,15 @@ impl Config {
         config
     }
 
-    /// How many files a node may have open at once.
+    /// How many files a node may have open at the same time.
     pub(crate) fn open_files_needed(&self) -> u64 {
-        self.max_connections as u64 + FILES_BESIDE_CONNECTIONS
+        self.max_connections as u64 + RESERVED_FILES
     }
 
     /// Lowers the limits on client connections, if this is how many files may be open. Otherwise clients
-    /// could use up all files, and the node could answer no health check and open no file of its own.
+    /// could use up all files, and the node could neither respond to health checks nor open its own files.
     pub(crate) fn fit_into(&mut self, open_files: u64) {
-        let left = open_files.saturating_sub(FILES_BESIDE_CONNECTIONS).max(open_files / 2).max(1);
+        let left = open_files.saturating_sub(RESERVED_FILES).max(open_files / 2).max(1);
         let left = usize::try_from(left).unwrap_or(usize::MAX);
         self.max_connections = self.max_connections.min(left);
         self.max_connections_per_address = self.max_connections_per_address.min(left);
@@ -304,22 +302,22 @@ impl Config {
 
     /// Checks rules that involve several settings. The error names the one to change.
     fn check(&self) -> Result<(), ConfigError> {
-        let refuse = |key: &'static str, value: u64, rule: String| {
+        let reject = |key: &'static str, value: u64, rule: String| {
             let value = value.to_string();
             Err(ConfigError::Combination { name: settings::env_name(key), key, value, rule })
         };
         if self.batch_body_max_bytes < self.body_max_bytes {
             let rule = format!("at least body_max_bytes ({})", self.body_max_bytes);
-            return refuse("batch_body_max_bytes", self.batch_body_max_bytes, rule);
+            return reject("batch_body_max_bytes", self.batch_body_max_bytes, rule);
         }
         // A batch is one frame of the journal, and a frame does not span segments.
         if self.segment_bytes < 2 * self.batch_body_max_bytes {
             let rule = format!("at least twice batch_body_max_bytes ({})", self.batch_body_max_bytes);
-            return refuse("segment_bytes", self.segment_bytes, rule);
+            return reject("segment_bytes", self.segment_bytes, rule);
         }
         if self.max_connections_per_address > self.max_connections {
             let rule = format!("at most max_connections ({})", self.max_connections);
-            return refuse("max_connections_per_address", self.max_connections_per_address as u64, rule);
+            return reject("max_connections_per_address", self.max_connections_per_address as u64, rule);
         }
         if self.cluster_secrets.len() > CLUSTER_SECRETS_MAX {
             let (value, rule) =
@@ -328,7 +326,7 @@ impl Config {
             return Err(ConfigError::Combination { name, key, value, rule });
         }
         if let (Some(keep), None) = (self.tail_keep, &self.postgres_url) {
-            return refuse(
+            return reject(
                 "tail_keep",
                 keep,
                 "unset, because postgres_url is: what is trimmed must be archived".into(),
@@ -337,7 +335,7 @@ impl Config {
         self.check_tls()
     }
 
-    /// The data directory without quotes and blanks around its name; `None` if it has none.
+    /// The data directory without quotes and whitespace around its name; `None` if it has none.
     pub fn data_dir_as_meant(&self) -> Option<PathBuf> {
         let given = self.data_dir.to_str()?;
         let meant = spelling::meant(given);
@@ -363,7 +361,7 @@ impl Config {
         Dialler::new(ca, &self.tls_names()).map(Some)
     }
 
-    /// The host names that certificates of nodes may carry, in place of the dialled address.
+    /// The host names that certificates of nodes may carry, instead of the dialled address.
     pub fn tls_names(&self) -> Vec<String> {
         let hosts = self.cluster_seeds.iter().chain(&self.advertise_addr);
         let host = |host: &String| {
@@ -505,7 +503,7 @@ impl LoadedConfig {
         &self.config
     }
 
-    /// Prepares a node's start: refuses published secrets, checks the keys and TLS files, creates the data
+    /// Prepares a node's start: rejects published secrets, checks the keys and TLS files, creates the data
     /// directory, checks that it is writable, and generates and stores a node name if there is none.
     pub fn prepare(mut self) -> Result<Config, ConfigError> {
         self.config.check_secrets()?;

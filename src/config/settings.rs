@@ -19,7 +19,7 @@ const TIMEOUT: RangeInclusive<u64> = 100..=3_600_000;
 /// One setting.
 pub(super) struct Setting {
     pub(super) section: &'static str,
-    /// The key in the file; upper-cased behind [`PREFIX`] it is the environment variable.
+    /// The key in the file; in upper case and after [`PREFIX`], it is the environment variable.
     pub(super) key: &'static str,
     /// `None`: nothing, and the documentation says what that means.
     pub(super) default: Option<&'static str>,

@@ -69,8 +69,8 @@ impl<const N: usize> Environment for [(&str, &str); N] {
 /// Why the configuration is invalid, as one line that says what to change.
 #[derive(Debug, thiserror::Error)]
 pub enum ConfigError {
-    #[error("{place} = {value}: expected {expected}")]
-    BadValue { place: String, value: String, expected: String },
+    #[error("{location} = {value}: expected {expected}")]
+    BadValue { location: String, value: String, expected: String },
     #[error("{name} (or {key} in the file) = {value}: expected {rule}")]
     Combination { name: String, key: &'static str, value: String, rule: String },
     #[error("{name} = {value:?}: no such setting{hint}; `fastpaca config --sample` lists all")]
@@ -91,12 +91,12 @@ pub enum ConfigError {
 
 impl ConfigError {
     pub(super) fn bad_value(setting: &Setting, raw: &str, origin: Origin, expected: String) -> ConfigError {
-        let place = match origin {
+        let location = match origin {
             Origin::Environment => setting.env_name(),
             _ => format!("{} in the file (or {})", setting.key, setting.env_name()),
         };
         let value = if setting.is_secret() { "***".to_owned() } else { shown(raw) };
-        ConfigError::BadValue { place, value, expected }
+        ConfigError::BadValue { location, value, expected }
     }
 }
 

@@ -1,7 +1,7 @@
-//! Parses values as people write them: with quotes, blanks, units, capitals or separators.
+//! Parses values as people write them: with quotes, whitespace, units, capitals or separators.
 //!
-//! Ambiguous spellings are refused: `1.000` (a thousand to some, one to others), `1,500MiB`, `64M` (a million
-//! to some, 2^20 to others) and `64Mb` (bits).
+//! Ambiguous spellings are rejected: `1.000` (a thousand to some, one to others), `1,500MiB`, `64M` (a
+//! million to some, 2^20 to others) and `64Mb` (bits).
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -21,8 +21,8 @@ const TIMES: [(&[&str], u64); 6] = [
     (&["w", "week", "weeks"], 604_800_000),
 ];
 
-/// The value without quotes and blanks around it. `docker --env-file` keeps quotes, and lines of files from
-/// Windows end in `\r`.
+/// The value without quotes and whitespace around it. `docker --env-file` keeps quotes, and lines of files
+/// from Windows end in `\r`.
 pub(super) fn meant(raw: &str) -> &str {
     let text = raw.trim();
     let inner = |quote: char| {
@@ -145,7 +145,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn quotes_and_blanks_around_a_value_are_removed() {
+    fn quotes_and_whitespace_around_a_value_are_removed() {
         for raw in ["a b", "\"a b\"", "'a b'", " a b ", "a b\r", "\"a b\"\r", "\"a b \" "] {
             assert_eq!(meant(raw), "a b", "{raw:?}");
         }

@@ -16,7 +16,7 @@ fn load<const N: usize>(
 }
 
 fn message<const N: usize>(file: Option<&str>, environment: [(&str, &str); N]) -> String {
-    let text = load(file, environment).expect_err("refused").to_string();
+    let text = load(file, environment).expect_err("rejected").to_string();
     assert_eq!(text.lines().count(), 1, "one line: {text}");
     text
 }
@@ -89,7 +89,7 @@ fn secrets_are_never_printed() {
 
 /// A node that is started with an unchanged sample would have a key that everybody knows.
 #[test]
-fn secrets_in_the_samples_are_refused() {
+fn secrets_in_the_samples_are_rejected() {
     let samples = [include_str!("../../docker/kubernetes/fastpaca.yaml"), &sample()];
     for (name, key) in [("FASTPACA_API_KEY", "api_key"), ("FASTPACA_CLUSTER_SECRET", "cluster_secret")] {
         for sample in samples {
@@ -106,7 +106,7 @@ fn secrets_in_the_samples_are_refused() {
 }
 
 #[test]
-fn too_many_secrets_are_refused() {
+fn too_many_secrets_are_rejected() {
     let secrets = |count: usize| vec!["hunter2"; count].join(",");
     let most = secrets(CLUSTER_SECRETS_MAX);
     assert!(load(None, [("FASTPACA_CLUSTER_SECRET", &most)]).is_ok());
@@ -161,7 +161,7 @@ fn an_error_names_the_setting_the_value_and_what_is_accepted() {
 }
 
 #[test]
-fn unknown_names_are_refused_with_the_nearest_known_one() {
+fn unknown_names_are_rejected_with_the_nearest_known_one() {
     let text = message(None, [("FASTPACA_STREAM_MAX_CONECTIONS", "5")]);
     assert!(text.contains("did you mean FASTPACA_STREAM_MAX_CONNECTIONS?"), "{text}");
     let text = message(None, [("FASTPACA_listen", "0.0.0.0:1")]);
@@ -173,7 +173,7 @@ fn unknown_names_are_refused_with_the_nearest_known_one() {
 }
 
 #[test]
-fn a_file_that_is_missing_or_is_no_toml_is_refused() {
+fn a_file_that_is_missing_or_is_no_toml_is_rejected() {
     let missing =
         LoadedConfig::load(Some(Path::new("/nowhere/f.toml")), &[]).expect_err("missing").to_string();
     assert!(missing.contains("/nowhere/f.toml"), "{missing}");
@@ -218,7 +218,7 @@ fn a_generated_name_is_kept_and_a_given_one_wins() {
 }
 
 #[test]
-fn a_data_directory_that_cannot_be_written_is_refused() {
+fn a_data_directory_that_cannot_be_written_is_rejected() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let file = dir.path().join("file");
     fs::write(&file, "").expect("written");
@@ -275,7 +275,7 @@ fn tls_needs_both_files_and_they_must_be_valid() {
 
 /// `docker --env-file` passes quotes on, and lines of files from Windows end in `\r`.
 #[test]
-fn quotes_and_blanks_around_a_variable_are_removed() {
+fn quotes_and_whitespace_around_a_variable_are_removed() {
     for (open, close) in [("\"", "\""), ("'", "'"), ("", " "), ("", "\r"), ("\"", "\"\r")] {
         let around = |value: &str| format!("{open}{value}{close}");
         let values = ["/var/lib/fastpaca", "node-1", "0.0.0.0:80", "64MiB", "a:1,b:2", "postgres://u:p@h/d"]
@@ -320,7 +320,7 @@ fn keys_are_accepted_without_their_quotes_and_with_them() {
     message(None, [("FASTPACA_API_KEY", "\"\"")]);
     let most = format!("\"{}\"", vec!["a"; CLUSTER_SECRETS_MAX].join(","));
     load(None, [("FASTPACA_CLUSTER_SECRET", &most)])
-        .expect("their quoted forms are no reason to refuse them");
+        .expect("their quoted forms are no reason to reject them");
 }
 
 #[test]
@@ -337,7 +337,7 @@ fn a_data_folder_with_quotes_in_its_name_stays_in_use() {
 }
 
 #[test]
-fn paths_for_a_shell_are_refused_unless_they_exist() {
+fn paths_for_a_shell_are_rejected_unless_they_exist() {
     for path in ["~/data", "$HOME/data", "\"/data", "/data # on the volume"] {
         let text = message(None, [("FASTPACA_DATA_DIR", path)]);
         assert!(text.starts_with("FASTPACA_DATA_DIR = ") && text.contains("are not replaced"), "{text}");

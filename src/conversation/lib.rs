@@ -21,18 +21,18 @@ pub use commands::command::{Action, Command, CompactRange, FrameLocation, Idempo
 pub use commands::compaction::Counted;
 pub use commands::group_command::GroupCommand;
 pub use commands::guard::{Guard, Revision, Revisions};
-pub use commands::outcome::{Description, Outcome, Refusal, Status, Written};
+pub use commands::outcome::{Description, Outcome, Rejection, Status, Written};
 pub use commands::write::Write;
 pub use encoding::codec::{CodecError, Reader};
-pub use fork::loans::{Borrower, Loan, MAX_LOANS};
-pub use fork::{Fill, FillPart, Fork, ForkPlan, ForkSource, Lender, Origin, Records, Uncopied};
+pub use fork::pins::{ForkPin, ForkRef, MAX_PINS};
+pub use fork::{Fill, FillPart, Fork, ForkPlan, ForkSource, Origin, Records, SourceRef, Uncopied};
 pub use id::{ConversationId, InvalidId, MAX_ID_BYTES};
 pub use messages::message::{
     CallRef, EventRef, Location, MessageMeta, NewMessage, Parts, RoleKind, Speaker, StoredPart, ToolLink,
 };
 pub use messages::pairing::{MAX_PENDING_CALLS, PAIR_REACH};
 pub use messages::part::{
-    ERASED_PART, InvalidPart, MAX_KIND_BYTES, MAX_PARTS, PartFacts, PartKind, PartMeta, ToolRef,
+    InvalidPart, MAX_KIND_BYTES, MAX_PARTS, PartFacts, PartKind, PartMeta, REDACTED_PART, ToolRef,
     inspect_part, names_of_call, tool_digest,
 };
 pub use new_id::NewIdFault;
@@ -47,8 +47,9 @@ pub use record::log::{
     EventRange, StreamedVersion, Version, VersionKind, changes_after, part_tokens, plan_events,
     plan_events_without, version_after_event, versions_from,
 };
-pub use record::metadata::member_texts;
+pub use record::metadata::field_texts;
 pub use record::outline::{Outline, STRETCH_RUNS};
+pub use record::rewound::RewoundSet;
 pub use record::runs::{
     Change, ChangeKind, ChangeRun, EVENT_RUN, EventRun, History, HistoryError, Summary, run_of,
 };
@@ -56,7 +57,6 @@ pub use record::state::{
     Conversation, MAX_METADATA_BYTES, MAX_RANGES, MAX_SUMMARIES, MAX_SUMMARY_MESSAGES, MAX_SUMMARY_PARTS,
     PROGRESS_BYTES, unarchived,
 };
-pub use record::taken_back::TakenBack;
 pub use record::times::{Expiry, NewExpiry};
 pub use replies::apply::ChunksWritten;
 pub use replies::chunks::{ChunkWrite, Chunks, MAX_CHUNK_WRITES};
@@ -71,19 +71,19 @@ pub use restore::{
     ToolLinks,
 };
 pub use retention::done_erasures::{DoneErasures, DonePortion};
-pub use retention::due::{AT_ONCE, REPLIES_DUE, TIMES_END, place_of_fork, place_of_source};
+pub use retention::due::{IMMEDIATELY, REPLIES_DUE, TIMES_END, fork_lookup_key, source_lookup_key};
 pub use retention::erasure::{
     Erasure, ErasureRecord, Erasures, ErasuresDone, Hidden, IdDigest, MAX_LEFT_WITH,
 };
-pub use retention::marks::{ArchiveMark, ArchiveMarks, MAX_MARKS};
 pub use retention::overdue::{MAX_OVERDUE, OverdueConversation, OverdueConversations};
 pub use retention::trims::{ArchiveProgress, MAX_TRIMS, Trim, Trims};
+pub use retention::watermarks::{MAX_WATERMARKS, Watermark, Watermarks};
 pub use window::render::render_edited;
 pub use window::{
-    CallPlace, CompactionPlan, CompactionQuery, Cut, Edit, Harm, LeftOut, MADE_UP_TOKENS, MAX_INPUT_TOKENS,
-    MIN_INPUT_TOKENS, OverBudget, PartEdit, PlanError, PlannedMessage, Reason, Segment, Shortened, Source,
-    SourceKind, SummaryDraft, SummaryStatus, TranscriptLimits, WindowPlan, WindowQuery, check_summary,
-    plan_compaction, plan_served_window, plan_usage, plan_window,
+    CallPosition, CompactionPlan, CompactionQuery, Cut, Edit, Harm, LeftOut, MADE_UP_TOKENS,
+    MAX_INPUT_TOKENS, MIN_INPUT_TOKENS, OverBudget, PartEdit, PlanError, PlannedMessage, Reason, Segment,
+    Shortened, Source, SourceKind, SummaryDraft, SummaryStatus, TranscriptLimits, WindowPlan, WindowQuery,
+    check_summary, plan_compaction, plan_served_window, plan_usage, plan_window,
 };
 
 #[cfg(test)]

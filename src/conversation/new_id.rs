@@ -29,10 +29,10 @@ const FLAGS: [&str; 3] = [
 pub enum NewIdFault {
     #[error("must not be `.` or `..`, which browsers and proxies remove from paths")]
     Dots,
-    #[error("must not begin or end with a blank")]
-    BlankAtEnd,
-    #[error("must not contain the blank U+{0:04X}: the only one allowed is U+0020")]
-    Blank(u32),
+    #[error("must not begin or end with whitespace")]
+    WhitespaceAtEnd,
+    #[error("must not contain the whitespace character U+{0:04X}: the only one allowed is U+0020")]
+    Whitespace(u32),
     #[error("must not contain U+{0:04X}, which cannot be seen there")]
     Invisible(u32),
     #[error("must be in Unicode's normal form C (NFC): its characters can be written in another way")]
@@ -47,7 +47,7 @@ impl ConversationId {
             return Some(NewIdFault::Dots);
         }
         if id.starts_with(' ') || id.ends_with(' ') {
-            return Some(NewIdFault::BlankAtEnd);
+            return Some(NewIdFault::WhitespaceAtEnd);
         }
         if id.is_ascii() {
             return None;
@@ -62,8 +62,8 @@ impl ConversationId {
 /// What is wrong with a character between these two texts.
 fn fault(before: &str, c: char, after: &str) -> Option<NewIdFault> {
     let number = u32::from(c);
-    if is_blank(c) && c != ' ' {
-        return Some(NewIdFault::Blank(number));
+    if is_whitespace(c) && c != ' ' {
+        return Some(NewIdFault::Whitespace(number));
     }
     let (last, next) = (before.chars().next_back(), after.chars().next());
     let may_stand = match c {
@@ -82,7 +82,7 @@ fn fault(before: &str, c: char, after: &str) -> Option<NewIdFault> {
 }
 
 /// U+2800 is the pattern of Braille without a dot.
-fn is_blank(c: char) -> bool {
+fn is_whitespace(c: char) -> bool {
     c.is_whitespace() || c == '\u{2800}'
 }
 
@@ -131,7 +131,7 @@ fn is_invisible(c: char) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::NewIdFault::{Blank, BlankAtEnd, Dots, Invisible, NotNormal};
+    use super::NewIdFault::{Dots, Invisible, NotNormal, Whitespace, WhitespaceAtEnd};
     use super::*;
 
     fn fault(id: &str) -> Option<NewIdFault> {
@@ -169,17 +169,17 @@ mod tests {
     }
 
     #[test]
-    fn names_that_pass_for_others_are_refused() {
+    fn names_that_pass_for_others_are_rejected() {
         for (id, expected) in [
             (".", Dots),
             ("..", Dots),
-            (" a", BlankAtEnd),
-            ("a ", BlankAtEnd),
-            (" ", BlankAtEnd),
-            ("a\u{a0}b", Blank(0xa0)),
-            ("a\u{3000}", Blank(0x3000)),
-            ("a\u{2028}b", Blank(0x2028)),
-            ("a\u{2800}", Blank(0x2800)),
+            (" a", WhitespaceAtEnd),
+            ("a ", WhitespaceAtEnd),
+            (" ", WhitespaceAtEnd),
+            ("a\u{a0}b", Whitespace(0xa0)),
+            ("a\u{3000}", Whitespace(0x3000)),
+            ("a\u{2028}b", Whitespace(0x2028)),
+            ("a\u{2800}", Whitespace(0x2800)),
             ("a\u{200b}b", Invisible(0x200b)),
             ("\u{feff}a", Invisible(0xfeff)),
             ("a\u{ad}b", Invisible(0xad)),

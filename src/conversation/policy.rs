@@ -113,7 +113,7 @@ impl Default for Policy {
 }
 
 impl PartialEq for Policy {
-    /// Whether two policies mean the same and have the same extra members. Spelling does not matter.
+    /// Whether two policies mean the same and have the same extra fields. Spelling does not matter.
     fn eq(&self, other: &Policy) -> bool {
         self.json == other.json
             || (self.strategy == other.strategy && self.spelled_out() == other.spelled_out())
@@ -142,15 +142,15 @@ impl Policy {
             Some(_) => return Err(invalid("policy.config.pairing", "\"on\" or \"off\"")),
         };
         let within_config = trigger_ratio(config, "policy.config.trigger_ratio")?;
-        let beside_config = trigger_ratio(policy, "policy.trigger_ratio")?;
+        let outside_config = trigger_ratio(policy, "policy.trigger_ratio")?;
         // Stored policies may contain anything here, so an invalid value is ignored.
         let cut_to = cut_to(config).unwrap_or(None);
         let shortens_results = shortens_results(policy).unwrap_or(true);
-        let trigger_ratio = within_config.or(beside_config);
+        let trigger_ratio = within_config.or(outside_config);
         Ok(Policy { json, strategy, pairing, trigger_ratio, cut_to, shortens_results })
     }
 
-    /// Reads a policy from a client's request. Unlike [`Policy::parse`], checks also the members that the
+    /// Reads a policy from a client's request. Unlike [`Policy::parse`], checks also the fields that the
     /// strategy does not use. So the client learns of a mistake before it switches strategies. Stored
     /// policies may contain such mistakes.
     pub fn parse_new(json: Bytes) -> Result<Policy, InvalidPolicy> {
@@ -179,7 +179,7 @@ impl Policy {
     }
 
     /// Some clients write the trigger ratio into the policy: in `config.trigger_ratio`, or else in
-    /// `trigger_ratio`. A ratio beside the policy takes precedence.
+    /// `trigger_ratio`. A ratio outside the policy takes precedence.
     pub fn trigger_ratio(&self) -> Option<f64> {
         self.trigger_ratio
     }
@@ -409,8 +409,8 @@ mod tests {
     fn a_new_policy_is_checked_whole_and_a_stored_one_is_not() {
         let bad = br#"{"strategy":"last_n","config":{"skip_kinds":[3]}}"#;
         assert!(Policy::parse(Bytes::from_static(bad)).is_ok());
-        let refused = Policy::parse_new(Bytes::from_static(bad)).unwrap_err();
-        assert!(refused.to_string().starts_with("policy.config.skip_kinds"), "{refused}");
+        let rejected = Policy::parse_new(Bytes::from_static(bad)).unwrap_err();
+        assert!(rejected.to_string().starts_with("policy.config.skip_kinds"), "{rejected}");
         for good in [DEFAULT_POLICY, "{}", r#"{"config":{"skip_kinds":["tool"]}}"#, r#"{"config":null}"#] {
             assert!(Policy::parse_new(Bytes::copy_from_slice(good.as_bytes())).is_ok(), "{good}");
         }
@@ -456,7 +456,7 @@ mod tests {
     }
 
     #[test]
-    fn the_trigger_ratio_may_stand_in_two_places() {
+    fn the_trigger_ratio_may_be_inside_or_outside_config() {
         let ratio = |json| parse(json).unwrap().trigger_ratio();
         assert_eq!(ratio(r#"{"trigger_ratio":0.5}"#), Some(0.5));
         assert_eq!(ratio(r#"{"trigger_ratio":0.5,"config":{"trigger_ratio":1}}"#), Some(1.0));

@@ -8,8 +8,8 @@
 use std::borrow::Cow;
 
 use super::fields::{is_spelling, with_field};
-use super::json::{Member, member, members, string};
-use crate::conversation::MAX_KIND_BYTES;
+use super::json::{Field, fields_of, get_field, string};
+use fastpaca_conversation::MAX_KIND_BYTES;
 
 /// The `type` that a part was sent with, or `null`.
 pub(super) const SENT_TYPE: &str = "sent_type";
@@ -29,12 +29,12 @@ const GEMINI: [&str; 9] = [
 
 /// The type for a part of Gemini. Thoughts are texts with `"thought": true`.
 pub(super) fn gemini(part: &str) -> Cow<'_, str> {
-    let given = || members(part).filter(|field| field.value != "null");
+    let given = || fields_of(part).filter(|field| field.value != "null");
     let known = given().find_map(|field| GEMINI.into_iter().find(|name| is_spelling(name, &field.name)));
     let unknown = || given().find(|field| !field.name.starts_with("thought")).map(|field| field.name);
     match known.map(Cow::Borrowed).or_else(unknown) {
         Some(kind) if kind != "text" => usable(kind),
-        _ if member(part, "thought") == Some("true") => Cow::Borrowed("thought"),
+        _ if get_field(part, "thought") == Some("true") => Cow::Borrowed("thought"),
         Some(text) => text,
         None => Cow::Borrowed("thoughtSignature"),
     }
@@ -42,7 +42,7 @@ pub(super) fn gemini(part: &str) -> Cow<'_, str> {
 
 /// The type for a part of Bedrock, which has only one field.
 pub(super) fn bedrock(part: &str) -> Cow<'_, str> {
-    let mut given = members(part).filter(|field| field.value != "null").map(|field| field.name);
+    let mut given = fields_of(part).filter(|field| field.value != "null").map(|field| field.name);
     let first = given.next().unwrap_or_default();
     // Other programs add fields of their own, such as an index.
     given.find(|name| name == "text").unwrap_or_else(|| usable(first))
@@ -63,8 +63,8 @@ pub(super) fn with_type(part: &str, kind: &str) -> String {
 
 /// Undoes [`with_type`]. Returns the part and its type.
 pub(super) fn without_type(part: &str) -> (Cow<'_, str>, Cow<'_, str>) {
-    let is_type = |member: &Member<'_>| member.name == "type";
-    let Some(kind) = members(part).find(is_type) else { return (part.into(), Cow::Borrowed("")) };
+    let is_type = |field: &Field<'_>| field.name == "type";
+    let Some(kind) = fields_of(part).find(is_type) else { return (part.into(), Cow::Borrowed("")) };
     let said = string(kind.value).unwrap_or_default();
     let rest = part.strip_prefix('{').and_then(|rest| rest.strip_prefix(kind.text)?.strip_prefix(','));
     // If another program has reordered the fields, the type is not the first one.
@@ -73,13 +73,13 @@ pub(super) fn without_type(part: &str) -> (Cow<'_, str>, Cow<'_, str>) {
 
 /// Gives a part another type, and records the one that it had.
 pub(super) fn retyped(part: &str, kind: &str) -> String {
-    let sent = member(part, "type").unwrap_or("null");
+    let sent = get_field(part, "type").unwrap_or("null");
     with_type(&with_field(&with_field(part, &["type"], None), &[SENT_TYPE], Some(sent)), kind)
 }
 
 /// Undoes [`retyped`]. Any other part is returned as it is.
 pub(super) fn as_sent(part: &str) -> Cow<'_, str> {
-    let Some(sent) = member(part, SENT_TYPE) else { return Cow::Borrowed(part) };
+    let Some(sent) = get_field(part, SENT_TYPE) else { return Cow::Borrowed(part) };
     let sent = Some(sent).filter(|sent| *sent != "null");
     Cow::Owned(with_field(&with_field(part, &[SENT_TYPE], None), &["type"], sent))
 }

@@ -1,7 +1,7 @@
-//! The date that a message may bring: its member `created_at`.
+//! The optional date of a message: its field `created_at`.
 //!
 //! ISO 8601, in UTC unless it names an offset, and seconds or milliseconds since 1970 are dates. SDKs send
-//! other values under this name too. Those are members like any other.
+//! other values under this name too. Those are ordinary fields.
 
 use std::ops::RangeInclusive;
 
@@ -9,9 +9,9 @@ use jiff::Timestamp;
 use jiff::civil::DateTime;
 use jiff::tz::Offset;
 
-use super::json::{Member, string};
+use super::json::{Field, string};
 
-/// The name of the member.
+/// The name of the field.
 const NAME: &str = "created_at";
 /// The years 0 to 9999, which RFC 3339 can write, in milliseconds since 1970.
 const RANGE_MS: RangeInclusive<i64> = -62_167_219_200_000..=253_402_300_799_999;
@@ -46,9 +46,9 @@ pub(super) fn is_left_out_of_digests(json: &str) -> bool {
     }
 }
 
-/// Whether a member of a message is its date. `null` says that it has none.
-pub(super) fn is_date(member: &Member<'_>) -> bool {
-    member.name == NAME && (member.value == "null" || date(member.value).is_some())
+/// Whether a field of a message is its date. `null` says that it has none.
+pub(super) fn is_date(field: &Field<'_>) -> bool {
+    field.name == NAME && (field.value == "null" || date(field.value).is_some())
 }
 
 #[cfg(test)]

@@ -5,14 +5,14 @@
 use std::borrow::Cow;
 
 use super::date::is_left_out_of_digests;
-use super::json::{member, members, string};
+use super::json::{fields_of, get_field, string};
 use super::json_digest::{digest, of_array, of_object, of_string};
 use super::reply::report::is_report;
 use super::stored::{SentAs, Stored, kind};
-use crate::conversation::EventId;
+use fastpaca_conversation::EventId;
 
-/// What SDKs send in place of an id that they do not have: the AI SDK without `generateMessageId`, and the
-/// OpenAI Agents SDK.
+/// Placeholders that SDKs send if they have no ID: the AI SDK without `generateMessageId`, and the OpenAI
+/// Agents SDK.
 const PLACEHOLDERS: [&str; 2] = ["", "__fake_id__"];
 
 /// The digests of a message's id and of its content. `None` if it has no id of its own.
@@ -23,9 +23,9 @@ pub(super) fn event_id(stored: &Stored<'_>) -> Option<EventId> {
 fn own_id<'a>(stored: &Stored<'a>) -> Option<Cow<'a, str>> {
     let id = match (stored.sent_as, stored.parts.as_slice()) {
         // A reference has the id of another item.
-        (Some(SentAs::Item), [item]) if kind(item) != "item_reference" => member(item, "id"),
+        (Some(SentAs::Item), [item]) if kind(item) != "item_reference" => get_field(item, "id"),
         (Some(SentAs::Item), _) => None,
-        _ => stored.beside("id"),
+        _ => stored.extra_field("id"),
     };
     id.and_then(string).filter(|id| !PLACEHOLDERS.contains(&&**id))
 }
@@ -34,24 +34,23 @@ fn own_id<'a>(stored: &Stored<'a>) -> Option<Cow<'a, str>> {
 /// belongs to the server: its token count, its date in the usual forms, and the report of its reply.
 fn content(stored: &Stored<'_>) -> u64 {
     let parts = of_array(stored.parts.iter().map(|part| digest(part)));
-    let metadata = members(stored.metadata).filter(|field| !is_report(field));
+    let metadata = fields_of(stored.metadata).filter(|field| !is_report(field));
     let metadata = of_object(metadata.map(|field| (of_string(&field.name), digest(field.value))));
     let own = [("role", of_string(&stored.role)), ("parts", parts), ("metadata", metadata)].into_iter();
-    let beside = stored.beside.iter().map(|member| (&*member.name, digest(member.value)));
+    let extra_fields = stored.extra_fields.iter().map(|field| (&*field.name, digest(field.value)));
     let date = stored.created_at.filter(|date| !is_left_out_of_digests(date));
     let date = date.map(|date| ("created_at", digest(date)));
-    of_object(own.chain(beside).chain(date).map(|(name, value)| (of_string(name), value)))
+    of_object(own.chain(extra_fields).chain(date).map(|(name, value)| (of_string(name), value)))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::formats::Format;
-    use crate::formats::intake::Message;
-    use crate::testing::hex;
+    use crate::Format;
+    use crate::intake::Message;
 
     fn sent(json: &str, format: Option<Format>) -> Option<EventId> {
-        Message::read(json, format).unwrap_or_else(|refused| panic!("{refused}: {json}")).event_id
+        Message::read(json, format).unwrap_or_else(|rejected| panic!("{rejected}: {json}")).event_id
     }
 
     #[test]
@@ -132,6 +131,6 @@ mod tests {
     fn golden_digests() {
         let own =
             sent(r#"{"id":"m1","role":"user","parts":[{"type":"text","text":"a"}]}"#, Some(Format::AiSdk));
-        assert_eq!(hex(&own.unwrap().to_bytes()), "f4edaab5e5c1529d0c6bff2af03f3a1a");
+        assert_eq!(u128::from_be_bytes(own.unwrap().to_bytes()), 0xf4edaab5e5c1529d0c6bff2af03f3a1a);
     }
 }

@@ -7,7 +7,7 @@
 use std::borrow::Cow;
 use std::cell::Cell;
 
-use super::json::{Walk, members, string, string_len};
+use super::json::{Walk, fields_of, string, string_len};
 
 /// Deepest nesting that is accepted in JSON that came within a text. Tools need less, and parsers accept
 /// more.
@@ -15,10 +15,10 @@ const DEPTH_MAX: usize = 64;
 
 /// The fields of an object. It remembers which ones were read, so that a translation can report the rest.
 #[derive(Default, Debug)]
-pub(super) struct Object<'a>(Vec<Field<'a>>);
+pub(super) struct Object<'a>(Vec<TrackedField<'a>>);
 
 #[derive(Debug)]
-struct Field<'a> {
+struct TrackedField<'a> {
     name: Cow<'a, str>,
     value: &'a str,
     is_read: Cell<bool>,
@@ -51,14 +51,15 @@ impl<'a> Object<'a> {
 
     fn add(&mut self, walk: &mut Walk<'a>) {
         while let Some(name) = walk.name() {
-            self.0.push(Field { name, value: walk.value(), is_read: Cell::new(false) });
+            self.0.push(TrackedField { name, value: walk.value(), is_read: Cell::new(false) });
         }
     }
 
     /// Adds the fields of the nested object `name`, which take precedence over the others. Providers differ
     /// in how deep they nest a value more than in what they call it. Returns whether there is such an object.
     pub(super) fn open(&mut self, name: &str) -> bool {
-        let is_it = |field: &&Field<'_>| field.value.starts_with('{') && is_spelling(&field.name, name);
+        let is_it =
+            |field: &&TrackedField<'_>| field.value.starts_with('{') && is_spelling(&field.name, name);
         let Some(field) = self.0.iter().rfind(is_it) else { return false };
         field.is_read.set(true);
         let mut walk = Walk::new(field.value);
@@ -132,7 +133,7 @@ pub(super) fn with_field(object: &str, path: &[&str], value: Option<&str>) -> St
         _ => Some(with_field(if old.starts_with('{') { old } else { "{}" }, deeper, value)),
     };
     let mut is_found = false;
-    for field in members(object) {
+    for field in fields_of(object) {
         if !is_spelling(&field.name, name) {
             fields.push(field.text.into());
             continue;
@@ -194,7 +195,7 @@ pub(super) fn inner(literal: &str) -> &str {
     literal.strip_prefix('"').and_then(|rest| rest.strip_suffix('"')).unwrap_or_default()
 }
 
-/// Whether a literal is empty or only white space.
+/// Whether a literal is empty or only whitespace.
 pub(super) fn is_blank(literal: &str) -> bool {
     match inner(literal).trim_start().as_bytes().first() {
         None => true,
@@ -268,7 +269,7 @@ mod tests {
     }
 
     #[test]
-    fn deep_objects_in_texts_are_refused() {
+    fn deep_objects_in_texts_are_rejected() {
         let deep = format!("{}1{}", "{\"a\":".repeat(100_000), "}".repeat(100_000));
         assert_eq!(
             [" {\"a\":1} ", "{\"a\":", "[1]", "{}{}", &deep].map(is_object),
@@ -277,12 +278,12 @@ mod tests {
     }
 
     #[test]
-    fn json_for_a_model_has_characters_in_place_of_escapes() {
+    fn json_for_a_model_has_characters_instead_of_escapes() {
         assert_eq!(json_as_text(r#"{"t": "15\u00b0\n", "n":1.50}"#), literal(r#"{"t": "15°\n", "n":1.50}"#));
     }
 
     #[test]
-    fn blank_is_what_shows_nothing() {
+    fn a_blank_string_has_only_whitespace() {
         for blank in [r#""""#, r#"" ""#, r#""\n\t \u00a0""#] {
             assert!(is_blank(blank), "{blank}");
         }

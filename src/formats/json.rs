@@ -7,9 +7,9 @@ use std::borrow::Cow;
 
 use memchr::memchr;
 
-/// A member of an object, as it is written.
+/// A field of an object, as it is written.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Member<'a> {
+pub struct Field<'a> {
     pub name: Cow<'a, str>,
     /// The JSON of the value.
     pub value: &'a str,
@@ -17,11 +17,11 @@ pub struct Member<'a> {
     pub text: &'a str,
 }
 
-/// The members of an object in order. Stored messages have no braces, so they may be missing.
-pub fn members(object: &str) -> Members<'_> {
+/// The fields of an object in order. Stored messages have no braces, so they may be missing.
+pub fn fields_of(object: &str) -> Fields<'_> {
     let mut walk = Walk::new(object);
     walk.enter(b'{');
-    Members(walk)
+    Fields(walk)
 }
 
 /// The items of an array, each as JSON. Nothing for any other value.
@@ -31,8 +31,8 @@ pub fn items(array: &str) -> Items<'_> {
     Items(if is_array { walk } else { Walk::new("") })
 }
 
-/// The value of a member. If there are several with this name, the last one.
-pub fn member<'a>(object: &'a str, name: &str) -> Option<&'a str> {
+/// The value of a field. If there are several with this name, the last one.
+pub fn get_field<'a>(object: &'a str, name: &str) -> Option<&'a str> {
     let mut walk = Walk::new(object);
     walk.enter(b'{');
     let mut found = None;
@@ -74,17 +74,17 @@ pub(super) fn string_len(json: &[u8]) -> Option<usize> {
     }
 }
 
-pub struct Members<'a>(Walk<'a>);
+pub struct Fields<'a>(Walk<'a>);
 
-impl<'a> Iterator for Members<'a> {
-    type Item = Member<'a>;
+impl<'a> Iterator for Fields<'a> {
+    type Item = Field<'a>;
 
-    fn next(&mut self) -> Option<Member<'a>> {
-        let Members(walk) = self;
+    fn next(&mut self) -> Option<Field<'a>> {
+        let Fields(walk) = self;
         let start = walk.next_start();
         let name = walk.name()?;
         let value = walk.value();
-        Some(Member { name, value, text: walk.since(start) })
+        Some(Field { name, value, text: walk.since(start) })
     }
 }
 
@@ -119,8 +119,8 @@ impl<'a> Walk<'a> {
         is_next
     }
 
-    /// Passes the next member, if it begins with exactly `name` and a colon. Returns its value.
-    pub fn member(&mut self, name: &str) -> Option<&'a str> {
+    /// Passes the next field, if it begins with exactly `name` and a colon. Returns its value.
+    pub fn get_field(&mut self, name: &str) -> Option<&'a str> {
         self.pass(name).then(|| self.value())
     }
 
@@ -136,14 +136,14 @@ impl<'a> Walk<'a> {
         is_next
     }
 
-    /// The name of the next member. Its value is next. `None` at the end of the object, which is then left.
+    /// The name of the next field. Its value is next. `None` at the end of the object, which is then left.
     pub fn name(&mut self) -> Option<Cow<'a, str>> {
         if self.skip(b',') != Some(b'"') {
             self.leave();
             return None;
         }
         let rest = self.text.get(self.at + 1..)?;
-        // Names are short, so a search of many bytes at once would not pay off.
+        // Names are short, so a vectorised search would not pay off.
         let len = rest.as_bytes().iter().position(|byte| matches!(byte, b'"' | b'\\'))?;
         let name = if rest.as_bytes()[len] == b'"' {
             self.at += len + 2;
@@ -185,7 +185,7 @@ impl<'a> Walk<'a> {
         self.since(start)
     }
 
-    /// The position of the next member or item.
+    /// The position of the next field or item.
     pub fn next_start(&mut self) -> usize {
         self.skip(b',');
         self.at
@@ -200,10 +200,10 @@ impl<'a> Walk<'a> {
         self.text.as_bytes().get(self.at).copied()
     }
 
-    /// Skips white space and `mark`. Returns the byte after them.
-    fn skip(&mut self, mark: u8) -> Option<u8> {
+    /// Skips whitespace and `separator`. Returns the byte after them.
+    fn skip(&mut self, separator: u8) -> Option<u8> {
         let rest = self.text.as_bytes().get(self.at..)?;
-        let len = rest.iter().position(|byte| !is_space(*byte) && *byte != mark)?;
+        let len = rest.iter().position(|byte| !is_space(*byte) && *byte != separator)?;
         self.at += len;
         Some(rest[len])
     }
@@ -238,7 +238,7 @@ impl<'a> Walk<'a> {
     }
 }
 
-/// White space. In valid JSON, there are no other control characters between values.
+/// Whitespace. In valid JSON, there are no other control characters between values.
 fn is_space(byte: u8) -> bool {
     byte <= b' '
 }
@@ -251,16 +251,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn members_are_given_as_they_are_written() {
+    fn fields_are_given_as_they_are_written() {
         let text = r#"{ "a" : [1, {"b":"]}"}] ,"\u0062":"x\"y\\", "c":1e400,"d":{},"e":null }"#;
-        let found: Vec<_> = members(text).map(|member| (member.name.into_owned(), member.value)).collect();
+        let found: Vec<_> = fields_of(text).map(|field| (field.name.into_owned(), field.value)).collect();
         let expected =
             [("a", r#"[1, {"b":"]}"}]"#), ("b", r#""x\"y\\""#), ("c", "1e400"), ("d", "{}"), ("e", "null")];
         assert_eq!(found, expected.map(|(name, value)| (name.to_owned(), value)));
-        assert_eq!(members(text).next().map(|member| member.text), Some(r#""a" : [1, {"b":"]}"}]"#));
+        assert_eq!(fields_of(text).next().map(|field| field.text), Some(r#""a" : [1, {"b":"]}"}]"#));
         let bare = text.trim_matches(['{', '}']);
-        assert_eq!(members(bare).collect::<Vec<_>>(), members(text).collect::<Vec<_>>());
-        assert_eq!(member(r#"{"a":1,"a":2}"#, "a"), Some("2"));
+        assert_eq!(fields_of(bare).collect::<Vec<_>>(), fields_of(text).collect::<Vec<_>>());
+        assert_eq!(get_field(r#"{"a":1,"a":2}"#, "a"), Some("2"));
         assert_eq!(items(" [ ] ").chain(items("null")).next(), None);
         assert_eq!(items("[\"a,\" ,2,[3] ]").collect::<Vec<_>>(), ["\"a,\"", "2", "[3]"]);
         assert_eq!(string(r#""\u00e9\n""#).as_deref(), Some("é\n"));
@@ -277,7 +277,7 @@ mod tests {
         assert!(walk.has_item());
         assert_eq!(walk.value(), r#""]""#);
         assert!(!walk.has_item());
-        assert_eq!(walk.member(r#","c":"#), None);
+        assert_eq!(walk.get_field(r#","c":"#), None);
         assert_eq!((walk.name().unwrap(), walk.value(), walk.rest()), ("c".into(), r#"{"d":[2]}"#, ""));
     }
 
@@ -292,7 +292,7 @@ mod tests {
             prop_oneof![
                 prop::collection::vec(inner.clone(), 0..5).prop_map(Value::from),
                 prop::collection::vec((r#"[a-c"\\é]{0,3}"#, inner), 0..5)
-                    .prop_map(|members| Value::Object(members.into_iter().collect())),
+                    .prop_map(|fields| Value::Object(fields.into_iter().collect())),
             ]
         })
     }
@@ -305,7 +305,7 @@ mod tests {
             let read = |json: &str| serde_json::from_str::<Value>(json).expect("JSON");
             match &value {
                 Value::Object(expected) => {
-                    let found: Vec<_> = members(&text).map(|m| (m.name.into_owned(), read(m.value))).collect();
+                    let found: Vec<_> = fields_of(&text).map(|m| (m.name.into_owned(), read(m.value))).collect();
                     let expected: Vec<_> = expected.clone().into_iter().collect();
                     prop_assert_eq!(found, expected);
                 }
@@ -319,7 +319,7 @@ mod tests {
 
         #[test]
         fn any_text_is_walked_without_a_panic(text in r#"[\[\]{}",:\\é a1]{0,40}"#) {
-            prop_assert!(members(&text).count() <= text.len());
+            prop_assert!(fields_of(&text).count() <= text.len());
             prop_assert!(items(&text).count() <= text.len());
         }
     }

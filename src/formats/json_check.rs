@@ -5,13 +5,13 @@
 //! that name half of a UTF-16 pair, which no Unicode string can hold. The check takes one pass, without
 //! recursion or allocation. It does not check the grammar: whatever reads the text afterwards does that.
 
-/// Deepest nesting of arrays and objects in stored JSON: a message, or metadata. Answers wrap it in up to
+/// Deepest nesting of arrays and objects in stored JSON: a message, or metadata. Responses wrap it in up to
 /// three more levels, and common readers stop at 128.
-pub(crate) const KEPT_DEPTH_MAX: usize = 125;
+pub const KEPT_DEPTH_MAX: usize = 125;
 
-/// Why a text is refused.
+/// Why a text is rejected.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum TextFault {
+pub enum TextFault {
     #[error("The body is not UTF-8 (byte {0})")]
     NotUtf8(usize),
     #[error("The body is nested deeper than {depth_max} levels (byte {at})")]
@@ -22,7 +22,7 @@ pub(crate) enum TextFault {
 
 /// Checks a text, see the module. `wraps` is the number of levels that the body may have around the stored
 /// JSON. Also returns how deep the text is nested.
-pub(crate) fn check(bytes: &[u8], wraps: usize) -> Result<(&str, usize), TextFault> {
+pub fn check(bytes: &[u8], wraps: usize) -> Result<(&str, usize), TextFault> {
     let depth_max = KEPT_DEPTH_MAX + wraps;
     let text = std::str::from_utf8(bytes).map_err(|error| TextFault::NotUtf8(error.valid_up_to()))?;
     let (mut depth, mut deepest) = (0_usize, 0);
@@ -74,7 +74,7 @@ fn skip_unicode_escape(text: &str, at: usize) -> Result<usize, TextFault> {
         },
         Some(0xdc00..=0xdfff) => Err(lone()),
         Some(_) => Ok(at + 6),
-        // This is not an escape at all. The grammar check refuses it.
+        // This is not an escape at all. The grammar check rejects it.
         None => Ok(at + 2),
     }
 }
@@ -102,9 +102,9 @@ mod tests {
             let depth_max = KEPT_DEPTH_MAX + wraps;
             let deepest = nested(depth_max);
             assert_eq!(check(deepest.as_bytes(), wraps), Ok((deepest.as_str(), depth_max)));
-            let refused = Err(TextFault::TooDeep { depth_max, at: depth_max });
-            assert_eq!(check(nested(depth_max + 1).as_bytes(), wraps), refused);
-            assert_eq!(check(nested(100_000).as_bytes(), wraps), refused);
+            let rejected = Err(TextFault::TooDeep { depth_max, at: depth_max });
+            assert_eq!(check(nested(depth_max + 1).as_bytes(), wraps), rejected);
+            assert_eq!(check(nested(100_000).as_bytes(), wraps), rejected);
         }
         let in_string = format!("{{\"a\":\"{}\"}}", "[".repeat(1_000));
         assert_eq!(check(in_string.as_bytes(), 0), Ok((in_string.as_str(), 1)));
@@ -142,14 +142,14 @@ mod tests {
             let _ = check(text.as_bytes(), 0);
         }
 
-        /// The check refuses no text that a reader accepts, and refuses every lone surrogate that a reader
+        /// The check rejects no text that a reader accepts, and rejects every lone surrogate that a reader
         /// would fail on.
         #[test]
         fn agrees_with_a_reader(text in r#""([ab"\\/]|\\\\|\\"|\\u[dD][89cCdD][0-9]{2}|\\u00[0-9]{2}){0,8}""#) {
             let read = serde_json::from_str::<String>(&text).is_ok();
             let grammar = serde_json::from_str::<&serde_json::value::RawValue>(&text).is_ok();
             let checked = check(text.as_bytes(), 0).is_ok();
-            prop_assert!(!read || checked, "refused a good text");
+            prop_assert!(!read || checked, "rejected a good text");
             prop_assert!(!(grammar && !read && checked), "passed a text with half a pair");
         }
     }

@@ -1,5 +1,5 @@
-//! Digests of JSON values. Equal values have the same digest, however they are written: white space, the
-//! order of members, escapes in strings and the spelling of numbers make no difference.
+//! Digests of JSON values. Equal values have the same digest, however they are written: whitespace, the order
+//! of fields, escapes in strings and the spelling of numbers make no difference.
 //!
 //! The log and the archive keep these digests, so they must never change.
 //!
@@ -18,7 +18,7 @@ use super::json::string;
 const SCALAR: u64 = 1;
 const ITEM: u64 = 2;
 const ARRAY: u64 = 3;
-const MEMBER: u64 = 4;
+const FIELD: u64 = 4;
 const OBJECT: u64 = 5;
 
 /// The digest of one JSON value.
@@ -39,9 +39,9 @@ pub(super) fn of_array(items: impl Iterator<Item = u64>) -> u64 {
 }
 
 /// The digest of an object, from those of its names and values. A sum does not depend on their order.
-pub(super) fn of_object(members: impl Iterator<Item = (u64, u64)>) -> u64 {
-    let (count, all) = members.fold((0, 0_u64), |(count, all), (name, value)| {
-        (count + 1, all.wrapping_add(pair(MEMBER, name, value)))
+pub(super) fn of_object(fields: impl Iterator<Item = (u64, u64)>) -> u64 {
+    let (count, all) = fields.fold((0, 0_u64), |(count, all), (name, value)| {
+        (count + 1, all.wrapping_add(pair(FIELD, name, value)))
     });
     pair(OBJECT, count, all)
 }
@@ -52,10 +52,10 @@ fn pair(seed: u64, first: u64, second: u64) -> u64 {
 
 /// Reads the value at the beginning of `rest`, and takes it off.
 fn value(rest: &mut &str) -> u64 {
-    match next_mark(rest) {
+    match peek_token(rest) {
         Some(b'{') => {
             *rest = &rest[1..];
-            of_object(from_fn(|| member(rest)))
+            of_object(from_fn(|| get_field(rest)))
         }
         Some(b'[') => {
             *rest = &rest[1..];
@@ -66,9 +66,9 @@ fn value(rest: &mut &str) -> u64 {
     }
 }
 
-/// The next item of an array. At the end, takes off the bracket.
+/// The next item of an array. At the end, skips the bracket.
 fn item(rest: &mut &str) -> Option<u64> {
-    match next_mark(rest)? {
+    match peek_token(rest)? {
         b']' | b'}' => {
             *rest = &rest[1..];
             None
@@ -77,17 +77,17 @@ fn item(rest: &mut &str) -> Option<u64> {
     }
 }
 
-/// Name and value of the next member of an object. At the end, takes off the bracket.
-fn member(rest: &mut &str) -> Option<(u64, u64)> {
-    if next_mark(rest)? != b'"' {
+/// Name and value of the next field of an object. At the end, skips the bracket.
+fn get_field(rest: &mut &str) -> Option<(u64, u64)> {
+    if peek_token(rest)? != b'"' {
         *rest = rest.get(1..).unwrap_or_default();
         return None;
     }
     Some((text(rest), value(rest)))
 }
 
-/// Takes off white space, commas and colons. Returns the byte after them.
-fn next_mark(rest: &mut &str) -> Option<u8> {
+/// Skips whitespace, commas and colons. Returns the byte after them.
+fn peek_token(rest: &mut &str) -> Option<u8> {
     *rest = rest.trim_start_matches([' ', '\n', '\r', '\t', ',', ':']);
     rest.as_bytes().first().copied()
 }
@@ -126,7 +126,7 @@ fn take<'a>(rest: &mut &'a str, len: usize) -> &'a str {
     taken
 }
 
-/// A number as its significant digits and the power of ten behind them: `1.50`, `15e-1` and `0.15E1` are
+/// A number as its significant digits and the power of ten after them: `1.50`, `15e-1` and `0.15E1` are
 /// `15e-1`, and `100` is `1e2`. Other scalars stay as they are.
 fn plain(json: &str) -> Cow<'_, str> {
     let is_number = json.starts_with(|first: char| first == '-' || first.is_ascii_digit());
@@ -223,7 +223,7 @@ mod tests {
             prop_oneof![
                 prop::collection::vec(inner.clone(), 0..4).prop_map(Value::from),
                 prop::collection::vec(("[a-c]{0,2}", inner), 0..4)
-                    .prop_map(|members| Value::Object(members.into_iter().collect())),
+                    .prop_map(|fields| Value::Object(fields.into_iter().collect())),
             ]
         })
     }

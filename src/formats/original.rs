@@ -2,7 +2,7 @@
 
 use super::Format;
 use super::bare::{as_sent, without_type};
-use super::json::members;
+use super::json::fields_of;
 use super::shape::{Shape, is_item_alone};
 use super::stored::{EMPTY_METADATA, NO_METADATA, NULL_METADATA, SentAs, Stored, is_call, text_alone};
 
@@ -12,7 +12,7 @@ use super::stored::{EMPTY_METADATA, NO_METADATA, NULL_METADATA, SentAs, Stored, 
 /// A message that was sent in the server's own form fits every format that allows its parts. Metadata belongs
 /// to the server and is left out, except in a `UIMessage` of the AI SDK, which has metadata of its own.
 ///
-/// `body` is the stored form: the members of an object without its braces. A policy may have removed some of
+/// `body` is the stored form: the fields of an object without its braces. A policy may have removed some of
 /// its parts.
 pub fn original(body: &str, format: Format) -> Option<String> {
     Original::of(body, format).map(|original| original.message)
@@ -24,7 +24,7 @@ pub struct Original<'a> {
     /// `None` if the message shows its metadata, or has none.
     pub metadata: Option<&'a str>,
     pub created_at: Option<&'a str>,
-    /// Whether the words of the message were erased.
+    /// Whether the message was redacted.
     pub is_erased: bool,
 }
 
@@ -35,8 +35,8 @@ impl<'a> Original<'a> {
         if !stored.sent_format.map_or_else(|| Shape::of(&stored).fits(format), |sent| sent == format) {
             return None;
         }
-        let is_ui = format == Format::AiSdk && stored.sent_as.is_none() && stored.beside("id").is_some();
-        let is_hidden = |json: &&str| !is_ui && members(json).next().is_some();
+        let is_ui = format == Format::AiSdk && stored.sent_as.is_none() && stored.extra_field("id").is_some();
+        let is_hidden = |json: &&str| !is_ui && fields_of(json).next().is_some();
         Some(Original {
             message: match stored.parts.as_slice() {
                 [item] if is_item_alone(&stored) => as_sent(item).into_owned(),
@@ -65,7 +65,7 @@ fn message(stored: &Stored<'_>, format: Format, is_ui: bool, room: usize) -> Str
                 NULL_METADATA => Some("null"),
                 given => Some(given),
             };
-            write_member(&mut out, "metadata", metadata);
+            write_field(&mut out, "metadata", metadata);
         }
         (Format::Gemini, _) => write_list(&mut out, "parts", untyped),
         (_, Some(SentAs::BareContent)) => write_list(&mut out, "content", untyped),
@@ -80,14 +80,14 @@ fn message(stored: &Stored<'_>, format: Format, is_ui: bool, room: usize) -> Str
     if !calls.is_empty() {
         write_list(&mut out, "tool_calls", calls.iter().map(|call| as_sent(call)));
     }
-    for member in &stored.beside {
-        let is_written = match &*member.name {
+    for field in &stored.extra_fields {
+        let is_written = match &*field.name {
             "content" => has_content,
             "tool_calls" => !calls.is_empty(),
             _ => false,
         };
         if !is_written {
-            [",", member.text].into_iter().for_each(|piece| out.push_str(piece));
+            [",", field.text].into_iter().for_each(|piece| out.push_str(piece));
         }
     }
     out.push('}');
@@ -97,17 +97,17 @@ fn message(stored: &Stored<'_>, format: Format, is_ui: bool, room: usize) -> Str
 /// Writes these parts as `content`. Returns false if the message has none.
 fn write_content(out: &mut String, stored: &Stored<'_>, content: &[&str]) -> bool {
     match content {
-        // If there are neither parts nor other members, an empty list keeps the message valid.
-        [] if !stored.parts.is_empty() || !stored.beside.is_empty() => return false,
+        // If there are neither parts nor extra fields, an empty list keeps the message valid.
+        [] if !stored.parts.is_empty() || !stored.extra_fields.is_empty() => return false,
         [text] if stored.sent_as != Some(SentAs::Content) && text_alone(text).is_some() => {
-            write_member(out, "content", text_alone(text));
+            write_field(out, "content", text_alone(text));
         }
         _ => write_list(out, "content", content.iter().map(|part| as_sent(part))),
     }
     true
 }
 
-fn write_member(out: &mut String, name: &str, json: Option<&str>) {
+fn write_field(out: &mut String, name: &str, json: Option<&str>) {
     let Some(json) = json else { return };
     [",\"", name, "\":", json].into_iter().for_each(|piece| out.push_str(piece));
 }
@@ -159,7 +159,7 @@ mod tests {
     #[test]
     fn edited_messages_keep_their_format() {
         let marker = r#"{"type":"text","text":"[tool call: stock]"}"#;
-        for (format, left, beside, expected) in [
+        for (format, left, extra_fields, expected) in [
             (
                 Format::OpenaiChat,
                 marker.to_owned(),
@@ -191,7 +191,7 @@ mod tests {
                 r#"{"role":"assistant","content":[]}"#,
             ),
         ] {
-            let body = format!(r#""role":"assistant","parts":[{left}],"metadata":{{}}{beside}"#);
+            let body = format!(r#""role":"assistant","parts":[{left}],"metadata":{{}}{extra_fields}"#);
             let body = if format == Format::Gemini { body.replace("assistant", "model") } else { body };
             let given = original(&body, format).map(|given| given.replace("\"model\"", "\"assistant\""));
             assert_eq!(given.as_deref(), Some(expected), "{body}");

@@ -10,7 +10,7 @@ use super::Format;
 use super::fields::Object;
 use super::json::items;
 use super::stored::{SentAs, Stored, is_call, kind, text_alone};
-use crate::conversation::ERASED_PART;
+use fastpaca_conversation::REDACTED_PART;
 
 /// A set of formats. The AI SDK has two kinds of messages, so it counts twice.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -92,7 +92,7 @@ pub(super) fn of_part(kind: &str, part: &Object<'_>) -> Option<Formats> {
         "file" if has("mediaType") || has("mimeType") => (if has("data") { MODEL } else { NONE }) | UI,
         "tool-call" | "tool-result" if has("toolCallId") && !has("state") => MODEL,
         "tool-approval-request" | "tool-approval-response" if has("approvalId") => MODEL,
-        "step-start" | "dynamic-tool" | ERASED_PART => UI,
+        "step-start" | "dynamic-tool" | REDACTED_PART => UI,
         _ if ["tool-", "data-", "source"].iter().any(|prefix| kind.starts_with(prefix)) => UI,
         // These got their `type` when they were stored.
         "thought" | "functionCall" | "functionResponse" | "inlineData" | "fileData" => GEMINI,
@@ -124,20 +124,20 @@ fn of_text(part: &Object<'_>) -> Option<Formats> {
     })
 }
 
-/// What a field beside the content of a message is for.
+/// What an extra field of a message is for.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Purpose {
     /// The provider reads it.
     Request,
     /// It identifies an item of OpenAI Responses.
     Envelope,
-    /// It says something, but no request has a place for it.
+    /// It has content, but no request format has a field for it.
     Unsendable,
     /// It repeats the parts, or describes a response.
     Bookkeeping,
 }
 
-/// The formats that have such a field beside the content, and its purpose. `None` if it is unknown.
+/// The formats that have such an extra field, and its purpose. `None` if it is unknown.
 pub(super) fn of_field(name: &str, value: &str) -> Option<(Formats, Purpose)> {
     use Purpose::{Bookkeeping, Envelope, Request, Unsendable};
     Some(match name {
@@ -232,10 +232,10 @@ impl Shape {
             has_unknown_part |= narrow(of_part(&kind(part), &Object::read(part).unwrap_or_default()));
         }
         let mut has_unknown_field = narrow(of_role(&stored.role));
-        if is_response(|name| stored.beside(name)) {
+        if is_response(|name| stored.extra_field(name)) {
             narrow(Some(ANTHROPIC));
         } else if stored.sent_as != Some(SentAs::Beside) {
-            for field in &stored.beside {
+            for field in &stored.extra_fields {
                 let known = of_field(&field.name, field.value).map(|(formats, _)| formats);
                 has_unknown_field |= narrow(known) && field.value != "null";
             }
@@ -261,8 +261,8 @@ impl Shape {
 
 /// The formats that keep the parts of a message where this one had them.
 fn of_layout(stored: &Stored<'_>) -> Formats {
-    // An item or a whole response has `"type": "message"` beside its id. Without that it is a `UIMessage`.
-    let has_own_id = stored.beside("id").is_some() && stored.beside("type").is_none();
+    // An item or a whole response has `"type": "message"` alongside its ID. Without that it is a `UIMessage`.
+    let has_own_id = stored.extra_field("id").is_some() && stored.extra_field("type").is_none();
     match stored.sent_as {
         _ if is_item_alone(stored) => RESPONSES,
         Some(SentAs::BareParts) => GEMINI,
@@ -273,7 +273,7 @@ fn of_layout(stored: &Stored<'_>) -> Formats {
         Some(_) if has_own_id => NONE,
         None if stored.parts.is_empty() => Formats(ALL.0 & !UI.0),
         // Each of the two formats with this role needs more than a text.
-        _ if stored.role == "tool" && stored.beside("tool_call_id").is_some() => CHAT,
+        _ if stored.role == "tool" && stored.extra_field("tool_call_id").is_some() => CHAT,
         _ if stored.role == "tool" && is_text_and_calls(&stored.parts) => NONE,
         _ => Formats(TYPED.0 & !UI.0),
     }
@@ -289,7 +289,7 @@ fn is_text_and_calls(parts: &[&str]) -> bool {
 /// Whether the message is an item of OpenAI Responses. A policy may have replaced the item by a text.
 pub(super) fn is_item_alone(stored: &Stored<'_>) -> bool {
     let [item] = stored.parts.as_slice() else { return false };
-    stored.beside.is_empty()
+    stored.extra_fields.is_empty()
         && match stored.sent_as {
             Some(SentAs::Item) => kind(item) != "text",
             None => matches!(&*stored.role, "assistant" | "tool") && is_item(&kind(item)),
@@ -301,8 +301,8 @@ pub(super) fn is_item_alone(stored: &Stored<'_>) -> bool {
 pub(super) fn foreign(stored: &Stored<'_>, format: Format) -> Option<String> {
     if format != Format::OpenaiChat {
         let has_calls = stored.parts.last().is_some_and(|part| is_call(part));
-        let answers = stored.beside("tool_call_id").is_some_and(|id| id != "null");
-        if has_calls || answers {
+        let is_result = stored.extra_field("tool_call_id").is_some_and(|id| id != "null");
+        if has_calls || is_result {
             return Some(if has_calls { "tool_calls" } else { "tool_call_id" }.to_owned());
         }
     }
@@ -314,10 +314,10 @@ pub(super) fn foreign(stored: &Stored<'_>, format: Format) -> Option<String> {
     }
     let is_foreign = |part: &&str| {
         let kind = kind(part);
-        // Servers that imitate an API borrow these from the others.
-        let is_borrowed = matches!(&*kind, "text" | "thinking" | "reasoning" | "refusal" | "input_audio");
+        // Servers that imitate an API adopt these from other formats.
+        let is_shared = matches!(&*kind, "text" | "thinking" | "reasoning" | "refusal" | "input_audio");
         let formats = of_part(&kind, &Object::read(part).unwrap_or_default());
-        !is_borrowed && formats.is_some_and(|formats| !formats.admits(format))
+        !is_shared && formats.is_some_and(|formats| !formats.admits(format))
     };
     let field = if stored.sent_as.is_some() { "content" } else { "parts" };
     stored.parts.iter().position(is_foreign).map(|index| format!("{field}[{index}]"))

@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use super::Format;
 use super::bare::SENT_TYPE;
 use super::date::is_date;
-use super::json::{Member, items, members, string};
+use super::json::{Field, fields_of, items, string};
 
 /// Where a message had its parts, if the message itself does not show it. See the table in
 /// [`formats`](super).
@@ -50,7 +50,7 @@ pub(super) const EMPTY_METADATA: &str = "{ }";
 /// Stored `metadata` of a `UIMessage` that was sent with `null`.
 pub(super) const NULL_METADATA: &str = "{  }";
 
-/// The members of a stored message. Every value is as it was written.
+/// The fields of a stored message. Every value is as it was written.
 #[derive(Clone, Debug)]
 pub struct Stored<'a> {
     pub role: Cow<'a, str>,
@@ -63,10 +63,10 @@ pub struct Stored<'a> {
     pub sent_format: Option<Format>,
     /// The message's own date, as JSON.
     pub created_at: Option<&'a str>,
-    /// Whether it stands in for a message whose words were erased.
+    /// Whether it is the placeholder of a redacted message.
     pub is_erased: bool,
-    /// All other members.
-    pub beside: Vec<Member<'a>>,
+    /// The extra fields: all that are not listed above.
+    pub extra_fields: Vec<Field<'a>>,
 }
 
 impl<'a> Stored<'a> {
@@ -75,28 +75,38 @@ impl<'a> Stored<'a> {
         let (mut role_json, mut parts, mut sent_as, mut created_at) = (None, None, None, None);
         let mut metadata = NO_METADATA;
         let (mut is_erased, mut sent_format) = (false, None);
-        let mut beside = Vec::new();
-        for member in members(body) {
-            match &*member.name {
-                "role" => role_json = Some(member.value),
-                "parts" => parts = Some(member.value),
-                "metadata" => metadata = member.value,
-                "sent_as" => sent_as = Some(SentAs::parse(&string(member.value)?)?),
-                "sent_format" if format_in(member.value).is_some() => sent_format = format_in(member.value),
-                "erased" if member.value == "true" => is_erased = true,
-                _ if is_date(&member) => created_at = Some(member.value),
-                _ => beside.push(member),
+        let mut extra_fields = Vec::new();
+        for field in fields_of(body) {
+            match &*field.name {
+                "role" => role_json = Some(field.value),
+                "parts" => parts = Some(field.value),
+                "metadata" => metadata = field.value,
+                "sent_as" => sent_as = Some(SentAs::parse(&string(field.value)?)?),
+                "sent_format" if format_in(field.value).is_some() => sent_format = format_in(field.value),
+                "erased" if field.value == "true" => is_erased = true,
+                _ if is_date(&field) => created_at = Some(field.value),
+                _ => extra_fields.push(field),
             }
         }
         let role_json = role_json?;
         let parts = items(parts?).collect();
         let role = string(role_json)?;
-        Some(Stored { role, role_json, parts, metadata, sent_as, sent_format, created_at, is_erased, beside })
+        Some(Stored {
+            role,
+            role_json,
+            parts,
+            metadata,
+            sent_as,
+            sent_format,
+            created_at,
+            is_erased,
+            extra_fields,
+        })
     }
 
-    /// The value of a member beside the parts.
-    pub fn beside(&self, name: &str) -> Option<&'a str> {
-        self.beside.iter().find(|member| member.name == name).map(|member| member.value)
+    /// The value of an extra field.
+    pub fn extra_field(&self, name: &str) -> Option<&'a str> {
+        self.extra_fields.iter().find(|field| field.name == name).map(|field| field.value)
     }
 }
 
@@ -107,16 +117,16 @@ pub(super) fn format_in(json: &str) -> Option<Format> {
 
 /// The `type` of a part. Empty if it has none.
 pub fn kind(part: &str) -> Cow<'_, str> {
-    let mut members = members(part).filter(|member| member.name == "type");
-    members.next().and_then(|member| string(member.value)).unwrap_or_default()
+    let mut fields = fields_of(part).filter(|field| field.name == "type");
+    fields.next().and_then(|field| string(field.value)).unwrap_or_default()
 }
 
-/// The text of a part that has no other members, as JSON.
+/// The text of a part that has no other fields, as JSON.
 pub fn text_alone(part: &str) -> Option<&str> {
-    let mut members = members(part);
-    let (kind, text) = (members.next()?, members.next()?);
+    let mut fields = fields_of(part);
+    let (kind, text) = (fields.next()?, fields.next()?);
     let alone =
-        kind.value == r#""text""# && kind.name == "type" && text.name == "text" && members.next().is_none();
+        kind.value == r#""text""# && kind.name == "type" && text.name == "text" && fields.next().is_none();
     (alone && text.value.starts_with('"')).then_some(text.value)
 }
 
@@ -124,5 +134,5 @@ pub fn text_alone(part: &str) -> Option<&str> {
 pub fn is_call(part: &str) -> bool {
     let kind = kind(part);
     matches!(&*kind, "function" | "custom")
-        && members(part).any(|member| member.name == kind || member.name == SENT_TYPE)
+        && fields_of(part).any(|field| field.name == kind || field.name == SENT_TYPE)
 }

@@ -6,7 +6,7 @@
 use std::io;
 
 use super::format::{
-    BATCH_HEADER_BYTES, BLOCK_BYTES, BatchHeader, FRAME_HEADER_BYTES, FrameHeader, FrameKind, HeaderPlace,
+    BATCH_HEADER_BYTES, BLOCK_BYTES, BatchHeader, FRAME_HEADER_BYTES, FrameHeader, FrameKind, HeaderContext,
     Position,
 };
 
@@ -16,7 +16,7 @@ pub type Completion = Box<dyn FnOnce(io::Result<()>) + Send>;
 
 /// A frame to append. The payload is the concatenation of its slices.
 #[derive(Clone, Copy, Debug)]
-pub struct Draft<'a> {
+pub struct NewFrame<'a> {
     /// Any kind but `Checkpoint` and `Watermark`, which the journal writes itself.
     pub kind: FrameKind,
     /// The Raft group. The journal does not interpret it.
@@ -33,7 +33,7 @@ pub(super) struct Measured {
     pub(super) crc: u32,
 }
 
-impl Draft<'_> {
+impl NewFrame<'_> {
     /// How many bytes the frame takes on disk. As a `u64` the sum cannot overflow.
     pub(super) fn disk_bytes(&self) -> u64 {
         let payload: u64 = self.payload.iter().map(|piece| piece.len() as u64).sum();
@@ -97,15 +97,15 @@ impl Batch {
     }
 
     /// Adds a frame and returns where its payload begins.
-    pub(super) fn push(&mut self, draft: &Draft<'_>, measured: Measured) -> Position {
+    pub(super) fn push(&mut self, draft: &NewFrame<'_>, measured: Measured) -> Position {
         let header = FrameHeader {
             len: measured.len,
             payload_crc: measured.crc,
             kind: draft.kind,
             group: draft.group,
         };
-        let place = HeaderPlace { position: self.end(), epoch: self.epoch };
-        self.bytes.extend_from_slice(&header.encode(place));
+        let context = HeaderContext { position: self.end(), epoch: self.epoch };
+        self.bytes.extend_from_slice(&header.encode(context));
         let payload_at = self.end();
         for piece in draft.payload {
             self.bytes.extend_from_slice(piece);

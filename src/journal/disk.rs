@@ -180,8 +180,8 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("journal");
         let held = RealDisk::open(&path).unwrap();
-        let refused = RealDisk::open(&path).err().unwrap();
-        assert!(matches!(refused, OpenError::Locked(_)), "{refused}");
+        let rejected = RealDisk::open(&path).err().unwrap();
+        assert!(matches!(rejected, OpenError::Locked(_)), "{rejected}");
         drop(held);
         RealDisk::open(&path).unwrap();
     }

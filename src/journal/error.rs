@@ -78,7 +78,7 @@ pub enum OpenError {
         reason: String,
     },
     /// The visitor returned an error for a frame.
-    #[error("the frame at {position} was refused: {source}")]
+    #[error("the frame at {position} was rejected: {source}")]
     Visit {
         /// Where the frame's payload begins.
         position: Position,

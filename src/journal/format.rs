@@ -10,14 +10,14 @@
 //! ```
 //!
 //! A frame is a 16-byte [`FrameHeader`] and its payload. Every header contains a CRC32C of itself. For
-//! batches and frames this CRC also covers the place for which the header was written: segment, offset and
+//! batches and frames this CRC also covers the context for which the header was written: segment, offset and
 //! recovery epoch. So neither a misdirected write nor bytes from an earlier use of the file are valid. The
 //! payload has a CRC32C of its own in the frame header. It does not depend on the position, so it is computed
 //! before the append takes its lock. Only the zeros that fill a batch's last block have no checksum, and
 //! nothing reads them.
 //!
 //! Every version of the format keeps the magic number, the version and the CRC of the segment header at the
-//! same places. So an older release can tell a newer file from a damaged one.
+//! same offsets. So an older release can tell a newer file from a damaged one.
 
 use std::fmt;
 
@@ -35,7 +35,7 @@ const SEGMENT_MAGIC: [u8; 8] = *b"FPJOURNL";
 const BATCH_MAGIC: [u8; 4] = [0xB7, 0x00, b'F', 0x01];
 const SEGMENT_CRC_AT: usize = BLOCK_BYTES as usize - 4;
 
-/// A place in the journal. Positions compare in the order of the journal.
+/// A byte's location in the journal. Positions compare in the order of the journal.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
 pub struct Position {
     /// Segment number, from 1.
@@ -104,7 +104,7 @@ pub enum FrameKind {
     Committed = 5,
     /// Where recovery may start. Written by [`Journal::checkpoint`](super::Journal::checkpoint).
     Checkpoint = 6,
-    /// Begins an import: a received snapshot, or an image of a group.
+    /// Begins an import: a received snapshot, or a local snapshot of a group.
     ImportBegin = 7,
     /// A block of imported data.
     Import = 8,
@@ -180,14 +180,14 @@ pub(super) enum Damage {
     NoCheckpoint,
 }
 
-/// The place and the recovery epoch for which a header is written. They are part of its CRC.
+/// The position and the recovery epoch for which a header is written. They are part of its CRC.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct HeaderPlace {
+pub(super) struct HeaderContext {
     pub(super) position: Position,
     pub(super) epoch: u32,
 }
 
-impl HeaderPlace {
+impl HeaderContext {
     fn crc_of(self, bytes: &[u8]) -> u32 {
         let mut seed = [0; 12];
         seed[..8].copy_from_slice(&self.position.encode());
@@ -294,8 +294,8 @@ impl BatchHeader {
         bytes[16..20].copy_from_slice(&self.frame_count.to_le_bytes());
         bytes[20..24].copy_from_slice(&self.chain.to_le_bytes());
         bytes[24..32].copy_from_slice(&self.watermark.encode());
-        let place = HeaderPlace { position, epoch: self.epoch };
-        let crc = place.crc_of(&bytes[8..]);
+        let context = HeaderContext { position, epoch: self.epoch };
+        let crc = context.crc_of(&bytes[8..]);
         bytes[4..8].copy_from_slice(&crc.to_le_bytes());
         (bytes, crc)
     }
@@ -313,8 +313,8 @@ impl BatchHeader {
             watermark: Position::decode(&array_at(bytes, 24)),
         };
         let crc = u32_at(bytes, 4);
-        let place = HeaderPlace { position, epoch: header.epoch };
-        if place.crc_of(&bytes[8..BATCH_HEADER_BYTES]) != crc {
+        let context = HeaderContext { position, epoch: header.epoch };
+        if context.crc_of(&bytes[8..BATCH_HEADER_BYTES]) != crc {
             return Err(Damage::BatchChecksum);
         }
         Ok((header, crc))
@@ -338,13 +338,13 @@ pub(super) struct FrameHeader {
 }
 
 impl FrameHeader {
-    pub(super) fn encode(&self, place: HeaderPlace) -> [u8; FRAME_HEADER_BYTES] {
+    pub(super) fn encode(&self, context: HeaderContext) -> [u8; FRAME_HEADER_BYTES] {
         let mut bytes = [0; FRAME_HEADER_BYTES];
         bytes[4..8].copy_from_slice(&self.len.to_le_bytes());
         bytes[8..12].copy_from_slice(&self.payload_crc.to_le_bytes());
         bytes[12] = self.kind as u8;
         bytes[14..16].copy_from_slice(&self.group.to_le_bytes());
-        let crc = place.crc_of(&bytes[4..]);
+        let crc = context.crc_of(&bytes[4..]);
         bytes[0..4].copy_from_slice(&crc.to_le_bytes());
         bytes
     }
@@ -354,11 +354,11 @@ impl FrameHeader {
         u32_at(bytes, 4) as usize == payload.len() && u32_at(bytes, 8) == crc32c::crc32c(payload)
     }
 
-    pub(super) fn decode(bytes: &[u8], place: HeaderPlace) -> Result<FrameHeader, Damage> {
+    pub(super) fn decode(bytes: &[u8], context: HeaderContext) -> Result<FrameHeader, Damage> {
         if bytes.len() < FRAME_HEADER_BYTES {
             return Err(Damage::FrameLength);
         }
-        if place.crc_of(&bytes[4..FRAME_HEADER_BYTES]) != u32_at(bytes, 0) {
+        if context.crc_of(&bytes[4..FRAME_HEADER_BYTES]) != u32_at(bytes, 0) {
             return Err(Damage::FrameChecksum);
         }
         let kind = FrameKind::from_ordinal(bytes[12]).ok_or(Damage::FrameKind(bytes[12]))?;

@@ -18,7 +18,7 @@ const GATHER_MAX: Duration = Duration::from_millis(1);
 const CHEAP: Duration = Duration::from_micros(100);
 /// How many syncs are saved when an append joins a batch and needs none of its own. It is more than one,
 /// because each batch also costs two thread switches and wakes other threads. With 1, three nodes on two
-/// cores gain nothing. With 8, sixteen clients beside two busy loops lose half of their rate.
+/// cores gain nothing. With 8, sixteen clients alongside two busy loops lose half of their rate.
 const WORTH: u32 = 3;
 /// After gathering was useless again and again, at most this many batches skip it.
 const SKIPPED_MAX: u32 = 256;

@@ -13,8 +13,8 @@
 //!   last batch before a crash looks like a torn write, so that batch is cut off. To close this gap, a
 //!   journal that is idle for [`Options::idle_delay`] writes a watermark, which proves the last batch.
 //!
-//! The journal does not interpret payloads and does not compress. It removes no segments by itself: its owner
-//! knows which ones are still needed, and calls [`Journal::remove_segments_before`].
+//! The journal does not interpret payloads and does not compress. It never decides to remove a segment: its
+//! owner knows which ones are still needed, and calls [`Journal::remove_segments_before`].
 //!
 //! Reading order: [`format`] (bytes), [`batch`], [`queue`] and [`shared`] (memory), [`writer`] and
 //! [`preparer`] (the two threads), [`gather`] (when a batch waits for more appends), [`recovery`] (opening),
@@ -47,7 +47,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
-pub use batch::{Completion, Draft};
+pub use batch::{Completion, NewFrame};
 pub use disk::{Disk, DiskFile, RealDisk};
 pub use error::{AppendError, OpenError, VisitError};
 pub(crate) use format::FRAME_HEADER_BYTES;
@@ -223,7 +223,7 @@ impl Journal {
     /// If a draft's kind is one that the journal writes itself.
     pub async fn append(
         &self,
-        frames: &[Draft<'_>],
+        frames: &[NewFrame<'_>],
         done: Option<Completion>,
     ) -> Result<Vec<Position>, AppendError> {
         let measured = self.measure(frames)?;
@@ -238,7 +238,7 @@ impl Journal {
     /// If a draft's kind is one that the journal writes itself.
     pub fn try_append(
         &self,
-        frames: &[Draft<'_>],
+        frames: &[NewFrame<'_>],
         mut done: Option<Completion>,
     ) -> Result<Vec<Position>, AppendError> {
         let measured = self.measure(frames)?;
@@ -264,22 +264,22 @@ impl Journal {
     }
 
     /// Whether there is free disk space outside the reserve. If not, nothing should be proposed that can be
-    /// refused. Frames that are appended all the same use the reserve, and wait once that is used up.
+    /// rejected. Frames that are appended all the same use the reserve, and wait once that is used up.
     pub fn has_space(&self) -> bool {
         self.inner.shared.has_space()
     }
 
-    fn measure(&self, frames: &[Draft<'_>]) -> Result<Vec<batch::Measured>, AppendError> {
+    fn measure(&self, frames: &[NewFrame<'_>]) -> Result<Vec<batch::Measured>, AppendError> {
         for frame in frames {
             let internal = matches!(frame.kind, FrameKind::Checkpoint | FrameKind::Watermark);
             assert!(!internal, "{:?} frames are the journal's own", frame.kind);
         }
         self.check_size(frames)?;
-        Ok(frames.iter().map(Draft::measure).collect())
+        Ok(frames.iter().map(NewFrame::measure).collect())
     }
 
-    fn check_size(&self, frames: &[Draft<'_>]) -> Result<(), AppendError> {
-        let bytes = frames.iter().map(Draft::disk_bytes).sum();
+    fn check_size(&self, frames: &[NewFrame<'_>]) -> Result<(), AppendError> {
+        let bytes = frames.iter().map(NewFrame::disk_bytes).sum();
         let max = self.inner.shared.options.append_bytes_max();
         if bytes > max {
             return Err(AppendError::TooLarge { bytes, max });
@@ -294,7 +294,7 @@ impl Journal {
         let shared = &self.inner.shared;
         assert!(scan_from <= shared.end(), "a checkpoint cannot start at {scan_from}, in the future");
         let encoded = scan_from.encode();
-        let draft = Draft { kind: FrameKind::Checkpoint, group: 0, payload: &[&encoded, payload] };
+        let draft = NewFrame { kind: FrameKind::Checkpoint, group: 0, payload: &[&encoded, payload] };
         self.check_size(&[draft])?;
         let request = Request { drafts: &[draft], measured: &[draft.measure()], checkpoint: Some(scan_from) };
         let (tell, told) = oneshot::channel();
@@ -403,7 +403,7 @@ impl Journal {
             }
             removed += 1;
         }
-        // If the disk does not answer, the last known figure remains.
+        // If the disk does not respond, the last known value remains.
         if let Ok(free) = disk.free_bytes() {
             shared.set_free_bytes(free);
         }
@@ -447,7 +447,7 @@ impl Journal {
         self.inner.shared.poisoned().map(str::to_owned)
     }
 
-    /// Refuses further appends, writes what is queued, and waits until the threads have ended.
+    /// Rejects further appends, writes what is queued, and waits until the threads have ended.
     pub fn shutdown(&self) {
         self.inner.shutdown();
     }

@@ -46,7 +46,7 @@ impl Preparer {
     }
 
     pub(super) fn look_at_space(&mut self) {
-        // If the disk does not answer, the last known state remains.
+        // If the disk does not respond, the last known state remains.
         let Ok(free) = self.disk.free_bytes() else {
             return;
         };

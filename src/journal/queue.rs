@@ -18,7 +18,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use super::batch::{Batch, Completion, Draft, Measured, Sealed};
+use super::batch::{Batch, Completion, Measured, NewFrame, Sealed};
 use super::format::{BLOCK_BYTES, FRAME_HEADER_BYTES, FrameKind, Position};
 
 /// How much disk space there is.
@@ -90,7 +90,7 @@ pub(super) struct Checkpoint {
 /// What one append adds to the queue.
 #[derive(Clone, Copy)]
 pub(super) struct Request<'a> {
-    pub(super) drafts: &'a [Draft<'a>],
+    pub(super) drafts: &'a [NewFrame<'a>],
     /// The measurements of the drafts, in the same order.
     pub(super) measured: &'a [Measured],
     /// The `scan_from` of the checkpoint, if the draft is one.
@@ -99,7 +99,7 @@ pub(super) struct Request<'a> {
 
 impl Request<'_> {
     pub(super) fn disk_bytes(&self) -> u64 {
-        self.drafts.iter().map(Draft::disk_bytes).sum()
+        self.drafts.iter().map(NewFrame::disk_bytes).sum()
     }
 }
 
@@ -167,7 +167,7 @@ impl Queue {
         positions
     }
 
-    fn push_frame(&mut self, draft: &Draft<'_>, measured: Measured) -> Position {
+    fn push_frame(&mut self, draft: &NewFrame<'_>, measured: Measured) -> Position {
         let position = self.open.push(draft, measured);
         self.queued_bytes += measured.len as usize + FRAME_HEADER_BYTES;
         self.end = self.open.end();
@@ -178,7 +178,7 @@ impl Queue {
     /// Adds a watermark: a frame without content, whose batch proves that the one before was synced. Returns
     /// false if there is no room.
     pub(super) fn push_watermark(&mut self) -> bool {
-        let watermark = Draft { kind: FrameKind::Watermark, group: 0, payload: &[] };
+        let watermark = NewFrame { kind: FrameKind::Watermark, group: 0, payload: &[] };
         let fits = self.make_room(watermark.disk_bytes());
         if fits {
             self.push_frame(&watermark, watermark.measure());

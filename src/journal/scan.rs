@@ -8,7 +8,7 @@ use bytes::Bytes;
 use super::disk::DiskFile;
 use super::format::{
     BATCH_HEADER_BYTES, BLOCK_BYTES, BatchHeader, Damage, FRAME_HEADER_BYTES, FrameHeader, FrameKind,
-    HeaderPlace, Position,
+    HeaderContext, Position,
 };
 use super::options::READ_AHEAD_BYTES;
 
@@ -165,14 +165,14 @@ fn decode_frames(bytes: &Bytes, first: Position, header: &BatchHeader) -> Result
     let mut frames = Vec::with_capacity(most.min(header.frame_count as usize));
     let mut at = 0;
     while at < bytes.len() {
-        let place = HeaderPlace { position: first.plus(at), epoch: header.epoch };
+        let context = HeaderContext { position: first.plus(at), epoch: header.epoch };
         let frame =
-            FrameHeader::decode(&bytes[at..], place).map_err(|damage| damaged(place.position, damage))?;
+            FrameHeader::decode(&bytes[at..], context).map_err(|damage| damaged(context.position, damage))?;
         let begin = at + FRAME_HEADER_BYTES;
         let end = begin
             .checked_add(frame.len as usize)
             .filter(|&end| end <= bytes.len())
-            .ok_or_else(|| damaged(place.position, Damage::FrameLength))?;
+            .ok_or_else(|| damaged(context.position, Damage::FrameLength))?;
         let payload = bytes.slice(begin..end);
         let position = first.plus(begin);
         if crc32c::crc32c(&payload) != frame.payload_crc {

@@ -105,7 +105,7 @@ impl JournalState {
             return Err(AppendError::Busy);
         }
         // Wake the writer only if it sleeps without a timer, or if something became urgent just now: this
-        // frame, or a full batch. Otherwise it wakes up in time by itself, and waking it would cost more than
+        // frame, or a full batch. Otherwise it wakes up in time anyway, and waking it would cost more than
         // queueing the frame.
         let positions = queue.push(request, done.take());
         self.end.store(queue.end.pack(), Ordering::Release);
@@ -419,7 +419,7 @@ impl JournalState {
         if before == space {
             return;
         }
-        // Appends that wait for room may have to be refused now.
+        // Appends that wait for room may have to be rejected now.
         self.wake();
         if space == Space::Ample {
             tracing::info!(event = "journal_space", free_bytes, "disk space is back");
@@ -433,7 +433,7 @@ impl JournalState {
         self.queue.lock().free_bytes = free_bytes;
     }
 
-    /// Whether the writer would find something to do at once.
+    /// Whether the writer would find something to do immediately.
     #[cfg(test)]
     pub(super) fn has_work(&self, unproven: bool) -> bool {
         let mut queue = self.queue.lock();

@@ -61,7 +61,7 @@ impl Collector for Capacity {
     }
 }
 
-/// The kernel's file with figures about memory.
+/// The kernel's file with memory statistics.
 pub(super) const MEMINFO: &str = "/proc/meminfo";
 
 /// The smallest of the machine's memory and the limits of the control groups; 0 if none can be read.
@@ -83,7 +83,7 @@ pub(super) fn own_group() -> String {
     groups.lines().find_map(|line| line.strip_prefix("0::/")).unwrap_or_default().to_owned()
 }
 
-/// Returns a figure of [`MEMINFO`], in bytes.
+/// Returns a value from [`MEMINFO`], in bytes.
 pub(super) fn meminfo_bytes(meminfo: &str, name: &str) -> Option<f64> {
     let value = meminfo.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))?;
     Some(value.trim().strip_suffix(" kB")?.parse::<f64>().ok()? * 1_024.0)

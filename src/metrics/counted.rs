@@ -1,4 +1,4 @@
-//! Gauges of what is going on, such as open streams or unanswered requests.
+//! Gauges of what is going on, such as open streams or requests in progress.
 
 use prometheus::IntGauge;
 

@@ -37,8 +37,8 @@ const CALL_SECONDS: &[f64] =
     &[0.000_1, 0.000_25, 0.000_5, 0.001, 0.002_5, 0.005, 0.01, 0.025, 0.1, 0.5, 2.5, 10.0];
 /// The lanes of a link, by their numbers.
 pub(crate) const LANES: [&str; 3] = ["control", "log", "bulk"];
-/// Why a handshake was refused, by the reasons' numbers.
-pub(crate) const REFUSALS: [&str; 10] = [
+/// Why a handshake was rejected, by the reasons' numbers.
+pub(crate) const REJECTIONS: [&str; 10] = [
     "other",
     "malformed",
     "wrong_secret",
@@ -326,7 +326,7 @@ metrics! {
     /// Latency of calls to other nodes, in seconds, by lane.
     peer_call_seconds: LaneHistograms(CALL_SECONDS) = "fastpaca_peer_call_seconds",
     /// Connections between nodes that one of them rejected, by reason.
-    peer_refusals: Counters("reason", REFUSALS) = "fastpaca_peer_refusals_total",
+    peer_refusals: Counters("reason", REJECTIONS) = "fastpaca_peer_refusals_total",
 }
 
 impl Metrics {
@@ -447,7 +447,7 @@ fn counter(name: &str, help: &str) -> Counter {
 }
 
 /// Brings a counter up to what the system has counted. The system's counters never go back, except for
-/// moments in which their parts were not read at once.
+/// moments in which their parts were not read atomically.
 fn advance(counter: &Counter, to: f64) {
     counter.inc_by((to - counter.get()).max(0.0));
 }

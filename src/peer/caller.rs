@@ -1,5 +1,5 @@
-//! The calling side of one dialled connection. It matches answers to calls, and knows for each call without
-//! an answer whether it may have been served.
+//! The calling side of one dialled connection. It matches responses to calls, and knows for each call without
+//! a response whether it may have been served.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use super::frame::{Frame, Reassembly, Violation};
 use super::outbox::{Gate, Kind, Outbox};
 use super::{CallError, Lane};
 
-/// Most calls of one connection that wait for answers.
+/// Most calls of one connection that wait for responses.
 const CALLS_MAX: usize = 8_192;
 
 type CallResult = Result<Bytes, CallError>;
@@ -66,15 +66,15 @@ impl Caller {
         if calls.len() >= CALLS_MAX {
             return Err(not_sent("too many calls wait for the node"));
         }
-        let (answer, outcome) = oneshot::channel();
-        calls.insert(id, answer);
+        let (sender, outcome) = oneshot::channel();
+        calls.insert(id, sender);
         Ok(outcome)
     }
 
     fn settle(&self, id: u64, outcome: CallResult) {
         let waiting = self.waiting.lock().as_mut().and_then(|calls| calls.remove(&id));
         // The caller may have given up since.
-        let _ = waiting.map(|answer| answer.send(outcome));
+        let _ = waiting.map(|sender| sender.send(outcome));
     }
 
     /// Fails all calls that wait, and all later ones.
@@ -85,7 +85,7 @@ impl Caller {
     }
 }
 
-/// A call that waits for its answer. Dropping it gives the call up.
+/// A call that waits for its response. Dropping it gives the call up.
 pub(crate) struct Waiting<'a> {
     caller: &'a Caller,
     id: u64,
@@ -98,7 +98,7 @@ impl Waiting<'_> {
         let why = match timeout_at(deadline, &mut self.outcome).await {
             Ok(Ok(outcome)) => return outcome,
             Ok(Err(_)) => "the link broke",
-            Err(_) => "no answer in time",
+            Err(_) => "no response in time",
         };
         let why = why.to_owned();
         Err(if self.gate.shut() { CallError::NotSent(why) } else { CallError::Lost(why) })
@@ -122,34 +122,34 @@ fn link_down() -> CallError {
     not_sent("the link is down")
 }
 
-/// Receives the answers.
-pub(crate) struct AnswerReader {
+/// Receives the responses.
+pub(crate) struct ResponseReader {
     caller: Arc<Caller>,
     bodies: Reassembly<()>,
     rtt_us: Arc<AtomicU64>,
 }
 
-impl AnswerReader {
+impl ResponseReader {
     /// `body_bytes_max` is the largest body that this node accepts. `rtt_us` is updated with every pong.
     pub(crate) fn new(
         caller: Arc<Caller>,
         lane: Lane,
         body_bytes_max: usize,
         rtt_us: Arc<AtomicU64>,
-    ) -> AnswerReader {
+    ) -> ResponseReader {
         // The queue of the other side holds this much, or a single larger body.
         let bytes_max = body_bytes_max + lane.queue_bytes_max() as usize;
-        AnswerReader { caller, bodies: Reassembly::new(body_bytes_max, bytes_max, CALLS_MAX), rtt_us }
+        ResponseReader { caller, bodies: Reassembly::new(body_bytes_max, bytes_max, CALLS_MAX), rtt_us }
     }
 }
 
-impl Handler for AnswerReader {
+impl Handler for ResponseReader {
     async fn on_frame(&mut self, frame: Frame) -> Result<(), Violation> {
         let (id, body) = match frame {
-            Frame::Answer { id, total, chunk } => (id, self.bodies.begin(id, (), total, chunk)?),
+            Frame::Response { id, total, chunk } => (id, self.bodies.begin(id, (), total, chunk)?),
             Frame::More { id, chunk } => (id, self.bodies.more(id, &chunk)?),
-            Frame::Refusal { id, text } => {
-                self.caller.settle(id, Err(CallError::Refused(text)));
+            Frame::Rejection { id, text } => {
+                self.caller.settle(id, Err(CallError::Rejected(text)));
                 return Ok(());
             }
             Frame::Failure { id, text } => {

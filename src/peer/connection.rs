@@ -183,7 +183,7 @@ async fn beat(outbox: &Outbox, lane: Lane, beats: Beats, pulse: &Pulse) -> Strin
         if every * pulse.stall() > WRITE_STALL_MAX {
             return "the other side takes nothing".to_owned();
         }
-        // While a frame is handled nothing else is read, so pings of the other side are not answered.
+        // While a frame is handled nothing else is read, so the other side's pings get no pong.
         if pulse.is_busy() || pulse.silence() > 1 || beat % PING_EVERY == 1 {
             outbox.ping(pulse.now_us());
         }

@@ -16,7 +16,7 @@ use tokio_tungstenite::{WebSocketStream, client_async_with_config};
 use tokio_util::sync::CancellationToken;
 
 use super::Lane;
-use super::caller::{AnswerReader, Caller};
+use super::caller::{Caller, ResponseReader};
 use super::connection::{run, websocket_config};
 use super::greet::{DISMISSED, GreetError, Greeted, HANDSHAKE_TIMEOUT, dialled};
 use super::hello::Reason;
@@ -55,7 +55,7 @@ impl Network for Tcp {
     fn connect(&self, to: SocketAddr) -> BoxFuture<'static, io::Result<Box<dyn Io>>> {
         Box::pin(async move {
             let stream = TcpStream::connect(to).await?;
-            // Frames are written whole and answers are awaited, so waiting for more data would only delay
+            // Frames are written whole and responses are awaited, so waiting for more data would only delay
             // them.
             stream.set_nodelay(true)?;
             Ok(Box::new(stream) as Box<dyn Io>)
@@ -121,10 +121,10 @@ async fn attempt(shared: &Arc<PeersState>, address: SocketAddr) -> LinkState {
     let (socket, greeted) = match connect(shared, address, Lane::Control).await {
         Ok(connected) => connected,
         Err(error) => {
-            if error.refusal().is_some_and(|refusal| refusal.reason == Reason::Yourself) {
+            if error.rejection().is_some_and(|rejection| rejection.reason == Reason::Yourself) {
                 return LinkState::Myself;
             }
-            shared.count_refusal(&error);
+            shared.count_rejection(&error);
             return LinkState::Down(error.to_string());
         }
     };
@@ -177,7 +177,7 @@ async fn keep_lane(shared: Arc<PeersState>, link: Arc<Link>, address: SocketAddr
             let began = Instant::now();
             let why = match connect(&shared, address, lane).await {
                 Ok((_, greeted)) if greeted.proven.hello.instance != link.instance => {
-                    "another node answers there".to_owned()
+                    "another node responds there".to_owned()
                 }
                 Ok((socket, greeted)) => drive(&shared, &link, lane, socket, greeted).await,
                 Err(error) => error.to_string(),
@@ -211,10 +211,10 @@ async fn drive(
     let _lane = OpenLane { link, lane, caller: caller.clone() };
     link.set_lane(lane, Some(caller.clone()));
     let rtt_us = if lane == Lane::Control { link.rtt_us.clone() } else { Arc::default() };
-    let mut answers = AnswerReader::new(caller.clone(), lane, settings.body_bytes_max as usize, rtt_us);
+    let mut responses = ResponseReader::new(caller.clone(), lane, settings.body_bytes_max as usize, rtt_us);
     tokio::select! {
         biased;
-        why = run(socket, &caller.outbox, lane, shared.beats, &shared.metrics, &mut answers) => why,
+        why = run(socket, &caller.outbox, lane, shared.beats, &shared.metrics, &mut responses) => why,
         () = link.down.cancelled() => DISMISSED.to_owned(),
     }
 }
@@ -244,14 +244,14 @@ async fn connect(
             None => stream,
             Some(tls) => match tls.connect(address.ip(), stream).await {
                 Ok(stream) => Box::new(stream) as Box<dyn Io>,
-                Err(error) if tls::is_answered_without_tls(&error) => return Err(HAS_NO_TLS.to_owned()),
+                Err(error) if tls::is_plaintext_response(&error) => return Err(HAS_NO_TLS.to_owned()),
                 Err(error) => return Err(format!("no TLS with the node: {error}")),
             },
         };
         let url = format!("ws://{address}{PEER_PATH}?lane={}", lane.label());
         let upgraded = client_async_with_config(url, stream, Some(websocket_config())).await;
         upgraded.map(|(socket, _)| socket).map_err(|error| match error {
-            // A node with TLS answers plain HTTP with an alert.
+            // A node with TLS responds to plain HTTP with an alert.
             Error::Protocol(ProtocolError::HttparseError(_)) if shared.settings.tls.is_none() => {
                 HAS_TLS.to_owned()
             }

@@ -2,40 +2,41 @@
 //! no state.
 //!
 //! ```text
-//! request  1 | id u64 | method u16 | body length u32 | first chunk
-//! answer   2 | id u64 | body length u32 | first chunk
-//! more     3 | id u64 | next chunk
-//! refusal  4 | id u64 | UTF-8 text
-//! cancel   5 | id u64
-//! ping     6 | stamp u64
-//! pong     7 | stamp u64
-//! failure  8 | id u64 | UTF-8 text
+//! request   1 | id u64 | method u16 | body length u32 | first chunk
+//! response  2 | id u64 | body length u32 | first chunk
+//! more      3 | id u64 | next chunk
+//! rejection 4 | id u64 | UTF-8 text
+//! cancel    5 | id u64
+//! ping      6 | stamp u64
+//! pong      7 | stamp u64
+//! failure   8 | id u64 | UTF-8 text
 //! ```
 //!
 //! A body longer than [`CHUNK_BYTES_MAX`] goes on in `more` frames until its announced length is reached.
 //! Only an empty body has an empty chunk. The layout belongs to the protocol version that the handshake
 //! agreed on.
 //!
-//! A refusal says that the service declined the call. A failure says that it is unknown what the service did.
-//! [`Reassembly`] joins the chunks of a body, and checks that a sender keeps to the length that it announced.
+//! A rejection says that the service declined the call. A failure says that it is unknown what the service
+//! did. [`Reassembly`] joins the chunks of a body, and checks that a sender keeps to the length that it
+//! announced.
 
 use std::collections::BTreeMap;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
-/// Most bytes of a body in one frame. It is short enough that a ping behind one is not late.
+/// Most bytes of a body in one frame. It is short enough that a ping queued after one is not late.
 pub(crate) const CHUNK_BYTES_MAX: usize = 128 << 10;
 /// Most bytes of a frame.
 pub(crate) const FRAME_BYTES_MAX: usize = CHUNK_BYTES_MAX + HEADER_BYTES_MAX;
-/// Longest text of a refusal or a failure. Longer ones are cut.
+/// Longest text of a rejection or a failure. Longer ones are cut.
 pub(crate) const TEXT_BYTES_MAX: usize = 1 << 10;
 
 const HEADER_BYTES_MAX: usize = 1 + 8 + 2 + 4;
 
 const REQUEST: u8 = 1;
-const ANSWER: u8 = 2;
+const RESPONSE: u8 = 2;
 const MORE: u8 = 3;
-const REFUSAL: u8 = 4;
+const REJECTION: u8 = 4;
 const CANCEL: u8 = 5;
 const PING: u8 = 6;
 const PONG: u8 = 7;
@@ -44,9 +45,9 @@ const FAILURE: u8 = 8;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Frame {
     Request { id: u64, method: u16, total: u32, chunk: Bytes },
-    Answer { id: u64, total: u32, chunk: Bytes },
+    Response { id: u64, total: u32, chunk: Bytes },
     More { id: u64, chunk: Bytes },
-    Refusal { id: u64, text: String },
+    Rejection { id: u64, text: String },
     Cancel { id: u64 },
     Ping { stamp: u64 },
     Pong { stamp: u64 },
@@ -60,9 +61,9 @@ pub(crate) enum Violation {
     UnknownKind,
     #[error("a frame that ends too early")]
     Truncated,
-    #[error("a frame with bytes behind its end")]
+    #[error("a frame with bytes after its end")]
     Trailing,
-    #[error("a refusal or a failure that is no text")]
+    #[error("a rejection or a failure that is no text")]
     NotText,
     #[error("a chunk that is empty or too long")]
     BadChunk,
@@ -85,12 +86,12 @@ impl Frame {
                 out.put_u16(*method);
                 out.put_u32(*total);
             }
-            Frame::Answer { id, total, .. } => {
-                head(&mut out, ANSWER, *id);
+            Frame::Response { id, total, .. } => {
+                head(&mut out, RESPONSE, *id);
                 out.put_u32(*total);
             }
             Frame::More { id, .. } => head(&mut out, MORE, *id),
-            Frame::Refusal { id, .. } => head(&mut out, REFUSAL, *id),
+            Frame::Rejection { id, .. } => head(&mut out, REJECTION, *id),
             Frame::Failure { id, .. } => head(&mut out, FAILURE, *id),
             Frame::Cancel { id } => head(&mut out, CANCEL, *id),
             Frame::Ping { stamp } => head(&mut out, PING, *stamp),
@@ -102,8 +103,8 @@ impl Frame {
 
     fn tail(&self) -> &[u8] {
         match self {
-            Frame::Request { chunk, .. } | Frame::Answer { chunk, .. } | Frame::More { chunk, .. } => chunk,
-            Frame::Refusal { text, .. } | Frame::Failure { text, .. } => text.as_bytes(),
+            Frame::Request { chunk, .. } | Frame::Response { chunk, .. } | Frame::More { chunk, .. } => chunk,
+            Frame::Rejection { text, .. } | Frame::Failure { text, .. } => text.as_bytes(),
             Frame::Cancel { .. } | Frame::Ping { .. } | Frame::Pong { .. } => &[],
         }
     }
@@ -117,13 +118,13 @@ impl Frame {
                 let total = bytes.try_get_u32().map_err(|_| Violation::Truncated)?;
                 return Ok(Frame::Request { id, method, total, chunk: first_chunk(bytes, total)? });
             }
-            ANSWER => {
+            RESPONSE => {
                 let total = bytes.try_get_u32().map_err(|_| Violation::Truncated)?;
-                return Ok(Frame::Answer { id, total, chunk: first_chunk(bytes, total)? });
+                return Ok(Frame::Response { id, total, chunk: first_chunk(bytes, total)? });
             }
             MORE if bytes.is_empty() || bytes.len() > CHUNK_BYTES_MAX => return Err(Violation::BadChunk),
             MORE => return Ok(Frame::More { id, chunk: bytes }),
-            REFUSAL => return Ok(Frame::Refusal { id, text: text(&bytes)? }),
+            REJECTION => return Ok(Frame::Rejection { id, text: text(&bytes)? }),
             FAILURE => return Ok(Frame::Failure { id, text: text(&bytes)? }),
             CANCEL => Frame::Cancel { id },
             PING => Frame::Ping { stamp: id },
@@ -169,7 +170,7 @@ struct Unfinished<H> {
 }
 
 impl<H> Reassembly<H> {
-    /// Accepts bodies of up to `body_bytes_max`. At most `count_max` may be unfinished at once, with
+    /// Accepts bodies of up to `body_bytes_max`. At most `count_max` may be unfinished at a time, with
     /// `bytes_max` announced bytes in total.
     pub(crate) fn new(body_bytes_max: usize, bytes_max: usize, count_max: usize) -> Reassembly<H> {
         Reassembly { unfinished: BTreeMap::new(), bytes: 0, body_bytes_max, bytes_max, count_max }
@@ -239,10 +240,10 @@ mod tests {
         let chunk = Bytes::from_static(b"abc");
         vec![
             Frame::Request { id: 1, method: 0x0203, total: 5, chunk: chunk.clone() },
-            Frame::Answer { id: 2, total: 3, chunk: chunk.clone() },
-            Frame::Answer { id: 2, total: 0, chunk: Bytes::new() },
+            Frame::Response { id: 2, total: 3, chunk: chunk.clone() },
+            Frame::Response { id: 2, total: 0, chunk: Bytes::new() },
             Frame::More { id: 3, chunk },
-            Frame::Refusal { id: 4, text: "né".into() },
+            Frame::Rejection { id: 4, text: "né".into() },
             Frame::Cancel { id: 5 },
             Frame::Ping { stamp: u64::MAX },
             Frame::Pong { stamp: 7 },
@@ -279,9 +280,9 @@ mod tests {
         assert_eq!(decode(&[5; 10]), Err(Violation::Trailing));
         assert_eq!(decode(&[3; 9]), Err(Violation::BadChunk));
         assert_eq!(decode(b"\x04\0\0\0\0\0\0\0\x01\xff"), Err(Violation::NotText));
-        let longer = Frame::Answer { id: 1, total: 2, chunk: Bytes::from_static(b"abc") };
+        let longer = Frame::Response { id: 1, total: 2, chunk: Bytes::from_static(b"abc") };
         assert_eq!(Frame::decode(longer.encode()), Err(Violation::BadChunk));
-        let empty = Frame::Answer { id: 1, total: 2, chunk: Bytes::new() };
+        let empty = Frame::Response { id: 1, total: 2, chunk: Bytes::new() };
         assert_eq!(Frame::decode(empty.encode()), Err(Violation::BadChunk));
     }
 
@@ -294,7 +295,7 @@ mod tests {
         assert_eq!(bodies.begin(1, (), 4, chunk()), Err(Violation::IdInUse));
         assert_eq!(bodies.begin(2, (), 6, chunk()), Err(Violation::TooMany), "bytes");
         assert_eq!(bodies.begin(2, (), 5, chunk()), Ok(None));
-        assert_eq!(bodies.begin(3, (), 2, chunk()), Ok(Some(((), chunk()))), "whole at once");
+        assert_eq!(bodies.begin(3, (), 2, chunk()), Ok(Some(((), chunk()))), "complete in one frame");
         bodies.forget(1);
         assert_eq!(bodies.begin(3, (), 4, chunk()), Ok(None));
         assert_eq!(bodies.begin(4, (), 3, chunk()), Err(Violation::TooMany), "count");

@@ -1,4 +1,4 @@
-//! The handshake over a websocket, for both sides. It has a time limit, and every refusal is told to the
+//! The handshake over a websocket, for both sides. It has a time limit, and every rejection is told to the
 //! other side.
 
 use std::net::SocketAddr;
@@ -13,7 +13,7 @@ use tokio_tungstenite::tungstenite::Message as Socketed;
 use tokio_util::sync::CancellationToken;
 
 use super::handshake::{Accepting, Dialling, Failed, Proven, welcome};
-use super::hello::{HANDSHAKE_BYTES_MAX, HandshakeMessage, Hello, Refusal};
+use super::hello::{HANDSHAKE_BYTES_MAX, HandshakeMessage, Hello, Rejection};
 use super::peers::PeersState;
 use super::{Lane, Remote};
 
@@ -28,10 +28,10 @@ pub(crate) const DISMISSED: &str = "the node was restarted, or belongs to anothe
 /// Why there is no connection.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum GreetError {
-    #[error("refused here: {0}")]
-    RefusedHere(Refusal),
-    #[error("refused by the other side: {0}")]
-    RefusedThere(Refusal),
+    #[error("rejected here: {0}")]
+    RejectedHere(Rejection),
+    #[error("rejected by the other side: {0}")]
+    RejectedThere(Rejection),
     #[error("{0}")]
     Io(String),
 }
@@ -39,16 +39,16 @@ pub(crate) enum GreetError {
 impl From<Failed> for GreetError {
     fn from(failed: Failed) -> GreetError {
         match failed {
-            Failed::Here(refusal) => GreetError::RefusedHere(refusal),
-            Failed::There(refusal) => GreetError::RefusedThere(refusal),
+            Failed::Here(rejection) => GreetError::RejectedHere(rejection),
+            Failed::There(rejection) => GreetError::RejectedThere(rejection),
         }
     }
 }
 
 impl GreetError {
-    pub(crate) fn refusal(&self) -> Option<&Refusal> {
+    pub(crate) fn rejection(&self) -> Option<&Rejection> {
         match self {
-            GreetError::RefusedHere(refusal) | GreetError::RefusedThere(refusal) => Some(refusal),
+            GreetError::RejectedHere(rejection) | GreetError::RejectedThere(rejection) => Some(rejection),
             GreetError::Io(_) => None,
         }
     }
@@ -57,8 +57,8 @@ impl GreetError {
 /// A node that was admitted. It counts as connected until this is dropped.
 pub(crate) struct Greeted {
     pub(crate) proven: Proven,
-    /// Cancelled when the connection must end, for example because another process of the node took its
-    /// place.
+    /// Cancelled when the connection must end, for example because another process of the node
+    /// replaced it.
     pub(crate) stop: CancellationToken,
     shared: Arc<PeersState>,
 }
@@ -138,8 +138,8 @@ pub(crate) async fn accepted<IO: AsyncRead + AsyncWrite + Unpin>(
     let handshake = async {
         let hello = receive(socket).await?;
         let own = own_hello(shared, Lane::Control);
-        let answered = Accepting::on_hello(shared.settings.secrets.clone(), own, &hello);
-        let (accepting, challenge) = or_tell(socket, answered).await?;
+        let result = Accepting::on_hello(shared.settings.secrets.clone(), own, &hello);
+        let (accepting, challenge) = or_tell(socket, result).await?;
         send(socket, challenge).await?;
         let proof = receive(socket).await?;
         let greeted = accepting.on_proof(&proof).and_then(|proven| Greeted::admit(shared, proven));
@@ -173,18 +173,18 @@ fn own_hello(shared: &PeersState, lane: Lane) -> Hello {
         name: settings.name.clone(),
         advertised: settings.advertise.clone(),
         keys: settings.secrets.ids(),
-        marks: shared.marks.lock().clone(),
+        markers: shared.markers.lock().clone(),
     }
 }
 
-/// Passes a success on. A refusal that was made here is told to the other side.
+/// Passes a success on. A rejection that was made here is told to the other side.
 async fn or_tell<IO: AsyncRead + AsyncWrite + Unpin, T>(
     socket: &mut WebSocketStream<IO>,
     result: Result<T, Failed>,
 ) -> Result<T, GreetError> {
-    if let Err(Failed::Here(refusal)) = &result {
+    if let Err(Failed::Here(rejection)) = &result {
         // If this fails, the other side is gone, which has the same effect.
-        let _ = send(socket, HandshakeMessage::Refusal(refusal.clone()).encode()).await;
+        let _ = send(socket, HandshakeMessage::Rejection(rejection.clone()).encode()).await;
         let _ = socket.close(None).await;
     }
     Ok(result?)

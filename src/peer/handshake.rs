@@ -1,12 +1,13 @@
 //! The handshake, without IO: both sides prove by challenge and response that they know a common key.
 //!
-//! The dialling side sends its hello. The accepting side answers with its own and a tag over both, which
-//! proves that it knows the key. The dialling side answers with a tag of its own. Both tags cover both hellos
-//! with their nonces, and the role of the signer, so that none can be replayed or reflected. Only then do the
-//! two decide ([`super::roster`]) whether they admit each other; either may still refuse, and says why.
-//! Frames after the handshake are not signed: against someone who can change packets between nodes, use TLS.
+//! The dialling side sends its hello. The accepting side responds with its own and a tag over both, which
+//! proves that it knows the key. The dialling side responds with a tag of its own. Both tags cover both
+//! hellos with their nonces, and the role of the signer, so that none can be replayed or reflected. Only then
+//! do the two decide ([`super::roster`]) whether they admit each other; either may still reject, and says
+//! why. Frames after the handshake are not signed: against someone who can change packets between nodes, use
+//! TLS.
 
-use super::hello::{HandshakeMessage, Hello, Reason, Refusal};
+use super::hello::{HandshakeMessage, Hello, Reason, Rejection};
 use super::secrets::{KeyId, Secrets};
 
 const ACCEPTING: &[u8] = b"accepting";
@@ -15,10 +16,10 @@ const DIALLING: &[u8] = b"dialling";
 /// Which side ended the handshake, and why.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Failed {
-    /// This side refuses, and tells the other side.
-    Here(Refusal),
-    /// The other side refused.
-    There(Refusal),
+    /// This side rejects, and tells the other side.
+    Here(Rejection),
+    /// The other side rejected.
+    There(Rejection),
 }
 
 /// The other side, which has proven that it knows the key.
@@ -48,7 +49,7 @@ impl Dialling {
     pub(crate) fn on_challenge(self, message: &[u8]) -> Result<(Proven, Vec<u8>), Failed> {
         let (theirs, key, tag) = match HandshakeMessage::decode(message) {
             Some(HandshakeMessage::Challenge { hello, key, tag }) => (hello, key, tag),
-            Some(HandshakeMessage::Refusal(refusal)) => return Err(Failed::There(refusal)),
+            Some(HandshakeMessage::Rejection(rejection)) => return Err(Failed::There(rejection)),
             _ => return Err(malformed("expected a challenge")),
         };
         let hello = hello_in(&theirs)?;
@@ -64,7 +65,7 @@ impl Dialling {
     pub(crate) fn on_verdict(message: &[u8]) -> Result<(), Failed> {
         match HandshakeMessage::decode(message) {
             Some(HandshakeMessage::Welcome) => Ok(()),
-            Some(HandshakeMessage::Refusal(refusal)) => Err(Failed::There(refusal)),
+            Some(HandshakeMessage::Rejection(rejection)) => Err(Failed::There(rejection)),
             _ => Err(malformed("expected a welcome")),
         }
     }
@@ -81,7 +82,7 @@ pub(crate) struct Accepting {
 }
 
 impl Accepting {
-    /// Answers the first message. `own` takes over the lane of the connection.
+    /// Responds to the first message. `own` takes over the lane of the connection.
     pub(crate) fn on_hello(
         secrets: Secrets,
         mut own: Hello,
@@ -96,11 +97,11 @@ impl Accepting {
         Ok((Accepting { secrets, key, theirs: message.to_vec(), own, own_bytes, hello }, challenge))
     }
 
-    /// Checks the proof. After that, the caller sends [`welcome`] or refuses.
+    /// Checks the proof. After that, the caller sends [`welcome`] or rejects.
     pub(crate) fn on_proof(self, message: &[u8]) -> Result<Proven, Failed> {
         let tag = match HandshakeMessage::decode(message) {
             Some(HandshakeMessage::Proof(tag)) => tag,
-            Some(HandshakeMessage::Refusal(refusal)) => return Err(Failed::There(refusal)),
+            Some(HandshakeMessage::Rejection(rejection)) => return Err(Failed::There(rejection)),
             _ => return Err(malformed("expected a proof")),
         };
         if !self.secrets.verify(self.key, &[DIALLING, &self.theirs, &self.own_bytes], &tag) {
@@ -131,7 +132,7 @@ fn common_protocol(own: &Hello, theirs: &Hello) -> Result<u16, Failed> {
 fn hello_in(message: &[u8]) -> Result<Hello, Failed> {
     match HandshakeMessage::decode(message) {
         Some(HandshakeMessage::Hello(hello)) => Ok(hello),
-        Some(HandshakeMessage::Refusal(refusal)) => Err(Failed::There(refusal)),
+        Some(HandshakeMessage::Rejection(rejection)) => Err(Failed::There(rejection)),
         _ => Err(malformed("expected a hello")),
     }
 }
@@ -172,7 +173,7 @@ mod tests {
             name: name.to_owned(),
             advertised: None,
             keys: secrets.ids(),
-            marks: Vec::new(),
+            markers: Vec::new(),
         }
     }
 
@@ -187,8 +188,8 @@ mod tests {
             meddle(step, &mut message);
             message
         };
-        let refused = |failed: &Failed| match failed {
-            Failed::Here(refusal) => HandshakeMessage::Refusal(refusal.clone()).encode(),
+        let rejected = |failed: &Failed| match failed {
+            Failed::Here(rejection) => HandshakeMessage::Rejection(rejection.clone()).encode(),
             Failed::There(_) => Vec::new(),
         };
         let (dialling, first) = Dialling::start(dials.clone(), hello("d", dials));
@@ -197,20 +198,20 @@ mod tests {
         {
             Ok(next) => next,
             Err(failed) => {
-                let told = dialling.on_challenge(&refused(&failed)).map(|(proven, _)| proven);
+                let told = dialling.on_challenge(&rejected(&failed)).map(|(proven, _)| proven);
                 return (told, Err(failed));
             }
         };
         let (proven, proof) = match dialling.on_challenge(&pass(1, challenge)) {
             Ok(next) => next,
             Err(failed) => {
-                let told = accepting.on_proof(&refused(&failed));
+                let told = accepting.on_proof(&rejected(&failed));
                 return (Err(failed), told);
             }
         };
         match accepting.on_proof(&pass(2, proof)) {
             Ok(accepted) => (Dialling::on_verdict(&pass(3, welcome())).map(|()| proven), Ok(accepted)),
-            Err(failed) => (Dialling::on_verdict(&refused(&failed)).map(|()| proven), Err(failed)),
+            Err(failed) => (Dialling::on_verdict(&rejected(&failed)).map(|()| proven), Err(failed)),
         }
     }
 
@@ -228,8 +229,8 @@ mod tests {
     fn without_a_common_secret_both_sides_know_why() {
         let (dialled, accepted) = run_handshake(&secrets(&["a"]), &secrets(&["b"]), |_, _| {});
         let Err(Failed::There(told)) = dialled else { panic!("{dialled:?}") };
-        let Err(Failed::Here(refused)) = accepted else { panic!("{accepted:?}") };
-        assert_eq!(told, refused);
+        let Err(Failed::Here(rejected)) = accepted else { panic!("{accepted:?}") };
+        assert_eq!(told, rejected);
         assert_eq!(told.reason, Reason::WrongSecret);
         assert!(told.text.contains("FASTPACA_CLUSTER_SECRET"));
     }
@@ -244,12 +245,12 @@ mod tests {
         let (accepting, _) =
             Accepting::on_hello(knows.clone(), hello("acc", &knows), &message).expect("an id in common");
         let proof = HandshakeMessage::Proof([0; 32]).encode();
-        let Err(Failed::Here(refusal)) = accepting.on_proof(&proof) else { panic!("let in") };
-        assert_eq!(refusal.reason, Reason::WrongSecret);
+        let Err(Failed::Here(rejection)) = accepting.on_proof(&proof) else { panic!("let in") };
+        assert_eq!(rejection.reason, Reason::WrongSecret);
     }
 
     #[test]
-    fn versions_without_overlap_are_refused_on_both_sides() {
+    fn versions_without_overlap_are_rejected_on_both_sides() {
         let with = |name, (protocol_min, protocol_max)| Hello {
             protocol_min,
             protocol_max,
@@ -260,9 +261,12 @@ mod tests {
         assert_eq!(agreed((1, 5), (1, 2)), Ok(2));
         assert_eq!(agreed((2, 3), (3, 4)), Ok(3));
         for (own, theirs) in [((1, 2), (3, 5)), ((3, 5), (1, 2))] {
-            let Err(Failed::Here(refusal)) = agreed(own, theirs) else { panic!("agreed") };
-            assert_eq!(refusal.reason, Reason::NoCommonProtocol);
-            assert!(refusal.text.contains("\"own\"") && refusal.text.contains("\"other\""), "{refusal}");
+            let Err(Failed::Here(rejection)) = agreed(own, theirs) else { panic!("agreed") };
+            assert_eq!(rejection.reason, Reason::NoCommonProtocol);
+            assert!(
+                rejection.text.contains("\"own\"") && rejection.text.contains("\"other\""),
+                "{rejection}"
+            );
         }
     }
 

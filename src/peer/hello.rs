@@ -4,11 +4,11 @@
 //! every message   "FPCP" | kind u8 | ...
 //! hello       1   format u8 | min u16 | max u16 | lane u8 | node id u128 | instance u64 | incarnation u64
 //!                 | has cluster u8 | cluster u128 | port u16 | largest body u32 | nonce 32
-//!                 | name u8+n | advertised u8+n | keys u8+8n | marks u8+8n
+//!                 | name u8+n | advertised u8+n | keys u8+8n | markers u8+8n
 //! challenge   2   hello message u16+n | key id 8 | tag 32
 //! proof       3   tag 32
 //! welcome     4
-//! refusal     5   reason u8 | text u16+n
+//! rejection     5   reason u8 | text u16+n
 //! ```
 //!
 //! Later versions may add fields at the end of a hello. They are ignored here, but the tags cover them.
@@ -17,24 +17,24 @@ use bytes::{Buf, BufMut};
 
 use super::Lane;
 use super::secrets::{KEYS_MAX, KeyId, Tag};
-use crate::metrics::REFUSALS;
+use crate::metrics::REJECTIONS;
 
 /// Largest message of a handshake.
 pub(crate) const HANDSHAKE_BYTES_MAX: usize = 4 << 10;
 /// The lowest and the highest protocol version that this build speaks. A build that raises the highest still
 /// speaks the one before, so that nodes can be upgraded one after the other.
 pub const PROTOCOLS: (u16, u16) = (1, 8);
-/// From this version on, a node understands trimmed conversations, in logs, snapshots and answers.
+/// From this version on, a node understands trimmed conversations, in logs, snapshots and responses.
 pub const KNOWS_TRIMS: u16 = 2;
 /// From this version on, a node understands trims that say what they were planned from.
 pub const KNOWS_PLANNED_TRIMS: u16 = 3;
-/// From this version on, a node understands lives of ids: commands with guards and of new kinds, and records
-/// that begin at another version than 0. It accepts any text as an id, and keeps the version that a cluster
-/// state requires.
-pub const KNOWS_LIVES: u16 = 4;
-/// From this version on, a node understands forks and sources that know each other by their loan instead of
+/// From this version on, a node understands generations of ids: commands with guards and of new kinds, and
+/// records that begin at another version than 0. It accepts any text as an id, and keeps the version that a
+/// cluster state requires.
+pub const KNOWS_GENERATIONS: u16 = 4;
+/// From this version on, a node understands forks and sources that know each other by their pin instead of
 /// their ids.
-pub const KNOWS_LOANS: u16 = 5;
+pub const KNOWS_PINS: u16 = 5;
 /// From this version on, a node understands forks that bring superseded summaries, and restores that keep
 /// what was recorded.
 pub const KNOWS_EXACT_COPIES: u16 = 6;
@@ -46,9 +46,9 @@ pub const KNOWS_REPORTS: u16 = 8;
 
 const MAGIC: &[u8; 4] = b"FPCP";
 const FORMAT: u8 = 1;
-/// Most marks in a hello: the one that the cluster has, and the next.
-const MARKS_MAX: usize = 2;
-const REFUSAL_TEXT_BYTES_MAX: usize = 512;
+/// Most markers in a hello: the one that the cluster has, and the next.
+const MARKERS_MAX: usize = 2;
+const REJECTION_TEXT_BYTES_MAX: usize = 512;
 
 /// What a node says about itself when a connection begins.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -71,8 +71,8 @@ pub(crate) struct Hello {
     /// `host:port` to dial it, if that is not the address under which it is seen.
     pub(crate) advertised: Option<String>,
     pub(crate) keys: Vec<KeyId>,
-    /// See [`super::DataMark`].
-    pub(crate) marks: Vec<u64>,
+    /// See [`super::RestoreMarker`].
+    pub(crate) markers: Vec<u64>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -81,18 +81,18 @@ pub(crate) enum HandshakeMessage {
     Challenge { hello: Vec<u8>, key: KeyId, tag: Tag },
     Proof(Tag),
     Welcome,
-    Refusal(Refusal),
+    Rejection(Rejection),
 }
 
 /// Why two nodes do not connect.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{}: {text}", .reason.label())]
-pub struct Refusal {
+pub struct Rejection {
     pub reason: Reason,
     pub text: String,
 }
 
-/// The kinds of [`Refusal`]. The numbers go over the wire.
+/// The kinds of [`Rejection`]. The numbers go over the wire.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Reason {
     Malformed = 1,
@@ -121,11 +121,11 @@ impl Reason {
 
     /// The name in logs and metrics.
     pub fn label(self) -> &'static str {
-        REFUSALS[self as usize]
+        REJECTIONS[self as usize]
     }
 
-    pub(crate) fn because(self, text: impl Into<String>) -> Refusal {
-        Refusal { reason: self, text: text.into() }
+    pub(crate) fn because(self, text: impl Into<String>) -> Rejection {
+        Rejection { reason: self, text: text.into() }
     }
 }
 
@@ -150,10 +150,10 @@ impl HandshakeMessage {
                 out.put_slice(tag);
             }
             HandshakeMessage::Welcome => out.put_u8(4),
-            HandshakeMessage::Refusal(Refusal { reason, text }) => {
+            HandshakeMessage::Rejection(Rejection { reason, text }) => {
                 out.put_u8(5);
                 out.put_u8(*reason as u8);
-                let text = shortened(text, REFUSAL_TEXT_BYTES_MAX);
+                let text = shortened(text, REJECTION_TEXT_BYTES_MAX);
                 out.put_u16(text.len() as u16);
                 out.put_slice(text.as_bytes());
             }
@@ -180,9 +180,9 @@ impl HandshakeMessage {
                 let code = rest.try_get_u8().ok()?;
                 let len = usize::from(rest.try_get_u16().ok()?);
                 let text = String::from_utf8_lossy(take(&mut rest, len)?).replace(char::is_control, " ");
-                // A reason that only a later version knows is still a refusal.
+                // A reason that only a later version knows is still a rejection.
                 let known = Reason::ALL.into_iter().find(|reason| *reason as u8 == code);
-                Some(HandshakeMessage::Refusal(known.unwrap_or(Reason::Malformed).because(text)))
+                Some(HandshakeMessage::Rejection(known.unwrap_or(Reason::Malformed).because(text)))
             }
             _ => None,
         }
@@ -210,8 +210,8 @@ impl Hello {
         }
         out.put_u8(self.keys.len().min(KEYS_MAX) as u8);
         self.keys.iter().take(KEYS_MAX).for_each(|key| out.put_slice(key));
-        out.put_u8(self.marks.len().min(MARKS_MAX) as u8);
-        self.marks.iter().take(MARKS_MAX).for_each(|mark| out.put_u64(*mark));
+        out.put_u8(self.markers.len().min(MARKERS_MAX) as u8);
+        self.markers.iter().take(MARKERS_MAX).for_each(|marker| out.put_u64(*marker));
     }
 
     fn decode(mut bytes: &[u8]) -> Option<Hello> {
@@ -233,8 +233,8 @@ impl Hello {
             return None;
         }
         let keys = (0..count).map(|_| array(rest)).collect::<Option<Vec<KeyId>>>()?;
-        let count = usize::from(rest.try_get_u8().ok().filter(|count| usize::from(*count) <= MARKS_MAX)?);
-        let marks = (0..count).map(|_| rest.try_get_u64().ok()).collect::<Option<Vec<u64>>>()?;
+        let count = usize::from(rest.try_get_u8().ok().filter(|count| usize::from(*count) <= MARKERS_MAX)?);
+        let markers = (0..count).map(|_| rest.try_get_u64().ok()).collect::<Option<Vec<u64>>>()?;
         let advertised = Some(advertised).filter(|text| !text.is_empty());
         Some(Hello {
             protocol_min,
@@ -250,7 +250,7 @@ impl Hello {
             name,
             advertised,
             keys,
-            marks,
+            markers,
         })
     }
 }
@@ -298,19 +298,19 @@ mod tests {
             name: "n-1".into(),
             advertised: Some("h:1".into()),
             keys: vec![[7; 8], [8; 8]],
-            marks: vec![9],
+            markers: vec![9],
         }
     }
 
     fn messages() -> Vec<HandshakeMessage> {
-        let bare = Hello { cluster: None, advertised: None, keys: vec![], marks: vec![], ..hello() };
+        let bare = Hello { cluster: None, advertised: None, keys: vec![], markers: vec![], ..hello() };
         vec![
             HandshakeMessage::Hello(hello()),
             HandshakeMessage::Hello(bare),
             HandshakeMessage::Challenge { hello: b"hi".to_vec(), key: [1; 8], tag: [2; 32] },
             HandshakeMessage::Proof([3; 32]),
             HandshakeMessage::Welcome,
-            HandshakeMessage::Refusal(Reason::SameName.because("two of \"a\"")),
+            HandshakeMessage::Rejection(Reason::SameName.because("two of \"a\"")),
         ]
     }
 
@@ -352,7 +352,7 @@ mod tests {
     }
 
     #[test]
-    fn names_with_control_characters_are_refused() {
+    fn names_with_control_characters_are_rejected() {
         let mut broken = hello();
         broken.name = "a\nb".into();
         assert_eq!(HandshakeMessage::decode(&HandshakeMessage::Hello(broken).encode()), None);
@@ -371,9 +371,9 @@ mod tests {
         fn any_hello_comes_back(
             node_id in any::<u128>(), incarnation in any::<u64>(), cluster in any::<Option<u128>>(),
             port in any::<u16>(), name in "[a-z]{0,64}", keys in prop::collection::vec(any::<KeyId>(), 0..16),
-            marks in prop::collection::vec(any::<u64>(), 0..=MARKS_MAX),
+            markers in prop::collection::vec(any::<u64>(), 0..=MARKERS_MAX),
         ) {
-            let hello = Hello { node_id, incarnation, cluster, port, name, keys, marks, ..hello() };
+            let hello = Hello { node_id, incarnation, cluster, port, name, keys, markers, ..hello() };
             let message = HandshakeMessage::Hello(hello);
             prop_assert_eq!(HandshakeMessage::decode(&message.encode()), Some(message));
         }

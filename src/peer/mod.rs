@@ -2,16 +2,16 @@
 //! the calls mean.
 //!
 //! Every node dials every other one, with three websocket connections ("lanes"). Requests go out on the
-//! dialled connection and their answers come back on it, so the two sides need not agree on one connection.
+//! dialled connection and their responses come back on it, so the two sides need not agree on one connection.
 //! Reading order: [`Peers`], `dial` and `serve` for the two sides, `handshake` and `roster` for which nodes
 //! are admitted, `frame` and `outbox` for what is on a connection.
 //!
 //! Guarantees:
 //! - Calls of one task on one lane arrive in order, if each is polled once before the next is made. The
 //!   receiving service is called in the order of arrival and runs undisturbed until its first wait, so it may
-//!   fix an order there. Answers come in any order. Lanes do not wait for each other.
+//!   fix an order there. Responses come in any order. Lanes do not wait for each other.
 //! - [`CallError`] distinguishes calls that certainly never reached the service from those that may have.
-//! - Every queue is limited, in bytes and in number. A node that does not read or answer loses the
+//! - Every queue is limited, in bytes and in number. A node that does not read or respond loses the
 //!   connection.
 //!
 //! There are no retries of calls, no relaying through third nodes and no compression. The addresses to dial
@@ -46,10 +46,10 @@ use crate::tls::{Dialler, TlsError};
 
 pub(crate) use beats::Beats;
 pub use hello::{
-    KNOWS_CHAT, KNOWS_EXACT_COPIES, KNOWS_LIVES, KNOWS_LOANS, KNOWS_PLANNED_TRIMS, KNOWS_REPORTS,
+    KNOWS_CHAT, KNOWS_EXACT_COPIES, KNOWS_GENERATIONS, KNOWS_PINS, KNOWS_PLANNED_TRIMS, KNOWS_REPORTS,
     KNOWS_TRIMS, PROTOCOLS,
 };
-pub use hello::{Reason, Refusal};
+pub use hello::{Reason, Rejection};
 pub use links::{LinkInfo, LinkState};
 pub use peers::Peers;
 pub use secrets::Secrets;
@@ -91,8 +91,8 @@ impl Lane {
         }
     }
 
-    /// Most calls of one connection that are served at once. Then the connection is not read until one has
-    /// ended.
+    /// Most calls of one connection that are served concurrently. Then the connection is not read until one
+    /// has ended.
     pub(crate) fn served_max(self) -> usize {
         match self {
             Lane::Control => 1_024,
@@ -120,56 +120,56 @@ pub struct Remote {
     pub protocol: u16,
 }
 
-/// Shows whether a node has its latest data. A node writes a mark to its disk, and then tells it to its
-/// cluster. A node that comes under the same id later, with neither this mark nor a later one, runs on data
+/// Shows whether a node has its latest data. A node writes a marker to its disk, and then tells it to its
+/// cluster. A node that comes under the same id later, with neither this marker nor a later one, runs on data
 /// from before that time. It does not know what the newer data promised to others: votes and entries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct DataMark {
-    /// The number of the mark, above [`DataMark::RANDOM_BITS`] random bits.
+pub struct RestoreMarker {
+    /// The number of the marker, above [`RestoreMarker::RANDOM_BITS`] random bits.
     pub value: u64,
-    /// The process that told the mark to the cluster; see [`Peers::instance`].
+    /// The process that told the marker to the cluster; see [`Peers::instance`].
     pub instance: u64,
 }
 
-impl DataMark {
+impl RestoreMarker {
     /// How many of the lowest bits of a value are random.
     pub const RANDOM_BITS: u32 = 40;
 
-    /// The value of the mark after `last`.
+    /// The value of the marker after `last`.
     pub fn value_after(last: Option<u64>, random: u64) -> u64 {
         let number = last.map_or(0, |last| last >> Self::RANDOM_BITS) + 1;
         number << Self::RANDOM_BITS | random >> (u64::BITS - Self::RANDOM_BITS)
     }
 
-    /// Whether a process told this mark itself, or has this mark or a later one on its disk.
-    fn is_known_to(&self, instance: u64, marks: &[u64]) -> bool {
-        let is_later = |mark: &u64| mark >> Self::RANDOM_BITS > self.value >> Self::RANDOM_BITS;
-        self.instance == instance || marks.contains(&self.value) || marks.iter().any(is_later)
+    /// Whether a process told this marker itself, or has this marker or a later one on its disk.
+    fn is_known_to(&self, instance: u64, markers: &[u64]) -> bool {
+        let is_later = |marker: &u64| marker >> Self::RANDOM_BITS > self.value >> Self::RANDOM_BITS;
+        self.instance == instance || markers.contains(&self.value) || markers.iter().any(is_later)
     }
 }
 
 /// The future result of a call.
-pub type Answer<'a> = Pin<Box<dyn Future<Output = Result<Bytes, Refused>> + Send + 'a>>;
+pub type ResponseFuture<'a> = Pin<Box<dyn Future<Output = Result<Bytes, Rejected>> + Send + 'a>>;
 
 /// Serves the calls of a range of methods.
 ///
 /// Calls enter `call` in the order of arrival, and each future is polled once before the next call of that
 /// connection is looked at. So what it does up to its first wait is ordered, and must be short. It must not
 /// wait for a later call of the same connection. It runs to its end even if the connection breaks. If it
-/// panics, the caller learns at once that the call is lost: a refusal would say that nothing was done.
+/// panics, the caller learns immediately that the call is lost: a rejection would say that nothing was done.
 pub trait Service: Send + Sync + 'static {
-    fn call<'a>(&'a self, from: &'a Remote, method: u16, body: Bytes) -> Answer<'a>;
+    fn call<'a>(&'a self, from: &'a Remote, method: u16, body: Bytes) -> ResponseFuture<'a>;
 }
 
-/// A service's refusal. At most 1 KiB of the text reaches the caller.
+/// A service's rejection. At most 1 KiB of the text reaches the caller.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
-pub struct Refused(pub String);
+pub struct Rejected(pub String);
 
 /// The result of a call that runs in a task of its own, for services that must not run on the threads of the
 /// links. If the task panics, the service panics. If the task was cancelled, its runtime is ending, and the
 /// links with it: then this never returns.
-pub async fn served_by(task: JoinHandle<Result<Bytes, Refused>>) -> Result<Bytes, Refused> {
+pub async fn served_by(task: JoinHandle<Result<Bytes, Rejected>>) -> Result<Bytes, Rejected> {
     match task.await {
         Ok(outcome) => outcome,
         Err(ended) => match ended.try_into_panic() {
@@ -179,7 +179,7 @@ pub async fn served_by(task: JoinHandle<Result<Bytes, Refused>>) -> Result<Bytes
     }
 }
 
-/// Why a call has no answer.
+/// Why a call has no response.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CallError {
     /// It certainly never reached the service of the other side.
@@ -188,10 +188,10 @@ pub enum CallError {
     /// The link broke, time ran out or the service failed after the call was sent: it may have been served.
     #[error("lost: {0}")]
     Lost(String),
-    /// The service refused the call, or there is no service for it. What a refusal means is between caller
+    /// The service rejected the call, or there is no service for it. What a rejection means is between caller
     /// and service.
-    #[error("refused: {0}")]
-    Refused(String),
+    #[error("rejected: {0}")]
+    Rejected(String),
 }
 
 /// How this node presents itself to other nodes.
@@ -202,9 +202,9 @@ pub struct PeerSettings {
     pub incarnation: u64,
     /// The lowest and the highest protocol version to speak.
     pub protocols: (u16, u16),
-    /// The marks on disk. The cluster has one of them, or none yet; see [`DataMark`] and
-    /// [`Peers::set_own_marks`].
-    pub marks: Vec<u64>,
+    /// The markers on disk. The cluster has one of them, or none yet; see [`RestoreMarker`] and
+    /// [`Peers::set_own_markers`].
+    pub markers: Vec<u64>,
     /// `None` until the node belongs to a cluster; see [`Peers::set_cluster`].
     pub cluster: Option<u128>,
     /// The port that its listener is bound to.
@@ -212,13 +212,13 @@ pub struct PeerSettings {
     /// `host:port` for others to dial, if it is not the address under which they see this node.
     pub advertise: Option<String>,
     pub secrets: Secrets,
-    /// Largest body of a call or an answer, in bytes. Larger calls are not sent.
+    /// Largest body of a call or a response, in bytes. Larger calls are not sent.
     pub body_bytes_max: u32,
     /// Set if the nodes' listeners speak TLS.
     pub tls: Option<Dialler>,
 }
 
-/// Largest body of a call or an answer between nodes with these settings, in bytes.
+/// Largest body of a call or a response between nodes with these settings, in bytes.
 pub fn body_bytes_max(config: &Config) -> u32 {
     let bytes = config.batch_body_max_bytes.saturating_mul(2).saturating_add(BODY_SLACK_BYTES);
     u32::try_from(bytes).unwrap_or(u32::MAX)
@@ -232,7 +232,7 @@ impl PeerSettings {
             name: name.to_owned(),
             incarnation: 1,
             protocols: PROTOCOLS,
-            marks: Vec::new(),
+            markers: Vec::new(),
             cluster: None,
             listen_port: 0,
             advertise: None,
@@ -246,13 +246,13 @@ impl PeerSettings {
     pub fn of(
         config: &Config,
         node_id: u128,
-        (incarnation, marks): (u64, Vec<u64>),
+        (incarnation, markers): (u64, Vec<u64>),
         listen_port: u16,
     ) -> Result<PeerSettings, TlsError> {
         Ok(PeerSettings {
             incarnation,
             protocols: config.peer_protocols.unwrap_or(PROTOCOLS),
-            marks,
+            markers,
             listen_port,
             advertise: config.advertise_addr.clone(),
             secrets: Secrets::new(&config.cluster_secrets, &config.api_keys),

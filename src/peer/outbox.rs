@@ -1,7 +1,7 @@
 //! The queue of what is sent on one connection: limited in bytes, sent in chunks, pings first.
 //!
-//! Requests are sent strictly in order, each one completely before the next. Answers take turns chunk by
-//! chunk, so that a large answer does not hold up small ones.
+//! Requests are sent strictly in order, each one completely before the next. Responses take turns chunk by
+//! chunk, so that a large response does not hold up small ones.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -13,14 +13,14 @@ use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 
 use super::frame::{CHUNK_BYTES_MAX, Frame};
 
-/// What a queued message costs besides its body.
+/// What a queued message costs in addition to its body.
 const MESSAGE_BYTES: usize = 128;
 
 /// What a message is, and what only this kind has.
 pub(crate) enum Kind {
     Request { method: u16, gate: Arc<Gate> },
-    Answer,
-    Refusal { text: String },
+    Response,
+    Rejection { text: String },
     Failure { text: String },
 }
 
@@ -37,7 +37,7 @@ pub(crate) struct Outbox {
 
 #[derive(Default)]
 struct Queue {
-    /// The newest stamp of each. So a peer that pings faster than it reads gets only one answer.
+    /// The newest stamp of each. So a peer that pings faster than it reads gets only one pong.
     ping: Option<u64>,
     pong: Option<u64>,
     messages: VecDeque<Outgoing>,
@@ -159,16 +159,16 @@ impl Outgoing {
         }
         let id = self.id;
         match &mut self.kind {
-            Kind::Refusal { text } => return Some(Frame::Refusal { id, text: std::mem::take(text) }),
+            Kind::Rejection { text } => return Some(Frame::Rejection { id, text: std::mem::take(text) }),
             Kind::Failure { text } => return Some(Frame::Failure { id, text: std::mem::take(text) }),
-            Kind::Request { .. } | Kind::Answer => {}
+            Kind::Request { .. } | Kind::Response => {}
         }
         let chunk = self.take_chunk();
         let total = self.total as u32;
         Some(match &self.kind {
             _ if !is_first => Frame::More { id, chunk },
             Kind::Request { method, .. } => Frame::Request { id, method: *method, total, chunk },
-            _ => Frame::Answer { id, total, chunk },
+            _ => Frame::Response { id, total, chunk },
         })
     }
 
@@ -244,9 +244,9 @@ mod tests {
         std::iter::from_fn(|| outbox.try_next().expect("open"))
             .map(|frame| match frame {
                 Frame::Request { id, chunk, .. } => ('r', id, chunk.len()),
-                Frame::Answer { id, chunk, .. } => ('a', id, chunk.len()),
+                Frame::Response { id, chunk, .. } => ('a', id, chunk.len()),
                 Frame::More { id, chunk } => ('m', id, chunk.len()),
-                Frame::Refusal { id, text } => ('n', id, text.len()),
+                Frame::Rejection { id, text } => ('n', id, text.len()),
                 Frame::Failure { id, text } => ('f', id, text.len()),
                 Frame::Cancel { id } => ('c', id, 0),
                 Frame::Ping { stamp } => ('i', stamp, 0),
@@ -256,7 +256,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn requests_keep_their_order_and_answers_take_turns() {
+    async fn requests_keep_their_order_and_responses_take_turns() {
         let large = Bytes::from(vec![1; CHUNK_BYTES_MAX + 5]);
         let (outbox, gate) = (Outbox::new(MANY), Arc::new(Gate::default()));
         push(&outbox, 1, request(&gate), &[large.slice(..3), large.slice(3..)]).await;
@@ -266,9 +266,9 @@ mod tests {
         assert_eq!(drain(&outbox), [('i', 9, 0), ('r', 1, chunk), ('m', 1, 5), ('r', 2, 0)]);
         assert!(!gate.shut(), "it was sent");
 
-        push(&outbox, 3, Kind::Answer, std::slice::from_ref(&large)).await;
-        push(&outbox, 4, Kind::Refusal { text: "no".into() }, &[]).await;
-        push(&outbox, 5, Kind::Answer, &[large.slice(..1)]).await;
+        push(&outbox, 3, Kind::Response, std::slice::from_ref(&large)).await;
+        push(&outbox, 4, Kind::Rejection { text: "no".into() }, &[]).await;
+        push(&outbox, 5, Kind::Response, &[large.slice(..1)]).await;
         assert_eq!(drain(&outbox), [('a', 3, chunk), ('n', 4, 2), ('a', 5, 1), ('m', 3, 5)]);
         assert_eq!(outbox.budget.available_permits(), MANY as usize);
     }
@@ -291,10 +291,10 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_does_not_fit_waits_and_a_closed_outbox_refuses() {
+    async fn what_does_not_fit_waits_and_a_closed_outbox_rejects() {
         let outbox = Outbox::new(1_000);
         let huge = Bytes::from(vec![0; 5_000]);
-        push(&outbox, 1, Kind::Answer, &[huge]).await;
+        push(&outbox, 1, Kind::Response, &[huge]).await;
         assert!(outbox.room(1).now_or_never().is_none());
         drain(&outbox);
         assert!(outbox.room(1).now_or_never().is_some());

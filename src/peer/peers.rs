@@ -25,17 +25,17 @@ use super::links::{LinkInfo, Links};
 use super::outbox::Outbox;
 use super::roster::Roster;
 use super::serve::{Requests, Services};
-use super::{CallError, DataMark, Lane, PeerSettings, Remote, Service, dial};
+use super::{CallError, Lane, PeerSettings, Remote, RestoreMarker, Service, dial};
 use crate::metrics::{Counted, Metrics};
 
 /// Most addresses that are dialled. Further ones are ignored.
 const TARGETS_MAX: usize = 256;
 /// Most nodes whose inbound address is remembered.
 const INBOUND_MAX: usize = 1_024;
-/// A refusal is logged at most once in this time for each address and reason.
-const REFUSALS_LOGGED_EVERY: Duration = Duration::from_secs(30);
+/// A rejection is logged at most once in this time for each address and reason.
+const REJECTIONS_LOGGED_EVERY: Duration = Duration::from_secs(30);
 /// Most addresses and reasons that are remembered for that.
-const REFUSALS_REMEMBERED_MAX: usize = 256;
+const REJECTIONS_REMEMBERED_MAX: usize = 256;
 
 /// The links of this node. Clones share them. [`Peers::close`] ends them.
 #[derive(Clone)]
@@ -47,19 +47,19 @@ pub(crate) struct PeersState {
     pub(crate) network: Arc<dyn Network>,
     /// Runs the control and bulk connections, and the tasks that keep links.
     pub(crate) runtime: Handle,
-    /// Runs the connections of the log lane, beside the tasks that wait for them.
+    /// Runs the connections of the log lane, alongside the tasks that wait for them.
     pub(crate) work: Handle,
     /// When the heartbeats of all connections are due.
     pub(crate) beats: Beats,
     pub(crate) metrics: Metrics,
     pub(crate) roster: Mutex<Roster>,
-    pub(crate) marks: Mutex<Vec<u64>>,
+    pub(crate) markers: Mutex<Vec<u64>>,
     pub(crate) links: Links,
     /// Woken when a link goes down.
     pub(crate) link_freed: Notify,
     services: Arc<Services>,
     inbound: watch::Sender<Arc<BTreeMap<u128, Remote>>>,
-    refusals_logged: Mutex<BTreeMap<(IpAddr, &'static str), Instant>>,
+    rejections_logged: Mutex<BTreeMap<(IpAddr, &'static str), Instant>>,
     stop: CancellationToken,
 }
 
@@ -82,7 +82,7 @@ impl Peers {
         let instance = getrandom::u64().expect("the system has random numbers");
         let roster = Roster::new(settings.node_id, settings.name.clone(), instance, settings.cluster);
         Peers(Arc::new(PeersState {
-            marks: Mutex::new(settings.marks.clone()),
+            markers: Mutex::new(settings.markers.clone()),
             settings,
             instance,
             network,
@@ -95,13 +95,13 @@ impl Peers {
             link_freed: Notify::new(),
             services: Arc::default(),
             inbound: watch::Sender::new(Arc::default()),
-            refusals_logged: Mutex::default(),
+            rejections_logged: Mutex::default(),
             stop: CancellationToken::new(),
         }))
     }
 
     /// Lets `service` serve these methods, on existing connections too. Calls of methods without a service
-    /// are refused.
+    /// are rejected.
     pub fn serve(&self, methods: RangeInclusive<u16>, service: Arc<dyn Service>) {
         self.0.services.add(methods, service);
     }
@@ -111,8 +111,8 @@ impl Peers {
         self.0.beats
     }
 
-    /// Calls a method of a node and waits up to `limit` for its answer. The parts of the body are sent as one
-    /// body.
+    /// Calls a method of a node and waits up to `limit` for its response. The parts of the body are sent as
+    /// one body.
     ///
     /// Dropping the future gives the call up. If the call was not sent until then, it never is.
     pub async fn call(
@@ -127,12 +127,12 @@ impl Peers {
         let began = tokio::time::Instant::now();
         // Without tokio's budget: it could make a task with many calls yield in the middle of one, and the
         // calls would then resume in any order.
-        let answer = tokio::task::unconstrained(link.call(lane, method, body, began + limit)).await;
-        if answer.is_ok() {
+        let result = tokio::task::unconstrained(link.call(lane, method, body, began + limit)).await;
+        if result.is_ok() {
             let seconds = began.elapsed().as_secs_f64();
             self.0.metrics.peer_call_seconds.of(lane as usize).observe(seconds);
         }
-        answer
+        result
     }
 
     /// Runs an upgraded connection to its end. Dropping the future ends it too. `unproven` is dropped once
@@ -180,15 +180,15 @@ impl Peers {
         self.0.instance
     }
 
-    /// Sets the marks with which this node proves from now on that its data is not outdated. They must be on
-    /// disk already.
-    pub fn set_own_marks(&self, marks: Vec<u64>) {
-        *self.0.marks.lock() = marks;
+    /// Sets the markers with which this node proves from now on that its data is not outdated. They must be
+    /// on disk already.
+    pub fn set_own_markers(&self, markers: Vec<u64>) {
+        *self.0.markers.lock() = markers;
     }
 
-    /// From now on a node that does not know its mark is refused. Connections with such nodes end.
-    pub fn set_marks(&self, marks: BTreeMap<u128, DataMark>) {
-        self.0.roster.lock().set_marks(marks);
+    /// From now on a node that does not know its marker is rejected. Connections with such nodes end.
+    pub fn set_markers(&self, markers: BTreeMap<u128, RestoreMarker>) {
+        self.0.roster.lock().set_markers(markers);
     }
 
     /// The dialled addresses and their states. Updated whenever a state changes.
@@ -233,15 +233,15 @@ impl PeersState {
         let mut socket = WebSocketStream::from_raw_socket(io, Role::Server, Some(websocket_config())).await;
         let greeted = match accepted(self, &mut socket).await {
             Ok(greeted) => greeted,
-            Err(error) => return self.log_refusal(&error, from),
+            Err(error) => return self.log_rejection(&error, from),
         };
         drop(unproven);
         let hello = &greeted.proven.hello;
-        let (lane, answer_bytes_max) = (hello.lane, hello.body_bytes_max as usize);
+        let (lane, response_bytes_max) = (hello.lane, hello.body_bytes_max as usize);
         let remote = greeted.remote(SocketAddr::new(from.ip().to_canonical(), hello.port)).await;
         self.note_inbound(&remote);
         let outbox = Arc::new(Outbox::new(lane.queue_bytes_max()));
-        let bounds = (self.settings.body_bytes_max as usize, answer_bytes_max);
+        let bounds = (self.settings.body_bytes_max as usize, response_bytes_max);
         let node = remote.name.clone();
         let runtime = self.runtime_of(lane).clone();
         let mut requests =
@@ -279,28 +279,28 @@ impl PeersState {
         });
     }
 
-    pub(crate) fn count_refusal(&self, error: &GreetError) {
-        if let Some(refusal) = error.refusal() {
-            self.metrics.peer_refusals.of(refusal.reason as usize).inc();
+    pub(crate) fn count_rejection(&self, error: &GreetError) {
+        if let Some(rejection) = error.rejection() {
+            self.metrics.peer_refusals.of(rejection.reason as usize).inc();
         }
     }
 
-    /// Logs why a connection was refused, unless the same was logged recently.
-    fn log_refusal(&self, error: &GreetError, from: SocketAddr) {
-        self.count_refusal(error);
-        let reason = match error.refusal() {
+    /// Logs why a connection was rejected, unless the same was logged recently.
+    fn log_rejection(&self, error: &GreetError, from: SocketAddr) {
+        self.count_rejection(error);
+        let reason = match error.rejection() {
             // A node may be among its own seeds.
-            Some(refusal) if refusal.reason == Reason::Yourself => return,
-            Some(refusal) => refusal.reason.label(),
+            Some(rejection) if rejection.reason == Reason::Yourself => return,
+            Some(rejection) => rejection.reason.label(),
             None => "broken_off",
         };
-        let mut logged = self.refusals_logged.lock();
+        let mut logged = self.rejections_logged.lock();
         let now = Instant::now();
         let key = (from.ip(), reason);
-        if logged.get(&key).is_some_and(|at| now.duration_since(*at) < REFUSALS_LOGGED_EVERY) {
+        if logged.get(&key).is_some_and(|at| now.duration_since(*at) < REJECTIONS_LOGGED_EVERY) {
             return;
         }
-        if logged.len() >= REFUSALS_REMEMBERED_MAX {
+        if logged.len() >= REJECTIONS_REMEMBERED_MAX {
             logged.clear();
         }
         logged.insert(key, now);

@@ -7,10 +7,10 @@ use std::collections::BTreeMap;
 
 use tokio_util::sync::CancellationToken;
 
-use super::DataMark;
-use super::hello::{Hello, Reason, Refusal};
+use super::RestoreMarker;
+use super::hello::{Hello, Reason, Rejection};
 
-/// Most nodes that are connected at once.
+/// Most nodes that are connected at the same time.
 const NODES_MAX: usize = 256;
 
 pub(crate) struct Roster {
@@ -18,8 +18,8 @@ pub(crate) struct Roster {
     name: String,
     instance: u64,
     cluster: Option<u128>,
-    /// The last mark that each node told the cluster.
-    marks: BTreeMap<u128, DataMark>,
+    /// The last marker that each node told the cluster.
+    markers: BTreeMap<u128, RestoreMarker>,
     nodes: BTreeMap<u128, KnownNode>,
 }
 
@@ -28,7 +28,7 @@ struct KnownNode {
     instance: u64,
     incarnation: u64,
     cluster: Option<u128>,
-    marks: Vec<u64>,
+    markers: Vec<u64>,
     connections: usize,
     /// Ends the connections with this process of the node.
     stop: CancellationToken,
@@ -36,7 +36,7 @@ struct KnownNode {
 
 impl Roster {
     pub(crate) fn new(node_id: u128, name: String, instance: u64, cluster: Option<u128>) -> Roster {
-        Roster { node_id, name, instance, cluster, marks: BTreeMap::new(), nodes: BTreeMap::new() }
+        Roster { node_id, name, instance, cluster, markers: BTreeMap::new(), nodes: BTreeMap::new() }
     }
 
     pub(crate) fn cluster(&self) -> Option<u128> {
@@ -50,11 +50,11 @@ impl Roster {
         others.for_each(|node| node.stop.cancel());
     }
 
-    /// From now on a node that does not know its mark is refused. Connections with such nodes end.
-    pub(crate) fn set_marks(&mut self, marks: BTreeMap<u128, DataMark>) {
-        self.marks = marks;
+    /// From now on a node that does not know its marker is rejected. Connections with such nodes end.
+    pub(crate) fn set_markers(&mut self, markers: BTreeMap<u128, RestoreMarker>) {
+        self.markers = markers;
         let known = |id: &u128, node: &KnownNode| {
-            self.marks.get(id).is_none_or(|mark| mark.is_known_to(node.instance, &node.marks))
+            self.markers.get(id).is_none_or(|marker| marker.is_known_to(node.instance, &node.markers))
         };
         let unknown = self.nodes.iter().filter(|(id, node)| !known(id, node));
         unknown.for_each(|(_, node)| node.stop.cancel());
@@ -62,10 +62,10 @@ impl Roster {
 
     /// Admits one more connection with the node that sent `hello`, and counts it. The token is cancelled when
     /// the connection must end.
-    pub(crate) fn admit(&mut self, hello: &Hello) -> Result<CancellationToken, Refusal> {
+    pub(crate) fn admit(&mut self, hello: &Hello) -> Result<CancellationToken, Rejection> {
         self.check_identity(hello)?;
         self.check_cluster(hello)?;
-        self.check_mark(hello)?;
+        self.check_marker(hello)?;
         self.check_others(hello)?;
         if self.nodes.get(&hello.node_id).is_some_and(|known| known.instance != hello.instance) {
             let replaced = self.nodes.remove(&hello.node_id);
@@ -76,7 +76,7 @@ impl Roster {
             instance: hello.instance,
             incarnation: hello.incarnation,
             cluster: hello.cluster,
-            marks: hello.marks.clone(),
+            markers: hello.markers.clone(),
             connections: 0,
             stop: CancellationToken::new(),
         });
@@ -96,7 +96,7 @@ impl Roster {
         }
     }
 
-    fn check_identity(&self, hello: &Hello) -> Result<(), Refusal> {
+    fn check_identity(&self, hello: &Hello) -> Result<(), Rejection> {
         let same_id = hello.node_id == self.node_id;
         if same_id && hello.instance == self.instance {
             return Err(Reason::Yourself.because("this is the same node"));
@@ -113,7 +113,7 @@ impl Roster {
         Ok(())
     }
 
-    fn check_cluster(&self, hello: &Hello) -> Result<(), Refusal> {
+    fn check_cluster(&self, hello: &Hello) -> Result<(), Rejection> {
         match (self.cluster, hello.cluster) {
             (Some(own), Some(other)) if own != other => Err(Reason::OtherCluster.because(format!(
                 "node {:?} is of cluster {own:032x}, node {:?} of {other:032x}",
@@ -123,9 +123,9 @@ impl Roster {
         }
     }
 
-    fn check_mark(&self, hello: &Hello) -> Result<(), Refusal> {
-        match self.marks.get(&hello.node_id) {
-            Some(mark) if !mark.is_known_to(hello.instance, &hello.marks) => {
+    fn check_marker(&self, hello: &Hello) -> Result<(), Rejection> {
+        match self.markers.get(&hello.node_id) {
+            Some(marker) if !marker.is_known_to(hello.instance, &hello.markers) => {
                 Err(Reason::OutdatedData.because(format!(
                     "node {:?} came back with data of an earlier time, without what it wrote since: empty its data \
                      directory and start it with FASTPACA_REPLACE=true",
@@ -136,7 +136,7 @@ impl Roster {
         }
     }
 
-    fn check_others(&self, hello: &Hello) -> Result<(), Refusal> {
+    fn check_others(&self, hello: &Hello) -> Result<(), Rejection> {
         let same_name = |(id, known): (&u128, &KnownNode)| *id != hello.node_id && known.name == hello.name;
         if self.nodes.iter().any(same_name) {
             let text = format!("another node named {:?} is connected", hello.name);
@@ -175,12 +175,12 @@ mod tests {
             name: name.to_owned(),
             advertised: None,
             keys: Vec::new(),
-            marks: Vec::new(),
+            markers: Vec::new(),
         }
     }
 
     fn reason(roster: &mut Roster, hello: &Hello) -> Option<Reason> {
-        roster.admit(hello).err().map(|refusal| refusal.reason)
+        roster.admit(hello).err().map(|rejection| rejection.reason)
     }
 
     #[test]
@@ -213,29 +213,34 @@ mod tests {
     }
 
     #[test]
-    fn a_node_with_outdated_data_is_refused() {
+    fn a_node_with_outdated_data_is_rejected() {
         let mut roster = Roster::new(1, "a".into(), 10, None);
-        let mark = |number: u64, random: u64| number << DataMark::RANDOM_BITS | random;
-        let with = |instance, marks: &[u64]| Hello { marks: marks.to_vec(), ..hello(2, "b", instance, 5) };
-        let told = |number, instance| BTreeMap::from([(2, DataMark { value: mark(number, 1), instance })]);
-        roster.set_marks(told(7, 20));
-        let other = mark(7, 2);
-        for outdated in [with(21, &[]), with(21, &[mark(6, 1)]), with(21, &[mark(6, 1), other])] {
-            let refused = roster.admit(&outdated).expect_err("7 was told after this was written");
-            assert_eq!(refused.reason, Reason::OutdatedData);
-            assert!(refused.text.contains("\"b\"") && refused.text.contains("FASTPACA_REPLACE"), "{refused}");
+        let marker = |number: u64, random: u64| number << RestoreMarker::RANDOM_BITS | random;
+        let with =
+            |instance, markers: &[u64]| Hello { markers: markers.to_vec(), ..hello(2, "b", instance, 5) };
+        let told =
+            |number, instance| BTreeMap::from([(2, RestoreMarker { value: marker(number, 1), instance })]);
+        roster.set_markers(told(7, 20));
+        let other = marker(7, 2);
+        for outdated in [with(21, &[]), with(21, &[marker(6, 1)]), with(21, &[marker(6, 1), other])] {
+            let rejected = roster.admit(&outdated).expect_err("7 was told after this was written");
+            assert_eq!(rejected.reason, Reason::OutdatedData);
+            assert!(
+                rejected.text.contains("\"b\"") && rejected.text.contains("FASTPACA_REPLACE"),
+                "{rejected}"
+            );
         }
-        let later = with(21, &[mark(9, 1), mark(10, 1)]);
-        let current = [with(21, &[mark(7, 1)]), with(21, &[mark(6, 1), mark(7, 1)]), later];
+        let later = with(21, &[marker(9, 1), marker(10, 1)]);
+        let current = [with(21, &[marker(7, 1)]), with(21, &[marker(6, 1), marker(7, 1)]), later];
         for current in current {
             assert!(roster.admit(&current).is_ok());
             roster.release(2, 21);
         }
-        let told_it = roster.admit(&with(20, &[mark(6, 1)])).expect("the process that told the mark");
+        let told_it = roster.admit(&with(20, &[marker(6, 1)])).expect("the process that reported the marker");
         assert!(roster.admit(&hello(3, "c", 30, 1)).is_ok(), "it has told none yet");
-        roster.set_marks(told(8, 20));
-        assert!(!told_it.is_cancelled(), "it goes on to tell marks");
-        roster.set_marks(told(9, 22));
+        roster.set_markers(told(8, 20));
+        assert!(!told_it.is_cancelled(), "it continues to report markers");
+        roster.set_markers(told(9, 22));
         assert!(told_it.is_cancelled(), "a process that started later told one");
     }
 
@@ -247,9 +252,9 @@ mod tests {
         let none = roster.admit(&hello(3, "c", 30, 1)).expect("wanted");
         roster.set_cluster(7);
         assert!(other.is_cancelled() && !none.is_cancelled());
-        let refused = roster.admit(&of(Some(8), hello(4, "d", 40, 1))).expect_err("of another cluster");
-        assert_eq!(refused.reason, Reason::OtherCluster);
-        assert!(refused.text.contains("\"a\"") && refused.text.contains("\"d\""), "{refused}");
+        let rejected = roster.admit(&of(Some(8), hello(4, "d", 40, 1))).expect_err("of another cluster");
+        assert_eq!(rejected.reason, Reason::OtherCluster);
+        assert!(rejected.text.contains("\"a\"") && rejected.text.contains("\"d\""), "{rejected}");
         assert!(roster.admit(&of(Some(7), hello(5, "e", 50, 1))).is_ok());
     }
 }

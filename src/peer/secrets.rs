@@ -6,7 +6,7 @@ use sha2::Sha256;
 
 use crate::config::{CLUSTER_SECRETS_MAX, Secret};
 
-/// Most keys that a node has at once: as many as there may be secrets. If there are more API keys, only the
+/// Most keys that a node has at a time: as many as there may be secrets. If there are more API keys, only the
 /// first ones are used.
 pub(crate) const KEYS_MAX: usize = CLUSTER_SECRETS_MAX;
 

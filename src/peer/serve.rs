@@ -1,4 +1,4 @@
-//! The serving side of one accepted connection: passes requests to their services and sends the answers.
+//! The serving side of one accepted connection: passes requests to their services and sends the responses.
 
 use std::any::Any;
 use std::future::poll_fn;
@@ -19,9 +19,9 @@ use super::connection::Handler;
 use super::frame::{Frame, Reassembly, TEXT_BYTES_MAX, Violation};
 use super::hello::shortened;
 use super::outbox::{Kind, Outbox};
-use super::{Lane, Refused, Remote, Service};
+use super::{Lane, Rejected, Remote, Service};
 
-/// Bytes of requests of one connection that are served at once. A single larger request is served alone.
+/// Bytes of requests of one connection that are served concurrently. A single larger request is served alone.
 const SERVED_BYTES_MAX: u32 = 64 << 20;
 /// What the caller learns of a panic.
 const PANICKED: &str = "the node failed while it served the call";
@@ -56,8 +56,8 @@ pub(crate) struct Requests {
     bodies: Reassembly<u16>,
     served: Arc<Semaphore>,
     served_bytes: Arc<Semaphore>,
-    /// Largest answer that the other side accepts.
-    answer_bytes_max: usize,
+    /// Largest response that the other side accepts.
+    response_bytes_max: usize,
     runtime: Handle,
 }
 
@@ -67,7 +67,7 @@ impl Requests {
         remote: Remote,
         outbox: Arc<Outbox>,
         lane: Lane,
-        (request_bytes_max, answer_bytes_max): (usize, usize),
+        (request_bytes_max, response_bytes_max): (usize, usize),
         runtime: Handle,
     ) -> Requests {
         Requests {
@@ -78,7 +78,7 @@ impl Requests {
             bodies: Reassembly::new(request_bytes_max, request_bytes_max, 1),
             served: Arc::new(Semaphore::new(lane.served_max())),
             served_bytes: Arc::new(Semaphore::new(SERVED_BYTES_MAX as usize)),
-            answer_bytes_max,
+            response_bytes_max,
             runtime,
         }
     }
@@ -89,14 +89,14 @@ impl Requests {
         let slot = self.served.clone().acquire_owned().await.expect("never closed");
         let room = self.served_bytes.clone().acquire_many_owned(bytes).await.expect("never closed");
         let (remote, outbox) = (self.remote.clone(), self.outbox.clone());
-        let (service, answer_bytes_max) = (self.services.of(method), self.answer_bytes_max);
+        let (service, response_bytes_max) = (self.services.of(method), self.response_bytes_max);
         let mut call = Box::pin(async move {
             let outcome = match service {
                 Some(service) => call_service(&*service, &remote, method, body).await,
-                None => Ok(Err(Refused(format!("method {method} is not served here")))),
+                None => Ok(Err(Rejected(format!("method {method} is not served here")))),
             };
             drop(room);
-            answer(&outbox, id, outcome, answer_bytes_max).await;
+            respond(&outbox, id, outcome, response_bytes_max).await;
             drop(slot);
         });
         // Without tokio's budget, which could end the first poll before the service has queued the call. The
@@ -126,7 +126,7 @@ impl Handler for Requests {
     }
 }
 
-/// The service panicked, so what it did is unknown. A refusal would say that it did nothing.
+/// The service panicked, so what it did is unknown. A rejection would say that it did nothing.
 struct Panicked;
 
 async fn call_service(
@@ -134,7 +134,7 @@ async fn call_service(
     from: &Remote,
     method: u16,
     body: Bytes,
-) -> Result<Result<Bytes, Refused>, Panicked> {
+) -> Result<Result<Bytes, Rejected>, Panicked> {
     let call = AssertUnwindSafe(async { service.call(from, method, body).await });
     call.catch_unwind().await.map_err(|panic| {
         let detail = panic_text(&*panic);
@@ -148,25 +148,25 @@ fn panic_text(panic: &(dyn Any + Send)) -> &str {
     text.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or("of unknown kind")
 }
 
-async fn answer(
+async fn respond(
     outbox: &Outbox,
     id: u64,
-    outcome: Result<Result<Bytes, Refused>, Panicked>,
+    outcome: Result<Result<Bytes, Rejected>, Panicked>,
     bytes_max: usize,
 ) {
     let (kind, body) = match outcome {
         Ok(Ok(body)) if body.len() > bytes_max => {
-            let text = format!("an answer of {} bytes; the caller takes {bytes_max}", body.len());
+            let text = format!("a response of {} bytes; the caller takes {bytes_max}", body.len());
             (Kind::Failure { text }, Bytes::new())
         }
-        Ok(Ok(body)) => (Kind::Answer, body),
-        Ok(Err(Refused(text))) => {
-            (Kind::Refusal { text: shortened(&text, TEXT_BYTES_MAX).to_owned() }, Bytes::new())
+        Ok(Ok(body)) => (Kind::Response, body),
+        Ok(Err(Rejected(text))) => {
+            (Kind::Rejection { text: shortened(&text, TEXT_BYTES_MAX).to_owned() }, Bytes::new())
         }
         // The text of the panic is only in the log of this node.
         Err(Panicked) => (Kind::Failure { text: PANICKED.to_owned() }, Bytes::new()),
     };
-    // If the connection is gone, the caller knows that the answer is lost.
+    // If the connection is gone, the caller knows that the response is lost.
     if let Ok(room) = outbox.room(body.len()).await {
         let _ = outbox.push(id, kind, &[body], room);
     }

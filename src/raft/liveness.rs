@@ -1,4 +1,4 @@
-//! What this node knows about the other nodes: which are linked, which answer, which groups they claim to
+//! What this node knows about the other nodes: which are linked, which respond, which groups they claim to
 //! lead, and which of their replicas are halted.
 
 use std::collections::BTreeMap;
@@ -10,9 +10,9 @@ use tokio::sync::Notify;
 /// Time between two heartbeats to a node.
 pub(crate) const HEARTBEAT: Duration = Duration::from_millis(250);
 /// After this long without a heartbeat from the leader, a replica suspects that it is gone. A node that has
-/// not answered for this long counts as out of reach.
+/// not responded for this long counts as out of reach.
 pub(crate) const ELECTION_TIMEOUT: Duration = Duration::from_millis(1_200);
-/// A leader keeps claiming the lead until voters that it needs have been silent for this long. Answers come
+/// A leader keeps claiming the lead until voters that it needs have been silent for this long. Responses come
 /// late on an overloaded machine, and elections would add to the load.
 const LOST_AFTER: Duration = Duration::from_secs(5);
 
@@ -42,8 +42,8 @@ pub(crate) struct Condition {
 #[derive(Default)]
 struct Peer {
     linked: bool,
-    /// When the latest heartbeat was sent that the node has answered.
-    answered: Option<Instant>,
+    /// When the latest heartbeat was sent that the node has responded to.
+    responded: Option<Instant>,
     /// When the latest heartbeat from the node arrived.
     heard: Option<Instant>,
     incarnation: u64,
@@ -52,13 +52,13 @@ struct Peer {
 }
 
 impl Peer {
-    fn answers(&self) -> bool {
-        self.linked && self.answered.is_some_and(|sent| sent.elapsed() < ELECTION_TIMEOUT)
+    fn is_responsive(&self) -> bool {
+        self.linked && self.responded.is_some_and(|sent| sent.elapsed() < ELECTION_TIMEOUT)
     }
 
     fn may_lead(&self) -> bool {
         let is_heard = self.heard.is_some_and(|heard| heard.elapsed() < ELECTION_TIMEOUT);
-        self.answers() && is_heard && !self.condition.leaving
+        self.is_responsive() && is_heard && !self.condition.leaving
     }
 
     fn is_halted(&self, group: u16) -> bool {
@@ -75,8 +75,8 @@ impl Liveness {
     pub(crate) fn set_linked(&self, node: u128, linked: bool) {
         let mut peers = self.peers.lock();
         let peer = peers.entry(node).or_default();
-        // An answer over the old link may be noted after that link broke. It says nothing of a new one.
-        peer.answered = None;
+        // A response over the old link may be noted after that link broke. It says nothing of a new one.
+        peer.responded = None;
         if peer.linked && !linked {
             peer.claims.clear();
             self.news.notify_one();
@@ -84,13 +84,13 @@ impl Liveness {
         peer.linked = linked;
     }
 
-    /// A node answered the heartbeat that was sent at `sent`. Returns whether it is the first answer since
-    /// the link was established.
-    pub(crate) fn answered(&self, node: u128, sent: Instant) -> bool {
+    /// A node responded to the heartbeat that was sent at `sent`. Returns whether it is the first response
+    /// since the link was established.
+    pub(crate) fn responded(&self, node: u128, sent: Instant) -> bool {
         let mut peers = self.peers.lock();
         let peer = peers.entry(node).or_default();
-        let is_first = peer.answered.is_none();
-        peer.answered = peer.answered.max(Some(sent));
+        let is_first = peer.responded.is_none();
+        peer.responded = peer.responded.max(Some(sent));
         is_first
     }
 
@@ -123,14 +123,14 @@ impl Liveness {
         self.peers.lock().get(&node).is_some_and(|peer| peer.linked)
     }
 
-    /// Whether a node has answered recently enough to count on it.
-    pub(crate) fn answers(&self, node: u128) -> bool {
-        self.peers.lock().get(&node).is_some_and(Peer::answers)
+    /// Whether a node has responded recently enough to count on it.
+    pub(crate) fn is_responsive(&self, node: u128) -> bool {
+        self.peers.lock().get(&node).is_some_and(Peer::is_responsive)
     }
 
-    /// Whether a node answers, and its replica of the group is not halted.
+    /// Whether a node responds, and its replica of the group is not halted.
     pub(crate) fn serves(&self, node: u128, group: u16) -> bool {
-        self.peers.lock().get(&node).is_some_and(|peer| peer.answers() && !peer.is_halted(group))
+        self.peers.lock().get(&node).is_some_and(|peer| peer.is_responsive() && !peer.is_halted(group))
     }
 
     /// Whether a linked node has reported that its replica of the group is halted.
@@ -144,10 +144,10 @@ impl Liveness {
         let peers = self.peers.lock();
         !peers
             .get(&node)
-            .is_some_and(|peer| peer.linked && peer.answered.is_none_or(|sent| sent.elapsed() < LOST_AFTER))
+            .is_some_and(|peer| peer.linked && peer.responded.is_none_or(|sent| sent.elapsed() < LOST_AFTER))
     }
 
-    /// Whether a node may be asked to lead: it answers, its heartbeats arrive, and it does not refuse.
+    /// Whether a node may be asked to lead: it responds, its heartbeats arrive, and it does not reject.
     pub(crate) fn may_lead(&self, node: u128) -> bool {
         self.peers.lock().get(&node).is_some_and(Peer::may_lead)
     }
@@ -180,10 +180,10 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_answers_but_is_not_heard_cannot_lead() {
+    fn a_node_that_responds_but_is_not_heard_cannot_lead() {
         let (liveness, start) = (linked(), Instant::now());
-        liveness.answered(NODE, start);
-        assert!(liveness.answers(NODE) && !liveness.may_lead(NODE) && !liveness.others_take_appends());
+        liveness.responded(NODE, start);
+        assert!(liveness.is_responsive(NODE) && !liveness.may_lead(NODE) && !liveness.others_take_appends());
         let well = Condition::default();
         liveness.heard(NODE, 1, well, Claims::new(), start);
         assert!(liveness.may_lead(NODE) && liveness.others_take_appends());
@@ -215,25 +215,25 @@ mod tests {
     }
 
     #[test]
-    fn the_first_answer_over_each_link_is_told_apart() {
+    fn the_first_response_over_each_link_is_told_apart() {
         let (liveness, start) = (linked(), Instant::now());
         for _ in 0..2 {
             liveness.set_linked(NODE, true);
-            let answers = [(); 3].map(|()| liveness.answered(NODE, start));
-            assert_eq!(answers, [true, false, false]);
+            let are_first = [(); 3].map(|()| liveness.responded(NODE, start));
+            assert_eq!(are_first, [true, false, false]);
             liveness.set_linked(NODE, false);
         }
     }
 
     /// Otherwise no leader here would contact the node when it is back, and tell it what it missed.
     #[test]
-    fn the_last_answer_of_a_node_that_stops_is_not_the_first_after_its_restart() {
+    fn the_last_response_of_a_node_that_stops_is_not_the_first_after_its_restart() {
         let (liveness, start) = (linked(), Instant::now());
-        liveness.answered(NODE, start);
+        liveness.responded(NODE, start);
         liveness.set_linked(NODE, false);
-        liveness.answered(NODE, start);
+        liveness.responded(NODE, start);
         liveness.set_linked(NODE, true);
-        assert!(!liveness.answers(NODE));
-        assert!(liveness.answered(NODE, start));
+        assert!(!liveness.is_responsive(NODE));
+        assert!(liveness.responded(NODE, start));
     }
 }

@@ -5,7 +5,7 @@
 //!
 //! The modules from top to bottom. Each may use only those below it:
 //!
-//! - `node` starts and stops the groups of this node. `service` answers other nodes. `reclaim` frees disk
+//! - `node` starts and stops the groups of this node. `service` serves other nodes. `reclaim` frees disk
 //!   space.
 //! - `leaders` decides when to elect. `recovery` restores the groups from the journal and writes checkpoints.
 //! - `group` is one running replica, in one of the node's `slots`. `liveness` knows which other nodes are

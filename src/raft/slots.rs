@@ -16,7 +16,7 @@ pub(crate) struct Slot {
     pub(crate) store: Arc<GroupStore>,
     pub(crate) log: LogStore,
     running: RwLock<Option<Arc<Group>>>,
-    /// Held while a replica is started or removed, or while an image of the group is written.
+    /// Held while a replica is started or removed, or while a local snapshot of the group is written.
     pub(super) turn: tokio::sync::Mutex<()>,
 }
 

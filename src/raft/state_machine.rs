@@ -12,7 +12,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use super::log::codec;
 use super::log::log_store::LogStore;
 use super::snapshots::snapshot::{self, GroupSnapshot, Snapshot, SnapshotMeta};
-use super::types::{self, Answered, Entry, LogId, StoredMembership, TypeConfig};
+use super::types::{self, AppliedProposal, Entry, LogId, StoredMembership, TypeConfig};
 use crate::conversation::Outcome;
 use crate::store::{Failure, GroupStore, StoreError};
 use crate::trace;
@@ -47,7 +47,7 @@ impl StateMachine {
     }
 }
 
-/// Applies one entry to the store. The reply is `None` for Raft's own entries.
+/// Applies one entry to the store. The outcome is `None` for Raft's own entries.
 pub(crate) fn apply_entry(store: &GroupStore, entry: Entry) -> Result<Option<Outcome>, StoreError> {
     let at = types::applied(&entry.log_id);
     match entry.payload {
@@ -82,11 +82,11 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             let index = entry.log_id.index;
             self.store.set_proposed_here(responder.is_some());
             let begun = trace::is_on().then(SystemTime::now);
-            let reply = apply_entry(&self.store, entry).map_err(|e| self.fatal(e))?;
+            let outcome = apply_entry(&self.store, entry).map_err(|e| self.fatal(e))?;
             applied = Some((applied.map_or(index, |range| range.0), index));
             if let Some(responder) = responder {
                 let times = begun.map(|begun| (begun, SystemTime::now()));
-                responder.send(Answered { reply, times });
+                responder.send(AppliedProposal { outcome, times });
             }
         }
         if let Some((from, upto)) = applied {

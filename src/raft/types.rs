@@ -15,7 +15,7 @@ openraft::declare_raft_types!(
     /// Raft over encoded conversation commands.
     pub(crate) TypeConfig:
         D = Proposal,
-        R = Answered,
+        R = AppliedProposal,
         NodeId = u64,
         Node = Host,
         AsyncRuntime = Runtime,
@@ -23,9 +23,9 @@ openraft::declare_raft_types!(
 
 /// What the proposer of an entry gets once the entry is applied.
 #[derive(Debug)]
-pub(crate) struct Answered {
+pub(crate) struct AppliedProposal {
     /// `None` for Raft's own entries.
-    pub reply: Option<Outcome>,
+    pub outcome: Option<Outcome>,
     /// When applying the entry began and ended. Only measured while tracing is on.
     pub times: Option<(SystemTime, SystemTime)>,
 }
@@ -50,7 +50,7 @@ pub(crate) fn log_id(at: Applied) -> LogId {
     LogId { leader_id: LeaderId { term: at.term, node_id: at.leader }, index: at.index }
 }
 
-/// The conversation core does not know the journal and has its own type for places in it.
+/// The conversation core does not know the journal and has its own type for locations in it.
 impl From<Position> for FrameLocation {
     fn from(at: Position) -> Self {
         Self { segment: at.segment, offset: at.offset }

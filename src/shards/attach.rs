@@ -33,11 +33,11 @@ impl Shards {
         placement: watch::Receiver<Arc<Placement>>,
     ) {
         let links = Arc::new(Client(transport));
-        let (beats, new_loans, earlier_ends) = (local.beats(), local.new_loans(), local.earlier_ends());
+        let (beats, new_pins, earlier_ends) = (local.beats(), local.new_pins(), local.earlier_ends());
         if self.0.attached.set(Attached::new(local, links, placement)).is_ok() {
             let shards = || Arc::downgrade(&self.0);
             tokio::spawn(readiness::prove_replicas(shards(), beats));
-            tokio::spawn(upkeep::copies::copy_forks(shards(), new_loans));
+            tokio::spawn(upkeep::copies::copy_forks(shards(), new_pins));
             tokio::spawn(upkeep::erasures::finish_erasures(shards()));
             tokio::spawn(upkeep::expiry::end_conversations(shards(), earlier_ends, beats));
             tokio::spawn(upkeep::replies::tend_replies(shards(), beats));

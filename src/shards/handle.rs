@@ -1,4 +1,4 @@
-//! The handle by which the rest of the node uses its shards, and the state behind it.
+//! The handle by which the rest of the node uses its shards, and the state that it shares.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -10,7 +10,7 @@ use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
 use super::bodies::archive::{Archive, ColdStore};
-use super::bodies::memory::AnswerMemory;
+use super::bodies::memory::ResponseMemory;
 use super::protocol::RequiredProtocol;
 use super::reads::reduced::PlaceholderCache;
 use super::replies::Assembly;
@@ -20,7 +20,7 @@ use super::types::errors::Unavailable;
 use super::upkeep::erasures::ErasureUpkeep;
 use crate::store::Failure;
 
-/// Most bytes of commands that are proposed here and not answered yet. More proposals wait.
+/// Most bytes of commands that are proposed here and have no outcome yet. More proposals wait.
 pub(super) const PROPOSED_BYTES_MAX: usize = 64 << 20;
 /// Upper bound of what the headers of a segment, a batch, a frame and an entry add to a command.
 const SEGMENT_OVERHEAD_BYTES: usize = 8 << 10;
@@ -35,8 +35,8 @@ pub(super) struct ShardsState {
     pub proposed_bytes: Semaphore,
     /// Has the bodies of trimmed messages.
     pub archive: Archive,
-    /// For bodies that are read from the disk for answers in progress.
-    pub answer_memory: AnswerMemory,
+    /// For bodies that are read from the disk for responses in progress.
+    pub response_memory: ResponseMemory,
     pub placeholders: PlaceholderCache,
     window_bytes_max: OnceLock<u64>,
     fork_bytes_max: OnceLock<u64>,
@@ -50,7 +50,7 @@ pub(super) struct ShardsState {
     pub assembly: Assembly,
     pub request_timeout: Duration,
     /// An operator has told this node, the only one of its cluster, to take no more writes.
-    pub refuses_writes: AtomicBool,
+    pub rejects_writes: AtomicBool,
     /// This node's replicas are moving to other nodes. It goes on serving.
     pub moving_out: AtomicBool,
     /// Held while digests are computed, since that reads the whole state.
@@ -67,13 +67,13 @@ pub(super) struct ShardsState {
 
 impl Shards {
     /// Creates shards that are starting until [`Shards::attach`]. `request_timeout` limits how long a read
-    /// waits for a quorum, and how long a proposal may go unanswered before its outcome counts as unknown.
+    /// waits for a quorum, and how long a proposal may stay pending before its outcome counts as unknown.
     pub fn new(failure: Failure, request_timeout: Duration) -> Self {
         Self(Arc::new(ShardsState {
             attached: OnceLock::new(),
             proposed_bytes: Semaphore::new(PROPOSED_BYTES_MAX),
             archive: Archive::new(),
-            answer_memory: AnswerMemory::new(request_timeout),
+            response_memory: ResponseMemory::new(request_timeout),
             placeholders: PlaceholderCache::new(),
             window_bytes_max: OnceLock::new(),
             fork_bytes_max: OnceLock::new(),
@@ -84,7 +84,7 @@ impl Shards {
             forking: Mutex::default(),
             assembly: Assembly::default(),
             request_timeout,
-            refuses_writes: AtomicBool::new(false),
+            rejects_writes: AtomicBool::new(false),
             moving_out: AtomicBool::new(false),
             digesting: Arc::default(),
             leaving: AtomicBool::new(false),
@@ -100,7 +100,7 @@ impl Shards {
         self.0.archive.set(store);
     }
 
-    /// Refuses windows that take more than `bytes_max` in an answer between nodes. Only the first call
+    /// Rejects windows that take more than `bytes_max` in a response between nodes. Only the first call
     /// counts.
     pub fn bound_windows(&self, bytes_max: u64) {
         let _ = self.0.window_bytes_max.set(bytes_max);
@@ -111,7 +111,7 @@ impl Shards {
         self.0.placeholders.clear();
     }
 
-    /// Refuses forks that begin with more than `bytes_max`, which is one entry of the log. Only the first
+    /// Rejects forks that begin with more than `bytes_max`, which is one entry of the log. Only the first
     /// call counts.
     pub fn bound_forks(&self, bytes_max: u64) {
         let _ = self.0.fork_bytes_max.set(bytes_max);
@@ -135,12 +135,12 @@ impl Shards {
     }
 
     /// Stops or resumes accepting writes; reads go on. For the only node of a cluster.
-    pub fn refuse_writes(&self, refuse: bool) {
-        self.0.refuses_writes.store(refuse, Ordering::Relaxed);
+    pub fn reject_writes(&self, reject: bool) {
+        self.0.rejects_writes.store(reject, Ordering::Relaxed);
     }
 
-    pub fn refuses_writes(&self) -> bool {
-        self.0.refuses_writes.load(Ordering::Relaxed)
+    pub fn rejects_writes(&self) -> bool {
+        self.0.rejects_writes.load(Ordering::Relaxed)
     }
 
     /// Makes the node unready while its replicas move to other nodes. It goes on serving by forwarding

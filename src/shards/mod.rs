@@ -1,8 +1,8 @@
-//! Routing, which the API calls: takes a request to the group of its conversation, wherever that is led or
-//! hosted.
+//! Routing, which the API calls: takes a request to its conversation's group, on whichever node leads or
+//! hosts that group.
 //!
 //! What is guaranteed:
-//! - A write that returns a reply was committed and applied.
+//! - A write that returns an outcome was committed and applied.
 //! - [`WriteError`] tells "not applied" from "unknown", even if other nodes forwarded the write.
 //! - A forwarded write is never forwarded again. It is retried only if it certainly had no effect.
 //!
@@ -17,7 +17,7 @@
 //! - `bodies`: message bodies, from the journal, the archive or the source of a fork.
 //! - `routing`: which group and which node. `route` decides where a request goes (pure), `search` repeats
 //!   that within a deadline, and `attached` is what all of them work with.
-//! - `types`: requests, answers and errors.
+//! - `types`: requests, responses and errors.
 
 mod attach;
 mod blocking;
@@ -60,11 +60,10 @@ pub use self::types::erasures::{
     AskArchive, AskMembers, Erased, ErasurePage, ErasureStatus, ErasuresQuery, MemberReports, Obstacle,
     erasure_number, rounded,
 };
-pub use self::types::errors::{ReadError, Unanswered, Unavailable, WriteError};
+pub use self::types::errors::{ReadError, Unavailable, UnknownOutcome, WriteError};
 pub use self::types::lists::{ListOrder, ListPage, ListQuery};
 pub use self::types::reads::{
-    ChangePage, CompactionAsked, CompactionStep, Consistency, EventPage, EventsQuery, FoundEvent,
-    ReadOptions, Skipped, StoredEvent, StreamedVersion, Stretch, Usage, Window, WindowMessage, WindowNote,
-    WindowRead,
+    ChangePage, CompactionRead, CompactionStep, Consistency, EventPage, EventsQuery, FoundEvent, ReadOptions,
+    StoredEvent, StreamedVersion, Usage, Window, WindowMessage, WindowNote, WindowRead,
 };
-pub use crate::store::{Place, Trimmable};
+pub use crate::store::{ListPosition, Trimmable};

@@ -15,7 +15,7 @@ use tokio::time::timeout;
 use super::handle::Shards;
 use super::types::errors::{Unavailable, WriteError};
 use crate::conversation::Rules;
-use crate::peer::{KNOWS_CHAT, KNOWS_LIVES, KNOWS_REPORTS};
+use crate::peer::{KNOWS_CHAT, KNOWS_GENERATIONS, KNOWS_REPORTS};
 
 /// Longest wait until the cluster requires a version.
 const ASK_MAX: Duration = Duration::from_secs(5);
@@ -53,7 +53,7 @@ impl Shards {
     /// Whether the cluster has a node that cannot judge a [`Guard`](crate::conversation::Guard). If not,
     /// it never will. Fails if that is unknown, so that no client's condition is dropped on a guess.
     pub async fn has_older_nodes(&self) -> Result<bool, WriteError> {
-        Ok(is_older(self.require_protocol(KNOWS_LIVES).await)?)
+        Ok(is_older(self.require_protocol(KNOWS_GENERATIONS).await)?)
     }
 
     /// Whether every node can read the commands of chats, so that using them no longer prevents a rollback.

@@ -19,7 +19,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// How long a round may take. Replicas that are far behind are tried again in the next one.
 const ROUND_MAX: Duration = Duration::from_secs(2);
 /// How long a group may be without a leader before a ready node becomes unready. All nodes of a group see its
-/// election at once, so a load balancer would drop them together. Requests wait for the new leader meanwhile.
+/// election at the same time, so a load balancer would drop them together. Requests wait for the new leader
+/// meanwhile.
 const ELECTION_MAX: Duration = Duration::from_secs(5);
 
 /// Whether this node should get traffic.
@@ -68,7 +69,7 @@ impl Shards {
         if self.0.failure.is_raised() {
             return Readiness::Degraded(Unavailable::Failed.to_string());
         }
-        let flags = [&self.0.refuses_writes, &self.0.moving_out, &self.0.leaving];
+        let flags = [&self.0.rejects_writes, &self.0.moving_out, &self.0.leaving];
         if flags.iter().any(|flag| flag.load(Ordering::Relaxed)) {
             return Readiness::Draining;
         }

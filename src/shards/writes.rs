@@ -11,8 +11,8 @@ use super::routing::placement::group_of;
 use super::types::errors::{Unavailable, WriteError};
 use crate::clock::now_ms;
 use crate::conversation::{
-    Action, ArchiveMarks, Command, ConversationId, ErasuresDone, FrameLocation, GroupCommand, Guard,
-    IfReplying, Outcome, OverdueConversations, Refusal, Trims,
+    Action, Command, ConversationId, ErasuresDone, FrameLocation, GroupCommand, Guard, IfReplying, Outcome,
+    OverdueConversations, Rejection, Trims, Watermarks,
 };
 use crate::metrics::Metrics;
 use crate::peer::PROTOCOLS;
@@ -35,7 +35,7 @@ impl Shards {
         mut guard: Guard,
         action: Action,
     ) -> Result<Outcome, WriteError> {
-        if self.refuses_writes() {
+        if self.rejects_writes() {
             return Err(WriteError::Draining);
         }
         // Boxed, like all that most writes do without, so that they take no memory for it.
@@ -50,8 +50,8 @@ impl Shards {
             command.encode()
         };
         match self.replicate(group_of(id), command.clone()).await? {
-            refused @ Outcome::Refused(Refusal::Replying { .. } | Refusal::StopFirst { .. }) => {
-                Box::pin(self.take_turn(command, refused)).await
+            rejected @ Outcome::Rejected(Rejection::Replying { .. } | Rejection::StopFirst { .. }) => {
+                Box::pin(self.take_turn(command, rejected)).await
             }
             outcome => Ok(outcome),
         }
@@ -69,10 +69,10 @@ impl Shards {
         self.replicate(group, command).await
     }
 
-    /// Replicates archive marks for conversations of `group`, also while draining. Safe to repeat after any
-    /// error.
-    pub async fn mark(&self, group: u16, marks: ArchiveMarks) -> Result<(), WriteError> {
-        self.replicate(group, marks.encode()).await.map(|_| ())
+    /// Replicates archive watermarks for conversations of `group`, also while draining. Safe to repeat after
+    /// any error.
+    pub async fn watermark(&self, group: u16, watermarks: Watermarks) -> Result<(), WriteError> {
+        self.replicate(group, watermarks.encode()).await.map(|_| ())
     }
 
     /// Replicates trims for conversations of `group`, also while draining. Returns how many events they
@@ -100,7 +100,7 @@ impl Shards {
 
     /// Replicates a command that restores some versions of a conversation, with the time in the command.
     pub async fn restore(&self, command: Command) -> Result<Outcome, WriteError> {
-        if self.refuses_writes() {
+        if self.rejects_writes() {
             return Err(WriteError::Draining);
         }
         self.replicate(group_of(&command.id), command.encode()).await
@@ -129,13 +129,13 @@ impl Shards {
         }
         let deadline = Deadline::after(self.0.request_timeout);
         let weight = command.len().min(PROPOSED_BYTES_MAX) as u32;
-        let permit = timeout_at(deadline.answer_by, self.0.proposed_bytes.acquire_many(weight)).await;
+        let permit = timeout_at(deadline.respond_by, self.0.proposed_bytes.acquire_many(weight)).await;
         let Ok(Ok(_permit)) = permit else {
             return Err(Unavailable::TooManyProposals.into());
         };
         let _inflight = InFlight::new(attached.metrics(), command.len());
         let mut result = attached.write(group, command.clone(), &deadline).await;
-        if let Ok(Outcome::Refused(Refusal::BeingCopied)) = &result {
+        if let Ok(Outcome::Rejected(Rejection::BeingCopied)) = &result {
             result = Box::pin(write_again(attached, group, command, &deadline)).await;
         }
         if let Err(WriteError::UnknownOutcome(_)) = &result {
@@ -145,7 +145,7 @@ impl Shards {
     }
 }
 
-/// Repeats a write that was refused because a fork lacks something.
+/// Repeats a write that was rejected because a fork lacks something.
 async fn write_again(
     attached: &Attached,
     group: u16,
@@ -156,13 +156,14 @@ async fn write_again(
     loop {
         wait.pause().await;
         match attached.write(group, command.clone(), deadline).await {
-            Ok(Outcome::Refused(Refusal::BeingCopied)) if wait.goes_on() => {}
+            Ok(Outcome::Rejected(Rejection::BeingCopied)) if wait.goes_on() => {}
             result => return result,
         }
     }
 }
 
-/// Counts a proposal in the gauges while it is unanswered. Borrows them, since every append is counted.
+/// Counts a proposal in the gauges while it is pending. Holds a reference rather than a clone, since every
+/// append is counted.
 pub(super) struct InFlight<'a> {
     metrics: &'a Metrics,
     bytes: i64,

@@ -51,12 +51,12 @@ impl Bodies {
     }
 
     /// Returns the bodies of messages in the given order, each verified. Does not use the cache. Bodies that
-    /// lie close together in the journal are read at once.
-    pub(super) fn read_uncached(&self, places: &[Location]) -> Result<Vec<Bytes>, StoreError> {
+    /// lie close together in the journal are read in one call.
+    pub(super) fn read_uncached(&self, locations: &[Location]) -> Result<Vec<Bytes>, StoreError> {
         let journal = self.open_journal()?;
         let synced = journal.synced();
-        let mut bodies = Vec::with_capacity(places.len());
-        let mut rest = places;
+        let mut bodies = Vec::with_capacity(locations.len());
+        let mut rest = locations;
         while let Some(Location { segment, offset, .. }) = rest.first().copied() {
             let (near, len) = neighbours(rest, synced);
             let bytes = journal.read(segment, offset, len)?;
@@ -109,12 +109,12 @@ fn verified(body: Bytes, at: Location) -> Result<Bytes, StoreError> {
     Ok(body)
 }
 
-/// Returns how many of the first messages to read at once, and how many bytes that takes. A message that is
-/// not on disk yet is read alone, since the journal's queue can only be read within one frame.
-fn neighbours(places: &[Location], synced: Position) -> (usize, u32) {
-    let first = places[0];
+/// Returns how many of the first messages to read in one call, and how many bytes that takes. A message that
+/// is not on disk yet is read alone, since the journal's queue can only be read within one frame.
+fn neighbours(locations: &[Location], synced: Position) -> (usize, u32) {
+    let first = locations[0];
     let (mut near, mut end) = (1, first.offset.saturating_add(first.len));
-    for at in &places[1..] {
+    for at in &locations[1..] {
         let at_end = at.offset.saturating_add(at.len);
         let follows =
             at.segment == first.segment && (end..=end.saturating_add(GAP_BYTES_MAX)).contains(&at.offset);
@@ -127,12 +127,13 @@ fn neighbours(places: &[Location], synced: Position) -> (usize, u32) {
     (near, end - first.offset)
 }
 
-/// Largest gap between two messages that are read at once. Reading the gap costs less than another call.
+/// Largest gap between two messages that are read in one call. Reading the gap costs less than another call.
 const GAP_BYTES_MAX: u32 = 1 << 10;
-/// Most bytes to read at once, unless a single message has more.
+/// Most bytes to read in one call, unless a single message has more.
 const READ_BYTES_MAX: u32 = 256 << 10;
 
-/// What the cache needs for each body besides its bytes: key, handle, bookkeeping and allocator overhead.
+/// What the cache needs for each body in addition to its bytes: key, handle, bookkeeping and allocator
+/// overhead.
 const BODY_OVERHEAD_BYTES: u64 = 160;
 
 #[derive(Clone)]

@@ -35,7 +35,7 @@ pub use self::group::{GroupStore, Trimmable};
 pub(crate) use self::group::{KnownErasure, OpenErasures, UnlockedRead};
 pub use self::index::{Applied, Batch, Copied, Index, IndexError, Records, SledIndex};
 pub(crate) use self::lists::{Label, Lists};
-pub use self::lists::{ListSettings, Place};
+pub use self::lists::{ListPosition, ListSettings};
 pub(crate) use self::readers::Reading;
 pub use self::shared::CacheSizes;
 pub(crate) use self::shared::SharedStore;

@@ -33,9 +33,9 @@ pub(crate) struct SharedStore {
     pub(crate) readers: Readers,
     pub(crate) lists: Lists,
     pub(crate) wipes: Wipes,
-    /// Told when a conversation may have been lent to a fork, or hidden. See
-    /// [`GroupStore::may_lend`](super::GroupStore::may_lend).
-    pub(crate) new_loans: watch::Sender<()>,
+    /// Told when a conversation may have been pinned by a fork, or hidden. See
+    /// [`GroupStore::may_be_pinned`](super::GroupStore::may_be_pinned).
+    pub(crate) new_pins: watch::Sender<()>,
     /// Told when a conversation may end before all others of its group. See
     /// [`GroupStore::next_end_ms`](super::GroupStore::next_end_ms).
     pub(crate) earlier_ends: watch::Sender<()>,
@@ -51,7 +51,7 @@ impl SharedStore {
             index,
             readers: Readers::default(),
             wipes: Wipes::default(),
-            new_loans: watch::Sender::new(()),
+            new_pins: watch::Sender::new(()),
             earlier_ends: watch::Sender::new(()),
             bodies: Bodies::new(sizes.messages / 4 * 3, metrics.clone()),
             record_memory: RecordMemory::new(sizes.records, metrics.clone()),

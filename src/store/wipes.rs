@@ -1,10 +1,11 @@
 //! What this node has to wipe, and what it has wiped: data that may still be in files below the data
 //! directory although it was erased, or its replica was removed.
 //!
-//! [`Wipes::owe`] is called for each erasure: when its entry is applied, when a snapshot brings it, and when
-//! a group is opened that knows it from before. What was wiped already is not owed again. So these debts are
-//! not saved. `wiped.json` has the rest: how far each group is wiped, and which replicas were removed since
-//! the last wipe. No later erasure reaches what they left, so the next wipe removes all of it.
+//! [`Wipes::schedule`] is called for each erasure: when its entry is applied, when a snapshot brings it, and
+//! when a group is opened that knows it from before. What was wiped already is not scheduled again. So
+//! pending wipes need not be saved. `wiped.json` has the rest: how far each group is wiped, and which
+//! replicas were removed since the last wipe. No later erasure reaches what they left, so the next wipe
+//! removes all of it.
 //!
 //! There is no erasing here, and no wiping: the Raft layer does that, see [`crate::raft`].
 
@@ -28,7 +29,7 @@ pub struct Wipes {
     /// Unset in tests that save nothing.
     file: OnceLock<PathBuf>,
     state: Mutex<State>,
-    /// Held while the file is replaced, so that [`Wipes::owe`] never waits for the disk.
+    /// Held while the file is replaced, so that [`Wipes::schedule`] never waits for the disk.
     saving: Mutex<()>,
     finished: watch::Sender<u64>,
 }
@@ -37,13 +38,13 @@ pub struct Wipes {
 struct State {
     saved: Saved,
     /// Erasures that the next wipe covers, by group.
-    owed: BTreeMap<u16, Debt>,
+    pending: BTreeMap<u16, PendingWipe>,
     /// Erasures that the wipe under way covers.
-    covered: BTreeMap<u16, Debt>,
+    covered: BTreeMap<u16, PendingWipe>,
     waits_for: Option<String>,
 }
 
-/// The content of `wiped.json`. Older and newer versions ignore members that they do not know.
+/// The content of `wiped.json`. Older and newer versions ignore fields that they do not know.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 struct Saved {
@@ -55,14 +56,14 @@ struct Saved {
 
 /// Erasures of one group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Debt {
+struct PendingWipe {
     /// The time of the oldest.
     since_ms: u64,
     /// The log index of the newest.
     upto: u64,
 }
 
-impl Debt {
+impl PendingWipe {
     fn and(self, other: Self) -> Self {
         Self { since_ms: self.since_ms.min(other.since_ms), upto: self.upto.max(other.upto) }
     }
@@ -81,7 +82,7 @@ pub struct WipeReport {
     pub wiped: BTreeMap<u16, u64>,
     /// The groups of removed replicas whose data may still be there.
     pub removed: BTreeSet<u16>,
-    /// When the next wipe begins. `None` if nothing is owed.
+    /// When the next wipe begins. `None` if no wipe is pending.
     pub due_at: Option<u64>,
     /// What the wipe under way waits for.
     pub waits_for: Option<String>,
@@ -126,22 +127,22 @@ impl Wipes {
 
     /// Something was erased at `at_ms` by the entry at this index of a group's log. Call this before the
     /// group counts as having applied the entry. Does no IO.
-    pub fn owe(&self, at_ms: u64, group: u16, index: u64) {
+    pub fn schedule(&self, at_ms: u64, group: u16, index: u64) {
         let mut state = self.state.lock();
         if state.saved.wiped.get(&group).is_none_or(|upto| index > *upto) {
-            let debt = Debt { since_ms: at_ms, upto: index };
-            add(&mut state.owed, group, debt);
+            let wipe = PendingWipe { since_ms: at_ms, upto: index };
+            add(&mut state.pending, group, wipe);
         }
     }
 
     /// The replicas of these groups are being removed, or may have been before `wiped.json` existed.
     /// Durable on return.
-    pub(crate) fn owe_removed(&self, groups: impl IntoIterator<Item = u16>) -> io::Result<()> {
+    pub(crate) fn schedule_removed(&self, groups: impl IntoIterator<Item = u16>) -> io::Result<()> {
         let now = now_ms();
         let groups: Vec<(u16, u64)> = {
             let state = self.state.lock();
             // What a replica had to wipe stays due when it was.
-            let since = |group: u16| state.owed.get(&group).map_or(now, |debt| debt.since_ms.min(now));
+            let since = |group: u16| state.pending.get(&group).map_or(now, |wipe| wipe.since_ms.min(now));
             groups.into_iter().map(|group| (group, since(group))).collect()
         };
         self.save(|saved| {
@@ -155,15 +156,15 @@ impl Wipes {
     }
 
     /// The state of a removed replica was deleted, and with it what the group knew of erasures. What the
-    /// replica has left in the files is owed by [`Wipes::owe_removed`].
+    /// replica has left in the files is covered by [`Wipes::schedule_removed`].
     pub(super) fn forget(&self, group: u16) {
         let mut state = self.state.lock();
-        state.owed.remove(&group);
+        state.pending.remove(&group);
         state.covered.remove(&group);
     }
 
     /// When the next wipe should begin, if what is erased must be gone `within` this time. A wipe has the
-    /// second half of it. `None` if nothing is owed.
+    /// second half of it. `None` if no wipe is pending.
     pub fn due_at(&self, within: Duration) -> Option<u64> {
         self.oldest().map(|oldest| oldest + within.as_millis() as u64 / 2)
     }
@@ -172,14 +173,14 @@ impl Wipes {
         self.due_at(within).is_some_and(|at| at <= now_ms())
     }
 
-    /// For how long the oldest data has been waiting that has to go. Zero if nothing is owed.
+    /// The age of the oldest data that still has to be wiped. Zero if no wipe is pending.
     pub(crate) fn oldest_age(&self) -> Duration {
         self.oldest().map_or(Duration::ZERO, |at| Duration::from_millis(now_ms().saturating_sub(at)))
     }
 
     fn oldest(&self) -> Option<u64> {
         let state = self.state.lock();
-        let erased = state.owed.values().chain(state.covered.values()).map(|debt| debt.since_ms);
+        let erased = state.pending.values().chain(state.covered.values()).map(|wipe| wipe.since_ms);
         erased.chain(state.saved.removed.values().copied()).min()
     }
 
@@ -202,11 +203,12 @@ impl Wipes {
         }
     }
 
-    /// Begins a wipe that covers everything owed so far. Read only after this how far the groups are applied.
+    /// Begins a wipe that covers everything pending so far. Read the groups' applied indexes only after this
+    /// call.
     pub(crate) fn begin(&self) -> Covered {
         let mut state = self.state.lock();
-        let owed = std::mem::take(&mut state.owed);
-        owed.into_iter().for_each(|(group, debt)| add(&mut state.covered, group, debt));
+        let pending = std::mem::take(&mut state.pending);
+        pending.into_iter().for_each(|(group, wipe)| add(&mut state.covered, group, wipe));
         Covered { removed: state.saved.removed.clone() }
     }
 
@@ -225,9 +227,9 @@ impl Wipes {
             saved.wiped.extend(still_here.map(|(group, upto)| (*group, *upto)));
         })?;
         let mut state = self.state.lock();
-        let State { saved, owed, covered, waits_for } = &mut *state;
-        for debts in [covered, owed] {
-            debts.retain(|group, debt| saved.wiped.get(group).is_none_or(|upto| debt.upto > *upto));
+        let State { saved, pending, covered, waits_for } = &mut *state;
+        for wipes in [covered, pending] {
+            wipes.retain(|group, wipe| saved.wiped.get(group).is_none_or(|upto| wipe.upto > *upto));
         }
         *waits_for = None;
         drop(state);
@@ -247,8 +249,8 @@ impl Wipes {
     }
 }
 
-fn add(debts: &mut BTreeMap<u16, Debt>, group: u16, debt: Debt) {
-    debts.entry(group).and_modify(|known| *known = known.and(debt)).or_insert(debt);
+fn add(wipes: &mut BTreeMap<u16, PendingWipe>, group: u16, wipe: PendingWipe) {
+    wipes.entry(group).and_modify(|known| *known = known.and(wipe)).or_insert(wipe);
 }
 
 #[cfg(test)]
@@ -258,21 +260,21 @@ mod tests {
     const DAY: Duration = Duration::from_secs(24 * 3_600);
 
     #[test]
-    fn a_wipe_pays_what_was_owed_when_it_began() {
+    fn a_wipe_covers_what_was_pending_when_it_began() {
         let wipes = Wipes::default();
         assert_eq!(wipes.due_at(DAY), None);
         for (at, index) in [(5_000, 7), (4_000, 9)] {
-            wipes.owe(at, 1, index);
+            wipes.schedule(at, 1, index);
         }
         assert_eq!(wipes.due_at(Duration::from_secs(2)), Some(5_000), "half the time after the oldest");
         let covered = wipes.begin();
-        wipes.owe(6_000, 1, 10);
-        wipes.owe(6_500, 2, 3);
+        wipes.schedule(6_000, 1, 10);
+        wipes.schedule(6_500, 2, 3);
         assert_eq!(wipes.oldest(), Some(4_000), "until the wipe is finished");
         wipes.finish(&covered, &[(1, 9), (2, 3)].into()).unwrap();
         assert_eq!(wipes.oldest(), Some(6_000));
         // A start learns of old erasures again.
-        wipes.owe(4_000, 1, 9);
+        wipes.schedule(4_000, 1, 9);
         assert_eq!(wipes.oldest(), Some(6_000));
 
         let report = wipes.report([1, 2, 3].into_iter(), DAY);
@@ -282,13 +284,13 @@ mod tests {
     }
 
     #[test]
-    fn a_wipe_that_fails_still_owes() {
+    fn a_failed_wipe_stays_pending() {
         let wipes = Wipes::default();
-        wipes.owe(4_000, 1, 9);
+        wipes.schedule(4_000, 1, 9);
         wipes.begin();
         wipes.wait_for(Some("room".into()));
         assert_eq!(wipes.report([1].into_iter(), DAY).waits_for.as_deref(), Some("room"));
-        wipes.owe(5_000, 1, 10);
+        wipes.schedule(5_000, 1, 10);
         let covered = wipes.begin();
         assert_eq!(wipes.oldest(), Some(4_000));
         wipes.finish(&covered, &[(1, 10)].into()).unwrap();
@@ -296,22 +298,22 @@ mod tests {
     }
 
     #[test]
-    fn an_erasure_that_was_not_applied_yet_stays_owed() {
+    fn an_erasure_that_was_not_applied_yet_stays_pending() {
         let wipes = Wipes::default();
-        wipes.owe(4_000, 1, 9);
+        wipes.schedule(4_000, 1, 9);
         let covered = wipes.begin();
         wipes.finish(&covered, &[(1, 8)].into()).unwrap();
         assert_eq!(wipes.oldest(), Some(4_000));
     }
 
     #[test]
-    fn a_removed_replica_leaves_one_debt() {
+    fn a_removed_replica_leaves_one_pending_wipe() {
         let wipes = Wipes::default();
-        wipes.owe(4_000, 1, 9);
-        wipes.owe_removed([1]).unwrap();
+        wipes.schedule(4_000, 1, 9);
+        wipes.schedule_removed([1]).unwrap();
         assert_eq!(wipes.oldest(), Some(4_000), "as if it was still there");
         // It applies an entry before it ends.
-        wipes.owe(3_000, 1, 10);
+        wipes.schedule(3_000, 1, 10);
         wipes.forget(1);
         wipes.finish(&wipes.begin(), &BTreeMap::new()).unwrap();
         assert_eq!(wipes.oldest(), None);
@@ -328,7 +330,7 @@ mod tests {
         let (is_known, wipes) = open();
         assert!(!is_known);
         wipes.finish(&wipes.begin(), &[(1, 5), (2, 5)].into()).unwrap();
-        wipes.owe_removed([1]).unwrap();
+        wipes.schedule_removed([1]).unwrap();
         drop(wipes);
 
         let (is_known, wipes) = open();
@@ -341,7 +343,7 @@ mod tests {
         while now_ms() == before {
             std::thread::yield_now();
         }
-        wipes.owe_removed([1]).unwrap();
+        wipes.schedule_removed([1]).unwrap();
         wipes.finish(&covered, &[(1, 9), (2, 9)].into()).unwrap();
         assert!(!report(&wipes).has_wiped(1, 1) && report(&wipes).has_wiped(2, 9));
         wipes.finish(&wipes.begin(), &[(2, 9)].into()).unwrap();

@@ -1,5 +1,5 @@
 //! Sends spans to a collector. Spans are queued, and a thread of its own posts them in batches as OTLP JSON,
-//! so no request waits for it. Spans that do not fit in the queue, or that the collector refuses, are
+//! so no request waits for it. Spans that do not fit in the queue, or that the collector rejects, are
 //! dropped; the log says how many.
 
 use std::io::{self, BufRead, BufReader, Write};
@@ -110,7 +110,7 @@ fn post(authority: &str, body: &[u8]) -> io::Result<()> {
     BufReader::new(stream).read_line(&mut status)?;
     match status.split(' ').nth(1) {
         Some(code) if code.starts_with('2') => Ok(()),
-        _ => Err(io::Error::other(format!("the collector answered {:?}", status.trim_end()))),
+        _ => Err(io::Error::other(format!("the collector responded with {:?}", status.trim_end()))),
     }
 }
 

@@ -2,11 +2,11 @@
 
 use std::fs;
 
-use fastpaca::advise::figures::Calibration;
+use fastpaca::advise::factors::Calibration;
 use serde_json::Value;
 
-use super::support::test_dir;
 use super::{advise, said};
+use support::test_dir;
 
 #[test]
 fn a_calibration_is_taken_by_plans() {
@@ -31,10 +31,10 @@ fn a_calibration_is_taken_by_plans() {
         serde_json::from_str(&said(&["plan", "--nodes", "3", "--calibration", file, "--format", "json"]))
             .unwrap();
     assert_eq!(plan["figures"]["measured_on"], measured.measured_on);
-    // The padding of blocks is not sent between nodes, and is a figure of its own.
+    // The padding of blocks is not sent between nodes, and is a value of its own.
     let built_in: Value = serde_json::from_str(&said(&["plan", "--nodes", "3", "--format", "json"])).unwrap();
-    for figure in ["network", "disk"] {
-        assert_eq!(plan["node"][figure], built_in["node"][figure], "{figure}");
+    for part in ["network", "disk"] {
+        assert_eq!(plan["node"][part], built_in["node"][part], "{part}");
     }
     let tokens = plan["figures"]["tokens_per_core_second"].as_f64().unwrap();
     assert!((tokens / measured.tokens_per_core_second - 1.0).abs() < 1e-9, "{tokens}");

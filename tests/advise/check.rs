@@ -11,10 +11,10 @@ use serde_json::{Value, json};
 
 use super::mock::Mock;
 use super::prometheus::Prometheus;
-use super::support::cluster::{Cluster, Shape};
-use super::support::process::{Process, START_MAX, get};
-use super::support::{small_node, small_settings, test_dir};
 use super::{advise_with, has};
+use support::cluster::{Cluster, Shape};
+use support::process::{Process, START_MAX, get};
+use support::{small_node, small_settings, test_dir};
 
 fn check(server: &Process, arguments: &[&str], environment: &[(&str, &str)]) -> Output {
     let url = server.url("");
@@ -41,7 +41,7 @@ fn request(server: &Process, request: &str) -> TcpStream {
     stream
 }
 
-/// Sends JSON and returns the status line of the answer.
+/// Sends JSON and returns the status line of the response.
 fn send(server: &Process, method: &str, path: &str, body: &Value) -> String {
     let body = body.to_string();
     let mut stream = request(
@@ -51,16 +51,16 @@ fn send(server: &Process, method: &str, path: &str, body: &Value) -> String {
             body.len()
         ),
     );
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).unwrap();
-    answer.lines().next().unwrap().to_owned()
+    let mut response = String::new();
+    stream.read_to_string(&mut response).unwrap();
+    response.lines().next().unwrap().to_owned()
 }
 
 /// Thresholds that other programs on the machine can cross for a moment.
 const MACHINE: [&str; 7] =
     ["fsync", "append_latency", "window_latency", "cpu", "host_cpu", "host_memory", "cpu_throttled"];
 
-/// Figures that an unused server does not have.
+/// Values that an unused server does not have.
 const IDLE: [&str; 4] = ["append_latency", "window_latency", "fsync", "disk_days"];
 
 #[test]
@@ -85,7 +85,7 @@ fn a_healthy_server_needs_no_scaling() {
     let text = String::from_utf8(check(&server, &[], &key).stdout).unwrap();
     let begin = if text.starts_with("Act soon") { "Act soon\n" } else { "No scaling needed\n" };
     assert!(text.starts_with(begin) && text.contains("Headroom"), "{text}");
-    // Without the key the cluster does not answer, which is no proof that it is fine.
+    // Without the key the cluster does not respond, which is no proof that it is fine.
     let output = check(&server, &["--format", "json"], &[]);
     let blind = serde_json::from_slice::<Value>(&output.stdout).unwrap()["verdict"].clone();
     assert!(blind["unknown"].to_string().contains("groups_without_leader"), "{blind}");
@@ -120,7 +120,8 @@ fn a_disk_without_space_is_to_be_acted_on_now() {
     let dir = test_dir();
     let mut first = small_node(&dir).start().unwrap();
     first.stop();
-    // More than the disk has free: appends are refused from now on, also those by which a node becomes ready.
+    // More than the disk has free: appends are rejected from now on, also those by which a node becomes
+    // ready.
     let mut server = small_node(&dir).with_env("FASTPACA_DISK_RESERVE_BYTES", "1TiB").spawn().unwrap();
     server.wait_listening(START_MAX).unwrap();
     let deadline = Instant::now() + START_MAX;
@@ -243,7 +244,7 @@ async fn a_lost_node_is_named_in_one_row_with_what_to_do() {
     }
 }
 
-/// A node of the first version does not show the figures of its machine.
+/// A node of the first version does not show the values of its machine.
 #[test]
 fn an_older_node_is_judged_by_what_it_shows() {
     let mock = Mock::serving(|| {
@@ -310,7 +311,7 @@ fn prometheus_knows_what_lasts() {
         return;
     }
     let dir = test_dir();
-    let server = small_settings(super::support::process::Node::in_dir(dir.path())).start().unwrap();
+    let server = small_settings(support::process::Node::in_dir(dir.path())).start().unwrap();
     let instance = server.address().to_string();
     let cpu = |name: &str, cores: f64, minutes: u64| {
         let home = dir.path().join(name);
@@ -335,6 +336,6 @@ fn prometheus_knows_what_lasts() {
     };
     let but_cpu: Vec<&str> = MACHINE.into_iter().filter(|threshold| *threshold != "cpu").collect();
     finds_only(&cpu("calm", 0.2, 20).1, &but_cpu);
-    // Two minutes of history are too few, so the figures of the node itself count.
+    // Two minutes of history are too few, so the values of the node itself count.
     finds_only(&cpu("short", 1.9, 2).1, &MACHINE);
 }

@@ -1,5 +1,5 @@
 //! Tests the dashboard in `docker/grafana`. A real Prometheus scrapes a real cluster under load, with an
-//! archive, and every query of the dashboard must return figures. Also checks its form, as far as that is
+//! archive, and every query of the dashboard must return values. Also checks its form, as far as that is
 //! possible without Grafana.
 
 use std::collections::BTreeSet;
@@ -11,10 +11,10 @@ use serde_json::{Value, json};
 use super::golden::root;
 use super::has;
 use super::prometheus::Prometheus;
-use super::support::client::{Client, message};
-use super::support::cluster::{Cluster, Shape};
-use super::support::postgres::Postgres;
-use super::support::test_dir;
+use support::client::{Client, message};
+use support::cluster::{Cluster, Shape};
+use support::postgres::Postgres;
+use support::test_dir;
 
 /// Longest wait until every query has returned something, on a busy machine.
 const DATA_MAX: Duration = Duration::from_secs(300);
@@ -44,7 +44,7 @@ fn queries() -> Vec<(String, String)> {
 }
 
 #[test]
-fn panels_lie_beside_each_other_and_have_ids_of_their_own() {
+fn panels_do_not_overlap_and_have_ids_of_their_own() {
     let (mut ids, mut cells) = (BTreeSet::new(), BTreeSet::new());
     for panel in panels() {
         assert!(ids.insert(panel["id"].as_u64().unwrap()), "{panel}");
@@ -73,7 +73,7 @@ async fn use_it(client: Client, number: usize) {
         client.get(&format!("{path}/events?limit=3")).await;
         client.post(&format!("{path}/compact"), &json!({"replacement": [message("Short.")]})).await;
         let reply = format!("{path}/replies/{round}");
-        let begun = client.put(&reply, &json!({"format": "text"})).await.body;
+        let begun = client.put(&reply, &json!({"format": "text"})).await.json;
         let writer = begun["writer"].as_str().unwrap_or_default();
         client.post(&format!("{reply}/chunks?writer={writer}&from=0"), &json!({"chunks": ["Fine."]})).await;
         client.post(&format!("{reply}/stop"), &json!({})).await;
@@ -81,16 +81,16 @@ async fn use_it(client: Client, number: usize) {
     }
 }
 
-/// What is wrong with the answer to a query, if anything.
+/// What is wrong with the response to a query, if anything.
 async fn trouble(http: &reqwest::Client, prometheus: &Prometheus, query: &str) -> Option<String> {
     let query: String = form_urlencoded::Serializer::new(String::new()).append_pair("query", query).finish();
-    let answer = http.get(prometheus.url(&format!("/api/v1/query?{query}"))).send().await.unwrap();
-    let answer: Value = serde_json::from_slice(&answer.bytes().await.unwrap()).unwrap();
-    assert_eq!(answer["status"], "success", "{answer}");
-    let series = answer["data"]["result"].as_array().unwrap();
+    let response = http.get(prometheus.url(&format!("/api/v1/query?{query}"))).send().await.unwrap();
+    let response: Value = serde_json::from_slice(&response.bytes().await.unwrap()).unwrap();
+    assert_eq!(response["status"], "success", "{response}");
+    let series = response["data"]["result"].as_array().unwrap();
     let number = |one: &Value| one["value"][1].as_str().unwrap().parse::<f64>().unwrap();
     let known = series.iter().filter(|one| number(one).is_finite()).count();
-    (known == 0).then(|| answer["data"].to_string())
+    (known == 0).then(|| response["data"].to_string())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -1,10 +1,10 @@
-//! Tests what `advise check` says in three situations. The documentation shows two. The figures were recorded
+//! Tests what `advise check` says in three situations. The documentation shows two. The values were recorded
 //! from servers. Times and names in them are replaced, so that the output is always the same.
 
 use std::fs;
 
 use fastpaca::advise::check::{
-    Asked, Look, NodeLook, Observed, cluster_figures, judge, machine_of, node_figures, report,
+    Asked, Look, NodeLook, Observed, cluster_values, judge, machine_of, node_values, report,
 };
 use serde_json::{Value, json};
 
@@ -18,7 +18,7 @@ const SECONDS: f64 = 10.0;
 const PAST: &str = "recorded_at_seconds 1797825600\nprocess_start_time_seconds 1796097600\nfastpaca_journal_bytes_total 50000000000\n\
                     fastpaca_reclaimed_bytes_total 15000000000\nfastpaca_journal_disk_bytes 35000000000\nfastpaca_index_disk_bytes 2000000000\n";
 
-/// The figures of a quiet machine, for the first and the second reading. The recorded machine was busy with
+/// The values of a quiet machine, for the first and the second reading. The recorded machine was busy with
 /// other work, which only one example is about.
 const QUIET: [&str; 2] = [
     "fastpaca_host_cpu_seconds_total 1000\nfastpaca_host_stolen_cpu_seconds_total 0\n",
@@ -39,21 +39,21 @@ fn look(address: &str, recording: &str) -> NodeLook {
     NodeLook { name: address.into(), before, after, seconds: SECONDS, at }
 }
 
-/// What the command says about these nodes and this status of the cluster. `None`: the node does not answer.
+/// What the command says about these nodes and this status of the cluster. `None`: the node does not respond.
 fn said(nodes: &[(&str, Option<&str>)], cluster: &Value) -> String {
     let looks: Vec<NodeLook> =
         nodes.iter().filter_map(|(address, recording)| Some(look(address, (*recording)?))).collect();
     let ask = |(address, recording): &(&str, Option<&str>)| {
-        let refused = || "Connection refused (os error 111)".to_owned();
+        let rejected = || "Connection refused (os error 111)".to_owned();
         Asked {
             address: (*address).to_owned(),
-            unreached: recording.is_none().then(refused),
-            view: recording.map(|_| cluster.clone()).ok_or_else(refused),
+            unreached: recording.is_none().then(rejected),
+            view: recording.map(|_| cluster.clone()).ok_or_else(rejected),
         }
     };
-    let of_cluster = cluster_figures(&nodes.iter().map(ask).collect::<Vec<_>>());
-    let figures = looks.iter().flat_map(node_figures).chain(of_cluster.figures.clone()).collect();
-    let observed = Observed { figures, machines: looks.iter().map(machine_of).collect(), ..of_cluster };
+    let of_cluster = cluster_values(&nodes.iter().map(ask).collect::<Vec<_>>());
+    let values = looks.iter().flat_map(node_values).chain(of_cluster.values.clone()).collect();
+    let observed = Observed { values, machines: looks.iter().map(machine_of).collect(), ..of_cluster };
     report(&judge(&observed)).text(false)
 }
 

@@ -30,15 +30,15 @@ fn the_presets_give_these_plans() {
     });
 }
 
-/// The documentation's table has every member of the JSON output, at any depth, except for those inside
+/// The documentation's table has every field of the JSON output, at any depth, except for those inside
 /// lists.
 #[test]
 fn the_json_form_is_documented() {
     let plan: Value = serde_json::from_str(&said(&["plan", "--format", "json"])).unwrap();
     assert_eq!(plan["schema_version"], SCHEMA_VERSION);
     let page = fs::read_to_string(root(REFERENCE)).unwrap();
-    for member in plan.as_object().unwrap().keys() {
-        assert!(page.contains(&format!("| `{member}` |")), "{REFERENCE} does not tell of {member}");
+    for field in plan.as_object().unwrap().keys() {
+        assert!(page.contains(&format!("| `{field}` |")), "{REFERENCE} does not tell of {field}");
     }
 }
 
@@ -80,15 +80,15 @@ fn every_rule_explains_itself() {
     assert!(said(&["explain", "compliance"]).contains("FASTPACA_ERASE_WITHIN_MS"));
 }
 
-/// It takes the options of a plan, and gives the same figure as the plan.
+/// It takes the options of a plan, and gives the same value as the plan.
 #[test]
 fn a_rule_is_worked_out_for_ones_own_workload() {
     let options = ["--users", "2000", "--message-bytes", "1200", "--format", "json"];
     let plan: Value = serde_json::from_str(&said(&[&["plan"], &options[..]].concat())).unwrap();
     let rule: Value =
         serde_json::from_str(&said(&[&["explain", "disk.reclaiming"], &options[..]].concat())).unwrap();
-    let figures = rule[0]["figures"].as_array().unwrap();
-    let live = figures.iter().find(|figure| figure["name"] == "disk.live_bytes").unwrap();
+    let values = rule[0]["figures"].as_array().unwrap();
+    let live = values.iter().find(|step| step["name"] == "disk.live_bytes").unwrap();
     let (worked, planned) =
         (live["value"].as_f64().unwrap(), plan["node"]["disk"]["live_bytes"].as_f64().unwrap());
     assert!((worked / planned - 1.0).abs() < 1e-9, "{worked} {planned}");
@@ -120,18 +120,18 @@ fn the_documentation_of_thresholds_is_made_from_the_table() {
     );
 }
 
-/// Questions of users, each with the command that answers it, and its answer.
+/// The examples of the documentation are commands with their real output.
 #[test]
 fn the_examples_of_the_documentation_are_what_is_said() {
-    example(GUIDE, "founder", &["plan", "--users", "300", "--messages-per-day", "40"], ANSWER_LINES);
+    example(GUIDE, "founder", &["plan", "--users", "300", "--messages-per-day", "40"], SUMMARY_LINES);
     let expiring = ["plan", "--users", "1,000,000", "--messages-per-day", "20", "--expires-in", "30d"];
-    example(GUIDE, "engineer", &expiring, ANSWER_LINES);
+    example(GUIDE, "engineer", &expiring, SUMMARY_LINES);
     example(REFERENCE, "all", &["plan", "--all"], usize::MAX);
     example(REFERENCE, "explain", &["explain", "load.day", "--users", "300"], usize::MAX);
 }
 
-/// A title, an empty line, and the six lines of the answer.
-const ANSWER_LINES: usize = 8;
+/// A title, an empty line, and the six lines of the summary.
+const SUMMARY_LINES: usize = 8;
 
 /// Checks a command and the first lines of its output on the page.
 fn example(page: &str, name: &str, arguments: &[&str], lines_max: usize) {
@@ -141,7 +141,7 @@ fn example(page: &str, name: &str, arguments: &[&str], lines_max: usize) {
     part_of_the_page(page, &format!("example: {name}"), "example", &text);
 }
 
-/// Checks the text between two marks on a page.
+/// Checks the text between two markers on a page.
 #[track_caller]
 pub(super) fn part_of_the_page(page: &str, begin: &str, end: &str, part: &str) {
     let (begin, end) = (format!("<!-- {begin} -->\n"), format!("\n<!-- end of {end} -->"));

@@ -1,5 +1,5 @@
 //! Runs `fastpaca advise load` against real servers: one that can take the load, one that is in use, and one
-//! that refuses it.
+//! that rejects it.
 
 use std::fs;
 use std::process::Output;
@@ -7,9 +7,9 @@ use std::process::Output;
 use serde_json::{Value, json};
 
 use super::advise_with;
-use super::support::client::Client;
-use super::support::process::{Process, program};
-use super::support::{small_node, test_dir};
+use support::client::Client;
+use support::process::{Process, program};
+use support::{small_node, test_dir};
 
 fn load(server: &Process, arguments: &[&str]) -> Output {
     let url = server.url("");
@@ -41,7 +41,7 @@ async fn the_planned_load_is_sent_and_judged() {
     // Whether it was fast enough depends on this machine.
     assert_eq!(output.status.code(), Some(i32::from(seen["holds"] == false)));
     // No conversation of the test is left.
-    let listed = Client::of(&server).get("/v1/conversations").await.expect(200);
+    let listed = Client::of(&server).get("/v1/conversations").await.expect(200).json;
     assert_eq!(listed["conversations"], json!([]));
     let again = load(&server, &["--users", "10", "--window-messages", "1"]);
     let text = String::from_utf8_lossy(&again.stdout);
@@ -61,7 +61,7 @@ async fn a_system_in_use_is_left_alone() {
         assert_eq!((output.status.code(), line.lines().count()), (Some(2), 1), "{line}");
         assert!(line.contains(id) && line.contains("--among-others"), "{line}");
     }
-    let listed = client.get("/v1/conversations").await.expect(200);
+    let listed = client.get("/v1/conversations").await.expect(200).json;
     assert_eq!(listed["conversations"].as_array().unwrap().len(), 2);
     let output =
         load(&server, &["--users", "10", "--window-messages", "1", "--among-others", "--format", "json"]);
@@ -69,7 +69,7 @@ async fn a_system_in_use_is_left_alone() {
 }
 
 #[test]
-fn what_is_asked_wrongly_is_refused_before_anything_is_sent() {
+fn what_is_asked_wrongly_is_rejected_before_anything_is_sent() {
     let dir = test_dir();
     let file = dir.path().join("workload.toml");
     fs::write(&file, "users = \"many\"\n").unwrap();
@@ -120,13 +120,13 @@ fn windows_are_those_of_the_plan() {
     let server = small_node(&dir).start().unwrap();
     let few = ["--messages-per-conversation", "5", "--streams-share", "0", "--format", "json"];
     let seen = trial(&load(&server, &[&["--users", "400"][..], &few].concat()));
-    let beside = seen["beside_plan"].as_array().unwrap();
-    let sent = beside.iter().find(|beside| beside["what"] == "to clients").unwrap();
+    let rows = seen["beside_plan"].as_array().unwrap();
+    let sent = rows.iter().find(|row| row["what"] == "to clients").unwrap();
     let [planned, measured] = ["planned", "measured"].map(|which| sent[which].as_f64().unwrap());
     assert!(measured < 2.0 * planned, "{sent}");
 }
 
-/// A server that cannot open all streams of a plan fails the test, and the answer names the limit.
+/// A server that cannot open all streams of a plan fails the test, and the report names the limit.
 #[test]
 fn a_plan_that_is_too_large_does_not_hold() {
     let dir = test_dir();

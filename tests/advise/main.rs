@@ -1,4 +1,4 @@
-//! Tests `fastpaca advise` as operators run it: its answers, its files, its alerts, and its checks of real
+//! Tests `fastpaca advise` as operators run it: its plans, its files, its alerts, and its checks of real
 //! servers. Also tests the files in `docker/` that it generates, and the dashboard that goes with the alerts.
 //!
 //! `BLESS=1 cargo test --test advise` writes the golden outputs and the generated parts of the page.
@@ -16,11 +16,9 @@ mod load;
 mod mock;
 mod prometheus;
 mod proxy;
-mod refusals;
+mod rejections;
 mod samples;
 mod scaling;
-#[path = "../support/mod.rs"]
-mod support;
 mod today;
 
 use std::process::{Command, Output};

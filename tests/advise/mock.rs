@@ -15,7 +15,7 @@ impl Mock {
         let address = listener.local_addr().unwrap();
         std::thread::spawn(move || {
             // It does not matter if a client disconnects.
-            listener.incoming().flatten().for_each(|stream| drop(answer(stream, &metrics)));
+            listener.incoming().flatten().for_each(|stream| drop(respond(stream, &metrics)));
         });
         Mock(address)
     }
@@ -25,7 +25,7 @@ impl Mock {
     }
 }
 
-fn answer(mut stream: TcpStream, metrics: &dyn Fn() -> String) -> std::io::Result<()> {
+fn respond(mut stream: TcpStream, metrics: &dyn Fn() -> String) -> std::io::Result<()> {
     let mut head = Vec::new();
     while !head.ends_with(b"\r\n\r\n") {
         let mut byte = [0];

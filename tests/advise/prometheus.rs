@@ -7,8 +7,8 @@ use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use super::passes;
-use super::support::ports::free_port;
-use super::support::process::probe;
+use support::ports::free_port;
+use support::process::probe;
 
 pub(crate) struct Prometheus {
     child: Child,

@@ -10,11 +10,11 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 use super::files::written;
-use super::support::client::Client;
-use super::support::ports::free_port;
-use super::support::process::Process;
-use super::support::{small_node, test_dir, until};
 use super::{has, path};
+use support::client::Client;
+use support::ports::free_port;
+use support::process::Process;
+use support::{small_node, test_dir, until};
 
 /// Stands for nginx's default of 60 s between two reads of a body, which a test cannot wait for.
 const DEFAULT_PAUSE: Duration = Duration::from_millis(300);
@@ -47,7 +47,7 @@ impl Pipe {
     async fn open(client: &Client, port: u16, id: &str) -> Pipe {
         client.create(id).await;
         let reply = format!("/v1/conversations/{id}/replies/r");
-        let begun = client.put(&reply, &json!({"format": "text"})).await.expect(201);
+        let begun = client.put(&reply, &json!({"format": "text"})).await.expect(201).json;
         let head = format!(
             "POST {reply}/chunks?writer={} HTTP/1.1\r\nhost: test\r\nconnection: close\r\n\
              content-type: text/event-stream\r\ntransfer-encoding: chunked\r\n\r\n",
@@ -56,7 +56,8 @@ impl Pipe {
         let mut pipe = Pipe(TcpStream::connect(("127.0.0.1", port)).await.unwrap());
         pipe.0.write_all(head.as_bytes()).await.unwrap();
         pipe.send("data: first\n\n").await;
-        until("the first chunk passes", async || client.get(&reply).await.expect(200)["next"] == 1).await;
+        until("the first chunk passes", async || client.get(&reply).await.expect(200).json["next"] == 1)
+            .await;
         pipe
     }
 

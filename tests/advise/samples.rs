@@ -9,7 +9,7 @@ use super::files::compose;
 use super::golden::{check, root};
 use super::{has, passes, said};
 
-/// Stands in the place of a secret.
+/// Replaces a secret.
 const PLACEHOLDER: &str = "replace-by-the-output-of-openssl-rand-hex-32";
 
 fn written(name: &str) -> String {

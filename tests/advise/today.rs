@@ -5,9 +5,9 @@ use std::time::SystemTime;
 use serde_json::{Value, json};
 
 use super::mock::Mock;
-use super::support::client::{Client, message};
-use super::support::{small_node, test_dir};
 use super::{advise_with, said};
+use support::client::{Client, message};
+use support::{small_node, test_dir};
 
 fn plan(arguments: &[&str]) -> Value {
     serde_json::from_str(&said(&[&["plan", "--interval", "1", "--format", "json"], arguments].concat()))

@@ -12,7 +12,7 @@ use tokio::time::{sleep, timeout};
 use tokio_tungstenite::tungstenite::Message;
 use tokio_tungstenite::{MaybeTlsStream, WebSocketStream, connect_async};
 
-use crate::support::PATIENCE;
+use crate::harness::PATIENCE;
 
 const PROGRAM: &str = "chromium";
 /// Browsers start slowly on a busy machine.
@@ -25,7 +25,7 @@ pub(crate) struct Browser {
     _profile: TempDir,
     socket: WebSocketStream<MaybeTlsStream<TcpStream>>,
     calls: u64,
-    /// Errors of the page: on its console, exceptions, and refused loads.
+    /// Errors of the page: on its console, exceptions, and rejected loads.
     pub(crate) complaints: Vec<String>,
     /// The URL of every request.
     pub(crate) requested: Vec<String>,
@@ -79,9 +79,9 @@ impl Browser {
     /// Evaluates an expression in the page.
     pub(crate) async fn eval(&mut self, expression: &str) -> Value {
         let asked = json!({"expression": expression, "awaitPromise": true, "returnByValue": true});
-        let answer = self.call("Runtime.evaluate", asked).await;
-        assert!(answer["exceptionDetails"].is_null(), "{expression}: {answer}");
-        answer["result"]["value"].clone()
+        let response = self.call("Runtime.evaluate", asked).await;
+        assert!(response["exceptionDetails"].is_null(), "{expression}: {response}");
+        response["result"]["value"].clone()
     }
 
     /// Waits until an expression is true.
@@ -114,7 +114,7 @@ impl Browser {
         let call = json!({"id": self.calls, "method": method, "params": params});
         self.socket.send(Message::text(call.to_string())).await.unwrap();
         loop {
-            let next = timeout(START_MAX, self.socket.next()).await.expect("the browser answers");
+            let next = timeout(START_MAX, self.socket.next()).await.expect("the browser responds");
             let Message::Text(text) = next.expect("the browser stays").unwrap() else { continue };
             let mut said: Value = serde_json::from_str(&text).unwrap();
             if said["id"] == self.calls {

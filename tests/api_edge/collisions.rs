@@ -9,10 +9,11 @@ use std::collections::BTreeSet;
 use futures_util::future::join_all;
 use reqwest::Method;
 use serde_json::{Value, json};
+use support::client::Response;
+use support::process::Node;
+use support::rng::Rng;
 
-use crate::process::Node;
-use crate::rng::Rng;
-use crate::support::{Answer, CONVERSATIONS, Client};
+use crate::harness::{CONVERSATIONS, Client};
 
 const IDS: [&str; 3] = ["a", "b", "c"];
 const TEXTS: [&str; 3] = ["x", "y", "z"];
@@ -167,23 +168,19 @@ impl User<'_> {
     }
 
     /// Sends a request, and looks at the conversation. `None` if it was rejected.
-    async fn send(&mut self, method: Method, rest: &str, body: Value) -> Result<Option<Answer>, String> {
-        let answer = self.client.send(method.clone(), &format!("{}/{rest}", self.chat), body.clone()).await;
-        self.history.push(format!(
-            "{method} {rest} {body} -> {} {:.120}",
-            answer.status.as_u16(),
-            answer.text
-        ));
+    async fn send(&mut self, method: Method, rest: &str, body: Value) -> Result<Option<Response>, String> {
+        let response = self.client.send(method.clone(), &format!("{}/{rest}", self.chat), body.clone()).await;
+        self.history.push(format!("{method} {rest} {body} -> {} {:.120}", response.status, response.text));
         let seen = self.look().await;
         self.before = std::mem::replace(&mut self.after, seen);
-        check(!answer.status.is_server_error(), "the server failed")?;
-        if !answer.status.is_success() {
+        check(!response.status >= 500, "the server failed")?;
+        if !response.is_success() {
             return check(self.before == self.after, "a rejected request changed something").map(|()| None);
         }
         if body["idempotency_key"].is_string() {
             self.keyed.push((rest.to_owned(), body));
         }
-        Ok(Some(answer))
+        Ok(Some(response))
     }
 
     fn chance(&mut self, in_ten: usize) -> bool {
@@ -243,7 +240,7 @@ impl User<'_> {
             (self.chance(6), self.chance(6), self.chance(4).then(|| self.rewind_target()));
         let body = json!({"format": "ai-sdk", "events": Vec::from_iter(events), "replace": replace, "rewind_to": to_seq});
         let body = self.guarded(body, has_key);
-        let Some(answer) = self.send(Method::POST, "events", body).await? else { return Ok(()) };
+        let Some(response) = self.send(Method::POST, "events", body).await? else { return Ok(()) };
         let (stopped, before, after) = (self.stopped(), &self.before, &self.after);
 
         // A history that is sent again may have outdated messages, and nothing brings a redacted one back.
@@ -257,7 +254,7 @@ impl User<'_> {
                 || is_history
                 || !stopped.is_empty() && has(&before.transcript, *message) && to_seq.is_none()
         };
-        if answer.status == 200 {
+        if response.status == 200 {
             let may_be_retry = (replace || to_seq.is_some()) && !(has_key && to_seq.is_some());
             check(before == after, "a duplicate changed something")?;
             return check(

@@ -6,7 +6,7 @@ use std::process::{Command, Output};
 use fastpaca::config::{Config, Secret};
 use fastpaca::server::Server;
 
-use crate::support::TestServer;
+use crate::harness::TestServer;
 
 async fn fastpaca(server: &TestServer, key: &str, arguments: &[&str]) -> Output {
     let listen = server.address.to_string();

@@ -3,10 +3,11 @@
 use fastpaca::config::Secret;
 use reqwest::Method;
 use serde_json::{Value, json};
+use support::client::Response;
 
 use crate::browser::Browser;
+use crate::harness::{CONVERSATIONS, Client, TestServer, fresh};
 use crate::replies::Reply;
-use crate::support::{Answer, CONVERSATIONS, Client, TestServer, fresh};
 
 /// Text that would run as a script if the page took it for markup.
 const HOSTILE: &str = r#"</pre><img src="x" onerror="window.hacked=1"><script>window.hacked=1</script>"#;
@@ -16,19 +17,19 @@ async fn the_page_needs_no_key_and_is_held_to_its_own_origin() {
     let server = TestServer::start(|config| config.api_keys = vec![Secret::new("k")]);
     let client = Client::new(CONVERSATIONS, server.address);
     for (path, media) in [("/console", "text/html"), ("/console/main.js", "text/javascript")] {
-        let answer = Answer::of(client.raw(Method::GET, path)).await.expect(200);
-        assert!(answer.header("content-type").starts_with(media));
-        assert_eq!(answer.header("x-content-type-options"), "nosniff");
-        let policy = answer.header("content-security-policy");
+        let response = Response::of(client.raw(Method::GET, path)).await.expect(200);
+        assert!(response.header("content-type").starts_with(media));
+        assert_eq!(response.header("x-content-type-options"), "nosniff");
+        let policy = response.header("content-security-policy");
         for rule in ["default-src 'none'", "script-src 'self'", "frame-ancestors 'none'"] {
             assert!(policy.contains(rule), "{policy}");
         }
         assert!(!policy.contains("unsafe"), "{policy}");
-        let again = client.raw(Method::GET, path).header("if-none-match", answer.header("etag"));
-        Answer::of(again).await.expect(304);
+        let again = client.raw(Method::GET, path).header("if-none-match", response.header("etag"));
+        Response::of(again).await.expect(304);
     }
     for path in ["/console/none.js", "/console/../v1/cluster", "/consoles"] {
-        Answer::of(client.raw(Method::GET, path)).await.fails(401, "unauthorized");
+        Response::of(client.raw(Method::GET, path)).await.fails(401, "unauthorized");
     }
 }
 
@@ -37,7 +38,7 @@ async fn the_page_can_be_turned_off() {
     let server = TestServer::start(|config| config.console = false);
     let client = Client::new(CONVERSATIONS, server.address);
     for path in ["/console", "/console/main.js"] {
-        Answer::of(client.raw(Method::GET, path)).await.fails(404, "not_found");
+        Response::of(client.raw(Method::GET, path)).await.fails(404, "not_found");
     }
 }
 

@@ -2,20 +2,21 @@
 
 use reqwest::Method;
 use serde_json::{Value, json};
+use support::client::Response;
 
-use crate::support::{Answer, CONVERSATIONS, Client, DIALECTS, fresh};
+use crate::harness::{CONVERSATIONS, Client, DIALECTS, fresh};
 
 const IGNORED: &str = "fastpaca-ignored";
 
 async fn listed(client: &Client, query: &str) -> Vec<Value> {
     let resources = client.words.resources;
-    let page = Answer::of(client.raw(Method::GET, &format!("/v1/{resources}?{query}"))).await.expect(200);
+    let page = Response::of(client.raw(Method::GET, &format!("/v1/{resources}?{query}"))).await.expect(200);
     assert_eq!(page.header(IGNORED), "");
     page.json[resources].as_array().unwrap().iter().map(|listed| listed["id"].clone()).collect()
 }
 
 #[tokio::test]
-async fn an_untouched_conversation_keeps_its_place_and_its_dates() {
+async fn an_untouched_conversation_keeps_its_position_and_its_dates() {
     for words in DIALECTS {
         let client = Client::shared(words);
         let (user, old, new) = (fresh("user"), fresh("old"), fresh("new"));
@@ -109,10 +110,10 @@ async fn dates_may_lack_a_zone_or_be_in_milliseconds() {
 #[tokio::test]
 async fn the_root_leads_browsers_to_the_console_and_programs_to_the_api() {
     let client = Client::shared(CONVERSATIONS);
-    let root = Answer::of(client.raw(Method::GET, "/")).await.expect(200).json;
+    let root = Response::of(client.raw(Method::GET, "/")).await.expect(200).json;
     assert_eq!(root["version"], env!("CARGO_PKG_VERSION"));
     for link in root["links"].as_object().unwrap().values() {
-        Answer::of(client.raw(Method::GET, link.as_str().unwrap())).await.expect(200);
+        Response::of(client.raw(Method::GET, link.as_str().unwrap())).await.expect(200);
     }
     let browser = client.raw(Method::GET, "/").header("accept", "text/html,*/*;q=0.8");
     assert_eq!(browser.send().await.unwrap().url().path(), "/console");

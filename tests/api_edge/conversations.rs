@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use reqwest::Method;
 use serde_json::{Value, json};
 
-use crate::support::{CONTEXTS, CONVERSATIONS, Client, DIALECTS, MIXED, TestServer, fresh, shared};
+use crate::harness::{CONTEXTS, CONVERSATIONS, Client, DIALECTS, MIXED, TestServer, fresh, shared};
 
 #[tokio::test]
 async fn a_conversation_is_created_with_defaults_then_updated() {
@@ -43,8 +43,8 @@ async fn a_conversation_is_created_with_defaults_then_updated() {
 #[tokio::test]
 async fn the_body_of_a_put_may_be_absent() {
     let client = Client::shared(CONVERSATIONS);
-    let answer = client.request(Method::PUT, &fresh("bare")).send().await.unwrap();
-    assert_eq!(answer.status(), 201);
+    let response = client.request(Method::PUT, &fresh("bare")).send().await.unwrap();
+    assert_eq!(response.status(), 201);
 }
 
 #[tokio::test]
@@ -69,8 +69,8 @@ async fn ids_are_checked() {
     for words in DIALECTS {
         let client = Client::shared(words);
         for id in ["A-z_0.9~:@", "a+b!", "%C3%A9t%C3%A9", &"x".repeat(512), &"%F0%9F%A6%99".repeat(128)] {
-            let answer = client.put(id, json!({})).await;
-            assert!(answer.status.is_success(), "{}", answer.text);
+            let response = client.put(id, json!({})).await;
+            assert!(response.is_success(), "{}", response.text);
         }
         for id in ["a%00b", "a%0Ab", "a%C2%85b", "%FF", &"x".repeat(513), &"%C3%A9".repeat(257)] {
             for (method, path) in [
@@ -206,9 +206,9 @@ async fn deleting_tombstones() {
         client.create(&id).await;
         client.say(&id, "kept", 1).await;
         for _ in 0..2 {
-            let answer = client.request(Method::DELETE, &id).send().await.unwrap();
-            assert_eq!(answer.status(), 204);
-            assert_eq!(answer.bytes().await.unwrap().len(), 0);
+            let response = client.request(Method::DELETE, &id).send().await.unwrap();
+            assert_eq!(response.status(), 204);
+            assert_eq!(response.bytes().await.unwrap().len(), 0);
         }
         let described = client.get(&id).await.expect(200).json;
         assert_eq!((&described["status"], &described["version"]), (&json!("tombstoned"), &json!(2)));
@@ -265,16 +265,16 @@ async fn the_first_clients_are_understood() {
 }
 
 #[tokio::test]
-async fn metadata_that_grows_too_long_is_refused_alike() {
+async fn metadata_that_grows_too_long_is_rejected_alike() {
     let client = Client::shared(CONVERSATIONS);
     let id = fresh("long-metadata");
     let half = "x".repeat(40_000);
     let whole = client.put(&id, json!({"metadata": {"a": half, "b": half}})).await;
     client.put(&id, json!({"metadata": {"a": half}})).await.expect(201);
     let merged = client.send(Method::PATCH, &format!("{id}/metadata"), json!({"b": half})).await;
-    for refused in [whole, merged] {
-        refused.fails(413, "too_large");
-        assert_eq!(refused.json["limit_bytes"], 65_536);
+    for rejected in [whole, merged] {
+        rejected.fails(413, "too_large");
+        assert_eq!(rejected.json["limit_bytes"], 65_536);
     }
 }
 
@@ -285,7 +285,7 @@ async fn a_filter_takes_values_as_they_are_shown() {
     let metadata = r#"{"long":12345678901234567890123,"exp":1e2,"on":true,"text":"a\u00e9","digits":"7"}"#;
     let body = format!(r#"{{"metadata":{metadata}}}"#);
     let request = client.request(Method::PUT, &id).header("content-type", "application/json").body(body);
-    crate::support::Answer::of(request).await.expect(201);
+    support::client::Response::of(request).await.expect(201);
     for (filter, matches) in [
         ("long=12345678901234567890123", true),
         ("exp=1e2", true),
@@ -332,8 +332,8 @@ async fn listing_pages_in_id_order_with_filters() {
             ("order=updated&cursor=a", "cursor"),
             ("order=newest", "order"),
         ] {
-            let answer = list(&client, &format!("?{query}")).await;
-            assert!(answer.fails(400, "invalid_request").starts_with(name));
+            let response = list(&client, &format!("?{query}")).await;
+            assert!(response.fails(400, "invalid_request").starts_with(name));
         }
     }
 }
@@ -389,9 +389,9 @@ async fn the_newest_conversations_come_first() {
     }
 }
 
-async fn list(client: &Client, query: &str) -> crate::support::Answer {
+async fn list(client: &Client, query: &str) -> support::client::Response {
     let path = format!("/v1/{}{query}", client.words.resources);
-    crate::support::Answer::of(client.raw(Method::GET, &path)).await
+    support::client::Response::of(client.raw(Method::GET, &path)).await
 }
 
 /// The ids on all pages.

@@ -5,42 +5,48 @@ use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use reqwest::Method;
 use reqwest::header::{ACCEPT, IF_NONE_MATCH};
 use serde_json::{Value, json};
+use support::client::Response;
+use support::process::Node;
 
-use crate::process::Node;
-use crate::support::{Answer, CONTEXTS, CONVERSATIONS, Client, DIALECTS, MIXED, fresh};
+use crate::harness::{CONTEXTS, CONVERSATIONS, Client, DIALECTS, MIXED, fresh};
 
 /// A message of the AI SDK.
 fn message(id: &str, text: &str) -> Value {
     json!({"id": id, "role": "user", "parts": [{"type": "text", "text": text}]})
 }
 
-async fn append(client: &Client, id: &str, message: &Value) -> Answer {
+async fn append(client: &Client, id: &str, message: &Value) -> Response {
     client.post(id, json!({client.words.event: message, "format": "ai-sdk"})).await
 }
 
-async fn append_all(client: &Client, id: &str, messages: &[&Value]) -> Answer {
+async fn append_all(client: &Client, id: &str, messages: &[&Value]) -> Response {
     client.post(id, json!({client.words.events: messages, "format": "ai-sdk"})).await
 }
 
 #[tokio::test]
-async fn a_message_that_is_delivered_six_times_at_once_is_there_once() {
+async fn a_message_that_is_delivered_six_times_concurrently_is_stored_once() {
     for words in DIALECTS {
         let client = Client::shared(words);
         let id = fresh("webhook");
         client.create(&id).await;
         let delivered = message("wamid.HBgLNDkxNTEx", "Is the parcel on its way?");
-        let answers = join_all((0..6).map(|_| append(&client, &id, &delivered))).await;
-        assert_eq!(answers.iter().filter(|answer| answer.status == 201).count(), 1);
-        for answer in answers {
-            let is_known = answer.json["deduped"] == true;
-            assert_eq!((answer.status == 200, &answer.json["seq"]), (is_known, &json!(1)), "{}", answer.text);
+        let responses = join_all((0..6).map(|_| append(&client, &id, &delivered))).await;
+        assert_eq!(responses.iter().filter(|response| response.status == 201).count(), 1);
+        for response in responses {
+            let is_known = response.json["deduped"] == true;
+            assert_eq!(
+                (response.status == 200, &response.json["seq"]),
+                (is_known, &json!(1)),
+                "{}",
+                response.text
+            );
         }
-        let refused = append(&client, &id, &message("wamid.HBgLNDkxNTEx", "Where is it?")).await;
-        let why = refused.fails(409, "event_id_taken");
+        let rejected = append(&client, &id, &message("wamid.HBgLNDkxNTEx", "Where is it?")).await;
+        let why = rejected.fails(409, "event_id_taken");
         assert_eq!(why, format!("This id belongs to {} 1, which has another content", words.event));
-        assert_eq!(refused.json["seq"], 1);
+        assert_eq!(rejected.json["seq"], 1);
         assert_eq!(client.get(&id).await.json["version"], 1);
-        // Without a format, the id is a member like any other.
+        // Without a format, the id is a field like any other.
         client.post(&id, json!({words.event: delivered})).await.expect(201);
     }
 }
@@ -59,20 +65,23 @@ async fn only_the_new_messages_of_a_batch_are_appended() {
             (vec![&b, &a], 200, vec![2, 1], 4),
             (vec![&d, &nameless, &d], 201, vec![5, 6, 5], 6),
         ] {
-            let answer = append_all(&client, &id, &messages).await.expect(status).json;
-            assert_eq!((&answer["seqs"], &answer["version"]), (&json!(seqs), &json!(version)));
-            assert_eq!((&answer["first_seq"], &answer["last_seq"]), (&json!(seqs[0]), &json!(seqs.last())));
-            assert_eq!(answer["deduped"] == true, status == 200);
-            assert_eq!(answer["token_estimates"].as_array().unwrap().len(), seqs.len());
+            let response = append_all(&client, &id, &messages).await.expect(status).json;
+            assert_eq!((&response["seqs"], &response["version"]), (&json!(seqs), &json!(version)));
+            assert_eq!(
+                (&response["first_seq"], &response["last_seq"]),
+                (&json!(seqs[0]), &json!(seqs.last()))
+            );
+            assert_eq!(response["deduped"] == true, status == 200);
+            assert_eq!(response["token_estimates"].as_array().unwrap().len(), seqs.len());
         }
         let (new, other) = (message("e", "hello"), message("c", "another"));
-        let refused = append_all(&client, &id, &[&new, &other]).await;
-        refused.fails(409, "event_id_taken");
-        assert_eq!(refused.json["seq"], 4);
-        let refused = append_all(&client, &id, &[&new, &message("e", "another")]).await;
-        let why = refused.fails(400, "invalid_request");
+        let rejected = append_all(&client, &id, &[&new, &other]).await;
+        rejected.fails(409, "event_id_taken");
+        assert_eq!(rejected.json["seq"], 4);
+        let rejected = append_all(&client, &id, &[&new, &message("e", "another")]).await;
+        let why = rejected.fails(400, "invalid_request");
         assert_eq!(why, format!("{0}[1] has the id of {0}[0], and another content", words.events));
-        assert_eq!(client.get(&id).await.json["version"], 6, "what is refused changes nothing");
+        assert_eq!(client.get(&id).await.json["version"], 6, "what is rejected changes nothing");
     }
 }
 
@@ -120,7 +129,7 @@ async fn an_event_is_found_by_its_own_id() {
         let sent = client.get(&format!("{log}/m1?format=ai-sdk")).await.expect(200);
         assert_eq!(sent.json["message"], messages[0]);
         let cached = client.request(Method::GET, &format!("{log}/m1?format=ai-sdk"));
-        Answer::of(cached.header(IF_NONE_MATCH, sent.header("etag"))).await.expect(304);
+        Response::of(cached.header(IF_NONE_MATCH, sent.header("etag"))).await.expect(304);
 
         let none = client.get(&format!("{log}?id=unknown")).await.expect(200).json;
         assert_eq!(none, json!({words.events: [], "next_cursor": 0, "has_more": false}));
@@ -155,7 +164,7 @@ async fn an_own_id_may_be_the_cursor() {
             assert_eq!(client.seqs(&page), seqs, "{query}");
         }
         let export = client.request(Method::GET, &format!("{log}?after=m1"));
-        let export = Answer::of(export.header(ACCEPT, "application/x-ndjson")).await.expect(200);
+        let export = Response::of(export.header(ACCEPT, "application/x-ndjson")).await.expect(200);
         assert_eq!(export.text.lines().count(), 2);
         for (query, why) in [
             ("id=m1&after=m1", "id and after exclude each other"),

@@ -6,11 +6,12 @@ use futures_util::future::join_all;
 use reqwest::Method;
 use reqwest::header::{ACCEPT, IF_NONE_MATCH};
 use serde_json::{Value, json};
+use support::client::Response;
 
-use crate::support::{Answer, CONTEXTS, CONVERSATIONS, Client, DIALECTS, fresh};
+use crate::harness::{CONTEXTS, CONVERSATIONS, Client, DIALECTS, fresh};
 
 #[tokio::test]
-async fn an_append_is_answered_and_read_back_as_it_was_sent() {
+async fn an_append_is_acknowledged_and_read_back_as_it_was_sent() {
     for words in DIALECTS {
         let client = Client::shared(words);
         let id = fresh("append");
@@ -21,12 +22,12 @@ async fn an_append_is_answered_and_read_back_as_it_was_sent() {
                       {"type": "tool_call", "name": "lookup", "payload": {"sku": "A-19"}}],
             "metadata": {"reasoning": "asked for stock"}, "token_count": 128,
         });
-        let answer = client.post(&id, json!({words.event: event})).await.expect(201).json;
-        assert_eq!(answer, json!({"seq": 1, "version": 1, "token_estimate": 128}));
+        let response = client.post(&id, json!({words.event: event})).await.expect(201).json;
+        assert_eq!(response, json!({"seq": 1, "version": 1, "token_estimate": 128}));
         let page = client.get(&client.log(&id)).await.expect(200).json;
         let read = &client.entries(&page)[0];
-        for member in ["role", "parts", "metadata", "token_count"] {
-            assert_eq!(read[member], event[member], "{member}");
+        for field in ["role", "parts", "metadata", "token_count"] {
+            assert_eq!(read[field], event[field], "{field}");
         }
         assert_eq!(read["seq"], 1);
         let at = read["inserted_at"].as_str().unwrap();
@@ -53,7 +54,7 @@ async fn an_event_keeps_the_date_that_it_brings() {
         for shown in [client.entries(&log), window["messages"].as_array().unwrap()] {
             assert_eq!(shown.iter().map(|event| event["created_at"].clone()).collect::<Vec<_>>(), dates);
         }
-        // The date is no part of a vendor's message, so it stands beside that.
+        // The date is not part of a provider's message, so it is returned alongside it.
         let log = client.get(&format!("{}?format=openai-chat", client.log(&id))).await.expect(200).json;
         let first = &client.entries(&log)[0];
         assert_eq!(first["message"], json!({"role": "user", "content": "a"}));
@@ -71,7 +72,7 @@ async fn numbers_and_escapes_pass_untouched() {
     let parts = r#"[ {"type":"data","huge":1e400,"long":123456789012345678901234567890,"small":-0.0, "e":"\u00e9\ud83d\ude00"} ]"#;
     let body = format!(r#"{{"event":{{"role":"user","parts":{parts},"token_count":1}}}}"#);
     let request = client.request(Method::POST, &client.log(&id)).header("content-type", "application/json");
-    Answer::of(request.body(body)).await.expect(201);
+    Response::of(request.body(body)).await.expect(201);
     let page = client.get(&client.log(&id)).await.expect(200);
     assert!(page.text.contains(&format!(r#""parts":{parts},"metadata":{{}}"#)), "{}", page.text);
 }
@@ -82,8 +83,9 @@ async fn tokens_are_counted_where_the_client_does_not() {
     let id = fresh("counted");
     client.create(&id).await;
     let count = async |text: String| {
-        let answer = client.post(&id, json!({"event": {"role": "user", "content": text}})).await.expect(201);
-        answer.json["token_estimate"].as_u64().unwrap()
+        let response =
+            client.post(&id, json!({"event": {"role": "user", "content": text}})).await.expect(201);
+        response.json["token_estimate"].as_u64().unwrap()
     };
     let short = count("four words of text".into()).await;
     assert!((1..40).contains(&short), "{short}");
@@ -99,9 +101,9 @@ async fn a_batch_is_appended_as_a_whole_or_not_at_all() {
         let id = fresh("batch");
         client.create(&id).await;
         let good = json!({"role": "user", "content": "a", "token_count": 2});
-        let answer = client.post(&id, json!({words.events: [good, good, good]})).await.expect(201).json;
+        let response = client.post(&id, json!({words.events: [good, good, good]})).await.expect(201).json;
         assert_eq!(
-            answer,
+            response,
             json!({"first_seq": 1, "last_seq": 3, "version": 3, "token_estimates": [2, 2, 2]})
         );
         let message = client
@@ -133,15 +135,15 @@ async fn parts_of_a_message_are_bounded() {
             client.send(Method::POST, &format!("{id}/compact"), json!({"replacement": messages})).await
         };
         compact(json!([most])).await.expect(200);
-        for (refused, place) in [
+        for (rejected, location) in [
             (client.post(&id, json!({words.event: beyond})).await, words.event.to_owned()),
             (client.post(&id, json!({words.events: [most, beyond]})).await, format!("{}[1]", words.events)),
             (compact(json!([most, beyond])).await, "replacement[1]".to_owned()),
         ] {
-            let message = refused.fails(400, "invalid_request");
-            assert_eq!(message, format!("{place}.parts must be an array of at most 1024, not 1025"));
+            let message = rejected.fails(400, "invalid_request");
+            assert_eq!(message, format!("{location}.parts must be an array of at most 1024, not 1025"));
         }
-        assert_eq!(client.get(&id).await.json["version"], 3, "what is refused changes nothing");
+        assert_eq!(client.get(&id).await.json["version"], 3, "what is rejected changes nothing");
         // 64 messages with the most parts reach the limit for parts of a summary.
         compact(json!(vec![most.clone(); 64])).await.expect(200);
         compact(json!(vec![most; 65])).await.fails(400, "invalid_range");
@@ -149,7 +151,7 @@ async fn parts_of_a_message_are_bounded() {
 }
 
 #[tokio::test]
-async fn a_request_sent_again_is_answered_again() {
+async fn a_repeated_request_gets_the_same_response() {
     for words in DIALECTS {
         let client = Client::shared(words);
         let id = fresh("again");
@@ -186,7 +188,7 @@ async fn one_request_creates_says_and_closes() {
         let first = json!({"seq": 1, "version": 3, "token_estimate": 7, "created": true});
         assert_eq!(client.post(&id, job.clone()).await.expect(201).json, first);
         let described = client.get(&id).await.expect(200).json;
-        let found = ["token_budget", "metadata", "status"].map(|member| described[member].clone());
+        let found = ["token_budget", "metadata", "status"].map(|field| described[field].clone());
         assert_eq!(found, [json!(99), json!({"job": 7}), json!("tombstoned")]);
 
         let mut again = first;
@@ -208,16 +210,16 @@ async fn an_append_creates_only_once() {
         let id = fresh("created-by-append");
         let body = json!({words.events: [{"role": "user", "content": "a"}], "create": {"token_budget": 99}});
         let create = || client.request(Method::POST, &client.log(&id)).header(IF_NONE_MATCH, "*").json(&body);
-        let created = Answer::of(create()).await.expect(201).json;
+        let created = Response::of(create()).await.expect(201).json;
         assert_eq!((&created["created"], &created["last_seq"]), (&json!(true), &json!(1)));
-        Answer::of(create()).await.fails(412, "precondition_failed");
+        Response::of(create()).await.fails(412, "precondition_failed");
         client.put(&id, json!({"token_budget": 500})).await.expect(200);
         let appended = client.post(&id, body).await.expect(201).json;
         assert!(appended.get("created").is_none() && appended["last_seq"] == 2, "{appended}");
         assert_eq!(client.get(&id).await.json["token_budget"], 500, "an existing one keeps its settings");
         let long = json!({"a": "x".repeat(70_000)});
-        let refused = json!({words.event: {"role": "user", "content": "a"}, "metadata": long});
-        client.post(&id, refused).await.fails(413, "too_large");
+        let rejected = json!({words.event: {"role": "user", "content": "a"}, "metadata": long});
+        client.post(&id, rejected).await.fails(413, "too_large");
         assert_eq!(client.get(&id).await.json["last_seq"], 2);
     }
 }
@@ -231,11 +233,11 @@ async fn guards_hold() {
         let body =
             |version: u64| json!({words.event: {"role": "user", "content": "a"}, "if_version": version});
         client.post(&id, body(0)).await.expect(201);
-        let refused = client.post(&id, body(0)).await;
-        let message = refused.fails(409, "conflict");
+        let rejected = client.post(&id, body(0)).await;
+        let message = rejected.fails(409, "conflict");
         assert!(message.ends_with("version changed (expected 0, found 1)"), "{message}");
         assert_eq!(
-            (&refused.json["current_version"], &refused.json["expected_version"]),
+            (&rejected.json["current_version"], &rejected.json["expected_version"]),
             (&json!(1), &json!(0))
         );
         client.post("nowhere", body(0)).await.fails(404, "not_found");
@@ -247,11 +249,11 @@ async fn concurrent_appends_get_contiguous_seqs() {
     let client = Client::shared(CONVERSATIONS);
     let id = fresh("concurrent");
     client.create(&id).await;
-    let answers = join_all((0..64).map(|n| {
+    let responses = join_all((0..64).map(|n| {
         let (client, id) = (client.clone(), id.clone());
         async move { client.say(&id, &format!("{n}"), 1).await.json["seq"].as_u64().unwrap() }
     }));
-    let mut seqs = answers.await;
+    let mut seqs = responses.await;
     seqs.sort_unstable();
     assert_eq!(seqs, (1..=64).collect::<Vec<u64>>());
 }
@@ -363,8 +365,8 @@ async fn a_long_poll_waits_for_an_event() {
         client.create(&id).await;
         client.say(&id, "one", 1).await;
         let path = client.log(&id);
-        let at_once = client.get(&format!("{path}?cursor=0&wait=30")).await.expect(200).json;
-        assert_eq!(client.seqs(&at_once), [1]);
+        let immediate = client.get(&format!("{path}?cursor=0&wait=30")).await.expect(200).json;
+        assert_eq!(client.seqs(&immediate), [1]);
         let started = Instant::now();
         let timed_out = client.get(&format!("{path}?cursor=1&wait=1")).await.expect(200).json;
         assert_eq!(timed_out, json!({words.events: [], "next_cursor": 1, "has_more": false}));
@@ -383,25 +385,25 @@ async fn a_long_poll_waits_for_an_event() {
 }
 
 #[tokio::test]
-async fn a_long_poll_has_a_tag() {
+async fn a_long_poll_has_an_etag() {
     let client = Client::shared(CONVERSATIONS);
-    let id = fresh("poll-tag");
+    let id = fresh("poll-etag");
     client.create(&id).await;
     client.say(&id, "one", 1).await;
-    let poll = async |query: &str, tag: &str| {
+    let poll = async |query: &str, etag: &str| {
         let path = format!("{}?{query}", client.log(&id));
-        Answer::of(client.request(Method::GET, &path).header(IF_NONE_MATCH, tag)).await
+        Response::of(client.request(Method::GET, &path).header(IF_NONE_MATCH, etag)).await
     };
-    let tag = poll("cursor=0&wait=30", "\"other\"").await.expect(200).header("etag").to_owned();
-    assert_eq!(poll("cursor=0&wait=30", &tag).await.expect(304).header("etag"), tag);
+    let etag = poll("cursor=0&wait=30", "\"other\"").await.expect(200).header("etag").to_owned();
+    assert_eq!(poll("cursor=0&wait=30", &etag).await.expect(304).header("etag"), etag);
     let empty = poll("cursor=1&wait=0", "\"other\"").await.expect(200);
     assert_eq!(empty.json["events"], json!([]));
     let empty = empty.header("etag").to_owned();
     poll("cursor=1&wait=0", &empty).await.expect(304);
     client.put(&id, json!({"token_budget": 5})).await.expect(200);
     poll("cursor=1&wait=0", &empty).await.expect(200);
-    poll("cursor=0&wait=30", &tag).await.expect(200);
-    // A matching tag does not end the wait.
+    poll("cursor=0&wait=30", &etag).await.expect(200);
+    // A matching ETag does not end the wait.
     let current = poll("cursor=1&wait=15", "\"other\"");
     let (woken, _) = tokio::join!(current, async {
         tokio::time::sleep(Duration::from_millis(100)).await;
@@ -423,8 +425,8 @@ async fn a_long_poll_ends_with_the_conversation() {
         client.request(Method::DELETE, &id).send().await.unwrap()
     };
     let (under_way, _) = tokio::join!(client.get(&path), delete);
-    for answer in [under_way, client.get(&path).await] {
-        assert_eq!(answer.expect(200).json, json!({"events": [], "next_cursor": 1, "has_more": false}));
+    for response in [under_way, client.get(&path).await] {
+        assert_eq!(response.expect(200).json, json!({"events": [], "next_cursor": 1, "has_more": false}));
     }
     assert!(started.elapsed() < Duration::from_secs(20), "no event can come");
 }
@@ -465,13 +467,13 @@ async fn an_export_is_the_whole_log_one_event_a_line() {
             format!("{{\"{}\":{{\"role\":\"user\",\n\"parts\":[\r\n],\"token_count\":1}}}}", words.event);
         let request =
             client.request(Method::POST, &client.log(&id)).header("content-type", "application/json");
-        Answer::of(request.body(pretty)).await.expect(201);
+        Response::of(request.body(pretty)).await.expect(201);
         let export = async |query: &str| {
             let path = format!("{}{query}", client.log(&id));
-            let answer =
-                Answer::of(client.request(Method::GET, &path).header(ACCEPT, "application/x-ndjson")).await;
-            assert_eq!(answer.header("content-type"), "application/x-ndjson");
-            let lines = answer.expect(200).text;
+            let response =
+                Response::of(client.request(Method::GET, &path).header(ACCEPT, "application/x-ndjson")).await;
+            assert_eq!(response.header("content-type"), "application/x-ndjson");
+            let lines = response.expect(200).text;
             lines
                 .lines()
                 .map(|line| serde_json::from_str::<Value>(line).unwrap()["seq"].as_u64().unwrap())
@@ -486,9 +488,9 @@ async fn an_export_is_the_whole_log_one_event_a_line() {
         assert_eq!(export("?order=desc&from_seq=-1200").await.len(), 1_200);
         let rather_json = "application/json, application/x-ndjson;q=0.1";
         let page = client.request(Method::GET, &client.log(&id)).header(ACCEPT, rather_json);
-        assert_eq!(Answer::of(page).await.expect(200).header("content-type"), "application/json");
+        assert_eq!(Response::of(page).await.expect(200).header("content-type"), "application/json");
         let missing =
             client.request(Method::GET, &client.log("nowhere")).header(ACCEPT, "application/x-ndjson");
-        Answer::of(missing).await.fails(404, "not_found");
+        Response::of(missing).await.fails(404, "not_found");
     }
 }

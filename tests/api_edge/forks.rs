@@ -3,15 +3,16 @@
 use reqwest::Method;
 use reqwest::header::IF_NONE_MATCH;
 use serde_json::{Value, json};
+use support::client::Response;
 
-use crate::support::{Answer, CONVERSATIONS, Client, DIALECTS, fresh};
+use crate::harness::{CONVERSATIONS, Client, DIALECTS, fresh};
 
-async fn fork(client: &Client, source: &str, at_seq: u64, id: &str) -> Answer {
+async fn fork(client: &Client, source: &str, at_seq: u64, id: &str) -> Response {
     client.put(id, json!({"fork_of": {"id": source, "at_seq": at_seq}})).await
 }
 
 async fn erase(client: &Client, id: &str) {
-    Answer::of(client.request(Method::DELETE, &format!("{id}?erase=true"))).await.expect(202);
+    Response::of(client.request(Method::DELETE, &format!("{id}?erase=true"))).await.expect(202);
 }
 
 /// The whole log, page by page.
@@ -34,7 +35,7 @@ async fn shown(client: &Client, id: &str) -> Value {
 }
 
 #[tokio::test]
-async fn a_fork_goes_on_by_itself() {
+async fn a_fork_continues_independently() {
     for words in DIALECTS {
         let client = Client::shared(words);
         let (source, id) = (fresh("source"), fresh("fork"));
@@ -44,8 +45,8 @@ async fn a_fork_goes_on_by_itself() {
         let before = (log(&client, &source).await, shown(&client, &source).await);
 
         let forked = fork(&client, &source, 3, &id).await.expect(201).json;
-        let members = ["last_seq", "metadata", "token_budget", "expires_in_seconds"];
-        let state = members.map(|member| forked[member].clone());
+        let fields = ["last_seq", "metadata", "token_budget", "expires_in_seconds"];
+        let state = fields.map(|field| forked[field].clone());
         assert_eq!(state, [json!(3), json!({"user": "42"}), json!(900), json!(3_600)]);
         assert_eq!(log(&client, &id).await, before.0[..3]);
         assert_eq!(shown(&client, &id).await.as_array().unwrap()[..], before.1.as_array().unwrap()[..3]);
@@ -58,12 +59,12 @@ async fn a_fork_goes_on_by_itself() {
         fork(&client, &source, 2, &id).await.fails(409, "exists");
         let only_new = client.request(Method::PUT, &id).header(IF_NONE_MATCH, "*");
         let only_new = only_new.json(&json!({"fork_of": {"id": source, "at_seq": 3}}));
-        Answer::of(only_new).await.fails(412, "precondition_failed");
+        Response::of(only_new).await.fails(412, "precondition_failed");
     }
 }
 
 #[tokio::test]
-async fn what_cannot_be_forked_is_refused() {
+async fn what_cannot_be_forked_is_rejected() {
     for words in DIALECTS {
         let client = Client::shared(words);
         let (source, id) = (fresh("source"), fresh("fork"));
@@ -112,7 +113,7 @@ async fn what_one_of_them_forgets_the_other_may_keep() {
     client.say_all(&source, ["one", "two", "three"].map(String::from)).await;
     let before = log(&client, &source).await;
     fork(&client, &source, 3, &id).await.expect(201);
-    Answer::of(client.request(Method::DELETE, &format!("{id}/events/2"))).await.expect(202);
+    Response::of(client.request(Method::DELETE, &format!("{id}/events/2"))).await.expect(202);
     let left = log(&client, &id).await;
     assert_eq!((&left[0], &left[1]["erased"], &left[2]), (&before[0], &json!(true), &before[2]));
     assert_eq!(log(&client, &source).await, before);
@@ -138,7 +139,7 @@ async fn a_fork_knows_the_messages_of_its_source() {
 
 #[tokio::test]
 async fn a_fork_with_too_large_summaries_is_told_so() {
-    let server = crate::support::TestServer::start(|config| {
+    let server = crate::harness::TestServer::start(|config| {
         (config.body_max_bytes, config.batch_body_max_bytes) = (256 << 10, 256 << 10);
     });
     let client = Client::new(CONVERSATIONS, server.address);

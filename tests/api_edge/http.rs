@@ -1,20 +1,21 @@
-//! Standard HTTP: methods, media types, tags, compression, request ids, and both protocol versions.
+//! Standard HTTP: methods, media types, ETags, compression, request ids, and both protocol versions.
 
 use reqwest::header::{ACCEPT, ACCEPT_ENCODING, CONTENT_TYPE, IF_MATCH, IF_NONE_MATCH};
 use reqwest::{Method, StatusCode};
 use serde_json::json;
+use support::client::Response;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use crate::support::{Answer, CONTEXTS, CONVERSATIONS, Client, DIALECTS, PATIENCE, TestServer, fresh};
+use crate::harness::{CONTEXTS, CONVERSATIONS, Client, DIALECTS, PATIENCE, TestServer, fresh};
 
 #[tokio::test]
 async fn unknown_paths_and_methods_are_json_errors() {
     for words in DIALECTS {
         let client = Client::shared(words);
         for path in ["/v1", "/v2/conversations", "/v1/conversations/a/b/c"] {
-            Answer::of(client.raw(Method::GET, path)).await.fails(404, "not_found");
+            Response::of(client.raw(Method::GET, path)).await.fails(404, "not_found");
         }
         for (method, path, allowed) in [
             (Method::POST, "a".to_owned(), ["GET", "PUT", "DELETE"].as_slice()),
@@ -24,9 +25,9 @@ async fn unknown_paths_and_methods_are_json_errors() {
             (Method::PUT, "a/stream".to_owned(), &["GET"]),
             (Method::OPTIONS, "a".to_owned(), &["GET"]),
         ] {
-            let answer = Answer::of(client.request(method.clone(), &path)).await;
-            answer.fails(405, "method_not_allowed");
-            let allow = answer.header("allow");
+            let response = Response::of(client.request(method.clone(), &path)).await;
+            response.fails(405, "method_not_allowed");
+            let allow = response.header("allow");
             assert!(allowed.iter().all(|method| allow.contains(method)), "{method} {path}: Allow: {allow}");
         }
     }
@@ -47,8 +48,8 @@ async fn head_is_get_without_a_body() {
     let client = Client::shared(CONVERSATIONS);
     let id = fresh("head");
     client.create(&id).await;
-    let answer = Answer::of(client.request(Method::HEAD, &id)).await.expect(200);
-    assert!(answer.text.is_empty() && answer.header("content-length") != "0");
+    let response = Response::of(client.request(Method::HEAD, &id)).await.expect(200);
+    assert!(response.text.is_empty() && response.header("content-length") != "0");
 }
 
 #[tokio::test]
@@ -60,52 +61,52 @@ async fn media_types_are_negotiated() {
     for media in ["text/plain", "application/x-www-form-urlencoded", "multipart/form-data"] {
         let request =
             client.request(Method::POST, &client.log(&id)).header(CONTENT_TYPE, media).body(event.clone());
-        Answer::of(request).await.fails(415, "unsupported_media_type");
+        Response::of(request).await.fails(415, "unsupported_media_type");
     }
     let encoded =
         client.request(Method::POST, &client.log(&id)).header("content-encoding", "gzip").body(event.clone());
-    Answer::of(encoded).await.fails(415, "unsupported_media_type");
+    Response::of(encoded).await.fails(415, "unsupported_media_type");
     let html =
         |method, path: &str| client.request(method, path).header(ACCEPT, "text/html").body(event.clone());
-    Answer::of(html(Method::POST, &client.log(&id))).await.fails(406, "not_acceptable");
-    Answer::of(html(Method::GET, &id)).await.fails(406, "not_acceptable");
-    Answer::of(html(Method::GET, &format!("{id}/stream"))).await.fails(406, "not_acceptable");
+    Response::of(html(Method::POST, &client.log(&id))).await.fails(406, "not_acceptable");
+    Response::of(html(Method::GET, &id)).await.fails(406, "not_acceptable");
+    Response::of(html(Method::GET, &format!("{id}/stream"))).await.fails(406, "not_acceptable");
     assert_eq!(client.get(&id).await.json["last_seq"], 0, "nothing was appended");
     for media in ["application/json; charset=utf-8", "APPLICATION/JSON", "application/vnd.api+json"] {
         let request =
             client.request(Method::POST, &client.log(&id)).header(CONTENT_TYPE, media).body(event.clone());
-        Answer::of(request).await.expect(201);
+        Response::of(request).await.expect(201);
     }
-    Answer::of(client.request(Method::POST, &client.log(&id)).body(event)).await.expect(201);
+    Response::of(client.request(Method::POST, &client.log(&id)).body(event)).await.expect(201);
 }
 
 #[tokio::test]
-async fn tags_save_the_answer() {
+async fn a_matching_etag_saves_the_response_body() {
     for words in DIALECTS {
         let client = Client::shared(words);
-        let id = fresh("tags");
+        let id = fresh("etags");
         client.create(&id).await;
         client.say(&id, "a", 1).await;
         let paths = [id.clone(), client.log(&id), format!("{id}/tail"), format!("{id}/{}", words.window)];
-        let mut tags = Vec::new();
+        let mut etags = Vec::new();
         for path in &paths {
             let first = client.get(path).await.expect(200);
-            let tag = first.header("etag").to_owned();
-            assert!(tag.starts_with("W/\""), "{path}: {tag}");
-            let conditional = || client.request(Method::GET, path).header(IF_NONE_MATCH, &tag);
-            let known = Answer::of(conditional()).await.expect(304);
-            assert_eq!((known.header("etag"), known.text.as_str()), (tag.as_str(), ""));
+            let etag = first.header("etag").to_owned();
+            assert!(etag.starts_with("W/\""), "{path}: {etag}");
+            let conditional = || client.request(Method::GET, path).header(IF_NONE_MATCH, &etag);
+            let known = Response::of(conditional()).await.expect(304);
+            assert_eq!((known.header("etag"), known.text.as_str()), (etag.as_str(), ""));
             let narrower =
-                client.request(Method::GET, &format!("{path}?limit=1")).header(IF_NONE_MATCH, &tag);
-            Answer::of(narrower).await.expect(200);
-            tags.push(tag);
+                client.request(Method::GET, &format!("{path}?limit=1")).header(IF_NONE_MATCH, &etag);
+            Response::of(narrower).await.expect(200);
+            etags.push(etag);
         }
-        let distinct: std::collections::HashSet<_> = tags.iter().collect();
-        assert_eq!(distinct.len(), tags.len());
+        let distinct: std::collections::HashSet<_> = etags.iter().collect();
+        assert_eq!(distinct.len(), etags.len());
         client.say(&id, "b", 1).await;
-        for (path, tag) in paths.iter().zip(&tags) {
-            let stale = client.request(Method::GET, path).header(IF_NONE_MATCH, tag);
-            assert_ne!(Answer::of(stale).await.expect(200).header("etag"), tag);
+        for (path, etag) in paths.iter().zip(&etags) {
+            let stale = client.request(Method::GET, path).header(IF_NONE_MATCH, etag);
+            assert_ne!(Response::of(stale).await.expect(200).header("etag"), etag);
         }
     }
 }
@@ -116,7 +117,7 @@ async fn writes_can_be_conditional() {
     let id = fresh("conditional");
     let write = async |method: Method, path: String, condition: (&str, &str), body: serde_json::Value| {
         let request = client.request(method, &path).header(condition.0, condition.1).json(&body);
-        Answer::of(request).await
+        Response::of(request).await
     };
     let anything = ("if-match", "*");
     let nothing = ("if-none-match", "*");
@@ -151,8 +152,8 @@ async fn writes_can_be_conditional() {
     for condition in [nothing, ("if-none-match", unchanged.header("etag"))] {
         let late = json!({"event": {"role": "user", "content": "c"}});
         write(Method::POST, client.log(&id), condition, late).await.fails(412, "precondition_failed");
-        let refused = write(Method::POST, compact.clone(), condition, summary.clone()).await;
-        refused.fails(412, "precondition_failed");
+        let rejected = write(Method::POST, compact.clone(), condition, summary.clone()).await;
+        rejected.fails(412, "precondition_failed");
     }
     let now = ("if-match", unchanged.header("etag"));
     let mut torn = summary.clone();
@@ -168,22 +169,23 @@ async fn one_of_several_concurrent_creations_succeeds() {
     let id = fresh("race");
     let creations = (1..=20).map(|budget| {
         let request = client.request(Method::PUT, &id).header(IF_NONE_MATCH, "*");
-        Answer::of(request.json(&json!({"token_budget": budget})))
+        Response::of(request.json(&json!({"token_budget": budget})))
     });
-    let answers = futures_util::future::join_all(creations).await;
-    let created: Vec<_> = answers.iter().filter(|answer| answer.status == StatusCode::CREATED).collect();
+    let responses = futures_util::future::join_all(creations).await;
+    let created: Vec<_> =
+        responses.iter().filter(|response| response.status == StatusCode::CREATED).collect();
     assert_eq!(created.len(), 1);
     assert!(
-        answers
+        responses
             .iter()
-            .filter(|answer| answer.status != StatusCode::CREATED)
-            .all(|answer| answer.status == 412)
+            .filter(|response| response.status != StatusCode::CREATED)
+            .all(|response| response.status == 412)
     );
     assert_eq!(client.get(&id).await.json["token_budget"], created[0].json["token_budget"]);
 }
 
 #[tokio::test]
-async fn one_of_several_writes_under_the_same_tag_succeeds() {
+async fn one_of_several_writes_under_the_same_etag_succeeds() {
     let client = Client::shared(CONVERSATIONS);
     let id = fresh("tagged");
     client.create(&id).await;
@@ -191,17 +193,17 @@ async fn one_of_several_writes_under_the_same_tag_succeeds() {
     let put = (Method::PUT, &id, "token_budget");
     let patch = (Method::PATCH, &metadata, "n");
     let delete = (Method::DELETE, &id, "ignored");
-    for (method, path, member) in [put, patch, delete] {
-        let tag = client.get(&id).await.expect(200).header("etag").to_owned();
+    for (method, path, field) in [put, patch, delete] {
+        let etag = client.get(&id).await.expect(200).header("etag").to_owned();
         let writes = (1..=20).map(|n| {
-            let request = client.request(method.clone(), path).header(IF_MATCH, &tag);
-            Answer::of(request.json(&json!({member: n})))
+            let request = client.request(method.clone(), path).header(IF_MATCH, &etag);
+            Response::of(request.json(&json!({field: n})))
         });
-        let answers = futures_util::future::join_all(writes).await;
-        let (done, late): (Vec<_>, Vec<_>) = answers.iter().partition(|answer| answer.status.is_success());
+        let responses = futures_util::future::join_all(writes).await;
+        let (done, late): (Vec<_>, Vec<_>) = responses.iter().partition(|response| response.is_success());
         assert_eq!(done.len(), 1, "{method}");
-        for answer in late {
-            answer.fails(412, "precondition_failed");
+        for response in late {
+            response.fails(412, "precondition_failed");
         }
     }
 }
@@ -221,15 +223,15 @@ async fn settings_and_deletes_can_require_a_version() {
     client.send(Method::PATCH, &metadata(0), json!({"a": 1})).await.fails(409, "conflict");
     client.send(Method::PATCH, &metadata(1), json!({"a": 1})).await.expect(200);
     let delete = async |version: u64| {
-        Answer::of(client.request(Method::DELETE, &format!("{id}?if_version={version}"))).await
+        Response::of(client.request(Method::DELETE, &format!("{id}?if_version={version}"))).await
     };
     delete(1).await.fails(409, "conflict");
     delete(2).await.expect(204);
 }
 
 #[tokio::test]
-async fn a_tag_does_not_outlive_the_conversation() {
-    let mut tags = Vec::new();
+async fn an_etag_does_not_outlive_the_conversation() {
+    let mut etags = Vec::new();
     for text in ["a", "b"] {
         let server = TestServer::start(|_| {});
         let client = Client::new(CONVERSATIONS, server.address);
@@ -238,16 +240,16 @@ async fn a_tag_does_not_outlive_the_conversation() {
         for (index, path) in
             ["a", "a/events", "a/tail", "a/window", "a/window?at_version=1"].iter().enumerate()
         {
-            let known = tags.get(index).cloned().unwrap_or_else(|| "\"none\"".to_owned());
-            let answer = Answer::of(client.request(Method::GET, path).header(IF_NONE_MATCH, known)).await;
-            tags.push(answer.expect(200).header("etag").to_owned());
+            let known = etags.get(index).cloned().unwrap_or_else(|| "\"none\"".to_owned());
+            let response = Response::of(client.request(Method::GET, path).header(IF_NONE_MATCH, known)).await;
+            etags.push(response.expect(200).header("etag").to_owned());
         }
     }
-    assert!(tags.iter().all(|tag| !tag.is_empty()), "{tags:?}");
+    assert!(etags.iter().all(|etag| !etag.is_empty()), "{etags:?}");
 }
 
 #[tokio::test]
-async fn large_answers_are_compressed_for_distant_clients() {
+async fn large_responses_are_compressed_for_distant_clients() {
     let client = Client::shared(CONVERSATIONS);
     let id = fresh("compressed");
     client.create(&id).await;
@@ -259,13 +261,13 @@ async fn large_answers_are_compressed_for_distant_clients() {
     assert!(!get("gzip").await.headers().contains_key("content-encoding"), "small");
     client.say_all(&id, (0..100).map(|n| format!("{n} and so on"))).await;
     let nearby = client.request(Method::GET, &client.log(&id)).header(ACCEPT_ENCODING, "gzip");
-    let plain = Answer::of(nearby).await.expect(200);
+    let plain = Response::of(nearby).await.expect(200);
     assert_eq!(plain.header("content-encoding"), "");
     for (accepted, coding) in [("gzip", "gzip"), ("zstd", "zstd"), ("gzip;q=0, zstd", "zstd"), ("br", "")] {
-        let answer = get(accepted).await;
-        let found = answer.headers().get("content-encoding").map_or("", |value| value.to_str().unwrap());
+        let response = get(accepted).await;
+        let found = response.headers().get("content-encoding").map_or("", |value| value.to_str().unwrap());
         assert_eq!(found, coding, "{accepted}");
-        let bytes = answer.bytes().await.unwrap();
+        let bytes = response.bytes().await.unwrap();
         assert!(coding.is_empty() || bytes.len() < plain.text.len() / 3, "{accepted}: {}", bytes.len());
     }
     let reader = reqwest::Client::builder().no_proxy().gzip(true).build().unwrap();
@@ -277,7 +279,7 @@ async fn large_answers_are_compressed_for_distant_clients() {
 }
 
 #[tokio::test]
-async fn no_accepted_coding_causes_a_refusal() {
+async fn no_accepted_coding_causes_a_rejection() {
     let client = Client::shared(CONVERSATIONS);
     let id = fresh("codings");
     client.create(&id).await;
@@ -285,10 +287,10 @@ async fn no_accepted_coding_causes_a_refusal() {
     for (accepted, last_seq) in [("br, *;q=0", 1_000), ("identity;q=0", 2_000), ("gzip;q=0, *;q=0", 3_000)] {
         let request = client.request(Method::POST, &client.log(&id)).header(ACCEPT_ENCODING, accepted);
         let request = request.header("forwarded", "for=203.0.113.9");
-        let answer = Answer::of(request.json(&json!({"events": events}))).await.expect(201);
-        assert!(answer.text.len() > 1_024);
-        assert_eq!(answer.header("content-encoding"), "");
-        assert_eq!(answer.json["last_seq"], last_seq);
+        let response = Response::of(request.json(&json!({"events": events}))).await.expect(201);
+        assert!(response.text.len() > 1_024);
+        assert_eq!(response.header("content-encoding"), "");
+        assert_eq!(response.json["last_seq"], last_seq);
     }
 }
 
@@ -298,9 +300,9 @@ async fn requests_have_ids() {
     let made = client.get("absent").await;
     assert_eq!(made.header("x-request-id").len(), 17);
     let given = client.request(Method::GET, "absent").header("x-request-id", "mine-1");
-    assert_eq!(Answer::of(given).await.header("x-request-id"), "mine-1");
+    assert_eq!(Response::of(given).await.header("x-request-id"), "mine-1");
     let odd = client.request(Method::GET, "absent").header("x-request-id", "a b\"c");
-    assert_eq!(Answer::of(odd).await.header("x-request-id").len(), 17);
+    assert_eq!(Response::of(odd).await.header("x-request-id").len(), 17);
 }
 
 #[tokio::test]
@@ -314,16 +316,16 @@ async fn cleartext_http2_is_served_on_the_same_port() {
         let event = json!({"event": {"role": "user", "content": n.to_string()}});
         h2.post(format!("{url}/events")).json(&event).send()
     });
-    for answer in futures_util::future::join_all(posts).await {
-        let answer = answer.unwrap();
-        assert_eq!((answer.version(), answer.status()), (reqwest::Version::HTTP_2, StatusCode::CREATED));
+    for response in futures_util::future::join_all(posts).await {
+        let response = response.unwrap();
+        assert_eq!((response.version(), response.status()), (reqwest::Version::HTTP_2, StatusCode::CREATED));
     }
-    let page = Answer::read(h2.get(format!("{url}/events")).send().await.unwrap()).await.expect(200);
+    let page = Response::of(h2.get(format!("{url}/events"))).await.expect(200);
     assert_eq!(client.seqs(&page.json).len(), 50);
 }
 
 #[tokio::test]
-async fn connected_clients_get_one_more_answer_at_a_shutdown() {
+async fn connected_clients_get_one_more_response_at_a_shutdown() {
     let mut server = TestServer::start(|_| {});
     let client = Client::new(CONVERSATIONS, server.address);
     let mut sockets = Vec::new();
@@ -337,26 +339,26 @@ async fn connected_clients_get_one_more_answer_at_a_shutdown() {
     }
     server.stop();
     let is_ready = async || {
-        let answer = Answer::try_of(client.raw(Method::GET, "/health/ready")).await;
-        answer.is_some_and(|answer| answer.status == 200)
+        let response = Response::try_of(client.raw(Method::GET, "/health/ready")).await;
+        response.is_ok_and(|response| response.status == 200)
     };
     while is_ready().await {}
     for mut socket in sockets {
-        let answer = ask(&mut socket).await;
-        assert!(answer.starts_with("HTTP/1.1 200") && answer.contains("connection: close"), "{answer}");
+        let response = ask(&mut socket).await;
+        assert!(response.starts_with("HTTP/1.1 200") && response.contains("connection: close"), "{response}");
         assert_eq!(socket.read(&mut [0]).await.unwrap(), 0);
     }
     tokio::task::spawn_blocking(|| server.join()).await.unwrap();
 }
 
-/// Requests `/health/live` and returns the answer with its head.
+/// Requests `/health/live` and returns the response with its head.
 async fn ask(socket: &mut TcpStream) -> String {
     socket.write_all(b"GET /health/live HTTP/1.1\r\nhost: x\r\n\r\n").await.unwrap();
-    let mut answer = String::new();
-    while !answer.ends_with(r#"{"status":"ok"}"#) {
+    let mut response = String::new();
+    while !response.ends_with(r#"{"status":"ok"}"#) {
         let byte =
-            timeout(PATIENCE, socket.read_u8()).await.unwrap().unwrap_or_else(|e| panic!("{e}: {answer}"));
-        answer.push(byte.into());
+            timeout(PATIENCE, socket.read_u8()).await.unwrap().unwrap_or_else(|e| panic!("{e}: {response}"));
+        response.push(byte.into());
     }
-    answer
+    response
 }

@@ -8,11 +8,12 @@ use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use reqwest::Method;
 use reqwest::header::ACCEPT;
 use serde_json::{Value, json};
+use support::client::Response;
 use tokio::time::timeout;
 use tokio_tungstenite::connect_async;
 
+use crate::harness::{CONVERSATIONS, Client, DIALECTS, PATIENCE, TestServer, fresh};
 use crate::hostile::exchange;
-use crate::support::{Answer, CONVERSATIONS, Client, DIALECTS, PATIENCE, TestServer, fresh};
 
 fn encoded(id: &str) -> String {
     utf8_percent_encode(id, NON_ALPHANUMERIC).to_string()
@@ -57,14 +58,14 @@ async fn every_route_takes_any_text_as_an_id() {
             // The stream of a deleted conversation ends.
             let replay =
                 client.raw(Method::GET, &format!("/v1/{stream}")).header(ACCEPT, "text/event-stream");
-            assert!(Answer::of(replay).await.expect(200).text.contains("hello"), "{id}");
+            assert!(Response::of(replay).await.expect(200).text.contains("hello"), "{id}");
         }
     }
 }
 
 async fn list(client: &Client, query: &str) -> Value {
     let path = format!("/v1/{}{query}", client.words.resources);
-    Answer::of(client.raw(Method::GET, &path)).await.expect(200).json
+    Response::of(client.raw(Method::GET, &path)).await.expect(200).json
 }
 
 #[tokio::test]
@@ -91,12 +92,12 @@ async fn a_cursor_is_safe_in_a_url_as_it_is() {
 }
 
 #[tokio::test]
-async fn names_that_pass_for_others_are_refused_for_new_conversations() {
+async fn names_that_pass_for_others_are_rejected_for_new_conversations() {
     for words in DIALECTS {
         let client = Client::shared(words);
         for (id, why) in [
-            (" a", "must not begin or end with a blank"),
-            ("a\u{a0}b", "must not contain the blank U+00A0"),
+            (" a", "must not begin or end with whitespace"),
+            ("a\u{a0}b", "must not contain the whitespace character U+00A0"),
             ("a\u{200b}b", "must not contain U+200B"),
             ("\u{202e}gpj.exe", "must not contain U+202E"),
             ("a\u{200d}b", "must not contain U+200D"),
@@ -104,10 +105,10 @@ async fn names_that_pass_for_others_are_refused_for_new_conversations() {
         ] {
             let noun = words.resources.trim_end_matches('s');
             let append = json!({words.event: {"role": "user", "content": "a"}, "create": {}});
-            for refused in
+            for rejected in
                 [client.put(&encoded(id), json!({})).await, client.post(&encoded(id), append).await]
             {
-                let message = refused.fails(400, "invalid_id");
+                let message = rejected.fails(400, "invalid_id");
                 assert!(message.starts_with(&format!("A {noun} id {why}")), "{message}");
             }
             client.get(&encoded(id)).await.fails(404, "not_found");
@@ -115,14 +116,17 @@ async fn names_that_pass_for_others_are_refused_for_new_conversations() {
         // Clients take dots out of a path, so this one is written by hand.
         for id in [".", "%2E", "..", "%2e%2E"] {
             let head = format!("PUT /v1/{}/{id} HTTP/1.1\r\nhost: x\r\n", words.resources);
-            let answer =
+            let response =
                 exchange(client.address, format!("{head}connection: close\r\n\r\n").as_bytes()).await;
-            assert!(answer.starts_with("HTTP/1.1 400") && answer.contains("invalid_id"), "{id}: {answer}");
+            assert!(
+                response.starts_with("HTTP/1.1 400") && response.contains("invalid_id"),
+                "{id}: {response}"
+            );
         }
     }
 }
 
-/// Version 0.1.0 accepted names that are refused for new conversations.
+/// Version 0.1.0 accepted names that are rejected for new conversations.
 #[tokio::test]
 async fn conversations_that_exist_keep_their_ids() {
     let server = TestServer::start(|_| {});
@@ -134,7 +138,7 @@ async fn conversations_that_exist_keep_their_ids() {
         let action = Action::Restore(Restore { versions, ..Restore::default() });
         let command = Command::new(ConversationId::parse(id).unwrap(), 1, action);
         let restore = client.raw(Method::POST, "/internal/restore").body(command.encode());
-        Answer::of(restore).await.expect(200);
+        Response::of(restore).await.expect(200);
 
         let path = encoded(id);
         client.say(&path, "hello", 1).await;

@@ -11,29 +11,23 @@ mod command;
 mod console;
 mod conveniences;
 mod conversations;
-mod erased_words;
 mod event_ids;
 mod events;
 mod forks;
+mod generations;
+mod harness;
 mod hostile;
 mod http;
 mod ids;
-mod lives;
 mod operations;
 mod origins;
-#[path = "../support/process.rs"]
-#[allow(dead_code, reason = "shared with tests that need more of it")]
-mod process;
+mod redactions;
 mod reduced;
 mod replies;
 mod rewinds;
-#[path = "../support/rng.rs"]
-#[allow(dead_code, reason = "shared with tests that need more of it")]
-mod rng;
 mod secure;
 mod streams;
 mod summaries;
-mod support;
 mod transcript;
 mod turns;
 mod windows;

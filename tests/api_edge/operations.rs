@@ -12,10 +12,11 @@ use fastpaca::store::Failure;
 use fastpaca::tokens::Estimator;
 use reqwest::Method;
 use serde_json::{Value, json};
+use support::client::Response;
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
-use crate::support::{Answer, CONTEXTS, CONVERSATIONS, Client, DIALECTS, TestServer, fresh};
+use crate::harness::{CONTEXTS, CONVERSATIONS, Client, DIALECTS, TestServer, fresh};
 
 #[tokio::test]
 async fn everything_but_health_needs_a_key() {
@@ -28,19 +29,19 @@ async fn everything_but_health_needs_a_key() {
         for path in
             ["/v1/conversations/a", "/v1/contexts/a", "/v1/cluster", "/openapi.json", "/metrics", "/nowhere"]
         {
-            let refused = Answer::of(client.raw(Method::GET, path)).await;
-            refused.fails(401, "unauthorized");
-            assert_eq!(refused.header("www-authenticate"), "Bearer");
+            let rejected = Response::of(client.raw(Method::GET, path)).await;
+            rejected.fails(401, "unauthorized");
+            assert_eq!(rejected.header("www-authenticate"), "Bearer");
         }
         let wrong = client.clone().with_key("older");
         wrong.put("a", json!({})).await.fails(401, "unauthorized");
         for path in ["/health/live", "/health/ready"] {
-            Answer::of(client.raw(Method::GET, path)).await.expect(200);
+            Response::of(client.raw(Method::GET, path)).await.expect(200);
         }
         for key in ["old", "new"] {
             let client = client.clone().with_key(key);
             client.create(&fresh("keyed")).await;
-            Answer::of(client.raw(Method::GET, "/metrics")).await.expect(200);
+            Response::of(client.raw(Method::GET, "/metrics")).await.expect(200);
         }
     }
 }
@@ -49,14 +50,14 @@ async fn everything_but_health_needs_a_key() {
 async fn metrics_are_public_by_default() {
     let server = TestServer::start(|config| config.api_keys = vec![Secret::new("k")]);
     let client = Client::new(CONVERSATIONS, server.address);
-    Answer::of(client.raw(Method::GET, "/metrics")).await.expect(200);
+    Response::of(client.raw(Method::GET, "/metrics")).await.expect(200);
 }
 
 #[tokio::test]
 async fn health_and_the_cluster_are_described() {
     let server = TestServer::start(|_| {});
     let client = Client::new(CONTEXTS, server.address);
-    let get = async |path: &str| Answer::of(client.raw(Method::GET, path)).await;
+    let get = async |path: &str| Response::of(client.raw(Method::GET, path)).await;
     assert_eq!(get("/health/live").await.expect(200).json, json!({"status": "ok"}));
     assert_eq!(get("/health/ready").await.expect(200).json, json!({"status": "ok"}));
     let cluster = get("/v1/cluster").await.expect(200).json;
@@ -77,11 +78,11 @@ async fn health_and_the_cluster_are_described() {
 }
 
 #[tokio::test]
-async fn a_node_alone_is_drained_by_refusing_writes() {
+async fn a_node_alone_is_drained_by_rejecting_writes() {
     let server = TestServer::start(|_| {});
     let client = Client::new(CONTEXTS, server.address);
-    let get = async |path: &str| Answer::of(client.raw(Method::GET, path)).await;
-    let post = async |path: &str| Answer::of(client.raw(Method::POST, path)).await;
+    let get = async |path: &str| Response::of(client.raw(Method::GET, path)).await;
+    let post = async |path: &str| Response::of(client.raw(Method::POST, path)).await;
     client.create("a").await;
     for path in ["/v1/cluster/drain", "/v1/cluster/drain?name=test"] {
         assert_eq!(post(path).await.expect(200).json["nodes"][0]["state"], "draining");
@@ -89,20 +90,20 @@ async fn a_node_alone_is_drained_by_refusing_writes() {
     let unready = get("/health/ready").await.expect(503).json;
     assert_eq!(unready["status"], "draining");
     assert!(unready["reason"].is_string());
-    let refused = client.post("a", json!({"message": {"role": "user", "content": "x"}})).await;
-    refused.fails(503, "draining");
-    assert_eq!(refused.header("retry-after"), "1");
+    let rejected = client.post("a", json!({"message": {"role": "user", "content": "x"}})).await;
+    rejected.fails(503, "draining");
+    assert_eq!(rejected.header("retry-after"), "1");
     client.get("a").await.expect(200);
     let undrain = client.raw(Method::POST, "/v1/cluster/undrain").json(&json!({"name": "test"}));
-    assert_eq!(Answer::of(undrain).await.expect(200).json["nodes"][0]["state"], "active");
+    assert_eq!(Response::of(undrain).await.expect(200).json["nodes"][0]["state"], "active");
     client.say("a", "x", 1).await;
     get("/health/ready").await.expect(200);
 }
 
 #[tokio::test]
-async fn changes_of_the_cluster_are_refused_with_reasons() {
+async fn changes_of_the_cluster_are_rejected_with_reasons() {
     let client = Client::shared(CONVERSATIONS);
-    let ask = async |method: Method, path: &str| Answer::of(client.raw(method, path)).await;
+    let ask = async |method: Method, path: &str| Response::of(client.raw(method, path)).await;
     let last = ask(Method::DELETE, "/v1/cluster/nodes/test").await.fails(409, "conflict");
     assert!(last.contains("last active node"), "{last}");
     let unknown = ask(Method::DELETE, "/v1/cluster/nodes/other").await.fails(404, "not_found");
@@ -115,7 +116,7 @@ async fn changes_of_the_cluster_are_refused_with_reasons() {
         for wrong in ["name=other&name=other", "name=%ff"] {
             ask(Method::POST, &format!("{path}?{wrong}")).await.fails(400, "invalid_request");
         }
-        let body = async |body: &'static str| Answer::of(client.raw(Method::POST, path).body(body)).await;
+        let body = async |body: &'static str| Response::of(client.raw(Method::POST, path).body(body)).await;
         body(r#"{"name": "other"}"#).await.fails(404, "not_found");
         body(r#"{"name": "other", "more": [1]}"#).await.fails(404, "not_found");
         for (wrong, message) in [
@@ -134,11 +135,11 @@ async fn changes_of_the_cluster_are_refused_with_reasons() {
 async fn digests_tell_states_apart() {
     let server = TestServer::start(|config| config.api_keys = vec![Secret::new("k")]);
     let client = Client::new(CONVERSATIONS, server.address);
-    Answer::of(client.raw(Method::GET, "/internal/digests")).await.fails(401, "unauthorized");
+    Response::of(client.raw(Method::GET, "/internal/digests")).await.fails(401, "unauthorized");
     let client = client.with_key("k");
     let digests = async || {
-        let answer = Answer::of(client.raw(Method::GET, "/internal/digests")).await.expect(200);
-        answer.json["groups"].as_object().unwrap().clone()
+        let response = Response::of(client.raw(Method::GET, "/internal/digests")).await.expect(200);
+        response.json["groups"].as_object().unwrap().clone()
     };
     let empty = digests().await;
     // The group of conversation `a`.
@@ -167,8 +168,8 @@ async fn metrics_count_what_was_done() {
     client.say_all("a", (0..3).map(|n| n.to_string())).await;
     client.get("a/window").await.expect(200);
     client.get("absent").await.expect(404);
-    let answer = Answer::of(client.raw(Method::GET, "/metrics")).await.expect(200);
-    assert!(answer.header("content-type").starts_with("text/plain; version=0.0.4"));
+    let response = Response::of(client.raw(Method::GET, "/metrics")).await.expect(200);
+    assert!(response.header("content-type").starts_with("text/plain; version=0.0.4"));
     for line in [
         "fastpaca_append_latency_ms_count 1",
         "fastpaca_window_latency_ms_count 1",
@@ -180,9 +181,9 @@ async fn metrics_count_what_was_done() {
         "fastpaca_http_requests_inflight 1",
         "fastpaca_streams 0",
     ] {
-        assert!(answer.text.lines().any(|found| found == line), "{line} is not in\n{}", answer.text);
+        assert!(response.text.lines().any(|found| found == line), "{line} is not in\n{}", response.text);
     }
-    assert!(!answer.text.contains("\"a\""), "no id is a label");
+    assert!(!response.text.contains("\"a\""), "no id is a label");
 }
 
 #[tokio::test]
@@ -194,10 +195,10 @@ async fn the_rate_is_limited() {
     let client = Client::new(CONVERSATIONS, server.address);
     let (mut limited, began) = (0, std::time::Instant::now());
     for _ in 0..20 {
-        let answer = client.get("absent").await;
-        if answer.status == 429 {
-            answer.fails(429, "rate_limited");
-            assert_eq!(answer.header("retry-after"), "1");
+        let response = client.get("absent").await;
+        if response.status == 429 {
+            response.fails(429, "rate_limited");
+            assert_eq!(response.header("retry-after"), "1");
             limited += 1;
         }
     }
@@ -214,7 +215,7 @@ async fn the_rate_is_limited() {
 #[tokio::test]
 async fn the_document_and_the_routes_agree() {
     let client = Client::shared(CONVERSATIONS);
-    let document = Answer::of(client.raw(Method::GET, "/openapi.json")).await.expect(200).json;
+    let document = Response::of(client.raw(Method::GET, "/openapi.json")).await.expect(200).json;
     assert!(document["openapi"].as_str().unwrap().starts_with("3."));
     let methods = [Method::GET, Method::PUT, Method::POST, Method::PATCH, Method::DELETE];
     let paths = document["paths"].as_object().unwrap();
@@ -224,23 +225,26 @@ async fn the_document_and_the_routes_agree() {
         for method in &methods {
             // Other tests use the same server, so no existing node may be drained.
             let of_nobody = if path.ends_with("drain") { "?name=absent" } else { "" };
-            let answer = Answer::of(client.raw(method.clone(), &format!("{path}{of_nobody}"))).await;
+            let response = Response::of(client.raw(method.clone(), &format!("{path}{of_nobody}"))).await;
             let is_documented = item.get(method.as_str().to_lowercase()).is_some();
-            assert_eq!(answer.status != 405, is_documented, "{method} {path}: {}", answer.text);
+            assert_eq!(response.status != 405, is_documented, "{method} {path}: {}", response.text);
             if is_documented {
                 let responses = item[method.as_str().to_lowercase()]["responses"].as_object().unwrap();
-                let status = answer.status.as_u16().to_string();
-                assert!(responses.contains_key(&status), "{method} {path} answers {status}, undocumented");
+                let status = response.status.to_string();
+                assert!(
+                    responses.contains_key(&status),
+                    "{method} {path} responds with {status}, undocumented"
+                );
             }
         }
     }
 }
 
-/// Answers have only members that their schema names, and all that it requires.
+/// Responses have only fields that their schema names, and all that it requires.
 #[tokio::test]
-async fn answers_have_the_documented_shape() {
+async fn responses_have_the_documented_shape() {
     let client = Client::shared(CONVERSATIONS);
-    let document = Answer::of(client.raw(Method::GET, "/openapi.json")).await.expect(200).json;
+    let document = Response::of(client.raw(Method::GET, "/openapi.json")).await.expect(200).json;
     for words in DIALECTS {
         let client = Client::shared(words);
         let id = fresh("shaped");
@@ -250,48 +254,48 @@ async fn answers_have_the_documented_shape() {
         for path in ["", "/tail", &format!("/{}", words.events), &format!("/{}", words.window)] {
             let schema = &document["paths"][format!("{one}{path}")]["get"]["responses"]["200"];
             let schema = schema["content"]["application/json"]["schema"]["$ref"].as_str().unwrap();
-            let answer = client.get(&format!("{id}{path}")).await.expect(200).json;
-            check_shape(&document, schema, &answer);
+            let response = client.get(&format!("{id}{path}")).await.expect(200).json;
+            check_shape(&document, schema, &response);
         }
         let event = client.get(&format!("{}/1", client.log(&id))).await.expect(200).json;
         check_shape(&document, "#/components/schemas/Message", &event);
         let listing =
-            Answer::of(client.raw(Method::GET, &format!("/v1/{}?limit=3", words.resources))).await.json;
+            Response::of(client.raw(Method::GET, &format!("/v1/{}?limit=3", words.resources))).await.json;
         let name = if words == CONTEXTS { "ContextList" } else { "ConversationList" };
         check_shape(&document, &format!("#/components/schemas/{name}"), &listing);
     }
-    let cluster = Answer::of(client.raw(Method::GET, "/v1/cluster")).await.expect(200).json;
+    let cluster = Response::of(client.raw(Method::GET, "/v1/cluster")).await.expect(200).json;
     check_shape(&document, "#/components/schemas/Cluster", &cluster);
     let error = client.get("absent").await.json;
     check_shape(&document, "#/components/schemas/Error", &error);
     let id = fresh("shaped");
     client.create(&id).await;
     let erasing = client.request(Method::DELETE, &format!("{id}?erase=true"));
-    let erasing = Answer::of(erasing).await.expect(202).json;
+    let erasing = Response::of(erasing).await.expect(202).json;
     check_shape(&document, "#/components/schemas/Erasing", &erasing);
     let path = format!("/v1/erasures/{}", erasing["erasure"]);
-    let erasure = Answer::of(client.raw(Method::GET, &path)).await.expect(200).json;
+    let erasure = Response::of(client.raw(Method::GET, &path)).await.expect(200).json;
     check_shape(&document, "#/components/schemas/Erasure", &erasure);
 }
 
 fn check_shape(document: &Value, reference: &str, value: &Value) {
     let name = reference.rsplit('/').next().unwrap();
     let schema = &document["components"]["schemas"][name];
-    let Some(members) = schema["properties"].as_object() else { return };
+    let Some(fields) = schema["properties"].as_object() else { return };
     let found: BTreeSet<&String> =
         value.as_object().unwrap_or_else(|| panic!("{name}: {value}")).keys().collect();
-    let known: BTreeSet<&String> = members.keys().collect();
+    let known: BTreeSet<&String> = fields.keys().collect();
     let extra: Vec<_> = found.difference(&known).collect();
     assert!(name == "Error" || name == "Part" || extra.is_empty(), "{name} has undocumented {extra:?}");
     for required in schema["required"].as_array().into_iter().flatten() {
         assert!(value.get(required.as_str().unwrap()).is_some(), "{name} lacks {required}: {value}");
     }
-    for (member, schema) in members {
-        let items = match (schema["items"]["$ref"].as_str(), &value[member]) {
+    for (field, schema) in fields {
+        let items = match (schema["items"]["$ref"].as_str(), &value[field]) {
             (Some(reference), Value::Array(items)) => (reference, items.as_slice()),
             _ => match schema["$ref"].as_str() {
-                Some(reference) if !value[member].is_null() => {
-                    (reference, std::slice::from_ref(&value[member]))
+                Some(reference) if !value[field].is_null() => {
+                    (reference, std::slice::from_ref(&value[field]))
                 }
                 _ => continue,
             },

@@ -1,31 +1,32 @@
-//! Web pages of other origins: they are refused unless the settings name them. Those that are named may use
+//! Web pages of other origins: they are rejected unless the settings name them. Those that are named may use
 //! the whole API.
 
 use fastpaca::config::{PEER_PATH, Secret};
 use reqwest::Method;
 use serde_json::json;
+use support::client::Response;
 use tokio_tungstenite::connect_async;
 use tokio_tungstenite::tungstenite::Error;
 use tokio_tungstenite::tungstenite::client::IntoClientRequest;
 
 use crate::browser::Browser;
-use crate::support::{Answer, CONVERSATIONS, Client, TestServer, fresh, shared};
+use crate::harness::{CONVERSATIONS, Client, TestServer, fresh, shared};
 
 const FOREIGN: &str = "https://elsewhere.example";
 
-/// The status of the answer to a websocket request; 101 if it is accepted.
+/// The status of the response to a websocket request; 101 if it is accepted.
 async fn websocket(client: &Client, path: &str, origin: &str) -> u16 {
     let mut request = format!("ws://{}{path}", client.address).into_client_request().unwrap();
     request.headers_mut().insert("origin", origin.parse().unwrap());
     match connect_async(request).await {
-        Ok((_, answer)) => answer.status().as_u16(),
-        Err(Error::Http(answer)) => answer.status().as_u16(),
+        Ok((_, response)) => response.status().as_u16(),
+        Err(Error::Http(response)) => response.status().as_u16(),
         Err(error) => panic!("{path}: {error}"),
     }
 }
 
 #[tokio::test]
-async fn foreign_pages_are_refused() {
+async fn foreign_pages_are_rejected() {
     let client = Client::shared(CONVERSATIONS);
     let id = fresh("foreign");
     client.create(&id).await;
@@ -41,7 +42,7 @@ async fn foreign_pages_are_refused() {
         (Method::GET, format!("{one}/stream"), ""),
     ] {
         let request = client.raw(method, &path).header("origin", FOREIGN).body(body);
-        let why = Answer::of(request).await.fails(403, "foreign_origin");
+        let why = Response::of(request).await.fails(403, "foreign_origin");
         assert!(why.contains(FOREIGN) && why.contains("FASTPACA_CORS_ORIGINS"), "{why}");
     }
     assert_eq!(websocket(&client, &format!("{one}/stream"), FOREIGN).await, 403);
@@ -60,21 +61,21 @@ async fn own_pages_and_requests_with_a_key_are_served() {
     let append = |client: &Client, origin: &str| {
         client.request(Method::POST, &client.log(&id)).header("origin", origin).json(&event)
     };
-    Answer::of(append(&client, &own)).await.expect(201);
+    Response::of(append(&client, &own)).await.expect(201);
     let behind_a_proxy =
         append(&client, "https://console.example").header("x-forwarded-host", "console.example");
-    Answer::of(behind_a_proxy).await.expect(201);
+    Response::of(behind_a_proxy).await.expect(201);
 
     let server = TestServer::start(|config| config.api_keys = vec![Secret::new("k")]);
     let client = Client::new(CONVERSATIONS, server.address);
-    Answer::of(append(&client, FOREIGN)).await.fails(401, "unauthorized");
+    Response::of(append(&client, FOREIGN)).await.fails(401, "unauthorized");
     let client = client.with_key("k");
     client.create(&id).await;
-    Answer::of(append(&client, FOREIGN)).await.expect(201);
+    Response::of(append(&client, FOREIGN)).await.expect(201);
 }
 
 #[tokio::test]
-async fn named_origins_get_the_answers_of_cors() {
+async fn named_origins_get_cors_headers() {
     let server = TestServer::start(|config| {
         config.cors_origins = vec![FOREIGN.into()];
         config.api_keys = vec![Secret::new("k")];
@@ -85,18 +86,18 @@ async fn named_origins_get_the_answers_of_cors() {
         let request = request.header("access-control-request-method", "PUT");
         request.header("access-control-request-headers", "authorization,content-type")
     };
-    let allowed = Answer::of(preflight(FOREIGN)).await.expect(200);
+    let allowed = Response::of(preflight(FOREIGN)).await.expect(200);
     assert_eq!(allowed.header("access-control-allow-origin"), FOREIGN);
     assert!(allowed.header("access-control-allow-methods").contains("PUT"));
     assert_eq!(allowed.header("access-control-allow-headers"), "authorization,content-type");
-    let other = Answer::of(preflight("https://other.example")).await;
+    let other = Response::of(preflight("https://other.example")).await;
     assert_eq!(other.header("access-control-allow-origin"), "");
 
     // Pages may read errors too.
-    let refused = Answer::of(client.request(Method::GET, "a").header("origin", FOREIGN)).await;
-    refused.fails(401, "unauthorized");
-    assert_eq!(refused.header("access-control-allow-origin"), FOREIGN);
-    assert_eq!(refused.header("access-control-expose-headers"), "*");
+    let rejected = Response::of(client.request(Method::GET, "a").header("origin", FOREIGN)).await;
+    rejected.fails(401, "unauthorized");
+    assert_eq!(rejected.header("access-control-allow-origin"), FOREIGN);
+    assert_eq!(rejected.header("access-control-expose-headers"), "*");
 }
 
 #[tokio::test]

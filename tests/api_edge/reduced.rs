@@ -3,7 +3,7 @@
 use reqwest::Method;
 use serde_json::{Value, json};
 
-use crate::support::{CONVERSATIONS, Client, TestServer, fresh};
+use crate::harness::{CONVERSATIONS, Client, TestServer, fresh};
 
 const FORMATS: [&str; 6] = ["openai-chat", "openai-responses", "anthropic", "gemini", "bedrock", "ai-sdk"];
 

@@ -1,12 +1,13 @@
-//! Taking back what was said last: another answer, a corrected question, undo.
+//! Rewinding the last messages: regenerating a reply, correcting a user message, and undo.
 
 use reqwest::Method;
 use reqwest::header::IF_MATCH;
 use serde_json::{Value, json};
+use support::client::Response;
 
-use crate::support::{Answer, CONVERSATIONS, Client, DIALECTS, fresh};
+use crate::harness::{CONVERSATIONS, Client, DIALECTS, fresh};
 
-async fn rewind(client: &Client, id: &str, body: Value) -> Answer {
+async fn rewind(client: &Client, id: &str, body: Value) -> Response {
     client.send(Method::POST, &format!("{id}/rewind"), body).await
 }
 
@@ -18,24 +19,24 @@ async fn shown(client: &Client, id: &str) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn an_answer_is_made_again_and_a_question_corrected() {
+async fn a_reply_is_regenerated_and_a_user_message_corrected() {
     for words in DIALECTS {
         let client = Client::shared(words);
         let id = fresh("regenerated");
         client.create(&id).await;
         client.say_all(&id, ["A name for a cat?", "Mr Whiskers."].map(String::from)).await;
-        let taken = rewind(&client, &id, json!({"to_seq": 1})).await.expect(200).json;
-        assert_eq!(client.seqs(&taken), [2]);
-        assert_eq!(client.entries(&taken)[0]["parts"][0]["text"], "Mr Whiskers.");
-        let range = ["version", "from_seq", "to_seq", "has_more"].map(|member| taken[member].clone());
+        let rewound = rewind(&client, &id, json!({"to_seq": 1})).await.expect(200).json;
+        assert_eq!(client.seqs(&rewound), [2]);
+        assert_eq!(client.entries(&rewound)[0]["parts"][0]["text"], "Mr Whiskers.");
+        let range = ["version", "from_seq", "to_seq", "has_more"].map(|field| rewound[field].clone());
         assert_eq!(range, [json!(3), json!(2), json!(2), json!(false)]);
         client.say(&id, "Tofu.", 1).await;
         assert_eq!(shown(&client, &id).await, ["A name for a cat?", "Tofu."]);
 
-        let taken =
+        let rewound =
             rewind(&client, &id, json!({"to_seq": 0, "format": "openai-chat"})).await.expect(200).json;
-        assert_eq!(client.seqs(&taken), [1, 3], "what was taken back before is not told again");
-        assert_eq!(client.entries(&taken)[1]["message"]["content"], "Tofu.");
+        assert_eq!(client.seqs(&rewound), [1, 3], "what was rewound before is not told again");
+        assert_eq!(client.entries(&rewound)[1]["message"]["content"], "Tofu.");
         client.say(&id, "A name for a dog?", 1).await;
         assert_eq!(shown(&client, &id).await, ["A name for a dog?"]);
         let explained = client.get(&format!("{id}/{}?explain=true", words.window)).await.expect(200).json;
@@ -67,7 +68,7 @@ async fn the_newest_events_are_undone_one_by_one() {
 }
 
 #[tokio::test]
-async fn what_cannot_be_taken_back_is_refused() {
+async fn what_cannot_be_rewound_is_rejected() {
     for words in DIALECTS {
         let client = Client::shared(words);
         let id = fresh("not-rewound");
@@ -85,8 +86,8 @@ async fn what_cannot_be_taken_back_is_refused() {
         assert!(wrong.starts_with("to_seq"), "{wrong}");
         rewind(&client, "nowhere", json!({"to_seq": 0})).await.fails(404, "not_found");
         let guarded = client.request(Method::POST, &format!("{id}/rewind")).header(IF_MATCH, seen);
-        Answer::of(guarded.json(&json!({"to_seq": 0}))).await.fails(412, "precondition_failed");
-        Answer::of(client.request(Method::DELETE, &id)).await.expect(204);
+        Response::of(guarded.json(&json!({"to_seq": 0}))).await.fails(412, "precondition_failed");
+        Response::of(client.request(Method::DELETE, &id)).await.expect(204);
         rewind(&client, &id, json!({"to_seq": 0})).await.fails(409, "tombstoned");
     }
 }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use fastpaca::config::{Config, PEER_PATH};
 use fastpaca::server::Server;
 use reqwest::Method;
+use support::client::Response;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
@@ -15,7 +16,7 @@ use tokio_rustls::rustls::pki_types::pem::PemObject;
 use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName};
 use tokio_rustls::rustls::{ClientConfig, RootCertStore};
 
-use crate::support::{Answer, CONVERSATIONS, Client, PATIENCE};
+use crate::harness::{CONVERSATIONS, Client, PATIENCE};
 
 /// Connects as a client that trusts `pem` and offers one protocol.
 async fn connect(address: SocketAddr, pem: &str, protocol: &[u8]) -> std::io::Result<TlsStream<TcpStream>> {
@@ -43,9 +44,9 @@ async fn https_is_served_with_both_versions_of_http() {
 
     let mut stream = connect(server.address(), &pem, b"http/1.1").await.unwrap();
     stream.write_all(b"GET /health/live HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n").await.unwrap();
-    let mut answer = Vec::new();
-    let _ = timeout(PATIENCE, stream.read_to_end(&mut answer)).await.unwrap();
-    assert!(answer.starts_with(b"HTTP/1.1 200"), "{}", String::from_utf8_lossy(&answer));
+    let mut response = Vec::new();
+    let _ = timeout(PATIENCE, stream.read_to_end(&mut response)).await.unwrap();
+    assert!(response.starts_with(b"HTTP/1.1 200"), "{}", String::from_utf8_lossy(&response));
 
     let mut stream = connect(server.address(), &pem, b"h2").await.unwrap();
     assert_eq!(stream.get_ref().1.alpn_protocol(), Some(&b"h2"[..]));
@@ -58,16 +59,16 @@ async fn https_is_served_with_both_versions_of_http() {
     assert!(connect(server.address(), &other, b"http/1.1").await.is_err(), "another authority");
     let mut plain = TcpStream::connect(server.address()).await.unwrap();
     plain.write_all(b"GET /health/live HTTP/1.1\r\nhost: x\r\n\r\n").await.unwrap();
-    let mut answer = Vec::new();
-    let _ = timeout(PATIENCE, plain.read_to_end(&mut answer)).await.unwrap();
-    assert!(!answer.starts_with(b"HTTP"), "no cleartext behind TLS");
+    let mut response = Vec::new();
+    let _ = timeout(PATIENCE, plain.read_to_end(&mut response)).await.unwrap();
+    assert!(!response.starts_with(b"HTTP"), "a TLS port sends no cleartext");
     server.shutdown().await;
 }
 
 #[tokio::test]
 async fn the_path_for_nodes_only_accepts_upgrades_and_is_undocumented() {
     let client = Client::shared(CONVERSATIONS);
-    Answer::of(client.raw(Method::GET, PEER_PATH)).await.fails(400, "invalid_request");
-    let document = Answer::of(client.raw(Method::GET, "/openapi.json")).await.expect(200);
+    Response::of(client.raw(Method::GET, PEER_PATH)).await.fails(400, "invalid_request");
+    let document = Response::of(client.raw(Method::GET, "/openapi.json")).await.expect(200);
     assert!(!document.text.contains(PEER_PATH));
 }

@@ -8,6 +8,8 @@ use futures_util::{SinkExt, StreamExt};
 use reqwest::Method;
 use reqwest::header::ACCEPT;
 use serde_json::{Value, json};
+use support::client::Response;
+use support::process::Node;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_tungstenite::tungstenite::client::IntoClientRequest;
@@ -16,8 +18,7 @@ use tokio_tungstenite::tungstenite::{Error, Message};
 use tokio_tungstenite::{MaybeTlsStream, WebSocketStream, connect_async};
 
 use crate::browser::Browser;
-use crate::process::Node;
-use crate::support::{Answer, CONTEXTS, CONVERSATIONS, Client, DIALECTS, MIXED, PATIENCE, TestServer, fresh};
+use crate::harness::{CONTEXTS, CONVERSATIONS, Client, DIALECTS, MIXED, PATIENCE, TestServer, fresh};
 
 /// A websocket that returns the frames of a stream.
 pub(crate) struct Socket(pub(crate) WebSocketStream<MaybeTlsStream<TcpStream>>);
@@ -46,7 +47,7 @@ impl Socket {
     }
 
     /// The next frame that does not report the size of the window.
-    async fn next_change(&mut self, words: crate::support::Words) -> Value {
+    async fn next_change(&mut self, words: crate::harness::Words) -> Value {
         loop {
             let frame = self.next().await.expect("a frame");
             if frame["type"] != words.window {
@@ -166,7 +167,7 @@ async fn each_of_many_streams_gets_every_change_once() {
 }
 
 #[tokio::test]
-async fn a_stream_tells_what_was_taken_back() {
+async fn a_stream_tells_what_was_rewound() {
     for words in DIALECTS {
         let client = Client::shared(words);
         let id = fresh("rewound");
@@ -374,7 +375,7 @@ async fn a_last_event_id_is_checked_like_a_cursor() {
         stream.header(ACCEPT, "text/event-stream").header("Last-Event-ID", last)
     };
     for wrong in ["abc", "-1", "1.5", "18446744073709551616"] {
-        let message = Answer::of(open(wrong)).await.fails(400, "invalid_request");
+        let message = Response::of(open(wrong)).await.fails(400, "invalid_request");
         assert!(message.starts_with("Last-Event-ID must be a whole number"), "{message}");
     }
     let response = open("").send().await.unwrap();
@@ -384,19 +385,19 @@ async fn a_last_event_id_is_checked_like_a_cursor() {
 }
 
 #[tokio::test]
-async fn errors_are_answered_before_the_upgrade() {
+async fn errors_are_returned_before_the_upgrade() {
     for words in DIALECTS {
         let client = Client::shared(words);
         let url = format!("ws://{}/v1/{}/nowhere/stream", client.address, words.resources);
-        let Err(Error::Http(refusal)) = connect_async(url).await else { panic!("upgraded") };
-        assert_eq!(refusal.status(), 404);
-        let body: Value = serde_json::from_slice(refusal.body().as_ref().unwrap()).unwrap();
+        let Err(Error::Http(rejection)) = connect_async(url).await else { panic!("upgraded") };
+        assert_eq!(rejection.status(), 404);
+        let body: Value = serde_json::from_slice(rejection.body().as_ref().unwrap()).unwrap();
         assert_eq!(body["error"], "not_found");
-        let id = fresh("refused");
+        let id = fresh("rejected");
         client.create(&id).await;
         let query = format!("{id}/stream?cursor=x");
         let wrong = client.request(Method::GET, &query).header(ACCEPT, "text/event-stream");
-        assert!(Answer::of(wrong).await.fails(400, "invalid_request").starts_with("cursor"));
+        assert!(Response::of(wrong).await.fails(400, "invalid_request").starts_with("cursor"));
     }
 }
 
@@ -422,9 +423,9 @@ async fn the_number_of_streams_is_limited() {
     let first = Socket::open(&client, "a", "").await;
     let _second = Events::open(&client, "a", "", None).await;
     let third = client.request(Method::GET, "a/stream").header(ACCEPT, "text/event-stream");
-    let refused = Answer::of(third).await;
-    refused.fails(503, "too_many_streams");
-    assert_eq!(refused.header("retry-after"), "1");
+    let rejected = Response::of(third).await;
+    rejected.fails(503, "too_many_streams");
+    assert_eq!(rejected.header("retry-after"), "1");
     drop(first);
     let reopened = async {
         loop {
@@ -435,13 +436,13 @@ async fn the_number_of_streams_is_limited() {
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
     };
-    timeout(PATIENCE, reopened).await.expect("a place comes free");
+    timeout(PATIENCE, reopened).await.expect("a slot becomes free");
     server.join();
 }
 
 /// Runs the example from the documentation.
 #[tokio::test]
-async fn an_event_source_outlives_a_refusal() {
+async fn an_event_source_outlives_a_rejection() {
     let Some(mut page) = Browser::open().await else { return };
     let server = TestServer::start(|config| config.stream_max_connections = 1);
     let client = Client::new(CONVERSATIONS, server.address);
@@ -455,12 +456,12 @@ async fn an_event_source_outlives_a_refusal() {
     page.until("document.body?.innerText.includes('ok')").await;
     let listen = "window.said = []; follow('/v1/conversations/a/stream', (frame) => said.push(frame.seq ?? frame.type))";
     page.eval(&format!("{follow}; {listen}; true")).await;
-    let refused = async |page: &mut Browser| {
+    let rejected = async |page: &mut Browser| {
         while !page.complaints.iter().any(|complaint| complaint.contains("503")) {
             page.eval("true").await;
         }
     };
-    timeout(PATIENCE, refused(&mut page)).await.expect("it is refused first");
+    timeout(PATIENCE, rejected(&mut page)).await.expect("it is rejected first");
     drop(taken);
     client.say("a", "1", 1).await;
     page.until("said.includes(1)").await;
@@ -482,7 +483,8 @@ async fn a_shutdown_closes_streams_with_their_cursor() {
         async move { client.get("a/events?cursor=1&wait=60").await }
     });
     let served = async {
-        while !Answer::of(client.raw(Method::GET, "/metrics")).await.text.contains("\nfastpaca_streams 3\n") {
+        while !Response::of(client.raw(Method::GET, "/metrics")).await.text.contains("\nfastpaca_streams 3\n")
+        {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     };
@@ -520,9 +522,9 @@ async fn an_upgrade_needs_a_key() {
     let server = TestServer::start(|config| config.api_keys = vec![fastpaca::config::Secret::new("k")]);
     let url = |address: SocketAddr| format!("ws://{address}/v1/conversations/a/stream");
     Client::new(CONVERSATIONS, server.address).with_key("k").create("a").await;
-    let Err(Error::Http(refusal)) = connect_async(url(server.address)).await else { panic!("upgraded") };
-    assert_eq!(refusal.status(), 401);
-    assert_eq!(refusal.headers()["www-authenticate"], "Bearer");
+    let Err(Error::Http(rejection)) = connect_async(url(server.address)).await else { panic!("upgraded") };
+    assert_eq!(rejection.status(), 401);
+    assert_eq!(rejection.headers()["www-authenticate"], "Bearer");
     let mut request = url(server.address).into_client_request().unwrap();
     request.headers_mut().insert("authorization", "Bearer k".parse().unwrap());
     assert!(connect_async(request).await.is_ok());
@@ -557,7 +559,7 @@ async fn an_unknown_websocket_version_is_told_the_supported_one() {
         .header("upgrade", "websocket")
         .header("sec-websocket-key", "dGhlIHNhbXBsZSBub25jZQ==")
         .header("sec-websocket-version", "8");
-    let rejected = crate::support::Answer::of(handshake).await;
+    let rejected = support::client::Response::of(handshake).await;
     assert_eq!(rejected.fails(400, "invalid_request"), "Sec-WebSocket-Version must be 13");
     assert_eq!(rejected.header("sec-websocket-version"), "13");
 }

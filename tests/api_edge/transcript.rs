@@ -4,8 +4,8 @@ use reqwest::Method;
 use reqwest::header::ACCEPT;
 use serde_json::{Value, json};
 
+use crate::harness::{CONVERSATIONS, Client, DIALECTS, fresh};
 use crate::streams::Socket;
-use crate::support::{CONVERSATIONS, Client, DIALECTS, fresh};
 
 fn message(id: &str, text: &str) -> Value {
     json!({"id": id, "role": "assistant", "parts": [{"type": "text", "text": text}]})
@@ -63,7 +63,7 @@ async fn rewound_events_are_marked_and_can_be_left_out() {
         let seq = |line| serde_json::from_str::<Value>(line).unwrap()["seq"].as_u64().unwrap();
         assert_eq!(lines.lines().map(seq).collect::<Vec<_>>(), [8, 7, 5, 4]);
 
-        // The mark is the server's, and does not travel with a copy.
+        // The server sets this flag, so a copy of the event does not have it.
         let second = client.get(&format!("{}/2", client.log(&id))).await.expect(200).json;
         assert_eq!(second["taken_back"], true);
         client.post(&id, json!({words.event: second})).await.expect(201);

@@ -3,9 +3,10 @@
 
 use reqwest::Method;
 use serde_json::{Value, json};
+use support::client::Response;
+use support::rng::Rng;
 
-use crate::rng::Rng;
-use crate::support::{Answer, CONVERSATIONS, Client, TestServer, fresh};
+use crate::harness::{CONVERSATIONS, Client, TestServer, fresh};
 
 const QUERIES: [&str; 8] = [
     "",
@@ -22,7 +23,7 @@ fn text(role: &str, number: usize) -> Value {
     json!({"role": role, "content": format!("{number} {}", "and so on ".repeat(number % 40))})
 }
 
-/// A reply, perhaps after a round of tools, and the next question.
+/// A reply, perhaps after a round of tools, and the next user message.
 fn turn(number: usize) -> Vec<Value> {
     let id = format!("call_{number}");
     let call = json!({"id": id, "type": "function", "function": {"name": "look", "arguments": "{\"at\":1}"}});
@@ -57,7 +58,7 @@ async fn the_last_response_does_not_show_in_the_next() {
             1 => {
                 post("compact", json!({"from_seq": recent - 9, "to_seq": recent, "summary": "Brief."})).await
             }
-            2 | 3 => Answer::of(client.request(Method::DELETE, &format!("{id}/events/{recent}"))).await,
+            2 | 3 => Response::of(client.request(Method::DELETE, &format!("{id}/events/{recent}"))).await,
             4 => {
                 let strategy = *rng.pick(&["manual", "strip_tool_results", "skip_parts"]);
                 let settings =
@@ -82,7 +83,7 @@ async fn a_turn_reads_few_of_the_messages_in_its_window() {
     let server = TestServer::start(|_| {});
     let client = Client::new(CONVERSATIONS, server.address);
     let count = async |prefix: &str| -> u64 {
-        let metrics = Answer::of(client.raw(Method::GET, "/metrics")).await.text;
+        let metrics = Response::of(client.raw(Method::GET, "/metrics")).await.text;
         let reads = metrics.lines().filter(|line| line.starts_with(prefix));
         reads.map(|line| line.rsplit(' ').next().unwrap().parse::<u64>().unwrap()).sum()
     };

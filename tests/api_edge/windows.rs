@@ -3,7 +3,7 @@
 use reqwest::Method;
 use serde_json::{Value, json};
 
-use crate::support::{CONVERSATIONS, Client, DIALECTS, TestServer, fresh};
+use crate::harness::{CONVERSATIONS, Client, DIALECTS, TestServer, fresh};
 
 async fn window(client: &Client, id: &str, query: &str) -> Value {
     client.get(&format!("{id}/{}{query}", client.words.window)).await.expect(200).json
@@ -69,9 +69,9 @@ async fn the_parameters_of_a_window_are_checked() {
             assert!(message.starts_with(name), "{query}: {message}");
         }
         client.get(&format!("{path}?if_version=1")).await.expect(200);
-        let refused = client.get(&format!("{path}?if_version=0")).await;
-        refused.fails(409, "conflict");
-        assert_eq!(refused.json["current_version"], 1);
+        let rejected = client.get(&format!("{path}?if_version=0")).await;
+        rejected.fails(409, "conflict");
+        assert_eq!(rejected.json["current_version"], 1);
         client.get(&format!("nowhere/{}", words.window)).await.fails(404, "not_found");
     }
 }
@@ -86,8 +86,8 @@ async fn compaction_replaces_a_range() {
         client.say_all(&id, (1..=10).map(|n| n.to_string())).await;
         let summary = json!([{"role": "system", "content": "what was said", "token_count": 3}]);
         let body = json!({"from_seq": 1, "to_seq": 6, "replacement": summary, "if_version": 10});
-        let answer = client.send(Method::POST, &path, body.clone()).await.expect(200).json;
-        assert_eq!(answer, json!({"version": 11}));
+        let response = client.send(Method::POST, &path, body.clone()).await.expect(200).json;
+        assert_eq!(response, json!({"version": 11}));
         client.send(Method::POST, &path, body).await.fails(409, "conflict");
         let compacted = window(&client, &id, "").await;
         assert_eq!(
@@ -101,9 +101,9 @@ async fn compaction_replaces_a_range() {
         );
         assert_eq!(compacted["used_tokens"], 7);
         let cut = json!({"from_seq": 3, "to_seq": 8, "replacement": summary});
-        let refused = client.send(Method::POST, &path, cut).await;
-        refused.fails(400, "invalid_range");
-        assert_eq!(refused.json["covering"], json!({"from_seq": 1, "to_seq": 6}));
+        let rejected = client.send(Method::POST, &path, cut).await;
+        rejected.fails(400, "invalid_range");
+        assert_eq!(rejected.json["covering"], json!({"from_seq": 1, "to_seq": 6}));
         let beyond = json!({"from_seq": 7, "to_seq": 99, "replacement": summary});
         client.send(Method::POST, &path, beyond).await.fails(400, "invalid_range");
         let whole = client.send(Method::POST, &path, json!({"replacement": summary})).await.expect(200).json;
@@ -147,7 +147,7 @@ async fn tool_results_can_be_stripped() {
     assert_eq!(parts[1], json!({"type": "text", "text": "[tool call: lookup]"}));
 }
 
-/// The unit tests of `formats` test each vendor's rules. This tests the HTTP request.
+/// The unit tests of `formats` test each provider's rules. This tests the HTTP request.
 #[tokio::test]
 async fn a_window_becomes_the_next_request_or_says_why_not() {
     for words in DIALECTS {
@@ -156,19 +156,23 @@ async fn a_window_becomes_the_next_request_or_says_why_not() {
         let path = format!("{id}/{}?format=openai-chat", words.window);
         client.put(&id, json!({"token_budget": 60})).await.expect(201);
         client.get(&path).await.fails(409, "nothing_to_answer");
-        let question = json!({"role": "user", "content": "Is bolt M8 in stock?", "name": "ada"});
+        let user_message = json!({"role": "user", "content": "Is bolt M8 in stock?", "name": "ada"});
         let call =
             json!({"id": "call_1", "type": "function", "function": {"name": "stock", "arguments": "{}"}});
         let call = json!({"role": "assistant", "content": null, "tool_calls": [call]});
-        client.post(&id, json!({words.events: [question.clone(), call.clone()]})).await.expect(201);
+        client.post(&id, json!({words.events: [user_message.clone(), call.clone()]})).await.expect(201);
         let waits = client.get(&path).await;
         waits.fails(409, "awaiting_results");
         assert_eq!(waits.json["tool_call_ids"], json!(["call_1"]));
         let result = json!({"role": "tool", "tool_call_id": "call_1", "content": "41 pieces"});
         client.post(&id, json!({words.events: [result.clone()]})).await.expect(201);
-        let answer = client.get(&path).await.expect(200).json;
-        assert_eq!(answer["request"], json!({"messages": [question, call, result]}), "as they were sent");
-        assert_eq!((&answer["cut_seq"], &answer["cut_version"]), (&json!(1), &json!(0)));
+        let response = client.get(&path).await.expect(200).json;
+        assert_eq!(
+            response["request"],
+            json!({"messages": [user_message, call, result]}),
+            "as they were sent"
+        );
+        assert_eq!((&response["cut_seq"], &response["cut_version"]), (&json!(1), &json!(0)));
         let explained = client.get(&format!("{path}&explain=true")).await.expect(200).json;
         assert_eq!((&explained["notes"], &explained["left_out"]), (&json!([]), &json!([])));
         client.say(&id, "far too long", 61).await;
@@ -211,7 +215,7 @@ async fn a_compaction_leaves_the_system_message_in_force() {
 }
 
 #[tokio::test]
-async fn a_window_that_is_too_large_is_refused_with_a_way_out() {
+async fn a_window_that_is_too_large_is_rejected_with_a_way_out() {
     let server = TestServer::start(|config| config.batch_body_max_bytes = 1 << 20);
     for words in DIALECTS {
         let client = Client::new(words, server.address);
@@ -221,18 +225,18 @@ async fn a_window_that_is_too_large_is_refused_with_a_way_out() {
             client.say(&id, &"x".repeat(1_000_000), 1).await;
         }
         let path = format!("{id}/{}", words.window);
-        let refused = client.get(&path).await;
-        let message = refused.fails(413, "too_large");
+        let rejected = client.get(&path).await;
+        let message = rejected.fails(413, "too_large");
         assert!(message.starts_with(&format!("The {} ", words.window)), "{message}");
         assert!(message.contains("budget_tokens") && message.contains("limit"), "{message}");
-        assert_eq!(refused.json["limit_bytes"], 10 << 20);
+        assert_eq!(rejected.json["limit_bytes"], 10 << 20);
         let fits = window(&client, &id, "?budget_tokens=10").await;
         assert_eq!(fits["messages"].as_array().unwrap().len(), 10);
     }
 }
 
 #[tokio::test]
-async fn a_request_has_refusals_and_late_results_of_the_vendors_tools() {
+async fn a_request_has_refusals_and_late_results_of_the_providers_tools() {
     let client = Client::shared(CONVERSATIONS);
     let id = fresh("late");
     client.create(&id).await;

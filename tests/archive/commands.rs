@@ -1,11 +1,11 @@
 //! The commands for an archive: updating the schema, verifying, and restoring a cluster.
 
 use serde_json::{Value, json};
+use support::client::{Client, text_of};
+use support::ids::any_ids;
+use support::postgres::Postgres;
+use support::{create_conversations, small_node, test_dir};
 
-use crate::support::client::{Client, text_of};
-use crate::support::ids::any_ids;
-use crate::support::postgres::Postgres;
-use crate::support::{create_conversations, small_node, test_dir};
 use crate::world::{World, encoded, failures, fastpaca, fill, text};
 
 #[tokio::test(flavor = "multi_thread")]
@@ -116,7 +116,7 @@ async fn messages_are_known_by_their_ids_after_a_restore() {
     let fresh = small_node(&dir).start().unwrap();
     let restored = fastpaca(&["restore", "--from-postgres", "--url", &fresh.url("")], &world.url);
     assert!(restored.status.success(), "{restored:?}");
-    let known = Client::of(&fresh).post("/v1/conversations/chat/events", &body).await.expect(200);
+    let known = Client::of(&fresh).post("/v1/conversations/chat/events", &body).await.expect(200).json;
     assert_eq!((&known["deduped"], &known["last_seq"]), (&json!(true), &json!(200)));
 }
 
@@ -209,8 +209,8 @@ async fn results_in_a_fork_find_their_calls_without_archived_links() {
     assert!(restored.status.success(), "{restored:?}");
     let request = "/v1/conversations/fork/window?format=openai-chat";
     assert_eq!(
-        Client::of(&fresh).get(request).await.expect(200),
-        world.client.get(request).await.expect(200)
+        Client::of(&fresh).get(request).await.expect(200).json,
+        world.client.get(request).await.expect(200).json
     );
 }
 
@@ -236,7 +236,7 @@ async fn a_cluster_is_restored_from_an_archive() {
         assert_eq!(client.everything(&id).await, world.client.everything(&id).await);
         for at_version in [0, 50, 150, 182, 184] {
             let path = format!("/v1/conversations/{id}/window?explain=true&at_version={at_version}");
-            assert_eq!(client.get(&path).await.body, world.client.get(&path).await.body, "{path}");
+            assert_eq!(client.get(&path).await.json, world.client.get(&path).await.json, "{path}");
         }
         let path = format!("/v1/conversations/{id}/events?from_seq=1");
         let export = async |client: &Client| client.bytes(&path, "application/x-ndjson").await.unwrap();

@@ -1,12 +1,12 @@
 //! The contents of the archive: every kind of version, hostile content, a connection pooler, and the queries
 //! in the documentation.
 
-use crate::support::client::message;
-use crate::support::create_conversations;
-use crate::support::postgres::{PgBouncer, Postgres};
 use crate::world::{World, fill};
 use reqwest::Method;
 use serde_json::{Value, json};
+use support::client::message;
+use support::create_conversations;
+use support::postgres::{PgBouncer, Postgres};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_kind_of_version_arrives() {
@@ -27,7 +27,7 @@ async fn every_kind_of_version_arrives() {
     world.append(&ids[..1], "later").await;
     world.archive_is_the_log().await;
     assert_eq!(count("events"), "367");
-    // What is taken back stays there.
+    // What is rewound stays there.
     let path = format!("/v1/conversations/{}/rewind", ids[0]);
     world.client.post(&path, &json!({"to_seq": -2})).await.expect(200);
     world.archive_is_the_log().await;
@@ -71,10 +71,10 @@ async fn what_an_event_said_is_erased_there_too() {
     assert_eq!(world.postgres.sql(erased), "1 3 4");
 }
 
-/// Events that `jsonb` changes or refuses, each as a client would write it.
+/// Events that `jsonb` changes or rejects, each as a client would write it.
 fn hostile() -> Vec<String> {
     let text = |text: &str| format!(r#"{{"role":"user","parts":[{{"type":"text","text":"{text}"}}]}}"#);
-    let part = |member: &str| format!(r#"{{"role":"user","parts":[{{"type":"x",{member}}}]}}"#);
+    let part = |field: &str| format!(r#"{{"role":"user","parts":[{{"type":"x",{field}}}]}}"#);
     vec![
         text(r"a NUL \u0000 and an escaped one \\u0000"),
         r#"{"role":"r\u0000le","parts":[],"metadata":{"\u0000":"\u0000"}}"#.to_owned(),
@@ -109,8 +109,8 @@ async fn hostile_content_is_kept_byte_for_byte() {
     for event in &events {
         let url = world.process.url(&format!("/v1/conversations/{}/events", ids[0]));
         let request = http.post(url).header("content-type", "application/json");
-        let answer = request.body(format!(r#"{{"event":{event}}}"#)).send().await.unwrap();
-        assert_eq!(answer.status(), 201, "{event:.80}");
+        let response = request.body(format!(r#"{{"event":{event}}}"#)).send().await.unwrap();
+        assert_eq!(response.status(), 201, "{event:.80}");
         world.append(&ids[1..], "beside it").await;
     }
     world.archive_is_the_log().await;
@@ -143,18 +143,18 @@ async fn a_pooler_may_give_each_transaction_another_session() {
 
 /// Runs the queries of docs/archive.md unchanged.
 #[tokio::test(flavor = "multi_thread")]
-async fn the_documented_questions_have_answers() {
+async fn the_documented_queries_return_rows() {
     let Some(world) = World::start() else { return };
     fill(&world.client, "a").await;
     world.archive_is_the_log().await;
     let page = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/docs/archive.md")).unwrap();
-    let questions: Vec<&str> =
+    let queries: Vec<&str> =
         page.split("```sql\n").skip(1).map(|rest| rest.split("```").next().unwrap()).collect();
-    assert!(questions.len() >= 4, "the questions were looked for in the wrong place");
-    for question in questions {
-        let answer = world.postgres.sql(question);
-        eprintln!("{question}{answer}\n");
-        assert!(!answer.is_empty(), "{question}");
+    assert!(queries.len() >= 4, "the queries were looked for in the wrong section");
+    for query in queries {
+        let rows = world.postgres.sql(query);
+        eprintln!("{query}{rows}\n");
+        assert!(!rows.is_empty(), "{query}");
     }
 }
 

@@ -3,11 +3,11 @@
 use std::process::Output;
 
 use reqwest::Method;
+use support::client::Client;
+use support::process::Process;
+use support::{small_node, test_dir, until, word};
 use tempfile::TempDir;
 
-use crate::support::client::Client;
-use crate::support::process::Process;
-use crate::support::{small_node, test_dir, until, word};
 use crate::world::{World, archive_settings, fastpaca, lag, text};
 
 /// Another single-node cluster that archives into the world's database.
@@ -37,19 +37,19 @@ impl Neighbour {
     async fn waits_for(&self, erasure: &str, cluster: &str) {
         let retire = format!("fastpaca archive retire {}", cluster.replace('-', ""));
         let names_it = |status: &serde_json::Value| status["waits_for"].to_string().contains(&retire);
-        let status = self.client.ask_until(Method::GET, erasure, None, |status| names_it(&status.body)).await;
-        assert!(status.body["done_at"].is_null());
+        let status = self.client.ask_until(Method::GET, erasure, None, |status| names_it(&status.json)).await;
+        assert!(status.json["done_at"].is_null());
     }
 
     async fn is_done(&self, erasure: &str) {
-        self.client.ask_until(Method::GET, erasure, None, |status| status.body["done_at"].is_string()).await;
+        self.client.ask_until(Method::GET, erasure, None, |status| status.json["done_at"].is_string()).await;
     }
 }
 
 /// Erases or redacts. Returns the path of the erasure.
 async fn erase(client: &Client, what: &str) -> String {
     let erased = client.request(Method::DELETE, &format!("/v1/conversations/{what}"), None).await.unwrap();
-    format!("/v1/erasures/{}", erased.expect(202)["erasure"])
+    format!("/v1/erasures/{}", erased.expect(202).json["erasure"])
 }
 
 fn events_with(world: &World, word: &str) -> String {
@@ -81,9 +81,9 @@ async fn an_erasure_after_a_restore_waits_until_the_old_cluster_is_retired() {
     chat(&new.client, "erased").await;
     new.caught_up().await;
 
-    let own = new.client.get("/v1/cluster").await.expect(200)["cluster_id"].as_str().unwrap().to_owned();
-    let refused = new.run(&world, &["archive", "retire", &own, "--force"]);
-    assert!(text(&refused.stderr).contains("id of the running cluster"), "{refused:?}");
+    let own = new.client.get("/v1/cluster").await.expect(200).json["cluster_id"].as_str().unwrap().to_owned();
+    let rejected = new.run(&world, &["archive", "retire", &own, "--force"]);
+    assert!(text(&rejected.stderr).contains("id of the running cluster"), "{rejected:?}");
     let retired = new.run(&world, &["archive", "retire", &old]);
     assert!(text(&retired.stdout).starts_with("deleted 2 conversations"), "{retired:?}");
     new.is_done(&erasure).await;
@@ -109,8 +109,8 @@ async fn a_test_copy_deletes_nothing_of_the_live_cluster() {
     for what in ["erased?erase=true", "redacted/events/1"] {
         let erasure = erase(&copy.client, what).await;
         copy.waits_for(&erasure, &live).await;
-        let refused = copy.run(&world, &["archive", "retire", &live]);
-        assert!(text(&refused.stderr).contains(r#"such as ["kept"]"#), "{refused:?}");
+        let rejected = copy.run(&world, &["archive", "retire", &live]);
+        assert!(text(&rejected.stderr).contains(r#"such as ["kept"]"#), "{rejected:?}");
         world.archive_is_the_log().await;
         erase(&world.client, what).await;
         copy.is_done(&erasure).await;

@@ -5,10 +5,10 @@ use fastpaca::conversation::ConversationId;
 use fastpaca::shards::placement::group_of;
 use reqwest::Method;
 use serde_json::{Value, json};
+use support::client::{Client, message, text_of};
+use support::postgres::{Postgres, ROLE};
+use support::{small_node, test_dir, word};
 
-use crate::support::client::{Client, message, text_of};
-use crate::support::postgres::{Postgres, ROLE};
-use crate::support::{small_node, test_dir, word};
 use crate::world::{World, failures, fastpaca, text};
 
 /// How many rows of the archive have this word, in whichever table and column.
@@ -26,14 +26,14 @@ fn rows_with(world: &World, word: &str) -> u64 {
 /// Erases a conversation. Returns the number of the erasure.
 pub(crate) async fn erase(world: &World, id: &str) -> u64 {
     let path = format!("/v1/conversations/{id}?erase=true");
-    let answer = world.client.request(Method::DELETE, &path, None).await.unwrap().expect(202);
+    let response = world.client.request(Method::DELETE, &path, None).await.unwrap().expect(202).json;
     assert_eq!(world.client.get(&format!("/v1/conversations/{id}")).await.status, 404);
-    answer["erasure"].as_u64().unwrap()
+    response["erasure"].as_u64().unwrap()
 }
 
 /// Why the archive still has something of an erasure.
 async fn obstacle(world: &World, erasure: u64) -> Option<String> {
-    let erasure = world.client.get(&format!("/v1/erasures/{erasure}")).await.expect(200);
+    let erasure = world.client.get(&format!("/v1/erasures/{erasure}")).await.expect(200).json;
     let obstacles = erasure["waits_for"].as_array().unwrap();
     obstacles.iter().find_map(|obstacle| Some(obstacle["archive"].as_str()?.to_owned()))
 }
@@ -77,15 +77,15 @@ async fn no_row_of_an_erased_conversation_stays() {
         assert_eq!(rows_with(&world, word), 0);
     }
     let path_of_erasure = format!("/v1/erasures/{erasure}");
-    let is_done = async || !world.client.get(&path_of_erasure).await.expect(200)["done_at"].is_null();
+    let is_done = async || !world.client.get(&path_of_erasure).await.expect(200).json["done_at"].is_null();
     world.until("nothing is left anywhere", is_done).await;
     let cleared = "SELECT count(last_vacuum) FROM pg_stat_user_tables WHERE relname = 'events'";
     world.until("Postgres clears the space", async || world.postgres.sql(cleared) == "1").await;
 
-    // A new life has versions of its own, here and in a cluster that is restored.
-    let new = world.client.put(&path, &json!({})).await.expect(201);
+    // A new generation has versions of its own, here and in a cluster that is restored.
+    let new = world.client.put(&path, &json!({})).await.expect(201).json;
     assert_eq!(new["version"], 203);
-    world.append(std::slice::from_ref(id), "a new life").await;
+    world.append(std::slice::from_ref(id), "a new generation").await;
     world.archive_is_the_log().await;
     assert_eq!(world.postgres.sql("SELECT count(*) FROM fastpaca.events"), "2");
     let dir = test_dir();
@@ -201,7 +201,7 @@ async fn a_new_conversation_waits_until_the_rows_of_the_old_one_may_go() {
     }
 }
 
-/// As long as the archive refuses one erasure, those of other groups go on.
+/// As long as the archive rejects one erasure, those of other groups go on.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_erasure_that_fails_holds_up_no_other_group() {
     let Some(world) = World::start() else { return };
@@ -213,18 +213,18 @@ async fn an_erasure_that_fails_holds_up_no_other_group() {
         world.client.create(id).await;
     }
     world.archive_is_the_log().await;
-    let refused = group(&ids[0]);
+    let rejected = group(&ids[0]);
     world.postgres.sql(&format!(
-        "CREATE FUNCTION public.refuse() RETURNS trigger LANGUAGE plpgsql AS $$
+        "CREATE FUNCTION public.reject() RETURNS trigger LANGUAGE plpgsql AS $$
          BEGIN
              RAISE EXCEPTION 'not this one';
          END $$;
-         CREATE TRIGGER refuse BEFORE INSERT ON fastpaca.erased
-             FOR EACH ROW WHEN (NEW.log_group = {refused}) EXECUTE FUNCTION public.refuse()",
+         CREATE TRIGGER reject BEFORE INSERT ON fastpaca.erased
+             FOR EACH ROW WHEN (NEW.log_group = {rejected}) EXECUTE FUNCTION public.reject()",
     ));
     let held_up = erase(&world, &ids[0]).await;
     waits_for(&world, held_up, "not this one").await;
-    for id in ids.iter().filter(|id| group(id) != refused) {
+    for id in ids.iter().filter(|id| group(id) != rejected) {
         let erasure = erase(&world, id).await;
         archive_has_erased(&world, erasure).await;
     }
@@ -233,7 +233,7 @@ async fn an_erasure_that_fails_holds_up_no_other_group() {
 
 /// The cluster is lost before the archive has replaced the row.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_restore_leaves_out_what_an_erased_event_said() {
+async fn a_restore_leaves_out_the_content_of_a_redacted_message() {
     let Some(mut world) = World::start() else { return };
     let (said, chat) = (word(), ["chat".to_owned()]);
     world.client.create("chat").await;
@@ -242,7 +242,7 @@ async fn a_restore_leaves_out_what_an_erased_event_said() {
     world.archive_is_the_log().await;
     world.postgres.sql(&format!("REVOKE UPDATE ON fastpaca.events FROM {ROLE}"));
     let erased = world.client.request(Method::DELETE, "/v1/conversations/chat/events/1", None).await.unwrap();
-    let erasure = erased.expect(202)["erasure"].as_u64().unwrap();
+    let erasure = erased.expect(202).json["erasure"].as_u64().unwrap();
     waits_for(&world, erasure, "permission denied for table events").await;
     world.process.kill();
     assert_eq!(rows_with(&world, &said), 1);
@@ -256,7 +256,7 @@ async fn a_restore_leaves_out_what_an_erased_event_said() {
     assert!(!json!(log).to_string().contains(&said), "{log:?}");
 }
 
-/// A client that has not got the answer sends the message again, although its words are erased by now.
+/// A client that has not received the response sends the message again, although it is redacted by now.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_message_that_is_sent_again_holds_nothing_up() {
     let Some(world) = World::start() else { return };
@@ -265,12 +265,12 @@ async fn a_message_that_is_sent_again_holds_nothing_up() {
     let request = json!({"event": message(&said), "idempotency_key": "job-1"});
     world.client.post(events, &request).await.expect(201);
     world.archive_is_the_log().await;
-    // Otherwise the next batch may be faster. It replaces the erased message, too.
+    // Otherwise the next batch may be faster. It replaces the redacted message, too.
     world.postgres.sql(&format!("REVOKE INSERT ON fastpaca.changes FROM {ROLE}"));
     let erased = world.client.request(Method::DELETE, &format!("{events}/1"), None).await.unwrap();
-    let again = world.client.post(events, &request).await.expect(200);
+    let again = world.client.post(events, &request).await.expect(200).json;
     assert_eq!(again["deduped"], true);
-    archive_has_erased(&world, erased.expect(202)["erasure"].as_u64().unwrap()).await;
+    archive_has_erased(&world, erased.expect(202).json["erasure"].as_u64().unwrap()).await;
     assert_eq!(rows_with(&world, &said), 0);
     world.postgres.sql(&format!("GRANT INSERT ON fastpaca.changes TO {ROLE}"));
     world.archive_is_the_log().await;
@@ -282,16 +282,16 @@ async fn trimmed_events_are_those_of_the_new_conversation() {
     let url = postgres.url();
     let world = World::over(postgres, url, |node| node.with_env("FASTPACA_TAIL_KEEP", "20"));
     let narrow = json!({"policy": {"strategy": "last_n", "config": {"limit": 20}}});
-    for (life, trimmed) in [("old", 256.0), ("new", 512.0)] {
+    for (generation, trimmed) in [("old", 256.0), ("new", 512.0)] {
         world.client.put("/v1/conversations/chat", &narrow).await.expect(201);
-        let events: Vec<Value> = (0..300).map(|n| message(&format!("{life} {n}"))).collect();
+        let events: Vec<Value> = (0..300).map(|n| message(&format!("{generation} {n}"))).collect();
         world.client.post("/v1/conversations/chat/events", &json!({"events": events})).await.expect(201);
         let is_trimmed = async || world.client.metric("fastpaca_trimmed_events_total").await == trimmed;
         world.until("it is trimmed", is_trimmed).await;
         let log = world.client.log("chat").await;
-        let expected: Vec<String> = (0..300).map(|n| format!("{life} {n}")).collect();
+        let expected: Vec<String> = (0..300).map(|n| format!("{generation} {n}")).collect();
         assert_eq!(log.iter().map(text_of).collect::<Vec<_>>(), expected);
-        if life == "old" {
+        if generation == "old" {
             erase(&world, "chat").await;
         }
     }

@@ -8,15 +8,15 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use memchr::memmem;
+use support::create_conversations;
+use support::cycles;
+use support::faults::SmallDisk;
+use support::postgres::{PASSWORD, Postgres, ROLE};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, copy};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::sleep;
 
 use crate::erasing::{archive_has_erased, erase};
-use crate::support::create_conversations;
-use crate::support::cycles;
-use crate::support::faults::SmallDisk;
-use crate::support::postgres::{PASSWORD, Postgres, ROLE};
 use crate::world::{World, failures, fill, text};
 
 #[tokio::test(flavor = "multi_thread")]
@@ -112,8 +112,8 @@ async fn a_conversation_that_the_archive_contradicts_stops_alone() {
     }
     let lacks = async |id: &str| {
         let path = format!("/internal/versions?id={id}&first=0&limit=1");
-        let answer = world.client.get(&path).await.expect(200);
-        answer["version"].as_u64().unwrap() - answer["archived_version"].as_u64().unwrap()
+        let response = world.client.get(&path).await.expect(200).json;
+        response["version"].as_u64().unwrap() - response["archived_version"].as_u64().unwrap()
     };
     world
         .until("the others are archived", async || {
@@ -125,7 +125,7 @@ async fn a_conversation_that_the_archive_contradicts_stops_alone() {
             world.client.metric("fastpaca_archive_stopped_conversations").await == 1.0
         })
         .await;
-    assert_eq!(lacks("conflict-2").await, 20, "its mark stays where it was");
+    assert_eq!(lacks("conflict-2").await, 20, "its archive watermark stays where it was");
     assert!(failures(&world.client, "conflict").await >= 1.0);
     let said = world.process.log();
     assert!(said.lines().any(|line| line.contains("archive_conflict") && line.contains("conflict-2")));
@@ -136,7 +136,7 @@ async fn a_conversation_that_the_archive_contradicts_stops_alone() {
 
 /// The node is killed while its commit is in progress: the rows are written, but the node never learns of it.
 #[tokio::test(flavor = "multi_thread")]
-async fn killed_between_the_rows_and_the_mark() {
+async fn killed_between_the_rows_and_the_watermark() {
     let Some(mut world) = World::start() else { return };
     let ids = create_conversations(&world.client, "between", 3).await;
     world.archive_is_the_log().await;
@@ -153,7 +153,7 @@ async fn killed_between_the_rows_and_the_mark() {
             "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'PgSleep' AND query = 'COMMIT'";
         world.until("a commit is under way", async || world.postgres.sql(commits) != "0").await;
         world.process.kill();
-        // The commit continues, although nothing waits for its answer.
+        // The commit continues, although nothing waits for its response.
         world.until("the commit ends", async || world.postgres.sql(commits) == "0").await;
         world.postgres.sql("DROP TRIGGER dawdle ON fastpaca.events; DROP FUNCTION public.dawdle()");
         let there = format!("SELECT count(*) > 0 FROM fastpaca.events WHERE body LIKE '%{text}%'");
@@ -222,7 +222,7 @@ async fn postgres_ends_a_transaction_whose_link_died() {
     world.archive_is_the_log().await;
 }
 
-/// Postgres does not answer: appends and reads continue, and nothing is lost.
+/// Postgres does not respond: appends and reads continue, and nothing is lost.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_paused_postgres_blocks_no_client() {
     let Some(world) = World::start() else { return };
@@ -232,7 +232,7 @@ async fn a_paused_postgres_blocks_no_client() {
     for n in 0..100 {
         world.append(&ids, &n.to_string()).await;
     }
-    let window = world.client.get("/v1/conversations/paused-0/window").await.expect(200);
+    let window = world.client.get("/v1/conversations/paused-0/window").await.expect(200).json;
     assert_eq!(window["version"], 100);
     // All new versions wait, and the metric counts them.
     world
@@ -308,7 +308,7 @@ async fn rows_that_the_archive_has_lost_are_sent_again() {
         world.client.append(id, "and another").await.expect(201);
         is_whole(&world, &["--conversation", id]).await;
     }
-    // For the others, it is found when a restarted Postgres answers, after the archive is used again.
+    // For the others, it is found when a restarted Postgres responds, after the archive is used again.
     world.postgres.kill();
     world.postgres.run();
     world.client.append(short, "after the restart").await.expect(201);

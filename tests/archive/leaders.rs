@@ -1,8 +1,9 @@
-//! The archive of a cluster: the leader of each group writes it, and continues at the mark of the previous
-//! leader.
+//! The archive of a cluster: the leader of each group writes it, and continues at the watermark of the
+//! previous leader.
 
-use crate::support::postgres::Postgres;
-use crate::support::{create_conversations, cycles, until};
+use support::postgres::Postgres;
+use support::{create_conversations, cycles, until};
+
 use crate::world::{archiving_cluster, fastpaca, lag};
 
 #[tokio::test(flavor = "multi_thread")]

@@ -11,7 +11,5 @@ mod leaders;
 mod round_trip;
 mod schema;
 mod secure;
-#[path = "../support/mod.rs"]
-mod support;
 mod trimming;
 mod world;

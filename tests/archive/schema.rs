@@ -5,10 +5,10 @@ use std::path::{Path, PathBuf};
 
 use sha2::{Digest, Sha256};
 use sqlx::{Connection, Executor, PgConnection};
+use support::postgres::{Postgres, ROLE};
+use support::word;
 
 use crate::erasing::{archive_has_erased, erase, waits_for};
-use crate::support::postgres::{Postgres, ROLE};
-use crate::support::word;
 use crate::world::{World, fastpaca, text};
 
 /// The number of scripts that 0.1.0 and the release after it have applied.
@@ -137,7 +137,7 @@ async fn archiving_and_erasing_read_only_the_rows_they_need() {
     ));
     // Paused, so that batches have many conversations.
     world.postgres.pause();
-    let ids = crate::support::create_conversations(&world.client, "chat", 100).await;
+    let ids = support::create_conversations(&world.client, "chat", 100).await;
     world.append(&ids, "hello").await;
     world.postgres.resume();
     world.caught_up().await;

@@ -1,9 +1,10 @@
 //! TLS to Postgres, as required by the URL.
 
-use crate::support::create_conversations;
-use crate::support::postgres::Postgres;
-use crate::support::process::program;
-use crate::support::{small_node, test_dir};
+use support::create_conversations;
+use support::postgres::Postgres;
+use support::process::program;
+use support::{small_node, test_dir};
+
 use crate::world::{World, fastpaca, text};
 
 #[tokio::test(flavor = "multi_thread")]
@@ -19,15 +20,15 @@ async fn only_a_database_with_the_right_certificate_is_written_to() {
         format!("{}?sslmode={mode}&sslrootcert={}&connect_timeout=10", postgres.url(), path.display())
     };
     for mode in ["require", "verify-ca", "verify-full"] {
-        let refused = fastpaca(&["migrate"], &asking(mode, &other.cert));
-        assert_eq!(refused.status.code(), Some(1), "{mode}: {refused:?}");
-        assert!(text(&refused.stderr).contains("certificate"), "{mode}: {refused:?}");
+        let rejected = fastpaca(&["migrate"], &asking(mode, &other.cert));
+        assert_eq!(rejected.status.code(), Some(1), "{mode}: {rejected:?}");
+        assert!(text(&rejected.stderr).contains("certificate"), "{mode}: {rejected:?}");
     }
     // The same as `psql`: the certificate may be named by a variable.
     let mut migrate = program(env!("CARGO_BIN_EXE_fastpaca"));
     migrate.arg("migrate").env("FASTPACA_POSTGRES_URL", format!("{}?sslmode=require", postgres.url()));
-    let refused = migrate.env("PGSSLROOTCERT", dir.path().join("require.pem")).output().unwrap();
-    assert!(text(&refused.stderr).contains("certificate"), "{refused:?}");
+    let rejected = migrate.env("PGSSLROOTCERT", dir.path().join("require.pem")).output().unwrap();
+    assert!(text(&rejected.stderr).contains("certificate"), "{rejected:?}");
     let url = asking("verify-full", &made.cert);
 
     let world = World::over(postgres, url, |node| node);
@@ -79,8 +80,8 @@ fn public_authorities_are_trusted_only_if_none_is_named() {
     let named = format!("&sslrootcert={}", own.display());
     for mode in ["verify-ca", "verify-full"] {
         for (authority, error) in [("", "BadSignature"), (&named, "UnknownIssuer")] {
-            let refused = fastpaca(&["migrate"], &format!("{}?sslmode={mode}{authority}", postgres.url()));
-            assert!(text(&refused.stderr).contains(error), "{mode}{authority}: {refused:?}");
+            let rejected = fastpaca(&["migrate"], &format!("{}?sslmode={mode}{authority}", postgres.url()));
+            assert!(text(&rejected.stderr).contains(error), "{mode}{authority}: {rejected:?}");
         }
     }
 }

@@ -1,14 +1,14 @@
-//! Trimming: clients get the same answers as before it. Without Postgres, only the trimmed part is
+//! Trimming: clients get the same responses as before it. Without Postgres, only the trimmed part is
 //! unavailable.
 
-use crate::support::client::{Answer, Client, message, text_of};
-use crate::support::postgres::{PgBouncer, Postgres, ROLE};
-use crate::support::process::Node;
-use crate::support::stream::{Next, Stream};
-use crate::support::{create_conversations, test_dir, until};
 use crate::world::{World, archiving_cluster, failures, fastpaca, text};
 use reqwest::Method;
 use serde_json::{Value, json};
+use support::client::{Client, Response, message, text_of};
+use support::postgres::{PgBouncer, Postgres, ROLE};
+use support::process::Node;
+use support::stream::{Next, Stream};
+use support::{create_conversations, test_dir, until};
 
 const EVENTS: usize = 700;
 const EVENT_RUN: usize = 128;
@@ -40,7 +40,7 @@ async fn fill(client: &Client, id: &str, settings: &Value) {
     }
 }
 
-/// The answers to many kinds of reads of a conversation.
+/// The responses to many kinds of reads of a conversation.
 async fn seen(world: &World, id: &str) -> Vec<Value> {
     let client = &world.client;
     let mut seen = vec![client.everything(id).await];
@@ -57,7 +57,7 @@ async fn seen(world: &World, id: &str) -> Vec<Value> {
         "window?at_version=300&explain=true",
         "window?at_version=300&budget_tokens=200",
     ] {
-        seen.push(client.get(&format!("/v1/conversations/{id}/{query}")).await.expect(200));
+        seen.push(client.get(&format!("/v1/conversations/{id}/{query}")).await.expect(200).json);
     }
     seen.push(export(world, id).await.expect("the export is whole"));
     seen.push(replay(world, id).await);
@@ -73,7 +73,8 @@ async fn export(world: &World, id: &str) -> Result<Value, u16> {
 
 /// The frames of a stream, from the beginning up to the newest version.
 async fn replay(world: &World, id: &str) -> Value {
-    let version = world.client.get(&format!("/v1/conversations/{id}")).await.expect(200)["version"].clone();
+    let version =
+        world.client.get(&format!("/v1/conversations/{id}")).await.expect(200).json["version"].clone();
     let mut stream = Stream::open(&world.process, id, 0).await.unwrap();
     let mut frames = Vec::new();
     loop {
@@ -96,18 +97,18 @@ async fn trimmed_to(world: &World, events: usize) {
     assert_eq!(trimmed().await, events);
 }
 
-/// Waits until trimming was refused several more times. In total, exactly `events` events are trimmed.
-async fn refused_beyond(world: &World, events: usize) {
-    let refused = async || world.client.metric("fastpaca_trims_refused_total").await;
+/// Waits until trimming was rejected several more times. In total, exactly `events` events are trimmed.
+async fn rejected_beyond(world: &World, events: usize) {
+    let rejected = async || world.client.metric("fastpaca_trims_refused_total").await;
     trimmed_to(world, events).await;
-    let before = refused().await;
-    world.until("trimming is refused", async || refused().await >= before + 3.0).await;
+    let before = rejected().await;
+    world.until("trimming is rejected", async || rejected().await >= before + 3.0).await;
     trimmed_to(world, events).await;
     assert!(world.process.log().contains("trim_refused"));
 }
 
-fn unavailable(answer: &Answer) {
-    assert_eq!((answer.status, answer.error()), (503, "archive_unavailable"), "{answer:?}");
+fn unavailable(response: &Response) {
+    assert_eq!((response.status, response.error()), (503, "archive_unavailable"), "{response:?}");
 }
 
 fn settings(node: Node) -> Node {
@@ -136,7 +137,7 @@ async fn trimmed_events_are_read_as_before() {
     }
 
     restart_trimming(&mut world);
-    // The wide window shows 400 messages beside the summary, so fewer of its events are trimmed.
+    // The wide window shows 400 messages in addition to the summary, so fewer of its events are trimmed.
     trimmed_to(&world, 5 * EVENT_RUN + 2 * EVENT_RUN).await;
     for (id, before) in ids.iter().zip(&before) {
         assert_eq!(seen(&world, id).await, *before, "{id}");
@@ -156,13 +157,13 @@ async fn trimmed_events_are_read_as_before() {
         event
     });
     let body = json!({"events": parts.collect::<Vec<_>>(), "idempotency_key": "key-0"});
-    let answer = world.client.post("/v1/conversations/narrow/events", &body).await.expect(200);
-    assert_eq!((&answer["first_seq"], &answer["deduped"]), (&json!(1), &json!(true)));
+    let response = world.client.post("/v1/conversations/narrow/events", &body).await.expect(200).json;
+    assert_eq!((&response["first_seq"], &response["deduped"]), (&json!(1), &json!(true)));
 
-    // What a trimmed event said can be erased. What stands in for it is on the node again.
+    // A trimmed message can be redacted. Its stand-in is then stored on the node again.
     let path = "/v1/conversations/narrow/events/8";
     world.client.request(Method::DELETE, path, None).await.unwrap().expect(202);
-    let erased = world.client.get(path).await.expect(200);
+    let erased = world.client.get(path).await.expect(200).json;
     assert_eq!(erased["parts"], json!([{"type": "data-erased"}]));
     world.archive_is_the_log().await;
     before[0] = seen(&world, "narrow").await;
@@ -240,7 +241,7 @@ async fn without_postgres_exactly_the_trimmed_part_is_unavailable() {
     trimmed_to(&world, 5 * EVENT_RUN).await;
     world.archive_is_the_log().await;
     let path = "/v1/conversations/narrow";
-    let first = world.client.get(&format!("{path}/events?limit=10")).await.expect(200);
+    let first = world.client.get(&format!("{path}/events?limit=10")).await.expect(200).json;
 
     // A row that differs from the appended event is not served, and `verify` reports it.
     let damage = |from: &str, to: &str| {
@@ -293,12 +294,12 @@ async fn without_postgres_exactly_the_trimmed_part_is_unavailable() {
             world.client.get(&format!("{path}/events?limit=10")).await.status == 200
         })
         .await;
-    let again = world.client.get(&format!("{path}/events?limit=10")).await.expect(200);
+    let again = world.client.get(&format!("{path}/events?limit=10")).await.expect(200).json;
     assert_eq!(again["events"], first["events"]);
     world.archive_is_the_log().await;
 }
 
-/// A conversation that is completely archived and not trimmed yet, and the answers to its reads.
+/// A conversation that is completely archived and not trimmed yet, and the responses to its reads.
 async fn archived_narrow() -> Option<(World, Vec<Value>)> {
     let postgres = Postgres::start()?;
     let url = postgres.url();
@@ -309,7 +310,8 @@ async fn archived_narrow() -> Option<(World, Vec<Value>)> {
     Some((world, before))
 }
 
-/// Like a failover to a standby that lacks some commits, although the marks say that they were made.
+/// Like a failover to a standby that lacks some commits, although the archive watermarks say that they were
+/// made.
 #[tokio::test(flavor = "multi_thread")]
 async fn events_are_not_trimmed_until_lost_rows_are_back() {
     let Some((mut world, before)) = archived_narrow().await else { return };
@@ -324,7 +326,7 @@ async fn events_are_not_trimmed_until_lost_rows_are_back() {
         .await;
     trimmed_to(&world, 0).await;
     world.postgres.run();
-    refused_beyond(&world, EVENT_RUN).await;
+    rejected_beyond(&world, EVENT_RUN).await;
     assert!(failures(&world.client, "denied").await > 0.0, "it is not sent again yet");
     assert_eq!(seen(&world, "narrow").await, before);
 
@@ -344,7 +346,7 @@ async fn events_that_differ_in_the_archive_are_not_trimmed() {
     };
     damage(&world, "299: ", "two hundred and ninety-nine: ");
     restart_trimming(&mut world);
-    refused_beyond(&world, 2 * EVENT_RUN).await;
+    rejected_beyond(&world, 2 * EVENT_RUN).await;
     assert_eq!(seen(&world, "narrow").await, before);
     damage(&world, "two hundred and ninety-nine: ", "299: ");
     trimmed_to(&world, 5 * EVENT_RUN).await;
@@ -352,7 +354,7 @@ async fn events_that_differ_in_the_archive_are_not_trimmed() {
     assert_eq!(seen(&world, "narrow").await, before);
 }
 
-/// Like another database, while the marks belong to the old one.
+/// Like another database, while the archive watermarks belong to the old one.
 #[tokio::test(flavor = "multi_thread")]
 async fn another_database_gets_the_events_before_they_are_trimmed() {
     let Some((mut world, before)) = archived_narrow().await else { return };
@@ -369,7 +371,7 @@ async fn another_database_gets_the_events_before_they_are_trimmed() {
     for _ in 0..3 {
         world.client.post(path, &json!({"events": more})).await.expect(201);
     }
-    refused_beyond(&world, 5 * EVENT_RUN).await;
+    rejected_beyond(&world, 5 * EVENT_RUN).await;
     unavailable(&world.client.get(&format!("{path}?from_seq=640&to_seq=640")).await);
     world.client.get(&format!("{path}?from_seq=641&to_seq=1000&limit=500")).await.expect(200);
     world.postgres.sql("INSERT INTO fastpaca.events SELECT * FROM public.saved");

@@ -1,13 +1,13 @@
 //! A server with an archive, and functions that all tests here use.
 
-use crate::support::client::Client;
-use crate::support::cluster::{Cluster, Shape};
-use crate::support::postgres::Postgres;
-use crate::support::process::{Node, Process, program};
-pub(crate) use crate::support::rich::{encoded, fill};
-use crate::support::{small_node, test_dir};
 use std::process::Output;
 use std::time::{Duration, Instant};
+use support::client::Client;
+use support::cluster::{Cluster, Shape};
+use support::postgres::Postgres;
+use support::process::{Node, Process, program};
+pub(crate) use support::rich::{encoded, fill};
+use support::{small_node, test_dir};
 use tempfile::TempDir;
 
 /// Longest wait for the archive to catch up, including the backoff after a fault.
@@ -120,7 +120,7 @@ impl World {
     }
 
     pub(crate) async fn cluster_id(&self) -> String {
-        let status = self.client.get("/v1/cluster").await.expect(200);
+        let status = self.client.get("/v1/cluster").await.expect(200).json;
         status["cluster_id"].as_str().unwrap().to_owned()
     }
 }
@@ -145,13 +145,14 @@ pub(crate) async fn lag(client: &Client) -> u64 {
     // A conversation that cannot be read counts as lagging.
     let unknown = 1;
     let list = client.get("/v1/conversations?limit=1000").await;
-    let Some(conversations) = list.body["conversations"].as_array() else { return unknown };
+    let Some(conversations) = list.json["conversations"].as_array() else { return unknown };
     let mut lacking = 0;
     for conversation in conversations {
         let id = conversation["id"].as_str().unwrap();
-        let answer = client.get(&format!("/internal/versions?id={}&first=0&limit=1", encoded(id))).await.body;
-        let archived = answer["archived_version"].as_u64().map_or(0, |archived| archived + 1);
-        lacking += answer["version"].as_u64().map_or(unknown, |version| version + 1 - archived);
+        let response =
+            client.get(&format!("/internal/versions?id={}&first=0&limit=1", encoded(id))).await.json;
+        let archived = response["archived_version"].as_u64().map_or(0, |archived| archived + 1);
+        lacking += response["version"].as_u64().map_or(unknown, |version| version + 1 - archived);
     }
     lacking
 }

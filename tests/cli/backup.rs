@@ -10,14 +10,14 @@ use std::time::{Duration, Instant};
 use reqwest::Method;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
+use support::client::{Client, message, text_of};
+use support::cluster::{Cluster, Shape};
+use support::ids::any_ids;
+use support::process::Process;
+use support::rich::{encoded, fill};
+use support::{create_conversations, small_node, test_dir};
 
 use crate::run::{asking, command, fails, succeeds};
-use crate::support::client::{Client, message, text_of};
-use crate::support::cluster::{Cluster, Shape};
-use crate::support::ids::any_ids;
-use crate::support::process::Process;
-use crate::support::rich::{encoded, fill};
-use crate::support::{create_conversations, small_node, test_dir};
 
 fn back_up(server: &Process, path: &Path) -> Command {
     let mut command = asking(server, &["backup"]);
@@ -37,21 +37,21 @@ fn verify(path: &Path) -> Command {
     command
 }
 
-/// The body of an answer, exactly as it was sent.
+/// The body of a response, exactly as it was sent.
 async fn bytes(server: &Process, path: &str, accept: &str) -> Vec<u8> {
-    let answer = Client::of(server).bytes(path, accept).await;
-    answer.unwrap_or_else(|status| panic!("{path}: {status}"))
+    let response = Client::of(server).bytes(path, accept).await;
+    response.unwrap_or_else(|status| panic!("{path}: {status}"))
 }
 
 /// The first frame of every version up to `upto`, from a stream that starts at the beginning. It is read as
-/// server-sent events, since the websocket client of the tests refuses frames over 16 MiB.
+/// server-sent events, since the websocket client of the tests rejects frames over 16 MiB.
 async fn replay(server: &Process, id: &str, upto: u64) -> Vec<Value> {
     let http = reqwest::Client::builder().no_proxy().build().unwrap();
     let url = server.url(&format!("/v1/conversations/{}/stream?cursor=0", encoded(id)));
-    let mut answer = http.get(url).header("accept", "text/event-stream").send().await.unwrap();
+    let mut response = http.get(url).header("accept", "text/event-stream").send().await.unwrap();
     let (mut text, mut frames): (String, Vec<Value>) = Default::default();
     while frames.len() < upto as usize {
-        let chunk = answer.chunk().await.unwrap().expect("the stream goes on");
+        let chunk = response.chunk().await.unwrap().expect("the stream goes on");
         text.push_str(std::str::from_utf8(&chunk).unwrap());
         while let Some((line, rest)) = text.split_once('\n') {
             let frame: Option<Value> =
@@ -88,7 +88,7 @@ async fn is_the_same(id: &str, here: &Process, there: &Process) {
 async fn listed(client: &Client) -> Vec<String> {
     let (mut ids, mut cursor) = (Vec::new(), String::new());
     loop {
-        let page = client.get(&format!("/v1/conversations?limit=3{cursor}")).await.expect(200);
+        let page = client.get(&format!("/v1/conversations?limit=3{cursor}")).await.expect(200).json;
         let conversations = page["conversations"].as_array().unwrap().iter();
         ids.extend(conversations.map(|one| one["id"].as_str().unwrap().to_owned()));
         match page["next_cursor"].as_str() {
@@ -151,14 +151,14 @@ async fn a_restored_cluster_equals_the_original() {
     for id in &ids {
         is_the_same(id, &old, &new).await;
     }
-    // The restored cluster knows every key and gives the same answer for it.
+    // The restored cluster knows every key and gives the same response for it.
     let restored = Client::of(&new);
     for n in [0, 500, 999, 1_000, 1_029] {
         let body = keyed(n);
         let [before, again] =
             [&client, &restored].map(|client| client.post("/v1/conversations/keyed/events", &body));
-        let again = again.await.expect(200);
-        assert_eq!((&again["deduped"], &again), (&json!(true), &before.await.expect(200)));
+        let again = again.await.expect(200).json;
+        assert_eq!((&again["deduped"], &again), (&json!(true), &before.await.expect(200).json));
     }
     let other = json!({"event": message("another"), "idempotency_key": "key-7"});
     assert_eq!(restored.post("/v1/conversations/keyed/events", &other).await.error(), "idempotency_conflict");
@@ -183,7 +183,7 @@ async fn a_restored_cluster_equals_the_original() {
     assert!(
         fails(&mut restore(&mine, &path), 1).contains("keyed: it is at version 1 in the cluster, with other")
     );
-    let there = Client::of(&mine).get("/v1/conversations").await.expect(200);
+    let there = Client::of(&mine).get("/v1/conversations").await.expect(200).json;
     assert_eq!(there["conversations"].as_array().unwrap().len(), 1, "{there}");
     // Old keys are still removed, which requires that restored keys are numbered in order.
     for n in 2_000..2_200 {
@@ -211,11 +211,11 @@ async fn a_restored_cluster_knows_messages_by_their_ids() {
     for _ in 0..2 {
         succeeds(&mut restore(&new, &path));
     }
-    let known = append(&restored, all).await.expect(200);
+    let known = append(&restored, all).await.expect(200).json;
     assert_eq!((&known["deduped"], &known["last_seq"]), (&json!(true), &json!(600)));
-    let refused = append(&restored, vec![named(7, "another")]).await;
-    assert_eq!((refused.error(), &refused.body["seq"]), ("event_id_taken", &json!(8)));
-    let found = restored.get("/v1/conversations/chat/events/m599").await.expect(200);
+    let rejected = append(&restored, vec![named(7, "another")]).await;
+    assert_eq!((rejected.error(), &rejected.json["seq"]), ("event_id_taken", &json!(8)));
+    let found = restored.get("/v1/conversations/chat/events/m599").await.expect(200).json;
     assert_eq!(found["seq"], 600);
 }
 
@@ -244,7 +244,7 @@ async fn large_messages_and_summaries_are_restored() {
     succeeds(&mut back_up(&old, &path));
     succeeds(&mut restore(&new, &path));
     is_the_same("large", &old, &new).await;
-    // A command that does not fit in the other server's segments is refused, and does no harm.
+    // A command that does not fit in the other server's segments is rejected, and does no harm.
     let small = small_node(&dirs[2]).start().unwrap();
     let output = restore(&small, &path).output().unwrap();
     let said = String::from_utf8(output.stderr).unwrap();
@@ -268,7 +268,7 @@ async fn expired_conversations_are_restored_only_if_their_clocks_restart() {
     let written = jiff::Timestamp::now() - jiff::SignedDuration::from_secs(3_595);
     client.put(chat, &json!({"expires_in_seconds": 3_600, "created_at": written.to_string(), "updated_at": written.to_string()})).await.expect(201);
     succeeds(&mut back_up(&old, &path));
-    client.ask_until(Method::GET, chat, None, |answer| answer.status == 404).await;
+    client.ask_until(Method::GET, chat, None, |response| response.status == 404).await;
 
     let said = succeeds(&mut restore(&new, &path));
     assert!(said.starts_with("restored 0 ") && said.contains("left out as expired: 1"), "{said}");
@@ -276,8 +276,8 @@ async fn expired_conversations_are_restored_only_if_their_clocks_restart() {
     // Once a conversation that expires later is gone, the old time has had its effect, if any.
     let later = "/v1/conversations/later";
     restored.put(later, &json!({"expires_in_seconds": 1})).await.expect(201);
-    restored.ask_until(Method::GET, later, None, |answer| answer.status == 404).await;
-    assert_eq!(restored.get(chat).await.expect(200)["expires_in_seconds"], 3_600);
+    restored.ask_until(Method::GET, later, None, |response| response.status == 404).await;
+    assert_eq!(restored.get(chat).await.expect(200).json["expires_in_seconds"], 3_600);
 }
 
 /// Intake adds a `type` to each of these parts, so the command is more than twice as large as the request.
@@ -289,7 +289,7 @@ async fn a_command_that_fits_into_no_segment_is_rejected() {
     let client = Client::of(&server);
     let rejected =
         client.post("/v1/conversations/chat/events", &json!({"create": {}, "events": events})).await;
-    assert!(rejected.expect(413)["message"].as_str().unwrap().contains("as it is stored"));
+    assert!(rejected.expect(413).json["message"].as_str().unwrap().contains("as it is stored"));
     client.create("chat").await;
 }
 
@@ -315,7 +315,7 @@ async fn is_of_prefixes(ids: &[String], restored: &Process, original: &Process) 
         let path = format!("/v1/conversations/{id}");
         let described: Value =
             serde_json::from_slice(&bytes(restored, &path, "application/json").await).unwrap();
-        let [version, last_seq] = ["version", "last_seq"].map(|member| described[member].as_u64().unwrap());
+        let [version, last_seq] = ["version", "last_seq"].map(|field| described[field].as_u64().unwrap());
         let window = format!("{path}/window?explain=true&at_version={version}");
         let events = format!("{path}/events?from_seq=1&to_seq={last_seq}");
         for (path, accept) in [(window, "application/json"), (events, "application/x-ndjson")] {
@@ -348,12 +348,12 @@ async fn a_backup_under_load_has_a_prefix_of_every_conversation() {
     is_of_prefixes(&ids, &new, &old).await;
     // The restored cluster knows the key of the last restored event.
     let log = Client::of(&new).log(&ids[0]).await;
-    let last = crate::support::client::text_of(log.last().unwrap()).to_owned();
+    let last = support::client::text_of(log.last().unwrap()).to_owned();
     let key = last.replace(' ', "-");
     let again = json!({"event": message(&last), "idempotency_key": key});
-    let answer =
-        Client::of(&new).post(&format!("/v1/conversations/{}/events", ids[0]), &again).await.expect(200);
-    assert_eq!(answer["deduped"], true);
+    let response =
+        Client::of(&new).post(&format!("/v1/conversations/{}/events", ids[0]), &again).await.expect(200).json;
+    assert_eq!(response["deduped"], true);
 }
 
 /// Fills conversations with text that does not compress, so that the backup has several blocks.
@@ -461,9 +461,9 @@ async fn a_restore_brings_back_nothing_that_was_erased() {
     let log = restored.log("bert").await;
     assert_eq!((&log[0]["erased"], text_of(&log[1])), (&json!(true), "thank you"));
     assert_eq!(restored.everything("carl").await, client.everything("carl").await);
-    assert_eq!(restored.get("/v1/conversations/bert").await.body["version"], 3, "it is erased once");
+    assert_eq!(restored.get("/v1/conversations/bert").await.json["version"], 3, "it is erased once");
 
-    // What the new cluster has erased by itself stays so.
+    // What the new cluster has itself erased stays erased.
     erase(&restored, "carl?erase=true").await;
     assert!(restore_all().ends_with("left out as erased: 2\n"));
     assert_eq!(restored.get("/v1/conversations/carl").await.status, 404);
@@ -496,7 +496,7 @@ async fn a_backup_goes_on_while_conversations_are_erased() {
     let process = Pid::from_child(&child);
     kill_process(process, Signal::STOP).unwrap();
     erase(&client, &format!("{}?erase=true", ids[0])).await;
-    // A new life does not pass for the rest of the old one.
+    // A new generation does not pass for the rest of the old one.
     client.create(&ids[0]).await;
     kill_process(process, Signal::CONT).unwrap();
     let output = tokio::task::spawn_blocking(move || child.wait_with_output().unwrap()).await.unwrap();
@@ -515,7 +515,7 @@ async fn a_backup_goes_on_while_conversations_are_erased() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn conversations_of_later_lives_keep_their_versions() {
+async fn conversations_of_later_generations_keep_their_versions() {
     let dirs = [(); 2].map(|()| test_dir());
     let [old, new] = [0, 1].map(|at| small_node(&dirs[at]).start().unwrap());
     let client = Client::of(&old);
@@ -539,7 +539,7 @@ async fn conversations_of_later_lives_keep_their_versions() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_damaged_backup_is_refused() {
+async fn a_damaged_backup_is_rejected() {
     let dirs = [(); 2].map(|()| test_dir());
     let [old, new] = [0, 1].map(|at| small_node(&dirs[at]).start().unwrap());
     let client = Client::of(&old);
@@ -548,7 +548,7 @@ async fn a_damaged_backup_is_refused() {
     succeeds(&mut back_up(&old, &path));
     let whole = fs::read(&path).unwrap();
     let damaged = dirs[0].path().join("damaged");
-    let refused = |bytes: &[u8], what: &str| {
+    let rejected = |bytes: &[u8], what: &str| {
         fs::write(&damaged, bytes).unwrap();
         let said = fails(&mut verify(&damaged), 1);
         assert!(
@@ -559,15 +559,15 @@ async fn a_damaged_backup_is_refused() {
     for at in (0..whole.len()).step_by(whole.len() / 24).chain([17, 20, 40, whole.len() - 1]) {
         let mut bytes = whole.clone();
         bytes[at] ^= 1 << (at % 8);
-        refused(&bytes, &format!("bit flipped at {at}"));
+        rejected(&bytes, &format!("bit flipped at {at}"));
     }
     for len in (0..whole.len()).step_by(whole.len() / 12).chain([whole.len() - 1]) {
-        refused(&whole[..len], &format!("cut off at {len}"));
+        rejected(&whole[..len], &format!("cut off at {len}"));
     }
-    refused(&[whole.as_slice(), b"x"].concat(), "something behind the end");
+    rejected(&[whole.as_slice(), b"x"].concat(), "bytes after the end");
     let said = fails(&mut restore(&new, &damaged), 1);
     assert!(said.contains("something follows the end of the backup"), "{said}");
-    assert_eq!(Client::of(&new).get("/v1/conversations").await.body["conversations"], json!([]));
+    assert_eq!(Client::of(&new).get("/v1/conversations").await.json["conversations"], json!([]));
 }
 
 #[tokio::test(flavor = "multi_thread")]

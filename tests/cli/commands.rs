@@ -4,12 +4,12 @@ use std::io::{BufRead, BufReader, Write};
 use std::process::{Child, Stdio};
 
 use serde_json::{Value, json};
+use support::client::Client;
+use support::ports::free_port;
+use support::process::Process;
+use support::{golden, small_node, test_dir};
 
 use crate::run::{asking, command, fails, fed, given, json_of, succeeds, text};
-use crate::support::client::Client;
-use crate::support::ports::free_port;
-use crate::support::process::Process;
-use crate::support::{golden, small_node, test_dir};
 
 #[test]
 fn a_conversation_from_the_command_line() {
@@ -112,7 +112,7 @@ fn a_conversation_from_the_command_line() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn events_are_read_from_behind_an_id_on() {
+async fn events_are_read_starting_after_an_id() {
     let dir = test_dir();
     let server = small_node(&dir).start().unwrap();
     let client = Client::of(&server);
@@ -210,7 +210,7 @@ fn metadata_and_parts_are_never_interpreted() {
     assert!(run(&["window", "0", "--json"]).contains(&kept[0]));
 }
 
-/// An answer is made again, a message is undone, and a conversation is closed. A backup keeps all of that.
+/// A reply is regenerated, a message is undone, and a conversation is closed. A backup keeps all of that.
 #[tokio::test]
 async fn a_command_writes_the_summaries_that_are_due() {
     let dir = test_dir();
@@ -233,14 +233,14 @@ async fn a_command_writes_the_summaries_that_are_due() {
 }
 
 #[test]
-fn what_was_said_last_is_taken_back() {
+fn what_was_said_last_is_rewound() {
     let dirs = [(); 2].map(|()| test_dir());
     let [from, restored] = [0, 1].map(|at| small_node(&dirs[at]).start().unwrap());
     let run = |arguments: &[&str]| succeeds(&mut asking(&from, arguments));
     run(&["append", "cat", "A name for a cat?", "--create"]);
     run(&["append", "cat", "Mr Whiskers.", "--role", "assistant"]);
-    assert_eq!(run(&["rewind", "cat", "1"]), "took back #2: version 3\n");
-    assert_eq!(run(&["rewind", "cat", "1"]), "there was nothing to take back\n");
+    assert_eq!(run(&["rewind", "cat", "1"]), "rewound #2: version 3\n");
+    assert_eq!(run(&["rewind", "cat", "1"]), "there was nothing to rewind\n");
     run(&["append", "cat", "Tofu.", "--role", "assistant"]);
     run(&["append", "cat", "Hm"]);
     let undo = ["rewind", "cat", "-1", "--if-version", "5", "--json"];
@@ -304,15 +304,16 @@ fn an_import_does_not_go_on_in_another_conversation() {
             let mut body = vec![0; length.map_or(0, |length| length.parse().unwrap())];
             std::io::Read::read_exact(&mut stream, &mut body).unwrap();
             let is_guarded = text(&body).contains("if_version");
-            let (status, answer) = match head.split(' ').next().unwrap() {
+            let (status, response) = match head.split(' ').next().unwrap() {
                 "PUT" => (201, described("2031-07-01T08:00:00.000Z", 0)),
                 "GET" => (200, described("2031-07-01T08:00:01.000Z", 5)),
                 _ if is_guarded => (409, json!({"error": "conflict", "current_version": 5})),
                 _ => (201, json!({"first_seq": 6, "last_seq": 6, "version": 6, "token_estimates": [1]})),
             };
-            let answer = answer.to_string();
-            let head = format!("HTTP/1.1 {status} \r\ncontent-length: {}\r\nconnection: close", answer.len());
-            write!(stream.get_mut(), "{head}\r\n\r\n{answer}").unwrap();
+            let response = response.to_string();
+            let head =
+                format!("HTTP/1.1 {status} \r\ncontent-length: {}\r\nconnection: close", response.len());
+            write!(stream.get_mut(), "{head}\r\n\r\n{response}").unwrap();
         }
     });
     let old_chat = "{\"conversation\":{\"id\":\"a\"}}\n{\"role\":\"user\",\"content\":\"I hate olives\"}\n";
@@ -345,9 +346,9 @@ async fn an_export_does_not_go_on_in_another_conversation() {
     assert!(!text(&output.stdout).contains("somebody else"));
 }
 
-/// A server, or a proxy in front of it, that answers something unexpected.
+/// A server, or a proxy in front of it, that sends an unexpected response.
 #[test]
-fn an_unreadable_answer_is_not_taken_for_an_empty_one() {
+fn an_unreadable_response_is_not_taken_for_an_empty_one() {
     let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());
     std::thread::spawn(move || {
@@ -355,9 +356,9 @@ fn an_unreadable_answer_is_not_taken_for_an_empty_one() {
             let mut stream = stream.unwrap();
             let mut request = [0; 4096];
             let _ = std::io::Read::read(&mut stream, &mut request);
-            let answer =
+            let response =
                 "HTTP/1.1 200 OK\r\ncontent-length: 17\r\nconnection: close\r\n\r\n{\"conversations\":";
-            let _ = stream.write_all(answer.as_bytes());
+            let _ = stream.write_all(response.as_bytes());
         }
     });
     let dir = test_dir();
@@ -375,7 +376,7 @@ fn an_unreadable_answer_is_not_taken_for_an_empty_one() {
     ];
     for arguments in commands {
         let said = fails(command(arguments).args(["--url", &url]), 1);
-        assert!(said.contains("the answer to /") && said.contains("cannot be read"), "{said}");
+        assert!(said.contains("the response to /") && said.contains("cannot be read"), "{said}");
     }
     assert!(!backup.exists());
 }
@@ -385,7 +386,7 @@ async fn an_export_can_be_imported() {
     let dirs = [(); 3].map(|()| test_dir());
     let [from, to, third] = [0, 1, 2].map(|at| small_node(&dirs[at]).start().unwrap());
     let client = Client::of(&from);
-    let ids = crate::support::rich::fill(&client, "x").await;
+    let ids = support::rich::fill(&client, "x").await;
     client.create("empty").await;
     let file = dirs[0].path().join("all.ndjson");
     let export = |arguments: &[&str]| succeeds(&mut asking(&from, &[&["export"], arguments].concat()));
@@ -415,16 +416,16 @@ async fn an_export_can_be_imported() {
             assert_eq!(log, expected);
         }
         let path = format!("/v1/conversations/{id}");
-        let original = client.get(&path).await.expect(200);
+        let original = client.get(&path).await.expect(200).json;
         let mut kept =
             vec!["token_budget", "trigger_ratio", "policy", "metadata", "status", "last_seq", "created_at"];
         kept.push("expires_in_seconds");
         // An import deletes what was deleted, and that is its last change.
         kept.extend((original["status"] == "active").then_some("updated_at"));
         for copy in [&copy, &copy_of_copy] {
-            let copied = copy.get(&path).await.expect(200);
-            for member in &kept {
-                assert_eq!(copied[member], original[member], "{id} {member}");
+            let copied = copy.get(&path).await.expect(200).json;
+            for field in &kept {
+                assert_eq!(copied[field], original[field], "{id} {field}");
             }
         }
     }

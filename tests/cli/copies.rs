@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use futures_util::future::join_all;
 use reqwest::Method;
 use serde_json::{Value, json};
+use support::client::Client;
+use support::rng::Rng;
+use support::{cycles, small_node, test_dir};
 
 use crate::run::{asking, fed, json_of, succeeds};
-use crate::support::client::Client;
-use crate::support::rng::Rng;
-use crate::support::{cycles, small_node, test_dir};
 
 const CHATS: u64 = 16;
 const STEPS: usize = 30;
@@ -36,7 +36,7 @@ async fn chat(client: &Client, mut id: String, mut rng: Rng) {
     client.post(&format!("/v1/conversations/{id}/events"), &system).await.expect(201);
     for step in 0..STEPS {
         let path = format!("/v1/conversations/{id}");
-        let last_seq = client.get(&path).await.body["last_seq"].as_u64().unwrap() as usize;
+        let last_seq = client.get(&path).await.json["last_seq"].as_u64().unwrap() as usize;
         let (seq, near) = (1 + rng.below(last_seq), last_seq.saturating_sub(rng.below(4)).max(1));
         let summary = json!([{"role": "user", "content": format!("summary {step}")}]);
         let (method, route, body) = match rng.below(20) {
@@ -68,27 +68,29 @@ async fn chat(client: &Client, mut id: String, mut rng: Rng) {
             18 => (Method::DELETE, format!("/events/{seq}"), json!({})),
             _ => (Method::PUT, String::new(), json!({"token_budget": 200 + rng.below(300)})),
         };
-        client.ask_until(method, &format!("{path}{route}"), Some(&body), |answer| answer.status < 500).await;
+        client
+            .ask_until(method, &format!("{path}{route}"), Some(&body), |response| response.status < 500)
+            .await;
     }
 }
 
 /// What a model and a page get of each conversation, and what saving a message again does.
 async fn behaviour(client: &Client) -> BTreeMap<String, Value> {
     let mut seen = BTreeMap::new();
-    let listing = client.get("/v1/conversations?limit=1000").await.expect(200);
+    let listing = client.get("/v1/conversations?limit=1000").await.expect(200).json;
     for conversation in listing["conversations"].as_array().unwrap() {
         let path = format!("/v1/conversations/{}", conversation["id"].as_str().unwrap());
         for format in ["openai-chat", "anthropic"] {
             let read = format!("{path}/window?format={format}");
-            seen.insert(read.clone(), client.get(&read).await.body["request"].take());
+            seen.insert(read.clone(), client.get(&read).await.json["request"].take());
         }
-        let page = client.get(&format!("{path}/events?limit=1000")).await.expect(200);
+        let page = client.get(&format!("{path}/events?limit=1000")).await.expect(200).json;
         let shown = |event: &Value| json!([event["parts"], event["taken_back"], event["erased"]]);
         seen.insert(format!("{path}/events"), page["events"].as_array().unwrap().iter().map(shown).collect());
         let again = json!({"events": [named(0, 1), named(3, 1)], "format": "ai-sdk", "replace": true});
         seen.insert(
             format!("{path} again"),
-            client.post(&format!("{path}/events"), &again).await.body["seqs"].take(),
+            client.post(&format!("{path}/events"), &again).await.json["seqs"].take(),
         );
     }
     seen
@@ -122,7 +124,8 @@ async fn an_import_keeps_the_token_counts_of_parts() {
     }
     fed(asking(&to, &["import"]), succeeds(&mut asking(&from, &["export", "--all"])));
     for path in windows {
-        let (original, copy) = (original.get(&path).await.expect(200), copy.get(&path).await.expect(200));
+        let (original, copy) =
+            (original.get(&path).await.expect(200).json, copy.get(&path).await.expect(200).json);
         for field in ["request", "used_tokens"] {
             assert!(
                 !original[field].is_null() && original[field] == copy[field],
@@ -159,11 +162,11 @@ async fn the_largest_messages_and_summaries_are_imported() {
         client.post(&path, &filled(body, LIMIT)).await.expect(status);
     }
     let window = "/v1/conversations/large/window?format=openai-chat&budget_tokens=1000000";
-    let original = client.get(window).await.expect(200)["request"].take();
+    let original = client.get(window).await.expect(200).json["request"].take();
     // A copy of the copy fits too.
     for pair in servers.windows(2) {
         fed(asking(&pair[1], &["import"]), succeeds(&mut asking(&pair[0], &["export", "large"])));
-        assert!(Client::of(&pair[1]).get(window).await.expect(200)["request"] == original);
+        assert!(Client::of(&pair[1]).get(window).await.expect(200).json["request"] == original);
     }
 }
 

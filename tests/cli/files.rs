@@ -6,11 +6,11 @@ use std::path::PathBuf;
 use std::process::Command;
 
 use serde_json::{Value, json};
+use support::faults::skip;
+use support::process::Process;
+use support::{small_node, test_dir};
 
 use crate::run::{asking, fails, fed, given, json_of, succeeds, text};
-use crate::support::faults::skip;
-use crate::support::process::Process;
-use crate::support::{small_node, test_dir};
 
 /// A server, and a folder for files.
 struct Desk {
@@ -34,9 +34,9 @@ impl Desk {
         path
     }
 
-    /// Runs a command that must be refused, and returns its error line.
+    /// Runs a command that must be rejected, and returns its error line.
     #[track_caller]
-    fn refuses(&self, arguments: &[&str], input: impl AsRef<[u8]>) -> String {
+    fn rejects(&self, arguments: &[&str], input: impl AsRef<[u8]>) -> String {
         fails(self.run(arguments).arg(self.file(input)), 1)
     }
 
@@ -66,7 +66,7 @@ fn utf16(text: &str) -> Vec<u8> {
 const APPEND: [&str; 5] = ["append", "bulk", "--create", "--ndjson", "--file"];
 
 #[test]
-fn empty_input_is_refused() {
+fn empty_input_is_rejected() {
     let desk = Desk::new();
     assert_eq!(fed(desk.run(&["append", "a", "--create"]), "the task"), "#1: version 1, 6 tokens\n");
     for input in ["", "\n", "\u{feff}", " \r\n"] {
@@ -82,7 +82,7 @@ fn empty_input_is_refused() {
                 fails(&mut desk.run(&[command, "a", input.trim_start_matches('\u{feff}')]), 1).contains(said)
             );
         }
-        assert!(desk.refuses(&["append", "a", "--file"], input).contains("empty"));
+        assert!(desk.rejects(&["append", "a", "--file"], input).contains("empty"));
     }
     for (content, nothing) in [
         ("content", json!("")),
@@ -92,12 +92,12 @@ fn empty_input_is_refused() {
     ] {
         let empty = json!([{"role": "system", content: nothing}]).to_string();
         assert!(
-            desk.refuses(&["compact", "a", "--file"], &empty).contains("the summary is empty"),
+            desk.rejects(&["compact", "a", "--file"], &empty).contains("the summary is empty"),
             "{empty}"
         );
     }
     assert!(
-        desk.refuses(&["compact", "a", "--file"], "in short").contains("expected a JSON array of messages")
+        desk.rejects(&["compact", "a", "--file"], "in short").contains("expected a JSON array of messages")
     );
     let said = fed(desk.run(&["append", "a", "--ndjson"]), "\n");
     assert_eq!(said, "appended 0 events: there are none in the input\n");
@@ -131,7 +131,7 @@ fn input_without_events_gets_a_warning_and_an_array_the_way_to_load_it() {
         let output = given(desk.run(command), b"\n");
         assert!(output.status.success() && text(&output.stderr).contains("warning: the input"), "{output:?}");
     }
-    let said = desk.refuses(&["import"], format!(r#"[{{"conversation":{{"id":"a"}}}},{}]"#, event("a")));
+    let said = desk.rejects(&["import"], format!(r#"[{{"conversation":{{"id":"a"}}}},{}]"#, event("a")));
     assert!(said.contains("jq -c '.[]' FILE | fastpaca import"), "{said}");
 }
 
@@ -180,14 +180,14 @@ fn options_are_accepted_as_people_type_them() {
 }
 
 #[test]
-fn a_file_with_an_error_is_refused_completely() {
+fn a_file_with_an_error_is_rejected_completely() {
     let desk = Desk::new();
     let mut faulty = lines(1_200);
     faulty[1_099] = r#"{"role":"user","content":"message 1100",}"#.to_owned();
-    let said = desk.refuses(&APPEND, faulty.join("\n"));
+    let said = desk.rejects(&APPEND, faulty.join("\n"));
     assert!(said.contains("line 1100: key must be a string at column 41. Nothing was appended"), "{said}");
     assert!(fails(&mut desk.run(&["events", "bulk"]), 1).contains("not found"), "nor is it created");
-    let said = desk.refuses(&APPEND, format!("\n\n{}\n\n{{\"role\"", event("a")));
+    let said = desk.rejects(&APPEND, format!("\n\n{}\n\n{{\"role\"", event("a")));
     assert!(said.ends_with(" line 5: the JSON does not end on its line. Nothing was appended\n"), "{said}");
     // Without the fault, and with other white space.
     let mended: Vec<String> = lines(1_200).iter().map(|line| line.replace("\",\"", "\", \"")).collect();
@@ -198,14 +198,14 @@ fn a_file_with_an_error_is_refused_completely() {
     assert!(fails(desk.run(&APPEND).arg("/nowhere"), 1).contains("/nowhere: "));
 }
 
-/// The server may refuse more than the command's own checks. The error names the line in the file and says
+/// The server may reject more than the command's own checks. The error names the line in the file and says
 /// what is already stored.
 #[test]
 fn errors_of_the_server_name_the_line() {
     let desk = Desk::new();
     let mut long = lines(700);
     long[600] = event(&"x".repeat(9 << 20));
-    let said = desk.refuses(&APPEND, format!("\n\n{}", long.join("\n")));
+    let said = desk.rejects(&APPEND, format!("\n\n{}", long.join("\n")));
     assert!(
         said.contains("line 603: The request body is larger than") && said.contains("--from-line "),
         "{said}"
@@ -268,14 +268,14 @@ fn files_from_windows_are_read() {
         assert_eq!(desk.texts(&id)[4..], ["a note", "a note"]);
     }
     let latin = b"{\"role\":\"user\",\"content\":\"a\"}\n{\"role\":\"user\",\"content\":\"Zo\xeb\"}\n";
-    assert!(desk.refuses(&APPEND, latin).contains("line 2 is not UTF-8"));
-    assert!(desk.refuses(&["append", "0", "--file"], b"Zo\xeb").contains("line 1 is not UTF-8"));
+    assert!(desk.rejects(&APPEND, latin).contains("line 2 is not UTF-8"));
+    assert!(desk.rejects(&["append", "0", "--file"], b"Zo\xeb").contains("line 1 is not UTF-8"));
     let latin = b"{\"conversation\":{\"id\":\"a\",\"metadata\":{\"n\":\"Zo\xeb\"}}}\n";
-    assert!(desk.refuses(&["import"], latin).contains("line 1 is not UTF-8"));
+    assert!(desk.rejects(&["import"], latin).contains("line 1 is not UTF-8"));
 }
 
 #[test]
-fn files_of_other_tools_are_refused_by_their_name() {
+fn files_of_other_tools_are_rejected_by_their_name() {
     let desk = Desk::new();
     let message = event("hi");
     let chatgpt = r#"[{"title":"a","mapping":{"r":{"id":"r","message":null}}}]"#;
@@ -290,7 +290,7 @@ fn files_of_other_tools_are_refused_by_their_name() {
         for (command, taken) in
             [(&["import"][..], "`fastpaca export`"), (&APPEND, "every line must be an event")]
         {
-            let said = desk.refuses(command, &file);
+            let said = desk.rejects(command, &file);
             assert!(said.contains("line 1: ") && said.contains(what) && said.contains(taken), "{said}");
         }
     }
@@ -300,7 +300,7 @@ fn files_of_other_tools_are_refused_by_their_name() {
 #[test]
 fn an_import_checks_its_whole_file_first() {
     let desk = Desk::new();
-    assert!(desk.refuses(&["import"], event("a")).contains("line 1: no conversation was begun"));
+    assert!(desk.rejects(&["import"], event("a")).contains("line 1: no conversation was begun"));
     for (head, why) in [
         ("{}", "`id`"),
         (r#"{"id":7}"#, "`id`"),
@@ -311,11 +311,11 @@ fn an_import_checks_its_whole_file_first() {
         ("1", "object"),
     ] {
         let text = format!("{{\"conversation\":{{\"id\":\"good\"}}}}\n\n{{\"conversation\":{head}}}\n");
-        let said = desk.refuses(&["import"], text);
+        let said = desk.rejects(&["import"], text);
         assert!(said.contains("line 3: ") && said.contains(why), "{said}");
     }
     let fault = format!("{{\"conversation\":{{\"id\":\"good\"}}}}\n{}\n{{\"content\":\"b\"}}\n", event("a"));
-    assert!(desk.refuses(&["import"], fault).contains("line 3: role must be"));
+    assert!(desk.rejects(&["import"], fault).contains("line 3: role must be"));
     assert_eq!(succeeds(&mut desk.run(&["list"])), "");
 }
 
@@ -347,7 +347,7 @@ fn a_corrected_file_does_not_double_the_conversation() {
     let file =
         |texts: [&str; 3]| format!("{{\"conversation\":{{\"id\":\"a\"}}}}\n{}", texts.map(event).join("\n"));
     fed(desk.run(&["import"]), file(["hello", "a tpyo", "bye"]));
-    let said = desk.refuses(&["import"], file(["hello", "a typo", "bye"]));
+    let said = desk.rejects(&["import"], file(["hello", "a typo", "bye"]));
     assert!(
         said.contains("a: it has 2 of these events already, but line 3 differs from its event #2"),
         "{said}"
@@ -357,7 +357,7 @@ fn a_corrected_file_does_not_double_the_conversation() {
 }
 
 #[test]
-fn an_import_brings_back_nothing_that_was_erased_or_taken_back() {
+fn an_import_brings_back_nothing_that_was_erased_or_rewound() {
     let [from, to] = [Desk::new(), Desk::new()];
     let export = || succeeds(&mut from.run(&["export", "a"]));
     let said = |desk: &Desk| {
@@ -387,8 +387,8 @@ fn an_import_pairs_results_with_the_same_calls() {
     let call =
         json!({"role": "assistant", "tool_calls": [{"id": "c", "type": "function", "function": function}]});
     let result = json!({"role": "tool", "tool_call_id": "c", "content": "41"});
-    let question = json!({"role": "user", "content": "in stock?"});
-    fed(from.run(&["append", "a", "--create", "--ndjson"]), format!("{question}\n{call}"));
+    let user_message = json!({"role": "user", "content": "in stock?"});
+    fed(from.run(&["append", "a", "--create", "--ndjson"]), format!("{user_message}\n{call}"));
     succeeds(&mut from.run(&["rewind", "a", "1"]));
     fed(from.run(&["append", "a", "--ndjson"]), format!("{call}\n{result}"));
     let left_out = |desk: &Desk| {
@@ -417,8 +417,8 @@ fn a_later_import_brings_new_settings_with_their_times() {
     import(json!({"id": "a", "created_at": created}), 2);
     let later = json!({"id": "a", "metadata": {"title": "Cats"}, "updated_at": updated, "expires_at": ends});
     let described = import(later.clone(), 3);
-    for member in ["metadata", "updated_at", "expires_at"] {
-        assert_eq!(described[member], later[member], "{member}");
+    for field in ["metadata", "updated_at", "expires_at"] {
+        assert_eq!(described[field], later[field], "{field}");
     }
 }
 
@@ -437,16 +437,16 @@ fn an_old_export_does_not_end_what_has_gone_on() {
     assert_eq!(described("a")["expires_in_seconds"], Value::Null);
 
     succeeds(&mut desk.run(&["append", "b", "new", "--create"]));
-    let refused = import(json!({"id": "b", "taken_back": [{"from_seq": 1, "to_seq": 1}]}));
-    assert!(text(&refused.stderr).contains("it has other events"), "{refused:?}");
+    let rejected = import(json!({"id": "b", "taken_back": [{"from_seq": 1, "to_seq": 1}]}));
+    assert!(text(&rejected.stderr).contains("it has other events"), "{rejected:?}");
     assert!(import(json!({"id": "b", "status": "tombstoned"})).status.success());
     assert_eq!(described("b")["status"], "active");
-    let refused = import(json!({"id": "c", "messages": [{"role": "user", "content": "lost"}]}));
-    assert!(text(&refused.stderr).contains("a line each"), "{refused:?}");
+    let rejected = import(json!({"id": "c", "messages": [{"role": "user", "content": "lost"}]}));
+    assert!(text(&rejected.stderr).contains("a line each"), "{rejected:?}");
 }
 
 #[test]
-fn an_erased_event_does_not_pass_for_another_one() {
+fn a_redacted_message_does_not_pass_for_another_one() {
     let desk = Desk::new();
     succeeds(&mut desk.run(&["append", "a", "secret", "--create"]));
     succeeds(&mut desk.run(&["erase", "a", "--event", "1"]));

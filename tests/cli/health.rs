@@ -1,9 +1,10 @@
 //! `fastpaca health` as a container's health check runs it.
 
+use support::ports::free_port;
+use support::process::START_MAX;
+use support::{small_node, test_dir};
+
 use crate::run::{asking, command, fails, succeeds};
-use crate::support::ports::free_port;
-use crate::support::process::START_MAX;
-use crate::support::{small_node, test_dir};
 
 #[test]
 fn health_is_told_by_the_exit_code() {

@@ -11,7 +11,5 @@ mod reply;
 mod rescue;
 mod run;
 mod run_as;
-#[path = "../support/mod.rs"]
-mod support;
 mod terminal;
 mod volumes;

@@ -4,10 +4,10 @@ use std::io::Write;
 use std::process::Stdio;
 
 use serde_json::json;
+use support::client::{Client, text_of};
+use support::{small_node, test_dir, until};
 
 use crate::run::{asking, fails, fed, given, succeeds, text};
-use crate::support::client::{Client, text_of};
-use crate::support::{small_node, test_dir, until};
 
 #[tokio::test]
 async fn standard_input_becomes_a_reply() {
@@ -33,7 +33,7 @@ async fn standard_input_becomes_a_reply() {
     let path = "/v1/conversations/chat/replies/live";
     for (piece, next) in [(&b"caf\xc3"[..], 1), (b"\xa9", 2)] {
         input.write_all(piece).unwrap();
-        until("the piece is a chunk", async || client.get(path).await.body["next"] == next).await;
+        until("the piece is a chunk", async || client.get(path).await.json["next"] == next).await;
     }
     assert!(fails(&mut reply(&[]), 1).contains("live"));
     client.post(&format!("{path}/stop"), &json!({})).await.expect(200);
@@ -43,12 +43,12 @@ async fn standard_input_becomes_a_reply() {
     let texts: Vec<&str> = log.iter().map(text_of).collect();
     assert_eq!(texts, ["Grüße\n\ndata: 7", "Grüße", "Hi", "fine\nGr", "café"]);
 
-    let commands = [(["append", "chat", "Wait"], "#6"), (["rewind", "chat", "5"], "took back #6")];
+    let commands = [(["append", "chat", "Wait"], "#6"), (["rewind", "chat", "5"], "rewound #6")];
     for (number, (command, said)) in commands.into_iter().enumerate() {
         let path = format!("/v1/conversations/chat/replies/r{number}");
         client.put(&path, &json!({"format": "text"})).await.expect(201);
         fails(&mut asking(&server, &command), 1);
         assert!(succeeds(asking(&server, &command).args(["--if-replying", "stop"])).starts_with(said));
-        assert_eq!(client.get(&path).await.body["status"], "stopped");
+        assert_eq!(client.get(&path).await.json["status"], "stopped");
     }
 }

@@ -6,12 +6,12 @@ use std::process::Command;
 
 use memchr::memmem;
 use serde_json::{Value, json};
+use support::client::{Client, message};
+use support::files::files;
+use support::process::{Node, Process};
+use support::{small_node, test_dir};
 
 use crate::run::{asking, command, fails, fed, json_of, succeeds, text};
-use crate::support::client::{Client, message};
-use crate::support::files::files;
-use crate::support::process::{Node, Process};
-use crate::support::{small_node, test_dir};
 
 const DAMAGED: &str = "a rotten message";
 
@@ -37,7 +37,8 @@ fn damage(node: &Node) {
 async fn logs(server: &Process) -> Vec<(Value, usize)> {
     let client = Client::of(server);
     let mut logs = Vec::new();
-    for listed in client.get("/v1/conversations").await.expect(200)["conversations"].as_array().unwrap() {
+    for listed in client.get("/v1/conversations").await.expect(200).json["conversations"].as_array().unwrap()
+    {
         logs.push((listed["id"].clone(), client.log(listed["id"].as_str().unwrap()).await.len()));
     }
     logs

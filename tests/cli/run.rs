@@ -4,7 +4,7 @@ use std::ffi::OsStr;
 use std::io::Write;
 use std::process::{Command, Output, Stdio};
 
-use crate::support::process::{Process, program};
+use support::process::{Process, program};
 
 /// A command that is ready to start.
 pub(crate) fn command<A: AsRef<OsStr>>(arguments: &[A]) -> Command {

@@ -4,9 +4,9 @@
 use std::fs;
 use std::os::unix::fs::{MetadataExt, chown};
 
-use super::support::faults::skip;
-use super::support::process::Node;
-use super::support::small_settings;
+use support::faults::skip;
+use support::process::Node;
+use support::small_settings;
 
 const USER: u32 = 10_001;
 

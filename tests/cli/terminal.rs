@@ -3,10 +3,11 @@
 use std::path::Path;
 use std::process::Command;
 
+use support::faults::skip;
+use support::process::{Process, program};
+use support::{small_node, test_dir};
+
 use crate::run::{asking, fails, fed, given, json_of, succeeds, text};
-use crate::support::faults::skip;
-use crate::support::process::{Process, program};
-use crate::support::{small_node, test_dir};
 
 /// This program from util-linux runs a command with a terminal.
 const SCRIPT: &str = "/usr/bin/script";
@@ -20,7 +21,7 @@ fn at_terminal(server: &Process, command: &str) -> Command {
 }
 
 #[test]
-fn a_terminal_gets_hints_and_questions() {
+fn a_terminal_gets_hints_and_prompts() {
     if !Path::new(SCRIPT).exists() {
         return skip("there is no `script` to make a terminal");
     }
@@ -136,8 +137,8 @@ fn programs_get_json() {
     let path = path.to_str().unwrap();
     let taken = run(&["backup", path, "--json"]);
     let verified = run(&["backup", "verify", path, "--json"]);
-    for member in ["path", "conversations", "versions", "bytes"] {
-        assert!(taken[member] == verified[member] && !taken[member].is_null(), "{taken} {verified}");
+    for field in ["path", "conversations", "versions", "bytes"] {
+        assert!(taken[field] == verified[field] && !taken[field].is_null(), "{taken} {verified}");
     }
     assert_eq!(taken["conversations"], 1);
 }

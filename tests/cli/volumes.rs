@@ -11,11 +11,10 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use serde_json::{Value, json};
-
-use crate::support::client::{Client, message};
-use crate::support::files::files;
-use crate::support::process::{Node, Process, START_MAX, StartError};
-use crate::support::{create_conversations, small_node, small_settings, test_dir};
+use support::client::{Client, message};
+use support::files::files;
+use support::process::{Node, Process, START_MAX, StartError};
+use support::{create_conversations, small_node, small_settings, test_dir};
 
 /// A server under load, with the last acknowledged event of each conversation.
 struct World {
@@ -44,7 +43,7 @@ impl World {
                 while !stop.load(Ordering::Relaxed) {
                     let events = json!({"events": vec![message(&text); 5]});
                     let path = format!("/v1/conversations/{id}/events");
-                    let seq = client.post(&path, &events).await.expect(201)["last_seq"].as_u64();
+                    let seq = client.post(&path, &events).await.expect(201).json["last_seq"].as_u64();
                     acknowledged[at].store(seq.unwrap(), Ordering::Relaxed);
                 }
             })
@@ -92,8 +91,8 @@ fn copy(file: &Path, from: &Path, to: &Path) {
 async fn is_a_past_of(client: &Client, original: &Client, ids: &[String]) -> Vec<u64> {
     let mut seqs = Vec::new();
     for id in ids {
-        let answer = client.get(&format!("/v1/conversations/{id}")).await;
-        if answer.status == 404 {
+        let response = client.get(&format!("/v1/conversations/{id}")).await;
+        if response.status == 404 {
             seqs.push(0);
             continue;
         }
@@ -131,7 +130,7 @@ async fn an_atomic_snapshot_has_all_acknowledged_events() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_torn_copy_is_refused_or_has_an_earlier_state() {
+async fn a_torn_copy_is_rejected_or_has_an_earlier_state() {
     let (dir, copies) = (test_dir(), test_dir());
     let world = World::start(&dir).await;
     let mut torn = Vec::new();
@@ -155,7 +154,7 @@ async fn a_torn_copy_is_refused_or_has_an_earlier_state() {
                 eprintln!("{name}: recovered to {seqs:?}");
             }
             Err(StartError::Exited(status, log)) => {
-                eprintln!("{name}: refused");
+                eprintln!("{name}: rejected");
                 let last: Value = serde_json::from_str(log.lines().last().unwrap()).unwrap_or_default();
                 assert!(!status.success() && log.contains("journal"), "{last}\n{log}");
             }

@@ -1,8 +1,8 @@
-//! Nodes form one cluster in any order of starts. Nodes that do not belong to it are refused.
+//! Nodes form one cluster in any order of starts. Nodes that do not belong to it are rejected.
 
 use crate::ONE_AT_A_TIME;
-use crate::support::cluster::{Cluster, Shape};
 use serde_json::Value;
+use support::cluster::{Cluster, Shape};
 
 const NODES: usize = 3;
 
@@ -17,7 +17,7 @@ async fn is_one_cluster(cluster: &mut Cluster) {
     cluster.wait_view("complete", |view| names(view).len() == NODES).await;
     let mut seen = Vec::new();
     for node in 0..NODES {
-        let view = cluster.client(node).get("/v1/cluster").await.expect(200);
+        let view = cluster.client(node).get("/v1/cluster").await.expect(200).json;
         assert!(view["cluster_id"].is_string(), "node {} does not tell its cluster: {view}", node + 1);
         seen.push((view["cluster_id"].clone(), names(&view)));
     }
@@ -61,7 +61,7 @@ async fn starts_again_and_again_before_there_is_a_cluster() {
     is_one_cluster(&mut cluster).await;
 }
 
-/// Two of three nodes never found a cluster.
+/// Two of three nodes never bootstrap a cluster.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_seed_is_down_at_first() {
     let _alone = ONE_AT_A_TIME.lock().await;
@@ -71,7 +71,7 @@ async fn a_seed_is_down_at_first() {
         cluster.wait_listening(node);
     }
     for node in [0, 1] {
-        cluster.wait_logged(node, &["founding_waits", "not every seed answers"]).await;
+        cluster.wait_logged(node, &["founding_waits", "not every seed responds"]).await;
         assert_eq!(cluster.client(node).get("/health/ready").await.status, 503, "two nodes do not found");
     }
     cluster.spawn(2);
@@ -79,7 +79,7 @@ async fn a_seed_is_down_at_first() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_wiped_node_is_refused_unless_it_replaces_itself() {
+async fn a_wiped_node_is_rejected_unless_it_replaces_itself() {
     let _alone = ONE_AT_A_TIME.lock().await;
     let mut cluster = prepared();
     cluster.start_all();
@@ -99,5 +99,5 @@ async fn a_wiped_node_is_refused_unless_it_replaces_itself() {
     cluster.spawn(2);
     is_one_cluster(&mut cluster).await;
     let log = cluster.client(2).get("/v1/conversations/kept/events?consistency=local&min_version=1").await;
-    assert_eq!(log.expect(200)["events"].as_array().unwrap().len(), 1);
+    assert_eq!(log.expect(200).json["events"].as_array().unwrap().len(), 1);
 }

@@ -6,10 +6,10 @@ use std::process::Output;
 use fastpaca::conversation::ConversationId;
 use fastpaca::shards::placement::group_of;
 use serde_json::{Value, json};
+use support::cluster::{Cluster, Shape};
+use support::process::{program, server};
 
 use crate::ONE_AT_A_TIME;
-use crate::support::cluster::{Cluster, Shape};
-use crate::support::process::{program, server};
 
 fn url(cluster: &Cluster, node: usize) -> String {
     format!("http://{}", cluster.addresses().all()[node])
@@ -46,9 +46,10 @@ async fn append_to_all(cluster: &Cluster, ids: &[String], text: &str) {
     let body = json!({"create": {}, "event": {"role": "user", "content": text}, "idempotency_key": text});
     for id in ids {
         let path = format!("/v1/conversations/{id}/events");
-        let appended =
-            client.ask_until(reqwest::Method::POST, &path, Some(&body), |answer| answer.status != 503).await;
-        assert!(appended.status < 300, "{id}: {}", appended.body);
+        let appended = client
+            .ask_until(reqwest::Method::POST, &path, Some(&body), |response| response.status != 503)
+            .await;
+        assert!(appended.status < 300, "{id}: {}", appended.json);
     }
     assert_eq!(cluster.compare_digests().await, Vec::<String>::new(), "every replica has applied it");
 }
@@ -137,7 +138,7 @@ async fn two_of_five_disks_and_an_earlier_backup_lead_back_to_five_nodes() {
     append_to_all(&cluster, &ids, "new").await;
     let (mut hosts, mut survivors) = (Vec::new(), Vec::new());
     for node in 0..5 {
-        let replicas = cluster.client(node).get("/internal/digests").await.expect(200);
+        let replicas = cluster.client(node).get("/internal/digests").await.expect(200).json;
         if replicas["groups"]["0"].is_null() { &mut survivors } else { &mut hosts }.push(node);
     }
     let status = lose(&mut cluster, &hosts).await;
@@ -168,7 +169,7 @@ async fn two_of_five_disks_and_an_earlier_backup_lead_back_to_five_nodes() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_first_node_of_a_grown_cluster_is_replaced_and_founds_no_other() {
+async fn the_first_node_of_a_grown_cluster_is_replaced_and_bootstraps_no_other() {
     let _alone = ONE_AT_A_TIME.lock().await;
     let mut cluster = Cluster::start(Shape::of(1)).expect("loopback needs nothing special");
     append_to_all(&cluster, &ids(1), "kept").await;

@@ -1,13 +1,13 @@
 //! Erasures in a cluster: what was erased is in no file of any node afterwards, also of one that was away.
 
 use crate::ONE_AT_A_TIME;
-use crate::support::client::{Client, message};
-use crate::support::cluster::{Cluster, Shape};
-use crate::support::files::words_in;
-use crate::support::word;
 use reqwest::Method;
 use serde_json::{Value, json};
 use std::time::{Duration, Instant};
+use support::client::{Client, message};
+use support::cluster::{Cluster, Shape};
+use support::files::words_in;
+use support::word;
 
 const NODES: usize = 3;
 /// On how many nodes each conversation is, if there are enough.
@@ -29,8 +29,8 @@ pub(crate) async fn erasure_becomes(
     let deadline = Instant::now() + WIPED_MAX;
     loop {
         let erasure = client.get(&format!("/v1/erasures/{number}")).await;
-        if erasure.status == 200 && wanted(&erasure.body) {
-            return erasure.body;
+        if erasure.status == 200 && wanted(&erasure.json) {
+            return erasure.json;
         }
         assert!(Instant::now() < deadline, "{erasure:?}");
         client.append("kept", "said meanwhile").await;
@@ -39,10 +39,10 @@ pub(crate) async fn erasure_becomes(
 }
 
 /// Erases something, and returns the number of the erasure. A node that led the group may be down, so the
-/// first answers may be that there is no leader.
+/// first responses may be that there is no leader.
 pub(crate) async fn erase(client: &Client, path: &str) -> Value {
-    let answer = client.ask_until(Method::DELETE, path, None, |answer| answer.status != 503).await;
-    answer.expect(202)["erasure"].clone()
+    let response = client.ask_until(Method::DELETE, path, None, |response| response.status != 503).await;
+    response.expect(202).json["erasure"].clone()
 }
 
 /// One node is down during the erasure, and while the others wipe their files. They also purge their logs, so
@@ -111,8 +111,8 @@ async fn nothing_is_left_on_any_node_also_not_on_one_that_was_away() {
         assert_eq!(log[0]["parts"][0]["text"], json!(kept));
         assert_eq!((&log[1]["seq"], &log[1]["erased"]), (&json!(2), &json!(true)));
     }
-    // A new life begins above the old one, with any leader of the group.
-    let new = client.put(&path, &json!({})).await.expect(201);
+    // A new generation begins above the old one, with any leader of the group.
+    let new = client.put(&path, &json!({})).await.expect(201).json;
     assert_eq!((&new["version"], &new["last_seq"]), (&json!(3), &json!(0)));
 }
 
@@ -135,7 +135,7 @@ async fn only_its_own_nodes_have_the_id_of_a_source_or_a_fork() {
         client.append(source, "hello").await.expect(201);
         let (path, fork_of) =
             (format!("/v1/conversations/{fork}"), json!({"fork_of": {"id": source, "at_seq": 1}}));
-        let forked = client.ask_until(Method::PUT, &path, Some(&fork_of), |answer| answer.status != 503);
+        let forked = client.ask_until(Method::PUT, &path, Some(&fork_of), |response| response.status != 503);
         forked.await.expect(201);
     }
     assert_eq!(cluster.compare_digests().await, Vec::<String>::new());

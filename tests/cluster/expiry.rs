@@ -2,9 +2,9 @@
 
 use crate::ONE_AT_A_TIME;
 use crate::fault::led_by;
-use crate::support::cluster::{Cluster, Shape};
-use crate::support::until;
 use serde_json::json;
+use support::cluster::{Cluster, Shape};
+use support::until;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_leader_whose_clock_is_ahead_ends_nothing() {

@@ -1,13 +1,13 @@
 //! The faults of a cluster under load, and how each is repaired.
 
 use crate::run::group_of;
-use crate::support::cluster::Cluster;
-use crate::support::faults::Injected;
-use crate::support::rng::Rng;
 use fastpaca::peer::PROTOCOLS;
 use reqwest::Method;
 use serde_json::Value;
 use std::time::{Duration, Instant};
+use support::cluster::Cluster;
+use support::faults::Injected;
+use support::rng::Rng;
 
 /// Longer than a leader's lease and an election together. A leader that is silent for this long has been
 /// replaced.
@@ -35,7 +35,7 @@ pub(crate) enum Target {
 pub(crate) enum Fault {
     /// SIGKILL, then a new start.
     Kill(Target),
-    /// SIGKILL for all nodes at once, then a new start.
+    /// SIGKILL for all nodes at the same time, then a new start.
     KillAll,
     /// SIGSTOP for longer than a lease, then SIGCONT.
     Pause(Target),

@@ -2,11 +2,11 @@
 //! it takes.
 
 use crate::history::{History, Time};
-use crate::support::cluster::Addresses;
-use crate::support::rng::Rng;
-use crate::support::stream::{Next, Received, Stream};
 use serde_json::{Value, json};
 use std::time::Duration;
+use support::cluster::Addresses;
+use support::rng::Rng;
+use support::stream::{Next, Received, Stream};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
@@ -20,7 +20,7 @@ const RETRY: Duration = Duration::from_millis(20);
 /// The reader closes a connection after at most this many frames.
 const FRAMES_MAX: usize = 300;
 
-/// What a reader has received of the conversation's last life, and what it was shown when.
+/// What a reader has received of the conversation's last generation, and what it was shown when.
 #[derive(Debug, Default)]
 pub(crate) struct Followed {
     pub(crate) received: Received,
@@ -32,13 +32,13 @@ pub(crate) struct Followed {
 impl Followed {
     fn take(&mut self, frame: &Value, now: Time) -> Result<(), String> {
         let version = frame["version"].as_u64().unwrap_or_default();
-        // The versions of a new life are above all that were received before.
-        let is_new_life = frame["type"] == "reset" && version > self.received.cursor;
-        if frame["type"] == "erased" || is_new_life {
+        // The versions of a new generation are above all that were received before.
+        let is_new_generation = frame["type"] == "reset" && version > self.received.cursor;
+        if frame["type"] == "erased" || is_new_generation {
             self.received = Received { cursor: version, ..Received::default() };
             return Ok(());
         }
-        // From 0, a stream begins with the life that there is, whatever its first version.
+        // From 0, a stream begins with the generation that there is, whatever its first version.
         if self.received.cursor == 0 {
             self.received.cursor = version.saturating_sub(1);
         }
@@ -100,7 +100,7 @@ async fn read_on(
 }
 
 #[test]
-fn only_a_new_life_resets_a_reader() {
+fn only_a_new_generation_resets_a_reader() {
     let frame = |kind: &str, version: u64| json!({"type": kind, "version": version, "seq": 1});
     let mut followed = Followed::default();
     for (kind, version) in [("event", 1), ("event", 2), ("erased", 2), ("reset", 5), ("event", 6)] {

@@ -1,10 +1,10 @@
 //! Forks that are read while they are copied, with every node killed in turn and the source erased.
 
 use crate::ONE_AT_A_TIME;
-use crate::support::client::{Answer, Client, message};
-use crate::support::cluster::{Cluster, Shape};
 use reqwest::Method;
 use serde_json::{Value, json};
+use support::client::{Client, Response, message};
+use support::cluster::{Cluster, Shape};
 
 const NODES: usize = 3;
 const BATCHES: usize = 100;
@@ -13,13 +13,13 @@ const BATCH: usize = 100;
 const TEXT_BYTES: usize = 2_000;
 const FORKS: [&str; 3] = ["fork-1", "fork-2", "fork-3"];
 
-/// Asks until the answer is not `503`: a new leader takes a moment.
-async fn ask(client: &Client, method: Method, path: &str, body: Option<&Value>) -> Answer {
-    client.ask_until(method, path, body, |answer| answer.status != 503).await
+/// Asks until the response is not `503`: a new leader takes a moment.
+async fn ask(client: &Client, method: Method, path: &str, body: Option<&Value>) -> Response {
+    client.ask_until(method, path, body, |response| response.status != 503).await
 }
 
 async fn read(client: &Client, path: &str) -> Value {
-    ask(client, Method::GET, path, None).await.expect(200)
+    ask(client, Method::GET, path, None).await.expect(200).json
 }
 
 async fn window(client: &Client, id: &str) -> Value {
@@ -55,7 +55,7 @@ async fn forks_read_the_same_while_they_are_copied_and_nodes_are_killed() {
 
     for fork in FORKS {
         let fork_of = json!({"fork_of": {"id": "source", "at_seq": events.len()}});
-        let forked = client.put(&format!("/v1/conversations/{fork}"), &fork_of).await.expect(201);
+        let forked = client.put(&format!("/v1/conversations/{fork}"), &fork_of).await.expect(201).json;
         assert_eq!((&forked["last_seq"], &forked["metadata"]["user"]), (&json!(events.len()), &json!("42")));
     }
     ask(&client, Method::DELETE, &format!("{source}?erase=true"), None).await.expect(202);

@@ -1,7 +1,8 @@
 //! Full disks: load balancers, which ask `/health/ready`, always find nodes that serve reads.
 
+use support::cluster::{Cluster, Shape};
+
 use crate::ONE_AT_A_TIME;
-use crate::support::cluster::{Cluster, Shape};
 
 const FULL: [usize; 2] = [0, 1];
 const ROOMY: usize = 2;

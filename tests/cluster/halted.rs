@@ -5,15 +5,15 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use fastpaca::conversation::ConversationId;
-use fastpaca::journal::{Draft, FrameKind, Journal, Options, RealDisk, ScanFrom};
+use fastpaca::journal::{FrameKind, Journal, NewFrame, Options, RealDisk, ScanFrom};
 use fastpaca::shards::placement::group_of;
 use reqwest::Method;
 use serde_json::json;
+use support::client::{Response, message};
+use support::cluster::{Cluster, Shape};
 
 use crate::ONE_AT_A_TIME;
 use crate::disaster::{is_incomplete, succeeds};
-use crate::support::client::{Answer, message};
-use crate::support::cluster::{Cluster, Shape};
 
 /// The term, leader and index of an entry, as its frame has them after the version and the kind.
 type LogId = [u8; 24];
@@ -43,7 +43,7 @@ async fn append_undecodable(cluster: &Cluster, group: u16) -> bool {
     }
     let (leader, index) = last.split_at(16);
     let next = (u64::from_le_bytes(index.try_into().unwrap()) + 1).to_le_bytes();
-    let entry = Draft { kind: FrameKind::Entry, group, payload: &[&[1, 1], leader, &next, &[0xFF; 9]] };
+    let entry = NewFrame { kind: FrameKind::Entry, group, payload: &[&[1, 1], leader, &next, &[0xFF; 9]] };
     for (journal, _) in journals {
         journal.append(&[entry], None).await.unwrap();
         journal.shutdown();
@@ -78,10 +78,10 @@ async fn only_its_group_halts(size: usize) {
             cluster.wait_ready();
         }
         let event = json!({"event": message("hello")});
-        let names_group = |answer: &Answer| {
-            let text = answer.body["message"].as_str().unwrap_or_default();
-            assert_eq!(answer.status, 503, "{answer:?}");
-            answer.error() == "unavailable" && text.contains(&format!("group {group} is halted"))
+        let names_group = |response: &Response| {
+            let text = response.json["message"].as_str().unwrap_or_default();
+            assert_eq!(response.status, 503, "{response:?}");
+            response.error() == "unavailable" && text.contains(&format!("group {group} is halted"))
         };
         let mut halted = 0;
         for client in (0..size).map(|node| cluster.client(node)) {
@@ -89,11 +89,11 @@ async fn only_its_group_halts(size: usize) {
             client
                 .ask_until(Method::POST, "/v1/conversations/halted/events", Some(&event), names_group)
                 .await;
-            let is_stored = |answer: &Answer| answer.status == 201;
+            let is_stored = |response: &Response| response.status == 201;
             client.ask_until(Method::POST, "/v1/conversations/served/events", Some(&event), is_stored).await;
             let health =
-                client.ask_until(Method::GET, "/health/ready", None, |answer| answer.status == 200).await;
-            if health.body["reason"] == format!("groups halted on this node: {group}") {
+                client.ask_until(Method::GET, "/health/ready", None, |response| response.status == 200).await;
+            if health.json["reason"] == format!("groups halted on this node: {group}") {
                 halted += 1;
                 while client.metric("fastpaca_groups_halted").await != 1.0 {
                     tokio::time::sleep(Duration::from_millis(50)).await;

@@ -1,4 +1,4 @@
-//! The requests of clients with their answers, and the times of both.
+//! The requests of clients with their responses, and the times of both.
 
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
@@ -14,7 +14,7 @@ pub(crate) type Time = u64;
 pub(crate) struct Operation {
     pub(crate) client: usize,
     pub(crate) conversation: usize,
-    /// The node that answered, or the last one that was asked.
+    /// The node that responded, or the last one that was asked.
     pub(crate) node: usize,
     pub(crate) called: Time,
     pub(crate) returned: Time,
@@ -33,7 +33,7 @@ pub(crate) enum Request {
     Compact {
         if_version: u64,
     },
-    /// Takes back the events after `to_seq`.
+    /// Rewinds the events after `to_seq`.
     Rewind {
         if_version: u64,
         to_seq: u64,
@@ -94,7 +94,7 @@ pub(crate) enum Outcome {
         version: u64,
         seqs: Vec<u64>,
     },
-    /// The erasure was acknowledged at this time. When the operation returned, the next life had begun.
+    /// The erasure was acknowledged at this time. When the operation returned, the next generation had begun.
     StartedOver {
         erased_at: Time,
     },
@@ -109,7 +109,7 @@ pub(crate) enum Outcome {
 }
 
 impl Outcome {
-    /// The version in the answer.
+    /// The version in the response.
     pub(crate) fn version(&self) -> Option<u64> {
         match self {
             Outcome::Appended { version, .. } => *version,
@@ -163,16 +163,16 @@ impl History {
         self.0.operations.lock().expect("nobody panics with the lock").clone()
     }
 
-    /// The conversations whose groups have answered an append that was sent after `since`. To say that a
+    /// The conversations whose groups have acknowledged an append that was sent after `since`. To say that a
     /// conversation is erased takes a majority, too.
     pub(crate) fn served_since(&self, since: Time) -> BTreeSet<usize> {
         let operations = self.0.operations.lock().expect("nobody panics with the lock");
-        let answered = operations.iter().filter(|operation| {
+        let acknowledged = operations.iter().filter(|operation| {
             operation.called >= since
                 && matches!(operation.request, Request::Append { .. })
                 && matches!(operation.outcome, Outcome::Appended { .. } | Outcome::Missing)
         });
-        answered.map(|operation| operation.conversation).collect()
+        acknowledged.map(|operation| operation.conversation).collect()
     }
 }
 

@@ -1,12 +1,13 @@
 //! Tests the simulated hosts, their common name, cuts between them, and clocks, which the scenarios rely on.
 
-use crate::support::clock::Clock;
-use crate::support::cluster::{Cluster, Shape};
-use crate::support::netns::{NAME, Network};
-use crate::support::process::Node;
-use crate::support::test_dir;
 use std::process::Command;
 use std::time::{SystemTime, UNIX_EPOCH};
+
+use support::clock::Clock;
+use support::cluster::{Cluster, Shape};
+use support::netns::{NAME, Network};
+use support::process::Node;
+use support::test_dir;
 
 /// Whether a program on one host can reach the server on another.
 fn reaches(network: &Network, from: usize, to: usize) -> bool {
@@ -39,7 +40,7 @@ fn hosts_reach_each_other_until_they_are_cut() {
     network.heal();
     assert!(comes_to_reach(network, 1, 0));
     network.cut(0, 1);
-    assert!(!reaches(network, 1, 0) && comes_to_reach(network, 2, 0), "what is answered is not heard either");
+    assert!(!reaches(network, 1, 0) && comes_to_reach(network, 2, 0), "the responses do not arrive either");
     network.heal();
     network.lose(99);
     assert!(!reaches(network, 1, 0) && !reaches(network, 2, 0));
@@ -79,11 +80,11 @@ fn a_clock_is_shifted_while_the_server_runs() {
 }
 
 /// Creates a conversation and returns its time of creation by the server's clock, in seconds since 1970.
-fn created_by(process: &crate::support::process::Process) -> Option<i64> {
+fn created_by(process: &support::process::Process) -> Option<i64> {
     let url = process.url("/v1/conversations/clock");
     let curl = ["-sf", "-X", "PUT", "-H", "content-type: application/json", "-d", "{}", &url];
-    let answer = Command::new("curl").args(curl).output().unwrap();
-    let answer: serde_json::Value = serde_json::from_slice(&answer.stdout).unwrap();
-    let created: jiff::Timestamp = answer["created_at"].as_str()?.parse().ok()?;
+    let output = Command::new("curl").args(curl).output().unwrap();
+    let response: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
+    let created: jiff::Timestamp = response["created_at"].as_str()?.parse().ok()?;
     Some(created.as_second())
 }

@@ -2,9 +2,9 @@
 
 use crate::ONE_AT_A_TIME;
 use crate::fault::groups_of;
-use crate::support::cluster::{Cluster, Shape};
-use crate::support::until;
 use serde_json::Value;
+use support::cluster::{Cluster, Shape};
+use support::until;
 
 const NODES: usize = 4;
 const GROUPS: u64 = 256;

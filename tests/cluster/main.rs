@@ -27,11 +27,9 @@ mod run;
 mod scenarios;
 mod settings;
 mod single;
-#[path = "../support/mod.rs"]
-mod support;
 mod threads;
 mod upgrade;
 mod worker;
 
-/// Only one run at a time: on a machine that is too busy, slow answers would look like a fault.
+/// Only one run at a time: on a machine that is too busy, slow responses would look like a fault.
 static ONE_AT_A_TIME: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());

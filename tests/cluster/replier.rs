@@ -2,9 +2,6 @@
 //! takes over, ends and stops them, while a reader follows each. It checks that the reader saw every chunk
 //! once and in order, and that the log has each reply once, with all text that was acknowledged or read.
 
-use crate::support::client::{Answer, Client, message, text_of};
-use crate::support::cluster::Addresses;
-use crate::support::rng::Rng;
 use crate::worker::Run;
 use reqwest::Method;
 use serde_json::{Value, json};
@@ -13,6 +10,9 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
+use support::client::{Client, Response, message, text_of};
+use support::cluster::Addresses;
+use support::rng::Rng;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
@@ -72,10 +72,10 @@ impl Replier {
         let mut writer = None;
         // A repeated beginning names no writer, so that is a reason to take over, too.
         for round in 0..1 + self.rng.below(2) {
-            if round > 0 || begun.body["writer"].is_null() {
+            if round > 0 || begun.json["writer"].is_null() {
                 begun = self.send(Method::PUT, &path, begin(true)).await?;
             }
-            let (Some(new), Some(mut next)) = (begun.body["writer"].as_str(), begun.body["next"].as_u64())
+            let (Some(new), Some(mut next)) = (begun.json["writer"].as_str(), begun.json["next"].as_u64())
             else {
                 ensure!(has_ended(&begun), "the beginning: {begun:?}");
                 break;
@@ -95,7 +95,7 @@ impl Replier {
                     break;
                 }
                 next = numbers.end;
-                ensure!(written.body["next"] == next, "chunks {numbers:?}: {written:?}");
+                ensure!(written.json["next"] == next, "chunks {numbers:?}: {written:?}");
                 acknowledged.extend(numbers.zip(chunks));
             }
         }
@@ -103,7 +103,10 @@ impl Replier {
 
         let mut events = self.new_events().await?;
         if asks {
-            ensure!(events.pop().is_some_and(|last| last["role"] == "user"), "the question is not the last");
+            ensure!(
+                events.pop().is_some_and(|last| last["role"] == "user"),
+                "the user message is not the last"
+            );
         }
         let is_ours = |event: &Value| {
             let (metadata, report) = (&event["metadata"], &event["metadata"]["reply"]);
@@ -122,13 +125,14 @@ impl Replier {
         Ok(())
     }
 
-    /// Ends the reply in one of the possible ways. Returns whether a question was appended after it.
+    /// Ends the reply in one of the possible ways. Returns whether a user message was appended after it.
     async fn end(&mut self, path: &str, writer: &str) -> Result<bool, String> {
         let way = self.rng.below(4);
         if way == 0 {
-            let question = json!({"event": message("wait"), "if_replying": "stop", "idempotency_key": path});
-            let appended = self.send(Method::POST, "/events", question).await?;
-            ensure!(appended.status < 300, "the question: {appended:?}");
+            let user_message =
+                json!({"event": message("wait"), "if_replying": "stop", "idempotency_key": path});
+            let appended = self.send(Method::POST, "/events", user_message).await?;
+            ensure!(appended.status < 300, "the user message: {appended:?}");
             return Ok(true);
         }
         let stop = format!("{path}/stop");
@@ -137,27 +141,27 @@ impl Replier {
         let ended = self.send(Method::POST, &first, json!({"error": (way == 2).then_some(path)})).await?;
         let again = self.send(Method::POST, &stop, json!({})).await?;
         ensure!(again.status == 200 || has_ended(&again), "the stop: {again:?}");
-        let is_same = ["status", "seqs", "version"].iter().all(|name| ended.body[name] == again.body[name]);
+        let is_same = ["status", "seqs", "version"].iter().all(|name| ended.json[name] == again.json[name]);
         ensure!(is_same || has_ended(&ended) || has_ended(&again), "ended twice: {ended:?}, {again:?}");
         Ok(false)
     }
 
     async fn new_events(&mut self) -> Result<Vec<Value>, String> {
         let page = self.send(Method::GET, &format!("/events?cursor={}", self.seq), Value::Null).await?;
-        let events = page.body["events"].as_array().ok_or_else(|| format!("the log: {page:?}"))?.clone();
+        let events = page.json["events"].as_array().ok_or_else(|| format!("the log: {page:?}"))?.clone();
         self.seq += events.len() as u64;
         Ok(events)
     }
 
     /// Repeats a request at any node until it is accepted or rejected. All of them are safe to repeat.
-    async fn send(&mut self, method: Method, path: &str, body: Value) -> Result<Answer, String> {
+    async fn send(&mut self, method: Method, path: &str, body: Value) -> Result<Response, String> {
         let (path, body) = (format!("{}{path}", self.path), Some(&body).filter(|body| !body.is_null()));
         let deadline = Instant::now() + GIVE_UP;
         loop {
             let address = *self.rng.pick(&self.run.addresses.all());
             let client = self.clients.entry(address).or_insert_with(|| Client::at(address, SILENCE_MAX));
             match client.request(method.clone(), &path, body).await {
-                Ok(answer) if answer.status <= 500 => return Ok(answer),
+                Ok(response) if response.status <= 500 => return Ok(response),
                 failed => ensure!(Instant::now() < deadline, "{method} {path}: {failed:?}"),
             }
             sleep(RETRY).await;
@@ -166,8 +170,8 @@ impl Replier {
 }
 
 /// Whether a request came too late. A long fault or a jump of a clock abandons a reply, and may forget it.
-fn has_ended(answer: &Answer) -> bool {
-    answer.error() == "reply_ended" || answer.status == 404
+fn has_ended(response: &Response) -> bool {
+    response.error() == "reply_ended" || response.status == 404
 }
 
 /// Reads a reply with as many connections as it takes, until it has `total` chunks or the reply is forgotten.

@@ -3,19 +3,19 @@
 use crate::ONE_AT_A_TIME;
 use crate::erased::{erase, erasure_becomes, found};
 use crate::run::group_of;
-use crate::support::client::{Answer, Client, text_of};
-use crate::support::cluster::{Cluster, Shape};
-use crate::support::word;
 use futures_util::future::join_all;
 use reqwest::Method;
 use serde_json::{Value, json};
+use support::client::{Client, Response, text_of};
+use support::cluster::{Cluster, Shape};
+use support::word;
 
 /// One more than a group has replicas.
 const NODES: usize = 4;
 
-async fn ask(client: &Client, method: Method, path: &str, body: Value) -> Answer {
+async fn ask(client: &Client, method: Method, path: &str, body: Value) -> Response {
     let (path, body) = (format!("/v1/conversations/{path}"), Some(&body).filter(|body| !body.is_null()));
-    client.ask_until(method, &path, body, |answer| answer.status < 500).await
+    client.ask_until(method, &path, body, |response| response.status < 500).await
 }
 
 /// Begins the reply `r` in a new conversation, and writes its first chunk. Returns the writer.
@@ -23,7 +23,7 @@ async fn begin(client: &Client, id: &str, idle_seconds: u64, chunk: &str) -> Str
     ask(client, Method::PUT, id, json!({})).await;
     let begin = json!({"format": "text", "idle_seconds": idle_seconds, "take_over": true});
     let begun = ask(client, Method::PUT, &format!("{id}/replies/r"), begin).await;
-    let writer = begun.body["writer"].as_str().unwrap_or_else(|| panic!("{begun:?}")).to_owned();
+    let writer = begun.json["writer"].as_str().unwrap_or_else(|| panic!("{begun:?}")).to_owned();
     write(client, id, &writer, 0, chunk).await;
     writer
 }
@@ -73,7 +73,7 @@ async fn open_replies_survive_wipes_and_snapshots_and_erased_chunks_are_in_no_fi
     let waits_for_one =
         |erasure: &Value| erasure["waits_for"].as_array().is_some_and(|nodes| nodes.len() == 1);
     erasure_becomes(&client, &numbers[1], waits_for_one).await;
-    let outcome = ask(&client, Method::GET, "silent/replies/r?wait=60", Value::Null).await.expect(200);
+    let outcome = ask(&client, Method::GET, "silent/replies/r?wait=60", Value::Null).await.expect(200).json;
     assert_eq!((&outcome["status"], &outcome["seqs"]), (&json!("abandoned"), &json!([1])));
 
     cluster.spawn(away);
@@ -119,17 +119,17 @@ async fn a_group_has_256_open_replies_and_joins_their_chunks() {
         ids.iter().flat_map(|id| (0..8).map(move |n| format!("{id}/replies/r{n}"))).collect();
     let begin = json!({"format": "text", "if_replying": "proceed", "idle_seconds": 600});
     let begun = join_all(paths.iter().map(|path| ask(client, Method::PUT, path, begin.clone()))).await;
-    let (open, refused): (Vec<_>, Vec<_>) =
+    let (open, rejected): (Vec<_>, Vec<_>) =
         paths.iter().zip(begun).partition(|(_, begun)| begun.status == 201);
-    assert_eq!((open.len(), refused[0].1.status), (256, 429));
+    assert_eq!((open.len(), rejected[0].1.status), (256, 429));
     ask(client, Method::PUT, open[0].0, begin.clone()).await.expect(200);
 
     let mut entries = Vec::new();
     for from in 0..2 {
-        let write = async |(path, begun): &(&String, Answer)| {
-            let path = format!("{path}/chunks?writer={}&from={from}", begun.body["writer"].as_str().unwrap());
+        let write = async |(path, begun): &(&String, Response)| {
+            let path = format!("{path}/chunks?writer={}&from={from}", begun.json["writer"].as_str().unwrap());
             assert_eq!(
-                ask(client, Method::POST, &path, json!({"chunks": ["a"]})).await.body["next"],
+                ask(client, Method::POST, &path, json!({"chunks": ["a"]})).await.json["next"],
                 from + 1
             );
         };
@@ -138,5 +138,5 @@ async fn a_group_has_256_open_replies_and_joins_their_chunks() {
     }
     assert!(entries[1] - entries[0] < 128.0, "{entries:?}");
     ask(client, Method::POST, &format!("{}/stop", open[0].0), Value::Null).await.expect(200);
-    ask(client, Method::PUT, refused[0].0, begin).await.expect(201);
+    ask(client, Method::PUT, rejected[0].0, begin).await.expect(201);
 }

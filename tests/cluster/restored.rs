@@ -2,16 +2,16 @@
 
 use crate::ONE_AT_A_TIME;
 use crate::fault::node_of;
-use crate::support::client::Answer;
-use crate::support::cluster::{Cluster, Shape};
-use crate::support::until;
 use reqwest::Method;
 use serde_json::{Value, json};
+use support::client::Response;
+use support::cluster::{Cluster, Shape};
+use support::until;
 
 const NODES: usize = 3;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_volume_from_the_past_is_refused_until_it_is_replaced() {
+async fn a_volume_from_the_past_is_rejected_until_it_is_replaced() {
     let _alone = ONE_AT_A_TIME.lock().await;
     let mut cluster = Cluster::start(Shape::of(NODES)).expect("loopback needs nothing special");
     let client = cluster.client(0);
@@ -20,18 +20,19 @@ async fn a_volume_from_the_past_is_refused_until_it_is_replaced() {
 
     cluster.terminate(2);
     cluster.back_up(2);
-    // The second start may only tell the cluster the mark that the copy has. The third tells a newer one.
-    for life in 2..=3 {
+    // The second start may only tell the cluster the restore marker that the copy has. The third tells a
+    // newer one.
+    for start_count in 2..=3 {
         cluster.terminate(2);
         cluster.spawn(2);
         cluster.wait_ready();
-        cluster.wait_view("told of the start", |view| starts(view, "node-3") == Some(life)).await;
+        cluster.wait_view("told of the start", |view| starts(view, "node-3") == Some(start_count)).await;
     }
     client.append("kept", "after the copy").await.expect(201);
 
     cluster.kill(2);
     cluster.restore(2);
-    // The node is refused at every start.
+    // The node is rejected at every start.
     for _ in 0..3 {
         cluster.spawn(2);
         cluster.wait_listening(2);
@@ -51,30 +52,30 @@ async fn a_volume_from_the_past_is_refused_until_it_is_replaced() {
     cluster.spawn(2);
     cluster.wait_ready();
     // The node is ready only when another node may be stopped.
-    let status = cluster.client(2).get("/v1/cluster").await.expect(200);
+    let status = cluster.client(2).get("/v1/cluster").await.expect(200).json;
     let replaced = node_of(&status, "node-3").unwrap_or_else(|| panic!("no node-3 in {status}"));
     assert_eq!((&replaced["state"], &replaced["groups"]), (&json!("active"), &json!(256)), "{status}");
     let log = cluster.client(2).get("/v1/conversations/kept/events?consistency=local&min_version=3").await;
-    assert_eq!(log.expect(200)["events"].as_array().unwrap().len(), 3);
+    assert_eq!(log.expect(200).json["events"].as_array().unwrap().len(), 3);
     assert_eq!(cluster.compare_digests().await, Vec::<String>::new());
     lag_becomes(&cluster, &[0, 1, 2], |lag| lag == 0.0).await;
 }
 
-/// No mark gives such a copy away. The node is let in, and lacks entries that it has acknowledged.
+/// No restore marker reveals such a copy. The node is let in, and lacks entries that it has acknowledged.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_copy_made_since_the_last_mark_gets_back_what_it_lacks() {
+async fn a_copy_made_since_the_last_restore_marker_gets_back_what_it_lacks() {
     let _alone = ONE_AT_A_TIME.lock().await;
     let mut cluster = Cluster::start(Shape::of(NODES)).expect("loopback needs nothing special");
     let (client, restored) = (cluster.client(1), cluster.client(2));
     let events_there = async |version: u64| {
         let path = format!("/v1/conversations/kept/events?consistency=local&min_version={version}");
-        restored.ask_until(Method::GET, &path, None, |answer| answer.status == 200).await
+        restored.ask_until(Method::GET, &path, None, |response| response.status == 200).await
     };
     client.create("kept").await;
     client.append("kept", "before the copy").await.expect(201);
     events_there(1).await;
-    // A node may be ready before it writes its mark, and a copy without the mark is refused.
-    until("the node has written its mark", async || has_mark(&cluster, 2)).await;
+    // A node may be ready before it writes its restore marker, and a copy without the marker is rejected.
+    until("the node has written its restore marker", async || has_restore_marker(&cluster, 2)).await;
     cluster.back_up(2);
     client.append("kept", "after the copy").await.expect(201);
     events_there(2).await;
@@ -87,7 +88,7 @@ async fn a_copy_made_since_the_last_mark_gets_back_what_it_lacks() {
     // From here on, no append is committed without the restored node.
     cluster.terminate(0);
     client.append("kept", "with two nodes").await.expect(201);
-    assert_eq!(events_there(3).await.body["events"].as_array().unwrap().len(), 3);
+    assert_eq!(events_there(3).await.json["events"].as_array().unwrap().len(), 3);
 }
 
 /// The node missed its own removal, and no leader sends it log entries any more.
@@ -97,7 +98,7 @@ async fn a_node_that_was_removed_in_its_absence_stops() {
     let mut cluster = Cluster::start(Shape::of(NODES + 1)).expect("loopback needs nothing special");
     cluster.pause(3);
     let client = cluster.client(0);
-    let is_removed = |answer: &Answer| answer.status == 204;
+    let is_removed = |response: &Response| response.status == 204;
     client.ask_until(Method::DELETE, "/v1/cluster/nodes/node-4", None, is_removed).await;
     // It stops whether it continues or is started again.
     cluster.resume(3);
@@ -115,13 +116,13 @@ async fn a_node_returns_after_the_others_were_restarted() {
     let mut cluster = Cluster::start(Shape::of(NODES)).expect("loopback needs nothing special");
     cluster.client(0).create("kept").await;
     cluster.kill(2);
-    for life in 2..=4 {
+    for start_count in 2..=4 {
         for node in [0, 1] {
             cluster.terminate(node);
             cluster.spawn(node);
             cluster.wait_ready_of(|node| node != 2);
             let name = cluster.members[node].name.clone();
-            let is_told = |view: &Value| starts(view, &name) == Some(life);
+            let is_told = |view: &Value| starts(view, &name) == Some(start_count);
             cluster.wait_view("told of the start", is_told).await;
         }
     }
@@ -129,7 +130,7 @@ async fn a_node_returns_after_the_others_were_restarted() {
     cluster.spawn(2);
     cluster.wait_ready();
     let log = cluster.client(2).get("/v1/conversations/kept/events?consistency=local").await;
-    assert_eq!(log.expect(200)["events"].as_array().unwrap().len(), 1);
+    assert_eq!(log.expect(200).json["events"].as_array().unwrap().len(), 1);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -162,8 +163,8 @@ async fn lag_becomes(cluster: &Cluster, nodes: &[usize], wanted: impl Fn(f64) ->
     .await;
 }
 
-/// Whether a node has a mark on its disk.
-fn has_mark(cluster: &Cluster, node: usize) -> bool {
+/// Whether a node has a restore marker on its disk.
+fn has_restore_marker(cluster: &Cluster, node: usize) -> bool {
     let path = cluster.members[node].node.data_dir().join("cluster.json");
     let file = std::fs::read(path).expect("a member has the file");
     let saved: Value = serde_json::from_slice(&file).expect("the file is replaced in one step");

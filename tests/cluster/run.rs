@@ -6,15 +6,15 @@ use crate::fault::{Fault, Nemesis};
 use crate::follower::{Followed, follow};
 use crate::history::{History, Operation, Outcome, Request, Shown, Time, write_down};
 use crate::replier::Replier;
-use crate::support::client::Client;
-use crate::support::cluster::{Cluster, Shape};
-use crate::support::rng::Rng;
-use crate::worker::{Counts, Run, Worker, place_and_text, settings};
+use crate::worker::{Counts, Run, Worker, seq_and_text, settings};
 use serde_json::Value;
 use std::path::Path;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant, SystemTime};
+use support::client::Client;
+use support::cluster::{Cluster, Shape};
+use support::rng::Rng;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
@@ -50,7 +50,7 @@ pub(crate) fn seed() -> u64 {
         Ok(seed) => seed.parse().expect("FASTPACA_SEED is a number"),
         Err(_) => {
             let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).expect("it is after 1970");
-            Rng::new(now.as_nanos() as u64).next() % 1_000_000_000
+            Rng::new(now.as_nanos() as u64).next_u64() % 1_000_000_000
         }
     }
 }
@@ -148,7 +148,7 @@ impl Load {
         assert!(ended >= goal || !must, "clients stand still: {ended} operations of {goal} ended");
     }
 
-    /// Waits until the group of every conversation has answered an append that was sent after `since`.
+    /// Waits until the group of every conversation has acknowledged an append that was sent after `since`.
     async fn served_since(&self, since: Time, fault: Fault) {
         let deadline = Instant::now() + SERVED_MAX;
         loop {
@@ -207,9 +207,9 @@ impl Load {
             let read_at = self.run.history.now();
             let described = client.get(&format!("/v1/conversations/{id}")).await;
             assert_eq!(described.status, 200, "{id} is missing; found so far: {:?}", self.run.findings);
-            let described = described.body;
+            let described = described.json;
             let number = |key: &str| described[key].as_u64().expect("a conversation has versions");
-            let events = client.log(id).await.iter().map(place_and_text).collect();
+            let events = client.log(id).await.iter().map(seq_and_text).collect();
             ends.push(Final::new(read_at, number("version"), number("last_seq"), events));
         }
         ends
@@ -219,7 +219,7 @@ impl Load {
     async fn read_forks(&self, client: &Client) {
         for operation in self.run.history.operations() {
             if let (Request::Fork { id, .. }, Outcome::Forked(_)) = (&operation.request, &operation.outcome) {
-                let events = client.log(id).await.iter().map(place_and_text).collect();
+                let events = client.log(id).await.iter().map(seq_and_text).collect();
                 self.run.history.push(Operation { outcome: Outcome::Forked(events), ..operation });
             }
         }
@@ -284,12 +284,14 @@ async fn compare_replicas(cluster: &Cluster, ids: &[String], ends: &[Final]) -> 
 async fn everything_local(client: &Client, id: &str, end: &Final) -> Value {
     let path = format!("/v1/conversations/{id}");
     let fresh = format!("consistency=local&min_version={}", end.version);
-    let described = client.get(&format!("{path}?{fresh}")).await.expect(200);
-    let window = client.get(&format!("{path}/window?explain=true&{fresh}")).await.expect(200);
+    let described = client.get(&format!("{path}?{fresh}")).await.expect(200).json;
+    let window = client.get(&format!("{path}/window?explain=true&{fresh}")).await.expect(200).json;
     let mut pages = Vec::new();
     for page in 0..=end.last_seq / 1000 {
         let after = page * 1000;
-        pages.push(client.get(&format!("{path}/events?cursor={after}&limit=1000&{fresh}")).await.expect(200));
+        pages.push(
+            client.get(&format!("{path}/events?cursor={after}&limit=1000&{fresh}")).await.expect(200).json,
+        );
     }
     serde_json::json!([described, window, pages])
 }

@@ -1,11 +1,12 @@
 //! Every fault with three nodes, in a short version for CI. `FASTPACA_TEST_CYCLES` repeats the faults.
 
+use support::cluster::Shape;
+use support::cycles;
+use support::faults::can_trace;
+
 use crate::ONE_AT_A_TIME;
 use crate::fault::{Fault, Target};
 use crate::run::{Plan, run, seed};
-use crate::support::cluster::Shape;
-use crate::support::cycles;
-use crate::support::faults::can_trace;
 
 /// Number of operations for each fault, and for the time before the first one.
 const SHARE: usize = 400;
@@ -27,7 +28,7 @@ const ON_LOOPBACK: Shape =
 const ON_HOSTS: Shape = Shape { hosts: true, ..ON_LOOPBACK };
 
 #[tokio::test(flavor = "multi_thread")]
-async fn kills_of_each_role_and_of_all_at_once() {
+async fn kills_of_each_role_and_of_all_together() {
     let faults = [
         Fault::Kill(Target::Leader),
         Fault::Kill(Target::Follower),
@@ -37,7 +38,7 @@ async fn kills_of_each_role_and_of_all_at_once() {
     scenario("kills", ON_LOOPBACK, &faults).await;
 }
 
-/// A node stops for longer than its lease, or is starved. Beside a starved leader, followers may have applied
+/// A node stops for longer than its lease, or is starved. With a starved leader, followers may have applied
 /// entries that it has not applied yet.
 #[tokio::test(flavor = "multi_thread")]
 async fn nodes_that_stand_still() {
@@ -132,7 +133,7 @@ async fn membership_changes_while_killing() {
 async fn random_faults() {
     let _alone = ONE_AT_A_TIME.lock().await;
     let seed = seed();
-    let mut rng = crate::support::rng::Rng::new(seed);
+    let mut rng = support::rng::Rng::new(seed);
     let kinds = [
         Fault::Kill(Target::Any),
         Fault::Kill(Target::Leader),

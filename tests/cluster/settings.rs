@@ -2,9 +2,9 @@
 
 use crate::ONE_AT_A_TIME;
 use crate::fault::led_by;
-use crate::support::client::message;
-use crate::support::cluster::{Cluster, Shape};
 use serde_json::{Value, json};
+use support::client::message;
+use support::cluster::{Cluster, Shape};
 
 /// Together, these messages are larger than a batch that the other nodes accept with the small settings of
 /// tests. Each one alone is accepted.
@@ -12,7 +12,7 @@ const MESSAGES: usize = 45;
 const MESSAGE_BYTES: usize = 200 << 10;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_batch_that_one_node_refuses_stops_no_group() {
+async fn a_batch_that_one_node_rejects_stops_no_group() {
     let _alone = ONE_AT_A_TIME.lock().await;
     let mut cluster = Cluster::prepare(Shape::of(3), 0).expect("loopback needs nothing special");
     cluster.set(0, "FASTPACA_BATCH_BODY_MAX_BYTES", "16MiB");
@@ -22,8 +22,8 @@ async fn a_batch_that_one_node_refuses_stops_no_group() {
     let (id, client) = (led_by(&cluster, 0, "batches").await, cluster.client(0));
     client.create(&id).await;
     let events: Vec<Value> = (0..MESSAGES).map(|_| message(&"x".repeat(MESSAGE_BYTES))).collect();
-    let refused = client.post(&format!("/v1/conversations/{id}/events"), &json!({"events": events})).await;
-    assert_eq!((refused.status, refused.error()), (503, "unavailable"), "{}", refused.body);
-    assert!(refused.body.to_string().contains("FASTPACA_BATCH_BODY_MAX_BYTES"), "{}", refused.body);
+    let rejected = client.post(&format!("/v1/conversations/{id}/events"), &json!({"events": events})).await;
+    assert_eq!((rejected.status, rejected.error()), (503, "unavailable"), "{}", rejected.json);
+    assert!(rejected.json.to_string().contains("FASTPACA_BATCH_BODY_MAX_BYTES"), "{}", rejected.json);
     client.append(&id, "the next one").await.expect(201);
 }

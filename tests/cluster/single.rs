@@ -1,8 +1,9 @@
 //! The same clients, faults and checks with a single node, where each fault is an outage.
 
+use support::cluster::Shape;
+
 use crate::fault::{Fault, Target};
 use crate::scenarios::scenario;
-use crate::support::cluster::Shape;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn killed_stopped_and_restarted() {

@@ -3,16 +3,16 @@
 
 use crate::ONE_AT_A_TIME;
 use crate::fault::node_of;
-use crate::support::client::{Answer, Client};
-use crate::support::ports::free_port;
-use crate::support::process::START_MAX;
-use crate::support::test_dir;
 use fastpaca::config::{Config, Secret};
 use fastpaca::server::Server;
 use reqwest::Method;
 use serde_json::Value;
 use std::net::SocketAddr;
 use std::sync::{Arc, RwLock};
+use support::client::{Client, Response};
+use support::ports::free_port;
+use support::process::START_MAX;
+use support::test_dir;
 use tokio::runtime::{Builder, Runtime};
 
 const NODES: usize = 3;
@@ -56,7 +56,8 @@ fn other_nodes_take_over_from_a_node_with_blocked_threads() {
     let outside = runtime();
     let leaders = |view: &Value| node_of(view, "node-2").and_then(|node| node["leaders"].as_u64());
     let wait = |wanted: &dyn Fn(&Value) -> bool| {
-        let is_so = |answer: &Answer| answer.body["groups_without_leader"] == 0 && wanted(&answer.body);
+        let is_so =
+            |response: &Response| response.json["groups_without_leader"] == 0 && wanted(&response.json);
         outside.block_on(client.ask_until(Method::GET, "/v1/cluster", None, is_so));
     };
     wait(&|view| leaders(view) > Some(50));

@@ -2,12 +2,7 @@
 
 use crate::ONE_AT_A_TIME;
 use crate::fault::{NEXT_PROTOCOLS, protocol_of, speak};
-use crate::support::client::{Client, message};
-use crate::support::cluster::{Cluster, Shape};
-use crate::support::ledger::{Counts, Ledger};
-use crate::support::process::Node;
-use crate::support::{create_conversations, word};
-use fastpaca::peer::{KNOWS_LIVES, KNOWS_REPORTS, PROTOCOLS};
+use fastpaca::peer::{KNOWS_GENERATIONS, KNOWS_REPORTS, PROTOCOLS};
 use reqwest::Method;
 use serde_json::{Value, json};
 use std::fs;
@@ -15,6 +10,11 @@ use std::path::Path;
 use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use support::client::{Client, message};
+use support::cluster::{Cluster, Shape};
+use support::ledger::{Counts, Ledger};
+use support::process::Node;
+use support::{create_conversations, word};
 use tokio::task::block_in_place;
 
 const NODES: usize = 3;
@@ -44,14 +44,14 @@ async fn links_speak_the_newest_version_that_both_ends_know() {
     }
     // The oldest one would stop at a log entry with an id that it does not accept.
     for node in 0..NODES {
-        let refused = cluster.client(node).put("/v1/conversations/users%2F7", &json!({})).await;
-        assert_eq!((refused.status, refused.error()), (503, "unavailable"), "{refused:?}");
+        let rejected = cluster.client(node).put("/v1/conversations/users%2F7", &json!({})).await;
+        assert_eq!((rejected.status, rejected.error()), (503, "unavailable"), "{rejected:?}");
         cluster.client(node).create("user:7").await;
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_version_that_is_too_new_is_refused_until_others_are_upgraded() {
+async fn a_version_that_is_too_new_is_rejected_until_others_are_upgraded() {
     let _alone = ONE_AT_A_TIME.lock().await;
     let mut cluster = prepared();
     cluster.start_all();
@@ -84,7 +84,7 @@ async fn a_version_that_is_too_new_is_refused_until_others_are_upgraded() {
         cluster.wait_ready();
     }
     let log = cluster.client(2).get("/v1/conversations/kept/events").await;
-    assert_eq!(log.expect(200)["events"].as_array().unwrap().len(), 1);
+    assert_eq!(log.expect(200).json["events"].as_array().unwrap().len(), 1);
     cluster.client(2).create("users%2F7").await;
 }
 
@@ -92,7 +92,7 @@ async fn a_version_that_is_too_new_is_refused_until_others_are_upgraded() {
 async fn what_older_nodes_cannot_read_waits_until_they_are_upgraded() {
     let _alone = ONE_AT_A_TIME.lock().await;
     let mut cluster = prepared();
-    let older = (PROTOCOLS.0, KNOWS_LIVES - 1);
+    let older = (PROTOCOLS.0, KNOWS_GENERATIONS - 1);
     speak(&mut cluster, 2, older);
     cluster.start_all();
     cluster.wait_ready();
@@ -104,27 +104,27 @@ async fn what_older_nodes_cannot_read_waits_until_they_are_upgraded() {
     client.put_if(path, absent, &json!({"token_budget": 6})).await.expect(412);
     // Older nodes ignore this, so it has to be sent again later.
     let dated = json!({"created_at": "2001-02-03T04:05:06.000Z"});
-    assert_ne!(client.put(path, &dated).await.expect(200)["created_at"], dated["created_at"]);
+    assert_ne!(client.put(path, &dated).await.expect(200).json["created_at"], dated["created_at"]);
     // Older nodes cannot tell that a message is there already.
     let events = format!("{path}/events");
     let named = json!({"event": {"id": "m1", "role": "user", "parts": []}, "format": "ai-sdk"});
     for _ in 0..2 {
         client.post(&events, &named).await.expect(201);
     }
-    let version = client.get(path).await.expect(200)["version"].clone();
+    let version = client.get(path).await.expect(200).json["version"].clone();
     let next = json!({"token_budget": 7, "if_version": version});
-    let refused = client.put(path, &next).await.expect(503);
-    let why = refused["message"].as_str().unwrap();
+    let rejected = client.put(path, &next).await.expect(503).json;
+    let why = rejected["message"].as_str().unwrap();
     assert!(why.contains(&format!("node-3 speaks protocol {}: upgrade it", older.1)), "{why}");
     let replacing = json!({"event": named["event"], "format": "ai-sdk", "replace": true});
-    let refused = client.post(&events, &replacing).await.expect(503);
-    assert!(refused["message"].as_str().unwrap().contains("node-3"), "{refused}");
+    let rejected = client.post(&events, &replacing).await.expect(503).json;
+    assert!(rejected["message"].as_str().unwrap().contains("node-3"), "{rejected}");
     let (compact, plan) = (format!("{path}/compact"), format!("{path}/compaction"));
     let as_read = json!({"summary": "So far.", "read_version": version});
     let untouched = format!("{path}/metadata?touch=false");
     let untouched = client.request(Method::PATCH, &untouched, Some(&json!({"a": 1}))).await.unwrap();
-    for refused in [client.get(&plan).await, client.post(&compact, &as_read).await, untouched] {
-        assert!(refused.expect(503)["message"].as_str().unwrap().contains("node-3 speaks protocol"));
+    for rejected in [client.get(&plan).await, client.post(&compact, &as_read).await, untouched] {
+        assert!(rejected.expect(503).json["message"].as_str().unwrap().contains("node-3 speaks protocol"));
     }
     client.create("summarised").await;
     client.append("summarised", "Hello.").await.expect(201);
@@ -137,7 +137,7 @@ async fn what_older_nodes_cannot_read_waits_until_they_are_upgraded() {
     cluster.wait_view("upgraded", |view| protocol_of(view, "node-3") == Some(PROTOCOLS)).await;
     client.put(path, &next).await.expect(200);
     client.put(path, &next).await.expect(409);
-    assert_eq!(client.put(path, &dated).await.expect(200)["created_at"], dated["created_at"]);
+    assert_eq!(client.put(path, &dated).await.expect(200).json["created_at"], dated["created_at"]);
     client.post(&events, &named).await.expect(201);
     client.post(&events, &named).await.expect(200);
     client.post(&events, &replacing).await.expect(200);
@@ -165,15 +165,19 @@ async fn replies_go_on_without_reports_until_all_nodes_know_them() {
     client.create("chat").await;
     let fail = async |name: &str| {
         let path = format!("/v1/conversations/chat/replies/{name}");
-        let begun = client.put(&path, &json!({"format": "text"})).await.expect(201);
+        let begun = client.put(&path, &json!({"format": "text"})).await.expect(201).json;
         let end = format!("{path}/end?writer={}", begun["writer"].as_str().unwrap());
-        assert_eq!(client.post(&end, &json!({"error": "overloaded"})).await.expect(200)["status"], "failed");
-        client.get("/v1/conversations/chat/replies").await.expect(200)["last"]["error"]["message"].clone()
+        assert_eq!(
+            client.post(&end, &json!({"error": "overloaded"})).await.expect(200).json["status"],
+            "failed"
+        );
+        client.get("/v1/conversations/chat/replies").await.expect(200).json["last"]["error"]["message"]
+            .clone()
     };
     assert_eq!(fail("mixed").await, Value::Null);
     let restart = json!({"format": "text", "restart": true});
     let rejected = client.put("/v1/conversations/chat/replies/again", &restart).await;
-    assert!(rejected.status == 503 && rejected.body.to_string().contains("node-3"), "{rejected:?}");
+    assert!(rejected.status == 503 && rejected.json.to_string().contains("node-3"), "{rejected:?}");
 
     cluster.terminate(2);
     speak(&mut cluster, 2, PROTOCOLS);
@@ -246,7 +250,7 @@ async fn replace_under_load(
 /// Until `stop` is set: creates a conversation with two nested summaries and a redacted message, forks
 /// it, and erases it. Every request must succeed. Returns the forks with the logs of their sources.
 async fn fork_and_erase(client: Client, stop: Arc<AtomicBool>) -> Vec<(String, Vec<Value>)> {
-    let erase = async |path: &str| client.request(Method::DELETE, path, None).await.unwrap().expect(202);
+    let erase = async |path: &str| client.request(Method::DELETE, path, None).await.unwrap().expect(202).json;
     let mut forks = Vec::new();
     while !stop.load(Ordering::Relaxed) {
         let (source, fork) = (word(), word());

@@ -3,9 +3,6 @@
 //! version that it was told.
 
 use crate::history::{History, Operation, Outcome, Request, Time};
-use crate::support::client::{Answer, Client, message, text_of};
-use crate::support::cluster::Addresses;
-use crate::support::rng::Rng;
 use reqwest::Method;
 use serde_json::{Value, json};
 use std::collections::{HashMap, VecDeque};
@@ -13,12 +10,15 @@ use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
+use support::client::{Client, Response, message, text_of};
+use support::cluster::Addresses;
+use support::rng::Rng;
 
-/// Longest wait for the answer to a write. It is shorter than the server's own timeout, so the client may not
-/// learn an outcome that the server knows, but never the other way round.
+/// Longest wait for the response to a write. It is shorter than the server's own timeout, so the client may
+/// not learn an outcome that the server knows, but never the other way round.
 const WRITTEN_MAX: Duration = Duration::from_secs(5);
 
-/// Longest wait for the answer to a read. It is short, so that a node that hangs always has requests that
+/// Longest wait for the response to a read. It is short, so that a node that hangs always has requests that
 /// were sent just before.
 const READ_MAX: Duration = Duration::from_millis(500);
 
@@ -43,12 +43,12 @@ const FORKED_MAX: u64 = 100;
 /// How many of the conversations are erased now and then, each by the client with its number.
 ///
 /// - Only this client forks it. If a source is erased while it waits for a fork that never comes, its id
-///   stays taken for minutes. So the client does not erase it for [`LOAN_MAX`] after a fork has failed.
+///   stays taken for minutes. So the client does not erase it for [`PIN_MAX`] after a fork has failed.
 /// - Its idempotency keys are erased, too. So only appends to the others are repeated later.
 const ERASED: usize = 4;
 
 /// Longest time for which a source waits for a fork. Each new leader begins its three minutes again.
-const LOAN_MAX: Duration = Duration::from_secs(900);
+const PIN_MAX: Duration = Duration::from_secs(900);
 
 /// How many of its newest appends a client may repeat. A conversation remembers the newest 1,000 keys, and
 /// forgets older ones after ten minutes, or when a clock jumps.
@@ -62,14 +62,14 @@ pub(crate) fn settings() -> Value {
 /// Number of requests of all clients, by their result.
 #[derive(Debug, Default)]
 pub(crate) struct Counts {
-    pub(crate) answered: AtomicUsize,
-    /// The connection was refused.
+    pub(crate) responded: AtomicUsize,
+    /// The connection was rejected.
     pub(crate) unreachable: AtomicUsize,
-    /// The server answered that it did not apply the request.
-    pub(crate) refused: AtomicUsize,
-    /// The connection broke, or no answer arrived in time.
+    /// The server responded that it did not apply the request.
+    pub(crate) rejected: AtomicUsize,
+    /// The connection broke, or no response arrived in time.
     pub(crate) cut_off: AtomicUsize,
-    /// The server answered that the outcome is unknown.
+    /// The server responded that the outcome is unknown.
     pub(crate) unknown: AtomicUsize,
 }
 
@@ -79,7 +79,7 @@ pub(crate) struct Run {
     pub(crate) addresses: Addresses,
     pub(crate) history: History,
     pub(crate) counts: Counts,
-    /// Answers that the API does not allow.
+    /// Responses that the API does not allow.
     pub(crate) findings: Mutex<Vec<String>>,
     /// See [`PERIOD`].
     pub(crate) may_rest: AtomicBool,
@@ -110,7 +110,7 @@ pub(crate) struct Worker {
     fork_failed: Option<Instant>,
 }
 
-/// An acknowledged append, with the place in its answer.
+/// An acknowledged append, with the position in its response.
 #[derive(Clone)]
 struct Acknowledged {
     conversation: usize,
@@ -121,7 +121,7 @@ struct Acknowledged {
 
 /// The result of an attempt.
 enum Attempt {
-    Answered(Answer),
+    Responded(Response),
     NotApplied,
     Unknown,
 }
@@ -162,7 +162,7 @@ impl Worker {
                 86..95 => {
                     let min_version = self.versions.get(&conversation).copied();
                     drop(self.read(conversation, Request::ReadLocal { min_version }).await);
-                    // Read again at once, usually at another node: no node may lack what another one has
+                    // Read again immediately, usually at another node: no node may lack what another one has
                     // shown.
                     drop(self.read(conversation, Request::Read).await);
                 }
@@ -183,8 +183,8 @@ impl Worker {
         let path = self.events_path(conversation);
         let request = Request::Append { key, texts };
         let mut operation = self.begin(conversation, request.clone());
-        if let Some(answer) = self.ask(&mut operation, Method::POST, &path, Some(&body)).await {
-            operation.outcome = self.appended(&operation, &answer);
+        if let Some(response) = self.ask(&mut operation, Method::POST, &path, Some(&body)).await {
+            operation.outcome = self.appended(&operation, &response);
             if let Outcome::Appended { first_seq, .. } = operation.outcome
                 && conversation >= ERASED
             {
@@ -206,13 +206,13 @@ impl Worker {
             self.rng.pick(self.acknowledged.make_contiguous()).clone();
         let path = self.events_path(conversation);
         let mut operation = self.begin(conversation, request);
-        let Some(answer) = self.ask(&mut operation, Method::POST, &path, Some(&body)).await else { return };
+        let Some(response) = self.ask(&mut operation, Method::POST, &path, Some(&body)).await else { return };
         let known = matches!(
-            self.appended(&operation, &answer),
+            self.appended(&operation, &response),
             Outcome::Appended { first_seq: again, .. } if again == first_seq
         );
-        if answer.body["deduped"] != true || !known {
-            self.find(format!("{operation:?} was at {first_seq} and is answered {answer:?}"));
+        if response.json["deduped"] != true || !known {
+            self.find(format!("{operation:?} was at {first_seq} and got {response:?}"));
         }
     }
 
@@ -220,13 +220,13 @@ impl Worker {
         format!("/v1/conversations/{}/events", self.run.ids[conversation])
     }
 
-    fn appended(&self, operation: &Operation, answer: &Answer) -> Outcome {
-        let first_seq = answer.body["seq"].as_u64().or(answer.body["first_seq"].as_u64());
-        match (answer.status, first_seq) {
+    fn appended(&self, operation: &Operation, response: &Response) -> Outcome {
+        let first_seq = response.json["seq"].as_u64().or(response.json["first_seq"].as_u64());
+        match (response.status, first_seq) {
             (200 | 201, Some(first_seq)) => {
-                Outcome::Appended { first_seq, version: answer.body["version"].as_u64() }
+                Outcome::Appended { first_seq, version: response.json["version"].as_u64() }
             }
-            _ => self.failed(operation, answer),
+            _ => self.failed(operation, response),
         }
     }
 
@@ -246,7 +246,7 @@ impl Worker {
         self.change(conversation, Request::Compact { if_version: version }, "compact", &body).await;
     }
 
-    /// Takes back some of the newest events of the window, and sometimes appends another in their place.
+    /// Rewinds some of the newest events of the window, and sometimes appends a replacement.
     async fn rewind(&mut self, conversation: usize) {
         let Some(Outcome::SawWindow { version, seqs }) = self.read(conversation, Request::ReadWindow).await
         else {
@@ -281,8 +281,8 @@ impl Worker {
         let deadline = Instant::now() + GIVE_UP;
         while Instant::now() < deadline {
             match self.attempt(&mut operation, Method::POST, &path, Some(body)).await {
-                Attempt::Answered(answer) => {
-                    operation.outcome = self.changed(&operation, &answer);
+                Attempt::Responded(response) => {
+                    operation.outcome = self.changed(&operation, &response);
                     break;
                 }
                 Attempt::Unknown => {
@@ -295,15 +295,15 @@ impl Worker {
         self.end(operation);
     }
 
-    fn changed(&self, operation: &Operation, answer: &Answer) -> Outcome {
-        let version = answer.body["version"].as_u64();
-        let current = answer.body["current_version"].as_u64();
-        match (answer.status, answer.error(), version, current) {
+    fn changed(&self, operation: &Operation, response: &Response) -> Outcome {
+        let version = response.json["version"].as_u64();
+        let current = response.json["current_version"].as_u64();
+        match (response.status, response.error(), version, current) {
             (200 | 201, _, Some(version), _) => Outcome::Changed { version },
             (409, "conflict", _, Some(version)) => Outcome::Conflict { version },
             // `if_version` is judged first, so only an erased conversation makes a summary stale here.
             (409, "stale_summary", ..) => Outcome::Missing,
-            _ => self.failed(operation, answer),
+            _ => self.failed(operation, response),
         }
     }
 
@@ -314,7 +314,7 @@ impl Worker {
             // It is still being copied when its source is erased.
             self.fork(conversation).await;
         }
-        if self.fork_failed.is_some_and(|at| at.elapsed() < LOAN_MAX) {
+        if self.fork_failed.is_some_and(|at| at.elapsed() < PIN_MAX) {
             return;
         }
         let Some(Outcome::Saw { version, last_seq }) = self.read(conversation, Request::Read).await else {
@@ -328,15 +328,15 @@ impl Worker {
         let path = format!("/v1/conversations/{}", self.run.ids[conversation]);
         let erasure = format!("{path}?erase=true&if_version={version}");
         let mut operation = self.begin(conversation, Request::StartOver { if_version: version, log });
-        if let Some(answer) = self.ask(&mut operation, Method::DELETE, &erasure, None).await {
+        if let Some(response) = self.ask(&mut operation, Method::DELETE, &erasure, None).await {
             // No other client erases it. So if it is missing after an unknown outcome, that attempt was
             // applied.
             let is_erased =
-                answer.status == 202 || (answer.status == 404 && operation.outcome == Outcome::Unknown);
+                response.status == 202 || (response.status == 404 && operation.outcome == Outcome::Unknown);
             operation.outcome = if is_erased {
                 self.create_again(&mut operation, &path).await
             } else {
-                self.changed(&operation, &answer)
+                self.changed(&operation, &response)
             };
         }
         self.end(operation);
@@ -345,8 +345,8 @@ impl Worker {
     async fn create_again(&mut self, operation: &mut Operation, path: &str) -> Outcome {
         let erased_at = self.run.history.now();
         match self.ask(operation, Method::PUT, path, Some(&settings())).await {
-            Some(answer) if matches!(answer.status, 200 | 201) => Outcome::StartedOver { erased_at },
-            Some(answer) => self.failed(operation, &answer),
+            Some(response) if matches!(response.status, 200 | 201) => Outcome::StartedOver { erased_at },
+            Some(response) => self.failed(operation, &response),
             None => {
                 self.find(format!("{operation:?}: the id was not free again within {GIVE_UP:?}"));
                 Outcome::Unknown
@@ -354,7 +354,7 @@ impl Worker {
         }
     }
 
-    /// Forks the conversation, and reads the fork at once, when most of it is not copied yet.
+    /// Forks the conversation, and reads the fork immediately, when most of it is not copied yet.
     async fn fork(&mut self, conversation: usize) {
         let Some(Outcome::Saw { last_seq, .. }) = self.read(conversation, Request::Read).await else {
             return;
@@ -365,10 +365,10 @@ impl Worker {
         let path = format!("/v1/conversations/{id}");
         let body = json!({"fork_of": {"id": source, "at_seq": at_seq}});
         let mut operation = self.begin(conversation, Request::Fork { id, at_seq });
-        if let Some(answer) = self.ask(&mut operation, Method::PUT, &path, Some(&body)).await {
-            operation.outcome = match answer.status {
+        if let Some(response) = self.ask(&mut operation, Method::PUT, &path, Some(&body)).await {
+            operation.outcome = match response.status {
                 200 | 201 => self.forked(&mut operation, &path).await,
-                _ => self.failed(&operation, &answer),
+                _ => self.failed(&operation, &response),
             };
         }
         self.end(operation);
@@ -377,15 +377,15 @@ impl Worker {
     async fn forked(&mut self, operation: &mut Operation, path: &str) -> Outcome {
         let page = format!("{path}/events?limit={PAGE}");
         match self.ask(operation, Method::GET, &page, None).await {
-            Some(answer) => match answer.body["events"].as_array() {
-                Some(events) => Outcome::Forked(events.iter().map(place_and_text).collect()),
-                None => self.failed(operation, &answer),
+            Some(response) => match response.json["events"].as_array() {
+                Some(events) => Outcome::Forked(events.iter().map(seq_and_text).collect()),
+                None => self.failed(operation, &response),
             },
             None => Outcome::Unknown,
         }
     }
 
-    /// Repeats a request until it is answered. If it never is, the outcome says whether it may have been
+    /// Repeats a request until it gets a response. If none arrives, the outcome says whether it may have been
     /// applied.
     async fn ask(
         &mut self,
@@ -393,12 +393,12 @@ impl Worker {
         method: Method,
         path: &str,
         body: Option<&Value>,
-    ) -> Option<Answer> {
+    ) -> Option<Response> {
         operation.outcome = Outcome::NotApplied;
         let deadline = Instant::now() + GIVE_UP;
         while Instant::now() < deadline {
             match self.attempt(operation, method.clone(), path, body).await {
-                Attempt::Answered(answer) => return Some(answer),
+                Attempt::Responded(response) => return Some(response),
                 Attempt::Unknown => operation.outcome = Outcome::Unknown,
                 Attempt::NotApplied => {}
             }
@@ -407,8 +407,8 @@ impl Worker {
         None
     }
 
-    /// Repeats a read until it is answered. Only the last attempt is recorded, because it is unknown what
-    /// the earlier ones saw. Returns `None` if it was never answered.
+    /// Repeats a read until it gets a response. Only the last attempt is recorded, because it is unknown what
+    /// the earlier ones saw. Returns `None` if no response arrived.
     async fn read(&mut self, conversation: usize, request: Request) -> Option<Outcome> {
         let id = &self.run.ids[conversation];
         let path = match &request {
@@ -423,8 +423,9 @@ impl Worker {
         let deadline = Instant::now() + GIVE_UP;
         while Instant::now() < deadline {
             let mut operation = self.begin(conversation, request.clone());
-            if let Attempt::Answered(answer) = self.attempt(&mut operation, Method::GET, &path, None).await {
-                operation.outcome = self.saw(&operation, &answer);
+            if let Attempt::Responded(response) = self.attempt(&mut operation, Method::GET, &path, None).await
+            {
+                operation.outcome = self.saw(&operation, &response);
                 let outcome = operation.outcome.clone();
                 self.end(operation);
                 return Some(outcome);
@@ -434,26 +435,26 @@ impl Worker {
         None
     }
 
-    fn saw(&self, operation: &Operation, answer: &Answer) -> Outcome {
-        let (version, last_seq) = (answer.body["version"].as_u64(), answer.body["last_seq"].as_u64());
-        match (answer.status, &operation.request, version, last_seq, answer.body["events"].as_array()) {
+    fn saw(&self, operation: &Operation, response: &Response) -> Outcome {
+        let (version, last_seq) = (response.json["version"].as_u64(), response.json["last_seq"].as_u64());
+        match (response.status, &operation.request, version, last_seq, response.json["events"].as_array()) {
             (200, Request::ReadTail { .. }, _, _, Some(events)) => {
-                Outcome::SawTail(events.iter().map(place_and_text).collect())
+                Outcome::SawTail(events.iter().map(seq_and_text).collect())
             }
             (200, Request::ReadWindow, Some(version), _, _) => {
-                Outcome::SawWindow { version, seqs: events_in(&answer.body) }
+                Outcome::SawWindow { version, seqs: events_in(&response.json) }
             }
             (200, _, Some(version), Some(last_seq), _) => Outcome::Saw { version, last_seq },
-            _ => self.failed(operation, answer),
+            _ => self.failed(operation, response),
         }
     }
 
-    /// The outcome of an answer that is no success. The checker knows when a conversation may be missing.
-    fn failed(&self, operation: &Operation, answer: &Answer) -> Outcome {
-        if answer.status == 404 {
+    /// The outcome of a response that is no success. The checker knows when a conversation may be missing.
+    fn failed(&self, operation: &Operation, response: &Response) -> Outcome {
+        if response.status == 404 {
             return Outcome::Missing;
         }
-        self.find(format!("{operation:?} was answered {answer:?}"));
+        self.find(format!("{operation:?} got {response:?}"));
         Outcome::Unknown
     }
 
@@ -480,25 +481,25 @@ impl Worker {
         let address = addresses[operation.node];
         let limit = if is_write { WRITTEN_MAX } else { READ_MAX };
         let client = self.clients.entry((address, limit)).or_insert_with(|| Client::at(address, limit));
-        let answer = client.request(method, path, body).await;
+        let response = client.request(method, path, body).await;
         let forks = is_write && matches!(operation.request, Request::Fork { .. });
         let has_failed =
-            answer.as_ref().map_or_else(|error| !error.is_connect(), |answer| answer.status == 503);
+            response.as_ref().map_or_else(|error| !error.is_connect(), |response| response.status == 503);
         if forks && has_failed && operation.conversation < ERASED {
             self.fork_failed = Some(Instant::now());
         }
         let counts = &self.run.counts;
-        let (count, attempt) = match answer {
+        let (count, attempt) = match response {
             Err(error) if error.is_connect() => (&counts.unreachable, Attempt::NotApplied),
             Err(_) => (&counts.cut_off, Attempt::Unknown),
-            Ok(answer) => match (answer.status, answer.error()) {
+            Ok(response) => match (response.status, response.error()) {
                 (503, "unknown_outcome") => (&counts.unknown, Attempt::Unknown),
-                (503 | 429, _) => (&counts.refused, Attempt::NotApplied),
+                (503 | 429, _) => (&counts.rejected, Attempt::NotApplied),
                 // A node's own replica may not have a conversation yet that was just created at another node.
                 (404, _) if matches!(operation.request, Request::ReadLocal { .. }) => {
-                    (&counts.refused, Attempt::NotApplied)
+                    (&counts.rejected, Attempt::NotApplied)
                 }
-                _ => (&counts.answered, Attempt::Answered(answer)),
+                _ => (&counts.responded, Attempt::Responded(response)),
             },
         };
         count.fetch_add(1, Ordering::Relaxed);
@@ -540,7 +541,7 @@ impl Worker {
 }
 
 /// The seq and the text of an event of the log.
-pub(crate) fn place_and_text(event: &Value) -> (u64, String) {
+pub(crate) fn seq_and_text(event: &Value) -> (u64, String) {
     (event["seq"].as_u64().unwrap_or_default(), text_of(event).to_owned())
 }
 

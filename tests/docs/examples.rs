@@ -7,10 +7,10 @@
 use std::path::Path;
 
 use serde_json::Value;
+use support::postgres::Postgres;
+use support::process::{self, Node, Process};
+use support::until;
 
-use crate::support::postgres::Postgres;
-use crate::support::process::{self, Node, Process};
-use crate::support::until;
 use crate::{pages, run};
 
 /// The address that the pages use.

@@ -1,14 +1,14 @@
-//! Flips one bit in the journal or the index. Every answer must be the same as before, or an error with a log
-//! line that names the file. It must never be a different answer.
+//! Flips one bit in the journal or the index. Every response must be the same as before, or an error with a
+//! log line that names the file. It must never be a different response.
 
 use super::index::{all_requests, fill};
-use crate::support::client::{Answer, Client};
-use crate::support::files::{copy_dir, files};
-use crate::support::process::{Node, Process, START_MAX, StartError};
-use crate::support::{cycles, small_node, test_dir};
 use reqwest::Method;
 use std::fs;
 use std::path::Path;
+use support::client::{Client, Response};
+use support::files::{copy_dir, files};
+use support::process::{Node, Process, START_MAX, StartError};
+use support::{cycles, small_node, test_dir};
 
 /// Number of flips per file in CI.
 const FLIPS_IN_CI: u64 = 10;
@@ -16,19 +16,19 @@ const FLIPS_IN_CI: u64 = 10;
 /// The result of a start with damaged files.
 #[derive(Debug, PartialEq)]
 enum Found {
-    /// All answers were the same.
+    /// All responses were the same.
     Nothing,
-    /// Some answers were errors, or the server ended. The log names the damaged file.
+    /// Some responses were errors, or the server ended. The log names the damaged file.
     Named,
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_flipped_bit_changes_no_answer_silently() {
+async fn a_flipped_bit_changes_no_response_silently() {
     let dir = test_dir();
     let node = small_node(&dir);
     let mut process = node.start().unwrap();
     fill(&Client::of(&process)).await;
-    let before = answers(&Client::of(&process)).await;
+    let before = responses(&Client::of(&process)).await;
     process.stop();
 
     let mut named = 0;
@@ -49,7 +49,7 @@ async fn a_flipped_bit_changes_no_answer_silently() {
 }
 
 /// Starts a server with a copy of the files, in which one bit of one file is flipped.
-async fn start_flipped(data_dir: &Path, name: &Path, byte: usize, before: &[Answer]) -> Found {
+async fn start_flipped(data_dir: &Path, name: &Path, byte: usize, before: &[Response]) -> Found {
     let dir = test_dir();
     let node: Node = small_node(&dir);
     copy_dir(data_dir, node.data_dir());
@@ -73,9 +73,9 @@ async fn start_flipped(data_dir: &Path, name: &Path, byte: usize, before: &[Answ
     Found::Nothing
 }
 
-/// Compares the answers of a server that was just started, until it ends. If anything differs, its log must
+/// Compares the responses of a server that was just started, until it ends. If anything differs, its log must
 /// contain `word`.
-async fn live(process: &mut Process, before: &[Answer], word: &str) -> Found {
+async fn live(process: &mut Process, before: &[Response], word: &str) -> Found {
     let found = match process.wait_ready(START_MAX) {
         Ok(()) => compare(&Client::of(process), before).await,
         Err(StartError::Exited(status, _)) if !status.success() => Found::Named,
@@ -89,7 +89,7 @@ async fn live(process: &mut Process, before: &[Answer], word: &str) -> Found {
     found
 }
 
-async fn compare(client: &Client, before: &[Answer]) -> Found {
+async fn compare(client: &Client, before: &[Response]) -> Found {
     let mut found = Found::Nothing;
     for (path, before) in all_requests().iter().zip(before) {
         match client.request(Method::GET, path, None).await {
@@ -104,10 +104,10 @@ async fn compare(client: &Client, before: &[Answer]) -> Found {
     found
 }
 
-async fn answers(client: &Client) -> Vec<Answer> {
-    let mut answers = Vec::new();
+async fn responses(client: &Client) -> Vec<Response> {
+    let mut responses = Vec::new();
     for path in all_requests() {
-        answers.push(client.get(&path).await);
+        responses.push(client.get(&path).await);
     }
-    answers
+    responses
 }

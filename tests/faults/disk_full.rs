@@ -1,15 +1,15 @@
-//! A full disk: appends are refused and not applied, and reads continue. The node says so, and is ready all
+//! A full disk: appends are rejected and not applied, and reads continue. The node says so, and is ready all
 //! the same, since no other could take the appends. When there is space again, everything recovers. The node
 //! itself makes some, as long as the journal holds anything that is no longer needed.
 
-use crate::support::client::{Client, text_of};
-use crate::support::faults::SmallDisk;
-use crate::support::process::START_MAX;
-use crate::support::{small_node, test_dir};
 use reqwest::Method;
 use serde_json::json;
 use std::fs;
 use std::time::{Duration, Instant};
+use support::client::{Client, text_of};
+use support::faults::SmallDisk;
+use support::process::START_MAX;
+use support::{small_node, test_dir};
 
 const DISK_BYTES: u64 = 96 << 20;
 const RESERVE_BYTES: u64 = 8 << 20;
@@ -18,7 +18,7 @@ const RESERVE_BYTES: u64 = 8 << 20;
 const NOTICE_MAX: Duration = Duration::from_secs(30);
 
 #[tokio::test(flavor = "multi_thread")]
-async fn refuses_appends_reads_on_and_recovers() {
+async fn rejects_appends_reads_on_and_recovers() {
     let dir = test_dir();
     let Some(disk) = SmallDisk::mount(&dir.path().join("disk"), DISK_BYTES) else { return };
     let data_dir = disk.path().join("data");
@@ -37,8 +37,8 @@ async fn refuses_appends_reads_on_and_recovers() {
     fs::write(&filler, vec![0; (disk.free_bytes() - RESERVE_BYTES / 2) as usize]).unwrap();
     client.readiness_becomes(200, "degraded").await;
     assert_eq!(client.get("/health/live").await.status, 200);
-    let refused = client.append("full", "while full").await;
-    assert_eq!((refused.status, refused.error()), (503, "unavailable"));
+    let rejected = client.append("full", "while full").await;
+    assert_eq!((rejected.status, rejected.error()), (503, "unavailable"));
     let log = client.log("full").await;
     assert_eq!(log.iter().map(text_of).collect::<Vec<_>>(), texts);
     client.get("/v1/conversations/full/window").await.expect(200);
@@ -86,11 +86,11 @@ async fn erasure_and_expiry_use_half_of_the_reserve() {
     client.readiness_becomes(200, "ok").await;
     client.put("/v1/conversations/brief", &json!({"expires_in_seconds": 3})).await.expect(201);
     leave_free("filler", DISK_BYTES * 3 / 8);
-    client.ask_until(Method::GET, "/v1/conversations/brief", None, |answer| answer.status == 404).await;
+    client.ask_until(Method::GET, "/v1/conversations/brief", None, |response| response.status == 404).await;
 
     leave_free("more", DISK_BYTES / 8);
     let again = "/v1/conversations/redacted/events/1";
-    client.ask_until(Method::DELETE, again, None, |answer| answer.status == 503).await;
+    client.ask_until(Method::DELETE, again, None, |response| response.status == 503).await;
     assert_eq!(client.log("kept").await.len(), 1);
 }
 
@@ -110,7 +110,7 @@ async fn an_open_reply_prevents_neither_expiry_nor_erasure() {
             client.put(&format!("{path}/replies/r"), &json!({"format": "text", "idle_seconds": 5})).await;
         let chunks = format!(
             "{path}/replies/r/chunks?from=0&writer={}",
-            begun.expect(201)["writer"].as_str().unwrap()
+            begun.expect(201).json["writer"].as_str().unwrap()
         );
         client.post(&chunks, &json!({"chunks": ["half an answer"]})).await.expect(200);
     }
@@ -118,16 +118,16 @@ async fn an_open_reply_prevents_neither_expiry_nor_erasure() {
     fs::write(&filler, vec![0; (disk.free_bytes() - DISK_BYTES * 3 / 8) as usize]).unwrap();
     client.readiness_becomes(200, "degraded").await;
     client.request(Method::DELETE, "/v1/conversations/erased?erase=true", None).await.unwrap().expect(202);
-    client.ask_until(Method::GET, "/v1/conversations/brief", None, |answer| answer.status == 404).await;
+    client.ask_until(Method::GET, "/v1/conversations/brief", None, |response| response.status == 404).await;
 
     // A conversation that has time left keeps the text of its reply.
     fs::remove_file(&filler).unwrap();
     let stop = "/v1/conversations/kept/replies/r/stop";
-    client.ask_until(Method::POST, stop, Some(&json!({})), |answer| answer.status == 200).await;
+    client.ask_until(Method::POST, stop, Some(&json!({})), |response| response.status == 200).await;
     assert_eq!(text_of(&client.log("kept").await[0]), "half an answer");
 }
 
-/// Appends fill the disk themselves. The refusal names the reason, and no acknowledged event is lost.
+/// Appends fill the disk themselves. The rejection names the reason, and no acknowledged event is lost.
 #[tokio::test(flavor = "multi_thread")]
 async fn filled_by_its_own_appends() {
     let dir = test_dir();
@@ -140,15 +140,15 @@ async fn filled_by_its_own_appends() {
     client.create("full").await;
     let text = "x".repeat(100 << 10);
     let mut acknowledged = 0;
-    let refused = loop {
-        let answer = client.append("full", &format!("{acknowledged} {text}")).await;
-        if answer.status != 201 {
-            break answer;
+    let rejected = loop {
+        let response = client.append("full", &format!("{acknowledged} {text}")).await;
+        if response.status != 201 {
+            break response;
         }
         acknowledged += 1;
         assert!(acknowledged < DISK_BYTES / text.len() as u64, "the disk holds more than it can");
     };
-    assert_eq!((refused.status, refused.error()), (503, "unavailable"));
+    assert_eq!((rejected.status, rejected.error()), (503, "unavailable"));
     assert!(process.is_running());
     let log = client.log("full").await;
     assert_eq!(log.len() as u64, acknowledged);
@@ -159,7 +159,7 @@ async fn filled_by_its_own_appends() {
     process.wait_listening(START_MAX).unwrap();
     let client = Client::of(&process);
     client.readiness_becomes(200, "degraded").await;
-    client.ask_until(Method::GET, "/v1/conversations/full", None, |answer| answer.status == 200).await;
+    client.ask_until(Method::GET, "/v1/conversations/full", None, |response| response.status == 200).await;
     assert_eq!(client.log("full").await.len() as u64, acknowledged);
 }
 
@@ -186,18 +186,18 @@ async fn half_full_with_messages_it_takes_changes_for_ever() {
     for number in 0..KEPT {
         client.append("kept", &format!("{number} {text}")).await.expect(201);
     }
-    let mut refused_since = None;
+    let mut rejected_since = None;
     let mut replaced = 0;
     while replaced < REPLACEMENTS {
         let patch = json!({"number": replaced, "filling": "x".repeat(40_000)});
         let path = "/v1/conversations/changed/metadata";
-        let answer = client.request(Method::PATCH, path, Some(&patch)).await.unwrap();
-        if answer.status == 200 {
-            (replaced, refused_since) = (replaced + 1, None);
+        let response = client.request(Method::PATCH, path, Some(&patch)).await.unwrap();
+        if response.status == 200 {
+            (replaced, rejected_since) = (replaced + 1, None);
             continue;
         }
-        assert_eq!((answer.status, answer.error()), (503, "unavailable"));
-        let since = *refused_since.get_or_insert_with(Instant::now);
+        assert_eq!((response.status, response.error()), (503, "unavailable"));
+        let since = *rejected_since.get_or_insert_with(Instant::now);
         assert!(since.elapsed() < NOTICE_MAX, "{replaced} changes, then none:\n{}", process.log_end());
         tokio::time::sleep(Duration::from_millis(20)).await;
     }

@@ -1,13 +1,13 @@
 //! The index is disposable: if it is deleted, truncated or overwritten, it is rebuilt from the journal, and
-//! every answer stays the same.
+//! every response stays the same.
 
-use crate::support::client::{Client, message};
-use crate::support::files::files;
-use crate::support::process::{Node, START_MAX};
-use crate::support::{small_node, test_dir};
 use serde_json::{Value, json};
 use std::fs;
 use std::path::Path;
+use support::client::{Client, message};
+use support::files::files;
+use support::process::{Node, START_MAX};
+use support::{small_node, test_dir};
 
 const CONVERSATIONS: usize = 12;
 
@@ -41,14 +41,18 @@ pub(super) async fn fill(client: &Client) {
 /// Reads everything from the server, and repeats appends whose keys it must still know.
 async fn said(client: &Client) -> Value {
     client.check_listings().await;
-    let mut said = vec![client.get("/v1/conversations?limit=1000").await.expect(200)];
+    let mut said = vec![client.get("/v1/conversations?limit=1000").await.expect(200).json];
     for number in 0..CONVERSATIONS {
         said.push(client.everything(&format!("index-{number}")).await);
         if number % 5 != 4 {
             let events: Vec<Value> = (0..90).map(|event| message(&format!("{number} 2 {event}"))).collect();
             let body = json!({"events": events, "idempotency_key": "batch-2"});
             said.push(
-                client.post(&format!("/v1/conversations/index-{number}/events"), &body).await.expect(200),
+                client
+                    .post(&format!("/v1/conversations/index-{number}/events"), &body)
+                    .await
+                    .expect(200)
+                    .json,
             );
         }
     }
@@ -79,7 +83,7 @@ fn overwrite(file: &Path) {
     fs::write(file, noise).unwrap();
 }
 
-/// Fills a node and stops it gracefully. Returns its answers. A graceful stop writes a checkpoint, so the
+/// Fills a node and stops it gracefully. Returns its responses. A graceful stop writes a checkpoint, so the
 /// next start would use the index if it did not notice the damage.
 async fn live_once(node: &Node) -> Value {
     let mut process = node.start().unwrap();
@@ -91,7 +95,7 @@ async fn live_once(node: &Node) -> Value {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_damaged_index_changes_no_answer() {
+async fn a_damaged_index_changes_no_response() {
     let dir = test_dir();
     let node = small_node(&dir);
     let before = live_once(&node).await;
@@ -104,7 +108,7 @@ async fn a_damaged_index_changes_no_answer() {
         ("emptied", &|| files(&index).iter().for_each(|file| fs::write(file, b"").unwrap())),
         ("cut in half", &|| files(&index).iter().for_each(|file| cut_in_half(file))),
         ("garbage", &|| files(&index).iter().for_each(|file| overwrite(file))),
-        ("a file in its place", &|| {
+        ("replaced by a file", &|| {
             fs::remove_dir_all(&index).unwrap();
             fs::write(&index, b"not a directory").unwrap();
         }),
@@ -122,7 +126,7 @@ async fn a_damaged_index_changes_no_answer() {
         let after = said(&client).await;
         assert!(
             after == before,
-            "with the index {name}, the answers are others:\n{after}\nrather than\n{before}"
+            "with the index {name}, the responses differ:\n{after}\nrather than\n{before}"
         );
         process.stop();
     }

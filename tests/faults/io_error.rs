@@ -1,13 +1,14 @@
-//! A disk that fails under load: a failed write or fsync ends the process. Pending appends are answered as
-//! unknown, and no acknowledged event is lost.
+//! A disk that fails under load: a failed write or fsync ends the process. Pending appends get the response
+//! that their outcome is unknown, and no acknowledged event is lost.
 
-use crate::support::client::Client;
-use crate::support::faults::{Injected, calls, can_trace};
-use crate::support::ledger::Ledger;
-use crate::support::{create_conversations, small_node, test_dir};
 use std::time::Duration;
 
-/// Far more time than flushing, answering and exiting take.
+use support::client::Client;
+use support::faults::{Injected, calls, can_trace};
+use support::ledger::Ledger;
+use support::{create_conversations, small_node, test_dir};
+
+/// Far more time than flushing, responding and exiting take.
 const EXIT_MAX: Duration = Duration::from_secs(30);
 
 /// The thread that writes and syncs the journal.
@@ -41,7 +42,7 @@ async fn broken_under_load(calls: &str, error: &str) {
 
     let process = node.start().unwrap();
     ledger.check(&Client::of(&process)).await;
-    assert!(counts.unknown > 0, "no pending append was answered: {counts:?}; the log ends:\n{log}");
+    assert!(counts.unknown > 0, "no pending append got a response: {counts:?}; the log ends:\n{log}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

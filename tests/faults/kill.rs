@@ -1,10 +1,11 @@
 //! Kills the server repeatedly with SIGKILL, under concurrent load and during its start. No acknowledged
-//! event is lost or doubled, and every idempotency key keeps its answer.
+//! event is lost or doubled, and every idempotency key keeps its response.
 
-use crate::support::client::Client;
-use crate::support::ledger::Ledger;
-use crate::support::{create_conversations, cycles, small_node, test_dir};
 use std::time::Duration;
+
+use support::client::Client;
+use support::ledger::Ledger;
+use support::{create_conversations, cycles, small_node, test_dir};
 
 const WRITERS: u64 = 8;
 
@@ -35,14 +36,14 @@ async fn killed_under_load_and_while_starting() {
     ledger.check(&Client::of(&process)).await;
     let present = ledger.counts().acknowledged;
     eprintln!(
-        "{cycles} cycles of two kills: {present} appends present once and in order, {lost} of them unanswered at first"
+        "{cycles} cycles of two kills: {present} appends present once and in order, {lost} of them without a response at first"
     );
 }
 
-/// Kills a node right after it was founded, so that its first checkpoints happen while it creates its
+/// Kills a node right after it has bootstrapped, so that its first checkpoints happen while it creates its
 /// replicas.
 #[tokio::test(flavor = "multi_thread")]
-async fn killed_just_after_it_was_founded() {
+async fn killed_just_after_bootstrap() {
     for _ in 0..cycles(4) {
         let dir = test_dir();
         let node = small_node(&dir).with_env("FASTPACA_CHECKPOINT_INTERVAL_MS", "250");

@@ -1,14 +1,15 @@
 //! Kills the server at exact points: at the n-th `fdatasync`, `pwrite`, `rename` or `unlink` of a thread,
 //! during its start and under load. The next start must find everything that was acknowledged.
 
-use crate::support::client::Client;
-use crate::support::faults::{Injected, calls, can_trace, strace};
-use crate::support::ledger::Ledger;
-use crate::support::process::{Node, START_MAX, StartError};
-use crate::support::{create_conversations, cycles, small_node, test_dir};
 use std::os::unix::process::ExitStatusExt;
 use std::process::ExitStatus;
 use std::time::Duration;
+
+use support::client::Client;
+use support::faults::{Injected, calls, can_trace, strace};
+use support::ledger::Ledger;
+use support::process::{Node, START_MAX, StartError};
+use support::{create_conversations, cycles, small_node, test_dir};
 
 const SIGKILL: i32 = 9;
 const KILLED_MAX: Duration = Duration::from_secs(60);
@@ -70,7 +71,7 @@ async fn killed_serving(node: &Node, ledger: &Ledger, ids: &[String], calls: &st
     let killed = writers.all_ended();
     if killed {
         let status = process.wait_exit(KILLED_MAX).expect("a killed process ends");
-        assert!(was_killed(status), "it ended by itself; its log ends:\n{}", process.log_end());
+        assert!(was_killed(status), "it ended without being killed; its log ends:\n{}", process.log_end());
     }
     process.kill();
     writers.ended().await;

@@ -16,6 +16,4 @@ mod reclaim;
 mod shutdown;
 mod soak;
 mod stream_restart;
-#[path = "../support/mod.rs"]
-mod support;
 mod wipe;

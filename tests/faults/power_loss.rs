@@ -2,14 +2,15 @@
 //! reconstructs the disk that a power cut would have left, and starts a server on it that believes the
 //! machine was rebooted.
 
-use crate::support::client::Client;
-use crate::support::faults::{can_change_boot, can_trace, under_new_boot};
-use crate::support::ledger::Ledger;
-use crate::support::process::Node;
-use crate::support::recording::{Recording, Unsynced, strace_to};
-use crate::support::{create_conversations, cycles, small_node, test_dir};
 use std::path::Path;
 use std::time::SystemTime;
+
+use support::client::Client;
+use support::faults::{can_change_boot, can_trace, under_new_boot};
+use support::ledger::Ledger;
+use support::process::Node;
+use support::recording::{Recording, Unsynced, strace_to};
+use support::{create_conversations, cycles, small_node, test_dir};
 
 /// Number of power cuts in CI.
 const CUTS_IN_CI: u64 = 16;
@@ -26,8 +27,8 @@ async fn a_power_cut_at_any_moment() {
     let node = small_node(&dir);
     let ledger = Ledger::default();
     let mut recording = Recording::of(node.data_dir());
-    let created = recorded_life(&node, &ledger, &dir.path().join("first"), &mut recording).await;
-    recorded_life(&node, &ledger, &dir.path().join("second"), &mut recording).await;
+    let created = recorded_run(&node, &ledger, &dir.path().join("first"), &mut recording).await;
+    recorded_run(&node, &ledger, &dir.path().join("second"), &mut recording).await;
 
     let cuts = cycles(CUTS_IN_CI) as usize;
     for cut in 0..cuts {
@@ -43,9 +44,9 @@ async fn a_power_cut_at_any_moment() {
 
 /// Records a start, load until enough appends are acknowledged, and a kill. Returns the time when the
 /// conversations existed.
-async fn recorded_life(node: &Node, ledger: &Ledger, log: &Path, recording: &mut Recording) -> SystemTime {
+async fn recorded_run(node: &Node, ledger: &Ledger, log: &Path, recording: &mut Recording) -> SystemTime {
     let mut process = node.spawn_under(&strace_to(log)).unwrap();
-    process.wait_ready(crate::support::process::START_MAX).unwrap();
+    process.wait_ready(support::process::START_MAX).unwrap();
     let client = Client::of(&process);
     let conversations = create_conversations(&client, "power", CONVERSATIONS).await;
     let created = SystemTime::now();
@@ -68,7 +69,7 @@ async fn survives(
     let node = small_node(&dir);
     recording.restore(moment, unsynced, node.data_dir());
     let mut process = node.spawn_under(&under_new_boot(dir.path())).unwrap();
-    process.wait_ready(crate::support::process::START_MAX).unwrap();
+    process.wait_ready(support::process::START_MAX).unwrap();
     let client = Client::of(&process);
     let lost_from = recording.time_of(moment);
     if lost_from > created {
@@ -80,7 +81,7 @@ async fn survives(
     let ids = create_conversations(&client, "power", CONVERSATIONS).await;
     for id in ids {
         let len = client.log(&id).await.len() as u64;
-        assert_eq!(client.append(&id, "after the cut").await.expect(201)["seq"], len + 1);
+        assert_eq!(client.append(&id, "after the cut").await.expect(201).json["seq"], len + 1);
     }
     client.check_listings().await;
 }

@@ -3,17 +3,17 @@
 //! disk space is really freed.
 
 use crate::kill_points::was_killed;
-use crate::support::client::Client;
-use crate::support::faults::{Injected, calls, can_change_boot, can_trace, under_new_boot};
-use crate::support::ledger::Ledger;
-use crate::support::process::{Node, Process, START_MAX};
-use crate::support::recording::{Recording, Unsynced, strace_to};
-use crate::support::{create_conversations, cycles, small_node, test_dir, until};
 use reqwest::Method;
 use serde_json::json;
 use std::fs;
 use std::path::Path;
 use std::time::{Duration, SystemTime};
+use support::client::Client;
+use support::faults::{Injected, calls, can_change_boot, can_trace, under_new_boot};
+use support::ledger::Ledger;
+use support::process::{Node, Process, START_MAX};
+use support::recording::{Recording, Unsynced, strace_to};
+use support::{create_conversations, cycles, small_node, test_dir, until};
 use tempfile::TempDir;
 use tokio::task::JoinHandle;
 
@@ -34,9 +34,9 @@ fn churn(client: &Client) -> JoinHandle<()> {
         client.create("churned").await;
         for number in 0u64.. {
             let patch = json!({"number": number, "filling": "x".repeat(40_000)});
-            let answer =
+            let response =
                 client.request(Method::PATCH, "/v1/conversations/churned/metadata", Some(&patch)).await;
-            if !answer.is_ok_and(|answer| answer.status == 200) {
+            if !response.is_ok_and(|response| response.status == 200) {
                 return;
             }
         }
@@ -142,7 +142,7 @@ async fn killed_once_at_each(calls: &str, points: &[u64]) {
     let conversations =
         create_conversations(&Client::of(&node.start().unwrap()), "point", CONVERSATIONS).await;
     let mut kills = 0;
-    for (life, point) in points.iter().enumerate() {
+    for (run, point) in points.iter().enumerate() {
         let mut process = node.start().unwrap();
         let client = Client::of(&process);
         let (writers, churning) = (ledger.write(&client, &conversations, 2), churn(&client));
@@ -156,11 +156,15 @@ async fn killed_once_at_each(calls: &str, points: &[u64]) {
         let ended = ended.await.is_ok();
         drop(injected);
         let status = process.kill();
-        assert!(!ended || was_killed(status), "it ended by itself; its log ends:\n{}", process.log_end());
+        assert!(
+            !ended || was_killed(status),
+            "it ended without being killed; its log ends:\n{}",
+            process.log_end()
+        );
         kills += usize::from(ended);
         writers.ended().await;
         churning.await.unwrap();
-        if life % 2 == 1 {
+        if run % 2 == 1 {
             lose_index(node.data_dir());
         }
         let process = node.start().unwrap();

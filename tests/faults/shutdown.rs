@@ -1,11 +1,12 @@
 //! SIGTERM: the server finishes its requests, closes streams with 1001 and exits with 0. A second signal ends
-//! it at once.
+//! it immediately.
 
-use crate::support::client::Client;
-use crate::support::ledger::Ledger;
-use crate::support::stream::{Next, Stream};
-use crate::support::{create_conversations, small_node, test_dir, until};
 use std::time::{Duration, Instant};
+
+use support::client::Client;
+use support::ledger::Ledger;
+use support::stream::{Next, Stream};
+use support::{create_conversations, small_node, test_dir, until};
 
 /// The server's shutdown timeout in this test, and additional time for a slow machine.
 const SHUTDOWN_MS: u64 = 10_000;
@@ -44,7 +45,7 @@ async fn requests_are_finished_and_the_exit_code_is_zero() {
 
 /// The shutdown waits for an unfinished request. The second signal does not.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_second_signal_ends_it_at_once() {
+async fn a_second_signal_ends_it_immediately() {
     let dir = test_dir();
     let node = small_node(&dir).with_env("FASTPACA_SHUTDOWN_TIMEOUT_MS", "60000");
     let mut process = node.start().unwrap();

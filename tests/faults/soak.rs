@@ -1,13 +1,13 @@
-//! Appends, windows, compactions and slow streams at the same time. Memory must not grow, no answer may be an
-//! error, and the logs must be complete.
+//! Appends, windows, compactions and slow streams at the same time. Memory must not grow, no response may be
+//! an error, and the logs must be complete.
 
-use crate::support::client::{Client, message};
-use crate::support::ledger::Ledger;
-use crate::support::process::resident_bytes;
-use crate::support::stream::{Next, Stream};
-use crate::support::{create_conversations, small_node, test_dir};
 use serde_json::json;
 use std::time::{Duration, Instant};
+use support::client::{Client, message};
+use support::ledger::Ledger;
+use support::process::resident_bytes;
+use support::stream::{Next, Stream};
+use support::{create_conversations, small_node, test_dir};
 
 /// `FASTPACA_TEST_SOAK_SECONDS` replaces this.
 const SECONDS: u64 = 120;
@@ -17,7 +17,7 @@ const GROWTH_MAX: f64 = 1.25;
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long: cargo test --test faults -- --ignored"]
-async fn everything_at_once() {
+async fn everything_concurrently() {
     let seconds =
         std::env::var("FASTPACA_TEST_SOAK_SECONDS").map_or(SECONDS, |seconds| seconds.parse().unwrap());
     let dir = test_dir();
@@ -68,7 +68,7 @@ async fn read(client: Client, conversations: Vec<String>, reader: usize, end: In
         let path = format!("/v1/conversations/{}", conversations[round * 7 % conversations.len()]);
         client.get(&format!("{path}/window")).await.expect(200);
         client.get(&format!("{path}/tail?limit=50")).await.expect(200);
-        let last_seq = client.get(&path).await.expect(200)["last_seq"].as_u64().unwrap();
+        let last_seq = client.get(&path).await.expect(200).json["last_seq"].as_u64().unwrap();
         if round.is_multiple_of(50) && last_seq > 0 {
             let body = json!({"from_seq": 1, "to_seq": last_seq, "replacement": [message("so far")]});
             client.post(&format!("{path}/compact"), &body).await.expect(200);
@@ -84,8 +84,8 @@ async fn follow(mut stream: Stream, client: Client, id: String, end: Instant) {
     let mut target = None;
     while target.is_none_or(|target| version < target) {
         if target.is_none() && Instant::now() >= end {
-            let answer = client.get(&format!("/v1/conversations/{id}")).await.expect(200);
-            target = answer["version"].as_u64();
+            let response = client.get(&format!("/v1/conversations/{id}")).await.expect(200).json;
+            target = response["version"].as_u64();
             continue;
         }
         let wait = end.saturating_duration_since(Instant::now());
@@ -97,7 +97,7 @@ async fn follow(mut stream: Stream, client: Client, id: String, end: Instant) {
             Some(_) => stream.next().await,
         };
         let Next::Frame(frame) = next else {
-            panic!("a stream ended by itself after version {version}: {next:?}")
+            panic!("a stream ended unexpectedly after version {version}: {next:?}")
         };
         let came = frame["version"].as_u64().unwrap();
         assert!(came == version + 1 || frame["type"] == "window", "after version {version} came {frame}");

@@ -1,13 +1,13 @@
 //! A websocket client reads a stream while the server is killed and restarted. It must miss nothing and get
 //! nothing twice.
 
-use crate::support::client::Client;
-use crate::support::process::{Node, Process};
-use crate::support::stream::{Next, Received, Stream};
-use crate::support::{cycles, small_node, test_dir};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
+use support::client::Client;
+use support::process::{Node, Process};
+use support::stream::{Next, Received, Stream};
+use support::{cycles, small_node, test_dir};
 use tokio::sync::watch;
 
 const ID: &str = "streamed";
@@ -33,14 +33,16 @@ async fn read_until(mut servers: watch::Receiver<Option<Arc<Process>>>, last_seq
 
 /// Appends a message with an idempotency key, and retries until it is acknowledged. Returns its seq.
 async fn append_until_acknowledged(servers: &watch::Sender<Option<Arc<Process>>>, number: u64) -> u64 {
-    let body = serde_json::json!({"event": crate::support::client::message(&text(number)), "idempotency_key": format!("{number}")});
+    let body = serde_json::json!({"event": support::client::message(&text(number)), "idempotency_key": format!("{number}")});
     loop {
         let server = servers.subscribe().wait_for(Option::is_some).await.unwrap().clone().unwrap();
         let client = Client::of(&server);
         drop(server);
         let path = format!("/v1/conversations/{ID}/events");
         match client.request(reqwest::Method::POST, &path, Some(&body)).await {
-            Ok(answer) if matches!(answer.status, 200 | 201) => return answer.body["seq"].as_u64().unwrap(),
+            Ok(response) if matches!(response.status, 200 | 201) => {
+                return response.json["seq"].as_u64().unwrap();
+            }
             _ => tokio::time::sleep(Duration::from_millis(10)).await,
         }
     }

@@ -1,17 +1,17 @@
 //! Wipes: what was replaced before is in no file of the server afterwards, whatever happens on the way. A
 //! wipe is due because the server is told that it once had a replica which moved away.
 
-use crate::support::client::Client;
-use crate::support::faults::{can_change_boot, can_trace, under_new_boot};
-use crate::support::files::words_in;
-use crate::support::ledger::Ledger;
-use crate::support::process::{Node, Process, START_MAX};
-use crate::support::recording::{Recording, Unsynced, strace_to};
-use crate::support::{create_conversations, cycles, small_node, test_dir};
 use reqwest::Method;
 use serde_json::json;
 use std::fs;
 use std::time::{Duration, SystemTime};
+use support::client::Client;
+use support::faults::{can_change_boot, can_trace, under_new_boot};
+use support::files::words_in;
+use support::ledger::Ledger;
+use support::process::{Node, Process, START_MAX};
+use support::recording::{Recording, Unsynced, strace_to};
+use support::{create_conversations, cycles, small_node, test_dir};
 use tempfile::TempDir;
 
 const WORDS: [&str; 2] = ["quince", "medlar"];
@@ -27,8 +27,8 @@ fn wiping_node(dir: &TempDir) -> Node {
     small_node(dir).with_env("FASTPACA_ERASE_WITHIN_MS", "1000")
 }
 
-/// Makes the next start owe a wipe.
-fn owe(node: &Node) {
+/// Leaves a wipe pending for the next start.
+fn schedule_wipe(node: &Node) {
     fs::write(node.data_dir().join("wiped.json"), r#"{"removed":{"0":1}}"#).unwrap();
 }
 
@@ -65,7 +65,7 @@ async fn what_was_replaced_leaves_the_disk_under_load() {
     process.kill();
     assert_eq!(words_in(node.data_dir(), &WORDS), WORDS);
 
-    owe(&node);
+    schedule_wipe(&node);
     let mut process = node.start().unwrap();
     let client = Client::of(&process);
     let writers = ledger.write(&client, &conversations, 2);
@@ -107,13 +107,13 @@ async fn a_wipe_that_was_cut_short_is_made_up_for() {
     process.kill();
     recording.add(&logs[0]);
 
-    owe(&node);
+    schedule_wipe(&node);
     let mut process = node.spawn_under(&strace_to(&logs[1])).unwrap();
     process.wait_ready(START_MAX).unwrap();
     let begun = SystemTime::now();
     let client = Client::of(&process);
     let path = "/v1/conversations/erased?erase=true";
-    client.ask_until(Method::DELETE, path, None, |answer| answer.status != 503).await.expect(202);
+    client.ask_until(Method::DELETE, path, None, |response| response.status != 503).await.expect(202);
     let erased_at = SystemTime::now();
     wiped(&client, &mut process).await;
     process.kill();
@@ -129,7 +129,7 @@ async fn a_wipe_that_was_cut_short_is_made_up_for() {
         let dir = test_dir();
         let node = wiping_node(&dir);
         recording.restore(moment, unsynced, node.data_dir());
-        owe(&node);
+        schedule_wipe(&node);
         let mut process = node.spawn_under(&under_new_boot(dir.path())).unwrap();
         process.wait_ready(START_MAX).unwrap();
         let client = Client::of(&process);
@@ -158,15 +158,15 @@ async fn a_redacted_message_that_is_sent_again_reopens_its_erasure() {
     let by_id = json!({"events": [said("b", ERASED[0]), said("c", "new")], "format": "ai-sdk"});
     let log = "/v1/conversations/chat/events";
     client.post(log, &by_key).await.expect(201);
-    let erased = client.request(Method::DELETE, &format!("{log}/2"), None).await.unwrap().expect(202);
+    let erased = client.request(Method::DELETE, &format!("{log}/2"), None).await.unwrap().expect(202).json;
     let erasure = format!("/v1/erasures/{}", erased["erasure"]);
     let mut done_before = json!(null);
     for repeat in [None, Some(&by_key), Some(&by_id)] {
         if let Some(request) = repeat {
             assert!(client.post(log, request).await.status < 300);
         }
-        let done = client.ask_until(Method::GET, &erasure, None, |status| status.body["done_at"].is_string());
-        let done = done.await.expect(200)["done_at"].take();
+        let done = client.ask_until(Method::GET, &erasure, None, |status| status.json["done_at"].is_string());
+        let done = done.await.expect(200).json["done_at"].take();
         assert_ne!(done, done_before);
         assert_eq!(words_in(node.data_dir(), &ERASED), [""; 0]);
         done_before = done;

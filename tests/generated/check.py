@@ -16,11 +16,11 @@ with open(messages, encoding="utf-8") as file:
         appended = api.append_events(conversation, fastpaca.AppendEvents(event=message))
         assert appended.seq == appended.version, appended
 
-answers = {
+responses = {
     "": api.get_conversation(conversation),
     "/events": api.read_events(conversation),
     "/events?format=openai-chat": api.read_events(conversation, format="openai-chat"),
     "/window": api.read_window_to_send(conversation),
     "/window?format=anthropic&at_version=1": api.read_window_to_send(conversation, format="anthropic", at_version=1),
 }
-print(json.dumps({path: json.loads(answer.to_json()) for path, answer in answers.items()}))
+print(json.dumps({path: json.loads(response.to_json()) for path, response in responses.items()}))

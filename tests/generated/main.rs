@@ -1,5 +1,5 @@
 //! Clients that openapi-generator creates from the API document lose nothing of a message, neither in
-//! requests nor in answers.
+//! requests nor in responses.
 #![allow(clippy::unwrap_used, reason = "a test fails where it fails")]
 #![allow(clippy::print_stderr, reason = "it tells that a test was skipped")]
 
@@ -12,16 +12,13 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-#[path = "../support/mod.rs"]
-mod support;
+use support::client::Client;
+use support::faults::skip;
+use support::process::{Node, Process, get};
+use support::python::python;
 
-use self::support::client::Client;
-use self::support::faults::skip;
-use self::support::process::{Node, Process, get};
-use self::support::python::python;
-
-/// Longest wait for an answer.
-const ANSWER_MAX: Duration = Duration::from_secs(60);
+/// Longest wait for a response.
+const RESPONSE_MAX: Duration = Duration::from_secs(60);
 
 fn here(file: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/generated").join(file)
@@ -38,7 +35,7 @@ fn run(command: &mut Command) -> String {
 
 /// Generates a client for the API of `server` in `folder`. The generator is part of a Python package.
 fn generate(server: &Process, python: &Path, language: &str, folder: &Path) {
-    let (status, document) = get(server.address(), "/openapi.json", ANSWER_MAX).unwrap();
+    let (status, document) = get(server.address(), "/openapi.json", RESPONSE_MAX).unwrap();
     assert_eq!(status, 200);
     let path = folder.join("openapi.json");
     fs::write(&path, document).unwrap();
@@ -49,7 +46,7 @@ fn generate(server: &Process, python: &Path, language: &str, folder: &Path) {
     java.args(["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC"]);
     java.arg("-jar").arg(Path::new(&package).join("openapi-generator.jar"));
     java.args(["generate", "--package-name", "fastpaca_client", "-g", language, "-i"]).arg(&path);
-    // By default, the TypeScript client would rename members and have them twice.
+    // By default, the TypeScript client would rename fields and have them twice.
     java.arg("--additional-properties=modelPropertyNaming=original");
     run(java.arg("-o").arg(folder.join("client")));
 }
@@ -92,19 +89,19 @@ impl Task {
         assert_eq!(lost(&plain, &generated), None, "of what was sent");
         assert_eq!(read.len(), 5);
         for (path, read) in read {
-            let plain = client.get(&format!("/v1/conversations/generated{path}")).await.expect(200);
+            let plain = client.get(&format!("/v1/conversations/generated{path}")).await.expect(200).json;
             assert_eq!(lost(&plain, &read), None, "of what was read at {path:?}");
         }
     }
 }
 
-/// Describes the first member of `whole` that `copy` lacks or has differently. Times are skipped, because
+/// Describes the first field of `whole` that `copy` lacks or has differently. Times are skipped, because
 /// clients format them differently.
 fn lost(whole: &Value, copy: &Value) -> Option<String> {
     match (whole, copy) {
         (Value::Object(whole), Value::Object(copy)) => whole.iter().find_map(|(name, value)| {
-            let of_member = lost(value, copy.get(name).unwrap_or(&json!("nothing")))?;
-            (!name.ends_with("_at")).then(|| format!("{name}: {of_member}"))
+            let of_field = lost(value, copy.get(name).unwrap_or(&json!("nothing")))?;
+            (!name.ends_with("_at")).then(|| format!("{name}: {of_field}"))
         }),
         (Value::Array(whole), Value::Array(copy)) if whole.len() == copy.len() => {
             whole.iter().zip(copy).find_map(|(whole, copy)| lost(whole, copy))

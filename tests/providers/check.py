@@ -1,12 +1,12 @@
-"""Checks that the vendors' own packages accept what `window?format=` of a running server returns.
+"""Checks that the providers' own packages accept what `window?format=` of a running server returns.
 
     python check.py http://127.0.0.1:4000 [--key KEY] [--seed 1] [--talks 5] [--turns 12]
 
-Conversations continue with answers of a stub that refuses what the vendors refuse. Streams break off, results are
-missing, late or in another order, the vendor changes during a conversation, and summaries replace messages. After every
-step, a request is made for every vendor with many budgets. The seed, which is printed, determines every conversation.
+Conversations continue with replies from a stub that rejects what the providers reject. Streams break off, results are
+missing, late or in another order, the provider changes during a conversation, and summaries replace messages. After
+every step, a request is made for every provider with many budgets. The printed seed determines every conversation.
 
-At the end, Claude works on one question for longer than fits into its windows, and thinks only once.
+At the end, Claude works on one user message for longer than fits into its windows, and thinks only once.
 """
 
 import argparse
@@ -19,7 +19,7 @@ import urllib.request
 from typing import Any
 
 import rules
-from sdks import Ask, asks, calls, question, results
+from sdks import Ask, asks, calls, results, user_message
 from stub import Stub
 
 Json = Any
@@ -40,25 +40,25 @@ class Server:
         data = None if body is None else json.dumps(body).encode()
         request = urllib.request.Request(self.url + path, data, self.headers, method=method)
         try:
-            with urllib.request.urlopen(request, timeout=60) as answer:
-                return answer.status, json.load(answer)
-        except urllib.error.HTTPError as refused:
-            return refused.code, json.load(refused)
+            with urllib.request.urlopen(request, timeout=60) as response:
+                return response.status, json.load(response)
+        except urllib.error.HTTPError as error:
+            return error.code, json.load(error)
 
     def must(self, method: str, path: str, body: Json = None) -> Json:
-        status, answer = self.call(method, path, body)
+        status, response = self.call(method, path, body)
         if status >= 300:
-            raise SystemExit(f"{method} {path}: {status} {answer}\n{json.dumps(body)[:2000]}")
-        return answer
+            raise SystemExit(f"{method} {path}: {status} {response}\n{json.dumps(body)[:2000]}")
+        return response
 
 
 class Talk:
     """A conversation that depends on its seed."""
 
-    def __init__(self, server: Server, ask: dict[str, Ask], seed: int, vendor: str) -> None:
-        self.server, self.ask, self.vendor = server, ask, vendor
+    def __init__(self, server: Server, ask: dict[str, Ask], seed: int, provider: str) -> None:
+        self.server, self.ask, self.provider = server, ask, provider
         self.random = random.Random(seed)
-        self.name = f"providers-{seed}-{vendor}-{random.SystemRandom().randrange(10**9)}"
+        self.name = f"providers-{seed}-{provider}-{random.SystemRandom().randrange(10**9)}"
         self.requests = 0
         config = {"cut_to": 0.6} if self.random.random() < 0.5 else {}
         self.server.must("PUT", self.name, {"policy": {"strategy": "last_n", "config": config}})
@@ -68,48 +68,48 @@ class Talk:
         if messages:
             self.server.must("POST", f"{self.name}/events", {"events": messages})
 
-    def request(self, vendor: str, budget: int) -> Json | None:
-        query = urllib.parse.urlencode({"format": vendor, "budget_tokens": budget})
-        status, answer = self.server.call("GET", f"{self.name}/window?{query}")
-        if status == 409 and answer.get("error", answer.get("code")) in NOT_NOW:
+    def request(self, provider: str, budget: int) -> Json | None:
+        query = urllib.parse.urlencode({"format": provider, "budget_tokens": budget})
+        status, response = self.server.call("GET", f"{self.name}/window?{query}")
+        if status == 409 and response.get("error", response.get("code")) in NOT_NOW:
             return None
         if status != 200:
-            raise SystemExit(f"{self.name}: window?{query}: {status} {answer}")
+            raise SystemExit(f"{self.name}: window?{query}: {status} {response}")
         self.requests += 1
-        return answer["request"]
+        return response["request"]
 
-    def answer(self, vendor: str, request: Json) -> list[Json]:
-        """Send a request to the vendor's package, which must accept it."""
+    def send(self, provider: str, request: Json) -> list[Json]:
+        """Send a request to the provider's package, which must accept it."""
         try:
-            if vendor in self.ask:
-                return self.ask[vendor](request)
-        except Exception as refused:
-            refused.add_note(f"{self.name}, {vendor}: {json.dumps(request)}")
+            if provider in self.ask:
+                return self.ask[provider](request)
+        except Exception as error:
+            error.add_note(f"{self.name}, {provider}: {json.dumps(request)}")
             raise
-        if faults := rules.broken(vendor, request):
-            raise SystemExit(f"{self.name}, {vendor}: {json.dumps(request)}\n{faults}")
+        if faults := rules.broken(provider, request):
+            raise SystemExit(f"{self.name}, {provider}: {json.dumps(request)}\n{faults}")
         return []
 
     def check(self) -> None:
-        for vendor in [*self.ask, "ai-sdk"]:
+        for provider in [*self.ask, "ai-sdk"]:
             for budget in BUDGETS:
-                request = self.request(vendor, budget)
+                request = self.request(provider, budget)
                 if request is not None:
-                    self.answer(vendor, request)
+                    self.send(provider, request)
 
     def turn(self, number: int) -> None:
-        """Append a question, and the calls and answers that follow it."""
+        """Append a user message, and the calls and replies that follow it."""
         if self.random.random() < 0.15:
-            self.vendor = self.random.choice(list(self.ask))
-        self.append([question(self.vendor, f"Question {number}? " + "word " * self.random.randrange(40))])
+            self.provider = self.random.choice(list(self.ask))
+        self.append([user_message(self.provider, f"Question {number}? " + "word " * self.random.randrange(40))])
         for _ in range(4):
             self.check()
-            request = self.request(self.vendor, BUDGETS[-1])
+            request = self.request(self.provider, BUDGETS[-1])
             if request is None:
                 return
-            said = self.answer(self.vendor, request)
+            said = self.send(self.provider, request)
             if self.random.random() < 0.1:
-                said = said[:1] if self.vendor == "openai-responses" else []
+                said = said[:1] if self.provider == "openai-responses" else []
             self.append(said)
             asked = calls(said)
             if not asked:
@@ -117,20 +117,20 @@ class Talk:
             if self.random.random() < 0.3:
                 self.random.shuffle(asked)
                 asked = asked[: self.random.randrange(len(asked) + 1)]
-            self.append(results(self.vendor, asked) if asked else [])
+            self.append(results(self.provider, asked) if asked else [])
 
     def work(self) -> None:
-        """Append a question and many tool rounds."""
-        self.append([question(self.vendor, "Question?")])
+        """Append a user message and many tool rounds."""
+        self.append([user_message(self.provider, "Question?")])
         for _ in range(15):
             said: list[Json] = []
             for budget in [200, 400, BUDGETS[-1]]:
-                request = self.request(self.vendor, budget)
+                request = self.request(self.provider, budget)
                 if request is None:
                     raise SystemExit(f"{self.name}: {budget} tokens must suffice")
-                said = self.answer(self.vendor, request)
+                said = self.send(self.provider, request)
             self.append(said)
-            self.append(results(self.vendor, calls(said)))
+            self.append(results(self.provider, calls(said)))
 
     def summarise(self) -> None:
         last = self.server.must("GET", self.name)["last_seq"]
@@ -152,8 +152,8 @@ def main() -> None:
     stub = Stub(given.seed)
     ask, requests = asks(stub.url), 0
     for seed in range(given.seed, given.seed + given.talks):
-        for vendor in ask:
-            talk = Talk(Server(given.url, given.key), ask, seed, vendor)
+        for provider in ask:
+            talk = Talk(Server(given.url, given.key), ask, seed, provider)
             for number in range(given.turns):
                 talk.turn(number)
                 if number == given.turns // 2:
@@ -161,12 +161,12 @@ def main() -> None:
             talk.check()
             requests += talk.requests
     stub.works = True
-    for vendor in ["anthropic", "bedrock"]:
-        talk = Talk(Server(given.url, given.key), ask, given.seed, vendor)
+    for provider in ["anthropic", "bedrock"]:
+        talk = Talk(Server(given.url, given.key), ask, given.seed, provider)
         talk.work()
         requests += talk.requests
     stub.close()
-    print(f"{requests} requests were taken, none refused")
+    print(f"{requests} requests were accepted, none rejected")
 
 
 if __name__ == "__main__":

@@ -4,14 +4,11 @@
 
 #![allow(clippy::unwrap_used, clippy::print_stderr)] // Tests panic on failure and print what they did.
 
-#[path = "../support/mod.rs"]
-mod support;
-
 use std::env;
 use std::process::Command;
 
-use self::support::process::Node;
-use self::support::python::python;
+use support::process::Node;
+use support::python::python;
 
 /// Runs a script against a new server.
 fn passes(script: &str, arguments: &[&str]) {

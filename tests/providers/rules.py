@@ -1,4 +1,4 @@
-"""The rules of each vendor, as in `src/formats/providers`. The stub uses them in place of the vendors."""
+"""The rules of each provider, as in `src/formats/providers`. The stub uses them in place of the providers."""
 
 import re
 from collections.abc import Iterator, Sequence
@@ -7,7 +7,7 @@ from typing import Any
 Json = Any
 
 
-def broken(vendor: str, request: Json) -> list[str]:
+def broken(provider: str, request: Json) -> list[str]:
     """Describe the rules that a request breaks."""
     rules = {
         "openai-chat": openai_chat,
@@ -17,14 +17,14 @@ def broken(vendor: str, request: Json) -> list[str]:
         "gemini": gemini,
         "ai-sdk": ai_sdk,
     }
-    return list(rules[vendor](request))
+    return list(rules[provider](request))
 
 
-def turns(messages: Sequence[Json], member: str) -> list[tuple[str, list[Json]]]:
+def turns(messages: Sequence[Json], field: str) -> list[tuple[str, list[Json]]]:
     """Join consecutive messages of one role to one turn, with all their blocks."""
     joined: list[tuple[str, list[Json]]] = []
     for message in messages:
-        content = message[member]
+        content = message[field]
         blocks = content if isinstance(content, list) else [{"type": "text", "text": content}]
         if joined and joined[-1][0] == message["role"]:
             joined[-1][1].extend(blocks)
@@ -33,18 +33,18 @@ def turns(messages: Sequence[Json], member: str) -> list[tuple[str, list[Json]]]
     return joined
 
 
-def named(blocks: Sequence[Json], kind: str, member: str) -> list[str]:
-    return [block[member] for block in blocks if block.get("type") == kind]
+def named(blocks: Sequence[Json], kind: str, field: str) -> list[str]:
+    return [block[field] for block in blocks if block.get("type") == kind]
 
 
-def blank(text: str | None) -> bool:
+def is_empty_or_whitespace(text: str | None) -> bool:
     return not (text or "").strip()
 
 
-def thoughtless(joined: Sequence[tuple[str, list[Json]]], vendor: str) -> Iterator[str]:
+def thoughtless(joined: Sequence[tuple[str, list[Json]]], provider: str) -> Iterator[str]:
     """While tool calls are open, Claude wants back what it thought before it made them.
 
-    The stub names each call after the vendor that it replaces. It thinks before the first calls of a turn, and also
+    The stub names each call after the provider that it replaces. It thinks before the first calls of a turn, and also
     before the later ones if their names have no `more`.
     """
     since: list[list[Json]] = []
@@ -58,7 +58,7 @@ def thoughtless(joined: Sequence[tuple[str, list[Json]]], vendor: str) -> Iterat
             if block.get("type") in ("thinking", "redacted_thinking") or "reasoningContent" in block:
                 break
             call = block.get("id") or block.get("toolUse", {}).get("toolUseId", "")
-            if call.startswith(vendor) and (at == 0 or "more" not in call):
+            if call.startswith(provider) and (at == 0 or "more" not in call):
                 yield "Expected `thinking` or `redacted_thinking`, but found `tool_use`"
                 break
 
@@ -126,7 +126,7 @@ def anthropic(request: Json) -> Iterator[str]:
     seen: set[str] = set()
     before: list[str] = []
     for role, blocks in joined:
-        if any(block["type"] == "text" and blank(block["text"]) for block in blocks):
+        if any(block["type"] == "text" and is_empty_or_whitespace(block["text"]) for block in blocks):
             yield "messages: text content blocks must be non-empty"
         results = named(blocks, "tool_result", "tool_use_id")
         first = named(blocks[: len(results)], "tool_result", "tool_use_id")
@@ -155,7 +155,7 @@ def bedrock(request: Json) -> Iterator[str]:
         if after and after["role"] == message["role"]:
             yield "A conversation must alternate between user and assistant roles"
         blocks = message["content"]
-        if not blocks or any("text" in block and blank(block["text"]) for block in blocks):
+        if not blocks or any("text" in block and is_empty_or_whitespace(block["text"]) for block in blocks):
             yield "The text field in the ContentBlock object is blank"
         results = [block["toolResult"]["toolUseId"] for block in blocks if "toolResult" in block]
         if sorted(results) != sorted(before):
@@ -192,7 +192,7 @@ def gemini(request: Json) -> Iterator[str]:
 def ai_sdk(request: Json) -> Iterator[str]:
     messages = request["messages"]
     if not messages or messages[0]["role"] != "user" or messages[-1]["role"] == "assistant":
-        yield "begins with the user, and ends with what is to be answered"
+        yield "begins with the user, and ends with a message that needs a reply"
     before: list[str] = []
     for message in messages:
         content = message["content"]

@@ -1,6 +1,6 @@
-"""The vendors' own packages, used as in an application: a question, a request, and the results of its calls.
+"""The providers' own packages, used as in an application: a user message, a request, and the results of its calls.
 
-`asks` returns a function for each vendor. It sends a request unchanged, and returns the messages of the answer as the
+`asks` returns a function for each provider. It sends a request unchanged, and returns the messages of the reply as the
 package dumps them, ready to be appended.
 """
 
@@ -43,7 +43,7 @@ def exhaust(value: object) -> None:
 
 
 def asks(url: str) -> dict[str, Ask]:
-    """Return a function for each vendor that sends a request, here to the stub at `url`."""
+    """Return a function for each provider that sends a request, here to the stub at `url`."""
     openai = OpenAI(api_key="stub", base_url=url, max_retries=0)
     claude = Anthropic(api_key="stub", base_url=url, max_retries=0)
     gemini = genai.Client(api_key="stub", http_options=google.HttpOptions(base_url=url))
@@ -52,28 +52,28 @@ def asks(url: str) -> dict[str, Ask]:
 
     def openai_chat(request: Json) -> list[Json]:
         typed(CHAT_MESSAGE, request["messages"])
-        answer = openai.chat.completions.create(model="stub", **request)
-        return [answer.choices[0].message.model_dump()]
+        response = openai.chat.completions.create(model="stub", **request)
+        return [response.choices[0].message.model_dump()]
 
     def openai_responses(request: Json) -> list[Json]:
         typed(RESPONSES_ITEM, request["input"])
-        answer = openai.responses.create(model="stub", store=False, **request)
-        return [item.model_dump() for item in answer.output]
+        response = openai.responses.create(model="stub", store=False, **request)
+        return [item.model_dump() for item in response.output]
 
     def anthropic(request: Json) -> list[Json]:
         typed(CLAUDE_MESSAGE, request["messages"])
-        answer = claude.messages.create(model="stub", max_tokens=100, **request)
-        return [answer.model_dump()]
+        response = claude.messages.create(model="stub", max_tokens=100, **request)
+        return [response.model_dump()]
 
     def google_genai(request: Json) -> list[Json]:
         config: Json = {"system_instruction": request.get("systemInstruction")}
-        answer = gemini.models.generate_content(model="stub", contents=request["contents"], config=config)
-        content = (answer.candidates or [])[0].content
+        response = gemini.models.generate_content(model="stub", contents=request["contents"], config=config)
+        content = (response.candidates or [])[0].content
         return [content.model_dump(mode="json", exclude_none=True)] if content else []
 
     def converse(request: Json) -> list[Json]:
-        answer = bedrock.converse(modelId="stub", **decoded(request))
-        return [cast(Json, answer["output"]["message"])]
+        response = bedrock.converse(modelId="stub", **decoded(request))
+        return [cast(Json, response["output"]["message"])]
 
     return {
         "openai-chat": openai_chat,
@@ -93,9 +93,9 @@ def decoded(value: Json) -> Json:
     return value
 
 
-def question(vendor: str, text: str) -> Json:
-    """Return a message of the user in the vendor's format."""
-    match vendor:
+def user_message(provider: str, text: str) -> Json:
+    """Return a user message in the provider's format."""
+    match provider:
         case "gemini":
             return {"role": "user", "parts": [{"text": text}]}
         case "bedrock":
@@ -105,7 +105,7 @@ def question(vendor: str, text: str) -> Json:
 
 
 def calls(messages: list[Json]) -> list[tuple[str, str]]:
-    """Return the ids of the calls in an answer, with the names of their tools."""
+    """Return the ids of the calls in a reply, with the names of their tools."""
     found: list[tuple[str, str]] = []
     for message in messages:
         for part in message.get("tool_calls") or []:
@@ -123,10 +123,10 @@ def calls(messages: list[Json]) -> list[tuple[str, str]]:
     return found
 
 
-def results(vendor: str, calls: list[tuple[str, str]]) -> list[Json]:
+def results(provider: str, calls: list[tuple[str, str]]) -> list[Json]:
     """Return messages with the results of calls."""
     parts: list[Json]
-    match vendor:
+    match provider:
         case "openai-chat":
             return [{"role": "tool", "tool_call_id": id, "content": "41"} for id, _ in calls]
         case "openai-responses":

@@ -1,7 +1,7 @@
-"""Replaces the vendors on loopback: refuses what they refuse, and invents answers to other requests.
+"""Replaces the providers on loopback: rejects what they reject, and invents responses to other requests.
 
-The answers depend on a seed. They have texts, reasoning and up to three calls at once. While `works` is set, each has
-one call, and reasoning only if it is the first to a question: so Claude thinks if it is not asked to interleave.
+The responses depend on a seed. They have texts, reasoning and up to three parallel calls. While `works` is set, each
+has one call, and only the first after a user message has reasoning, as when Claude is not asked to interleave.
 """
 
 import json
@@ -36,10 +36,10 @@ class Stub:
         class Handler(BaseHTTPRequestHandler):
             def do_POST(self) -> None:
                 body = json.loads(self.rfile.read(int(self.headers["content-length"])))
-                vendor = next(vendor for path, vendor in PATHS.items() if re.search(path, self.path))
-                faults = rules.broken(vendor, body)
-                answer = {"error": {"message": "; ".join(faults)}} if faults else stub.answer(vendor, body)
-                data = json.dumps(answer).encode()
+                provider = next(provider for path, provider in PATHS.items() if re.search(path, self.path))
+                faults = rules.broken(provider, body)
+                response = {"error": {"message": "; ".join(faults)}} if faults else stub.respond(provider, body)
+                data = json.dumps(response).encode()
                 self.send_response(400 if faults else 200)
                 self.send_header("content-type", "application/json")
                 self.send_header("content-length", str(len(data)))
@@ -56,12 +56,12 @@ class Stub:
     def close(self) -> None:
         self.server.shutdown()
 
-    def answer(self, vendor: str, request: Json) -> Json:
-        """Return an answer in the vendor's format."""
+    def respond(self, provider: str, request: Json) -> Json:
+        """Return a response in the provider's format."""
         self.made += 1
         if self.works:
-            return self.work(vendor, request)
-        calls = [f"{vendor}_{self.made}_{index}" for index in range(self.random.choice([0, 0, 1, 2, 3]))]
+            return self.work(provider, request)
+        calls = [f"{provider}_{self.made}_{index}" for index in range(self.random.choice([0, 0, 1, 2, 3]))]
         text = "" if calls and self.random.random() < 0.5 else f"Answer {self.made}."
         make = {
             "openai-chat": self.openai_chat,
@@ -70,17 +70,17 @@ class Stub:
             "gemini": self.gemini,
             "bedrock": self.bedrock,
         }
-        return make[vendor](text, calls)
+        return make[provider](text, calls)
 
-    def work(self, vendor: str, request: Json) -> Json:
+    def work(self, provider: str, request: Json) -> Json:
         """Return one more call of Claude."""
         is_first = all(message["role"] == "user" for message in request["messages"])
-        call = f"{vendor}_{self.made}" if is_first else f"{vendor}_{self.made}_more"
-        answer: Json = self.anthropic("", [call]) if vendor == "anthropic" else self.bedrock("", [call])
+        call = f"{provider}_{self.made}" if is_first else f"{provider}_{self.made}_more"
+        response: Json = self.anthropic("", [call]) if provider == "anthropic" else self.bedrock("", [call])
         if not is_first:
-            said = answer if vendor == "anthropic" else answer["output"]["message"]
+            said = response if provider == "anthropic" else response["output"]["message"]
             said["content"] = said["content"][1:]
-        return answer
+        return response
 
     def openai_chat(self, text: str, calls: list[str]) -> Json:
         function = {"name": "look", "arguments": '{"at": 1}'}
@@ -93,7 +93,7 @@ class Stub:
     def openai_responses(self, text: str, calls: list[str]) -> Json:
         reasoning = f"rs_{self.made}"
         output: list[Json] = [{"type": "reasoning", "id": reasoning, "summary": []}]
-        # OpenAI sends this member only if the request asks for it.
+        # OpenAI sends this field only if the request asks for it.
         if self.random.random() < 0.8:
             output[0]["encrypted_content"] = SIGNATURE
         if text:

@@ -21,7 +21,7 @@ from google.genai import types as google
 from openai.types.chat import ChatCompletionContentPartParam, ChatCompletionMessageParam
 from openai.types.responses import ResponseInputContentParam, ResponseInputItemParam, ResponseOutputItem
 from pydantic import BaseModel
-from sdks import question
+from sdks import user_message
 from typing_extensions import get_type_hints, is_typeddict
 
 Json = Any
@@ -96,7 +96,7 @@ def build_shape(shape: Any, name: str = "") -> Json:
 
 
 def responses() -> Iterator[tuple[Json, list[Json]]]:
-    """Yield each member with the messages that hold it, and those that it needs beside it."""
+    """Yield each member with the messages that hold it, and those that it needs alongside it."""
     for union in (ResponseInputItemParam, ResponseOutputItem):
         items = [build(member) for member in members(union)]
         by_type = {item.get("type"): item for item in items}
@@ -197,32 +197,32 @@ def holds(value: Json, member: Json) -> bool:
     return value == member or any(holds(item, member) for item in inner)
 
 
-def round_trip(server: Server, name: str, vendor: str, member: Json, messages: list[Json]) -> Iterator[str]:
+def round_trip(server: Server, name: str, provider: str, member: Json, messages: list[Json]) -> Iterator[str]:
     """Yield what goes wrong with one member."""
-    sent = [question(vendor, "Well?"), *messages, question(vendor, "And then?")]
-    status, answer = server.call("POST", f"{name}/events", {"events": sent, "format": vendor, "create": {}})
+    sent = [user_message(provider, "Well?"), *messages, user_message(provider, "And then?")]
+    status, response = server.call("POST", f"{name}/events", {"events": sent, "format": provider, "create": {}})
     if status != 201:
-        yield f"is rejected: {answer}"
+        yield f"is rejected: {response}"
         return
-    read = [event["message"] for event in server.must("GET", f"{name}/events?format={vendor}")["events"]]
+    read = [event["message"] for event in server.must("GET", f"{name}/events?format={provider}")["events"]]
     if read != sent:
         yield f"is read back as {json.dumps(read)}"
     for target in FORMATS:
-        status, answer = server.call("GET", f"{name}/window?format={target}&explain=true")
-        is_kept = target != vendor or holds(lean(answer.get("request")), lean(member))
-        is_noted = member.get("type", member.get("role")) in TRANSLATED and answer.get("omitted")
+        status, response = server.call("GET", f"{name}/window?format={target}&explain=true")
+        is_kept = target != provider or holds(lean(response.get("request")), lean(member))
+        is_noted = member.get("type", member.get("role")) in TRANSLATED and response.get("omitted")
         if status != 200 or not (is_kept or is_noted):
-            yield f"is not in the request for {target}: {json.dumps(answer)}"
+            yield f"is not in the request for {target}: {json.dumps(response)}"
 
 
 def main() -> None:
     server, count, faults = Server(sys.argv[1], None), 0, 0
-    for vendor, cases in zip(FORMATS, [chat(), responses(), anthropic(), gemini(), bedrock()], strict=False):
+    for provider, cases in zip(FORMATS, [chat(), responses(), anthropic(), gemini(), bedrock()], strict=False):
         for member, messages in cases:
             count += 1
-            for fault in round_trip(server, f"unions-{count}", vendor, member, messages):
+            for fault in round_trip(server, f"unions-{count}", provider, member, messages):
                 faults += 1
-                print(f"{vendor}: {json.dumps(lean(member))} {fault}")
+                print(f"{provider}: {json.dumps(lean(member))} {fault}")
     print(f"{count} members, {faults} faults")
     sys.exit(faults > 0)
 

@@ -5,8 +5,7 @@
 
 use reqwest::Method;
 use serde_json::{Value, json};
-
-use crate::client::Client;
+use support::client::Client;
 
 /// The ID of the message that the chats save, continue and redact.
 pub(crate) const MESSAGE: &str = "m";
@@ -35,7 +34,7 @@ impl Chat<'_> {
         let path = format!("/v1/conversations/{}/{route}", self.id);
         let response = self.client.request(method, &path, Some(&body)).await.unwrap();
         assert!(response.status < 500, "{path}: {response:?}");
-        response.body
+        response.json
     }
 
     async fn post(&self, route: &str, body: Value) -> Value {

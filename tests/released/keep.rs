@@ -13,10 +13,10 @@ use std::process::{Command, Stdio};
 
 use reqwest::Method;
 use serde_json::{Value, json};
+use support::client::{Client, Response, message};
+use support::process::{self, Node, program};
+use support::rich::fill;
 
-use crate::client::{Answer, Client, message};
-use crate::process::{self, Node, program};
-use crate::rich::fill;
 use crate::{chats, folder};
 
 /// What is read of each conversation, after its path.
@@ -75,11 +75,11 @@ async fn branch(client: &Client) -> Vec<String> {
     for (id, history) in histories {
         let path = format!("/v1/conversations/{id}");
         for (route, body) in history {
-            let answer = client.post(&format!("{path}/{route}"), &body).await;
-            assert!(answer.status < 300, "{id}: {answer:?}");
+            let response = client.post(&format!("{path}/{route}"), &body).await;
+            assert!(response.status < 300, "{id}: {response:?}");
         }
         client.request(Method::DELETE, &format!("{path}/events/1"), None).await.unwrap().expect(202);
-        let at_seq = client.get(&path).await.expect(200)["last_seq"].take();
+        let at_seq = client.get(&path).await.expect(200).json["last_seq"].take();
         client
             .put(&format!("{path}-fork"), &json!({"fork_of": {"id": id, "at_seq": at_seq}}))
             .await
@@ -142,16 +142,16 @@ async fn keep_this_version() {
         paths.push(format!("/v1/contexts/{id}/context"));
     }
     paths.extend(with_ids.iter().map(|id| format!("/v1/conversations/{id}/events/{}", chats::MESSAGE)));
-    let answers = File::create(kept.join("answers.jsonl.zst")).unwrap();
-    let mut answers = zstd::Encoder::new(answers, 19).unwrap();
+    let responses = File::create(kept.join("answers.jsonl.zst")).unwrap();
+    let mut responses = zstd::Encoder::new(responses, 19).unwrap();
     for path in paths {
-        let Answer { status, body } = client.get(&path).await;
+        let Response { status, json: body, .. } = client.get(&path).await;
         assert!(status < 500, "{path}: {body}");
         // The words of an error may change.
-        let answer = if status == 200 { body } else { json!({}) };
-        writeln!(answers, "{}", json!({"path": path, "status": status, "answer": answer})).unwrap();
+        let response = if status == 200 { body } else { json!({}) };
+        writeln!(responses, "{}", json!({"path": path, "status": status, "answer": response})).unwrap();
     }
-    answers.finish().unwrap();
+    responses.finish().unwrap();
 
     let mut backup = program(&process::server());
     backup.args(["backup", "--url", &server.url("")]).arg(kept.join("backup.fastpaca"));

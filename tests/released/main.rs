@@ -1,25 +1,16 @@
-//! Data that released versions stored can be opened, and gives the same answers.
+//! Data that released versions stored can be opened, and gives the same responses.
 //!
 //! Each version has a folder, named after its commit. `node.tar.zst` is the data of a node that was killed,
-//! `backup.fastpaca` is a backup of it, and `answers.jsonl.zst` has the answers of that version to reads.
-//! Later answers may have more members, but must have the same ones with the same values. `corrected.txt`
-//! names the reads that this version answered wrongly.
+//! `backup.fastpaca` is a backup of it, and `answers.jsonl.zst` has the responses of that version to reads.
+//! Later responses may have more fields, but must have the same ones with the same values. `corrected.txt`
+//! names the reads that this version got wrong.
 //!
 //! `keep.rs` makes such a folder.
 
 #![allow(clippy::unwrap_used)] // Tests fail by panics.
 
 mod chats;
-#[path = "../support/client.rs"]
-#[allow(dead_code, reason = "shared with tests that need more of it")]
-mod client;
 mod keep;
-#[path = "../support/process.rs"]
-#[allow(dead_code, reason = "shared with tests that need more of it")]
-mod process;
-#[path = "../support/rich.rs"]
-#[allow(dead_code, reason = "shared with tests that need more of it")]
-mod rich;
 
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader};
@@ -28,7 +19,8 @@ use std::process::{Command, Stdio};
 
 use serde_json::{Value, json};
 
-use self::process::{Node, Process, program};
+use support::client::Client;
+use support::process::{Node, Process, program};
 
 const CORRECTED: &str = include_str!("corrected.txt");
 
@@ -49,7 +41,7 @@ fn unpack(archive: &Path, dir: &Path) {
     assert!(tar.wait().unwrap().success());
 }
 
-/// Describes the first place where the new answer lacks or changes something.
+/// Describes the first path at which the new response lacks or changes something.
 fn difference(old: &Value, new: &Value, at: &str) -> Option<String> {
     match (old, new) {
         (Value::Object(old), Value::Object(new)) => old.iter().find_map(|(key, value)| {
@@ -64,24 +56,24 @@ fn difference(old: &Value, new: &Value, at: &str) -> Option<String> {
     }
 }
 
-async fn hold_to_answers(server: &Process, version: &Path) {
-    let answers = File::open(version.join("answers.jsonl.zst")).unwrap();
-    let answers = BufReader::new(zstd::Decoder::new(answers).unwrap());
+async fn check_recorded_responses(server: &Process, version: &Path) {
+    let responses = File::open(version.join("answers.jsonl.zst")).unwrap();
+    let responses = BufReader::new(zstd::Decoder::new(responses).unwrap());
     let (mut held, mut differing) = (0, Vec::new());
-    for line in answers.lines() {
+    for line in responses.lines() {
         let mut asked: Value = serde_json::from_str(&line.unwrap()).unwrap();
         let path = asked["path"].as_str().unwrap().to_owned();
         if CORRECTED.lines().any(|corrected| path.contains(corrected)) {
             continue;
         }
-        let answer = reqwest::get(server.url(&path)).await.unwrap();
-        assert_eq!(u64::from(answer.status().as_u16()), asked["status"].as_u64().unwrap_or(200), "{path}");
-        let answer: Value = answer.json().await.unwrap();
-        differing.extend(difference(&asked["answer"].take(), &answer, &path));
+        let response = reqwest::get(server.url(&path)).await.unwrap();
+        assert_eq!(u64::from(response.status().as_u16()), asked["status"].as_u64().unwrap_or(200), "{path}");
+        let response: Value = response.json().await.unwrap();
+        differing.extend(difference(&asked["answer"].take(), &response, &path));
         held += 1;
     }
     assert!(differing.is_empty(), "{differing:#?}");
-    assert!(held > 100, "only {held} answers were compared");
+    assert!(held > 100, "only {held} responses were compared");
 }
 
 #[tokio::test]
@@ -90,7 +82,7 @@ async fn the_data_of_a_killed_node_opens() {
         let dir = tempfile::tempdir().unwrap();
         unpack(&version.join("node.tar.zst"), dir.path());
         let node = Node::in_dir(dir.path()).with_data_dir(&dir.path().join("one"));
-        hold_to_answers(&node.start().unwrap(), &version).await;
+        check_recorded_responses(&node.start().unwrap(), &version).await;
     }
 }
 
@@ -107,13 +99,13 @@ async fn the_log_of_92a75b47_applies_as_it_did_and_its_open_replies_end() {
         }
         let server = Node::in_dir(dir.path()).with_data_dir(&data).start().unwrap();
         if is_rebuilt {
-            hold_to_answers(&server, &version).await;
+            check_recorded_responses(&server, &version).await;
         }
-        let client = client::Client::of(&server);
+        let client = Client::of(&server);
         for id in ["open-saved-new", "open-saved-continuing", "open-logged-new", "open-logged-continuing"] {
             let path = format!("/v1/conversations/{id}");
             client.post(&format!("{path}/replies/r/stop"), &json!({})).await.expect(200);
-            let window = client.get(&format!("{path}/window")).await.expect(200);
+            let window = client.get(&format!("{path}/window")).await.expect(200).json;
             let [_, reply] = window["messages"].as_array().unwrap().as_slice() else { panic!("{window}") };
             assert!(reply.to_string().contains(chats::UNFINISHED), "{id}: {reply}");
             assert_eq!(reply.to_string().contains("May I pay?"), id.ends_with("continuing"), "{id}: {reply}");
@@ -127,9 +119,9 @@ async fn the_fork_that_stopped_36387b45_is_completed() {
     let dir = tempfile::tempdir().unwrap();
     unpack(&folder().join("36387b45/node.tar.zst"), dir.path());
     let server = Node::in_dir(dir.path()).with_data_dir(&dir.path().join("one")).start().unwrap();
-    let client = client::Client::of(&server);
+    let client = Client::of(&server);
     assert_eq!(client.log("uncovered").await, client.log("kept-crowd-fork").await[..2_008]);
-    let window = client.get("/v1/conversations/uncovered/window?explain=true").await.expect(200);
+    let window = client.get("/v1/conversations/uncovered/window?explain=true").await.expect(200).json;
     let rewound = window["left_out"].as_array().unwrap().iter().filter(|out| out["reason"] == "taken_back");
     assert!(rewound.count() > 1_000);
 }
@@ -145,6 +137,6 @@ async fn a_backup_is_restored() {
             .output()
             .unwrap();
         assert!(restored.status.success(), "{}", String::from_utf8_lossy(&restored.stderr));
-        hold_to_answers(&server, &version).await;
+        check_recorded_responses(&server, &version).await;
     }
 }

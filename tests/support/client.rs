@@ -1,146 +1,205 @@
-//! A small HTTP client for tests. It takes and returns JSON. Only [`Client::ask_until`] retries.
+//! The HTTP client of all suites. Only [`Client::ask_until`] retries.
 
 use super::process::{Process, START_MAX};
-use reqwest::Method;
+use reqwest::header::HeaderMap;
+use reqwest::{Method, RequestBuilder};
 use serde_json::{Value, json};
+use std::fmt;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-/// Longest wait for an answer. Far longer than the server's own timeouts, so that tests see the server's
-/// answer.
-const ANSWER_MAX: Duration = Duration::from_secs(60);
+/// Longest wait for a response. Far longer than the server's own timeouts, so that tests see the server's
+/// response.
+const RESPONSE_MAX: Duration = Duration::from_secs(60);
 
 #[derive(Clone)]
-pub(crate) struct Client {
+pub struct Client {
     http: reqwest::Client,
     base: String,
 }
 
-/// The status and the body, which is null if it is not JSON.
-#[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Answer {
-    pub(crate) status: u16,
-    pub(crate) body: Value,
+/// A complete response.
+#[derive(Clone)]
+pub struct Response {
+    pub status: u16,
+    pub headers: HeaderMap,
+    pub text: String,
+    /// Null if the text is not JSON.
+    pub json: Value,
 }
 
-impl Answer {
-    /// The code of an error.
-    pub(crate) fn error(&self) -> &str {
-        self.body["error"].as_str().unwrap_or_default()
+impl Response {
+    /// Sends a request, which must get a response with any status.
+    pub async fn of(request: RequestBuilder) -> Response {
+        Response::try_of(request).await.expect("the server responds")
     }
 
-    /// Checks the status and returns the body.
+    /// Sends a request. An error means that no complete response arrived.
+    pub async fn try_of(request: RequestBuilder) -> reqwest::Result<Response> {
+        Response::read(request.send().await?).await
+    }
+
+    /// Reads the body of a response whose head has arrived.
+    pub async fn read(response: reqwest::Response) -> reqwest::Result<Response> {
+        let (status, headers) = (response.status().as_u16(), response.headers().clone());
+        let text = response.text().await?;
+        let json = serde_json::from_str(&text).unwrap_or(Value::Null);
+        Ok(Response { status, headers, text, json })
+    }
+
     #[track_caller]
-    pub(crate) fn expect(self, status: u16) -> Value {
-        assert_eq!(self.status, status, "unexpected answer: {}", self.body);
-        self.body
+    pub fn expect(self, status: u16) -> Response {
+        assert_eq!(self.status, status, "{}", self.text);
+        self
+    }
+
+    /// Expects an error with this status and code. Returns its message.
+    #[track_caller]
+    pub fn fails(&self, status: u16, error: &str) -> String {
+        assert_eq!((self.status, self.error()), (status, error), "{}", self.text);
+        assert_eq!(self.header("content-type"), "application/json", "errors are JSON");
+        self.json["message"].as_str().expect("a message").to_owned()
+    }
+
+    pub fn is_success(&self) -> bool {
+        (200..300).contains(&self.status)
+    }
+
+    /// The code of an error. Empty if this is none.
+    pub fn error(&self) -> &str {
+        self.json["error"].as_str().unwrap_or_default()
+    }
+
+    /// Empty if the header is missing.
+    pub fn header(&self, name: &str) -> &str {
+        self.headers.get(name).map_or("", |value| value.to_str().expect("headers are ASCII"))
+    }
+}
+
+/// Headers do not count, because they differ between requests.
+impl PartialEq for Response {
+    fn eq(&self, other: &Response) -> bool {
+        (self.status, &self.json) == (other.status, &other.json)
+    }
+}
+
+impl fmt::Debug for Response {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(out, "{} {}", self.status, self.text)
     }
 }
 
 impl Client {
     /// A client with its own connections.
-    pub(crate) fn of(process: &Process) -> Client {
-        Client::at(process.address(), ANSWER_MAX)
+    pub fn of(process: &Process) -> Client {
+        Client::at(process.address(), RESPONSE_MAX)
     }
 
-    /// A client of the server at this address, which waits `answer_max` for each answer.
-    pub(crate) fn at(address: SocketAddr, answer_max: Duration) -> Client {
+    /// A client of the server at this address, which waits `response_max` for each response.
+    pub fn at(address: SocketAddr, response_max: Duration) -> Client {
         let http = reqwest::Client::builder()
-            .timeout(answer_max)
+            .timeout(response_max)
             .no_proxy()
+            .no_gzip()
             .build()
             .expect("plain settings are valid");
         Client { http, base: format!("http://{address}") }
     }
 
-    /// Sends a request. An error means that no complete answer arrived.
-    pub(crate) async fn request(
-        &self,
-        method: Method,
-        path: &str,
-        body: Option<&Value>,
-    ) -> reqwest::Result<Answer> {
-        let request = self.http.request(method, format!("{}{path}", self.base));
-        answer(if let Some(body) = body { request.json(body) } else { request }).await
+    /// A request to a path, for those that need headers or a body that is not JSON.
+    pub fn raw(&self, method: Method, path: &str) -> RequestBuilder {
+        self.http.request(method, format!("{}{path}", self.base))
     }
 
-    /// Repeats a request until its answer is as wanted, for up to [`START_MAX`].
-    pub(crate) async fn ask_until(
+    /// Sends a request. An error means that no complete response arrived.
+    pub async fn request(
         &self,
         method: Method,
         path: &str,
         body: Option<&Value>,
-        wanted: impl Fn(&Answer) -> bool,
-    ) -> Answer {
+    ) -> reqwest::Result<Response> {
+        let request = self.raw(method, path);
+        Response::try_of(if let Some(body) = body { request.json(body) } else { request }).await
+    }
+
+    /// Repeats a request until its response is as wanted, for up to [`START_MAX`].
+    pub async fn ask_until(
+        &self,
+        method: Method,
+        path: &str,
+        body: Option<&Value>,
+        wanted: impl Fn(&Response) -> bool,
+    ) -> Response {
         let deadline = Instant::now() + START_MAX;
         loop {
-            let answer = self.request(method.clone(), path, body).await.expect("the server answers");
-            if wanted(&answer) {
-                return answer;
+            let response = self.request(method.clone(), path, body).await.expect("the server responds");
+            if wanted(&response) {
+                return response;
             }
-            assert!(Instant::now() < deadline, "{method} {path} is still answered {answer:?}");
+            assert!(Instant::now() < deadline, "{method} {path} still gets {response:?}");
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     }
 
     /// Waits until `/health/ready` has this status and says this.
-    pub(crate) async fn readiness_becomes(&self, status: u16, said: &str) {
-        let wanted = |answer: &Answer| answer.status == status && answer.body["status"] == said;
+    pub async fn readiness_becomes(&self, status: u16, said: &str) {
+        let wanted = |response: &Response| response.status == status && response.json["status"] == said;
         self.ask_until(Method::GET, "/health/ready", None, wanted).await;
     }
 
-    /// Sends a `PUT` under a condition, such as `("if-none-match", "*")`. It must be answered.
-    pub(crate) async fn put_if(&self, path: &str, condition: (&str, &str), body: &Value) -> Answer {
-        let request = self.http.put(format!("{}{path}", self.base)).header(condition.0, condition.1);
-        answer(request.json(body)).await.expect("the server answers")
+    /// Sends a `PUT` under a condition, such as `("if-none-match", "*")`. It must get a response.
+    pub async fn put_if(&self, path: &str, condition: (&str, &str), body: &Value) -> Response {
+        let request = self.raw(Method::PUT, path).header(condition.0, condition.1);
+        Response::of(request.json(body)).await
     }
 
-    /// Sends a `GET`, which must be answered with any status.
-    pub(crate) async fn get(&self, path: &str) -> Answer {
-        self.request(Method::GET, path, None).await.expect("the server answers")
+    /// Sends a `GET`, which must get a response, with any status.
+    pub async fn get(&self, path: &str) -> Response {
+        self.request(Method::GET, path, None).await.expect("the server responds")
     }
 
     /// Sends a `GET` for the media type `accept`. Returns the body exactly as it was sent, or the status if
     /// that is not 200.
-    pub(crate) async fn bytes(&self, path: &str, accept: &str) -> Result<Vec<u8>, u16> {
-        let request = self.http.get(format!("{}{path}", self.base)).header("accept", accept);
-        let response = request.send().await.expect("the server answers");
+    pub async fn bytes(&self, path: &str, accept: &str) -> Result<Vec<u8>, u16> {
+        let request = self.raw(Method::GET, path).header("accept", accept);
+        let response = request.send().await.expect("the server responds");
         match response.status().as_u16() {
-            200 => Ok(response.bytes().await.expect("the answer is complete").into()),
+            200 => Ok(response.bytes().await.expect("the response is complete").into()),
             status => Err(status),
         }
     }
 
-    /// Sends a `POST`, which must be answered with any status.
-    pub(crate) async fn post(&self, path: &str, body: &Value) -> Answer {
-        self.request(Method::POST, path, Some(body)).await.expect("the server answers")
+    /// Sends a `POST`, which must get a response, with any status.
+    pub async fn post(&self, path: &str, body: &Value) -> Response {
+        self.request(Method::POST, path, Some(body)).await.expect("the server responds")
     }
 
-    /// Sends a `PUT`, which must be answered with any status.
-    pub(crate) async fn put(&self, path: &str, body: &Value) -> Answer {
-        self.request(Method::PUT, path, Some(body)).await.expect("the server answers")
+    /// Sends a `PUT`, which must get a response, with any status.
+    pub async fn put(&self, path: &str, body: &Value) -> Response {
+        self.request(Method::PUT, path, Some(body)).await.expect("the server responds")
     }
 
     /// Creates a conversation if it does not exist.
-    pub(crate) async fn create(&self, id: &str) {
-        let answer = self.put(&format!("/v1/conversations/{id}"), &json!({})).await;
-        assert!(matches!(answer.status, 200 | 201), "not created: {answer:?}");
+    pub async fn create(&self, id: &str) {
+        let response = self.put(&format!("/v1/conversations/{id}"), &json!({})).await;
+        assert!(matches!(response.status, 200 | 201), "not created: {response:?}");
     }
 
     /// Appends a text message.
-    pub(crate) async fn append(&self, id: &str, text: &str) -> Answer {
+    pub async fn append(&self, id: &str, text: &str) -> Response {
         self.post(&format!("/v1/conversations/{id}/events"), &json!({"event": message(text)})).await
     }
 
     /// Reads the whole log of a conversation, page by page.
-    pub(crate) async fn log(&self, id: &str) -> Vec<Value> {
+    pub async fn log(&self, id: &str) -> Vec<Value> {
         let mut events = Vec::new();
         let mut cursor = 0;
         loop {
             let page = self
                 .get(&format!("/v1/conversations/{id}/events?cursor={cursor}&limit=1000"))
                 .await
-                .expect(200);
+                .expect(200)
+                .json;
             events.extend(page["events"].as_array().expect("events is an array").iter().cloned());
             match page["has_more"].as_bool() {
                 Some(true) => cursor = page["next_cursor"].as_u64().expect("a page with more has a cursor"),
@@ -150,9 +209,10 @@ impl Client {
     }
 
     /// Checks that the listing by last change has the same conversations as the one by id, newest first.
-    pub(crate) async fn check_listings(&self) {
+    pub async fn check_listings(&self) {
         let listed = async |order: &str| {
-            let page = self.get(&format!("/v1/conversations?limit=1000&order={order}")).await.expect(200);
+            let page =
+                self.get(&format!("/v1/conversations?limit=1000&order={order}")).await.expect(200).json;
             page["conversations"].as_array().expect("conversations is an array").clone()
         };
         let mut expected = listed("id").await;
@@ -162,35 +222,26 @@ impl Client {
     }
 
     /// The value of a metric without labels.
-    pub(crate) async fn metric(&self, name: &str) -> f64 {
-        let response =
-            self.http.get(format!("{}/metrics", self.base)).send().await.expect("the server answers");
-        let text = response.text().await.expect("the answer is text");
+    pub async fn metric(&self, name: &str) -> f64 {
+        let text = self.get("/metrics").await.text;
         let line = text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
         line.and_then(|value| value.parse().ok()).unwrap_or_else(|| panic!("no metric {name} in\n{text}"))
     }
 
     /// Everything that a client can see of a conversation: its description, its whole log and its window.
-    pub(crate) async fn everything(&self, id: &str) -> Value {
-        let conversation = self.get(&format!("/v1/conversations/{id}")).await.expect(200);
-        let window = self.get(&format!("/v1/conversations/{id}/window?explain=true")).await.expect(200);
+    pub async fn everything(&self, id: &str) -> Value {
+        let conversation = self.get(&format!("/v1/conversations/{id}")).await.expect(200).json;
+        let window = self.get(&format!("/v1/conversations/{id}/window?explain=true")).await.expect(200).json;
         json!({"conversation": conversation, "log": self.log(id).await, "window": window})
     }
 }
 
-async fn answer(request: reqwest::RequestBuilder) -> reqwest::Result<Answer> {
-    let response = request.send().await?;
-    let status = response.status().as_u16();
-    let bytes = response.bytes().await?;
-    Ok(Answer { status, body: serde_json::from_slice(&bytes).unwrap_or(Value::Null) })
-}
-
 /// A user message with one text part.
-pub(crate) fn message(text: &str) -> Value {
+pub fn message(text: &str) -> Value {
     json!({"role": "user", "parts": [{"type": "text", "text": text}]})
 }
 
 /// The text of such a message, as returned by the log.
-pub(crate) fn text_of(event: &Value) -> &str {
+pub fn text_of(event: &Value) -> &str {
     event["parts"][0]["text"].as_str().unwrap_or_default()
 }

@@ -18,12 +18,12 @@ const LIBRARIES: &[&str] = &[
 
 /// The clock of a server. Clones change the same clock.
 #[derive(Clone, Debug)]
-pub(crate) struct Clock(PathBuf);
+pub struct Clock(PathBuf);
 
 impl Clock {
     /// Returns a clock with the right time, and the node with settings to use it. Returns `None` and prints a
     /// line if libfaketime is not installed.
-    pub(crate) fn of(node: Node, dir: &Path) -> Option<(Clock, Node)> {
+    pub fn of(node: Node, dir: &Path) -> Option<(Clock, Node)> {
         let Some(library) = LIBRARIES.iter().find(|library| Path::new(library).exists()) else {
             skip("libfaketime is not installed");
             return None;
@@ -34,7 +34,7 @@ impl Clock {
             .with_env("LD_PRELOAD", library)
             .with_env("FAKETIME_TIMESTAMP_FILE", &clock.0)
             // Without a cache, the file is read each time that the server reads the clock, so a change takes
-            // effect at once.
+            // effect immediately.
             .with_env("FAKETIME_NO_CACHE", "1")
             .with_env("FAKETIME_DONT_FAKE_MONOTONIC", "1")
             .with_env("NO_FAKE_STAT", "1");
@@ -42,14 +42,14 @@ impl Clock {
     }
 
     /// Sets the clock to this many seconds from the right time. The file is replaced atomically.
-    pub(crate) fn shift(&self, seconds: i64) {
+    pub fn shift(&self, seconds: i64) {
         let next = self.0.with_extension("next");
         fs::write(&next, format!("{seconds:+}s\n")).expect("a test writes to its own directory");
         fs::rename(&next, &self.0).expect("a test writes to its own directory");
     }
 
     /// The time that a program with this clock sees, in seconds since 1970.
-    pub(crate) fn read(&self) -> i64 {
+    pub fn read(&self) -> i64 {
         let library = LIBRARIES.iter().find(|library| Path::new(library).exists());
         let date = Command::new("date")
             .arg("+%s")

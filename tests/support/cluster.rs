@@ -3,7 +3,7 @@
 //! Each server keeps its address across restarts. A cluster of one is started without seeds, like any single
 //! node. If a test fails, the ends of the logs are printed and the directory is kept.
 
-use super::client::{Answer, Client};
+use super::client::{Client, Response};
 use super::clock::Clock;
 use super::faults::{Injected, SmallDisk, calls, can_trace, delayed};
 use super::files::copy_dir;
@@ -29,8 +29,8 @@ const SECRET: &str = "shared-by-the-nodes-of-a-test";
 /// `{"groups": {"17": {"applied": 42, "digest": "9f.."}}}`.
 const DIGESTS_PATH: &str = "/internal/digests";
 
-/// Longest wait for an answer that must arrive. Longer than the server's own timeouts.
-const ANSWER_MAX: Duration = Duration::from_secs(60);
+/// Longest wait for a response that must arrive. Longer than the server's own timeouts.
+const RESPONSE_MAX: Duration = Duration::from_secs(60);
 
 /// Longest wait for the status of the cluster.
 const VIEW_MAX: Duration = Duration::from_secs(5);
@@ -41,7 +41,7 @@ const ALIKE_MAX: Duration = Duration::from_secs(60);
 /// Size of a disk that can be filled.
 const DISK_BYTES: u64 = 96 << 20;
 
-/// The reserve on such a disk, in which the server refuses appends.
+/// The reserve on such a disk, in which the server rejects appends.
 const DISK_RESERVE_BYTES: u64 = 8 << 20;
 
 /// Duration of a sync on a slow disk.
@@ -49,32 +49,32 @@ const SLOW_SYNC: Duration = Duration::from_millis(200);
 
 /// The kind of cluster that a test needs.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Shape {
-    pub(crate) size: usize,
+pub struct Shape {
+    pub size: usize,
     /// Each node has its own host. Their only seed is a name that resolves to all of them.
-    pub(crate) hosts: bool,
+    pub hosts: bool,
     /// The wall clocks can be changed.
-    pub(crate) clocks: bool,
+    pub clocks: bool,
     /// The disks can be filled.
-    pub(crate) disks: bool,
+    pub disks: bool,
     /// Is added to [`DISK_BYTES`], for runs whose own data would fill the disks.
-    pub(crate) more_disk_bytes: u64,
+    pub more_disk_bytes: u64,
     /// Each sync takes [`SLOW_SYNC`]. Not possible together with `hosts`.
-    pub(crate) slow_syncs: bool,
+    pub slow_syncs: bool,
 }
 
 impl Shape {
-    pub(crate) fn of(size: usize) -> Shape {
+    pub fn of(size: usize) -> Shape {
         Shape { size, ..Shape::default() }
     }
 }
 
 /// The addresses of all servers, which clients share with the cluster. Servers that join later are added.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Addresses(Arc<Mutex<Vec<SocketAddr>>>);
+pub struct Addresses(Arc<Mutex<Vec<SocketAddr>>>);
 
 impl Addresses {
-    pub(crate) fn all(&self) -> Vec<SocketAddr> {
+    pub fn all(&self) -> Vec<SocketAddr> {
         self.0.lock().expect("nobody panics with the lock").clone()
     }
 
@@ -84,19 +84,19 @@ impl Addresses {
 }
 
 #[derive(Debug)]
-pub(crate) struct Member {
-    pub(crate) name: String,
-    pub(crate) node: Node,
+pub struct Member {
+    pub name: String,
+    pub node: Node,
     address: SocketAddr,
     process: Option<Process>,
-    pub(crate) clock: Option<Clock>,
+    pub clock: Option<Clock>,
     disk: Option<SmallDisk>,
 }
 
-pub(crate) struct Cluster {
+pub struct Cluster {
     shape: Shape,
-    pub(crate) members: Vec<Member>,
-    pub(crate) network: Option<Network>,
+    pub members: Vec<Member>,
+    pub network: Option<Network>,
     addresses: Addresses,
     /// The directory. It is kept if a test fails.
     dir: Option<TempDir>,
@@ -105,7 +105,7 @@ pub(crate) struct Cluster {
 impl Cluster {
     /// Prepares a cluster without starting it. `spare` more nodes can be added later. Returns `None` and
     /// prints a line if this machine cannot run the shape.
-    pub(crate) fn prepare(shape: Shape, spare: usize) -> Option<Cluster> {
+    pub fn prepare(shape: Shape, spare: usize) -> Option<Cluster> {
         let network = if shape.hosts { Some(Network::of(shape.size + spare)?) } else { None };
         let mut cluster = Cluster {
             shape,
@@ -125,7 +125,7 @@ impl Cluster {
     }
 
     /// Prepares and starts a cluster, and waits until every node is ready.
-    pub(crate) fn start(shape: Shape) -> Option<Cluster> {
+    pub fn start(shape: Shape) -> Option<Cluster> {
         let mut cluster = Cluster::prepare(shape, 0)?;
         cluster.start_all();
         cluster.wait_ready();
@@ -192,13 +192,13 @@ impl Cluster {
     }
 
     /// Changes a setting of a node from its next start on.
-    pub(crate) fn set(&mut self, index: usize, name: &str, value: &str) {
+    pub fn set(&mut self, index: usize, name: &str, value: &str) {
         let member = &mut self.members[index];
         member.node = member.node.clone().with_env(name, value);
     }
 
     /// Starts an additional node, whose seeds are the first nodes.
-    pub(crate) fn add(&mut self) -> usize {
+    pub fn add(&mut self) -> usize {
         let (seeds, index) = (self.seeds(), self.prepare_another());
         self.give_seeds(index, &seeds);
         self.spawn(index);
@@ -206,29 +206,29 @@ impl Cluster {
     }
 
     /// Prepares an additional node, without seeds, and returns its index.
-    pub(crate) fn prepare_another(&mut self) -> usize {
+    pub fn prepare_another(&mut self) -> usize {
         self.prepare_member().expect("the first members could be prepared");
         self.members.len() - 1
     }
 
-    pub(crate) fn dir(&self) -> &Path {
+    pub fn dir(&self) -> &Path {
         self.dir.as_ref().expect("it is taken when the cluster ends").path()
     }
 
-    pub(crate) fn addresses(&self) -> Addresses {
+    pub fn addresses(&self) -> Addresses {
         self.addresses.clone()
     }
 
-    pub(crate) fn client(&self, index: usize) -> Client {
-        Client::at(self.members[index].address, ANSWER_MAX)
+    pub fn client(&self, index: usize) -> Client {
+        Client::at(self.members[index].address, RESPONSE_MAX)
     }
 
-    pub(crate) fn start_all(&mut self) {
+    pub fn start_all(&mut self) {
         (0..self.members.len()).for_each(|index| self.spawn(index));
     }
 
     /// Starts a node if it does not run. Does not wait for it.
-    pub(crate) fn spawn(&mut self, index: usize) {
+    pub fn spawn(&mut self, index: usize) {
         let member = &mut self.members[index];
         if member.process.as_mut().is_none_or(|process| !process.is_running()) {
             member.process =
@@ -237,12 +237,12 @@ impl Cluster {
     }
 
     /// Waits until every started node is ready.
-    pub(crate) fn wait_ready(&mut self) {
+    pub fn wait_ready(&mut self) {
         self.wait_ready_of(|_| true);
     }
 
     /// Like [`Cluster::wait_ready`], for some of the nodes.
-    pub(crate) fn wait_ready_of(&mut self, wanted: impl Fn(usize) -> bool) {
+    pub fn wait_ready_of(&mut self, wanted: impl Fn(usize) -> bool) {
         for (_, member) in self.members.iter_mut().enumerate().filter(|(node, _)| wanted(*node)) {
             let Some(process) = &mut member.process else { continue };
             if let Err(error) = process.wait_ready(START_MAX) {
@@ -252,39 +252,39 @@ impl Cluster {
     }
 
     /// Waits until a node has noticed that its disk is full, or no longer full.
-    pub(crate) async fn wait_full(&self, index: usize, full: bool) {
-        let has_noticed = |answer: &Answer| (answer.body["status"] != "ok") == full;
+    pub async fn wait_full(&self, index: usize, full: bool) {
+        let has_noticed = |response: &Response| (response.json["status"] != "ok") == full;
         self.client(index).ask_until(Method::GET, "/health/ready", None, has_noticed).await;
     }
 
-    /// Drains a node. That is refused while the leader of the cluster state cannot write.
-    pub(crate) async fn drain(&self, index: usize) {
-        let is_taken = |answer: &Answer| answer.status == 200;
+    /// Drains a node. That is rejected while the leader of the cluster state cannot write.
+    pub async fn drain(&self, index: usize) {
+        let is_taken = |response: &Response| response.status == 200;
         self.client(index).ask_until(Method::POST, "/v1/cluster/drain", None, is_taken).await;
     }
 
     /// Waits until a node listens. It need not be ready.
-    pub(crate) fn wait_listening(&mut self, index: usize) {
+    pub fn wait_listening(&mut self, index: usize) {
         let process = self.members[index].process.as_mut().expect("only what was started is waited for");
         process.wait_listening(START_MAX).unwrap_or_else(|error| panic!("{error}"));
     }
 
-    pub(crate) fn kill(&mut self, index: usize) {
+    pub fn kill(&mut self, index: usize) {
         if let Some(mut process) = self.members[index].process.take() {
             process.kill();
         }
     }
 
-    pub(crate) fn pause(&self, index: usize) {
+    pub fn pause(&self, index: usize) {
         self.running(index).pause();
     }
 
-    pub(crate) fn resume(&self, index: usize) {
+    pub fn resume(&self, index: usize) {
         self.running(index).resume();
     }
 
     /// Stops a node gracefully and waits until it has ended, which must be with success.
-    pub(crate) fn terminate(&mut self, index: usize) {
+    pub fn terminate(&mut self, index: usize) {
         if let Some(mut process) = self.members[index].process.take() {
             process.stop();
         }
@@ -295,13 +295,13 @@ impl Cluster {
     }
 
     /// Deletes all data of a node, which must not run.
-    pub(crate) fn wipe(&mut self, index: usize) {
+    pub fn wipe(&mut self, index: usize) {
         assert!(self.members[index].process.is_none(), "a running node is not wiped");
         std::fs::remove_dir_all(self.members[index].node.data_dir()).expect("the data is there");
     }
 
     /// Copies the data of a node. If it runs, it stands still meanwhile, as for a snapshot of its volume.
-    pub(crate) fn back_up(&self, index: usize) {
+    pub fn back_up(&self, index: usize) {
         let Member { process, node, .. } = &self.members[index];
         process.iter().for_each(Process::pause);
         copy_dir(node.data_dir(), &self.backup(index));
@@ -309,7 +309,7 @@ impl Cluster {
     }
 
     /// Replaces the data of a node, which must not run, by the copy.
-    pub(crate) fn restore(&mut self, index: usize) {
+    pub fn restore(&mut self, index: usize) {
         self.wipe(index);
         copy_dir(&self.backup(index), self.members[index].node.data_dir());
     }
@@ -319,7 +319,7 @@ impl Cluster {
     }
 
     /// Waits until a running node has logged a line that contains all of these words.
-    pub(crate) async fn wait_logged(&self, index: usize, words: &[&str]) {
+    pub async fn wait_logged(&self, index: usize, words: &[&str]) {
         let deadline = Instant::now() + START_MAX;
         let has = |line: &str| words.iter().all(|word| line.contains(word));
         while !self.running(index).log().lines().any(has) {
@@ -330,7 +330,7 @@ impl Cluster {
 
     /// Fills a node's disk until only half of the server's reserve is left. It writes small pieces, because
     /// the server writes too.
-    pub(crate) fn fill_disk(&self, index: usize) {
+    pub fn fill_disk(&self, index: usize) {
         let disk = self.members[index].disk.as_ref().expect("the shape has disks");
         let mut filler = File::create(disk.path().join("filler")).expect("a file takes no space yet");
         let piece = [0; 64 << 10];
@@ -340,18 +340,18 @@ impl Cluster {
     }
 
     /// Makes the syncs of a node hang until the returned value is dropped.
-    pub(crate) fn hang_disk(&self, index: usize) -> Injected {
+    pub fn hang_disk(&self, index: usize) -> Injected {
         Injected::into(self.running(index), calls::SYNC, "delay_enter=600000000")
     }
 
-    pub(crate) fn empty_disk(&self, index: usize) {
+    pub fn empty_disk(&self, index: usize) {
         let disk = self.members[index].disk.as_ref().expect("the shape has disks");
         // An error means that the disk was not filled.
         std::fs::remove_file(disk.path().join("filler")).ok();
     }
 
-    /// The answer to `GET /v1/cluster`, from any node that answers.
-    pub(crate) async fn view(&self) -> Option<Value> {
+    /// The response to `GET /v1/cluster`, from any node that responds.
+    pub async fn view(&self) -> Option<Value> {
         for index in 0..self.members.len() {
             if let Some(view) = self.get(index, "/v1/cluster").await {
                 return Some(view);
@@ -362,24 +362,24 @@ impl Cluster {
 
     async fn get(&self, index: usize, path: &str) -> Option<Value> {
         let client = Client::at(self.members[index].address, VIEW_MAX);
-        let answer = client.request(Method::GET, path, None).await.ok()?;
-        (answer.status == 200).then_some(answer.body)
+        let response = client.request(Method::GET, path, None).await.ok()?;
+        (response.status == 200).then_some(response.json)
     }
 
     /// The node that leads a group; `None` if the status of the cluster does not say.
-    pub(crate) async fn leader_of(&self, group: u16) -> Option<usize> {
+    pub async fn leader_of(&self, group: u16) -> Option<usize> {
         let view = self.view().await?;
         let leader = leader_in(&view, group)?;
         self.members.iter().position(|member| member.name == leader)
     }
 
     /// The nodes that are running.
-    pub(crate) fn running_members(&self) -> Vec<usize> {
+    pub fn running_members(&self) -> Vec<usize> {
         (0..self.members.len()).filter(|&index| self.members[index].process.is_some()).collect()
     }
 
     /// Describes the differences between replicas, after all running nodes have applied the same entries.
-    pub(crate) async fn compare_digests(&self) -> Vec<String> {
+    pub async fn compare_digests(&self) -> Vec<String> {
         let deadline = Instant::now() + ALIKE_MAX;
         loop {
             match self.digests_differ().await {
@@ -396,9 +396,9 @@ impl Cluster {
         let mut differences = Vec::new();
         for index in self.running_members() {
             let node = index + 1;
-            let answer = self.get(index, DIGESTS_PATH).await;
-            let answer = answer.ok_or_else(|| format!("node {node} does not tell its digests"))?;
-            for (group, replica) in answer["groups"].as_object().expect("groups is an object") {
+            let response = self.get(index, DIGESTS_PATH).await;
+            let response = response.ok_or_else(|| format!("node {node} does not tell its digests"))?;
+            for (group, replica) in response["groups"].as_object().expect("groups is an object") {
                 let (other, first) = known.entry(group.clone()).or_insert_with(|| (index, replica.clone()));
                 let other = *other + 1;
                 if first["applied"] != replica["applied"] {
@@ -415,7 +415,7 @@ impl Cluster {
     }
 
     /// Waits until the status of the cluster fulfils a condition.
-    pub(crate) async fn wait_view(&self, what: &str, wanted: impl Fn(&Value) -> bool) {
+    pub async fn wait_view(&self, what: &str, wanted: impl Fn(&Value) -> bool) {
         let deadline = Instant::now() + START_MAX;
         loop {
             let view = self.view().await;

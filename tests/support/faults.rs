@@ -8,25 +8,25 @@ use std::process::{Child, ChildStderr, Command, Stdio};
 use std::time::Duration;
 
 /// The system calls for faults, by their effect, with their names on all architectures.
-pub(crate) mod calls {
-    pub(crate) const SYNC: &str = "fdatasync,fsync";
-    pub(crate) const WRITE: &str = "pwrite64,pwritev,pwritev2";
-    pub(crate) const RENAME: &str = "?rename,?renameat,?renameat2";
-    pub(crate) const UNLINK: &str = "?unlink,?unlinkat";
+pub mod calls {
+    pub const SYNC: &str = "fdatasync,fsync";
+    pub const WRITE: &str = "pwrite64,pwritev,pwritev2";
+    pub const RENAME: &str = "?rename,?renameat,?renameat2";
+    pub const UNLINK: &str = "?unlink,?unlinkat";
 }
 
 /// Arguments for [`Node::spawn_under`](super::process::Node::spawn_under) that run the server with a fault in
 /// these system calls. `fault` has the syntax of strace's `-e inject=`. The tracer detaches itself, so the
 /// server remains a child of the test. A seccomp filter would be faster, but with it strace 6.1 ignores
 /// `signal=` at all calls after the first.
-pub(crate) fn strace(calls: &str, fault: &str) -> Vec<String> {
+pub fn strace(calls: &str, fault: &str) -> Vec<String> {
     let fixed = ["strace", "-D", "-f", "-qq", "-o", "/dev/null"];
     fixed.into_iter().map(String::from).chain(filters(calls, fault)).collect()
 }
 
 /// Like [`strace`], for a delay of these system calls. With the seccomp filter, other calls do not stop for
 /// the tracer, which would slow the server down.
-pub(crate) fn delayed(calls: &str, delay: Duration) -> Vec<String> {
+pub fn delayed(calls: &str, delay: Duration) -> Vec<String> {
     let mut program = strace(calls, &format!("delay_enter={}", delay.as_micros()));
     program.insert(1, "--seccomp-bpf".into());
     program
@@ -38,7 +38,7 @@ fn filters(calls: &str, fault: &str) -> [String; 4] {
 }
 
 /// Whether strace is installed and allowed. If not, it prints that the test is skipped.
-pub(crate) fn can_trace() -> bool {
+pub fn can_trace() -> bool {
     let [program, arguments @ ..] = &strace("getpid", "error=EIO")[..] else { return false };
     let traced = Command::new(program).args(arguments).arg("true").status();
     let can = traced.is_ok_and(|status| status.success());
@@ -49,13 +49,13 @@ pub(crate) fn can_trace() -> bool {
 }
 
 /// Prints that a test is skipped. Panics instead if `FASTPACA_TEST_NO_SKIP` is set, as in CI.
-pub(crate) fn skip(reason: &str) {
+pub fn skip(reason: &str) {
     assert!(std::env::var_os("FASTPACA_TEST_NO_SKIP").is_none(), "cannot test: {reason}");
     eprintln!("SKIPPED: {reason}");
 }
 
 /// A fault in a running server. Dropping the value ends it.
-pub(crate) struct Injected {
+pub struct Injected {
     strace: Child,
     /// Must stay open: strace prints a line for every new thread, and ends if it cannot write it.
     _said: BufReader<ChildStderr>,
@@ -64,12 +64,12 @@ pub(crate) struct Injected {
 impl Injected {
     /// Injects a fault into all threads. Each thread counts its own calls. Returns when all threads are
     /// traced, so the counts begin then.
-    pub(crate) fn into(server: &Process, calls: &str, fault: &str) -> Injected {
+    pub fn into(server: &Process, calls: &str, fault: &str) -> Injected {
         Injected::attach(&["-f", "-p", &server.pid().to_string()], calls, fault)
     }
 
     /// Injects a fault into the thread with this name.
-    pub(crate) fn into_thread(server: &Process, thread: &str, calls: &str, fault: &str) -> Injected {
+    pub fn into_thread(server: &Process, thread: &str, calls: &str, fault: &str) -> Injected {
         let tasks = std::fs::read_dir(format!("/proc/{}/task", server.pid())).expect("the server runs");
         let named = |task: &Path| {
             std::fs::read_to_string(task.join("comm")).is_ok_and(|name| name.trim_end() == thread)
@@ -93,7 +93,7 @@ impl Injected {
 
 impl Drop for Injected {
     fn drop(&mut self) {
-        // strace ends by itself when the server does.
+        // strace exits when the server does.
         self.strace.kill().ok();
         self.strace.wait().ok();
     }
@@ -101,7 +101,7 @@ impl Drop for Injected {
 
 /// Arguments for [`Node::spawn_under`](super::process::Node::spawn_under) that make a server believe that the
 /// machine was rebooted. The fake boot id is written to `dir`.
-pub(crate) fn under_new_boot(dir: &Path) -> Vec<String> {
+pub fn under_new_boot(dir: &Path) -> Vec<String> {
     let boot_id = dir.join("boot-id");
     std::fs::write(&boot_id, "another-boot").expect("a test writes to its own directory");
     let mount =
@@ -111,7 +111,7 @@ pub(crate) fn under_new_boot(dir: &Path) -> Vec<String> {
 }
 
 /// Whether [`under_new_boot`] works on this machine.
-pub(crate) fn can_change_boot() -> bool {
+pub fn can_change_boot() -> bool {
     let [program, arguments @ ..] = &under_new_boot(&std::env::temp_dir())[..] else { return false };
     let can = Command::new(program).args(arguments).arg("true").status().is_ok_and(|status| status.success());
     if !can {
@@ -122,11 +122,11 @@ pub(crate) fn can_change_boot() -> bool {
 
 /// A file system in memory with a fixed size. Dropping the value unmounts it.
 #[derive(Debug)]
-pub(crate) struct SmallDisk(PathBuf);
+pub struct SmallDisk(PathBuf);
 
 impl SmallDisk {
     /// Returns `None` and prints a line if mounting is not allowed.
-    pub(crate) fn mount(at: &Path, bytes: u64) -> Option<SmallDisk> {
+    pub fn mount(at: &Path, bytes: u64) -> Option<SmallDisk> {
         std::fs::create_dir_all(at).expect("a mount point can be made");
         let mounted = Command::new("mount")
             .args(["-t", "tmpfs", "-o", &format!("size={bytes}"), "tmpfs"])
@@ -139,12 +139,12 @@ impl SmallDisk {
         None
     }
 
-    pub(crate) fn path(&self) -> &Path {
+    pub fn path(&self) -> &Path {
         &self.0
     }
 
     /// Number of bytes that can still be written.
-    pub(crate) fn free_bytes(&self) -> u64 {
+    pub fn free_bytes(&self) -> u64 {
         let stat = rustix::fs::statvfs(&self.0).expect("a mounted file system has statistics");
         stat.f_bavail * stat.f_frsize
     }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use fastpaca::conversation::ConversationId;
+use fastpaca_conversation::ConversationId;
 use proptest::prelude::*;
 use proptest::strategy::ValueTree;
 use proptest::test_runner::TestRunner;
@@ -24,7 +24,7 @@ const EXAMPLES: [&str; 12] = [
 ];
 
 /// The examples and about `count` others, which are new in every run, in the order of a listing.
-pub(crate) fn any_ids(count: usize) -> Vec<String> {
+pub fn any_ids(count: usize) -> Vec<String> {
     let printable = prop_oneof!["[ -~]{1,512}", "\\PC{1,128}", "[/%+*.~ é]{1,6}"];
     let is_allowed =
         |id: &String| ConversationId::parse(id).is_ok_and(|parsed| parsed.new_id_fault().is_none());

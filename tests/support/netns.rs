@@ -13,7 +13,7 @@ use std::process::Command;
 use std::sync::atomic::{AtomicU8, Ordering};
 
 /// The name that resolves to the addresses of all hosts, on every host.
-pub(crate) const NAME: &str = "fastpaca.test";
+pub const NAME: &str = "fastpaca.test";
 
 /// Prefix of all namespaces and links. It is short, because names of interfaces have at most 15 bytes.
 const PREFIX: &str = "fpt";
@@ -30,7 +30,7 @@ static NETWORKS: AtomicU8 = AtomicU8::new(0);
 
 /// A bridge with its hosts.
 #[derive(Debug)]
-pub(crate) struct Network {
+pub struct Network {
     tag: String,
     subnet: [u8; 2],
     hosts: usize,
@@ -38,7 +38,7 @@ pub(crate) struct Network {
 
 impl Network {
     /// Returns `None` and prints a line if namespaces are not allowed.
-    pub(crate) fn of(hosts: usize) -> Option<Network> {
+    pub fn of(hosts: usize) -> Option<Network> {
         clear_stale();
         let number = NETWORKS.fetch_add(1, Ordering::Relaxed);
         let pid = std::process::id();
@@ -85,23 +85,23 @@ impl Network {
     }
 
     /// Arguments that start a server on this host.
-    pub(crate) fn program(&self, host: usize) -> Vec<String> {
+    pub fn program(&self, host: usize) -> Vec<String> {
         ["ip", "netns", "exec", &self.namespace(host)].map(String::from).into()
     }
 
-    pub(crate) fn socket(&self, host: usize) -> SocketAddr {
+    pub fn socket(&self, host: usize) -> SocketAddr {
         SocketAddr::new(IpAddr::V4(self.ip(host)), PORT)
     }
 
     /// Drops all packets from `from` to `to`. The other direction still works.
-    pub(crate) fn cut(&self, from: usize, to: usize) {
+    pub fn cut(&self, from: usize, to: usize) {
         let rule = format!("add rule {TABLE} heard ip saddr {} drop", self.ip(from));
         self.nft(to, &rule).expect("rules can be added to a host that was built");
     }
 
     /// Every host loses this percentage of the packets from other hosts. Use [`Network::cut`] to lose all of
     /// them.
-    pub(crate) fn lose(&self, percent: u8) {
+    pub fn lose(&self, percent: u8) {
         assert!(percent < 100, "the rule takes no more than 99");
         for (to, from) in self.pairs() {
             let from = self.ip(from);
@@ -112,14 +112,14 @@ impl Network {
     }
 
     /// Delays everything that the hosts send, also to the test. Returns false if the kernel has no netem.
-    pub(crate) fn delay(&self, delay_ms: u32, jitter_ms: u32) -> bool {
+    pub fn delay(&self, delay_ms: u32, jitter_ms: u32) -> bool {
         let (delay, jitter) = (format!("{delay_ms}ms"), format!("{jitter_ms}ms"));
         let netem = ["tc", "qdisc", "replace", "dev", "eth0", "root", "netem", "delay", &delay, &jitter];
         (0..self.hosts).all(|host| self.inside(host, &netem).is_ok())
     }
 
     /// Removes all cuts, losses and delays.
-    pub(crate) fn heal(&self) {
+    pub fn heal(&self) {
         for host in 0..self.hosts {
             let rules = format!("flush chain {TABLE} heard");
             self.nft(host, &rules).expect("rules can be taken from a host that was built");

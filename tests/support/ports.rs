@@ -12,7 +12,7 @@ const PORTS: std::ops::Range<u16> = 20_000..32_000;
 const BLOCK: u16 = 1_000;
 
 /// A free port. Every call returns another one, also in other processes.
-pub(crate) fn free_port() -> u16 {
+pub fn free_port() -> u16 {
     /// Listens on the first port of this process's block until the process ends, so that no other process
     /// takes the block.
     static RESERVED: LazyLock<(u16, TcpListener)> = LazyLock::new(|| {

@@ -6,7 +6,8 @@ use super::ports::free_port;
 use std::fs;
 use std::os::unix::fs::{PermissionsExt, chown};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Output, Stdio};
+use std::process::{Child, Command, Stdio};
+use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal, kill_process};
@@ -14,17 +15,17 @@ use tempfile::TempDir;
 
 /// If root runs the test, Postgres runs as the user nobody.
 const NOBODY: u32 = 65_534;
-/// Longest wait for Postgres to answer, also after a crash on a slow machine.
+/// Longest wait for Postgres to respond, also after a crash on a slow machine.
 const START_MAX: Duration = Duration::from_secs(60);
 const POLL: Duration = Duration::from_millis(20);
 
 /// The role that the server uses, and its password.
-pub(crate) const ROLE: &str = "fastpaca";
-pub(crate) const PASSWORD: &str = "not-logged-anywhere";
+pub const ROLE: &str = "fastpaca";
+pub const PASSWORD: &str = "not-logged-anywhere";
 
 /// A database cluster in its own directory.
 #[derive(Debug)]
-pub(crate) struct Postgres {
+pub struct Postgres {
     dir: TempDir,
     bin: PathBuf,
     port: u16,
@@ -35,19 +36,19 @@ pub(crate) struct Postgres {
 impl Postgres {
     /// Starts Postgres with an empty database for [`ROLE`]. Returns `None` and prints a line if it is not
     /// installed.
-    pub(crate) fn start() -> Option<Postgres> {
+    pub fn start() -> Option<Postgres> {
         // The data need not survive a power cut, only the end of the process.
         Postgres::start_with(&["fsync=off"])
     }
 
-    pub(crate) fn start_with(settings: &[&str]) -> Option<Postgres> {
+    pub fn start_with(settings: &[&str]) -> Option<Postgres> {
         let mut postgres = Postgres::initialised(settings)?;
         postgres.begin();
         Some(postgres)
     }
 
     /// Starts Postgres with TLS. The certificate and the key are PEM.
-    pub(crate) fn start_secured(certificate: &str, key: &str) -> Option<Postgres> {
+    pub fn start_secured(certificate: &str, key: &str) -> Option<Postgres> {
         let mut postgres = Postgres::initialised(&["fsync=off", "ssl=on"])?;
         for (name, pem) in [("data/server.crt", certificate), ("data/server.key", key)] {
             let path = postgres.path(name);
@@ -67,18 +68,12 @@ impl Postgres {
         let dir = dir_of_nobody("postgres-");
         let settings = settings.iter().map(|setting| setting.to_string()).collect();
         let postgres = Postgres { dir, bin, port: free_port(), settings, process: None };
-        fs::write(postgres.path("password"), PASSWORD).expect("the directory is writable");
-        let mut initdb = as_nobody(&postgres.bin.join("initdb"));
-        initdb.args([
-            "--username=admin",
-            "--auth=scram-sha-256",
-            "--encoding=UTF8",
-            "--locale=C",
-            "--no-sync",
-        ]);
-        initdb.arg(format!("--pwfile={}", postgres.path("password").display()));
-        let made = initdb.arg("-D").arg(postgres.path("data")).output().expect("initdb can be run");
-        assert!(made.status.success(), "initdb: {}", String::from_utf8_lossy(&made.stderr));
+        // initdb takes a second, so it runs once, and each test unpacks the result.
+        static TEMPLATE: OnceLock<Vec<u8>> = OnceLock::new();
+        let template = TEMPLATE.get_or_init(|| template(&postgres.bin));
+        fs::write(postgres.path("data.tar"), template).expect("the directory is writable");
+        stdout_of(Command::new("tar").args(["-xf", "data.tar"]).current_dir(&postgres.dir));
+        fs::remove_file(postgres.path("data.tar")).expect("it was just written");
         Some(postgres)
     }
 
@@ -89,15 +84,15 @@ impl Postgres {
     }
 
     /// Moves a table to a new directory.
-    pub(crate) fn move_table(&self, table: &str, to: &Path) {
+    pub fn move_table(&self, table: &str, to: &Path) {
         fs::create_dir(to).expect("the directory around it is writable");
         give_to_nobody(to);
         self.sql(&format!("CREATE TABLESPACE elsewhere LOCATION '{}'", to.display()));
         self.sql(&format!("ALTER TABLE {table} SET TABLESPACE elsewhere"));
     }
 
-    /// Starts Postgres, which must not be running, and waits until it answers.
-    pub(crate) fn run(&mut self) {
+    /// Starts Postgres, which must not be running, and waits until it responds.
+    pub fn run(&mut self) {
         let log = fs::File::options().append(true).create(true).open(self.path("log"));
         let log = log.expect("the directory is writable");
         let mut command = as_nobody(&self.bin.join("postgres"));
@@ -110,49 +105,62 @@ impl Postgres {
         command.stdin(Stdio::null()).stdout(log.try_clone().expect("a file")).stderr(log);
         self.process = Some(command.spawn().expect("postgres can be run"));
         let deadline = Instant::now() + START_MAX;
-        while !psql(&self.admin_url(), "SELECT 1").status.success() {
+        while !succeeds(&mut self.psql(&self.admin_url("postgres"), "SELECT 1")) {
             let ended = self.process.as_mut().and_then(|process| process.try_wait().expect("a child"));
             let log = || fs::read_to_string(self.path("log")).unwrap_or_default();
-            assert!(ended.is_none() && Instant::now() < deadline, "postgres does not answer:\n{}", log());
+            assert!(ended.is_none() && Instant::now() < deadline, "postgres does not respond:\n{}", log());
             std::thread::sleep(POLL);
         }
     }
 
     /// The value for FASTPACA_POSTGRES_URL.
-    pub(crate) fn url(&self) -> String {
-        url(ROLE, PASSWORD, self.port)
+    pub fn url(&self) -> String {
+        url(self.port)
     }
 
-    pub(crate) fn port(&self) -> u16 {
+    pub fn port(&self) -> u16 {
         self.port
     }
 
-    fn admin_url(&self) -> String {
-        let database = format!("postgres://admin:{PASSWORD}@127.0.0.1:{}/", self.port);
-        database + "postgres"
+    /// The superuser connects through the Unix socket, which needs no password.
+    fn admin_url(&self, database: &str) -> String {
+        format!("postgres:///{database}?user=admin&host={}&port={}", self.dir.path().display(), self.port)
+    }
+
+    /// Runs `psql` from the server's directory. The one in `PATH` is a Perl script, which is slow to start.
+    fn psql(&self, url: &str, sql: &str) -> Command {
+        let mut psql = Command::new(self.bin.join("psql"));
+        psql.args([url, "-X", "-q", "-A", "-t", "-v", "ON_ERROR_STOP=1", "-c", sql]);
+        psql
+    }
+
+    #[track_caller]
+    fn query(&self, database: &str, sql: &str) -> String {
+        let rows = stdout_of(&mut self.psql(&self.admin_url(database), sql));
+        String::from_utf8(rows).expect("psql writes UTF-8").trim_end().to_owned()
     }
 
     /// Runs SQL as superuser in the database `postgres`.
     #[track_caller]
-    pub(crate) fn admin(&self, sql: &str) -> String {
-        said(psql(&self.admin_url(), sql))
+    fn admin(&self, sql: &str) -> String {
+        self.query("postgres", sql)
     }
 
     /// Runs SQL as superuser in the archive. Returns rows with `|` between columns.
     #[track_caller]
-    pub(crate) fn sql(&self, sql: &str) -> String {
-        said(psql(&url("admin", PASSWORD, self.port), sql))
+    pub fn sql(&self, sql: &str) -> String {
+        self.query("archive", sql)
     }
 
     /// Closes every connection of the server, like a failover or an operator.
-    pub(crate) fn disconnect(&self) {
+    pub fn disconnect(&self) {
         self.admin(&format!(
             "SELECT count(pg_terminate_backend(pid)) FROM pg_stat_activity WHERE usename = '{ROLE}'"
         ));
     }
 
     /// Ends all processes of Postgres with SIGKILL.
-    pub(crate) fn kill(&mut self) {
+    pub fn kill(&mut self) {
         let Some(mut process) = self.process.take() else { return };
         let children = children(process.id());
         // An error means that the process has already ended.
@@ -167,13 +175,13 @@ impl Postgres {
         fs::remove_file(self.path("data/postmaster.pid")).ok();
     }
 
-    /// Stops all processes of Postgres with SIGSTOP: connections stay open without answers.
-    pub(crate) fn pause(&self) {
+    /// Stops all processes of Postgres with SIGSTOP: connections stay open without responses.
+    pub fn pause(&self) {
         self.signal(Signal::STOP);
     }
 
     /// Continues all processes with SIGCONT.
-    pub(crate) fn resume(&self) {
+    pub fn resume(&self) {
         self.signal(Signal::CONT);
     }
 
@@ -199,7 +207,7 @@ impl Drop for Postgres {
 
 /// A PgBouncer in transaction mode for a [`Postgres`].
 #[derive(Debug)]
-pub(crate) struct PgBouncer {
+pub struct PgBouncer {
     _dir: TempDir,
     port: u16,
     process: Child,
@@ -207,7 +215,7 @@ pub(crate) struct PgBouncer {
 
 impl PgBouncer {
     /// Starts PgBouncer with only two connections, so that transactions share them.
-    pub(crate) fn start(postgres: &Postgres) -> Option<PgBouncer> {
+    pub fn start(postgres: &Postgres) -> Option<PgBouncer> {
         let Some(program) =
             ["/usr/sbin/pgbouncer", "/usr/bin/pgbouncer"].map(Path::new).into_iter().find(|p| p.exists())
         else {
@@ -231,15 +239,15 @@ impl PgBouncer {
             as_nobody(program).arg(path("config")).stdout(Stdio::null()).stderr(Stdio::null()).spawn();
         let bouncer = PgBouncer { _dir: dir, port, process: process.expect("pgbouncer can be run") };
         let deadline = Instant::now() + START_MAX;
-        while !psql(&bouncer.url(), "SELECT 1").status.success() {
-            assert!(Instant::now() < deadline, "pgbouncer does not answer");
+        while !succeeds(&mut postgres.psql(&bouncer.url(), "SELECT 1")) {
+            assert!(Instant::now() < deadline, "pgbouncer does not respond");
             std::thread::sleep(POLL);
         }
         Some(bouncer)
     }
 
-    pub(crate) fn url(&self) -> String {
-        url(ROLE, PASSWORD, self.port)
+    pub fn url(&self) -> String {
+        url(self.port)
     }
 }
 
@@ -250,20 +258,28 @@ impl Drop for PgBouncer {
     }
 }
 
-fn url(role: &str, password: &str, port: u16) -> String {
-    format!("postgres://{role}:{password}@127.0.0.1:{port}/archive")
+fn url(port: u16) -> String {
+    format!("postgres://{ROLE}:{PASSWORD}@127.0.0.1:{port}/archive")
 }
 
-fn psql(url: &str, sql: &str) -> Output {
-    let mut psql = Command::new("psql");
-    psql.args([url, "-X", "-q", "-A", "-t", "-v", "ON_ERROR_STOP=1", "-c", sql]);
-    psql.output().expect("psql comes with Postgres")
+/// A tar archive with a new database cluster in the directory `data`.
+fn template(bin: &Path) -> Vec<u8> {
+    let dir = dir_of_nobody("initdb-");
+    let mut initdb = as_nobody(&bin.join("initdb"));
+    initdb.args(["--username=admin", "--auth-local=trust", "--auth-host=scram-sha-256"]);
+    stdout_of(initdb.args(["--encoding=UTF8", "--locale=C", "--no-sync", "data"]).current_dir(&dir));
+    stdout_of(Command::new("tar").args(["-cf", "-", "data"]).current_dir(&dir))
+}
+
+fn succeeds(command: &mut Command) -> bool {
+    command.output().expect("the program is installed").status.success()
 }
 
 #[track_caller]
-fn said(output: Output) -> String {
-    assert!(output.status.success(), "psql: {}", String::from_utf8_lossy(&output.stderr));
-    String::from_utf8(output.stdout).expect("psql writes UTF-8").trim_end().to_owned()
+fn stdout_of(command: &mut Command) -> Vec<u8> {
+    let output = command.output().expect("the program is installed");
+    assert!(output.status.success(), "{command:?}: {}", String::from_utf8_lossy(&output.stderr));
+    output.stdout
 }
 
 /// The directory of the newest server that is installed, as on Debian.

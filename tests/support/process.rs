@@ -13,11 +13,11 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
 /// Longest wait for a server to listen or to become ready, also if it rebuilds its index on a slow machine.
-pub(crate) const START_MAX: Duration = Duration::from_secs(240);
+pub const START_MAX: Duration = Duration::from_secs(240);
 
 /// Time between two checks of a condition.
 const POLL: Duration = Duration::from_millis(5);
-/// The same for a server that has been starting for long. It answers each check, which delays its start.
+/// The same for a server that has been starting for long. It responds to each check, which delays its start.
 const POLL_MAX: Duration = Duration::from_millis(50);
 
 /// USER_HZ: the unit of `/proc/PID/stat`, the same on all supported architectures.
@@ -25,7 +25,7 @@ const TICKS_PER_SECOND: u64 = 100;
 
 /// A server that can be started repeatedly with the same data.
 #[derive(Clone, Debug)]
-pub(crate) struct Node {
+pub struct Node {
     /// The path of the server's program.
     server: String,
     data_dir: PathBuf,
@@ -39,7 +39,7 @@ pub(crate) struct Node {
 
 impl Node {
     /// A node with its data in `dir/data` and one log for each start in `dir/logs`.
-    pub(crate) fn in_dir(dir: &Path) -> Node {
+    pub fn in_dir(dir: &Path) -> Node {
         Node {
             server: server(),
             data_dir: dir.join("data"),
@@ -51,51 +51,51 @@ impl Node {
     }
 
     /// Runs another build of the server.
-    pub(crate) fn with_server(mut self, server: &str) -> Node {
+    pub fn with_server(mut self, server: &str) -> Node {
         server.clone_into(&mut self.server);
         self
     }
 
     /// Starts the server with this program. See [`Node::spawn_under`].
-    pub(crate) fn with_program(mut self, program: Vec<String>) -> Node {
+    pub fn with_program(mut self, program: Vec<String>) -> Node {
         self.program = program;
         self
     }
 
     /// Sets the address of a server that listens on all addresses of its own host.
-    pub(crate) fn with_reached_at(mut self, address: SocketAddr) -> Node {
+    pub fn with_reached_at(mut self, address: SocketAddr) -> Node {
         self.reached_at = Some(address);
         self
     }
 
-    pub(crate) fn with_env(mut self, name: &str, value: impl Into<OsString>) -> Node {
+    pub fn with_env(mut self, name: &str, value: impl Into<OsString>) -> Node {
         self.env.push((name.into(), value.into()));
         self
     }
 
-    pub(crate) fn with_data_dir(mut self, data_dir: &Path) -> Node {
+    pub fn with_data_dir(mut self, data_dir: &Path) -> Node {
         self.data_dir = data_dir.into();
         self
     }
 
-    pub(crate) fn data_dir(&self) -> &Path {
+    pub fn data_dir(&self) -> &Path {
         &self.data_dir
     }
 
     /// Starts the server and waits until it is ready.
-    pub(crate) fn start(&self) -> Result<Process, StartError> {
+    pub fn start(&self) -> Result<Process, StartError> {
         let mut process = self.spawn()?;
         process.wait_ready(START_MAX)?;
         Ok(process)
     }
 
     /// Starts the server without waiting.
-    pub(crate) fn spawn(&self) -> Result<Process, StartError> {
+    pub fn spawn(&self) -> Result<Process, StartError> {
         self.spawn_under(&self.program)
     }
 
     /// Starts the server as the last argument of another program, which must `exec` it in its own process.
-    pub(crate) fn spawn_under(&self, under: &[String]) -> Result<Process, StartError> {
+    pub fn spawn_under(&self, under: &[String]) -> Result<Process, StartError> {
         fs::create_dir_all(&self.log_dir)?;
         let (log_path, log) = create_next(&self.log_dir)?;
         let mut command = match under {
@@ -114,13 +114,14 @@ impl Node {
 }
 
 /// The program that nodes run: `FASTPACA_TEST_SERVER`, or else the one that cargo has built.
-pub(crate) fn server() -> String {
-    std::env::var("FASTPACA_TEST_SERVER").unwrap_or_else(|_| env!("CARGO_BIN_EXE_fastpaca").to_owned())
+pub fn server() -> String {
+    std::env::var("FASTPACA_TEST_SERVER")
+        .unwrap_or_else(|_| crate::profile_dir().join("fastpaca").display().to_string())
 }
 
-/// A command without the variables that control the tests, because fastpaca would refuse them as unknown
+/// A command without the variables that control the tests, because fastpaca would reject them as unknown
 /// settings.
-pub(crate) fn program(path: &str) -> Command {
+pub fn program(path: &str) -> Command {
     let mut command = Command::new(path);
     for (name, _) in std::env::vars_os().filter(|(name, _)| name.to_string_lossy().starts_with("FASTPACA_")) {
         command.env_remove(name);
@@ -142,7 +143,7 @@ fn create_next(dir: &Path) -> io::Result<(PathBuf, File)> {
 
 /// Why a server did not start.
 #[derive(Debug)]
-pub(crate) enum StartError {
+pub enum StartError {
     Io(io::Error),
     /// It has ended. With the end of its log.
     Exited(ExitStatus, String),
@@ -175,7 +176,7 @@ impl std::error::Error for StartError {}
 
 /// A run of a server. Dropping the value kills it with SIGKILL.
 #[derive(Debug)]
-pub(crate) struct Process {
+pub struct Process {
     child: Child,
     log_path: PathBuf,
     address: Option<SocketAddr>,
@@ -183,22 +184,22 @@ pub(crate) struct Process {
 }
 
 impl Process {
-    pub(crate) fn pid(&self) -> u32 {
+    pub fn pid(&self) -> u32 {
         self.child.id()
     }
 
     /// The address of the server. Panics before [`Process::wait_listening`] has returned.
-    pub(crate) fn address(&self) -> SocketAddr {
+    pub fn address(&self) -> SocketAddr {
         self.address.expect("wait_listening has returned")
     }
 
     /// The URL of `path`, which begins with a slash.
-    pub(crate) fn url(&self, path: &str) -> String {
+    pub fn url(&self, path: &str) -> String {
         format!("http://{}{path}", self.address())
     }
 
     /// Waits for the log line with event `listening`, which has the address.
-    pub(crate) fn wait_listening(&mut self, limit: Duration) -> Result<SocketAddr, StartError> {
+    pub fn wait_listening(&mut self, limit: Duration) -> Result<SocketAddr, StartError> {
         let begin = Instant::now();
         while self.address.is_none() {
             let said = self.log_records().iter().find_map(listening_address);
@@ -211,7 +212,7 @@ impl Process {
     }
 
     /// Waits until `/health/ready` returns 200.
-    pub(crate) fn wait_ready(&mut self, limit: Duration) -> Result<(), StartError> {
+    pub fn wait_ready(&mut self, limit: Duration) -> Result<(), StartError> {
         let begin = Instant::now();
         self.wait_listening(limit)?;
         while self.probe("/health/ready") != Some(200) {
@@ -238,56 +239,56 @@ impl Process {
         Ok(())
     }
 
-    /// The status of a `GET`; `None` if there is no answer.
-    pub(crate) fn probe(&self, path: &str) -> Option<u16> {
+    /// The status of a `GET`; `None` if there is no response.
+    pub fn probe(&self, path: &str) -> Option<u16> {
         probe(self.address?, path).ok()
     }
 
     /// All log lines so far that are JSON.
-    pub(crate) fn log_records(&self) -> Vec<serde_json::Value> {
+    pub fn log_records(&self) -> Vec<serde_json::Value> {
         self.log().lines().filter_map(|line| serde_json::from_str(line).ok()).collect()
     }
 
-    pub(crate) fn log(&self) -> String {
+    pub fn log(&self) -> String {
         let bytes = fs::read(&self.log_path).expect("the log was created with the process");
         String::from_utf8_lossy(&bytes).into_owned()
     }
 
     /// The last lines of the log, for error messages.
-    pub(crate) fn log_end(&self) -> String {
+    pub fn log_end(&self) -> String {
         let log = self.log();
         let lines: Vec<&str> = log.lines().collect();
         lines[lines.len().saturating_sub(20)..].join("\n")
     }
 
     /// Ends the process with SIGKILL and waits for it.
-    pub(crate) fn kill(&mut self) -> ExitStatus {
+    pub fn kill(&mut self) -> ExitStatus {
         // An error means that the process has already ended.
         self.child.kill().ok();
         self.child.wait().expect("a child can be waited for")
     }
 
     /// Sends SIGTERM, which starts a graceful shutdown. See [`Process::wait_exit`].
-    pub(crate) fn terminate(&self) {
+    pub fn terminate(&self) {
         self.signal(rustix::process::Signal::TERM);
     }
 
     /// Stops the server gracefully and waits until it has ended, which must be with success.
     #[track_caller]
-    pub(crate) fn stop(&mut self) {
+    pub fn stop(&mut self) {
         self.terminate();
         let status = self.wait_exit(START_MAX);
         let has_ended_well = status.is_some_and(|status| status.success());
         assert!(has_ended_well, "it ended with {status:?}; its log ends:\n{}", self.log_end());
     }
 
-    /// Stops the process with SIGSTOP: connections stay open without answers. SIGKILL still works.
-    pub(crate) fn pause(&self) {
+    /// Stops the process with SIGSTOP: connections stay open without responses. SIGKILL still works.
+    pub fn pause(&self) {
         self.signal(rustix::process::Signal::STOP);
     }
 
     /// Continues the process with SIGCONT.
-    pub(crate) fn resume(&self) {
+    pub fn resume(&self) {
         self.signal(rustix::process::Signal::CONT);
     }
 
@@ -297,7 +298,7 @@ impl Process {
     }
 
     /// Waits for the end of the process; `None` if it is still running after `limit`.
-    pub(crate) fn wait_exit(&mut self, limit: Duration) -> Option<ExitStatus> {
+    pub fn wait_exit(&mut self, limit: Duration) -> Option<ExitStatus> {
         let deadline = Instant::now() + limit;
         loop {
             let status = self.child.try_wait().expect("a child can be waited for");
@@ -308,7 +309,7 @@ impl Process {
         }
     }
 
-    pub(crate) fn is_running(&mut self) -> bool {
+    pub fn is_running(&mut self) -> bool {
         self.wait_exit(Duration::ZERO).is_none()
     }
 }
@@ -329,24 +330,24 @@ fn listening_address(record: &serde_json::Value) -> Option<SocketAddr> {
 }
 
 /// The status of a `GET`.
-pub(crate) fn probe(address: SocketAddr, path: &str) -> io::Result<u16> {
+pub fn probe(address: SocketAddr, path: &str) -> io::Result<u16> {
     get(address, path, Duration::from_secs(2)).map(|(status, _)| status)
 }
 
 /// The status and the body of a `GET` on a new connection. It is an error if no bytes arrive for `limit`.
-pub(crate) fn get(address: SocketAddr, path: &str, limit: Duration) -> io::Result<(u16, String)> {
+pub fn get(address: SocketAddr, path: &str, limit: Duration) -> io::Result<(u16, String)> {
     let mut stream = TcpStream::connect_timeout(&address, limit)?;
     stream.set_read_timeout(Some(limit))?;
     write!(stream, "GET {path} HTTP/1.1\r\nhost: {address}\r\nconnection: close\r\n\r\n")?;
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer)?;
-    let (head, body) = answer.split_once("\r\n\r\n").ok_or(io::ErrorKind::InvalidData)?;
+    let mut response = String::new();
+    stream.read_to_string(&mut response)?;
+    let (head, body) = response.split_once("\r\n\r\n").ok_or(io::ErrorKind::InvalidData)?;
     let status = head.split(' ').nth(1).and_then(|status| status.parse().ok());
     Ok((status.ok_or(io::ErrorKind::InvalidData)?, body.to_owned()))
 }
 
 /// The CPU time of a process, in user mode and in the kernel.
-pub(crate) fn cpu_time(pid: u32) -> io::Result<Duration> {
+pub fn cpu_time(pid: u32) -> io::Result<Duration> {
     let stat = fs::read_to_string(format!("/proc/{pid}/stat"))?;
     // The command's name is in brackets and may contain spaces. utime and stime are the 12th and 13th field
     // after it.
@@ -361,12 +362,12 @@ pub(crate) fn cpu_time(pid: u32) -> io::Result<Duration> {
 }
 
 /// The current resident memory of a process.
-pub(crate) fn resident_bytes(pid: u32) -> io::Result<u64> {
+pub fn resident_bytes(pid: u32) -> io::Result<u64> {
     status_bytes(pid, "VmRSS:")
 }
 
 /// The highest resident memory of a process.
-pub(crate) fn peak_resident_bytes(pid: u32) -> io::Result<u64> {
+pub fn peak_resident_bytes(pid: u32) -> io::Result<u64> {
     status_bytes(pid, "VmHWM:")
 }
 

@@ -1,13 +1,13 @@
 //! A Python with the packages of `.ci/requirements.txt`.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::Command;
 
 use super::faults::skip;
 
 /// The path of Python. Returns `None` and prints a line if it cannot be installed.
-pub(crate) fn python() -> Option<PathBuf> {
-    let made = Command::new(Path::new(env!("CARGO_MANIFEST_DIR")).join(".ci/python")).output();
+pub fn python() -> Option<PathBuf> {
+    let made = Command::new(crate::repository().join(".ci/python")).output();
     let made = made.expect("a script of the project");
     if !made.status.success() {
         skip(&String::from_utf8_lossy(&made.stderr));

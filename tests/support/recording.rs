@@ -23,14 +23,14 @@ const CALLS: &str = "openat,?creat,write,pwrite64,?writev,?pwritev,?pwritev2,ftr
 const BLOCK_BYTES: usize = 4096;
 
 /// Arguments for [`Node::spawn_under`](super::process::Node::spawn_under) that record to this file.
-pub(crate) fn strace_to(log: &Path) -> Vec<String> {
+pub fn strace_to(log: &Path) -> Vec<String> {
     let fixed = "strace -D -f -qq --seccomp-bpf -y -ttt -xx -s 16777216 -o";
     let trace = ["-e".into(), "signal=none".into(), "-e".into(), format!("trace={CALLS}")];
     fixed.split(' ').map(String::from).chain([log.display().to_string()]).chain(trace).collect()
 }
 
 /// The history of a directory, over one or more runs of a server.
-pub(crate) struct Recording {
+pub struct Recording {
     root: PathBuf,
     operations: Vec<Operation>,
     /// The current files and directories. Each file has a number.
@@ -74,7 +74,7 @@ enum Synced {
 
 /// What happens to changes that were not made durable.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Unsynced {
+pub enum Unsynced {
     /// Nothing is lost, as after a kill.
     Kept,
     Lost,
@@ -87,13 +87,13 @@ pub(crate) enum Unsynced {
 
 impl Recording {
     /// A recording of the files below `root`, which must not exist when the first recorded run begins.
-    pub(crate) fn of(root: &Path) -> Recording {
+    pub fn of(root: &Path) -> Recording {
         let (names, positions) = (HashMap::from([(root.to_owned(), Named::Directory)]), HashMap::new());
         Recording { root: root.to_owned(), operations: Vec::new(), names, files: 0, positions, lines: 0 }
     }
 
     /// Adds a run that has ended.
-    pub(crate) fn add(&mut self, log: &Path) {
+    pub fn add(&mut self, log: &Path) {
         let mut unfinished: HashMap<String, (usize, String)> = HashMap::new();
         for line in BufReader::new(fs::File::open(log).unwrap()).lines() {
             let line = line.unwrap();
@@ -119,12 +119,12 @@ impl Recording {
     }
 
     /// The number of moments. Each one is just before a recorded operation.
-    pub(crate) fn moments(&self) -> usize {
+    pub fn moments(&self) -> usize {
         self.operations.len()
     }
 
     /// The moments from this time on that are just before a removal, a rename or a sync.
-    pub(crate) fn decisive_moments(&self, from: SystemTime) -> Vec<usize> {
+    pub fn decisive_moments(&self, from: SystemTime) -> Vec<usize> {
         let is_decisive = |change: &Change| {
             matches!(change, Change::Remove { .. } | Change::Rename { .. } | Change::Sync { .. })
         };
@@ -134,7 +134,7 @@ impl Recording {
     }
 
     /// The time of a moment.
-    pub(crate) fn time_of(&self, moment: usize) -> SystemTime {
+    pub fn time_of(&self, moment: usize) -> SystemTime {
         self.operations[moment].at
     }
 
@@ -250,7 +250,7 @@ impl Recording {
     }
 
     /// Writes what a power cut at this moment leaves to `into`, an empty directory.
-    pub(crate) fn restore(&self, moment: usize, unsynced: Unsynced, into: &Path) {
+    pub fn restore(&self, moment: usize, unsynced: Unsynced, into: &Path) {
         let before = &self.operations[..moment];
         let cut = self.operations[moment].begun;
         let synced = last_syncs(before, cut);
@@ -264,7 +264,7 @@ impl Recording {
         });
         let mut names_kept = chance.part_of(unsafe_names.count());
         let mut image =
-            Image { names: HashMap::from([(self.root.clone(), Named::Directory)]), ..Image::default() };
+            Tree { names: HashMap::from([(self.root.clone(), Named::Directory)]), ..Tree::default() };
         for operation in before {
             match &operation.change {
                 Change::Sync { .. } => {}
@@ -325,12 +325,12 @@ fn rename(names: &mut HashMap<PathBuf, Named>, from: &Path, to: &Path) -> bool {
 
 /// The directory tree while it is reconstructed.
 #[derive(Default)]
-struct Image {
+struct Tree {
     names: HashMap<PathBuf, Named>,
     contents: HashMap<usize, Vec<u8>>,
 }
 
-impl Image {
+impl Tree {
     /// Writes the blocks for which `keeps` returns true.
     fn write(&mut self, file: usize, offset: u64, bytes: &[u8], mut keeps: impl FnMut(usize) -> bool) {
         let content = self.contents.entry(file).or_default();

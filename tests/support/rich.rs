@@ -5,12 +5,12 @@ use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::{Value, json};
 
 /// Percent-encodes an id.
-pub(crate) fn encoded(id: &str) -> String {
+pub fn encoded(id: &str) -> String {
     utf8_percent_encode(id, NON_ALPHANUMERIC).to_string()
 }
 
 /// Creates two conversations with versions of every kind, and deletes one of them.
-pub(crate) async fn fill(client: &Client, name: &str) -> Vec<String> {
+pub async fn fill(client: &Client, name: &str) -> Vec<String> {
     let ids: Vec<String> = ["rich", "gone"].map(|kind| format!("{name}-{kind}")).into();
     for id in &ids {
         let path = format!("/v1/conversations/{id}");

@@ -14,11 +14,11 @@ use tokio_tungstenite::{MaybeTlsStream, WebSocketStream, connect_async_with_conf
 /// Longest wait for a frame that must arrive.
 const FRAME_MAX: Duration = Duration::from_secs(30);
 
-pub(crate) struct Stream(WebSocketStream<MaybeTlsStream<TcpStream>>);
+pub struct Stream(WebSocketStream<MaybeTlsStream<TcpStream>>);
 
 /// The next thing that happens on a stream.
 #[derive(Debug, PartialEq)]
-pub(crate) enum Next {
+pub enum Next {
     /// A frame other than `ping`.
     Frame(Value),
     /// The server closed the stream with this code.
@@ -29,12 +29,12 @@ pub(crate) enum Next {
 
 impl Stream {
     /// Opens the stream after `cursor`, the last version that was processed.
-    pub(crate) async fn open(process: &Process, id: &str, cursor: u64) -> Result<Stream, Error> {
+    pub async fn open(process: &Process, id: &str, cursor: u64) -> Result<Stream, Error> {
         Stream::open_at(process.address(), id, cursor).await
     }
 
     /// Like [`Stream::open`], with an address.
-    pub(crate) async fn open_at(address: SocketAddr, id: &str, cursor: u64) -> Result<Stream, Error> {
+    pub async fn open_at(address: SocketAddr, id: &str, cursor: u64) -> Result<Stream, Error> {
         let url = format!("ws://{address}/v1/conversations/{id}/stream?cursor={cursor}");
         // A message may be larger than the client takes by default.
         let config = WebSocketConfig::default().max_message_size(None).max_frame_size(None);
@@ -42,12 +42,12 @@ impl Stream {
     }
 
     /// Waits for the next frame or the end, up to [`FRAME_MAX`].
-    pub(crate) async fn next(&mut self) -> Next {
+    pub async fn next(&mut self) -> Next {
         tokio::time::timeout(FRAME_MAX, self.next_whenever()).await.expect("a frame or an end comes in time")
     }
 
     /// Waits for the next frame or the end without a limit.
-    pub(crate) async fn next_whenever(&mut self) -> Next {
+    pub async fn next_whenever(&mut self) -> Next {
         loop {
             match self.0.next().await {
                 Some(Ok(Message::Text(text))) => {
@@ -68,17 +68,17 @@ impl Stream {
 
 /// What a client has received of a conversation, over any number of connections.
 #[derive(Debug, Default)]
-pub(crate) struct Received {
+pub struct Received {
     /// The last version, from which the next connection continues.
-    pub(crate) cursor: u64,
+    pub cursor: u64,
     /// The texts of the events with their seqs.
-    pub(crate) events: Vec<(u64, String)>,
+    pub events: Vec<(u64, String)>,
 }
 
 impl Received {
     /// Takes the next frame. Versions must rise one by one, even across connections. Returns `false` for a
     /// frame that repeats a version that was already received.
-    pub(crate) fn take(&mut self, frame: &Value) -> Result<bool, String> {
+    pub fn take(&mut self, frame: &Value) -> Result<bool, String> {
         let version = frame["version"].as_u64().unwrap_or_default();
         if frame["type"] == "window" && version <= self.cursor {
             return Ok(false);

@@ -1,10 +1,9 @@
 //! A node that is killed, and a node that is stopped: how long clients wait, and which requests fail.
 
-use super::{Bench, MESSAGE_BYTES, milliseconds};
+use super::{Bench, milliseconds};
 use crate::Error;
 use crate::clients::{Client, Crowd, Failure, History};
-use crate::load::Conversations;
-use crate::nodes::{Cluster, NODES, one_of_each_group};
+use crate::nodes::{Cluster, NODES};
 use crate::report::{Verdict, seconds};
 use crate::watch::{Gaps, Moment, Watch, failures, in_words};
 use std::collections::BTreeMap;
@@ -44,16 +43,6 @@ struct Killed {
 }
 
 impl Bench {
-    /// Starts a cluster with one conversation in each group.
-    pub(super) fn cluster_of_all_groups(&self) -> Result<(Cluster, Vec<u64>), Error> {
-        let cluster = Cluster::start(self.temp_dir()?)?;
-        let conversations = one_of_each_group();
-        let count = conversations.len() as u64;
-        let these = Conversations::These(conversations.clone());
-        self.create(cluster.addresses(), &cluster.pids(), these, count)?;
-        Ok((cluster, conversations))
-    }
-
     /// One client for each conversation. Client n starts at address n, modulo their number, and goes on with
     /// the next one.
     fn crowd(&self, conversations: &[u64], addresses: &[SocketAddr]) -> Crowd {
@@ -64,7 +53,7 @@ impl Bench {
             Client { conversations: vec![*conversation], addresses }
         };
         let clients = conversations.iter().enumerate().map(client).collect();
-        Crowd { clients, pause: self.settings.pause, message_bytes: MESSAGE_BYTES }
+        Crowd { clients, pause: self.settings.pause }
     }
 
     pub(super) fn kill(&mut self, cluster: &mut Cluster, conversations: &[u64]) -> Result<(), Error> {
@@ -86,17 +75,9 @@ impl Bench {
         }
         let mut all = led;
         all.add(others);
-        for (what, gap, limit) in [
-            ("longest gap of any group, kill -9", all.max(), KILL_GAP_MAX),
-            ("longest gap, median over groups, kill -9", all.median(), KILL_GAP_MEDIAN),
-        ] {
-            self.report.bar(
-                what,
-                milliseconds(gap),
-                format!("< {}", milliseconds(limit)),
-                Verdict::of(gap < limit),
-            );
-        }
+        self.report.below("longest gap of any group, kill -9", all.max(), KILL_GAP_MAX, milliseconds);
+        let what = "longest gap, median over groups, kill -9";
+        self.report.below(what, all.median(), KILL_GAP_MEDIAN, milliseconds);
         Ok(())
     }
 
@@ -108,7 +89,7 @@ impl Bench {
     ) -> Result<Killed, Error> {
         cluster.settle()?;
         let leaders = cluster.leaders()?;
-        let watch = Watch::start(&self.crowd(conversations, cluster.addresses()))?;
+        let watch = Watch::start(&self.crowd(conversations, &cluster.at().addresses))?;
         std::thread::sleep(self.scale.before_fault);
         let killed = watch.now();
         cluster.kill(node)?;
@@ -120,7 +101,7 @@ impl Bench {
         let ready_after = begin.elapsed();
         let even_after = cluster.settle()?;
         let end = watch.now();
-        let seen = watch.stop()?.clients;
+        let seen = watch.stop()?;
         let (first, led) = (Moment(0), |group: usize| leaders[group] == node);
         let gaps = |from: Moment, to: Moment, wanted: &dyn Fn(usize) -> bool| {
             let of_group =
@@ -153,20 +134,15 @@ impl Bench {
             merge(&mut failed, stopped.failed);
             merge(&mut failed_there, stopped.failed_there);
         }
-        failed_there.remove(&Failure::Refused);
+        failed_there.remove(&Failure::Rejected);
         for (what, failed) in [
             ("failed requests at the nodes that stay", failed),
-            ("the same at the stopping node, bar refused", failed_there),
+            ("the same at the stopping node, except refused connections", failed_there),
         ] {
             let count: u64 = failed.values().sum();
-            self.report.bar(what, count, "0", Verdict::of(count == 0));
+            self.report.target(what, count, "0", Verdict::of(count == 0));
         }
-        self.report.bar(
-            "longest gap of any group, SIGTERM",
-            milliseconds(all.max()),
-            format!("< {}", milliseconds(STOP_GAP_MAX)),
-            Verdict::of(all.max() < STOP_GAP_MAX),
-        );
+        self.report.below("longest gap of any group, SIGTERM", all.max(), STOP_GAP_MAX, milliseconds);
         Ok(())
     }
 
@@ -183,7 +159,7 @@ impl Bench {
         let took = cluster.stop(node)?;
         std::thread::sleep(self.scale.after_fault / 2);
         let end = watch.now();
-        let seen = watch.stop()?.clients;
+        let seen = watch.stop()?;
         let (elsewhere, there) = seen.split_at(conversations.len());
         let gaps = |from, to| Gaps::new(elsewhere.iter().map(|history| history.longest_gap(from, to)));
         let (before, gaps) = (gaps(Moment(0), stopping), gaps(stopping, end));
@@ -207,7 +183,7 @@ impl Bench {
     /// addition some clients at the stopping node, which move on to the others when they fail.
     fn crowd_around(&self, cluster: &Cluster, conversations: &[u64], stopping: usize) -> Crowd {
         let mut crowd = self.crowd(conversations, &cluster.others(stopping));
-        let mut addresses = vec![cluster.addresses()[stopping]];
+        let mut addresses = vec![cluster.at().addresses[stopping]];
         addresses.extend(cluster.others(stopping));
         let client = |number: usize| Client {
             conversations: vec![conversations[number * conversations.len() / STOPPING_CLIENTS]],

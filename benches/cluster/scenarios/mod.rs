@@ -10,13 +10,11 @@ mod uploads;
 pub(crate) use self::replace::Replacement;
 use crate::Error;
 use crate::arguments::Common;
-use crate::load::{Conversations, Extent, Load, Order, Request};
+use crate::load::{Conversations, Endpoints, Load, MESSAGE_BYTES, Request};
 use crate::machine;
-use crate::nodes::Cluster;
+use crate::nodes::{Cluster, NODES, one_of_each_group};
 use crate::report::Report;
-use crate::run::measure_over;
 use clap::ValueEnum;
-use std::net::SocketAddr;
 use std::time::Duration;
 use tempfile::TempDir;
 
@@ -24,7 +22,7 @@ use tempfile::TempDir;
 pub(crate) enum Scenario {
     /// CPU of nodes with nothing to do, before and after heavy writing
     Idle,
-    /// Durable quorum appends over 1,000 conversations by 64 connections, beside the single node's
+    /// Durable quorum appends over 1,000 conversations by 64 connections, compared with the single node's
     Appends,
     /// Appends sent to the leader's node and to another one
     Forwarded,
@@ -47,7 +45,7 @@ pub(crate) struct Settings {
     /// Empty: all scenarios.
     pub(crate) chosen: Vec<Scenario>,
     pub(crate) common: Common,
-    /// Delay of the fault scenarios' clients between an answer and the next request.
+    /// Delay of the fault scenarios' clients between a response and the next request.
     pub(crate) pause: Duration,
     pub(crate) replace: Replacement,
     pub(crate) keep: bool,
@@ -55,11 +53,8 @@ pub(crate) struct Settings {
 
 /// The sizes of a run, for a measurement or a smoke test.
 struct Scale {
-    /// The longest measurement; see [`Extent::timed`].
-    measure: Duration,
     rounds: usize,
     conversations: u64,
-    connections: usize,
     idle: Duration,
     /// Conversations that are written to before nodes are measured at rest again.
     written_conversations: u64,
@@ -74,9 +69,6 @@ struct Scale {
     /// parts.
     around_replacement: Duration,
 }
-
-/// Size of a message's JSON in bytes.
-const MESSAGE_BYTES: usize = 600;
 
 /// Connections that prepare data. More of them would only queue.
 const PREPARING_CONNECTIONS: usize = 32;
@@ -99,33 +91,17 @@ pub(crate) fn run(settings: &Settings) -> Result<(), Error> {
 
 impl Scale {
     fn of(Settings { common, replace, .. }: &Settings) -> Scale {
-        if common.quick {
-            return Scale {
-                measure: Duration::from_millis(800),
-                rounds: 1,
-                conversations: 100,
-                connections: 64,
-                idle: Duration::from_secs(2),
-                written_conversations: 1_000,
-                rest: Duration::from_secs(2),
-                before_fault: Duration::from_secs(2),
-                after_fault: Duration::from_secs(4),
-                replaced_bytes: 20_000_000,
-                around_replacement: Duration::from_secs(2),
-            };
-        }
+        let seconds = |full, quick| Duration::from_secs_f64(common.size(full, quick));
         Scale {
-            measure: Duration::from_secs_f64(common.seconds),
-            rounds: common.rounds.into(),
-            conversations: 1_000,
-            connections: 64,
-            idle: Duration::from_secs(30),
-            written_conversations: 40_000,
-            rest: Duration::from_secs(15),
-            before_fault: Duration::from_secs_f64(common.seconds / 2.0),
-            after_fault: Duration::from_secs(6),
-            replaced_bytes: replace.stored_mb * 1_000_000,
-            around_replacement: Duration::from_secs(30),
+            rounds: common.rounds(),
+            conversations: common.conversations(),
+            idle: seconds(30.0, 2.0),
+            written_conversations: common.size(40_000, 1_000),
+            rest: seconds(15.0, 2.0),
+            before_fault: seconds(common.seconds / 2.0, 2.0),
+            after_fault: seconds(6.0, 4.0),
+            replaced_bytes: common.size(replace.stored_mb, 20) * 1_000_000,
+            around_replacement: seconds(30.0, 2.0),
         }
     }
 }
@@ -157,7 +133,8 @@ impl Bench {
             self.uploads()?;
         }
         if [Scenario::Kill, Scenario::Stop].into_iter().any(wanted) {
-            let (mut cluster, conversations) = self.cluster_of_all_groups()?;
+            let conversations = one_of_each_group();
+            let mut cluster = self.cluster_with(Conversations::These(conversations.clone()))?;
             if wanted(Scenario::Kill) {
                 self.kill(&mut cluster, &conversations)?;
             }
@@ -174,53 +151,37 @@ impl Bench {
     fn print_settings(&self) {
         println!(
             "Messages have {MESSAGE_BYTES} bytes and their own token counts, and go to {} conversations. While a node \
-             fails, there is a client for each group, which waits {:?} between an answer and the next request.",
+             fails, there is a client for each group, which waits {:?} between a response and the next request.",
             self.scale.conversations, self.settings.pause
         );
     }
 
     fn temp_dir(&self) -> Result<TempDir, Error> {
-        let mut builder = tempfile::Builder::new();
-        builder.prefix("bench-").disable_cleanup(self.settings.keep);
-        Ok(builder.tempdir_in(&self.settings.common.start.dir)?)
+        let mut dir = self.settings.common.temp_dir()?;
+        dir.disable_cleanup(self.settings.keep);
+        Ok(dir)
     }
 
-    /// A cluster with the conversations `0..count`, all of them empty.
-    fn cluster_with(&self, count: u64) -> Result<Cluster, Error> {
-        let cluster = Cluster::start(self.temp_dir()?)?;
-        self.create(cluster.addresses(), &cluster.pids(), Conversations::first(count), count)?;
+    /// Starts three nodes with these conversations, all of them empty.
+    fn cluster_with(&self, conversations: impl Into<Conversations>) -> Result<Cluster, Error> {
+        self.cluster_of(NODES, conversations)
+    }
+
+    fn cluster_of(&self, size: usize, conversations: impl Into<Conversations>) -> Result<Cluster, Error> {
+        let cluster = Cluster::start_of(size, self.temp_dir()?, |node| node)?;
+        cluster.at().create(conversations, PREPARING_CONNECTIONS)?;
         Ok(cluster)
-    }
-
-    fn create(
-        &self,
-        addresses: &[SocketAddr],
-        pids: &[u32],
-        conversations: Conversations,
-        count: u64,
-    ) -> Result<(), Error> {
-        let load = Load {
-            addresses: addresses.to_vec(),
-            connections: PREPARING_CONNECTIONS,
-            extent: Extent::Requests(count),
-            request: Request::Create { window: 50 },
-            conversations,
-            order: Order::InTurn,
-        };
-        measure_over(&load, pids).map(drop)
     }
 
     /// A load for the duration of a measurement.
     fn timed(
         &self,
-        addresses: &[SocketAddr],
+        at: &Endpoints,
         request: Request,
-        conversations: Conversations,
+        to: impl Into<Conversations>,
         connections: usize,
     ) -> Load {
-        let extent = Extent::timed(request, connections, self.scale.measure);
-        let addresses = addresses.to_vec();
-        Load { addresses, connections, extent, request, conversations, order: Order::Scattered }
+        at.load(request, to, connections).timed(self.settings.common.longest())
     }
 }
 

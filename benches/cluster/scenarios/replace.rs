@@ -1,13 +1,12 @@
-//! A node that lost its disk is replaced by an empty one: how fast it gets the data, beside a plain copy
-//! under the same load, and how much slower appends are meanwhile.
+//! A node that lost its disk is replaced by an empty one: how fast it gets the data, compared with a plain
+//! copy under the same load, and how much slower appends are meanwhile.
 
-use super::{Bench, MESSAGE_BYTES};
+use super::{Bench, PREPARING_CONNECTIONS};
 use crate::Error;
 use crate::clients::{Client, Crowd, History};
-use crate::load::{Conversations, Extent, Load, Order, Request};
+use crate::load::{BATCH, CONNECTIONS, MESSAGE_BYTES, Request};
 use crate::nodes::{Cluster, LOOK, NODES};
 use crate::report::megabytes;
-use crate::run::measure_over;
 use crate::watch::{Moment, Watch, failures, in_words, rate};
 use std::fs::{self, File};
 use std::io;
@@ -19,8 +18,6 @@ use std::time::{Duration, Instant};
 const COPY_SHARE_MIN: f64 = 0.5;
 /// Highest allowed p99 of appends during the transfer, as a multiple of the usual one.
 const P99_RATIO_MAX: f64 = 1.5;
-/// Events in each request that fills the cluster.
-const BATCH: usize = 100;
 /// The node that is replaced.
 const REPLACED: usize = NODES - 1;
 /// Longest wait for the replacement to be complete.
@@ -50,13 +47,15 @@ struct Replaced {
 
 impl Bench {
     pub(super) fn replace(&mut self) -> Result<(), Error> {
-        let mut cluster = self.cluster_with(self.scale.conversations)?;
+        let mut cluster = self.cluster_with(0..self.scale.conversations)?;
         let begin = Instant::now();
-        self.fill(&cluster)?;
+        let append = Request::append(BATCH, MESSAGE_BYTES);
+        let fill = cluster.at().load(append, 0..self.scale.conversations, PREPARING_CONNECTIONS);
+        fill.requests(self.scale.replaced_bytes / (BATCH * MESSAGE_BYTES) as u64).send()?;
         let filled = begin.elapsed().as_secs_f64();
         self.report.title("A node that lost its data is replaced under load");
         let size = megabytes(self.scale.replaced_bytes);
-        self.report.figure("filled with", format!("{size} of messages in {filled:.0} s"));
+        self.report.value("filled with", format!("{size} of messages in {filled:.0} s"));
         let watch = Watch::start(&self.crowd_of_all(&cluster))?;
         let sent_before = bulk_bytes(&cluster)?;
         let times = self.replace_node(&mut cluster, &watch)?;
@@ -64,19 +63,19 @@ impl Bench {
         let journal = cluster.data_dir(0).join("journal");
         let copied = plain_copy(&journal, self.temp_dir()?.path(), fetched as u64)?;
         let copy = (copied, watch.now());
-        let seen = watch.stop()?.clients;
-        self.replace_figures(&times, fetched, copy, &seen);
+        let seen = watch.stop()?;
+        self.report_replacement(&times, fetched, copy, &seen);
         let alike = cluster.wait_alike()?;
         self.report.detail("load ended: all replicas alike after", format!("{:.1} s", alike.as_secs_f64()));
         Ok(())
     }
 
     /// `copy` is the number of bytes of the plain copy, and when it ended. It began at the end of `times`.
-    fn replace_figures(&mut self, times: &Replaced, fetched: f64, copy: (f64, Moment), seen: &[History]) {
+    fn report_replacement(&mut self, times: &Replaced, fetched: f64, copy: (f64, Moment), seen: &[History]) {
         let Replaced { killed, admitted, whole, even, end } = *times;
         let times = [("let in", admitted), ("whole", whole), ("leaders even", even)];
         for (what, at) in times {
-            self.report.figure(
+            self.report.value(
                 &format!("{what}, seconds after the kill"),
                 format!("{:.1}", at.seconds_since(killed)),
             );
@@ -84,7 +83,7 @@ impl Bench {
         let (copied, copy_end) = copy;
         let mut speed = |what, bytes: f64, seconds: f64| {
             let (size, speed) = (megabytes(bytes as u64), bytes / seconds / 1e6);
-            self.report.figure(what, format!("{size} in {seconds:.1} s, {speed:.0} MB/s"));
+            self.report.value(what, format!("{size} in {seconds:.1} s, {speed:.0} MB/s"));
             speed
         };
         let fed = speed("sent as snapshots", fetched, whole.seconds_since(admitted));
@@ -107,22 +106,10 @@ impl Bench {
         self.report.at_most("append p99 while a node is fed, × usual", slowdown, P99_RATIO_MAX);
     }
 
-    fn fill(&self, cluster: &Cluster) -> Result<(), Error> {
-        let load = Load {
-            addresses: cluster.addresses().to_vec(),
-            connections: super::PREPARING_CONNECTIONS,
-            extent: Extent::Requests(self.scale.replaced_bytes / (BATCH * MESSAGE_BYTES) as u64),
-            request: Request::Append { events: BATCH, message_bytes: MESSAGE_BYTES, own_token_count: true },
-            conversations: Conversations::first(self.scale.conversations),
-            order: Order::InTurn,
-        };
-        measure_over(&load, &cluster.pids()).map(drop)
-    }
-
     /// As many clients as the other scenarios have connections, over all conversations, at the nodes that
     /// keep running.
     fn crowd_of_all(&self, cluster: &Cluster) -> Crowd {
-        let (step, at) = (self.scale.connections, cluster.others(REPLACED));
+        let (step, at) = (CONNECTIONS, cluster.others(REPLACED));
         let client = |number: usize| {
             let mut addresses = at.clone();
             addresses.rotate_left(number % at.len());
@@ -131,7 +118,7 @@ impl Bench {
         };
         let clients = (0..step).map(client).collect();
         let pause = Duration::from_millis(self.settings.replace.think_ms);
-        Crowd { clients, pause, message_bytes: MESSAGE_BYTES }
+        Crowd { clients, pause }
     }
 
     fn replace_node(&self, cluster: &mut Cluster, watch: &Watch) -> Result<Replaced, Error> {
@@ -140,7 +127,7 @@ impl Bench {
         let killed = watch.now();
         cluster.kill(REPLACED)?;
         cluster.wipe(REPLACED)?;
-        // Started at once: the cluster admits it as soon as its former self counts as dead.
+        // The node starts immediately: the cluster admits it as soon as its former self counts as dead.
         cluster.spawn(REPLACED)?;
         let deadline = Instant::now() + WHOLE_MAX;
         let mut wait = |what: &str, done: fn(&mut Cluster, f64) -> Result<bool, Error>| {
@@ -165,14 +152,13 @@ impl Bench {
 
 /// The number of replicas that the replaced node hosts.
 fn hosted(cluster: &Cluster) -> Result<f64, Error> {
-    Ok(cluster.metrics(REPLACED)?.value("fastpaca_groups_hosted"))
+    cluster.metric(REPLACED, "fastpaca_groups_hosted")
 }
 
 /// The number of bytes that the other nodes have sent as snapshots.
 fn bulk_bytes(cluster: &Cluster) -> Result<f64, Error> {
     let name = r#"fastpaca_peer_bytes_sent_total{lane="bulk"}"#;
-    let sent = |node| Ok(cluster.metrics(node)?.value(name));
-    (0..NODES).filter(|node| *node != REPLACED).map(sent).sum()
+    (0..NODES).filter(|node| *node != REPLACED).map(|node| cluster.metric(node, name)).sum()
 }
 
 /// The 99th percentile of the latency of appends that ended between two moments.

@@ -2,11 +2,10 @@
 //! of all nodes per append stays the same, and capacity grows with each machine.
 
 use super::Bench;
-use super::steady::append;
 use crate::Error;
-use crate::load::Conversations;
+use crate::load::{APPEND, CONNECTIONS};
 use crate::nodes::Cluster;
-use crate::run::measure_over_in_turns;
+use crate::run::in_turns;
 
 const SIZES: [usize; 3] = [3, 6, 9];
 /// Most CPU per append of the largest cluster, × that of the smallest.
@@ -23,33 +22,27 @@ const COUNTERS: [(&str, &str); 3] = [
 impl Bench {
     /// All clusters run side by side, so that they can take turns.
     pub(super) fn scale_out(&mut self) -> Result<(), Error> {
-        let (count, connections) = (self.scale.conversations, self.scale.connections);
-        let mut clusters = Vec::new();
-        for size in SIZES {
-            let cluster = Cluster::start_of(size, self.temp_dir()?, |node| node)?;
-            self.create(cluster.addresses(), &cluster.pids(), Conversations::first(count), count)?;
-            clusters.push(cluster);
-        }
-        self.compare_sizes(&clusters, &format!("{connections} connections in all"), |_| connections)?;
-        let growing = |size| connections * size / SIZES[0];
-        self.compare_sizes(&clusters, &format!("{connections} connections for three nodes"), growing)
+        let [small, medium, large] = SIZES.map(|size| self.cluster_of(size, 0..self.scale.conversations));
+        let clusters = [small?, medium?, large?];
+        self.compare_sizes(&clusters, &format!("{CONNECTIONS} connections in all"), |_| CONNECTIONS)?;
+        let growing = |size| CONNECTIONS * size / SIZES[0];
+        self.compare_sizes(&clusters, &format!("{CONNECTIONS} connections for three nodes"), growing)
     }
 
     fn compare_sizes(
         &mut self,
-        clusters: &[Cluster],
+        clusters: &[Cluster; SIZES.len()],
         label: &str,
-        connections: impl Fn(usize) -> usize,
+        connections: fn(usize) -> usize,
     ) -> Result<(), Error> {
-        let load = |cluster: &Cluster| {
-            let (at, all) = (cluster.addresses(), Conversations::first(self.scale.conversations));
-            (self.timed(at, append(), all, connections(at.len())), cluster.pids())
-        };
-        let loads: Vec<_> = clusters.iter().map(load).collect();
+        let loads = clusters
+            .each_ref()
+            .map(Cluster::at)
+            .map(|at| self.timed(&at, APPEND, 0..self.scale.conversations, connections(at.addresses.len())));
         let sums = |name| clusters.iter().map(|cluster| sum(cluster, name)).collect::<Result<Vec<_>, _>>();
         let appends_before = sums(APPENDS)?;
         let before = COUNTERS.iter().map(|(_, name)| sums(name)).collect::<Result<Vec<_>, _>>()?;
-        let measured = measure_over_in_turns(&loads, self.scale.rounds)?;
+        let measured = in_turns(loads, self.scale.rounds)?;
 
         self.report.title(&format!("Scale-out: durable quorum appends, {label}"));
         for (size, one) in SIZES.iter().zip(&measured) {
@@ -61,7 +54,7 @@ impl Bench {
             let each =
                 |at: usize| format!("{:.2}", (after[at] - before[at]) / (appends[at] - appends_before[at]));
             let each: Vec<String> = (0..SIZES.len()).map(each).collect();
-            self.report.figure(&format!("{what} per append"), each.join(", "));
+            self.report.value(&format!("{what} per append"), each.join(", "));
         }
         let growth = measured[SIZES.len() - 1].cpu_us() / measured[0].cpu_us();
         self.report.at_most(&format!("CPU × 3 nodes, {label}"), growth, GROWTH_MAX);
@@ -70,5 +63,5 @@ impl Bench {
 }
 
 fn sum(cluster: &Cluster, name: &str) -> Result<f64, Error> {
-    (0..cluster.addresses().len()).map(|node| Ok(cluster.metrics(node)?.sum(name))).sum()
+    (0..cluster.at().addresses.len()).map(|node| cluster.metric(node, name)).sum()
 }

@@ -2,12 +2,15 @@
 //! would cost the server a second request. The one message that is sent is encoded by hand.
 
 use crate::Error;
-use crate::load::{self, Answer, Shared};
+use crate::driver::Response;
+use crate::http::connect;
+use crate::load::Id;
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full};
 use hyper::client::conn::http2::{SendRequest, handshake};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use std::net::SocketAddr;
+use tokio::io::BufReader;
 
 /// The fields of `PutRequest`, with the wire type of bytes.
 const KEY: u8 = (1 << 3) | 2;
@@ -20,20 +23,18 @@ pub(super) struct Client {
 
 impl Client {
     pub(super) async fn open(address: SocketAddr) -> Result<Client, Error> {
-        let stream = TokioIo::new(super::connect(address).await?);
+        let stream = TokioIo::new(BufReader::new(connect(address).await?));
         let (requests, connection) = handshake(TokioExecutor::new(), stream).await?;
         tokio::spawn(connection);
         Ok(Client { requests, uri: format!("http://{address}/etcdserverpb.KV/Put") })
     }
-}
 
-impl load::Client for Client {
-    async fn exchange(&mut self, shared: &Shared, number: u64) -> Result<Answer, Error> {
-        let key = format!("{}/{number}", shared.conversation(number));
+    pub(super) async fn append(&mut self, number: u64, id: Id, body: &[u8]) -> Result<Response, Error> {
+        let key = format!("{id}/{number}");
         let request = http::Request::post(&self.uri)
             .header("content-type", "application/grpc")
             .header("te", "trailers")
-            .body(Full::from(put(key.as_bytes(), shared.body(number))))?;
+            .body(Full::from(put(key.as_bytes(), body)))?;
         self.requests.ready().await?;
         let (head, body) = self.requests.send_request(request).await?.into_parts();
         let body = body.collect().await?;
@@ -42,11 +43,11 @@ impl load::Client for Client {
         if ends.get("grpc-status").is_none_or(|status| status != "0") {
             return Err(format!("etcd said {ends:?}").into());
         }
-        Ok(Answer::default())
+        Ok(Response::default())
     }
 }
 
-/// A `PutRequest` behind its gRPC prefix: a byte for "not compressed", and the length.
+/// A `PutRequest` after its gRPC prefix: a byte for "not compressed", and the length.
 fn put(key: &[u8], value: &[u8]) -> Vec<u8> {
     let mut message = vec![0; 5];
     for (field, bytes) in [(KEY, key), (VALUE, value)] {

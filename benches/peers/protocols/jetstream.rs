@@ -1,7 +1,8 @@
 //! NATS JetStream: a message on the conversation's subject, which its stream acknowledges.
 
 use crate::Error;
-use crate::load::{self, Answer, Shared};
+use crate::driver::block_on;
+use crate::http::connect;
 use serde_json::{Value, json};
 use std::io::Write;
 use std::net::SocketAddr;
@@ -11,34 +12,33 @@ use tokio::net::TcpStream;
 
 /// Longest wait for a stream. A new cluster elects its leaders first.
 const CREATE_MAX: Duration = Duration::from_secs(60);
-/// A request that arrives before there is a leader is never answered.
-const ANSWER_MAX: Duration = Duration::from_secs(1);
+/// A request that arrives before there is a leader never gets a response.
+const RESPONSE_MAX: Duration = Duration::from_secs(1);
 const POLL: Duration = Duration::from_millis(50);
 
 pub(crate) struct Client {
     stream: BufReader<TcpStream>,
-    streams: u64,
-    /// The subject that answers are sent to.
+    /// The subject that responses are sent to.
     inbox: String,
     request: Vec<u8>,
     line: String,
-    answer: Vec<u8>,
+    response: Vec<u8>,
 }
 
 impl Client {
-    pub(crate) async fn open(address: SocketAddr, streams: u64) -> Result<Client, Error> {
-        let mut stream = super::connect(address).await?;
+    pub(crate) async fn open(address: SocketAddr) -> Result<Client, Error> {
+        let mut stream = BufReader::new(connect(address).await?);
         let inbox = format!("_INBOX.{}", uuid::Uuid::new_v4().simple());
-        // With `no_responders`, a message that no stream takes is answered too.
+        // With `no_responders`, a message that no stream takes gets a response too.
         let options = json!({"verbose": false, "pedantic": false, "headers": true, "no_responders": true});
         stream.write_all(format!("CONNECT {options}\r\nSUB {inbox} 1\r\n").as_bytes()).await?;
-        Ok(Client { stream, streams, inbox, request: Vec::new(), line: String::new(), answer: Vec::new() })
+        Ok(Client { stream, inbox, request: Vec::new(), line: String::new(), response: Vec::new() })
     }
 
-    /// Sends a message and returns the answer to it.
-    async fn ask(&mut self, subject: &str, message: &[u8]) -> Result<&[u8], Error> {
+    /// Sends a message and returns the response to it.
+    async fn request(&mut self, subject: &str, message: &[u8]) -> Result<&[u8], Error> {
         self.send(subject, &[message]).await?;
-        self.answer().await
+        self.receive().await
     }
 
     /// Sends messages in one write, and waits until the stream has stored them all.
@@ -49,10 +49,10 @@ impl Client {
     ) -> Result<(), Error> {
         self.send(subject, messages).await?;
         for _ in messages {
-            let answer = self.answer().await?;
+            let response = self.receive().await?;
             // An error comes before the name of the stream.
-            if !answer.starts_with(br#"{"stream":"#) {
-                return Err(format!("JetStream said {}", String::from_utf8_lossy(answer)).into());
+            if !response.starts_with(br#"{"stream":"#) {
+                return Err(format!("JetStream said {}", String::from_utf8_lossy(response)).into());
             }
         }
         Ok(())
@@ -68,7 +68,7 @@ impl Client {
         Ok(self.stream.write_all(&self.request).await?)
     }
 
-    async fn answer(&mut self) -> Result<&[u8], Error> {
+    async fn receive(&mut self) -> Result<&[u8], Error> {
         loop {
             self.line.clear();
             self.stream.read_line(&mut self.line).await?;
@@ -80,18 +80,9 @@ impl Client {
             }
         }
         let len: usize = self.line.split_whitespace().next_back().unwrap_or_default().parse()?;
-        self.answer.resize(len + 2, 0);
-        self.stream.read_exact(&mut self.answer).await?;
-        Ok(&self.answer[..len])
-    }
-}
-
-impl load::Client for Client {
-    async fn exchange(&mut self, shared: &Shared, number: u64) -> Result<Answer, Error> {
-        let conversation = shared.conversation(number);
-        let subject = format!("s{}.{conversation}", conversation.0 % self.streams);
-        self.publish(&subject, &[shared.body(number)]).await?;
-        Ok(Answer::default())
+        self.response.resize(len + 2, 0);
+        self.stream.read_exact(&mut self.response).await?;
+        Ok(&self.response[..len])
     }
 }
 
@@ -102,21 +93,20 @@ pub(crate) async fn consume(
     stream: &str,
     subject: &str,
 ) -> Result<BufReader<TcpStream>, Error> {
-    let mut client = Client::open(address, 1).await?;
+    let mut client = Client::open(address).await?;
     let settings = json!({"stream_name": stream, "config": {
         "deliver_subject": client.inbox, "filter_subject": subject, "ack_policy": "none",
         "num_replicas": 1, "mem_storage": true,
     }});
     let create = format!("$JS.API.CONSUMER.CREATE.{stream}");
-    succeeded(client.ask(&create, settings.to_string().as_bytes()).await?)?;
+    succeeded(client.request(&create, settings.to_string().as_bytes()).await?)?;
     Ok(client.stream)
 }
 
 /// Creates the streams. Their servers may still be starting.
 pub(crate) fn create_streams(address: SocketAddr, streams: u64, replicas: usize) -> Result<(), Error> {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let begin = Instant::now();
-    runtime.block_on(async {
+    block_on(async {
         for stream in 0..streams {
             while let Err(error) = create(address, stream, replicas).await {
                 if begin.elapsed() > CREATE_MAX {
@@ -135,14 +125,14 @@ async fn create(address: SocketAddr, stream: u64, replicas: usize) -> Result<(),
     let settings = json!({
         "name": name, "subjects": subjects, "storage": "file", "retention": "limits", "num_replicas": replicas,
     });
-    let mut client = Client::open(address, 1).await?;
+    let mut client = Client::open(address).await?;
     let subject = format!("$JS.API.STREAM.CREATE.{name}");
     let message = settings.to_string();
-    let answer = tokio::time::timeout(ANSWER_MAX, client.ask(&subject, message.as_bytes())).await??;
-    succeeded(answer)
+    let response = tokio::time::timeout(RESPONSE_MAX, client.request(&subject, message.as_bytes())).await??;
+    succeeded(response)
 }
 
-fn succeeded(answer: &[u8]) -> Result<(), Error> {
-    let answer: Value = serde_json::from_slice(answer)?;
-    if answer["error"].is_null() { Ok(()) } else { Err(answer["error"].to_string().into()) }
+fn succeeded(response: &[u8]) -> Result<(), Error> {
+    let response: Value = serde_json::from_slice(response)?;
+    if response["error"].is_null() { Ok(()) } else { Err(response["error"].to_string().into()) }
 }

@@ -1,22 +1,22 @@
-//! The load generator's clients, one for each protocol. Each sends one append and waits for its answer. Any
-//! other answer than success ends the load.
+//! Clients of the other systems, and a load generator that appends with them. Any response other than success
+//! ends the load.
 
 mod etcd;
 pub(crate) mod jetstream;
-mod postgres;
-mod redis;
+pub(crate) mod redis;
 
 use crate::Error;
-use crate::load::{self, HttpClient, Load, Outcome};
+use crate::driver::{Outcome, Response};
+use crate::load::{Id, Load};
 use serde::{Deserialize, Serialize};
-use std::net::SocketAddr;
-use tokio::io::BufReader;
-use tokio::net::TcpStream;
+use sqlx::{Connection, PgConnection};
+
+/// An append to Postgres: a transaction of its own, prepared once for each connection.
+pub(crate) const INSERT: &str = "INSERT INTO messages (conversation, body) VALUES ($1, $2)";
 
 #[derive(Serialize, Deserialize)]
 pub(crate) enum Protocol {
-    /// Fastpaca's and the floor's.
-    Http,
+    /// `XADD` to a stream for each conversation.
     Redis,
     Postgres {
         url: String,
@@ -28,33 +28,33 @@ pub(crate) enum Protocol {
     },
 }
 
-#[derive(Serialize, Deserialize)]
-pub(crate) struct Traffic {
-    pub(crate) protocol: Protocol,
-    pub(crate) load: Load,
-}
-
-pub(crate) fn run_from_stdin() -> Result<(), Error> {
-    let traffic: Traffic = serde_json::from_reader(std::io::stdin().lock())?;
-    load::print_outcome(run(traffic))
-}
-
-async fn run(Traffic { protocol, load }: Traffic) -> Result<Outcome, Error> {
+pub(crate) async fn generate((protocol, load): (Protocol, Load)) -> Result<Outcome, Error> {
     match protocol {
-        Protocol::Http => load::run(load, HttpClient::open).await,
-        Protocol::Redis => load::run(load, redis::Client::open).await,
-        Protocol::Postgres { url } => {
-            load::run(load, async |_: SocketAddr| postgres::Client::open(&url).await).await
+        Protocol::Redis => {
+            let append = async |client: &mut redis::Client, _, id: Id, body: &[u8]| {
+                client.queue(&[b"XADD", id.to_string().as_bytes(), b"*", b"body", body])?;
+                client.exchange(|_| ()).await.map(|_| Response::default())
+            };
+            load.generate(redis::Client::open, append).await
         }
-        Protocol::Etcd => load::run(load, etcd::Client::open).await,
+        Protocol::Postgres { url } => {
+            let append = async |connection: &mut PgConnection, _, id: Id, body: &[u8]| {
+                sqlx::query(INSERT)
+                    .bind(id.to_string())
+                    .bind(str::from_utf8(body)?)
+                    .execute(connection)
+                    .await?;
+                Ok(Response::default())
+            };
+            load.generate(async |_| Ok(PgConnection::connect(&url).await?), append).await
+        }
+        Protocol::Etcd => load.generate(etcd::Client::open, etcd::Client::append).await,
         Protocol::JetStream { streams } => {
-            load::run(load, async |address: SocketAddr| jetstream::Client::open(address, streams).await).await
+            let append = async |client: &mut jetstream::Client, _, id: Id, body: &[u8]| {
+                client.publish(&format!("s{}.{id}", id.0 % streams), &[body]).await?;
+                Ok(Response::default())
+            };
+            load.generate(jetstream::Client::open, append).await
         }
     }
-}
-
-pub(crate) async fn connect(address: SocketAddr) -> Result<BufReader<TcpStream>, Error> {
-    let stream = TcpStream::connect(address).await?;
-    stream.set_nodelay(true)?;
-    Ok(BufReader::new(stream))
 }

@@ -1,4 +1,4 @@
-//! Streaming replies beside Redis Streams and NATS JetStream.
+//! Streaming replies, compared with Redis Streams and NATS JetStream.
 //!
 //! Fastpaca's writer keeps one request in flight and batches meanwhile. The others acknowledge sooner, which
 //! would make their batches smaller and dearer. So their writers send at the mean interval that Fastpaca's
@@ -11,19 +11,18 @@ mod load;
 use self::clients::{CHUNK_BYTES, Protocol};
 use self::load::{Load, Measured};
 use crate::arguments::Common;
-use crate::nodes::{Cluster, NODES};
-use crate::process::{Node, resident_bytes};
+use crate::driver::block_on;
+use crate::load::Endpoints;
+use crate::nodes::{Cluster, NODES, Single, bytes_below, with_settings};
 use crate::protocols::jetstream;
 use crate::report::{Report, Verdict, megabytes};
 use crate::servers::Servers;
-use crate::systems::{System, is_installed};
+use crate::systems::System;
 use crate::{Error, machine};
 use rustix::process::{Resource, getrlimit, setrlimit};
-use std::net::SocketAddr;
+use std::fs::Metadata;
 use std::path::Path;
 use std::time::{Duration, Instant};
-use tempfile::TempDir;
-use tokio::runtime::Runtime;
 
 /// The load under which CPU is compared.
 const REPLIES: usize = 200;
@@ -39,28 +38,21 @@ const RECLAIM_WAIT_MAX: Duration = Duration::from_secs(600);
 
 struct Bench<'a> {
     common: &'a Common,
-    runtime: Runtime,
     report: Report,
 }
 
 /// Measures CPU, latency and capacity.
 pub(crate) fn run(common: &Common) -> Result<(), Error> {
     let mut bench = Bench::new(common)?;
-    let ours = {
-        bench.report.title(&format!("Replies on one node, 50 chunks of {CHUNK_BYTES} bytes a second each"));
-        let dir = bench.dir()?;
-        let node = Node::in_dir(dir.path()).start()?;
-        bench.fastpaca(&[node.address()], &[node.pid()])?
-    };
-    bench.beside(&ours, System::Redis, Protocol::Redis, Servers::redis)?;
-    let ours = {
-        bench.report.title("The same on three nodes");
-        let cluster = Cluster::start(bench.dir()?)?;
-        let ours = bench.fastpaca(cluster.addresses(), &cluster.pids())?;
-        bench.capacity(cluster.addresses(), &cluster.pids())?;
-        ours
-    };
-    bench.beside(&ours, System::JetStream { nodes: NODES }, Protocol::JetStream, |dir| {
+    bench.report.title(&format!("Replies on one node, 50 chunks of {CHUNK_BYTES} bytes a second each"));
+    let ours = bench.fastpaca(&Single::start(common.temp_dir()?, |node| node)?.at())?;
+    bench.compare(&ours, System::Redis, Protocol::Redis, Servers::redis)?;
+    bench.report.title("The same on three nodes");
+    let cluster = Cluster::start(common.temp_dir()?)?;
+    let ours = bench.fastpaca(&cluster.at())?;
+    bench.capacity(&cluster.at());
+    drop(cluster);
+    bench.compare(&ours, System::JetStream { nodes: NODES }, Protocol::JetStream, |dir| {
         let nats = Servers::nats(dir, NODES)?;
         jetstream::create_streams(nats.addresses[0], 1, NODES)?;
         Ok(nats)
@@ -77,40 +69,39 @@ pub(crate) fn retention(common: &Common) -> Result<(), Error> {
     bench.report.title(&format!("Memory and disk after replies of {CHUNKS} chunks, each with a short event"));
     let mut nodes = Vec::new();
     for replies in FINISHED {
-        let dir = bench.dir()?;
         // Small segments and caches, which the fewer replies fill too, and no long wait for reclaiming.
-        let node = Node::in_dir(dir.path())
-            .with_env("FASTPACA_SEGMENT_BYTES", "16MiB")
-            .with_env("FASTPACA_MESSAGE_CACHE_BYTES", "16MiB")
-            .with_env("FASTPACA_CHECKPOINT_INTERVAL_MS", "3s")
-            .with_env("FASTPACA_RECLAIM_INTERVAL_MS", "3s")
-            .start()?;
-        bench.runtime.block_on(load::finish(node.address(), replies, CHUNKS))?;
-        nodes.push((node, dir));
+        let settings = [
+            ("FASTPACA_SEGMENT_BYTES", "16MiB"),
+            ("FASTPACA_MESSAGE_CACHE_BYTES", "16MiB"),
+            ("FASTPACA_CHECKPOINT_INTERVAL_MS", "3s"),
+            ("FASTPACA_RECLAIM_INTERVAL_MS", "3s"),
+        ];
+        let node = Single::start(common.temp_dir()?, |node| with_settings(node, &settings))?;
+        block_on(load::finish(node.process.address(), replies, CHUNKS))?;
+        nodes.push(node);
     }
     let ended = Instant::now();
     std::thread::sleep(RETENTION);
     let written = (FINISHED[1] * CHUNKS * CHUNK_BYTES) as u64;
-    // Files vanish while they are counted.
-    let has_chunks = || !bytes_below(nodes[1].1.path()).is_ok_and(|bytes| bytes < written / 4);
-    while has_chunks() && ended.elapsed() < RECLAIM_WAIT_MAX {
+    let disk_bytes = |node: &Single| bytes_below(node.dir.path(), Metadata::len);
+    while disk_bytes(&nodes[1]) >= written / 4 && ended.elapsed() < RECLAIM_WAIT_MAX {
         std::thread::sleep(Duration::from_secs(5));
     }
-    bench.report.figure("measured after", format!("{:.0?}", ended.elapsed()));
+    bench.report.value("measured after", format!("{:.0?}", ended.elapsed()));
     let mut sizes = Vec::new();
-    for ((node, dir), replies) in nodes.iter().zip(FINISHED) {
-        let (disk, memory) = (bytes_below(dir.path())?, resident_bytes(node.pid())?);
+    for (node, replies) in nodes.iter().zip(FINISHED) {
+        let (disk, memory) = (disk_bytes(node), node.resident_bytes()?);
         let [chunks, on_disk, in_memory] =
             [(replies * CHUNKS * CHUNK_BYTES) as u64, disk, memory].map(megabytes);
-        let figures = format!("{chunks} of chunks written; disk {on_disk}, memory {in_memory}");
-        bench.report.figure(&format!("{replies} replies"), figures);
+        let values = format!("{chunks} of chunks written; disk {on_disk}, memory {in_memory}");
+        bench.report.value(&format!("{replies} replies"), values);
         sizes.push([disk, memory]);
     }
     for (at, what) in ["disk", "memory"].into_iter().enumerate() {
         let growth = (sizes[1][at] as f64 - sizes[0][at] as f64) / (FINISHED[1] - FINISHED[0]) as f64;
         bench
             .report
-            .figure(&format!("{what} per further reply and its conversation"), format!("{growth:.0} bytes"));
+            .value(&format!("{what} per further reply and its conversation"), format!("{growth:.0} bytes"));
     }
     Ok(())
 }
@@ -122,56 +113,47 @@ impl Bench<'_> {
         let mut files = getrlimit(Resource::Nofile);
         files.current = files.maximum;
         setrlimit(Resource::Nofile, files)?;
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        Ok(Bench { common, runtime, report: Report::default() })
+        Ok(Bench { common, report: Report::default() })
     }
 
-    fn dir(&self) -> Result<TempDir, Error> {
-        Ok(tempfile::Builder::new().prefix("bench-").tempdir_in(&self.common.start.dir)?)
+    fn load<'a>(&self, protocol: Protocol, at: &'a Endpoints) -> Load<'a> {
+        let measure = Duration::from_secs_f64(self.common.size(self.common.seconds, 4.0));
+        Load { protocol, at, replies: REPLIES, batch_every: Duration::ZERO, measure }
     }
 
-    fn load<'a>(&self, protocol: Protocol, addresses: &'a [SocketAddr], pids: &'a [u32]) -> Load<'a> {
-        let measure = Duration::from_secs_f64(if self.common.quick { 4.0 } else { self.common.seconds });
-        Load { protocol, addresses, pids, replies: REPLIES, batch_every: Duration::ZERO, measure }
-    }
-
-    /// How often the loads are run whose CPU is compared. The others are run once.
-    fn rounds(&self) -> u16 {
-        if self.common.quick { 1 } else { self.common.rounds }
-    }
-
-    /// Runs a load, and prints the round with the median CPU.
-    fn measure(&mut self, label: &str, load: &Load<'_>, rounds: u16) -> Result<Measured, Error> {
-        let runs = (0..rounds).map(|_| self.runtime.block_on(load.run())).collect::<Result<_, _>>()?;
+    /// Runs a load, and prints the round with the median CPU. Only loads whose CPU is compared have several
+    /// rounds.
+    fn measure(&mut self, label: &str, load: &Load<'_>, rounds: usize) -> Result<Measured, Error> {
+        let runs = (0..rounds).map(|_| block_on(load.run())).collect::<Result<_, _>>()?;
         let median = crate::run::median_by(runs, |run: &Measured| run.cpu_us_per_chunk);
-        let figures = format!(
+        let values = format!(
             "{:.1} µs of CPU per chunk, p50 {:.0?}, p99 {:.0?}, {:.1} chunks per batch",
             median.cpu_us_per_chunk,
             median.p50,
             median.p99,
             median.chunks_per_batch()
         );
-        self.report.figure(&format!("{label}, {} replies", load.replies), figures);
+        self.report.value(&format!("{label}, {} replies", load.replies), values);
         Ok(median)
     }
 
     /// Returns the measurement that the other system is compared with.
-    fn fastpaca(&mut self, addresses: &[SocketAddr], pids: &[u32]) -> Result<Measured, Error> {
-        let [chunk, append] = self.runtime.block_on(load::first_chunk(addresses, 11))?;
-        self.report.figure("first chunk to its reader; one append", format!("{chunk:.2?}; {append:.2?}"));
+    fn fastpaca(&mut self, at: &Endpoints) -> Result<Measured, Error> {
+        let [chunk, append] = block_on(load::first_chunk(&at.addresses, 11))?;
+        self.report.value("first chunk to its reader; one append", format!("{chunk:.2?}; {append:.2?}"));
         self.report.at_most("first chunk, × append", chunk.div_duration_f64(append), 2.0);
-        let light = Load { replies: 20, ..self.load(Protocol::Requests, addresses, pids) };
+        let light = Load { replies: 20, ..self.load(Protocol::Requests, at) };
         let p99 = self.measure("fastpaca", &light, 1)?.p99;
-        let (limit, verdict) = (format!("< {LIGHT_P99_MAX:?}"), Verdict::of(p99 < LIGHT_P99_MAX));
-        self.report.bar("20 replies: p99 of chunk to reader", format!("{p99:.0?}"), limit, verdict);
-        self.measure("fastpaca, pipes", &self.load(Protocol::Pipe, addresses, pids), 1)?;
-        self.measure("fastpaca", &self.load(Protocol::Requests, addresses, pids), self.rounds())
+        self.report
+            .below("20 replies: p99 of chunk to reader", p99, LIGHT_P99_MAX, |p99| format!("{p99:.0?}"));
+        self.measure("fastpaca, pipes", &self.load(Protocol::Pipe, at), 1)?;
+        self.measure("fastpaca", &self.load(Protocol::Requests, at), self.common.rounds())
     }
 
-    fn capacity(&mut self, addresses: &[SocketAddr], pids: &[u32]) -> Result<(), Error> {
+    fn capacity(&mut self, at: &Endpoints) {
         let mut carried = 0;
         for replies in CAPACITIES {
-            let load = Load { replies, ..self.load(Protocol::Requests, addresses, pids) };
+            let load = Load { replies, ..self.load(Protocol::Requests, at) };
             match self.measure("fastpaca", &load, 1) {
                 Ok(measured) if measured.p99 < CARRIED_P99_MAX => carried = replies,
                 Ok(_) => break,
@@ -182,36 +164,27 @@ impl Bench<'_> {
             }
         }
         let what = format!("replies with p99 under {CARRIED_P99_MAX:?}");
-        self.report.bar(&what, carried, format!("≥ {CARRIED_MIN}"), Verdict::of(carried >= CARRIED_MIN));
-        Ok(())
+        self.report.target(&what, carried, format!("≥ {CARRIED_MIN}"), Verdict::of(carried >= CARRIED_MIN));
     }
 
     /// Gives another system the same load and batches, if it is installed.
-    fn beside(
+    fn compare(
         &mut self,
         ours: &Measured,
         system: System,
         protocol: Protocol,
         start: impl Fn(&Path) -> Result<Servers, Error>,
     ) -> Result<(), Error> {
-        if let Some((program, how)) = system.needs().filter(|(program, _)| !is_installed(program)) {
-            eprintln!("SKIPPED: {program} is not installed: {how}");
+        if !system.is_available() {
             return Ok(());
         }
-        let dir = self.dir()?;
+        let dir = self.common.temp_dir()?;
         let servers = start(dir.path())?;
-        let pids = servers.pids();
-        let load = Load { batch_every: ours.batch_every, ..self.load(protocol, &servers.addresses, &pids) };
-        let ratio =
-            ours.cpu_us_per_chunk / self.measure(&system.label(), &load, self.rounds())?.cpu_us_per_chunk;
+        let at = servers.at();
+        let load = Load { batch_every: ours.batch_every, ..self.load(protocol, &at) };
+        let ratio = ours.cpu_us_per_chunk
+            / self.measure(&system.label(), &load, self.common.rounds())?.cpu_us_per_chunk;
         self.report.at_most(&format!("CPU per chunk, × {}", system.label()), ratio, 0.5);
         Ok(())
     }
-}
-
-fn bytes_below(path: &Path) -> Result<u64, Error> {
-    if !path.is_dir() {
-        return Ok(path.metadata()?.len());
-    }
-    path.read_dir()?.map(|entry| bytes_below(&entry?.path())).sum()
 }

@@ -6,14 +6,12 @@ use super::Variant;
 use crate::Error;
 use crate::http::Connection;
 use crate::load::Id;
+use crate::protocols::{INSERT, redis};
 use futures_util::TryStreamExt;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use sqlx::{Connection as _, PgConnection, Row};
-use std::io::Write;
 use std::net::SocketAddr;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
 
 pub(super) trait Client {
     /// Appends durably.
@@ -46,16 +44,10 @@ impl Fastpaca {
     }
 
     async fn send(&mut self, method: &str, rest: &str, headers: &str, body: &str) -> Result<&[u8], Error> {
-        let mut request = format!("{method} {}{rest} HTTP/1.1\r\nhost: bench\r\n{headers}", self.path);
-        if !body.is_empty() {
-            request += &format!("content-type: application/json\r\ncontent-length: {}\r\n", body.len());
-        }
-        match self.connection.exchange((request + "\r\n" + body).as_bytes()).await? {
-            (200 | 201, body) => Ok(body),
-            (status, body) => {
-                Err(format!("{method} {rest}: {status} {}", String::from_utf8_lossy(body)).into())
-            }
-        }
+        Ok(self
+            .connection
+            .call(format_args!("{method} {}{rest}", self.path), headers, body.as_bytes())
+            .await?)
     }
 }
 
@@ -82,74 +74,33 @@ impl Client for Fastpaca {
 
 /// A list: `RPUSH`, and `LRANGE` of the newest `window` messages.
 pub(super) struct Redis {
-    stream: TcpStream,
+    client: redis::Client,
     key: String,
     window: usize,
-    inbox: Vec<u8>,
 }
 
 impl Redis {
     pub(super) async fn open(address: SocketAddr, id: Id, window: usize) -> Result<Redis, Error> {
-        let stream = crate::protocols::connect(address).await?.into_inner();
-        Ok(Redis { stream, key: id.to_string(), window, inbox: Vec::with_capacity(16 << 10) })
-    }
-
-    async fn send(&mut self, command: &str, arguments: &[String]) -> Result<(), Error> {
-        let mut request = format!("*{}\r\n", 2 + arguments.len()).into_bytes();
-        for word in [command, &self.key].into_iter().chain(arguments.iter().map(String::as_str)) {
-            write!(request, "${}\r\n{word}\r\n", word.len())?;
-        }
-        self.inbox.clear();
-        Ok(self.stream.write_all(&request).await?)
-    }
-
-    /// Reads the line at an offset of the response: `kind` and a number. Returns the number and the offset
-    /// after the line.
-    async fn number(&mut self, kind: u8, start: usize) -> Result<(usize, usize), Error> {
-        let (mut number, mut at) = (0, start);
-        loop {
-            self.receive(at + 1).await?;
-            match self.inbox[at] {
-                byte if at == start && byte == kind => {}
-                digit @ b'0'..=b'9' => number = number * 10 + usize::from(digit - b'0'),
-                b'\r' => {}
-                b'\n' => return Ok((number, at + 1)),
-                _ => {
-                    return Err(
-                        format!("Redis said {}", String::from_utf8_lossy(&self.inbox[start..])).into()
-                    );
-                }
-            }
-            at += 1;
-        }
-    }
-
-    /// Waits until this many bytes of the response have arrived.
-    async fn receive(&mut self, bytes: usize) -> Result<(), Error> {
-        while self.inbox.len() < bytes {
-            if self.stream.read_buf(&mut self.inbox).await? == 0 {
-                return Err("Redis closed the connection".into());
-            }
-        }
-        Ok(())
+        Ok(Redis { client: redis::Client::open(address).await?, key: id.to_string(), window })
     }
 }
 
 impl Client for Redis {
     async fn append(&mut self, messages: &[String]) -> Result<(), Error> {
-        self.send("RPUSH", messages).await?;
-        self.number(b':', 0).await.map(drop)
+        let mut words = vec!["RPUSH".as_bytes(), self.key.as_bytes()];
+        words.extend(messages.iter().map(String::as_bytes));
+        self.client.queue(&words)?;
+        self.client.exchange(|_| ()).await.map(drop)
     }
 
     async fn read(&mut self, _: Variant) -> Result<usize, Error> {
-        self.send("LRANGE", &[format!("-{}", self.window), "-1".into()]).await?;
-        let (messages, mut at) = self.number(b'*', 0).await?;
-        for _ in 0..messages {
-            let (bytes, start) = self.number(b'$', at).await?;
-            at = start + bytes + "\r\n".len();
-        }
-        self.receive(at).await?;
-        Ok(at)
+        self.client.queue(&[
+            b"LRANGE",
+            self.key.as_bytes(),
+            format!("-{}", self.window).as_bytes(),
+            b"-1",
+        ])?;
+        self.client.exchange(|_| ()).await
     }
 }
 
@@ -172,10 +123,9 @@ impl Postgres {
 
 impl Client for Postgres {
     async fn append(&mut self, messages: &[String]) -> Result<(), Error> {
-        const ONE: &str = "INSERT INTO messages (conversation, body) VALUES ($1, $2)";
         const MANY: &str = "INSERT INTO messages (conversation, body) SELECT $1, unnest($2::text[])";
         let insert = match messages {
-            [message] => sqlx::query(ONE).bind(&self.key).bind(message),
+            [message] => sqlx::query(INSERT).bind(&self.key).bind(message),
             _ => sqlx::query(MANY).bind(&self.key).bind(messages),
         };
         insert.execute(&mut self.connection).await?;

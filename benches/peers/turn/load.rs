@@ -1,27 +1,23 @@
 //! Takes turns in the conversations of one system, all on this thread, and measures the server meanwhile.
-//!
-//! A measurement ends when every client has finished its turn, because a turn with a large window can take a
-//! good part of it.
 
 use super::Variant;
 use super::clients::Client;
 use super::history::History;
 use crate::Error;
-use crate::load::Outcome;
+use crate::driver::{Extent, Response, closed_loop};
 use crate::run::Measured;
-use futures_util::future::try_join_all;
 use std::collections::HashMap;
 use std::ffi::OsString;
 use std::fs;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// Turns in one append while a conversation is filled.
 const BATCH: usize = 500;
 
 pub(super) struct Load<C> {
     pub(super) history: History,
-    /// Each client, with the number of its next turn.
-    pub(super) clients: Vec<(C, u64)>,
+    /// Each client, with the numbers of its conversation and of its next turn.
+    pub(super) clients: Vec<(C, usize, u64)>,
     /// The processes of the server.
     pub(super) pids: Vec<u32>,
 }
@@ -41,52 +37,31 @@ impl<C: Client> Load<C> {
                 let batch = (first..turns).take(BATCH).flat_map(|turn| history.turn(conversation, turn));
                 client.append(&batch.collect::<Vec<_>>()).await?;
             }
-            clients.push((client, turns));
+            clients.push((client, conversation, turns));
         }
         Ok(Load { history, clients, pids: Vec::new() })
     }
 
     pub(super) async fn measure(&mut self, variant: Variant, length: Duration) -> Result<Measured, Error> {
-        // Caches hold what the variant before this one has read.
-        self.run(variant, length / 5).await?;
+        let history = self.history;
+        let turn = async |(client, conversation, next): &mut (C, usize, u64), _| {
+            let [input, reply] = history.turn(*conversation, *next);
+            client.append(&[input]).await?;
+            let bytes = client.read(variant).await?;
+            client.append(&[reply]).await?;
+            *next += 1;
+            Ok(Response { bytes, failure: None })
+        };
+        // A warm-up, because caches hold what the previous variant has read.
+        closed_loop(Extent::AtLeast(length / 5), &mut self.clients, turn).await?;
         let (server, own) = (Cpu::of(&self.pids), Cpu::of(&[std::process::id()]));
-        let outcome = self.run(variant, length).await?;
+        let outcome = closed_loop(Extent::AtLeast(length), &mut self.clients, turn).await?;
         let server_cpu = Cpu::of(&self.pids).since(&server);
         if server_cpu.is_zero() {
             return Err("this kernel has no /proc/PID/schedstat".into());
         }
         let load_cpu = Cpu::of(&[std::process::id()]).since(&own);
-        Ok(Measured { outcome, server_cpu, cpu_of_each: vec![server_cpu], load_cpu })
-    }
-
-    /// Every client takes at least one turn.
-    async fn run(&mut self, variant: Variant, length: Duration) -> Result<Outcome, Error> {
-        let (history, begin) = (self.history, Instant::now());
-        let drive = async |(conversation, (client, next)): (usize, &mut (C, u64))| {
-            let mut turns = Vec::new();
-            while turns.is_empty() || begin.elapsed() < length {
-                let ([input, reply], sent) = (history.turn(conversation, *next), Instant::now());
-                client.append(&[input]).await?;
-                let bytes = client.read(variant).await?;
-                client.append(&[reply]).await?;
-                turns.push((sent.elapsed().as_micros() as u64, bytes));
-                *next += 1;
-            }
-            Ok::<_, Error>(turns)
-        };
-        let mut turns = try_join_all(self.clients.iter_mut().enumerate().map(drive)).await?.concat();
-        let seconds = begin.elapsed().as_secs_f64();
-        turns.sort_unstable();
-        let [p50_us, p99_us, max_us] = [50, 99, 100].map(|rank| turns[(turns.len() - 1) * rank / 100].0);
-        Ok(Outcome {
-            requests: turns.len() as u64,
-            seconds,
-            p50_us,
-            p99_us,
-            max_us,
-            answer_bytes: turns.iter().map(|(_, bytes)| bytes).sum::<usize>() / turns.len(),
-            ..Outcome::default()
-        })
+        Ok(Measured { outcome, cpu_of_each: vec![server_cpu], load_cpu })
     }
 }
 

@@ -1,4 +1,5 @@
-//! The turn, beside Redis and Postgres: append the user's message, read the window once, append the reply.
+//! The turn, compared with Redis and Postgres: append the user's message, read the window once, append the
+//! reply.
 //!
 //! Each client has its own conversation, which is beyond its budget, so every turn moves both ends of the
 //! window. Fastpaca counts tokens and selects the messages. The others are only asked for the newest ones, as
@@ -11,15 +12,16 @@ mod load;
 use self::history::History;
 use self::load::Load;
 use crate::arguments::Common;
+use crate::driver::block_on;
 use crate::load::Id;
-use crate::process::Node;
 use crate::report::{Report, grouped};
 use crate::run::{Measured, median_by};
 use crate::servers::Servers;
-use crate::systems::{System, is_installed, start_postgres};
+use crate::systems::{System, start_postgres};
 use crate::{Error, machine};
 use clap::ValueEnum;
 use std::time::Duration;
+use support::process::Node;
 
 /// Budgets, each with the most CPU that a turn of a single client should take, × Redis.
 const GOALS: [(u64, f64); 3] = [(8_000, 2.0), (128_000, 1.3), (1_000_000, 0.6)];
@@ -71,14 +73,12 @@ impl Variant {
         }
     }
 
-    fn is_installed(self) -> bool {
-        let needs = match self {
-            Variant::Redis => System::Redis.needs(),
-            Variant::Postgres => System::Postgres.needs(),
-            _ => None,
-        };
-        let missing = needs.filter(|(program, _)| !is_installed(program));
-        missing.inspect(|(program, how)| eprintln!("SKIPPED: {program} is not installed: {how}")).is_none()
+    fn is_available(self) -> bool {
+        match self {
+            Variant::Redis => System::Redis.is_available(),
+            Variant::Postgres => System::Postgres.is_available(),
+            _ => true,
+        }
     }
 
     fn has_goal(self) -> bool {
@@ -98,15 +98,14 @@ pub(crate) fn run(common: &Common, filters: &Filters) -> Result<(), Error> {
     machine::introduce(common)?;
     let wanted = |variant: &Variant| filters.variants.is_empty() || filters.variants.contains(variant);
     let all = Variant::value_variants().iter().copied();
-    let variants: Vec<Variant> = all.filter(|variant| wanted(variant) && variant.is_installed()).collect();
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let variants: Vec<Variant> = all.filter(|variant| wanted(variant) && variant.is_available()).collect();
     let mut report = Report::default();
     for &history in &filters.history {
         for &tokens in &filters.tokens {
             for &clients in &filters.clients {
                 let clients = clients.min(TOKENS_MAX / tokens.max(1)).max(1) as usize;
                 let case = Case { tokens, history, clients };
-                case.report(&mut report, &runtime.block_on(case.measure(common, &variants))?);
+                case.report(&mut report, &block_on(case.measure(common, &variants))?);
             }
         }
     }
@@ -118,7 +117,7 @@ impl Case {
     /// Starts and fills the servers, and returns the round with the median CPU of each variant.
     async fn measure(self, common: &Common, variants: &[Variant]) -> Result<Vec<(Variant, Measured)>, Error> {
         let Case { tokens, history, clients } = self;
-        let dir = tempfile::Builder::new().prefix("bench-").tempdir_in(&common.start.dir)?;
+        let dir = common.temp_dir()?;
         let turns = history.turns_beyond(tokens);
 
         let node = Node::in_dir(dir.path()).start()?;
@@ -133,7 +132,7 @@ impl Case {
             let server = Servers::redis(dir.path())?;
             let open = async |number| clients::Redis::open(server.addresses[0], Id(number), window).await;
             redis = Some((
-                Load { pids: server.pids(), ..Load::fill(history, clients, turns, open).await? },
+                Load { pids: server.at().pids, ..Load::fill(history, clients, turns, open).await? },
                 server,
             ));
         }
@@ -152,10 +151,9 @@ impl Case {
         }
         eprintln!("\nwindows of {window} messages; Fastpaca is process {}", node.pid());
 
-        let (seconds, rounds) = if common.quick { (0.1, 1) } else { (common.seconds / 10.0, common.rounds) };
-        let length = Duration::from_secs_f64(seconds);
+        let length = Duration::from_secs_f64(common.size(common.seconds / 10.0, 0.1));
         let mut runs = vec![Vec::new(); variants.len()];
-        for _ in 0..rounds {
+        for _ in 0..common.rounds() {
             for (&variant, runs) in variants.iter().zip(&mut runs) {
                 runs.push(match (variant, &mut redis, &mut postgres) {
                     (Variant::Redis, Some((load, _)), _) => load.measure(variant, length).await?,
@@ -175,7 +173,7 @@ impl Case {
         let name = format!("{}, {} tokens", self.history.name(), grouped(self.tokens as f64));
         report.title(&format!("Turns: {name}, clients: {}", self.clients));
         for (variant, one) in measured {
-            let kilobytes = grouped(one.outcome.answer_bytes as f64 / 1e3);
+            let kilobytes = grouped(one.outcome.response_bytes as f64 / 1e3);
             report.row(&format!("{}, {kilobytes} kB", variant.label()), one, 1, &measured[0].1);
         }
         let [(Variant::Redis, redis), others @ ..] = measured else { return };
@@ -185,7 +183,7 @@ impl Case {
                 (format!("CPU × Redis: {name}, {}", variant.label()), one.cpu_us() / redis.cpu_us());
             match goal.filter(|_| variant.has_goal()) {
                 Some((_, most)) => report.at_most(&what, ratio, *most),
-                None => report.figure(&what, format!("{ratio:.2}")),
+                None => report.value(&what, format!("{ratio:.2}")),
             }
         }
     }

@@ -1,12 +1,12 @@
-//! What a token costs beside a key: for reads, and for one conversation with many readers.
+//! What a token costs compared with a key: for reads, and for one conversation with many readers.
 
-use super::{Bench, MESSAGE_BYTES, fanout};
+use super::Bench;
 use crate::Error;
-use crate::jwt;
-use crate::load::{Conversations, Extent, Id, Load, Order, Request, Signed};
-use crate::run::{Measured, Role, measure_as, median_by};
-use serde::Serialize;
+use crate::load::{APPEND, CONNECTIONS, Id, Keys, Load, MESSAGE_BYTES, Request};
+use crate::readers::{self, READERS};
+use crate::run::{Measured, median_pair};
 use serde_json::json;
+use support::jwt;
 
 const API_KEY: &str = "the-api-key-of-the-bench";
 const SECRET: &str = "the-secret-of-the-named-key-of-the-bench";
@@ -18,46 +18,36 @@ const FANOUT_MAX: f64 = 1.2;
 
 impl Bench {
     pub(super) fn access(&mut self) -> Result<(), Error> {
-        let dir = self.temp_dir()?;
+        let dir = self.common.temp_dir()?;
         let file = dir.path().join("keys.toml");
         std::fs::write(&file, format!("[web]\nsecret = {SECRET:?}\nrights = [\"write\"]\n"))?;
         let server = self.server_with(|node| {
             let node = node.with_env("FASTPACA_API_KEY", API_KEY).with_env("FASTPACA_KEYS_FILE", &file);
             node.with_env("FASTPACA_STREAM_MAX_CONNECTIONS", "1024")
         })?;
-        let (address, pid) = (server.process.address(), server.process.pid());
-        let append = Request::Append { events: 20, message_bytes: MESSAGE_BYTES, own_token_count: true };
-        for request in [Request::Create { window: 50 }, append] {
-            let (extent, conversations) = (Extent::Requests(1), Conversations::first(1));
-            let addresses = vec![address];
-            let work =
-                Load { addresses, connections: 1, extent, request, conversations, order: Order::InTurn };
-            measure_as(
-                Role::Load,
-                &Signed { work, reads_with: Vec::new(), writes_with: Some(SECRET.into()) },
-                &[pid],
-            )?;
+        let at = server.at();
+        for request in [Request::Create { window: 50 }, Request::append(20, MESSAGE_BYTES)] {
+            Load { keys: Keys::new(&[SECRET], SECRET), ..at.load(request, 0..1, 1) }.send()?;
         }
         for (what, request, see) in [
             ("a conversation", Request::Describe, "text"),
             ("20 events", Request::Tail, "all"),
             ("20 events", Request::Tail, "text"),
         ] {
-            let load = self.timed(address, request, 1, self.scale.connections);
-            self.beside_a_key(&format!("Reads of {what}"), (Role::Load, load), see, pid, READ_MAX)?;
+            let load = self.timed(&at, request, 1, CONNECTIONS);
+            self.compare_with_key(&format!("Reads of {what}"), load, Load::measure, see, READ_MAX)?;
         }
-        let audience = self.audience(address);
-        let what = format!("Messages to {} websockets", fanout::READERS);
-        self.beside_a_key(&what, (Role::Clients, audience), "text", pid, FANOUT_MAX)
+        let (what, load) = (format!("Messages to {READERS} websockets"), self.timed(&at, APPEND, 1, READERS));
+        self.compare_with_key(&what, load, readers::measure, "text", FANOUT_MAX)
     }
 
-    /// Measures the same work with a key and with tokens, in turns.
-    fn beside_a_key(
+    /// Measures the same load with a key and with tokens, in turns.
+    fn compare_with_key(
         &mut self,
         what: &str,
-        (role, work): (Role, impl Serialize),
+        load: Load,
+        measure: fn(&Load) -> Result<Measured, Error>,
         see: &str,
-        pid: u32,
         most: f64,
     ) -> Result<(), Error> {
         let token = |user: usize| {
@@ -66,21 +56,14 @@ impl Bench {
             jwt::sign(&json!({"alg": "HS256", "kid": "web"}), &claims, SECRET)
         };
         let tokens: Vec<String> = (0..USERS).map(token).collect();
-        let measure = |reads_with| {
-            measure_as(role, &Signed { work: &work, reads_with, writes_with: Some(SECRET.into()) }, &[pid])
-        };
-        let rounds =
-            (0..self.scale.rounds).map(|_| Ok((measure(vec![SECRET.into()])?, measure(tokens.clone())?)));
-        let ratio = |(by_key, by_token): &(Measured, Measured)| by_token.cpu_us() / by_key.cpu_us();
-        let median = median_by(rounds.collect::<Result<_, Error>>()?, ratio);
+        let by_key = Load { keys: Keys::new(&[SECRET], SECRET), ..load.clone() };
+        let by_token = Load { keys: Keys::new(&tokens, SECRET), ..load };
+        let pair = || Ok([measure(&by_key)?, measure(&by_token)?]);
+        let (ratio, median) = median_pair(self.common.rounds(), Measured::cpu_us, pair)?;
+        let label = format!("with tokens that see {see}");
         self.report.title(what);
-        self.report.row("with a key", &median.0, 1, &median.0);
-        self.report.row(&format!("with tokens that see {see}"), &median.1, 1, &median.0);
-        self.report.at_most(
-            &format!("{what}: CPU with tokens that see {see}, × a key"),
-            ratio(&median),
-            most,
-        );
+        self.report.rows(["with a key", &label], &median);
+        self.report.at_most(&format!("{what}: CPU {label}, × a key"), ratio, most);
         Ok(())
     }
 }

@@ -1,9 +1,8 @@
 //! Plans of summaries with transcripts of one size, from a short backlog and from a long one.
 
-use super::{BATCH, Bench, PREPARING_CONNECTIONS};
+use super::{Bench, PREPARING_CONNECTIONS};
 use crate::Error;
-use crate::load::{Conversations, Extent, Load, Order, Request};
-use crate::run::measure;
+use crate::load::{BATCH, Request};
 
 /// Events of the short conversation. They fill more than one transcript.
 const SHORT: u64 = 400;
@@ -15,31 +14,20 @@ const MESSAGE_BYTES: usize = 300;
 
 impl Bench {
     pub(super) fn summaries(&mut self) -> Result<(), Error> {
-        let server = self.fresh_server()?;
-        let long = self.scale.conversations * BATCH as u64;
-        self.create_conversations(&server.process, 2)?;
-        let run = |number, connections, requests, request| {
-            let load = Load {
-                addresses: vec![server.process.address()],
-                connections,
-                extent: Extent::Requests(requests),
-                request,
-                conversations: Conversations::These(vec![number]),
-                order: Order::InTurn,
-            };
-            measure(&load, server.process.pid())
-        };
-        let append = Request::Append { events: BATCH, message_bytes: MESSAGE_BYTES, own_token_count: false };
-        run(0, 1, SHORT / BATCH as u64, append)?;
-        run(1, PREPARING_CONNECTIONS, long / BATCH as u64, append)?;
-        let plan = Request::Plan { input_tokens: INPUT_TOKENS };
-        let (of_short, of_long) = (run(0, 1, PLANS, plan)?, run(1, 1, PLANS, plan)?);
+        let (_server, at) = self.server(2)?;
+        let long = self.conversations * BATCH as u64;
+        let append = Request::uncounted(BATCH, MESSAGE_BYTES);
+        at.load(append, 0..1, 1).requests(SHORT / BATCH as u64).send()?;
+        at.load(append, 1..2, PREPARING_CONNECTIONS).requests(long / BATCH as u64).send()?;
+        let plan =
+            |of| at.load(Request::Plan { input_tokens: INPUT_TOKENS }, of, 1).requests(PLANS).measure();
+        let measured = [plan(0..1)?, plan(1..2)?];
         self.report.title(&format!("Plans of summaries, transcripts of {INPUT_TOKENS} tokens, 1 connection"));
-        self.report.row(&format!("{SHORT} unsummarised events"), &of_short, 1, &of_short);
-        self.report.row(&format!("{long} unsummarised events"), &of_long, 1, &of_short);
-        let bytes = [&of_short, &of_long].map(|plans| plans.outcome.answer_bytes);
+        let labels = [SHORT, long].map(|events| format!("{events} unsummarised events"));
+        self.report.rows([&labels[0], &labels[1]], &measured);
+        let bytes = measured.each_ref().map(|plans| plans.outcome.response_bytes);
         self.report.detail("bytes of the two plans", format!("{bytes:?}"));
-        let ratio = of_long.outcome.p50_us as f64 / of_short.outcome.p50_us as f64;
+        let ratio = measured[1].p50_us() / measured[0].p50_us();
         self.report.at_most(&format!("p50 of a plan with {long} events, × {SHORT}"), ratio, PLAN_MAX);
         Ok(())
     }

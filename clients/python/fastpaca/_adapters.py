@@ -20,7 +20,7 @@ from ._http import Refused
 from ._runtime import Work, finish
 
 T = TypeVar("T")
-Place = list[str | int]
+JsonPath = list[str | int]
 
 EVENTS_MAX = 1_000
 # Strings of this length are stored only in the parts, and not again in the original.
@@ -60,7 +60,7 @@ async def append(chat: AsyncConversation, events: list[Json], rewind_to: int | N
 
 
 async def fitting_window(chat: AsyncConversation) -> list[Json]:
-    """The window's messages. Without its question or its last results, a model would only repeat itself."""
+    """The window's messages. Without the user message or the last results, a model would only repeat itself."""
     window = await chat.window()
     if over := window.get("over_budget"):
         message = f"event {over['seq']} of {chat.id!r} does not fit the token budget"
@@ -76,15 +76,15 @@ def digest(value: Any) -> str:
 def event(framework: str, id: str, role: str, parts: list[Json], original: Any) -> Json:
     """An event with readable `parts`. It takes over `original`, which must be plain JSON."""
     parts = parts or [text("")]
-    known: dict[str, Place] = {}
-    for place, string in long_strings(parts, []):
-        known[string] = place
+    known: dict[str, JsonPath] = {}
+    for path, string in long_strings(parts, []):
+        known[string] = path
         # Pydantic writes bytes in the alphabet for URLs, and reads both.
-        if place[-1] == "data":
-            known.setdefault(string.translate(URL_SAFE), place)
-    shared = [[place, known[string]] for place, string in long_strings(original, []) if string in known]
-    for place, _ in shared:
-        at(original, place[:-1])[place[-1]] = None
+        if path[-1] == "data":
+            known.setdefault(string.translate(URL_SAFE), path)
+    shared = [[path, known[string]] for path, string in long_strings(original, []) if string in known]
+    for path, _ in shared:
+        at(original, path[:-1])[path[-1]] = None
     kept = {"original": original, "shared": shared, "digest": digest(parts)}
     return {"id": id, "role": role, "content": parts, "metadata": {framework: kept}}
 
@@ -94,31 +94,31 @@ def original(framework: str, message: Json) -> Any:
     kept = message["metadata"].get(framework)
     if not kept or kept["digest"] != digest(message["parts"]):
         return None
-    for place, source in kept["shared"]:
-        at(kept["original"], place[:-1])[place[-1]] = at(message["parts"], source)
+    for path, source in kept["shared"]:
+        at(kept["original"], path[:-1])[path[-1]] = at(message["parts"], source)
     return kept["original"]
 
 
 def forget_outdated_reasoning(window: list[Json]) -> None:
     """Claude rejects reasoning whose earlier messages have changed. Finished turns do without it from then on."""
-    question = max((index for index, message in enumerate(window) if message["role"] == "user"), default=0)
-    changed = (m["seq"] != seq or "to_seq" in m or m.get("erased") for seq, m in enumerate(window[: question + 1], 1))
+    last_user = max((index for index, message in enumerate(window) if message["role"] == "user"), default=0)
+    changed = (m["seq"] != seq or "to_seq" in m or m.get("erased") for seq, m in enumerate(window[: last_user + 1], 1))
     if any(changed):
-        for message in window[:question]:
+        for message in window[:last_user]:
             if any(part["type"] == "reasoning" for part in message["parts"]):
                 message["metadata"] = {}
 
 
-def long_strings(value: Any, place: Place) -> Iterator[tuple[Place, str]]:
+def long_strings(value: Any, path: JsonPath) -> Iterator[tuple[JsonPath, str]]:
     if isinstance(value, str) and len(value) >= SHARED_LENGTH_MIN:
-        yield place, value
+        yield path, value
     elif isinstance(value, dict | list):
         for key, item in value.items() if isinstance(value, dict) else enumerate(value):
-            yield from long_strings(item, [*place, key])
+            yield from long_strings(item, [*path, key])
 
 
-def at(value: Any, place: Place) -> Any:
-    for key in place:
+def at(value: Any, path: JsonPath) -> Any:
+    for key in path:
         value = value[key]
     return value
 

@@ -228,9 +228,9 @@ class AsyncFastpaca(Client):
             try:
                 await self._http.json("POST", path(conversation, "compact"), body)
                 return
-            except Refused as refused:
+            except Refused as rejection:
                 # The range has changed meanwhile.
-                if refused.code not in ("invalid_range", "stale_summary") or attempt == ATTEMPTS_MAX:
+                if rejection.code not in ("invalid_range", "stale_summary") or attempt == ATTEMPTS_MAX:
                     raise
 
     async def rewind(self, /, conversation: str, to_seq: int, **options: Any) -> Json:
@@ -272,8 +272,8 @@ class AsyncFastpaca(Client):
                             return
             except EOFError:
                 return
-            except Refused as refused:
-                if not refused.may_pass():
+            except Refused as rejection:
+                if not rejection.may_pass():
                     raise
             except httpx2.TransportError:
                 pass

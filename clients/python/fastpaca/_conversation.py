@@ -82,8 +82,8 @@ class AsyncConversation:
             async for event in self._client.events(self.id, from_seq, to_seq, **query):
                 is_empty = False
                 yield event
-        except Refused as refused:
-            if refused.code != "not_found" or not is_empty or "after" in query:
+        except Refused as rejection:
+            if rejection.code != "not_found" or not is_empty or "after" in query:
                 raise
 
     async def follow(
@@ -134,9 +134,9 @@ class AsyncConversation:
             try:
                 await self._http.json("POST", path(self.id, "compact"), body)
                 written, done = written + 1, (plan["from_seq"], plan["to_seq"])
-            except Refused as refused:
+            except Refused as rejection:
                 stale += 1
-                if refused.code != "stale_summary" or stale == ATTEMPTS_MAX:
+                if rejection.code != "stale_summary" or stale == ATTEMPTS_MAX:
                     raise
         return written
 
@@ -168,7 +168,7 @@ class AsyncConversation:
     ) -> None:
         """Changes settings, and merges keys into the metadata, where `None` removes one.
 
-        With `touch=False`, new metadata leaves the conversation's place in the list of recent ones alone.
+        With `touch=False`, new metadata does not move the conversation in the list of recent ones.
         """
         if settings:
             # Without the condition, this would bring an erased conversation back.
@@ -177,7 +177,7 @@ class AsyncConversation:
             await self._http.json("PATCH", path(self.id, "metadata"), {"metadata": metadata}, touch=touch and None)
 
     async def redact(self, event: int | str) -> Json:
-        """Erases the content of one message, given its seq or its ID."""
+        """Redacts one message, given its seq or its ID."""
         return await self._http.json("DELETE", path(self.id, "events", event))
 
     async def delete(self) -> None:

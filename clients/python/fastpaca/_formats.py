@@ -21,7 +21,7 @@ def encode(value: Any) -> bytes:
 
 
 def plain(value: Any, exclude: set[str] | None = None) -> Any:
-    """What JSON has in place of a value that it lacks."""
+    """Converts a value for which JSON has no type."""
     if hasattr(value, "model_dump"):
         # The SDKs name the fields that they add to what the provider sent.
         exclude = exclude or getattr(value, "__api_exclude__", None)

@@ -83,10 +83,10 @@ class Http:
             try:
                 response = await self._open(method, path, query, headers, timeout, content)
                 return await self._read(response), attempt
-            except Refused as refused:
-                if attempt == ATTEMPTS_MAX or not refused.may_pass():
+            except Refused as rejection:
+                if attempt == ATTEMPTS_MAX or not rejection.may_pass():
                     raise
-                await self.runtime.sleep(max(refused.retry_after, pause(attempt)))
+                await self.runtime.sleep(max(rejection.retry_after, pause(attempt)))
             except httpx2.TransportError as error:
                 if attempt == ATTEMPTS_MAX:
                     raise Unreachable(f"no response from Fastpaca at {self.url}: {error!r}") from error

@@ -133,8 +133,8 @@ class AsyncReply:
                 number += len(chunks)
                 self._committed += len(batch)
                 self._changed.notify()
-        except Refused as refused:
-            if refused.code != "reply_ended":
+        except Refused as rejection:
+            if rejection.code != "reply_ended":
                 raise
             return await self._http.json("GET", self._path(), wait=60)
 

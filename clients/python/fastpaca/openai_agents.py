@@ -67,7 +67,7 @@ class FastpacaSession(SessionABC):
         return RunConfig(call_model_input_filter=self._filter, **options)
 
     async def _filter(self, call: CallModelData[Any]) -> ModelInputData:
-        # Only tool results are sure to be saved by now: a streamed run saves its question after this call.
+        # Only tool results are sure to be saved by now: a streamed run saves its user message after this call.
         last = cast(Json, call.model_data.input[-1]) if call.model_data.input else {}
         if not str(last.get("type")).endswith("_output"):
             return call.model_data
@@ -81,11 +81,11 @@ class FastpacaSession(SessionABC):
         return ModelInputData(cast(list[TResponseInputItem], items), call.model_data.instructions)
 
     async def _window(self) -> list[Json]:
-        # `over_budget` is no error here: it is about the previous run, and this one brings a new question.
+        # `over_budget` is no error here: it is about the previous run, and this one brings a new user message.
         try:
             return cast(list[Json], (await self._chat.window())["messages"])
-        except Refused as refused:
-            if refused.code != "not_found":
+        except Refused as rejection:
+            if rejection.code != "not_found":
                 raise
             return []
 
@@ -109,8 +109,8 @@ class FastpacaSession(SessionABC):
     async def _clear(self) -> None:
         try:
             await self._chat.erase()
-        except Refused as refused:
-            if refused.code != "not_found":
+        except Refused as rejection:
+            if rejection.code != "not_found":
                 raise
         await self._store.client.put(self.session_id, **self._store.settings)
 

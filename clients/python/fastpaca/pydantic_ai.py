@@ -129,9 +129,9 @@ def response_parts(response: m.ModelResponse) -> Iterator[Json]:
 
 def from_window(window: list[Json], run: list[m.ModelMessage]) -> list[m.ModelMessage]:
     """The window's messages, with the parts of the current run that are not stored."""
-    # Such a part stays behind the stored part that it followed, or moves to the start if that has left the window.
+    # Such a part stays after the stored part that it followed, or moves to the start if that has left the window.
     present = {message.get("id") for message in window}
-    behind: dict[str | None, list[m.ModelRequestPart]] = {}
+    parts_after: dict[str | None, list[m.ModelRequestPart]] = {}
     for request in run:
         if isinstance(request, m.ModelRequest) and not all(isinstance(part, STORED_PARTS) for part in request.parts):
             id = None
@@ -139,7 +139,7 @@ def from_window(window: list[Json], run: list[m.ModelMessage]) -> list[m.ModelMe
                 if isinstance(part, STORED_PARTS):
                     id = request_event(part)["id"]
                 else:
-                    behind.setdefault(id if id in present else None, []).append(part)
+                    parts_after.setdefault(id if id in present else None, []).append(part)
 
     messages: list[m.ModelMessage] = []
 
@@ -149,14 +149,14 @@ def from_window(window: list[Json], run: list[m.ModelMessage]) -> list[m.ModelMe
         elif message.parts:
             messages.append(message)
 
-    add(m.ModelRequest(behind.get(None, [])))
+    add(m.ModelRequest(parts_after.get(None, [])))
     for stored, role, parts in shared.readable(window):
         if original := shared.original(FRAMEWORK, stored):
             add(m.ModelMessagesTypeAdapter.validate_json(json.dumps([original]))[0])
         else:
             add(rebuilt(role, parts))
         if "id" in stored:
-            add(m.ModelRequest(behind.get(stored["id"], [])))
+            add(m.ModelRequest(parts_after.get(stored["id"], [])))
     if isinstance(run[-1], m.ModelResponse):
         # The provider has suspended this response, and continues it now.
         messages.append(run[-1])

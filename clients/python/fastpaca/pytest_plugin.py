@@ -53,8 +53,8 @@ def reuse_ids(client: AsyncFastpaca, erased: set[str]) -> None:
     async def append_again(conversation: str, *args: Any, **options: Any) -> Json:
         try:
             return await append(conversation, *args, **options)
-        except Refused as refused:
-            if refused.code != "erased" or conversation in erased:
+        except Refused as rejection:
+            if rejection.code != "erased" or conversation in erased:
                 raise
         await client.put(conversation, **options["create"])
         return await append(conversation, *args, **options)

@@ -1,7 +1,7 @@
 """One agent for each adapter, all with the same tool and the same scripted model.
 
-The model looks up as many pages as the question asks for. `inputs` has what it was given, as (role, text) pairs.
-As a program, this file asks one question: agents_under_test.py FRAMEWORK QUESTION
+The model looks up as many pages as the test asks for. `inputs` has what it was given, as (role, text) pairs.
+As a program, this file sends one user message: agents_under_test.py FRAMEWORK TEXT
 """
 
 import asyncio
@@ -23,9 +23,9 @@ class Script:
     def __init__(self):
         self.inputs, self.raw = [], []
 
-    def ask(self, question, pages=0, words=30):
+    def ask(self, prompt, pages=0, words=30):
         self.pages, self.words = list(range(pages)), words
-        return self.run(question)
+        return self.run(prompt)
 
     def step(self, raw, seen):
         """The ID and arguments of the next tool call, if any."""
@@ -74,8 +74,8 @@ class LangChain(Script):
             Model(), [look_up], system_prompt=INSTRUCTIONS, middleware=middleware, checkpointer=checkpointer
         )
 
-    def run(self, question):
-        input = {"messages": [{"role": "user", "content": question}]}
+    def run(self, prompt):
+        input = {"messages": [{"role": "user", "content": prompt}]}
         if self.asynchronous:
             return asyncio.run(self.agent.ainvoke(input, self.config))
         return self.agent.invoke(input, self.config)
@@ -107,14 +107,14 @@ class OpenAIAgents(Script):
         model = ScriptedModel([ModelStep.respond(respond)] * 100)
         self.agent = Agent("shop", instructions=INSTRUCTIONS, model=model, tools=[function_tool(look_up)])
 
-    def run(self, question):
+    def run(self, prompt):
         from agents import Runner
 
         async def run():
             options = {"session": self.session, "run_config": self.session.run_config(), "max_turns": 100}
             if not self.streamed:
-                return await Runner.run(self.agent, question, **options)
-            return [event async for event in Runner.run_streamed(self.agent, question, **options).stream_events()]
+                return await Runner.run(self.agent, prompt, **options)
+            return [event async for event in Runner.run_streamed(self.agent, prompt, **options).stream_events()]
 
         return asyncio.run(run())
 
@@ -146,8 +146,8 @@ class PydanticAI(Script):
             FunctionModel(respond), system_prompt=INSTRUCTIONS, tools=[look_up], capabilities=capabilities
         )
 
-    def run(self, question):
-        return asyncio.run(self.agent.run(question, conversation_id="chat"))
+    def run(self, prompt):
+        return asyncio.run(self.agent.run(prompt, conversation_id="chat"))
 
 
 if __name__ == "__main__":

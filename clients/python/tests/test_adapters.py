@@ -53,12 +53,12 @@ def test_another_process_continues(fastpaca, framework):
 
 def test_old_turns_leave_the_input_and_stay_in_the_log(create, chat):
     agent = create(token_budget=100)
-    questions = [f"Question {number}:" + " stock" * 20 for number in range(6)]
-    for question in questions:
-        agent.ask(question)
+    prompts = [f"Question {number}:" + " stock" * 20 for number in range(6)]
+    for prompt in prompts:
+        agent.ask(prompt)
         chat.note("rating", 5)
     assert agent.inputs[-1][0] == SYSTEM
-    assert texts(agent.inputs[-1], "user") in (questions[-2:], questions[-3:], questions[-4:])
+    assert texts(agent.inputs[-1], "user") in (prompts[-2:], prompts[-3:], prompts[-4:])
     assert [event["role"] for event in chat.events() if not event.get("taken_back")] == [
         "user",
         "assistant",
@@ -88,7 +88,7 @@ def test_an_oversized_result_is_shortened(create):
     assert_paired(agent.inputs[-1])
 
 
-def test_an_oversized_question_raises_and_blocks_nothing(create):
+def test_an_oversized_user_message_raises_and_blocks_nothing(create):
     agent = create(token_budget=100)
     with pytest.raises(Refused, match="over_budget"):
         agent.ask("stock " * 500, pages=1)
@@ -115,7 +115,7 @@ def test_summaries_are_written_in_the_background(fastpaca, framework):
     until(lambda: "All about stock." in str(fastpaca.window("chat")))
 
 
-def test_erased_words_never_reach_the_model(create, chat):
+def test_redacted_words_never_reach_the_model(create, chat):
     agent = create()
     agent.ask("My passport is X1234567.")
     agent.ask("Read it.", pages=2)

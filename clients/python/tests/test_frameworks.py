@@ -21,7 +21,7 @@ def chat(fastpaca):
     return fastpaca.conversation("chat")
 
 
-def questions(chat):
+def user_texts(chat):
     return [message["parts"][0]["text"] for message in chat.messages() if message["role"] == "user"]
 
 
@@ -49,8 +49,8 @@ def test_images_are_stored_once_and_signatures_come_back(fastpaca, chat, framewo
 @pytest.mark.parametrize("framework", [LangChain, PydanticAI])
 def test_reasoning_is_dropped_once_the_messages_before_it_change(fastpaca, framework):
     agent = framework(fastpaca, policy={"strategy": "last_n", "config": {"limit": 3}})
-    for question, is_kept in [("A", False), ("B", True), ("C", False)]:
-        agent.ask(question)
+    for prompt, is_kept in [("A", False), ("B", True), ("C", False)]:
+        agent.ask(prompt)
         assert ("c2ln" in str(agent.raw)) == is_kept
     assert agent.inputs[-1][1:] == [("user", "B"), ("assistant", "Done."), ("user", "C")]
 
@@ -58,14 +58,14 @@ def test_reasoning_is_dropped_once_the_messages_before_it_change(fastpaca, frame
 def test_langchain_travels_in_time(fastpaca, chat):
     script = LangChain(fastpaca, InMemorySaver())
     agent, checkpoints = script.agent, []
-    for question in "ABC":
-        script.ask(question)
+    for prompt in "ABC":
+        script.ask(prompt)
         checkpoints.append(agent.get_state(script.config).config)
 
     agent.invoke({"messages": ["D"]}, checkpoints[0])
-    assert questions(chat) == ["A", "D"] and "'B'" not in str(script.inputs[-1])
+    assert user_texts(chat) == ["A", "D"] and "'B'" not in str(script.inputs[-1])
     agent.invoke({"messages": ["E"]}, checkpoints[1])
-    assert questions(chat) == ["A", "B", "E"]
+    assert user_texts(chat) == ["A", "B", "E"]
 
     # Regenerating resumes at the model's node.
     before = next(state for state in agent.get_state_history(script.config) if state.next == ("model",))
@@ -74,7 +74,7 @@ def test_langchain_travels_in_time(fastpaca, chat):
 
     edited = before.values["messages"][-1].model_copy(update={"content": "F"})
     agent.invoke(None, agent.update_state(before.config, {"messages": [edited]}))
-    assert questions(chat) == ["A", "B", "F"] and len(chat.messages()) == 6
+    assert user_texts(chat) == ["A", "B", "F"] and len(chat.messages()) == 6
 
 
 def test_langchain_stores_a_repeated_history_once(fastpaca, chat):
@@ -93,7 +93,7 @@ def test_a_checkpointer_does_not_refill_an_erased_conversation(fastpaca, chat):
     fastpaca.put("chat")
     script.ask("B")
     script.ask("C")
-    assert questions(chat) == ["B", "C"] and "X1234567" not in str(script.raw)
+    assert user_texts(chat) == ["B", "C"] and "X1234567" not in str(script.raw)
 
 
 def test_a_session_returns_items_as_they_were_sent(fastpaca, chat):
@@ -145,11 +145,11 @@ def test_pydantic_ai_streams_and_adopts_an_existing_history(fastpaca, chat):
 
     async def run():
         history = (await Agent(model).run("A")).all_messages()
-        for question in "BC":
-            async with agent.run_stream(question, message_history=history, conversation_id="chat") as stream:
+        for prompt in "BC":
+            async with agent.run_stream(prompt, message_history=history, conversation_id="chat") as stream:
                 await stream.get_output()
             history = stream.all_messages()
 
     asyncio.run(run())
-    assert questions(chat) == ["A", "B", "C"] and len(chat.messages()) == 6
+    assert user_texts(chat) == ["A", "B", "C"] and len(chat.messages()) == 6
     assert [part.content for part in model.last_model_request_parameters.instruction_parts] == ["Be brief."]

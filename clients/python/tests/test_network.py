@@ -69,9 +69,9 @@ def test_error_pages_are_retried_or_reported(proxied, proxy):
     assert proxied.conversation("chat").append(user("a"))["seq"] == 1
     for status in (200, 403, 503):
         proxy.fault = lambda request, status=status: page(status)
-        with pytest.raises(Refused, match="<html>") as refused:
+        with pytest.raises(Refused, match="<html>") as rejection:
             proxied.get("chat")
-        assert pickle.loads(pickle.dumps(refused.value)).status == status
+        assert pickle.loads(pickle.dumps(rejection.value)).status == status
 
 
 def test_a_server_that_never_responds_is_an_os_error(proxied, proxy):

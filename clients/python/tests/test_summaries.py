@@ -54,7 +54,7 @@ def test_a_summary_of_redacted_words_is_written_again(fp, fastpaca_server):
     assert "X1234567" not in str(chat.request()) and "Stock." in str(chat.request())
 
 
-@pytest.mark.parametrize("summary", ["", None, "word " * 2_000], ids=["blank", "none", "too long"])
+@pytest.mark.parametrize("summary", ["", None, "word " * 2_000], ids=["empty", "none", "too long"])
 def test_a_useless_model_is_not_called_for_ever(fastpaca, summary):
     prompts = []
     chat = fastpaca.conversation("chat", summarise=lambda prompt: prompts.append(prompt) or summary, token_budget=400)

@@ -5,7 +5,7 @@ import type { Fastpaca } from "./client.js";
 import { isRefused, path, Refused, retry } from "./http.js";
 import type { Reply } from "./reply.js";
 import type { IfReplying, LogEvent } from "./types.js";
-import { areEqual, invalid, UIMessage, userMessage, withAnswers } from "./ui-message.js";
+import { areEqual, invalid, UIMessage, userMessage, withResponses } from "./ui-message.js";
 
 /** A route that has not called `save` by then has failed. */
 const SAVE_MAX_MS = 120_000;
@@ -114,7 +114,7 @@ async function store(chat: Chat, body: TurnBody, if_replying: "reject" | "stop")
     if (known === undefined) {
       await chat.append([message], { if_replying });
     } else if (!known.erased && !areEqual(known.message, message)) {
-      // `replace` alone would take an edit back to an earlier text for a late retry.
+      // With `replace` alone, an edit that returns to an earlier text would count as a late retry.
       await chat.append([message], { if_replying, replace: true, rewind_to: known.seq - 1 });
     } else if (regenerates || body.messageId === sent.id) {
       await chat.rewind(known.seq, { if_replying });
@@ -126,7 +126,7 @@ async function store(chat: Chat, body: TurnBody, if_replying: "reject" | "stop")
 
   if (sent.role !== "assistant" || known === undefined) throw invalid("a new message must have the role user");
   if (regenerates) return void await chat.rewind(known.seq, { if_replying });
-  const message = withAnswers(known.message, sent);
+  const message = withResponses(known.message, sent);
   if (!areEqual(known.message, message)) {
     return { id: sent.id, seq: (await chat.append([message], { if_replying, replace: true })).seq };
   }

@@ -137,7 +137,7 @@ export class Chat {
     return this.client.get(this.id);
   }
 
-  /** Changes settings, and merges `metadata`. With `touch: false`, metadata keeps the conversation's place in lists. */
+  /** Changes settings, and merges `metadata`. With `touch: false`, the conversation keeps its position in lists. */
   async update({ metadata, touch, ...settings }: Settings & { touch?: boolean }): Promise<Conversation> {
     // `PUT` alone would create an erased conversation again.
     const current = metadata ? await this.client.patchMetadata(this.id, metadata, { touch }).then(() => this.get()) : await this.get();

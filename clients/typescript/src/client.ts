@@ -68,7 +68,7 @@ export class Fastpaca {
     }
   }
 
-  /** Merges keys into the metadata; `null` removes one. `touch: false` keeps the conversation's place in lists. */
+  /** Merges keys into the metadata; `null` removes one. `touch: false` keeps the conversation's position in lists. */
   async patchMetadata(conversation: string, metadata: Metadata, options: { touch?: boolean } = {}): Promise<{ version: number; metadata: Metadata }> {
     return this.http.json("PATCH", path(conversation, "/metadata", options), { metadata });
   }
@@ -91,7 +91,7 @@ export class Fastpaca {
       const page = await this.http.json<{ events: Event[]; next_cursor: number | null; has_more: boolean }>("GET", url);
       for (const event of page.events) yield event;
       if (!page.has_more || page.next_cursor === null) return;
-      // The cursor takes the place of the bound from which the reading began.
+      // The cursor replaces the bound from which the reading began.
       range = { after: undefined, cursor: page.next_cursor, ...(query.order === "desc" ? { from_seq } : { to_seq: toSeq }) };
       left -= page.events.length;
     }
@@ -150,7 +150,7 @@ export class Fastpaca {
     return follow(this.http, conversation, cursor, options);
   }
 
-  /** Erases the content of one event, named by its seq or its message ID. */
+  /** Redacts one event, named by its seq or its message ID. */
   async redact(conversation: string, event: number | string): Promise<{ erasure: number; version: number }> {
     return this.http.json("DELETE", path(conversation, `/events/${segment(String(event))}`));
   }

@@ -21,7 +21,7 @@ export async function* follow(http: Http, id: string, cursor: number | undefined
         const frame: Frame | { type: "expired" } = JSON.parse(event.data);
         if (frame.type === "expired") http.forgetToken();
         else if (frame.type !== "ping" && seen.keepsNew(frame)) yield frame;
-        // An `erased` with a `seq` is about one event.
+        // An `erased` frame with a `seq` redacts one message.
         if (frame.type === "tombstoned" || (frame.type === "erased" && frame.seq === undefined)) return;
       }
     } catch (error) {

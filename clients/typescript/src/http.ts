@@ -63,8 +63,8 @@ export class Http {
     if (ignored) this.warnOnce(`the server ignored these unknown names: ${ignored}`);
     if (response.ok) return response;
 
-    const refused = await refusal(response);
-    if (response.status !== 401 || !mayRenew || typeof this.credential !== "function") throw refused;
+    const rejection = await readRejection(response);
+    if (response.status !== 401 || !mayRenew || typeof this.credential !== "function") throw rejection;
     // Requests that fail together share one new token.
     if (this.token === token) this.forgetToken();
     return this.open(path, init, false);
@@ -90,7 +90,7 @@ export class Http {
   }
 }
 
-async function refusal(response: Response): Promise<Refused> {
+async function readRejection(response: Response): Promise<Refused> {
   const retryAfterMs = 1000 * Number(response.headers.get("retry-after")) || 0;
   // A proxy's error page is not JSON.
   const { error, message, ...details } = Object(await response.json().catch(() => ({})));
@@ -113,7 +113,7 @@ export function isFinal(error: unknown): boolean {
   return error instanceof Refused && !error.mayPass;
 }
 
-/** Doubles up to 5 s, with jitter so that clients do not return all at once. */
+/** Doubles up to 5 s, with jitter so that clients do not all retry at the same time. */
 export function backoff(attempt: number, error?: unknown): number {
   const ms = Math.min(5_000, 100 * 2 ** attempt) * (0.5 + Math.random() / 2);
   return Math.max(ms, error instanceof Refused ? error.retryAfterMs : 0);

@@ -1,4 +1,4 @@
-// Keeps what a chat page shows up to date: the events that stand, and the replies that are being written.
+// Keeps what a chat page shows up to date: the events that are not rewound, and the replies that are being written.
 
 import type { Fastpaca } from "./client.js";
 import { isRefused } from "./http.js";
@@ -44,7 +44,7 @@ export async function* watch(client: Fastpaca, id: string, { last, signal }: Wat
         // After these frames only the log tells what the events are.
         if (frame.type === "gap" || frame.type === "reset" || (frame.type === "erased" && frame.seq)) continue reload;
         const next = apply(transcript, frame);
-        // The event that takes the place of a reply's text comes next. Waiting for it avoids a flicker.
+        // The event that replaces a reply's text comes next. Waiting for it avoids a flicker.
         const isBetween = frame.type === "reply_ended" && frame.seqs.length > 0
           && transcript.replies.some((reply) => reply.id === frame.reply && reply.text.trim() !== "");
         if (next !== transcript && !isBetween) yield next;

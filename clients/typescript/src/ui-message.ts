@@ -1,4 +1,4 @@
-// What a browser may contribute to the log: user messages, and answers to the open tool calls of a stored message.
+// What a browser may contribute to the log: user messages, and approvals or results for a stored message's open calls.
 // Fields are copied by name, so that one the server would act on (`token_count`, `created_at`) cannot pass.
 
 import { Refused } from "./http.js";
@@ -22,18 +22,18 @@ function userPart({ type, text, url, mediaType, filename, providerReference, pro
 }
 
 /** The stored message with the browser's approvals and results. Any other change is ignored. */
-export function withAnswers(stored: UIMessage, sent: UIMessage): UIMessage {
-  const answers = new Map(sent.parts.map((part) => [part?.toolCallId, part]));
+export function withResponses(stored: UIMessage, sent: UIMessage): UIMessage {
+  const responses = new Map(sent.parts.map((part) => [part?.toolCallId, part]));
   const parts = stored.parts.map((call) => {
-    const answer = call.toolCallId === undefined ? undefined : answers.get(call.toolCallId);
-    return answer ? withResult(withApproval(call, answer), answer) : call;
+    const response = call.toolCallId === undefined ? undefined : responses.get(call.toolCallId);
+    return response ? withResult(withApproval(call, response), response) : call;
   });
   return { ...stored, parts };
 }
 
-function withApproval(call: Part, answer: Part): Part {
+function withApproval(call: Part, response: Part): Part {
   const asked = Object(call.approval);
-  const { id, approved, reason } = Object(answer.approval);
+  const { id, approved, reason } = Object(response.approval);
   if (call.state !== "approval-requested" || id !== asked.id || typeof approved !== "boolean") return call;
   const approval = { ...asked, approved, reason: typeof reason === "string" ? reason : undefined };
   return { ...call, state: "approval-responded", approval };

@@ -58,16 +58,16 @@ export async function proxy(t, fate) {
   const server = createServer((near, response) => {
     const how = fate(near);
     if (how === "down") return response.writeHead(502).end("<html>Bad Gateway</html>");
-    const far = request(fp.url + near.url, { method: near.method, headers: near.headers }, (answer) => {
+    const far = request(fp.url + near.url, { method: near.method, headers: near.headers }, (upstream) => {
       if (how === "lost") return response.destroy();
-      response.writeHead(answer.statusCode, answer.headers);
+      response.writeHead(upstream.statusCode, upstream.headers);
       let left = how ?? Infinity;
-      answer.on("data", (bytes) => {
+      upstream.on("data", (bytes) => {
         if (left > 0) response.write(bytes.subarray(0, left), () => left <= 0 && response.destroy());
         left -= bytes.length;
         relay.bytes += bytes.length;
       });
-      answer.on("end", () => response.end());
+      upstream.on("end", () => response.end());
     });
     near.pipe(far).on("error", () => response.destroy());
     response.on("close", () => far.destroy());

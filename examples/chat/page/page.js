@@ -56,7 +56,7 @@ function show(next) {
   const isRating = ({ parts }) => parts[0]?.type === "data-rating";
   const ratings = new Map(events.filter(isRating).map(({ parts: [{ data }] }) => [data.seq, data.good]));
   const said = events.filter((event) => !isRating(event));
-  const question = said.findLast(({ role }) => role === "user");
+  const lastUser = said.findLast(({ role }) => role === "user");
 
   const nodes = said.map((event) => {
     const { seq, role, parts, metadata } = event;
@@ -66,8 +66,8 @@ function show(next) {
     // A rating is an event, so only one that directly follows its reply is safe from a later rewind.
     const rate = (good) => ({ label: good ? "Good" : "Bad", pressed: ratings.get(seq) === good, act: isLast && (() => post("ratings", { seq, good })) });
     const actions = role === "user" ? [{ label: "Edit", act: () => compose({ text, photo, replaces: seq }) }] : [rate(true), rate(false)];
-    if (isLast && question) actions.push({ label: "Regenerate", act: () => post("regenerate", { question: question.seq }) });
-    const status = isLast && event === question ? "unanswered" : metadata?.interrupted;
+    if (isLast && lastUser) actions.push({ label: "Regenerate", act: () => post("regenerate", { question: lastUser.seq }) });
+    const status = isLast && event === lastUser ? "no_reply" : metadata?.interrupted;
     return message(seq, { role, text, photo, actions, status });
   });
   nodes.push(...replies.map(({ id, text }) => message(id, { role: "assistant", text, isOpen: true })));

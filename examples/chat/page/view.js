@@ -2,7 +2,7 @@
 
 const PHOTO_PIXELS_MAX = 1024;
 const STATUS = {
-  unanswered: "No reply. If the model failed, the backend's log says why.",
+  no_reply: "No reply. If the model failed, the backend's log says why.",
   stopped: "Stopped",
   failed: "The model failed. The backend's log says why.",
   abandoned: "Interrupted: the backend went away.",

@@ -65,14 +65,14 @@ def test_regenerate_rate_and_edit_with_a_photo(page, model):
     expect(page.get_by_role("button", name="Good", pressed=True)).to_be_visible()
     shows(page, "What is this?", "A page with <b>text</b>")
 
-    for question in ("What colour is it?", "How large is it?"):
+    for prompt in ("What colour is it?", "How large is it?"):
         click(page, "Edit")
-        send(page, question)
+        send(page, prompt)
         call = model.next_call()
         _, asked = call.messages
         assert asked["content"][0]["image_url"]["url"].startswith("data:image/jpeg")
         call.end("Hard to say")
-        shows(page, question, "Hard to say")
+        shows(page, prompt, "Hard to say")
     assert page.get_by_alt_text("A photo").evaluate("image => image.naturalWidth") == 1024
 
 

@@ -1,4 +1,4 @@
-//! What to do about a figure: for slow requests what makes them slow, for a busy machine who keeps it busy.
+//! What to do about a value: for slow requests what makes them slow, for a busy machine who keeps it busy.
 
 use super::{Machine, Observed};
 use crate::advise::thresholds::{Level, Signal, Threshold, of};
@@ -24,7 +24,7 @@ const STARVING: [Signal; 2] = [Signal::HostCpu, Signal::CpuThrottled];
 /// Writes of others that no disk notices, in bytes a second.
 const NOTICED_BYTES_PER_SECOND: f64 = 1e6;
 
-/// What to do about this figure of this node.
+/// What to do about this value of this node.
 pub(super) fn action(signal: Signal, node: &str, observed: &Observed) -> String {
     let machine = observed.machines.iter().find(|machine| machine.of == node);
     let known = match signal {
@@ -38,11 +38,11 @@ pub(super) fn action(signal: Signal, node: &str, observed: &Observed) -> String 
     known.unwrap_or_else(|| of(signal).action.to_owned())
 }
 
-/// This figure of the node, or of its cluster, if it is beyond its limit.
+/// This value of the node, or of its cluster, if it is beyond its limit.
 fn beyond(signal: Signal, node: &str, observed: &Observed) -> Option<(&'static Threshold, f64)> {
     let is_it = |of: &str| of == node || (signal == Signal::RoundTrip && of == "cluster");
-    let figure = observed.figures.iter().find(|figure| figure.signal == signal && is_it(&figure.of))?;
-    let value = *figure.value.as_ref().ok()?;
+    let seen = observed.values.iter().find(|seen| seen.signal == signal && is_it(&seen.of))?;
+    let value = *seen.value.as_ref().ok()?;
     let threshold = of(signal);
     (threshold.level(value) != Level::Fine).then_some((threshold, value))
 }
@@ -53,11 +53,9 @@ fn because(node: &str, observed: &Observed) -> String {
         |(threshold, value): &(&Threshold, f64)| format!("{} is {}", threshold.title, threshold.show(*value));
     match found.as_slice() {
         [] => "neither disk, CPU, memory nor limits explain it: look at the requests (size of windows, budgets, batches) and at the links between nodes".to_owned(),
-        // Without a core everything else is slow as well.
-        [first, ..] if STARVING.contains(&first.0.signal) => {
-            format!("because: {}: {}", said(first), action(first.0.signal, node, observed))
-        }
         [first, rest @ ..] => {
+            // Without a core everything else is slow as well.
+            let rest = if STARVING.contains(&first.0.signal) { &[] } else { rest };
             let rest: String = rest.iter().map(|cause| format!("; {}", said(cause))).collect();
             format!("because: {}: {}{rest}", said(first), action(first.0.signal, node, observed))
         }

@@ -4,8 +4,8 @@ use super::{Lasting, NodeLook, Seen, Unseen};
 use crate::advise::thresholds::Signal;
 use crate::advise::units::{SECONDS_PER_DAY, bytes, number};
 
-/// A shorter life of a node is no measure of what a day brings.
-const LIFE_SECONDS_MIN: f64 = 3_600.0;
+/// A shorter uptime is no measure of what a day brings.
+const UP_SECONDS_MIN: f64 = 3_600.0;
 /// The same of the time between two looks, in which files grow by whole segments.
 const LOOKS_SECONDS_MIN: f64 = 600.0;
 /// What lies further ahead is not told apart.
@@ -36,7 +36,7 @@ pub(super) fn days_left(node: &NodeLook) -> Seen {
 
 fn growth(node: &NodeLook) -> Result<Growth, Unseen> {
     let up_seconds = node.up_seconds()?;
-    if up_seconds >= LIFE_SECONDS_MIN {
+    if up_seconds >= UP_SECONDS_MIN {
         let removed = node.after.get("fastpaca_reclaimed_bytes_total")?;
         let kept = (node.after.get("fastpaca_journal_bytes_total")? - removed).max(0.0);
         let bytes_per_day = kept * with_index(node) / up_seconds * SECONDS_PER_DAY;

@@ -21,11 +21,9 @@ impl Look {
 
     /// This, and what another one has besides.
     #[must_use]
-    pub fn or(mut self, other: Look) -> Look {
-        other.0.into_iter().for_each(|(series, value)| {
-            self.0.entry(series).or_insert(value);
-        });
-        self
+    pub fn or(self, mut other: Look) -> Look {
+        other.0.extend(self.0);
+        other
     }
 
     pub fn get(&self, series: &str) -> Result<f64, Unseen> {
@@ -52,7 +50,7 @@ impl Look {
 }
 
 /// Two looks at a node.
-#[derive(Debug, Clone, PartialEq)]
+#[derive(Debug, Clone, Default, PartialEq)]
 pub struct NodeLook {
     pub name: String,
     pub before: Look,

@@ -12,13 +12,13 @@ use crate::advise::thresholds::Signal;
 pub struct Asked {
     /// `host:port`, as it was asked.
     pub address: String,
-    /// Why it gave no answer at all.
+    /// Why it gave no response at all.
     pub unreached: Option<String>,
-    /// Its answer to `/v1/cluster`, or why there is none.
+    /// Its response to `/v1/cluster`, or why there is none.
     pub view: Result<Value, String>,
 }
 
-/// A member in the views of all nodes that answered.
+/// A member in the views of all nodes that responded.
 #[derive(Debug, Default)]
 struct Member<'a> {
     name: &'a str,
@@ -29,8 +29,8 @@ struct Member<'a> {
     why: Option<&'a str>,
 }
 
-/// The figures of the cluster, and the nodes that do not answer.
-pub fn cluster_figures(asked: &[Asked]) -> Observed {
+/// The values of the cluster, and the nodes that do not respond.
+pub fn cluster_values(asked: &[Asked]) -> Observed {
     let views: Vec<&Value> = asked.iter().filter_map(|node| node.view.as_ref().ok()).collect();
     let members = members(&views);
     let mut observed = Observed::default();
@@ -44,9 +44,9 @@ pub fn cluster_figures(asked: &[Asked]) -> Observed {
         });
     }
     add_unreached(&mut observed, asked, members.len());
-    let somebody_answers = asked.iter().any(|node| node.unreached.is_none());
-    if somebody_answers {
-        observed.figures = figures(&views, &members, asked, observed.down.len());
+    let somebody_responds = asked.iter().any(|node| node.unreached.is_none());
+    if somebody_responds {
+        observed.values = of_views(&views, &members, asked, observed.down.len());
     }
     observed
 }
@@ -80,7 +80,7 @@ fn add_unreached(observed: &mut Observed, asked: &[Asked], members: usize) {
     if unreached.len() <= of_other_addresses {
         return;
     }
-    let somebody_answers = unreached.len() < asked.len();
+    let somebody_responds = unreached.len() < asked.len();
     // The cluster has a link to each of its members, so that it must be the way from here.
     let is_up_for_others = members >= asked.len();
     for node in unreached {
@@ -92,17 +92,17 @@ fn add_unreached(observed: &mut Observed, asked: &[Asked], members: usize) {
             members: asked.len(),
         };
         let list =
-            if somebody_answers && !is_up_for_others { &mut observed.down } else { &mut observed.silent };
+            if somebody_responds && !is_up_for_others { &mut observed.down } else { &mut observed.silent };
         list.push(down);
     }
 }
 
-fn figures(views: &[&Value], members: &BTreeMap<&str, Member>, asked: &[Asked], down: usize) -> Vec<Seen> {
+fn of_views(views: &[&Value], members: &BTreeMap<&str, Member>, asked: &[Asked], down: usize) -> Vec<Seen> {
     let cluster = |signal, value| Seen::new(signal, "cluster", value);
     let Some(view) = views.first() else {
-        let refused =
+        let rejected =
             asked.iter().filter(|node| node.unreached.is_none()).find_map(|node| node.view.as_ref().err());
-        let why = Unseen::Missing(refused.cloned().unwrap_or_default());
+        let why = Unseen::Missing(rejected.cloned().unwrap_or_default());
         let signals =
             [Signal::GroupsWithoutLeader, Signal::LinksMissing, Signal::RoundTrip, Signal::LeaderImbalance];
         let missing = signals.map(|signal| cluster(signal, Err(why.clone())));
@@ -126,7 +126,7 @@ fn figures(views: &[&Value], members: &BTreeMap<&str, Member>, asked: &[Asked], 
     ]
 }
 
-/// As the alert counts: the cluster's own group, which comes behind those of conversations, is one of them.
+/// As the alert counts: the cluster's own group, which comes after those of conversations, is one of them.
 fn groups_without_leader(view: &Value) -> Result<f64, Unseen> {
     let own = view["groups"].as_u64().map(|number| number.to_string());
     let own_is_led = own.is_some_and(|number| view["leaders_by_group"][number].is_string());
@@ -161,7 +161,7 @@ mod tests {
         json!({"groups": 256, "groups_without_leader": 3, "leaders_by_group": {"256": "a"}, "nodes": nodes})
     }
 
-    fn answers(address: &str, view: &Value) -> Asked {
+    fn responds(address: &str, view: &Value) -> Asked {
         Asked { address: address.into(), unreached: None, view: Ok(view.clone()) }
     }
 
@@ -170,20 +170,20 @@ mod tests {
     }
 
     fn values(observed: &Observed) -> Vec<f64> {
-        observed.figures.iter().map(|seen| seen.value.clone().unwrap()).collect()
+        observed.values.iter().map(|seen| seen.value.clone().unwrap()).collect()
     }
 
     #[test]
-    fn the_cluster_is_judged_by_its_own_answer() {
+    fn the_cluster_is_judged_by_its_own_response() {
         let draining = view(&[
             node("a", "active", "up", 150),
             node("b", "active", "up", 90),
             node("c", "draining", "up", 0),
         ]);
-        assert_eq!(values(&cluster_figures(&[answers("a:4000", &draining)])), [0.0, 3.0, 0.0, 1.5, 1.875]);
+        assert_eq!(values(&cluster_values(&[responds("a:4000", &draining)])), [0.0, 3.0, 0.0, 1.5, 1.875]);
         let without_own = json!({"groups": 256, "groups_without_leader": 0, "leaders_by_group": {}});
-        assert_eq!(cluster_figures(&[answers("a", &without_own)]).figures[1].value, Ok(1.0));
-        assert!(cluster_figures(&[answers("a", &json!({}))]).figures[1].value.is_err());
+        assert_eq!(cluster_values(&[responds("a", &without_own)]).values[1].value, Ok(1.0));
+        assert!(cluster_values(&[responds("a", &json!({}))]).values[1].value.is_err());
     }
 
     #[test]
@@ -193,11 +193,11 @@ mod tests {
             node("b", "active", "up", 100),
             node("c", "active", "down", 0),
         ]);
-        let both = [answers("a:4000", &lost), answers("b:4000", &lost)];
+        let both = [responds("a:4000", &lost), responds("b:4000", &lost)];
         // Whether it was asked, under which address, or not at all.
         for third in [None, Some(silent("c:4000")), Some(silent("10.0.0.3:4000"))] {
             let asked: Vec<Asked> = both.iter().cloned().chain(third).collect();
-            let observed = cluster_figures(&asked);
+            let observed = cluster_values(&asked);
             assert_eq!(values(&observed), [1.0, 3.0, 0.0, 1.5, 1.2]);
             assert!(observed.silent.is_empty());
             let [down] = observed.down.as_slice() else { panic!("{observed:?}") };
@@ -214,25 +214,25 @@ mod tests {
         ]);
         let there =
             view(&[node("a", "active", "up", 1), node("b", "active", "up", 1), node("c", "active", "up", 1)]);
-        let observed = cluster_figures(&[answers("a", &here), answers("b", &there)]);
+        let observed = cluster_values(&[responds("a", &here), responds("b", &there)]);
         assert_eq!(values(&observed)[..3], [0.0, 3.0, 1.0]);
         assert!(observed.down.is_empty());
     }
 
     #[test]
-    fn who_does_not_answer_is_down_unless_others_have_a_link_to_it() {
+    fn who_does_not_respond_is_down_unless_others_have_a_link_to_it() {
         let alone = view(&[node("a", "active", "up", 257)]);
-        let observed = cluster_figures(&[answers("a:4000", &alone), silent("b:4000")]);
+        let observed = cluster_values(&[responds("a:4000", &alone), silent("b:4000")]);
         assert_eq!((observed.down.len(), observed.silent.len()), (1, 0), "two systems, one of them lost");
         let whole = view(&[node("a", "active", "up", 150), node("b", "active", "up", 100)]);
-        let observed = cluster_figures(&[answers("a:4000", &whole), silent("b:4000")]);
+        let observed = cluster_values(&[responds("a:4000", &whole), silent("b:4000")]);
         assert_eq!((observed.down.len(), observed.silent.len()), (0, 1), "the way from here");
-        let none = cluster_figures(&[silent("a:4000"), silent("b:4000")]);
-        assert_eq!((none.figures.len(), none.down.len(), none.silent.len()), (0, 0, 2));
-        // Without a key the cluster tells nothing, and a node that does not answer is lost.
-        let keyless = Asked { view: Err("needs a key".into()), ..answers("a:4000", &whole) };
-        let observed = cluster_figures(&[keyless, silent("b:4000")]);
+        let none = cluster_values(&[silent("a:4000"), silent("b:4000")]);
+        assert_eq!((none.values.len(), none.down.len(), none.silent.len()), (0, 0, 2));
+        // Without a key the cluster tells nothing, and a node that does not respond is lost.
+        let keyless = Asked { view: Err("needs a key".into()), ..responds("a:4000", &whole) };
+        let observed = cluster_values(&[keyless, silent("b:4000")]);
         assert_eq!(observed.down.len(), 1);
-        assert_eq!(observed.figures[1].value, Err(Unseen::Missing("needs a key".into())));
+        assert_eq!(observed.values[1].value, Err(Unseen::Missing("needs a key".into())));
     }
 }

@@ -1,22 +1,22 @@
 //! What a running system shows, held against the thresholds: the decision tree behind
 //! `fastpaca advise check`.
 //!
-//! The caller brings what it saw as [`Observed`]: figures of nodes and of the cluster, each with what is
+//! The caller brings what it saw as [`Observed`]: values of nodes and of the cluster, each with what is
 //! known of how long it has lasted, and what their machines do besides. Nothing is looked up here.
 
 mod cause;
 mod disk;
-mod figures;
 mod look;
 mod members;
 mod report;
+mod values;
 mod verdict;
 
 pub use disk::{DAYS_MAX, span};
-pub use figures::{machine_of, node_figures};
 pub use look::{Look, NodeLook};
-pub use members::{Asked, cluster_figures};
+pub use members::{Asked, cluster_values};
 pub use report::{WHAT_TO_DO, report};
+pub use values::{machine_of, node_values};
 pub use verdict::{Verdict, judge};
 
 use super::rule::Rule;
@@ -25,15 +25,15 @@ use super::thresholds::Signal;
 /// All that was seen of a system.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Observed {
-    pub figures: Vec<Seen>,
+    pub values: Vec<Seen>,
     pub machines: Vec<Machine>,
     /// Members that no other node reaches.
     pub down: Vec<Down>,
-    /// Nodes that did not answer this check, but that no other node reports as down.
+    /// Nodes that did not respond to this check, but that no other node reports as down.
     pub silent: Vec<Down>,
 }
 
-/// One figure.
+/// One value.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Seen {
     pub signal: Signal,
@@ -45,7 +45,7 @@ pub struct Seen {
     pub by: Option<String>,
 }
 
-/// Why there is no figure.
+/// Why there is no value.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Unseen {
     /// Without requests there is no latency to judge.
@@ -55,7 +55,7 @@ pub enum Unseen {
     Missing(String),
 }
 
-/// How long a figure has been at least as bad as it is.
+/// How long a value has been at least as bad as it is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Lasting {
     /// For as long as the threshold asks, by Prometheus.
@@ -64,7 +64,7 @@ pub enum Lasting {
     Momentary,
 }
 
-/// What a node takes of its machine, beside what all processes take. None: the node does not tell.
+/// What a node takes of its machine, and what all processes take. None: the node does not tell.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Machine {
     pub of: String,
@@ -83,7 +83,7 @@ pub struct Machine {
     pub is_reclaiming: bool,
 }
 
-/// A node that does not answer.
+/// A node that does not respond.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Down {
     /// Its name in the cluster, where that is known.
@@ -105,9 +105,11 @@ impl Seen {
 pub const TREE: Rule = Rule {
     id: "check.tree",
     title: "what is looked at first, and what explains what",
-    formula: "nodes that do not respond; memory, the node's and the machine's; latency, and its cause: a machine that others keep busy, a CPU quota, fsync and who else \
+    words: Some(
+        "nodes that do not respond; memory, the node's and the machine's; latency, and its cause: a machine that others keep busy, a CPU quota, fsync and who else \
               writes to that disk, the node's own CPU, memory, what is turned away, the way between nodes, else the requests themselves; errors; disk, and when it is full; \
               streams and connections; the archive's backlog, and what it does not take; leaders and links",
+    ),
     inputs: "check.thresholds",
     source: "this server: an append waits for an fsync on a majority of nodes, and for a core. On a machine without a free core every other time grows as well, which is why \
              the CPU of all processes comes first.",
@@ -116,9 +118,11 @@ pub const TREE: Rule = Rule {
 
 pub const LASTING: Rule = Rule {
     id: "check.lasting",
-    title: "what is said of a figure that was seen only once",
-    formula: "with --prometheus, a figure counts if it was beyond its limit for all of the minutes of its threshold; without, between two looks, and what must last \
+    title: "what is said of a value that was seen only once",
+    words: Some(
+        "with --prometheus, a value counts if it was beyond its limit for all of the minutes of its threshold; without, between two looks, and what must last \
               then counts as \"act soon\" at most",
+    ),
     inputs: "--prometheus, --interval, check.thresholds",
     source: "a busy moment is no reason to buy a machine; five minutes of it are",
     departs: "",

@@ -9,7 +9,7 @@ use super::{Down, Lasting, Observed, Seen, Unseen};
 use crate::advise::thresholds::{Level, Scope, Signal, THRESHOLDS, Threshold, of};
 
 /// What a check comes to.
-#[derive(Debug, Clone, PartialEq, Serialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize)]
 pub struct Verdict {
     /// None: what was seen is fine, but not all that is essential was seen.
     pub level: Option<Level>,
@@ -50,7 +50,7 @@ pub struct Headroom {
     pub by: Option<String>,
 }
 
-/// A figure that could not be had.
+/// A value that could not be had.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct Unknown {
     pub threshold: &'static str,
@@ -59,15 +59,14 @@ pub struct Unknown {
     pub essential: bool,
 }
 
-/// Holds all figures against their thresholds.
+/// Holds all values against their thresholds.
 pub fn judge(observed: &Observed) -> Verdict {
-    let mut verdict =
-        Verdict { level: None, findings: Vec::new(), headroom: Vec::new(), unknown: Vec::new() };
+    let mut verdict = Verdict::default();
     verdict.findings.extend(observed.down.iter().map(|down| lost(down, observed.down.len())));
     verdict.unknown.extend(observed.silent.iter().map(silent));
-    // If no node answers, one line for each says so.
+    // If no node responds, one line for each says so.
     let thresholds: &[Threshold] =
-        if observed.figures.is_empty() && !verdict.unknown.is_empty() { &[] } else { THRESHOLDS };
+        if observed.values.is_empty() && !verdict.unknown.is_empty() { &[] } else { THRESHOLDS };
     for threshold in thresholds {
         judge_one(threshold, observed, &mut verdict);
     }
@@ -79,32 +78,31 @@ pub fn judge(observed: &Observed) -> Verdict {
 }
 
 fn judge_one(threshold: &Threshold, observed: &Observed, verdict: &mut Verdict) {
-    let figures: Vec<&Seen> =
-        observed.figures.iter().filter(|figure| figure.signal == threshold.signal).collect();
+    let values: Vec<&Seen> = observed.values.iter().filter(|seen| seen.signal == threshold.signal).collect();
     let mut fine: Option<(&Seen, f64)> = None;
-    for figure in &figures {
-        match &figure.value {
+    for seen in &values {
+        match &seen.value {
             Ok(value) if threshold.level(*value) == Level::Fine => {
                 if fine.is_none_or(|(_, other)| threshold.is_worse(*value, other)) {
-                    fine = Some((figure, *value));
+                    fine = Some((seen, *value));
                 }
             }
             // Those that are down have been named.
             Ok(_) if threshold.signal == Signal::NodeDown => {}
-            Ok(value) => verdict.findings.push(finding(threshold, figure, *value, observed)),
+            Ok(value) => verdict.findings.push(finding(threshold, seen, *value, observed)),
             // Other nodes may have traffic.
             Err(Unseen::NoTraffic) => {}
-            Err(why) => verdict.unknown.push(unknown(threshold, &figure.of, &why.to_string())),
+            Err(why) => verdict.unknown.push(unknown(threshold, &seen.of, &why.to_string())),
         }
     }
-    if let Some((figure, value)) = fine {
-        verdict.headroom.push(headroom(threshold, figure, value));
+    if let Some((seen, value)) = fine {
+        verdict.headroom.push(headroom(threshold, seen, value));
     }
     let of = if threshold.scope == Scope::Cluster { "cluster" } else { "every node" };
-    if figures.is_empty() {
+    if values.is_empty() {
         verdict.unknown.push(unknown(threshold, of, "it was not looked at"));
-    } else if figures.iter().all(|figure| figure.value == Err(Unseen::NoTraffic)) {
-        let of = if let [only] = figures.as_slice() { &only.of } else { of };
+    } else if values.iter().all(|seen| seen.value == Err(Unseen::NoTraffic)) {
+        let of = if let [only] = values.as_slice() { &only.of } else { of };
         let idle = unknown(threshold, of, &Unseen::NoTraffic.to_string());
         verdict.unknown.push(Unknown { essential: false, ..idle });
     }
@@ -119,21 +117,21 @@ fn unknown(threshold: &Threshold, of: &str, why: &str) -> Unknown {
     }
 }
 
-fn headroom(threshold: &Threshold, figure: &Seen, value: f64) -> Headroom {
+fn headroom(threshold: &Threshold, seen: &Seen, value: f64) -> Headroom {
     let limit = threshold.first_limit();
     Headroom {
         threshold: threshold.id,
-        of: figure.of.clone(),
+        of: seen.of.clone(),
         value,
         limit,
         shown: threshold.show(value),
         shown_limit: threshold.show(limit),
-        by: figure.by.clone(),
+        by: seen.by.clone(),
     }
 }
 
-fn finding(threshold: &Threshold, figure: &Seen, value: f64, observed: &Observed) -> Finding {
-    let sustained = figure.lasting == Lasting::Sustained || threshold.minutes == 0;
+fn finding(threshold: &Threshold, seen: &Seen, value: f64, observed: &Observed) -> Finding {
+    let sustained = seen.lasting == Lasting::Sustained || threshold.minutes == 0;
     let level = match threshold.level(value) {
         // What must last has been seen only for a moment.
         Level::Now if !sustained && threshold.soon.is_some() => Level::Soon,
@@ -146,14 +144,14 @@ fn finding(threshold: &Threshold, figure: &Seen, value: f64, observed: &Observed
     let (title, beyond) = (threshold.title, threshold.worse.beyond());
     Finding {
         threshold: threshold.id,
-        of: figure.of.clone(),
+        of: seen.of.clone(),
         level,
         value,
         limit,
         sustained,
         what: format!("{title} is {}, {beyond} {}", threshold.show(value), threshold.show(limit)),
-        action: action(threshold.signal, &figure.of, observed),
-        by: figure.by.clone(),
+        action: action(threshold.signal, &seen.of, observed),
+        by: seen.by.clone(),
     }
 }
 
@@ -175,7 +173,7 @@ fn lost(down: &Down, all_down: usize) -> Finding {
         value: 1.0,
         limit: 0.0,
         sustained: true,
-        what: format!("{}{named} has not answered{since}: {}{others}", down.address, down.why),
+        what: format!("{}{named} has not responded{since}: {}{others}", down.address, down.why),
         action: format!(
             "Start it again: `systemctl start fastpaca` on its machine, or `docker compose up -d {service}`. If its disk is lost: `fastpaca cluster status`, and docs/cluster.md on how to replace it"
         ),
@@ -195,7 +193,7 @@ mod tests {
     use super::super::{Machine, report};
     use super::*;
 
-    fn figure(signal: Signal, value: f64, lasting: Lasting) -> Seen {
+    fn reading(signal: Signal, value: f64, lasting: Lasting) -> Seen {
         Seen { lasting, ..Seen::new(signal, "n1", Ok(value)) }
     }
 
@@ -205,18 +203,18 @@ mod tests {
     }
 
     fn all_fine() -> Observed {
-        let figures = THRESHOLDS.iter().map(|row| figure(row.signal, fine(row), Lasting::Sustained));
-        Observed { figures: figures.collect(), ..Observed::default() }
+        let values = THRESHOLDS.iter().map(|row| reading(row.signal, fine(row), Lasting::Sustained));
+        Observed { values: values.collect(), ..Observed::default() }
     }
 
     fn set(observed: &mut Observed, seen: Seen) {
-        observed.figures.retain(|figure| figure.signal != seen.signal);
-        observed.figures.push(seen);
+        observed.values.retain(|other| other.signal != seen.signal);
+        observed.values.push(seen);
     }
 
     fn with(signal: Signal, value: f64, lasting: Lasting) -> Verdict {
         let mut observed = all_fine();
-        set(&mut observed, figure(signal, value, lasting));
+        set(&mut observed, reading(signal, value, lasting));
         judge(&observed)
     }
 
@@ -259,7 +257,7 @@ mod tests {
     #[test]
     fn latency_names_its_cause() {
         let mut observed = all_fine();
-        let sustained = |signal, value| figure(signal, value, Lasting::Sustained);
+        let sustained = |signal, value| reading(signal, value, Lasting::Sustained);
         set(&mut observed, sustained(Signal::AppendLatencyP95, 300.0));
         assert!(action_of(&judge(&observed), "append_latency").contains("look at the requests"));
         set(&mut observed, sustained(Signal::Cpu, 0.75));
@@ -277,7 +275,7 @@ mod tests {
             (Signal::HostCpu, 0.99),
             (Signal::Cpu, 0.0968),
         ] {
-            set(&mut observed, figure(signal, value, Lasting::Momentary));
+            set(&mut observed, reading(signal, value, Lasting::Momentary));
         }
         let machine = Machine {
             of: "n1".into(),
@@ -306,7 +304,7 @@ mod tests {
     #[test]
     fn a_disk_that_is_full_while_room_is_made_says_so() {
         let mut observed = all_fine();
-        set(&mut observed, figure(Signal::DiskUsed, 0.91, Lasting::Momentary));
+        set(&mut observed, reading(Signal::DiskUsed, 0.91, Lasting::Momentary));
         let mut action = |is_reclaiming| {
             observed.machines = vec![Machine { of: "n1".into(), is_reclaiming, ..Machine::default() }];
             action_of(&judge(&observed), "disk")
@@ -326,7 +324,7 @@ mod tests {
         };
         let mut observed = Observed { down: vec![down.clone()], ..all_fine() };
         set(&mut observed, Seen::new(Signal::NodeDown, "cluster", Ok(1.0)));
-        set(&mut observed, figure(Signal::Cpu, 0.75, Lasting::Momentary));
+        set(&mut observed, reading(Signal::Cpu, 0.75, Lasting::Momentary));
         let verdict = judge(&observed);
         assert_eq!((verdict.level, verdict.findings.len(), verdict.unknown.len()), (Some(Level::Now), 2, 0));
         let first = &verdict.findings[0];
@@ -351,21 +349,21 @@ mod tests {
         assert_eq!(verdict.unknown[0].why, "no traffic: cannot tell");
         assert!(verdict.headroom.iter().all(|room| room.threshold != "append_latency"));
         // One node with traffic tells.
-        observed.figures.push(Seen::new(Signal::AppendLatencyP95, "n2", Ok(3.0)));
+        observed.values.push(Seen::new(Signal::AppendLatencyP95, "n2", Ok(3.0)));
         assert!(judge(&observed).unknown.is_empty());
     }
 
     #[test]
     fn what_is_not_seen_is_not_fine() {
         let mut observed = all_fine();
-        observed.figures.retain(|figure| figure.signal != Signal::Memory);
+        observed.values.retain(|seen| seen.signal != Signal::Memory);
         assert_eq!(judge(&observed).level, None);
         set(&mut observed, Seen::new(Signal::Memory, "n1", Err(Unseen::Missing("no such metric".into()))));
         let verdict = judge(&observed);
         assert_eq!(verdict.level, None);
         assert!(report(&verdict).text(false).contains("no such metric"));
         // Something to do is worth more than something unknown.
-        set(&mut observed, figure(Signal::DiskFull, 1.0, Lasting::Momentary));
+        set(&mut observed, reading(Signal::DiskFull, 1.0, Lasting::Momentary));
         assert_eq!(judge(&observed).level, Some(Level::Now));
     }
 }

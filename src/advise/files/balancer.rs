@@ -8,7 +8,7 @@ pub(super) fn nginx(plan: &Plan, site: &Site) -> String {
     format!(
         r#"{made}# Terminate TLS here or in front. Nodes must not have this address among their seeds.
 # Open-source nginx does not ask /health/ready: a node is left out while connections to it fail or time out, not
-# while it answers without being ready, as when it is cut off from the others. A balancer that asks notices both.
+# while it responds without being ready, as when it is cut off from the others. A balancer that asks notices both.
 worker_processes auto;
 worker_rlimit_nofile {files};
 

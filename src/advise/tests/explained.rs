@@ -1,37 +1,13 @@
-//! What `explain` says is what the plan does: put the plan's inputs in, get the plan's figure.
+//! `explain` runs the formulas with the plan's inputs, and prints the plan's values.
 
 use std::collections::BTreeSet;
 
 use super::properties::plan;
 use crate::advise::facts::Facts;
+use crate::advise::formula::Formulas;
 use crate::advise::topology::NODE_DISK_GB_MAX;
 use crate::advise::workload::{Nodes, PRESETS, Workload};
 use crate::advise::{Plan, RULES, rule};
-
-/// Rules in words: advice, and what is found by trying. Those with numbers have tests below or beside their
-/// code.
-const IN_WORDS: [&str; 20] = [
-    "workload.presets",
-    "figures",
-    "topology.nodes",
-    "topology.capacity",
-    "postgres.when",
-    "postgres.replicas",
-    "kernel.ports",
-    "growth.timeline",
-    "scaling.setting",
-    "scaling.disk",
-    "scaling.machine",
-    "scaling.three_nodes",
-    "scaling.more_nodes",
-    "scaling.fewer_nodes",
-    "backup",
-    "compliance",
-    "check.thresholds",
-    "check.tree",
-    "check.lasting",
-    "check.trial",
-];
 
 /// One of every kind: presets, numbers of nodes, with and without an archive, trimmed, with large messages,
 /// very large.
@@ -53,38 +29,38 @@ fn plans() -> Vec<Plan> {
 }
 
 #[test]
-fn the_formula_of_every_rule_gives_the_figures_of_the_plan() {
-    let plans: Vec<(Plan, Facts)> =
-        plans().into_iter().map(|plan| (plan.clone(), Facts::of(&plan))).collect();
+fn the_formula_of_every_rule_gives_the_values_of_the_plan() {
+    let plans: Vec<_> =
+        plans().into_iter().map(|plan| (Facts::of(&plan), Formulas::of(&plan), plan)).collect();
     for rule in RULES {
         let (mut made, mut found) = (BTreeSet::new(), BTreeSet::new());
-        for (plan, facts) in &plans {
-            for step in rule.worked(facts).map(|worked| worked.steps).unwrap_or_default() {
+        for (facts, formulas, plan) in &plans {
+            for step in formulas.worked(rule).map(|worked| worked.steps).unwrap_or_default() {
                 // Names without a dot are steps on the way.
                 if !step.name.contains('.') {
                     continue;
                 }
-                if let Some(figure) = facts.get(&step.name) {
-                    let near = (step.value - figure).abs() <= 1.0_f64.min(figure.abs() * 1e-6) + 1e-12;
+                if let Some(planned) = facts.get(step.name) {
+                    let near = (step.value - planned).abs() <= 1.0_f64.min(planned.abs() * 1e-6) + 1e-12;
                     let of = &plan.workload;
                     assert!(
                         near,
-                        "{}: {} = {}, the plan has {figure}: {of:?}",
+                        "{}: {} = {}, the plan has {planned}: {of:?}",
                         rule.id, step.name, step.value
                     );
-                    found.insert(step.name.clone());
+                    found.insert(step.name);
                 }
                 made.insert(step.name);
             }
         }
-        assert_eq!(made, found, "{}: the plan has no such figure", rule.id);
-        assert_eq!(found.is_empty(), IN_WORDS.contains(&rule.id), "{}: {}", rule.id, rule.formula);
+        assert_eq!(made, found, "{}: the plan has no such value", rule.id);
+        assert_eq!(found.is_empty(), rule.words.is_some(), "{}: {}", rule.id, plans[0].1.text(rule));
     }
 }
 
-/// As people read it: the table has the plan's figure in the form in which the plan prints it.
+/// As people read it: the table has the plan's value in the form in which the plan prints it.
 #[test]
-fn people_read_the_figure_too() {
+fn people_read_the_value_too() {
     let plan = plan(Workload::preset("1k-users").unwrap()).unwrap();
     let text = |id| rule::explain(RULES, Some(id), &plan).unwrap().text(false);
     let active = text("load.active_users");
@@ -111,7 +87,7 @@ fn presets_are_what_their_rule_says() {
     ] {
         let workload = Workload::preset(name).unwrap();
         assert!(
-            said.contains(&super::super::units::count(workload.users)) && rule.formula.contains(said),
+            said.contains(&super::super::units::count(workload.users)) && rule.words.unwrap().contains(said),
             "{name}"
         );
         assert_eq!(workload.retention_days, if matches!(name, "development" | "large") { 30 } else { 90 });
@@ -141,14 +117,10 @@ fn a_capacity_is_the_most_that_fits() {
     for preset in PRESETS {
         let plan = plan(Workload::preset(preset).unwrap()).unwrap();
         for offer in &plan.offers {
-            let machine = crate::advise::capacity::Machine {
-                vcpu: offer.vcpu as f64,
-                memory_bytes: (offer.memory_gib << 30) as f64,
-                disk_bytes: offer.disk_gb as f64 * 1e9,
-            };
+            let machine = offer.in_place_of(plan.recommended()).need();
             let crossed = |users| {
                 let workload = Workload { users, ..plan.workload.clone() };
-                let demand = crate::advise::tiers::Demand::of(&workload, &plan.figures, plan.nodes);
+                let demand = crate::advise::tiers::Demand::of(&workload, &plan.factors, plan.nodes);
                 machine.crossed_by(&demand)
             };
             assert_eq!(crossed(offer.capacity_users), None, "{preset}: {offer:?}");

@@ -2,7 +2,8 @@ use proptest::prelude::*;
 
 use crate::advise::cpu::{At, Cpu};
 use crate::advise::document::COLUMNS;
-use crate::advise::figures::Figures;
+use crate::advise::factors::Factors;
+use crate::advise::formula::Formulas;
 use crate::advise::load::Load;
 use crate::advise::postgres::{FLUSH_BATCH_SIZE, FLUSH_INTERVAL_MS, POOL_SIZE};
 use crate::advise::settings::Known;
@@ -39,7 +40,7 @@ fn workload() -> impl Strategy<Value = Workload> {
 }
 
 pub(super) fn plan(workload: Workload) -> Result<Plan, crate::advise::workload::BadInput> {
-    Plan::of(workload, Figures::built_in(), Catalogue::built_in(), &Known::this_build())
+    Plan::of(workload, Factors::built_in(), Catalogue::built_in(), &Known::this_build())
 }
 
 proptest! {
@@ -56,10 +57,10 @@ proptest! {
             Workload { peak_factor: workload.peak_factor * more, ..workload.clone() },
             Workload { tokens_per_message: (workload.tokens_per_message as f64 * more) as u64, ..workload.clone() },
         ];
-        let figures = Figures::built_in();
-        let before = tiers(&workload, &figures, nodes);
+        let factors = Factors::built_in();
+        let before = tiers(&workload, &factors, nodes);
         for (at, grown) in grown.iter().enumerate() {
-            for (after, before) in tiers(grown, &figures, nodes).iter().zip(&before) {
+            for (after, before) in tiers(grown, &factors, nodes).iter().zip(&before) {
                 prop_assert!(after.vcpu >= before.vcpu, "{at}: {after:?} {before:?}");
                 prop_assert!(after.memory_gib >= before.memory_gib, "{at}: {after:?} {before:?}");
                 prop_assert!(after.disk_gb >= before.disk_gb, "{at}: {after:?} {before:?}");
@@ -74,8 +75,8 @@ proptest! {
         for tier in &plan.tiers {
             prop_assert!(tier.vcpu as f64 >= plan.node.cpu_peak.total_cores());
             prop_assert!(tier.memory_bytes() >= plan.node.memory.total_bytes());
-            prop_assert!(tier.disk_bytes() >= plan.node.disk.total_bytes());
-            prop_assert!(tier.network_mbit as f64 * 125_000.0 >= plan.node.network.busier_bytes_per_second());
+            prop_assert!(tier.disk_bytes() >= plan.node.disk.total_bytes);
+            prop_assert!(tier.network_mbit as f64 >= plan.node.needs.network_mbit);
             prop_assert!(tier.cpu_share <= 0.8 && tier.memory_share <= 0.85 && tier.disk_share <= 0.9, "{tier:?}");
         }
         for pair in plan.tiers.windows(2) {
@@ -93,11 +94,11 @@ proptest! {
         let parts: f64 = memory.components.iter().map(|component| component.bytes).sum();
         prop_assert!(near(parts + memory.system_bytes, memory.total_bytes()));
         // What the nodes do together does not depend on which of them does it.
-        let figures = Figures::built_in();
-        let cpu = Cpu::of(&workload, &load, &figures, plan.nodes, At::Peak);
+        let factors = Factors::built_in();
+        let cpu = Cpu::of(&workload, &load, &factors, plan.nodes, At::Peak);
         let parts = cpu.idle_cores + cpu.append_cores + cpu.token_cores + cpu.window_cores + cpu.stream_cores;
         prop_assert!(near(parts, cpu.total_cores()));
-        let disks: Vec<f64> = [1u64, 3, 6].iter().map(|nodes| Demand::of(&workload, &figures, *nodes).disk.live_bytes).collect();
+        let disks: Vec<f64> = [1u64, 3, 6].iter().map(|nodes| Demand::of(&workload, &factors, *nodes).disk.live_bytes).collect();
         prop_assert!(near(disks[0], disks[1]) && disks[2] >= disks[1] * 0.499);
         for topology in &plan.topologies {
             for cost in &topology.costs {
@@ -145,9 +146,10 @@ fn every_rule_of_a_report_can_be_explained_and_every_setting_exists() {
         }
     }
     let any = plan(Workload::preset("medium").unwrap()).unwrap();
+    let formulas = Formulas::of(&any);
     for rule in RULES {
         assert_eq!(RULES.iter().filter(|other| other.id == rule.id).count(), 1, "{}", rule.id);
-        assert!(!rule.formula.is_empty() && !rule.inputs.is_empty() && !rule.source.is_empty());
+        assert!(!formulas.text(rule).is_empty() && !rule.inputs.is_empty() && !rule.source.is_empty());
         assert!(rule::explain(RULES, Some(rule.id), &any).is_some());
     }
     assert!(rule::explain(RULES, Some("nothing"), &any).is_none());
@@ -158,8 +160,9 @@ fn every_rule_of_a_report_can_be_explained_and_every_setting_exists() {
 fn every_variable_that_is_named_exists() {
     let known = Known::this_build();
     let mut named = 0;
-    let texts =
-        RULES.iter().flat_map(|rule| [rule.title, rule.formula, rule.inputs, rule.source, rule.departs]);
+    let texts = RULES
+        .iter()
+        .flat_map(|rule| [rule.title, rule.words.unwrap_or(""), rule.inputs, rule.source, rule.departs]);
     let texts = texts.chain(
         crate::advise::thresholds::THRESHOLDS.iter().flat_map(|row| [row.title, row.action, row.source]),
     );
@@ -201,7 +204,7 @@ fn the_archive_has_the_defaults_that_the_rules_speak_of() {
 }
 
 #[test]
-fn what_no_cluster_carries_is_refused_by_name() {
+fn what_no_cluster_carries_is_rejected_by_name() {
     let absurd = Workload {
         users: 1_000_000_000,
         messages_per_user_minute: 10_000.0,

@@ -4,7 +4,7 @@
 use super::properties::plan;
 use crate::advise::catalogue::Catalogue;
 use crate::advise::document::{Block, COLUMNS};
-use crate::advise::figures::Figures;
+use crate::advise::factors::Factors;
 use crate::advise::settings::Known;
 use crate::advise::workload::{Nodes, PRESETS, Said, Workload};
 use crate::advise::{Plan, RULES, offers, report, rule};
@@ -120,17 +120,17 @@ fn sizes_are_those_that_machines_have() {
 }
 
 #[test]
-fn the_answer_comes_first_in_six_lines() {
+fn the_summary_comes_first_in_six_lines() {
     for name in PRESETS {
         for (nodes, postgres) in [(Nodes::Auto, false), (Nodes::One, true), (Nodes::Three, true)] {
             let plan = plan(Workload { nodes, postgres, ..preset(name) }).unwrap();
             let document = report::report(&plan);
             assert!(
-                matches!(document.sections[0].blocks.as_slice(), [Block::Answers(answers)] if answers.len() == 6)
+                matches!(document.sections[0].blocks.as_slice(), [Block::Labelled(lines)] if lines.len() == 6)
             );
             let text = document.text(false);
             let lines: Vec<&str> = text.lines().skip(2).take(7).collect();
-            for (line, question) in lines.iter().zip([
+            for (line, label) in lines.iter().zip([
                 "It assumes",
                 "What to run",
                 "What it costs",
@@ -139,9 +139,9 @@ fn the_answer_comes_first_in_six_lines() {
                 "When to change",
                 "",
             ]) {
-                assert!(line.starts_with(question) && line.chars().count() <= COLUMNS, "{name}: {text}");
+                assert!(line.starts_with(label) && line.chars().count() <= COLUMNS, "{name}: {text}");
             }
-            assert_eq!(lines[6], "", "no answer takes two lines: {text}");
+            assert_eq!(lines[6], "", "no label takes two lines: {text}");
             assert!(text.lines().count() <= 100, "{name}: {} lines", text.lines().count());
         }
     }
@@ -151,7 +151,7 @@ fn the_answer_comes_first_in_six_lines() {
 #[test]
 fn no_foreign_guide_is_named() {
     for rule in RULES {
-        for text in [rule.title, rule.formula, rule.inputs, rule.source, rule.departs] {
+        for text in [rule.title, rule.words.unwrap_or(""), rule.inputs, rule.source, rule.departs] {
             for name in ["StudyGuru", "Orion", "Flow-Like", "LoonFlow", "guide"] {
                 assert!(!text.contains(name), "{}: {text}", rule.id);
             }
@@ -178,7 +178,7 @@ fn growth_is_that_of_the_priced_machine() {
 #[test]
 fn a_price_says_what_it_lacks() {
     let plan = plan(Workload { users: 200_000, postgres: true, ..preset("small-team") }).unwrap();
-    assert!(plan.answer.cost.contains("without the database"), "{}", plan.answer.cost);
+    assert!(plan.summary.cost.contains("without the database"), "{}", plan.summary.cost);
     assert!(report::report(&plan).text(false).contains("The price lacks it"));
 }
 
@@ -190,14 +190,17 @@ fn asked(options: &[(&'static str, &str)]) -> Plan {
 #[test]
 fn a_plan_says_what_it_assumes_and_how_a_preset_differs() {
     let guessed = asked(&[("users", "50000")]);
-    assert_eq!(guessed.answer.assumes, "432 messages per user and day (--messages-per-day), 90 days on disk");
+    assert_eq!(
+        guessed.summary.assumes,
+        "432 messages per user and day (--messages-per-day), 90 days on disk"
+    );
     let text = report::report(&guessed).text(false).replace('\n', " ");
     assert!(text.contains("`--preset large` has as many users, but disks for 30 days"), "{text}");
     let told = asked(&[("users", "50000"), ("messages-per-day", "20")]);
     assert!(
-        told.answer.assumes.starts_with("20 messages") && told.cost().unwrap().high < 50.0,
+        told.summary.assumes.starts_with("20 messages") && told.cost().unwrap().high < 50.0,
         "{:?}",
-        told.answer
+        told.summary
     );
 }
 
@@ -206,12 +209,12 @@ fn a_million_users_get_several_clusters_or_one_with_expiry() {
     let several = asked(&[("users", "1000000")]);
     assert!(several.clusters > 1 && several.clusters * several.workload.users >= 1_000_000);
     assert!(
-        several.answer.run.starts_with(&format!("{} clusters of {} nodes", several.clusters, several.nodes))
+        several.summary.run.starts_with(&format!("{} clusters of {} nodes", several.clusters, several.nodes))
     );
-    assert!(several.answer.cost.starts_with(&several.cost().unwrap().amount_of(several.clusters)));
+    assert!(several.summary.cost.starts_with(&several.cost().unwrap().amount_of(several.clusters)));
     let expiring = asked(&[("users", "1000000"), ("expires-in", "7d")]);
     assert_eq!((expiring.clusters, expiring.workload.retention_days), (1, 8));
-    assert!(expiring.answer.assumes.ends_with("expiry after 7 days"), "{:?}", expiring.answer);
+    assert!(expiring.summary.assumes.ends_with("expiry after 7 days"), "{:?}", expiring.summary);
 }
 
 #[test]
@@ -231,7 +234,7 @@ fn price_and_growth_are_of_one_provider() {
     let mut catalogue = Catalogue::built_in();
     catalogue.providers[0].plans.truncate(2);
     let workload = Workload { postgres: true, ..preset("large") };
-    let plan = Plan::of(workload, Figures::built_in(), catalogue, &Known::this_build()).unwrap();
+    let plan = Plan::of(workload, Factors::built_in(), catalogue, &Known::this_build()).unwrap();
     let cost = plan.cost().unwrap();
     assert_eq!((plan.offers[0].provider.as_str(), cost.provider.as_str()), ("hetzner", "aws"));
     let offer = plan.offers.iter().find(|offer| offer.provider == cost.provider && offer.nearest).unwrap();

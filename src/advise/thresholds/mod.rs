@@ -1,8 +1,8 @@
 //! When to act: the one table of thresholds. `advise check`, `advise alerts` and the documentation are made
 //! from it.
 //!
-//! A threshold watches one figure of a node (or of the cluster) and has two levels: *soon*, when to plan a
-//! change, and *now*, when to make it. How a figure is computed is said once for people and Prometheus
+//! A threshold watches one value of a node (or of the cluster) and has two levels: *soon*, when to plan a
+//! change, and *now*, when to make it. How a value is computed is said once for people and Prometheus
 //! (`expr`) and once, as a [`Signal`], for a check that has nothing but two looks at `/metrics`.
 
 mod table;
@@ -30,7 +30,7 @@ pub enum Signal {
     Connections,
     ArchiveBacklog,
     ArchiveStopped,
-    TrimsRefused,
+    TrimsRejected,
     EntriesLost,
     ErasureLate,
     GroupsHalted,
@@ -42,7 +42,7 @@ pub enum Signal {
     Overload,
 }
 
-/// Of what a figure is one.
+/// What a value describes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Scope {
     Node,
@@ -60,7 +60,7 @@ pub enum Unit {
     Days,
 }
 
-/// Which way a figure gets worse.
+/// Which way a value gets worse.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Worse {
     Higher,
@@ -79,7 +79,7 @@ impl Worse {
     }
 }
 
-/// One row of the table. A figure is wrong when it is beyond a level: above it, or below where less is worse.
+/// One row of the table. A value is wrong when it is beyond a level: above it, or below where less is worse.
 #[derive(Debug, Clone, Copy)]
 pub struct Threshold {
     pub signal: Signal,
@@ -89,16 +89,16 @@ pub struct Threshold {
     pub scope: Scope,
     pub worse: Worse,
     pub unit: Unit,
-    /// PromQL for the figure, one value an instance, or one for the cluster. None: only a check can see it,
+    /// PromQL for the value, one value an instance, or one for the cluster. None: only a check can see it,
     /// in `/v1/cluster`. Clusters of one job are told apart by the labels `cluster` and `namespace`, which
     /// are those of the scrape.
     pub expr: Option<&'static str>,
     /// None: there is nothing to plan, only to do.
     pub soon: Option<f64>,
     pub now: Option<f64>,
-    /// How long it must last. 0: at once.
+    /// How long it must last. 0: it counts immediately.
     pub minutes: u64,
-    /// A check that cannot see this figure cannot say that all is well.
+    /// A check that cannot see this value cannot say that all is well.
     pub essential: bool,
     /// What to do, vertical first.
     pub action: &'static str,
@@ -116,7 +116,7 @@ pub fn of(signal: Signal) -> &'static Threshold {
 pub const THRESHOLD: Rule = Rule {
     id: "check.thresholds",
     title: "when to act, and how soon",
-    formula: "a figure beyond `soon` or `now` for as long as the table says",
+    words: Some("a value beyond `soon` or `now` for as long as the table says"),
     inputs: "/metrics, /v1/cluster, Prometheus; of an older node on this machine, /proc",
     source: "the table of thresholds in docs/advise-reference.md, each with its reason",
     departs: "",

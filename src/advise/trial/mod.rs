@@ -12,25 +12,27 @@ pub use report::report;
 pub use traffic::{Arrival, Arrivals, BODIES, Traffic};
 
 use super::check::{NodeLook, Verdict};
-use super::figures::Figures;
+use super::factors::Factors;
 use super::rule::Rule;
 use super::thresholds::{Signal, Threshold, of};
 use super::tiers::Demand;
 use super::units::{number, percent, rate};
 use super::workload::Workload;
 
-/// Of the requests that were due, those that must have been answered by the end.
-const ANSWERED_MIN: f64 = 0.95;
-/// Requests that may be unanswered at the end of any test, because they have just been sent.
+/// Of the requests that were due, those that must have a response by the end.
+const COMPLETED_MIN: f64 = 0.95;
+/// Requests that may lack a response at the end of any test, because they have just been sent.
 const UNDER_WAY: u64 = 3;
 
 pub const TRIAL: Rule = Rule {
     id: "check.trial",
     title: "when a load test holds",
-    formula: "95 % of the requests that were due are answered by the end, at most 1 % of them with an error; the 95th percentile of appends and windows is within the \
+    words: Some(
+        "95 % of the requests that were due have a response by the end, at most 1 % of them with an error; the 95th percentile of appends and windows is within the \
               thresholds, counted from when a request was due; all streams are open",
+    ),
     inputs: "`fastpaca advise load`, check.thresholds",
-    source: "arrivals do not wait for the answers before them, as users do not: a server that falls behind shows it in its times",
+    source: "arrivals do not wait for earlier responses, as users do not: a server that falls behind shows it in its times",
     departs: "",
 };
 
@@ -39,10 +41,11 @@ pub const TRIAL: Rule = Rule {
 pub struct Requests {
     pub due: u64,
     /// In time, with an error or without.
-    pub answered: u64,
+    #[serde(rename = "answered")]
+    pub completed: u64,
     pub failed: u64,
     pub first_failure: Option<String>,
-    /// From when a request was due to its answer.
+    /// From when a request was due to its response.
     pub p50_ms: f64,
     pub p95_ms: f64,
     pub p99_ms: f64,
@@ -63,16 +66,16 @@ pub struct Reached {
     pub own_cores: f64,
 }
 
-/// A figure of the plan beside what was measured.
+/// A value of the plan, and what was measured.
 #[derive(Debug, Clone, PartialEq, Serialize)]
-pub struct Beside {
+pub struct Comparison {
     pub what: &'static str,
     pub unit: &'static str,
     pub planned: f64,
     pub measured: f64,
 }
 
-/// The answer.
+/// The result of a load test.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct Trial {
     pub holds: bool,
@@ -81,7 +84,8 @@ pub struct Trial {
     /// Of the plan's peak.
     pub share: f64,
     pub reached: Reached,
-    pub beside_plan: Vec<Beside>,
+    #[serde(rename = "beside_plan")]
+    pub comparisons: Vec<Comparison>,
     /// What the nodes showed meanwhile.
     pub verdict: Verdict,
 }
@@ -97,8 +101,8 @@ impl Trial {
         verdict: Verdict,
     ) -> Trial {
         let reasons = reasons(&reached);
-        let beside_plan = beside_plan(workload, nodes, &reached, looks);
-        Trial { holds: reasons.is_empty(), reasons, share, reached, beside_plan, verdict }
+        let comparisons = comparisons(workload, nodes, &reached, looks);
+        Trial { holds: reasons.is_empty(), reasons, share, reached, comparisons, verdict }
     }
 }
 
@@ -125,14 +129,14 @@ fn reasons(reached: &Reached) -> Vec<String> {
 }
 
 fn shortfall(what: &str, requests: &Requests) -> Option<String> {
-    let missing = requests.due.saturating_sub(requests.answered);
-    let share = requests.answered as f64 / requests.due.max(1) as f64;
-    (missing > UNDER_WAY && share < ANSWERED_MIN)
-        .then(|| format!("{} of the {what} were answered in time", percent(share)))
+    let missing = requests.due.saturating_sub(requests.completed);
+    let share = requests.completed as f64 / requests.due.max(1) as f64;
+    (missing > UNDER_WAY && share < COMPLETED_MIN)
+        .then(|| format!("{} of the {what} were completed in time", percent(share)))
 }
 
 fn failures(what: &str, requests: &Requests) -> Option<String> {
-    let share = requests.failed as f64 / requests.answered.max(1) as f64;
+    let share = requests.failed as f64 / requests.completed.max(1) as f64;
     let first = requests.first_failure.as_deref().unwrap_or_default();
     (share > of(Signal::Errors).first_limit())
         .then(|| format!("{} of the {what} failed, the first with: {first}", percent(share)))
@@ -149,41 +153,27 @@ fn too_slow(what: &str, requests: &Requests, latency: &Threshold) -> Option<Stri
     })
 }
 
-fn beside_plan(workload: &Workload, nodes: u64, reached: &Reached, looks: &[&NodeLook]) -> Vec<Beside> {
-    let figures = Figures::built_in();
-    let (node, alone) = (Demand::of(workload, &figures, nodes), Demand::of(workload, &figures, 1));
+fn comparisons(workload: &Workload, nodes: u64, reached: &Reached, looks: &[&NodeLook]) -> Vec<Comparison> {
+    let factors = Factors::built_in();
+    let (node, alone) = (Demand::of(workload, &factors, nodes), Demand::of(workload, &factors, 1));
     let highest = |series: &str| looks.iter().filter_map(|look| look.rate(series).ok()).fold(0.0, f64::max);
     let mbit = |bytes: u64| bytes as f64 * 8e-6 / reached.seconds;
     let network = &alone.network;
     let out = network.clients_out_bytes_per_second + network.streams_out_bytes_per_second;
-    let beside = |what, unit, planned, measured| Beside { what, unit, planned, measured };
-    vec![
-        beside(
-            "CPU of the busiest node",
-            "cores",
-            node.cpu_peak.total_cores(),
-            highest("process_cpu_seconds_total"),
-        ),
-        beside(
-            "journal of the busiest node",
-            "MB/s",
-            node.disk.write_bytes_per_second_peak / 1e6,
-            highest("fastpaca_journal_bytes_total") / 1e6,
-        ),
-        beside(
-            "from clients",
-            "Mbit/s",
-            network.clients_in_bytes_per_second * 8e-6,
-            mbit(reached.sent_bytes),
-        ),
-        beside("to clients", "Mbit/s", out * 8e-6, mbit(reached.received_bytes)),
-    ]
+    let (cores, journal) = (node.cpu_peak.total_cores(), node.disk.write_bytes_per_second_peak / 1e6);
+    let rows = [
+        ("CPU of the busiest node", "cores", cores, highest("process_cpu_seconds_total")),
+        ("journal of the busiest node", "MB/s", journal, highest("fastpaca_journal_bytes_total") / 1e6),
+        ("from clients", "Mbit/s", network.clients_in_bytes_per_second * 8e-6, mbit(reached.sent_bytes)),
+        ("to clients", "Mbit/s", out * 8e-6, mbit(reached.received_bytes)),
+    ];
+    rows.map(|(what, unit, planned, measured)| Comparison { what, unit, planned, measured }).into()
 }
 
 impl Requests {
     fn shown(&self, seconds: f64) -> [String; 3] {
         let per_second = |count: u64| rate(count as f64 / seconds);
-        [per_second(self.due), per_second(self.answered - self.failed), number(self.failed as f64)]
+        [per_second(self.due), per_second(self.completed - self.failed), number(self.failed as f64)]
     }
 }
 
@@ -192,7 +182,7 @@ mod tests {
     use super::*;
 
     fn requests() -> Requests {
-        Requests { due: 1_000, answered: 998, p50_ms: 1.0, p95_ms: 5.0, p99_ms: 9.0, ..Requests::default() }
+        Requests { due: 1_000, completed: 998, p50_ms: 1.0, p95_ms: 5.0, p99_ms: 9.0, ..Requests::default() }
     }
 
     fn reached() -> Reached {
@@ -209,7 +199,7 @@ mod tests {
             let [reason] = reasons(&reached).try_into().expect("one reason");
             reason
         };
-        assert_eq!(with(|seen| seen.appends.answered = 500), "50 % of the appends were answered in time");
+        assert_eq!(with(|seen| seen.appends.completed = 500), "50 % of the appends were completed in time");
         assert!(with(|seen| seen.windows.failed = 20).starts_with("2 % of the window reads failed"));
         assert_eq!(
             with(|seen| seen.appends.p95_ms = 488.0),
@@ -218,7 +208,7 @@ mod tests {
         assert!(with(|seen| seen.streams_open = 4).starts_with("4 of 10 streams are open"));
         assert!(with(|seen| seen.appends = Requests::default()).starts_with("no append was due within 20 s"));
         // A short test ends with some under way.
-        let short = Requests { due: 10, answered: 8, ..requests() };
+        let short = Requests { due: 10, completed: 8, ..requests() };
         assert_eq!(shortfall("appends", &short), None);
     }
 }

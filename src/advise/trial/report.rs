@@ -1,4 +1,4 @@
-//! A load test for people: the answer first.
+//! A load test for people: the result first.
 
 use super::{Reached, Requests, Trial};
 use crate::advise::check;
@@ -22,11 +22,12 @@ pub fn report(trial: &Trial) -> Document {
         document.push(Section::new("Why not").list(trial.reasons.clone()));
     }
     document.push(reached(&trial.reached));
-    let rows = trial.beside_plan.iter().map(|beside| {
-        let figure = |value: f64| format!("{} {}", number(value), beside.unit);
-        [beside.what.to_owned(), figure(beside.planned), figure(beside.measured)]
+    let rows = trial.comparisons.iter().map(|row| {
+        let shown = |value: f64| format!("{} {}", number(value), row.unit);
+        [row.what.to_owned(), shown(row.planned), shown(row.measured)]
     });
-    document.push(Section::new("Beside the plan").table(["what", "planned", "measured"], rows.collect()));
+    document
+        .push(Section::new("Compared with the plan").table(["what", "planned", "measured"], rows.collect()));
     // What the nodes need is what `check` would say of them now.
     let nodes = check::report(&trial.verdict);
     document.sections.extend(nodes.sections.into_iter().filter(|section| section.title == check::WHAT_TO_DO));
@@ -36,15 +37,15 @@ pub fn report(trial: &Trial) -> Document {
 fn reached(reached: &Reached) -> Section {
     let seconds = reached.seconds;
     let row = |what: &str, requests: &Requests, signal: Signal| {
-        let ([due, answered, failed], limit) = (requests.shown(seconds), of(signal));
+        let ([due, completed, failed], limit) = (requests.shown(seconds), of(signal));
         let [p50, p95, p99] = [requests.p50_ms, requests.p95_ms, requests.p99_ms].map(|ms| limit.show(ms));
-        [what.to_owned(), due, answered, failed, p50, p95, p99, limit.show(limit.first_limit())]
+        [what.to_owned(), due, completed, failed, p50, p95, p99, limit.show(limit.first_limit())]
     };
     let rows = vec![
         row("appends", &reached.appends, Signal::AppendLatencyP95),
         row("window reads", &reached.windows, Signal::WindowLatencyP95),
     ];
-    let head = ["request", "due", "answered", "failed", "p50", "p95", "p99", "p95 at most"];
+    let head = ["request", "due", "completed", "failed", "p50", "p95", "p99", "p95 at most"];
     let mut section = Section::new(format!("Reached in {} s", number(seconds))).table(head, rows);
     if reached.streams_due > 0 {
         section =

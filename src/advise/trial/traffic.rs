@@ -44,7 +44,7 @@ pub struct Arrival {
     pub conversation: u64,
     /// Below [`BODIES`].
     pub body: u64,
-    /// Reads of the conversation's window behind it, as an application makes them to call a model.
+    /// Reads of the conversation's window after it, as an application makes them to call a model.
     pub windows: u64,
 }
 

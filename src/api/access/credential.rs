@@ -1,4 +1,4 @@
-//! Finds the key or token in a request. Cookies never count, because browsers add them by themselves.
+//! Finds the key or token in a request. Cookies never count, because browsers add them automatically.
 
 use axum::extract::Request;
 use http::header;

@@ -13,7 +13,7 @@ use subtle::{Choice, ConstantTimeEq};
 use tokio::task::spawn_blocking;
 use tokio_util::sync::CancellationToken;
 
-use crate::api::transport::rate_limit::RateLimit;
+use super::rate_limit::RateLimit;
 use crate::config::{ConfigError, KeysFile, NamedKey};
 
 pub(super) type Digest = [u8; 32];

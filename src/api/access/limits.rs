@@ -7,8 +7,8 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::Principal;
 use super::keys::Digest;
+use super::rate_limit::RateLimit;
 use crate::api::error::ApiError;
-use crate::api::transport::rate_limit::RateLimit;
 
 const USERS_MAX: usize = 65_536;
 const REQUESTS_PER_SECOND: u64 = 20;
@@ -53,33 +53,30 @@ impl Principal {
     }
 }
 
-/// A limit on what runs at once. Tokens together get three quarters of it, so that backends still get in.
-pub(crate) struct Places {
+/// A limit on concurrent requests or streams. Tokens together get three quarters of the slots, so that
+/// backends still get in.
+pub(crate) struct Slots {
     all: Arc<Semaphore>,
     of_tokens: Arc<Semaphore>,
 }
 
-/// One of the [`Places`], until it is dropped.
-pub(crate) struct Place {
+/// One of the [`Slots`], until it is dropped.
+pub(crate) struct Slot {
     _permit: OwnedSemaphorePermit,
     _of_tokens: Option<OwnedSemaphorePermit>,
 }
 
-impl Places {
-    pub(crate) fn new(limit: usize) -> Places {
-        Places { all: semaphore(limit), of_tokens: semaphore(limit - limit / 4) }
+impl Slots {
+    pub(crate) fn new(limit: usize) -> Slots {
+        Slots { all: semaphore(limit), of_tokens: semaphore(limit - limit / 4) }
     }
 
-    /// `full` makes the error if all places are taken.
-    pub(crate) fn take(
-        &self,
-        caller: &Principal,
-        full: impl FnOnce() -> ApiError,
-    ) -> Result<Place, ApiError> {
+    /// `full` makes the error if all slots are taken.
+    pub(crate) fn take(&self, caller: &Principal, full: impl FnOnce() -> ApiError) -> Result<Slot, ApiError> {
         let share = || permit_of(&self.of_tokens, "Tokens already use their share of this node");
         let of_tokens = caller.is_token().then(share).transpose()?;
         let permit = self.all.clone().try_acquire_owned().map_err(|_| full())?;
-        Ok(Place { _permit: permit, _of_tokens: of_tokens })
+        Ok(Slot { _permit: permit, _of_tokens: of_tokens })
     }
 }
 

@@ -10,6 +10,7 @@ mod jwt;
 mod keys;
 mod limits;
 mod principal;
+mod rate_limit;
 mod revocation;
 mod token;
 
@@ -23,15 +24,16 @@ pub(super) use self::cursors::CursorSeal;
 pub(crate) use self::jwt::sign as sign_token;
 use self::keys::{ApiKeys, Digest, NamedKeys, digest};
 use self::limits::Users;
-pub(super) use self::limits::{Place, Places, UserStream};
+pub(super) use self::limits::{Slot, Slots, UserStream};
 pub(crate) use self::principal::Principal;
+pub(super) use self::rate_limit::RateLimit;
 pub(super) use self::revocation::until_revoked;
 use self::token::Token;
 pub(crate) use self::token::check_claims;
 use super::error::ApiError;
 use crate::config::{Config, Secret};
 
-/// The websocket subprotocol that a client offers beside the one that carries its token.
+/// The websocket subprotocol that a client offers alongside the one that carries its token.
 pub(super) const SUBPROTOCOL: &str = "fastpaca";
 /// How many verified tokens are remembered. A browser sends the same one many times.
 const VERIFIED_MAX: usize = 16_384;

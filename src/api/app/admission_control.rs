@@ -5,26 +5,25 @@ use std::sync::Arc;
 
 use axum::extract::Request;
 
-use crate::api::access::{Places, Principal, Right};
+use crate::api::access::{Principal, RateLimit, Right, Slots};
 use crate::api::error::ApiError;
 use crate::api::origin::Origins;
 use crate::api::routes::{Class, Found};
 use crate::api::scope::AppState;
 use crate::api::transport::admission::Admission;
-use crate::api::transport::rate_limit::RateLimit;
 
-/// How many requests of operators may run at once. They have their own limit, so that operators can inspect
-/// and drain a node however many requests clients send. Requests that need no key have another limit of the
-/// same size.
+/// How many requests of operators may run concurrently. They have their own limit, so that operators can
+/// inspect and drain a node however many requests clients send. Requests that need no key have another limit
+/// of the same size.
 const OPERATORS_MAX: usize = 32;
 
 pub(super) struct AdmissionControl {
     app: Arc<AppState>,
     origins: Origins,
     rate: Option<RateLimit>,
-    in_flight: Places,
-    operators: Places,
-    without_key: Places,
+    in_flight: Slots,
+    operators: Slots,
+    without_key: Slots,
 }
 
 impl AdmissionControl {
@@ -32,9 +31,9 @@ impl AdmissionControl {
         AdmissionControl {
             origins,
             rate: app.limits.rate.map(|(per_second, burst)| RateLimit::new(per_second, burst)),
-            in_flight: Places::new(app.limits.in_flight),
-            operators: Places::new(OPERATORS_MAX),
-            without_key: Places::new(OPERATORS_MAX),
+            in_flight: Slots::new(app.limits.in_flight),
+            operators: Slots::new(OPERATORS_MAX),
+            without_key: Slots::new(OPERATORS_MAX),
             app,
         }
     }
@@ -48,7 +47,7 @@ impl AdmissionControl {
         let principal = self.authorize(request, found.right())?;
         let class = found.class();
         self.check_rates(class, &principal).inspect_err(|_| self.app.metrics.rate_limited_total.inc())?;
-        let admission = self.take_place(request, class, &principal)?;
+        let admission = self.take_slot(request, class, &principal)?;
         Ok((principal, admission))
     }
 
@@ -56,7 +55,7 @@ impl AdmissionControl {
         if right == Some(Right::Public) {
             return Ok(Principal::Nobody);
         }
-        // A browser never adds a key or token by itself. So the origin matters only if none is required.
+        // A browser never adds a key or token automatically. So the origin matters only if none is required.
         if self.app.access.is_open() {
             return self.origins.admit(request).map(|()| Principal::Root);
         }
@@ -72,7 +71,7 @@ impl AdmissionControl {
         of_node.map_or(Ok(()), |rate| rate.check("This node takes no more requests per second"))
     }
 
-    fn take_place(
+    fn take_slot(
         &self,
         request: &Request,
         class: Class,
@@ -80,15 +79,15 @@ impl AdmissionControl {
     ) -> Result<Admission, ApiError> {
         let metrics = &self.app.metrics;
         let mut admission = Admission::counted_by(&metrics.http_inflight);
-        let places = match (class, principal) {
+        let slots = match (class, principal) {
             (Class::Health | Class::Lasting, _) => return Ok(admission),
             (Class::LastingIf(lasts), _) if lasts(request) => return Ok(admission),
             (_, Principal::Nobody) => &self.without_key,
             (Class::Monitoring | Class::Operator, _) => &self.operators,
             (Class::Work | Class::LastingIf(_), _) => &self.in_flight,
         };
-        let place = places.take(principal, || ApiError::Unavailable("too many requests at once".into()));
-        admission.permit = Some(place.inspect_err(|_| metrics.overloaded_total.inc())?);
+        let slot = slots.take(principal, || ApiError::Unavailable("too many concurrent requests".into()));
+        admission.permit = Some(slot.inspect_err(|_| metrics.overloaded_total.inc())?);
         Ok(admission)
     }
 }

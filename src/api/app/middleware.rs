@@ -26,15 +26,15 @@ use crate::api::wire::names::listing_ignored;
 use crate::trace::{self, Span};
 
 impl App {
-    /// Answers one request. This never fails: every error becomes an answer.
+    /// Serves one request. This never fails: every error becomes a response.
     pub(crate) async fn call(&self, request: Request, peer: Option<SocketAddr>) -> Response {
-        let Some(cors) = &self.0.cors else { return self.answer(request, peer).await };
-        let answer = service_fn(|request| async { Ok::<_, Infallible>(self.answer(request, peer).await) });
-        let Ok(response) = cors.layer(answer).oneshot(request).await;
+        let Some(cors) = &self.0.cors else { return self.handle(request, peer).await };
+        let service = service_fn(|request| async { Ok::<_, Infallible>(self.handle(request, peer).await) });
+        let Ok(response) = cors.layer(service).oneshot(request).await;
         response
     }
 
-    async fn answer(&self, request: Request, peer: Option<SocketAddr>) -> Response {
+    async fn handle(&self, request: Request, peer: Option<SocketAddr>) -> Response {
         let inner = &*self.0;
         let started = Instant::now();
         let uri = request.uri().clone();
@@ -56,21 +56,21 @@ impl App {
                 let handler = listing_ignored(uri.query(), handler);
                 (trace::within(span.as_ref(), handler).await, Some(admission))
             }
-            Err(refusal) => {
+            Err(rejection) => {
                 drop(request);
-                (refusal.into_response(), None)
+                (rejection.into_response(), None)
             }
         };
-        // Answers to writes and to operators are small and always sent. Only a rewind may have a large one,
+        // Responses to writes and to operators are small and always sent. Only a rewind may have a large one,
         // for which its handler reserves memory. Reads reserve it here.
         let needs_memory =
             method == Method::GET && !matches!(found.class(), Class::Monitoring | Class::Operator);
         if let Some(admission) = admission.as_mut().filter(|_| needs_memory) {
             match inner.state.unsent.reserve(&response) {
                 Ok(memory) => admission.memory = memory,
-                Err(refusal) => {
+                Err(rejection) => {
                     metrics.overloaded_total.inc();
-                    response = refusal.into_response();
+                    response = rejection.into_response();
                 }
             }
         }
@@ -85,7 +85,7 @@ impl App {
                 .headers_mut()
                 .insert(header::CACHE_CONTROL, HeaderValue::from_static("private, no-cache"));
         }
-        if is_refusal(response.status()) && unread.is_left() {
+        if is_rejection(response.status()) && unread.is_left() {
             // The request is done. Its permits must not be kept while the rest of its body is read.
             drop(admission.take());
             unread.discard(response.status()).await;
@@ -131,7 +131,7 @@ impl App {
     }
 }
 
-fn is_refusal(status: StatusCode) -> bool {
+fn is_rejection(status: StatusCode) -> bool {
     status.is_client_error() || status.is_server_error()
 }
 

@@ -34,7 +34,7 @@ use crate::metrics::Metrics;
 use crate::shards::{ClusterControl, Shards};
 use crate::tokens::Estimator;
 
-/// Answers the HTTP requests of one node. Cheap to clone.
+/// Serves the HTTP requests of one node. Cheap to clone.
 #[derive(Clone)]
 pub struct App(Arc<AppInner>);
 
@@ -42,11 +42,11 @@ struct AppInner {
     state: Arc<AppState>,
     routes: Routes,
     admission: AdmissionControl,
-    /// Answers preflight requests. Set if pages of other origins may use the node.
+    /// Responds to preflight requests. Set if pages of other origins may use the node.
     cors: Option<CorsLayer>,
     compresses_nearby: bool,
     connections: Arc<ConnectionCaps>,
-    /// Places for other nodes and monitoring.
+    /// Connection slots for other nodes and monitoring.
     reserved: Arc<ConnectionCaps>,
     ids: RequestIds,
     peer_upgrades: PeerUpgrades,
@@ -97,7 +97,7 @@ impl App {
         self.0.tls.get()
     }
 
-    /// Sets what answers operators' requests about the cluster. Until then they are refused.
+    /// Sets what serves operators' requests about the cluster. Until then they are rejected.
     pub fn set_cluster(&self, control: Arc<dyn ClusterControl>) {
         let _ = self.0.state.control.set(control);
     }
@@ -108,13 +108,13 @@ impl App {
         self.0.state.shards.forget_placeholders();
     }
 
-    /// Sets what runs connections from other nodes. Until then they are refused.
+    /// Sets what runs connections from other nodes. Until then they are rejected.
     pub fn set_peer_acceptor(&self, acceptor: Arc<dyn PeerAcceptor>) {
         self.0.peer_upgrades.set_acceptor(acceptor);
     }
 
-    /// Answers another node's request for an upgrade. It needs no API key and does not count as a request at
-    /// work. `connection` is kept until the other side has proven to be a node.
+    /// Responds to another node's request for an upgrade. It needs no API key and does not count as a request
+    /// at work. `connection` is kept until the other side has proven to be a node.
     pub(crate) fn accept_peer<B: Send + 'static>(
         &self,
         request: http::Request<B>,
@@ -123,11 +123,11 @@ impl App {
     ) -> Response {
         let request_id = self.0.ids.of(request.headers());
         // Only web pages send `Origin`, nodes do not.
-        let answer = match request.headers().get(header::ORIGIN) {
+        let accepted = match request.headers().get(header::ORIGIN) {
             Some(origin) => Err(ApiError::ForeignOrigin(String::from_utf8_lossy(origin.as_bytes()).into())),
-            None => self.0.peer_upgrades.answer(request, peer, connection),
+            None => self.0.peer_upgrades.respond(request, peer, connection),
         };
-        let mut response = answer.unwrap_or_else(IntoResponse::into_response);
+        let mut response = accepted.unwrap_or_else(IntoResponse::into_response);
         render(&mut response, Dialect::Conversations, &request_id);
         self.metrics().requests(response.status().as_u16());
         response
@@ -150,7 +150,7 @@ impl App {
         &self.0.state.metrics
     }
 
-    /// Takes a place for a connection: one for all clients, or else one of those reserved for other nodes and
+    /// Takes a slot for a connection: one for all clients, or else one of those reserved for other nodes and
     /// monitoring. `None` if both are full.
     pub(crate) fn admit_connection(&self, address: IpAddr) -> Option<ConnectionPermit> {
         let permit = self.0.connections.admit(address).or_else(|| self.0.reserved.admit(address));
@@ -160,12 +160,12 @@ impl App {
         permit
     }
 
-    /// Whether a connection has a reserved place, which only other nodes and monitoring may use.
+    /// Whether a connection has a reserved slot, which only other nodes and monitoring may use.
     pub(crate) fn is_reserved(&self, permit: &ConnectionPermit) -> bool {
         permit.is_of(&self.0.reserved)
     }
 
-    /// Whether a request comes from monitoring, which may use a reserved place.
+    /// Whether a request comes from monitoring, which may use a reserved slot.
     pub(crate) fn is_probe<B>(&self, request: &http::Request<B>) -> bool {
         let found = self.0.routes.find(request.method(), request.uri().path());
         matches!(found.class(), Class::Health | Class::Monitoring)

@@ -8,7 +8,7 @@ pub(super) const REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id"
 /// Longest request id taken from a client.
 const REQUEST_ID_BYTES_MAX: usize = 64;
 
-/// Makes the ids. They are unique during the life of the process.
+/// Makes the ids. They are unique during the generation of the process.
 pub(super) struct RequestIds {
     /// What they all begin with.
     process: String,

@@ -15,10 +15,10 @@ export function authorization() {
   return key === null ? {} : { authorization: `Bearer ${key}` };
 }
 
-/** Asks for a key, because the server refused a request without one or with the present one. */
+/** Asks for a key, because the server rejected a request without one or with the present one. */
 export function demand() {
-  const refused = key !== null;
-  ask(refused ? "The server rejected this key." : "This server requires an API key.");
+  const wasRejected = key !== null;
+  ask(wasRejected ? "The server rejected this key." : "This server requires an API key.");
 }
 
 function ask(why) {

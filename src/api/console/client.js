@@ -2,8 +2,8 @@
 
 import { authorization, demand } from "./access.js";
 
-/** An answer that is not a success. `code` is the error code for programs. */
-export class Refused extends Error {
+/** A response that is not a success. `code` is the error code for programs. */
+export class RequestError extends Error {
   constructor(status, code, message) {
     super(message);
     this.status = status;
@@ -16,7 +16,7 @@ export function conversationPath(id, rest = "") {
   return `v1/conversations/${encodeURIComponent(id)}${rest}`;
 }
 
-/** The JSON of an answer. Parameters without a value are left out. */
+/** The JSON of a response. Parameters without a value are left out. */
 export async function getJson(path, signal, params = {}) {
   return (await get(path, signal, params, "application/json")).json();
 }
@@ -26,7 +26,7 @@ export function getLocal(path, signal, params = {}) {
   return getJson(path, signal, { ...params, consistency: "local" });
 }
 
-/** The text of an answer. */
+/** The text of a response. */
 export async function getText(path, signal) {
   return (await get(path, signal, {}, "text/plain")).text();
 }
@@ -35,12 +35,12 @@ export async function getText(path, signal) {
 export async function erase(id) {
   const response = await ask("DELETE", conversationPath(id), null, { erase: "true" }, "application/json");
   // A node of an older version knows no erasures.
-  if (response.status !== 202) throw new Refused(response.status, "", "It was only deleted, since this node is of an older version.");
+  if (response.status !== 202) throw new RequestError(response.status, "", "It was only deleted, since this node is of an older version.");
   return (await response.json()).erasure;
 }
 
 /** Redacts one message. Returns the number of the erasure. */
-export async function eraseEvent(id, seq) {
+export async function redactEvent(id, seq) {
   const response = await ask("DELETE", conversationPath(id, `/events/${seq}`), null, {}, "application/json");
   return (await response.json()).erasure;
 }
@@ -50,7 +50,7 @@ export async function fork(id, seq, name) {
   const body = JSON.stringify({ fork_of: { id, at_seq: seq } });
   const response = await ask("PUT", conversationPath(name), null, {}, "application/json", body);
   // A node of an older version does not know what it should copy.
-  if ((await response.json()).last_seq < seq) throw new Refused(response.status, "", "It has no events, since this node is of an older version.");
+  if ((await response.json()).last_seq < seq) throw new RequestError(response.status, "", "It has no events, since this node is of an older version.");
 }
 
 /** Stops a reply. Its text so far is appended. */
@@ -71,12 +71,12 @@ async function ask(method, path, signal, params, accept, body) {
     response = await fetch(url, { method, signal, body, headers: { accept, ...type, ...authorization() }, cache: "no-store" });
   } catch (error) {
     if (signal?.aborted) throw error;
-    throw new Refused(0, "unreachable", "The server does not respond.");
+    throw new RequestError(0, "unreachable", "The server does not respond.");
   }
   if (response.ok) return response;
   if (response.status === 401) demand();
   const said = await response.json().catch(() => ({}));
-  throw new Refused(response.status, said.error ?? "", said.message ?? said.reason ?? `The server responded with ${response.status}.`);
+  throw new RequestError(response.status, said.error ?? "", said.message ?? said.reason ?? `The server responded with ${response.status}.`);
 }
 
 /** Calls `onFrame` with every frame of a conversation's stream until the stream ends. */

@@ -1,4 +1,4 @@
-// The cluster as the answering node sees it: a verdict first, then groups, nodes, and that node's own rates.
+// The cluster as the responding node sees it: a verdict first, then groups, nodes, and that node's own rates.
 
 import { getJson, getText } from "./client.js";
 import { h, problem, repeat, say } from "./dom.js";

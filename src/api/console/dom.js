@@ -40,7 +40,7 @@ export function problem(error) {
   return h("p", { class: "problem", role: "alert" }, error.message);
 }
 
-/** Runs `work` at once and then every `milliseconds` until aborted, but only while the page is visible. */
+/** Runs `work` immediately and then every `milliseconds` until aborted, but only while the page is visible. */
 export async function repeat(milliseconds, signal, work) {
   while (!signal.aborted) {
     if (!document.hidden) await work();
@@ -48,7 +48,7 @@ export async function repeat(milliseconds, signal, work) {
   }
 }
 
-/** Resolves after a time, or at once if aborted. */
+/** Resolves after a time, or immediately if aborted. */
 export function pause(milliseconds, signal) {
   return new Promise((resolve) => {
     const timer = setTimeout(resolve, milliseconds);

@@ -1,6 +1,6 @@
 // Erasing a conversation, which asks for its ID first, and redacting a message.
 
-import { erase, eraseEvent, getJson } from "./client.js";
+import { erase, redactEvent, getJson } from "./client.js";
 import { field, h, problem, repeat, say } from "./dom.js";
 import { time } from "./format.js";
 
@@ -30,14 +30,14 @@ export function eraseForm(id) {
 }
 
 /** A form that redacts a message, and then shows how far that is. */
-export function eraseEventForm(id, seq) {
+export function redactEventForm(id, seq) {
   const button = h("button", { type: "submit" }, "Redact");
   const said = h("div");
   async function submit(event) {
     event.preventDefault();
     button.disabled = true;
     try {
-      location.hash = `#/erasures/${await eraseEvent(id, seq)}`;
+      location.hash = `#/erasures/${await redactEvent(id, seq)}`;
     } catch (error) {
       said.replaceChildren(problem(error));
       button.disabled = false;

@@ -3,7 +3,7 @@
 
 import { conversationPath, getLocal } from "./client.js";
 import { h, problem, repeat } from "./dom.js";
-import { eraseEventForm } from "./erase.js";
+import { redactEventForm } from "./erase.js";
 import { forkForm } from "./fork.js";
 import { range } from "./format.js";
 import { message } from "./message.js";
@@ -47,7 +47,7 @@ export function log({ root, id, signal, load }) {
   /** The version up to which the page has followed the conversation. */
   let version = null;
   let otherChanges = 0;
-  const withForms = (event) => message(event, () => [forkForm(id, event.seq), event.erased !== true && eraseEventForm(id, event.seq)]);
+  const withForms = (event) => message(event, () => [forkForm(id, event.seq), event.erased !== true && redactEventForm(id, event.seq)]);
   const pageOf = (params) => getLocal(conversationPath(id, "/events"), signal, { limit: PAGE, ...params });
   const attempt = async (work) => {
     older.disabled = newer.disabled = true;
@@ -101,7 +101,7 @@ export function log({ root, id, signal, load }) {
     });
   }
 
-  /** Adds new messages and marks. The rest of the page stays as it is, because somebody may be reading it. */
+  /** Adds new messages, and marks rewound ones. The rest of the page stays as it is, because somebody may be reading it. */
   async function follow() {
     const conversation = await load();
     if (conversation.version === version) return;

@@ -6,7 +6,7 @@ import { plural } from "./format.js";
 /** The number of colours. If there are more nodes, they share them. */
 const COLOURS = 8;
 
-/** Returns the map, and a function that draws it from an answer of /v1/cluster. */
+/** Returns the map, and a function that draws it from a response of /v1/cluster. */
 export function groupMap() {
   const grid = h("div", { class: "map", role: "group", tabindex: "0", "aria-describedby": "map-said" });
   const said = h("output", { id: "map-said", class: "muted", "aria-live": "polite" });

@@ -63,12 +63,12 @@ pub(super) fn paths() -> impl Iterator<Item = &'static str> {
     ASSETS.iter().map(|asset| asset.path)
 }
 
-/// The file, or `304` for a browser that already has it. A new release changes the tag, so browsers see it at
-/// once.
+/// The file, or `304` for a browser that already has it. A new release changes the ETag, so browsers see it
+/// immediately.
 pub(super) async fn file(uri: Uri, headers: HeaderMap) -> Result<Response, ApiError> {
     let asset = ASSETS.iter().find(|asset| asset.path == uri.path()).ok_or(ApiError::NoRoute)?;
-    let tag = format!("W/\"{:016x}\"", xxh3_64(asset.text.as_bytes()));
-    let known = headers.get(header::IF_NONE_MATCH).is_some_and(|given| given.as_bytes() == tag.as_bytes());
+    let etag = format!("W/\"{:016x}\"", xxh3_64(asset.text.as_bytes()));
+    let known = headers.get(header::IF_NONE_MATCH).is_some_and(|given| given.as_bytes() == etag.as_bytes());
     let mut response =
         if known { StatusCode::NOT_MODIFIED.into_response() } else { Response::new(Body::from(asset.text)) };
     let mut set = |name: HeaderName, value: &str| {
@@ -76,7 +76,7 @@ pub(super) async fn file(uri: Uri, headers: HeaderMap) -> Result<Response, ApiEr
         response.headers_mut().insert(name, value);
     };
     set(header::CONTENT_TYPE, asset.media);
-    set(header::ETAG, &tag);
+    set(header::ETAG, &etag);
     set(header::CACHE_CONTROL, "no-cache");
     set(header::CONTENT_SECURITY_POLICY, POLICY);
     set(header::X_CONTENT_TYPE_OPTIONS, "nosniff");
@@ -116,7 +116,7 @@ mod tests {
         }
     }
 
-    /// The page and the documentation of windows explain each reason that an answer can have, and no other.
+    /// The page and the documentation of windows explain each reason that a response can have, and no other.
     #[test]
     fn all_reasons_of_windows_are_explained() {
         let reasons = BTreeSet::from(Reason::ALL.map(Reason::as_str));

@@ -1,4 +1,4 @@
-// What the answering node is doing: numbers, each with a line of its last minutes.
+// What the responding node is doing: numbers, each with a line of its last minutes.
 
 import { h, say, svg } from "./dom.js";
 import { bytes, plural, seconds, short } from "./format.js";
@@ -21,7 +21,7 @@ const latency = (name, factor) => (history) => {
 const per = (limit) => (history) => `of ${short(history.gauge(limit))} allowed`;
 
 /** For each tile: name, unit, value, how the value is written, and a second line of text. */
-const FIGURES = [
+const METRICS = [
   ["Appended", "events/s", rate("fastpaca_appended_events_total"), short,
     (history) => `${bytes(history.rate("fastpaca_appended_bytes_total", SPAN_MS))}/s of messages`],
   ["Append p95", "ms", quantile("fastpaca_append_latency_ms", 0.95), short, latency("fastpaca_append_latency_ms", 1)],
@@ -50,12 +50,12 @@ const FIGURES = [
 
 /** Returns the tiles, and a function that draws them from the history. */
 export function rates() {
-  const tiles = FIGURES.map(tile);
+  const tiles = METRICS.map(tile);
   const element = h("ul", { class: "tiles" }, tiles.map(({ element }) => element));
   return { element, draw: (history) => tiles.forEach(({ draw }) => draw(history)) };
 }
 
-function tile([name, unit, figure, write, more]) {
+function tile([name, unit, read, write, more]) {
   const value = h("strong", {}, "–");
   const note = h("span", { class: "muted" }, " ");
   const line = svg("polyline", { class: "line", "vector-effect": "non-scaling-stroke" });
@@ -65,7 +65,7 @@ function tile([name, unit, figure, write, more]) {
   return {
     element,
     draw(history) {
-      const now = figure(history);
+      const now = read(history);
       say(value, now === null ? "–" : write(now));
       say(note, more(history));
       points.push(now ?? 0);

@@ -30,7 +30,7 @@ export function openReplies(id, signal) {
   };
   (async () => {
     while (!signal.aborted && !isOver) {
-      // The log beside this element reports errors.
+      // The log next to this element reports errors.
       await follow(id, { includeEvents: "false", replies: "true", as: "text" }, signal, () => {}, onFrame)
         .catch((error) => (isOver = error.status >= 400 && error.status < 500));
       // The next connection begins each reply again.

@@ -40,7 +40,7 @@ export function windowView({ root, id, signal, load }) {
       const params = { explain: "true", budget_tokens: budget.value, at_version: version.value, format: format.value };
       const [conversation, found] = await Promise.all([load(), getLocal(conversationPath(id, "/window"), signal, params)]);
       const inForce = budget.value === "" ? conversation.token_budget : Number(budget.value);
-      drawn.replaceChildren(format.value === "" ? picture(found, inForce, conversation) : nextRequest(found, inForce));
+      drawn.replaceChildren(format.value === "" ? diagram(found, inForce, conversation) : nextRequest(found, inForce));
     } catch (error) {
       if (!signal.aborted) drawn.replaceChildren(problem(error));
     }
@@ -59,7 +59,7 @@ function nextRequest(found, budget) {
       h("tbody", {}, notes)));
 }
 
-function picture(found, budget, conversation) {
+function diagram(found, budget, conversation) {
   const rows = fates(found);
   return h("div", {},
     h("p", { class: "lead", role: "status" },
@@ -71,7 +71,7 @@ function picture(found, budget, conversation) {
 }
 
 /**
- * The budget as one bar: a slice per message, then the free rest. A mark shows from where on compaction is
+ * The budget as one bar: a slice per message, then the free rest. A line shows from where on compaction is
  * wanted.
  */
 function budgetBar(found, budget, conversation) {

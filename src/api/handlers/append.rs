@@ -19,10 +19,10 @@ use crate::api::openapi::{Operation, body, describe, schema};
 use crate::api::precondition::{self, Preconditions};
 use crate::api::scope::Scope;
 use crate::api::transport::body::Received;
-use crate::api::wire::answer;
 use crate::api::wire::request::{self, AppendOptions, Extras};
+use crate::api::wire::response;
 use crate::conversation::{
-    Action, ConversationId, Idempotency, IfReplying, NewMessage, Outcome, Refusal, Write, Written,
+    Action, ConversationId, Idempotency, IfReplying, NewMessage, Outcome, Rejection, Write, Written,
 };
 
 /// Where the appended messages are in the log.
@@ -115,7 +115,7 @@ pub(crate) async fn append(
     }
     let seq = appended.seq.or(appended.last_seq);
     tracing::debug!(event = "appended", conversation_id = id.as_str(), seq, deduped);
-    Ok(answer::json(if deduped { StatusCode::OK } else { StatusCode::CREATED }, &appended))
+    Ok(response::json(if deduped { StatusCode::OK } else { StatusCode::CREATED }, &appended))
 }
 
 pub(crate) fn append_doc(dialect: Dialect) -> Operation {
@@ -124,8 +124,8 @@ pub(crate) fn append_doc(dialect: Dialect) -> Operation {
         .guarded()
         .takes_copies()
         .takes(dialect.pick(body::<schema::AppendEvents>(), body::<schema::AppendMessages>()), true)
-        .answers(201, "Appended.", body::<Appended>())
-        .answers(
+        .responds(201, "Appended.", body::<Appended>())
+        .responds(
             200,
             "Appended by an earlier request with this key, or with the same ids.",
             body::<Appended>(),
@@ -185,17 +185,17 @@ async fn apply(
     let older_action = older_idempotency.map(|older| Box::new(action(messages.clone(), Some(older))));
     let action = action(messages, idempotency);
     match propose(scope, id, action, older_action, if_version).await? {
-        refused @ Outcome::Refused(_) => Err(precondition::refusal(expected, refused)),
+        rejected @ Outcome::Rejected(_) => Err(precondition::rejection(expected, rejected)),
         outcome => Ok(outcome),
     }
 }
 
 /// Proposes an append.
 ///
-/// A node of version 0.1.0 may have applied the first attempt. It knew fewer members of a message, so it
+/// A node of version 0.1.0 may have applied the first attempt. It knew fewer fields of a message, so it
 /// remembers the same messages by another digest, and this attempt conflicts. The conflict has changed
 /// nothing, and the key is still taken. So the request is repeated with the digest that such a node
-/// remembers: the answer is that of the first attempt, or the same conflict. If the key is forgotten in
+/// remembers: the response is that of the first attempt, or the same conflict. If the key is forgotten in
 /// between, the messages are appended, which is right then.
 async fn propose(
     scope: &Scope,
@@ -205,7 +205,7 @@ async fn propose(
     if_version: Option<u64>,
 ) -> Result<Outcome, ApiError> {
     let reply = attempt(scope, id, action, if_version).await?;
-    if let (Outcome::Refused(Refusal::IdempotencyConflict), Some(older)) = (&reply, older_action) {
+    if let (Outcome::Rejected(Rejection::IdempotencyConflict), Some(older)) = (&reply, older_action) {
         return attempt(scope, id, *older, if_version).await;
     }
     Ok(reply)

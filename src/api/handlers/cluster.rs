@@ -15,8 +15,8 @@ use crate::api::error::ApiError;
 use crate::api::extract::{AcceptsJson, JsonBody, NodeName};
 use crate::api::openapi::{Kind, Operation, body, describe, schema};
 use crate::api::scope::Scope;
-use crate::api::wire::answer;
 use crate::api::wire::query::Query;
+use crate::api::wire::response;
 use crate::api::wire::shape::{Object, must_be, string};
 use crate::formats::json_check::check;
 use crate::shards::{ClusterControl, LinkStatus};
@@ -32,12 +32,12 @@ pub(crate) async fn status(
             node.address = address;
         }
     }
-    Ok(answer::json(StatusCode::OK, &Cluster::new(&scope.app.config.node_name, status)))
+    Ok(response::json(StatusCode::OK, &Cluster::new(&scope.app.config.node_name, status)))
 }
 
 pub(crate) fn status_doc(_: Dialect) -> Operation {
     describe("cluster", "Nodes, groups and leaders")
-        .answers(200, "The cluster as this node sees it.", body::<Cluster>())
+        .responds(200, "The cluster as this node sees it.", body::<Cluster>())
         .fails(&[])
 }
 
@@ -59,14 +59,14 @@ pub(crate) async fn drain(
     let control = control(&scope)?;
     control.drain(&name).await?;
     tracing::info!(event = "drained", name);
-    answer_status(&scope, control).await
+    status_response(&scope, control).await
 }
 
 pub(crate) fn drain_doc(_: Dialect) -> Operation {
     describe("drain", "Move a node's replicas to other nodes. It becomes unready, but goes on serving")
         .query("name", Kind::Text, "The name of the node. By default, the one that receives the request.")
         .takes(body::<schema::NodeName>(), false)
-        .answers(200, "Draining. The only node of a cluster refuses writes instead.", body::<Cluster>())
+        .responds(200, "Draining. The only node of a cluster rejects writes instead.", body::<Cluster>())
         .fails(&[400, 404, 408, 409, 413, 415])
 }
 
@@ -78,14 +78,14 @@ pub(crate) async fn undrain(
     let control = control(&scope)?;
     control.undrain(&name).await?;
     tracing::info!(event = "undrained", name);
-    answer_status(&scope, control).await
+    status_response(&scope, control).await
 }
 
 pub(crate) fn undrain_doc(_: Dialect) -> Operation {
     describe("undrain", "Cancel a drain")
         .query("name", Kind::Text, "The name of the node. By default, the one that receives the request.")
         .takes(body::<schema::NodeName>(), false)
-        .answers(200, "Not draining.", body::<Cluster>())
+        .responds(200, "Not draining.", body::<Cluster>())
         .fails(&[400, 404, 408, 409, 413, 415])
 }
 
@@ -110,8 +110,8 @@ fn control(scope: &Scope) -> Result<&dyn ClusterControl, ApiError> {
     control.map(AsRef::as_ref).ok_or_else(|| ApiError::Unavailable("the node is recovering its files".into()))
 }
 
-async fn answer_status(scope: &Scope, control: &dyn ClusterControl) -> Result<Response, ApiError> {
-    Ok(answer::json(StatusCode::OK, &Cluster::new(&scope.app.config.node_name, control.status().await)))
+async fn status_response(scope: &Scope, control: &dyn ClusterControl) -> Result<Response, ApiError> {
+    Ok(response::json(StatusCode::OK, &Cluster::new(&scope.app.config.node_name, control.status().await)))
 }
 
 /// The node that a request is about: named by the parameter, else by the body, else the node that received

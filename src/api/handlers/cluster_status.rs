@@ -12,7 +12,7 @@ use crate::shards::{ClusterStatus, LinkStatus, NodeState, NodeStatus};
 pub(super) struct Cluster {
     /// Null until the node belongs to a cluster.
     cluster_id: Option<String>,
-    /// The name of the node that answers. Links and lag are as it sees them.
+    /// The name of the responding node. Links and lag are as it sees them.
     answered_by: String,
     /// The version of the cluster state. It rises with every change.
     version: u64,
@@ -40,7 +40,7 @@ struct Node {
     address: String,
     #[schema(pattern = "^(joining|active|draining)$")]
     state: &'static str,
-    /// Whether the node that answers has a link to this one.
+    /// Whether the responding node has a link to this one.
     #[schema(pattern = "^(up|down)$")]
     link: &'static str,
     /// For how long the link has been up or down.
@@ -49,11 +49,11 @@ struct Node {
     link_error: Option<String>,
     /// Round-trip time of the last ping.
     rtt_us: Option<u64>,
-    /// Conversation groups that the node hosts. If it does not answer, those that it should host.
+    /// Conversation groups that the node hosts. If it does not respond, those that it should host.
     groups: u64,
     /// Conversation groups that the node leads.
     leaders: u64,
-    /// Committed log entries that the node has not applied yet. Null if it does not answer.
+    /// Committed log entries that the node has not applied yet. Null if it does not respond.
     lag: Option<u64>,
     /// Rises with every start of the node.
     incarnation: Option<u64>,

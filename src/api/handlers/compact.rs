@@ -15,12 +15,12 @@ use crate::api::openapi::{Operation, body, describe, schema};
 use crate::api::precondition::{self, Preconditions};
 use crate::api::scope::Scope;
 use crate::api::transport::body::Received;
-use crate::api::wire::answer;
 use crate::api::wire::request::{Compact, CompactOptions};
+use crate::api::wire::response;
 use crate::conversation::{
-    Action, CompactRange, ConversationId, Harm, NewMessage, Outcome, Refusal, RoleKind, SummaryDraft,
+    Action, CompactRange, ConversationId, Harm, NewMessage, Outcome, Rejection, RoleKind, SummaryDraft,
 };
-use crate::formats::json::{member, string};
+use crate::formats::json::{get_field, string};
 use crate::shards::{ReadError, ReadOptions};
 
 #[derive(Serialize, ToSchema)]
@@ -40,9 +40,9 @@ pub(crate) async fn compact(
     match parse(&scope, &body, one_bytes_max, conditions, expected).await?.propose(&scope, &id).await? {
         Outcome::Compacted { version } => {
             scope.app.metrics.compaction_requests_total.inc();
-            Ok(answer::json(StatusCode::OK, &Compacted { version }))
+            Ok(response::json(StatusCode::OK, &Compacted { version }))
         }
-        other => Err(precondition::refusal(expected, other)),
+        other => Err(precondition::rejection(expected, other)),
     }
 }
 
@@ -52,7 +52,7 @@ pub(crate) fn compact_doc(dialect: Dialect) -> Operation {
         .guarded()
         .takes_copies()
         .takes(body::<schema::Compact>(), true)
-        .answers(200, "Compacted.", body::<Compacted>())
+        .responds(200, "Compacted.", body::<Compacted>())
         .fails(&[400, 404, 408, 409, 413, 415])
 }
 
@@ -93,7 +93,7 @@ impl Compaction {
         if may_keep_system && begins_with_system(scope, id).await? {
             match self.propose_checked(scope, id, CompactRange { from: Some(2), to }).await? {
                 // An older summary covers the system message too. The new summary replaces that one.
-                Outcome::Refused(Refusal::InvalidRange { covering: Some((1, _)), .. }) => {}
+                Outcome::Rejected(Rejection::InvalidRange { covering: Some((1, _)), .. }) => {}
                 outcome => return Ok(outcome),
             }
         }
@@ -112,7 +112,7 @@ impl Compaction {
             // A rewind may come between the check and the write. Then the summary is checked again, but only
             // once: a busy conversation changes all the time.
             match self.write(scope, id, range, Some(checked)).await? {
-                Outcome::Refused(Refusal::Conflict { .. }) => _ = self.check(scope, id, range).await?,
+                Outcome::Rejected(Rejection::Conflict { .. }) => _ = self.check(scope, id, range).await?,
                 outcome => return Ok(outcome),
             }
         }
@@ -171,6 +171,6 @@ async fn begins_with_system(scope: &Scope, id: &ConversationId) -> Result<bool, 
     };
     let Some(page) = page else { return Ok(false) };
     let first = page.events.first().and_then(|event| std::str::from_utf8(&event.body).ok());
-    let role = first.and_then(|message| string(member(message, "role")?));
+    let role = first.and_then(|message| string(get_field(message, "role")?));
     Ok(page.last_seq > 1 && role.is_some_and(|role| RoleKind::of(&role) == RoleKind::System))
 }

@@ -11,12 +11,12 @@ use crate::api::error::ApiError;
 use crate::api::extract::{AcceptsJson, Id, Params};
 use crate::api::openapi::{Kind, Operation, body, describe};
 use crate::api::scope::Scope;
-use crate::api::wire::answer;
 use crate::api::wire::query::{FromQuery, Query};
+use crate::api::wire::response;
 use crate::api::wire::shape::must_be;
-use crate::config::EstimatorSpec;
 use crate::conversation::{CompactionQuery, MAX_INPUT_TOKENS, MIN_INPUT_TOKENS};
-use crate::shards::{CompactionAsked, CompactionStep, ReadOptions};
+use crate::shards::{CompactionRead, CompactionStep, ReadOptions};
+use crate::tokens::EstimatorSpec;
 
 /// The next summary to write. Send it to `compact` with `from_seq`, `to_seq` and `read_version`.
 #[derive(Serialize, ToSchema)]
@@ -37,13 +37,13 @@ pub(crate) async fn plan(
     Params(PlanRequest { query, estimator, options }): Params<PlanRequest>,
 ) -> Result<Response, ApiError> {
     let estimator = estimator.as_ref().unwrap_or(&scope.app.config.token_estimator).to_string();
-    let step = scope.app.shards.compaction(&id, CompactionAsked { query, estimator }, options).await?;
+    let step = scope.app.shards.compaction(&id, CompactionRead { query, estimator }, options).await?;
     let Some(step) = step.ok_or(ApiError::NotFound)? else {
         return Ok(StatusCode::NO_CONTENT.into_response());
     };
     let CompactionStep { from_seq, to_seq, read_version, max_tokens, transcript } = step;
     let plan = CompactionPlan { from_seq, to_seq, read_version, max_tokens, transcript };
-    Ok(answer::respond(StatusCode::OK, serde_json::json!(plan).to_string()))
+    Ok(response::respond(StatusCode::OK, serde_json::json!(plan).to_string()))
 }
 
 pub(crate) fn plan_doc(dialect: Dialect) -> Operation {
@@ -53,9 +53,9 @@ pub(crate) fn plan_doc(dialect: Dialect) -> Operation {
         .query("keep_tokens", Kind::Number, "Most tokens that stay live. A third of the budget by default.")
         .query("input_tokens", input, "Most tokens of the transcript. The budget by default.")
         .query("budget_tokens", Kind::Number, "Plan for windows that are read with this budget.")
-        .query("estimator", Kind::Text, "Counts the transcript in place of the node's estimator.")
+        .query("estimator", Kind::Text, "Counts the transcript instead of the node's estimator.")
         .freshness()
-        .answers(200, "A summary is due.", body::<CompactionPlan>())
+        .responds(200, "A summary is due.", body::<CompactionPlan>())
         .empty(204, "No summary is due.")
         .fails(&[400, 404])
 }

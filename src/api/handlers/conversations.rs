@@ -15,14 +15,14 @@ use crate::api::precondition::Preconditions;
 use crate::api::scope::Scope;
 use crate::api::wire::etag::ConditionalGet;
 use crate::api::wire::query::{FromQuery, Query};
-use crate::api::wire::{answer, request};
+use crate::api::wire::{request, response};
 use crate::conversation::{Action, ConversationId, Outcome, Revision};
 use crate::shards::{ReadOptions, erasure_number};
 
 /// An erasure that has begun.
 #[derive(Serialize, ToSchema)]
 struct Erasing {
-    /// The number of the erasure. `GET /v1/erasures/{erasure}` tells how far it is.
+    /// The number of the erasure. `GET /v1/erasures/{erasure}` reports its progress.
     erasure: u64,
 }
 
@@ -50,8 +50,8 @@ pub(crate) fn put_doc(dialect: Dialect) -> Operation {
         .guarded()
         .header("If-None-Match", "`*`: only create, never update.")
         .takes(body::<schema::Settings>(), false)
-        .answers(200, "Updated, or unchanged.", body::<schema::Conversation>())
-        .answers(201, "Created.", body::<schema::Conversation>())
+        .responds(200, "Updated, or unchanged.", body::<schema::Conversation>())
+        .responds(201, "Created.", body::<schema::Conversation>())
         .fails(&[400, 404, 408, 409, 413, 415])
 }
 
@@ -86,12 +86,12 @@ pub(crate) fn patch_metadata_doc(dialect: Dialect) -> Operation {
     .query(
         "touch",
         Kind::Flag,
-        "`false` leaves `updated_at`, the place in listings and the expiry as they are.",
+        "`false` leaves `updated_at`, the position in listings and the expiry as they are.",
     )
     .if_version()
     .guarded()
     .takes_any_object()
-    .answers(200, "Merged.", body::<schema::Conversation>())
+    .responds(200, "Merged.", body::<schema::Conversation>())
     .fails(&[400, 404, 408, 409, 413, 415])
 }
 
@@ -99,7 +99,7 @@ fn settled(scope: &Scope, id: &ConversationId, reply: Outcome) -> Result<Respons
     match reply {
         Outcome::Settled { created, description, .. } => {
             let status = if created { StatusCode::CREATED } else { StatusCode::OK };
-            Ok(answer::conversation(scope, status, id, &description))
+            Ok(response::conversation(&scope.principal, status, id, &description))
         }
         other => Err(ApiError::unexpected(other)),
     }
@@ -117,7 +117,8 @@ pub(crate) async fn get(
     if cached.has(revision) {
         return Ok(cached.not_modified(revision));
     }
-    Ok(cached.mark(answer::conversation(&scope, StatusCode::OK, &id, &description), revision))
+    Ok(cached
+        .with_etag(response::conversation(&scope.principal, StatusCode::OK, &id, &description), revision))
 }
 
 pub(crate) fn get_doc(dialect: Dialect) -> Operation {
@@ -125,7 +126,7 @@ pub(crate) fn get_doc(dialect: Dialect) -> Operation {
         .id()
         .freshness()
         .conditional()
-        .answers(200, "Settings and state.", body::<schema::Conversation>())
+        .responds(200, "Settings and state.", body::<schema::Conversation>())
         .fails(&[400, 404])
 }
 
@@ -140,7 +141,7 @@ pub(crate) async fn delete(
     match conditions.propose(&scope, &id, if_version, action).await? {
         Outcome::Tombstoned { .. } => Ok(StatusCode::NO_CONTENT.into_response()),
         Outcome::Erased { index } => {
-            Ok(answer::json(StatusCode::ACCEPTED, &Erasing { erasure: erasure_number(&id, index) }))
+            Ok(response::json(StatusCode::ACCEPTED, &Erasing { erasure: erasure_number(&id, index) }))
         }
         other => Err(ApiError::unexpected(other)),
     }
@@ -149,14 +150,14 @@ pub(crate) async fn delete(
 pub(crate) fn delete_doc(dialect: Dialect) -> Operation {
     describe(
         &format!("delete_{}", dialect.resource()),
-        "Delete (it can still be read, but refuses writes), or erase",
+        "Delete (it can still be read, but rejects writes), or erase",
     )
     .id()
     .if_version()
     .query("erase", Kind::Flag, "`true`: nothing of it remains, and its id is free again.")
     .guarded()
     .empty(204, "Deleted, by this request or before.")
-    .answers(
+    .responds(
         202,
         "It can no longer be read, and is being removed from all files and the archive.",
         body::<Erasing>(),

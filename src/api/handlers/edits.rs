@@ -1,4 +1,4 @@
-//! Lists what was done to a log besides appending. With the events, that is enough to copy a conversation.
+//! Lists what was done to a log other than appending. With the events, that is enough to copy a conversation.
 
 use axum::extract::State;
 use axum::response::Response;
@@ -12,9 +12,9 @@ use crate::api::error::ApiError;
 use crate::api::extract::{AcceptsJson, Id, Params};
 use crate::api::openapi::{Kind, Operation, body, describe};
 use crate::api::scope::Scope;
-use crate::api::wire::answer;
 use crate::api::wire::json_writer::Json;
 use crate::api::wire::query::{FromQuery, Query};
+use crate::api::wire::response;
 use crate::conversation::{LogEdit, StreamedVersion};
 use crate::shards::{Edits, ReadOptions, SummaryMessage};
 
@@ -75,7 +75,7 @@ pub(crate) async fn read(
     }
     let edits = edits.into_iter().filter_map(|edit| Edit::of(edit, &messages)).collect::<Result<_, _>>();
     let edits = edits.map_err(|error| ApiError::Internal(format!("a summary cannot be read: {error}")))?;
-    Ok(answer::json(StatusCode::OK, &EditList { version, has_ids, edits }))
+    Ok(response::json(StatusCode::OK, &EditList { version, has_ids, edits }))
 }
 
 pub(crate) fn read_doc(dialect: Dialect) -> Operation {
@@ -84,7 +84,7 @@ pub(crate) fn read_doc(dialect: Dialect) -> Operation {
         .query("at_version", Kind::Number, "Only those up to this version.")
         .query("copy", Kind::Flag, "Adds the `part_tokens` that an exact copy needs to the summaries.")
         .freshness()
-        .answers(200, "The edits.", body::<EditList>())
+        .responds(200, "The edits.", body::<EditList>())
         .fails(&[400, 404])
 }
 
@@ -94,7 +94,7 @@ impl Edit {
         let (r#type, range) = match edit {
             StreamedVersion::Rewound { from_seq, to_seq, .. } => ("rewind", Some((from_seq, to_seq))),
             StreamedVersion::Compaction { from_seq, to_seq, .. } => ("compaction", Some((from_seq, to_seq))),
-            StreamedVersion::EventErased { seq, .. } => ("redaction", Some((seq, seq))),
+            StreamedVersion::Redacted { seq, .. } => ("redaction", Some((seq, seq))),
             StreamedVersion::Settings { .. } => ("settings", None),
             StreamedVersion::Event { .. } | StreamedVersion::Tombstoned { .. } => return None,
         };

@@ -1,4 +1,4 @@
-//! Tells how far an erasure is. Every node can answer.
+//! Reports the progress of an erasure. Any node can serve this.
 
 use axum::extract::State;
 use axum::response::Response;
@@ -11,11 +11,12 @@ use crate::api::error::ApiError;
 use crate::api::extract::{AcceptsJson, ErasureNumber};
 use crate::api::openapi::{Kind, Operation, body, describe};
 use crate::api::scope::Scope;
-use crate::api::wire::answer;
+use crate::api::wire::response;
 use crate::api::wire::time::Time;
 use crate::shards;
 
-/// How far an erasure is. A key with a prefix gets only the times, since the number may be another tenant's.
+/// The progress of an erasure. A key with a prefix gets only the times, since the number may be another
+/// tenant's.
 #[derive(Serialize, ToSchema)]
 struct Erasure {
     erasure: u64,
@@ -27,10 +28,10 @@ struct Erasure {
     /// When it must be done.
     #[schema(value_type = String, format = DateTime)]
     due_at: Time,
-    /// When no file of any node and no row of the archive had it any more. Null until then.
+    /// When the data was gone from the files of all nodes and from the archive. Null until then.
     #[schema(required, value_type = Option<String>, format = DateTime)]
     done_at: Option<Time>,
-    /// What still has something of it.
+    /// What still holds some of the data.
     #[schema(nullable = false)]
     #[serde(skip_serializing_if = "Option::is_none")]
     waits_for: Option<Vec<Obstacle>>,
@@ -85,12 +86,16 @@ pub(crate) async fn read(
         waits_for: sees_all.then(|| status.waits_for.into_iter().map(Into::into).collect()),
         left_with: sees_all.then_some(status.left_with),
     };
-    Ok(answer::json(StatusCode::OK, &erasure))
+    Ok(response::json(StatusCode::OK, &erasure))
 }
 
 pub(crate) fn read_doc(_: Dialect) -> Operation {
-    describe("erasure", "How far an erasure is")
-        .path("erasure", Kind::Number, "The number of the erasure, from the answer that began it.")
-        .answers(200, "How far it is.", body::<Erasure>())
+    describe("erasure", "Get the progress of an erasure")
+        .path(
+            "erasure",
+            Kind::Number,
+            "The number of the erasure, from the response to the request that began it.",
+        )
+        .responds(200, "Its progress.", body::<Erasure>())
         .fails(&[400, 404])
 }

@@ -1,6 +1,6 @@
-//! One event, by its seq or by the id that its client gave it: reads it, or erases what it said.
+//! One event, by its seq or by the id that its client gave it: reads it, or redacts it.
 //!
-//! Ids are looked up by their digests. So an event is also found after its words were erased.
+//! Ids are looked up by their digests. So an event is also found after it was redacted.
 
 use axum::extract::State;
 use axum::response::Response;
@@ -8,31 +8,31 @@ use http::StatusCode;
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use super::events::{mark, revision, unchanged};
+use super::events::{revision, unchanged, with_etag};
 use crate::api::dialect::Dialect;
 use crate::api::error::ApiError;
+use crate::api::error::body::Range;
 use crate::api::extract::{AcceptsJson, EventName, Id, Params, VersionInBody};
 use crate::api::openapi::{Operation, body, describe, schema};
 use crate::api::precondition::Preconditions;
 use crate::api::scope::Scope;
-use crate::api::wire::answer;
-use crate::api::wire::error_body::Range;
 use crate::api::wire::etag::ConditionalGet;
 use crate::api::wire::query::{FromQuery, Query};
+use crate::api::wire::response;
 use crate::api::wire::viewed::Viewed;
 use crate::conversation::{Action, ConversationId, Outcome};
 use crate::formats::Format;
-use crate::formats::erased::{is_erased, stand_in};
+use crate::formats::redacted::{is_erased, stand_in};
 use crate::formats::view::View;
 use crate::shards::{Consistency, EventPage, EventsQuery, ReadOptions, StoredEvent, erasure_number};
 
-/// The erasure of what one message said, which has begun.
+/// The redaction of one message. Its erasure from the files has begun.
 #[derive(Serialize, ToSchema)]
 struct ErasedWords {
-    /// The number of the erasure. `GET /v1/erasures/{erasure}` tells how far it is.
+    /// The number of the erasure. `GET /v1/erasures/{erasure}` reports its progress.
     erasure: u64,
     version: u64,
-    /// The ranges of summaries that cover the message. They may still repeat what it said.
+    /// The ranges of summaries that cover the message. They may still repeat its content.
     summaries: Vec<Range>,
 }
 
@@ -49,7 +49,7 @@ pub(crate) async fn read(
     }
     let (event, version) = named(&scope, &id, name, options).await?;
     let event = Viewed::of(scope.principal.view(), &event).ok_or(ApiError::NoSuchEvent)?;
-    Ok(mark(&cached, answer::event(format, &event), revision(&scope, &id, version).await))
+    Ok(with_etag(&cached, response::event(format, &event), revision(&scope, &id, version).await))
 }
 
 pub(crate) fn read_doc(dialect: Dialect) -> Operation {
@@ -60,14 +60,14 @@ pub(crate) fn read_doc(dialect: Dialect) -> Operation {
         .in_format()
         .freshness()
         .conditional()
-        .answers(200, "The same as on a page.", body::<schema::Message>())
+        .responds(200, "The same as on a page.", body::<schema::Message>())
         .may_be_trimmed()
         .fails(&[400, 404])
 }
 
 /// Redacts an event. By id, also every other event with that id, such as the copies that `replace` has left.
 /// Erasures of a conversation finish in order, so the response names the last one.
-pub(crate) async fn erase(
+pub(crate) async fn redact(
     State(scope): State<Scope>,
     name: EventName,
     Id(id): Id,
@@ -77,7 +77,7 @@ pub(crate) async fn erase(
 ) -> Result<Response, ApiError> {
     let (event, version) = named(&scope, &id, name.clone(), ReadOptions::default()).await?;
     let first = conditions.propose(&scope, &id, if_version, redaction(&event, version)?).await?;
-    let Outcome::EventErased { mut index, mut version, mut summaries } = first else {
+    let Outcome::Redacted { mut index, mut version, mut summaries } = first else {
         return Err(ApiError::unexpected(first));
     };
     // From now on `replace` adds no copy, so this finds all of them.
@@ -87,7 +87,7 @@ pub(crate) async fn erase(
             continue;
         }
         match scope.app.shards.propose(&id, redaction(&copy, version)?).await? {
-            Outcome::EventErased { index: at, version: now, summaries: covering } => {
+            Outcome::Redacted { index: at, version: now, summaries: covering } => {
                 (index, version) = (at, now);
                 summaries.extend(covering);
             }
@@ -98,7 +98,7 @@ pub(crate) async fn erase(
     summaries.dedup();
     let summaries = summaries.into_iter().map(Range::from).collect();
     let erased = ErasedWords { erasure: erasure_number(&id, index), version, summaries };
-    Ok(answer::json(StatusCode::ACCEPTED, &erased))
+    Ok(response::json(StatusCode::ACCEPTED, &erased))
 }
 
 /// The command that redacts an event, which was read at `version`. The message that stands in for it is made
@@ -106,7 +106,7 @@ pub(crate) async fn erase(
 fn redaction(StoredEvent { seq, body, .. }: &StoredEvent, version: u64) -> Result<Action, ApiError> {
     let stand_in = std::str::from_utf8(body).ok().and_then(stand_in);
     let stand_in = stand_in.ok_or_else(|| ApiError::Internal(format!("event {seq} cannot be read")))?;
-    Ok(Action::EraseEvent { seq: *seq, stand_in, at_version: Some(version) })
+    Ok(Action::Redact { seq: *seq, stand_in, at_version: Some(version) })
 }
 
 /// The seqs of all events that have this name at `version` or later.
@@ -126,14 +126,14 @@ fn at_least(version: u64) -> ReadOptions {
     ReadOptions { consistency: Consistency::Local, min_version: Some(version) }
 }
 
-pub(crate) fn erase_doc(dialect: Dialect) -> Operation {
+pub(crate) fn redact_doc(dialect: Dialect) -> Operation {
     let event = dialect.event();
-    describe(&format!("erase_{event}"), &format!("Erase what one {event} said, and leave its place"))
+    describe(&format!("erase_{event}"), &format!("Redact one {event}; it keeps its seq"))
         .id()
         .seq(event)
         .if_version()
         .guarded()
-        .answers(202, "What it said can no longer be read.", body::<ErasedWords>())
+        .responds(202, "Its content can no longer be read.", body::<ErasedWords>())
         .may_be_trimmed()
         .fails(&[400, 404, 409])
 }
@@ -154,7 +154,7 @@ async fn named(
     };
     let query = only(seq.ok_or(ApiError::NoSuchEvent)?);
     let page = scope.app.shards.events(id, query, options).await?.ok_or(ApiError::NotFound)?;
-    check_life(&page, found_at)?;
+    check_generation(&page, found_at)?;
     let event = page.events.into_iter().next().ok_or(ApiError::NoSuchEvent)?;
     Ok((event, page.version))
 }
@@ -191,8 +191,8 @@ pub(super) async fn find(
 }
 
 /// Fails if the conversation was erased after an event was found in it, at version `found_at`. Its id may
-/// have a new life, in which another event has the same seq.
-pub(super) fn check_life(page: &EventPage, found_at: Option<u64>) -> Result<(), ApiError> {
+/// have a new generation, in which another event has the same seq.
+pub(super) fn check_generation(page: &EventPage, found_at: Option<u64>) -> Result<(), ApiError> {
     match found_at {
         Some(version) if !page.was_at(version) => Err(ApiError::NoSuchEvent),
         _ => Ok(()),

@@ -17,7 +17,7 @@ use crate::api::scope::{Scope, StreamPermit};
 use crate::api::transport::admission::hold_until_sent;
 use crate::api::wire::etag::ConditionalGet;
 use crate::api::wire::query::{FromQuery, Query};
-use crate::api::wire::{answer, media_type};
+use crate::api::wire::{media_type, response};
 use crate::conversation::{ConversationId, Revision, Status};
 use crate::formats::Format;
 use crate::shards::{Consistency, EventPage, EventsQuery, ReadOptions, Shards, Watcher};
@@ -29,21 +29,20 @@ pub(super) const PAGE_MAX: usize = 1_000;
 pub(super) const PAGE_BYTES_MAX: u64 = 8 << 20;
 /// The longest wait of a long poll.
 const WAIT_SECONDS_MAX: u64 = 60;
-const INCLUDE_TAKEN_BACK: &str =
-    "`false` leaves out the messages that were taken back, and does not count them.";
+const INCLUDE_REWOUND: &str = "`false` leaves out the messages that were rewound, and does not count them.";
 
 pub(crate) async fn read(
     State(scope): State<Scope>,
     Id(id): Id,
-    Params(asked): Params<EventsRequest>,
+    Params(request): Params<EventsRequest>,
     form: EventsForm,
     cached: ConditionalGet,
 ) -> Result<Response, ApiError> {
-    let asked = asked.placed(&scope, &id).await?;
-    match (form, asked.wait) {
-        (EventsForm::Lines, _) => export::lines(&scope, id, asked).await,
-        (EventsForm::Page, Some(wait)) => poll(&scope, &id, asked, wait, &cached).await,
-        (EventsForm::Page, None) => page(&scope, &id, asked, &cached).await,
+    let request = request.resolve_id(&scope, &id).await?;
+    match (form, request.wait) {
+        (EventsForm::Lines, _) => export::lines(&scope, id, request).await,
+        (EventsForm::Page, Some(wait)) => poll(&scope, &id, request, wait, &cached).await,
+        (EventsForm::Page, None) => page(&scope, &id, request, &cached).await,
     }
 }
 
@@ -66,19 +65,19 @@ pub(crate) fn read_doc(dialect: Dialect) -> Operation {
         )
         .query("order", Kind::OneOf(&["asc", "desc"]), "`asc` by default.")
         .limit()
-        .query("include_taken_back", Kind::Flag, INCLUDE_TAKEN_BACK)
+        .query("include_taken_back", Kind::Flag, INCLUDE_REWOUND)
         .query(
             "wait",
             Kind::Within(0, 60),
             "How many seconds to wait for a message if there is none yet. Needs `cursor` and `order=asc`.",
         )
         .query("id", Kind::Text, "Only the message with this id, which the client gave it.")
-        .query("after", Kind::Text, "In place of `cursor`: the id that the client gave to the message.")
+        .query("after", Kind::Text, "Instead of `cursor`: the id that the client gave to the message.")
         .query("copy", Kind::Flag, "In lines of JSON, adds the `part_tokens` that an exact copy needs.")
         .in_format()
         .freshness()
         .conditional()
-        .answers(200, "A page.", dialect.pick(body::<schema::EventPage>(), body::<schema::MessagePage>()))
+        .responds(200, "A page.", dialect.pick(body::<schema::EventPage>(), body::<schema::MessagePage>()))
         .streams(200, media_type::NDJSON, lines)
         .may_be_trimmed()
         .fails(&[400, 404])
@@ -92,23 +91,30 @@ pub(crate) fn waits(request: &Request) -> bool {
 async fn page(
     scope: &Scope,
     id: &ConversationId,
-    asked: EventsRequest,
+    request: EventsRequest,
     cached: &ConditionalGet,
 ) -> Result<Response, ApiError> {
-    let EventsRequest { mut query, format, options, found_at, .. } = asked;
+    let EventsRequest { mut query, format, options, found_at, .. } = request;
     if let Some(unchanged) = unchanged(scope, id, options, cached).await? {
         return Ok(unchanged);
     }
     let (page, reset) = first_page(&scope.app.shards, id, &mut query, options).await?;
-    event::check_life(&page, found_at)?;
-    let response = answer::event_page(scope, format, &page, next_cursor(&query, &page), reset);
-    Ok(mark(cached, response, revision(scope, id, page.version).await))
+    event::check_generation(&page, found_at)?;
+    let response = response::event_page(
+        scope.dialect,
+        scope.principal.view(),
+        format,
+        &page,
+        next_cursor(&query, &page),
+        reset,
+    );
+    Ok(with_etag(cached, response, revision(scope, id, page.version).await))
 }
 
-/// The page that a client asks for. If its cursor is from an earlier life of the conversation, the client
-/// knows no event of this one. Then it gets the first page, and is told so (`true`).
+/// The page that a client asks for. If its cursor is from an earlier generation of the conversation, the
+/// client knows no event of this one. Then it gets the first page, and is told so (`true`).
 ///
-/// Only a cursor behind the end of the log shows that. Others may be of this life.
+/// Only a cursor past the end of the log shows that. Others may be of this generation.
 async fn first_page(
     shards: &Shards,
     id: &ConversationId,
@@ -116,16 +122,16 @@ async fn first_page(
     options: ReadOptions,
 ) -> Result<(EventPage, bool), ApiError> {
     let page = shards.events(id, query.clone(), options).await?.ok_or(ApiError::NotFound)?;
-    let is_behind_the_end = |page: &EventPage| {
+    let is_past_the_end = |page: &EventPage| {
         query.cursor.is_some_and(|cursor| page.first_version > 0 && cursor > page.last_seq)
     };
-    if query.descending || !is_behind_the_end(&page) {
+    if query.descending || !is_past_the_end(&page) {
         return Ok((page, false));
     }
     // A node that lacks the newest events finds the same. So this read is linearizable.
     let from_first = EventsQuery { cursor: Some(0), ..query.clone() };
     match shards.events(id, from_first.clone(), ReadOptions::default()).await {
-        Ok(Some(first)) if is_behind_the_end(&first) => {
+        Ok(Some(first)) if is_past_the_end(&first) => {
             *query = from_first;
             Ok((first, true))
         }
@@ -139,18 +145,18 @@ async fn first_page(
 async fn poll(
     scope: &Scope,
     id: &ConversationId,
-    asked: EventsRequest,
+    request: EventsRequest,
     wait: Duration,
     cached: &ConditionalGet,
 ) -> Result<Response, ApiError> {
-    let EventsRequest { mut query, format, options, found_at, .. } = asked;
+    let EventsRequest { mut query, format, options, found_at, .. } = request;
     let permit = StreamPermit::take(scope)?;
     let shards = &scope.app.shards;
     // Watch before the first read: a replica on this node may get entries late until it reports that somebody
     // follows a conversation.
     let watcher = shards.watch(id)?;
     let (first, reset) = first_page(shards, id, &mut query, options).await?;
-    event::check_life(&first, found_at)?;
+    event::check_generation(&first, found_at)?;
     let page = if is_awaited(&first) && !reset {
         let later = tokio::select! {
             later = timeout(wait, arrival(shards, watcher, id, &query, &first)) => later.ok(),
@@ -164,8 +170,15 @@ async fn poll(
     if let Some(revision) = revision.filter(|revision| cached.has(*revision)) {
         return Ok(cached.not_modified(revision));
     }
-    let response = answer::event_page(scope, format, &page, next_cursor(&query, &page), reset);
-    Ok(hold_until_sent(mark(cached, response, revision), permit))
+    let response = response::event_page(
+        scope.dialect,
+        scope.principal.view(),
+        format,
+        &page,
+        next_cursor(&query, &page),
+        reset,
+    );
+    Ok(hold_until_sent(with_etag(cached, response, revision), permit))
 }
 
 /// Whether a poll that finds this page has something to wait for.
@@ -174,7 +187,7 @@ fn is_awaited(page: &EventPage) -> bool {
 }
 
 /// Waits for the first page that ends the poll, once this node can read it. Fails if the conversation is
-/// erased meanwhile, even if its id has a new life by then.
+/// erased meanwhile, even if its id has a new generation by then.
 async fn arrival(
     shards: &Shards,
     mut watcher: Watcher,
@@ -185,7 +198,7 @@ async fn arrival(
     let mut seen = first.version;
     loop {
         watcher.beyond(seen).await;
-        // Another node may answer than before. It must not answer with an older version.
+        // This read may go to another node, which must not return an older version.
         let local = ReadOptions { consistency: Consistency::Local, min_version: Some(seen) };
         let page = shards.events(id, query.clone(), local).await?;
         let page = page.filter(|page| page.first_version == first.first_version).ok_or(ApiError::NotFound)?;
@@ -200,16 +213,16 @@ pub(crate) async fn tail(
     State(scope): State<Scope>,
     Id(id): Id,
     _: AcceptsJson,
-    Params(asked): Params<TailRequest>,
+    Params(request): Params<TailRequest>,
     cached: ConditionalGet,
 ) -> Result<Response, ApiError> {
-    let TailRequest { offset, limit, skip_taken_back, format, options } = asked;
+    let TailRequest { offset, limit, skip_rewound, format, options } = request;
     if let Some(unchanged) = unchanged(&scope, &id, options, &cached).await? {
         return Ok(unchanged);
     }
     let query = EventsQuery {
         tail_offset: Some(offset),
-        skip_taken_back,
+        skip_rewound,
         limit,
         limit_bytes: PAGE_BYTES_MAX,
         ..EventsQuery::default()
@@ -217,10 +230,10 @@ pub(crate) async fn tail(
     let page = scope.app.shards.events(&id, query, options).await?.ok_or(ApiError::NotFound)?;
     // Older hosts, which never skip events, only report whether the page was cut short.
     let is_older_left =
-        if skip_taken_back { page.has_more } else { page.events.first().is_some_and(|event| event.seq > 1) };
+        if skip_rewound { page.has_more } else { page.events.first().is_some_and(|event| event.seq > 1) };
     let next_offset = is_older_left.then_some(offset.saturating_add(page.events.len() as u64));
-    let response = answer::event_tail(&scope, format, &page, next_offset);
-    Ok(mark(&cached, response, revision(&scope, &id, page.version).await))
+    let response = response::event_tail(scope.dialect, scope.principal.view(), format, &page, next_offset);
+    Ok(with_etag(&cached, response, revision(&scope, &id, page.version).await))
 }
 
 pub(crate) fn tail_doc(dialect: Dialect) -> Operation {
@@ -228,11 +241,11 @@ pub(crate) fn tail_doc(dialect: Dialect) -> Operation {
         .id()
         .query("offset", Kind::Number, "How many of the newest messages to skip. 0 by default.")
         .limit()
-        .query("include_taken_back", Kind::Flag, INCLUDE_TAKEN_BACK)
+        .query("include_taken_back", Kind::Flag, INCLUDE_REWOUND)
         .in_format()
         .freshness()
         .conditional()
-        .answers(
+        .responds(
             200,
             "A page. It is empty if all messages are skipped.",
             dialect.pick(body::<schema::EventTail>(), body::<schema::MessageTail>()),
@@ -288,9 +301,9 @@ impl Named {
 /// The parameters of a request for events.
 pub(crate) struct EventsRequest {
     pub(super) query: EventsQuery,
-    /// Its place in the log replaces part of the query.
+    /// Its position in the log replaces part of the query.
     named: Option<Named>,
-    /// The version at which that place was looked up.
+    /// The version at which that position was looked up.
     pub(super) found_at: Option<u64>,
     pub(super) format: Option<Format>,
     pub(super) options: ReadOptions,
@@ -305,7 +318,7 @@ impl FromQuery for EventsRequest {
             cursor: params.number("cursor", 0..=u64::MAX)?,
             descending: params.choice("order", &[("asc", false), ("desc", true)])?.unwrap_or_default(),
             tail_offset: None,
-            skip_taken_back: skips_taken_back(params)?,
+            skip_rewound: skips_rewound(params)?,
             with_part_tokens: params.is_for_copy()?,
             limit: params.number("limit", 1..=PAGE_MAX)?.unwrap_or(PAGE_DEFAULT),
             limit_bytes: PAGE_BYTES_MAX,
@@ -331,7 +344,7 @@ impl FromQuery for EventsRequest {
 
 impl EventsRequest {
     /// Looks up the event that the request names, and asks for seqs instead.
-    async fn placed(mut self, scope: &Scope, id: &ConversationId) -> Result<EventsRequest, ApiError> {
+    async fn resolve_id(mut self, scope: &Scope, id: &ConversationId) -> Result<EventsRequest, ApiError> {
         let Some(named) = self.named.take() else { return Ok(self) };
         let (Named::Only(event_id) | Named::Cursor(event_id)) = &named;
         let (seq, options) = event::find(scope, id, event_id, self.options).await?;
@@ -339,8 +352,8 @@ impl EventsRequest {
         match named {
             // No event has the seq 0, so the page is empty if none was found.
             Named::Only(_) => {
-                let EventsQuery { descending, skip_taken_back, .. } = self.query;
-                self.query = EventsQuery { descending, skip_taken_back, ..event::only(seq.unwrap_or(0)) };
+                let EventsQuery { descending, skip_rewound, .. } = self.query;
+                self.query = EventsQuery { descending, skip_rewound, ..event::only(seq.unwrap_or(0)) };
             }
             Named::Cursor(_) => self.query.cursor = Some(seq.ok_or(ApiError::NoSuchEvent)?),
         }
@@ -352,7 +365,7 @@ impl EventsRequest {
 pub(crate) struct TailRequest {
     offset: u64,
     limit: usize,
-    skip_taken_back: bool,
+    skip_rewound: bool,
     format: Option<Format>,
     options: ReadOptions,
 }
@@ -362,28 +375,28 @@ impl FromQuery for TailRequest {
         Ok(TailRequest {
             offset: params.number("offset", 0..=u64::MAX)?.unwrap_or(0),
             limit: params.number("limit", 1..=PAGE_MAX)?.unwrap_or(PAGE_DEFAULT),
-            skip_taken_back: skips_taken_back(params)?,
+            skip_rewound: skips_rewound(params)?,
             format: params.format()?,
             options: ReadOptions::from_query(params)?,
         })
     }
 }
 
-fn skips_taken_back(params: &Query<'_>) -> Result<bool, ApiError> {
+fn skips_rewound(params: &Query<'_>) -> Result<bool, ApiError> {
     Ok(!params.flag("include_taken_back", true)?)
 }
 
 /// Where to read on: after the last event of the page, or, if it has none, where the page would have begun.
 fn next_cursor(query: &EventsQuery, page: &EventPage) -> Option<u64> {
-    let behind = page.events.last().map(|event| event.seq).or(query.cursor);
-    behind.or(match (query.descending, query.from_seq) {
+    let last_read = page.events.last().map(|event| event.seq).or(query.cursor);
+    last_read.or(match (query.descending, query.from_seq) {
         (true, _) => None,
         (false, Some(back)) if back < 0 => Some(page.last_seq.saturating_sub(back.unsigned_abs())),
         (false, from) => Some(from.map_or(0, |from| from.unsigned_abs().saturating_sub(1))),
     })
 }
 
-/// `304` for a client that already has the answer. Only the version is looked up for this.
+/// `304` for a client that already has the response. Only the version is looked up for this.
 pub(super) async fn unchanged(
     scope: &Scope,
     id: &ConversationId,
@@ -398,7 +411,7 @@ pub(super) async fn unchanged(
     Ok(cached.has(revision).then(|| cached.not_modified(revision)))
 }
 
-/// The conversation at a version that was just read. `None` if it has changed since: its newer tag would
+/// The conversation at a version that was just read. `None` if it has changed since: its newer ETag would
 /// later tell the client that this page is the newest.
 pub(super) async fn revision(scope: &Scope, id: &ConversationId, version: u64) -> Option<Revision> {
     let options = ReadOptions { consistency: Consistency::Local, min_version: Some(version) };
@@ -406,10 +419,10 @@ pub(super) async fn revision(scope: &Scope, id: &ConversationId, version: u64) -
     Some(Revision::from(&described)).filter(|revision| revision.version == version)
 }
 
-/// Adds the entity tag of the conversation as it was when the page was read, if that is known.
-pub(super) fn mark(cached: &ConditionalGet, response: Response, revision: Option<Revision>) -> Response {
+/// Adds the ETag of the conversation as it was when the page was read, if that is known.
+pub(super) fn with_etag(cached: &ConditionalGet, response: Response, revision: Option<Revision>) -> Response {
     match revision {
-        Some(revision) => cached.mark(response, revision),
+        Some(revision) => cached.with_etag(response, revision),
         None => response,
     }
 }

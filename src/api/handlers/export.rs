@@ -13,7 +13,7 @@ use bytes::Bytes;
 use futures_util::stream;
 use http::{HeaderName, HeaderValue, header};
 
-use super::event::{check_life, only};
+use super::event::{check_generation, only};
 use super::events::EventsRequest;
 use crate::api::access::Principal;
 use crate::api::error::ApiError;
@@ -27,33 +27,34 @@ use crate::formats::Format;
 use crate::formats::view::View;
 use crate::shards::{Consistency, EventPage, EventsQuery, ReadError, ReadOptions, Shards};
 
-/// Events that are read at once.
+/// Events that are read in one batch.
 const CHUNK_EVENTS: usize = 1_000;
-/// Bytes of message bodies that are read at once (at least one event).
+/// Bytes of message bodies that are read in one batch (at least one event).
 const CHUNK_BYTES: u64 = 256 << 10;
 
-/// The version at which the exported conversation began. A client that saw a lower one saw an earlier life.
+/// The version at which the exported conversation began. A client that saw a lower one saw an earlier
+/// generation.
 const FIRST_VERSION: HeaderName = HeaderName::from_static("fastpaca-first-version");
 
-/// Answers with a range of events as lines.
+/// Responds with a range of events as lines.
 pub(super) async fn lines(
     scope: &Scope,
     id: ConversationId,
-    asked: EventsRequest,
+    request: EventsRequest,
 ) -> Result<Response, ApiError> {
-    let EventsRequest { mut query, format, options, found_at, .. } = asked;
+    let EventsRequest { mut query, format, options, found_at, .. } = request;
     let permit = StreamPermit::take(scope)?;
-    if let (true, Some(from_seq @ ..0)) = (query.skip_taken_back, query.from_seq) {
+    if let (true, Some(from_seq @ ..0)) = (query.skip_rewound, query.from_seq) {
         // Only a host knows where the newest standing events begin.
-        let oldest = EventsQuery { from_seq: Some(from_seq), skip_taken_back: true, ..only(u64::MAX) };
+        let oldest = EventsQuery { from_seq: Some(from_seq), skip_rewound: true, ..only(u64::MAX) };
         let page = scope.app.shards.events(&id, oldest, options).await?.ok_or(ApiError::NotFound)?;
         query.from_seq = page.events.first().and_then(|event| i64::try_from(event.seq).ok());
     }
     query.limit = CHUNK_EVENTS;
     query.limit_bytes = CHUNK_BYTES;
-    // Read before the answer begins, so that errors can still be reported.
+    // Read before the response begins, so that errors can still be reported.
     let first = scope.app.shards.events(&id, query.clone(), options).await?.ok_or(ApiError::NotFound)?;
-    check_life(&first, found_at)?;
+    check_generation(&first, found_at)?;
     fix_range(&mut query, first.last_seq);
     let (shards, version, first_version) = (scope.app.shards.clone(), first.version, first.first_version);
     let mut export = Export {
@@ -93,12 +94,12 @@ struct Export {
     shards: Shards,
     id: ConversationId,
     query: EventsQuery,
-    /// The vendor's format in which the client wants the messages, as they were sent.
+    /// The provider's format in which the client wants the messages, as they were sent.
     format: Option<Format>,
     caller: Principal,
     /// The version of the conversation when the first page was read.
     version: u64,
-    /// The version at which it began. If the id gets a new life, that has another one.
+    /// The version at which it began. If the id gets a new generation, that has another one.
     first_version: u64,
     memory: StreamMemory,
     /// Lines that were not handed out yet.
@@ -112,7 +113,7 @@ impl Export {
     async fn next(&mut self) -> Result<Option<Bytes>, BrokenOff> {
         while self.chunk.is_none() && self.has_more {
             self.memory.ready().await;
-            // The first read was as up to date as the client asked for. If another node answers this one, it
+            // The first read was as up to date as the client asked for. If another node serves this one, it
             // must have reached the same version: events that it lacks would look like the end of the range.
             let local = ReadOptions { consistency: Consistency::Local, min_version: Some(self.version) };
             let page = self.shards.events(&self.id, self.query.clone(), local).await;

@@ -9,7 +9,7 @@ use utoipa::ToSchema;
 use crate::api::dialect::Dialect;
 use crate::api::openapi::{Operation, body, describe};
 use crate::api::scope::Scope;
-use crate::api::wire::answer;
+use crate::api::wire::response;
 use crate::shards::Readiness;
 
 #[derive(Serialize, ToSchema)]
@@ -21,22 +21,22 @@ struct Health {
 }
 
 pub(crate) async fn live() -> Response {
-    answer::json(StatusCode::OK, &Health { status: "ok", reason: None })
+    response::json(StatusCode::OK, &Health { status: "ok", reason: None })
 }
 
 pub(crate) fn live_doc(_: Dialect) -> Operation {
-    describe("live", "Whether the process serves").answers(200, "It serves.", body::<Health>()).done()
+    describe("live", "Whether the process serves").responds(200, "It serves.", body::<Health>()).done()
 }
 
 pub(crate) async fn ready(State(scope): State<Scope>) -> Response {
     let (code, status, reason) = state(&scope);
-    answer::json(code, &Health { status, reason: (status != "ok").then_some(reason) })
+    response::json(code, &Health { status, reason: (status != "ok").then_some(reason) })
 }
 
 pub(crate) fn ready_doc(_: Dialect) -> Operation {
     describe("ready", "Whether this node should get traffic")
-        .answers(200, "It should. `degraded`: only for reads.", body::<Health>())
-        .answers(503, "It should not. `reason` says why.", body::<Health>())
+        .responds(200, "It should. `degraded`: only for reads.", body::<Health>())
+        .responds(503, "It should not. `reason` says why.", body::<Health>())
         .done()
 }
 

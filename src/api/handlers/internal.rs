@@ -12,9 +12,9 @@ use super::listing;
 use crate::api::error::ApiError;
 use crate::api::extract::{AcceptsJson, Params, PieceBody};
 use crate::api::scope::Scope;
-use crate::api::wire::answer;
 use crate::api::wire::json_writer::Json;
 use crate::api::wire::query::{FromQuery, Query, whole_number};
+use crate::api::wire::response;
 use crate::conversation::{Action, Command, ConversationId, FrameLocation, Outcome};
 use crate::shards::placement::GROUPS;
 use crate::shards::{Cursor, DigestPage, Erased, ErasurePage, ErasuresQuery, ReadOptions};
@@ -32,7 +32,7 @@ pub(crate) async fn replica_digests(
             (replica.group.to_string(), json!({"applied": replica.applied, "digest": digest}))
         })
         .collect();
-    Ok(answer::respond(StatusCode::OK, json!({"groups": groups}).to_string()))
+    Ok(response::respond(StatusCode::OK, json!({"groups": groups}).to_string()))
 }
 
 /// Digests of a conversation's versions.
@@ -47,7 +47,7 @@ pub(crate) async fn version_digests(
         "first_version": first_version, "version": version, "archived_version": archived_version,
         "digests": digests,
     });
-    Ok(answer::respond(StatusCode::OK, json.to_string()))
+    Ok(response::respond(StatusCode::OK, json.to_string()))
 }
 
 /// An excerpt of a conversation's history as MessagePack.
@@ -69,7 +69,7 @@ pub(crate) async fn conversations(
 ) -> Result<Response, ApiError> {
     let query = listing::query(&scope, &uri)?;
     let page = scope.app.shards.list_groups(current, stale, query).await?;
-    answer::listing(&scope, &page)
+    listing::respond(&scope, &page)
 }
 
 /// What was erased in a group, for restores of what was saved before that.
@@ -88,10 +88,10 @@ pub(crate) async fn erasures(
         json.raw(r#","erased_at":"#).time(*at_ms).raw("}");
     });
     json.raw(r#","next":"#).optional(next).raw(r#","forgotten_ms":"#).number(forgotten_ms).raw("}");
-    Ok(answer::respond(StatusCode::OK, json))
+    Ok(response::respond(StatusCode::OK, json))
 }
 
-/// Applies an encoded command that restores a piece of a conversation. Other commands are refused.
+/// Applies an encoded command that restores a piece of a conversation. Other commands are rejected.
 pub(crate) async fn restore(
     State(scope): State<Scope>,
     PieceBody(body): PieceBody,
@@ -102,7 +102,7 @@ pub(crate) async fn restore(
         return Err(ApiError::InvalidRequest("the command restores nothing".into()));
     };
     match scope.app.shards.restore(command).await? {
-        Outcome::Restored { version } => Ok(answer::json(StatusCode::OK, &json!({"version": version}))),
+        Outcome::Restored { version } => Ok(response::json(StatusCode::OK, &json!({"version": version}))),
         other => Err(ApiError::unexpected(other)),
     }
 }

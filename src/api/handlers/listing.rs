@@ -10,7 +10,7 @@ use crate::api::extract::AcceptsJson;
 use crate::api::openapi::{Kind, Operation, body, describe, schema};
 use crate::api::scope::Scope;
 use crate::api::wire::query::{FromQuery, Query};
-use crate::api::wire::{answer, cursor};
+use crate::api::wire::{cursor, response};
 use crate::conversation::Status;
 use crate::shards::{ListOrder, ListPage, ListQuery, ReadOptions};
 
@@ -26,15 +26,19 @@ pub(crate) async fn list(State(scope): State<Scope>, _: AcceptsJson, uri: Uri) -
         return Err(ApiError::Forbidden("The token may filter only by the metadata keys that it sees"));
     }
     if let Some(own) = scope.principal.prefix() {
-        let asked = query.prefix.get_or_insert_default();
-        if own.starts_with(asked.as_str()) {
-            own.clone_into(asked);
-        } else if !asked.starts_with(own) {
-            return answer::listing(&scope, &ListPage::default());
+        let requested = query.prefix.get_or_insert_default();
+        if own.starts_with(requested.as_str()) {
+            own.clone_into(requested);
+        } else if !requested.starts_with(own) {
+            return respond(&scope, &ListPage::default());
         }
     }
     let page = scope.app.shards.list(query).await?;
-    answer::listing(&scope, &page)
+    respond(&scope, &page)
+}
+
+pub(super) fn respond(scope: &Scope, page: &ListPage) -> Result<Response, ApiError> {
+    response::listing(scope.dialect, &scope.principal, scope.cursor_seal(page.order), page)
 }
 
 pub(crate) fn list_doc(dialect: Dialect) -> Operation {
@@ -55,7 +59,7 @@ pub(crate) fn list_doc(dialect: Dialect) -> Operation {
         .limit()
         .query("cursor", Kind::Text, "The `next_cursor` of the page before, in the same order.")
         .consistency()
-        .answers(
+        .responds(
             200,
             "A page. An empty page may have a `next_cursor`.",
             dialect.pick(body::<schema::ConversationList>(), body::<schema::ContextList>()),
@@ -70,12 +74,11 @@ pub(super) fn query(scope: &Scope, uri: &Uri) -> Result<ListQuery, ApiError> {
     let statuses = [Status::Active, Status::Tombstoned].map(|status| (status.as_str(), status));
     let orders = [("id", ListOrder::Id), ("updated", ListOrder::Updated)];
     let order = params.choice("order", &orders)?.unwrap_or_default();
-    let place = |text: &str| {
-        let opened =
-            if scope.seals_cursors(order) { scope.app.access.cursors.open(text) } else { Some(text.into()) };
+    let parse_cursor = |text: &str| {
+        let opened = scope.cursor_seal(order).map_or(Some(text.into()), |seal| seal.open(text));
         let wrong = "cursor must be a next_cursor of an earlier page in the same order";
         opened
-            .and_then(|text| cursor::place(order, &text))
+            .and_then(|text| cursor::parse(order, &text))
             .ok_or_else(|| ApiError::InvalidRequest(wrong.into()))
     };
     Ok(ListQuery {
@@ -84,7 +87,7 @@ pub(super) fn query(scope: &Scope, uri: &Uri) -> Result<ListQuery, ApiError> {
         status: params.choice("status", &statuses)?,
         metadata: params.prefixed("metadata").map(|(key, value)| (key.into(), value.into())).collect(),
         limit: params.number("limit", 1..=PAGE_MAX)?.unwrap_or(PAGE_DEFAULT),
-        cursor: params.text("cursor")?.map(place).transpose()?,
+        cursor: params.text("cursor")?.map(parse_cursor).transpose()?,
         consistency,
     })
 }

@@ -1,4 +1,4 @@
-//! One function for each route: take what it needs from the request, call `shards`, write the answer.
+//! One function for each route: take what it needs from the request, call `shards`, write the response.
 
 pub(super) mod append;
 pub(super) mod cluster;

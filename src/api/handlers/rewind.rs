@@ -1,4 +1,4 @@
-//! Takes back the newest events, and answers with them.
+//! Rewinds the newest events, and returns them.
 
 use axum::extract::State;
 use axum::response::Response;
@@ -11,9 +11,9 @@ use crate::api::openapi::{Operation, body, describe, schema};
 use crate::api::precondition::Preconditions;
 use crate::api::scope::Scope;
 use crate::api::transport::admission::hold_until_sent;
-use crate::api::wire::answer;
 use crate::api::wire::request::Rewind;
-use crate::conversation::{Action, ConversationId, IfReplying, Outcome, Refusal};
+use crate::api::wire::response;
+use crate::conversation::{Action, ConversationId, IfReplying, Outcome, Rejection};
 use crate::shards::{Consistency, EventPage, EventsQuery, ReadOptions};
 
 pub(crate) async fn rewind(
@@ -30,46 +30,47 @@ pub(crate) async fn rewind(
     }
     let propose = async |action| conditions.clone().propose(&scope, &id, if_version, action).await;
     let once = Action::RewindOnce { to_seq, idempotency };
-    let reply = if idempotency.is_some() || scope.app.shards.requires_chat_commands() {
+    let outcome = if idempotency.is_some() || scope.app.shards.requires_chat_commands() {
         propose(once).await?
     } else {
         // A request that older nodes can serve must not make an upgrade final.
         match propose(Action::Rewind { to_seq }).await? {
-            Outcome::Refused(Refusal::TooManySummaries) => propose(once).await?,
-            reply => reply,
+            Outcome::Rejected(Rejection::TooManySummaries) => propose(once).await?,
+            outcome => outcome,
         }
     };
-    let Outcome::Rewound { version, from_seq, to_seq, earlier } = reply else {
-        return Err(ApiError::unexpected(reply));
+    let Outcome::Rewound { version, from_seq, to_seq, earlier } = outcome else {
+        return Err(ApiError::unexpected(outcome));
     };
-    let taken = read(&scope, &id, version, (from_seq, to_seq), &earlier).await;
-    let answered =
-        |taken: Option<&EventPage>| answer::rewound(scope.dialect, format, version, from_seq..=to_seq, taken);
-    let response = answered(taken.as_ref());
-    // The client must learn that the events were taken back. If there is no memory for them, it reads them
+    let rewound = read(&scope, &id, version, (from_seq, to_seq), &earlier).await;
+    let respond = |rewound: Option<&EventPage>| {
+        response::rewound(scope.dialect, format, version, from_seq..=to_seq, rewound)
+    };
+    let response = respond(rewound.as_ref());
+    // The client must learn that the events were rewound. If there is no memory for them, it reads them
     // later.
     Ok(match scope.app.unsent.reserve(&response) {
         Ok(Some(memory)) => hold_until_sent(response, memory),
         Ok(None) => response,
-        Err(_) => answered(None),
+        Err(_) => respond(None),
     })
 }
 
 pub(crate) fn rewind_doc(dialect: Dialect) -> Operation {
-    describe(&format!("rewind_{}", dialect.resource()), "Take back the newest messages; the log keeps them")
+    describe(&format!("rewind_{}", dialect.resource()), "Rewind the newest messages; the log keeps them")
         .id()
         .guarded()
         .takes(body::<schema::Rewind>(), true)
-        .answers(
+        .responds(
             200,
-            "The messages that were taken back.",
+            "The messages that were rewound.",
             dialect.pick(body::<schema::RewoundEvents>(), body::<schema::RewoundMessages>()),
         )
         .fails(&[400, 404, 408, 409, 413, 415])
 }
 
-/// The events that were taken back, without the `earlier` ones, which had been taken back before. `None` if
-/// there are none, or if they cannot be read now. They are taken back all the same, so that is no error.
+/// The events that were rewound, without the `earlier` ones, which had been rewound before. `None` if
+/// there are none, or if they cannot be read now. They are rewound all the same, so that is no error.
 async fn read(
     scope: &Scope,
     id: &ConversationId,

@@ -10,7 +10,7 @@ use utoipa::ToSchema;
 use crate::api::dialect::Dialect;
 use crate::api::openapi::{Operation, body, describe};
 use crate::api::scope::Scope;
-use crate::api::wire::{answer, media_type};
+use crate::api::wire::{media_type, response};
 
 /// The server's name and version, and where its parts are.
 #[derive(Serialize, ToSchema)]
@@ -43,14 +43,14 @@ pub(crate) async fn read(State(scope): State<Scope>, headers: HeaderMap) -> Resp
             console: has_console.then_some("/console"),
         };
         let root = Root { name: "fastpaca", version: env!("CARGO_PKG_VERSION"), links };
-        answer::respond(StatusCode::OK, serde_json::json!(root).to_string())
+        response::respond(StatusCode::OK, serde_json::json!(root).to_string())
     };
     ([(header::VARY, "accept")], response).into_response()
 }
 
 pub(crate) fn read_doc(_: Dialect) -> Operation {
     describe("get_root", "The server's version, and links to its parts")
-        .answers(200, "For a program.", body::<Root>())
+        .responds(200, "For a program.", body::<Root>())
         .empty(303, "A browser is sent to the console.")
         .done()
 }

@@ -11,10 +11,10 @@ use crate::api::error::ApiError;
 use crate::api::extract::{AcceptsJson, Id, Params};
 use crate::api::openapi::{Kind, Operation, body, describe, schema};
 use crate::api::scope::Scope;
-use crate::api::windows::{self, Asked};
-use crate::api::wire::answer;
+use crate::api::windows::{self, WindowParams};
 use crate::api::wire::etag::ConditionalGet;
 use crate::api::wire::query::{FromQuery, Query};
+use crate::api::wire::response;
 use crate::conversation::{Revision, WindowQuery};
 use crate::formats::Format;
 use crate::formats::request::Target;
@@ -24,29 +24,31 @@ pub(crate) async fn read(
     State(scope): State<Scope>,
     Id(id): Id,
     _: AcceptsJson,
-    Params(asked): Params<WindowRequest>,
+    Params(request): Params<WindowRequest>,
     cached: ConditionalGet,
 ) -> Result<Response, ApiError> {
     let started = Instant::now();
     // The guard and the condition refer to the current version. The window itself may be of an older one.
-    let described = scope.app.shards.describe(&id, asked.window.options).await?.ok_or(ApiError::NotFound)?;
+    let described =
+        scope.app.shards.describe(&id, request.window.options).await?.ok_or(ApiError::NotFound)?;
     let (current, revision) = (described.version, Revision::from(&described));
-    asked.check_version(current)?;
+    request.check_version(current)?;
     if cached.has(revision) {
         return Ok(cached.not_modified(revision));
     }
-    let is_current = asked.window.query.at_version.is_none();
-    let rendered = windows::render(&scope, &id, asked.window, current).await?;
+    let is_current = request.window.query.at_version.is_none();
+    let rendered =
+        windows::render(&scope.app.shards, &scope.app.windows, &id, request.window, current).await?;
     if is_current {
         // The conversation may have changed since the guard was checked.
-        asked.check_version(rendered.version)?;
+        request.check_version(rendered.version)?;
     }
     let metrics = &scope.app.metrics;
     metrics.window_latency_ms.observe(started.elapsed().as_secs_f64() * 1_000.0);
     metrics.snapshot_token_count.observe(rendered.used_tokens as f64);
     let is_as_described = !is_current || rendered.version == current;
-    let response = answer::respond(StatusCode::OK, rendered.into_body());
-    Ok(if is_as_described { cached.mark(response, revision) } else { response })
+    let response = response::respond(StatusCode::OK, rendered.into_body());
+    Ok(if is_as_described { cached.with_etag(response, revision) } else { response })
 }
 
 pub(crate) fn read_doc(dialect: Dialect) -> Operation {
@@ -56,12 +58,12 @@ pub(crate) fn read_doc(dialect: Dialect) -> Operation {
         .query("at_version", Kind::Number, "The window as it was at this version.")
         .if_version()
         .query("explain", Kind::Flag, "Adds what was left out, and why.")
-        .query("format", Kind::FORMAT, "Answer with the next request to this provider's model.")
+        .query("format", Kind::FORMAT, "Respond with the next request to this provider's model.")
         .query("strict", Kind::Flag, "With `openai-chat`: also obey strict chat templates.")
         .query("names", Kind::Flag, "With `format`: put each speaker's `name` before the text.")
         .freshness()
         .conditional()
-        .answers(200, "The messages, or the request made of them.", body::<schema::Window>())
+        .responds(200, "The messages, or the request made of them.", body::<schema::Window>())
         .may_be_trimmed()
         .fails(&[400, 404, 408, 409, 413])
 }
@@ -69,9 +71,9 @@ pub(crate) fn read_doc(dialect: Dialect) -> Operation {
 /// The parameters of a request for a window.
 #[derive(Clone, Copy)]
 pub(crate) struct WindowRequest {
-    window: Asked,
-    /// A guard, as for writes: the answer is `409` unless this is the current version. A client that wants to
-    /// skip an unchanged window sends `If-None-Match` instead.
+    window: WindowParams,
+    /// A guard, as for writes: the response is `409` unless this is the current version. A client that wants
+    /// to skip an unchanged window sends `If-None-Match` instead.
     if_version: Option<u64>,
 }
 
@@ -94,7 +96,7 @@ impl FromQuery for WindowRequest {
         };
         let if_version = params.number("if_version", 0..=u64::MAX)?;
         Ok(WindowRequest {
-            window: Asked { query, options: ReadOptions::from_query(params)?, target },
+            window: WindowParams { query, options: ReadOptions::from_query(params)?, target },
             if_version,
         })
     }

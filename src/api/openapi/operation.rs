@@ -9,7 +9,7 @@ use utoipa::openapi::response::{Response, ResponseBuilder};
 use utoipa::openapi::schema::{ObjectBuilder, Schema, SchemaType, Type};
 use utoipa::openapi::{Ref, RefOr, Required};
 
-use crate::api::wire::error_body::Error;
+use crate::api::error::body::Error;
 use crate::conversation::MAX_ID_BYTES;
 
 const JSON: &str = "application/json";
@@ -94,11 +94,11 @@ impl OperationDraft {
         self.parameter(name, ParameterIn::Path, kind, text)
     }
 
-    fn parameter(mut self, name: &str, place: ParameterIn, kind: Kind, text: &str) -> OperationDraft {
-        let required = if place == ParameterIn::Path { Required::True } else { Required::False };
+    fn parameter(mut self, name: &str, location: ParameterIn, kind: Kind, text: &str) -> OperationDraft {
+        let required = if location == ParameterIn::Path { Required::True } else { Required::False };
         let parameter: Parameter = ParameterBuilder::new()
             .name(name)
-            .parameter_in(place)
+            .parameter_in(location)
             .required(required)
             .description(Some(text))
             .schema(Some(scalar(kind)))
@@ -122,7 +122,7 @@ impl OperationDraft {
 
     /// The parameter `format` of reads of the log.
     pub(crate) fn in_format(self) -> OperationDraft {
-        let text = "Return messages of this SDK as they were sent, in the member `message`.";
+        let text = "Return messages of this SDK as they were sent, in the field `message`.";
         self.query("format", Kind::FORMAT, text)
     }
 
@@ -130,7 +130,7 @@ impl OperationDraft {
     pub(crate) fn may_be_trimmed(self) -> OperationDraft {
         let text =
             "Service Unavailable. `archive_unavailable`: what was trimmed cannot be read from the archive.";
-        self.answers(503, text, body::<Error>())
+        self.responds(503, text, body::<Error>())
     }
 
     pub(crate) fn consistency(self) -> OperationDraft {
@@ -152,16 +152,16 @@ impl OperationDraft {
         self.query("copy", Kind::Flag, "Widens the size limits by what an export adds to messages.")
     }
 
-    /// `If-None-Match`, and the answer if the client has the newest.
+    /// `If-None-Match`, and the response if the client has the newest.
     pub(crate) fn conditional(self) -> OperationDraft {
-        self.header("If-None-Match", "The `ETag` of an earlier answer.")
-            .empty(304, "The client has the newest answer.")
+        self.header("If-None-Match", "The `ETag` of an earlier response.")
+            .empty(304, "The client has the newest response.")
     }
 
-    /// `If-Match`, and the answer if it does not hold.
+    /// `If-Match`, and the response if it does not hold.
     pub(crate) fn guarded(self) -> OperationDraft {
-        self.header("If-Match", "Only if the conversation has not changed since an answer with this `ETag`.")
-            .answers(412, "The condition does not hold.", body::<Error>())
+        self.header("If-Match", "Only if the conversation has not changed since a response with this `ETag`.")
+            .responds(412, "The condition does not hold.", body::<Error>())
     }
 
     pub(crate) fn takes(mut self, body: Body, required: bool) -> OperationDraft {
@@ -178,7 +178,7 @@ impl OperationDraft {
         self
     }
 
-    pub(crate) fn answers(mut self, status: u16, text: &str, body: Body) -> OperationDraft {
+    pub(crate) fn responds(mut self, status: u16, text: &str, body: Body) -> OperationDraft {
         let content = self.refer_to(body);
         self.response(status, text, Some((JSON, content)))
     }
@@ -219,7 +219,7 @@ impl OperationDraft {
         let common = [401, 403, 406, 429, 500, 503];
         for status in statuses.iter().chain(&common) {
             let text = http::StatusCode::from_u16(*status).ok().and_then(|status| status.canonical_reason());
-            self = self.answers(*status, text.unwrap_or_default(), body::<Error>());
+            self = self.responds(*status, text.unwrap_or_default(), body::<Error>());
         }
         self.done()
     }

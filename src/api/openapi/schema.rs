@@ -1,11 +1,11 @@
 //! The schemas of requests, and of the responses that are spliced from stored bytes. Every other response is
-//! a type beside its handler.
+//! a type next to its handler.
 #![allow(dead_code, reason = "only their schemas are used")]
 
 use serde_json::{Map, Value};
 use utoipa::ToSchema;
 
-use crate::api::wire::error_body::Range;
+use crate::api::error::body::Range;
 
 /// A conversation's settings and state.
 #[derive(ToSchema)]
@@ -37,7 +37,7 @@ pub(crate) struct Conversation {
 #[schema(rename_all = "snake_case")]
 pub(crate) enum Status {
     Active,
-    /// Deleted: it can be read and replayed, but refuses writes.
+    /// Deleted: it can be read and replayed, but rejects writes.
     Tombstoned,
 }
 
@@ -88,7 +88,7 @@ pub(crate) struct Policy {
     config: Option<PolicyConfig>,
 }
 
-/// Members that the strategy does not use are stored and ignored.
+/// Fields that the strategy does not use are stored and ignored.
 #[derive(ToSchema)]
 pub(crate) struct PolicyConfig {
     /// Most messages in the window, the newest ones. 400 by default.
@@ -135,18 +135,18 @@ pub(crate) struct ContextList {
     next_cursor: Option<String>,
 }
 
-/// A part of a message: its `type`, and the members of that type.
+/// A part of a message: its `type`, and the fields of that type.
 #[derive(ToSchema)]
 #[schema(example = json!({"type": "text", "text": "Hello"}))]
 pub(crate) struct Part(Map<String, Value>);
 
 /// A message as your SDK has it: a `role` with `parts` or `content`, or an item of OpenAI Responses. All
-/// members are kept. `created_at` may say when it was written, in RFC 3339 or in seconds since 1970.
+/// fields are kept. `created_at` may say when it was written, in RFC 3339 or in seconds since 1970.
 #[derive(ToSchema)]
 #[schema(example = json!({"role": "user", "content": "Hello"}))]
 pub(crate) struct NewMessage(Map<String, Value>);
 
-/// The SDK that the messages come from. If it is omitted, the server recognises them by their members.
+/// The SDK that the messages come from. If it is omitted, the server recognises them by their fields.
 #[derive(ToSchema)]
 #[schema(rename_all = "kebab-case")]
 pub(crate) enum Format {
@@ -167,7 +167,7 @@ macro_rules! append {
             #[schema(min_items = 1, max_items = 1000)]
             $events: Option<Vec<NewMessage>>,
             format: Option<Format>,
-            /// Counts the tokens of these messages in place of the node's estimator.
+            /// Counts the tokens of these messages instead of the node's estimator.
             #[schema(example = "anthropic:claude-sonnet-4-5")]
             estimator: Option<String>,
             /// 1 to 128 bytes.
@@ -180,10 +180,10 @@ macro_rules! append {
             metadata: Option<Map<String, Value>>,
             /// Deletes the conversation after that, so that it can only be read.
             close: Option<bool>,
-            /// First takes back everything after this seq. A negative number takes back as many of the
+            /// First rewinds everything after this seq. A negative number rewinds as many of the
             /// newest.
             rewind_to: Option<i64>,
-            /// With `format`: a message with a known id and new content takes back that message and all after
+            /// With `format`: a message with a known id and new content rewinds that message and all after
             /// it, and is appended.
             replace: Option<bool>,
             /// For copies of a log: appends every message, and remembers its id even without `format`.
@@ -196,9 +196,9 @@ macro_rules! append {
 append!(AppendEvents { event | events });
 append!(AppendMessages { message | messages });
 
-/// A message of the log, in the stored form, with all members that it had. With `format`, the member
+/// A message of the log, in the stored form, with all fields that it had. With `format`, the field
 /// `message` has it as it was sent. If it was sent in another format, `message` has the stored form, and a
-/// member `format` is null.
+/// field `format` is null.
 #[derive(ToSchema)]
 pub(crate) struct Message {
     seq: u64,
@@ -208,19 +208,19 @@ pub(crate) struct Message {
     /// Without `format`.
     #[schema(nullable = false)]
     parts: Option<Vec<Part>>,
-    /// Without `format`, or if it has members that `message` does not show.
+    /// Without `format`, or if it has fields that `message` does not show.
     #[schema(nullable = false)]
     metadata: Option<Map<String, Value>>,
-    /// In which form the parts were sent, unless other members show it.
+    /// In which form the parts were sent, unless other fields show it.
     #[schema(nullable = false, pattern = "^(content|bare_content|bare_parts|item|beside)$")]
     sent_as: Option<String>,
     /// The `format` that the append named, unless the shape of the message shows it.
     #[schema(nullable = false)]
     sent_format: Option<Format>,
-    /// Present (`true`) if what the message said was erased.
+    /// Present (`true`) if the message was redacted.
     #[schema(nullable = false)]
     erased: Option<bool>,
-    /// Present (`true`) if the message was taken back.
+    /// Present (`true`) if the message was rewound.
     #[schema(nullable = false)]
     taken_back: Option<bool>,
     #[schema(maximum = 4_294_967_295_u64)]
@@ -286,7 +286,7 @@ pub(crate) struct Window {
     segments: Option<Vec<Segment>>,
     /// Without `format`: a message that must be in the window, but does not fit into the budget.
     over_budget: Option<OverBudget>,
-    /// With `format`: the request, which the vendor's SDK takes as it is.
+    /// With `format`: the request, which the provider's SDK takes as it is.
     request: Option<Map<String, Value>>,
     /// With `format`: the first message after everything that was left out.
     cut_seq: Option<u64>,
@@ -373,7 +373,7 @@ pub(crate) struct Compact {
     read_version: Option<u64>,
     /// Stores the summary even if it seems to do harm.
     force: Option<bool>,
-    /// Counts the tokens of these messages in place of the node's estimator.
+    /// Counts the tokens of these messages instead of the node's estimator.
     #[schema(example = "anthropic:claude-sonnet-4-5")]
     estimator: Option<String>,
     format: Option<Format>,
@@ -383,12 +383,12 @@ pub(crate) struct Compact {
     system: Option<String>,
 }
 
-/// Takes back everything after `to_seq`.
+/// Rewinds everything after `to_seq`.
 #[derive(ToSchema)]
 pub(crate) struct Rewind {
-    /// The last seq that stays. 0 takes back everything, and a negative number as many of the newest.
+    /// The last seq that stays. 0 rewinds everything, and a negative number as many of the newest.
     to_seq: i64,
-    /// The SDK in whose form the answer has the messages that were taken back.
+    /// The format in which the response returns the rewound messages.
     format: Option<Format>,
     /// 1 to 128 bytes. A retry gets the first response.
     #[schema(min_length = 1, max_length = 128)]
@@ -399,15 +399,15 @@ pub(crate) struct Rewind {
 
 macro_rules! rewound {
     ($name:ident { $events:ident }) => {
-        /// The messages that were taken back, without those that had been taken back before.
+        /// The messages that were rewound, without those that had been rewound before.
         #[derive(ToSchema)]
         pub(crate) struct $name {
             version: u64,
             from_seq: u64,
-            /// Below `from_seq` if there was nothing to take back. Then the version has not changed.
+            /// Below `from_seq` if there was nothing to rewind. Then the version has not changed.
             to_seq: u64,
             $events: Vec<Message>,
-            /// Whether more messages were taken back than are listed here. The log still has them.
+            /// Whether more messages were rewound than are listed here. The log still has them.
             has_more: bool,
         }
     };
@@ -429,7 +429,7 @@ pub(crate) struct BeginReply {
     format: String,
     /// The metadata of the finished message.
     metadata: Option<Map<String, Value>>,
-    /// Counts the tokens of the finished message in place of the node's estimator.
+    /// Counts the tokens of the finished message instead of the node's estimator.
     estimator: Option<String>,
     /// How long the writer may be silent before the reply is abandoned, 30 by default.
     #[schema(minimum = 5, maximum = 600)]
@@ -444,7 +444,7 @@ pub(crate) struct BeginReply {
     if_replying: Option<IfReplying>,
 }
 
-/// What happens while a reply is open: `reject` (the default), `stop` it first, or `proceed` beside it.
+/// What happens while a reply is open: `reject` (the default), `stop` it first, or `proceed` alongside it.
 #[derive(ToSchema)]
 #[schema(rename_all = "lowercase")]
 pub(crate) enum IfReplying {
@@ -467,12 +467,12 @@ pub(crate) struct EndReply {
     failed: Option<bool>,
     /// Why it has failed: a string, or the provider's error object. Implies `failed`.
     error: Option<Value>,
-    /// Appended in place of the assembled message.
+    /// Appended instead of the assembled message.
     events: Option<Vec<NewMessage>>,
     /// Another name of `events`.
     messages: Option<Vec<NewMessage>>,
     /// The format of these messages, by default that of the reply.
     format: Option<Format>,
-    /// Counts the tokens of these messages in place of the node's estimator.
+    /// Counts the tokens of these messages instead of the node's estimator.
     estimator: Option<String>,
 }

@@ -25,7 +25,7 @@ use super::error::ApiError;
 use super::scope::Scope;
 use crate::conversation::{ConversationId, ReplyId, ReplyInfo};
 use crate::formats::reply::ReplyFormat;
-use crate::shards::{ReadOptions, ReplyError};
+use crate::shards::ReadOptions;
 
 /// Stands for the newest open reply in the path of a stream.
 const CURRENT: &str = "current";
@@ -43,16 +43,6 @@ impl FromRequestParts<Scope> for ReplyName {
             return Err(ApiError::InvalidId("A reply id must be UTF-8 once percent-decoded".into()));
         };
         ReplyId::parse(&name).map(ReplyName).map_err(|error| ApiError::InvalidId(error.to_string()))
-    }
-}
-
-impl From<ReplyError> for ApiError {
-    fn from(error: ReplyError) -> ApiError {
-        match error {
-            ReplyError::Refused(refusal) => refusal.into(),
-            ReplyError::Write(error) => error.into(),
-            ReplyError::Read(error) => error.into(),
-        }
     }
 }
 

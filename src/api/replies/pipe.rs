@@ -28,7 +28,7 @@ use crate::api::transport::body::require_no_encoding;
 use crate::api::wire::media_type;
 use crate::api::wire::request::chunk_too_large;
 use crate::conversation::{ConversationId, EndReply, ReplyId, ReplyInfo, ReplyStatus};
-use crate::formats::json::{items, member};
+use crate::formats::json::{get_field, items};
 use crate::formats::json_check;
 use crate::formats::reply::{ReplyFormat, Signal};
 
@@ -265,7 +265,7 @@ impl Inlet {
         Ok(())
     }
 
-    /// Why the stream has failed, as JSON: it had an error event, or an error in the place of events.
+    /// Why the stream has failed, as JSON: it had an error event, or an error instead of events.
     fn error(&self) -> Option<String> {
         if let Some(data) = &self.error_event {
             return Some(json_of(data).map_or_else(|| string_of(data), str::to_owned));
@@ -302,7 +302,7 @@ fn string_of(data: &[u8]) -> String {
 /// Whether JSON has the shape of a provider's or a gateway's error response. Gemini puts it into a list.
 fn is_error_body(json: &str) -> bool {
     let object = if json.starts_with('[') { items(json).last().unwrap_or_default() } else { json };
-    let is_set = |name| member(object, name).is_some_and(|value| value != "null");
-    let is_message = member(object, "message").is_some_and(|message| message.starts_with('"'));
+    let is_set = |name| get_field(object, name).is_some_and(|value| value != "null");
+    let is_message = get_field(object, "message").is_some_and(|message| message.starts_with('"'));
     is_set("error") || is_set("detail") || is_message
 }

@@ -16,8 +16,8 @@ use crate::api::error::ApiError;
 use crate::api::extract::{AcceptsJson, Id, Params};
 use crate::api::openapi::{Kind, Operation, body, describe};
 use crate::api::scope::{Scope, StreamPermit};
-use crate::api::wire::answer;
 use crate::api::wire::query::{FromQuery, Query};
+use crate::api::wire::response;
 use crate::conversation::{ConversationId, ReplyInfo, ReplyStatus};
 use crate::formats::view::View;
 use crate::shards::{ReadError, ReadOptions, ReplyNews, ReplyReader};
@@ -114,7 +114,7 @@ pub(super) async fn respond(
         Some(_) => scope.app.shards.reply_report(id, reply).await?,
         None => None,
     };
-    Ok(answer::json(StatusCode::OK, &ReplyState::new(reply, report.as_deref(), scope.principal.view())))
+    Ok(response::json(StatusCode::OK, &ReplyState::new(reply, report.as_deref(), scope.principal.view())))
 }
 
 pub(crate) async fn list(
@@ -134,14 +134,14 @@ pub(crate) async fn list(
         id: Some(reply.id.to_string()),
         ..ReplyState::new(&reply, Some(&report), scope.principal.view())
     });
-    Ok(answer::json(StatusCode::OK, &OpenReplies { replies: open.collect(), last }))
+    Ok(response::json(StatusCode::OK, &OpenReplies { replies: open.collect(), last }))
 }
 
 pub(crate) fn list_doc(dialect: Dialect) -> Operation {
     describe(&format!("list_replies_of_{}", dialect.resource()), "List the open replies")
         .id()
         .freshness()
-        .answers(200, "The open replies, and the last one if it left no message.", body::<OpenReplies>())
+        .responds(200, "The open replies, and the last one if it left no message.", body::<OpenReplies>())
         .fails(&[400, 404])
 }
 
@@ -184,7 +184,7 @@ pub(crate) fn get_doc(dialect: Dialect) -> Operation {
         .id()
         .reply()
         .query("wait", Kind::Within(0, WAIT_SECONDS_MAX), "Wait up to this many seconds for the end.")
-        .answers(200, "Its status and `next`, or its outcome.", body::<ReplyState>())
+        .responds(200, "Its status and `next`, or its outcome.", body::<ReplyState>())
         .fails(&[400, 404])
 }
 

@@ -23,8 +23,8 @@ use crate::api::error::ApiError;
 use crate::api::extract::Id;
 use crate::api::openapi::{Kind, Operation, describe};
 use crate::api::scope::{Scope, StreamPermit};
-use crate::api::stream::{event_stream, pings};
 use crate::api::transport::response_budget::StreamMemory;
+use crate::api::transport::streaming::{event_stream, pings};
 use crate::api::wire::media_type;
 use crate::api::wire::query::Query;
 use crate::conversation::{ConversationId, ReplyId, ReplyInfo, ReplyStatus};
@@ -48,7 +48,7 @@ pub(crate) async fn open(
     let lens = Lens::new(scope.principal.view(), &query)?;
     let (from, after_version) =
         (query.number("from", 0..=u64::MAX)?, query.number("after_version", 0..=u64::MAX)?);
-    // A client that reconnects by itself repeats the URL, whose `current` may now mean another reply.
+    // A client that reconnects automatically repeats the URL, whose `current` may now mean another reply.
     let resumed =
         last_event_id(&head.headers)?.filter(|(reply, _)| named.as_ref().is_none_or(|id| id == reply));
     let from = resumed.as_ref().map(|(_, last)| last.saturating_add(1)).or(from).unwrap_or(0);

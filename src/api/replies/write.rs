@@ -19,9 +19,9 @@ use crate::api::extract::{AcceptsJson, BatchBody, Id, JsonBody, Params};
 use crate::api::openapi::{Kind, Operation, body, describe, schema};
 use crate::api::precondition::Preconditions;
 use crate::api::scope::{Scope, StreamPermit};
-use crate::api::wire::answer;
 use crate::api::wire::query::Query;
 use crate::api::wire::request::{self, Begin, End};
+use crate::api::wire::response;
 use crate::conversation::{BeginReply, ConversationId, EndReply, ReplyId, Write};
 use crate::formats::reply::{Signal, rebuilding_chunks};
 use crate::shards::{Begun, Consistency, EventsQuery, ReadOptions};
@@ -98,7 +98,7 @@ pub(crate) async fn begin(
     };
     let status = writer.is_none().then(|| read::status_of(&reply));
     let writer = writer.map(|writer| writer.to_string());
-    Ok(answer::json(code, &ReplyBegun { writer, next: reply.next, status }))
+    Ok(response::json(code, &ReplyBegun { writer, next: reply.next, status }))
 }
 
 pub(crate) fn begin_doc(dialect: Dialect) -> Operation {
@@ -107,8 +107,8 @@ pub(crate) fn begin_doc(dialect: Dialect) -> Operation {
         .reply()
         .guarded()
         .takes(body::<schema::BeginReply>(), true)
-        .answers(200, "Taken over, or begun before.", body::<ReplyBegun>())
-        .answers(201, "Begun.", body::<ReplyBegun>())
+        .responds(200, "Taken over, or begun before.", body::<ReplyBegun>())
+        .responds(201, "Begun.", body::<ReplyBegun>())
         .fails(&[400, 404, 408, 409, 413, 415])
 }
 
@@ -151,7 +151,7 @@ pub(crate) async fn chunks(
         ApiError::InvalidRequest("from is required: it is the number of the first of these chunks".into())
     })?;
     let next = commit(&scope, &id, &reply, writer, from, &chunks).await?;
-    Ok(answer::json(StatusCode::OK, &ChunksWritten { next }))
+    Ok(response::json(StatusCode::OK, &ChunksWritten { next }))
 }
 
 pub(crate) fn chunks_doc(dialect: Dialect) -> Operation {
@@ -167,7 +167,7 @@ pub(crate) fn chunks_doc(dialect: Dialect) -> Operation {
             "The number of the first chunk. Required, except for a pipe or a heartbeat.",
         )
         .takes(body::<schema::Chunks>(), true)
-        .answers(200, "Committed. A pipe gets the outcome instead, as from `/end`.", body::<ChunksWritten>())
+        .responds(200, "Committed. A pipe gets the outcome instead, as from `/end`.", body::<ChunksWritten>())
         .fails(&[400, 404, 408, 409, 413, 415])
 }
 
@@ -248,7 +248,7 @@ pub(crate) fn end_doc(dialect: Dialect) -> Operation {
         .reply()
         .query("writer", Kind::Text, WRITER)
         .takes(body::<schema::EndReply>(), false)
-        .answers(200, "The outcome, also if the reply had ended before.", body::<read::ReplyState>())
+        .responds(200, "The outcome, also if the reply had ended before.", body::<read::ReplyState>())
         .fails(&[400, 404, 408, 409, 413, 415])
 }
 
@@ -265,6 +265,6 @@ pub(crate) fn stop_doc(dialect: Dialect) -> Operation {
     describe(&format!("stop_reply_of_{}", dialect.resource()), "Stop a reply and append its text so far")
         .id()
         .reply()
-        .answers(200, "The outcome, also if the reply had ended before.", body::<read::ReplyState>())
+        .responds(200, "The outcome, also if the reply had ended before.", body::<read::ReplyState>())
         .fails(&[400, 404])
 }

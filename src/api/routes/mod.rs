@@ -3,9 +3,9 @@
 //! The route is found before a request is admitted, because it says who may call it and which limit applies.
 //! axum's router reveals the route only to the handler, so this uses the matcher below it directly.
 
+mod document;
 mod table;
 
-use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -16,13 +16,13 @@ use axum::response::{IntoResponse, Response};
 use futures_util::future::BoxFuture;
 use http::{HeaderValue, Method, header};
 use http_body::Body as _;
-use percent_encoding::percent_decode_str;
 
 use super::access::{Principal, Right};
 use super::dialect::Dialect;
 use super::error::ApiError;
 use super::openapi::Operation;
 use super::scope::{AppState, Scope};
+use super::wire::template::Template;
 use crate::config::Config;
 
 /// One method of one path.
@@ -53,19 +53,6 @@ pub(super) enum Class {
     Lasting,
     /// `Lasting` for some requests, else `Work`.
     LastingIf(fn(&Request) -> bool),
-}
-
-/// A path with `{parameters}`, in the words of the primary dialect.
-#[derive(Clone, Copy)]
-pub(super) struct Template(&'static str);
-
-impl Template {
-    /// A parameter of a path that matches, percent-decoded. `None` if there is none, or it is not UTF-8.
-    pub(super) fn param<'p>(self, path: &'p str, name: &str) -> Option<Cow<'p, str>> {
-        let is_named = |part: &str| part.strip_prefix('{').and_then(|it| it.strip_suffix('}')) == Some(name);
-        let (_, value) = self.0.split('/').zip(path.split('/')).find(|(part, _)| is_named(part))?;
-        percent_decode_str(value).decode_utf8().ok()
-    }
 }
 
 fn route<H, T>(method: Method, path: &'static str, right: Right, class: Class, handler: H) -> Route

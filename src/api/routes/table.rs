@@ -5,7 +5,7 @@
 use http::Method;
 
 use super::Class::{Health, Lasting, LastingIf, Monitoring, Operator, Work};
-use super::{Route, route};
+use super::{Route, document, route};
 use crate::api::access::Right::{
     AnyKey, Backup, Follow, Inspect, List, Metrics, Operate, Public, Read, Root, Status, Stop, View, Write,
 };
@@ -14,7 +14,7 @@ use crate::api::handlers::{
     listing, rewind, root, window,
 };
 use crate::api::replies::{read, replay, write};
-use crate::api::{console, openapi, stream};
+use crate::api::{console, stream};
 
 const GET: Method = Method::GET;
 const PUT: Method = Method::PUT;
@@ -29,7 +29,7 @@ pub(super) fn api() -> Vec<Route> {
         route(GET, "/health/live", Public, Health, health::live).doc(health::live_doc),
         route(GET, "/health/ready", Public, Health, health::ready).doc(health::ready_doc),
         route(GET, "/metrics", Metrics, Monitoring, health::metrics).doc(health::metrics_doc),
-        route(GET, "/openapi.json", AnyKey, Work, openapi::read).doc(openapi::read_doc),
+        route(GET, "/openapi.json", AnyKey, Work, document::read).doc(document::read_doc),
 
         route(GET, "/v1/cluster", Status, Operator, cluster::status).doc(cluster::status_doc),
         route(POST, "/v1/cluster/drain", Operate, Operator, cluster::drain).doc(cluster::drain_doc),
@@ -59,7 +59,7 @@ pub(super) fn api() -> Vec<Route> {
         route(GET, "/v1/conversations/{id}/edits", Read, Work, edits::read).doc(edits::read_doc),
         route(GET, "/v1/conversations/{id}/stream", Follow, Lasting, stream::open).doc(stream::open_doc),
         route(GET, "/v1/conversations/{id}/events/{seq}", View, Work, event::read).doc(event::read_doc),
-        route(DELETE, "/v1/conversations/{id}/events/{seq}", Write, Work, event::erase).doc(event::erase_doc),
+        route(DELETE, "/v1/conversations/{id}/events/{seq}", Write, Work, event::redact).doc(event::redact_doc),
 
         route(GET, "/v1/conversations/{id}/replies", View, Work, read::list).doc(read::list_doc),
         route(PUT, "/v1/conversations/{id}/replies/{reply}", Write, Work, write::begin).doc(write::begin_doc),

@@ -1,12 +1,8 @@
 //! Live streams: one source of frames, sent over a websocket or as server-sent events.
 //!
 //! Authentication, the limit on streams and the lookup of the conversation come before the upgrade, so that
-//! their errors are plain HTTP answers.
+//! their errors are plain HTTP responses.
 
-mod change;
-mod frame;
-mod newest;
-mod ping;
 mod replies;
 mod source;
 mod sse;
@@ -16,11 +12,8 @@ use axum::extract::{Request, State};
 use axum::response::{IntoResponse, Response};
 use http::{HeaderMap, StatusCode, header};
 
-pub(crate) use self::newest::Followed;
-pub(crate) use self::ping::pings;
 use self::replies::Replies;
 use self::source::Source;
-pub(crate) use self::sse::event_stream;
 use super::dialect::Dialect;
 use super::error::ApiError;
 use super::extract::Id;
@@ -38,7 +31,7 @@ pub(super) async fn open(
     let head = request.map(drop);
     let transport = Transport::of(head.headers())?;
     let params = Query::new(head.uri().query());
-    // A client that uses the parameter of the first clients is answered in their words.
+    // A client that uses the parameter of the first clients gets frames in their dialect.
     if scope.dialect == Dialect::Conversations && params.text(Dialect::Mixed.include_flag())?.is_some() {
         scope.dialect = Dialect::Mixed;
     }
@@ -46,7 +39,7 @@ pub(super) async fn open(
     let lens =
         params.flag("replies", false)?.then(|| Lens::new(scope.principal.view(), &params)).transpose()?;
     let from_query = params.number("cursor", 0..=u64::MAX)?;
-    // A client that reconnects by itself repeats the URL. How far it got is in the header.
+    // A client that reconnects automatically repeats the URL. How far it got is in the header.
     let cursor = match transport {
         Transport::Sse => last_event_id(head.headers())?.or(from_query),
         Transport::WebSocket => from_query,
@@ -55,7 +48,7 @@ pub(super) async fn open(
     let replies = lens.map(|lens| Replies::new(&scope, id.clone(), lens)).transpose()?;
     let source = Source::open(&scope, id, cursor, include_events, replies).await?;
     match transport {
-        // This answer makes an `EventSource` stop reconnecting.
+        // This response makes an `EventSource` stop reconnecting.
         Transport::Sse if source.is_spent() => Ok(StatusCode::NO_CONTENT.into_response()),
         Transport::Sse => Ok(sse::respond(source, permit, &scope)),
         Transport::WebSocket => websocket::respond(head, source, permit, &scope),

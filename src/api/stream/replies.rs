@@ -1,10 +1,10 @@
 //! The frames about replies on a conversation's stream: `replies`, `chunks` and `reply_ended`.
 //!
-//! Replies are not versions, so they have no place in the order of changes. They are fitted in: a reply is
+//! Replies are not versions, so they have no position in the order of changes. They are fitted in: a reply is
 //! announced once the changes before its beginning are sent, and its end comes just before its events. For
 //! that, the replies are read again after each page of changes, before that page is sent.
 
-use super::frame::Frame;
+use crate::api::frames::Frame;
 use crate::api::replies::Lens;
 use crate::api::scope::Scope;
 use crate::api::transport::response_budget::StreamMemory;
@@ -26,14 +26,14 @@ pub(super) struct Replies {
     /// Oldest first.
     followed: Vec<Followed>,
     /// The client's list is not that of `followed`.
-    owes_list: bool,
+    is_list_pending: bool,
 }
 
 /// How far the last read came.
 #[derive(Clone, Copy)]
 struct Seen {
     version: u64,
-    mark: u64,
+    changed_index: u64,
     /// The beginning of the newest reply.
     begun: u64,
 }
@@ -64,14 +64,14 @@ impl Replies {
             seen: None,
             stale: None,
             followed: Vec::new(),
-            owes_list: true,
+            is_list_pending: true,
         })
     }
 
-    /// Waits until there may be frames. The first call, when the stream has caught up, returns at once.
+    /// Waits until there may be frames. The first call, when the stream has caught up, returns immediately.
     pub(super) async fn changed(&mut self) {
         if let Some(seen) = self.seen {
-            self.watcher.beyond(seen.mark).await;
+            self.watcher.beyond(seen.changed_index).await;
         }
         self.stale.get_or_insert(0);
     }
@@ -106,7 +106,7 @@ impl Replies {
         }
         let Some(seen) = self.seen else { return Ok(None) };
         let unannounced_ends = self.followed.iter().any(|one| one.next.is_none() && one.ends_at(position));
-        if self.owes_list && (position >= seen.version || unannounced_ends) {
+        if self.is_list_pending && (position >= seen.version || unannounced_ends) {
             return Ok(Some(self.list(position)));
         }
         for at in 0..self.followed.len() {
@@ -120,9 +120,9 @@ impl Replies {
     }
 
     fn update(&mut self, page: Option<RepliesPage>, position: u64) {
-        // The conversation was erased, which the stream learns by itself.
+        // The conversation was erased, which the stream learns from its own reads.
         let Some(page) = page else { return self.followed.clear() };
-        if self.seen.is_some_and(|seen| page.mark < seen.mark) {
+        if self.seen.is_some_and(|seen| page.changed_index < seen.changed_index) {
             return;
         }
         let mut before = std::mem::take(&mut self.followed);
@@ -136,16 +136,16 @@ impl Replies {
                 if self.seen.is_some() || reply.end.as_ref().is_none_or(|end| end.version > position) {
                     let attempts = self.lens.on(&reply).attempts();
                     self.followed.push(Followed { reply, next: None, attempts });
-                    self.owes_list = true;
+                    self.is_list_pending = true;
                 }
             }
         }
-        self.owes_list |= !before.is_empty();
-        self.seen = Some(Seen { version: page.version, mark: page.mark, begun });
+        self.is_list_pending |= !before.is_empty();
+        self.seen = Some(Seen { version: page.version, changed_index: page.changed_index, begun });
     }
 
     fn list(&mut self, position: u64) -> Frame {
-        self.owes_list = false;
+        self.is_list_pending = false;
         for followed in &mut self.followed {
             followed.next.get_or_insert(0);
         }

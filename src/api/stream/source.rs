@@ -19,24 +19,22 @@ use futures_util::future::OptionFuture;
 use prometheus::IntCounter;
 use tokio::time::{Instant, Sleep, sleep_until};
 
-use super::change::{FramedChange, Kind};
-use super::frame::Frame;
-use super::newest::Newest;
 use super::replies::Replies;
 use crate::api::dialect::Dialect;
 use crate::api::error::ApiError;
+use crate::api::frames::{Frame, FramedChange, Kind, Newest};
 use crate::api::scope::Scope;
 use crate::api::transport::response_budget::StreamMemory;
 use crate::conversation::{ConversationId, Status};
 use crate::formats::view::View;
 use crate::shards::{ChangePage, ReadError, ReadOptions, Shards, Watcher};
 
-/// Bytes of message bodies that are read at once (at least one change).
+/// Bytes of message bodies that are read in one batch (at least one change).
 const PAGE_BYTES: u64 = 64 << 10;
 /// `window` frames for events are at least this far apart.
 const WINDOW_EVERY: Duration = Duration::from_millis(250);
 /// How long a `window` frame that may be sent waits for an event to go out with. If many streams follow a
-/// conversation, writing it by itself would take as long as writing an event.
+/// conversation, writing it separately would take as long as writing an event.
 const WINDOW_WAIT: Duration = Duration::from_millis(50);
 
 /// The frames of one stream, in order.
@@ -46,7 +44,7 @@ pub(super) struct Source {
     dialect: Dialect,
     view: View,
     watcher: Watcher,
-    /// The version at which the conversation began. If the id gets a new life, that has another one.
+    /// The version at which the conversation began. If the id gets a new generation, that has another one.
     first_version: u64,
     include_events: bool,
     /// Set if the client wants frames about replies.
@@ -68,7 +66,7 @@ pub(super) struct Source {
     /// The stream has caught up once, so the changes that come now are new.
     is_live: bool,
     /// New changes have altered the window since the last `window` frame.
-    owes_window: bool,
+    is_window_pending: bool,
     /// When the next `window` frame is sent at the latest.
     window_timer: Pin<Box<Sleep>>,
     /// No frame follows those that are ready.
@@ -118,14 +116,14 @@ impl Source {
             ready: VecDeque::new(),
             // A client that begins at the newest version has nothing to catch up with.
             is_live: position == current,
-            owes_window: false,
+            is_window_pending: false,
             window_timer: Box::pin(sleep_until(Instant::now())),
             is_over: false,
             is_erased: false,
             is_expired: false,
             is_spent: described.status == Status::Tombstoned && cursor == Some(current),
         };
-        // 0 is the beginning of any life.
+        // 0 is the beginning of any generation.
         if cursor.is_some_and(|cursor| cursor > 0 && cursor != position) {
             source.ready.push_back(Frame::reset(position));
         }
@@ -187,9 +185,9 @@ impl Source {
     pub(super) async fn next(&mut self) -> Result<Option<Frame>, ReadError> {
         loop {
             if self.may_be_erased() {
-                // Or this node has only just heard of the end of an earlier life.
+                // Or this node has only just heard of the end of an earlier generation.
                 let page = self.shards.changes(&self.id, self.position, 1).await?;
-                if self.of_this_life(page).is_some() {
+                if self.of_this_generation(page).is_some() {
                     self.watcher = self.shards.watch(&self.id)?;
                 }
             }
@@ -249,7 +247,7 @@ impl Source {
             return Ok(());
         }
         let page = self.shards.changes(&self.id, self.position, PAGE_BYTES).await?;
-        let Some(ChangePage { changes, version: current, status, .. }) = self.of_this_life(page) else {
+        let Some(ChangePage { changes, version: current, status, .. }) = self.of_this_generation(page) else {
             return Ok(());
         };
         let encode = |change| FramedChange::new(change, self.dialect, self.view, self.include_events);
@@ -270,7 +268,7 @@ impl Source {
 
     /// The page, if it is of the conversation that the client follows. If not, that one was erased, and the
     /// stream ends.
-    fn of_this_life(&mut self, page: Option<ChangePage>) -> Option<ChangePage> {
+    fn of_this_generation(&mut self, page: Option<ChangePage>) -> Option<ChangePage> {
         let page = page.filter(|page| page.first_version == self.first_version);
         if page.is_none() {
             self.on_erased();
@@ -282,7 +280,7 @@ impl Source {
     fn on_erased(&mut self) {
         self.page.clear();
         self.ready = [Frame::erased(self.delivered)].into();
-        self.owes_window = false;
+        self.is_window_pending = false;
         (self.is_over, self.is_erased) = (true, true);
     }
 
@@ -297,13 +295,13 @@ impl Source {
                 Kind::Content(frame) => {
                     self.advance(version);
                     self.ready.extend(frame);
-                    self.owes_window |= self.is_live && self.view == View::All;
+                    self.is_window_pending |= self.is_live && self.view == View::All;
                 }
                 Kind::Tombstoned => {
                     self.advance(version);
                     self.ready.push_back(Frame::tombstoned(version));
                     self.is_over = true;
-                    self.owes_window = false;
+                    self.is_window_pending = false;
                 }
             }
         }
@@ -313,7 +311,7 @@ impl Source {
     fn on_settings(&mut self, window: Frame) {
         self.advance(window.version);
         self.ready.push_back(window);
-        self.owes_window = false;
+        self.is_window_pending = false;
     }
 
     fn advance(&mut self, version: u64) {
@@ -344,17 +342,17 @@ impl Source {
             biased;
             () = self.watcher.beyond(self.position) => self.is_last_page = false,
             Some(()) = replies => {}
-            () = self.window_timer.as_mut(), if self.owes_window => {}
+            () = self.window_timer.as_mut(), if self.is_window_pending => {}
         }
     }
 
     fn may_send_window(&self) -> bool {
-        self.owes_window && Instant::now() + WINDOW_WAIT >= self.window_timer.deadline()
+        self.is_window_pending && Instant::now() + WINDOW_WAIT >= self.window_timer.deadline()
     }
 
     fn push_window(&mut self, window: Frame) {
         self.ready.push_back(window);
-        self.owes_window = false;
+        self.is_window_pending = false;
         self.window_timer.as_mut().reset(Instant::now() + WINDOW_EVERY + WINDOW_WAIT);
     }
 

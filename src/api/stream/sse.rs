@@ -3,7 +3,7 @@
 //! first frame misses nothing.
 //!
 //! Frames have no `event:` name, so that `onmessage` gets them all. A shutdown ends the response, and an
-//! `EventSource` then reconnects by itself.
+//! `EventSource` then reconnects automatically.
 
 use std::collections::VecDeque;
 use std::convert::Infallible;
@@ -13,15 +13,13 @@ use axum::response::Response;
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, Fuse};
 use futures_util::{FutureExt, stream};
-use http::{HeaderName, HeaderValue, header};
 use tokio::time::Interval;
 use tokio_util::sync::CancellationToken;
 
-use super::frame::Frame;
-use super::ping::pings;
 use super::source::Source;
+use crate::api::frames::Frame;
 use crate::api::scope::{Scope, StreamPermit};
-use crate::api::wire::media_type;
+use crate::api::transport::streaming::{event_stream, pings};
 
 /// Frames that are ready are sent together up to this size.
 const CHUNK_BYTES: usize = 64 << 10;
@@ -29,7 +27,7 @@ const CHUNK_BYTES: usize = 64 << 10;
 const RETRY: &[u8] = b"retry: 1000\n";
 const END_OF_EVENT: &[u8] = b"\n\n";
 
-/// Answers with the frames of a source until it ends or the node shuts down.
+/// Responds with the frames of a source until it ends or the node shuts down.
 pub(super) fn respond(source: Source, permit: StreamPermit, scope: &Scope) -> Response {
     let events = Events {
         queued: [first_block(&source)].into(),
@@ -44,16 +42,6 @@ pub(super) fn respond(source: Source, permit: StreamPermit, scope: &Scope) -> Re
         Some((Ok::<_, Infallible>(chunk), events))
     });
     event_stream(Body::from_stream(chunks))
-}
-
-/// A response of server-sent events, which proxies must neither cache nor buffer.
-pub(crate) fn event_stream(events: Body) -> Response {
-    let mut response = Response::new(events);
-    let mut set = |name, value| response.headers_mut().insert(name, HeaderValue::from_static(value));
-    set(header::CONTENT_TYPE, media_type::EVENT_STREAM);
-    set(header::CACHE_CONTROL, "no-cache");
-    set(HeaderName::from_static("x-accel-buffering"), "no");
-    response
 }
 
 struct Events {

@@ -33,13 +33,13 @@ use tokio_tungstenite::tungstenite::protocol::{CloseFrame, Role, WebSocketConfig
 use tokio_tungstenite::tungstenite::{Error, Message};
 use tokio_util::sync::CancellationToken;
 
-use super::frame::Frame;
-use super::ping::pings;
 use super::source::Source;
 use crate::api::access::{Principal, SUBPROTOCOL};
 use crate::api::error::ApiError;
+use crate::api::frames::Frame;
 use crate::api::scope::{Scope, StreamPermit};
 use crate::api::transport::connection_caps::ConnectionPermit;
+use crate::api::transport::streaming::pings;
 use crate::api::transport::websocket_handshake::{accept_key, lists, switching};
 use crate::shards::ReadError;
 
@@ -56,7 +56,7 @@ const FRAGMENT_BYTES: usize = 64 << 10;
 /// Most bytes that are buffered towards a client: the write buffer, one fragment, and room for their headers.
 const WRITE_BUFFER_BYTES_MAX: usize = WRITE_BUFFER_BYTES + FRAGMENT_BYTES + (1 << 10);
 /// A client that sends nothing during this many pings is gone.
-const PINGS_UNANSWERED_MAX: u32 = 3;
+const MISSED_PINGS_MAX: u32 = 3;
 /// How long the closing handshake may take.
 const CLOSE_MAX: Duration = Duration::from_secs(5);
 
@@ -92,7 +92,7 @@ pub(super) fn respond(
     Ok(response)
 }
 
-// All streams of a conversation wake for each of its frames. So what they wait for besides is in sets, which
+// All streams of a conversation wake for each of its frames. So their other futures are kept in sets, which
 // poll a future only once it was woken itself. Otherwise each frame would read the socket, and take the locks
 // of timers and tokens.
 async fn session(
@@ -102,7 +102,7 @@ async fn session(
     closing: &CancellationToken,
     caller: &Principal,
 ) {
-    let silence_max = PINGS_UNANSWERED_MAX * ping_every;
+    let silence_max = MISSED_PINGS_MAX * ping_every;
     let (mut sink, mut stream) = socket.split();
     let mut too_late = pin!(async {
         closing.cancelled().await;
@@ -122,7 +122,7 @@ async fn session(
                 listen(&mut stream, silence_max).await;
             }
         };
-        // A client that does not answer is dropped.
+        // A client that does not respond is dropped.
         future::select(pin!(timeout(CLOSE_MAX, closing_handshake)), too_late).await;
     }
 }
@@ -160,7 +160,7 @@ async fn write(
                 Interruption::Expiry => source.expire(),
                 Interruption::Ping => {
                     // The frame is for clients that read frames, the control message for libraries that
-                    // answer by themselves.
+                    // respond automatically.
                     feed(sink, Frame::ping(source.position())).await.ok()?;
                     sink.send(Message::Ping(Bytes::new())).await.ok()?;
                 }

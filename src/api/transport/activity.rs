@@ -6,18 +6,18 @@ use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use super::response_budget::Shortage;
 use super::unsent_chunks::UnsentChunks;
 
-/// The requests and answers of one connection.
+/// The requests and responses of one connection.
 #[derive(Default)]
 pub(crate) struct Activity {
     /// Requests whose head has arrived completely.
     started: AtomicU64,
-    /// Requests whose answer is not complete yet.
+    /// Requests whose response is not complete yet.
     running: AtomicU32,
     /// The connection was upgraded to another protocol, which has its own rules for silence.
     upgraded: AtomicBool,
-    /// The connection has a reserved place, and has shown that it may use it.
+    /// The connection has a reserved slot, and has shown that it may use it.
     entitled: AtomicBool,
-    /// Answers that the peer does not take, over HTTP/2.
+    /// Responses that the peer does not take, over HTTP/2.
     pub(super) unsent: UnsentChunks,
     shortage: Shortage,
 }
@@ -27,7 +27,7 @@ impl Activity {
         Activity { shortage, ..Activity::default() }
     }
 
-    /// Records a complete request head. The answer is complete when the returned value is dropped.
+    /// Records a complete request head. The response is complete when the returned value is dropped.
     pub(crate) fn begin(self: &Arc<Self>) -> Running {
         let number = self.started.fetch_add(1, Ordering::Relaxed);
         self.running.fetch_add(1, Ordering::Relaxed);
@@ -60,13 +60,13 @@ impl Activity {
         self.started.load(Ordering::Relaxed)
     }
 
-    /// Whether a request is being answered.
+    /// Whether a request is being served.
     pub(super) fn is_busy(&self) -> bool {
         self.running.load(Ordering::Relaxed) > 0
     }
 }
 
-/// A request that is being answered.
+/// A request that is being served.
 pub(crate) struct Running {
     activity: Arc<Activity>,
     /// The number of the request on its connection.

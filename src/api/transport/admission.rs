@@ -1,4 +1,4 @@
-//! What a request holds until its answer is sent: its permit, and the memory of the answer.
+//! What a request holds until its response is sent: its permit, and the memory of the response.
 
 use std::sync::Arc;
 
@@ -8,14 +8,14 @@ use prometheus::IntGauge;
 use tokio::sync::OwnedSemaphorePermit;
 
 use super::guarded_body::guarded;
-use crate::api::access::Place;
+use crate::api::access::Slot;
 use crate::metrics::Counted;
 
 /// A request at work. A gauge counts it until this is dropped.
 pub(crate) struct Admission {
     /// Set if the request counts against a limit on requests at work.
-    pub permit: Option<Place>,
-    /// Reserved for its answer.
+    pub permit: Option<Slot>,
+    /// Reserved for its response.
     pub memory: Option<OwnedSemaphorePermit>,
     _counted: Counted,
 }
@@ -31,8 +31,8 @@ impl Admission {
     }
 }
 
-/// Keeps `held` until a complete answer has been sent or dropped. For a streamed answer, `held` is dropped at
-/// once: it makes its bytes while they are sent, and holds what it needs itself.
+/// Keeps `held` until a complete response has been sent or dropped. For a streamed response, `held` is
+/// dropped immediately: such a response makes its bytes while they are sent, and holds what it needs itself.
 pub(crate) fn hold_until_sent(response: Response, held: impl Send + Sync + 'static) -> Response {
     match response.body().size_hint().exact() {
         None | Some(0) => response,
@@ -61,21 +61,21 @@ mod tests {
     #[tokio::test]
     async fn the_permit_is_kept_until_the_last_bytes_are_dropped() {
         let (semaphore, permit) = held();
-        let mut response = hold_until_sent(Response::new(Body::from("answer")), permit);
+        let mut response = hold_until_sent(Response::new(Body::from("result")), permit);
         assert_eq!(response.body().size_hint().exact(), Some(6));
         let frame = response.body_mut().frame().await.expect("one").expect("whole");
         let bytes = frame.into_data().expect("data");
         assert!(response.body().is_end_stream());
         drop(response);
-        assert_eq!((bytes.as_ref(), semaphore.available_permits()), (b"answer".as_slice(), 0));
+        assert_eq!((bytes.as_ref(), semaphore.available_permits()), (b"result".as_slice(), 0));
         drop(bytes);
         assert_eq!(semaphore.available_permits(), 1);
     }
 
     #[tokio::test]
-    async fn a_dropped_empty_or_streamed_answer_gives_the_permit_back_at_once() {
+    async fn a_dropped_empty_or_streamed_response_releases_the_permit_immediately() {
         let (semaphore, permit) = held();
-        drop(hold_until_sent(Response::new(Body::from("answer")), permit));
+        drop(hold_until_sent(Response::new(Body::from("result")), permit));
         assert_eq!(semaphore.available_permits(), 1);
         let streamed = Body::from_stream(futures_util::stream::pending::<Result<Bytes, std::io::Error>>());
         for body in [Body::empty(), streamed] {

@@ -13,7 +13,7 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::api::error::ApiError;
 
-/// Bytes of request bodies that a node holds at once. The limit is higher if a single body may be larger.
+/// Bytes of request bodies that a node holds at a time. The limit is higher if a single body may be larger.
 const BODIES_BYTES_MAX: usize = 256 << 20;
 /// A body is given up after a pause of this length.
 const PAUSE_MAX: Duration = Duration::from_secs(10);
@@ -142,7 +142,7 @@ impl BodyReceiver<'_> {
 fn reserve(allowance: &Arc<Semaphore>, bytes: usize) -> Result<OwnedSemaphorePermit, ApiError> {
     let memory =
         u32::try_from(bytes).ok().and_then(|bytes| allowance.clone().try_acquire_many_owned(bytes).ok());
-    memory.ok_or_else(|| ApiError::Unavailable("too many request bodies at once".into()))
+    memory.ok_or_else(|| ApiError::Unavailable("too many concurrent request bodies".into()))
 }
 
 /// 0 if the request does not announce it.
@@ -218,8 +218,8 @@ mod tests {
     async fn memory_is_given_back() {
         let bodies = Bodies { allowance: Arc::new(Semaphore::new(4)), ..bodies() };
         let body = bodies.receive(&HeaderMap::new(), chunks(&[b"abc"]), 9, None).await.expect("fits");
-        let refused = bodies.receive(&HeaderMap::new(), chunks(&[b"abc"]), 9, None).await.err();
-        assert!(matches!(refused, Some(ApiError::Unavailable(_))));
+        let rejected = bodies.receive(&HeaderMap::new(), chunks(&[b"abc"]), 9, None).await.err();
+        assert!(matches!(rejected, Some(ApiError::Unavailable(_))));
         drop(body);
         assert_eq!(bodies.allowance.available_permits(), 4);
     }

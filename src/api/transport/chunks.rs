@@ -1,11 +1,12 @@
-//! Sends answers over HTTP/2 in chunks, so that an answer that the peer does not take is noticed and ended.
+//! Sends responses over HTTP/2 in chunks, so that a response that the peer does not take is noticed and
+//! ended.
 //!
 //! An HTTP/2 peer may stop reading one stream while the others on its connection go on. No timeout of the
-//! socket notices that, and hyper waits forever, with all the memory that the answer holds. So hyper gets an
-//! answer chunk by chunk, and drops each chunk once it has sent it. If no chunk of an answer is sent for too
-//! long, the answer's task is aborted. This resets its stream and leaves the other streams alone. The task
-//! ends when hyper has the last chunk. If the peer does not take what hyper has then, the whole connection is
-//! closed.
+//! socket notices that, and hyper waits forever, with all the memory that the response holds. So hyper gets a
+//! response chunk by chunk, and drops each chunk once it has sent it. If no chunk of a response is sent for
+//! too long, the response's task is aborted. This resets its stream and leaves the other streams alone. The
+//! task ends when hyper has the last chunk. If the peer does not take what hyper has then, the whole
+//! connection is closed.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -23,39 +24,39 @@ use super::guarded_body::guarded;
 const CHUNK_BYTES: usize = 16 << 10;
 
 tokio::task_local! {
-    /// Aborts the current task, and with it the answer that the task makes and sends.
+    /// Aborts the current task, and with it the response that the task makes and sends.
     static END: AbortHandle;
 }
 
-/// Runs the tasks of HTTP/2 connections, one for each answer, so that each can be aborted.
+/// Runs the tasks of HTTP/2 connections, one for each response, so that each can be aborted.
 #[derive(Clone, Copy)]
-pub(crate) struct AnswerExecutor;
+pub(crate) struct ResponseExecutor;
 
-impl<F: Future<Output = ()> + Send + 'static> Executor<F> for AnswerExecutor {
-    fn execute(&self, answer: F) {
+impl<F: Future<Output = ()> + Send + 'static> Executor<F> for ResponseExecutor {
+    fn execute(&self, task: F) {
         let (end, ended) = AbortHandle::new_pair();
-        tokio::spawn(END.scope(end, Abortable::new(answer, ended).map(drop)));
+        tokio::spawn(END.scope(end, Abortable::new(task, ended).map(drop)));
     }
 }
 
-/// Splits the body of an answer into chunks. `number` is the number of the answer on its connection. Must be
-/// called in the task that sends the answer.
+/// Splits the body of a response into chunks. `number` is the number of the response on its connection. Must
+/// be called in the task that sends the response.
 pub(crate) fn in_chunks(body: Body, activity: Arc<Activity>, number: u64) -> Body {
     if body.is_end_stream() {
         return body;
     }
-    let answer = ChunkedAnswer { activity, number, end: END.try_with(AbortHandle::clone).ok() };
-    guarded(body, CHUNK_BYTES, move || answer.hand_out())
+    let chunked = ChunkedResponse { activity, number, end: END.try_with(AbortHandle::clone).ok() };
+    guarded(body, CHUNK_BYTES, move || chunked.hand_out())
 }
 
-/// An answer that hyper gets chunk by chunk.
-struct ChunkedAnswer {
+/// A response that hyper gets chunk by chunk.
+struct ChunkedResponse {
     activity: Arc<Activity>,
     number: u64,
     end: Option<AbortHandle>,
 }
 
-impl ChunkedAnswer {
+impl ChunkedResponse {
     /// Counts a chunk as unsent until the returned value is dropped.
     fn hand_out(&self) -> Unsent {
         self.activity.unsent.add(self.number, self.end.as_ref());
@@ -63,7 +64,7 @@ impl ChunkedAnswer {
     }
 }
 
-impl Drop for ChunkedAnswer {
+impl Drop for ChunkedResponse {
     fn drop(&mut self) {
         self.activity.unsent.set_complete(self.number);
     }
@@ -93,8 +94,8 @@ mod tests {
     const TIMEOUT: Duration = Duration::from_secs(30);
     const STEP: Duration = Duration::from_secs(20);
 
-    /// An answer of this many chunks, as hyper gets it, and the handle that aborts its task.
-    fn answer(activity: &Arc<Activity>, number: u64, chunks: usize) -> (Body, AbortHandle) {
+    /// A response of this many chunks, as hyper gets it, and the handle that aborts its task.
+    fn response_body(activity: &Arc<Activity>, number: u64, chunks: usize) -> (Body, AbortHandle) {
         let (end, _) = AbortHandle::new_pair();
         let body = Body::from(vec![7; chunks * CHUNK_BYTES]);
         let making = END.sync_scope(end.clone(), || in_chunks(body, activity.clone(), number));
@@ -106,7 +107,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_answer_is_the_same_in_chunks() {
+    async fn a_response_is_the_same_in_chunks() {
         let activity = Arc::new(Activity::default());
         let whole: Vec<u8> = (0..3 * CHUNK_BYTES + 5).map(|n| (n % 251) as u8).collect();
         let mut body = in_chunks(Body::from(whole.clone()), activity.clone(), 0);
@@ -123,11 +124,11 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn only_an_answer_that_the_peer_does_not_take_is_ended() {
+    async fn only_a_response_that_the_peer_does_not_read_is_ended() {
         let activity = Arc::new(Activity::default());
-        let (mut slow, slow_end) = answer(&activity, 0, 9);
-        let (mut stalled, stalled_end) = answer(&activity, 1, 9);
-        let (_asked_for_nothing, quiet_end) = answer(&activity, 2, 9);
+        let (mut slow, slow_end) = response_body(&activity, 0, 9);
+        let (mut stalled, stalled_end) = response_body(&activity, 1, 9);
+        let (_never_polled, quiet_end) = response_body(&activity, 2, 9);
         let mut queued = std::collections::VecDeque::from([next(&mut slow).await, next(&mut slow).await]);
         let unsent = next(&mut stalled).await;
         tokio::time::advance(STEP).await;
@@ -145,9 +146,9 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn an_unsent_answer_whose_task_has_ended_closes_the_connection() {
+    async fn an_unsent_response_whose_task_has_ended_closes_the_connection() {
         let activity = Arc::new(Activity::default());
-        let (mut body, end) = answer(&activity, 0, 1);
+        let (mut body, end) = response_body(&activity, 0, 1);
         let _unsent = next(&mut body).await;
         drop(body);
         tokio::time::advance(STEP).await;

@@ -4,7 +4,7 @@
 //! decompressing take longer than sending the bytes, and several times the CPU.
 //!
 //! Streams are not compressed: a compressor would hold their frames back. If the client accepts none of the
-//! codings, the answer goes out uncompressed, since the request has been served by then. For a client that
+//! codings, the response goes out uncompressed, since the request has been served by then. For a client that
 //! does not ask for compression, the only cost is a look at its headers.
 
 use std::convert::Infallible;
@@ -21,9 +21,9 @@ use tower::{Layer, ServiceExt, service_fn};
 use tower_http::CompressionLevel;
 use tower_http::compression::CompressionLayer;
 
-/// Compressing smaller answers is not worth it.
+/// Compressing smaller responses is not worth it.
 const SIZE_MIN: u64 = 1 << 10;
-/// Compressing larger answers takes milliseconds, so it runs on a thread that may block.
+/// Compressing larger responses takes milliseconds, so it runs on a thread that may block.
 const LARGE: u64 = 64 << 10;
 
 /// Whether a request comes from this host or a private network. One that a proxy has passed on may come from
@@ -38,7 +38,7 @@ pub(crate) fn is_nearby(address: IpAddr, headers: &HeaderMap) -> bool {
     is_private && !["forwarded", "x-forwarded-for", "via"].iter().any(|name| headers.contains_key(*name))
 }
 
-/// Compresses an answer with gzip or zstd, whichever `accepted` prefers.
+/// Compresses a response with gzip or zstd, whichever `accepted` prefers.
 pub(crate) async fn compress(response: Response, accepted: &HeaderValue) -> Response {
     let Some(size) = response.body().size_hint().exact().filter(|size| *size >= SIZE_MIN) else {
         return response;
@@ -47,9 +47,9 @@ pub(crate) async fn compress(response: Response, accepted: &HeaderValue) -> Resp
     // The layer needs a request, but looks only at this header.
     let mut request = Request::new(());
     request.headers_mut().insert(header::ACCEPT_ENCODING, accepted.clone());
-    let mut answer = Some(response);
+    let mut uncompressed = Some(response);
     let service = service_fn(move |_| {
-        let response = answer.take().unwrap_or_default();
+        let response = uncompressed.take().unwrap_or_default();
         async { Ok::<_, Infallible>(response) }
     });
     let layer = CompressionLayer::new().quality(CompressionLevel::Fastest);
@@ -93,12 +93,12 @@ mod tests {
 
     /// A body whose size is known is compressed already. Any other is compressed by the thread that sends it.
     #[tokio::test]
-    async fn only_small_answers_are_compressed_by_the_thread_that_sends_them() {
+    async fn only_small_responses_are_compressed_by_the_thread_that_sends_them() {
         for (size, is_compressed_already) in [(LARGE - 1, false), (LARGE, true)] {
             let text = "a".repeat(size as usize);
-            let answer = compress(text.clone().into_response(), &HeaderValue::from_static("zstd")).await;
-            assert_eq!(answer.body().size_hint().exact().is_some(), is_compressed_already);
-            let compressed = answer.into_body().collect().await.unwrap().to_bytes();
+            let response = compress(text.clone().into_response(), &HeaderValue::from_static("zstd")).await;
+            assert_eq!(response.body().size_hint().exact().is_some(), is_compressed_already);
+            let compressed = response.into_body().collect().await.unwrap().to_bytes();
             assert_eq!(zstd::decode_all(&*compressed).unwrap(), text.as_bytes());
         }
     }

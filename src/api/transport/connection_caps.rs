@@ -8,10 +8,10 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use prometheus::IntGauge;
 
-/// Places for connections beyond the limit, reserved for other nodes and for monitoring, because clients may
-/// take all other places. A connection that does not soon show that it is one of these is closed.
+/// Slots for connections beyond the limit, reserved for other nodes and for monitoring, because clients may
+/// take all other slots. A connection that does not soon show that it is one of these is closed.
 pub(crate) const RESERVED: usize = 64;
-/// The most reserved places that one address may have.
+/// The most reserved slots that one address may have.
 pub(crate) const RESERVED_PER_ADDRESS_MAX: usize = RESERVED / 4;
 
 /// Limits the open connections, in total and per address.
@@ -28,7 +28,7 @@ struct Open {
     by_address: HashMap<IpAddr, usize>,
 }
 
-/// One admitted connection. Dropping it frees its place.
+/// One admitted connection. Dropping it frees its slot.
 pub(crate) struct ConnectionPermit {
     caps: Arc<ConnectionCaps>,
     address: IpAddr,

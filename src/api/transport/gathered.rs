@@ -1,4 +1,4 @@
-//! Hands hyper many pieces of a response at once, so that it sends them in one system call.
+//! Hands hyper many pieces of a response together, so that it sends them in one system call.
 //!
 //! Over HTTP/1, hyper writes as soon as its buffer is full. That buffer must be small, since it also limits
 //! the head of a request. So a window of 600 kB would take 16 writes, each of which wakes the client.

@@ -1,7 +1,7 @@
 //! The limits of a node, from its settings: on connections, requests, bytes of request bodies, streams and
 //! time.
 //!
-//! What exceeds a limit is refused at once, not queued. So the client can go to another node, and memory
+//! What exceeds a limit is rejected immediately, not queued. So the client can go to another node, and memory
 //! stays bounded. The limits are per node. One address cannot take all connections, and `access` has the
 //! limits of keys and tokens.
 
@@ -21,11 +21,6 @@ const COPY_BYTES: usize = 64 << 10;
 
 /// How long a peer may take none of the bytes that are sent to it.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
-
-/// The settings that a `413` names.
-pub(crate) const BODY_SETTING: &str = "FASTPACA_BODY_MAX_BYTES";
-pub(crate) const BATCH_SETTING: &str =
-    "FASTPACA_BATCH_BODY_MAX_BYTES; for one message also FASTPACA_BODY_MAX_BYTES";
 
 /// The limits of a node, from its settings.
 #[derive(Debug, Clone, Copy)]
@@ -58,7 +53,7 @@ pub(crate) struct Timeouts {
     /// For the next request.
     pub idle: Duration,
     /// For the peer to take a single byte of what is written. Over HTTP/2, also for it to take a single chunk
-    /// of each answer.
+    /// of each response.
     pub write: Duration,
 }
 

@@ -1,5 +1,5 @@
 //! What connections and requests pass through below the handlers: limits, timeouts, compression, and the
-//! sending of answers.
+//! sending of responses.
 
 pub(super) mod activity;
 pub(super) mod admission;
@@ -11,9 +11,9 @@ pub(super) mod gathered;
 mod guarded_body;
 pub(super) mod limits;
 pub(super) mod peer_upgrades;
-pub(super) mod rate_limit;
 pub(super) mod repoll;
 pub(super) mod response_budget;
+pub(super) mod streaming;
 pub(super) mod unread_body;
 mod unsent_chunks;
 pub(super) mod uploads;

@@ -1,4 +1,4 @@
-//! Accepts connections from other nodes: checks the request for an upgrade, answers it, and hands the
+//! Accepts connections from other nodes: checks the request for an upgrade, responds to it, and hands the
 //! connection on.
 //!
 //! This module does not know what runs the connections, nor which protocol they speak; it only limits their
@@ -45,10 +45,10 @@ pub trait PeerAcceptor: Send + Sync + 'static {
     ) -> Pin<Box<dyn Future<Output = ()> + Send>>;
 }
 
-/// The places that a connection takes until the other side has proven to be a node.
+/// The slots that a connection takes until the other side has proven to be a node.
 pub struct Unproven {
     _here: ConnectionPermit,
-    /// Its place among all connections of the listener.
+    /// Its slot among all connections of the listener.
     _connection: Arc<ConnectionPermit>,
 }
 
@@ -76,8 +76,8 @@ impl PeerUpgrades {
         let _ = self.acceptor.set(acceptor);
     }
 
-    /// Answers a request for [`crate::config::PEER_PATH`].
-    pub(crate) fn answer<B: Send + 'static>(
+    /// Responds to a request for [`crate::config::PEER_PATH`].
+    pub(crate) fn respond<B: Send + 'static>(
         &self,
         request: Request<B>,
         from: SocketAddr,
@@ -136,7 +136,7 @@ mod tests {
         }
     }
 
-    /// One place for a connection, and the limit that it counts against.
+    /// One slot for a connection, and the limit that it counts against.
     fn connection() -> (Arc<ConnectionCaps>, Arc<ConnectionPermit>) {
         let caps = ConnectionCaps::new(1, 1, None);
         let permit = caps.admit([127, 0, 0, 1].into()).expect("room");
@@ -151,8 +151,8 @@ mod tests {
         let (client, accepted) = tokio::join!(tokio::net::TcpStream::connect(address), listener.accept());
         let ((stream, from), upgrades) = (accepted.expect("accepted"), upgrades.clone());
         let service = hyper::service::service_fn(move |request| {
-            let answer = upgrades.answer(request, from, connection().1);
-            let response = answer.unwrap_or_else(axum::response::IntoResponse::into_response);
+            let accepted = upgrades.respond(request, from, connection().1);
+            let response = accepted.unwrap_or_else(axum::response::IntoResponse::into_response);
             std::future::ready(Ok::<_, std::convert::Infallible>(response))
         });
         tokio::spawn(async move {
@@ -196,7 +196,7 @@ mod tests {
         let upgrades = PeerUpgrades::new();
         upgrades.set_acceptor(Arc::new(Forward(tokio::sync::mpsc::unbounded_channel().0)));
         let connects =
-            |from: [u8; 4]| upgrades.answer(request(|_| {}), (from, 1).into(), connection().1).is_ok();
+            |from: [u8; 4]| upgrades.respond(request(|_| {}), (from, 1).into(), connection().1).is_ok();
         let entered = (0..CONNECTIONS_MAX).filter(|_| connects([10, 0, 0, 1])).count();
         assert_eq!(entered, UNPROVEN_PER_ADDRESS_MAX);
         assert!(connects([10, 0, 0, 2]), "another address");
@@ -213,8 +213,8 @@ mod tests {
         let serving = upgrades.clone();
         let service = hyper::service::service_fn(move |request| {
             let permit = permit.lock().expect("one thread").take().expect("one request");
-            let answer = serving.answer(request, ([127, 0, 0, 1], 1).into(), permit);
-            let response = answer.unwrap_or_else(axum::response::IntoResponse::into_response);
+            let accepted = serving.respond(request, ([127, 0, 0, 1], 1).into(), permit);
+            let response = accepted.unwrap_or_else(axum::response::IntoResponse::into_response);
             std::future::ready(Ok::<_, std::convert::Infallible>(response))
         });
         let http = hyper::server::conn::http1::Builder::new();
@@ -224,7 +224,7 @@ mod tests {
         served.expect("upgraded");
         let _client = upgraded.expect("upgraded");
         let (_io, _, unproven) = accepted.recv().await.expect("entered");
-        assert!(caps.admit([127, 0, 0, 1].into()).is_none(), "it has its place yet");
+        assert!(caps.admit([127, 0, 0, 1].into()).is_none(), "it still has its slot");
         drop(unproven);
         assert!(caps.admit([127, 0, 0, 1].into()).is_some());
         assert_eq!(upgrades.slots.available_permits(), CONNECTIONS_MAX - 1);

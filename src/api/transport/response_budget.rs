@@ -74,7 +74,7 @@ impl ResponseBudget {
         }
         self.all.clone().try_acquire_many_owned(bytes).map(Some).map_err(|_| {
             self.shortage.report();
-            ApiError::Unavailable("too many answers wait to be read".into())
+            ApiError::Unavailable("too many responses wait to be read".into())
         })
     }
 

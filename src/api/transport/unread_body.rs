@@ -1,5 +1,5 @@
-//! Reads the rest of a refused request's body and throws it away, within limits, before the refusal is sent.
-//! Otherwise a client that is still writing would see a reset connection instead of the answer.
+//! Reads the rest of a rejected request's body and throws it away, within limits, before the rejection is
+//! sent. Otherwise a client that is still writing would see a reset connection instead of the response.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -17,7 +17,7 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::api::wire::media_type;
 
-/// How much of a refused body is read, and for how long, so that its sender gets to see the refusal.
+/// How much of a rejected body is read, and for how long, so that its sender gets to see the rejection.
 const DISCARD_BYTES_MAX: usize = 256 << 20;
 /// The same for a request without a valid API key.
 const DISCARD_UNAUTHORIZED_BYTES_MAX: usize = 1 << 20;
@@ -53,9 +53,9 @@ impl UnreadBody {
         (request, unread)
     }
 
-    /// Reads and throws away the rest of the body, within limits that depend on the refusal.
-    pub(crate) async fn discard(&self, refusal: StatusCode) {
-        let bytes_max = match refusal {
+    /// Reads and throws away the rest of the body, within limits that depend on the rejection.
+    pub(crate) async fn discard(&self, rejection: StatusCode) {
+        let bytes_max = match rejection {
             // The body already came too slowly.
             StatusCode::REQUEST_TIMEOUT => return,
             StatusCode::UNAUTHORIZED => DISCARD_UNAUTHORIZED_BYTES_MAX,
@@ -121,7 +121,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn the_rest_of_a_refused_body_is_discarded() {
+    async fn the_rest_of_a_rejected_body_is_discarded() {
         let request = |expects: bool| {
             let chunks = stream::iter(["abc", "def"].map(Ok::<_, std::io::Error>));
             let mut request = Request::new(Body::from_stream(chunks));
@@ -140,8 +140,8 @@ mod tests {
         let (unasked, unread) = request(true);
         drop(unasked);
         assert!(!unread.is_left(), "it was not sent");
-        let (asked, unread) = request(true);
-        let mut body = asked.into_body();
+        let (sent, unread) = request(true);
+        let mut body = sent.into_body();
         assert!(body.frame().await.is_some(), "the handler asks for it");
         drop(body);
         assert!(unread.is_left());

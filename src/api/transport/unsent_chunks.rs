@@ -1,5 +1,5 @@
-//! Records which chunks of HTTP/2 answers hyper has and has not sent, and ends answers of which no chunk is
-//! sent for too long.
+//! Records which chunks of HTTP/2 responses hyper has and has not sent, and ends responses of which no chunk
+//! is sent for too long.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -8,65 +8,65 @@ use futures_util::future::AbortHandle;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-/// The answers of one connection of which hyper has chunks that it has not sent, by the request's number.
+/// The responses of one connection of which hyper has chunks that it has not sent, by the request's number.
 #[derive(Default)]
-pub(super) struct UnsentChunks(Mutex<HashMap<u64, UnsentAnswer>>);
+pub(super) struct UnsentChunks(Mutex<HashMap<u64, UnsentResponse>>);
 
-struct UnsentAnswer {
+struct UnsentResponse {
     /// Chunks that hyper has and has not sent. Never 0: the entry is removed instead.
     chunks: u32,
     /// When a chunk was last sent. Until then, when the first one was handed out.
     since: Instant,
-    /// Aborts the task that makes and sends the answer. `None` once hyper has the whole answer, or the answer
-    /// was aborted.
+    /// Aborts the task that makes and sends the response. `None` once hyper has the whole response, or the
+    /// response was aborted.
     end: Option<AbortHandle>,
 }
 
 /// What [`UnsentChunks::end_stalled`] found.
 pub(super) struct Checked {
-    /// Answers of which no chunk was sent for too long.
+    /// Responses of which no chunk was sent for too long.
     pub stalled: u64,
-    /// Whether there are answers that can only be ended by closing the connection.
+    /// Whether there are responses that can only be ended by closing the connection.
     pub is_stuck: bool,
 }
 
 impl UnsentChunks {
-    /// hyper has got a chunk of an answer. `end` aborts the answer's task.
+    /// hyper has got a chunk of a response. `end` aborts the response's task.
     pub(super) fn add(&self, number: u64, end: Option<&AbortHandle>) {
-        let new = || UnsentAnswer { chunks: 0, since: Instant::now(), end: end.cloned() };
+        let new = || UnsentResponse { chunks: 0, since: Instant::now(), end: end.cloned() };
         self.0.lock().entry(number).or_insert_with(new).chunks += 1;
     }
 
-    /// hyper has sent a chunk of an answer, or thrown it away.
+    /// hyper has sent a chunk of a response, or thrown it away.
     pub(super) fn remove(&self, number: u64) {
-        let mut answers = self.0.lock();
-        let Some(answer) = answers.get_mut(&number) else { return };
-        answer.chunks -= 1;
-        answer.since = Instant::now();
-        if answer.chunks == 0 {
-            answers.remove(&number);
+        let mut responses = self.0.lock();
+        let Some(response) = responses.get_mut(&number) else { return };
+        response.chunks -= 1;
+        response.since = Instant::now();
+        if response.chunks == 0 {
+            responses.remove(&number);
         }
     }
 
-    /// hyper has got the last chunk of an answer, so aborting its task no longer ends it.
+    /// hyper has got the last chunk of a response, so aborting its task no longer ends it.
     pub(super) fn set_complete(&self, number: u64) {
-        if let Some(answer) = self.0.lock().get_mut(&number) {
-            answer.end = None;
+        if let Some(response) = self.0.lock().get_mut(&number) {
+            response.end = None;
         }
     }
 
-    /// Aborts the answers of which no chunk was sent for as long as `timeout`.
+    /// Aborts the responses of which no chunk was sent for as long as `timeout`.
     pub(super) fn end_stalled(&self, timeout: Duration) -> Checked {
         let now = Instant::now();
         let mut checked = Checked { stalled: 0, is_stuck: false };
-        for answer in self.0.lock().values_mut() {
-            if answer.since + timeout <= now {
-                match answer.end.take() {
+        for response in self.0.lock().values_mut() {
+            if response.since + timeout <= now {
+                match response.end.take() {
                     Some(end) => end.abort(),
                     None => checked.is_stuck = true,
                 }
                 checked.stalled += 1;
-                answer.since = now;
+                response.since = now;
             }
         }
         checked

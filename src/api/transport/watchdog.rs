@@ -38,7 +38,7 @@ pub(crate) struct Watched<S = TcpStream> {
     head_since: Option<Instant>,
     idle_since: Option<Instant>,
     stalled_since: Option<Instant>,
-    /// When to look next for HTTP/2 answers that the peer does not take.
+    /// When to look next for HTTP/2 responses that the peer does not take.
     unsent_due: Instant,
     is_http2: bool,
     is_fresh: bool,
@@ -129,7 +129,7 @@ impl<S> Watched<S> {
         if self.activity.must_make_room() { STALL_MAX } else { self.timeouts.write }
     }
 
-    /// Aborts answers that the peer does not take. Ready if the whole connection must be closed for that.
+    /// Aborts responses that the peer does not take. Ready if the whole connection must be closed for that.
     fn poll_unsent(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         while self.poll_due(cx, self.unsent_due).is_ready() {
             let checked = self.activity.unsent.end_stalled(self.write_timeout());
@@ -173,9 +173,9 @@ impl<S: AsyncRead + Unpin> AsyncRead for Watched<S> {
                 Poll::Ready(Ok(()))
             }
             Poll::Ready(Err(error)) => Poll::Ready(Err(error)),
-            // This needs no check for HTTP/2: over HTTP/1 no answers are recorded.
+            // This needs no check for HTTP/2: over HTTP/1 no responses are recorded.
             Poll::Pending if this.poll_unsent(cx).is_ready() => {
-                Poll::Ready(Err(timed_out("the peer does not take its answer")))
+                Poll::Ready(Err(timed_out("the peer does not read its response")))
             }
             Poll::Pending => match this.read_due() {
                 Some(due) => this.poll_due(cx, due).map(|()| Err(timed_out("no request in time"))),

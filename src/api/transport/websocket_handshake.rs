@@ -16,7 +16,7 @@ pub(crate) fn switching(accept: HeaderValue) -> Response {
     response
 }
 
-/// The value of `Sec-WebSocket-Accept` that answers a websocket handshake (RFC 6455, 4.2); `None` for any
+/// The value of `Sec-WebSocket-Accept` for a websocket handshake (RFC 6455, 4.2); `None` for any
 /// other request.
 pub(crate) fn accept_key<B>(request: &Request<B>) -> Option<HeaderValue> {
     let headers = request.headers();
@@ -29,10 +29,10 @@ pub(crate) fn accept_key<B>(request: &Request<B>) -> Option<HeaderValue> {
     HeaderValue::from_str(&derive_accept_key(key.as_bytes())).ok()
 }
 
-/// Whether a comma-separated header has this member.
-pub(crate) fn lists(headers: &HeaderMap, name: header::HeaderName, member: &str) -> bool {
+/// Whether a comma-separated header has this token.
+pub(crate) fn lists(headers: &HeaderMap, name: header::HeaderName, token: &str) -> bool {
     let values = headers.get_all(name).iter().filter_map(|value| value.to_str().ok());
-    values.flat_map(|value| value.split(',')).any(|item| item.trim().eq_ignore_ascii_case(member))
+    values.flat_map(|value| value.split(',')).any(|item| item.trim().eq_ignore_ascii_case(token))
 }
 
 #[cfg(test)]

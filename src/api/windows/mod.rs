@@ -1,50 +1,92 @@
-//! Renders windows. A turn adds a few messages to a window and drops a few, so most of its JSON is taken from
-//! the last response, and only the messages at both ends are read and written.
+//! Renders windows. A turn adds a few messages to a window and drops a few, so most of the JSON is reused
+//! from the last response.
+//!
+//! The JSON of a response can be cut at a [`Boundary`] between two messages. A [`Section`] is the JSON
+//! between two boundaries, and the cached [`WindowResponse`] keeps its sections. The next read leaves a
+//! [`Gap`] for each section that is still in the window, and neither reads nor writes those messages.
+//!
+//! # Example
+//!
+//! A client reads messages 1 to 9 as a request to a model. The assistant wrote the even ones, and a request
+//! has a boundary (`|`) before each round of the assistant. Message 5 has an image. The messages are long
+//! enough that two fill a section, whose size `response.rs` chooses. Then the client appends 10 and 11, and
+//! the budget drops 1 and 2.
+//!
+//! ```text
+//! first response    {"version":9,…  1 | 2 3 | 4 5 | 6 7 | 8 9 ]}}
+//! its sections                           A           B
+//!
+//! read and written  {"version":11,…       3 | 4 5 | gap | 8 9 | 10 11 ]}}
+//! its sections                                       B     C
+//! ```
+//!
+//! The second response shares the bytes of B with the first. Everything else is written again:
+//!
+//! - The bytes before the first boundary and after the last one are never in a section. They hold the version
+//!   and the system prompt, and providers have rules for how a request begins and ends.
+//! - Section A has lost message 2. A section is reused whole or not at all, so a redaction of 3 would also
+//!   discard it.
+//! - 4 and 5 are in no section, because newer images can displace the one in 5. `formats/request/section.rs`
+//!   lists all such dependencies.
+//! - 8 and 9 were after the last boundary. Now they lie between two, and become section C.
+//!
+//! If B cannot be reused after all, for example because 10 repeats the id of a tool call in 6, the whole
+//! window is read again without gaps. A window without a `format` is simpler: it has a boundary between any
+//! two messages, and no message depends on another.
+//!
+//! # Steps
+//!
+//! 1. [`render`] passes the sections of the cached response to the read.
+//! 2. `shards/reads/sections.rs` finds them among the messages that the new window selects, and leaves gaps
+//!    for them.
+//! 3. [`write()`] writes the JSON of the other messages.
+//! 4. [`WindowResponse::assemble`] fills the gaps, and cuts new sections.
+//!
+//! [`Section`]: request::Section
+//! [`Gap`]: request::Gap
 
 mod cache;
-mod rendered;
+mod response;
+
+use std::mem;
 
 pub(crate) use self::cache::WindowCache;
-use self::rendered::{Draft, Rendered};
+use self::response::WindowResponse;
 use super::error::ApiError;
-use super::scope::Scope;
-use super::wire::answer;
+use super::wire;
 use crate::conversation::{ConversationId, OverBudget, WindowQuery};
-use crate::formats::request::{self, Gap, Target};
-use crate::shards::{Consistency, ReadOptions, Window, WindowRead};
+use crate::formats::request::{self, Boundary, Request, RequestInput, Shown, Target};
+use crate::shards::{Consistency, ReadOptions, Shards, Window, WindowRead};
 
 /// Which window is asked for, and in which form.
 #[derive(Clone, Copy)]
-pub(crate) struct Asked {
+pub(crate) struct WindowParams {
     pub query: WindowQuery,
     pub options: ReadOptions,
     /// If set, the response is a request to this provider's model instead of the window.
     pub target: Option<Target>,
 }
 
-/// The window of a conversation that had `version` a moment ago.
+/// Returns the response with a conversation's window. `version` is the conversation's version, which the
+/// caller has just read.
 pub(crate) async fn render(
-    scope: &Scope,
+    shards: &Shards,
+    cache: &WindowCache,
     id: &ConversationId,
-    asked: Asked,
+    params: WindowParams,
     version: u64,
-) -> Result<Rendered, ApiError> {
-    let Asked { query, options, target } = asked;
+) -> Result<WindowResponse, ApiError> {
+    let WindowParams { query, options, target } = params;
     let is_cached = query.at_version.is_none() && !query.explain;
     let key = is_cached.then(|| (id.clone(), query.budget_tokens, target));
-    let cached = key.as_ref().and_then(|key| scope.app.windows.get(key));
-    match cached {
-        Some(_) => scope.app.metrics.window_cache_hits.inc(),
-        None if is_cached => scope.app.metrics.window_cache_misses.inc(),
-        None => {}
-    }
-    let mut last = cached.unwrap_or_default();
-    if last.is_of(version) {
-        return Ok(last);
-    }
-    // Without anything to reuse, the first attempt succeeds.
-    let rendered = loop {
-        let (shards, read) = (&scope.app.shards, WindowRead { query, known: last.stretches() });
+    let mut sections = match key.as_ref().and_then(|key| cache.get(key)) {
+        Some(cached) if cached.version == version => return Ok(cached),
+        Some(cached) => cached.sections,
+        None => Default::default(),
+    };
+    // At most two attempts: the second has no sections to reuse, so it leaves no gaps.
+    let response = loop {
+        let read = WindowRead { query, sections: mem::take(&mut sections) };
         let window = match options.consistency {
             // The leader has just confirmed `version`. A state with that version has every write that was
             // acknowledged before this request, whichever replica it is on, so one confirmation is enough.
@@ -52,48 +94,46 @@ pub(crate) async fn render(
             Consistency::Local => shards.window(id, read, options).await?,
         };
         let window = window.ok_or(ApiError::NotFound)?;
-        match write(&window, asked, &last, is_cached)? {
-            Some(rendered) => break rendered,
-            None => last = Rendered::default(),
+        if let Some(response) = write(window, params, is_cached)? {
+            break response;
         }
     };
     if let Some(key) = key {
-        scope.app.windows.put(key, rendered.clone());
+        cache.put(key, response.clone());
     }
-    Ok(rendered)
+    Ok(response)
 }
 
-/// `None` if the sections of `last` that the window has skipped do not fit into it.
+/// Writes the response. Returns `None` if one of the window's gaps cannot be filled with its section.
 fn write(
-    window: &Window,
-    asked: Asked,
-    last: &Rendered,
+    mut window: Window,
+    params: WindowParams,
     is_cached: bool,
-) -> Result<Option<Rendered>, ApiError> {
-    let explain = asked.query.explain;
-    let Some(target) = asked.target else {
-        let (json, seams) = answer::window(window, explain);
-        return Ok(Draft { window, request: None, json, seams }.complete(last, is_cached));
+) -> Result<Option<WindowResponse>, ApiError> {
+    let (explain, gaps) = (params.query.explain, mem::take(&mut window.gaps));
+    let assemble = |request: Option<&Request<'_>>, (json, boundaries): (Vec<u8>, Vec<Boundary>), gaps| {
+        // Only a cached response needs sections.
+        let boundaries = if is_cached { &boundaries[..] } else { &[] };
+        WindowResponse::assemble(&window, request, json, boundaries, gaps)
+    };
+    let Some(target) = params.target else {
+        return Ok(assemble(None, wire::response::window(&window, explain), gaps));
     };
     if let Some(OverBudget { seq, token_count, budget_tokens }) = window.over_budget {
         return Err(ApiError::OverBudget { seq, token_count, budget_tokens });
     }
-    let shown = window.messages.iter().map(|message| {
-        let (seq, to_seq) = (message.seq, message.to_seq);
-        request::Shown { seq, to_seq, body: &message.body }
-    });
+    let shown = window.messages.iter().map(|m| Shown { seq: m.seq, to_seq: m.to_seq, body: &m.body });
     let messages: Vec<_> = shown.collect();
     let rebound = window.cut.map_or(u64::MAX, |cut| cut.rebound);
-    let shown = request::Window { messages: &messages, rebound, cut_to: window.cut_to };
-    let gaps: Vec<Gap<'_>> = window.skipped.iter().filter_map(|skipped| last.gap(skipped)).collect();
+    let input = RequestInput { messages: &messages, rebound, cut_to: window.cut_to };
     let request = if gaps.is_empty() {
-        request::request(shown, target).map_err(unready)?
+        request::request(input, target).map_err(unready)?
     } else {
-        let Some(request) = request::request_around(shown, &gaps, target) else { return Ok(None) };
+        let Some(request) = request::request_with_gaps(input, &gaps, target) else { return Ok(None) };
         request
     };
-    let (json, seams) = answer::request(window, &request, &gaps, explain);
-    Ok(Draft { window, request: Some(&request), json, seams }.complete(last, is_cached))
+    let written = wire::response::request(&window, &request, &gaps, explain);
+    Ok(assemble(Some(&request), written, gaps))
 }
 
 fn unready(unready: request::Unready) -> ApiError {

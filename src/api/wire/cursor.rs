@@ -11,10 +11,10 @@ use std::borrow::Cow;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 
 use crate::conversation::ConversationId;
-use crate::shards::{ListOrder, Place};
+use crate::shards::{ListOrder, ListPosition};
 
 /// Begins an encoded byte.
-const MARK: char = '*';
+const ESCAPE: char = '*';
 
 const ENCODED: &AsciiSet =
     &NON_ALPHANUMERIC.remove(b'.').remove(b'_').remove(b':').remove(b'~').remove(b'@').remove(b'-');
@@ -24,29 +24,29 @@ const TIME_DIGITS: usize = 21;
 /// Older nodes do not pad the time.
 const UNPADDED_TIME_DIGITS: usize = 13;
 
-/// The cursor that continues a listing after `place`.
-pub(crate) fn after(order: ListOrder, place: &Place) -> String {
-    let id = encoded(place.id().as_str());
+/// The cursor that continues a listing after `position`.
+pub(crate) fn after(order: ListOrder, position: &ListPosition) -> String {
+    let id = encoded(position.id().as_str());
     match order {
         ListOrder::Id => id,
-        ListOrder::Updated => format!("{:0TIME_DIGITS$}.{id}", place.updated_at_ms()),
+        ListOrder::Updated => format!("{:0TIME_DIGITS$}.{id}", position.updated_at_ms()),
     }
 }
 
 /// The cursor that continues in id order after this id. Version 0.1.0 understands it if the id is one of its
 /// own, but it needs URL encoding.
 pub(crate) fn after_id(id: &str) -> String {
-    if id.contains(MARK) || split_time(id, TIME_DIGITS).is_some() { encoded(id) } else { id.to_owned() }
+    if id.contains(ESCAPE) || split_time(id, TIME_DIGITS).is_some() { encoded(id) } else { id.to_owned() }
 }
 
 /// The opposite of [`after`]. `None` if the text is not a cursor of this order.
-pub(crate) fn place(order: ListOrder, cursor: &str) -> Option<Place> {
+pub(crate) fn parse(order: ListOrder, cursor: &str) -> Option<ListPosition> {
     let (time, id) = match (order, split_time(cursor, TIME_DIGITS)) {
         (ListOrder::Id, Some(_)) => return None,
         (ListOrder::Id, None) => ("0", cursor),
         (ListOrder::Updated, padded) => padded.or_else(|| split_time(cursor, UNPADDED_TIME_DIGITS))?,
     };
-    Some(Place::new(time.parse().ok()?, ConversationId::parse(&decoded(id)?).ok()?))
+    Some(ListPosition::new(time.parse().ok()?, ConversationId::parse(&decoded(id)?).ok()?))
 }
 
 fn split_time(text: &str, digits: usize) -> Option<(&str, &str)> {
@@ -62,13 +62,13 @@ fn encoded(id: &str) -> String {
     }
 }
 
-/// The opposite of [`encoded`]. An id without [`MARK`] may also be unescaped, as clients of version 0.1.0
+/// The opposite of [`encoded`]. An id without [`ESCAPE`] may also be unescaped, as clients of version 0.1.0
 /// send it.
 fn decoded(cursor: &str) -> Option<Cow<'_, str>> {
-    if !cursor.contains(MARK) {
+    if !cursor.contains(ESCAPE) {
         return Some(Cow::Borrowed(cursor));
     }
-    let id = percent_decode_str(&cursor.replace(MARK, "%")).decode_utf8().ok()?.into_owned();
+    let id = percent_decode_str(&cursor.replace(ESCAPE, "%")).decode_utf8().ok()?.into_owned();
     (encoded(&id) == cursor).then_some(Cow::Owned(id))
 }
 
@@ -80,15 +80,15 @@ mod tests {
 
     #[test]
     fn usual_ids_are_their_own_cursors() {
-        for (place, cursor) in [
+        for (id, cursor) in [
             ("user:42", "user:42"),
             ("A-z_0.~@", "A-z_0.~@"),
             ("users/7", "users*2F7"),
             ("a+b *%", "a*2Bb*20*2A*25"),
             ("é", "*C3*A9"),
         ] {
-            assert_eq!(encoded(place), cursor);
-            assert_eq!(decoded(cursor).as_deref(), Some(place));
+            assert_eq!(encoded(id), cursor);
+            assert_eq!(decoded(cursor).as_deref(), Some(id));
         }
         assert_eq!(decoded("é/%41").as_deref(), Some("é/%41"));
         for other in ["*", "a*b", "*c3*a9", "*FF", "*61", "é*2A"] {
@@ -98,11 +98,11 @@ mod tests {
 
     #[test]
     fn a_cursor_belongs_to_one_order() {
-        let at = |time, id| Place::new(time, ConversationId::parse(id).unwrap());
+        let at = |time, id| ListPosition::new(time, ConversationId::parse(id).unwrap());
         for id in ["chat", "17.a", "1700000000.123456", "users/7", "000000001700000000000.chat"] {
             let (by_id, by_time) = (at(0, id), at(1_700_000_000_000, id));
             let cursors = [after(ListOrder::Id, &by_id), after_id(id), after(ListOrder::Updated, &by_time)];
-            let read = |order| cursors.each_ref().map(|cursor| place(order, cursor));
+            let read = |order| cursors.each_ref().map(|cursor| parse(order, cursor));
             assert_eq!(read(ListOrder::Id), [Some(by_id.clone()), Some(by_id), None], "{id}");
             assert_eq!(read(ListOrder::Updated), [None, None, Some(by_time)], "{id}");
         }
@@ -111,21 +111,21 @@ mod tests {
     /// A client may get its pages from old and new nodes in turn.
     #[test]
     fn cursors_work_across_a_rolling_upgrade() {
-        let at = Place::new(1_700_000_000_000, ConversationId::parse("a.b").unwrap());
-        assert_eq!(place(ListOrder::Updated, "1700000000000.a.b").as_ref(), Some(&at));
-        assert_eq!(ListOrder::Updated.place_at(&after(ListOrder::Updated, &at)), Some(at));
-        assert!(place(ListOrder::Id, "1700000000000.a.b").is_some(), "it may be an id");
+        let at = ListPosition::new(1_700_000_000_000, ConversationId::parse("a.b").unwrap());
+        assert_eq!(parse(ListOrder::Updated, "1700000000000.a.b").as_ref(), Some(&at));
+        assert_eq!(ListOrder::Updated.position_at(&after(ListOrder::Updated, &at)), Some(at));
+        assert!(parse(ListOrder::Id, "1700000000000.a.b").is_some(), "it may be an id");
     }
 
     proptest! {
         #[test]
-        fn any_place_comes_back_from_a_url(place in any::<String>()) {
-            let cursor = encoded(&place);
+        fn any_id_comes_back_from_a_url(id in any::<String>()) {
+            let cursor = encoded(&id);
             let query = format!("cursor={cursor}");
             let mut received = form_urlencoded::parse(query.as_bytes());
             prop_assert_eq!(received.next().map(|(_, cursor)| cursor.into_owned()), Some(cursor.clone()));
             let read = decoded(&cursor);
-            prop_assert_eq!(read.as_deref(), Some(&*place));
+            prop_assert_eq!(read.as_deref(), Some(&*id));
         }
     }
 }

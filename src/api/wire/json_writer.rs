@@ -21,7 +21,7 @@ impl Json {
         self
     }
 
-    /// Appends JSON text on one line. In valid JSON, line breaks are white space between tokens, never inside
+    /// Appends JSON text on one line. In valid JSON, line breaks are whitespace between tokens, never inside
     /// a string.
     pub(crate) fn raw_on_one_line(&mut self, text: impl AsRef<[u8]>) -> &mut Json {
         let mut text = text.as_ref();

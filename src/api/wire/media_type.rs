@@ -1,4 +1,4 @@
-//! Media types: those that the API answers with, and which of them a client accepts (`Accept`).
+//! Media types: those that the API responds with, and which of them a client accepts (`Accept`).
 
 use http::{HeaderMap, header};
 
@@ -16,12 +16,12 @@ pub(crate) fn is_sent(headers: &HeaderMap, media: &str) -> bool {
     sent.is_some_and(|sent| sent.trim().eq_ignore_ascii_case(media))
 }
 
-/// Refuses a client that does not accept JSON.
+/// Rejects a client that does not accept JSON.
 pub(crate) fn check_accepts_json(headers: &HeaderMap) -> Result<(), ApiError> {
     if accepts(headers, JSON) {
         Ok(())
     } else {
-        Err(ApiError::NotAcceptable("This answers application/json only"))
+        Err(ApiError::NotAcceptable("This route responds with application/json only"))
     }
 }
 

@@ -1,5 +1,5 @@
 //! Query parameters with types; errors name the parameter. Unknown ones are ignored, see `names`. A known one
-//! that is given twice or has a wrong value is refused, and so is a query string that is not UTF-8 once
+//! that is given twice or has a wrong value is rejected, and so is a query string that is not UTF-8 once
 //! percent-decoded.
 
 use std::borrow::Cow;
@@ -82,7 +82,7 @@ impl<'a> Query<'a> {
         }
     }
 
-    /// `format`: the vendor's format in which the client wants messages.
+    /// `format`: the provider's format in which the client wants messages.
     pub(crate) fn format(&self) -> Result<Option<Format>, ApiError> {
         self.choice("format", &Format::ALL.map(|format| (format.name(), format)))
     }
@@ -174,8 +174,8 @@ mod tests {
     }
 
     #[test]
-    fn a_parameter_that_is_not_utf8_is_refused_by_name() {
-        let refusal = |raw| match Query::new(Some(raw)).text("limit") {
+    fn a_parameter_that_is_not_utf8_is_rejected_by_name() {
+        let rejection = |raw| match Query::new(Some(raw)).text("limit") {
             Err(ApiError::InvalidRequest(message)) => message,
             other => panic!("{raw}: {other:?}"),
         };
@@ -184,7 +184,7 @@ mod tests {
             ("metadata.kind=%C3&limit=1", "metadata.kind"),
             ("%c3=%a9", "\u{fffd}"),
         ] {
-            assert_eq!(refusal(raw), format!("{name} must be UTF-8 once percent-decoded"));
+            assert_eq!(rejection(raw), format!("{name} must be UTF-8 once percent-decoded"));
         }
         let query = Query::new(Some("prefix=%C3%A9+%EF%BF%BD%"));
         assert_eq!(query.text("prefix"), Ok(Some("é \u{fffd}%")));

@@ -27,7 +27,7 @@ pub(crate) struct Items<T> {
     pub count: usize,
 }
 
-/// An object with the members of `T`, or any other value.
+/// An object with the fields of `T`, or any other value.
 pub(crate) struct Object<T>(Option<T>);
 
 impl<T, const MAX: usize> List<T, MAX> {
@@ -42,7 +42,7 @@ impl<T> Object<T> {
     }
 }
 
-/// The refusal "`field` must be `expected`".
+/// The rejection "`field` must be `expected`".
 pub(crate) fn must_be(field: &str, expected: &str) -> ApiError {
     ApiError::InvalidRequest(format!("{field} must be {expected}"))
 }
@@ -109,8 +109,8 @@ impl<'de, T: Deserialize<'de>, const MAX: usize> Visitor<'de> for ListVisitor<T,
         Ok(Some(Items { kept, count }))
     }
 
-    fn visit_map<A: MapAccess<'de>>(self, mut members: A) -> Result<Self::Value, A::Error> {
-        while members.next_entry::<IgnoredAny, IgnoredAny>()?.is_some() {}
+    fn visit_map<A: MapAccess<'de>>(self, mut fields: A) -> Result<Self::Value, A::Error> {
+        while fields.next_entry::<IgnoredAny, IgnoredAny>()?.is_some() {}
         Ok(None)
     }
 
@@ -126,8 +126,8 @@ impl<'de, T: Deserialize<'de>> Visitor<'de> for ObjectVisitor<T> {
         f.write_str("an object")
     }
 
-    fn visit_map<A: MapAccess<'de>>(self, members: A) -> Result<Self::Value, A::Error> {
-        T::deserialize(Lenient(members)).map(Some)
+    fn visit_map<A: MapAccess<'de>>(self, fields: A) -> Result<Self::Value, A::Error> {
+        T::deserialize(Lenient(fields)).map(Some)
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<Self::Value, A::Error> {
@@ -165,7 +165,7 @@ mod tests {
         assert!(serde_json::from_str::<List<&RawValue, 3>>("[1,").is_err());
         assert!(
             serde_json::from_str::<Object<Point<'_>>>("{\"x\":1,\"x\":2}").is_err(),
-            "duplicates are refused"
+            "duplicates are rejected"
         );
     }
 

@@ -6,7 +6,7 @@ use std::borrow::Cow;
 
 use super::json_writer::Json;
 use crate::conversation::{ConversationId, Description};
-use crate::formats::json::members;
+use crate::formats::json::fields_of;
 use crate::formats::view::View;
 use crate::shards::StoredEvent;
 
@@ -17,7 +17,7 @@ pub(crate) struct Viewed<'a> {
     /// `None` if it would tell the size of hidden parts.
     pub token_count: Option<u32>,
     pub inserted_at_ms: u64,
-    pub taken_back: bool,
+    pub rewound: bool,
 }
 
 impl Viewed<'_> {
@@ -31,8 +31,8 @@ impl Viewed<'_> {
             },
         };
         let token_count = (view != View::Text).then_some(event.token_count);
-        let StoredEvent { seq, inserted_at_ms, taken_back, .. } = *event;
-        Some(Viewed { seq, body, token_count, inserted_at_ms, taken_back })
+        let StoredEvent { seq, inserted_at_ms, rewound, .. } = *event;
+        Some(Viewed { seq, body, token_count, inserted_at_ms, rewound })
     }
 }
 
@@ -40,7 +40,7 @@ impl Json {
     /// A conversation without its settings, and with only these keys of its metadata.
     pub(super) fn viewed_conversation(&mut self, id: &ConversationId, of: &Description, keys: &[String]) {
         self.raw(r#"{"id":"#).string(id.as_str()).raw(r#","metadata":{"#);
-        let metadata = members(std::str::from_utf8(&of.metadata).unwrap_or_default());
+        let metadata = fields_of(std::str::from_utf8(&of.metadata).unwrap_or_default());
         let visible = metadata.filter(|field| keys.iter().any(|key| *key == field.name));
         for (index, field) in visible.enumerate() {
             self.raw(if index > 0 { "," } else { "" }).raw(field.text);

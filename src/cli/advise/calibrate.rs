@@ -21,11 +21,11 @@ use tokio::net::TcpStream;
 use tokio::runtime::{Builder, Runtime};
 
 use super::{Failed, Outcome};
-use crate::advise::figures::Calibration;
+use crate::advise::factors::Calibration;
 use crate::advise::workload::BadInput;
 use crate::cli::arguments::measuring_seconds;
 use crate::config::Config;
-use crate::journal::{Draft, FrameKind, Journal, OnBatch, Options, RealDisk, ScanFrom};
+use crate::journal::{FrameKind, Journal, NewFrame, OnBatch, Options, RealDisk, ScanFrom};
 use crate::server::Server;
 use crate::tokens::Estimator;
 use crate::workers::available_cores;
@@ -97,7 +97,7 @@ fn measure(home: &Path, config: &Config, whole: Duration) -> Result<Calibration,
         appends_per_core_second: busy.count / busy.cpu_seconds,
         append_alone_per_second: alone.count / alone.seconds,
         append_alone_us: alone.cpu_seconds * 1e6 / alone.count,
-        window_kib: windows.first.answer_bytes / 1_024.0,
+        window_kib: windows.first.response_bytes / 1_024.0,
         windows_per_core_second: windows.first.count / windows.first.cpu_seconds,
         repeated_windows_per_core_second: windows.repeated.count / windows.repeated.cpu_seconds,
         stored_bytes_per_message_busy: busy.stored_bytes / busy.count,
@@ -126,7 +126,7 @@ fn fsyncs(dir: &Path, length: Duration) -> Result<(f64, f64), Error> {
     let (begin, mut appends) = (Instant::now(), 0u16);
     while begin.elapsed() < length {
         appends = appends.wrapping_add(1);
-        let draft = [Draft { kind: FrameKind::Entry, group: appends % 256, payload: &[&payload] }];
+        let draft = [NewFrame { kind: FrameKind::Entry, group: appends % 256, payload: &[&payload] }];
         runtime.block_on(async {
             let (tell, told) = tokio::sync::oneshot::channel();
             let done = Box::new(move |result| drop(tell.send(result)));
@@ -167,7 +167,7 @@ struct Cost {
     seconds: f64,
     cpu_seconds: f64,
     stored_bytes: f64,
-    answer_bytes: f64,
+    response_bytes: f64,
 }
 
 struct Windows {
@@ -227,8 +227,8 @@ impl Rig {
         try_join_all((0..CLIENTS).map(fill)).await.map(drop)
     }
 
-    /// Appends single messages that bring their token counts. Each client waits for its answer before it goes
-    /// on.
+    /// Appends single messages that bring their token counts. Each client waits for its response before it
+    /// goes on.
     fn appends(&self, clients: usize, length: Duration) -> Result<Cost, Error> {
         let body = Bytes::from(format!(r#"{{"event":{}}}"#, message()));
         self.load(clients, length, |number| (Method::POST, path(number * 7, "/events"), body.clone()), None)
@@ -267,7 +267,7 @@ impl Rig {
                 seconds,
                 cpu_seconds: cpu_seconds.max(1.0 / TICKS_PER_SECOND),
                 stored_bytes: self.stored_bytes().await? - stored,
-                answer_bytes: bytes.into_iter().max().unwrap_or(0) as f64,
+                response_bytes: bytes.into_iter().max().unwrap_or(0) as f64,
             })
         })
     }
@@ -284,7 +284,7 @@ impl Rig {
         let io = TcpStream::connect(self.server.address()).await?;
         io.set_nodelay(true)?;
         let (sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(io)).await?;
-        // The task ends with the sender. Its errors also appear in the answers.
+        // The task ends with the sender. Its errors also appear in the responses.
         tokio::spawn(connection);
         Ok(sender)
     }
@@ -300,7 +300,7 @@ fn message() -> String {
     format!(r#"{{"role":"user","parts":[{{"type":"text","text":"{text}"}}],"token_count":120}}"#)
 }
 
-/// Sends a request and returns the body of the answer. A status other than 2xx is an error.
+/// Sends a request and returns the body of the response. A status other than 2xx is an error.
 async fn send(
     client: &mut SendRequest<Full<Bytes>>,
     method: Method,

@@ -1,4 +1,4 @@
-//! `fastpaca advise check`: reads the figures of nodes twice, the status of the cluster and, if one is named,
+//! `fastpaca advise check`: reads the values of nodes twice, the status of the cluster and, if one is named,
 //! a Prometheus. Judges them by the thresholds.
 
 use std::path::PathBuf;
@@ -60,28 +60,28 @@ pub(super) fn run(args: &CheckArgs, config: &Config) -> Result<Outcome, Failed> 
 async fn observe(nodes: &Nodes, prometheus: Option<&Client>, interval: Duration) -> Observed {
     let mut observed = look(nodes, interval).await.observed();
     if let Some(prometheus) = prometheus {
-        add_history(&mut observed.figures, prometheus).await;
+        add_history(&mut observed.values, prometheus).await;
     }
     observed
 }
 
-/// Replaces figures of a moment with those that Prometheus has seen for longer.
+/// Replaces values of a moment with those that Prometheus has seen for longer.
 async fn add_history(seen: &mut Vec<Seen>, prometheus: &Client) {
-    match history::figures(prometheus).await {
-        Ok(figures) => {
-            for figure in figures {
+    match history::values(prometheus).await {
+        Ok(values) => {
+            for longer in values {
                 // The status of the cluster is newer than this, and complete.
                 let is_cluster =
-                    of(figure.signal).scope == Scope::Cluster || figure.signal == Signal::LinksMissing;
+                    of(longer.signal).scope == Scope::Cluster || longer.signal == Signal::LinksMissing;
                 let same =
-                    |other: &Seen| other.signal == figure.signal && (other.of == figure.of || is_cluster);
+                    |other: &Seen| other.signal == longer.signal && (other.of == longer.of || is_cluster);
                 let Some(at) = seen.iter().position(same) else {
-                    seen.push(figure);
+                    seen.push(longer);
                     continue;
                 };
-                let is_news = figure.lasting == Lasting::Sustained || seen[at].value.is_err();
-                if is_news && figure.value.is_ok() && !is_cluster {
-                    seen[at] = figure;
+                let is_news = longer.lasting == Lasting::Sustained || seen[at].value.is_err();
+                if is_news && longer.value.is_ok() && !is_cluster {
+                    seen[at] = longer;
                 }
             }
         }

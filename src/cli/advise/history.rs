@@ -1,4 +1,4 @@
-//! Reads the figures of a check from Prometheus, and how long they have lasted.
+//! Reads the values of a check from Prometheus, and how long they have lasted.
 
 use http::Method;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
@@ -11,24 +11,24 @@ use crate::cli::client::{Client, ClientError};
 
 /// Seconds between two evaluations of an expression, within the time that its threshold asks for.
 const STEP_SECONDS: u64 = 15;
-/// Share of these evaluations that must have a value for a figure to count as sustained.
+/// Share of these evaluations that must have a value for a value to count as sustained.
 const COVERED_MIN: f64 = 0.8;
 
 /// Says where the growth of a disk is taken from.
 const FREE_SPACE: &str = "its free space in Prometheus, of the last day at most";
 
-/// Every figure that Prometheus has of the nodes.
-pub(super) async fn figures(client: &Client) -> Result<Vec<Seen>, ClientError> {
+/// Every value that Prometheus has of the nodes.
+pub(super) async fn values(client: &Client) -> Result<Vec<Seen>, ClientError> {
     let mut seen = Vec::new();
     for threshold in THRESHOLDS {
         if let Some(expr) = threshold.expr {
-            seen.extend(figures_of(client, threshold, expr).await?);
+            seen.extend(values_of(client, threshold, expr).await?);
         }
     }
     Ok(seen)
 }
 
-async fn figures_of(client: &Client, threshold: &Threshold, expr: &str) -> Result<Vec<Seen>, ClientError> {
+async fn values_of(client: &Client, threshold: &Threshold, expr: &str) -> Result<Vec<Seen>, ClientError> {
     let evaluations = (threshold.minutes * 60 / STEP_SECONDS) as f64;
     let (best, covered) = match threshold.minutes {
         // Such a threshold is judged by the current value.
@@ -45,7 +45,7 @@ async fn figures_of(client: &Client, threshold: &Threshold, expr: &str) -> Resul
         let enough = covered.iter().any(|(node, count)| node == of && *count >= COVERED_MIN * evaluations);
         let lasting = if enough || threshold.minutes == 0 { Lasting::Sustained } else { Lasting::Momentary };
         let lasted = best.iter().find(|(node, _)| node == of).map(|(_, value)| *value);
-        // A figure with too few values counts as it is now.
+        // With too few evaluations, the current value counts.
         let value = if lasting == Lasting::Sustained { lasted.unwrap_or(*now) } else { *now };
         let of = if threshold.scope == Scope::Cluster { "cluster" } else { of };
         // Without requests, a quantile is not a number.
@@ -59,8 +59,8 @@ async fn figures_of(client: &Client, threshold: &Threshold, expr: &str) -> Resul
 /// Runs an instant query. Returns the value of each instance.
 async fn query(client: &Client, expr: &str) -> Result<Vec<(String, f64)>, ClientError> {
     let path = format!("/api/v1/query?query={}", utf8_percent_encode(expr, NON_ALPHANUMERIC));
-    let answer = client.ask(Method::GET, &path).await?;
-    let samples = answer["data"]["result"].as_array().into_iter().flatten();
+    let response = client.ask(Method::GET, &path).await?;
+    let samples = response["data"]["result"].as_array().into_iter().flatten();
     Ok(samples.filter_map(sample).collect())
 }
 

@@ -102,7 +102,7 @@ pub(super) fn run(
     };
     match outcome {
         Ok(outcome) => {
-            let printed = super::answer(&outcome.text);
+            let printed = super::print_output(&outcome.text);
             if printed == ExitCode::SUCCESS { outcome.code } else { printed }
         }
         Err(Failed { why, code }) => {

@@ -1,4 +1,4 @@
-//! The nodes that a command asks. It reads the figures of each twice, some seconds apart, and then the status
+//! The nodes that a command asks. It reads the values of each twice, some seconds apart, and then the status
 //! of the cluster.
 
 use std::path::Path;
@@ -11,7 +11,7 @@ use tokio::time::Instant;
 
 use super::{EXIT_USAGE, Failed};
 use crate::advise::check::{
-    Asked, Look, NodeLook, Observed, Seen, Unseen, cluster_figures, machine_of, node_figures,
+    Asked, Look, NodeLook, Observed, Seen, Unseen, cluster_values, machine_of, node_values,
 };
 use crate::cli::client::{Client, ClientError};
 use crate::config::Config;
@@ -23,9 +23,9 @@ const NODES_MAX: usize = 64;
 /// The nodes to ask. There is at least one.
 pub(super) struct Nodes(Vec<Arc<Client>>);
 
-/// What the nodes have answered.
+/// The responses of the nodes.
 pub(super) struct Looked {
-    /// Each node with its figures, or with the reason why it gave none.
+    /// Each node with its values, or with the reason why it gave none.
     pub(super) nodes: Vec<(String, Result<NodeLook, ClientError>)>,
     pub(super) asked: Vec<Asked>,
 }
@@ -63,7 +63,7 @@ fn client(option: &str, url: Option<&str>, ca: Option<&Path>, config: &Config) -
         .map_err(|error| Failed { why: format!("{option}: {error}"), code: EXIT_USAGE })
 }
 
-/// Reads the figures of all nodes, and then the status of the cluster. By then it knows which nodes were lost
+/// Reads the values of all nodes, and then the status of the cluster. By then it knows which nodes were lost
 /// meanwhile.
 pub(super) async fn look(nodes: &Nodes, interval: Duration) -> Looked {
     let looks = join_all(nodes.0.iter().map(|node| look_twice(node, interval))).await;
@@ -75,10 +75,10 @@ pub(super) async fn look(nodes: &Nodes, interval: Duration) -> Looked {
 }
 
 async fn look_twice(node: &Client, interval: Duration) -> Result<NodeLook, ClientError> {
-    let before = figures(node).await?;
+    let before = read_metrics(node).await?;
     let begin = Instant::now();
     tokio::time::sleep(interval).await;
-    let after = figures(node).await?;
+    let after = read_metrics(node).await?;
     Ok(NodeLook {
         name: node.name(),
         before,
@@ -88,9 +88,9 @@ async fn look_twice(node: &Client, interval: Duration) -> Result<NodeLook, Clien
     })
 }
 
-/// The figures of a node. A node of an older version does not tell those of its machine. If that is this
+/// The values of a node. A node of an older version does not tell those of its machine. If that is this
 /// machine, they are measured here.
-pub(super) async fn figures(node: &Client) -> Result<Look, ClientError> {
+pub(super) async fn read_metrics(node: &Client) -> Result<Look, ClientError> {
     let told = Look::parse(&node.ask_text("/metrics").await?);
     let is_here = node.is_to_this_machine();
     Ok(if is_here { told.or(Look::parse(&metrics::of_this_machine())) } else { told })
@@ -100,11 +100,11 @@ pub(super) fn unix_seconds() -> f64 {
     SystemTime::now().duration_since(UNIX_EPOCH).map_or(0.0, |since| since.as_secs_f64())
 }
 
-async fn ask(node: &Client, why_no_figures: Option<&ClientError>) -> Asked {
+async fn ask(node: &Client, why_no_values: Option<&ClientError>) -> Asked {
     let view = node.ask(Method::GET, "/v1/cluster").await;
-    let unreached = match (&view, why_no_figures) {
-        // A node that refuses an answer is in reach.
-        (Ok(_) | Err(ClientError::Refused { .. }), _) | (_, Some(ClientError::Refused { .. })) => None,
+    let unreached = match (&view, why_no_values) {
+        // A node that rejects the request is reachable.
+        (Ok(_) | Err(ClientError::Rejected { .. }), _) | (_, Some(ClientError::Rejected { .. })) => None,
         (Err(error), _) => Some(error.to_string()),
     };
     Asked { address: node.name(), unreached, view: view.map_err(|error| error.to_string()) }
@@ -120,33 +120,27 @@ impl Looked {
 
     /// What was read, as the rules need it.
     pub(super) fn observed(&self) -> Observed {
-        let mut observed = cluster_figures(&self.asked);
-        let mut figures = Vec::new();
+        let mut observed = cluster_values(&self.asked);
+        let mut values = Vec::new();
         for ((name, look), asked) in self.nodes.iter().zip(&self.asked) {
             match look {
                 Ok(look) => {
-                    figures.extend(node_figures(look));
+                    values.extend(node_values(look));
                     observed.machines.push(machine_of(look));
                 }
                 Err(_) if asked.unreached.is_some() => {}
-                Err(error) => figures.extend(without_figures(name, error)),
+                Err(error) => values.extend(without_values(name, error)),
             }
         }
-        figures.append(&mut observed.figures);
-        Observed { figures, ..observed }
+        values.append(&mut observed.values);
+        Observed { values, ..observed }
     }
 }
 
-/// The figures of a node that answers but shows none, for example because it requires a key. Each has the
+/// The values of a node that responds but shows none, for example because it requires a key. Each has the
 /// reason in place of a value.
-fn without_figures(name: &str, error: &ClientError) -> Vec<Seen> {
-    let nothing = NodeLook {
-        name: name.to_owned(),
-        before: Look::default(),
-        after: Look::default(),
-        seconds: 1.0,
-        at: 0.0,
-    };
-    let missing = |figure| Seen { value: Err(Unseen::Missing(error.to_string())), ..figure };
-    node_figures(&nothing).into_iter().map(missing).collect()
+fn without_values(name: &str, error: &ClientError) -> Vec<Seen> {
+    let nothing = NodeLook { name: name.to_owned(), seconds: 1.0, ..NodeLook::default() };
+    let missing = |seen| Seen { value: Err(Unseen::Missing(error.to_string())), ..seen };
+    node_values(&nothing).into_iter().map(missing).collect()
 }

@@ -1,4 +1,4 @@
-//! `fastpaca advise plan` and `explain`: make a report, the reason of a figure, or files from options and
+//! `fastpaca advise plan` and `explain`: make a report, the reason of a value, or files from options and
 //! files.
 
 use std::fs::{self, OpenOptions};
@@ -12,7 +12,7 @@ use clap::{Arg, ArgMatches, Args, Command, FromArgMatches};
 use super::today::{self, TodayArgs};
 use super::{EXIT_USAGE, Failed, Format, Outcome, read, written};
 use crate::advise::catalogue::Catalogue;
-use crate::advise::figures::{Calibration, Figures};
+use crate::advise::factors::{Calibration, Factors};
 use crate::advise::files::{PORT, Site, files};
 use crate::advise::settings::Known;
 use crate::advise::workload::{BadInput, OPTIONS, PRESETS, Said};
@@ -182,16 +182,16 @@ impl Asked {
             Some(path) => read(path).and_then(|(name, text)| Ok(Catalogue::parse(&name, &text)?))?,
             None => Catalogue::built_in(),
         };
-        let figures = figures(self.calibration.as_deref())?;
-        Ok(Plan::of(said.workload()?, figures, catalogue, &Known::this_build())?)
+        let factors = factors(self.calibration.as_deref())?;
+        Ok(Plan::of(said.workload()?, factors, catalogue, &Known::this_build())?)
     }
 }
 
-/// The built-in figures, or those of a calibration.
-fn figures(calibration: Option<&Path>) -> Result<Figures, Failed> {
-    let Some(path) = calibration else { return Ok(Figures::built_in()) };
+/// The built-in factors, or those of a calibration.
+fn factors(calibration: Option<&Path>) -> Result<Factors, Failed> {
+    let Some(path) = calibration else { return Ok(Factors::built_in()) };
     let (name, text) = read(path)?;
-    Ok(Figures::built_in().calibrated(&Calibration::parse(&name, &text)?))
+    Ok(Factors::built_in().calibrated(&Calibration::parse(&name, &text)?))
 }
 
 fn site(args: &PlanArgs, nodes: u64) -> Result<Site, Failed> {
@@ -213,7 +213,7 @@ fn site(args: &PlanArgs, nodes: u64) -> Result<Site, Failed> {
             return Err(BadInput::value(
                 option,
                 value,
-                "a name without spaces, quotes or marks of the files' formats",
+                "a name without spaces, quotes or special characters of the files' formats",
             )
             .into());
         }

@@ -11,10 +11,10 @@ use super::{Failed, history};
 use crate::advise::document::{Document, Section};
 use crate::advise::today::{Input, Sample, Today, message_tokens, options_in};
 use crate::advise::workload::{Said, Workload};
-use crate::cli::answers::Page;
 use crate::cli::arguments::measuring_seconds;
 use crate::cli::client::Client;
 use crate::cli::remark;
+use crate::cli::responses::Page;
 use crate::config::LoadedConfig;
 
 /// Number of conversations whose size is read.

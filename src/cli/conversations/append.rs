@@ -6,7 +6,7 @@ use clap::Args;
 use http::Method;
 use serde_json::{Value, json};
 
-use super::batches::{Appended, Batch, Batches, Run, refused};
+use super::batches::{Appended, Batch, Batches, Run, rejected};
 use super::recognise;
 use crate::cli::arguments::{MetadataArgs, field, number};
 use crate::cli::client::{Client, NodeArgs, path_of};
@@ -108,19 +108,19 @@ async fn one(args: &AppendArgs, client: &Client) -> Result<String, String> {
     if let Some(count) = args.token_count {
         event.push_str(&format!(r#","token_count":{count}"#));
     }
-    // With its own key, the request can be sent again if its answer gets lost.
+    // With its own key, the request can be sent again if its response gets lost.
     let key = args.key.clone().unwrap_or_else(|| format!("cli-{}", uuid::Uuid::new_v4().simple()));
     let options = field("if_version", args.if_version)
         + &field("rewind_to", args.rewind_to)
         + &field("if_replying", args.if_replying.as_deref());
     let body = format!(r#"{{"event":{{{event}}},"idempotency_key":{}{options}{extras}}}"#, json!(key));
     let path = format!("{}/events", path_of(&args.id));
-    let answer = client.patiently(Method::POST, &path, body.into()).await;
-    let answer = answer.map_err(|error| refused(&args.id, error))?;
-    Ok(show::answered(&answer, &path, args.json, |answer: Value| {
+    let response = client.patiently(Method::POST, &path, body.into()).await;
+    let response = response.map_err(|error| rejected(&args.id, error))?;
+    Ok(show::response(&response, &path, args.json, |response: Value| {
         let [seq, version, tokens] =
-            ["seq", "version", "token_estimate"].map(|member| show::number(&answer[member]));
-        let known = if answer["deduped"] == true { ", which was there already" } else { "" };
+            ["seq", "version", "token_estimate"].map(|field| show::number(&response[field]));
+        let known = if response["deduped"] == true { ", which was there already" } else { "" };
         format!("#{seq}{known}: version {version}, {tokens} tokens\n")
     })?)
 }
@@ -181,7 +181,7 @@ async fn many(args: &AppendArgs, client: &Client) -> Result<String, String> {
 
 /// Checks every line before the first one is sent. Returns the last batch.
 fn check(input: &mut Input, from_line: u64) -> Result<Option<Batch>, String> {
-    let (mut batches, mut last) = (Batches::behind(0), None);
+    let (mut batches, mut last) = (Batches::after(0), None);
     while let Some(line) = input.next()? {
         recognise::check_event(&line.text).map_err(|why| format!("line {}: {why}", line.number))?;
         if line.number >= from_line {
@@ -220,7 +220,7 @@ async fn send(
 async fn send_by(run: &mut Run<'_>, input: &mut Input, from_line: u64) -> Result<(), String> {
     let bar = progress::bytes("appending", input.bytes());
     input.go_to_begin()?;
-    let mut batches = Batches::behind(0);
+    let mut batches = Batches::after(0);
     while let Some(line) = input.next()? {
         if line.number >= from_line
             && let Some(full) = batches.add(&line)

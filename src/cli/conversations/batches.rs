@@ -10,17 +10,17 @@ use http::Method;
 use serde_json::Value;
 use sha2::{Digest, Sha256};
 
-use crate::cli::answers::{Conversation, parse};
 use crate::cli::client::{ATTEMPTS_MAX, Client, ClientError, path_of};
 use crate::cli::input::Line;
+use crate::cli::responses::{Conversation, parse};
 use crate::cli::show;
 
 /// Most events of a batch, and most bytes of them. Every server accepts that much. A longer line is sent
 /// alone.
 const EVENTS_MAX: usize = 500;
 const BYTES_MAX: usize = 200 << 10;
-/// A version that no conversation reaches. With it as `if_version`, the server answers a request that it
-/// knows and refuses any other without a change.
+/// A version that no conversation reaches. With it as `if_version`, the server repeats its response to a
+/// request that it knows, and rejects any other without a change.
 const NO_VERSION: u64 = (1 << 53) - 1;
 
 /// The result of appending.
@@ -47,7 +47,7 @@ pub(crate) struct Batches(Batch);
 
 impl Batches {
     /// Starts after this number of events.
-    pub(crate) fn behind(events: u64) -> Batches {
+    pub(crate) fn after(events: u64) -> Batches {
         Batches(Batch { first: events + 1, ..Batch::default() })
     }
 
@@ -78,7 +78,7 @@ impl Batches {
 
 /// Tells a conversation from a later one that has its id after an erasure.
 #[derive(Debug, Clone)]
-pub(crate) struct Life {
+pub(crate) struct Generation {
     pub(crate) created_at: String,
     /// The newest version that is known.
     pub(crate) version: u64,
@@ -89,7 +89,7 @@ pub(crate) struct Run<'a> {
     client: &'a Client,
     id: String,
     /// `None`: the batches are for any conversation that has the id.
-    life: Option<Life>,
+    generation: Option<Generation>,
     /// How often the same lines were already appended completely.
     repetition: u64,
     pub(crate) done: Appended,
@@ -99,7 +99,7 @@ pub(crate) struct Run<'a> {
     pub(super) is_copy: bool,
     /// The last line that is stored; 0 if none is.
     line: u64,
-    /// The position of a batch whose answer got lost. It may be stored or not.
+    /// The position of a batch whose response got lost. It may be stored or not.
     lost: Option<u64>,
 }
 
@@ -110,7 +110,7 @@ impl<'a> Run<'a> {
         Run {
             client,
             id,
-            life: None,
+            generation: None,
             repetition: 0,
             done,
             keeps_ids: false,
@@ -121,8 +121,8 @@ impl<'a> Run<'a> {
     }
 
     /// The same, but for this conversation only.
-    pub(crate) fn only_in(self, life: Life) -> Run<'a> {
-        Run { life: Some(life), ..self }
+    pub(crate) fn only_in(self, generation: Generation) -> Run<'a> {
+        Run { generation: Some(generation), ..self }
     }
 
     /// The next run with these lines. `last` is their last batch: if the server knows it from a run, that run
@@ -148,27 +148,27 @@ impl<'a> Run<'a> {
     async fn has_sent(&self, batch: &Batch, repetition: u64) -> Result<bool, String> {
         match self.post(batch, repetition, &format!(r#","if_version":{NO_VERSION}"#)).await {
             Ok(_) => Ok(true),
-            Err(ClientError::Refused { current_version: Some(_), .. }) => Ok(false),
+            Err(ClientError::Rejected { current_version: Some(_), .. }) => Ok(false),
             Err(error) => Err(self.explain(batch, error)),
         }
     }
 
     pub(crate) async fn send(&mut self, batch: &Batch) -> Result<(), String> {
-        let answer = match self.append(batch).await {
-            Ok(answer) => answer,
+        let response = match self.append(batch).await {
+            Ok(response) => response,
             Err(error) => {
-                let is_refused = matches!(error, ClientError::Refused { status: 400..=499, .. });
-                self.lost = (!is_refused).then_some(batch.first);
+                let is_rejected = matches!(error, ClientError::Rejected { status: 400..=499, .. });
+                self.lost = (!is_rejected).then_some(batch.first);
                 return Err(self.explain(batch, error));
             }
         };
-        let answer: Value = parse(&answer, &path_of(&self.id))?;
-        if let (Some(life), Some(version)) = (&mut self.life, answer["version"].as_u64()) {
-            life.version = version;
+        let response: Value = parse(&response, &path_of(&self.id))?;
+        if let (Some(generation), Some(version)) = (&mut self.generation, response["version"].as_u64()) {
+            generation.version = version;
         }
         let count = batch.lines.len() as u64;
         self.done.events += count;
-        if answer["deduped"] == true {
+        if response["deduped"] == true {
             self.done.known += count;
         }
         self.line = batch.lines.last().copied().unwrap_or(self.line);
@@ -177,7 +177,7 @@ impl<'a> Run<'a> {
 
     /// Notes a version that the caller has written between two batches.
     pub(crate) fn saw_version(&mut self, version: u64) {
-        self.life.iter_mut().for_each(|life| life.version = version);
+        self.generation.iter_mut().for_each(|generation| generation.version = version);
     }
 
     /// Says how to continue after a failure, as a text that follows the reason. `last` is the last batch of
@@ -188,7 +188,7 @@ impl<'a> Run<'a> {
             // If this batch is stored, the run was complete, and the same command would append all lines
             // again.
             Some(first) if first == last.first => format!(
-                "; the lines from {} on may be stored: `fastpaca tail {}` shows it, and --from-line begins behind what is",
+                "; the lines from {} on may be stored: `fastpaca tail {}` shows it, and --from-line begins after what is stored",
                 last.lines[0],
                 show::argument(&self.id)
             ),
@@ -197,7 +197,7 @@ impl<'a> Run<'a> {
             None => {
                 let line = self.line;
                 format!(
-                    "; the {events} events up to line {line} are stored: --from-line {} goes on behind them",
+                    "; the {events} events up to line {line} are stored: --from-line {} continues after them",
                     line + 1
                 )
             }
@@ -205,7 +205,7 @@ impl<'a> Run<'a> {
     }
 
     async fn append(&self, batch: &Batch) -> Result<bytes::Bytes, ClientError> {
-        let Some(Life { created_at, version }) = &self.life else {
+        let Some(Generation { created_at, version }) = &self.generation else {
             return self.post(batch, self.repetition, "").await;
         };
         let (mut version, mut attempts) = (*version, 1);
@@ -214,14 +214,14 @@ impl<'a> Run<'a> {
         loop {
             match self.post(batch, self.repetition, &format!(r#","if_version":{version}"#)).await {
                 // Somebody else has written to it, or it was erased and there is another one.
-                Err(ClientError::Refused { current_version: Some(_), .. }) if attempts < ATTEMPTS_MAX => {}
-                answer => return answer,
+                Err(ClientError::Rejected { current_version: Some(_), .. }) if attempts < ATTEMPTS_MAX => {}
+                response => return response,
             }
             let there: Conversation = self.client.read(&path_of(&self.id)).await?;
             if there.created_at != *created_at {
                 let said = "the conversation was erased meanwhile, and another one has its id".to_owned();
                 let (code, current_version) = ("conflict".to_owned(), Some(there.version));
-                return Err(ClientError::Refused { status: 409, code, current_version, said });
+                return Err(ClientError::Rejected { status: 409, code, current_version, said });
             }
             version = there.version;
             attempts += 1;
@@ -236,11 +236,11 @@ impl<'a> Run<'a> {
         self.client.patiently(Method::POST, &path, body.into()).await
     }
 
-    /// Names the refused line, or the lines of the batch if the server does not say which one.
+    /// Names the rejected line, or the lines of the batch if the server does not say which one.
     fn explain(&self, batch: &Batch, error: ClientError) -> String {
         let (first, last) = (batch.lines[0], batch.lines[batch.lines.len() - 1]);
         let why = match &error {
-            ClientError::Refused { said, .. } => refused_event(said).and_then(|(index, why)| {
+            ClientError::Rejected { said, .. } => rejected_event(said).and_then(|(index, why)| {
                 let line = batch.lines.get(index)?;
                 Some(
                     why.strip_prefix('.')
@@ -252,21 +252,21 @@ impl<'a> Run<'a> {
         why.unwrap_or_else(|| {
             let lines =
                 if first == last { format!("line {first}") } else { format!("lines {first} to {last}") };
-            refused(&format!("{}: {lines}", self.id), error)
+            rejected(&format!("{}: {lines}", self.id), error)
         })
     }
 }
 
 /// Splits `events[12].role must be ...` into 12 and `.role must be ...`.
-fn refused_event(said: &str) -> Option<(usize, &str)> {
+fn rejected_event(said: &str) -> Option<(usize, &str)> {
     let (index, why) = said.strip_prefix("events[")?.split_once(']')?;
     Some((index.parse().ok()?, why))
 }
 
-/// Explains why an append to `what` was refused, and what to do about it.
-pub(crate) fn refused(what: &str, error: ClientError) -> String {
+/// Explains why an append to `what` was rejected, and what to do about it.
+pub(crate) fn rejected(what: &str, error: ClientError) -> String {
     let hint = match error {
-        ClientError::Refused { status: 404, .. } => "; --create creates it",
+        ClientError::Rejected { status: 404, .. } => "; --create creates it",
         _ => "",
     };
     format!("{}{hint}", error.about(what))
@@ -299,10 +299,11 @@ mod tests {
         let (first, second) = (described("1", 7), described("2", 9));
         let conflict = (409, r#"{"error":"conflict","current_version":7}"#);
         let (client, asked) = node_with(&[conflict, (200, first.as_str()), conflict, (200, second.as_str())]);
-        let life = Life { created_at: "1".to_owned(), version: 5 };
+        let generation = Generation { created_at: "1".to_owned(), version: 5 };
         let batch = Batch { first: 1, events: "{}".to_owned(), lines: vec![1] };
-        let refused = Run::first(&client, "a").only_in(life).send(&batch).await.expect_err("it was erased");
-        assert!(refused.contains("another one has its id"), "{refused}");
+        let rejected =
+            Run::first(&client, "a").only_in(generation).send(&batch).await.expect_err("it was erased");
+        assert!(rejected.contains("another one has its id"), "{rejected}");
         let asked = asked.lock();
         assert!(
             asked[0].contains(r#""if_version":5"#) && asked[2].contains(r#""if_version":7"#),
@@ -325,7 +326,7 @@ mod tests {
 
     #[test]
     fn batches_are_bounded_and_know_their_lines() {
-        let mut batches = Batches::behind(0);
+        let mut batches = Batches::after(0);
         let line = |number: u64, text: &str| Line { number, text: text.to_owned() };
         for number in 1..=500 {
             assert_eq!(batches.add(&line(2 * number, " {}\r")), None);

@@ -11,9 +11,9 @@ use crate::cli::client::{NodeArgs, path_of};
 use crate::cli::input::{read_text, standard_input};
 use crate::cli::{Failed, show};
 use crate::config::Config;
-use crate::formats::json::{items, member, string};
+use crate::formats::json::{get_field, items, string};
 
-/// An empty summary is refused, because the window would not show the replaced messages any more.
+/// An empty summary is rejected, because the window would not show the replaced messages any more.
 const EMPTY: &str = "the summary is empty, and would hide what it replaces: nothing was compacted";
 
 #[derive(Debug, Args)]
@@ -72,10 +72,10 @@ pub(crate) async fn run(args: &CompactArgs, config: &Config) -> Result<String, F
     body.push_str(if args.force { r#","force":true}"# } else { "}" });
     let path = format!("{}/compact", path_of(&args.id));
     // Sent only once: without `if_version` the server cannot tell a retry from a second compaction.
-    let answer = args.node.client(config)?.exchange(Method::POST, &path, body.into()).await;
-    let answer = answer.map_err(|error| error.about(&args.id))?;
-    Ok(show::answered(&answer, &path, args.json, |answer: Value| {
-        format!("version {}\n", show::number(&answer["version"]))
+    let response = args.node.client(config)?.exchange(Method::POST, &path, body.into()).await;
+    let response = response.map_err(|error| error.about(&args.id))?;
+    Ok(show::response(&response, &path, args.json, |response: Value| {
+        format!("version {}\n", show::number(&response["version"]))
     })?)
 }
 
@@ -100,8 +100,8 @@ fn messages(text: &str) -> Result<String, String> {
 /// Whether a message has neither text nor anything else.
 fn says_nothing(message: &str) -> bool {
     let is_blank = |text: &str| string(text).is_some_and(|text| text.trim().is_empty());
-    let has_blank_text = |part: &str| member(part, "text").is_some_and(is_blank);
-    let content = member(message, "content").or_else(|| member(message, "parts"));
+    let has_blank_text = |part: &str| get_field(part, "text").is_some_and(is_blank);
+    let content = get_field(message, "content").or_else(|| get_field(message, "parts"));
     content.is_some_and(|it| is_blank(it) || it.starts_with('[') && items(it).all(has_blank_text))
-        && member(message, "tool_calls").is_none()
+        && get_field(message, "tool_calls").is_none()
 }

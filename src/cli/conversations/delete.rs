@@ -6,8 +6,8 @@ use bytes::Bytes;
 use clap::Args;
 use http::Method;
 
-use crate::cli::answers::Conversation;
 use crate::cli::client::{NodeArgs, path_of};
+use crate::cli::responses::Conversation;
 use crate::cli::{Failed, show};
 use crate::config::Config;
 
@@ -26,9 +26,8 @@ pub(crate) async fn run(args: &DeleteArgs, config: &Config) -> Result<String, Fa
     let client = args.node.client(config)?;
     let path = path_of(&args.id);
     let there: Conversation = client.read(&path).await.map_err(|error| error.about(&args.id))?;
-    let question =
-        format!("Delete {} with {} events for good?", show::on_one_line(&there.id), there.last_seq);
-    if !args.yes && !is_confirmed(&question)? {
+    let prompt = format!("Delete {} with {} events for good?", show::on_one_line(&there.id), there.last_seq);
+    if !args.yes && !is_confirmed(&prompt)? {
         return Err("nothing was deleted".to_owned().into());
     }
     client.patiently(Method::DELETE, &path, Bytes::new()).await.map_err(|error| error.about(&args.id))?;
@@ -36,12 +35,12 @@ pub(crate) async fn run(args: &DeleteArgs, config: &Config) -> Result<String, Fa
 }
 
 /// Asks before something is done for good. Only people at a terminal are asked.
-pub(crate) fn is_confirmed(question: &str) -> Result<bool, String> {
+pub(crate) fn is_confirmed(prompt: &str) -> Result<bool, String> {
     if !io::stdin().is_terminal() || !io::stderr().is_terminal() {
         return Ok(true);
     }
-    let asked = write!(io::stderr(), "{question} [y/N] ");
-    let mut answer = String::new();
-    asked.and_then(|()| io::stdin().read_line(&mut answer)).map_err(|error| error.to_string())?;
-    Ok(matches!(answer.trim().to_lowercase().as_str(), "y" | "yes"))
+    let asked = write!(io::stderr(), "{prompt} [y/N] ");
+    let mut typed = String::new();
+    asked.and_then(|()| io::stdin().read_line(&mut typed)).map_err(|error| error.to_string())?;
+    Ok(matches!(typed.trim().to_lowercase().as_str(), "y" | "yes"))
 }

@@ -5,9 +5,9 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
-use crate::cli::answers::{LeftOut, parse};
 use crate::cli::client::{ClientError, path_of};
-use crate::conversation::TakenBack;
+use crate::cli::responses::{LeftOut, parse};
+use crate::conversation::RewoundSet;
 
 /// The response to `GET .../edits`.
 #[derive(Debug, Default, Deserialize)]
@@ -38,9 +38,9 @@ pub(super) enum Kind {
     Compaction,
     Redaction,
     Settings,
-    /// A range of which an older export only says that it was taken back.
+    /// A range of which an older export only says that it was rewound.
     #[serde(skip)]
-    TakenBack,
+    RewoundRange,
 }
 
 /// Rewound events, as exports list them for older versions.
@@ -52,7 +52,7 @@ pub(super) struct Range {
 
 impl From<Range> for Edit {
     fn from(Range { from_seq, to_seq }: Range) -> Edit {
-        Edit { kind: Kind::TakenBack, after_seq: to_seq, from_seq, to_seq, replacement: Vec::new() }
+        Edit { kind: Kind::RewoundRange, after_seq: to_seq, from_seq, to_seq, replacement: Vec::new() }
     }
 }
 
@@ -61,8 +61,8 @@ impl Edit {
         self.kind == Kind::Compaction && !self.replacement.is_empty()
     }
 
-    pub(super) fn takes_back(&self) -> bool {
-        matches!(self.kind, Kind::Rewind | Kind::Compaction | Kind::TakenBack) && !self.is_summary()
+    pub(super) fn rewinds(&self) -> bool {
+        matches!(self.kind, Kind::Rewind | Kind::Compaction | Kind::RewoundRange) && !self.is_summary()
     }
 }
 
@@ -80,7 +80,7 @@ impl Edits {
         }
         let path = format!("{}/edits?copy=true&at_version={version}", path_of(id));
         match get(&path).await {
-            Err(ClientError::Refused { status: 404, .. }) => {}
+            Err(ClientError::Rejected { status: 404, .. }) => {}
             response => return parse(&response?, &path),
         }
         let path = format!("{}/window?explain=true&budget_tokens=1&at_version={version}", path_of(id));
@@ -90,20 +90,20 @@ impl Edits {
         Ok(Edits { has_ids: false, edits: edits.collect() })
     }
 
-    pub(super) fn taken_back(&self) -> TakenBack {
-        self.edits.iter().filter(|edit| edit.takes_back()).map(|edit| (edit.from_seq, edit.to_seq)).collect()
+    pub(super) fn rewound(&self) -> RewoundSet {
+        self.edits.iter().filter(|edit| edit.rewinds()).map(|edit| (edit.from_seq, edit.to_seq)).collect()
     }
 
     /// The fields that an export adds to the conversation, each after a comma.
     pub(super) fn fields(&self) -> Result<String, serde_json::Error> {
         let mut fields = String::from(if self.has_ids { r#","has_ids":true"# } else { "" });
-        let taken_back = self.taken_back();
+        let rewound = self.rewound();
         let ranges: Vec<Range> =
-            taken_back.ranges().iter().map(|&(from_seq, to_seq)| Range { from_seq, to_seq }).collect();
+            rewound.ranges().iter().map(|&(from_seq, to_seq)| Range { from_seq, to_seq }).collect();
         if !ranges.is_empty() {
             fields += &format!(r#","taken_back":{}"#, serde_json::to_string(&ranges)?);
         }
-        if self.edits.iter().any(|edit| edit.kind != Kind::TakenBack) {
+        if self.edits.iter().any(|edit| edit.kind != Kind::RewoundRange) {
             fields += &format!(r#","edits":{}"#, serde_json::to_string(&self.edits)?);
         }
         Ok(fields)

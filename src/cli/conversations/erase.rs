@@ -1,5 +1,5 @@
-//! `fastpaca erase` and `fastpaca erasures`: erase conversations, or what one event said, and tell when
-//! nothing of them is left.
+//! `fastpaca erase` and `fastpaca erasures`: erase conversations or redact one message, and report when the
+//! content is physically deleted.
 
 use std::time::Duration;
 
@@ -11,13 +11,13 @@ use serde::Deserialize;
 use tokio::time::sleep;
 
 use super::delete::is_confirmed;
-use crate::cli::answers::parse;
 use crate::cli::arguments::pair;
 use crate::cli::client::{Client, ClientError, NodeArgs, encoded, path_of};
 use crate::cli::listing::Listing;
 use crate::cli::missing::Missing;
 use crate::cli::operator::backup::erased;
 use crate::cli::rescue::Rescue;
+use crate::cli::responses::parse;
 use crate::cli::{Failed, remark, show};
 use crate::config::Config;
 
@@ -64,11 +64,11 @@ pub(crate) struct ErasuresArgs {
     json: bool,
 }
 
-/// The answer to an erasure.
+/// The response to an erasure.
 #[derive(Debug, Deserialize)]
 struct Erasing {
     erasure: u64,
-    /// Summaries that may still tell of an erased event.
+    /// Summaries that may still repeat the content of a redacted message.
     #[serde(default)]
     summaries: Vec<Summary>,
 }
@@ -84,7 +84,7 @@ struct Summary {
 struct Erasure {
     erasure: u64,
     due_at: String,
-    /// The member is required, so that other JSON does not pass for an erasure that is not done.
+    /// The field is required, so that other JSON does not pass for an erasure that is not done.
     #[serde(deserialize_with = "Option::deserialize")]
     done_at: Option<String>,
     waits_for: Vec<Obstacle>,
@@ -102,15 +102,15 @@ enum Obstacle {
 pub(crate) async fn erase(args: &EraseArgs, config: &Config) -> Result<String, Failed> {
     let client = args.node.client(config)?;
     if let Some(event) = &args.event {
-        return erase_event(&client, args, event).await;
+        return redact(&client, args, event).await;
     }
     let mut left = if args.metadata.is_empty() { args.ids.clone() } else { with(&client, args).await? };
-    let question = match left.as_slice() {
+    let prompt = match left.as_slice() {
         [] => return Ok("there is nothing to erase\n".to_owned()),
         [id] => format!("Erase {} for good?", show::on_one_line(id)),
         ids => format!("Erase {} conversations for good?", ids.len()),
     };
-    if !args.yes && !is_confirmed(&question)? {
+    if !args.yes && !is_confirmed(&prompt)? {
         return Err("nothing was erased".to_owned().into());
     }
     let (mut erasures, mut missing) = (Vec::new(), None);
@@ -118,9 +118,9 @@ pub(crate) async fn erase(args: &EraseArgs, config: &Config) -> Result<String, F
         for id in &left {
             match erase_one(&client, id).await {
                 // Somebody else has erased it meanwhile.
-                Err(ClientError::Refused { status: 404, .. }) if !args.metadata.is_empty() => {}
+                Err(ClientError::Rejected { status: 404, .. }) if !args.metadata.is_empty() => {}
                 // The others are erased all the same.
-                Err(error @ ClientError::Refused { status: 404, .. }) => {
+                Err(error @ ClientError::Rejected { status: 404, .. }) => {
                     if let Some(earlier) = missing.replace(error) {
                         remark(&earlier.to_string());
                     }
@@ -142,18 +142,18 @@ pub(crate) async fn erase(args: &EraseArgs, config: &Config) -> Result<String, F
     }
 }
 
-/// Erases what one event said.
-async fn erase_event(client: &Client, args: &EraseArgs, event: &str) -> Result<String, Failed> {
+/// Redacts one message.
+async fn redact(client: &Client, args: &EraseArgs, event: &str) -> Result<String, Failed> {
     let [id] = args.ids.as_slice() else {
         return Err("--event is about one conversation: name no other".to_owned().into());
     };
     let name = format!("event {} of {}", show::on_one_line(event), show::on_one_line(id));
-    if !args.yes && !is_confirmed(&format!("Erase what {name} said for good?"))? {
+    if !args.yes && !is_confirmed(&format!("Redact {name} permanently?"))? {
         return Err("nothing was erased".to_owned().into());
     }
     let path = format!("{}/events/{}", path_of(id), encoded(event));
-    let answer = client.patiently(Method::DELETE, &path, Bytes::new()).await;
-    let Erasing { erasure, summaries } = parse(&answer.map_err(|error| error.about(id))?, &path)?;
+    let response = client.patiently(Method::DELETE, &path, Bytes::new()).await;
+    let Erasing { erasure, summaries } = parse(&response.map_err(|error| error.about(id))?, &path)?;
     show::put_line(format!("{name}: erasure {erasure}").as_bytes())?;
     for Summary { from_seq, to_seq } in summaries {
         remark(&format!("the summary of #{from_seq} to #{to_seq} may still tell of it"));
@@ -174,13 +174,13 @@ async fn with(client: &Client, args: &EraseArgs) -> Result<Vec<String>, ClientEr
 /// The number of the erasure. `None` if the node knows no erasures.
 async fn erase_one(client: &Client, id: &str) -> Result<Option<u64>, ClientError> {
     let path = format!("{}?erase=true", path_of(id));
-    // May be retried: the answer is the same again.
-    let answer = client.patiently(Method::DELETE, &path, Bytes::new()).await;
-    let answer = answer.map_err(|error| error.about(id))?;
-    if answer.is_empty() {
+    // May be retried: the response is the same again.
+    let response = client.patiently(Method::DELETE, &path, Bytes::new()).await;
+    let response = response.map_err(|error| error.about(id))?;
+    if response.is_empty() {
         return Ok(None);
     }
-    Ok(Some(parse::<Erasing>(&answer, &path)?.erasure))
+    Ok(Some(parse::<Erasing>(&response, &path)?.erasure))
 }
 
 /// Prints the number of an erasure, so that it is known even if a later one fails.
@@ -209,8 +209,8 @@ pub(crate) async fn erasures(args: &ErasuresArgs, config: &Config) -> Result<Str
         return Ok(done(&client, number).await?);
     }
     let path = path_to(number);
-    let answer = client.patiently(Method::GET, &path, Bytes::new()).await?;
-    Ok(show::answered(&answer, &path, args.json, |erasure: Erasure| erasure.shown())?)
+    let response = client.patiently(Method::GET, &path, Bytes::new()).await?;
+    Ok(show::response(&response, &path, args.json, |erasure: Erasure| erasure.shown())?)
 }
 
 /// Waits until an erasure is done, and says what it waits for. Returns the text to print then.

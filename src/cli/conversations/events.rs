@@ -7,8 +7,8 @@ use http::StatusCode;
 use serde_json::value::RawValue;
 use tokio::time::sleep;
 
-use crate::cli::answers::{Conversation, parse};
 use crate::cli::client::{Client, ClientError, NodeArgs, encoded, path_of};
+use crate::cli::responses::{Conversation, parse};
 use crate::cli::{Failed, show};
 use crate::config::Config;
 
@@ -138,7 +138,7 @@ impl Follower<'_> {
             match self.stream().await {
                 Ok(true) => return Ok(()),
                 Err(Broken::For(why)) => return Err(why),
-                // A server that stops ends its streams. Another node may already answer.
+                // A server that stops ends its streams. Another node may already be available.
                 Ok(false) | Err(Broken::Maybe) => {}
             }
             pause = if self.version > before { RECONNECT[0] } else { (pause * 2).min(RECONNECT[1]) };

@@ -17,11 +17,11 @@ use tempfile::SpooledTempFile;
 
 use super::edits::Edits;
 use super::events::{NDJSON, RANGE_PATIENCE};
-use crate::cli::answers::{Conversation, Described, parse};
 use crate::cli::client::{Client, ClientError, NodeArgs, path_of};
 use crate::cli::listing::{Amount, Listing};
 use crate::cli::missing::Missing;
 use crate::cli::rescue::Rescue;
+use crate::cli::responses::{Conversation, Described, parse};
 use crate::cli::{Failed, progress, show};
 use crate::config::Config;
 use crate::files;
@@ -150,7 +150,7 @@ enum Stopped {
 impl From<ClientError> for Stopped {
     fn from(error: ClientError) -> Stopped {
         match error {
-            ClientError::Refused { status: 404, .. } => Stopped::Erased,
+            ClientError::Rejected { status: 404, .. } => Stopped::Erased,
             error => Stopped::At(FailedAt::Node(error)),
         }
     }
@@ -279,12 +279,12 @@ impl Out {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cli::testing::{NO_ANSWER, node_with};
+    use crate::cli::testing::{NO_RESPONSE, node_with};
 
     #[tokio::test]
     async fn an_export_ends_if_a_shorter_conversation_takes_the_id() {
         let edits = (200, r#"{"has_ids":false,"edits":[]}"#);
-        let (client, asked) = node_with(&[edits, NO_ANSWER, (200, "{}\n"), (200, "")]);
+        let (client, asked) = node_with(&[edits, NO_RESPONSE, (200, "{}\n"), (200, "")]);
         let rescue = Rescue::after_outage(&client, Default::default());
         let described = r#"{"id":"a","status":"active","version":3,"last_seq":3,"token_budget":1,
             "policy":{"strategy":"manual"},"created_at":"1","updated_at":"2"}"#;

@@ -4,8 +4,8 @@ use clap::Args;
 use http::Method;
 use serde_json::json;
 
-use crate::cli::answers::{Conversation, parse};
 use crate::cli::client::{ClientError, NodeArgs, path_of};
+use crate::cli::responses::{Conversation, parse};
 use crate::cli::{Failed, show};
 use crate::config::Config;
 
@@ -35,11 +35,11 @@ pub(crate) async fn run(args: &ForkArgs, config: &Config) -> Result<String, Fail
     let body = json!({"fork_of": {"id": args.id, "at_seq": at_seq}}).to_string();
     let path = path_of(&args.new);
     // May be retried: the same fork again changes nothing.
-    let answer = client.patiently(Method::PUT, &path, body.into()).await.map_err(|error| match error {
-        ClientError::Refused { status: 400 | 404, .. } => of_source(error),
+    let response = client.patiently(Method::PUT, &path, body.into()).await.map_err(|error| match error {
+        ClientError::Rejected { status: 400 | 404, .. } => of_source(error),
         error => error.about(&args.new),
     })?;
-    let forked: Conversation = parse(&answer, &path)?;
+    let forked: Conversation = parse(&response, &path)?;
     if forked.last_seq < at_seq {
         let (new, node) = (show::on_one_line(&args.new), client.name());
         return Err(format!(
@@ -47,5 +47,5 @@ pub(crate) async fn run(args: &ForkArgs, config: &Config) -> Result<String, Fail
         )
         .into());
     }
-    Ok(if args.json { show::line(&answer) } else { show::conversation(&forked) })
+    Ok(if args.json { show::line(&response) } else { show::conversation(&forked) })
 }

@@ -21,7 +21,7 @@ pub(crate) struct GetArgs {
 
 pub(crate) async fn run(args: &GetArgs, config: &Config) -> Result<String, Failed> {
     let path = path_of(&args.id);
-    let answer = args.node.client(config)?.patiently(Method::GET, &path, Bytes::new()).await;
-    let answer = answer.map_err(|error| error.about(&args.id))?;
-    Ok(show::answered(&answer, &path, args.json, |described| show::details(&described))?)
+    let response = args.node.client(config)?.patiently(Method::GET, &path, Bytes::new()).await;
+    let response = response.map_err(|error| error.about(&args.id))?;
+    Ok(show::response(&response, &path, args.json, |described| show::details(&described))?)
 }

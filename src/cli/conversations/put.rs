@@ -43,7 +43,7 @@ pub(crate) struct PutArgs {
 
 pub(crate) async fn run(args: &PutArgs, config: &Config) -> Result<String, Failed> {
     // Built as text, so that JSON from the user is sent exactly as it was given.
-    let members = [
+    let fields = [
         ("token_budget", args.token_budget.map(|tokens| tokens.to_string())),
         ("trigger_ratio", args.trigger_ratio.map(|ratio| ratio.to_string())),
         ("policy", args.policy.clone()),
@@ -52,18 +52,18 @@ pub(crate) async fn run(args: &PutArgs, config: &Config) -> Result<String, Faile
         ("expires_at", args.expires_at.as_ref().map(|date| json!(date).to_string())),
         ("if_version", args.if_version.map(|version| version.to_string())),
     ];
-    let given = members.into_iter().filter_map(|(name, value)| Some(format!("\"{name}\":{}", value?)));
+    let given = fields.into_iter().filter_map(|(name, value)| Some(format!("\"{name}\":{}", value?)));
     let body = format!("{{{}}}", given.collect::<Vec<_>>().join(","));
     let client = args.node.client(config)?;
     let path = path_of(&args.id);
-    let answer = match args.if_version {
+    let response = match args.if_version {
         // Sent only once: a retry would find the version that the first attempt has made.
         Some(_) => client.exchange(Method::PUT, &path, body.into()).await,
         // May be retried: the same settings again change nothing.
         None => client.patiently(Method::PUT, &path, body.into()).await,
     };
-    let answer = answer.map_err(|error| error.about(&args.id))?;
-    Ok(show::answered(&answer, &path, args.json, |answer| show::conversation(&answer))?)
+    let response = response.map_err(|error| error.about(&args.id))?;
+    Ok(show::response(&response, &path, args.json, |response| show::conversation(&response))?)
 }
 
 /// Accepts the name of a strategy, or a complete policy as JSON.

@@ -4,13 +4,13 @@ use serde_json::error::Category;
 use serde_json::value::RawValue;
 
 use crate::formats::intake::Message;
-use crate::formats::json::{items, members};
+use crate::formats::json::{fields_of, items};
 use crate::formats::json_check;
 
 const EXPORT: &str = "an export of fastpaca";
 const MESSAGES: &str = "a list of messages";
 
-/// Top-level members that identify the files of other tools, with a description. The first match in this
+/// Top-level fields that identify the files of other tools, with a description. The first match in this
 /// order wins.
 const KNOWN: [(&str, &str); 8] = [
     ("mapping", "an export of ChatGPT"),
@@ -32,7 +32,7 @@ pub(crate) fn check_event(line: &str) -> Result<(), String> {
     }
     Message::read(event, None)
         .map(drop)
-        .map_err(|refused| refused.to_string().trim_start_matches('.').to_owned())
+        .map_err(|rejected| rejected.to_string().trim_start_matches('.').to_owned())
 }
 
 /// Returns the single JSON value of a line.
@@ -80,8 +80,8 @@ pub(crate) fn way_to_load(beginning: &str) -> Option<String> {
 fn known(beginning: &str) -> Option<&'static str> {
     let text = beginning.trim_start();
     let first = if text.starts_with('[') { items(text).next()? } else { text };
-    let names: Vec<_> = first.starts_with('{').then(|| members(first).map(|member| member.name).collect())?;
-    KNOWN.iter().find(|(name, _)| names.iter().any(|member| member == name)).map(|(_, what)| *what)
+    let names: Vec<_> = first.starts_with('{').then(|| fields_of(first).map(|field| field.name).collect())?;
+    KNOWN.iter().find(|(name, _)| names.iter().any(|field| field == name)).map(|(_, what)| *what)
 }
 
 /// Returns the first line that is not blank.

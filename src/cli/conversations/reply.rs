@@ -13,9 +13,9 @@ use serde::Deserialize;
 use serde_json::json;
 use tokio::sync::mpsc;
 
-use crate::cli::answers::parse;
 use crate::cli::arguments::MetadataArgs;
 use crate::cli::client::{NodeArgs, encoded, path_of};
+use crate::cli::responses::parse;
 use crate::cli::{Failed, remark, show};
 use crate::config::Config;
 use crate::formats::reply::ReplyFormat;
@@ -99,7 +99,7 @@ pub(crate) async fn run(args: &ReplyArgs, config: &Config) -> Result<String, Fai
     if !matches!(status.as_str(), "completed" | "stopped") {
         return Err(said.into());
     }
-    Ok(show::answered(&outcome, &path, args.json, |_: Outcome| said + "\n")?)
+    Ok(show::response(&outcome, &path, args.json, |_: Outcome| said + "\n")?)
 }
 
 /// Sends standard input on as server-sent events, as it arrives.

@@ -1,4 +1,4 @@
-//! `fastpaca rewind`: takes back what was said last.
+//! `fastpaca rewind`: rewinds what was said last.
 
 use clap::Args;
 use http::Method;
@@ -38,16 +38,16 @@ pub(crate) async fn run(args: &RewindArgs, config: &Config) -> Result<String, Fa
         + &field("idempotency_key", args.key.as_deref());
     let body = format!(r#"{{"to_seq":{}{options}}}"#, args.seq);
     let path = format!("{}/rewind", path_of(&args.id));
-    // Sent only once: a second -1 would take back one more event.
-    let answer = args.node.client(config)?.exchange(Method::POST, &path, body.into()).await;
-    let answer = answer.map_err(|error| error.about(&args.id))?;
-    Ok(show::answered(&answer, &path, args.json, |answer: Value| {
+    // Sent only once: a second -1 would rewind one more event.
+    let response = args.node.client(config)?.exchange(Method::POST, &path, body.into()).await;
+    let response = response.map_err(|error| error.about(&args.id))?;
+    Ok(show::response(&response, &path, args.json, |response: Value| {
         let [from, to, version] =
-            ["from_seq", "to_seq", "version"].map(|member| show::number(&answer[member]));
+            ["from_seq", "to_seq", "version"].map(|field| show::number(&response[field]));
         match to.checked_sub(from) {
-            None => "there was nothing to take back\n".to_owned(),
-            Some(0) => format!("took back #{from}: version {version}\n"),
-            Some(_) => format!("took back #{from} to #{to}: version {version}\n"),
+            None => "there was nothing to rewind\n".to_owned(),
+            Some(0) => format!("rewound #{from}: version {version}\n"),
+            Some(_) => format!("rewound #{from} to #{to}: version {version}\n"),
         }
     })?)
 }

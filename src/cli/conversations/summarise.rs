@@ -9,9 +9,9 @@ use http::Method;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use crate::cli::answers::parse;
 use crate::cli::arguments::number;
 use crate::cli::client::{Client, ClientError, path_of};
+use crate::cli::responses::parse;
 use crate::cli::{Failed, remark, show};
 
 /// How often in a row a summary may be stale. Each one has cost a call of the model.
@@ -65,20 +65,21 @@ impl PlanArgs {
                 return Ok(report);
             }
             let Some(command) = &self.with else {
-                return Ok(show::answered(&planned, &path, json, |plan: Plan| {
+                return Ok(show::response(&planned, &path, json, |plan: Plan| {
                     show::clean(&plan.transcript) + "\n"
                 })?);
             };
             let plan: Plan = parse(&planned, &path)?;
             match store(client, id, &plan, &summary_by(command, &plan)?).await {
-                Ok(answer) => {
+                Ok(response) => {
                     let range = format!("summarised #{} to #{}", plan.from_seq, plan.to_seq);
-                    let line =
-                        |answer: Value| format!("{range}: version {}\n", show::number(&answer["version"]));
-                    report += &show::answered(&answer, &path, json, line)?;
+                    let line = |response: Value| {
+                        format!("{range}: version {}\n", show::number(&response["version"]))
+                    };
+                    report += &show::response(&response, &path, json, line)?;
                     stale = 0;
                 }
-                Err(ClientError::Refused { code, .. }) if code == "stale_summary" && stale < STALE_MAX => {
+                Err(ClientError::Rejected { code, .. }) if code == "stale_summary" && stale < STALE_MAX => {
                     stale += 1
                 }
                 Err(error) => return Err(error.about(id).into()),

@@ -49,7 +49,9 @@ pub(crate) async fn run(args: &WindowArgs, config: &Config) -> Result<String, Fa
     for (name, is_set) in [("strict", args.strict), ("names", args.names)] {
         path.extend(is_set.then(|| format!("&{name}=true")));
     }
-    let answer = args.node.client(config)?.patiently(Method::GET, &path, Bytes::new()).await;
-    let answer = answer.map_err(|error| error.about(&args.id))?;
-    Ok(show::answered(&answer, &path, args.json || args.format.is_some(), |answer| show::window(&answer))?)
+    let response = args.node.client(config)?.patiently(Method::GET, &path, Bytes::new()).await;
+    let response = response.map_err(|error| error.about(&args.id))?;
+    Ok(show::response(&response, &path, args.json || args.format.is_some(), |response| {
+        show::window(&response)
+    })?)
 }

@@ -53,7 +53,7 @@ pub(crate) async fn run(args: &ClusterArgs, config: &Config) -> Result<String, F
     match &args.command {
         ClusterCommand::Status { json } => {
             let status = client.exchange(Method::GET, PATH, Bytes::new()).await?;
-            Ok(show::answered(&status, PATH, *json, |status| table(&status))?)
+            Ok(show::response(&status, PATH, *json, |status| table(&status))?)
         }
         ClusterCommand::Drain { name } => {
             let status = client.ask(Method::POST, &format!("{PATH}/drain?name={}", encoded(name))).await?;
@@ -94,7 +94,7 @@ fn table(status: &Value) -> String {
     for node in status["nodes"].as_array().into_iter().flatten() {
         let rtt = node["rtt_us"].as_f64().map_or("-".to_owned(), |us| format!("{:.1} ms", us / 1_000.0));
         let [name, state, groups, leaders, lag, address] =
-            ["name", "state", "groups", "leaders", "lag", "address"].map(|member| text(&node[member]));
+            ["name", "state", "groups", "leaders", "lag", "address"].map(|field| text(&node[field]));
         rows.push([name, state, link(node), groups, leaders, lag, rtt, address]);
     }
     let widths: Vec<usize> =

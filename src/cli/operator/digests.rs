@@ -15,19 +15,19 @@ pub(crate) async fn page(
 ) -> Result<Option<DigestPage>, String> {
     let path = format!("/internal/versions?id={}&first={first}&limit={limit}", encoded(id.as_str()));
     match client.read::<Value>(&path).await {
-        Ok(answer) => parsed(&answer).map(Some),
-        Err(ClientError::Refused { status: 404, .. }) => Ok(None),
+        Ok(response) => parsed(&response).map(Some),
+        Err(ClientError::Rejected { status: 404, .. }) => Ok(None),
         Err(error) => Err(error.into()),
     }
 }
 
-fn parsed(answer: &Value) -> Result<DigestPage, String> {
+fn parsed(response: &Value) -> Result<DigestPage, String> {
     let digest = |digest: &Value| u128::from_str_radix(digest.as_str()?, 16).ok();
-    let digests = answer["digests"].as_array().and_then(|digests| digests.iter().map(digest).collect());
+    let digests = response["digests"].as_array().and_then(|digests| digests.iter().map(digest).collect());
     Ok(DigestPage {
-        first_version: answer["first_version"].as_u64().unwrap_or(0),
-        version: answer["version"].as_u64().ok_or("the node answers no version")?,
-        archived_version: answer["archived_version"].as_u64(),
-        digests: digests.ok_or("the node answers no digests")?,
+        first_version: response["first_version"].as_u64().unwrap_or(0),
+        version: response["version"].as_u64().ok_or("the node's response has no version")?,
+        archived_version: response["archived_version"].as_u64(),
+        digests: digests.ok_or("the node's response has no digests")?,
     })
 }

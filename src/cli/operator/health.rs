@@ -7,13 +7,13 @@ use clap::Args;
 use http::Method;
 use serde::Deserialize;
 
-use crate::cli::answers::parse;
 use crate::cli::client::NodeArgs;
+use crate::cli::responses::parse;
 use crate::cli::{Failed, show};
 use crate::config::Config;
 
 /// A node that takes longer counts as unhealthy.
-const ANSWER_MAX: Duration = Duration::from_secs(3);
+const RESPONSE_MAX: Duration = Duration::from_secs(3);
 
 #[derive(Debug, Args)]
 pub(crate) struct HealthArgs {
@@ -29,7 +29,7 @@ pub(crate) struct HealthArgs {
     json: bool,
 }
 
-/// What a healthy node answers.
+/// The response of a healthy node.
 #[derive(Debug, Deserialize)]
 struct Health {
     status: String,
@@ -40,13 +40,13 @@ struct Health {
 /// Returns the text to print. An error says why the node is unhealthy.
 pub(crate) async fn run(args: &HealthArgs, config: &Config) -> Result<String, Failed> {
     // The health endpoints need no key.
-    let client = args.node.client(config)?.without_key().within(ANSWER_MAX);
+    let client = args.node.client(config)?.without_key().within(RESPONSE_MAX);
     let path = if args.live { "/health/live" } else { "/health/ready" };
-    let answer = client.exchange(Method::GET, path, Bytes::new()).await?;
+    let response = client.exchange(Method::GET, path, Bytes::new()).await?;
     if args.json {
-        return Ok(show::line(&answer));
+        return Ok(show::line(&response));
     }
-    let Health { status, reason } = parse(&answer, path)?;
+    let Health { status, reason } = parse(&response, path)?;
     Ok(match reason {
         Some(reason) => format!("{}: {}\n", show::on_one_line(&status), show::on_one_line(&reason)),
         None => format!("{}\n", show::on_one_line(&status)),

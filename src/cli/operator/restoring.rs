@@ -9,9 +9,9 @@ use serde::Deserialize;
 use tokio::time::sleep;
 
 use crate::archive::RestoreError;
-use crate::cli::answers::parse;
 use crate::cli::client::{ATTEMPTS_APART, ATTEMPTS_MAX, Client, ClientError};
 use crate::cli::remark;
+use crate::cli::responses::parse;
 use crate::cli::show::on_one_line;
 use crate::clock::now_ms;
 use crate::conversation::Expiry;
@@ -31,7 +31,7 @@ impl Expiries {
         if self.restart { expiry.renewed(now_ms()) } else { expiry }
     }
 
-    /// Whether the cluster would erase the conversation at once. It is then left out: the cluster would
+    /// Whether the cluster would erase the conversation immediately. It is then left out: the cluster would
     /// remember the erasure, and no later restore could bring the conversation back.
     pub(crate) fn is_over(self, expiry: Expiry) -> bool {
         let now_ms = now_ms();
@@ -72,7 +72,7 @@ impl Omitted {
 impl From<ClientError> for RestoreError {
     fn from(error: ClientError) -> RestoreError {
         match error {
-            ClientError::Refused { status: 400 | 404 | 409 | 413, said, .. } => RestoreError::Rejected(said),
+            ClientError::Rejected { status: 400 | 404 | 409 | 413, said, .. } => RestoreError::Rejected(said),
             error => RestoreError::Fatal(error.to_string()),
         }
     }
@@ -83,11 +83,12 @@ struct Restored {
     version: u64,
 }
 
-/// Sends a piece, as an encoded command. Tries again while the node cannot answer. Returns the version that
+/// Sends a piece, as an encoded command. Tries again while the node is unavailable. Returns the version that
 /// the conversation has then.
 ///
-/// A piece that is there already is refused, with the conversation's version. That is no error after an
-/// attempt whose answer got lost, nor if `may_be_there`, because an earlier restore may have sent the piece.
+/// A piece that is there already is rejected, with the conversation's version. That is no error after an
+/// attempt whose response got lost, nor if `may_be_there`, because an earlier restore may have sent the
+/// piece.
 pub(crate) async fn send_piece(
     client: &Client,
     command: &Bytes,
@@ -97,12 +98,12 @@ pub(crate) async fn send_piece(
     loop {
         match client.exchange(Method::POST, PATH, command.clone()).await {
             Err(error) if attempts < ATTEMPTS_MAX && client.may_pass(&error) => {}
-            Err(ClientError::Refused { status: 409, current_version: Some(version), .. })
+            Err(ClientError::Rejected { status: 409, current_version: Some(version), .. })
                 if attempts > 1 || may_be_there =>
             {
                 return Ok(version);
             }
-            answer => return parse::<Restored>(&answer?, PATH).map(|restored| restored.version),
+            response => return parse::<Restored>(&response?, PATH).map(|restored| restored.version),
         }
         attempts += 1;
         sleep(ATTEMPTS_APART).await;
@@ -112,15 +113,15 @@ pub(crate) async fn send_piece(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cli::testing::{NO_ANSWER, node_with};
+    use crate::cli::testing::{NO_RESPONSE, node_with};
 
     #[tokio::test]
-    async fn a_piece_whose_answer_got_lost_is_restored() {
+    async fn a_piece_whose_response_got_lost_is_restored() {
         let applied = (409, r#"{"error":"conflict","current_version":7}"#);
-        let (client, asked) = node_with(&[applied, (200, r#"{"version":6}"#), NO_ANSWER, applied]);
+        let (client, asked) = node_with(&[applied, (200, r#"{"version":6}"#), NO_RESPONSE, applied]);
         let piece = Bytes::from_static(b"piece");
-        let refused = send_piece(&client, &piece, false).await;
-        assert!(matches!(refused, Err(ClientError::Refused { status: 409, .. })), "{refused:?}");
+        let rejected = send_piece(&client, &piece, false).await;
+        assert!(matches!(rejected, Err(ClientError::Rejected { status: 409, .. })), "{rejected:?}");
         assert_eq!(send_piece(&client, &piece, false).await.expect("restored"), 6);
         assert_eq!(send_piece(&client, &piece, false).await.expect("it was restored"), 7);
         assert_eq!(*asked.lock(), ["POST /internal/restore piece"; 4]);

@@ -8,8 +8,8 @@ use tokio::net::lookup_host;
 use tokio::time::timeout;
 use tracing::{info, warn};
 
+use crate::cluster::bootstrap::protocol::View;
 use crate::cluster::calls::{self, NodeIdentity};
-use crate::cluster::founding::View;
 use crate::cluster::state::{ClusterId, ClusterState, NodeId, NodeState};
 use crate::peer::{LinkInfo, LinkState, Peers};
 
@@ -69,21 +69,21 @@ impl Discovery {
         lacks_links
     }
 
-    /// What this node sees of the nodes behind the seeds.
+    /// What this node sees of the nodes that the seeds resolve to.
     pub(in crate::cluster) async fn view(&self) -> View {
-        let behind: BTreeSet<SocketAddr> =
+        let addresses: BTreeSet<SocketAddr> =
             self.seeds.iter().filter_map(|seed| self.resolved.get(seed)).flatten().copied().collect();
         let links = self.peers.links().borrow().clone();
-        let links: Vec<&LinkInfo> = links.iter().filter(|link| behind.contains(&link.address)).collect();
-        let answered =
+        let links: Vec<&LinkInfo> = links.iter().filter(|link| addresses.contains(&link.address)).collect();
+        let responded =
             |link: &&LinkInfo| matches!(link.state, LinkState::Up | LinkState::Myself | LinkState::Duplicate);
         let resolved = |seed: &String| self.resolved.get(seed).is_some_and(|found| !found.is_empty());
         let complete = self.seeds.iter().all(resolved)
-            && behind
+            && addresses
                 .iter()
-                .all(|address| links.iter().any(|link| link.address == *address && answered(link)));
+                .all(|address| links.iter().any(|link| link.address == *address && responded(link)));
         let mut nodes: BTreeMap<NodeId, Option<ClusterId>> = BTreeMap::new();
-        for remote in links.iter().filter(|link| link.state != LinkState::Myself && answered(link)) {
+        for remote in links.iter().filter(|link| link.state != LinkState::Myself && responded(link)) {
             if let Some(remote) = &remote.remote {
                 let known = nodes.entry(NodeId(remote.node_id)).or_default();
                 *known = known.or(remote.cluster.map(ClusterId));

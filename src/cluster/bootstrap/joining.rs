@@ -5,7 +5,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use tracing::{error, warn};
 
-use crate::cluster::calls::{self, ChangeAnswer, ChangeFailure, ChangeRequest, FailureKind};
+use crate::cluster::calls::{self, ChangeFailure, ChangeRequest, ChangeResponse, FailureKind};
 use crate::cluster::change::StateChange;
 use crate::cluster::own::record::OwnRecord;
 use crate::cluster::settings::NodeParts;
@@ -18,13 +18,13 @@ pub(super) struct Joining {
     replace: bool,
     peers: Peers,
     own: Arc<OwnRecord>,
-    /// Why the last attempt was refused. Each reason is logged once.
-    refused: Mutex<String>,
+    /// Why the last attempt was rejected. Each reason is logged once.
+    rejected: Mutex<String>,
 }
 
 impl Joining {
     pub(super) fn new(me: NodeId, replace: bool, parts: &NodeParts, own: &Arc<OwnRecord>) -> Joining {
-        Joining { me, replace, peers: parts.peers.clone(), own: own.clone(), refused: Mutex::default() }
+        Joining { me, replace, peers: parts.peers.clone(), own: own.clone(), rejected: Mutex::default() }
     }
 
     /// Asks a node to admit this one to its cluster. Returns whether the cluster did.
@@ -33,17 +33,17 @@ impl Joining {
         let change = StateChange::Admit { node: self.me, record: self.own.current(), replace: self.replace };
         let request = ChangeRequest { change, hops_left: calls::HOPS_MAX };
         let (why, may_pass) = match calls::call(&self.peers, through, calls::CHANGE, &request).await {
-            Ok(ChangeAnswer { failure: None }) => return true,
-            Ok(ChangeAnswer { failure: Some(ChangeFailure { kind, why }) }) => {
+            Ok(ChangeResponse { failure: None }) => return true,
+            Ok(ChangeResponse { failure: Some(ChangeFailure { kind, why }) }) => {
                 (why, kind == FailureKind::Unavailable)
             }
-            Err(CallError::Refused(why)) => (why, false),
+            Err(CallError::Rejected(why)) => (why, false),
             Err(error) => {
                 warn!(event = "join_failed", %error);
                 return false;
             }
         };
-        let mut last = self.refused.lock();
+        let mut last = self.rejected.lock();
         if *last != why {
             if may_pass {
                 warn!(event = "join_refused", reason = why, "it is tried again");

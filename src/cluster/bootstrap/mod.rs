@@ -1,11 +1,12 @@
-//! How this node comes into a cluster: carries out what `founding` decides.
+//! How this node comes into a cluster: carries out what [`protocol`] decides.
 //!
 //! `discovery` finds the other nodes. `joining` asks a cluster to admit this node. `new_cluster` does what
-//! the members of a founding have to do once it is committed.
+//! the members of a bootstrap attempt have to do once it is committed.
 
 pub(super) mod discovery;
 mod joining;
 mod new_cluster;
+pub mod protocol;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -16,8 +17,8 @@ use uuid::Uuid;
 
 use self::joining::Joining;
 use self::new_cluster::NewCluster;
+use self::protocol::{Action, BootstrapMessage, BootstrapProtocol, Durable, Event, View};
 use super::calls;
-use super::founding::{Action, Durable, Event, Founding, FoundingMessage, View};
 use super::own::file::DurableFile;
 use super::own::record::OwnRecord;
 use super::settings::{ClusterSettings, NodeParts};
@@ -25,7 +26,7 @@ use super::state::{ClusterId, NodeId};
 use crate::peer::Peers;
 use crate::store::Failure;
 
-/// Founds or joins a cluster, and remembers to which one this node belongs.
+/// Bootstraps or joins a cluster, and remembers to which one this node belongs.
 pub(super) struct Bootstrap {
     me: NodeId,
     peers: Peers,
@@ -34,8 +35,8 @@ pub(super) struct Bootstrap {
     joining: Joining,
     new_cluster: NewCluster,
     /// Locked until all actions of an event are carried out.
-    founding: tokio::sync::Mutex<Founding>,
-    /// The cluster that this node belongs to, if any. Can be read while `founding` is locked.
+    protocol: tokio::sync::Mutex<BootstrapProtocol>,
+    /// The cluster that this node belongs to, if any. Can be read while `protocol` is locked.
     cluster: Mutex<Option<ClusterId>>,
 }
 
@@ -54,7 +55,7 @@ impl Bootstrap {
         if let Some(ClusterId(cluster)) = cluster {
             parts.peers.set_cluster(cluster);
         }
-        let founding = Founding::restore(me, size, durable);
+        let protocol = BootstrapProtocol::restore(me, size, durable);
         Bootstrap {
             me,
             peers: parts.peers.clone(),
@@ -62,7 +63,7 @@ impl Bootstrap {
             file: file.clone(),
             joining: Joining::new(me, settings.replace, parts, own),
             new_cluster: NewCluster::new(me, parts, own),
-            founding: tokio::sync::Mutex::new(if settings.replace { founding.join_only() } else { founding }),
+            protocol: tokio::sync::Mutex::new(if settings.replace { protocol.join_only() } else { protocol }),
             cluster: Mutex::new(cluster),
         }
     }
@@ -74,16 +75,16 @@ impl Bootstrap {
 
     /// Whether this node belongs to a cluster whose state says what it hosts.
     pub(super) async fn is_member(&self) -> bool {
-        matches!(self.founding.lock().await.durable(), Durable::Member { .. })
+        matches!(self.protocol.lock().await.durable(), Durable::Member { .. })
     }
 
-    /// Passes an event to `founding` and carries out the returned actions, in order.
+    /// Passes an event to `protocol` and carries out the returned actions, in order.
     pub(super) async fn on(&self, event: Event) {
-        let mut founding = self.founding.lock().await;
+        let mut protocol = self.protocol.lock().await;
         let new_id = ClusterId(Uuid::new_v4().as_u128());
         let mut events = vec![event];
         while let Some(event) = events.pop() {
-            for action in founding.on(event, new_id) {
+            for action in protocol.on(event, new_id) {
                 match action {
                     Action::Persist(durable) => {
                         if let Err(error) = self.file.save(&durable) {
@@ -109,38 +110,38 @@ impl Bootstrap {
         }
     }
 
-    /// Writes the first state of a cluster that was just founded. For the node that leads the meta group.
+    /// Writes the first state of a cluster that was just bootstrapped. For the leader of the meta group.
     pub(super) async fn write_first_state(&self) {
-        let Some((cluster, members)) = self.founded().await else { return };
+        let Some((cluster, members)) = self.bootstrapped().await else { return };
         self.new_cluster.write_state(cluster, &members).await;
     }
 
-    /// The cluster that was founded and its first members, until this node hosts its part of it.
-    async fn founded(&self) -> Option<(ClusterId, BTreeSet<NodeId>)> {
-        match self.founding.lock().await.durable() {
-            Durable::Founded { cluster, members } => Some((*cluster, members.clone())),
+    /// The cluster that was bootstrapped and its first members, until this node hosts its part of it.
+    async fn bootstrapped(&self) -> Option<(ClusterId, BTreeSet<NodeId>)> {
+        match self.protocol.lock().await.durable() {
+            Durable::Bootstrapped { cluster, members } => Some((*cluster, members.clone())),
             _ => None,
         }
     }
 
-    /// Logs why this node has no cluster yet. If a lost disk blocks a founding for good, only this log shows
-    /// it.
+    /// Logs why this node has no cluster yet. If a lost disk blocks a bootstrap attempt for good, only this
+    /// log shows it.
     pub(super) async fn log_wait(&self, view: &View) {
-        let founding = self.founding.lock().await;
-        let (reason, members) = match founding.durable() {
+        let protocol = self.protocol.lock().await;
+        let (reason, members) = match protocol.durable() {
             // `joining` logs why the cluster does not admit this node.
             Durable::Nothing if view.nodes.values().any(Option::is_some) => return,
-            Durable::Nothing if !founding.may_found() => (
+            Durable::Nothing if !protocol.may_bootstrap() => (
                 "FASTPACA_REPLACE is set, and no seed belongs to a cluster. Unset it to bootstrap a new one",
                 None,
             ),
-            Durable::Nothing if !view.complete => ("not every seed answers", None),
+            Durable::Nothing if !view.complete => ("not every seed responds", None),
             Durable::Nothing => ("fewer nodes than FASTPACA_CLUSTER_SIZE are there, or see the same", None),
             Durable::Promised { members, .. } => {
-                ("its founder has not said what became of it", Some(members))
+                ("the coordinator of the bootstrap has not reported its outcome", Some(members))
             }
-            Durable::Founding { members, .. } => ("not every member has promised", Some(members)),
-            Durable::Founded { members, .. } => ("the cluster has no state yet", Some(members)),
+            Durable::Coordinating { members, .. } => ("not every member has promised", Some(members)),
+            Durable::Bootstrapped { members, .. } => ("the cluster has no state yet", Some(members)),
             Durable::Member { .. } => return,
         };
         let in_sight = view.nodes.len() + 1;
@@ -150,13 +151,13 @@ impl Bootstrap {
     }
 
     /// Sends in the background. Messages may be lost, so there is no need to wait.
-    fn send(&self, to: NodeId, message: FoundingMessage) {
-        if let FoundingMessage::Refuse { why, .. } = &message {
+    fn send(&self, to: NodeId, message: BootstrapMessage) {
+        if let BootstrapMessage::Reject { why, .. } = &message {
             info!(event = "founding_refused", founder = %to, why);
         }
         let peers = self.peers.clone();
         tokio::spawn(async move {
-            let _ = calls::call::<()>(&peers, to, calls::FOUNDING, &message).await;
+            let _ = calls::call::<()>(&peers, to, calls::BOOTSTRAP, &message).await;
         });
     }
 }
@@ -166,14 +167,21 @@ fn log_membership(durable: &Durable) {
     let list = |members: &BTreeSet<NodeId>| members.iter().copied().collect::<Vec<_>>();
     match durable {
         Durable::Nothing => info!(event = "cluster_membership", membership = "none"),
-        Durable::Promised { founder, founding, members } => {
+        Durable::Promised { coordinator, attempt, members } => {
             let members = list(members);
-            info!(event = "cluster_membership", membership = "promised", %founder, %founding, ?members);
+            info!(
+                event = "cluster_membership",
+                membership = "promised",
+                founder = %coordinator,
+                founding = %attempt,
+                ?members
+            );
         }
-        Durable::Founding { founding, members } => {
-            info!(event = "cluster_membership", membership = "founding", %founding, members = ?list(members));
+        Durable::Coordinating { attempt, members } => {
+            let members = list(members);
+            info!(event = "cluster_membership", membership = "founding", founding = %attempt, ?members);
         }
-        Durable::Founded { cluster, members } => {
+        Durable::Bootstrapped { cluster, members } => {
             info!(event = "cluster_membership", membership = "founded", %cluster, members = ?list(members));
         }
         Durable::Member { cluster } => info!(event = "cluster_membership", membership = "member", %cluster),

@@ -1,5 +1,5 @@
-//! What the members of a founding do once it is committed: they host its groups, and one of them writes the
-//! first cluster state.
+//! What the members of a bootstrap attempt do once it is committed: they host its groups, and one of them
+//! writes the first cluster state.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use tracing::{info, warn};
 use crate::clock::now_ms;
 use crate::cluster::document::{self, SaveError};
 use crate::cluster::own::record::OwnRecord;
-use crate::cluster::placement::founding_placement;
+use crate::cluster::placement::initial_placement;
 use crate::cluster::settings::NodeParts;
 use crate::cluster::state::{ClusterId, ClusterState, META_GROUP, NodeId, NodeRecord, NodeState};
 use crate::peer::Peers;
@@ -20,7 +20,7 @@ use crate::raft::Node;
 use crate::shards::Shards;
 
 /// How long the preferred leader of a group has to initialise it. After that any member does.
-const FOUNDER_MAX: Duration = Duration::from_secs(10);
+const INITIALISE_MAX: Duration = Duration::from_secs(10);
 
 pub(super) struct NewCluster {
     me: NodeId,
@@ -38,11 +38,11 @@ impl NewCluster {
         NewCluster { me, node, peers, shards, own: own.clone(), since: Mutex::default() }
     }
 
-    /// Hosts this node's part of the founding placement. The preferred leader of each group initialises it.
+    /// Hosts this node's part of the initial placement. The preferred leader of each group initialises it.
     pub(super) async fn host(&self, members: &BTreeSet<NodeId>) {
-        let placement = founding_placement(members, META_GROUP);
+        let placement = initial_placement(members, META_GROUP);
         let since = *self.since.lock().get_or_insert_with(Instant::now);
-        let overdue = since.elapsed() > FOUNDER_MAX;
+        let overdue = since.elapsed() > INITIALISE_MAX;
         let here =
             (0u16..).zip(&placement).filter_map(|(number, group)| Some((number, group, group.on(self.me)?)));
         let hosted = join_all(here.map(|(number, group, replica)| async move {
@@ -51,7 +51,7 @@ impl NewCluster {
             // alive.
             if group.preferred() == Some(replica) || overdue {
                 let voters = group.voters().into_iter().map(|(id, node)| (id, node.0)).collect();
-                running.found(&voters).await.map_err(|e| e.to_string())?;
+                running.initialise(&voters).await.map_err(|e| e.to_string())?;
             }
             Ok::<_, String>(())
         }));
@@ -66,7 +66,7 @@ impl NewCluster {
         if records.len() < members.len() {
             return;
         }
-        match document::save(&self.shards, None, &ClusterState::found(cluster, records)).await {
+        match document::save(&self.shards, None, &ClusterState::initial(cluster, records)).await {
             Ok(_) => info!(event = "cluster_founded", %cluster, nodes = members.len()),
             Err(SaveError::Conflict) => {}
             Err(error) => warn!(event = "cluster_founding_failed", %error),
@@ -82,7 +82,7 @@ impl NewCluster {
                 address: remote.address.to_string(),
                 state: NodeState::Active,
                 incarnation: Some(remote.incarnation),
-                mark: None,
+                marker: None,
                 protocol: remote.protocols,
                 joined_ms: now_ms() as i64,
                 removed_ms: None,

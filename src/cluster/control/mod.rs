@@ -71,8 +71,8 @@ impl Control {
         let state = &document.state;
         let is_here = state.nodes.get(&self.me).is_some_and(|record| record.name == name);
         if is_here && (!draining || state.has_one_member()) {
-            // A cluster of one has nowhere to move replicas to. Draining it only refuses writes.
-            self.shards.refuse_writes(draining);
+            // A cluster of one has nowhere to move replicas to. Draining it only rejects writes.
+            self.shards.reject_writes(draining);
             info!(event = if draining { "writes_refused" } else { "writes_taken" });
             if state.has_one_member() {
                 return Ok(());
@@ -109,7 +109,7 @@ fn for_operators(error: ChangeError) -> ControlError {
     let ChangeFailure { kind, why } = error.describe();
     match kind {
         FailureKind::NoSuchNode => ControlError::NoSuchNode(why),
-        FailureKind::Refused => ControlError::Refused(why),
+        FailureKind::Rejected => ControlError::Rejected(why),
         FailureKind::Unavailable => ControlError::Unavailable(why),
         FailureKind::UnknownOutcome => ControlError::UnknownOutcome(why),
     }

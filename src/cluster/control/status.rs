@@ -115,8 +115,8 @@ impl StatusView {
     }
 
     fn standing(&self, id: NodeId, record: &NodeRecord) -> shards::NodeState {
-        let refuses = id == self.me && self.shards.refuses_writes();
-        let is_draining = refuses || record.state == NodeState::Draining;
+        let rejects = id == self.me && self.shards.rejects_writes();
+        let is_draining = rejects || record.state == NodeState::Draining;
         if is_draining { shards::NodeState::Draining } else { shards::NodeState::Active }
     }
 

@@ -34,7 +34,7 @@ impl Reports {
         Reports { me, node: parts.node.clone(), peers: parts.peers.clone(), last_seen: last_seen.clone() }
     }
 
-    /// Gathers the reports of all nodes that answer in time, and of this one.
+    /// Gathers the reports of all nodes that respond in time, and of this one.
     pub(in crate::cluster) async fn gather(&self, document: &Document) -> BTreeMap<NodeId, Report> {
         let others = document.state.members().map(|(node, _)| node);
         let others = others.filter(|node| *node != self.me && self.peers.is_up(node.0));

@@ -7,8 +7,8 @@ use tracing::info;
 
 use super::reports::Reports;
 use crate::clock::now_ms;
-use crate::cluster::calls::{self, ChangeAnswer, ChangeFailure, ChangeRequest, FailureKind};
-use crate::cluster::change::{Refusal, StateChange};
+use crate::cluster::calls::{self, ChangeFailure, ChangeRequest, ChangeResponse, FailureKind};
+use crate::cluster::change::{Rejection, StateChange};
 use crate::cluster::document::{self, SaveError};
 use crate::cluster::known_state::KnownState;
 use crate::cluster::settings::NodeParts;
@@ -24,7 +24,7 @@ const CONFLICTS_MAX: usize = 16;
 #[derive(Debug, thiserror::Error)]
 pub(in crate::cluster) enum ChangeError {
     #[error(transparent)]
-    Refused(#[from] Refusal),
+    Rejected(#[from] Rejection),
     /// The node that was asked to make the change reported this.
     #[error("{}", .0.why)]
     There(ChangeFailure),
@@ -39,9 +39,9 @@ pub(in crate::cluster) enum ChangeError {
 impl ChangeError {
     pub(in crate::cluster) fn describe(self) -> ChangeFailure {
         let kind = match &self {
-            ChangeError::Refused(Refusal::Unknown(_)) => FailureKind::NoSuchNode,
-            ChangeError::Refused(Refusal::NoLeader(_) | Refusal::NotLost(_)) => FailureKind::Unavailable,
-            ChangeError::Refused(_) => FailureKind::Refused,
+            ChangeError::Rejected(Rejection::Unknown(_)) => FailureKind::NoSuchNode,
+            ChangeError::Rejected(Rejection::NoLeader(_) | Rejection::NotLost(_)) => FailureKind::Unavailable,
+            ChangeError::Rejected(_) => FailureKind::Rejected,
             ChangeError::Save(SaveError::Write(WriteError::UnknownOutcome(_)))
             | ChangeError::Call(CallError::Lost(_)) => FailureKind::UnknownOutcome,
             ChangeError::There(failure) => failure.kind,
@@ -100,10 +100,10 @@ impl StateWriter {
             leader => {
                 let to = leader.map(NodeId).or_else(|| self.any_member()).ok_or(ChangeError::NoLeader)?;
                 let request = ChangeRequest { change, hops_left: hops_left - 1 };
-                let answer = calls::call(&self.peers, to, calls::CHANGE, &request).await;
-                match answer.map_err(ChangeError::Call)? {
-                    ChangeAnswer { failure: None } => Ok(()),
-                    ChangeAnswer { failure: Some(failure) } => Err(ChangeError::There(failure)),
+                let response = calls::call(&self.peers, to, calls::CHANGE, &request).await;
+                match response.map_err(ChangeError::Call)? {
+                    ChangeResponse { failure: None } => Ok(()),
+                    ChangeResponse { failure: Some(failure) } => Err(ChangeError::There(failure)),
                 }
             }
         }
@@ -144,8 +144,8 @@ mod tests {
 
     #[test]
     fn a_node_that_waits_to_replace_another_may_try_again() {
-        let kind = |refusal: Refusal| ChangeError::Refused(refusal).describe().kind;
-        assert_eq!(kind(Refusal::NotLost("a".to_owned())), FailureKind::Unavailable);
-        assert_eq!(kind(Refusal::NameKnown("a".to_owned())), FailureKind::Refused);
+        let kind = |rejection: Rejection| ChangeError::Rejected(rejection).describe().kind;
+        assert_eq!(kind(Rejection::NotLost("a".to_owned())), FailureKind::Unavailable);
+        assert_eq!(kind(Rejection::NameKnown("a".to_owned())), FailureKind::Rejected);
     }
 }

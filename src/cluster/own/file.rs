@@ -7,9 +7,9 @@ use std::path::{Path, PathBuf};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
-use crate::cluster::founding::Durable;
+use crate::cluster::bootstrap::protocol::Durable;
 use crate::files;
-use crate::peer::DataMark;
+use crate::peer::RestoreMarker;
 
 const FILE: &str = "cluster.json";
 /// Raise it when older versions cannot read the file any more.
@@ -20,9 +20,9 @@ struct Saved {
     format: u32,
     incarnation: u64,
     membership: Durable,
-    /// See [`super::marks`]. The newest is last.
-    #[serde(default)]
-    marks: Vec<u64>,
+    /// See [`super::markers`]. The newest is last.
+    #[serde(default, rename = "marks")]
+    markers: Vec<u64>,
 }
 
 /// The membership file of a node. A save returns once the file is on disk.
@@ -40,7 +40,7 @@ impl DurableFile {
         let mut saved = match fs::read(&path) {
             Ok(bytes) => decode(&bytes).map_err(|why| invalid(&path, &why))?,
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                Saved { format: FORMAT, incarnation: 0, membership: Durable::Nothing, marks: Vec::new() }
+                Saved { format: FORMAT, incarnation: 0, membership: Durable::Nothing, markers: Vec::new() }
             }
             Err(error) => return Err(error),
         };
@@ -59,19 +59,19 @@ impl DurableFile {
         self.change(|saved| saved.membership = membership.clone()).map(drop)
     }
 
-    /// Up to two marks, the newest last. The cluster state has one of them, or none yet.
-    pub fn marks(&self) -> Vec<u64> {
-        self.saved.lock().marks.clone()
+    /// Up to two markers, the newest last. The cluster state has one of them, or none yet.
+    pub fn markers(&self) -> Vec<u64> {
+        self.saved.lock().markers.clone()
     }
 
-    /// Adds a mark and keeps only the one before it. Returns both.
-    pub fn add_mark(&self) -> io::Result<Vec<u64>> {
+    /// Adds a marker and keeps only the one before it. Returns both.
+    pub fn add_marker(&self) -> io::Result<Vec<u64>> {
         let random = getrandom::u64().map_err(io::Error::other)?;
         let saved = self.change(|saved| {
-            saved.marks.drain(..saved.marks.len().saturating_sub(1));
-            saved.marks.push(DataMark::value_after(saved.marks.last().copied(), random));
+            saved.markers.drain(..saved.markers.len().saturating_sub(1));
+            saved.markers.push(RestoreMarker::value_after(saved.markers.last().copied(), random));
         });
-        saved.map(|saved| saved.marks)
+        saved.map(|saved| saved.markers)
     }
 
     fn change(&self, change: impl FnOnce(&mut Saved)) -> io::Result<Saved> {
@@ -112,7 +112,7 @@ mod tests {
         let text = r#"{"format":1,"incarnation":3,"membership":{"state":"nothing"}}"#;
         fs::write(dir.path().join(FILE), text).unwrap();
         let (file, _) = DurableFile::open(dir.path()).unwrap();
-        assert_eq!((file.incarnation(), file.marks()), (4, Vec::new()));
+        assert_eq!((file.incarnation(), file.markers()), (4, Vec::new()));
     }
 
     #[test]
@@ -122,14 +122,17 @@ mod tests {
         assert_eq!((file.incarnation(), membership), (1, Durable::Nothing));
         let member = Durable::Member { cluster: ClusterId(7) };
         file.save(&member).unwrap();
-        let first = file.add_mark().unwrap();
-        let second = file.add_mark().unwrap();
+        let first = file.add_marker().unwrap();
+        let second = file.add_marker().unwrap();
         assert_eq!((first.len(), second.len(), second[0]), (1, 2, first[0]));
-        let third = file.add_mark().unwrap();
+        let third = file.add_marker().unwrap();
         assert_eq!((third.len(), third[0]), (2, second[1]));
-        assert_eq!(third.iter().map(|mark| mark >> DataMark::RANDOM_BITS).collect::<Vec<_>>(), [2, 3]);
+        assert_eq!(
+            third.iter().map(|marker| marker >> RestoreMarker::RANDOM_BITS).collect::<Vec<_>>(),
+            [2, 3]
+        );
         let (file, membership) = DurableFile::open(dir.path()).unwrap();
-        assert_eq!((file.incarnation(), membership, file.marks()), (2, member, third));
+        assert_eq!((file.incarnation(), membership, file.markers()), (2, member, third));
         fs::write(dir.path().join(FILE), "{").unwrap();
         assert!(DurableFile::open(dir.path()).is_err());
     }

@@ -1,6 +1,6 @@
-//! What this node knows of itself: what it remembers on its disk, the marks of its data, and its record in
+//! What this node knows of itself: what it remembers on its disk, its restore markers, and its record in
 //! the cluster state.
 
 pub(super) mod file;
-pub(super) mod marks;
+pub(super) mod markers;
 pub(super) mod record;

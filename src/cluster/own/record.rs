@@ -6,14 +6,14 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 
 use super::file::DurableFile;
-use super::marks::OwnMarks;
+use super::markers::OwnMarkers;
 use crate::clock::now_ms;
 use crate::cluster::calls::{self, NodeIdentity};
 use crate::cluster::settings::{ClusterSettings, NodeParts};
 use crate::cluster::state::{NodeId, NodeRecord, NodeState};
 use crate::peer::Peers;
 
-/// What the record is made of. Its address and its mark may change while the node runs.
+/// What the record is made of. Its address and its marker may change while the node runs.
 pub(in crate::cluster) struct OwnRecord {
     name: String,
     /// The configured address. If there is none, other nodes find it out.
@@ -23,7 +23,7 @@ pub(in crate::cluster) struct OwnRecord {
     /// Used until `seen_at` is known.
     listen: String,
     incarnation: u64,
-    marks: OwnMarks,
+    markers: OwnMarkers,
     peers: Peers,
 }
 
@@ -39,7 +39,7 @@ impl OwnRecord {
             seen_at: Mutex::default(),
             listen: settings.listen.clone(),
             incarnation: file.incarnation(),
-            marks: OwnMarks::new(file, parts),
+            markers: OwnMarkers::new(file, parts),
             peers: parts.peers.clone(),
         }
     }
@@ -53,7 +53,7 @@ impl OwnRecord {
             address,
             state: NodeState::Active,
             incarnation: Some(self.incarnation),
-            mark: self.marks.newest(),
+            marker: self.markers.newest(),
             protocol: self.peers.protocols(),
             joined_ms: now_ms() as i64,
             removed_ms: None,
@@ -72,8 +72,12 @@ impl OwnRecord {
         }
     }
 
-    /// Makes a new mark if it is time for one. `known` is this node's record in the cluster state.
-    pub(in crate::cluster) fn renew_mark(&self, known: &NodeRecord, is_with_others: bool) -> io::Result<()> {
-        self.marks.renew(known, is_with_others)
+    /// Makes a new marker if it is time for one. `known` is this node's record in the cluster state.
+    pub(in crate::cluster) fn renew_marker(
+        &self,
+        known: &NodeRecord,
+        is_with_others: bool,
+    ) -> io::Result<()> {
+        self.markers.renew(known, is_with_others)
     }
 }

@@ -4,17 +4,17 @@ use std::collections::BTreeSet;
 
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::super::founding::{Durable, FoundingMessage};
+use super::super::bootstrap::protocol::{BootstrapMessage, Durable};
 use super::super::state::*;
 use super::*;
 use crate::peer::PROTOCOLS;
 
 #[test]
 fn the_document() {
-    let mut state = found(3);
+    let mut state = initial_state(3);
     state.nodes.get_mut(&NodeId(2)).unwrap().state = NodeState::Draining;
     let third = state.nodes.get_mut(&NodeId(3)).unwrap();
-    (third.incarnation, third.mark) = (None, None);
+    (third.incarnation, third.marker) = (None, None);
     state.groups[1].replicas[0].role = Role::Leaving;
     let text = state.encode();
     let (head, groups) = text.split_once("\"groups\":").unwrap();
@@ -37,8 +37,8 @@ fn the_document() {
 }
 
 #[test]
-fn a_newer_document_is_read_or_refused() {
-    let state = found(2);
+fn a_newer_document_is_read_or_rejected() {
+    let state = initial_state(2);
     let newer = state.encode().replace(r#""format":1"#, r#""format":1,"colour":{"of":["the","bikeshed"]}"#);
     let newer = newer.replace(r#""name":"a""#, r#""name":"a","zone":"eu-1""#);
     assert_eq!(ClusterState::decode(&newer).unwrap(), state);
@@ -56,10 +56,10 @@ fn a_newer_document_is_read_or_refused() {
     }
 }
 
-/// Versions that do not know the requirement refuse the state, since they could not keep to it.
+/// Versions that do not know the requirement reject the state, since they could not keep to it.
 #[test]
 fn a_requirement_raises_the_format() {
-    let mut state = found(2);
+    let mut state = initial_state(2);
     state.needs = PROTOCOLS.1;
     let text = state.encode();
     let (newest, cluster) = (PROTOCOLS.1, state.cluster);
@@ -71,9 +71,9 @@ fn a_requirement_raises_the_format() {
 
 /// All members compute it independently, so it must never change.
 #[test]
-fn the_founding_placement() {
+fn the_initial_placement() {
     let digest = |count| {
-        let text = found(count).encode();
+        let text = initial_state(count).encode();
         xxh3_64(text.split_once("\"groups\":").unwrap().1.as_bytes())
     };
     let digests: Vec<u64> = (1..=5).map(digest).collect();
@@ -86,7 +86,7 @@ const DIGESTS: [u64; 5] =
 #[test]
 fn documents_are_small() {
     assert_eq!(
-        [3, 9].map(|nodes| found(nodes).encode().len().div_ceil(100)),
+        [3, 9].map(|nodes| initial_state(nodes).encode().len().div_ceil(100)),
         [85, 99],
         "the doc comment says so"
     );
@@ -94,24 +94,24 @@ fn documents_are_small() {
 
 #[test]
 fn what_a_node_remembers() {
-    let (founder, founding, cluster) = (NodeId(1), ClusterId(0xf), ClusterId(0xf));
+    let (coordinator, attempt, cluster) = (NodeId(1), ClusterId(0xf), ClusterId(0xf));
     let members = BTreeSet::from([NodeId(1), NodeId(2)]);
     let both = r#"["00000000000000000000000000000001","00000000000000000000000000000002"]"#;
     let id = "0000000000000000000000000000000f";
     for (durable, text) in [
         (Durable::Nothing, r#"{"state":"nothing"}"#.to_owned()),
         (
-            Durable::Promised { founder, founding, members: members.clone() },
+            Durable::Promised { coordinator, attempt, members: members.clone() },
             format!(
                 r#"{{"state":"promised","founder":"00000000000000000000000000000001","founding":"{id}","members":{both}}}"#
             ),
         ),
         (
-            Durable::Founding { founding, members: members.clone() },
+            Durable::Coordinating { attempt, members: members.clone() },
             format!(r#"{{"state":"founding","founding":"{id}","members":{both}}}"#),
         ),
         (
-            Durable::Founded { cluster, members: members.clone() },
+            Durable::Bootstrapped { cluster, members: members.clone() },
             format!(r#"{{"state":"founded","cluster":"{id}","members":{both}}}"#),
         ),
         (Durable::Member { cluster }, format!(r#"{{"state":"member","cluster":"{id}"}}"#)),
@@ -121,19 +121,19 @@ fn what_a_node_remembers() {
     }
     for (message, text) in [
         (
-            FoundingMessage::Ask { founding, members },
+            BootstrapMessage::Ask { attempt, members },
             format!(r#"{{"kind":"ask","founding":"{id}","members":{both}}}"#),
         ),
-        (FoundingMessage::Grant { founding }, format!(r#"{{"kind":"grant","founding":"{id}"}}"#)),
+        (BootstrapMessage::Grant { attempt }, format!(r#"{{"kind":"grant","founding":"{id}"}}"#)),
         (
-            FoundingMessage::Refuse { founding, why: "no".to_owned() },
+            BootstrapMessage::Reject { attempt, why: "no".to_owned() },
             format!(r#"{{"kind":"refuse","founding":"{id}","why":"no"}}"#),
         ),
-        (FoundingMessage::Check { founding }, format!(r#"{{"kind":"check","founding":"{id}"}}"#)),
-        (FoundingMessage::Release { founding }, format!(r#"{{"kind":"release","founding":"{id}"}}"#)),
-        (FoundingMessage::Commit { founding }, format!(r#"{{"kind":"commit","founding":"{id}"}}"#)),
+        (BootstrapMessage::Check { attempt }, format!(r#"{{"kind":"check","founding":"{id}"}}"#)),
+        (BootstrapMessage::Release { attempt }, format!(r#"{{"kind":"release","founding":"{id}"}}"#)),
+        (BootstrapMessage::Commit { attempt }, format!(r#"{{"kind":"commit","founding":"{id}"}}"#)),
     ] {
         assert_eq!(serde_json::to_string(&message).unwrap(), text);
-        assert_eq!(serde_json::from_str::<FoundingMessage>(&text).unwrap(), message);
+        assert_eq!(serde_json::from_str::<BootstrapMessage>(&text).unwrap(), message);
     }
 }

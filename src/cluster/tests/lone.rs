@@ -10,7 +10,7 @@ use tokio::runtime::Handle;
 use tokio::sync::watch;
 
 use crate::cluster::bootstrap::Bootstrap;
-use crate::cluster::founding::Durable;
+use crate::cluster::bootstrap::protocol::Durable;
 use crate::cluster::known_state::KnownState;
 use crate::cluster::last_seen::LastSeen;
 use crate::cluster::own::file::DurableFile;
@@ -24,7 +24,7 @@ use crate::raft::{NoPeers, Node, NodeSettings, ReclaimSettings, RecoverySettings
 use crate::shards::{Placement, Shards, placement};
 use crate::store::Failure;
 
-/// The node, which is a member of the cluster of [`super::found`]. That has no state yet.
+/// The node, which is a member of the cluster of [`super::initial_state`]. That has no state yet.
 pub(in crate::cluster) struct LoneNode {
     pub me: NodeId,
     pub parts: NodeParts,
@@ -84,7 +84,7 @@ async fn start_node(me: NodeId, dir: &Path, failure: Failure) -> Node {
     };
     let node = Node::start(settings, open_disk(dir), NoPeers, Metrics::new(), failure).await.unwrap();
     let replica = node.host(META_GROUP, 1).await.unwrap();
-    replica.found(&[(1, me.0)].into()).await.unwrap();
+    replica.initialise(&[(1, me.0)].into()).await.unwrap();
     replica.led().await.unwrap();
     node
 }

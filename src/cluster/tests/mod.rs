@@ -2,15 +2,15 @@
 //! seed. `FASTPACA_SEED=7 cargo test --lib cluster:: -- --nocapture` runs one seed and prints its trace.
 //! Other modules have their own tests, for which `lone` starts a node.
 
+mod bootstrap_sim;
 mod changes;
-mod founding_sim;
 mod golden;
 pub(super) mod lone;
 mod plan_sim;
 
 use std::collections::BTreeMap;
 
-use super::state::{ClusterId, ClusterState, DataMark, NodeId, NodeRecord, NodeState};
+use super::state::{ClusterId, ClusterState, NodeId, NodeRecord, NodeState, RestoreMarker};
 
 fn record(name: &str) -> NodeRecord {
     NodeRecord {
@@ -18,7 +18,7 @@ fn record(name: &str) -> NodeRecord {
         address: format!("{name}.example:4000"),
         state: NodeState::Active,
         incarnation: Some(1),
-        mark: Some(DataMark { value: u64::MAX - 1, instance: u64::MAX }),
+        marker: Some(RestoreMarker { value: u64::MAX - 1, instance: u64::MAX }),
         protocol: (1, 1),
         joined_ms: 1_800_000_000_000,
         removed_ms: None,
@@ -31,6 +31,6 @@ fn records(count: u128) -> BTreeMap<NodeId, NodeRecord> {
     (1..=count).map(|node| (NodeId(node), record(&name(node)))).collect()
 }
 
-pub(super) fn found(count: u128) -> ClusterState {
-    ClusterState::found(ClusterId(0xc1), records(count))
+pub(super) fn initial_state(count: u128) -> ClusterState {
+    ClusterState::initial(ClusterId(0xc1), records(count))
 }

@@ -57,7 +57,7 @@ impl World {
         let mut rng = Rng::new(seed);
         let count = 1 + rng.below(4) as u128;
         let nodes = records(count);
-        let placement = founding_placement(&nodes.keys().copied().collect(), groups);
+        let placement = initial_placement(&nodes.keys().copied().collect(), groups);
         let member = |group: &GroupPlacement| {
             let (voters, learners) = (group.voters(), group.learners());
             let caught_up = voters.keys().chain(learners.keys()).copied().collect();
@@ -279,7 +279,7 @@ impl World {
         if group + 1 == self.state.groups.len() { meta_voters(active) } else { active.min(REPLICATION) }
     }
 
-    /// Changes a random thing in the cluster, unless the change is refused.
+    /// Changes a random thing in the cluster, unless the change is rejected.
     fn disturb(&mut self) {
         let members: Vec<NodeId> = self
             .state

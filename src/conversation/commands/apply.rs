@@ -1,8 +1,8 @@
-//! Applies commands to conversations. Beside commands, only marks and trims change a conversation.
+//! Applies commands to conversations. Apart from commands, only watermarks and trims change a conversation.
 //!
 //! - Everything outside the record is read before the record changes. So an error leaves the conversation as
 //!   it was.
-//! - A refusal changes nothing.
+//! - A rejection changes nothing.
 //! - A command that changes nothing creates no version.
 
 use std::sync::Arc;
@@ -11,9 +11,9 @@ use bytes::Bytes;
 
 use super::command::{Action, Command, Idempotency, Put};
 use super::compaction::Counted;
-use super::outcome::{Outcome, Refusal, Status};
+use super::outcome::{Outcome, Rejection, Status};
 use super::write;
-use crate::fork::loans;
+use crate::fork::pins;
 use crate::messages::message::{Location, MessageMeta, NewMessage, Parts, RoleKind};
 use crate::messages::pairing::RecentCalls;
 use crate::policy::Settings;
@@ -27,8 +27,8 @@ use crate::record::runs::{
 use crate::retention::erasure::{self, Erasure, ErasureRecord, Erasures};
 use crate::{Conversation, fork, restore};
 
-/// What apply reads besides the record: sealed runs, idempotency keys, ids of events, and what erasures have
-/// left behind.
+/// What apply reads other than the record: sealed runs, idempotency keys, ids of events, and what erasures
+/// have left behind.
 pub trait ApplyContext: History + IdempotencyIndex + EventIds + Erasures {}
 
 impl<T: History + IdempotencyIndex + EventIds + Erasures> ApplyContext for T {}
@@ -36,7 +36,7 @@ impl<T: History + IdempotencyIndex + EventIds + Erasures> ApplyContext for T {}
 /// The result of a command, and what the store must do with it.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Effects {
-    pub reply: Outcome,
+    pub outcome: Outcome,
     /// The new conversation, if the command created one.
     pub created: Option<Box<Conversation>>,
     /// Whether the record changed, so that the next checkpoint must write it.
@@ -45,7 +45,7 @@ pub struct Effects {
     pub appended: (u64, u64),
     /// Runs that left the record. The store must keep them from this command on.
     pub sealed_events: Vec<EventRun>,
-    /// Runs in place of those that the store has under their numbers.
+    /// Runs that replace those that the store has under their numbers.
     pub replaced_events: Vec<EventRun>,
     pub sealed_changes: Vec<ChangeRun>,
     /// Keys to remember, with their numbers.
@@ -58,16 +58,16 @@ pub struct Effects {
     pub erased: Option<Erasure>,
     /// The same, but the conversation stays, and only its forks still see it.
     pub hidden: Option<Erasure>,
-    /// What an event said must leave the disk, because it was erased, or because the command has brought it
-    /// again.
-    pub erased_event: Option<ErasureRecord>,
+    /// A message must be wiped from the disk, because it was redacted, or because this command wrote an
+    /// already redacted message to the log again.
+    pub redacted_event: Option<ErasureRecord>,
 }
 
 impl Effects {
     /// Effects of a command that changes nothing.
-    pub(crate) fn reply(reply: Outcome) -> Effects {
+    pub(crate) fn of(outcome: Outcome) -> Effects {
         Effects {
-            reply,
+            outcome,
             created: None,
             changed: false,
             appended: (0, 0),
@@ -79,33 +79,33 @@ impl Effects {
             event_ids: Vec::new(),
             erased: None,
             hidden: None,
-            erased_event: None,
+            redacted_event: None,
         }
     }
 
-    /// Effects of a command that creates a conversation and answers with its description.
+    /// Effects of a command that creates a conversation and returns its description.
     pub(crate) fn created(conversation: Conversation) -> Effects {
-        let reply = Outcome::Settled { created: true, changed: true, description: conversation.describe() };
-        Effects { created: Some(Box::new(conversation)), changed: true, ..Effects::reply(reply) }
+        let outcome = Outcome::Settled { created: true, changed: true, description: conversation.describe() };
+        Effects { created: Some(Box::new(conversation)), changed: true, ..Effects::of(outcome) }
     }
 }
 
-/// Why a command could not be applied: it was refused, or history could not be read.
+/// Why a command could not be applied: it was rejected, or history could not be read.
 #[derive(Debug, PartialEq, thiserror::Error)]
 pub(crate) enum Stopped {
     #[error(transparent)]
-    Refused(#[from] Refusal),
+    Rejected(#[from] Rejection),
     #[error(transparent)]
     History(#[from] HistoryError),
 }
 
 impl Stopped {
-    /// Turns a refusal into a reply that changes nothing. Other errors stay errors.
+    /// Turns a rejection into an outcome that changes nothing. Other errors stay errors.
     pub(crate) fn effects(self) -> Result<Effects, HistoryError> {
         match self {
-            Stopped::Refused(refusal) => Ok(Effects::reply(Outcome::Refused(refusal))),
-            // The record says what a fork lacks, so all replicas refuse alike.
-            Stopped::History(HistoryError::NotCopied) => Stopped::Refused(Refusal::BeingCopied).effects(),
+            Stopped::Rejected(rejection) => Ok(Effects::of(Outcome::Rejected(rejection))),
+            // The record says what a fork lacks, so all replicas reject alike.
+            Stopped::History(HistoryError::NotCopied) => Stopped::Rejected(Rejection::BeingCopied).effects(),
             Stopped::History(error) => Err(error),
         }
     }
@@ -122,7 +122,7 @@ pub fn apply(
     Applying { index, command, locations, outside }.apply_to(conversation).or_else(Stopped::effects)
 }
 
-/// The command that is being applied, and what apply reads besides the record.
+/// The command that is being applied, and what apply reads other than the record.
 pub(crate) struct Applying<'a> {
     /// The Raft index of the command.
     pub(crate) index: u64,
@@ -135,13 +135,13 @@ pub(crate) struct Applying<'a> {
 impl Applying<'_> {
     fn apply_to(&self, mut conversation: Option<&mut Conversation>) -> Result<Effects, Stopped> {
         if let Some(current) = conversation.as_deref_mut()
-            && let Some(effects) = loans::stay_while_copied(current, self)?
+            && let Some(effects) = pins::stay_while_copied(current, self)?
         {
             return Ok(effects);
         }
         let Command { guard, action, .. } = self.command;
-        // A write that was applied before gets its first answer, whatever it requires. So it looks for its
-        // key first, and judges the guard itself.
+        // A write that was applied before gets its first outcome, whatever its guard requires. So a write
+        // looks up its key first, and checks the guard itself.
         if !matches!(action, Action::Write(_) | Action::RewindOnce { .. } | Action::BeginReply(_)) {
             guard.check(conversation.as_deref())?;
         }
@@ -166,7 +166,7 @@ impl Applying<'_> {
                 .compact(*range, replacement, *if_version, Counted::AlsoRewinds),
             Action::Summarise { range, replacement, if_version, read_version } => {
                 if conversation.is_none() && read_version.is_some() {
-                    return Err(Refusal::StaleSummary.into());
+                    return Err(Rejection::StaleSummary.into());
                 }
                 self.change_existing(conversation)?.compact_as_read(
                     *range,
@@ -180,17 +180,16 @@ impl Applying<'_> {
                 change.check_no_reply(None)?;
                 Ok(change.tombstone())
             }
-            Action::EraseEvent { seq, stand_in, at_version } => {
+            Action::Redact { seq, stand_in, at_version } => {
                 let mut change = self.change_existing(conversation)?;
                 if at_version.is_some_and(|version| version < change.conversation.first_version()) {
-                    return Err(Refusal::NotFound.into());
+                    return Err(Rejection::NotFound.into());
                 }
-                // The body of this event is not copied yet. It would come later, and bring back what was
-                // erased.
+                // The body of this event is not copied yet. It would arrive later and undo the redaction.
                 if (1..change.conversation.uncopied().bodies_before).contains(seq) {
-                    return Err(Refusal::BeingCopied.into());
+                    return Err(Rejection::BeingCopied.into());
                 }
-                change.erase_event(*seq, stand_in)
+                change.redact(*seq, stand_in)
             }
             Action::Rewind { to_seq } => {
                 self.change_existing(conversation)?.rewind(*to_seq, None, Counted::AlsoRewinds)
@@ -201,8 +200,8 @@ impl Applying<'_> {
                 }
                 self.change_existing(conversation)?.rewind(*to_seq, *idempotency, Counted::Summaries)
             }
-            Action::Lend { fork, at_seq } => self.change_existing(conversation)?.lend(fork, *at_seq),
-            Action::Repay(loan) => Ok(self.change_existing(conversation)?.repay(loan)),
+            Action::Pin { fork, at_seq } => self.change_existing(conversation)?.pin(fork, *at_seq),
+            Action::Unpin(pin) => Ok(self.change_existing(conversation)?.unpin(pin)),
             Action::Fill(fill) => self.change_existing(conversation)?.fill(fill),
             Action::BeginReply(begin) => self.change_existing(conversation)?.begin_reply(begin),
             Action::ChangeReply(change) => self.change_existing(conversation)?.change_reply(change),
@@ -215,12 +214,12 @@ impl Applying<'_> {
         ChangeTo { conversation, entry: self, at_ms }
     }
 
-    /// The same. Refuses if the conversation does not exist.
+    /// The same. Rejects if the conversation does not exist.
     fn change_existing<'c>(
         &'c self,
         conversation: Option<&'c mut Conversation>,
-    ) -> Result<ChangeTo<'c>, Refusal> {
-        Ok(self.change_to(conversation.ok_or(Refusal::NotFound)?))
+    ) -> Result<ChangeTo<'c>, Rejection> {
+        Ok(self.change_to(conversation.ok_or(Rejection::NotFound)?))
     }
 
     /// A new conversation as the `Put` asks for it.
@@ -240,7 +239,7 @@ impl Applying<'_> {
         Ok(created)
     }
 
-    /// A new conversation. Its versions begin above those of the id's earlier lives.
+    /// A new conversation. Its versions begin above those of the id's earlier generations.
     pub(crate) fn new_conversation(
         &self,
         settings: Arc<Settings>,
@@ -290,9 +289,9 @@ impl ChangeTo<'_> {
     }
 
     fn patch_untouched(&mut self, patch: &Bytes) -> Result<Effects, Stopped> {
-        let (updated_at_ms, expiry) = (self.conversation.updated_at_ms, self.conversation.life.expiry);
+        let (updated_at_ms, expiry) = (self.conversation.updated_at_ms, self.conversation.generation.expiry);
         let Effects { changed, sealed_changes, .. } = self.patch(patch)?;
-        (self.conversation.updated_at_ms, self.conversation.life.expiry) = (updated_at_ms, expiry);
+        (self.conversation.updated_at_ms, self.conversation.generation.expiry) = (updated_at_ms, expiry);
         Ok(self.settled(changed, sealed_changes))
     }
 
@@ -313,11 +312,11 @@ impl ChangeTo<'_> {
         self.settled(changed, sealed_changes)
     }
 
-    /// Answers with the description of the conversation.
+    /// Returns the description of the conversation as the outcome.
     pub(crate) fn settled(&self, changed: bool, sealed_changes: Vec<ChangeRun>) -> Effects {
         let description = self.conversation.describe();
-        let reply = Outcome::Settled { created: false, changed, description };
-        Effects { changed, sealed_changes, ..Effects::reply(reply) }
+        let outcome = Outcome::Settled { created: false, changed, description };
+        Effects { changed, sealed_changes, ..Effects::of(outcome) }
     }
 
     fn append(
@@ -326,16 +325,16 @@ impl ChangeTo<'_> {
         idempotency: Option<Idempotency>,
         if_version: Option<u64>,
     ) -> Result<Effects, Stopped> {
-        if let Some(first) = self.answered_before(idempotency)? {
+        if let Some(first) = self.applied_before(idempotency)? {
             let (first_seq, last_seq) = (first.first_seq, first.last_seq());
-            let reply = Outcome::Appended {
+            let outcome = Outcome::Appended {
                 first_seq,
                 last_seq,
                 version: self.conversation.outer(first.version),
                 token_counts: self.token_counts(first_seq..=last_seq)?,
                 deduped: true,
             };
-            return Ok(self.answer_again(&first, reply));
+            return Ok(self.repeat_outcome(&first, outcome));
         }
         self.may_write(if_version)?;
         self.check_turn_of(messages, None)?;
@@ -343,7 +342,7 @@ impl ChangeTo<'_> {
         let remembered = self.remember(idempotency.filter(|_| count > 0), count, count, |record| record)?;
         let first_seq = self.conversation.last_seq + 1;
         let sealed_events = self.append_messages(messages, self.entry.locations);
-        let reply = Outcome::Appended {
+        let outcome = Outcome::Appended {
             first_seq,
             last_seq: self.conversation.last_seq,
             version: self.conversation.version(),
@@ -356,17 +355,17 @@ impl ChangeTo<'_> {
             sealed_events,
             idempotency_put: remembered.put.into_iter().collect(),
             idempotency_remove: remembered.remove,
-            ..Effects::reply(reply)
+            ..Effects::of(outcome)
         })
     }
 
-    pub(crate) fn may_write(&self, if_version: Option<u64>) -> Result<(), Refusal> {
+    pub(crate) fn may_write(&self, if_version: Option<u64>) -> Result<(), Rejection> {
         if self.conversation.status == Status::Tombstoned {
-            return Err(Refusal::Tombstoned);
+            return Err(Rejection::Tombstoned);
         }
         match if_version {
             Some(expected) if expected != self.conversation.version() => {
-                Err(Refusal::Conflict { expected, current: self.conversation.version() })
+                Err(Rejection::Conflict { expected, current: self.conversation.version() })
             }
             _ => Ok(()),
         }
@@ -415,11 +414,11 @@ impl ChangeTo<'_> {
 
     pub(crate) fn tombstone(&mut self) -> Effects {
         if self.conversation.status == Status::Tombstoned {
-            return Effects::reply(Outcome::Tombstoned { changed: false });
+            return Effects::of(Outcome::Tombstoned { changed: false });
         }
         self.conversation.status = Status::Tombstoned;
         let sealed_changes = self.record(ChangeKind::Tombstoned);
-        Effects { changed: true, sealed_changes, ..Effects::reply(Outcome::Tombstoned { changed: true }) }
+        Effects { changed: true, sealed_changes, ..Effects::of(Outcome::Tombstoned { changed: true }) }
     }
 
     /// Adds a change as one version. Seals the open changes if they fill a run.
@@ -431,7 +430,7 @@ impl ChangeTo<'_> {
         conversation.renew_expiry(self.at_ms);
         let version = conversation.version;
         debug_assert!(conversation.changes.last().is_none_or(|last| last.version < version), "versions rise");
-        conversation.taken_back.follow(&kind);
+        conversation.rewound.follow(&kind);
         conversation.changes.push(Change { version, kind });
         let bytes: usize = conversation.changes.iter().map(Change::encoded_len).sum();
         if conversation.changes.len() < MAX_CHANGES_PER_RUN && bytes < CHANGE_RUN_BYTES {

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use super::guard::Guard;
 use super::write::Write;
 use crate::ConversationId;
-use crate::fork::loans::{Borrower, Loan};
+use crate::fork::pins::{ForkPin, ForkRef};
 use crate::fork::{Fill, Fork};
 use crate::messages::message::NewMessage;
 use crate::policy::Policy;
@@ -21,7 +21,7 @@ pub struct Command {
     /// The proposer's clock, in ms since 1970. If it is behind the conversation's newest time, apply uses
     /// that time instead.
     pub now_ms: u64,
-    /// What the conversation must be like. Otherwise the command is refused.
+    /// What the conversation must be like. Otherwise the command is rejected.
     pub guard: Guard,
     pub action: Action,
     pub rules: Rules,
@@ -58,7 +58,7 @@ impl Command {
 pub enum Action {
     /// Creates the conversation, or updates the given settings.
     Put(Put),
-    /// Merges the top-level members of a JSON object into the metadata. `null` removes a member.
+    /// Merges the top-level fields of a JSON object into the metadata. `null` removes a field.
     PatchMetadata {
         patch: Bytes,
     },
@@ -76,7 +76,7 @@ pub enum Action {
         replacement: Vec<NewMessage>,
         if_version: Option<u64>,
     },
-    /// As `Compact`, but rewound ranges do not count as summaries. With `read_version`, refused if the range
+    /// As `Compact`, but rewound ranges do not count as summaries. With `read_version`, rejected if the range
     /// has changed since that version.
     Summarise {
         range: CompactRange,
@@ -89,19 +89,20 @@ pub enum Action {
     Restore(Restore),
     /// Appends, and may create, change and close the conversation in the same step.
     Write(Box<Write>),
-    /// Removes the conversation with everything that it said. Its id becomes free again.
+    /// Removes the conversation with all its content. Its id becomes free again.
     Erase,
-    /// The same for a conversation whose time is over. An append may begin the next life of its id at once.
+    /// The same for a conversation that has expired. An append may begin the next generation of its ID
+    /// immediately.
     Expire,
-    /// Puts a message that says nothing in the place of an event.
-    EraseEvent {
+    /// Replaces the message of an event with a placeholder that has no content.
+    Redact {
         seq: u64,
         stand_in: NewMessage,
-        /// The version at which the event was read. Refused if the id has begun a new life since.
+        /// The version at which the event was read. Rejected if the id has begun a new generation since.
         at_version: Option<u64>,
     },
-    /// Takes back every event after `to_seq`. A negative one counts from the newest event that still stands:
-    /// -1 takes back one event.
+    /// Rewinds every event after `to_seq`. A negative one counts from the newest event that still stands:
+    /// -1 rewinds one event.
     Rewind {
         to_seq: i64,
     },
@@ -110,13 +111,13 @@ pub enum Action {
         to_seq: i64,
         idempotency: Option<Idempotency>,
     },
-    /// Keeps the events up to `at_seq` for a fork, until that is repaid.
-    Lend {
-        fork: Borrower,
+    /// Keeps the events up to `at_seq` for a fork, until the fork unpins them.
+    Pin {
+        fork: ForkRef,
         at_seq: u64,
     },
     /// Says that a fork needs nothing more of this conversation.
-    Repay(Loan),
+    Unpin(ForkPin),
     /// Creates the conversation as a copy of another one's first events.
     Fork(Box<Fork>),
     /// Brings what a fork still lacks.

@@ -1,18 +1,18 @@
-//! Compaction puts a summary in the place of a range of messages, and of the summaries within that range. The
+//! Compaction replaces a range of messages, and the summaries within that range, with one summary. The
 //! log itself does not change.
 //!
 //! A summary without messages takes the range out of the window. No summary covers only a part of what was
-//! taken back: its range is widened. So clients that do not know what was taken back can go on compacting.
+//! rewound: its range is widened. So clients that do not know what was rewound can go on compacting.
 
 use std::ops::Range;
 
 use super::apply::{ChangeTo, Effects, Stopped};
 use super::command::CompactRange;
-use super::outcome::{Outcome, Refusal};
+use super::outcome::{Outcome, Rejection};
 use crate::messages::message::{Location, MessageMeta, NewMessage};
 use crate::messages::pairing::RecentCalls;
 use crate::record::history::Changes;
-use crate::record::in_force::join_taken_back;
+use crate::record::in_force::join_rewound;
 use crate::record::runs::{Change, ChangeKind, ChangeRun, Summary};
 use crate::record::state::{MAX_RANGES, MAX_SUMMARIES, MAX_SUMMARY_MESSAGES, MAX_SUMMARY_PARTS};
 
@@ -37,7 +37,7 @@ impl ChangeTo<'_> {
         let range = self.compactable(range, replacement, counted)?;
         let sealed_changes = self.summarise(range, replacement, self.entry.locations);
         let version = self.conversation.version();
-        Ok(Effects { changed: true, sealed_changes, ..Effects::reply(Outcome::Compacted { version }) })
+        Ok(Effects { changed: true, sealed_changes, ..Effects::of(Outcome::Compacted { version }) })
     }
 
     /// As [`ChangeTo::compact`], for a summary of the log as it was at `read_version`. Messages that were
@@ -56,12 +56,12 @@ impl ChangeTo<'_> {
         self.compact(range, replacement, None, Counted::Summaries)
     }
 
-    /// The last seq of the range. Refuses if anything in it was rewound, redacted or summarised after
-    /// `read_version`, or if that is a version of another life.
+    /// The last seq of the range. Rejects if anything in it was rewound, redacted or summarised after
+    /// `read_version`, or if that is a version of another generation.
     fn unchanged_end(&self, range: CompactRange, read_version: u64) -> Result<u64, Stopped> {
         let conversation = &*self.conversation;
         if !(conversation.first_version()..=conversation.version()).contains(&read_version) {
-            return Err(Refusal::StaleSummary.into());
+            return Err(Rejection::StaleSummary.into());
         }
         let read_version = conversation.inner(read_version);
         let changes = Changes::new(conversation, &self.entry.command.id, self.entry.outside);
@@ -71,12 +71,12 @@ impl ChangeTo<'_> {
             _ if change.version <= read_version => false,
             ChangeKind::Compaction(Summary { from_seq, to_seq, .. })
             | ChangeKind::Rewound { from_seq, to_seq } => from_seq <= to && from <= to_seq,
-            ChangeKind::EventErased { seq } => (from..=to).contains(&seq),
+            ChangeKind::Redacted { seq } => (from..=to).contains(&seq),
             _ => false,
         };
         for number in changes.chunk_at(read_version)?..=changes.last_chunk() {
             if changes.chunk(number)?.changes().iter().any(touches_range) {
-                return Err(Refusal::StaleSummary.into());
+                return Err(Rejection::StaleSummary.into());
             }
         }
         Ok(to)
@@ -103,27 +103,27 @@ impl ChangeTo<'_> {
             summaries.windows(2).all(|pair| pair[0].to_seq < pair[1].from_seq),
             "summaries are sorted and do not overlap"
         );
-        if summary.is_taken_back() {
-            join_taken_back(summaries);
+        if summary.is_rewound() {
+            join_rewound(summaries);
         }
         self.record(ChangeKind::Compaction(summary))
     }
 
-    /// Splits a rewound range so that a restored summary can begin at `seq`, or end before it. Refuses if a
+    /// Splits a rewound range so that a restored summary can begin at `seq`, or end before it. Rejects if a
     /// summary with messages reaches across.
-    pub(crate) fn split_before(&mut self, seq: u64) -> Result<(), Refusal> {
+    pub(crate) fn split_before(&mut self, seq: u64) -> Result<(), Rejection> {
         let summaries = &mut self.conversation.summaries;
         let at = summaries.partition_point(|summary| summary.to_seq < seq);
         let Some(across) = summaries.get_mut(at).filter(|summary| summary.from_seq < seq) else {
             return Ok(());
         };
         let (from, to) = (across.from_seq, across.to_seq);
-        if !across.is_taken_back() {
+        if !across.is_rewound() {
             let message = format!("a restored summary cuts through the summary of {from} to {to}");
-            return Err(Refusal::InvalidRange { message, covering: Some((from, to)) });
+            return Err(Rejection::InvalidRange { message, covering: Some((from, to)) });
         }
         across.to_seq = seq - 1;
-        summaries.insert(at + 1, Summary::taken_back(seq, to));
+        summaries.insert(at + 1, Summary::rewound(seq, to));
         Ok(())
     }
 
@@ -133,11 +133,11 @@ impl ChangeTo<'_> {
         range: CompactRange,
         replacement: &[NewMessage],
         counted: Counted,
-    ) -> Result<(u64, u64), Refusal> {
+    ) -> Result<(u64, u64), Rejection> {
         let conversation = &self.conversation;
         let last_seq = conversation.last_seq;
         let (from_seq, to_seq) = (range.from.unwrap_or(1), range.to.unwrap_or(last_seq));
-        let invalid = |message: String, covering| Err(Refusal::InvalidRange { message, covering });
+        let invalid = |message: String, covering| Err(Rejection::InvalidRange { message, covering });
         if last_seq == 0 {
             return invalid("there is nothing to compact yet".to_owned(), None);
         }
@@ -153,7 +153,7 @@ impl ChangeTo<'_> {
         let mut range = (from_seq, to_seq);
         for summary in conversation.summaries.iter().filter(cut) {
             let (from, to) = (summary.from_seq, summary.to_seq);
-            if !summary.is_taken_back() {
+            if !summary.is_rewound() {
                 let message = format!(
                     "from_seq {from_seq} to to_seq {to_seq} cuts through the summary of {from} to {to}"
                 );
@@ -174,12 +174,12 @@ pub(crate) fn check_room(
     replaced: Range<usize>,
     replacement: &[NewMessage],
     counted: Counted,
-) -> Result<(), Refusal> {
+) -> Result<(), Rejection> {
     let (mut count, mut ranges, mut messages) = (1, usize::from(replacement.is_empty()), replacement.len());
     let mut parts: usize = replacement.iter().map(|message| message.parts.len()).sum();
     for summary in summaries[..replaced.start].iter().chain(&summaries[replaced.end..]) {
         count += 1;
-        ranges += usize::from(summary.is_taken_back());
+        ranges += usize::from(summary.is_rewound());
         messages += summary.replacement.len();
         parts += summary.replacement.iter().map(|meta| meta.parts.count()).sum::<usize>();
     }
@@ -187,11 +187,11 @@ pub(crate) fn check_room(
         count -= ranges;
     }
     if count > MAX_SUMMARIES || messages > MAX_SUMMARY_MESSAGES || parts > MAX_SUMMARY_PARTS {
-        return Err(Refusal::TooManySummaries);
+        return Err(Rejection::TooManySummaries);
     }
     if ranges > MAX_RANGES && replacement.is_empty() {
         let message = format!("{MAX_RANGES} separate ranges are taken back: compact over some of them");
-        return Err(Refusal::InvalidRange { message, covering: None });
+        return Err(Rejection::InvalidRange { message, covering: None });
     }
     Ok(())
 }
@@ -227,7 +227,7 @@ mod tests {
         real.apply(put());
         real.apply(append((0..9).map(text).collect()));
         let half = MAX_SUMMARY_PARTS / 2;
-        let too_many = Outcome::Refused(Refusal::TooManySummaries);
+        let too_many = Outcome::Rejected(Rejection::TooManySummaries);
         assert_eq!(real.apply(compact(1, 1, vec![listed(MAX_SUMMARY_PARTS), text(1)])), too_many);
         assert_eq!(real.apply(compact(1, 2, vec![listed(half)])), Outcome::Compacted { version: 10 });
         assert_eq!(real.apply(compact(5, 5, vec![listed(half), text(1)])), too_many);

@@ -7,9 +7,9 @@ use crate::encoding::codec::CodecError;
 use crate::messages::message::Location;
 use crate::replies::chunks::{self, ChunkWrite};
 use crate::retention::erasure::{self, ErasuresDone};
-use crate::retention::marks::{self, ArchiveMarks};
 use crate::retention::overdue::{self, OverdueConversations};
 use crate::retention::trims::{self, Trims};
+use crate::retention::watermarks::{self, Watermarks};
 
 /// One entry of a group's log, decoded.
 #[allow(clippy::large_enum_variant, reason = "most are commands, and a box would cost an allocation")]
@@ -17,7 +17,7 @@ use crate::retention::trims::{self, Trims};
 pub enum GroupCommand {
     /// A command, and the location of every message body in order.
     Command(Command, Vec<Location>),
-    Marks(ArchiveMarks),
+    Watermarks(Watermarks),
     Trims(Trims),
     Overdue(OverdueConversations),
     ErasuresDone(ErasuresDone),
@@ -32,7 +32,7 @@ impl GroupCommand {
         match self {
             GroupCommand::Command(command, _) => command.required_protocol(),
             // The trimmer chooses the encoding that all nodes know.
-            GroupCommand::Marks(_) | GroupCommand::Trims(_) => 1,
+            GroupCommand::Watermarks(_) | GroupCommand::Trims(_) => 1,
             GroupCommand::Overdue(_) | GroupCommand::ErasuresDone(_) => 4,
             GroupCommand::Chunks(_) => 7,
         }
@@ -45,7 +45,7 @@ impl GroupCommand {
             // An erased conversation is removed when its last fork unpins it.
             Ok(GroupCommand::Command(command, _)) => matches!(
                 command.action,
-                Action::Erase | Action::Expire | Action::EraseEvent { .. } | Action::Repay(_)
+                Action::Erase | Action::Expire | Action::Redact { .. } | Action::Unpin(_)
             ),
             _ => false,
         }
@@ -54,7 +54,7 @@ impl GroupCommand {
     /// Reads an entry back. `base` is where its encoding begins in the journal.
     pub fn decode(bytes: Bytes, base: FrameLocation) -> Result<GroupCommand, CodecError> {
         match bytes.first() {
-            Some(&marks::FORMAT) => ArchiveMarks::decode(bytes).map(GroupCommand::Marks),
+            Some(&watermarks::FORMAT) => Watermarks::decode(bytes).map(GroupCommand::Watermarks),
             Some(&(trims::FORMAT | trims::FORMAT_PLANNED)) => Trims::decode(bytes).map(GroupCommand::Trims),
             Some(&(overdue::FORMAT | overdue::FORMAT_ERASING)) => {
                 OverdueConversations::decode(bytes).map(GroupCommand::Overdue)

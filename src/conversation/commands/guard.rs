@@ -3,7 +3,7 @@
 
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::outcome::{Description, Refusal};
+use super::outcome::{Description, Rejection};
 use crate::Conversation;
 use crate::encoding::codec::{CodecError, Reader, Writer};
 use crate::replies::turns::IfReplying;
@@ -11,18 +11,18 @@ use crate::replies::turns::IfReplying;
 /// A version of a conversation, as a client has seen it.
 ///
 /// After an erasure, the id's next conversation has higher versions. But after data was lost, or a backup was
-/// restored, a version may come again with other contents. Then only `life` tells the two apart.
+/// restored, a version may come again with other contents. Then only `generation` tells the two apart.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Revision {
     pub version: u64,
     /// A hash of the times at which the conversation was created and last changed.
-    pub life: u32,
+    pub generation: u32,
 }
 
 impl Revision {
     fn new(version: u64, created_at_ms: u64, updated_at_ms: u64) -> Revision {
         let times = [created_at_ms, updated_at_ms].map(u64::to_le_bytes);
-        Revision { version, life: xxh3_64(times.as_flattened()) as u32 }
+        Revision { version, generation: xxh3_64(times.as_flattened()) as u32 }
     }
 }
 
@@ -57,7 +57,7 @@ impl Revisions {
     }
 }
 
-/// What must hold for the conversation when a command is applied. Every member that is set must hold.
+/// What must hold for the conversation when a command is applied. Every field that is set must hold.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Guard {
     /// It is at this version (`if_version`).
@@ -78,17 +78,17 @@ impl Guard {
         *self == Guard::default()
     }
 
-    /// Refuses unless the conversation is at a revision that the guard allows. `None` if it does not exist.
+    /// Rejects unless the conversation is at a revision that the guard allows. `None` if it does not exist.
     /// Does not look at `version`.
-    pub fn check_revision(&self, current: Option<Revision>) -> Result<(), Refusal> {
+    pub fn check_revision(&self, current: Option<Revision>) -> Result<(), Rejection> {
         let holds = self.one_of.as_ref().is_none_or(|required| required.contain(current))
             && !self.none_of.as_ref().is_some_and(|excluded| excluded.contain(current));
         let version = current.map(|revision| revision.version);
-        if holds { Ok(()) } else { Err(Refusal::PreconditionFailed { current: version }) }
+        if holds { Ok(()) } else { Err(Rejection::PreconditionFailed { current: version }) }
     }
 
-    /// Refuses unless everything holds.
-    pub(crate) fn check(&self, conversation: Option<&Conversation>) -> Result<(), Refusal> {
+    /// Rejects unless everything holds.
+    pub(crate) fn check(&self, conversation: Option<&Conversation>) -> Result<(), Rejection> {
         // Nearly all commands require nothing, and the hash of a revision takes time.
         if self.is_empty() {
             return Ok(());
@@ -99,9 +99,9 @@ impl Guard {
         let current = conversation.map(Revision::from);
         self.check_revision(current)?;
         match (self.version, current) {
-            (Some(_), None) => Err(Refusal::NotFound),
+            (Some(_), None) => Err(Rejection::NotFound),
             (Some(expected), Some(Revision { version: current, .. })) if expected != current => {
-                Err(Refusal::Conflict { expected, current })
+                Err(Rejection::Conflict { expected, current })
             }
             _ => Ok(()),
         }
@@ -149,9 +149,9 @@ fn write_revisions(out: &mut Writer, revisions: Option<&Revisions>) {
         Some(Revisions::These(revisions)) => {
             out.u8(THESE);
             out.count(revisions.len());
-            for Revision { version, life } in revisions {
+            for Revision { version, generation } in revisions {
                 out.varint(*version);
-                out.fixed_u32(*life);
+                out.fixed_u32(*generation);
             }
         }
     }
@@ -165,7 +165,7 @@ fn read_revisions(input: &mut Reader) -> Result<Option<Revisions>, CodecError> {
             let count = input.count()?;
             let mut revisions = Vec::with_capacity(input.plausible(count, MIN_REVISION_BYTES));
             for _ in 0..count {
-                revisions.push(Revision { version: input.varint()?, life: input.fixed_u32()? });
+                revisions.push(Revision { version: input.varint()?, generation: input.fixed_u32()? });
             }
             Ok(Some(Revisions::These(revisions)))
         }
@@ -198,15 +198,18 @@ mod tests {
     }
 
     fn failed(current: Option<u64>) -> Outcome {
-        Outcome::Refused(Refusal::PreconditionFailed { current })
+        Outcome::Rejected(Rejection::PreconditionFailed { current })
     }
 
     #[test]
     fn only_one_of_several_creations_is_applied() {
         for first_version in [0, 1_000] {
-            let mut real = Harness::of_life(first_version);
+            let mut real = Harness::of_generation(first_version);
             assert_eq!(real.apply_if(matches(Revisions::Any), budget(1)), failed(None));
-            assert_eq!(real.apply_if(version(first_version), budget(1)), Outcome::Refused(Refusal::NotFound));
+            assert_eq!(
+                real.apply_if(version(first_version), budget(1)),
+                Outcome::Rejected(Rejection::NotFound)
+            );
             let created = real.apply_if(differs(Revisions::Any), budget(2));
             assert!(matches!(created, Outcome::Settled { created: true, .. }), "{created:?}");
             for tokens in 3..6 {
@@ -218,22 +221,23 @@ mod tests {
     }
 
     #[test]
-    fn a_write_for_an_earlier_revision_is_refused() {
+    fn a_write_for_an_earlier_revision_is_rejected() {
         for first_version in [0, 1_000] {
-            let mut real = Harness::of_life(first_version);
+            let mut real = Harness::of_generation(first_version);
             real.apply(put());
             let seen = Revision::from(real.current());
             assert_eq!(seen, Revision::from(&real.current().describe()));
             assert_eq!(seen.version, first_version);
-            let these = |revision| Revisions::These(vec![Revision { version: 77, life: 1 }, revision]);
-            let settled = |reply: Outcome| assert!(matches!(reply, Outcome::Settled { .. }), "{reply:?}");
+            let these = |revision| Revisions::These(vec![Revision { version: 77, generation: 1 }, revision]);
+            let settled =
+                |outcome: Outcome| assert!(matches!(outcome, Outcome::Settled { .. }), "{outcome:?}");
             settled(real.apply_if(matches(these(seen)), budget(1)));
             assert_eq!(real.apply_if(matches(these(seen)), budget(2)), failed(Some(first_version + 1)));
             settled(real.apply_if(differs(these(seen)), budget(3)));
             let now = Revision::from(real.current());
-            let other_life = Revision { life: now.life ^ 1, ..now };
+            let other_generation = Revision { generation: now.generation ^ 1, ..now };
             assert_eq!(
-                real.apply_if(matches(these(other_life)), Action::Tombstone),
+                real.apply_if(matches(these(other_generation)), Action::Tombstone),
                 failed(Some(now.version))
             );
             assert_eq!(real.apply_if(differs(these(now)), Action::Tombstone), failed(Some(now.version)));
@@ -241,7 +245,7 @@ mod tests {
             let patch = || Action::PatchMetadata { patch: Bytes::from_static(br#"{"a":1}"#) };
             settled(real.apply_if(version(now.version), patch()));
             let current = now.version + 1;
-            let conflict = Outcome::Refused(Refusal::Conflict { expected: now.version, current });
+            let conflict = Outcome::Rejected(Rejection::Conflict { expected: now.version, current });
             assert_eq!(real.apply_if(version(now.version), patch()), conflict);
             assert_eq!(real.apply_if(version(now.version), Action::Tombstone), conflict);
             assert_eq!(real.apply_if(version(now.version), append(vec![text(1)])), conflict);

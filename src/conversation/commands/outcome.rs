@@ -11,7 +11,7 @@ use crate::replies::{ReplyId, ReplyInfo, ReplyStatus};
 pub enum Status {
     #[default]
     Active,
-    /// Deleted. It can still be read, but refuses writes.
+    /// Deleted. It can still be read, but rejects writes.
     Tombstoned,
 }
 
@@ -38,10 +38,10 @@ pub struct Description {
     pub last_seq: u64,
     pub created_at_ms: u64,
     pub updated_at_ms: u64,
-    /// The version of the creation. It is not 0 if the id had an earlier life.
+    /// The version of the creation. It is not 0 if the id had an earlier generation.
     #[serde(default)]
     pub first_version: u64,
-    /// When the conversation ends by itself.
+    /// When the conversation expires.
     #[serde(default)]
     pub expires_at_ms: Option<u64>,
     /// Every write moves that time to this long after its own. `None`: nothing moves it.
@@ -49,7 +49,7 @@ pub struct Description {
     pub expires_after_ms: Option<u64>,
 }
 
-/// The reply to an applied command. A refusal is a reply too: every replica gives the same.
+/// The result of applying a command. A rejection is an outcome too. Every replica computes the same one.
 #[derive(Clone, PartialEq, Debug)]
 pub enum Outcome {
     /// To `Put`, `PatchMetadata` and `Fork`.
@@ -63,7 +63,7 @@ pub enum Outcome {
         last_seq: u64,
         version: u64,
         token_counts: Vec<u32>,
-        /// The same request was applied before, and this is its reply.
+        /// The same request was applied before, and this is its outcome.
         deduped: bool,
     },
     Compacted {
@@ -72,8 +72,8 @@ pub enum Outcome {
     Tombstoned {
         changed: bool,
     },
-    /// To marks. `moved` is the number of conversations whose mark went up.
-    Marked {
+    /// To watermarks. `moved` is the number of conversations whose watermark advanced.
+    WatermarksMoved {
         moved: u32,
     },
     /// To trims. `events` is the number of trimmed messages.
@@ -90,29 +90,29 @@ pub enum Outcome {
         index: u64,
     },
     /// `index` is the Raft index of the entry. `summaries` are the ranges of those that cover the event.
-    EventErased {
+    Redacted {
         index: u64,
         version: u64,
         summaries: Vec<(u64, u64)>,
     },
-    /// The events from `from_seq` to `to_seq` were taken back. If there was none, `to_seq` is before
+    /// The events from `from_seq` to `to_seq` were rewound. If there was none, `to_seq` is before
     /// `from_seq`.
     Rewound {
         version: u64,
         from_seq: u64,
         to_seq: u64,
-        /// Ranges in between that had been taken back before.
+        /// Ranges in between that had been rewound before.
         earlier: Vec<(u64, u64)>,
     },
-    /// `version` is that of the conversation, and `number` that of the loan. `first_loan` is 0 if the fork is
+    /// `version` is that of the conversation, and `number` that of the pin. `first_pin` is 0 if the fork is
     /// known by its id.
-    Lent {
+    Pinned {
         version: u64,
         number: u64,
-        first_loan: u64,
+        first_pin: u64,
     },
-    /// `left` is the number of loans that have not ended.
-    Repaid {
+    /// `left` is the number of pins that have not ended.
+    Unpinned {
         left: u32,
     },
     /// What the fork lacks now.
@@ -131,8 +131,8 @@ pub enum Outcome {
         changed: bool,
     },
     /// To an entry with chunks. For each write, the number of chunks that its reply has afterwards.
-    Chunks(Vec<Result<u64, Refusal>>),
-    Refused(Refusal),
+    Chunks(Vec<Result<u64, Rejection>>),
+    Rejected(Rejection),
 }
 
 /// What a write has done.
@@ -144,13 +144,13 @@ pub struct Written {
     pub version: u64,
     /// The write created the conversation.
     pub created: bool,
-    /// The same request was applied before, and this is its reply.
+    /// The same request was applied before, and this is its outcome.
     pub deduped: bool,
 }
 
 /// Why a command changed nothing.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
-pub enum Refusal {
+pub enum Rejection {
     #[error("no such conversation")]
     NotFound,
     #[error("Conversation version changed (expected {expected}, found {current})")]
@@ -187,7 +187,7 @@ pub enum Refusal {
     #[error("another conversation has this id")]
     ConversationExists,
     #[error("too many forks still copy from the conversation")]
-    TooManyLoans,
+    TooManyPins,
     /// A fork lacks what the command needs, or the id belongs to an erased conversation that forks copy from.
     #[error("the conversation is still being copied")]
     BeingCopied,

@@ -17,19 +17,19 @@ use std::ops::Range;
 
 use super::apply::{ChangeTo, Effects, Stopped};
 use super::command::Rules;
-use super::outcome::{Outcome, Refusal, Written};
-use super::rewind::Rewound;
+use super::outcome::{Outcome, Rejection, Written};
+use super::rewind::RewindPlan;
 use super::write::Write;
 use crate::record::event_ids::EventId;
 use crate::record::history::Events;
-use crate::{Conversation, NewMessage, TakenBack};
+use crate::{Conversation, NewMessage, RewoundSet};
 
 /// What a write does to the log.
 #[derive(Default)]
 pub(crate) struct Plan {
     /// The last seq that the write keeps, if it asks for a rewind. There may be nothing after it.
     pub(crate) keeps: Option<u64>,
-    pub(crate) rewound: Option<Rewound>,
+    pub(crate) rewound: Option<RewindPlan>,
     /// The seq of each message, in order.
     seqs: Vec<u64>,
     token_counts: Vec<u32>,
@@ -66,7 +66,7 @@ impl Plan {
 
     /// Places all messages of a write. `existing` finds the event for the message at a position, if it is
     /// not to be appended. A message that is in the write twice is appended once.
-    pub(crate) fn place(
+    pub(crate) fn assign_seqs(
         &mut self,
         write: &Write,
         mut existing: impl FnMut(usize) -> Result<Option<u64>, Stopped>,
@@ -104,7 +104,7 @@ impl Plan {
 /// The log as the sender of a command knew it.
 pub(crate) struct Transcript<'a> {
     pub(crate) last_seq: u64,
-    pub(crate) rewound: Cow<'a, TakenBack>,
+    pub(crate) rewound: Cow<'a, RewoundSet>,
 }
 
 /// The saves of one message's ID, oldest first.
@@ -166,14 +166,14 @@ impl Saves {
     }
 
     /// The event that the message replaces in a write with `replace`.
-    fn replaced(&self, write: &Write) -> Result<Option<u64>, Refusal> {
+    fn replaced(&self, write: &Write) -> Result<Option<u64>, Rejection> {
         // A client that interrupts a reply may send its own copy of it.
         let stopped = self.stopped.filter(|save| save.content != self.own.content).map(|save| save.seq);
         let Some(current) = self.current() else { return Ok(stopped) };
         // The message may be the one that was redacted, and must not come back unless the client insists.
         let insists = write.rewind_to.is_some() && write.idempotency.is_some();
         if !insists && !self.was_saved() && self.redacted().next().is_some() {
-            return Err(Refusal::EventIdTaken { seq: current.seq });
+            return Err(Rejection::EventIdTaken { seq: current.seq });
         }
         let is_outdated = write.rewind_to.is_none() && self.was_saved();
         if current.is_redacted() || is_outdated || self.equal(u64::MAX).is_some() {
@@ -184,20 +184,20 @@ impl Saves {
 
     /// The event that the message stands for, if `upto_seq` is the last one that the write keeps. `None` if
     /// the message is appended.
-    fn existing(&self, write: &Write, upto_seq: u64) -> Result<Option<u64>, Refusal> {
+    fn existing(&self, write: &Write, upto_seq: u64) -> Result<Option<u64>, Rejection> {
         if let Some(seq) = self.equal(upto_seq) {
             return Ok(Some(seq));
         }
         if !write.replace {
             return match self.standing(upto_seq).next() {
-                Some(other) if !other.is_redacted() => Err(Refusal::EventIdTaken { seq: other.seq }),
+                Some(other) if !other.is_redacted() => Err(Rejection::EventIdTaken { seq: other.seq }),
                 redacted => Ok(redacted.map(|save| save.seq)),
             };
         }
         match self.current() {
             Some(current) if !current.is_rewound && current.seq <= upto_seq => Ok(Some(current.seq)),
             Some(current) if current.is_redacted() && write.rewind_to.is_none() => Ok(Some(current.seq)),
-            Some(current) if current.is_redacted() => Err(Refusal::EventIdTaken { seq: current.seq }),
+            Some(current) if current.is_redacted() => Err(Rejection::EventIdTaken { seq: current.seq }),
             // A stale history must not bring back what the conversation has left behind.
             Some(current) if current.seq < upto_seq && write.rewind_to.is_none() && self.was_saved() => {
                 Ok(Some(current.seq))
@@ -229,7 +229,7 @@ impl ChangeTo<'_> {
         let keeps = plan.keeps.unwrap_or(u64::MAX);
         let last_kept = transcript.rewound.at_or_before(keeps.min(transcript.last_seq));
         let rewound_by_now = self.transcript_at(None)?.rewound;
-        plan.place(write, |position| {
+        plan.assign_seqs(write, |position| {
             let Some(saves) = &saves[position] else { return Ok(None) };
             let stopped = saves.stopped.filter(|save| save.seq <= keeps);
             Ok(match (saves.existing(write, last_kept)?, stopped) {
@@ -256,7 +256,7 @@ impl ChangeTo<'_> {
             let saves = Saves { own, all, stopped: later.pop() };
             // A fork gets its older records later. Until then, it can only recognise a plain duplicate.
             if self.conversation.lacks_records() && (write.may_rewind() || saves.equal(u64::MAX).is_none()) {
-                return Err(Refusal::BeingCopied.into());
+                return Err(Rejection::BeingCopied.into());
             }
             Ok(saves)
         };
@@ -269,16 +269,16 @@ impl ChangeTo<'_> {
         let sizes = plan.new_messages(all).map(|message| message.body.len() as u64);
         let appended = sizes.fold((0, 0), |(count, bytes), size| (count + 1, bytes + size));
         let Plan { rewound, seqs, token_counts, new, new_ids, .. } = plan;
-        let sealed_changes = rewound.map(|rewound| self.take_back(rewound)).unwrap_or_default();
+        let sealed_changes = rewound.map(|rewound| self.apply_rewind(rewound)).unwrap_or_default();
         let mut sealed_events = Vec::new();
         for range in new {
             sealed_events.extend(self.append_messages(&all[range.clone()], &self.entry.locations[range]));
         }
-        self.conversation.life.events_with_id += new_ids.len() as u64;
+        self.conversation.generation.events_with_id += new_ids.len() as u64;
         let version = self.conversation.version();
         let written = Written { seqs, token_counts, version, created: false, deduped: !changed };
-        let outcome = Effects::reply(Outcome::Written(written));
-        Effects { changed, appended, sealed_events, sealed_changes, event_ids: new_ids, ..outcome }
+        let effects = Effects::of(Outcome::Written(written));
+        Effects { changed, appended, sealed_events, sealed_changes, event_ids: new_ids, ..effects }
     }
 }
 

@@ -6,9 +6,9 @@ use std::collections::BTreeMap;
 
 use super::apply::{Applying, ChangeTo, Effects, Stopped};
 use super::compaction::Counted;
-use super::outcome::Refusal;
+use super::outcome::Rejection;
 use super::plan::Plan;
-use super::rewind::Rewound;
+use super::rewind::RewindPlan;
 use super::write::Write;
 use crate::record::event_ids::EventId;
 use crate::{Conversation, HistoryError, Summary};
@@ -31,8 +31,8 @@ impl ChangeTo<'_> {
             };
             match (own, known) {
                 (Some(own), Some((seq, known))) if own.has_same_content(known) => plan.reuse(seq),
-                (_, Some((seq, _))) => return Err(Refusal::EventIdTaken { seq }.into()),
-                (Some(_), None) if conversation.lacks_records() => return Err(Refusal::BeingCopied.into()),
+                (_, Some((seq, _))) => return Err(Rejection::EventIdTaken { seq }.into()),
+                (Some(_), None) if conversation.lacks_records() => return Err(Rejection::BeingCopied.into()),
                 (_, None) => {
                     let seq = plan.append(own);
                     added.extend(own.map(|own| (own.id, (seq, own))));
@@ -42,7 +42,7 @@ impl ChangeTo<'_> {
         Ok(plan)
     }
 
-    /// Appends the events of a reply. What is refused is tried again with less: without replacing the
+    /// Appends the events of a reply. What is rejected is tried again with less: without replacing the
     /// continued event, and then without ids.
     pub(crate) fn append_reply_as_protocol_7(
         &mut self,
@@ -59,19 +59,21 @@ impl ChangeTo<'_> {
             attempts.push(Write { replace, rewind_to, ..named.clone() });
         }
         attempts.extend([named, nameless]);
-        let mut refused = Refusal::Tombstoned;
+        let mut rejected = Rejection::Tombstoned;
         for write in &attempts {
             match self.write(write, false) {
                 // A fork that is being copied will accept the write in a moment.
-                Err(Stopped::Refused(refusal)) if refusal != Refusal::BeingCopied => refused = refusal,
+                Err(Stopped::Rejected(rejection)) if rejection != Rejection::BeingCopied => {
+                    rejected = rejection
+                }
                 result => return result,
             }
         }
-        Stopped::Refused(refused).effects().map_err(Stopped::from)
+        Stopped::Rejected(rejected).effects().map_err(Stopped::from)
     }
 
-    /// The rewind that a write begins with. `None` if it takes nothing back.
-    fn rewind_of(&self, write: &Write) -> Result<Option<Rewound>, Stopped> {
+    /// The rewind that a write begins with. `None` if it rewinds nothing.
+    fn rewind_of(&self, write: &Write) -> Result<Option<RewindPlan>, Stopped> {
         if !write.may_rewind() {
             return Ok(None);
         }
@@ -81,10 +83,10 @@ impl ChangeTo<'_> {
             _ => None,
         };
         if write.replace {
-            let taken_back = conversation.taken_back(&command.id, *outside)?;
+            let rewound = conversation.rewound(&command.id, *outside)?;
             for own in write.event_ids.iter().flatten() {
                 let saves = conversation.saves_of(*own, self.entry)?;
-                if let Some((seq, _)) = saves.last().filter(|(seq, _)| !taken_back.contains(*seq))
+                if let Some((seq, _)) = saves.last().filter(|(seq, _)| !rewound.contains(*seq))
                     && !saves.iter().any(|(_, save)| save.has_same_content(*own))
                 {
                     upto_seq = Some(upto_seq.map_or(seq - 1, |upto_seq| upto_seq.min(seq - 1)));
@@ -92,8 +94,8 @@ impl ChangeTo<'_> {
             }
         }
         let plan =
-            |upto_seq| Rewound::plan(upto_seq, Counted::Summaries, conversation, &command.id, *outside);
-        Ok(upto_seq.map(plan).transpose()?.filter(Rewound::changes))
+            |upto_seq| RewindPlan::plan(upto_seq, Counted::Summaries, conversation, &command.id, *outside);
+        Ok(upto_seq.map(plan).transpose()?.filter(RewindPlan::changes))
     }
 
     /// Whether a write without a key has been applied before: all its messages are there, and one of them
@@ -103,7 +105,7 @@ impl ChangeTo<'_> {
             return Ok(false);
         }
         let conversation = &*self.conversation;
-        let taken_back = conversation.taken_back(&self.entry.command.id, self.entry.outside)?;
+        let rewound = conversation.rewound(&self.entry.command.id, self.entry.outside)?;
         let mut follows_rewind = false;
         for own in &write.event_ids {
             let Some(own) = own else { return Ok(false) };
@@ -111,18 +113,18 @@ impl ChangeTo<'_> {
             let Some((seq, _)) = known.filter(|(_, known)| known.has_same_content(*own)) else {
                 return Ok(false);
             };
-            follows_rewind |= i128::from(seq - 1) > to_seq.into() && taken_back.contains(seq - 1);
+            follows_rewind |= i128::from(seq - 1) > to_seq.into() && rewound.contains(seq - 1);
         }
         Ok(follows_rewind)
     }
 }
 
 impl Conversation {
-    /// Whether a plain write may use the id of this event again: it was taken back, and no summary covers it.
+    /// Whether a plain write may use the id of this event again: it was rewound, and no summary covers it.
     fn frees_its_id(&self, seq: u64) -> bool {
         let at = self.summaries.partition_point(|summary| summary.to_seq < seq);
         let covering = self.summaries.get(at).filter(|summary| summary.from_seq <= seq);
-        covering.is_some_and(Summary::is_taken_back)
+        covering.is_some_and(Summary::is_rewound)
     }
 
     /// The event that has this id now.
@@ -146,7 +148,7 @@ impl Conversation {
     ) -> Result<Option<(u64, EventId)>, Stopped> {
         let saves = self.saves_of(own, entry)?;
         let Some(&(seq, newest)) = saves.last() else { return Ok(None) };
-        let stands = !self.taken_back(&entry.command.id, entry.outside)?.contains(seq);
+        let stands = !self.rewound(&entry.command.id, entry.outside)?.contains(seq);
         if !write.replace {
             return Ok((stands && seq <= upto_seq).then_some((seq, newest)));
         }
@@ -159,7 +161,7 @@ impl Conversation {
     /// Every event with the id of a message, oldest first. A fork knows them only once it has all records.
     fn saves_of(&self, own: EventId, entry: &Applying<'_>) -> Result<Vec<(u64, EventId)>, Stopped> {
         if self.lacks_records() {
-            return Err(Refusal::BeingCopied.into());
+            return Err(Rejection::BeingCopied.into());
         }
         Ok(entry.outside.events_with(&entry.command.id, own.id)?)
     }

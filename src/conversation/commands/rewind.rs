@@ -1,4 +1,4 @@
-//! Taking back the newest events: they leave the window, and the log keeps them.
+//! Rewinding the newest events: they leave the window, and the log keeps them.
 //!
 //! The window is then as if they had never been said. The range that they were in stays a summary without
 //! messages, so that what is appended later goes on from what is left. `in_force` says what becomes of other
@@ -7,94 +7,94 @@
 use super::apply::{Applying, ChangeTo, Effects, Stopped};
 use super::command::Idempotency;
 use super::compaction::{Counted, check_room};
-use super::outcome::{Outcome, Refusal};
+use super::outcome::{Outcome, Rejection};
 use super::plan::Transcript;
 use crate::record::history::Changes;
 use crate::record::idempotency::IdempotencyRecord;
-use crate::record::in_force::{join_taken_back, summaries_upto};
+use crate::record::in_force::{join_rewound, summaries_upto};
+use crate::record::rewound::RewoundSet;
 use crate::record::runs::{ChangeKind, ChangeRun, History, Summary};
-use crate::record::taken_back::TakenBack;
 use crate::{Conversation, ConversationId};
 
 /// What a conversation is like without its newest events.
-pub(crate) struct Rewound {
+pub(crate) struct RewindPlan {
     /// The last seq that stays.
     pub(crate) upto_seq: u64,
-    /// The newest event that is taken back. `upto_seq` if none is.
+    /// The newest event that is rewound. `upto_seq` if none is.
     pub(crate) to_seq: u64,
-    /// Ranges in between that had been taken back before.
+    /// Ranges in between that had been rewound before.
     earlier: Vec<(u64, u64)>,
     summaries: Vec<Summary>,
 }
 
-impl Rewound {
-    /// Works out what is left if every event after `upto_seq` is taken back.
+impl RewindPlan {
+    /// Works out what is left if every event after `upto_seq` is rewound.
     pub(crate) fn plan(
         upto_seq: u64,
         counted: Counted,
         conversation: &Conversation,
         id: &ConversationId,
         history: &dyn History,
-    ) -> Result<Rewound, Stopped> {
+    ) -> Result<RewindPlan, Stopped> {
         let Conversation { last_seq, summaries: current, .. } = conversation;
         if upto_seq > *last_seq {
             let message = format!("to_seq {upto_seq} is after the last event ({last_seq})");
-            return Err(Refusal::InvalidRange { message, covering: None }.into());
+            return Err(Rejection::InvalidRange { message, covering: None }.into());
         }
-        let is_lifted = |summary: &Summary| !summary.is_taken_back() && summary.to_seq > upto_seq;
+        let is_lifted = |summary: &Summary| !summary.is_rewound() && summary.to_seq > upto_seq;
         let summaries = if current.iter().any(is_lifted) {
             summaries_upto(upto_seq, conversation, id, history)?
         } else {
             current.clone()
         };
-        Ok(Rewound::within(upto_seq, *last_seq, summaries, counted)?)
+        Ok(RewindPlan::within(upto_seq, *last_seq, summaries, counted)?)
     }
 
-    /// Whether any event is taken back.
+    /// Whether any event is rewound.
     pub(crate) fn changes(&self) -> bool {
         self.upto_seq < self.to_seq
     }
 
-    /// `summaries` are those that stay in force, with everything that was taken back before.
+    /// `summaries` are those that stay in force, with everything that was rewound before.
     fn within(
         upto_seq: u64,
         last_seq: u64,
         mut summaries: Vec<Summary>,
         counted: Counted,
-    ) -> Result<Rewound, Refusal> {
+    ) -> Result<RewindPlan, Rejection> {
         let around = |range: &&Summary| range.from_seq <= upto_seq && upto_seq < range.to_seq;
         if let Some(Summary { from_seq: from, to_seq: to, .. }) = summaries.iter().find(around) {
             let message = format!("to_seq {upto_seq} is in what was taken back before: {from} to {to}");
-            return Err(Refusal::InvalidRange { message, covering: Some((*from, *to)) });
+            return Err(Rejection::InvalidRange { message, covering: Some((*from, *to)) });
         }
         let to_seq = match summaries.last() {
             Some(last) if last.to_seq == last_seq => last.from_seq - 1,
             _ => last_seq,
         };
         if to_seq <= upto_seq {
-            return Ok(Rewound { upto_seq, to_seq: upto_seq, earlier: Vec::new(), summaries });
+            return Ok(RewindPlan { upto_seq, to_seq: upto_seq, earlier: Vec::new(), summaries });
         }
         let earlier = summaries.iter().filter(|range| upto_seq < range.from_seq && range.to_seq < to_seq);
         let earlier = earlier.map(|range| (range.from_seq, range.to_seq)).collect();
         summaries.retain(|summary| summary.to_seq <= upto_seq);
-        summaries.push(Summary::taken_back(upto_seq + 1, last_seq));
-        join_taken_back(&mut summaries);
-        // The last one is what is taken back now.
+        summaries.push(Summary::rewound(upto_seq + 1, last_seq));
+        join_rewound(&mut summaries);
+        // The last one is what is rewound now.
         check_room(&summaries[..summaries.len() - 1], 0..0, &[], counted)?;
-        Ok(Rewound { upto_seq, to_seq, earlier, summaries })
+        Ok(RewindPlan { upto_seq, to_seq, earlier, summaries })
     }
 }
 
 impl ChangeTo<'_> {
-    /// Takes back every event after `to_seq`. If there is none, only the key is remembered.
+    /// Rewinds every event after `to_seq`. If there is none, only the key is remembered.
     pub(crate) fn rewind(
         &mut self,
         to_seq: i64,
         idempotency: Option<Idempotency>,
         counted: Counted,
     ) -> Result<Effects, Stopped> {
-        if let Some(first) = self.answered_before(idempotency)? {
-            return self.rewound_before(&first).map(Effects::reply);
+        if let Some(first) = self.applied_before(idempotency)? {
+            return self.rewound_before(&first).map(Effects::of);
         }
         let entry = self.entry;
         entry.command.guard.check(Some(&*self.conversation))?;
@@ -106,14 +106,14 @@ impl ChangeTo<'_> {
         let changes = rewound.changes();
         let with_range = |record| IdempotencyRecord { rewound: Some((from_seq, to_seq)), ..record };
         let remembered = self.remember(idempotency, 0, changes.into(), with_range)?;
-        let sealed_changes = if changes { self.take_back(rewound) } else { Vec::new() };
+        let sealed_changes = if changes { self.apply_rewind(rewound) } else { Vec::new() };
         let outcome = Outcome::Rewound { version: self.conversation.version(), from_seq, to_seq, earlier };
         Ok(Effects {
             changed: changes || remembered.put.is_some(),
             sealed_changes,
             idempotency_put: remembered.put.into_iter().collect(),
             idempotency_remove: remembered.remove,
-            ..Effects::reply(outcome)
+            ..Effects::of(outcome)
         })
     }
 
@@ -128,35 +128,35 @@ impl ChangeTo<'_> {
     }
 
     /// What a write rewinds if it keeps the events up to `upto_seq`. `None` if that is nothing.
-    pub(crate) fn rewound_after(&self, upto_seq: Option<u64>) -> Result<Option<Rewound>, Stopped> {
+    pub(crate) fn rewound_after(&self, upto_seq: Option<u64>) -> Result<Option<RewindPlan>, Stopped> {
         let rewound = upto_seq.map(|upto_seq| self.plan_rewind(upto_seq, Counted::Summaries));
-        Ok(rewound.transpose()?.filter(Rewound::changes))
+        Ok(rewound.transpose()?.filter(RewindPlan::changes))
     }
 
-    fn plan_rewind(&self, mut upto_seq: u64, counted: Counted) -> Result<Rewound, Stopped> {
+    fn plan_rewind(&self, mut upto_seq: u64, counted: Counted) -> Result<RewindPlan, Stopped> {
         let Applying { command, outside, .. } = *self.entry;
         // A stopped reply that replaced its message may have extended the rewound range that ended here.
         if command.guard.stopped_at.is_some() {
-            upto_seq = self.conversation.taken_back(&command.id, outside)?.at_or_before(upto_seq);
+            upto_seq = self.conversation.rewound(&command.id, outside)?.at_or_before(upto_seq);
         }
-        Rewound::plan(upto_seq, counted, self.conversation, &command.id, outside)
+        RewindPlan::plan(upto_seq, counted, self.conversation, &command.id, outside)
     }
 
     /// The outcome of a rewind that was applied before.
     fn rewound_before(&self, first: &IdempotencyRecord) -> Result<Outcome, Stopped> {
-        let (from_seq, to_seq) = first.rewound.ok_or(Refusal::IdempotencyConflict)?;
+        let (from_seq, to_seq) = first.rewound.ok_or(Rejection::IdempotencyConflict)?;
         let changes = Changes::new(self.conversation, &self.entry.command.id, self.entry.outside);
-        let before = TakenBack::as_of(first.version.saturating_sub(1), &changes)?;
+        let before = RewoundSet::as_of(first.version.saturating_sub(1), &changes)?;
         let earlier = before.ranges().iter().filter(|(from, to)| from_seq <= *from && *to < to_seq);
         let version = self.conversation.outer(first.version);
         Ok(Outcome::Rewound { version, from_seq, to_seq, earlier: earlier.copied().collect() })
     }
 
-    pub(crate) fn take_back(&mut self, rewound: Rewound) -> Vec<ChangeRun> {
-        let Rewound { upto_seq, to_seq, summaries, .. } = rewound;
+    pub(crate) fn apply_rewind(&mut self, rewound: RewindPlan) -> Vec<ChangeRun> {
+        let RewindPlan { upto_seq, to_seq, summaries, .. } = rewound;
         self.conversation.summaries = summaries;
         self.conversation.replies.forget_last();
-        self.conversation.calls.take_back_after(upto_seq);
+        self.conversation.calls.rewind_after(upto_seq);
         self.record(ChangeKind::Rewound { from_seq: upto_seq + 1, to_seq })
     }
 }
@@ -196,7 +196,7 @@ mod tests {
         let rewound = real.apply(Action::Rewind { to_seq: 5 });
         assert!(matches!(rewound, Outcome::Rewound { from_seq: 6, to_seq: 20, .. }), "{rewound:?}");
         let summaries = real.current().summaries().iter();
-        let ranges = summaries.map(|summary| (summary.from_seq, summary.to_seq, summary.is_taken_back()));
+        let ranges = summaries.map(|summary| (summary.from_seq, summary.to_seq, summary.is_rewound()));
         assert_eq!(ranges.collect::<Vec<_>>(), [(2, 4, false), (6, 20, true)]);
     }
 
@@ -218,8 +218,8 @@ mod tests {
         versions.push(summary(1, last_seq));
         let mut real = Harness::new();
         real.apply(Action::Restore(Restore { versions, ..Restore::default() }));
-        let refused = Outcome::Refused(Refusal::TooManySummaries);
-        assert_eq!(real.apply(Action::Rewind { to_seq: -1 }), refused);
+        let rejected = Outcome::Rejected(Rejection::TooManySummaries);
+        assert_eq!(real.apply(Action::Rewind { to_seq: -1 }), rejected);
         let rewound = real.apply(Action::Rewind { to_seq: -2 });
         assert!(matches!(rewound, Outcome::Rewound { .. }), "{rewound:?}");
         assert_eq!(real.current().summaries().len(), MAX_SUMMARIES);

@@ -1,20 +1,20 @@
 //! An append that may also create the conversation, change its metadata, rewind it and close it. All of that
 //! is applied in one step, or nothing of it.
 //!
-//! `plan` decides what is rewound and appended. A write that brings nothing new changes nothing and is
-//! answered, whatever it requires.
+//! `plan` decides what is rewound and appended. A write that brings nothing new changes nothing and succeeds,
+//! whatever its guard requires.
 
 use bytes::Bytes;
 
 use super::apply::{Applying, ChangeTo, Effects, Stopped};
 use super::command::{FrameLocation, Idempotency, Put};
-use super::outcome::{Outcome, Refusal, Status, Written};
+use super::outcome::{Outcome, Rejection, Status, Written};
 use super::rewind;
 use crate::Conversation;
 use crate::encoding::codec::{CodecError, Reader, Writer};
 use crate::encoding::commands::{read_idempotency, read_messages, write_idempotency, write_messages};
 use crate::messages::message::{Location, NewMessage};
-use crate::record::event_ids::{EventId, read_event_ids, seqs_answered, write_event_ids};
+use crate::record::event_ids::{EventId, read_event_ids, returned_seqs, write_event_ids};
 use crate::record::idempotency::IdempotencyRecord;
 use crate::record::metadata::merged;
 use crate::record::runs::ChangeKind;
@@ -48,19 +48,19 @@ const STAYS_ERASED_MS: u64 = 10 * 60 * 1_000;
 
 /// Applies a write.
 ///
-/// The guard is not judged before. A request that is sent again gets its first answer, whatever it requires.
+/// The caller has not checked the guard, because a retry gets its first outcome whatever the guard requires.
 pub(crate) fn apply(
     conversation: Option<&mut Conversation>,
     write: &Write,
     entry: &Applying<'_>,
 ) -> Result<Effects, Stopped> {
     let Some(conversation) = conversation else { return create(write, entry) };
-    let erased = conversation.erased_event_in(write, entry)?;
+    let redacted = conversation.redacted_event_in(write, entry)?;
     let mut change = entry.change_to(conversation);
     let mut effects = change.write(write, false).or_else(Stopped::effects)?;
-    // The log has the whole command, also if it is refused.
-    if let (None, Some(seq)) = (effects.erased_event, erased) {
-        effects.erased_event = Some(ErasureRecord::of_repeated_event(&entry.command.id, seq, change.at_ms));
+    // The log has the whole command, also if it is rejected.
+    if let (None, Some(seq)) = (effects.redacted_event, redacted) {
+        effects.redacted_event = Some(ErasureRecord::of_repeated_event(&entry.command.id, seq, change.at_ms));
     }
     Ok(effects)
 }
@@ -69,11 +69,11 @@ pub(crate) fn apply(
 fn create(write: &Write, entry: &Applying<'_>) -> Result<Effects, Stopped> {
     let command = entry.command;
     command.guard.check(None)?;
-    let settings = write.create.as_ref().ok_or(Refusal::NotFound)?;
+    let settings = write.create.as_ref().ok_or(Rejection::NotFound)?;
     if let Some(erasure) = entry.outside.erasure(&command.id)?.filter(|erasure| !erasure.expired) {
         let retry_after_ms = (erasure.at_ms + STAYS_ERASED_MS).saturating_sub(command.now_ms);
         if retry_after_ms > 0 {
-            return Err(Refusal::Erased { retry_after_ms }.into());
+            return Err(Rejection::Erased { retry_after_ms }.into());
         }
     }
     let mut created = entry.create(settings)?;
@@ -86,12 +86,12 @@ impl ChangeTo<'_> {
     /// created the conversation.
     pub(crate) fn write(&mut self, write: &Write, created: bool) -> Result<Effects, Stopped> {
         let entry = self.entry;
-        if let Some(first) = self.answered_before(write.idempotency)? {
-            let seqs = seqs_answered(write, first.first_seq..=first.last_seq(), entry)?;
+        if let Some(first) = self.applied_before(write.idempotency)? {
+            let seqs = returned_seqs(write, first.first_seq..=first.last_seq(), entry)?;
             let token_counts = self.token_counts(seqs.iter().copied())?;
             let version = self.conversation.outer(first.version);
             let written = Written { seqs, token_counts, version, created: first.created, deduped: true };
-            return Ok(self.answer_again(&first, Outcome::Written(written)));
+            return Ok(self.repeat_outcome(&first, Outcome::Written(written)));
         }
         let plan = self.plan(write, created)?.counted(write, self)?;
         let (appended, rewinds) = (plan.new_messages(&write.messages).count(), plan.rewound.is_some());
@@ -112,7 +112,7 @@ impl ChangeTo<'_> {
         let versions = appended + [metadata.is_some(), rewinds, closes].into_iter().filter(|is| *is).count();
         let remembered =
             self.remember(key, appended, versions, |record| IdempotencyRecord { created, ..record })?;
-        // Nothing is refused from here on.
+        // Nothing is rejected from here on.
         let mut sealed_changes = Vec::new();
         if let Some(metadata) = metadata {
             self.conversation.metadata = metadata;
@@ -123,7 +123,7 @@ impl ChangeTo<'_> {
         if closes {
             sealed_changes.extend(self.tombstone().sealed_changes);
         }
-        if let Outcome::Written(written) = &mut effects.reply {
+        if let Outcome::Written(written) = &mut effects.outcome {
             (written.version, written.created) = (self.conversation.version(), created);
             written.deduped = is_deduped;
         }
@@ -262,7 +262,7 @@ mod tests {
             ..creating()
         };
         let unasked = Write { create: None, ..write.clone() };
-        assert_eq!(apply_to(&mut real, &unasked), Outcome::Refused(Refusal::NotFound));
+        assert_eq!(apply_to(&mut real, &unasked), Outcome::Rejected(Rejection::NotFound));
         let first =
             Written { seqs: vec![1], token_counts: vec![5], version: 3, created: true, deduped: false };
         assert_eq!(apply_to(&mut real, &write), Outcome::Written(first.clone()));
@@ -275,8 +275,8 @@ mod tests {
         let guard = Guard { none_of: Some(Revisions::Any), ..Guard::default() };
         assert_eq!(real.apply_if(guard, Action::Write(Box::new(write.clone()))), again);
         let other = Write { idempotency: Some(Idempotency { key: [1; 16], body: [3; 16] }), ..write };
-        assert_eq!(apply_to(&mut real, &other), Outcome::Refused(Refusal::IdempotencyConflict));
-        assert_eq!(apply_to(&mut real, &creating()), Outcome::Refused(Refusal::Tombstoned));
+        assert_eq!(apply_to(&mut real, &other), Outcome::Rejected(Rejection::IdempotencyConflict));
+        assert_eq!(apply_to(&mut real, &creating()), Outcome::Rejected(Rejection::Tombstoned));
     }
 
     /// A client may leave out the `format` by which ids are read. The digest of the request stays the same.
@@ -301,17 +301,18 @@ mod tests {
         assert_eq!(apply_to(&mut real, &without_ids), written(&[2], true));
     }
 
-    /// The harness checks that a refusal changes nothing.
+    /// The harness checks that a rejection changes nothing.
     #[test]
     fn a_write_is_applied_as_a_whole_or_not_at_all() {
         let mut real = Harness::new();
         let long = format!(r#"{{"a":"{}"}}"#, "x".repeat(70_000));
         let too_long = Write { metadata: Some(long.into()), close: true, ..creating() };
-        let refused = |reply| assert!(matches!(reply, Outcome::Refused(Refusal::InvalidMetadata { .. })));
-        refused(apply_to(&mut real, &too_long));
+        let rejected =
+            |outcome| assert!(matches!(outcome, Outcome::Rejected(Rejection::InvalidMetadata { .. })));
+        rejected(apply_to(&mut real, &too_long));
         assert!(real.conversation.is_none());
         real.apply(put());
-        refused(apply_to(&mut real, &too_long));
+        rejected(apply_to(&mut real, &too_long));
         assert_eq!((real.current().last_seq(), real.current().status()), (0, Status::Active));
     }
 
@@ -321,32 +322,32 @@ mod tests {
         let own = Some(EventId { id: 1, content: 1 });
         let said = Write { event_ids: vec![own], ..creating() };
         let closing = Write { close: true, ..said.clone() };
-        let reply = |version, created, deduped| {
+        let outcome = |version, created, deduped| {
             Outcome::Written(Written { seqs: vec![1], token_counts: vec![5], version, created, deduped })
         };
-        assert_eq!(apply_to(&mut real, &said), reply(1, true, false));
-        assert_eq!(apply_to(&mut real, &said), reply(1, false, true));
-        assert_eq!(apply_to(&mut real, &closing), reply(2, false, false));
+        assert_eq!(apply_to(&mut real, &said), outcome(1, true, false));
+        assert_eq!(apply_to(&mut real, &said), outcome(1, false, true));
+        assert_eq!(apply_to(&mut real, &closing), outcome(2, false, false));
         for again in [&said, &closing] {
-            assert_eq!(apply_to(&mut real, again), reply(2, false, true));
+            assert_eq!(apply_to(&mut real, again), outcome(2, false, true));
         }
         let new = Write { event_ids: vec![Some(EventId { id: 2, content: 1 })], ..closing };
-        assert_eq!(apply_to(&mut real, &new), Outcome::Refused(Refusal::Tombstoned));
+        assert_eq!(apply_to(&mut real, &new), Outcome::Rejected(Rejection::Tombstoned));
     }
 
     #[test]
     fn what_was_erased_a_moment_ago_is_not_created_again() {
-        let mut real = Harness::of_life(1_000);
+        let mut real = Harness::of_generation(1_000);
         let at_ms = real.now_ms - 1_000;
         real.store.erasure = Some(Erasure { next_version: 1_000, index: 0, at_ms, expired: false });
         let retry_after_ms = STAYS_ERASED_MS - 1_000;
-        let refused = Outcome::Refused(Refusal::Erased { retry_after_ms });
-        assert_eq!(apply_to(&mut real, &creating()), refused);
+        let rejected = Outcome::Rejected(Rejection::Erased { retry_after_ms });
+        assert_eq!(apply_to(&mut real, &creating()), rejected);
         real.now_ms += retry_after_ms;
-        let reply = apply_to(&mut real, &creating());
+        let outcome = apply_to(&mut real, &creating());
         assert!(
-            matches!(reply, Outcome::Written(Written { version: 1_001, created: true, .. })),
-            "{reply:?}"
+            matches!(outcome, Outcome::Written(Written { version: 1_001, created: true, .. })),
+            "{outcome:?}"
         );
     }
 }

@@ -209,7 +209,7 @@ impl Reader {
     }
 
     /// A number of items that follow. Each takes at least one byte, so a number above the remaining bytes is
-    /// refused.
+    /// rejected.
     pub(crate) fn count(&mut self) -> Result<usize, CodecError> {
         match usize::try_from(self.varint()?) {
             Ok(count) if count <= self.remaining() => Ok(count),

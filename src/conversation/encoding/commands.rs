@@ -7,7 +7,7 @@
 //! for byte. All others are in format 2, which has a guard before the action. So are compactions that take
 //! events out of the window: older nodes would plan other windows after them.
 //!
-//! `Lend`, `Repay`, `Fork` and `Fill` are about a conversation of another group, too. An empty id says that
+//! `Pin`, `Unpin`, `Fork` and `Fill` are about a conversation of another group, too. An empty id says that
 //! they do not name it. Nodes up to protocol 4 cannot read that.
 //!
 //! Format 3 has the layout of format 2, and stands for [`Rules::Current`].
@@ -21,7 +21,7 @@ use crate::commands::compaction::Counted;
 use crate::commands::guard::Guard;
 use crate::commands::rewind;
 use crate::commands::write::Write;
-use crate::fork::loans::{Borrower, Loan};
+use crate::fork::pins::{ForkPin, ForkRef};
 use crate::fork::{Fill, FillPart, Fork};
 use crate::messages::message::{Location, NewMessage, RoleKind, read_kind, write_kind};
 use crate::messages::part::{PartMeta, ToolRef};
@@ -53,15 +53,15 @@ const LAST_OF_FORMAT_1: u8 = RESTORE_WITH_KEYS;
 const PUT_WITH_TIMES: u8 = 7;
 const WRITE: u8 = 8;
 const ERASE: u8 = 9;
-const ERASE_EVENT: u8 = 10;
+const REDACT: u8 = 10;
 const REWIND: u8 = 11;
-const LEND: u8 = 12;
-const REPAY: u8 = 13;
+const PIN: u8 = 12;
+const UNPIN: u8 = 13;
 const FORK: u8 = 14;
 const FILL: u8 = 15;
-const RESTORE_OF_LIFE: u8 = 16;
+const RESTORE_OF_GENERATION: u8 = 16;
 const EXPIRE: u8 = 17;
-const ERASE_EVENT_AS_READ: u8 = 18;
+const REDACT_AS_READ: u8 = 18;
 const FORK_WITH_SUPERSEDED: u8 = 19;
 const RESTORE_AS_RECORDED: u8 = 20;
 const REWIND_ONCE: u8 = 32;
@@ -86,18 +86,18 @@ impl Action {
                 Counted::AlsoRewinds => RESTORE_AS_RECORDED,
                 Counted::Summaries => RESTORE_WITH_MANY_RANGES,
             },
-            Action::Restore(restore) if restore.is_of_life() => RESTORE_OF_LIFE,
+            Action::Restore(restore) if restore.is_of_generation() => RESTORE_OF_GENERATION,
             Action::Restore(Restore { keys: Some(_), .. }) => RESTORE_WITH_KEYS,
             Action::Restore(_) => RESTORE,
             Action::Write(_) => WRITE,
             Action::Erase => ERASE,
             Action::Expire => EXPIRE,
-            Action::EraseEvent { at_version: None, .. } => ERASE_EVENT,
-            Action::EraseEvent { .. } => ERASE_EVENT_AS_READ,
+            Action::Redact { at_version: None, .. } => REDACT,
+            Action::Redact { .. } => REDACT_AS_READ,
             Action::Rewind { .. } => REWIND,
             Action::RewindOnce { .. } => REWIND_ONCE,
-            Action::Lend { .. } => LEND,
-            Action::Repay(_) => REPAY,
+            Action::Pin { .. } => PIN,
+            Action::Unpin(_) => UNPIN,
             Action::Fork(fork) if fork.superseded.is_empty() => FORK,
             Action::Fork(_) => FORK_WITH_SUPERSEDED,
             Action::Fill(_) => FILL,
@@ -116,7 +116,7 @@ impl Action {
             Action::ChangeReply(change) if change.note().is_some() => 8,
             _ => match self.ordinal() {
                 ..=LAST_OF_FORMAT_1 => 1,
-                PUT_WITH_TIMES..=ERASE_EVENT_AS_READ => 4,
+                PUT_WITH_TIMES..=REDACT_AS_READ => 4,
                 FORK_WITH_SUPERSEDED..=RESTORE_AS_RECORDED => 6,
                 _ => 7,
             },
@@ -150,7 +150,7 @@ impl Action {
             }
             Action::Restore(restore) => restore.write(out),
             Action::Write(write) => write.write_to(out),
-            Action::EraseEvent { seq, stand_in, at_version } => {
+            Action::Redact { seq, stand_in, at_version } => {
                 at_version.iter().for_each(|version| out.varint(*version));
                 out.varint(*seq);
                 write_messages(out, std::slice::from_ref(stand_in));
@@ -160,11 +160,11 @@ impl Action {
                 out.varint(rewind::encoded(*to_seq));
                 write_some(out, idempotency, write_idempotency);
             }
-            Action::Lend { fork, at_seq } => {
+            Action::Pin { fork, at_seq } => {
                 fork.write_to(out);
                 out.varint(*at_seq);
             }
-            Action::Repay(loan) => loan.write_to(out),
+            Action::Unpin(pin) => pin.write_to(out),
             Action::Fork(fork) => fork.write_to(out),
             Action::Fill(fill) => fill.write_to(out),
             Action::BeginReply(begin) => begin.write_to(out),
@@ -204,7 +204,7 @@ impl Action {
             TOMBSTONE => Action::Tombstone,
             RESTORE => Action::Restore(Restore::read(input, false, base, locations)?),
             RESTORE_WITH_KEYS => Action::Restore(Restore::read(input, true, base, locations)?),
-            RESTORE_OF_LIFE => Action::Restore(Restore::read_of_life(input, base, locations)?),
+            RESTORE_OF_GENERATION => Action::Restore(Restore::read_of_generation(input, base, locations)?),
             RESTORE_AS_RECORDED | RESTORE_WITH_MANY_RANGES => {
                 let counted =
                     if ordinal == RESTORE_AS_RECORDED { Counted::AlsoRewinds } else { Counted::Summaries };
@@ -213,8 +213,8 @@ impl Action {
             WRITE => Action::Write(Box::new(Write::read_from(input, base, locations)?)),
             ERASE => Action::Erase,
             EXPIRE => Action::Expire,
-            ERASE_EVENT | ERASE_EVENT_AS_READ => Action::EraseEvent {
-                at_version: (ordinal == ERASE_EVENT_AS_READ).then(|| input.varint()).transpose()?,
+            REDACT | REDACT_AS_READ => Action::Redact {
+                at_version: (ordinal == REDACT_AS_READ).then(|| input.varint()).transpose()?,
                 seq: input.varint()?,
                 stand_in: read_one_message(input, base, locations)?,
             },
@@ -223,8 +223,8 @@ impl Action {
                 to_seq: rewind::decoded(input.varint()?),
                 idempotency: read_some(input, read_idempotency)?,
             },
-            LEND => Action::Lend { fork: Borrower::read_from(input)?, at_seq: input.varint()? },
-            REPAY => Action::Repay(Loan::read_from(input)?),
+            PIN => Action::Pin { fork: ForkRef::read_from(input)?, at_seq: input.varint()? },
+            UNPIN => Action::Unpin(ForkPin::read_from(input)?),
             FORK | FORK_WITH_SUPERSEDED => {
                 Action::Fork(Box::new(Fork::read_from(input, ordinal != FORK, base, locations)?))
             }

@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use super::codec::{CodecError, Reader, Writer};
 use super::commands::{read_some, write_some};
-use crate::commands::outcome::{Description, Outcome, Refusal, Status, Written};
+use crate::commands::outcome::{Description, Outcome, Rejection, Status, Written};
 use crate::fork::Uncopied;
 use crate::replies::ReplyInfo;
 use crate::replies::codec::{read_list, read_reply_id, read_status, write_list, write_reply_id};
@@ -15,21 +15,21 @@ const SETTLED: u8 = 0;
 const APPENDED: u8 = 1;
 const COMPACTED: u8 = 2;
 const TOMBSTONED: u8 = 3;
-const REFUSED: u8 = 4;
-const MARKED: u8 = 5;
+const REJECTED: u8 = 4;
+const WATERMARKS_MOVED: u8 = 5;
 const RESTORED: u8 = 6;
 const TRIMMED: u8 = 7;
-const SETTLED_OF_LIFE: u8 = 8;
+const SETTLED_OF_GENERATION: u8 = 8;
 const WRITTEN: u8 = 9;
 const ERASED: u8 = 10;
-const EVENT_ERASED: u8 = 11;
+const REDACTED: u8 = 11;
 const REWOUND: u8 = 12;
-const LENT: u8 = 13;
-const REPAID: u8 = 14;
+const PINNED: u8 = 13;
+const UNPINNED: u8 = 14;
 const FILLED: u8 = 15;
 const ENDED: u8 = 16;
 const ERASURES_DONE: u8 = 17;
-const LENT_BY_NUMBER: u8 = 18;
+const PINNED_BY_NUMBER: u8 = 18;
 const REPLIED: u8 = 48;
 const CHUNKS: u8 = 49;
 
@@ -45,7 +45,7 @@ const PRECONDITION_FAILED: u8 = 8;
 const ERASED_LATELY: u8 = 9;
 const EVENT_ID_TAKEN: u8 = 10;
 const CONVERSATION_EXISTS: u8 = 11;
-const TOO_MANY_LOANS: u8 = 12;
+const TOO_MANY_PINS: u8 = 12;
 const BEING_COPIED: u8 = 13;
 const STALE_SUMMARY: u8 = 40;
 const REPLYING: u8 = 48;
@@ -61,13 +61,13 @@ impl Outcome {
         let mut out = Writer::new(FORMAT, 64);
         match self {
             Outcome::Settled { created, changed, description } => {
-                let is_of_life = has_life(description);
-                out.u8(if is_of_life { SETTLED_OF_LIFE } else { SETTLED });
+                let is_of_generation = has_generation(description);
+                out.u8(if is_of_generation { SETTLED_OF_GENERATION } else { SETTLED });
                 out.flag(*created);
                 out.flag(*changed);
                 write_description(&mut out, description);
-                if is_of_life {
-                    write_life(&mut out, description);
+                if is_of_generation {
+                    write_generation(&mut out, description);
                 }
             }
             Outcome::Appended { first_seq, last_seq, version, token_counts, deduped } => {
@@ -87,8 +87,8 @@ impl Outcome {
                 out.u8(TOMBSTONED);
                 out.flag(*changed);
             }
-            Outcome::Marked { moved } => {
-                out.u8(MARKED);
+            Outcome::WatermarksMoved { moved } => {
+                out.u8(WATERMARKS_MOVED);
                 out.varint((*moved).into());
             }
             Outcome::Trimmed { events } => {
@@ -107,8 +107,8 @@ impl Outcome {
                 out.u8(ERASED);
                 out.varint(*index);
             }
-            Outcome::EventErased { index, version, summaries } => {
-                out.u8(EVENT_ERASED);
+            Outcome::Redacted { index, version, summaries } => {
+                out.u8(REDACTED);
                 out.varint(*index);
                 out.varint(*version);
                 write_ranges(&mut out, summaries);
@@ -118,17 +118,17 @@ impl Outcome {
                 [version, from_seq, to_seq].into_iter().for_each(|number| out.varint(*number));
                 write_ranges(&mut out, earlier);
             }
-            Outcome::Lent { version, number, first_loan } => {
-                let is_first_known = *first_loan > 0;
-                out.u8(if is_first_known { LENT_BY_NUMBER } else { LENT });
+            Outcome::Pinned { version, number, first_pin } => {
+                let is_first_known = *first_pin > 0;
+                out.u8(if is_first_known { PINNED_BY_NUMBER } else { PINNED });
                 out.varint(*version);
                 out.varint(*number);
                 if is_first_known {
-                    out.varint(*first_loan);
+                    out.varint(*first_pin);
                 }
             }
-            Outcome::Repaid { left } => {
-                out.u8(REPAID);
+            Outcome::Unpinned { left } => {
+                out.u8(UNPINNED);
                 out.varint((*left).into());
             }
             Outcome::Filled(uncopied) => {
@@ -154,13 +154,13 @@ impl Outcome {
                     out.flag(result.is_ok());
                     match result {
                         Ok(next) => out.varint(*next),
-                        Err(refusal) => write_refusal(out, refusal),
+                        Err(rejection) => write_rejection(out, rejection),
                     }
                 });
             }
-            Outcome::Refused(refusal) => {
-                out.u8(REFUSED);
-                write_refusal(&mut out, refusal);
+            Outcome::Rejected(rejection) => {
+                out.u8(REJECTED);
+                write_rejection(&mut out, rejection);
             }
         }
         out.finish()
@@ -168,26 +168,26 @@ impl Outcome {
 
     pub fn decode(bytes: Bytes) -> Result<Outcome, CodecError> {
         let mut input = Reader::new(bytes, FORMAT)?;
-        let reply = match input.u8()? {
+        let outcome = match input.u8()? {
             SETTLED => Outcome::Settled {
                 created: input.flag()?,
                 changed: input.flag()?,
                 description: read_description(&mut input)?,
             },
-            SETTLED_OF_LIFE => Outcome::Settled {
+            SETTLED_OF_GENERATION => Outcome::Settled {
                 created: input.flag()?,
                 changed: input.flag()?,
-                description: read_description_of_life(&mut input)?,
+                description: read_description_of_generation(&mut input)?,
             },
             APPENDED => read_appended(&mut input)?,
             COMPACTED => Outcome::Compacted { version: input.varint()? },
             TOMBSTONED => Outcome::Tombstoned { changed: input.flag()? },
-            MARKED => Outcome::Marked { moved: input.varint_u32()? },
+            WATERMARKS_MOVED => Outcome::WatermarksMoved { moved: input.varint_u32()? },
             TRIMMED => Outcome::Trimmed { events: input.varint()? },
             RESTORED => Outcome::Restored { version: input.varint()? },
             WRITTEN => Outcome::Written(read_written(&mut input)?),
             ERASED => Outcome::Erased { index: input.varint()? },
-            EVENT_ERASED => Outcome::EventErased {
+            REDACTED => Outcome::Redacted {
                 index: input.varint()?,
                 version: input.varint()?,
                 summaries: read_ranges(&mut input)?,
@@ -198,13 +198,13 @@ impl Outcome {
                 to_seq: input.varint()?,
                 earlier: read_ranges(&mut input)?,
             },
-            LENT => Outcome::Lent { version: input.varint()?, number: input.varint()?, first_loan: 0 },
-            LENT_BY_NUMBER => Outcome::Lent {
+            PINNED => Outcome::Pinned { version: input.varint()?, number: input.varint()?, first_pin: 0 },
+            PINNED_BY_NUMBER => Outcome::Pinned {
                 version: input.varint()?,
                 number: input.varint()?,
-                first_loan: input.varint()?,
+                first_pin: input.varint()?,
             },
-            REPAID => Outcome::Repaid { left: input.varint_u32()? },
+            UNPINNED => Outcome::Unpinned { left: input.varint_u32()? },
             FILLED => Outcome::Filled(Uncopied::read_from(&mut input)?),
             ENDED => Outcome::Ended { conversations: input.varint_u32()? },
             ERASURES_DONE => Outcome::ErasuresDone { erasures: input.varint_u32()? },
@@ -213,13 +213,13 @@ impl Outcome {
                 changed: input.flag()?,
             },
             CHUNKS => Outcome::Chunks(read_list(&mut input, |input| {
-                Ok(if input.flag()? { Ok(input.varint()?) } else { Err(read_refusal(input)?) })
+                Ok(if input.flag()? { Ok(input.varint()?) } else { Err(read_rejection(input)?) })
             })?),
-            REFUSED => Outcome::Refused(read_refusal(&mut input)?),
-            other => return Err(CodecError::UnknownOrdinal { what: "reply", value: other.into() }),
+            REJECTED => Outcome::Rejected(read_rejection(&mut input)?),
+            other => return Err(CodecError::UnknownOrdinal { what: "outcome", value: other.into() }),
         };
         input.expect_end()?;
-        Ok(reply)
+        Ok(outcome)
     }
 }
 
@@ -265,19 +265,19 @@ fn read_ranges(input: &mut Reader) -> Result<Vec<(u64, u64)>, CodecError> {
     (0..count).map(|_| Ok((input.varint()?, input.varint()?))).collect()
 }
 
-/// Whether a description has members that only later versions know.
-fn has_life(description: &Description) -> bool {
+/// Whether a description has fields that only later versions know.
+fn has_generation(description: &Description) -> bool {
     let Description { first_version, expires_at_ms, expires_after_ms, .. } = description;
     *first_version > 0 || expires_at_ms.is_some() || expires_after_ms.is_some()
 }
 
-fn write_life(out: &mut Writer, description: &Description) {
+fn write_generation(out: &mut Writer, description: &Description) {
     out.varint(description.first_version);
     write_some(out, &description.expires_at_ms, |out, at_ms| out.varint(*at_ms));
     write_some(out, &description.expires_after_ms, |out, after_ms| out.varint(*after_ms));
 }
 
-fn read_description_of_life(input: &mut Reader) -> Result<Description, CodecError> {
+fn read_description_of_generation(input: &mut Reader) -> Result<Description, CodecError> {
     let description = read_description(input)?;
     Ok(Description {
         first_version: input.varint()?,
@@ -316,17 +316,17 @@ fn read_description(input: &mut Reader) -> Result<Description, CodecError> {
     })
 }
 
-fn write_refusal(out: &mut Writer, refusal: &Refusal) {
-    match refusal {
-        Refusal::NotFound => out.u8(NOT_FOUND),
-        Refusal::Conflict { expected, current } => {
+fn write_rejection(out: &mut Writer, rejection: &Rejection) {
+    match rejection {
+        Rejection::NotFound => out.u8(NOT_FOUND),
+        Rejection::Conflict { expected, current } => {
             out.u8(CONFLICT);
             out.varint(*expected);
             out.varint(*current);
         }
-        Refusal::Tombstoned => out.u8(IS_TOMBSTONED),
-        Refusal::IdempotencyConflict => out.u8(IDEMPOTENCY_CONFLICT),
-        Refusal::InvalidRange { message, covering } => {
+        Rejection::Tombstoned => out.u8(IS_TOMBSTONED),
+        Rejection::IdempotencyConflict => out.u8(IDEMPOTENCY_CONFLICT),
+        Rejection::InvalidRange { message, covering } => {
             out.u8(INVALID_RANGE);
             out.bytes(message.as_bytes());
             out.flag(covering.is_some());
@@ -335,80 +335,80 @@ fn write_refusal(out: &mut Writer, refusal: &Refusal) {
                 out.varint(*to);
             }
         }
-        Refusal::TooManySummaries => out.u8(TOO_MANY_SUMMARIES),
-        Refusal::StaleSummary => out.u8(STALE_SUMMARY),
-        Refusal::TooManyKeys { retry_after_ms } => {
+        Rejection::TooManySummaries => out.u8(TOO_MANY_SUMMARIES),
+        Rejection::StaleSummary => out.u8(STALE_SUMMARY),
+        Rejection::TooManyKeys { retry_after_ms } => {
             out.u8(TOO_MANY_KEYS);
             out.varint(*retry_after_ms);
         }
-        Refusal::InvalidMetadata { message } => {
+        Rejection::InvalidMetadata { message } => {
             out.u8(INVALID_METADATA);
             out.bytes(message.as_bytes());
         }
-        Refusal::PreconditionFailed { current } => {
+        Rejection::PreconditionFailed { current } => {
             out.u8(PRECONDITION_FAILED);
             write_some(out, current, |out, current| out.varint(*current));
         }
-        Refusal::Erased { retry_after_ms } => {
+        Rejection::Erased { retry_after_ms } => {
             out.u8(ERASED_LATELY);
             out.varint(*retry_after_ms);
         }
-        Refusal::EventIdTaken { seq } => {
+        Rejection::EventIdTaken { seq } => {
             out.u8(EVENT_ID_TAKEN);
             out.varint(*seq);
         }
-        Refusal::ConversationExists => out.u8(CONVERSATION_EXISTS),
-        Refusal::TooManyLoans => out.u8(TOO_MANY_LOANS),
-        Refusal::BeingCopied => out.u8(BEING_COPIED),
-        Refusal::Replying { replies } => {
+        Rejection::ConversationExists => out.u8(CONVERSATION_EXISTS),
+        Rejection::TooManyPins => out.u8(TOO_MANY_PINS),
+        Rejection::BeingCopied => out.u8(BEING_COPIED),
+        Rejection::Replying { replies } => {
             out.u8(REPLYING);
             write_list(out, replies, write_reply_id);
         }
-        Refusal::StopFirst { replies, version } => {
+        Rejection::StopFirst { replies, version } => {
             out.u8(STOP_FIRST);
             write_list(out, replies, write_reply_id);
             out.varint(*version);
         }
-        Refusal::ReplyEnded { status } => out.raw(&[REPLY_ENDED, *status as u8]),
-        Refusal::TakenOver => out.u8(TAKEN_OVER),
-        Refusal::ChunkGap { next } => {
+        Rejection::ReplyEnded { status } => out.raw(&[REPLY_ENDED, *status as u8]),
+        Rejection::TakenOver => out.u8(TAKEN_OVER),
+        Rejection::ChunkGap { next } => {
             out.u8(CHUNK_GAP);
             out.varint(*next);
         }
-        Refusal::NoSuchReply => out.u8(NO_SUCH_REPLY),
-        Refusal::TooManyReplies => out.u8(TOO_MANY_REPLIES),
+        Rejection::NoSuchReply => out.u8(NO_SUCH_REPLY),
+        Rejection::TooManyReplies => out.u8(TOO_MANY_REPLIES),
     }
 }
 
-fn read_refusal(input: &mut Reader) -> Result<Refusal, CodecError> {
+fn read_rejection(input: &mut Reader) -> Result<Rejection, CodecError> {
     Ok(match input.u8()? {
-        NOT_FOUND => Refusal::NotFound,
-        CONFLICT => Refusal::Conflict { expected: input.varint()?, current: input.varint()? },
-        IS_TOMBSTONED => Refusal::Tombstoned,
-        IDEMPOTENCY_CONFLICT => Refusal::IdempotencyConflict,
-        INVALID_RANGE => Refusal::InvalidRange {
+        NOT_FOUND => Rejection::NotFound,
+        CONFLICT => Rejection::Conflict { expected: input.varint()?, current: input.varint()? },
+        IS_TOMBSTONED => Rejection::Tombstoned,
+        IDEMPOTENCY_CONFLICT => Rejection::IdempotencyConflict,
+        INVALID_RANGE => Rejection::InvalidRange {
             message: input.text()?.to_owned(),
             covering: if input.flag()? { Some((input.varint()?, input.varint()?)) } else { None },
         },
-        TOO_MANY_SUMMARIES => Refusal::TooManySummaries,
-        STALE_SUMMARY => Refusal::StaleSummary,
-        TOO_MANY_KEYS => Refusal::TooManyKeys { retry_after_ms: input.varint()? },
-        INVALID_METADATA => Refusal::InvalidMetadata { message: input.text()?.to_owned() },
-        PRECONDITION_FAILED => Refusal::PreconditionFailed { current: read_some(input, Reader::varint)? },
-        ERASED_LATELY => Refusal::Erased { retry_after_ms: input.varint()? },
-        EVENT_ID_TAKEN => Refusal::EventIdTaken { seq: input.varint()? },
-        CONVERSATION_EXISTS => Refusal::ConversationExists,
-        TOO_MANY_LOANS => Refusal::TooManyLoans,
-        BEING_COPIED => Refusal::BeingCopied,
-        REPLYING => Refusal::Replying { replies: read_list(input, read_reply_id)? },
+        TOO_MANY_SUMMARIES => Rejection::TooManySummaries,
+        STALE_SUMMARY => Rejection::StaleSummary,
+        TOO_MANY_KEYS => Rejection::TooManyKeys { retry_after_ms: input.varint()? },
+        INVALID_METADATA => Rejection::InvalidMetadata { message: input.text()?.to_owned() },
+        PRECONDITION_FAILED => Rejection::PreconditionFailed { current: read_some(input, Reader::varint)? },
+        ERASED_LATELY => Rejection::Erased { retry_after_ms: input.varint()? },
+        EVENT_ID_TAKEN => Rejection::EventIdTaken { seq: input.varint()? },
+        CONVERSATION_EXISTS => Rejection::ConversationExists,
+        TOO_MANY_PINS => Rejection::TooManyPins,
+        BEING_COPIED => Rejection::BeingCopied,
+        REPLYING => Rejection::Replying { replies: read_list(input, read_reply_id)? },
         STOP_FIRST => {
-            Refusal::StopFirst { replies: read_list(input, read_reply_id)?, version: input.varint()? }
+            Rejection::StopFirst { replies: read_list(input, read_reply_id)?, version: input.varint()? }
         }
-        REPLY_ENDED => Refusal::ReplyEnded { status: read_status(input)? },
-        TAKEN_OVER => Refusal::TakenOver,
-        CHUNK_GAP => Refusal::ChunkGap { next: input.varint()? },
-        NO_SUCH_REPLY => Refusal::NoSuchReply,
-        TOO_MANY_REPLIES => Refusal::TooManyReplies,
-        other => return Err(CodecError::UnknownOrdinal { what: "refusal", value: other.into() }),
+        REPLY_ENDED => Rejection::ReplyEnded { status: read_status(input)? },
+        TAKEN_OVER => Rejection::TakenOver,
+        CHUNK_GAP => Rejection::ChunkGap { next: input.varint()? },
+        NO_SUCH_REPLY => Rejection::NoSuchReply,
+        TOO_MANY_REPLIES => Rejection::TooManyReplies,
+        other => return Err(CodecError::UnknownOrdinal { what: "rejection", value: other.into() }),
     })
 }

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use super::{Fill, FillPart, Fork, Origin, Records, Uncopied};
 use crate::Conversation;
 use crate::commands::apply::{Applying, ChangeTo, Effects, Stopped};
-use crate::commands::outcome::{Outcome, Refusal};
+use crate::commands::outcome::{Outcome, Rejection};
 use crate::messages::message::RoleKind;
 use crate::record::runs::{ChangeKind, EVENT_RUN, EventRun, HistoryError, Summary, run_of};
 use crate::record::times::Expiry;
@@ -18,7 +18,7 @@ pub(crate) fn begin(
 ) -> Result<Effects, Stopped> {
     if let Some(current) = conversation {
         if !current.is_fork_of(&fork.source) {
-            return Err(Refusal::ConversationExists.into());
+            return Err(Rejection::ConversationExists.into());
         }
         return Ok(entry.change_to(current).settled(false, Vec::new()));
     }
@@ -37,31 +37,31 @@ pub(crate) fn begin(
     forked.calls = fork.calls.clone();
     // If writes move the end, this is the first one.
     let now_ms = entry.command.now_ms;
-    forked.life.expiry = fork.expiry.map(|expiry| Expiry {
+    forked.generation.expiry = fork.expiry.map(|expiry| Expiry {
         due_ms: expiry.after_ms.map_or(expiry.due_ms, |after_ms| now_ms.saturating_add(after_ms)),
         ..expiry
     });
     let event_ids = fork.newest.named();
-    forked.life.events_with_id = event_ids.len() as u64;
+    forked.generation.events_with_id = event_ids.len() as u64;
     let uncopied =
         Uncopied { records_before: *first_seq, bodies_before: at_seq + 1, erased_after: fork.version };
-    forked.life.origin = Some(Box::new(Origin::new(&fork.source, uncopied)));
+    forked.generation.origin = Some(Box::new(Origin::new(&fork.source, uncopied)));
 
-    let mut places = entry.locations.iter();
-    let mut placed = |summary: &Summary| {
+    let mut locations = entry.locations.iter();
+    let mut located = |summary: &Summary| {
         let mut summary = summary.clone();
         summary.visit_locations(&mut |location| {
-            if let Some(place) = places.next() {
-                *location = *place;
+            if let Some(stored) = locations.next() {
+                *location = *stored;
             }
         });
         summary
     };
-    let summaries: Vec<Summary> = fork.summaries.iter().map(&mut placed).collect();
-    let superseded = fork.superseded.iter().map(placed);
+    let summaries: Vec<Summary> = fork.summaries.iter().map(&mut located).collect();
+    let superseded = fork.superseded.iter().map(located);
     forked.summaries.clone_from(&summaries);
     // In this order, each one covers those before it that it overlaps.
-    let history = fork.taken_back.iter().cloned().chain(superseded).chain(summaries);
+    let history = fork.rewound.iter().cloned().chain(superseded).chain(summaries);
     let mut change = entry.change_to(&mut forked);
     let sealed_changes = history.flat_map(|summary| change.record(ChangeKind::Compaction(summary))).collect();
     let sealed_events = fork.newest.runs();
@@ -74,12 +74,12 @@ impl ChangeTo<'_> {
     /// Only the record tells what comes next. A snapshot may have brought runs that are newer than that.
     pub(crate) fn fill(&mut self, fill: &Fill) -> Result<Effects, Stopped> {
         if !self.conversation.is_fork_of(&fill.source) {
-            return Err(Refusal::ConversationExists.into());
+            return Err(Rejection::ConversationExists.into());
         }
         let before = self.conversation.uncopied();
-        let answer = Effects::reply(Outcome::Filled(before));
+        let unchanged = Effects::of(Outcome::Filled(before));
         if before == Uncopied::NOTHING {
-            return Ok(answer);
+            return Ok(unchanged);
         }
         let (uncopied, effects) = match &fill.part {
             FillPart::Records(records)
@@ -87,36 +87,36 @@ impl ChangeTo<'_> {
                     && (records.events.len() as u64).is_multiple_of(EVENT_RUN) =>
             {
                 let event_ids = records.named();
-                self.conversation.life.events_with_id += event_ids.len() as u64;
-                let effects = Effects { sealed_events: records.runs(), event_ids, ..answer };
+                self.conversation.generation.events_with_id += event_ids.len() as u64;
+                let effects = Effects { sealed_events: records.runs(), event_ids, ..unchanged };
                 (Uncopied { records_before: records.first_seq, ..before }, effects)
             }
             FillPart::Bodies { first_seq, bodies }
                 if first_seq + bodies.len() as u64 == before.bodies_before
                     && *first_seq >= before.records_before =>
             {
-                let replaced_events = self.place(*first_seq)?;
-                (Uncopied { bodies_before: *first_seq, ..before }, Effects { replaced_events, ..answer })
+                let replaced_events = self.locate_bodies(*first_seq)?;
+                (Uncopied { bodies_before: *first_seq, ..before }, Effects { replaced_events, ..unchanged })
             }
             FillPart::Erased { version, seq, stand_in }
                 if *version > before.erased_after && before.records_before == 1 =>
             {
-                let effects = self.erase_event(*seq, stand_in)?;
+                let effects = self.redact(*seq, stand_in)?;
                 (Uncopied { erased_after: *version, ..before }, effects)
             }
-            _ => return Ok(answer),
+            _ => return Ok(unchanged),
         };
         let changed = uncopied != before;
         if changed {
-            self.conversation.life.origin = Some(Box::new(Origin::new(&fill.source, uncopied)));
+            self.conversation.generation.origin = Some(Box::new(Origin::new(&fill.source, uncopied)));
             self.conversation.changed_index = self.entry.index;
         }
-        Ok(Effects { changed, reply: Outcome::Filled(self.conversation.uncopied()), ..effects })
+        Ok(Effects { changed, outcome: Outcome::Filled(self.conversation.uncopied()), ..effects })
     }
 
-    /// Gives events from `first_seq` on the places of their bodies in this entry. Returns the sealed runs
+    /// Points the events from `first_seq` on to their bodies in this entry. Returns the sealed runs
     /// that have changed.
-    fn place(&mut self, first_seq: u64) -> Result<Vec<EventRun>, HistoryError> {
+    fn locate_bodies(&mut self, first_seq: u64) -> Result<Vec<EventRun>, HistoryError> {
         let (conversation, entry) = (&mut *self.conversation, self.entry);
         let open_first_seq = conversation.open_first_seq();
         let sealed = run_of(first_seq)..open_first_seq.min(first_seq + entry.locations.len() as u64);
@@ -124,16 +124,16 @@ impl ChangeTo<'_> {
         for run in sealed.step_by(EVENT_RUN as usize) {
             runs.push(EventRun::clone(&*entry.outside.event_run(&entry.command.id, run)?));
         }
-        for (seq, place) in (first_seq..).zip(entry.locations) {
+        for (seq, stored) in (first_seq..).zip(entry.locations) {
             let meta = match seq.checked_sub(open_first_seq) {
                 Some(position) => conversation.open.get_mut(position as usize),
                 None => runs.iter_mut().find_map(|run| run.meta_mut(seq)),
             };
             let leading = conversation.leading_system.as_deref_mut().filter(|_| seq == 1);
             for meta in meta.into_iter().chain(leading) {
-                // An event that is erased by now has another body.
-                if (meta.location.len, meta.location.crc) == (place.len, place.crc) {
-                    meta.location = *place;
+                // An event that was redacted meanwhile has another body.
+                if (meta.location.len, meta.location.crc) == (stored.len, stored.crc) {
+                    meta.location = *stored;
                 }
             }
         }

@@ -1,8 +1,8 @@
-//! Encodings of what forks need: two commands, a part of the record, and an answer between nodes.
+//! Encodings of what forks need: two commands, a part of the record, and a response between nodes.
 
 use bytes::Bytes;
 
-use super::{Fill, FillPart, Fork, ForkSource, Lender, Origin, Records, Uncopied};
+use super::{Fill, FillPart, Fork, ForkSource, Origin, Records, SourceRef, Uncopied};
 use crate::commands::command::FrameLocation;
 use crate::encoding::codec::{CodecError, Reader, Writer};
 use crate::encoding::commands::{
@@ -25,34 +25,35 @@ const SUMMARIES_OF_PROTOCOL_5: usize = 1_000;
 
 impl ForkSource {
     fn write_to(&self, out: &mut Writer) {
-        match &self.lender {
-            Lender::Id { id, first_version } => {
+        match &self.reference {
+            SourceRef::Id { id, first_version } => {
                 out.bytes(id.as_str().as_bytes());
                 out.varint(*first_version);
             }
-            Lender::Loan { group, first_loan, loan } => {
+            SourceRef::Pin { group, first_pin, pin } => {
                 out.bytes(b"");
                 out.raw(&group.to_le_bytes());
-                out.varint(*first_loan);
-                out.varint(*loan);
+                out.varint(*first_pin);
+                out.varint(*pin);
             }
         }
         out.varint(self.at_seq);
     }
 
     fn read_from(input: &mut Reader) -> Result<ForkSource, CodecError> {
-        let lender = match input.id_unless_empty()? {
-            Some(id) => Lender::Id { id, first_version: input.varint()? },
+        let reference = match input.id_unless_empty()? {
+            Some(id) => SourceRef::Id { id, first_version: input.varint()? },
             None => {
-                Lender::Loan { group: input.fixed_u16()?, first_loan: input.varint()?, loan: input.varint()? }
+                SourceRef::Pin { group: input.fixed_u16()?, first_pin: input.varint()?, pin: input.varint()? }
             }
         };
         let at_seq = input.varint()?;
-        let is_too_high = matches!(lender, Lender::Id { first_version, .. } if first_version > MAX_COUNT);
+        let is_too_high =
+            matches!(reference, SourceRef::Id { first_version, .. } if first_version > MAX_COUNT);
         if at_seq > MAX_COUNT || is_too_high {
             return Err(CodecError::Invalid("source of a fork"));
         }
-        Ok(ForkSource { lender, at_seq })
+        Ok(ForkSource { reference, at_seq })
     }
 }
 
@@ -88,8 +89,8 @@ impl Fork {
         write_some(out, &self.expiry, |out, expiry| expiry.write_to(out));
         self.newest.write_to(out);
         write_metas(out, 0, self.leading_system.as_slice());
-        out.count(self.taken_back.len() + self.summaries.len());
-        self.taken_back.iter().chain(&self.summaries).for_each(|summary| summary.write(out));
+        out.count(self.rewound.len() + self.summaries.len());
+        self.rewound.iter().chain(&self.summaries).for_each(|summary| summary.write(out));
         if !self.superseded.is_empty() {
             out.count(self.superseded.len());
             self.superseded.iter().for_each(|summary| summary.write(out));
@@ -116,15 +117,15 @@ impl Fork {
         if leading.len() > 1 || newest.first_seq + newest.events.len() as u64 != source.at_seq + 1 {
             return Err(CodecError::Invalid("events of a fork"));
         }
-        let mut taken_back = read_summaries(input)?;
-        // The first summary begins before the end of whatever was taken back.
+        let mut rewound = read_summaries(input)?;
+        // The first summary begins before the end of whatever was rewound.
         let are_sorted = |pair: &[Summary]| pair[0].to_seq < pair[1].from_seq;
-        let first = taken_back.windows(2).position(|pair| !are_sorted(pair)).map_or(0, |last| last + 1);
-        let summaries = taken_back.split_off(first);
+        let first = rewound.windows(2).position(|pair| !are_sorted(pair)).map_or(0, |last| last + 1);
+        let summaries = rewound.split_off(first);
         let superseded = if has_superseded { read_summaries(input)? } else { Vec::new() };
         if !summaries.windows(2).all(are_sorted)
-            || !taken_back.iter().all(Summary::is_taken_back)
-            || taken_back.iter().chain(&summaries).chain(&superseded).any(|of| of.to_seq > source.at_seq)
+            || !rewound.iter().all(Summary::is_rewound)
+            || rewound.iter().chain(&summaries).chain(&superseded).any(|of| of.to_seq > source.at_seq)
         {
             return Err(CodecError::Invalid("summaries of a fork"));
         }
@@ -139,7 +140,7 @@ impl Fork {
             expiry,
             newest,
             leading_system,
-            taken_back,
+            rewound,
             summaries,
             superseded,
             bodies,

@@ -1,7 +1,8 @@
 //! Forks: conversations that begin as a copy of another one's first events.
 //!
-//! A fork is there at once, however long its source is. It begins with the records of the newest events, and
-//! with the summaries. Then it gets the older records, and after them all bodies, the newest first:
+//! A fork is available immediately, however long its source is. It begins with the records of the newest
+//! events, and with the summaries. Then it gets the older records, and after them all bodies, the newest
+//! first:
 //!
 //! ```text
 //! 1 ............ records_before ........... bodies_before ........ at_seq ........
@@ -9,10 +10,10 @@
 //! ```
 //!
 //! Until a body is there, it is read from the source, which keeps it as long as it has a
-//! [loan](super::fork::loans). A read that needs a record which is not there yet fails with
+//! [pin](super::fork::pins). A read that needs a record which is not there yet fails with
 //! [`NotCopied`](super::record::runs::HistoryError::NotCopied).
 //!
-//! If the source's copy of an event is erased in that time, that of the fork is erased, too. Its record
+//! If an event is redacted in the source during that time, it is redacted in the fork too. Its record
 //! names a body that does not exist any more.
 //!
 //! - `plan` makes the command that creates a fork. `summaries` selects the summaries for it.
@@ -20,7 +21,7 @@
 
 mod apply;
 mod codec;
-pub(crate) mod loans;
+pub(crate) mod pins;
 mod plan;
 mod summaries;
 
@@ -44,42 +45,42 @@ use super::{Conversation, ConversationId};
 /// What a fork is a copy of.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct ForkSource {
-    pub lender: Lender,
+    pub reference: SourceRef,
     /// The last event that is copied.
     pub at_seq: u64,
 }
 
 /// What a fork knows its source by.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub enum Lender {
+pub enum SourceRef {
     /// Its id. No longer proposed, but found in data that nodes of protocol 4 wrote. A planned fork has it
-    /// until its loan is filled in.
+    /// until its pin is filled in.
     Id {
         id: ConversationId,
-        /// The first version of the source's life. An id that was erased since has another one.
+        /// The first version of the source's generation. An id that was erased since has another one.
         first_version: u64,
     },
-    /// The group of the source, and numbers of loans that it has made.
-    Loan {
+    /// The group of the source, and numbers of pins that it has made.
+    Pin {
         group: u16,
-        /// The first loan of the source's life. It stands for that life.
-        first_loan: u64,
-        loan: u64,
+        /// The first pin of the source's generation. It stands for that generation.
+        first_pin: u64,
+        pin: u64,
     },
 }
 
 impl ForkSource {
-    /// Whether both mean the same events of the same conversation. Each request for a fork has a loan of its
+    /// Whether both mean the same events of the same conversation. Each request for a fork has a pin of its
     /// own, also if a client repeats it.
     fn is_same(&self, other: &ForkSource) -> bool {
-        let lenders_are_same = match (&self.lender, &other.lender) {
+        let sources_are_same = match (&self.reference, &other.reference) {
             (
-                Lender::Loan { group, first_loan, .. },
-                Lender::Loan { group: other_group, first_loan: other_first, .. },
-            ) => (group, first_loan) == (other_group, other_first),
-            (lender, other) => lender == other,
+                SourceRef::Pin { group, first_pin, .. },
+                SourceRef::Pin { group: other_group, first_pin: other_first, .. },
+            ) => (group, first_pin) == (other_group, other_first),
+            (reference, other) => reference == other,
         };
-        lenders_are_same && self.at_seq == other.at_seq
+        sources_are_same && self.at_seq == other.at_seq
     }
 }
 
@@ -97,16 +98,16 @@ pub struct Fork {
     pub newest: Records,
     /// The first message of the log, if it is a system message.
     pub leading_system: Option<MessageMeta>,
-    /// What had been taken back before one of the summaries covered it, by position. If that summary is
+    /// What had been rewound before one of the summaries covered it, by position. If that summary is
     /// lifted in the fork, it must not return.
-    pub taken_back: Vec<Summary>,
+    pub rewound: Vec<Summary>,
     /// The summaries that stand, by position.
     pub summaries: Vec<Summary>,
     /// Summaries that those have replaced, oldest first. A rewind in the fork may bring them back.
     pub superseded: Vec<Summary>,
     /// The bodies of the messages of `summaries` and then of `superseded`, in order.
     pub bodies: Vec<Bytes>,
-    /// The calls that later results may answer.
+    /// The calls that later results may resolve.
     pub(super) calls: RecentCalls,
 }
 
@@ -140,7 +141,7 @@ pub enum FillPart {
     Records(Records),
     /// The bodies of events from `first_seq` on.
     Bodies { first_seq: u64, bodies: Vec<Bytes> },
-    /// An event that this version of the source has erased, and the message that stands in for it.
+    /// An event that this version of the source has redacted, and its placeholder.
     Erased { version: u64, seq: u64, stand_in: NewMessage },
 }
 
@@ -176,7 +177,7 @@ pub struct Uncopied {
     pub records_before: u64,
     /// The bodies of events before this seq.
     pub bodies_before: u64,
-    /// What was erased after this version of the source.
+    /// Redactions after this version of the source are not copied yet.
     pub erased_after: u64,
 }
 
@@ -187,7 +188,7 @@ impl Uncopied {
 /// Where a conversation comes from, if it is a fork.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Origin {
-    /// The source is kept while something is missing. If it is known by a loan, it is also kept after that.
+    /// The source is kept while something is missing. If it is known by a pin, it is also kept after that.
     Known { source: ForkSource, uncopied: Uncopied },
     /// Nothing is missing. The source's id is not kept, since the source may be erased.
     Forgotten { source: IdDigest, at_seq: u64 },
@@ -196,8 +197,8 @@ pub enum Origin {
 impl Origin {
     fn new(source: &ForkSource, uncopied: Uncopied) -> Origin {
         let is_copied = (uncopied.records_before, uncopied.bodies_before) == (1, 1);
-        match &source.lender {
-            Lender::Id { id, .. } if is_copied => {
+        match &source.reference {
+            SourceRef::Id { id, .. } if is_copied => {
                 Origin::Forgotten { source: id.digest(), at_seq: source.at_seq }
             }
             _ => {
@@ -209,7 +210,7 @@ impl Origin {
 
     pub(super) fn heap_bytes(&self) -> usize {
         let id = match self {
-            Origin::Known { source: ForkSource { lender: Lender::Id { id, .. }, .. }, .. } => {
+            Origin::Known { source: ForkSource { reference: SourceRef::Id { id, .. }, .. }, .. } => {
                 id.as_str().len()
             }
             _ => 0,
@@ -221,26 +222,26 @@ impl Origin {
 impl Conversation {
     /// The source of a fork that lacks something.
     pub fn copied_from(&self) -> Option<&ForkSource> {
-        match self.life.origin.as_deref() {
+        match self.generation.origin.as_deref() {
             Some(Origin::Known { source, uncopied }) if *uncopied != Uncopied::NOTHING => Some(source),
             _ => None,
         }
     }
 
     pub(super) fn uncopied(&self) -> Uncopied {
-        match self.life.origin.as_deref() {
+        match self.generation.origin.as_deref() {
             Some(Origin::Known { uncopied, .. }) => *uncopied,
             _ => Uncopied::NOTHING,
         }
     }
 
-    /// If the conversation is a fork that knows its source by a loan: the source's group, and the loan.
-    pub(super) fn borrowed_under(&self) -> Option<(u16, u64)> {
-        match self.life.origin.as_deref() {
+    /// If the conversation is a fork that knows its source by a pin: the source's group, and the pin.
+    pub(super) fn source_pin(&self) -> Option<(u16, u64)> {
+        match self.generation.origin.as_deref() {
             Some(Origin::Known {
-                source: ForkSource { lender: Lender::Loan { group, loan, .. }, .. },
+                source: ForkSource { reference: SourceRef::Pin { group, pin, .. }, .. },
                 ..
-            }) => Some((*group, *loan)),
+            }) => Some((*group, *pin)),
             _ => None,
         }
     }
@@ -251,9 +252,9 @@ impl Conversation {
     }
 
     pub(super) fn is_fork_of(&self, other: &ForkSource) -> bool {
-        match (self.life.origin.as_deref(), &other.lender) {
+        match (self.generation.origin.as_deref(), &other.reference) {
             (Some(Origin::Known { source, .. }), _) => source.is_same(other),
-            (Some(Origin::Forgotten { .. }), Lender::Id { id, .. }) => {
+            (Some(Origin::Forgotten { .. }), SourceRef::Id { id, .. }) => {
                 self.was_fork_of(id.digest(), other.at_seq)
             }
             _ => false,
@@ -263,7 +264,7 @@ impl Conversation {
     /// Whether it is a copy of the first `at_seq` events of a conversation with this id, and has forgotten
     /// that id since.
     pub fn was_fork_of(&self, source: IdDigest, at_seq: u64) -> bool {
-        self.life.origin.as_deref() == Some(&Origin::Forgotten { source, at_seq })
+        self.generation.origin.as_deref() == Some(&Origin::Forgotten { source, at_seq })
     }
 
     /// The seqs of the events whose records are there. A fork gets the oldest ones later.

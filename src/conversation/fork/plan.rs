@@ -5,7 +5,7 @@ use std::ops::Range;
 use bytes::Bytes;
 
 use super::summaries::Inherited;
-use super::{Fork, ForkSource, Lender, Records};
+use super::{Fork, ForkSource, Records, SourceRef};
 use crate::messages::message::{Location, MessageMeta, NewMessage};
 use crate::messages::pairing::RecentCalls;
 use crate::record::history::{Changes, Events};
@@ -13,13 +13,13 @@ use crate::record::runs::{ChangeKind, History, HistoryError, run_of};
 use crate::{ApplyContext, Conversation, ConversationId};
 
 /// A fork begins with the records of this many events, if its source has as many. The default window needs
-/// fewer. If the fork ends within its source's log, results can only answer calls in these events.
-const EVENTS_AT_ONCE: u64 = 512;
+/// fewer. If the fork ends within its source's log, results can only belong to calls in these events.
+const INITIAL_EVENTS: u64 = 512;
 
 /// A fork that still needs the bodies of some messages.
 pub struct ForkPlan {
     fork: Fork,
-    /// Messages with calls that later results may answer, and their seqs. The ids of these calls are only in
+    /// Messages with calls that later results may resolve, and their seqs. The ids of these calls are only in
     /// the bodies.
     calls: Vec<(u64, MessageMeta)>,
 }
@@ -49,7 +49,7 @@ impl ForkPlan {
         }
         fork.calls.forget(fork.source.at_seq);
         for summary in fork.summaries.iter_mut().chain(&mut fork.superseded) {
-            summary.visit_locations(&mut Location::forget_place);
+            summary.visit_locations(&mut Location::forget_position);
         }
         Fork { bodies, ..fork }
     }
@@ -63,33 +63,33 @@ impl Conversation {
         outside: &dyn ApplyContext,
         at_seq: u64,
     ) -> Result<ForkPlan, HistoryError> {
-        let first_seq = run_of(at_seq.saturating_sub(EVENTS_AT_ONCE - 1).max(1));
-        let Inherited { taken_back, superseded, summaries } = Inherited::of(self, id, outside, at_seq)?;
+        let first_seq = run_of(at_seq.saturating_sub(INITIAL_EVENTS - 1).max(1));
+        let Inherited { rewound, superseded, summaries } = Inherited::of(self, id, outside, at_seq)?;
         let mut calls = Vec::new();
         let recent = if at_seq == self.last_seq {
             self.calls.clone()
         } else {
             let events = self.messages(id, outside, first_seq..=at_seq)?;
-            let taken_back = [&taken_back[..], &summaries[..]].concat();
-            let recent = RecentCalls::of_links(first_seq, &events, &taken_back);
+            let rewound = [&rewound[..], &summaries[..]].concat();
+            let recent = RecentCalls::of_links(first_seq, &events, &rewound);
             let message = |seq: u64| (seq, events[(seq - first_seq) as usize].clone());
             calls.extend(recent.messages().into_iter().map(message));
             recent
         };
         let mut leading_system = self.leading_system.as_deref().filter(|_| at_seq > 0).cloned();
-        leading_system.iter_mut().for_each(|meta| meta.location.forget_place());
+        leading_system.iter_mut().for_each(|meta| meta.location.forget_position());
         let fork = Fork {
             source: ForkSource {
-                lender: Lender::Id { id: id.clone(), first_version: self.first_version() },
+                reference: SourceRef::Id { id: id.clone(), first_version: self.first_version() },
                 at_seq,
             },
             version: self.version(),
             settings: self.settings.clone(),
             metadata: self.metadata.clone(),
-            expiry: self.life.expiry,
+            expiry: self.generation.expiry,
             newest: self.records(id, outside, first_seq..at_seq + 1)?,
             leading_system,
-            taken_back,
+            rewound,
             summaries,
             superseded,
             bodies: Vec::new(),
@@ -106,7 +106,7 @@ impl Conversation {
         seqs: Range<u64>,
     ) -> Result<Records, HistoryError> {
         let mut events = self.messages(id, outside, seqs.clone())?;
-        events.iter_mut().for_each(|meta| meta.location.forget_place());
+        events.iter_mut().for_each(|meta| meta.location.forget_position());
         let named = if self.events_with_id() > 0 { outside.event_ids(id, seqs.clone())? } else { Vec::new() };
         let mut event_ids = if named.is_empty() { Vec::new() } else { vec![None; events.len()] };
         for (seq, own) in named {
@@ -126,8 +126,8 @@ impl Conversation {
         seqs.into_iter().map(|seq| events.get(seq).cloned()).collect()
     }
 
-    /// The first event up to `upto_seq` that was erased after a version. Also returns the version that has
-    /// erased it.
+    /// The first event up to `upto_seq` that was redacted after a version. Also returns the version of the
+    /// redaction.
     pub fn next_erased(
         &self,
         id: &ConversationId,
@@ -140,12 +140,12 @@ impl Conversation {
         for number in changes.chunk_at(after)?..=changes.last_chunk() {
             let chunk = changes.chunk(number)?;
             let mut later = chunk.changes().iter().filter(|change| change.version > after);
-            let erased = later.find_map(|change| match change.kind {
-                ChangeKind::EventErased { seq } if seq <= upto_seq => Some((self.outer(change.version), seq)),
+            let redacted = later.find_map(|change| match change.kind {
+                ChangeKind::Redacted { seq } if seq <= upto_seq => Some((self.outer(change.version), seq)),
                 _ => None,
             });
-            if erased.is_some() {
-                return Ok(erased);
+            if redacted.is_some() {
+                return Ok(redacted);
             }
         }
         Ok(None)

@@ -18,7 +18,7 @@ const SUPERSEDED_BYTES_MAX: usize = 1 << 20;
 /// The fields of the same names in [`Fork`](super::Fork).
 #[derive(Default)]
 pub(super) struct Inherited {
-    pub(super) taken_back: Vec<Summary>,
+    pub(super) rewound: Vec<Summary>,
     pub(super) superseded: Vec<Summary>,
     pub(super) summaries: Vec<Summary>,
 }
@@ -31,7 +31,7 @@ impl Inherited {
         history: &dyn History,
         at_seq: u64,
     ) -> Result<Inherited, HistoryError> {
-        if source.summaries.iter().all(|summary| summary.is_taken_back() || summary.from_seq > at_seq) {
+        if source.summaries.iter().all(|summary| summary.is_rewound() || summary.from_seq > at_seq) {
             let summaries = cut_off(source.summaries.clone(), at_seq);
             return Ok(Inherited { summaries, ..Inherited::default() });
         }
@@ -43,7 +43,7 @@ impl Inherited {
                 match &change.kind {
                     // A summary inside a rewound range never returns.
                     ChangeKind::Compaction(summary)
-                        if !summary.is_taken_back()
+                        if !summary.is_rewound()
                             && in_force.has_replaced(summary)
                             && !rewound.covers(summary) =>
                     {
@@ -52,7 +52,7 @@ impl Inherited {
                             superseded.push(summary.clone());
                         }
                     }
-                    ChangeKind::EventErased { seq } => drop(redacted.insert(*seq)),
+                    ChangeKind::Redacted { seq } => drop(redacted.insert(*seq)),
                     _ => {}
                 }
                 in_force.read(&change.kind);
@@ -63,8 +63,8 @@ impl Inherited {
         superseded.retain(|summary| redacted.range(summary.from_seq..=summary.to_seq).next().is_none());
         superseded.reverse();
         let summaries = cut_off(in_force.finish(), at_seq);
-        let taken_back = covered_parts(&rewound.finish(), &summaries, &superseded);
-        Ok(Inherited { taken_back, superseded, summaries })
+        let rewound = covered_parts(&rewound.finish(), &summaries, &superseded);
+        Ok(Inherited { rewound, superseded, summaries })
     }
 }
 
@@ -89,14 +89,14 @@ fn covered_parts(rewound: &[Summary], summaries: &[Summary], superseded: &[Summa
     let edges: BTreeSet<u64> = edges.collect();
     let is_covered = |seq: u64| {
         let next = summaries.get(summaries.partition_point(|summary| summary.to_seq < seq));
-        next.is_some_and(|summary| summary.from_seq <= seq && !summary.is_taken_back())
+        next.is_some_and(|summary| summary.from_seq <= seq && !summary.is_rewound())
     };
     let mut parts = Vec::new();
     for range in rewound {
         let (mut from_seq, end) = (range.from_seq, range.to_seq + 1);
         for next in edges.range(from_seq + 1..end).copied().chain([end]) {
             if is_covered(from_seq) {
-                parts.push(Summary::taken_back(from_seq, next - 1));
+                parts.push(Summary::rewound(from_seq, next - 1));
             }
             from_seq = next;
         }

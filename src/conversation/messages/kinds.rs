@@ -1,4 +1,4 @@
-//! What the kind of a part means for windows, in the spelling of any vendor.
+//! What the kind of a part means for windows, in the spelling of any provider.
 //!
 //! A kind is the `type` of a part, or a label that intake gives where the `type` does not tell enough. See
 //! [`PartKind`].
@@ -32,7 +32,7 @@ pub(crate) fn is_reasoning(kind: &PartKind) -> bool {
     })
 }
 
-/// Whether the vendor signs this reasoning together with everything before it. The vendor refuses it if
+/// Whether the provider signs this reasoning together with everything before it. The provider rejects it if
 /// anything before it has changed.
 #[inline]
 pub(crate) fn is_signed(kind: &PartKind) -> bool {
@@ -41,7 +41,7 @@ pub(crate) fn is_signed(kind: &PartKind) -> bool {
     })
 }
 
-/// Whether this is the result of a tool that the vendor runs itself, such as `web_search_tool_result`.
+/// Whether this is the result of a tool that the provider runs itself, such as `web_search_tool_result`.
 pub(crate) fn is_served_result(kind: &str) -> bool {
     kind.ends_with("_tool_result")
 }
@@ -53,7 +53,7 @@ pub(crate) fn is_indivisible(kind: &str) -> bool {
 }
 
 /// Last character of the kind of a user interface's call that has no result yet.
-pub(crate) const UNANSWERED: char = '?';
+pub(crate) const UNRESOLVED: char = '?';
 
 /// Whether a part comes from a message of a user interface. Such parts hold a call together with its result.
 pub(crate) fn is_of_interface(kind: &str) -> bool {
@@ -61,10 +61,10 @@ pub(crate) fn is_of_interface(kind: &str) -> bool {
     kind.starts_with("dynamic-tool") || kind.starts_with("tool-") && !others.contains(&kind)
 }
 
-/// Whether a part holds a call and its result, so that no other part has to answer it.
+/// Whether a part holds a call and its result, so that it needs no result in another part.
 #[inline]
 pub(crate) fn is_whole_exchange(kind: &PartKind) -> bool {
-    is_special(kind, |kind| is_of_interface(kind) && !kind.ends_with(UNANSWERED))
+    is_special(kind, |kind| is_of_interface(kind) && !kind.ends_with(UNRESOLVED))
 }
 
 /// Whether a part is a call whose result is a part of its own.
@@ -73,7 +73,7 @@ pub(crate) fn needs_result(part: &StoredPart) -> bool {
     part.tool == ToolLink::Call && !is_whole_exchange(kind) && !is_silent(kind)
 }
 
-/// Names for a part in `skip_kinds`, beside the beginning of its type.
+/// Names for a part in `skip_kinds`, other than the prefix of its type.
 fn aliases(part: &StoredPart) -> [&'static str; 2] {
     match part.tool {
         ToolLink::Call => ["tool", "tool_call"],

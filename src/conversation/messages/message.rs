@@ -19,14 +19,14 @@ pub struct Location {
 }
 
 impl Location {
-    /// Clears the place in the journal, which differs between replicas. Length and checksum stay.
-    pub(crate) fn forget_place(&mut self) {
+    /// Clears the position in the journal, which differs between replicas. Length and checksum stay.
+    pub(crate) fn forget_position(&mut self) {
         (self.segment, self.offset) = (0, 0);
     }
 
     /// Whether the body is in this node's journal. If not, the message was trimmed and the archive has the
-    /// body. (0, 0) marks that: no body can be there, because a segment begins with its header.
-    pub fn is_placed(&self) -> bool {
+    /// body. Position (0, 0) encodes that: no body can be there, because a segment begins with its header.
+    pub fn is_local(&self) -> bool {
         (self.segment, self.offset) != (0, 0)
     }
 
@@ -67,7 +67,7 @@ impl Speaker {
 /// The roles that planning tells apart.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum RoleKind {
-    /// `system`, or `developer`, as some vendors call it. If the first message of a log has this role, it
+    /// `system`, or `developer`, as some providers call it. If the first message of a log has this role, it
     /// stays in the window.
     System,
     /// `user` or `human`. Such a message begins a new exchange, which matters for tool results without an id.
@@ -106,7 +106,7 @@ impl RoleKind {
 /// A message that the edge has validated and counted.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct NewMessage {
-    /// The members of a JSON object without its braces, copied from the received bytes:
+    /// The fields of a JSON object without its braces, copied from the received bytes:
     /// `"role":"user","parts":[...],"metadata":{...}`. `metadata` is `{}` if the client sent none.
     pub body: Bytes,
     pub token_count: u32,
@@ -114,7 +114,7 @@ pub struct NewMessage {
     pub parts: Vec<PartMeta>,
 }
 
-/// Which call a part answers. Decided once, when the message is appended.
+/// The call that a result belongs to. Decided once, when the message is appended.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum ToolLink {
     #[default]

@@ -1,4 +1,4 @@
-//! What the core knows of a message: its parts, who speaks, and which tool call a result answers.
+//! What the core knows of a message: its parts, who speaks, and which tool call a result belongs to.
 
 pub(crate) mod kinds;
 pub(crate) mod message;

@@ -1,26 +1,26 @@
-//! Decides which tool call a result answers. This happens once, when the result is appended. The result
-//! stores how many messages back its call is, so that planning a window needs no search.
+//! Pairs each tool result with its call, which *resolves* the call. This happens once, when the result is
+//! appended. The result stores how many messages back its call is, so that planning a window needs no search.
 //!
-//! - A result with an id answers the call with that id: an unanswered one if there is any, or else the
-//!   newest. So several results may answer one call.
-//! - If no call has that id, the result answers the next unanswered call without an id.
-//! - A result without an id also answers the next unanswered call without an id. If there is none, it answers
-//!   the next unanswered call of any kind.
+//! - A result with an id belongs to the call with that id: an unresolved one if there is any, or else the
+//!   newest. So one call may have several results.
+//! - If no call has that id, the result resolves the next unresolved call without an id.
+//! - A result without an id also resolves the next unresolved call without an id. If there is none, it
+//!   resolves the next unresolved call of any kind.
 //!
 //! Each message of the user without tool parts begins an *exchange*. The next call is taken from the newest
-//! exchange that has an unanswered one, and there it is the oldest. So a call that was never answered does
+//! exchange that has an unresolved one, and there it is the oldest. So a call that never gets a result does
 //! not shift the later pairs:
 //!
 //! ```text
-//! 1  user       a question
-//! 2  assistant  call            never answered
-//! 3  user       a question      begins a new exchange
+//! 1  user       a text
+//! 2  assistant  call            never gets a result
+//! 3  user       a text          begins a new exchange
 //! 4  assistant  call
-//! 5  tool       result          answers the call in 4, not the one in 2
+//! 5  tool       result          belongs to the call in 4, not the one in 2
 //! ```
 //!
 //! A result finds no call if it comes more than [`PAIR_REACH`] messages later, or if [`MAX_PENDING_CALLS`]
-//! newer calls are unanswered. It is then kept without one.
+//! newer calls are unresolved. It is then kept without one.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -33,16 +33,16 @@ use crate::record::runs::Summary;
 
 /// How many messages after its call a result may come.
 pub const PAIR_REACH: u64 = 16 * 1024;
-/// Most unanswered calls that are remembered.
+/// Most unresolved calls that are remembered.
 pub const MAX_PENDING_CALLS: usize = 128;
-/// Most answered calls that are remembered. Further results may name their ids.
-const MAX_ANSWERED_CALLS: usize = 16;
+/// Most resolved calls that are remembered. Further results may name their ids.
+const MAX_RESOLVED_CALLS: usize = 16;
 
-/// The calls that later results may answer.
+/// The calls that later results may resolve.
 ///
 /// - They are sorted by message, and within a message by part.
 /// - Their exchange never decreases.
-/// - After each message, at most [`MAX_PENDING_CALLS`] unanswered and [`MAX_ANSWERED_CALLS`] answered ones
+/// - After each message, at most [`MAX_PENDING_CALLS`] unresolved and [`MAX_RESOLVED_CALLS`] resolved ones
 ///   are left.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(crate) struct RecentCalls {
@@ -57,7 +57,7 @@ struct RecentCall {
     part: u32,
     exchange: u64,
     digest: Option<u64>,
-    answered: bool,
+    resolved: bool,
 }
 
 impl RecentCalls {
@@ -100,10 +100,10 @@ impl RecentCalls {
                         ToolRef::Call(digest) | ToolRef::Exchange(digest) => digest,
                         ToolRef::Result(_) | ToolRef::None => None,
                     };
-                    let answered = matches!(meta.tool, ToolRef::Exchange(_));
-                    self.calls.push(RecentCall { seq, part, exchange: self.exchange, digest, answered });
+                    let resolved = matches!(meta.tool, ToolRef::Exchange(_));
+                    self.calls.push(RecentCall { seq, part, exchange: self.exchange, digest, resolved });
                 }
-                ToolLink::Result(Some(call)) => self.mark_answered(seq, call),
+                ToolLink::Result(Some(call)) => self.mark_resolved(seq, call),
                 ToolLink::Result(None) | ToolLink::None => {}
             }
             let PartMeta { tokens, marker_tokens, .. } = *meta;
@@ -115,11 +115,11 @@ impl RecentCalls {
         Parts::new(parts)
     }
 
-    /// Marks the call that a result at `seq` is linked to as answered, if it is remembered.
-    fn mark_answered(&mut self, seq: u64, CallRef { back, part }: CallRef) {
+    /// Marks the call that a result at `seq` is linked to as resolved, if it is remembered.
+    fn mark_resolved(&mut self, seq: u64, CallRef { back, part }: CallRef) {
         let of = (seq.saturating_sub(back.into()), part);
         if let Ok(at) = self.calls.binary_search_by_key(&of, |call| (call.seq, call.part)) {
-            self.calls[at].answered = true;
+            self.calls[at].resolved = true;
         }
     }
 
@@ -127,23 +127,23 @@ impl RecentCalls {
         match tool {
             ToolRef::None => ToolLink::None,
             ToolRef::Call(digest) => {
-                self.push(index, RecentCall { seq, part, exchange: self.exchange, digest, answered: false });
+                self.push(index, RecentCall { seq, part, exchange: self.exchange, digest, resolved: false });
                 ToolLink::Call
             }
             ToolRef::Result(Some(digest)) => {
                 let call = index.named(digest).or_else(|| index.next_of(None));
-                ToolLink::Result(call.and_then(|call| self.answer(index, call, seq)))
+                ToolLink::Result(call.and_then(|call| self.resolve(index, call, seq)))
             }
             ToolRef::Result(None) => {
                 let call = index.next_of(None).or_else(|| index.next());
-                ToolLink::Result(call.and_then(|call| self.answer(index, call, seq)))
+                ToolLink::Result(call.and_then(|call| self.resolve(index, call, seq)))
             }
             ToolRef::Exchange(digest) => {
                 let call = digest.and_then(|digest| index.named(digest));
-                if let Some(call) = call.and_then(|call| self.answer(index, call, seq)) {
+                if let Some(call) = call.and_then(|call| self.resolve(index, call, seq)) {
                     return ToolLink::Result(Some(call));
                 }
-                self.push(index, RecentCall { seq, part, exchange: self.exchange, digest, answered: true });
+                self.push(index, RecentCall { seq, part, exchange: self.exchange, digest, resolved: true });
                 ToolLink::Call
             }
         }
@@ -158,36 +158,36 @@ impl RecentCalls {
         self.calls.push(call);
     }
 
-    /// Marks the call as answered. `None` if it is out of reach.
-    fn answer(&mut self, index: &mut CallIndex, at: usize, seq: u64) -> Option<CallRef> {
+    /// Marks the call as resolved. `None` if it is out of reach.
+    fn resolve(&mut self, index: &mut CallIndex, at: usize, seq: u64) -> Option<CallRef> {
         let call = &mut self.calls[at];
         let back = seq - call.seq;
         if back > PAIR_REACH {
             return None;
         }
         index.remove_pending(at, call);
-        call.answered = true;
+        call.resolved = true;
         Some(CallRef { back: back as u32, part: call.part })
     }
 
-    /// Forgets calls that are out of reach or too many, after the message at `seq`. Of the answered calls
-    /// with one id, only the newest can be answered again, so the others are forgotten too.
+    /// Forgets calls that are out of reach or too many, after the message at `seq`. Of the resolved calls
+    /// with one id, only the newest can get another result, so the others are forgotten too.
     pub(crate) fn forget(&mut self, seq: u64) {
         let mut ids = BTreeSet::new();
-        let (mut answered, mut pending) = (0, 0);
+        let (mut resolved, mut pending) = (0, 0);
         let mut newest_first = std::mem::take(&mut self.calls);
         newest_first.reverse();
         newest_first.retain(|call| {
             if seq - call.seq > PAIR_REACH {
                 return false;
             }
-            if !call.answered {
+            if !call.resolved {
                 pending += 1;
                 return pending <= MAX_PENDING_CALLS;
             }
             let may_be_asked_for = call.digest.is_some_and(|digest| ids.insert(digest));
-            answered += usize::from(may_be_asked_for);
-            may_be_asked_for && answered <= MAX_ANSWERED_CALLS
+            resolved += usize::from(may_be_asked_for);
+            may_be_asked_for && resolved <= MAX_RESOLVED_CALLS
         });
         newest_first.reverse();
         self.calls = newest_first;
@@ -196,9 +196,9 @@ impl RecentCalls {
         }
     }
 
-    /// Forgets the calls in messages after `seq`, which were taken back. Older ones stay as they are, also if
-    /// their results were taken back: another result may name their ids.
-    pub(crate) fn take_back_after(&mut self, seq: u64) {
+    /// Forgets the calls in messages after `seq`, which were rewound. Older ones stay as they are, also if
+    /// their results were rewound: another result may name their ids.
+    pub(crate) fn rewind_after(&mut self, seq: u64) {
         self.calls.retain(|call| call.seq <= seq);
         if self.calls.is_empty() {
             *self = RecentCalls::default();
@@ -220,7 +220,7 @@ impl RecentCalls {
             out.varint(call.seq - before);
             out.varint(call.part.into());
             out.varint(self.exchange - call.exchange);
-            out.u8(u8::from(call.answered) | u8::from(call.digest.is_some()) << 1);
+            out.u8(u8::from(call.resolved) | u8::from(call.digest.is_some()) << 1);
             if let Some(digest) = call.digest {
                 out.fixed_u64(digest);
             }
@@ -232,7 +232,7 @@ impl RecentCalls {
     pub(crate) fn read(input: &mut Reader, last_seq: u64) -> Result<RecentCalls, CodecError> {
         const INVALID: CodecError = CodecError::Invalid("recent calls");
         let count = input.count()?;
-        if count > MAX_PENDING_CALLS + MAX_ANSWERED_CALLS {
+        if count > MAX_PENDING_CALLS + MAX_RESOLVED_CALLS {
             return Err(INVALID);
         }
         if count == 0 {
@@ -251,7 +251,7 @@ impl RecentCalls {
                 return Err(INVALID);
             }
             let digest = if flags & 2 != 0 { Some(input.fixed_u64()?) } else { None };
-            calls.push(RecentCall { seq, part, exchange: of, digest, answered: flags & 1 != 0 });
+            calls.push(RecentCall { seq, part, exchange: of, digest, resolved: flags & 1 != 0 });
         }
         Ok(RecentCalls { calls, exchange })
     }
@@ -259,11 +259,11 @@ impl RecentCalls {
 
 /// For a fork that ends in the middle of its source's log. The record only has the calls at the end.
 impl RecentCalls {
-    /// The calls among these messages that later results may answer, as their links tell it. Their ids are
-    /// missing: see [`Self::name`]. `summaries` say what was taken back.
+    /// The calls among these messages that later results may resolve, as their links tell it. Their ids are
+    /// missing: see [`Self::name`]. `summaries` say what was rewound.
     ///
     /// The source may have forgotten some of these calls: it forgets the oldest when too many follow. If the
-    /// newer ones are taken back, the old ones stay forgotten in the source, but not in the fork.
+    /// newer ones are rewound, the old ones stay forgotten in the source, but not in the fork.
     pub(crate) fn of_links(first_seq: u64, metas: &[MessageMeta], summaries: &[Summary]) -> RecentCalls {
         let mut recent = RecentCalls::default();
         for (seq, meta) in (first_seq..).zip(metas) {
@@ -279,21 +279,21 @@ impl RecentCalls {
                         part,
                         exchange: recent.exchange,
                         digest: None,
-                        answered: is_whole_exchange(&stored.kind),
+                        resolved: is_whole_exchange(&stored.kind),
                     }),
-                    ToolLink::Result(Some(call)) => recent.mark_answered(seq, call),
+                    ToolLink::Result(Some(call)) => recent.mark_resolved(seq, call),
                     ToolLink::Result(None) | ToolLink::None => {}
                 }
             }
         }
-        for range in summaries.iter().filter(|summary| summary.is_taken_back()) {
+        for range in summaries.iter().filter(|summary| summary.is_rewound()) {
             recent.calls.retain(|call| !(range.from_seq..=range.to_seq).contains(&call.seq));
         }
-        let (mut answered, mut pending) = (0, 0);
+        let (mut resolved, mut pending) = (0, 0);
         recent.calls.reverse();
         recent.calls.retain(|call| {
-            let (count, max) = if call.answered {
-                (&mut answered, MAX_ANSWERED_CALLS)
+            let (count, max) = if call.resolved {
+                (&mut resolved, MAX_RESOLVED_CALLS)
             } else {
                 (&mut pending, MAX_PENDING_CALLS)
             };
@@ -326,12 +326,12 @@ impl RecentCalls {
 /// calls, which takes quadratic time for a message with many parts.
 #[derive(Default)]
 struct CallIndex {
-    /// Positions of unanswered calls. The newest exchange comes first, and within an exchange the oldest
+    /// Positions of unresolved calls. The newest exchange comes first, and within an exchange the oldest
     /// call.
     pending: BTreeSet<(Reverse<u64>, usize)>,
     /// The same, sorted by id first.
     pending_by_id: BTreeSet<(Option<u64>, Reverse<u64>, usize)>,
-    /// Position of the newest call for each id, answered or not.
+    /// Position of the newest call for each id, resolved or not.
     newest: BTreeMap<u64, usize>,
 }
 
@@ -343,7 +343,7 @@ impl CallIndex {
     }
 
     fn add(&mut self, at: usize, call: &RecentCall) {
-        if !call.answered {
+        if !call.resolved {
             self.pending.insert((Reverse(call.exchange), at));
             self.pending_by_id.insert((call.digest, Reverse(call.exchange), at));
         }
@@ -357,17 +357,17 @@ impl CallIndex {
         self.pending_by_id.remove(&(call.digest, Reverse(call.exchange), at));
     }
 
-    /// The call with this id: the next unanswered one, or else the newest.
+    /// The call with this id: the next unresolved one, or else the newest.
     fn named(&self, digest: u64) -> Option<usize> {
         self.next_of(Some(digest)).or_else(|| self.newest.get(&digest).copied())
     }
 
-    /// The next unanswered call.
+    /// The next unresolved call.
     fn next(&self) -> Option<usize> {
         self.pending.first().map(|(_, at)| *at)
     }
 
-    /// The next unanswered call with this id, or without an id if `digest` is `None`.
+    /// The next unresolved call with this id, or without an id if `digest` is `None`.
     fn next_of(&self, digest: Option<u64>) -> Option<usize> {
         let mut from = self.pending_by_id.range((digest, Reverse(u64::MAX), 0)..);
         from.next().filter(|(found, ..)| *found == digest).map(|(.., at)| *at)
@@ -387,8 +387,8 @@ mod tests {
         NewMessage { body: bytes::Bytes::new(), token_count: 1, role: RoleKind::Other, parts }
     }
 
-    /// What the result at `seq` answers: how many messages back the call is, and which part.
-    fn answered(calls: &mut RecentCalls, seq: u64, result: ToolRef) -> Option<(u32, u32)> {
+    /// The call of the result at `seq`: how many messages back it is, and which part.
+    fn call_of(calls: &mut RecentCalls, seq: u64, result: ToolRef) -> Option<(u32, u32)> {
         let padding = ToolRef::None;
         let parts = calls.link(seq, &message(&[padding, result]));
         match parts.listed().unwrap()[1].tool {
@@ -402,18 +402,18 @@ mod tests {
         for (distance, found) in [(PAIR_REACH, Some((PAIR_REACH as u32, 0))), (PAIR_REACH + 1, None)] {
             let mut calls = RecentCalls::default();
             calls.link(5, &message(&[ToolRef::Call(Some(1))]));
-            assert_eq!(answered(&mut calls, 5 + distance, ToolRef::Result(Some(1))), found);
+            assert_eq!(call_of(&mut calls, 5 + distance, ToolRef::Result(Some(1))), found);
         }
     }
 
     #[test]
-    fn the_newest_unanswered_calls_are_remembered() {
+    fn the_newest_unresolved_calls_are_remembered() {
         let mut calls = RecentCalls::default();
         for seq in 1..=MAX_PENDING_CALLS as u64 + 1 {
             calls.link(seq, &message(&[ToolRef::Call(Some(seq))]));
         }
-        assert_eq!(answered(&mut calls, 500, ToolRef::Result(Some(1))), None);
-        assert_eq!(answered(&mut calls, 501, ToolRef::Result(Some(2))), Some((499, 0)));
+        assert_eq!(call_of(&mut calls, 500, ToolRef::Result(Some(1))), None);
+        assert_eq!(call_of(&mut calls, 501, ToolRef::Result(Some(2))), Some((499, 0)));
     }
 
     #[test]
@@ -421,15 +421,15 @@ mod tests {
         let mut calls = RecentCalls::default();
         calls.link(1, &message(&[ToolRef::Call(Some(9)), ToolRef::Call(Some(8))]));
         for seq in 2..50 {
-            assert_eq!(answered(&mut calls, seq, ToolRef::Result(Some(8))), Some((seq as u32 - 1, 1)));
+            assert_eq!(call_of(&mut calls, seq, ToolRef::Result(Some(8))), Some((seq as u32 - 1, 1)));
         }
-        assert_eq!(answered(&mut calls, 50, ToolRef::Result(Some(9))), Some((49, 0)));
+        assert_eq!(call_of(&mut calls, 50, ToolRef::Result(Some(9))), Some((49, 0)));
     }
 
     /// The same links, found by a simple search through all calls for every part.
     fn link_by_scanning(recent: &mut RecentCalls, seq: u64, tools: &[ToolRef]) -> Vec<ToolLink> {
         fn next(calls: &[RecentCall], wanted: impl Fn(&RecentCall) -> bool) -> Option<usize> {
-            let pending = |call: &RecentCall| !call.answered && wanted(call);
+            let pending = |call: &RecentCall| !call.resolved && wanted(call);
             let newest = calls.iter().rfind(|call| pending(call))?.exchange;
             calls.iter().position(|call| call.exchange == newest && pending(call))
         }
@@ -448,18 +448,18 @@ mod tests {
                 ToolRef::Exchange(digest) => digest.and_then(|digest| named(calls, digest)),
             };
             let found = found.filter(|at| seq - calls[*at].seq <= PAIR_REACH);
-            let answer = found.map(|at| {
-                calls[at].answered = true;
+            let paired = found.map(|at| {
+                calls[at].resolved = true;
                 CallRef { back: (seq - calls[at].seq) as u32, part: calls[at].part }
             });
             links.push(match *tool {
                 ToolRef::None => ToolLink::None,
-                ToolRef::Call(digest) | ToolRef::Exchange(digest) if answer.is_none() => {
-                    let answered = matches!(tool, ToolRef::Exchange(_));
-                    calls.push(RecentCall { seq, part, exchange: recent.exchange, digest, answered });
+                ToolRef::Call(digest) | ToolRef::Exchange(digest) if paired.is_none() => {
+                    let resolved = matches!(tool, ToolRef::Exchange(_));
+                    calls.push(RecentCall { seq, part, exchange: recent.exchange, digest, resolved });
                     ToolLink::Call
                 }
-                _ => ToolLink::Result(answer),
+                _ => ToolLink::Result(paired),
             });
         }
         recent.forget(seq);
@@ -507,7 +507,7 @@ mod tests {
         calls.link(1, &message(&[ToolRef::None]));
         assert_eq!(calls, RecentCalls::default());
         calls.link(2, &message(&[ToolRef::Call(None)]));
-        assert_eq!(answered(&mut calls, 3, ToolRef::Result(None)), Some((1, 0)));
+        assert_eq!(call_of(&mut calls, 3, ToolRef::Result(None)), Some((1, 0)));
         assert_eq!(calls, RecentCalls::default());
     }
 }

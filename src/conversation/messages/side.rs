@@ -9,7 +9,7 @@ use super::message::{Parts, RoleKind, StoredPart, ToolLink};
 pub(crate) enum Side {
     User,
     Assistant,
-    /// A tool: the message has results of earlier calls. The user may say something beside them.
+    /// A tool: the message has results of earlier calls. It may also have text from the user.
     Results,
     System,
 }
@@ -42,8 +42,8 @@ impl Side {
     }
 }
 
-/// Whether the user says something in a message, alone or beside tool results. That interrupts the calls that
-/// still wait for a result.
+/// Whether the user says something in a message, alone or alongside tool results. That interrupts the calls
+/// that still wait for a result.
 pub(crate) fn user_speaks(role: RoleKind, parts: &[StoredPart]) -> bool {
     role == RoleKind::User && parts.iter().any(|part| part.tool == ToolLink::None && !is_silent(&part.kind))
 }

@@ -1,4 +1,4 @@
-//! The changes that a copy of a log must repeat, at the same places, to give the same window.
+//! The changes that a copy of a log must repeat, at the same positions, to give the same window.
 //!
 //! Summaries that are no longer in force are left out: they may repeat what was redacted since.
 
@@ -36,7 +36,7 @@ impl Conversation {
                 let version = self.outer(change.version);
                 let is_needed = match &change.kind {
                     ChangeKind::Settings(_) => !std::mem::replace(&mut has_settings, true),
-                    ChangeKind::Compaction(summary) if !summary.is_taken_back() => {
+                    ChangeKind::Compaction(summary) if !summary.is_rewound() => {
                         let counts = in_force.admits(summary);
                         summaries.extend(counts.then(|| (version, summary.clone())));
                         counts
@@ -48,7 +48,7 @@ impl Conversation {
                         }
                         true
                     }
-                    ChangeKind::Rewound { .. } | ChangeKind::EventErased { .. } => true,
+                    ChangeKind::Rewound { .. } | ChangeKind::Redacted { .. } => true,
                     ChangeKind::Created(_) | ChangeKind::Metadata | ChangeKind::Tombstoned => false,
                 };
                 let edit = StreamedVersion::of(version, &change.kind).filter(|_| is_needed);

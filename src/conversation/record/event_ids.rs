@@ -2,7 +2,7 @@
 //!
 //! A message that is sent again is the event that is there already. `commands::plan` has the rules.
 //!
-//! Ids are kept as digests, beside the log. The store has them all.
+//! IDs are kept as digests, alongside the log. The store has them all.
 
 use std::collections::BTreeMap;
 use std::ops::{Range, RangeInclusive};
@@ -39,7 +39,7 @@ pub trait EventIds {
 const MIN_ID_BYTES: usize = 1;
 
 impl EventId {
-    /// The digest for the content of an event that was erased. No message has it.
+    /// The digest for the content of a redacted event. No message has it.
     pub const ERASED: u64 = 0;
 
     /// Every later version must compute the same.
@@ -91,11 +91,11 @@ pub(crate) fn read_event_ids(input: &mut Reader) -> Result<Vec<Option<EventId>>,
 impl Conversation {
     /// Number of events with an id of their own.
     pub fn events_with_id(&self) -> u64 {
-        self.life.events_with_id
+        self.generation.events_with_id
     }
 
     /// A redacted event whose message a write may bring once more.
-    pub(crate) fn erased_event_in(
+    pub(crate) fn redacted_event_in(
         &self,
         write: &Write,
         entry: &Applying<'_>,
@@ -114,8 +114,8 @@ impl Conversation {
     }
 }
 
-/// The seqs with which a write was answered that appended the events `appended`.
-pub(crate) fn seqs_answered(
+/// The seqs that a write returned when it appended the events `appended`.
+pub(crate) fn returned_seqs(
     write: &Write,
     appended: RangeInclusive<u64>,
     entry: &Applying<'_>,
@@ -138,7 +138,7 @@ pub(crate) fn seqs_answered(
             },
         };
         // Every message has its event, unless this is another request under the same key. It gets here only
-        // if something of the first one was erased: then nothing tells them apart.
+        // if a message of the first one was redacted: then nothing tells them apart.
         Ok(found.unwrap_or(first_seq.min(last_seq)))
     };
     write.event_ids.iter().map(seq).collect()

@@ -11,7 +11,7 @@ use super::runs::{HistoryError, MAX_COUNT};
 use crate::ConversationId;
 use crate::commands::apply::{ChangeTo, Effects, Stopped};
 use crate::commands::command::Idempotency;
-use crate::commands::outcome::{Outcome, Refusal};
+use crate::commands::outcome::{Outcome, Rejection};
 use crate::encoding::codec::{CodecError, Reader, Writer};
 use crate::retention::erasure::ErasureRecord;
 
@@ -19,12 +19,12 @@ use crate::retention::erasure::ErasureRecord;
 pub const KEPT_KEYS: u64 = 1_000;
 /// Keys that are younger than this are kept too.
 pub const KEPT_MS: u64 = 10 * 60 * 1_000;
-/// Most keys in all. Once they are reached, requests with new keys are refused until old ones may be
+/// Most keys in all. Once they are reached, requests with new keys are rejected until old ones may be
 /// forgotten.
 pub const MAX_KEYS: u64 = 100_000;
 /// Old keys are removed only once there are this many above [`KEPT_KEYS`], so that most appends do not look
 /// for them.
-const REMOVE_AT_ONCE: u64 = 64;
+const REMOVAL_BATCH: u64 = 64;
 
 const FORMAT: u8 = 1;
 /// Format 2 has flags at the end. Records without any are written in format 1, for older nodes.
@@ -53,7 +53,7 @@ pub struct IdempotencyRecord {
 }
 
 impl IdempotencyRecord {
-    /// In place of the digest of a request that has brought an event which was erased. No request has it.
+    /// Replaces the digest of a request once one of its messages is redacted. No request has this digest.
     pub const ERASED: [u8; 16] = [0; 16];
 
     /// The last of the messages that the request has appended.
@@ -132,26 +132,26 @@ pub(crate) struct Remembered {
 }
 
 impl ChangeTo<'_> {
-    /// What is remembered of this request, if it was applied before. Then it is only answered.
-    pub(crate) fn answered_before(
+    /// What is remembered of this request, if it was applied before. If so, it must not be applied again.
+    pub(crate) fn applied_before(
         &self,
         request: Option<Idempotency>,
     ) -> Result<Option<IdempotencyRecord>, Stopped> {
         let Some(request) = request.filter(|_| !self.conversation.keys.is_empty()) else { return Ok(None) };
         let first = self.entry.outside.get(&self.entry.command.id, &request.key)?;
         if first.is_some_and(|first| ![request.body, IdempotencyRecord::ERASED].contains(&first.body)) {
-            return Err(Refusal::IdempotencyConflict.into());
+            return Err(Rejection::IdempotencyConflict.into());
         }
         Ok(first)
     }
 
-    /// The effects of a request that is only answered, since it was applied before.
-    pub(crate) fn answer_again(&self, first: &IdempotencyRecord, reply: Outcome) -> Effects {
+    /// The effects of a request that was applied before: it gets its first outcome again.
+    pub(crate) fn repeat_outcome(&self, first: &IdempotencyRecord, outcome: Outcome) -> Effects {
         let is_erased = first.body == IdempotencyRecord::ERASED;
         let id = &self.entry.command.id;
-        let erased_event =
+        let redacted_event =
             is_erased.then(|| ErasureRecord::of_repeated_event(id, first.first_seq, self.at_ms));
-        Effects { erased_event, ..Effects::reply(reply) }
+        Effects { redacted_event, ..Effects::of(outcome) }
     }
 
     /// The token counts of these events, which must exist.
@@ -209,7 +209,7 @@ impl KeyWindow {
         self.next == self.first
     }
 
-    /// Adds one key and decides which old keys to remove. Refuses if there are too many.
+    /// Adds one key and decides which old keys to remove. Rejects if there are too many.
     pub(crate) fn remember(
         &mut self,
         id: &ConversationId,
@@ -222,7 +222,7 @@ impl KeyWindow {
         if after.len() >= MAX_KEYS {
             let forgettable_ms = after.oldest_ms.saturating_add(KEPT_MS + 1);
             let retry_after_ms = forgettable_ms.saturating_sub(record.at_ms);
-            return Err(Refusal::TooManyKeys { retry_after_ms }.into());
+            return Err(Rejection::TooManyKeys { retry_after_ms }.into());
         }
         if after.is_empty() {
             after.oldest_ms = record.at_ms;
@@ -254,12 +254,12 @@ impl KeyWindow {
         index: &dyn IdempotencyIndex,
     ) -> Result<Vec<(u64, [u8; 16])>, HistoryError> {
         let mut removed = Vec::new();
-        if self.len() < KEPT_KEYS + REMOVE_AT_ONCE || now_ms.saturating_sub(self.oldest_ms) <= KEPT_MS {
+        if self.len() < KEPT_KEYS + REMOVAL_BATCH || now_ms.saturating_sub(self.oldest_ms) <= KEPT_MS {
             return Ok(removed);
         }
         // Removes up to twice as many as can have been added since the last time. So the range shrinks again
         // after a burst.
-        while self.len() >= KEPT_KEYS && (removed.len() as u64) < 2 * REMOVE_AT_ONCE {
+        while self.len() >= KEPT_KEYS && (removed.len() as u64) < 2 * REMOVAL_BATCH {
             let missing =
                 || HistoryError::Missing { what: "idempotency key", key: self.first, id: id.clone() };
             let (key, record) = index.nth(id, self.first)?.ok_or_else(missing)?;
@@ -348,12 +348,12 @@ mod tests {
             }
             let too_old = times.partition_point(|at| at + KEPT_MS < *now_ms);
             let needed = KEPT_KEYS.max((number + 1 - too_old) as u64);
-            assert!(keys.len() <= needed + 2 * REMOVE_AT_ONCE, "{} of {needed}", keys.len());
+            assert!(keys.len() <= needed + 2 * REMOVAL_BATCH, "{} of {needed}", keys.len());
         }
     }
 
     #[test]
-    fn refuses_beyond_the_bound_until_the_oldest_may_go() {
+    fn rejects_beyond_the_bound_until_the_oldest_may_go() {
         let (mut keys, mut index) = (KeyWindow::default(), Index::default());
         let id = ConversationId::parse("chat").unwrap();
         let record = |at_ms| IdempotencyRecord {
@@ -370,9 +370,9 @@ mod tests {
             index.0.insert(number, ([0; 16], remembered.put.unwrap().2));
         }
         let before = keys.clone();
-        let refused = keys.remember(&id, [0; 16], record(200_000), &index).err();
+        let rejected = keys.remember(&id, [0; 16], record(200_000), &index).err();
         let retry_after_ms = 1_000 + KEPT_MS + 1 - 200_000;
-        assert_eq!(refused, Some(Stopped::Refused(Refusal::TooManyKeys { retry_after_ms })));
+        assert_eq!(rejected, Some(Stopped::Rejected(Rejection::TooManyKeys { retry_after_ms })));
         assert_eq!(keys, before);
         let remembered = keys.remember(&id, [0; 16], record(200_000 + retry_after_ms), &index).unwrap();
         assert_eq!(remembered.remove.len(), 1);

@@ -1,9 +1,9 @@
 //! Finds the summaries that are in force by reading the changes of a conversation, the newest first.
 //!
 //! - A summary is in force unless a newer one covers it.
-//! - When events are taken back, every summary that reaches beyond what is left is lifted. Older summaries
+//! - When events are rewound, every summary that reaches beyond what is left is lifted. Older summaries
 //!   that it had replaced are in force again.
-//! - What was taken back stays so, also if a summary that covered it is lifted.
+//! - What was rewound stays so, also if a summary that covered it is lifted.
 
 use std::collections::BTreeMap;
 
@@ -27,11 +27,11 @@ impl InForce {
     /// Reads the next older change.
     pub(crate) fn read(&mut self, change: &ChangeKind) {
         match change {
-            ChangeKind::Compaction(summary) if summary.is_taken_back() || summary.to_seq <= self.upto_seq => {
+            ChangeKind::Compaction(summary) if summary.is_rewound() || summary.to_seq <= self.upto_seq => {
                 self.insert_unless_covered(summary);
             }
             ChangeKind::Rewound { from_seq, to_seq } => {
-                self.insert_unless_covered(&Summary::taken_back(*from_seq, *to_seq));
+                self.insert_unless_covered(&Summary::rewound(*from_seq, *to_seq));
                 self.upto_seq = self.upto_seq.min(from_seq - 1);
             }
             _ => {}
@@ -63,12 +63,12 @@ impl InForce {
     /// The summaries by position.
     pub(crate) fn finish(self) -> Vec<Summary> {
         let mut summaries = self.found.into_values().collect();
-        join_taken_back(&mut summaries);
+        join_rewound(&mut summaries);
         summaries
     }
 }
 
-/// The summaries that would be in force if everything after `upto_seq` were taken back. Reads every change.
+/// The summaries that would be in force if everything after `upto_seq` were rewound. Reads every change.
 pub(crate) fn summaries_upto(
     upto_seq: u64,
     conversation: &Conversation,
@@ -83,11 +83,11 @@ pub(crate) fn summaries_upto(
     Ok(in_force.finish())
 }
 
-/// Makes one range of those that were taken back and follow each other. A client that often takes back its
+/// Makes one range of those that were rewound and follow each other. A client that often rewinds its
 /// last words would otherwise soon have more ranges than a conversation may have.
-pub(crate) fn join_taken_back(summaries: &mut Vec<Summary>) {
+pub(crate) fn join_rewound(summaries: &mut Vec<Summary>) {
     summaries.dedup_by(|next, range| {
-        let continues = range.is_taken_back() && next.is_taken_back() && range.to_seq + 1 == next.from_seq;
+        let continues = range.is_rewound() && next.is_rewound() && range.to_seq + 1 == next.from_seq;
         if continues {
             range.to_seq = next.to_seq;
         }

@@ -3,8 +3,8 @@
 use serde::{Deserialize, Serialize};
 
 use super::history::{Changes, Events};
+use super::rewound::RewoundSet;
 use super::runs::{ChangeKind, History, HistoryError, Summary};
-use super::taken_back::TakenBack;
 use crate::messages::message::{EventRef, MessageMeta};
 use crate::{Conversation, ConversationId};
 
@@ -30,12 +30,12 @@ pub fn plan_events(
     history: &dyn History,
     range: &EventRange,
 ) -> Result<Vec<EventRef>, HistoryError> {
-    plan_events_without(&TakenBack::NONE, conversation, id, history, range)
+    plan_events_without(&RewoundSet::NONE, conversation, id, history, range)
 }
 
 /// The same without the `skipped` events, whose records are not even read.
 pub fn plan_events_without(
-    skipped: &TakenBack,
+    skipped: &RewoundSet,
     conversation: &Conversation,
     id: &ConversationId,
     history: &dyn History,
@@ -90,14 +90,15 @@ pub enum StreamedVersion<E> {
     Tombstoned {
         version: u64,
     },
-    /// The events from `from_seq` to `to_seq` were taken back.
+    /// The events from `from_seq` to `to_seq` were rewound.
     Rewound {
         version: u64,
         from_seq: u64,
         to_seq: u64,
     },
-    /// What this event said was erased.
-    EventErased {
+    /// The message of this event was redacted.
+    #[serde(rename = "EventErased")]
+    Redacted {
         version: u64,
         seq: u64,
     },
@@ -114,7 +115,7 @@ impl<E> StreamedVersion<E> {
             }
             ChangeKind::Tombstoned => Self::Tombstoned { version },
             ChangeKind::Rewound { from_seq, to_seq } => Self::Rewound { version, from_seq, to_seq },
-            ChangeKind::EventErased { seq } => Self::EventErased { version, seq },
+            ChangeKind::Redacted { seq } => Self::Redacted { version, seq },
         })
     }
 
@@ -125,7 +126,7 @@ impl<E> StreamedVersion<E> {
             | Self::Settings { version }
             | Self::Tombstoned { version }
             | Self::Rewound { version, .. }
-            | Self::EventErased { version, .. } => version,
+            | Self::Redacted { version, .. } => version,
         }
     }
 
@@ -142,7 +143,7 @@ impl<E> StreamedVersion<E> {
             Self::Settings { version } => To::Settings { version },
             Self::Tombstoned { version } => To::Tombstoned { version },
             Self::Rewound { version, from_seq, to_seq } => To::Rewound { version, from_seq, to_seq },
-            Self::EventErased { version, seq } => To::EventErased { version, seq },
+            Self::Redacted { version, seq } => To::Redacted { version, seq },
         }
     }
 }

@@ -13,39 +13,39 @@ use serde_json::Value;
 use serde_json::value::RawValue;
 
 use super::state::MAX_METADATA_BYTES;
-use crate::commands::outcome::Refusal;
+use crate::commands::outcome::Rejection;
 
 /// A copy of the metadata, if it is a JSON object and not too long.
-pub(crate) fn checked(metadata: &Bytes) -> Result<Bytes, Refusal> {
-    members(metadata)?;
+pub(crate) fn checked(metadata: &Bytes) -> Result<Bytes, Rejection> {
+    fields(metadata)?;
     sized(metadata.to_vec())
 }
 
-/// Whether two JSON values mean the same. Spelling and the order of members do not matter.
+/// Whether two JSON values mean the same. Spelling and the order of fields do not matter.
 pub(crate) fn equal(a: &[u8], b: &[u8]) -> bool {
     // `Value` cannot hold numbers beyond f64. Texts with such numbers are only equal byte for byte.
     let value = |json| serde_json::from_slice::<Value>(json).ok();
     a == b || value(a).is_some_and(|a| Some(a) == value(b))
 }
 
-/// The values of these top-level members as text: a string without its quotes and escapes, anything else as
-/// it is written. `None` for a member that is not there.
-pub fn member_texts<'m, 'k>(
+/// The values of these top-level fields as text: a string without its quotes and escapes, anything else as
+/// it is written. `None` for a field that is not there.
+pub fn field_texts<'m, 'k>(
     metadata: &'m [u8],
     keys: impl IntoIterator<Item = &'k str>,
 ) -> Vec<Option<Cow<'m, str>>> {
-    let members = members(metadata).unwrap_or_default();
+    let fields = fields(metadata).unwrap_or_default();
     let text =
         |value: &'m str| serde_json::from_str::<String>(value).map_or(Cow::Borrowed(value), Cow::Owned);
-    keys.into_iter().map(|key| members.get(key).map(|&(_, value)| text(value))).collect()
+    keys.into_iter().map(|key| fields.get(key).map(|&(_, value)| text(value))).collect()
 }
 
-/// Merges the members of `patch` into `metadata`. A member that is `null` in `patch` is removed. Returns
+/// Merges the fields of `patch` into `metadata`. A field that is `null` in `patch` is removed. Returns
 /// `None` if nothing changes.
-pub(crate) fn merged(metadata: &[u8], patch: &[u8]) -> Result<Option<Bytes>, Refusal> {
-    let mut result = members(metadata)?;
+pub(crate) fn merged(metadata: &[u8], patch: &[u8]) -> Result<Option<Bytes>, Rejection> {
+    let mut result = fields(metadata)?;
     let (end, mut changed) = (result.len(), false);
-    for (key, (place, new)) in members(patch)? {
+    for (key, (position, new)) in fields(patch)? {
         match result.entry(key) {
             Entry::Occupied(known) if new == "null" => {
                 known.remove();
@@ -56,7 +56,7 @@ pub(crate) fn merged(metadata: &[u8], patch: &[u8]) -> Result<Option<Bytes>, Ref
                 changed = true;
             }
             Entry::Vacant(unknown) if new != "null" => {
-                unknown.insert((end + place, new));
+                unknown.insert((end + position, new));
                 changed = true;
             }
             _ => {}
@@ -65,11 +65,11 @@ pub(crate) fn merged(metadata: &[u8], patch: &[u8]) -> Result<Option<Bytes>, Ref
     if changed { sized(written(&result)).map(Some) } else { Ok(None) }
 }
 
-/// Members by key, each with its position in the object and its value as written.
-type Members<'a> = BTreeMap<Cow<'a, str>, (usize, &'a str)>;
+/// Fields by key, each with its position in the object and its value as written.
+type Fields<'a> = BTreeMap<Cow<'a, str>, (usize, &'a str)>;
 
-fn written(members: &Members<'_>) -> Vec<u8> {
-    let mut in_order: Vec<_> = members.iter().map(|(key, (place, value))| (place, key, value)).collect();
+fn written(fields: &Fields<'_>) -> Vec<u8> {
+    let mut in_order: Vec<_> = fields.iter().map(|(key, (position, value))| (position, key, value)).collect();
     in_order.sort_unstable();
     let mut out = String::from("{");
     for (index, (_, key, value)) in in_order.into_iter().enumerate() {
@@ -84,27 +84,27 @@ fn written(members: &Members<'_>) -> Vec<u8> {
     out.into_bytes()
 }
 
-fn sized(metadata: Vec<u8>) -> Result<Bytes, Refusal> {
+fn sized(metadata: Vec<u8>) -> Result<Bytes, Rejection> {
     if metadata.len() > MAX_METADATA_BYTES {
         let message = format!("metadata must not be longer than {MAX_METADATA_BYTES} bytes");
-        return Err(Refusal::InvalidMetadata { message });
+        return Err(Rejection::InvalidMetadata { message });
     }
     Ok(Bytes::from(metadata))
 }
 
-/// The top-level members. If a key occurs twice, the first one gives the position and the last one the value.
-fn members(object: &[u8]) -> Result<Members<'_>, Refusal> {
+/// The top-level fields. If a key occurs twice, the first one gives the position and the last one the value.
+fn fields(object: &[u8]) -> Result<Fields<'_>, Rejection> {
     let mut deserializer = serde_json::Deserializer::from_slice(object);
-    let members = deserializer.deserialize_map(MembersVisitor);
-    members
-        .and_then(|members| deserializer.end().map(|()| members))
-        .map_err(|_| Refusal::InvalidMetadata { message: "metadata must be a JSON object".to_owned() })
+    let fields = deserializer.deserialize_map(FieldsVisitor);
+    fields
+        .and_then(|fields| deserializer.end().map(|()| fields))
+        .map_err(|_| Rejection::InvalidMetadata { message: "metadata must be a JSON object".to_owned() })
 }
 
-struct MembersVisitor;
+struct FieldsVisitor;
 
-impl<'de> Visitor<'de> for MembersVisitor {
-    type Value = Members<'de>;
+impl<'de> Visitor<'de> for FieldsVisitor {
+    type Value = Fields<'de>;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("an object")
@@ -114,12 +114,12 @@ impl<'de> Visitor<'de> for MembersVisitor {
         #[derive(serde::Deserialize)]
         struct Key<'a>(#[serde(borrow)] Cow<'a, str>);
 
-        let mut members = Members::new();
+        let mut fields = Fields::new();
         while let Some((Key(key), value)) = map.next_entry::<Key<'de>, &'de RawValue>()? {
-            let end = members.len();
-            members.entry(key).or_insert((end, "")).1 = value.get();
+            let end = fields.len();
+            fields.entry(key).or_insert((end, "")).1 = value.get();
         }
-        Ok(members)
+        Ok(fields)
     }
 }
 
@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn values_keep_their_bytes_and_keys_their_place() {
+    fn values_keep_their_bytes_and_keys_their_position() {
         let before = r#"{ "a" : 1e2 , "\u0062": {"x": [1 , 2]}, "n": 12345678901234567890123 }"#;
         let after = r#"{"a":1e2,"b":{"x": [1 , 2]},"n":2,"\n":"\u00e9"}"#;
         assert_eq!(patched(before, r#"{"n":2,"\n":"\u00e9"}"#).as_deref(), Some(after));
@@ -160,25 +160,25 @@ mod tests {
     }
 
     #[test]
-    fn members_are_compared_as_text() {
+    fn fields_are_compared_as_text() {
         let metadata = r#"{"a": "\u0062\"", "n": 1e2, "o": {"x": "1"}, "twice": 1, "twice": 2}"#;
         let keys = ["a", "n", "o", "twice", "none"];
         let expected = [Some("b\""), Some("1e2"), Some(r#"{"x": "1"}"#), Some("2"), None];
-        let found = member_texts(metadata.as_bytes(), keys);
+        let found = field_texts(metadata.as_bytes(), keys);
         assert_eq!(found.iter().map(Option::as_deref).collect::<Vec<_>>(), expected);
-        assert!(member_texts(b"[]", ["a"])[0].is_none(), "no object");
+        assert!(field_texts(b"[]", ["a"])[0].is_none(), "no object");
     }
 
     #[test]
     fn metadata_must_be_an_object_and_not_too_long() {
         for patch in ["[]", "1", "", "{", "{} {}", "\u{1}"] {
             assert!(
-                matches!(merged(b"{}", patch.as_bytes()), Err(Refusal::InvalidMetadata { .. })),
+                matches!(merged(b"{}", patch.as_bytes()), Err(Rejection::InvalidMetadata { .. })),
                 "{patch:?}"
             );
         }
         let long = format!(r#"{{"x":"{}"}}"#, "y".repeat(MAX_METADATA_BYTES));
-        assert!(matches!(merged(b"{}", long.as_bytes()), Err(Refusal::InvalidMetadata { .. })));
-        assert!(matches!(checked(&Bytes::from(long)), Err(Refusal::InvalidMetadata { .. })));
+        assert!(matches!(merged(b"{}", long.as_bytes()), Err(Rejection::InvalidMetadata { .. })));
+        assert!(matches!(checked(&Bytes::from(long)), Err(Rejection::InvalidMetadata { .. })));
     }
 }

@@ -2,14 +2,14 @@
 
 pub(crate) mod edits;
 pub(crate) mod event_ids;
+pub(crate) mod generation;
 pub(crate) mod history;
 pub(crate) mod idempotency;
 pub(crate) mod in_force;
-pub(crate) mod life;
 pub(crate) mod log;
 pub(crate) mod metadata;
 pub(crate) mod outline;
+pub(crate) mod rewound;
 pub(crate) mod runs;
 pub(crate) mod state;
-pub(crate) mod taken_back;
 pub(crate) mod times;

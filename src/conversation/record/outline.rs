@@ -18,17 +18,17 @@ const PART_KINDS_MAX: usize = 16;
 pub struct Outline {
     /// Tokens of all these messages, as counted when they were appended.
     pub tokens: u64,
-    has_question: bool,
+    has_user_message: bool,
     /// One part for each kind that occurs. `None` if there are more than [`PART_KINDS_MAX`].
     part_kinds: Option<Vec<StoredPart>>,
 }
 
 impl Outline {
     pub fn of(metas: &[MessageMeta]) -> Outline {
-        let mut outline = Outline { tokens: 0, has_question: false, part_kinds: Some(Vec::new()) };
+        let mut outline = Outline { tokens: 0, has_user_message: false, part_kinds: Some(Vec::new()) };
         for meta in metas {
             outline.tokens += u64::from(meta.token_count);
-            outline.has_question |= meta.side() == Some(Side::User);
+            outline.has_user_message |= meta.side() == Some(Side::User);
             match meta.parts.listed() {
                 None => outline.add(&PartKind::TEXT, ToolLink::None),
                 Some(parts) => parts.iter().for_each(|part| outline.add(&part.kind, part.tool)),
@@ -53,7 +53,7 @@ impl Outline {
     /// Adds the messages of another outline.
     fn join(&mut self, other: &Outline) {
         self.tokens += other.tokens;
-        self.has_question |= other.has_question;
+        self.has_user_message |= other.has_user_message;
         match &other.part_kinds {
             None => self.part_kinds = None,
             Some(part_kinds) => part_kinds.iter().for_each(|part| self.add(&part.kind, part.tool)),
@@ -61,8 +61,8 @@ impl Outline {
     }
 
     /// Whether one of these messages is from the user, and not only to deliver tool results.
-    pub(crate) fn has_question(&self) -> bool {
-        self.has_question
+    pub(crate) fn has_user_message(&self) -> bool {
+        self.has_user_message
     }
 
     /// One part for each kind that a model may be shown. `None` if there are too many kinds.

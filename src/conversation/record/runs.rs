@@ -1,5 +1,5 @@
 //! Sealed history: runs of messages and runs of changes that left the record. They never change again, except
-//! that trimming drops the places of messages, and that other messages stand in for erased ones.
+//! that trimming drops the positions of messages, and that placeholders replace redacted messages.
 //!
 //! - A run of messages has exactly [`EVENT_RUN`] messages. Its key is the seq of the first one.
 //! - A run of changes (creation, settings, compactions and all others) ends when it has enough changes or
@@ -53,7 +53,7 @@ pub trait History {
     }
 }
 
-/// Upper bound for seqs, versions and numbers of changes. No conversation comes near it. Decoders refuse
+/// Upper bound for seqs, versions and numbers of changes. No conversation comes near it. Decoders reject
 /// larger numbers, so that arithmetic cannot overflow.
 pub(crate) const MAX_COUNT: u64 = 1 << 56;
 
@@ -109,10 +109,10 @@ impl EventRun {
         Ok(EventRun { first_seq, metas: metas.into_boxed_slice() })
     }
 
-    /// Calls `visit` with every location that has a place in the journal. `visit` may change it.
+    /// Calls `visit` with every location that has a position in the journal. `visit` may change it.
     pub fn visit_locations(&mut self, visit: &mut dyn FnMut(&mut Location)) {
         let locations = self.metas.iter_mut().map(|meta| &mut meta.location);
-        locations.filter(|location| location.is_placed()).for_each(visit);
+        locations.filter(|location| location.is_local()).for_each(visit);
     }
 
     /// The message at `seq`, if it is in this run.
@@ -120,24 +120,24 @@ impl EventRun {
         self.metas.get_mut(seq.checked_sub(self.first_seq)? as usize)
     }
 
-    /// The run without the places of its messages in the journal. Everything that planning needs stays.
+    /// The run without the positions of its messages in the journal. Everything that planning needs stays.
     pub(crate) fn trimmed(mut self) -> EventRun {
-        self.visit_locations(&mut Location::forget_place);
+        self.visit_locations(&mut Location::forget_position);
         self
     }
 
-    /// The run with `first` as its first message, in place of the one it has.
+    /// The run with `first` as its first message, instead of the one it has.
     pub(crate) fn beginning_with(mut self, first: &MessageMeta) -> EventRun {
         self.metas[0].clone_from(first);
         self
     }
 
-    /// Digest of the run without the places in the journal. Equal on all replicas that hold the same
+    /// Digest of the run without the positions in the journal. Equal on all replicas that hold the same
     /// messages.
     pub fn logical_digest(&self) -> u64 {
-        let mut without_places = self.clone();
-        without_places.visit_locations(&mut Location::forget_place);
-        xxh3_64(&without_places.encode())
+        let mut without_positions = self.clone();
+        without_positions.visit_locations(&mut Location::forget_position);
+        xxh3_64(&without_positions.encode())
     }
 
     /// Estimated heap memory in bytes.
@@ -168,13 +168,13 @@ pub enum ChangeKind<S = Summary> {
     Metadata,
     Compaction(S),
     Tombstoned,
-    /// The events from `from_seq` to `to_seq` were taken back. They have left the window.
+    /// The events from `from_seq` to `to_seq` were rewound. They have left the window.
     Rewound {
         from_seq: u64,
         to_seq: u64,
     },
-    /// What this event said was erased. Another message stands in its place.
-    EventErased {
+    /// The message of this event was redacted: a placeholder has replaced it.
+    Redacted {
         seq: u64,
     },
 }
@@ -189,13 +189,12 @@ impl<S> ChangeKind<S> {
             ChangeKind::Compaction(summary) => ChangeKind::Compaction(convert(summary)?),
             ChangeKind::Tombstoned => ChangeKind::Tombstoned,
             ChangeKind::Rewound { from_seq, to_seq } => ChangeKind::Rewound { from_seq, to_seq },
-            ChangeKind::EventErased { seq } => ChangeKind::EventErased { seq },
+            ChangeKind::Redacted { seq } => ChangeKind::Redacted { seq },
         })
     }
 }
 
-/// A range of the log, and the messages that replace it in windows. If there are none, the range was taken
-/// back.
+/// A range of the log, and the messages that replace it in windows. If there are none, the range was rewound.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Summary {
     pub from_seq: u64,
@@ -260,11 +259,12 @@ impl ChangeRun {
         }
     }
 
-    /// Digest of the run without the places in the journal. Equal on all replicas that hold the same changes.
+    /// Digest of the run without the positions in the journal. Equal on all replicas that hold the same
+    /// changes.
     pub fn logical_digest(&self) -> u64 {
-        let mut without_places = self.clone();
-        without_places.visit_locations(&mut Location::forget_place);
-        xxh3_64(&without_places.encode())
+        let mut without_positions = self.clone();
+        without_positions.visit_locations(&mut Location::forget_position);
+        xxh3_64(&without_positions.encode())
     }
 
     /// Estimated heap memory in bytes.
@@ -289,7 +289,7 @@ impl Change {
             ChangeKind::Metadata
             | ChangeKind::Tombstoned
             | ChangeKind::Rewound { .. }
-            | ChangeKind::EventErased { .. } => 0,
+            | ChangeKind::Redacted { .. } => 0,
         };
         size_of::<Change>() + held
     }
@@ -303,18 +303,18 @@ impl Change {
             }
             ChangeKind::Compaction(summary) => 16 + metas_encoded_len(&summary.replacement),
             ChangeKind::Metadata | ChangeKind::Tombstoned => 4,
-            ChangeKind::Rewound { .. } | ChangeKind::EventErased { .. } => 8,
+            ChangeKind::Rewound { .. } | ChangeKind::Redacted { .. } => 8,
         }
     }
 }
 
 impl Summary {
-    /// A range that was taken back.
-    pub(crate) fn taken_back(from_seq: u64, to_seq: u64) -> Summary {
+    /// A range that was rewound.
+    pub(crate) fn rewound(from_seq: u64, to_seq: u64) -> Summary {
         Summary { from_seq, to_seq, replacement: Arc::default() }
     }
 
-    pub(crate) fn is_taken_back(&self) -> bool {
+    pub(crate) fn is_rewound(&self) -> bool {
         self.replacement.is_empty()
     }
 
@@ -351,7 +351,7 @@ const METADATA: u8 = 2;
 const COMPACTION: u8 = 3;
 const TOMBSTONED: u8 = 4;
 const REWOUND: u8 = 5;
-const EVENT_ERASED: u8 = 6;
+const REDACTED: u8 = 6;
 
 pub(crate) fn write_changes(out: &mut Writer, changes: &[Change]) {
     out.count(changes.len());
@@ -377,8 +377,8 @@ pub(crate) fn write_changes(out: &mut Writer, changes: &[Change]) {
                 out.varint(*from_seq);
                 out.varint(*to_seq);
             }
-            ChangeKind::EventErased { seq } => {
-                out.u8(EVENT_ERASED);
+            ChangeKind::Redacted { seq } => {
+                out.u8(REDACTED);
                 out.varint(*seq);
             }
         }
@@ -402,7 +402,7 @@ pub(crate) fn read_changes(input: &mut Reader) -> Result<Vec<Change>, CodecError
                 let (from_seq, to_seq) = read_range(input)?;
                 ChangeKind::Rewound { from_seq, to_seq }
             }
-            EVENT_ERASED => ChangeKind::EventErased { seq: input.varint()? },
+            REDACTED => ChangeKind::Redacted { seq: input.varint()? },
             other => return Err(CodecError::UnknownOrdinal { what: "change", value: other.into() }),
         };
         let creates = matches!(kind, ChangeKind::Created(_));

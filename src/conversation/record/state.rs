@@ -23,19 +23,19 @@
 //! - `archived_version` does not exceed `version`.
 //! - Only sealed runs are trimmed, and only whole ones.
 //!
-//! Versions in a record always count from 0. Outside of it they may not: see `life`.
+//! Versions in a record always count from 0. Outside of it they may not: see `generation`.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_64;
 
+use super::generation::Generation;
 use super::idempotency::KeyWindow;
-use super::life::Life;
+use super::rewound::Cached;
 use super::runs::{
     Change, ChangeKind, EVENT_RUN, MAX_COUNT, Summary, metas_heap_bytes, read_changes, write_changes,
 };
-use super::taken_back::Cached;
 use crate::commands::outcome::{Description, Status};
 use crate::encoding::codec::{CodecError, Reader, Writer};
 use crate::messages::message::{Location, MessageMeta, RoleKind, read_metas, write_metas};
@@ -44,7 +44,7 @@ use crate::policy::{Settings, read_settings, write_settings};
 use crate::replies::state::Replies;
 use crate::retention::trims::ArchiveProgress;
 
-/// Most summaries that a conversation has at once. Compacting over some of them makes room.
+/// Most summaries that a conversation has at one time. Compacting over some of them makes room.
 pub const MAX_SUMMARIES: usize = 1_000;
 /// Most separate rewound ranges outside summaries. The record lists them, and must fit into the smallest
 /// journal segment.
@@ -63,11 +63,11 @@ const FORMAT: u8 = 2;
 /// Format 3 added the frontier of trimming. Records without one are written in format 2, for nodes that do
 /// not know trimming.
 const FORMAT_TRIMMED: u8 = 3;
-/// Format 4 added what belongs to one life of the id. Records without any of that are written in an older
-/// format.
-const FORMAT_OF_LIFE: u8 = 4;
-/// Format 5 added the first loan. Only records that have one are written in it.
-const FORMAT_WITH_LOAN: u8 = 5;
+/// Format 4 added what belongs to one generation of the id. Records without any of that are written in an
+/// older format.
+const FORMAT_OF_GENERATION: u8 = 4;
+/// Format 5 added the first pin. Only records that have one are written in it.
+const FORMAT_WITH_PIN: u8 = 5;
 /// Bit of the status, in any format. Set if replies follow the rest.
 const HAS_REPLIES: u8 = 0x80;
 /// The same for what peer protocol 8 has added to replies, which follows them.
@@ -90,7 +90,7 @@ pub struct Conversation {
     pub(crate) trimmed_seq: u64,
     /// Current summaries by position.
     pub(crate) summaries: Vec<Summary>,
-    pub(crate) taken_back: Cached,
+    pub(crate) rewound: Cached,
     /// The first message, if it is a system message. It stays in the window.
     pub(crate) leading_system: Option<Box<MessageMeta>>,
     /// The newest messages: those that fill no run yet.
@@ -102,7 +102,7 @@ pub struct Conversation {
     pub(crate) sealed_changes: u64,
     pub(crate) keys: KeyWindow,
     pub(crate) calls: RecentCalls,
-    pub(crate) life: Life,
+    pub(crate) generation: Generation,
     pub(crate) replies: Replies,
 }
 
@@ -127,7 +127,7 @@ impl Conversation {
             archived_version: None,
             trimmed_seq: 0,
             summaries: Vec::new(),
-            taken_back: Cached::default(),
+            rewound: Cached::default(),
             leading_system: None,
             open: Vec::new(),
             changes: vec![Change { version: 0, kind: ChangeKind::Created(settings) }],
@@ -135,7 +135,7 @@ impl Conversation {
             sealed_changes: 0,
             keys: KeyWindow::default(),
             calls: RecentCalls::default(),
-            life: Life { first_version, ..Life::default() },
+            generation: Generation { first_version, ..Generation::default() },
             replies: Replies::default(),
         }
     }
@@ -220,9 +220,9 @@ impl Conversation {
             last_seq: self.last_seq,
             created_at_ms: self.created_at_ms,
             updated_at_ms: self.updated_at_ms,
-            first_version: self.life.first_version,
-            expires_at_ms: self.life.expiry.map(|expiry| expiry.due_ms),
-            expires_after_ms: self.life.expiry.and_then(|expiry| expiry.after_ms),
+            first_version: self.generation.first_version,
+            expires_at_ms: self.generation.expiry.map(|expiry| expiry.due_ms),
+            expires_after_ms: self.generation.expiry.and_then(|expiry| expiry.after_ms),
         }
     }
 
@@ -231,22 +231,22 @@ impl Conversation {
         self.last_seq + 1 - self.open.len() as u64
     }
 
-    /// Calls `visit` with every location in the record that has a place in the journal. `visit` may change
-    /// it. A message that is kept in several places is visited for each of them.
+    /// Calls `visit` with every location in the record that has a position in the journal. `visit` may change
+    /// it. A message that the record holds several times is visited each time.
     pub fn visit_locations(&mut self, visit: &mut dyn FnMut(&mut Location)) {
         let open = self.open.iter_mut().map(|meta| &mut meta.location);
         let leading = self.leading_system.iter_mut().map(|meta| &mut meta.location);
-        open.chain(leading).filter(|location| location.is_placed()).for_each(&mut *visit);
+        open.chain(leading).filter(|location| location.is_local()).for_each(&mut *visit);
         self.summaries.iter_mut().for_each(|summary| summary.visit_locations(visit));
         self.changes.iter_mut().for_each(|change| change.visit_locations(visit));
         self.replies.visit_locations(visit);
     }
 
-    /// Digest of the state without the places in the journal. Equal on all replicas in the same state.
+    /// Digest of the state without the positions in the journal. Equal on all replicas in the same state.
     pub fn logical_digest(&self) -> u64 {
-        let mut without_places = self.clone();
-        without_places.visit_locations(&mut Location::forget_place);
-        xxh3_64(&without_places.encode())
+        let mut without_positions = self.clone();
+        without_positions.visit_locations(&mut Location::forget_position);
+        xxh3_64(&without_positions.encode())
     }
 
     /// Estimated heap memory in bytes, for caches that are bounded in bytes.
@@ -259,22 +259,22 @@ impl Conversation {
             self.leading_system.iter().map(|meta| size_of::<MessageMeta>() + meta.parts.heap_bytes());
         self.metadata.len()
             + summaries.sum::<usize>()
-            + self.taken_back.heap_bytes()
+            + self.rewound.heap_bytes()
             + leading.sum::<usize>()
             + metas_heap_bytes(&self.open)
             + (self.open.capacity() - self.open.len()) * size_of::<MessageMeta>()
             + self.changes.iter().map(Change::heap_bytes).sum::<usize>()
             + (self.changes.capacity() - self.changes.len()) * size_of::<Change>()
             + self.calls.heap_bytes()
-            + self.life.heap_bytes()
+            + self.generation.heap_bytes()
             + self.replies.heap_bytes()
     }
 
     pub fn encode(&self) -> Bytes {
-        let format = if self.life.first_loan > 0 {
-            FORMAT_WITH_LOAN
-        } else if self.life != Life::default() {
-            FORMAT_OF_LIFE
+        let format = if self.generation.first_pin > 0 {
+            FORMAT_WITH_PIN
+        } else if self.generation != Generation::default() {
+            FORMAT_OF_GENERATION
         } else if self.trimmed_seq > 0 {
             FORMAT_TRIMMED
         } else {
@@ -296,11 +296,11 @@ impl Conversation {
         if format >= FORMAT_TRIMMED {
             out.varint(self.trimmed_seq);
         }
-        if format >= FORMAT_OF_LIFE {
-            self.life.write_to(&mut out);
+        if format >= FORMAT_OF_GENERATION {
+            self.generation.write_to(&mut out);
         }
-        if format >= FORMAT_WITH_LOAN {
-            out.varint(self.life.first_loan);
+        if format >= FORMAT_WITH_PIN {
+            out.varint(self.generation.first_pin);
         }
         out.bytes(&self.metadata);
         out.varint(self.sealed_change_runs);
@@ -320,7 +320,7 @@ impl Conversation {
     }
 
     pub fn decode(bytes: Bytes) -> Result<Conversation, CodecError> {
-        let (mut input, format) = Reader::up_to(bytes, FORMAT_WITH_LOAN)?;
+        let (mut input, format) = Reader::up_to(bytes, FORMAT_WITH_PIN)?;
         let input = &mut input;
         let flags = input.u8()?;
         let status = match flags & !(HAS_REPLIES | HAS_REPLY_DETAILS) {
@@ -338,9 +338,13 @@ impl Conversation {
         if format == FORMAT_TRIMMED && trimmed_seq == 0 {
             return Err(CodecError::Invalid("trim frontier"));
         }
-        let mut life = if format >= FORMAT_OF_LIFE { Life::read_from(input)? } else { Life::default() };
-        if format >= FORMAT_WITH_LOAN {
-            life.first_loan = input.varint()?;
+        let mut generation = if format >= FORMAT_OF_GENERATION {
+            Generation::read_from(input)?
+        } else {
+            Generation::default()
+        };
+        if format >= FORMAT_WITH_PIN {
+            generation.first_pin = input.varint()?;
         }
         // Copied, because a slice would keep the whole encoded record in memory.
         let metadata = Bytes::copy_from_slice(&input.bytes()?);
@@ -371,7 +375,7 @@ impl Conversation {
             archived_version,
             trimmed_seq,
             summaries,
-            taken_back: Cached::default(),
+            rewound: Cached::default(),
             leading_system,
             open,
             changes,
@@ -379,7 +383,7 @@ impl Conversation {
             sealed_changes,
             keys,
             calls,
-            life,
+            generation,
             replies,
         };
         conversation.check()?;
@@ -389,14 +393,15 @@ impl Conversation {
     /// Reads how far an encoded record is written, archived and trimmed. The first [`PROGRESS_BYTES`] of it
     /// are enough.
     pub fn peek(beginning: Bytes) -> Result<ArchiveProgress, CodecError> {
-        let (mut input, format) = Reader::up_to(beginning, FORMAT_WITH_LOAN)?;
+        let (mut input, format) = Reader::up_to(beginning, FORMAT_WITH_PIN)?;
         input.u8()?;
         let (version, last_seq) = (input.varint()?, input.varint()?);
         let (_created_at_ms, _updated_at_ms) = (input.varint()?, input.varint()?);
         let _changed_index = input.varint()?;
         let archived_version = if format >= 2 { input.optional()? } else { None };
         let trimmed_seq = if format >= FORMAT_TRIMMED { input.varint()? } else { 0 };
-        let first_version = if format >= FORMAT_OF_LIFE { Life::read_first_version(&mut input)? } else { 0 };
+        let first_version =
+            if format >= FORMAT_OF_GENERATION { Generation::read_first_version(&mut input)? } else { 0 };
         Ok(ArchiveProgress { first_version, version, last_seq, archived_version, trimmed_seq })
     }
 
@@ -428,7 +433,7 @@ impl Conversation {
         if (self.sealed_changes == 0) != (self.sealed_change_runs == 0) {
             return Err(CodecError::Invalid("change runs"));
         }
-        if self.life.events_with_id > self.last_seq {
+        if self.generation.events_with_id > self.last_seq {
             return Err(CodecError::Invalid("number of event ids"));
         }
         let ordered = self.summaries.windows(2).all(|pair| pair[0].to_seq < pair[1].from_seq);

@@ -15,7 +15,7 @@ use crate::commands::command::Put;
 use crate::encoding::codec::{CodecError, Reader, Writer};
 use crate::encoding::commands::{read_some, write_some};
 
-/// When a conversation ends by itself.
+/// When a conversation expires.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Expiry {
     pub due_ms: u64,
@@ -63,33 +63,33 @@ pub(crate) fn last_write_ms(updated_at_ms: Option<u64>, now_ms: u64) -> u64 {
 
 impl Conversation {
     pub fn expiry(&self) -> Option<Expiry> {
-        self.life.expiry
+        self.generation.expiry
     }
 
-    /// When the conversation ends by itself. An end that depends on the last write waits for open replies.
+    /// When the conversation expires. An expiry that depends on the last write waits for open replies.
     pub fn due_ms(&self) -> Option<u64> {
         let waits = |expiry: &Expiry| expiry.after_ms.is_some() && self.open_replies() > 0;
-        self.life.expiry.filter(|expiry| !waits(expiry)).map(|expiry| expiry.due_ms)
+        self.generation.expiry.filter(|expiry| !waits(expiry)).map(|expiry| expiry.due_ms)
     }
 
     /// Sets when the conversation ends. `at_ms` is the time of its last write. Returns whether anything
     /// changed.
     pub(crate) fn set_expiry(&mut self, expiry: Option<NewExpiry>, at_ms: u64) -> bool {
         let Some(expiry) = expiry else { return false };
-        let before = self.life.expiry;
-        self.life.expiry = match expiry {
+        let before = self.generation.expiry;
+        self.generation.expiry = match expiry {
             NewExpiry::Never => None,
             NewExpiry::At { due_ms } => Some(Expiry { due_ms, after_ms: None }),
             NewExpiry::After { after_ms } => {
                 Some(Expiry { due_ms: at_ms.saturating_add(after_ms), after_ms: Some(after_ms) })
             }
         };
-        self.life.expiry != before
+        self.generation.expiry != before
     }
 
     /// Moves the end of the conversation if it depends on the last write, which was made at this time.
     pub(crate) fn renew_expiry(&mut self, at_ms: u64) {
-        self.life.expiry = self.life.expiry.map(|expiry| expiry.renewed(at_ms));
+        self.generation.expiry = self.generation.expiry.map(|expiry| expiry.renewed(at_ms));
     }
 
     /// Sets those of the given dates that are earlier. Returns whether anything changed.
@@ -170,7 +170,7 @@ impl Expiry {
 mod tests {
     use super::*;
     use crate::testing::{FIRST_VERSIONS, Harness, append, text};
-    use crate::{Action, CompactRange, Outcome, Refusal};
+    use crate::{Action, CompactRange, Outcome, Rejection};
 
     fn dated(created_at_ms: u64, updated_at_ms: u64) -> Put {
         Put { created_at_ms: Some(created_at_ms), updated_at_ms: Some(updated_at_ms), ..Put::default() }
@@ -178,8 +178,8 @@ mod tests {
 
     /// Applies a `Put`. Returns the version after it, and when the conversation was created and changed.
     fn settled(real: &mut Harness, put: Put) -> (u64, u64, u64) {
-        let reply = real.apply(Action::Put(put));
-        let Outcome::Settled { description, .. } = reply else { panic!("{reply:?}") };
+        let outcome = real.apply(Action::Put(put));
+        let Outcome::Settled { description, .. } = outcome else { panic!("{outcome:?}") };
         assert_eq!(description, real.current().describe());
         (description.version, description.created_at_ms, description.updated_at_ms)
     }
@@ -187,7 +187,7 @@ mod tests {
     #[test]
     fn dates_only_move_back_and_make_no_version() {
         for first_version in FIRST_VERSIONS {
-            let mut real = Harness::of_life(first_version);
+            let mut real = Harness::of_generation(first_version);
             let now = real.now_ms;
             assert_eq!(settled(&mut real, dated(10, 20)), (first_version, 10, 20));
             real.apply(append(vec![text(1)]));
@@ -207,7 +207,7 @@ mod tests {
         let now = real.now_ms;
         assert_eq!(settled(&mut real, dated(now + 1, now + 2)), (0, now, now));
         assert_eq!(real.apply(Action::Tombstone), Outcome::Tombstoned { changed: true });
-        assert_eq!(real.apply(Action::Put(dated(1, 2))), Outcome::Refused(Refusal::Tombstoned));
+        assert_eq!(real.apply(Action::Put(dated(1, 2))), Outcome::Rejected(Rejection::Tombstoned));
         assert_eq!(real.current().created_at_ms(), now);
     }
 
@@ -216,9 +216,9 @@ mod tests {
     }
 
     #[test]
-    fn only_a_sliding_end_moves_with_every_write() {
+    fn only_a_sliding_expiry_moves_with_every_write() {
         for first_version in FIRST_VERSIONS {
-            let mut real = Harness::of_life(first_version);
+            let mut real = Harness::of_generation(first_version);
             let now = real.now_ms;
             assert_eq!(settled(&mut real, ending(NewExpiry::After { after_ms: 100 })).0, first_version);
             assert_eq!(real.current().due_ms(), Some(now + 100));
@@ -237,7 +237,7 @@ mod tests {
                 real.apply(write);
                 assert_eq!(real.current().due_ms(), Some(now + passed + 100));
             }
-            // A node whose clock is behind does not bring the end closer.
+            // A node whose clock is behind does not bring the expiry closer.
             real.now_ms = now;
             real.apply(append(vec![text(1)]));
             assert_eq!(real.current().due_ms(), Some(now + 140));
@@ -252,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn a_sliding_end_counts_from_the_last_change_elsewhere() {
+    fn a_sliding_expiry_counts_from_the_last_change_elsewhere() {
         let imported = |at_ms| Put { expiry: Some(NewExpiry::After { after_ms: 100 }), ..dated(10, at_ms) };
         let mut real = Harness::new();
         assert_eq!(settled(&mut real, imported(20)), (0, 10, 20));
@@ -265,7 +265,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_end_is_one_version() {
+    fn a_new_expiry_is_one_version() {
         let mut real = Harness::new();
         real.apply(Action::Put(Put::default()));
         let created_at = real.now_ms;
@@ -282,7 +282,7 @@ mod tests {
         real.now_ms += 7;
         assert_eq!(settled(&mut real, ending(NewExpiry::Never)).0, 4);
         assert_eq!(real.apply(Action::Tombstone), Outcome::Tombstoned { changed: true });
-        let refused = real.apply(Action::Put(ending(NewExpiry::Never)));
-        assert_eq!(refused, Outcome::Refused(Refusal::Tombstoned));
+        let rejected = real.apply(Action::Put(ending(NewExpiry::Never)));
+        assert_eq!(rejected, Outcome::Rejected(Rejection::Tombstoned));
     }
 }

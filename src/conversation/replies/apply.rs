@@ -7,7 +7,7 @@ use super::{
     ReplyInfo, ReplyStatus, ReplyStep,
 };
 use crate::commands::apply::{ChangeTo, Effects, Stopped};
-use crate::{Conversation, ConversationId, ErasureRecord, EventId, Location, Outcome, Refusal, Rules};
+use crate::{Conversation, ConversationId, ErasureRecord, EventId, Location, Outcome, Rejection, Rules};
 
 impl ChangeTo<'_> {
     /// The locations of the entry are those of [`BeginReply::bodies`].
@@ -28,18 +28,19 @@ impl ChangeTo<'_> {
             self.has_event(seq)?;
             if self.own_id(seq)?.is_some_and(|own| own.content == EventId::ERASED) {
                 let message = format!("event {seq} was redacted");
-                let refused = Stopped::from(Refusal::InvalidRange { message, covering: None }).effects()?;
-                return Ok(self.repeating(Some(seq), refused));
+                let rejected =
+                    Stopped::from(Rejection::InvalidRange { message, covering: None }).effects()?;
+                return Ok(self.repeating(Some(seq), rejected));
             }
             // Replacing an outdated save would rewind all turns after it.
             if entry.command.rules == Rules::Current && self.transcript_at(None)?.rewound.contains(seq) {
                 let message = format!("event {seq} was rewound or replaced, so it cannot be continued");
-                return Err(Refusal::InvalidRange { message, covering: None }.into());
+                return Err(Rejection::InvalidRange { message, covering: None }.into());
             }
         }
         self.check_turn(begin.continues)?;
         if self.conversation.open_replies() >= MAX_OPEN_REPLIES {
-            return Err(Refusal::TooManyReplies.into());
+            return Err(Rejection::TooManyReplies.into());
         }
         let info = ReplyInfo {
             id: begin.reply.clone(),
@@ -74,7 +75,7 @@ impl ChangeTo<'_> {
     pub(crate) fn change_reply(&mut self, change: &ChangeReply) -> Result<Effects, Stopped> {
         let replies = &self.conversation.replies;
         let is_meant = |at: &usize| change.begun.is_none_or(|begun| begun == replies.list[*at].info.begun);
-        let at = replies.position(&change.reply).filter(is_meant).ok_or(Refusal::NoSuchReply)?;
+        let at = replies.position(&change.reply).filter(is_meant).ok_or(Rejection::NoSuchReply)?;
         let reply = &replies.list[at];
         let (is_open, is_unfinished) = (reply.check_open().is_ok(), reply.is_unfinished());
         let redacted = reply.redacted.filter(|_| !self.entry.locations.is_empty());
@@ -103,13 +104,13 @@ impl ChangeTo<'_> {
     fn end(&mut self, at: usize, end: &EndReply, note: Option<Location>) -> Result<Effects, Stopped> {
         let ReplyInfo { writer, next, status, .. } = self.conversation.replies.list[at].info;
         if end.writer != writer {
-            return Err(Refusal::TakenOver.into());
+            return Err(Rejection::TakenOver.into());
         }
         if status != ReplyStatus::Open {
             return Ok(self.replied(at, false));
         }
         if end.next.is_some_and(|sent| sent > next) {
-            return Err(Refusal::ChunkGap { next }.into());
+            return Err(Rejection::ChunkGap { next }.into());
         }
         let status = if end.failed { ReplyStatus::Failed } else { ReplyStatus::Completed };
         if let Some(events) = &end.events {
@@ -130,7 +131,7 @@ impl ChangeTo<'_> {
             return Ok(None);
         }
         if self.conversation.lacks_records() {
-            return Err(Refusal::BeingCopied.into());
+            return Err(Rejection::BeingCopied.into());
         }
         Ok(self.entry.outside.event_ids(&self.entry.command.id, seq..seq + 1)?.pop().map(|(_, own)| own))
     }
@@ -146,25 +147,25 @@ impl ChangeTo<'_> {
         effects
     }
 
-    /// Answers with the state of a reply.
+    /// Returns the state of a reply as the outcome.
     pub(super) fn replied(&mut self, at: usize, changed: bool) -> Effects {
         if changed {
             self.conversation.changed_index = self.entry.index;
         }
         let reply = Box::new(self.conversation.replies.list[at].info.clone());
-        Effects { changed, ..Effects::reply(Outcome::Replied { reply, changed }) }
+        Effects { changed, ..Effects::of(Outcome::Replied { reply, changed }) }
     }
 
     /// Notes that the entry has brought the text of a redacted event to the disk again.
     pub(super) fn repeating(&self, redacted: Option<u64>, effects: Effects) -> Effects {
         let record =
             redacted.map(|seq| ErasureRecord::of_repeated_event(&self.entry.command.id, seq, self.at_ms));
-        Effects { erased_event: record.or(effects.erased_event), ..effects }
+        Effects { redacted_event: record.or(effects.redacted_event), ..effects }
     }
 }
 
 impl Reply {
-    /// Puts one piece in the place of the first pieces that are not packed yet. Returns false if the chunks
+    /// Replaces the first pieces that are not packed yet with one piece. Returns false if the chunks
     /// are not exactly those of some such pieces.
     fn pack(&mut self, from: u64, chunks: &Chunks, location: Location) -> bool {
         let loose = &self.pieces[self.packed..];
@@ -184,19 +185,19 @@ impl Reply {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ChunksWritten {
     /// The number of chunks that the reply has now.
-    pub next: Result<u64, Refusal>,
-    /// Whether the record changed. A write that is refused as too large closes the reply.
+    pub next: Result<u64, Rejection>,
+    /// Whether the record changed. A write that is rejected as too large closes the reply.
     pub changed: bool,
     /// Set if the write has brought the text of a redacted event to the disk again.
-    pub erased_event: Option<ErasureRecord>,
+    pub redacted_event: Option<ErasureRecord>,
 }
 
 impl Conversation {
     /// Applies one write of the entry at Raft index `index`. Its chunks are at `location`.
     pub fn write_chunks(&mut self, index: u64, write: &ChunkWrite, location: Location) -> ChunksWritten {
         let Some(at) = self.replies.position(&write.reply) else {
-            let refusal = if self.is_hidden() { Refusal::NotFound } else { Refusal::NoSuchReply };
-            return ChunksWritten { next: Err(refusal), changed: false, erased_event: None };
+            let rejection = if self.is_hidden() { Rejection::NotFound } else { Rejection::NoSuchReply };
+            return ChunksWritten { next: Err(rejection), changed: false, redacted_event: None };
         };
         let reply = &mut self.replies.list[at];
         let status = reply.info.status;
@@ -205,19 +206,19 @@ impl Conversation {
         if changed {
             self.changed_index = index;
         }
-        let erased_event = reply.repeated_event(&write.id, self.updated_at_ms);
-        ChunksWritten { next, changed, erased_event: erased_event.filter(|_| write.chunks.count() > 0) }
+        let redacted_event = reply.repeated_event(&write.id, self.updated_at_ms);
+        ChunksWritten { next, changed, redacted_event: redacted_event.filter(|_| write.chunks.count() > 0) }
     }
 }
 
 impl Reply {
-    fn write(&mut self, index: u64, write: &ChunkWrite, location: Location) -> Result<u64, Refusal> {
+    fn write(&mut self, index: u64, write: &ChunkWrite, location: Location) -> Result<u64, Rejection> {
         if write.writer != self.info.writer {
-            return Err(Refusal::TakenOver);
+            return Err(Rejection::TakenOver);
         }
         self.check_open()?;
         let next = self.info.next;
-        let known = next.checked_sub(write.from).ok_or(Refusal::ChunkGap { next })?;
+        let known = next.checked_sub(write.from).ok_or(Rejection::ChunkGap { next })?;
         if known < write.chunks.count() {
             let added = write.chunks.location_after(known, location).len;
             let bytes_max =

@@ -298,7 +298,7 @@ impl RepliesPage {
         let mut out =
             Writer::new(FORMAT, 128 + self.chunks.iter().map(|chunk| chunk.len() + 2).sum::<usize>());
         out.varint(self.version);
-        out.varint(self.mark);
+        out.varint(self.changed_index);
         write_list(&mut out, &self.replies, |out, reply| reply.write_to(out));
         write_list(&mut out, &self.chunks, |out, chunk| out.bytes(chunk));
         out.finish()
@@ -308,7 +308,7 @@ impl RepliesPage {
         let input = &mut Reader::new(bytes, FORMAT)?;
         let page = RepliesPage {
             version: input.varint()?,
-            mark: input.varint()?,
+            changed_index: input.varint()?,
             replies: read_list(input, ReplyInfo::read_from)?,
             chunks: read_list(input, Reader::bytes)?,
         };

@@ -7,7 +7,7 @@ use super::{ReplyEnd, ReplyInfo, ReplyStatus};
 use crate::commands::apply::{ChangeTo, Effects, Stopped};
 use crate::commands::plan::Plan;
 use crate::record::history::Changes;
-use crate::{ChangeKind, CompactRange, Counted, Location, Outcome, Refusal, Write};
+use crate::{ChangeKind, CompactRange, Counted, Location, Outcome, Rejection, Write};
 
 impl ChangeTo<'_> {
     pub(super) fn finish(
@@ -23,11 +23,11 @@ impl ChangeTo<'_> {
         let (redacted, appended) = match began_at {
             Some(began_at) => self.append_reply(events, continues, began_at)?,
             None => (
-                self.conversation.erased_event_in(events, self.entry)?,
+                self.conversation.redacted_event_in(events, self.entry)?,
                 self.append_reply_as_protocol_7(events, continues)?,
             ),
         };
-        let seqs = match &appended.reply {
+        let seqs = match &appended.outcome {
             Outcome::Written(written) => written.seqs.clone(),
             _ => Vec::new(),
         };
@@ -50,9 +50,9 @@ impl ChangeTo<'_> {
         if let Some(report) = reply.options.filter(|_| !has_events) {
             replies.last = Some(Box::new((ReplyInfo { has_chunks: false, ..reply.info.clone() }, report)));
         }
-        let Effects { reply, changed, .. } = self.replied(at, true);
+        let Effects { outcome, changed, .. } = self.replied(at, true);
         self.conversation.replies.make_room();
-        Ok(self.repeating(redacted, Effects { reply, changed, ..appended }))
+        Ok(self.repeating(redacted, Effects { outcome, changed, ..appended }))
     }
 
     /// Appends each message, whoever else has its ID, so that redacting by that ID reaches it. There are two
@@ -75,7 +75,7 @@ impl ChangeTo<'_> {
         // A continued message has replaced its older saves, so their redaction does not concern it.
         let is_redacted_meanwhile = |seq: &u64| Some(*seq) > continues && redactions.contains(seq);
         let (mut plan, mut redacted) = (Plan::new(self.conversation), None);
-        plan.place(events, |position| {
+        plan.assign_seqs(events, |position| {
             let Some(saves) = &saves[position] else { return Ok(None) };
             let found = saves.redacted().find(is_redacted_meanwhile);
             redacted = redacted.or(found);
@@ -97,7 +97,7 @@ impl ChangeTo<'_> {
                 }
             }
             Some(seq) => match self.rewound_after(Some(seq - 1)) {
-                Err(Stopped::Refused(refusal)) if refusal != Refusal::BeingCopied => {}
+                Err(Stopped::Rejected(rejection)) if rejection != Rejection::BeingCopied => {}
                 rewound => plan.rewound = rewound?,
             },
         }
@@ -112,7 +112,7 @@ fn redacted_since(version: u64, changes: &Changes<'_>) -> Result<Vec<u64>, Stopp
     let mut seqs = Vec::new();
     for number in changes.chunk_at(version)?..=changes.last_chunk() {
         for change in changes.chunk(number)?.changes().iter().filter(|change| change.version > version) {
-            if let ChangeKind::EventErased { seq } = change.kind {
+            if let ChangeKind::Redacted { seq } = change.kind {
                 seqs.push(seq);
             }
         }

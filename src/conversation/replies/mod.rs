@@ -1,4 +1,4 @@
-//! Replies: numbered chunks beside the log, which become events when the reply ends.
+//! Replies: numbered chunks alongside the log, which become events when the reply ends.
 //!
 //! ```text
 //! begin ──► open ── close ──► closed ── finish ──► ended ── forget ──► without chunks ── forget ──► gone
@@ -10,7 +10,7 @@
 //! (`turns`).
 //!
 //! Chunks stay in the journal. The conversation's record has their locations, as it has those of messages. So
-//! checkpoints, snapshots, images, digests and erasures cover replies without knowing of them.
+//! checkpoints, snapshots, local snapshots, digests and erasures cover replies without knowing of them.
 
 pub(crate) mod apply;
 pub(crate) mod chunks;
@@ -157,10 +157,10 @@ pub struct BeginReply {
 #[derive(Clone, PartialEq, Debug)]
 pub struct EndReply {
     pub writer: u64,
-    /// The number of chunks that it has sent. Refused if some are missing.
+    /// The number of chunks that it has sent. Rejected if some are missing.
     pub next: Option<u64>,
     pub failed: bool,
-    /// Finishes the reply with these messages, in place of the assembled ones.
+    /// Finishes the reply with these messages, instead of the assembled ones.
     pub events: Option<Write>,
     /// With `events`, the reply's report. Otherwise a last chunk that only the assembler gets.
     pub note: Option<Bytes>,

@@ -21,7 +21,7 @@ pub enum RepliesQuery {
     One(ReplyId),
     /// One reply, and a page of its chunks from this number on.
     Chunks(ReplyId, u64),
-    /// One reply, and in the place of chunks its [`ReplyOptions`], or its report once it has ended.
+    /// One reply, and instead of chunks its [`ReplyOptions`], or its report once it has ended.
     Options(ReplyId),
     /// The last reply and its report, if it ended without events and the conversation has not gone on.
     Last,
@@ -33,7 +33,7 @@ pub struct RepliesPage {
     /// The version of the conversation.
     pub version: u64,
     /// Rises with every change of the conversation or its replies.
-    pub mark: u64,
+    pub changed_index: u64,
     /// In the order in which they began.
     pub replies: Vec<ReplyInfo>,
     pub chunks: Vec<Bytes>,
@@ -62,7 +62,8 @@ impl RepliesPlan {
     }
 }
 
-/// What assembling needs beside the chunks. Each field travels as a chunk, which is empty if it is not set.
+/// What assembling needs other than the chunks. Each field travels as a chunk, which is empty if it is not
+/// set.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct ReplyOptions {
     pub estimator: Option<String>,
@@ -107,7 +108,7 @@ impl Conversation {
     pub fn plan_replies(&self, query: &RepliesQuery) -> RepliesPlan {
         let page = RepliesPage {
             version: self.version(),
-            mark: self.changed_index,
+            changed_index: self.changed_index,
             replies: Vec::new(),
             chunks: Vec::new(),
         };

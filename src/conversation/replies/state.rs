@@ -3,7 +3,7 @@
 use super::chunks::Chunks;
 use super::{ReplyEnd, ReplyId, ReplyInfo, ReplyStatus};
 use crate::messages::kinds::is_silent;
-use crate::{Conversation, Location, NewMessage, Refusal};
+use crate::{Conversation, Location, NewMessage, Rejection};
 
 /// How long the chunks of a reply stay after its end, and how long the rest does.
 pub(super) const CHUNKS_KEPT_MS: u64 = 2 * 60 * 1_000;
@@ -31,7 +31,8 @@ pub(crate) struct Replies {
 #[derive(Clone, PartialEq, Debug)]
 pub(super) struct Reply {
     pub(super) info: ReplyInfo,
-    /// What assembling needs beside the chunks, see [`super::read::ReplyOptions`]. After the end, the report.
+    /// What assembling needs other than the chunks, see [`super::read::ReplyOptions`]. After the end, the
+    /// report.
     pub(super) options: Option<Location>,
     pub(super) continues: Option<u64>,
     /// The Raft index of the last entry that came from the writer.
@@ -72,11 +73,11 @@ impl Reply {
         self.info.end.is_none()
     }
 
-    /// Refuses unless the reply takes chunks.
-    pub(super) fn check_open(&self) -> Result<(), Refusal> {
+    /// Rejects unless the reply takes chunks.
+    pub(super) fn check_open(&self) -> Result<(), Rejection> {
         match self.info.status {
             ReplyStatus::Open => Ok(()),
-            status => Err(Refusal::ReplyEnded { status }),
+            status => Err(Rejection::ReplyEnded { status }),
         }
     }
 

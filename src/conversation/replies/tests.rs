@@ -77,22 +77,22 @@ impl Rig {
         FrameLocation { segment: 3, offset }
     }
 
-    fn apply(&mut self, guard: Guard, action: Action) -> Result<ReplyInfo, Refusal> {
+    fn apply(&mut self, guard: Guard, action: Action) -> Result<ReplyInfo, Rejection> {
         self.log(self.real.command(guard.clone(), action.clone()).encode());
         let outcome = self.real.apply_if(guard, action);
         assert_eq!(Outcome::decode(outcome.encode()).as_ref(), Ok(&outcome));
         match outcome {
             Outcome::Replied { reply, .. } => Ok(*reply),
-            Outcome::Refused(refusal) => Err(refusal),
+            Outcome::Rejected(rejection) => Err(rejection),
             other => panic!("{other:?}"),
         }
     }
 
-    fn begin(&mut self, begin: BeginReply) -> Result<ReplyInfo, Refusal> {
+    fn begin(&mut self, begin: BeginReply) -> Result<ReplyInfo, Rejection> {
         self.apply(guard(IfReplying::Proceed), Action::BeginReply(Box::new(begin)))
     }
 
-    fn step(&mut self, name: &str, step: ReplyStep) -> Result<ReplyInfo, Refusal> {
+    fn step(&mut self, name: &str, step: ReplyStep) -> Result<ReplyInfo, Rejection> {
         let change = ChangeReply { reply: id(name), begun: None, step };
         self.apply(Guard::default(), Action::ChangeReply(Box::new(change)))
     }
@@ -128,7 +128,7 @@ impl Rig {
         written
     }
 
-    fn write(&mut self, name: &str, writer: u64, numbers: std::ops::Range<u64>) -> Result<u64, Refusal> {
+    fn write(&mut self, name: &str, writer: u64, numbers: std::ops::Range<u64>) -> Result<u64, Rejection> {
         self.write_these(name, writer, numbers.start, &numbers.map(chunk).collect::<Vec<_>>()).next
     }
 
@@ -159,10 +159,10 @@ impl Rig {
         self.real.current().reply_needs(self.real.now_ms).into_iter().map(|(_, need)| need).collect()
     }
 
-    fn is_refused_as_replying(&mut self, guard: Guard, action: Action) -> bool {
+    fn is_rejected_as_replying(&mut self, guard: Guard, action: Action) -> bool {
         matches!(
             self.real.apply_if(guard, action),
-            Outcome::Refused(Refusal::Replying { .. } | Refusal::StopFirst { .. })
+            Outcome::Rejected(Rejection::Replying { .. } | Rejection::StopFirst { .. })
         )
     }
 }
@@ -185,29 +185,29 @@ proptest! {
             let is_replying = model.values().any(|reply| reply.seq.is_none());
             match (step, model.get_mut(name)) {
                 (0, _) => {
-                    prop_assert_eq!(rig.is_refused_as_replying(Guard::default(), append(vec![user()])), is_replying);
+                    prop_assert_eq!(rig.is_rejected_as_replying(Guard::default(), append(vec![user()])), is_replying);
                     last_seq += u64::from(!is_replying);
                 }
                 (1..4, None) => {
                     let writer = rig.begin(beginning(name)).unwrap().writer;
                     model.insert(name, Modelled { writer, ..Modelled::default() });
                 }
-                (_, None) => prop_assert_eq!(rig.step(name, ReplyStep::Stop), Err(Refusal::NoSuchReply)),
+                (_, None) => prop_assert_eq!(rig.step(name, ReplyStep::Stop), Err(Rejection::NoSuchReply)),
                 (1, Some(reply)) => {
                     let taken = rig.begin(BeginReply { take_over: true, ..beginning(name) });
                     if let Some(status) = reply.closed {
-                        prop_assert_eq!(taken, Err(Refusal::ReplyEnded { status }));
+                        prop_assert_eq!(taken, Err(Rejection::ReplyEnded { status }));
                     } else {
                         let old = std::mem::replace(&mut reply.writer, taken.unwrap().writer);
-                        prop_assert_eq!(rig.write(name, old, reply.next..reply.next + 1), Err(Refusal::TakenOver));
+                        prop_assert_eq!(rig.write(name, old, reply.next..reply.next + 1), Err(Rejection::TakenOver));
                     }
                 }
                 (2, Some(reply)) => prop_assert_eq!(rig.begin(beginning(name)).unwrap().writer, reply.writer),
                 (3..8, Some(reply)) => {
                     let from = (reply.next + 1).saturating_sub(a);
                     let expected = match reply.closed {
-                        Some(status) => Err(Refusal::ReplyEnded { status }),
-                        None if from > reply.next => Err(Refusal::ChunkGap { next: reply.next }),
+                        Some(status) => Err(Rejection::ReplyEnded { status }),
+                        None if from > reply.next => Err(Rejection::ChunkGap { next: reply.next }),
                         None => Ok(reply.next.max(from + b)),
                     };
                     reply.next = expected.clone().unwrap_or(reply.next);
@@ -295,8 +295,8 @@ fn only_turns_wait_for_a_reply() {
         let part = PartMeta { kind: PartKind::new(kind).unwrap(), tokens: 1, marker_tokens: 0, tool };
         append(vec![NewMessage { parts: vec![part], ..user() }])
     };
-    // Whether it is refused by default, and if it is to proceed.
-    for (action, refused) in [
+    // Whether it is rejected by default, and if it is to proceed.
+    for (action, rejected) in [
         (keyed, [false, false]),
         (append(vec![text(1)]), [false, false]),
         (with_part("tool_result", ToolRef::Result(Some(7))), [false, false]),
@@ -311,12 +311,12 @@ fn only_turns_wait_for_a_reply() {
         (writing(Write { close: true, ..events(None) }), [true, true]),
         (Action::Tombstone, [true, true]),
     ] {
-        let mut is_refused = |if_replying| rig.is_refused_as_replying(guard(if_replying), action.clone());
-        assert_eq!([IfReplying::Reject, IfReplying::Proceed].map(&mut is_refused), refused, "{action:?}");
+        let mut is_rejected = |if_replying| rig.is_rejected_as_replying(guard(if_replying), action.clone());
+        assert_eq!([IfReplying::Reject, IfReplying::Proceed].map(&mut is_rejected), rejected, "{action:?}");
     }
     let stale = Guard { version: Some(0), ..guard(IfReplying::Stop) };
-    let refused = rig.real.apply_if(stale, append(vec![user()]));
-    assert!(matches!(refused, Outcome::Refused(Refusal::Conflict { .. })), "so that it stops nothing");
+    let rejected = rig.real.apply_if(stale, append(vec![user()]));
+    assert!(matches!(rejected, Outcome::Rejected(Rejection::Conflict { .. })), "so that it stops nothing");
 }
 
 #[test]
@@ -353,13 +353,13 @@ fn a_reply_is_appended_whoever_has_its_id() {
     assert_eq!(reply(&mut rig, None, 1), (vec![1], vec![1]), "the client has just saved it");
     assert_eq!(reply(&mut rig, Some(1), 2), (vec![2], vec![2]));
     assert_eq!(reply(&mut rig, Some(2), 1), (vec![3], vec![3]), "as a rewound save");
-    rig.real.apply(Action::EraseEvent { seq: 1, stand_in: text(0), at_version: None });
+    rig.real.apply(Action::Redact { seq: 1, stand_in: text(0), at_version: None });
     assert_eq!(reply(&mut rig, Some(3), 3), (vec![4], vec![4]), "an older save was redacted");
     rig.real.apply(append(vec![user()]));
     assert_eq!(reply(&mut rig, None, 3), (vec![6], vec![4, 5, 6]), "as the reply of an earlier turn");
     assert_eq!(rig.real.current().events_with_id(), 5, "so that a redaction by ID finds each");
     let outdated = rig.begin(BeginReply { continues: Some(3), ..beginning("outdated") });
-    assert!(matches!(outdated, Err(Refusal::InvalidRange { .. })), "{outdated:?}");
+    assert!(matches!(outdated, Err(Rejection::InvalidRange { .. })), "{outdated:?}");
 }
 
 #[test]
@@ -376,7 +376,7 @@ fn a_message_that_was_redacted_meanwhile_does_not_come_back() {
     let mut rig = Rig::new();
     rig.begin(BeginReply { chunks: vec![chunk(1)], ..beginning("r") }).unwrap();
     rig.real.apply(writing(events(Some((7, 1)))));
-    rig.real.apply(Action::EraseEvent { seq: 1, stand_in: text(0), at_version: None });
+    rig.real.apply(Action::Redact { seq: 1, stand_in: text(0), at_version: None });
     let writer = rig.info("r").unwrap().writer;
     let (events, note) = (Some(events(Some((7, 2)))), Some("report".into()));
     let ended =
@@ -393,7 +393,7 @@ fn a_stop_changes_neither_the_meaning_nor_the_conditions_of_a_command() {
         rig.begin(beginning("r")).unwrap();
         let edit = writing(Write { rewind_to: Some(-2), ..events(Some((7, 1))) });
         let first = Guard { version: Some(3), ..guard(IfReplying::Stop) };
-        let stop_first = Outcome::Refused(Refusal::StopFirst { replies: vec![id("r")], version: 3 });
+        let stop_first = Outcome::Rejected(Rejection::StopFirst { replies: vec![id("r")], version: 3 });
         assert_eq!(rig.real.apply_if(first.clone(), edit.clone()), stop_first);
         assert_eq!(Outcome::decode(stop_first.encode()), Ok(stop_first));
         if is_overtaken {
@@ -401,7 +401,11 @@ fn a_stop_changes_neither_the_meaning_nor_the_conditions_of_a_command() {
         }
         rig.finish("r", events(Some((7, 2))));
         let second = rig.real.apply_if(Guard { stopped_at: Some(3), ..first }, edit);
-        assert_eq!(matches!(second, Outcome::Refused(Refusal::Conflict { .. })), is_overtaken, "{second:?}");
+        assert_eq!(
+            matches!(second, Outcome::Rejected(Rejection::Conflict { .. })),
+            is_overtaken,
+            "{second:?}"
+        );
         assert_eq!(rig.real.standing(), expected);
     }
 }
@@ -431,7 +435,7 @@ fn the_report_of_an_empty_reply_stays_until_the_conversation_goes_on() {
         (Action::PatchMetadata { patch: r#"{"title":"t"}"#.into() }, true),
         (append(vec![user()]), false),
         (Action::RewindOnce { to_seq: 0, idempotency: None }, false),
-        (Action::EraseEvent { seq: 1, stand_in: text(0), at_version: None }, false),
+        (Action::Redact { seq: 1, stand_in: text(0), at_version: None }, false),
         (Action::BeginReply(Box::new(beginning("r"))), false),
     ] {
         let mut rig = Rig::new();
@@ -462,7 +466,7 @@ fn a_redaction_removes_the_chunks_and_ends_a_continuation() {
     rig.finish("r", events(Some((7, 1))));
     let continuing = |name| BeginReply { continues: Some(1), chunks: vec![chunk(1)], ..beginning(name) };
     rig.begin(continuing("more")).unwrap();
-    rig.real.apply(Action::EraseEvent { seq: 1, stand_in: text(0), at_version: None });
+    rig.real.apply(Action::Redact { seq: 1, stand_in: text(0), at_version: None });
     for name in ["r", "more"] {
         let info = rig.info(name).unwrap();
         assert!(!info.has_chunks && info.end.is_some() && rig.chunks(name, 0).is_empty(), "{info:?}");
@@ -471,17 +475,17 @@ fn a_redaction_removes_the_chunks_and_ends_a_continuation() {
     rig.real.current().clone().visit_locations(&mut |_| locations += 1);
     assert_eq!(locations, 1, "only that of the stand-in");
     assert!(
-        rig.write_these("r", writer, 0, &[chunk(1)]).erased_event.is_some(),
+        rig.write_these("r", writer, 0, &[chunk(1)]).redacted_event.is_some(),
         "a late retry is wiped, too"
     );
-    assert!(matches!(rig.begin(continuing("late")), Err(Refusal::InvalidRange { .. })));
+    assert!(matches!(rig.begin(continuing("late")), Err(Rejection::InvalidRange { .. })));
 
     rig.real.apply(append(vec![user()]));
     rig.begin(BeginReply { chunks: vec!["an error that quotes it".into()], ..beginning("empty") }).unwrap();
     let status = rig.step("empty", ReplyStep::Stop).unwrap().status;
     rig.step("empty", ReplyStep::Finish { status, events: Write::default(), report: Some("it".into()) })
         .unwrap();
-    rig.real.apply(Action::EraseEvent { seq: 2, stand_in: text(0), at_version: None });
+    rig.real.apply(Action::Redact { seq: 2, stand_in: text(0), at_version: None });
     assert_eq!(
         (rig.chunks("empty", 0), rig.read(RepliesQuery::Options(id("empty"))).chunks),
         (vec![], vec![])
@@ -553,12 +557,12 @@ fn packing_keeps_the_record_small() {
 }
 
 #[test]
-fn limits_end_or_refuse_replies() {
-    let too_large = Err(Refusal::ReplyEnded { status: ReplyStatus::TooLarge });
+fn limits_end_or_reject_replies() {
+    let too_large = Err(Rejection::ReplyEnded { status: ReplyStatus::TooLarge });
     let mut rig = Rig::new();
     let writers: Vec<_> =
         (0..MAX_OPEN_REPLIES).map(|n| rig.begin(beginning(&n.to_string())).unwrap().writer).collect();
-    assert_eq!(rig.begin(beginning("more")), Err(Refusal::TooManyReplies));
+    assert_eq!(rig.begin(beginning("more")), Err(Rejection::TooManyReplies));
 
     let all = Bytes::from(vec![0; MAX_REPLY_BYTES as usize - Chunks::stored_len(b"")]);
     assert_eq!(rig.write_these("0", writers[0], 0, &[all]).next, Ok(1));

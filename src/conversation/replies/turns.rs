@@ -1,6 +1,6 @@
-//! One turn at a time: nothing that begins or takes back a turn lands while a reply is open.
+//! One turn at a time: nothing that begins or rewinds a turn lands while a reply is open.
 //!
-//! Apply only refuses. For `if_replying: "stop"`, it does so once everything else about the command holds,
+//! Apply only rejects. For `if_replying: "stop"`, it does so once everything else about the command holds,
 //! and names the version. The proposer stops the replies and proposes the command again with that version in
 //! [`Guard::stopped_at`](crate::Guard::stopped_at). The second attempt is judged by the log at that version,
 //! so the events of the stopped replies do not change what the command means.
@@ -12,7 +12,7 @@ use crate::commands::plan::Transcript;
 use crate::messages::kinds::{is_silent, is_whole_exchange};
 use crate::record::history::Changes;
 use crate::{
-    Action, Command, Conversation, NewMessage, Refusal, Revisions, RoleKind, Rules, TakenBack, ToolRef,
+    Action, Command, Conversation, NewMessage, Rejection, Revisions, RewoundSet, RoleKind, Rules, ToolRef,
 };
 
 /// What a beginning, a rewind or a message of the user does while a reply is open. The ordinals are
@@ -27,9 +27,9 @@ pub enum IfReplying {
 }
 
 impl ChangeTo<'_> {
-    /// Refuses while a reply is open. For rewinds and for closing the conversation. `keeps` is the last event
+    /// Rejects while a reply is open. For rewinds and for closing the conversation. `keeps` is the last event
     /// that the command relies on, if it names one.
-    pub(crate) fn check_no_reply(&self, keeps: Option<u64>) -> Result<(), Refusal> {
+    pub(crate) fn check_no_reply(&self, keeps: Option<u64>) -> Result<(), Rejection> {
         let (command, open) = (self.entry.command, || self.conversation.replies.unfinished());
         // The events of a reply end its turn, whatever they are.
         if open().next().is_none() || matches!(command.action, Action::ChangeReply(_)) {
@@ -39,13 +39,13 @@ impl ChangeTo<'_> {
         // A stop replaces the message that a reply continues, so the command could not keep it.
         let keeps_continued = open().any(|reply| reply.continues.is_some() && reply.continues <= keeps);
         if command.rules == Rules::Current && command.stops_replies() && !keeps_continued {
-            return Err(Refusal::StopFirst { replies, version: self.conversation.version() });
+            return Err(Rejection::StopFirst { replies, version: self.conversation.version() });
         }
-        Err(Refusal::Replying { replies })
+        Err(Rejection::Replying { replies })
     }
 
-    /// Refuses a new turn while a reply is open, unless the command is to proceed.
-    pub(super) fn check_turn(&self, keeps: Option<u64>) -> Result<(), Refusal> {
+    /// Rejects a new turn while a reply is open, unless the command is to proceed.
+    pub(super) fn check_turn(&self, keeps: Option<u64>) -> Result<(), Rejection> {
         if self.entry.command.guard.if_replying == IfReplying::Proceed {
             Ok(())
         } else {
@@ -58,7 +58,7 @@ impl ChangeTo<'_> {
         &self,
         messages: impl IntoIterator<Item = &'m NewMessage>,
         keeps: Option<u64>,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), Rejection> {
         let is_turn = !self.conversation.replies.is_empty() && messages.into_iter().any(begins_turn);
         if is_turn { self.check_turn(keeps) } else { Ok(()) }
     }
@@ -75,12 +75,12 @@ impl ChangeTo<'_> {
         let (conversation, Applying { command, outside, .. }) = (&*self.conversation, self.entry);
         let earlier = conversation.first_version()..conversation.version();
         let Some(version) = version.filter(|version| earlier.contains(version)) else {
-            let rewound = Cow::Borrowed(conversation.taken_back(&command.id, *outside)?);
+            let rewound = Cow::Borrowed(conversation.rewound(&command.id, *outside)?);
             return Ok(Transcript { last_seq: conversation.last_seq, rewound });
         };
         let (version, changes) =
             (conversation.inner(version), Changes::new(conversation, &command.id, *outside));
-        let rewound = Cow::Owned(TakenBack::as_of(version, &changes)?);
+        let rewound = Cow::Owned(RewoundSet::as_of(version, &changes)?);
         Ok(Transcript { last_seq: changes.last_seq_at(version)?, rewound })
     }
 }
@@ -98,18 +98,18 @@ impl Conversation {
 
 /// Whether the user says something. Some providers put tool results into messages with the user's role.
 fn begins_turn(message: &NewMessage) -> bool {
-    let (mut says, mut answers_call) = (false, false);
+    let (mut says, mut has_result) = (false, false);
     for part in message.parts.iter().filter(|part| !is_silent(&part.kind)) {
         match part.tool {
-            ToolRef::Result(id) if !is_whole_exchange(&part.kind) => answers_call |= id.is_some(),
+            ToolRef::Result(id) if !is_whole_exchange(&part.kind) => has_result |= id.is_some(),
             _ => says = true,
         }
     }
-    message.role == RoleKind::User && says && !answers_call
+    message.role == RoleKind::User && says && !has_result
 }
 
 impl Command {
-    /// Whether the open replies are to be stopped if the command is refused because of them.
+    /// Whether the open replies are to be stopped if the command is rejected because of them.
     pub fn stops_replies(&self) -> bool {
         match &self.action {
             Action::Tombstone => true,
@@ -119,7 +119,7 @@ impl Command {
     }
 
     /// Prepares a command under [`Rules::Protocol7`] for another attempt. Its conditions held when it was
-    /// refused, and then the stopped replies brought the conversation to `version`. So if it required a
+    /// rejected, and then the stopped replies brought the conversation to `version`. So if it required a
     /// version, it now requires that one.
     pub fn follow_replies(&mut self, version: u64) {
         let named_revisions = self.guard.one_of.take_if(|one_of| *one_of != Revisions::Any);

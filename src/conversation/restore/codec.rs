@@ -19,15 +19,15 @@ const METADATA: u8 = 3;
 const COMPACTION: u8 = 4;
 const TOMBSTONED: u8 = 5;
 const REWOUND: u8 = 6;
-const EVENT_ERASED: u8 = 7;
+const REDACTED: u8 = 7;
 
 impl Restore {
     pub(crate) fn write(&self, out: &mut Writer) {
         if let Some(recorded) = &self.recorded {
             recorded.write(out);
         }
-        if self.recorded.is_some() || self.is_of_life() {
-            self.write_life(out);
+        if self.recorded.is_some() || self.is_of_generation() {
+            self.write_generation(out);
         }
         out.optional(self.after);
         out.count(self.versions.len());
@@ -64,8 +64,8 @@ impl Restore {
                     out.varint(*from_seq);
                     out.varint(*to_seq);
                 }
-                ChangeKind::EventErased { seq } => {
-                    out.u8(EVENT_ERASED);
+                ChangeKind::Redacted { seq } => {
+                    out.u8(REDACTED);
                     out.varint(*seq);
                 }
             }
@@ -84,8 +84,8 @@ impl Restore {
         }
     }
 
-    /// What came with lives of ids. It comes before the versions.
-    fn write_life(&self, out: &mut Writer) {
+    /// What came with generations of ids. It comes before the versions.
+    fn write_generation(&self, out: &mut Writer) {
         out.varint(self.first_version);
         write_some(out, &self.expiry, |out, expiry| expiry.write_to(out));
         out.count(self.event_ids.len());
@@ -104,11 +104,11 @@ impl Restore {
         locations: &mut Vec<Location>,
     ) -> Result<Restore, CodecError> {
         let recorded = Some(Recorded { counted, ..Recorded::read(input)? });
-        Ok(Restore { recorded, ..Restore::read_of_life(input, base, locations)? })
+        Ok(Restore { recorded, ..Restore::read_of_generation(input, base, locations)? })
     }
 
-    /// Reads a piece that begins with what [`Restore::write_life`] writes.
-    pub(crate) fn read_of_life(
+    /// Reads a piece that begins with what [`Restore::write_generation`] writes.
+    pub(crate) fn read_of_generation(
         input: &mut Reader,
         base: FrameLocation,
         locations: &mut Vec<Location>,
@@ -155,7 +155,7 @@ impl Restore {
                 }),
                 TOMBSTONED => ChangeKind::Tombstoned,
                 REWOUND => ChangeKind::Rewound { from_seq: input.varint()?, to_seq: input.varint()? },
-                EVENT_ERASED => ChangeKind::EventErased { seq: input.varint()? },
+                REDACTED => ChangeKind::Redacted { seq: input.varint()? },
                 other => {
                     return Err(CodecError::UnknownOrdinal { what: "restored version", value: other.into() });
                 }

@@ -29,9 +29,9 @@ impl DryRun {
             Command::decode(encoded, FrameLocation::default()).map_err(|error| error.to_string())?;
         let effects = apply(self.conversation.as_mut(), 1, &command, &locations, &self.stored);
         let effects = effects.map_err(|error| error.to_string())?;
-        let version = match effects.reply {
+        let version = match effects.outcome {
             Outcome::Restored { version } => version,
-            Outcome::Refused(refusal) => return Err(refusal.to_string()),
+            Outcome::Rejected(rejection) => return Err(rejection.to_string()),
             _ => return Err("the command restores nothing".to_owned()),
         };
         if let Some(created) = effects.created {
@@ -45,13 +45,13 @@ impl DryRun {
         Ok(version)
     }
 
-    /// When the conversation ends by itself, once its last piece is applied.
+    /// When the conversation expires, once its last piece is applied.
     pub fn expiry(&self) -> Option<Expiry> {
         self.conversation.as_ref()?.expiry()
     }
 }
 
-/// What a restore reads besides the record: sealed changes, and keys by their digest.
+/// What a restore reads other than the record: sealed changes, and keys by their digest.
 #[derive(Default)]
 struct Stored {
     changes: Vec<Arc<ChangeRun>>,

@@ -2,8 +2,8 @@
 //! their original times.
 //!
 //! A piece names the version that it follows. A piece with idempotency keys also names how many keys come
-//! before them. A piece is refused if it does not fit, so sending one twice does no harm. Archives contain no
-//! idempotency keys. Only the newest metadata can be restored, because no older one is kept anywhere.
+//! before them. A piece is rejected if it does not fit, so sending one twice does no harm. Archives contain
+//! no idempotency keys. Only the newest metadata can be restored, because no older one is kept anywhere.
 //!
 //! - `replay` makes the pieces that are sent from those that are stored.
 //! - `dry_run` applies pieces without a cluster, to prove that they can be restored.
@@ -21,8 +21,8 @@ pub use self::dry_run::DryRun;
 pub use self::replay::{Lookahead, Recorded, Replay, ToolLinks};
 use super::commands::apply::{ApplyContext, Applying, ChangeTo, Effects, Stopped};
 use super::commands::command::CompactRange;
-use super::commands::outcome::{Outcome, Refusal};
-use super::commands::rewind::Rewound;
+use super::commands::outcome::{Outcome, Rejection};
+use super::commands::rewind::RewindPlan;
 use super::messages::message::{Location, NewMessage};
 use super::record::event_ids::EventId;
 use super::record::idempotency::{IdempotencyRecord, MAX_KEYS};
@@ -59,7 +59,7 @@ pub enum RestoredVersion {
         inserted_at_ms: u64,
         messages: Vec<NewMessage>,
     },
-    /// The time of the creation is that of the command. The message of a redacted event is its stand-in.
+    /// The time of the creation is that of the command. The message of a redacted event is its placeholder.
     Change(ChangeKind<RestoredSummary>),
 }
 
@@ -107,10 +107,10 @@ impl Restore {
     }
 
     /// Whether the piece has anything that the first release did not know.
-    pub(super) fn is_of_life(&self) -> bool {
+    pub(super) fn is_of_generation(&self) -> bool {
         let is_new = |version: &RestoredVersion| match version {
             RestoredVersion::Change(ChangeKind::Rewound { .. })
-            | RestoredVersion::Change(ChangeKind::EventErased { .. }) => true,
+            | RestoredVersion::Change(ChangeKind::Redacted { .. }) => true,
             RestoredVersion::Change(ChangeKind::Compaction(RestoredSummary { replacement, .. })) => {
                 replacement.is_empty()
             }
@@ -125,7 +125,7 @@ impl Restore {
     }
 }
 
-/// Applies a piece as a whole, or refuses it.
+/// Applies a piece as a whole, or rejects it.
 pub(super) fn apply(
     conversation: Option<&mut Conversation>,
     restore: &Restore,
@@ -137,16 +137,17 @@ pub(super) fn apply(
     let follows = restore.keys.as_ref().is_none_or(|keys| keys.after == held);
     if version != restore.after || !follows {
         let expected = restore.after.unwrap_or(0);
-        let refusal = version.map_or(Refusal::NotFound, |current| Refusal::Conflict { expected, current });
-        return Err(refusal.into());
+        let rejection =
+            version.map_or(Rejection::NotFound, |current| Rejection::Conflict { expected, current });
+        return Err(rejection.into());
     }
-    let mut effects = Effects::reply(Outcome::Restored { version: version.unwrap_or(0) });
-    // Changes a copy, so that a piece that is refused half-way leaves the conversation as it was.
+    let mut effects = Effects::of(Outcome::Restored { version: version.unwrap_or(0) });
+    // Changes a copy, so that a piece that is rejected half-way leaves the conversation as it was.
     let restored = restored(current.cloned(), restore, entry, &mut effects)?;
     if is_any_known(&entry.command.id, restore, entry.outside)? {
         return Err(invalid("a restored idempotency key is known already").into());
     }
-    effects.reply = Outcome::Restored { version: restored.version() };
+    effects.outcome = Outcome::Restored { version: restored.version() };
     effects.changed = !restore.versions.is_empty() || restore.keys.is_some() || restore.end.is_some();
     match conversation {
         Some(conversation) => *conversation = restored,
@@ -181,7 +182,7 @@ fn restored(
         change.restore(version, restore.recorded.as_ref(), &mut locations, effects)?;
     }
     check_event_ids(&restore.event_ids, before + 1..=conversation.last_seq)?;
-    conversation.life.events_with_id += restore.event_ids.len() as u64;
+    conversation.generation.events_with_id += restore.event_ids.len() as u64;
     effects.event_ids.clone_from(&restore.event_ids);
     if let Some(keys) = &restore.keys {
         check_keys(keys, conversation.last_seq)?;
@@ -192,21 +193,21 @@ fn restored(
         conversation.metadata = metadata::checked(&end.metadata)?;
         conversation.updated_at_ms = end.updated_at_ms;
         conversation.changed_index = index;
-        conversation.life.expiry = restore.expiry;
+        conversation.generation.expiry = restore.expiry;
     }
     Ok(conversation)
 }
 
-fn invalid(message: &str) -> Refusal {
-    Refusal::InvalidRange { message: message.to_owned(), covering: None }
+fn invalid(message: &str) -> Rejection {
+    Rejection::InvalidRange { message: message.to_owned(), covering: None }
 }
 
-fn misplaced() -> Refusal {
+fn misplaced() -> Rejection {
     invalid("a restored conversation begins with its creation")
 }
 
 /// Checks that each id is that of another event of the same piece, in order.
-fn check_event_ids(ids: &[(u64, EventId)], restored: RangeInclusive<u64>) -> Result<(), Refusal> {
+fn check_event_ids(ids: &[(u64, EventId)], restored: RangeInclusive<u64>) -> Result<(), Rejection> {
     let rise = ids.windows(2).all(|pair| pair[0].0 < pair[1].0);
     if rise && ids.iter().all(|(seq, _)| restored.contains(seq)) {
         Ok(())
@@ -216,7 +217,7 @@ fn check_event_ids(ids: &[(u64, EventId)], restored: RangeInclusive<u64>) -> Res
 }
 
 /// Checks that the messages of all requests exist, and that the conversation does not get too many keys.
-fn check_keys(RestoredKeys { after, keys }: &RestoredKeys, last_seq: u64) -> Result<(), Refusal> {
+fn check_keys(RestoredKeys { after, keys }: &RestoredKeys, last_seq: u64) -> Result<(), Rejection> {
     let is_there = |record: &IdempotencyRecord| record.last_seq() <= last_seq;
     if !keys.iter().all(|(_, record)| is_there(record)) {
         return Err(invalid("a restored idempotency key stands for events that are not there"));
@@ -323,15 +324,15 @@ impl ChangeTo<'_> {
                 let counted = recorded.map_or(Counted::AlsoRewinds, |recorded| recorded.counted);
                 let upto_seq = from_seq.saturating_sub(1);
                 let rewound =
-                    Rewound::plan(upto_seq, counted, self.conversation, &entry.command.id, &history)?;
+                    RewindPlan::plan(upto_seq, counted, self.conversation, &entry.command.id, &history)?;
                 if *from_seq == 0 || rewound.to_seq != *to_seq || to_seq < from_seq {
-                    return Err(invalid("a restored conversation took back events that are not there").into());
+                    return Err(invalid("a restored conversation rewound events that are not there").into());
                 }
-                self.take_back(rewound)
+                self.apply_rewind(rewound)
             }
-            ChangeKind::EventErased { seq } => {
+            ChangeKind::Redacted { seq } => {
                 self.has_event(*seq)?;
-                self.record(ChangeKind::EventErased { seq: *seq })
+                self.record(ChangeKind::Redacted { seq: *seq })
             }
         };
         effects.sealed_changes.extend(sealed);
@@ -341,7 +342,7 @@ impl ChangeTo<'_> {
     /// The range of a summary as it was recorded. Unlike a client's, it is neither widened nor counted
     /// against the limits: a fork's history has all rewound ranges first, and the summaries that cover them
     /// afterwards.
-    fn recorded_range(&mut self, from_seq: u64, to_seq: u64) -> Result<(u64, u64), Refusal> {
+    fn recorded_range(&mut self, from_seq: u64, to_seq: u64) -> Result<(u64, u64), Rejection> {
         if from_seq == 0 || from_seq > to_seq || to_seq > self.conversation.last_seq {
             return Err(invalid("a restored summary covers events that are not there"));
         }
@@ -405,10 +406,10 @@ mod tests {
         let (real, mut restored) = (original(), Harness::new());
         for (piece, version) in pieces(real.now_ms).into_iter().zip([0, 100, 143]) {
             assert_eq!(restored.apply(Action::Restore(piece.clone())), Outcome::Restored { version });
-            // A piece that is sent again is refused, because the conversation has moved on.
+            // A piece that is sent again is rejected, because the conversation has moved on.
             let again = restored.apply(Action::Restore(piece));
             assert!(
-                matches!(again, Outcome::Refused(Refusal::Conflict { current, .. }) if current == version)
+                matches!(again, Outcome::Rejected(Rejection::Conflict { current, .. }) if current == version)
             );
         }
         let mut current = restored.current().clone();
@@ -419,20 +420,20 @@ mod tests {
     }
 
     #[test]
-    fn a_later_life_comes_back_with_its_versions() {
+    fn a_later_generation_comes_back_with_its_versions() {
         let mut restored = Harness::new();
         let [created, events, _] = pieces(1);
         let created = restored.apply(Action::Restore(Restore { first_version: 1_000, ..created }));
         assert_eq!(created, Outcome::Restored { version: 1_000 });
-        let conflict = Refusal::Conflict { expected: 0, current: 1_000 };
-        assert_eq!(restored.apply(Action::Restore(events.clone())), Outcome::Refused(conflict));
+        let conflict = Rejection::Conflict { expected: 0, current: 1_000 };
+        assert_eq!(restored.apply(Action::Restore(events.clone())), Outcome::Rejected(conflict));
         let appended = restored.apply(Action::Restore(Restore { after: Some(1_000), ..events }));
         assert_eq!(appended, Outcome::Restored { version: 1_100 });
     }
 
     /// The older summary is in a run of changes that the same piece fills.
     #[test]
-    fn what_was_taken_back_stays_so() {
+    fn what_was_rewound_stays_so() {
         let (mut real, mut restored) = (Harness::new(), Harness::new());
         real.apply(put());
         real.apply(append((0..140).map(text).collect()));
@@ -482,8 +483,8 @@ mod tests {
         for (from_seq, to_seq) in [(0, 9), (5, 9), (12, 11), (200, 200)] {
             let versions = vec![RestoredVersion::Change(ChangeKind::Rewound { from_seq, to_seq })];
             let piece = Restore { after: Some(version), versions, ..Restore::default() };
-            let refused = restored.apply(Action::Restore(piece));
-            assert!(matches!(refused, Outcome::Refused(Refusal::InvalidRange { .. })), "{refused:?}");
+            let rejected = restored.apply(Action::Restore(piece));
+            assert!(matches!(rejected, Outcome::Rejected(Rejection::InvalidRange { .. })), "{rejected:?}");
         }
     }
 
@@ -510,18 +511,18 @@ mod tests {
     fn restored_keys_are_remembered() {
         let mut restored = Harness::new();
         pieces(1).into_iter().for_each(|piece| drop(restored.apply(Action::Restore(piece))));
-        let refused = |reply: Outcome| assert!(matches!(reply, Outcome::Refused(_)), "{reply:?}");
-        let is_restored = |reply: Outcome| assert_eq!(reply, Outcome::Restored { version: 143 });
-        refused(restored.apply(keys_piece(1, vec![key(1)])));
+        let rejected = |outcome: Outcome| assert!(matches!(outcome, Outcome::Rejected(_)), "{outcome:?}");
+        let is_restored = |outcome: Outcome| assert_eq!(outcome, Outcome::Restored { version: 143 });
+        rejected(restored.apply(keys_piece(1, vec![key(1)])));
         is_restored(restored.apply(keys_piece(0, vec![key(1), key(2)])));
-        // Refused: the same piece again, a key that is remembered, the same key twice, a key for messages
+        // Rejected: the same piece again, a key that is remembered, the same key twice, a key for messages
         // that do not exist.
-        refused(restored.apply(keys_piece(0, vec![key(1), key(2)])));
-        refused(restored.apply(keys_piece(2, vec![key(2)])));
-        refused(restored.apply(keys_piece(2, vec![key(3), key(3)])));
+        rejected(restored.apply(keys_piece(0, vec![key(1), key(2)])));
+        rejected(restored.apply(keys_piece(2, vec![key(2)])));
+        rejected(restored.apply(keys_piece(2, vec![key(3), key(3)])));
         let mut beyond = key(3);
         beyond.1.count = 141;
-        refused(restored.apply(keys_piece(2, vec![beyond])));
+        rejected(restored.apply(keys_piece(2, vec![beyond])));
         is_restored(restored.apply(keys_piece(2, vec![key(3)])));
         assert_eq!(restored.current().key_numbers(), 0..3);
         let again = |key: [u8; 16], body| Action::Append {
@@ -532,28 +533,28 @@ mod tests {
         let known = restored.apply(again([3; 16], [1; 16]));
         assert!(matches!(known, Outcome::Appended { first_seq: 1, last_seq: 140, deduped: true, .. }));
         let other = restored.apply(again([3; 16], [2; 16]));
-        assert_eq!(other, Outcome::Refused(Refusal::IdempotencyConflict));
+        assert_eq!(other, Outcome::Rejected(Rejection::IdempotencyConflict));
     }
 
     #[test]
-    fn pieces_that_do_not_fit_are_refused() {
+    fn pieces_that_do_not_fit_are_rejected() {
         let mut restored = Harness::new();
         let [created, events, rest] = pieces(1);
-        let refused = |reply: Outcome| assert!(matches!(reply, Outcome::Refused(_)), "{reply:?}");
-        refused(restored.apply(Action::Restore(events)));
-        refused(restored.apply(Action::Restore(Restore { after: None, ..rest.clone() })));
-        refused(restored.apply(Action::Restore(Restore::default())));
+        let rejected = |outcome: Outcome| assert!(matches!(outcome, Outcome::Rejected(_)), "{outcome:?}");
+        rejected(restored.apply(Action::Restore(events)));
+        rejected(restored.apply(Action::Restore(Restore { after: None, ..rest.clone() })));
+        rejected(restored.apply(Action::Restore(Restore::default())));
         restored.apply(Action::Restore(created.clone()));
-        refused(restored.apply(Action::Restore(Restore { after: Some(0), ..created })));
+        rejected(restored.apply(Action::Restore(Restore { after: Some(0), ..created })));
         let beyond = rest.versions[1].clone();
-        refused(restored.apply(Action::Restore(Restore {
+        rejected(restored.apply(Action::Restore(Restore {
             after: Some(0),
             versions: vec![beyond],
             ..Restore::default()
         })));
     }
 
-    /// Restores a conversation with these versions in one piece, and returns the reply.
+    /// Restores a conversation with these versions in one piece, and returns the outcome.
     fn restored_by(versions: Vec<RestoredVersion>, metadata: &'static str) -> Outcome {
         let created = RestoredVersion::Change(ChangeKind::Created(Arc::default()));
         let versions = std::iter::once(created).chain(versions).collect();
@@ -575,9 +576,9 @@ mod tests {
     }
 
     #[test]
-    fn a_summary_that_cuts_another_is_refused() {
+    fn a_summary_that_cuts_another_is_rejected() {
         let cut = restored_by(vec![events(20), compaction(1, 10), compaction(5, 15)], "{}");
-        let Outcome::Refused(Refusal::InvalidRange { covering, .. }) = cut else { panic!("{cut:?}") };
+        let Outcome::Rejected(Rejection::InvalidRange { covering, .. }) = cut else { panic!("{cut:?}") };
         assert_eq!(covering, Some((1, 10)));
         let around = restored_by(vec![events(20), compaction(5, 10), compaction(5, 15)], "{}");
         assert_eq!(around, Outcome::Restored { version: 22 });
@@ -590,14 +591,14 @@ mod tests {
             restored_by(std::iter::once(events(summaries)).chain(single).collect(), "{}")
         };
         assert_eq!(with(MAX_SUMMARIES), Outcome::Restored { version: 2 * MAX_SUMMARIES as u64 });
-        assert_eq!(with(MAX_SUMMARIES + 1), Outcome::Refused(Refusal::TooManySummaries));
+        assert_eq!(with(MAX_SUMMARIES + 1), Outcome::Rejected(Rejection::TooManySummaries));
     }
 
     #[test]
     fn restored_metadata_is_an_object() {
         for metadata in ["", "[]", "{"] {
-            let reply = restored_by(Vec::new(), metadata);
-            assert!(matches!(reply, Outcome::Refused(Refusal::InvalidMetadata { .. })), "{metadata:?}");
+            let outcome = restored_by(Vec::new(), metadata);
+            assert!(matches!(outcome, Outcome::Rejected(Rejection::InvalidMetadata { .. })), "{metadata:?}");
         }
     }
 
@@ -627,30 +628,30 @@ mod tests {
     }
 
     proptest! {
-        /// The harness also checks that records decode again and that a refusal changes nothing.
+        /// The harness also checks that records decode again and that a rejection changes nothing.
         #[test]
         fn a_restore_obeys_the_same_rules_as_commands(
             first_version in select(&FIRST_VERSIONS[..]), pieces in vec(vec(version(), 1..5), 1..12),
         ) {
-            let (mut client, mut restored) = (Harness::of_life(first_version), Harness::new());
+            let (mut client, mut restored) = (Harness::of_generation(first_version), Harness::new());
             client.apply(put());
             let versions = vec![RestoredVersion::Change(ChangeKind::Created(Arc::default()))];
             restored.apply(Action::Restore(Restore { first_version, versions, ..Restore::default() }));
             for versions in pieces {
-                let replies: Vec<Outcome> =
+                let outcomes: Vec<Outcome> =
                     versions.iter().map(|version| client.apply(command(version))).collect();
                 let after = Some(restored.current().version());
                 let piece = Restore { after, versions, ..Restore::default() };
-                let reply = restored.apply(Action::Restore(piece));
-                if let Some(refused) = replies.iter().find(|reply| matches!(reply, Outcome::Refused(_))) {
-                    assert_eq!(&reply, refused);
+                let outcome = restored.apply(Action::Restore(piece));
+                if let Some(rejected) = outcomes.iter().find(|outcome| matches!(outcome, Outcome::Rejected(_))) {
+                    assert_eq!(&outcome, rejected);
                     break;
                 }
                 let ranges = |harness: &Harness| -> Vec<_> {
                     let summaries = harness.current().summaries().iter();
                     summaries.map(|summary| (summary.from_seq, summary.to_seq)).collect()
                 };
-                assert_eq!(reply, Outcome::Restored { version: client.current().version() });
+                assert_eq!(outcome, Outcome::Restored { version: client.current().version() });
                 assert_eq!(ranges(&restored), ranges(&client));
             }
         }

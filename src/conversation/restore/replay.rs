@@ -1,8 +1,8 @@
 //! Makes a restore pair tool results with the same calls as the original conversation did.
 //!
 //! Pairing the messages again is not enough. A fork has all its events first and the rewinds of its source
-//! after them, so a result would find a call that the source had already rewound. And a redacted message no
-//! longer says what it answered. Two things help:
+//! after them, so a result would find a call that the source had already rewound. And a redacted message does
+//! not say which call it belonged to. Two things help:
 //!
 //! - Backups and archives keep the [`ToolLinks`] of each event, and a restore writes them back.
 //! - A [`Lookahead`] finds the ranges that a fork inherited, so that their calls are forgotten in time. That
@@ -67,7 +67,7 @@ impl Recorded {
             None => calls.link(seq, message),
         };
         if let Some(from_seq) = self.rewound.get(&seq) {
-            calls.take_back_after(from_seq.saturating_sub(1));
+            calls.rewind_after(from_seq.saturating_sub(1));
         }
         parts
     }

@@ -12,7 +12,7 @@ use crate::encoding::codec::{CodecError, Reader, Writer};
 
 /// How long an erasure is remembered once it is done.
 const KEPT_MS: u64 = 30 * 24 * 3_600 * 1_000;
-/// Most done erasures that a group remembers, unless more were done at once.
+/// Most done erasures that a group remembers, unless more were done in one step.
 const KEPT_MAX: u64 = 16_384;
 /// Most portions. If there are more, the oldest are joined.
 const PORTIONS_MAX: usize = 128;

@@ -1,18 +1,18 @@
-//! Erasing: a conversation, or what one event said.
+//! Erasing a conversation, and redacting the message of one event.
 //!
-//! After the erasure of a conversation its id is free again. Versions of its next life go on above those of
-//! the earlier ones. So a cursor or an entity tag of an earlier life never passes for one of the new life.
+//! After the erasure of a conversation its ID is free again. The versions of the next generation start above
+//! those of the earlier ones, so a cursor or an ETag of an earlier generation never matches the new one.
 //!
-//! An event that is erased keeps its place in the log: its seq, its time, its role, its id, its counts of
-//! tokens and its links. Another message stands in for what it said, also in windows of older versions. If
-//! the message is sent again, the answer is the first one.
+//! A redacted event stays in the log, with its seq, time, role, ID, token counts and links. A placeholder
+//! replaces its message, also in windows of older versions. If the message is sent again, the write gets its
+//! first outcome.
 
 use bytes::Bytes;
 use sha2::{Digest, Sha256};
 
 use crate::commands::apply::{Applying, ChangeTo, Effects, Stopped};
 use crate::commands::command::Action;
-use crate::commands::outcome::{Outcome, Refusal};
+use crate::commands::outcome::{Outcome, Rejection};
 use crate::encoding::codec::{CodecError, Reader, Writer};
 use crate::messages::message::NewMessage;
 use crate::record::event_ids::EventId;
@@ -42,7 +42,7 @@ impl ConversationId {
 /// What an erased conversation leaves behind.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Erasure {
-    /// The first version of the id's next life. All versions of earlier lives are below it.
+    /// The first version of the id's next generation. All versions of earlier generations are below it.
     pub next_version: u64,
     /// The Raft index of the entry that erased the conversation.
     pub index: u64,
@@ -59,8 +59,8 @@ pub struct Erasure {
 pub struct ErasureRecord {
     /// Stands for the id of the conversation.
     pub id: IdDigest,
-    /// The event that was erased. Then `erasure.next_version` is the version in which it has its stand-in.
-    /// 0: the whole conversation.
+    /// The event that was redacted. Then `erasure.next_version` is the version in which it has its
+    /// placeholder. 0: the whole conversation.
     pub seq: u64,
     pub erasure: Erasure,
     /// The time of the entry that this record is for.
@@ -80,13 +80,13 @@ impl ErasureRecord {
         ErasureRecord { named_ms: at_ms.max(self.erasure.at_ms), is_archived: false, ..*self }
     }
 
-    /// The record for a command that brings the message of an erased event once more.
+    /// The record for a command that brings the message of a redacted event once more.
     pub(crate) fn of_repeated_event(id: &ConversationId, seq: u64, at_ms: u64) -> ErasureRecord {
         let erasure = Erasure { next_version: 0, index: 0, at_ms, expired: false };
         ErasureRecord { id: id.digest(), seq, erasure, named_ms: at_ms, is_archived: false }
     }
 
-    /// Whether the entry erased nothing, and only wrote a redacted message to the log again.
+    /// Whether the entry redacted nothing, and only wrote a redacted message to the log again.
     pub fn is_repeated_event(&self) -> bool {
         self.erasure.index == 0
     }
@@ -124,8 +124,8 @@ pub trait Erasures {
     fn erasure(&self, id: &ConversationId) -> Result<Option<Erasure>, HistoryError>;
 }
 
-/// The erasure of a conversation that others still read from. It is hidden at once, and goes when they need
-/// it no more.
+/// The erasure of a conversation that others still read from. It is hidden immediately, and removed when they
+/// have finished.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Hidden {
     /// The Raft index of the entry that hid the conversation.
@@ -133,15 +133,15 @@ pub struct Hidden {
     pub at_ms: u64,
 }
 
-/// Applies `Erase` and `Expire`: the store removes the conversation. Repeated, it answers the same.
+/// Applies `Erase` and `Expire`: the store removes the conversation. A retry gets the same outcome.
 pub(crate) fn erase(
     conversation: Option<&mut Conversation>,
     entry: &Applying<'_>,
 ) -> Result<Effects, Stopped> {
     let before = entry.outside.erasure(&entry.command.id)?;
     let Some(conversation) = conversation else {
-        let Erasure { index, .. } = before.ok_or(Refusal::NotFound)?;
-        return Ok(Effects::reply(Outcome::Erased { index }));
+        let Erasure { index, .. } = before.ok_or(Rejection::NotFound)?;
+        return Ok(Effects::of(Outcome::Erased { index }));
     };
     // A conversation that was restored may have lower versions than one that was erased before.
     let next_version = before.map_or(0, |before| before.next_version).max(conversation.version() + 1);
@@ -152,36 +152,36 @@ pub(crate) fn erase(
         expired: match entry.command.action {
             Action::Erase => false,
             Action::Expire => true,
-            // The last loan has ended, which removes a conversation that was hidden before.
+            // The last pin has ended, which removes a conversation that was hidden before.
             _ => before.is_some_and(|before| before.expired),
         },
     };
     Ok(Effects {
         changed: true,
         erased: Some(erasure),
-        ..Effects::reply(Outcome::Erased { index: entry.index })
+        ..Effects::of(Outcome::Erased { index: entry.index })
     })
 }
 
 impl ChangeTo<'_> {
-    /// Puts `stand_in` in the place of what an event said. Its counts of tokens do not matter.
+    /// Replaces the message of an event with a placeholder. The placeholder's token counts are ignored.
     ///
-    /// That is always a new version, also if the event is erased already. A replica cannot tell: a snapshot
+    /// That is always a new version, even if the event is redacted already. A replica cannot tell: a snapshot
     /// may have brought it a run that is newer than the record.
-    pub(crate) fn erase_event(&mut self, seq: u64, stand_in: &NewMessage) -> Result<Effects, Stopped> {
+    pub(crate) fn redact(&mut self, seq: u64, stand_in: &NewMessage) -> Result<Effects, Stopped> {
         self.has_event(seq)?;
         let entry = self.entry;
         let (id, outside) = (&entry.command.id, entry.outside);
         let said = Events::new(self.conversation, id, outside).get(seq)?.clone();
-        let Some(erased) = said.with_body_of(stand_in, entry.locations[0]) else {
+        let Some(redacted) = said.with_body_of(stand_in, entry.locations[0]) else {
             let message = format!("event {seq} has more or fewer parts than its stand-in");
-            return Err(Refusal::InvalidRange { message, covering: None }.into());
+            return Err(Rejection::InvalidRange { message, covering: None }.into());
         };
         let first_open = self.conversation.open_first_seq();
         let mut replaced_events = Vec::new();
         if seq < first_open {
             let mut run = EventRun::clone(&*outside.event_run(id, run_of(seq))?);
-            run.meta_mut(seq).into_iter().for_each(|meta| *meta = erased.clone());
+            run.meta_mut(seq).into_iter().for_each(|meta| *meta = redacted.clone());
             replaced_events.push(run);
         }
         let idempotency_put = self.request_of(seq)?.into_iter().collect();
@@ -193,12 +193,12 @@ impl ChangeTo<'_> {
         // The record changes from here on.
         let conversation = &mut *self.conversation;
         if let (1, Some(leading)) = (seq, &mut conversation.leading_system) {
-            **leading = erased.clone();
+            **leading = redacted.clone();
         }
         if let Some(at) = seq.checked_sub(first_open) {
-            conversation.open[at as usize] = erased;
+            conversation.open[at as usize] = redacted;
         }
-        let sealed_changes = self.record(ChangeKind::EventErased { seq });
+        let sealed_changes = self.record(ChangeKind::Redacted { seq });
         let version = self.conversation.version();
         self.conversation.replies.redact(seq, version, entry.command.now_ms);
         Ok(Effects {
@@ -207,17 +207,16 @@ impl ChangeTo<'_> {
             sealed_changes,
             idempotency_put,
             event_ids,
-            ..self.event_erased(seq)
+            ..self.redacted_outcome(seq)
         })
     }
 
-    /// Answers that an event is erased, and names the summaries that may still say something of it.
-    fn event_erased(&self, seq: u64) -> Effects {
+    /// The outcome of a redaction. It names the summaries that may still repeat some of the message.
+    fn redacted_outcome(&self, seq: u64) -> Effects {
         let Applying { index, command, .. } = *self.entry;
         let (at_ms, conversation) = (command.now_ms, &*self.conversation);
-        let covers = |summary: &&Summary| {
-            !summary.is_taken_back() && (summary.from_seq..=summary.to_seq).contains(&seq)
-        };
+        let covers =
+            |summary: &&Summary| !summary.is_rewound() && (summary.from_seq..=summary.to_seq).contains(&seq);
         let summaries = conversation.summaries.iter().filter(covers);
         let summaries = summaries.map(|summary| (summary.from_seq, summary.to_seq)).collect();
         let version = conversation.version();
@@ -229,17 +228,17 @@ impl ChangeTo<'_> {
             is_archived: conversation.archived_version.is_some(),
         };
         Effects {
-            erased_event: Some(record),
-            ..Effects::reply(Outcome::EventErased { index, version, summaries })
+            redacted_event: Some(record),
+            ..Effects::of(Outcome::Redacted { index, version, summaries })
         }
     }
 
-    /// Refuses a seq that no event has.
-    pub(crate) fn has_event(&self, seq: u64) -> Result<(), Refusal> {
+    /// Rejects a seq that no event has.
+    pub(crate) fn has_event(&self, seq: u64) -> Result<(), Rejection> {
         if (1..=self.conversation.last_seq).contains(&seq) {
             return Ok(());
         }
-        Err(Refusal::InvalidRange { message: format!("there is no event {seq}"), covering: None })
+        Err(Rejection::InvalidRange { message: format!("there is no event {seq}"), covering: None })
     }
 
     /// The remembered request that has appended an event, with its number. Its digest is taken out: it would
@@ -349,9 +348,9 @@ mod tests {
     }
 
     #[test]
-    fn a_new_life_begins_above_the_old_one() {
+    fn a_new_generation_begins_above_the_old_one() {
         let mut real = Harness::new();
-        assert_eq!(real.apply(Action::Erase), Outcome::Refused(Refusal::NotFound));
+        assert_eq!(real.apply(Action::Erase), Outcome::Rejected(Rejection::NotFound));
         for first_version in [0, 4, 8] {
             let created = real.apply(put());
             assert!(
@@ -365,12 +364,12 @@ mod tests {
             assert_eq!(index, real.index);
             // Whatever comes late changes nothing.
             assert_eq!(real.apply(Action::Erase), Outcome::Erased { index });
-            assert_eq!(real.apply(append(vec![text(1)])), Outcome::Refused(Refusal::NotFound));
+            assert_eq!(real.apply(append(vec![text(1)])), Outcome::Rejected(Rejection::NotFound));
         }
     }
 
     #[test]
-    fn a_message_that_was_erased_is_known_again() {
+    fn a_redacted_message_is_recognised_when_it_is_sent_again() {
         let mut real = Harness::new();
         real.apply(put());
         let write = |body, content| {
@@ -386,15 +385,14 @@ mod tests {
             Outcome::Written(Written { seqs, token_counts, version, created: false, deduped })
         };
         assert_eq!(real.apply(write(1, 8)), written(1, false));
-        assert_eq!(real.apply(write(2, 9)), Outcome::Refused(Refusal::EventIdTaken { seq: 1 }));
+        assert_eq!(real.apply(write(2, 9)), Outcome::Rejected(Rejection::EventIdTaken { seq: 1 }));
         real.apply(append(vec![text(1); EVENT_RUN as usize]));
         let mut stand_in = NewMessage { body: Bytes::from_static(b"(erased)"), ..text(0) };
         stand_in.parts[0].kind = PartKind::new("data-erased").unwrap();
         for version in [EVENT_RUN + 2, EVENT_RUN + 3] {
-            let reply =
-                real.apply(Action::EraseEvent { seq: 1, stand_in: stand_in.clone(), at_version: None });
+            let outcome = real.apply(Action::Redact { seq: 1, stand_in: stand_in.clone(), at_version: None });
             let (index, summaries) = (real.index, Vec::new());
-            assert_eq!(reply, Outcome::EventErased { index, version, summaries });
+            assert_eq!(outcome, Outcome::Redacted { index, version, summaries });
         }
         // By its key, whatever it says now, and by its own id.
         let Action::Write(mut other) = write(1, 9) else { unreachable!("it is a write") };
@@ -404,14 +402,14 @@ mod tests {
     }
 
     #[test]
-    fn an_event_is_erased_only_in_the_life_in_which_it_was_read() {
-        let mut real = Harness::of_life(9);
+    fn an_event_is_redacted_only_in_the_generation_in_which_it_was_read() {
+        let mut real = Harness::of_generation(9);
         real.apply(put());
         real.apply(append(vec![text(1)]));
-        let read_at = |version| Action::EraseEvent { seq: 1, stand_in: text(0), at_version: Some(version) };
-        assert_eq!(real.apply(read_at(8)), Outcome::Refused(Refusal::NotFound));
-        let erased = real.apply(read_at(10));
-        assert!(matches!(erased, Outcome::EventErased { version: 11, .. }), "{erased:?}");
+        let read_at = |version| Action::Redact { seq: 1, stand_in: text(0), at_version: Some(version) };
+        assert_eq!(real.apply(read_at(8)), Outcome::Rejected(Rejection::NotFound));
+        let redacted = real.apply(read_at(10));
+        assert!(matches!(redacted, Outcome::Redacted { version: 11, .. }), "{redacted:?}");
     }
 
     proptest! {

@@ -3,6 +3,6 @@
 pub(crate) mod done_erasures;
 pub(crate) mod due;
 pub(crate) mod erasure;
-pub(crate) mod marks;
 pub(crate) mod overdue;
 pub(crate) mod trims;
+pub(crate) mod watermarks;

@@ -5,7 +5,7 @@
 //!
 //! Of a trimmed message, only the location of its body is dropped. Everything that planning needs stays:
 //! token counts, parts, links, length and checksum. The body is read from the archive and verified by the
-//! checksum. So pages, windows, streams and answers to idempotency keys are planned as if nothing were
+//! checksum. So pages, windows, streams and the outcomes of idempotent retries are planned as if nothing were
 //! trimmed.
 //!
 //! Apply enforces these rules, whatever was proposed:
@@ -13,12 +13,12 @@
 //! - The frontier never goes back.
 //! - Only whole sealed runs are trimmed.
 //! - Nothing is trimmed of a fork that is still being copied.
-//! - Only messages that the archive is marked to hold are trimmed.
+//! - Only messages up to the archive watermark are trimmed.
 //! - The newest `keep` messages stay.
 //! - Messages that the window shows stay.
 //! - A system message that begins the log stays, and so do the messages of summaries.
 //!
-//! The proposing node looks up which messages the window shows. Its answer stays valid while only messages
+//! The proposing node looks up which messages the window shows. The result stays valid while only messages
 //! are appended. So the entry carries the number of other changes at that time, and apply trims nothing if
 //! there are more. Entries without that number come from nodes of the first release. For them, apply plans
 //! the window itself, by `first_rules`.
@@ -38,7 +38,7 @@ pub const MAX_TRIMS: usize = 512;
 /// group's lock.
 const MAX_RUNS: u64 = 64;
 
-/// First byte of encoded trims without a number of changes. Encoded marks begin with 0x81.
+/// First byte of encoded trims without a number of changes. Encoded watermarks begin with 0x81.
 pub(crate) const FORMAT: u8 = 0x82;
 /// First byte of encoded trims with a number of changes.
 pub(crate) const FORMAT_PLANNED: u8 = 0x83;
@@ -121,7 +121,7 @@ impl Trims {
     }
 }
 
-/// How far a conversation is written, archived and trimmed. The members are as in its record.
+/// How far a conversation is written, archived and trimmed. The fields are as in its record.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ArchiveProgress {
     pub(crate) first_version: u64,
@@ -158,7 +158,7 @@ impl ArchiveProgress {
 impl Conversation {
     pub fn standing(&self) -> ArchiveProgress {
         ArchiveProgress {
-            first_version: self.life.first_version,
+            first_version: self.generation.first_version,
             version: self.version,
             last_seq: self.last_seq,
             archived_version: self.archived_version,
@@ -339,7 +339,7 @@ mod tests {
     }
 
     #[test]
-    fn trimming_drops_only_places() {
+    fn trimming_drops_only_positions() {
         let mut real = long(600, NARROW);
         let all =
             EventRange { from_seq: 1, to_seq: 600, newest_first: false, limit: 600, limit_bytes: u64::MAX };
@@ -350,14 +350,14 @@ mod tests {
         let after = events(&real);
         for (before, after) in before.iter().zip(&after) {
             let trimmed = (2..=512).contains(&after.seq);
-            assert_eq!(after.location.is_placed(), !trimmed, "a leading system message stays");
+            assert_eq!(after.location.is_local(), !trimmed, "a leading system message stays");
             let (mut before, mut after) = (*before, *after);
-            before.location.forget_place();
-            after.location.forget_place();
+            before.location.forget_position();
+            after.location.forget_position();
             assert_eq!(before, after);
         }
         assert_ne!(real.current().logical_digest(), digest, "replicas must agree on the frontier");
-        // The run's digest has not changed. Only its first message still has a place: it is the leading
+        // The run's digest has not changed. Only its first message still has a position: it is the leading
         // system message.
         let trimmed = EventRun::clone(&real.store.event_run(&real.id, 1).unwrap());
         assert_eq!(trimmed.logical_digest(), run);

@@ -50,7 +50,7 @@ fn runs_read(harness: &Harness, query: &WindowQuery, max: u64) -> (Result<Window
 }
 
 #[test]
-fn a_window_of_too_many_messages_is_refused_before_they_are_read() {
+fn a_window_of_too_many_messages_is_rejected_before_they_are_read() {
     let harness = long_conversation(20_000);
     let max = 1_280;
     let (plan, runs) = runs_read(&harness, &WindowQuery::default(), max);
@@ -82,12 +82,12 @@ fn messages_that_a_policy_skips_are_not_read() {
     harness.apply(Action::Put(Put { policy: Some(policy), ..Put::default() }));
     let mut skipped = text(1);
     skipped.parts[0].kind = PartKind::new("reasoning").unwrap();
-    let question = NewMessage { role: RoleKind::User, ..text(1) };
-    harness.apply(append(vec![question.clone()]));
+    let user_message = NewMessage { role: RoleKind::User, ..text(1) };
+    harness.apply(append(vec![user_message.clone()]));
     for _ in 0..20 {
         harness.apply(append(vec![skipped.clone(); 1_000]));
     }
-    harness.apply(append(vec![text(1), question, text(1)]));
+    harness.apply(append(vec![text(1), user_message, text(1)]));
     let (plan, runs) = runs_read(&harness, &WindowQuery::default(), 1_280);
     assert_eq!(plan.unwrap().messages.len(), 4);
     assert!(runs <= 8, "{runs} runs");

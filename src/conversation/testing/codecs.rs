@@ -12,7 +12,7 @@ use super::super::*;
 use super::generate::message;
 use super::{Harness, MemoryStore, append, bodies_of, put, text};
 use crate::messages::pairing::RecentCalls;
-use crate::record::life::Life;
+use crate::record::generation::Generation;
 use crate::record::runs::MAX_COUNT;
 use crate::shared_testing::hex;
 
@@ -84,9 +84,9 @@ fn commands() -> Vec<(&'static str, Command)> {
     ]
 }
 
-/// Commands that came with lives of ids. The first release does not know them.
-fn commands_of_lives() -> Vec<(&'static str, Command)> {
-    let revisions = vec![Revision { version: 300, life: 0x0102_0304 }];
+/// Commands that came with generations of ids. The first release does not know them.
+fn commands_of_generations() -> Vec<(&'static str, Command)> {
+    let revisions = vec![Revision { version: 300, generation: 0x0102_0304 }];
     let guard = Guard {
         version: Some(u64::MAX),
         one_of: Some(Revisions::These(revisions)),
@@ -94,10 +94,10 @@ fn commands_of_lives() -> Vec<(&'static str, Command)> {
         ..Guard::default()
     };
     let expiry = Expiry { due_ms: 1_700_000_000_500, after_ms: Some(60_000) };
-    let taken_back = vec![Summary::taken_back(1, 1)];
+    let rewound = vec![Summary::rewound(1, 1)];
     let mut versions = restored().versions;
     versions.push(RestoredVersion::Change(ChangeKind::Rewound { from_seq: 2, to_seq: 2 }));
-    versions.push(RestoredVersion::Change(ChangeKind::EventErased { seq: 1 }));
+    versions.push(RestoredVersion::Change(ChangeKind::Redacted { seq: 1 }));
     let restore = Restore {
         versions,
         keys: Some(restored_keys()),
@@ -115,24 +115,24 @@ fn commands_of_lives() -> Vec<(&'static str, Command)> {
         ("write_nothing", command(Action::Write(Box::default()))),
         ("erase", command(Action::Erase)),
         ("expire", command(Action::Expire)),
-        ("erase_event", command(Action::EraseEvent { seq: 300, stand_in: text(5), at_version: None })),
+        ("erase_event", command(Action::Redact { seq: 300, stand_in: text(5), at_version: None })),
         (
             "erase_event_as_read",
-            command(Action::EraseEvent { seq: 300, stand_in: text(5), at_version: Some(305) }),
+            command(Action::Redact { seq: 300, stand_in: text(5), at_version: Some(305) }),
         ),
         ("rewind", command(Action::Rewind { to_seq: -1 })),
-        ("lend", command(Action::Lend { fork: loan("b").fork, at_seq: 129 })),
-        ("repay", command(Action::Repay(loan("b")))),
+        ("lend", command(Action::Pin { fork: pin("b").fork, at_seq: 129 })),
+        ("repay", command(Action::Unpin(pin("b")))),
         ("fork", command(Action::Fork(Box::new(fork())))),
-        ("fork_taken_back", command(Action::Fork(Box::new(Fork { taken_back, ..fork() })))),
+        ("fork_taken_back", command(Action::Fork(Box::new(Fork { rewound, ..fork() })))),
         ("fill_nothing", filled(FillPart::Nothing)),
         ("fill_records", filled(FillPart::Records(records()))),
         ("fill_bodies", filled(FillPart::Bodies { first_seq: 129, bodies: vec![tool_message().body] })),
         ("fill_erased", filled(FillPart::Erased { version: 305, seq: 129, stand_in: text(5) })),
-        ("lend_by_loan", command(Action::Lend { fork: Borrower::In(7), at_seq: 129 })),
-        ("repay_by_loan", command(Action::Repay(numbered_loan()))),
-        ("fork_by_loan", command(Action::Fork(Box::new(Fork { source: source_by_loan(), ..fork() })))),
-        ("fill_by_loan", command(Action::Fill(Fill { source: source_by_loan(), part: FillPart::Nothing }))),
+        ("lend_by_loan", command(Action::Pin { fork: ForkRef::In(7), at_seq: 129 })),
+        ("repay_by_loan", command(Action::Unpin(numbered_pin()))),
+        ("fork_by_loan", command(Action::Fork(Box::new(Fork { source: source_by_pin(), ..fork() })))),
+        ("fill_by_loan", command(Action::Fill(Fill { source: source_by_pin(), part: FillPart::Nothing }))),
         ("restore_life", command(Action::Restore(restore))),
         (
             "take_out",
@@ -200,7 +200,7 @@ fn commands_that_rewind_need_protocol_7() {
 fn all_commands() -> Vec<(&'static str, Command)> {
     commands()
         .into_iter()
-        .chain(commands_of_lives())
+        .chain(commands_of_generations())
         .chain(commands_of_protocol_6())
         .chain(commands_that_rewind())
         .chain(commands_that_summarise())
@@ -229,22 +229,22 @@ fn written() -> Write {
     }
 }
 
-fn loan(fork: &str) -> Loan {
-    let fork = Borrower::Id(ConversationId::parse(fork).unwrap());
-    Loan { fork, at_seq: 129, number: 1_700_000_000_600 }
+fn pin(fork: &str) -> ForkPin {
+    let fork = ForkRef::Id(ConversationId::parse(fork).unwrap());
+    ForkPin { fork, at_seq: 129, number: 1_700_000_000_600 }
 }
 
-fn numbered_loan() -> Loan {
-    Loan { fork: Borrower::In(7), at_seq: 129, number: 300 }
+fn numbered_pin() -> ForkPin {
+    ForkPin { fork: ForkRef::In(7), at_seq: 129, number: 300 }
 }
 
 fn source() -> ForkSource {
     let id = ConversationId::parse("a").unwrap();
-    ForkSource { lender: Lender::Id { id, first_version: 300 }, at_seq: 129 }
+    ForkSource { reference: SourceRef::Id { id, first_version: 300 }, at_seq: 129 }
 }
 
-fn source_by_loan() -> ForkSource {
-    ForkSource { lender: Lender::Loan { group: 7, first_loan: 299, loan: 300 }, at_seq: 129 }
+fn source_by_pin() -> ForkSource {
+    ForkSource { reference: SourceRef::Pin { group: 7, first_pin: 299, pin: 300 }, at_seq: 129 }
 }
 
 fn filled(part: FillPart) -> Command {
@@ -261,7 +261,7 @@ fn fork() -> Fork {
         expiry: Some(Expiry { due_ms: 1_700_000_000_500, after_ms: None }),
         newest: records(),
         leading_system: Some(meta(RoleKind::System)),
-        taken_back: Vec::new(),
+        rewound: Vec::new(),
         summaries: vec![summary],
         superseded: Vec::new(),
         bodies: vec![tool_message().body],
@@ -352,31 +352,31 @@ fn trimmed() -> Harness {
     real
 }
 
-/// Like [`archived`], with everything that belongs to one life of the id.
-fn in_a_later_life() -> Conversation {
+/// Like [`archived`], with everything that belongs to one generation of the id.
+fn in_a_later_generation() -> Conversation {
     let uncopied = Uncopied { records_before: 129, bodies_before: 130, erased_after: 305 };
     let origin = Origin::Known { source: source(), uncopied };
-    let life = Life {
+    let generation = Generation {
         first_version: 300,
         expiry: Some(Expiry { due_ms: 1_700_000_000_500, after_ms: Some(60_000) }),
-        loans: vec![loan("b"), loan("c")],
-        first_loan: 0,
+        pins: vec![pin("b"), pin("c")],
+        first_pin: 0,
         origin: Some(Box::new(origin)),
         hidden: Some(Hidden { index: 300, at_ms: 1_700_000_000_700 }),
         events_with_id: 2,
     };
-    Conversation { life, ..archived() }
+    Conversation { generation, ..archived() }
 }
 
-/// Like [`in_a_later_life`], but source and forks are known by their loans.
-fn with_loans() -> Conversation {
-    let mut conversation = in_a_later_life();
-    let origin = Origin::Known { source: source_by_loan(), uncopied: Uncopied::NOTHING };
-    conversation.life = Life {
-        loans: vec![numbered_loan()],
-        first_loan: 299,
+/// Like [`in_a_later_generation`], but source and forks are known by their pins.
+fn with_pins() -> Conversation {
+    let mut conversation = in_a_later_generation();
+    let origin = Origin::Known { source: source_by_pin(), uncopied: Uncopied::NOTHING };
+    conversation.generation = Generation {
+        pins: vec![numbered_pin()],
+        first_pin: 299,
         origin: Some(Box::new(origin)),
-        ..conversation.life
+        ..conversation.generation
     };
     conversation
 }
@@ -407,9 +407,9 @@ fn encodings_have_not_changed() {
     let shortened = trimmed();
     encodings.push(("trimmed_conversation", shortened.current().encode()));
     encodings.push(("trimmed_run", shortened.store.event_run(&real.id, 1).unwrap().encode()));
-    encodings.push(("conversation_of_life", in_a_later_life().encode()));
-    encodings.push(("conversation_with_loans", with_loans().encode()));
-    encodings.push(("changes_of_life", changes_of_life().encode()));
+    encodings.push(("conversation_of_life", in_a_later_generation().encode()));
+    encodings.push(("conversation_with_loans", with_pins().encode()));
+    encodings.push(("changes_of_life", changes_of_generation().encode()));
     let creating = IdempotencyRecord { created: true, ..record };
     encodings.push(("idempotency_created", creating.encode()));
     let found: String = encodings.iter().map(|(name, bytes)| format!("{name} {}\n", hex(bytes))).collect();
@@ -440,17 +440,17 @@ fn encodings_have_not_changed() {
         EventRun::decode(read("trimmed_run")).map(Arc::new),
         Ok(shortened.store.event_run(&real.id, 1).unwrap())
     );
-    assert_eq!(Conversation::decode(read("conversation_of_life")), Ok(in_a_later_life()));
-    assert_eq!(Conversation::decode(read("conversation_with_loans")), Ok(with_loans()));
-    assert_eq!(ChangeRun::decode(read("changes_of_life")), Ok(changes_of_life()));
+    assert_eq!(Conversation::decode(read("conversation_of_life")), Ok(in_a_later_generation()));
+    assert_eq!(Conversation::decode(read("conversation_with_loans")), Ok(with_pins()));
+    assert_eq!(ChangeRun::decode(read("changes_of_life")), Ok(changes_of_generation()));
     assert_eq!(IdempotencyRecord::decode(read("idempotency_created")), Ok(creating));
 }
 
 /// Changes that the first release does not know.
-fn changes_of_life() -> ChangeRun {
+fn changes_of_generation() -> ChangeRun {
     let rewound = Change { version: 300, kind: ChangeKind::Rewound { from_seq: 2, to_seq: 300 } };
-    let erased = Change { version: 301, kind: ChangeKind::EventErased { seq: 300 } };
-    ChangeRun::new(2, 130, vec![rewound, erased])
+    let redacted = Change { version: 301, kind: ChangeKind::Redacted { seq: 300 } };
+    ChangeRun::new(2, 130, vec![rewound, redacted])
 }
 
 /// A cluster may still have nodes of the first release. They must be able to read what needs nothing new.
@@ -460,7 +460,7 @@ fn only_what_needs_it_is_written_in_a_new_format() {
         let encoded = command.encode();
         assert_eq!((encoded[0], command.required_protocol()), (1, 1), "{name}");
     }
-    for (name, command) in commands_of_lives() {
+    for (name, command) in commands_of_generations() {
         let encoded = command.encode();
         assert_eq!((encoded[0], command.required_protocol()), (2, 4), "{name}");
     }
@@ -468,14 +468,14 @@ fn only_what_needs_it_is_written_in_a_new_format() {
     assert!(commands_of_protocol_6().into_iter().all(|(_, command)| needs_6(command)));
     assert!(commands_that_summarise().into_iter().all(|(_, command)| command.required_protocol() == 7));
     for (ranges, needs) in [(1_000, false), (1_001, true)] {
-        let summaries = (1..=ranges).map(|n| Summary::taken_back(2 * n, 2 * n)).collect();
+        let summaries = (1..=ranges).map(|n| Summary::rewound(2 * n, 2 * n)).collect();
         assert_eq!(needs_6(command(Action::Fork(Box::new(Fork { summaries, ..fork() })))), needs);
     }
     let any_id = Command { id: ConversationId::parse("users/7").unwrap(), ..command(Action::Tombstone) };
     assert_eq!(any_id.required_protocol(), 4);
     assert_eq!(Command::decode(any_id.encode(), FrameLocation::default()).unwrap().0, any_id);
     for (entry, stops) in [
-        (ArchiveMarks::default().encode(), false),
+        (Watermarks::default().encode(), false),
         (Trims::new(0, Vec::new()).encode(), false),
         (OverdueConversations::new(0, Vec::new()).encode(), true),
         (ErasuresDone { upto_index: 0, at_ms: 0, left_with: Vec::new() }.encode(), true),
@@ -484,18 +484,18 @@ fn only_what_needs_it_is_written_in_a_new_format() {
         assert_eq!(entry.required_protocol() > 1, stops, "{entry:?}");
     }
     let first = |conversation: &Conversation| conversation.encode()[0];
-    assert_eq!([first(&archived()), first(trimmed().current()), first(&in_a_later_life())], [2, 3, 4]);
-    assert_eq!(first(&with_loans()), 5);
+    assert_eq!([first(&archived()), first(trimmed().current()), first(&in_a_later_generation())], [2, 3, 4]);
+    assert_eq!(first(&with_pins()), 5);
 }
 
 /// The store reads only the beginning of a record to learn how far it is archived.
 #[test]
 fn the_beginning_of_a_record_tells_how_far_it_is_archived() {
-    let mut largest = in_a_later_life();
-    (largest.version, largest.last_seq, largest.life.first_version) = (MAX_COUNT, MAX_COUNT, MAX_COUNT);
+    let mut largest = in_a_later_generation();
+    (largest.version, largest.last_seq, largest.generation.first_version) = (MAX_COUNT, MAX_COUNT, MAX_COUNT);
     (largest.archived_version, largest.trimmed_seq) = (Some(MAX_COUNT), MAX_COUNT);
     (largest.created_at_ms, largest.updated_at_ms, largest.changed_index) = (u64::MAX, u64::MAX, u64::MAX);
-    for conversation in [archived(), in_a_later_life(), largest] {
+    for conversation in [archived(), in_a_later_generation(), largest] {
         let beginning = conversation.encode().slice(..PROGRESS_BYTES);
         let progress = conversation.standing();
         assert_eq!(Conversation::peek(beginning), Ok(progress));
@@ -547,7 +547,7 @@ fn decoding_a_command_locates_its_bodies() {
 }
 
 #[test]
-fn versions_and_ordinals_from_the_future_are_refused() {
+fn versions_and_ordinals_from_the_future_are_rejected() {
     let mut encoded = command(Action::Tombstone).encode().to_vec();
     encoded[0] = 4;
     let decoded = Command::decode(encoded.clone().into(), FrameLocation::default());
@@ -559,7 +559,7 @@ fn versions_and_ordinals_from_the_future_are_refused() {
 }
 
 #[test]
-fn digests_ignore_places_in_the_journal() {
+fn digests_ignore_positions_in_the_journal() {
     let real = rich();
     let mut elsewhere = real.current().clone();
     elsewhere.visit_locations(&mut |location| location.offset += 77);
@@ -574,10 +574,10 @@ fn digests_ignore_places_in_the_journal() {
 }
 
 #[test]
-fn truncated_encodings_are_refused() {
+fn truncated_encodings_are_rejected() {
     let real = rich();
-    let of_life = [in_a_later_life(), with_loans()].map(|conversation| conversation.encode());
-    for encoded in [real.current().encode(), trimmed().current().encode()].into_iter().chain(of_life) {
+    let of_generation = [in_a_later_generation(), with_pins()].map(|conversation| conversation.encode());
+    for encoded in [real.current().encode(), trimmed().current().encode()].into_iter().chain(of_generation) {
         for len in 0..encoded.len() {
             assert!(Conversation::decode(encoded.slice(..len)).is_err(), "{len}");
         }
@@ -635,7 +635,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 200, ..ProptestConfig::default() })]
 
     #[test]
-    fn any_bytes_are_decoded_or_refused(mut bytes in vec(any::<u8>(), 0..300), versioned: bool) {
+    fn any_bytes_are_decoded_or_rejected(mut bytes in vec(any::<u8>(), 0..300), versioned: bool) {
         if let Some(first) = bytes.first_mut().filter(|_| versioned) {
             *first = [1, 2, 3, 4, 5, 0x81, 0x82, 0x84, 0x85, 0x86][usize::from(*first) % 10];
         }
@@ -663,11 +663,11 @@ proptest! {
 }
 
 #[test]
-fn damaged_records_are_decoded_or_refused() {
-    let [plain, later, lending] =
-        [rich().current(), &in_a_later_life(), &with_loans()].map(Conversation::encode);
-    // What belongs to one life is near the beginning. The rest is the same in all.
-    for (encoded, upto) in [(&plain, plain.len()), (&later, 300), (&lending, 300)] {
+fn damaged_records_are_decoded_or_rejected() {
+    let [plain, later, pinning] =
+        [rich().current(), &in_a_later_generation(), &with_pins()].map(Conversation::encode);
+    // What belongs to one generation is near the beginning. The rest is the same in all.
+    for (encoded, upto) in [(&plain, plain.len()), (&later, 300), (&pinning, 300)] {
         for position in 0..upto {
             for damage in [0x01, 0x80, 0xff] {
                 let mut damaged = encoded.to_vec();
@@ -680,7 +680,7 @@ fn damaged_records_are_decoded_or_refused() {
 
 /// No memory must be reserved for a count that the input cannot hold.
 #[test]
-fn counts_beyond_the_input_are_refused() {
+fn counts_beyond_the_input_are_rejected() {
     let mut run = vec![1, 1];
     run.extend([0xff; 9]);
     run.push(1);

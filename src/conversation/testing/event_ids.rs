@@ -24,9 +24,9 @@ enum Op {
     Compact {
         from: u64,
         to: u64,
-        takes_back: bool,
+        rewinds: bool,
     },
-    /// Takes back this many of the newest events.
+    /// Rewinds this many of the newest events.
     Rewind(i64),
     Tombstone,
 }
@@ -46,7 +46,7 @@ fn op() -> impl Strategy<Value = Op> {
             .prop_map(|(messages, key, version_off_by)| Op::Write { messages, key, version_off_by }),
         2 => (1..90_usize).prop_map(Op::Append),
         4 => (0..1_000_u64, 0..1_000_u64, any::<bool>())
-            .prop_map(|(from, to, takes_back)| Op::Compact { from, to, takes_back }),
+            .prop_map(|(from, to, rewinds)| Op::Compact { from, to, rewinds }),
         2 => (1..9_i64).prop_map(Op::Rewind),
     ]
 }
@@ -54,15 +54,15 @@ fn op() -> impl Strategy<Value = Op> {
 #[derive(Default)]
 struct Model {
     events: Vec<Option<EventId>>,
-    /// The ranges that are taken back, as the conversation has them: other tests check these.
-    taken_back: Vec<(u64, u64)>,
-    /// For each key: the messages of its request, the last seq before it, and the answer.
-    answered: BTreeMap<u8, (Vec<Option<EventId>>, u64, Written)>,
+    /// The ranges that are rewound, as the conversation has them: other tests check these.
+    rewound: Vec<(u64, u64)>,
+    /// For each key: the messages of its request, the last seq before it, and the outcome.
+    outcomes: BTreeMap<u8, (Vec<Option<EventId>>, u64, Written)>,
     is_closed: bool,
 }
 
 impl Model {
-    /// The expected reply to a write. `version` is that of the conversation before it.
+    /// The expected outcome of a write. `version` is that of the conversation before it.
     fn write(
         &mut self,
         messages: &[Option<EventId>],
@@ -70,11 +70,11 @@ impl Model {
         version: u64,
         if_version: Option<u64>,
     ) -> Outcome {
-        if let Some((request, last_seq, first)) = key.and_then(|key| self.answered.get(&key)) {
+        if let Some((request, last_seq, first)) = key.and_then(|key| self.outcomes.get(&key)) {
             if request != messages {
-                return Outcome::Refused(Refusal::IdempotencyConflict);
+                return Outcome::Rejected(Rejection::IdempotencyConflict);
             }
-            // What was there before the request may have been taken back and sent again since.
+            // What was there before the request may have been rewound and sent again since.
             let seqs = messages.iter().zip(&first.seqs).map(|(own, seq)| match own {
                 Some(own) if seq <= last_seq => newest(&self.events, own.id).unwrap(),
                 _ => *seq,
@@ -83,10 +83,10 @@ impl Model {
         }
         let (mut events, mut seqs) = (self.events.clone(), Vec::new());
         for own in messages {
-            let known = own.and_then(|own| newest(&events, own.id)).filter(|seq| !self.is_taken_back(*seq));
+            let known = own.and_then(|own| newest(&events, own.id)).filter(|seq| !self.is_rewound(*seq));
             match known {
                 Some(seq) if events[seq as usize - 1] != *own => {
-                    return Outcome::Refused(Refusal::EventIdTaken { seq });
+                    return Outcome::Rejected(Rejection::EventIdTaken { seq });
                 }
                 Some(seq) => seqs.push(seq),
                 None => {
@@ -101,17 +101,17 @@ impl Model {
             return self.written(seqs, version, true);
         }
         if self.is_closed {
-            return Outcome::Refused(Refusal::Tombstoned);
+            return Outcome::Rejected(Rejection::Tombstoned);
         }
         if let Some(expected) = if_version.filter(|expected| *expected != version) {
-            return Outcome::Refused(Refusal::Conflict { expected, current: version });
+            return Outcome::Rejected(Rejection::Conflict { expected, current: version });
         }
         self.events = events;
-        let reply = self.written(seqs, version + appended, false);
-        if let (Some(key), Outcome::Written(written)) = (key, &reply) {
-            self.answered.insert(key, (messages.to_vec(), last_seq, written.clone()));
+        let outcome = self.written(seqs, version + appended, false);
+        if let (Some(key), Outcome::Written(written)) = (key, &outcome) {
+            self.outcomes.insert(key, (messages.to_vec(), last_seq, written.clone()));
         }
-        reply
+        outcome
     }
 
     fn written(&self, seqs: Vec<u64>, version: u64, deduped: bool) -> Outcome {
@@ -119,8 +119,8 @@ impl Model {
         Outcome::Written(Written { seqs, token_counts, version, created: false, deduped })
     }
 
-    fn is_taken_back(&self, seq: u64) -> bool {
-        self.taken_back.iter().any(|(from, to)| (*from..=*to).contains(&seq))
+    fn is_rewound(&self, seq: u64) -> bool {
+        self.rewound.iter().any(|(from, to)| (*from..=*to).contains(&seq))
     }
 
     /// The ids of all events that have one.
@@ -135,7 +135,7 @@ fn newest(events: &[Option<EventId>], id: u64) -> Option<u64> {
     Some(position as u64 + 1)
 }
 
-/// The token count of a message, so that answers show which event they mean.
+/// The token count of a message, so that outcomes show which event they mean.
 fn tokens(own: Option<EventId>) -> u32 {
     own.map_or(0, |own| own.content as u32)
 }
@@ -162,19 +162,19 @@ fn run(real: &mut Harness, model: &mut Model, op: Op) {
             let request = u128::from(tool_digest(&format!("{messages:?}"))).to_le_bytes();
             let idempotency = key.map(|key| Idempotency { key: [key; 16], body: request });
             let guard = Guard { version: if_version, ..Guard::default() };
-            let reply = real.apply_if(guard, write(&messages, idempotency));
-            assert_eq!(reply, model.write(&messages, key, version, if_version));
+            let outcome = real.apply_if(guard, write(&messages, idempotency));
+            assert_eq!(outcome, model.write(&messages, key, version, if_version));
         }
         Op::Append(count) => {
             if matches!(real.apply(append(vec![text(0); count])), Outcome::Appended { .. }) {
                 model.events.resize(model.events.len() + count, None);
             }
         }
-        Op::Compact { from, to, takes_back } => {
+        Op::Compact { from, to, rewinds } => {
             let last_seq = model.events.len() as u64;
             let [from, to] = [from, to].map(|bound| last_seq * bound / 1_000 + 1);
             let range = CompactRange { from: Some(from), to: Some(to) };
-            let replacement = if takes_back { Vec::new() } else { vec![text(1)] };
+            let replacement = if rewinds { Vec::new() } else { vec![text(1)] };
             real.apply(Action::Compact { range, replacement, if_version: None });
         }
         Op::Rewind(count) => drop(real.apply(Action::Rewind { to_seq: -count })),
@@ -183,11 +183,11 @@ fn run(real: &mut Harness, model: &mut Model, op: Op) {
             model.is_closed = true;
         }
     }
-    let taken_back = real.current().summaries().iter().filter(|summary| summary.is_taken_back());
-    model.taken_back = match real.rules {
+    let rewound = real.current().summaries().iter().filter(|summary| summary.is_rewound());
+    model.rewound = match real.rules {
         // A summary over a rewound message kept its ID taken.
-        Rules::Protocol7 => taken_back.map(|summary| (summary.from_seq, summary.to_seq)).collect(),
-        Rules::Current => real.current().taken_back(&real.id, &real.store).unwrap().ranges().to_vec(),
+        Rules::Protocol7 => rewound.map(|summary| (summary.from_seq, summary.to_seq)).collect(),
+        Rules::Current => real.current().rewound(&real.id, &real.store).unwrap().ranges().to_vec(),
     };
 }
 
@@ -197,7 +197,7 @@ proptest! {
         first_version in select(&FIRST_VERSIONS[..]), ops in vec(op(), 1..40), late in vec(op(), 0..6),
         rules in select(&[Rules::Protocol7, Rules::Current][..]),
     ) {
-        let (mut real, mut model) = (Harness { rules, ..Harness::of_life(first_version) }, Model::default());
+        let (mut real, mut model) = (Harness { rules, ..Harness::of_generation(first_version) }, Model::default());
         real.apply(put());
         for op in ops.into_iter().chain([Op::Tombstone]).chain(late) {
             run(&mut real, &mut model, op);
@@ -218,11 +218,11 @@ fn restored_ids_are_known() {
     };
     let own = |id, content| EventId { id, content };
     for misplaced in [vec![(0, own(1, 1))], vec![(3, own(1, 1))], vec![(2, own(1, 1)), (1, own(2, 1))]] {
-        let refused = restored.apply(piece(misplaced));
-        assert!(matches!(refused, Outcome::Refused(Refusal::InvalidRange { .. })), "{refused:?}");
+        let rejected = restored.apply(piece(misplaced));
+        assert!(matches!(rejected, Outcome::Rejected(Rejection::InvalidRange { .. })), "{rejected:?}");
     }
-    let reply = restored.apply(piece(vec![(1, own(1, EventId::ERASED)), (2, own(2, 5))]));
-    assert_eq!(reply, Outcome::Restored { version: 2 });
+    let outcome = restored.apply(piece(vec![(1, own(1, EventId::ERASED)), (2, own(2, 5))]));
+    assert_eq!(outcome, Outcome::Restored { version: 2 });
 
     let known = |seq: u64, tokens| {
         let (seqs, token_counts) = (vec![seq], vec![tokens]);
@@ -231,9 +231,9 @@ fn restored_ids_are_known() {
     assert_eq!(
         restored.apply(write(&[Some(own(1, 99))], None)),
         known(1, 7),
-        "any content is the erased one"
+        "any content matches the redacted one"
     );
     assert_eq!(restored.apply(write(&[Some(own(2, 5))], None)), known(2, 8));
     let taken = restored.apply(write(&[Some(own(2, 6))], None));
-    assert_eq!(taken, Outcome::Refused(Refusal::EventIdTaken { seq: 2 }));
+    assert_eq!(taken, Outcome::Rejected(Rejection::EventIdTaken { seq: 2 }));
 }

@@ -1,4 +1,4 @@
-//! A fork equals a copy of the first events: at once, while it is filled in, and after.
+//! A fork equals a copy of the first events: immediately, while it is filled in, and after.
 
 use crate::record::in_force;
 use bytes::Bytes;
@@ -8,14 +8,15 @@ use proptest::sample::select;
 use proptest::strategy::Strategy;
 
 use super::super::*;
-use super::{FIRST_VERSIONS, Harness, append, put, text, without_places};
+use super::{FIRST_VERSIONS, Harness, append, put, text, without_positions};
 
 /// Messages that are appended together.
 const BATCH: usize = 10;
 
-/// Most events that are taken back at once. Of the calls that are more than 500 events old, a fork and a copy
-/// may know different ones. Without newer calls, the next result would answer another one in the fork.
-const TAKEN_BACK_MAX: u64 = 300;
+/// Most events that are rewound in one step. Of the calls that are more than 500 events old, a fork and a
+/// copy may know different ones. Without newer calls, the next result would be paired with another one in the
+/// fork.
+const REWOUND_MAX: u64 = 300;
 
 const ALL: EventRange =
     EventRange { from_seq: 1, to_seq: u64::MAX, newest_first: true, limit: 1_000_000, limit_bytes: u64::MAX };
@@ -27,7 +28,7 @@ enum Amendment {
         from_seq: u64,
         to_seq: u64,
     },
-    /// Everything after this is taken back.
+    /// Everything after this is rewound.
     Rewound {
         upto_seq: u64,
     },
@@ -59,8 +60,8 @@ fn say(chat: &mut Harness, messages: &[NewMessage]) {
     let own = |seq: u64| seq.is_multiple_of(2).then_some(EventId { id: seq, content: 1 });
     let event_ids = (first_seq..).map(own).take(messages.len()).collect();
     let write = Write { messages: messages.to_vec(), event_ids, ..Write::default() };
-    let reply = chat.apply(Action::Write(Box::new(write)));
-    assert!(matches!(reply, Outcome::Written(Written { deduped: false, .. })), "{reply:?}");
+    let outcome = chat.apply(Action::Write(Box::new(write)));
+    assert!(matches!(outcome, Outcome::Written(Written { deduped: false, .. })), "{outcome:?}");
 }
 
 /// Appends messages, and makes each change after its number of batches. Leaves out what concerns events after
@@ -81,21 +82,21 @@ fn repeat(
         let last_seq = chat.current().last_seq();
         for (_, change) in changes.iter().filter(|(after, _)| *after == batches) {
             let action = match *change {
-                // A summary of what was taken back would hide that.
+                // A summary of what was rewound would hide that.
                 Amendment::Summed { from_seq, to_seq }
-                    if to_seq <= at_seq && !is_taken_back(chat, from_seq, to_seq) =>
+                    if to_seq <= at_seq && !is_rewound(chat, from_seq, to_seq) =>
                 {
                     let range = CompactRange { from: Some(from_seq), to: Some(to_seq) };
                     Action::Compact { range, replacement: vec![summary(from_seq)], if_version: None }
                 }
                 Amendment::Rewound { upto_seq }
-                    if upto_seq < at_seq && last_seq <= upto_seq + TAKEN_BACK_MAX =>
+                    if upto_seq < at_seq && last_seq <= upto_seq + REWOUND_MAX =>
                 {
                     Action::Rewind { to_seq: upto_seq as i64 }
                 }
                 _ => continue,
             };
-            if !matches!(chat.apply(action), Outcome::Refused(_)) {
+            if !matches!(chat.apply(action), Outcome::Rejected(_)) {
                 accepted.push((batches, *change));
             }
         }
@@ -103,9 +104,9 @@ fn repeat(
     accepted
 }
 
-/// Whether any of these events was taken back.
-fn is_taken_back(chat: &Harness, from_seq: u64, to_seq: u64) -> bool {
-    let mut ranges = chat.current().summaries().iter().filter(|summary| summary.is_taken_back());
+/// Whether any of these events was rewound.
+fn is_rewound(chat: &Harness, from_seq: u64, to_seq: u64) -> bool {
+    let mut ranges = chat.current().summaries().iter().filter(|summary| summary.is_rewound());
     ranges.any(|range| range.from_seq <= to_seq && from_seq <= range.to_seq)
 }
 
@@ -116,12 +117,12 @@ fn fork_of(source: &Harness, messages: &[NewMessage], at_seq: u64) -> Fork {
     plan.finish(bodies, &calls)
 }
 
-/// Erases what an event of the source said.
-fn erase(source: &mut Harness, messages: &mut [NewMessage], seq: u64) {
+/// Redacts a message of the source.
+fn redact(source: &mut Harness, messages: &mut [NewMessage], seq: u64) {
     let said = &mut messages[seq as usize - 1];
     said.body = Bytes::from(format!("erased {seq}"));
-    let reply = source.apply(Action::EraseEvent { seq, stand_in: said.clone(), at_version: None });
-    assert!(matches!(reply, Outcome::EventErased { .. }), "{reply:?}");
+    let outcome = source.apply(Action::Redact { seq, stand_in: said.clone(), at_version: None });
+    assert!(matches!(outcome, Outcome::Redacted { .. }), "{outcome:?}");
 }
 
 /// What a fork with the first `at_seq` events lacks next.
@@ -132,8 +133,8 @@ fn next_part(source: &Harness, messages: &[NewMessage], at_seq: u64, uncopied: U
         let records = source.current().records(&source.id, &source.store, first_seq..records_before);
         return FillPart::Records(records.unwrap());
     }
-    let erased = source.current().next_erased(&source.id, &source.store, erased_after, at_seq);
-    if let Some((version, seq)) = erased.unwrap() {
+    let redacted = source.current().next_erased(&source.id, &source.store, erased_after, at_seq);
+    if let Some((version, seq)) = redacted.unwrap() {
         return FillPart::Erased { version, seq, stand_in: messages[seq as usize - 1].clone() };
     }
     let first_seq = bodies_before.saturating_sub(150).max(1);
@@ -144,17 +145,17 @@ fn next_part(source: &Harness, messages: &[NewMessage], at_seq: u64, uncopied: U
 /// Fills in a part, as two nodes do that both believe to be the leader. Returns what is missing then.
 fn fill(fork: &mut Harness, source: &ForkSource, part: &FillPart) -> Uncopied {
     let fill = || Action::Fill(Fill { source: source.clone(), part: part.clone() });
-    let reply = fork.apply(fill());
-    assert_eq!(fork.apply(fill()), reply, "the second one changes nothing");
-    let Outcome::Filled(uncopied) = reply else { panic!("{reply:?}") };
+    let outcome = fork.apply(fill());
+    assert_eq!(fork.apply(fill()), outcome, "the second one changes nothing");
+    let Outcome::Filled(uncopied) = outcome else { panic!("{outcome:?}") };
     uncopied
 }
 
 /// Checks that both have the same window and the same events. They count versions differently, and have
-/// their bodies at other places. A fork may not have its oldest records yet.
+/// their bodies at other positions. A fork may not have its oldest records yet.
 fn check_same(fork: &Harness, copy: &Harness, is_filled: bool) {
     let is_missing = |error: &HistoryError| !is_filled && *error == HistoryError::NotCopied;
-    let of_content = |plan| WindowPlan { version: 0, ..without_places(plan) };
+    let of_content = |plan| WindowPlan { version: 0, ..without_positions(plan) };
     for budget_tokens in [None, Some(2_000), Some(90)] {
         let query = WindowQuery { budget_tokens, explain: true, ..WindowQuery::default() };
         match fork.window(&query) {
@@ -164,7 +165,7 @@ fn check_same(fork: &Harness, copy: &Harness, is_filled: bool) {
     }
     let events = |chat: &Harness| {
         let mut events = plan_events(chat.current(), &chat.id, &chat.store, &ALL)?;
-        events.iter_mut().for_each(|event| event.location.forget_place());
+        events.iter_mut().for_each(|event| event.location.forget_position());
         Ok::<_, HistoryError>(events)
     };
     match events(fork) {
@@ -182,7 +183,7 @@ fn check_same(fork: &Harness, copy: &Harness, is_filled: bool) {
 }
 
 fn created(first_version: u64) -> Harness {
-    let mut chat = Harness::of_life(first_version);
+    let mut chat = Harness::of_generation(first_version);
     let metadata = Some(Bytes::from_static(br#"{"user":"u1"}"#));
     chat.apply(Action::Put(Put { token_budget: Some(5_000), metadata, ..Put::default() }));
     chat
@@ -207,7 +208,7 @@ proptest! {
     fn a_fork_equals_a_copy(
         said in vec((0..12u8, 0..9u64), 1..900), more in vec((0..12u8, 0..9u64), 1..200),
         changes in vec((1..90usize, change()), 0..8), at in 0..=1_000u64,
-        mut erased in vec(0..1_000u64, 0..4), first_version in select(&FIRST_VERSIONS[..]), has_id: bool,
+        mut redacted in vec(0..1_000u64, 0..4), first_version in select(&FIRST_VERSIONS[..]), has_id: bool,
     ) {
         let messages = (1..).zip(&said).map(|(seq, (which, back))| message(seq, *which, *back));
         let mut messages: Vec<_> = messages.collect();
@@ -218,16 +219,16 @@ proptest! {
         repeat(&mut copy, &messages, &changes, at_seq);
 
         let mut begun = fork_of(&source, &messages, at_seq);
-        let lender = |loan| Lender::Loan { group: 7, first_loan: 20, loan };
+        let reference = |pin| SourceRef::Pin { group: 7, first_pin: 20, pin };
         if !has_id {
-            begun.source.lender = lender(30);
+            begun.source.reference = reference(30);
         }
         let from = begun.source.clone();
-        let mut fork = Harness { id: id("fork"), now_ms: source.now_ms, ..Harness::of_life(first_version) };
-        let reply = fork.apply(Action::Fork(Box::new(begun.clone())));
-        assert!(matches!(reply, Outcome::Settled { created: true, .. }), "{reply:?}");
+        let mut fork = Harness { id: id("fork"), now_ms: source.now_ms, ..Harness::of_generation(first_version) };
+        let outcome = fork.apply(Action::Fork(Box::new(begun.clone())));
+        assert!(matches!(outcome, Outcome::Settled { created: true, .. }), "{outcome:?}");
         if !has_id {
-            begun.source.lender = lender(31);
+            begun.source.reference = reference(31);
         }
         let again = fork.apply(Action::Fork(Box::new(begun)));
         assert!(matches!(again, Outcome::Settled { created: false, changed: false, .. }), "{again:?}");
@@ -242,8 +243,8 @@ proptest! {
             let next: Vec<_> = more.by_ref().take(50).collect();
             if !next.is_empty() {
                 for chat in [&mut fork, &mut copy] {
-                    let reply = chat.apply(append(next.clone()));
-                    assert!(matches!(reply, Outcome::Appended { .. }), "{reply:?}");
+                    let outcome = chat.apply(append(next.clone()));
+                    assert!(matches!(outcome, Outcome::Appended { .. }), "{outcome:?}");
                 }
             }
             check_same(&fork, &copy, uncopied.records_before == 1);
@@ -251,22 +252,22 @@ proptest! {
                 break;
             }
             if uncopied.records_before == 1 {
-                for at in erased.drain(..) {
-                    erase(&mut source, &mut messages, 1 + at * (said.len() as u64 - 1) / 1_000);
+                for at in redacted.drain(..) {
+                    redact(&mut source, &mut messages, 1 + at * (said.len() as u64 - 1) / 1_000);
                 }
             }
             let part = next_part(&source, &messages, at_seq, uncopied);
             if let FillPart::Erased { seq, stand_in, .. } = &part {
-                copy.apply(Action::EraseEvent { seq: *seq, stand_in: stand_in.clone(), at_version: None });
+                copy.apply(Action::Redact { seq: *seq, stand_in: stand_in.clone(), at_version: None });
             }
             uncopied = fill(&mut fork, &from, &part);
         }
         let events = plan_events(fork.current(), &fork.id, &fork.store, &ALL).unwrap();
-        assert!(events.iter().all(|event| event.location.is_placed()));
+        assert!(events.iter().all(|event| event.location.is_local()));
         assert!(fork.current().copied_from().is_none());
         assert_eq!(fork.current().was_fork_of(source.id.digest(), at_seq), has_id);
-        let places = if has_id { Vec::new() } else { vec![place_of_fork(7, 30)] };
-        assert_eq!(fork.current().due_times().into_iter().collect::<Vec<_>>(), places);
+        let lookup_keys = if has_id { Vec::new() } else { vec![fork_lookup_key(7, 30)] };
+        assert_eq!(fork.current().due_times().into_iter().collect::<Vec<_>>(), lookup_keys);
     }
 }
 
@@ -279,7 +280,7 @@ fn long(events: u64) -> (Harness, Vec<NewMessage>) {
 }
 
 #[test]
-fn the_window_of_a_long_fork_is_there_at_once() {
+fn the_window_of_a_long_fork_is_available_immediately() {
     let (source, messages) = long(3_000);
     let mut fork = Harness { id: id("fork"), ..Harness::new() };
     fork.apply(Action::Fork(Box::new(fork_of(&source, &messages, 2_900))));
@@ -293,7 +294,7 @@ fn the_window_of_a_long_fork_is_there_at_once() {
 
 /// A summary has covered it before the fork, and is lifted after.
 #[test]
-fn what_was_taken_back_does_not_return_in_a_fork() {
+fn what_was_rewound_does_not_return_in_a_fork() {
     let messages: Vec<_> = (1..=30).map(|seq| message(seq, 0, 0)).collect();
     let mut source = created(0);
     repeat(&mut source, &messages, &[(2, Amendment::Rewound { upto_seq: 15 })], u64::MAX);
@@ -372,7 +373,7 @@ fn a_fork_inherits_only_the_newest_superseded_summaries() {
         fork_of(source, messages, 9).superseded.iter().map(|summary| summary.to_seq).collect()
     };
     assert_eq!(inherited(&source, &messages), [3, 4, 5]);
-    erase(&mut source, &mut messages, 4);
+    redact(&mut source, &mut messages, 4);
     assert_eq!(inherited(&source, &messages), [3], "the others may repeat what was redacted");
 }
 
@@ -385,14 +386,14 @@ fn the_source_of_an_erased_fork_learns_of_it() {
     fork.apply(Action::Fork(Box::new(begun.clone())));
     let erased = fork.apply(Action::Erase);
     assert!(matches!(erased, Outcome::Erased { .. }) && fork.current().is_hidden());
-    assert_eq!(fork.apply(append(vec![text(1)])), Outcome::Refused(Refusal::NotFound));
+    assert_eq!(fork.apply(append(vec![text(1)])), Outcome::Rejected(Rejection::NotFound));
     assert_eq!(fork.apply(part()), Outcome::Filled(Uncopied::NOTHING), "nothing more is wanted");
     assert!(fork.conversation.is_none());
-    assert_eq!(fork.apply(part()), Outcome::Refused(Refusal::NotFound));
+    assert_eq!(fork.apply(part()), Outcome::Rejected(Rejection::NotFound));
     assert_eq!(fork.apply(Action::Erase), erased);
 }
 
-/// Otherwise the loan of the new one would end before that exists.
+/// Otherwise the pin of the new one would end before that exists.
 #[test]
 fn an_erased_fork_does_not_pass_for_a_new_one() {
     let (source, messages) = long(20);
@@ -404,12 +405,12 @@ fn an_erased_fork_does_not_pass_for_a_new_one() {
     while uncopied != Uncopied::NOTHING {
         uncopied = fill(&mut fork, &from, &next_part(&source, &messages, 15, uncopied));
     }
-    let lent = fork.apply(Action::Lend { fork: Borrower::In(7), at_seq: 15 });
-    assert!(matches!(lent, Outcome::Lent { .. }), "{lent:?}");
+    let pinned = fork.apply(Action::Pin { fork: ForkRef::In(7), at_seq: 15 });
+    assert!(matches!(pinned, Outcome::Pinned { .. }), "{pinned:?}");
     fork.apply(Action::Erase);
     assert!(fork.current().is_hidden(), "it stays for its own fork");
     let asked = Action::Fill(Fill { source: from, part: FillPart::Nothing });
-    assert_eq!(fork.apply(asked), Outcome::Refused(Refusal::NotFound));
+    assert_eq!(fork.apply(asked), Outcome::Rejected(Rejection::NotFound));
 }
 
 /// The event with that id may be among those that come later.
@@ -424,12 +425,12 @@ fn a_message_with_an_id_waits_for_the_records() {
         let event_ids = vec![Some(EventId { id: seq, content: 1 })];
         Action::Write(Box::new(Write { messages: vec![text(1)], event_ids, ..Write::default() }))
     };
-    let seqs = |reply| match reply {
+    let seqs = |outcome| match outcome {
         Outcome::Written(written) => written.seqs,
-        reply => panic!("{reply:?}"),
+        outcome => panic!("{outcome:?}"),
     };
     assert_eq!(seqs(fork.apply(write(800))), [800]);
-    assert_eq!(fork.apply(write(100)), Outcome::Refused(Refusal::BeingCopied));
+    assert_eq!(fork.apply(write(100)), Outcome::Rejected(Rejection::BeingCopied));
     let mut uncopied = fill(&mut fork, &from, &FillPart::Nothing);
     while uncopied.records_before > 1 {
         uncopied = fill(&mut fork, &from, &next_part(&source, &messages, 900, uncopied));
@@ -439,31 +440,31 @@ fn a_message_with_an_id_waits_for_the_records() {
 }
 
 #[test]
-fn what_is_erased_in_the_source_meanwhile_is_erased_in_the_fork() {
+fn a_redaction_in_the_source_during_the_copy_reaches_the_fork() {
     let (mut source, mut messages) = long(900);
     let mut fork = Harness { id: id("fork"), ..Harness::new() };
-    erase(&mut source, &mut messages, 7);
+    redact(&mut source, &mut messages, 7);
     let begun = fork_of(&source, &messages, 800);
     let from = begun.source.clone();
     fork.apply(Action::Fork(Box::new(begun)));
     // The fork does not have the record of the first one yet, and the last one is none of its events.
     for seq in [5, 700, 850] {
-        erase(&mut source, &mut messages, seq);
+        redact(&mut source, &mut messages, seq);
     }
-    let again = Action::EraseEvent { seq: 700, stand_in: text(0), at_version: None };
-    assert_eq!(fork.apply(again.clone()), Outcome::Refused(Refusal::BeingCopied));
+    let again = Action::Redact { seq: 700, stand_in: text(0), at_version: None };
+    assert_eq!(fork.apply(again.clone()), Outcome::Rejected(Rejection::BeingCopied));
     let version = fork.current().version();
     let mut uncopied = fill(&mut fork, &from, &FillPart::Nothing);
     while uncopied != Uncopied::NOTHING {
         uncopied = fill(&mut fork, &from, &next_part(&source, &messages, 800, uncopied));
     }
     let changes = changes_after(fork.current(), &fork.id, &fork.store, version, 9, u64::MAX).unwrap();
-    let erased = [(version + 1, 5), (version + 2, 700)];
-    assert_eq!(changes, erased.map(|(version, seq)| StreamedVersion::EventErased { version, seq }));
+    let redacted = [(version + 1, 5), (version + 2, 700)];
+    assert_eq!(changes, redacted.map(|(version, seq)| StreamedVersion::Redacted { version, seq }));
     let events = plan_events(fork.current(), &fork.id, &fork.store, &ALL).unwrap();
     assert!(events.iter().all(|event| event.location.is_of(&messages[event.seq as usize - 1].body)));
-    assert!(events.len() == 800 && events.iter().all(|event| event.location.is_placed()));
-    assert!(matches!(fork.apply(again), Outcome::EventErased { .. }));
+    assert!(events.len() == 800 && events.iter().all(|event| event.location.is_local()));
+    assert!(matches!(fork.apply(again), Outcome::Redacted { .. }));
 }
 
 #[test]
@@ -473,7 +474,7 @@ fn a_fork_takes_nothing_that_does_not_belong_to_it() {
     let begun = fork_of(&source, &messages, 15);
     let from = begun.source.clone();
     fork.apply(Action::Fork(Box::new(begun)));
-    let taken = Outcome::Refused(Refusal::ConversationExists);
+    let taken = Outcome::Rejected(Rejection::ConversationExists);
     assert_eq!(fork.apply(Action::Fork(Box::new(fork_of(&source, &messages, 14)))), taken);
     let of_other = Fill { source: ForkSource { at_seq: 14, ..from.clone() }, part: FillPart::Nothing };
     assert_eq!(fork.apply(Action::Fill(of_other)), taken);

@@ -53,8 +53,8 @@ pub(super) enum Op {
         /// With an idempotency key, and sent twice.
         once: bool,
     },
-    /// Erases what an event said. Its seq is in thousandths of the log.
-    EraseEvent {
+    /// Redacts the message of an event. Its seq is in thousandths of the log.
+    Redact {
         at: u64,
     },
     /// Archives and then trims. `archived` and `upto` are thousandths of the log.
@@ -155,17 +155,18 @@ fn op() -> impl Strategy<Value = Op> {
         3 => (500..1_050u64, 0..40u64, 500..2_000u64)
             .prop_map(|(archived, keep, upto)| Op::Trim { archived, keep, upto }),
         1 => (-2_000..400_000i64).prop_map(|ms| Op::Wait { ms }),
-        3 => (0..1_050u64).prop_map(|at| Op::EraseEvent { at }),
+        3 => (0..1_050u64).prop_map(|at| Op::Redact { at }),
     ]
 }
 
-/// What happens to one life of the conversation.
-fn life() -> impl Strategy<Value = Vec<Op>> {
+/// What happens to one generation of the conversation.
+fn generation() -> impl Strategy<Value = Vec<Op>> {
     let tombstone = proptest::option::weighted(0.1, Just(Op::Tombstone));
     (vec(op(), 1..30), tombstone, vec(op(), 0..4))
         .prop_map(|(ops, tombstone, rest)| ops.into_iter().chain(tombstone).chain(rest).collect())
 }
 
 pub(super) fn history() -> impl Strategy<Value = Vec<Op>> {
-    prop_oneof![4 => vec(life(), 1), 1 => vec(life(), 2..4)].prop_map(|lives| lives.join(&Op::Erase))
+    prop_oneof![4 => vec(generation(), 1), 1 => vec(generation(), 2..4)]
+        .prop_map(|generations| generations.join(&Op::Erase))
 }

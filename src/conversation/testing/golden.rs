@@ -1,7 +1,7 @@
 //! Runs the golden scripts. Each file in `scripts/` has commands (`> ...`), and below each command its
 //! expected result. `BLESS=1` writes the results again. Review the difference before you commit it.
 //!
-//! Messages and settings are written as clients send them. Each part costs 10 tokens unless it has a member
+//! Messages and settings are written as clients send them. Each part costs 10 tokens unless it has a field
 //! `tokens`. The text marker of a tool call costs 3.
 
 use std::fmt::Write as _;
@@ -58,7 +58,7 @@ fn execute(real: &mut Harness, bodies: &mut Vec<Bytes>, command: &str) -> String
             let messages = messages(&json.unwrap_or_default());
             bodies.extend(messages.iter().map(|message| message.body.clone()));
             let if_version = options.number("if_version");
-            replied(real.apply(if verb == "append" {
+            printed(real.apply(if verb == "append" {
                 Action::Append { messages, idempotency: options.idempotency(), if_version }
             } else {
                 let range = CompactRange { from: options.number("from"), to: options.number("to") };
@@ -75,14 +75,14 @@ fn execute(real: &mut Harness, bodies: &mut Vec<Bytes>, command: &str) -> String
             let messages: Vec<String> = (0..count).map(message).collect();
             let messages = self::messages(&format!("[{}]", messages.join(",")));
             bodies.extend(messages.iter().map(|message| message.body.clone()));
-            replied(real.apply(super::append(messages)))
+            printed(real.apply(super::append(messages)))
         }
-        "tombstone" => replied(real.apply(Action::Tombstone)),
+        "tombstone" => printed(real.apply(Action::Tombstone)),
         "write" => {
             let messages = messages(&json.unwrap_or_default());
             bodies.extend(messages.iter().map(|message| message.body.clone()));
             let topic = |topic: &str| Bytes::from(format!(r#"{{"topic":"{topic}"}}"#));
-            replied(real.apply(Action::Write(Box::new(Write {
+            printed(real.apply(Action::Write(Box::new(Write {
                 messages,
                 idempotency: options.idempotency(),
                 create: options.text("create").map(|_| Put::default()),
@@ -93,7 +93,7 @@ fn execute(real: &mut Harness, bodies: &mut Vec<Bytes>, command: &str) -> String
         }
         "rewind" => {
             let to_seq = options.text("to").unwrap().parse().unwrap();
-            replied(real.apply(Action::Rewind { to_seq }))
+            printed(real.apply(Action::Rewind { to_seq }))
         }
         "archive" => {
             real.index += 1;
@@ -195,8 +195,8 @@ fn message(json: &Value) -> NewMessage {
     }
 }
 
-fn settled(reply: Outcome) -> String {
-    match reply {
+fn settled(outcome: Outcome) -> String {
+    match outcome {
         Outcome::Settled { created, changed, description } => {
             let what = if created {
                 "created"
@@ -207,7 +207,7 @@ fn settled(reply: Outcome) -> String {
             };
             format!("{what}: {}", describe(&description))
         }
-        other => replied(other),
+        other => printed(other),
     }
 }
 
@@ -224,8 +224,8 @@ fn text_of(json: &[u8]) -> String {
     format!("{}\n", std::str::from_utf8(json).unwrap())
 }
 
-fn replied(reply: Outcome) -> String {
-    match reply {
+fn printed(outcome: Outcome) -> String {
+    match outcome {
         Outcome::Appended { first_seq, last_seq, version, token_counts, deduped } => {
             let tokens: u64 = token_counts.iter().copied().map(u64::from).sum();
             let deduped = if deduped { ", deduped" } else { "" };
@@ -247,14 +247,14 @@ fn replied(reply: Outcome) -> String {
         Outcome::Tombstoned { changed } => {
             format!("tombstoned{}\n", if changed { "" } else { ": unchanged" })
         }
-        Outcome::Refused(refusal) => match &refusal {
-            Refusal::InvalidRange { covering: Some((from, to)), .. } => {
-                format!("refused: {refusal} (covering {from}..{to})\n")
+        Outcome::Rejected(rejection) => match &rejection {
+            Rejection::InvalidRange { covering: Some((from, to)), .. } => {
+                format!("refused: {rejection} (covering {from}..{to})\n")
             }
-            Refusal::TooManyKeys { retry_after_ms } => {
-                format!("refused: {refusal} (retry in {retry_after_ms} ms)\n")
+            Rejection::TooManyKeys { retry_after_ms } => {
+                format!("refused: {rejection} (retry in {retry_after_ms} ms)\n")
             }
-            _ => format!("refused: {refusal}\n"),
+            _ => format!("refused: {rejection}\n"),
         },
         Outcome::Settled { .. } => unreachable!("settled() prints these"),
         other => unreachable!("no script does that: {other:?}"),

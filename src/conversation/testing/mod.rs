@@ -10,7 +10,7 @@ mod golden;
 mod model;
 mod properties;
 mod replacing;
-mod steady;
+mod stable_prefix;
 mod summaries;
 mod window_model;
 
@@ -22,13 +22,13 @@ use bytes::Bytes;
 
 use super::*;
 
-/// First versions with which tests run: that of an id's first life, and that of a later one.
+/// First versions with which tests run: that of an id's first generation, and that of a later one.
 pub(super) const FIRST_VERSIONS: [u64; 2] = [0, 1_000];
 
 /// Stores sealed runs and idempotency keys in their encoded form, and ids of events.
 #[derive(Default)]
 pub(super) struct MemoryStore {
-    /// What the last life of the conversation has left behind.
+    /// What the last generation of the conversation has left behind.
     pub(super) erasure: Option<Erasure>,
     events: BTreeMap<(ConversationId, u64), Bytes>,
     changes: BTreeMap<(ConversationId, u64), Bytes>,
@@ -114,7 +114,7 @@ impl Harness {
     }
 
     /// A harness whose conversation will begin at this version, as after an erasure.
-    pub(super) fn of_life(first_version: u64) -> Harness {
+    pub(super) fn of_generation(first_version: u64) -> Harness {
         let erasure = Erasure { next_version: first_version, index: 0, at_ms: 0, expired: false };
         let erasure = (first_version > 0).then_some(erasure);
         let store = MemoryStore { erasure, ..MemoryStore::default() };
@@ -158,13 +158,13 @@ impl Harness {
         if let Some(erasure) = effects.hidden {
             self.store.erasure = Some(erasure);
         }
-        assert_eq!(effects.changed, before != self.conversation, "{:?}", effects.reply);
-        let reply = effects.reply.clone();
+        assert_eq!(effects.changed, before != self.conversation, "{:?}", effects.outcome);
+        let outcome = effects.outcome.clone();
         self.keep(effects);
         if let Some(conversation) = &self.conversation {
             assert_eq!(Conversation::decode(conversation.encode()).as_ref(), Ok(conversation));
         }
-        reply
+        outcome
     }
 
     /// Trims as far as the rules and `upto_seq` allow. Returns the number of trimmed messages.
@@ -221,8 +221,8 @@ impl Harness {
 
     /// The seqs of the events that are not rewound.
     pub(super) fn standing(&self) -> Vec<u64> {
-        let taken_back = self.current().taken_back(&self.id, &self.store).unwrap();
-        (1..=self.current().last_seq()).filter(|seq| !taken_back.contains(*seq)).collect()
+        let rewound = self.current().rewound(&self.id, &self.store).unwrap();
+        (1..=self.current().last_seq()).filter(|seq| !rewound.contains(*seq)).collect()
     }
 
     pub(super) fn window(&self, query: &WindowQuery) -> Result<WindowPlan, PlanError> {
@@ -246,7 +246,7 @@ pub(super) fn bodies_of(command: &Command) -> Vec<&Bytes> {
         }
         Action::Restore(restore) => restore.messages().map(body).collect(),
         Action::Write(write) => write.messages.iter().map(body).collect(),
-        Action::EraseEvent { stand_in, .. } => vec![&stand_in.body],
+        Action::Redact { stand_in, .. } => vec![&stand_in.body],
         Action::Fork(fork) => fork.bodies.iter().collect(),
         Action::Fill(Fill { part: FillPart::Bodies { bodies, .. }, .. }) => bodies.iter().collect(),
         Action::Fill(Fill { part: FillPart::Erased { stand_in, .. }, .. }) => vec![&stand_in.body],
@@ -257,12 +257,12 @@ pub(super) fn bodies_of(command: &Command) -> Vec<&Bytes> {
     }
 }
 
-/// The window without the places of its messages in the journal.
-fn without_places(mut plan: WindowPlan) -> WindowPlan {
+/// The window without the positions of its messages in the journal.
+fn without_positions(mut plan: WindowPlan) -> WindowPlan {
     for message in &mut plan.messages {
-        message.location.forget_place();
+        message.location.forget_position();
         if let Edit::Parts { calls, .. } = &mut message.edit {
-            calls.iter_mut().for_each(|call| call.location.forget_place());
+            calls.iter_mut().for_each(|call| call.location.forget_position());
         }
     }
     plan

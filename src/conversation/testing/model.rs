@@ -18,7 +18,7 @@ pub(super) enum ModelItem {
     Compaction { from: u64, to: u64, replacement: Vec<NewMessage> },
     Tombstoned,
     Rewound { from: u64, to: u64 },
-    EventErased(u64),
+    Redacted(u64),
 }
 
 /// Item `n` is version `n`.
@@ -28,7 +28,7 @@ pub(super) struct Model {
     pub(super) events: Vec<ModelEvent>,
 }
 
-/// A summary with everything that it has replaced. One without messages is a range that was taken back.
+/// A summary with everything that it has replaced. One without messages is a range that was rewound.
 #[derive(Clone, Debug)]
 struct InForce {
     from: u64,
@@ -46,7 +46,7 @@ fn lifted(summaries: Vec<InForce>, upto: u64) -> Vec<InForce> {
     summaries.into_iter().flat_map(left).collect()
 }
 
-/// Sorts by position, and makes one range of those that were taken back one after the other.
+/// Sorts by position, and makes one range of those that were rewound one after the other.
 fn joined(mut summaries: Vec<InForce>) -> Vec<InForce> {
     summaries.sort_by_key(|summary| summary.from);
     let mut joined: Vec<InForce> = Vec::new();
@@ -89,14 +89,14 @@ pub(super) fn pairs(messages: &[NewMessage]) -> Vec<(PartAt, PartAt)> {
     pairs_with(messages, &[])
 }
 
-/// The same for a log whose end was taken back: each time after how many messages, and the last seq that
+/// The same for a log whose end was rewound: each time after how many messages, and the last seq that
 /// stayed.
 fn pairs_with(messages: &[NewMessage], rewound: &[(u64, u64)]) -> Vec<(PartAt, PartAt)> {
     struct Call {
         at: PartAt,
         exchange: usize,
         digest: Option<u64>,
-        answered: bool,
+        resolved: bool,
     }
     let mut calls: Vec<Call> = Vec::new();
     let mut pairs = Vec::new();
@@ -111,7 +111,7 @@ fn pairs_with(messages: &[NewMessage], rewound: &[(u64, u64)]) -> Vec<(PartAt, P
             let at = (index as u64 + 1, position);
             let pending = |wanted: &dyn Fn(Option<u64>) -> bool, calls: &[Call]| {
                 let open: Vec<usize> =
-                    (0..calls.len()).filter(|&n| !calls[n].answered && wanted(calls[n].digest)).collect();
+                    (0..calls.len()).filter(|&n| !calls[n].resolved && wanted(calls[n].digest)).collect();
                 let newest = open.iter().map(|&n| calls[n].exchange).max()?;
                 open.into_iter().find(|&n| calls[n].exchange == newest)
             };
@@ -122,13 +122,13 @@ fn pairs_with(messages: &[NewMessage], rewound: &[(u64, u64)]) -> Vec<(PartAt, P
             let call = match part.tool {
                 ToolRef::None => continue,
                 ToolRef::Call(digest) => {
-                    calls.push(Call { at, exchange, digest, answered: false });
+                    calls.push(Call { at, exchange, digest, resolved: false });
                     continue;
                 }
                 ToolRef::Exchange(digest) => match digest.and_then(|digest| named(digest, &calls)) {
                     Some(call) => Some(call),
                     None => {
-                        calls.push(Call { at, exchange, digest, answered: true });
+                        calls.push(Call { at, exchange, digest, resolved: true });
                         continue;
                     }
                 },
@@ -140,17 +140,17 @@ fn pairs_with(messages: &[NewMessage], rewound: &[(u64, u64)]) -> Vec<(PartAt, P
                 }
             };
             if let Some(call) = call {
-                calls[call].answered = true;
+                calls[call].resolved = true;
                 pairs.push((at, calls[call].at));
             }
         }
-        // Of the answered calls with one id, only the newest is remembered. So an older one does not come
-        // back when the newest is taken back.
+        // Of the resolved calls with one id, only the newest is remembered. So an older one does not come
+        // back when the newest is rewound.
         let mut ids = Vec::new();
         calls.reverse();
         calls.retain(|call| {
-            let again = call.answered && ids.contains(&call.digest);
-            ids.extend(call.answered.then_some(call.digest));
+            let again = call.resolved && ids.contains(&call.digest);
+            ids.extend(call.resolved.then_some(call.digest));
             !again
         });
         calls.reverse();
@@ -182,7 +182,7 @@ impl Model {
         self.summaries_upto(version, u64::MAX)
     }
 
-    /// What is left of the summaries if everything after `upto` is taken back.
+    /// What is left of the summaries if everything after `upto` is rewound.
     pub(super) fn summaries_upto(&self, version: u64, upto: u64) -> Vec<(u64, u64, Vec<NewMessage>)> {
         let mut active: Vec<InForce> = Vec::new();
         for item in &self.items[..=version as usize] {
@@ -203,7 +203,7 @@ impl Model {
         active.map(|InForce { from, to, replacement, .. }| (from, to, replacement)).collect()
     }
 
-    /// The seqs of all events that were not taken back, also of those behind a summary.
+    /// The seqs of all events that were not rewound, including those that a summary covers.
     pub(super) fn standing_at(&self, version: u64) -> Vec<u64> {
         let mut standing = Vec::new();
         for item in &self.items[..=version as usize] {

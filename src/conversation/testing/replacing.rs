@@ -46,7 +46,7 @@ struct Chat {
 }
 
 impl Chat {
-    fn place_of(&self, own: EventId) -> Option<usize> {
+    fn position_of(&self, own: EventId) -> Option<usize> {
         self.shown.iter().position(|at| self.log[*at].id == own.id)
     }
 
@@ -62,8 +62,8 @@ impl Chat {
     fn save(&mut self, messages: &[EventId]) {
         let messages: Vec<EventId> = messages.iter().copied().filter(|own| !self.is_redacted(*own)).collect();
         let changed = messages.iter().filter(|own| !self.log.contains(own));
-        let kept = changed.filter_map(|own| self.place_of(*own)).min().unwrap_or(self.shown.len());
-        let is_appended = |own: &EventId| !self.log.contains(own) || self.place_of(*own) >= Some(kept);
+        let kept = changed.filter_map(|own| self.position_of(*own)).min().unwrap_or(self.shown.len());
+        let is_appended = |own: &EventId| !self.log.contains(own) || self.position_of(*own) >= Some(kept);
         let appended: Vec<EventId> = messages.into_iter().filter(is_appended).collect();
         self.shown.truncate(kept);
         appended.into_iter().for_each(|own| self.push(own));
@@ -72,7 +72,7 @@ impl Chat {
     /// Changes nothing if another message that stays has the id.
     fn regenerate(&mut self, count: usize, own: EventId) {
         let kept = self.shown.len().saturating_sub(count);
-        match self.place_of(own).filter(|at| *at < kept).map(|at| self.log[self.shown[at]]) {
+        match self.position_of(own).filter(|at| *at < kept).map(|at| self.log[self.shown[at]]) {
             Some(known) if ![own.content, EventId::ERASED].contains(&known.content) => {}
             Some(_) => self.shown.truncate(kept),
             None => {
@@ -118,7 +118,7 @@ proptest! {
                 }
                 Op::Redact(which) if !chat.log.is_empty() => {
                     let at = which.index(chat.log.len());
-                    real.apply(Action::EraseEvent { seq: at as u64 + 1, stand_in: text(0), at_version: None });
+                    real.apply(Action::Redact { seq: at as u64 + 1, stand_in: text(0), at_version: None });
                     chat.log[at].content = EventId::ERASED;
                     continue;
                 }
@@ -162,7 +162,7 @@ fn a_write_is_a_repetition_or_applied_as_a_whole_or_rejected() {
             real.apply(Action::Write(Box::new(write)));
         }
         if let Some(seq) = redacted {
-            real.apply(Action::EraseEvent { seq, stand_in: text(0), at_version: None });
+            real.apply(Action::Redact { seq, stand_in: text(0), at_version: None });
         }
         let is_applied = matches!(real.apply(Action::Write(Box::new(request))), Outcome::Written(_));
         assert_eq!(is_applied.then(|| real.standing()), expected, "{case}");
@@ -212,7 +212,7 @@ fn only_older_commands_count_rewinds_as_summaries() {
         if turn > MAX_SUMMARIES as u64 {
             assert_eq!(
                 real.apply(Action::Rewind { to_seq: -1 }),
-                Outcome::Refused(Refusal::TooManySummaries)
+                Outcome::Rejected(Rejection::TooManySummaries)
             );
         }
         let rewound = real.apply(Action::RewindOnce { to_seq: -1, idempotency: None });
@@ -224,7 +224,10 @@ fn only_older_commands_count_rewinds_as_summaries() {
     }
     let mut restored = Harness::new();
     let as_in_old_logs = Restore { recorded: Some(Recorded::default()), ..piece.clone() };
-    assert_eq!(restored.apply(Action::Restore(as_in_old_logs)), Outcome::Refused(Refusal::TooManySummaries));
+    assert_eq!(
+        restored.apply(Action::Restore(as_in_old_logs)),
+        Outcome::Rejected(Rejection::TooManySummaries)
+    );
     Replay::default().complete(&mut piece, &[]);
     restored.apply(Action::Restore(piece));
     assert_eq!(restored.standing(), real.standing());
@@ -235,7 +238,7 @@ fn the_most_ranges_fit_into_the_smallest_segment() {
     let mut real = Harness::new();
     real.apply(put());
     let mut full = real.current().clone();
-    full.summaries = (1..=MAX_RANGES as u64).map(|n| Summary::taken_back(20 * n, 20 * n)).collect();
+    full.summaries = (1..=MAX_RANGES as u64).map(|n| Summary::rewound(20 * n, 20 * n)).collect();
     assert!(full.encode().len() < (1 << 20) - 2 * MAX_METADATA_BYTES);
     let room =
         |count| commands::compaction::check_room(&full.summaries[..count], 0..0, &[], Counted::Summaries);

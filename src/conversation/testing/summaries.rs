@@ -85,7 +85,7 @@ struct Chat {
 
 impl Chat {
     fn new(budget: u64, policy: &'static str, system: Option<u32>, input_tokens: Option<u64>) -> Chat {
-        let mut real = Harness::of_life(1_000);
+        let mut real = Harness::of_generation(1_000);
         let policy = Some(Policy::parse(policy.into()).unwrap());
         real.apply(Action::Put(Put { token_budget: Some(budget), policy, ..Put::default() }));
         let query = CompactionQuery { input_tokens, ..CompactionQuery::default() };
@@ -142,7 +142,7 @@ impl Chat {
                 // Without its user message a turn is no longer what the checks expect.
                 if seq > 0 && self.kind(seq) == Kind::Result && self.redacted.insert(seq) {
                     let stand_in = tool("tool_result", ToolRef::None, 0);
-                    self.real.apply(Action::EraseEvent { seq, stand_in, at_version: None });
+                    self.real.apply(Action::Redact { seq, stand_in, at_version: None });
                     self.changed(seq, seq);
                 }
             }
@@ -150,8 +150,8 @@ impl Chat {
                 None => self.racing = self.plan().map(|plan| (plan, false)),
                 Some((plan, is_stale)) => match self.real.apply(summary(&plan)) {
                     Outcome::Compacted { .. } => assert!(!is_stale),
-                    refused => {
-                        assert_eq!((refused, is_stale), (Outcome::Refused(Refusal::StaleSummary), true))
+                    rejected => {
+                        assert_eq!((rejected, is_stale), (Outcome::Rejected(Rejection::StaleSummary), true))
                     }
                 },
             },
@@ -165,7 +165,7 @@ impl Chat {
 
     fn is_summarised(&self, seq: u64) -> bool {
         let covers = |summary: &Summary| (summary.from_seq..=summary.to_seq).contains(&seq);
-        self.real.current().summaries().iter().any(|summary| covers(summary) && !summary.is_taken_back())
+        self.real.current().summaries().iter().any(|summary| covers(summary) && !summary.is_rewound())
     }
 
     /// The next plan. Checks its range and its transcript.
@@ -265,7 +265,7 @@ fn the_model_is_not_called_on_every_turn() {
                 calls += 1;
             }
         }
-        assert!((most / 2..=most).contains(&calls), "{calls} calls beside {system:?}");
+        assert!((most / 2..=most).contains(&calls), "{calls} calls with {system:?}");
     }
 }
 

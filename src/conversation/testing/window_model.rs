@@ -30,16 +30,16 @@ struct Said {
     gone: bool,
 }
 
-/// A question or a round. Its messages are in ascending order.
+/// A user message or a round. Its messages are in ascending order.
 struct Piece {
     said: Vec<Said>,
-    question: bool,
+    is_user_message: bool,
     first: bool,
     /// The model has to continue it.
     open: bool,
     /// Signed reasoning is left in it.
     signed: bool,
-    /// Its tokens before it was shortened to fit beside its question.
+    /// Its tokens before it was shortened to fit alongside its user message.
     tokens_alone: u64,
 }
 
@@ -48,8 +48,8 @@ struct Log<'m> {
     /// The call of each result.
     links: BTreeMap<PartAt, PartAt>,
     policy: &'m Policy,
-    /// Ranges of messages that were taken back.
-    taken_back: Vec<(u64, u64)>,
+    /// Ranges of messages that were rewound.
+    rewound: Vec<(u64, u64)>,
     /// Those ranges, and the ones that were summarised.
     replaced: Vec<std::ops::RangeInclusive<u64>>,
     for_request: bool,
@@ -65,12 +65,12 @@ impl Model {
         let summaries = self.summaries_at(version);
         let events = &self.events[..self.last_seq_at(version) as usize];
         let messages: Vec<NewMessage> = events.iter().map(|event| event.message.clone()).collect();
-        let taken_back = summaries.iter().filter(|(.., replacement)| replacement.is_empty());
+        let rewound = summaries.iter().filter(|(.., replacement)| replacement.is_empty());
         let log = Log {
             links: self.pairs_at(version).into_iter().collect(),
             messages,
             policy: &settings.policy,
-            taken_back: taken_back.map(|(from, to, _)| (*from, *to)).collect(),
+            rewound: rewound.map(|(from, to, _)| (*from, *to)).collect(),
             replaced: summaries.iter().map(|(from, to, _)| *from..=*to).collect(),
             for_request,
         };
@@ -80,7 +80,7 @@ impl Model {
         let system = system.filter(|_| log.who(1).is_some()).filter(alone);
         let mut pieces = log.pieces(&covered, system.is_some());
         // A message without anything for a model does not separate the last piece from a summary after it.
-        let counts = |seq: &u64| !log.is_taken_back(*seq) && (covered(*seq) || log.who(*seq).is_some());
+        let counts = |seq: &u64| !log.is_rewound(*seq) && (covered(*seq) || log.who(*seq).is_some());
         let newest = (1..=log.messages.len() as u64).rev().find(counts);
         log.edit(&mut pieces, newest.is_some_and(covered));
         let says_something = |message: &NewMessage| !message.parts.iter().all(|part| is_silent(&part.kind));
@@ -112,8 +112,8 @@ impl Log<'_> {
         self.links.get(&result).copied().filter(|call| call.0 != result.0)
     }
 
-    fn is_taken_back(&self, seq: u64) -> bool {
-        self.taken_back.iter().any(|(from, to)| (*from..=*to).contains(&seq))
+    fn is_rewound(&self, seq: u64) -> bool {
+        self.rewound.iter().any(|(from, to)| (*from..=*to).contains(&seq))
     }
 
     fn parts(&self, seq: u64) -> &[PartMeta] {
@@ -124,7 +124,7 @@ impl Log<'_> {
         is_silent(&self.parts(at.0)[at.1].kind)
     }
 
-    /// Whether a part is kept as a result. An exchange that answers no earlier call is kept as a call.
+    /// Whether a part is kept as a result. An exchange that resolves no earlier call is kept as a call.
     fn is_result(&self, at: PartAt) -> bool {
         match self.parts(at.0)[at.1].tool {
             ToolRef::Result(_) => true,
@@ -176,7 +176,7 @@ impl Log<'_> {
     }
 
     /// Whether the user's message at `at` is an interjection. Results may follow before the assistant speaks
-    /// again or `next`, the next question. It is one if the newest call that they answer is in the
+    /// again or `next`, the next user message. It is one if the newest call that they resolve is in the
     /// assistant's last words before the message.
     fn is_interjection(&self, stretch: &[Said], at: usize, next: usize) -> bool {
         let later = stretch[at + 1..next].iter().take_while(|said| said.who != Who::Assistant);
@@ -193,7 +193,7 @@ impl Log<'_> {
         let mut pieces: Vec<Piece> = Vec::new();
         let mut stretches: Vec<Vec<Said>> = vec![Vec::new()];
         let seqs = 1 + u64::from(has_system)..=self.messages.len() as u64;
-        for seq in seqs.filter(|seq| !self.is_taken_back(*seq)) {
+        for seq in seqs.filter(|seq| !self.is_rewound(*seq)) {
             if covered(seq) {
                 stretches.push(Vec::new());
             } else {
@@ -201,22 +201,29 @@ impl Log<'_> {
             }
         }
         for stretch in stretches {
-            let (mut asks, mut next) = (vec![false; stretch.len()], stretch.len());
+            let (mut begins_turn, mut next) = (vec![false; stretch.len()], stretch.len());
             for at in (0..stretch.len()).rev() {
                 if stretch[at].who == Who::User && !self.is_interjection(&stretch, at, next) {
-                    (asks[at], next) = (true, at);
+                    (begins_turn[at], next) = (true, at);
                 }
             }
             for (at, said) in stretch.iter().enumerate() {
                 let speaks = |said: &Said| said.who == Who::Assistant;
                 let begins = at == 0
-                    || asks[at]
-                    || asks[at - 1]
+                    || begins_turn[at]
+                    || begins_turn[at - 1]
                     || speaks(said) && (!speaks(&stretch[at - 1]) || said.plain && stretch[at - 1].plain);
                 if begins {
-                    let (question, first) = (asks[at], at == 0);
+                    let (is_user_message, first) = (begins_turn[at], at == 0);
                     let said = Vec::new();
-                    pieces.push(Piece { said, question, first, open: false, signed: false, tokens_alone: 0 });
+                    pieces.push(Piece {
+                        said,
+                        is_user_message,
+                        first,
+                        open: false,
+                        signed: false,
+                        tokens_alone: 0,
+                    });
                 }
                 pieces.last_mut().unwrap().said.push(said.clone());
             }
@@ -230,7 +237,7 @@ impl Log<'_> {
         for (n, piece) in pieces.iter_mut().enumerate() {
             let cut_off = firsts[n + 1];
             let newest = n + 1 == count;
-            piece.open = newest && !piece.question && self.is_open(piece);
+            piece.open = newest && !piece.is_user_message && self.is_open(piece);
             self.edit_piece(piece, newest && !cut_off, cut_off, !piece.open);
         }
     }
@@ -241,9 +248,9 @@ impl Log<'_> {
             let shown = |part: &&PartMeta| !is_silent(&part.kind);
             let part = self.parts(said.seq).iter().rfind(shown);
             let waits = |at: PartAt| {
-                let is_answered = self.links.iter().any(|(result, call)| *call == at && result.0 == at.0);
+                let has_result = self.links.iter().any(|(result, call)| *call == at && result.0 == at.0);
                 let whole = is_whole_exchange(&self.parts(at.0)[at.1].kind);
-                self.is_call(at) && !whole && !self.is_silent(at) && !is_answered
+                self.is_call(at) && !whole && !self.is_silent(at) && !has_result
             };
             said.who == Who::Results
                 || part.is_some_and(|part| part.tool != ToolRef::None)
@@ -301,7 +308,7 @@ impl Log<'_> {
                 continue;
             }
             let whole = is_whole_exchange(&self.parts(at.0)[at.1].kind);
-            let apart = call.0 < first || self.is_taken_back(call.0);
+            let apart = call.0 < first || self.is_rewound(call.0);
             if apart && kept(piece, at) && !whole {
                 if !self.for_request || self.replaced.iter().any(|range| range.contains(&call.0)) {
                     set(piece, at, PartEdit::Text);
@@ -319,7 +326,7 @@ impl Log<'_> {
             if said.edits[at.1] != PartEdit::Keep || whole || self.is_silent(at) {
                 continue;
             }
-            let answers: Vec<PartAt> =
+            let results: Vec<PartAt> =
                 here.iter().filter(|result| self.links.get(result) == Some(&at)).copied().collect();
             let speaks = |said: &&Said| {
                 let words = |part: &PartMeta| part.tool == ToolRef::None && !is_silent(&part.kind);
@@ -327,10 +334,10 @@ impl Log<'_> {
                     && self.messages[said.seq as usize - 1].role == RoleKind::User
                     && (said.who == Who::User || self.parts(said.seq).iter().any(words))
             };
-            let waits = answers.is_empty() && newest && !piece.said.iter().any(|said| speaks(&said));
-            if !waits && self.for_request && answers.is_empty() && !cut_off {
+            let waits = results.is_empty() && newest && !piece.said.iter().any(|said| speaks(&said));
+            if !waits && self.for_request && results.is_empty() && !cut_off {
                 *made_up.entry(at.0).or_default() += u64::from(MADE_UP_TOKENS);
-            } else if !waits && !answers.iter().any(|result| kept(piece, *result) && !self.is_silent(*result))
+            } else if !waits && !results.iter().any(|result| kept(piece, *result) && !self.is_silent(*result))
             {
                 set(piece, at, PartEdit::Drop);
             }
@@ -449,16 +456,17 @@ impl Choice {
         leads: bool,
         for_request: bool,
     ) {
-        let begins = |piece: &Piece| piece.question || piece.first;
+        let begins = |piece: &Piece| piece.is_user_message || piece.first;
         let turn = pieces.iter().rposition(begins).unwrap_or(0);
         let (older, newest_turn) = pieces.split_at(turn);
-        let (question, rounds) = match newest_turn {
-            [question, rounds @ ..] if question.question => (Some(question), rounds),
+        let (user_message, rounds) = match newest_turn {
+            [user_message, rounds @ ..] if user_message.is_user_message => (Some(user_message), rounds),
             rounds => (None, rounds),
         };
-        let is_asked = question.is_none_or(|question| size(&[question]).0 <= self.budget);
-        match question {
-            Some(question) if is_asked => self.take(&[question]),
+        let user_message_fits =
+            user_message.is_none_or(|user_message| size(&[user_message]).0 <= self.budget);
+        match user_message {
+            Some(user_message) if user_message_fits => self.take(&[user_message]),
             Some(_) => self.forced = true,
             None => {}
         }
@@ -473,7 +481,7 @@ impl Choice {
         }
         let mut goes_on = true;
         let mut finished = rounds;
-        if let Some((newest, rest)) = rounds.split_last().filter(|_| is_asked) {
+        if let Some((newest, rest)) = rounds.split_last().filter(|_| user_message_fits) {
             finished = rest;
             let tokens = size(&[newest]).0;
             if self.used + tokens <= self.budget {
@@ -485,14 +493,14 @@ impl Choice {
         }
         let before = goes_on.then(|| self.clone());
         self.take_blocks(blocks, leads);
-        goes_on = goes_on && (!is_asked || self.take_rounds(finished));
+        goes_on = goes_on && (!user_message_fits || self.take_rounds(finished));
         // In a request, an open turn begins with signed reasoning if it ever did.
         let is_shown = |round: &&Piece| size(&[round]).1 > 0 && self.live.contains(&round.said[0].seq);
         if let ([first, others @ ..], Some(newest), Some(before)) = (finished, rounds.last(), before)
             && for_request
             && newest.open
-            && is_asked
-            && question.is_some()
+            && user_message_fits
+            && user_message.is_some()
             && first.signed
             && !rounds.iter().find(is_shown).unwrap_or(newest).signed
             && before.used + size(&[first]).0 <= self.budget
@@ -533,7 +541,7 @@ impl Choice {
     }
 
     fn take_turn(&mut self, turn: &[Piece]) -> bool {
-        if !turn[0].question {
+        if !turn[0].is_user_message {
             return self.take_rounds(turn);
         }
         let all: Vec<&Piece> = turn.iter().collect();
@@ -589,26 +597,26 @@ fn size(pieces: &[&Piece]) -> (u64, u64) {
     left.fold((0, 0), |(tokens, count), said| (tokens + said.tokens, count + 1))
 }
 
-/// Shortens the results of rounds that exceed `room`, alone or as the last of a turn with its question.
+/// Shortens the results of rounds that exceed `room`, alone or as the last of a turn with its user message.
 fn shorten(pieces: &mut [Piece], room: u64, max_tokens: u64) {
-    let mut question = None;
+    let mut user_message = None;
     for at in 0..pieces.len() {
-        let is_last = pieces.get(at + 1).is_none_or(|next| next.question || next.first);
+        let is_last = pieces.get(at + 1).is_none_or(|next| next.is_user_message || next.first);
         let piece = &mut pieces[at];
-        if piece.question || piece.first {
-            question = piece.question.then(|| size(&[piece]).0);
+        if piece.is_user_message || piece.first {
+            user_message = piece.is_user_message.then(|| size(&[piece]).0);
         }
         shorten_round(piece, room, max_tokens);
         piece.tokens_alone = size(&[piece]).0;
-        if let Some(question) = question.filter(|_| is_last) {
-            shorten_round(piece, room.saturating_sub(question), max_tokens);
+        if let Some(user_message) = user_message.filter(|_| is_last) {
+            shorten_round(piece, room.saturating_sub(user_message), max_tokens);
         }
     }
 }
 
 fn shorten_round(piece: &mut Piece, room: u64, max_tokens: u64) {
     let tokens = size(&[piece]).0;
-    if piece.question || tokens <= room {
+    if piece.is_user_message || tokens <= room {
         return;
     }
     let shown = piece.said.iter().filter(|said| !said.gone);
@@ -628,12 +636,12 @@ fn shorten_round(piece: &mut Piece, room: u64, max_tokens: u64) {
     }
 }
 
-/// In the newest turn, what comes between the question and the assistant's first words belongs to these,
+/// In the newest turn, what comes between the user message and the assistant's first words belongs to these,
 /// unless they are the newest round.
 fn join_first_rounds(pieces: &mut Vec<Piece>) {
-    let Some(turn) = pieces.iter().rposition(|piece| piece.question || piece.first) else { return };
-    if let [question, before, first, _, ..] = &mut pieces[turn..]
-        && question.question
+    let Some(turn) = pieces.iter().rposition(|piece| piece.is_user_message || piece.first) else { return };
+    if let [user_message, before, first, _, ..] = &mut pieces[turn..]
+        && user_message.is_user_message
         && before.said.iter().all(|said| said.who != Who::Assistant)
     {
         before.said.append(&mut first.said);

@@ -62,7 +62,7 @@ pub(super) fn assemble(parts: WindowParts<'_, '_>, explain: bool) -> WindowPlan 
     if explain {
         let reason_at = |position: usize| reason_of(choices[position]).unwrap_or(beyond_cut);
         left_out.extend(unread(view, &turns, beyond_cut, &reason_at, system.is_some()));
-        left_out.extend(taken_back(view));
+        left_out.extend(rewound(view));
     }
     WindowPlan {
         version: view.version,
@@ -165,8 +165,8 @@ impl Assembly {
 }
 
 /// Live messages that were not read, or that have nothing for a model. Messages that were skipped on the way
-/// to a question are left out for the same reason as the next newer line. `reason_at` tells that reason by
-/// the line's position.
+/// to a user message are left out for the same reason as the next newer line. `reason_at` tells that reason
+/// by the line's position.
 fn unread(
     view: &View<'_>,
     turns: &Turns<'_>,
@@ -186,8 +186,8 @@ fn unread(
     };
     add(first, turns.unread(), beyond_cut);
     for &(from, to) in &turns.skipped {
-        let behind = turns.lines.partition_point(|line| line.seq > to);
-        add(from, to, reason_at(behind.saturating_sub(1)));
+        let newer_lines = turns.lines.partition_point(|line| line.seq > to);
+        add(from, to, reason_at(newer_lines.saturating_sub(1)));
     }
     // Messages between the lines have nothing for a model, unless they were skipped.
     let mut above = view.last_seq;
@@ -202,11 +202,11 @@ fn unread(
 }
 
 /// What is not in any window any more.
-pub(super) fn taken_back(view: &View<'_>) -> impl Iterator<Item = LeftOut> {
-    view.taken_back().map(|range| LeftOut {
+pub(super) fn rewound(view: &View<'_>) -> impl Iterator<Item = LeftOut> {
+    view.rewound().map(|range| LeftOut {
         from_seq: range.from_seq,
         to_seq: range.to_seq,
-        reason: Reason::TakenBack,
+        reason: Reason::Rewound,
     })
 }
 

@@ -2,11 +2,11 @@
 //!
 //! - A call without a result stays while the result may still come. After that it is left out. In a request
 //!   it stays, and the request says that it was interrupted.
-//! - A result whose call is in an older round, or was taken back, becomes text. So it can be shown without
-//!   its call. If what the call said was erased, its results are left out.
-//! - The vendor's own tools may answer rounds later. For a request such a result stays as it is, and the
-//!   request leaves it out if the window lacks its call.
-//! - Reasoning is left out together with the call or answer after it. A message is left out if nothing
+//! - A result whose call is in an older round, or was rewound, becomes text. So it can be shown without
+//!   its call. If the call was redacted, its results are left out.
+//! - The provider's own tools may return their results rounds later. For a request such a result stays as it
+//!   is, and the request leaves it out if the window lacks its call.
+//! - Reasoning is left out together with the call or reply after it. A message is left out if nothing
 //!   remains of it.
 //! - The policy's rules apply only to finished rounds.
 
@@ -16,7 +16,7 @@ use std::ops::Range;
 use super::regular::is_regular;
 use super::rules::Rules;
 use super::turns::{Line, Round, Turns};
-use super::{CallPlace, Edit, PartEdit, Reason};
+use super::{CallPosition, Edit, PartEdit, Reason};
 use crate::messages::kinds::{
     is_reasoning, is_served_result, is_signed, is_silent, is_whole_exchange, needs_result,
 };
@@ -36,7 +36,7 @@ type PartAt = (u64, u32);
 pub(super) struct Edited {
     pub(super) parts: Vec<PartEdit>,
     /// The call of each result that is shown as text.
-    pub(super) calls: Vec<CallPlace>,
+    pub(super) calls: Vec<CallPosition>,
     /// Nothing is left of the message.
     pub(super) emptied: bool,
     pub(super) reason: Option<Reason>,
@@ -89,7 +89,7 @@ struct RoundFacts {
     standing: RoundPosition,
     oldest_seq: u64,
     /// Calls with a result in this round, and whether that result is kept.
-    answered: BTreeMap<PartAt, bool>,
+    resolved: BTreeMap<PartAt, bool>,
     /// Whether the user says something after the current message.
     user_follows: bool,
     /// Seq of the newest message with a result, if it comes after the current one.
@@ -112,7 +112,7 @@ impl<'a> Editor<'a> {
         }
     }
 
-    /// Whether the model has to continue this round: it called a tool and has not answered since.
+    /// Whether the model has to continue this round: it called a tool and has not replied since.
     pub(super) fn is_open(turns: &mut Turns<'_>, round: &Round) -> Result<bool, HistoryError> {
         for position in round.lines.clone() {
             let line = turns.lines[position];
@@ -238,9 +238,9 @@ impl<'a> Editor<'a> {
             edited.drop_result(index);
             return Ok(0);
         }
-        // A result that is silent was erased together with another call.
+        // A result that is silent was redacted together with another call.
         let is_kept = edited.parts[index] != PartEdit::Drop && !is_silent(&part.kind);
-        // Within a round, only a call that was taken back is not shown.
+        // Within a round, only a call that was rewound is not shown.
         let is_replaced = turns.view.covering(call.0).is_some();
         if call.0 < known.oldest_seq || is_replaced {
             let is_served = self.for_request && !is_replaced && is_served_result(part.kind.as_str());
@@ -253,7 +253,7 @@ impl<'a> Editor<'a> {
                 return Ok(MADE_UP_TOKENS);
             }
             edited.parts[index] = PartEdit::Text;
-            edited.calls.push(CallPlace { seq: call.0, part: call.1, location: message.location });
+            edited.calls.push(CallPosition { seq: call.0, part: call.1, location: message.location });
             return Ok(MADE_UP_TOKENS);
         }
         let is_skipped = |called: &StoredPart| self.rules.edit(called) == PartEdit::Drop;
@@ -261,14 +261,14 @@ impl<'a> Editor<'a> {
             edited.drop_result(index);
             return Ok(0);
         }
-        let answered = known.answered.entry(call).or_insert(false);
-        *answered |= is_kept;
+        let resolved = known.resolved.entry(call).or_insert(false);
+        *resolved |= is_kept;
         Ok(0)
     }
 
     /// Edits a call, unless its result is kept. Returns the tokens of the text that is made up for it.
     fn edit_call(&self, call: PartAt, edited: &mut Edited, known: &RoundFacts) -> u32 {
-        let reason = match known.answered.get(&call) {
+        let reason = match known.resolved.get(&call) {
             Some(true) => return 0,
             Some(false) => Reason::PartsSkipped,
             None if known.standing.is_newest && !known.user_follows => return 0,
@@ -302,8 +302,8 @@ impl<'a> Editor<'a> {
         self.edits.get(line.edit as usize).is_some_and(|edited| edited.emptied)
     }
 
-    /// Removes signed reasoning from messages up to `seq`. What was before it has changed, so the vendor
-    /// would refuse it. The lines in `open` keep theirs. Returns the newest message that does, or 0.
+    /// Removes signed reasoning from messages up to `seq`. What was before it has changed, so the provider
+    /// would reject it. The lines in `open` keep theirs. Returns the newest message that does, or 0.
     pub(super) fn unbind(
         &mut self,
         turns: &mut Turns<'_>,
@@ -347,7 +347,7 @@ impl RoundFacts {
         let mut known = RoundFacts {
             standing,
             oldest_seq: turns.lines[round.lines.end - 1].seq,
-            answered: BTreeMap::new(),
+            resolved: BTreeMap::new(),
             user_follows: false,
             newest_result: None,
             resumed_by: None,
@@ -379,11 +379,11 @@ fn kept<'p>(parts: &'p [StoredPart], edits: &'p [PartEdit]) -> impl Iterator<Ite
 /// Whether a message calls a tool and does not hold the result itself. Some models go on talking after a
 /// call.
 fn has_open_call(parts: &[StoredPart]) -> bool {
-    let answers = |part: &StoredPart, index: usize| match part.tool {
+    let is_result_of = |part: &StoredPart, index: usize| match part.tool {
         ToolLink::Result(Some(call)) => call.back == 0 && call.part == index as u32,
         _ => false,
     };
-    let is_open = |(index, part)| needs_result(part) && !parts.iter().any(|other| answers(other, index));
+    let is_open = |(index, part)| needs_result(part) && !parts.iter().any(|other| is_result_of(other, index));
     parts.iter().enumerate().any(is_open)
 }
 

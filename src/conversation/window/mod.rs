@@ -1,7 +1,7 @@
 //! Windows: the messages that a model is shown, within a token budget. This only plans them. No body is read.
 //!
 //! A window depends on the log, the summaries and the settings as of one version, and on the requested
-//! budget. It is cut between turns, so that it begins with a question of the user. Within the newest turn it
+//! budget. It is cut between turns, so that it begins with a user message. Within the newest turn it
 //! is cut between rounds. See `turns` for what these are, `select` for what is taken first when there is
 //! little room, and `edits` for what is shown of a message.
 //!
@@ -23,7 +23,7 @@ pub(crate) mod render;
 mod rules;
 mod select;
 mod selection;
-mod steady;
+mod stable_prefix;
 mod summaries;
 mod turns;
 mod view;
@@ -43,7 +43,7 @@ use self::select::Selector;
 #[cfg(test)]
 pub(super) use self::selection::SKIPPED_MAX;
 use self::selection::{Caps, Choice, Selection, Size};
-use self::steady::{SteadyBounds, SteadyCut};
+use self::stable_prefix::{StableBounds, StableCut};
 use self::summaries::{PlannedSummary, plan_summaries};
 use self::turns::Turns;
 use self::view::View;
@@ -90,9 +90,9 @@ pub struct WindowPlan {
     /// Whether the window has more than `trigger_ratio` × `token_budget` tokens, or the budget keeps
     /// something out.
     pub needs_compaction: bool,
-    /// A message that must be in the window, but does not fit the budget: the question just asked, the
+    /// A message that must be in the window, but does not fit the budget: the newest user message, the
     /// leading system message, or the largest one of a round that the model has to continue. In a request
-    /// also the answer that ends the log, since the model would be asked the same again.
+    /// also the reply that ends the log, since the model would be asked the same again.
     pub over_budget: Option<OverBudget>,
     /// Only for requests, and for windows with signed reasoning.
     pub cut: Option<Cut>,
@@ -211,13 +211,13 @@ pub enum Edit {
         /// One for each part of the message, in order.
         parts: Box<[PartEdit]>,
         /// The call of each result that becomes text, in order.
-        calls: Box<[CallPlace]>,
+        calls: Box<[CallPosition]>,
     },
 }
 
 impl Edit {
     /// The calls whose bodies are needed to render this message, in order.
-    pub fn calls(&self) -> &[CallPlace] {
+    pub fn calls(&self) -> &[CallPosition] {
         match self {
             Edit::Whole => &[],
             Edit::Parts { calls, .. } => calls,
@@ -238,7 +238,7 @@ pub enum PartEdit {
 
 /// Where the call of a result is.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct CallPlace {
+pub struct CallPosition {
     pub seq: u64,
     /// Its position among the parts of its message.
     pub part: u32,
@@ -273,8 +273,9 @@ pub enum Reason {
     PartsSkipped,
     /// A tool call whose result was compacted away.
     ResultCompacted,
-    /// Taken back by a client, or compacted into nothing.
-    TakenBack,
+    /// Rewound by a client, or compacted into nothing.
+    #[serde(rename = "TakenBack")]
+    Rewound,
 }
 
 impl Reason {
@@ -286,7 +287,7 @@ impl Reason {
         Reason::MessageSkipped,
         Reason::PartsSkipped,
         Reason::ResultCompacted,
-        Reason::TakenBack,
+        Reason::Rewound,
     ];
 
     pub fn as_str(self) -> &'static str {
@@ -298,7 +299,7 @@ impl Reason {
             Reason::MessageSkipped => "message_skipped",
             Reason::PartsSkipped => "parts_skipped",
             Reason::ResultCompacted => "result_compacted",
-            Reason::TakenBack => "taken_back",
+            Reason::Rewound => "taken_back",
         }
     }
 }
@@ -306,7 +307,7 @@ impl Reason {
 /// Most messages for which memory is reserved in advance.
 const EXPECTED_MAX: u64 = 512;
 
-/// Plans the window of a conversation. Refuses it once it has more than `messages_max` live messages, without
+/// Plans the window of a conversation. Rejects it once it has more than `messages_max` live messages, without
 /// reading further.
 pub fn plan_window(
     conversation: &Conversation,
@@ -334,7 +335,7 @@ pub fn plan_served_window(
     let planner = Planner { view: &view, conversation, id, history, changed_by };
     let (plan, is_due) = planner.window(query, messages_max, true)?;
     let explained = if query.explain { &view.summaries[..] } else { &[] };
-    let left_out = explained.iter().filter(|summary| !summary.is_taken_back());
+    let left_out = explained.iter().filter(|summary| !summary.is_rewound());
     let left_out = left_out.map(|summary| (summary.from_seq, summary.to_seq));
     let left_out = left_out
         .filter(|&(from_seq, to_seq)| !plan.segments.contains(&Segment::Summary { from_seq, to_seq }));
@@ -473,9 +474,9 @@ impl<'p, 'a> Planner<'p, 'a> {
             tokens: if view.settings.policy.shortens_results() { caps.budget } else { u64::MAX },
             max_tokens: caps.max_tokens,
         };
-        let room = room.beside(system.map_or(0, |meta| meta.token_count.into()));
-        let steady = match view.settings.policy.cut_to() {
-            Some(share) => Some(self.steady_cut(share, caps, room, &summaries, system, query.for_request)?),
+        let room = room.minus(system.map_or(0, |meta| meta.token_count.into()));
+        let stable_cut = match view.settings.policy.cut_to() {
+            Some(share) => Some(self.stable_cut(share, caps, room, &summaries, system, query.for_request)?),
             None => None,
         };
         let read_max = caps.limit.saturating_add(turns::BATCH as u64);
@@ -491,7 +492,7 @@ impl<'p, 'a> Planner<'p, 'a> {
             room,
             summaries: &summaries,
             system: system.map(|meta| meta.token_count),
-            steady,
+            stable_cut,
             rules,
             selection: Selection::new(caps, summaries.len(), expected),
         }
@@ -502,7 +503,7 @@ impl<'p, 'a> Planner<'p, 'a> {
         let mut parts = WindowParts { view, turns, editor, summaries, selection, system, shortened };
         parts.editor.signed.retain(|position| parts.selection.has(*position));
         let dropped = if query.for_request || !parts.editor.signed.is_empty() {
-            let dropped = self.unbind(&mut parts, steady)?;
+            let dropped = self.unbind(&mut parts, stable_cut)?;
             parts.selection.taken.tokens = parts.used_tokens();
             Some(dropped)
         } else {
@@ -521,7 +522,7 @@ impl<'p, 'a> Planner<'p, 'a> {
         (stands && stands_alone && meta.side() == Some(Side::System)).then_some(meta)
     }
 
-    fn steady_cut(
+    fn stable_cut(
         &self,
         share: f64,
         caps: Caps,
@@ -529,13 +530,13 @@ impl<'p, 'a> Planner<'p, 'a> {
         summaries: &[PlannedSummary],
         system: Option<&MessageMeta>,
         for_request: bool,
-    ) -> Result<SteadyCut, PlanError> {
+    ) -> Result<StableCut, PlanError> {
         let first_seq = 1 + u64::from(system.is_some());
         let pinned = summaries.iter().map(|summary| summary.tokens).sum::<u64>()
             + system.map_or(0, |meta| u64::from(meta.token_count));
         let tokens = caps.budget.min(caps.max_tokens);
         let step = |whole: u64| ((1.0 - share) * whole as f64) as u64;
-        let bounds = SteadyBounds {
+        let bounds = StableBounds {
             room: Size {
                 tokens: tokens.saturating_sub(pinned),
                 messages: caps.limit.saturating_sub(first_seq - 1),
@@ -548,21 +549,22 @@ impl<'p, 'a> Planner<'p, 'a> {
         let events = Events::new(self.conversation, self.id, self.history);
         let mut turns = Turns::new(self.view, events, first_seq, 0);
         let origin = summaries.last().map_or(0, |summary| summary.to_seq).max(first_seq - 1);
-        Ok(steady::cut(&mut turns, origin, &bounds)?)
+        Ok(stable_prefix::cut(&mut turns, origin, &bounds)?)
     }
 
     /// Removes signed reasoning that is older than the last change of what is shown before it.
     fn unbind(
         &self,
         parts: &mut WindowParts<'p, 'a>,
-        steady: Option<SteadyCut>,
+        stable_cut: Option<StableCut>,
     ) -> Result<Dropped, PlanError> {
         let view = self.view;
         let WindowParts { turns, editor, selection, .. } = parts;
-        let dropped_by = selection.dropped_by(turns, editor, steady).max(self.changed_by).min(view.last_seq);
+        let dropped_by =
+            selection.dropped_by(turns, editor, stable_cut).max(self.changed_by).min(view.last_seq);
         let changed = view.last_change(self.conversation, self.id, self.history)?;
         // These change only what comes after the reasoning of their round.
-        let within_rounds = selection.answered_by(editor).max(selection.shortened_by.min(view.last_seq));
+        let within_rounds = selection.resolved_by(editor).max(selection.shortened_by.min(view.last_seq));
         let appended = match dropped_by.max(within_rounds) {
             0 => 0,
             seq => version_of_event(self.conversation, self.id, self.history, seq)?,

@@ -32,7 +32,7 @@ pub(super) struct Room {
 
 impl Room {
     /// The room that is left next to something else.
-    pub(super) fn beside(self, tokens: u64) -> Room {
+    pub(super) fn minus(self, tokens: u64) -> Room {
         if self.tokens == u64::MAX {
             self
         } else {
@@ -41,7 +41,7 @@ impl Room {
     }
 
     pub(super) fn is_exceeded_by(self, round: &Round) -> bool {
-        round.size.tokens > self.tokens && !round.is_question
+        round.size.tokens > self.tokens && !round.is_user_message
     }
 
     /// The most tokens that each result keeps, if the rest of the round has `others`. `None` if the round

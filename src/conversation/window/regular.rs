@@ -9,10 +9,10 @@ use crate::messages::tool_use::ToolUse;
 /// Matches results with their calls, from the newest line to the oldest.
 #[derive(Default)]
 pub(super) struct Regular {
-    /// The message whose calls the results so far answer.
+    /// The message with the calls that the results so far belong to.
     call_seq: u64,
     /// One bit for each of these calls. 0 once that message is reached.
-    answered: u8,
+    resolved: u8,
 }
 
 impl Regular {
@@ -20,14 +20,14 @@ impl Regular {
     #[inline]
     pub(super) fn accepts(&mut self, line: &Line) -> bool {
         match (line.tool_use, line.side) {
-            (ToolUse::None, _) => self.answered == 0,
+            (ToolUse::None, _) => self.resolved == 0,
             (ToolUse::Calls(calls), Side::Assistant) => {
-                (line.seq, calls) == (self.call_seq, std::mem::take(&mut self.answered))
+                (line.seq, calls) == (self.call_seq, std::mem::take(&mut self.resolved))
             }
             (ToolUse::Results { back, calls }, Side::Results) => {
                 let call_seq = line.seq.saturating_sub(back.into());
-                let is_same_round = self.answered == 0 || call_seq == self.call_seq;
-                *self = Regular { call_seq, answered: self.answered | calls };
+                let is_same_round = self.resolved == 0 || call_seq == self.call_seq;
+                *self = Regular { call_seq, resolved: self.resolved | calls };
                 is_same_round
             }
             _ => false,
@@ -37,5 +37,5 @@ impl Regular {
 
 pub(super) fn is_regular(round: &[Line]) -> bool {
     let mut regular = Regular::default();
-    round.iter().all(|line| regular.accepts(line)) && regular.answered == 0
+    round.iter().all(|line| regular.accepts(line)) && regular.resolved == 0
 }

@@ -27,8 +27,7 @@ struct Body<'a> {
 /// - A result under [`PartEdit::Text`] becomes a text with the result in it. `calls` has the message body and
 ///   the position of its call, one for each such result.
 ///
-/// If only such texts are left, the role becomes `user`: no vendor accepts a `tool` message that answers no
-/// call.
+/// If only such texts are left, the role becomes `user`: no provider accepts a `tool` message without a call.
 pub fn render_edited(body: &[u8], edits: &[PartEdit], calls: &[(Bytes, u32)]) -> Result<Bytes, CodecError> {
     let object = object(body)?;
     let Body { role, parts } = serde_json::from_str::<Body<'_>>(&object).map_err(|_| INVALID)?;
@@ -62,7 +61,7 @@ pub fn render_edited(body: &[u8], edits: &[PartEdit], calls: &[(Bytes, u32)]) ->
     Ok(spliced(&object, [Some((parts, shown.as_str())), role]))
 }
 
-/// The members of the object `text`, with some values replaced.
+/// The fields of the object `text`, with some values replaced.
 fn spliced(text: &str, mut replaced: [Option<(&RawValue, &str)>; 2]) -> Bytes {
     let start = |value: &RawValue| value.get().as_ptr().addr() - text.as_ptr().addr();
     replaced.sort_by_key(|replaced| replaced.map(|(value, _)| start(value)));
@@ -90,24 +89,24 @@ fn part_at(body: &[u8], index: u32) -> Result<Option<String>, CodecError> {
     Ok(listed.get(index as usize).map(|part| part.get().to_owned()))
 }
 
-/// Members in which vendors put the result of a tool.
+/// Fields in which providers put the result of a tool.
 const OUTCOMES: [&str; 7] = ["content", "payload", "output", "result", "response", "errorText", "text"];
 
 /// A tool result as text. The tool's name is taken from its call.
 fn result_text(part: &str, call: Option<&str>) -> Result<String, CodecError> {
-    type Members<'a> = BTreeMap<Cow<'a, str>, &'a RawValue>;
-    let members = |json| serde_json::from_str::<Members<'_>>(json).map_err(|_| INVALID);
+    type Fields<'a> = BTreeMap<Cow<'a, str>, &'a RawValue>;
+    let fields = |json| serde_json::from_str::<Fields<'_>>(json).map_err(|_| INVALID);
     let marker = match call {
         Some(call) => marker_text(call).map_err(|_| INVALID)?,
         None => "[tool call]".to_owned(),
     };
-    let mut held = members(part)?;
-    // Some vendors wrap the result in an object that is named like the type.
+    let mut held = fields(part)?;
+    // Some providers wrap the result in an object that is named like the type.
     let kind: Option<String> = held.get("type").and_then(|kind| serde_json::from_str(kind.get()).ok());
     if let Some(inner) = kind.and_then(|kind| held.get(kind.as_str()).copied())
         && inner.get().starts_with('{')
     {
-        held = members(inner.get())?;
+        held = fields(inner.get())?;
     }
     let outcome = OUTCOMES.iter().find_map(|key| held.get(*key)).map(|outcome| outcome.get());
     let text = outcome.map(|json| serde_json::from_str(json).unwrap_or_else(|_| json.to_owned()));
@@ -165,7 +164,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_bytes_are_rendered_or_refused(body in proptest::collection::vec(any::<u8>(), 0..80)) {
+        fn any_bytes_are_rendered_or_rejected(body in proptest::collection::vec(any::<u8>(), 0..80)) {
             let _ = render_edited(&body, &[PartEdit::Marker], &[]);
         }
     }

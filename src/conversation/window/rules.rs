@@ -45,6 +45,6 @@ impl<'a> Rules<'a> {
     /// Whether nothing would be left of the messages in this outline, and none of them begins a turn.
     pub(super) fn skip_all_of(&self, outline: &Outline) -> bool {
         let all_skipped = |kinds: &[StoredPart]| kinds.iter().all(|part| self.edit(part) == PartEdit::Drop);
-        !outline.has_question() && outline.part_kinds().is_some_and(all_skipped)
+        !outline.has_user_message() && outline.part_kinds().is_some_and(all_skipped)
     }
 }

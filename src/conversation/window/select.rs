@@ -2,31 +2,31 @@
 //!
 //! It takes, in this order, whatever fits:
 //!
-//! 1. the question just asked, and the system message that begins the log. Only the budget can keep them out,
+//! 1. the newest user message, and the system message that begins the log. Only the budget can keep them out,
 //!    not the policy.
-//! 2. the newest round: the answer, or what the model has to continue. Again, only the budget can keep it
+//! 2. the newest round: the reply, or what the model has to continue. Again, only the budget can keep it
 //!    out.
 //! 3. the summaries, newest first. One that begins the log with a system message comes before the others.
 //! 4. the finished rounds of the newest turn, then older turns, each as a whole. Both from the newest back.
 //!    The first one that does not fit ends the window.
 //!
 //! In a request, what is shown of an open turn must begin with signed reasoning if the turn does. Older
-//! models of Claude refuse it otherwise, and without interleaved thinking they think only before their first
+//! models of Claude reject it otherwise, and without interleaved thinking they think only before their first
 //! calls. So if need be, the first round of the turn comes before the summaries. Other windows have no signed
 //! reasoning of finished rounds, so it would not help there.
 //!
-//! A round that cannot fit beside the system message has its tool results shortened (`oversized`). The last
-//! round of a turn must also fit beside its question.
+//! A round that cannot fit alongside the system message has its tool results shortened (`oversized`). The
+//! last round of a turn must also fit alongside its user message.
 //!
 //! Anything else that would not even fit into an empty window is skipped. If it is an older turn, its
-//! question and its answer are tried without the rounds between them. After [`SKIPPED_MAX`] the window
-//! ends, so that a tiny budget does not lead through the whole log.
+//! user message and its final reply are tried without the rounds between them. After [`SKIPPED_MAX`] the
+//! window ends, so that a tiny budget does not lead through the whole log.
 
 use super::edits::{Editor, RoundPosition};
 use super::oversized::{Room, Shortener};
 use super::rules::Rules;
 use super::selection::{Caps, Choice, Fit, SKIPPED_MAX, Selection, Size};
-use super::steady::SteadyCut;
+use super::stable_prefix::StableCut;
 use super::summaries::PlannedSummary;
 use super::turns::{Line, Round, Turns};
 use super::{OverBudget, PlanError, Reason};
@@ -38,13 +38,13 @@ pub(super) struct Selector<'s, 'a> {
     pub(super) turns: &'s mut Turns<'a>,
     pub(super) editor: &'s mut Editor<'a>,
     pub(super) shortener: &'s mut Shortener,
-    /// What a round may have beside the system message.
+    /// The room that the system message leaves for a round.
     pub(super) room: Room,
     pub(super) summaries: &'s [PlannedSummary],
     /// Tokens of the system message that begins the log.
     pub(super) system: Option<u32>,
     /// Where the window is cut, if it keeps its beginning (`cut_to`).
-    pub(super) steady: Option<SteadyCut>,
+    pub(super) stable_cut: Option<StableCut>,
     pub(super) rules: &'a Rules<'a>,
     pub(super) selection: Selection,
 }
@@ -62,48 +62,48 @@ impl Selector<'_, '_> {
             self.choose_summaries();
             return Ok(());
         };
-        let is_open = !newest.is_question && Editor::is_open(self.turns, &newest)?;
+        let is_open = !newest.is_user_message && Editor::is_open(self.turns, &newest)?;
         self.edit(&mut newest, true, is_open)?;
-        if self.steady.is_none() {
+        if self.stable_cut.is_none() {
             self.turns.skip_by(self.rules);
         }
-        let (finished, question) = self.read_turn(&newest)?;
-        if let Some(question) = &question {
-            self.shorten(&mut newest, self.room.beside(question.size.tokens))?;
+        let (finished, user_message) = self.read_turn(&newest)?;
+        if let Some(user_message) = &user_message {
+            self.shorten(&mut newest, self.room.minus(user_message.size.tokens))?;
         }
-        // Claude's tool rounds since the question are one turn, and older models want back what they thought
-        // in it. Newer ones refuse that if anything before it has changed. Only a request can tell them
-        // apart, so other windows keep only the reasoning of the newest round.
+        // Claude's tool rounds since the user message are one turn, and older models want back what they
+        // thought in it. Newer ones reject that if anything before it has changed. Only a request can tell
+        // them apart, so other windows keep only the reasoning of the newest round.
         let first = finished.last().filter(|_| is_open && self.editor.for_request);
         if is_open {
             self.selection.open = newest.lines.start..first.unwrap_or(&newest).lines.end;
         }
-        let is_asked = self.choose_question(question.as_ref());
+        let user_message_fits = self.choose_user_message(user_message.as_ref());
         self.choose_system();
-        let goes_on = !is_asked || newest.is_question || self.choose_newest(&newest, is_open);
-        if let Some(question) = question.as_ref().filter(|_| !is_asked) {
+        let goes_on = !user_message_fits || newest.is_user_message || self.choose_newest(&newest, is_open);
+        if let Some(user_message) = user_message.as_ref().filter(|_| !user_message_fits) {
             self.choose_summaries();
-            self.selection.mark_turn(&newest, question, Reason::ExceedsBudget);
+            self.selection.mark_turn(&newest, user_message, Reason::ExceedsBudget);
         } else if !goes_on {
             self.choose_summaries();
             return Ok(());
-        } else if !self.choose_finished(&newest, &finished, question.as_ref().and(first)) {
+        } else if !self.choose_finished(&newest, &finished, user_message.as_ref().and(first)) {
             return Ok(());
         }
         self.choose_turns()
     }
 
-    /// Reads the newest turn. Returns its finished rounds, newest first, and its question. Once there are
+    /// Reads the newest turn. Returns its finished rounds, newest first, and its user message. Once there are
     /// more rounds than fit, it goes on with the first one.
     fn read_turn(&mut self, newest: &Round) -> Result<(Vec<Round>, Option<Round>), PlanError> {
         let mut finished = Vec::new();
         if newest.begins_turn() {
-            return Ok((finished, newest.is_question.then(|| newest.clone())));
+            return Ok((finished, newest.is_user_message.then(|| newest.clone())));
         }
         let (mut read, mut too_large, mut has_skipped) = (Size::default(), 0, false);
         while let Some(mut round) = self.turns.next_round()? {
             self.edit(&mut round, false, false)?;
-            if round.is_question {
+            if round.is_user_message {
                 self.join_first_rounds(&mut finished);
                 return Ok((finished, Some(round)));
             }
@@ -126,8 +126,8 @@ impl Selector<'_, '_> {
         Ok((finished, None))
     }
 
-    /// A system message or a late result may come between the question and the assistant's first words. It
-    /// stays or goes with these, since the turn must begin with their reasoning.
+    /// A system message or a late result may come between the user message and the assistant's first words.
+    /// It stays or goes with these, since the turn must begin with their reasoning.
     fn join_first_rounds(&self, finished: &mut Vec<Round>) {
         let is_spoken = |line: &Line| line.side == Side::Assistant;
         if let [.., first, before] = &mut finished[..]
@@ -187,7 +187,7 @@ impl Selector<'_, '_> {
         let newer = round.lines.start.checked_sub(1).map(|newer| self.turns.lines[newer]);
         let is_cut_off =
             self.turns.lines[round.lines.start].stretch != newer.map_or(0, |newer| newer.stretch);
-        let is_ruled = match &self.steady {
+        let is_ruled = match &self.stable_cut {
             _ if is_open => false,
             // The rules apply only to rounds that were finished when the cut last moved. Otherwise the
             // beginning would change.
@@ -204,19 +204,19 @@ impl Selector<'_, '_> {
         Ok(())
     }
 
-    /// Takes the question just asked, if it fits the budget. Returns whether it did. True if there is no
-    /// question.
-    fn choose_question(&mut self, question: Option<&Round>) -> bool {
-        let Some(question) = question else { return true };
-        let size = question.size;
+    /// Takes the newest user message, if it fits the budget. Returns whether it did. True if there is no
+    /// user message.
+    fn choose_user_message(&mut self, user_message: Option<&Round>) -> bool {
+        let Some(user_message) = user_message else { return true };
+        let size = user_message.size;
         let is_in = size.tokens <= self.selection.caps.budget;
         if is_in {
             self.selection.take(size);
-            self.selection.mark(question, Choice::In);
+            self.selection.mark(user_message, Choice::In);
         } else {
             self.selection.leave(Reason::ExceedsBudget);
-            self.selection.mark(question, Choice::Out(Reason::ExceedsBudget));
-            self.exceed(question);
+            self.selection.mark(user_message, Choice::Out(Reason::ExceedsBudget));
+            self.exceed(user_message);
         }
         is_in
     }
@@ -316,14 +316,14 @@ impl Selector<'_, '_> {
             self.choose_summaries();
             self.choose_rounds(&finished[..finished.len() - 1]);
         }
-        if !fits || self.steady.is_none() {
+        if !fits || self.stable_cut.is_none() {
             // It is not known whether the window before this one needed the first round, too.
             self.selection.dropped_by = u64::MAX;
         }
         self.selection.cut.is_none()
     }
 
-    /// Whether what is shown of the newest turn, after its question, begins with signed reasoning.
+    /// Whether what is shown of the newest turn, after its user message, begins with signed reasoning.
     fn begins_signed(&self, newest: &Round, finished: &[Round]) -> bool {
         let is_shown = |round: &&Round| self.selection.has(round.lines.start) && round.size.messages > 0;
         self.has_signed(finished.iter().rev().find(is_shown).unwrap_or(newest))
@@ -340,7 +340,7 @@ impl Selector<'_, '_> {
 
     /// Takes a round if it fits. Returns whether the window may contain anything older.
     fn choose(&mut self, round: &Round) -> bool {
-        if self.is_behind_steady_cut(round) {
+        if self.is_before_stable_cut(round) {
             return false;
         }
         match self.selection.room(round.size) {
@@ -367,9 +367,9 @@ impl Selector<'_, '_> {
         self.selection.dropped_by = self.selection.dropped_by.max(self.next_after(newest));
     }
 
-    fn is_behind_steady_cut(&mut self, round: &Round) -> bool {
+    fn is_before_stable_cut(&mut self, round: &Round) -> bool {
         let oldest = self.turns.lines[round.lines.end - 1].seq;
-        let Some(reason) = self.steady.filter(|cut| oldest < cut.seq).and_then(|cut| cut.reason) else {
+        let Some(reason) = self.stable_cut.filter(|cut| oldest < cut.seq).and_then(|cut| cut.reason) else {
             return false;
         };
         self.selection.leave(reason);
@@ -383,8 +383,8 @@ impl Selector<'_, '_> {
         self.selection.cut = Some(reason);
         self.selection.beyond = beyond;
         self.selection.beyond_at = newest.lines.start;
-        if self.steady.is_some() {
-            // The marks left too much in, so the window loses messages between them.
+        if self.stable_cut.is_some() {
+            // The cut points left too much in, so the window loses messages between them.
             self.selection.dropped_by = u64::MAX;
         }
     }
@@ -411,31 +411,31 @@ impl Selector<'_, '_> {
                 }
                 if matches!(self.selection.room(size), Fit::Never(_)) {
                     is_whole = false;
-                    if let Some(mut question) = self.turns.find_question()? {
-                        self.edit(&mut question, false, false)?;
-                        turn.push(question);
+                    if let Some(mut user_message) = self.turns.find_user_message()? {
+                        self.edit(&mut user_message, false, false)?;
+                        turn.push(user_message);
                     }
                     break;
                 }
             }
-            if let [last, .., question] = &mut turn[..]
-                && question.is_question
+            if let [last, .., user_message] = &mut turn[..]
+                && user_message.is_user_message
             {
                 let before = last.size;
-                self.shorten(last, self.room.beside(question.size.tokens))?;
+                self.shorten(last, self.room.minus(user_message.size.tokens))?;
                 if is_whole {
                     size = size.minus(before).plus(last.size);
                 }
             }
             let Some(oldest) = turn.last() else { return Ok(()) };
-            if !oldest.is_question {
-                // There is no question, so each of these rounds is taken or left by itself.
+            if !oldest.is_user_message {
+                // There is no user message, so each of these rounds is taken or left out separately.
                 if !self.choose_rounds(&turn) {
                     return Ok(());
                 }
                 continue;
             }
-            if self.is_behind_steady_cut(oldest) {
+            if self.is_before_stable_cut(oldest) {
                 return Ok(());
             }
             match self.selection.room(size) {
@@ -466,7 +466,7 @@ impl Selector<'_, '_> {
         if room.tokens == 0 || self.rules.skips_text {
             return Ok(());
         }
-        let (cut, keeps_parts) = (self.steady.map_or(0, |cut| cut.seq), self.rules.keep_all());
+        let (cut, keeps_parts) = (self.stable_cut.map_or(0, |cut| cut.seq), self.rules.keep_all());
         let (lines, size) =
             self.turns.pass_regular(room, |line| line.seq >= cut && (keeps_parts || !line.is_listed))?;
         self.selection.take(size);
@@ -474,27 +474,27 @@ impl Selector<'_, '_> {
         Ok(())
     }
 
-    /// Takes the question and the answer of a turn that is too large for any window. Returns whether the
-    /// window may contain anything older.
+    /// Takes the user message and the final reply of a turn that is too large for any window. Returns whether
+    /// the window may contain anything older.
     fn choose_ends(&mut self, turn: &[Round], reason: Reason) -> bool {
         self.selection.leave(reason);
         self.selection.mark_turn(&turn[0], &turn[turn.len() - 1], reason);
         self.drop_after(&turn[0]);
-        let (answer, question) = match turn {
-            [answer, .., question] if question.is_question => (answer, question),
+        let (reply, user_message) = match turn {
+            [reply, .., user_message] if user_message.is_user_message => (reply, user_message),
             _ => return self.selection.skip(reason),
         };
-        let size = answer.size.plus(question.size);
+        let size = reply.size.plus(user_message.size);
         match self.selection.room(size) {
             Fit::Never(_) => self.selection.skip(reason),
             Fit::TooLittle(reason) => {
-                self.end(reason, size, answer);
+                self.end(reason, size, reply);
                 false
             }
             Fit::Enough => {
                 self.selection.take(size);
-                self.selection.mark(answer, Choice::In);
-                self.selection.mark(question, Choice::In);
+                self.selection.mark(reply, Choice::In);
+                self.selection.mark(user_message, Choice::In);
                 true
             }
         }

@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use super::edits::Editor;
-use super::steady::SteadyCut;
+use super::stable_prefix::StableCut;
 use super::turns::{Line, Round, Turns};
 use super::{OverBudget, Reason};
 
@@ -18,7 +18,7 @@ pub(super) struct Caps {
     pub(super) max_tokens: u64,
     /// Most live messages by the policy.
     pub(super) limit: u64,
-    /// Most live messages that the server allows. A window with more is refused.
+    /// Most live messages that the server allows. A window with more is rejected.
     pub(super) messages_max: u64,
 }
 
@@ -132,9 +132,9 @@ impl Selection {
         &self,
         turns: &Turns<'_>,
         editor: &Editor<'_>,
-        steady: Option<SteadyCut>,
+        stable_cut: Option<StableCut>,
     ) -> u64 {
-        match steady {
+        match stable_cut {
             Some(cut) => self.dropped_by.max(cut.moved_by),
             None => self.dropped_by.max(self.edited_by(turns, editor)).max(self.cut_by(turns, editor)),
         }
@@ -143,7 +143,7 @@ impl Selection {
     /// The newest result in the window that came after the user spoke in its round. 0 if there is none. Until
     /// it came, its call was shown as interrupted. Nothing before the call has changed, so reasoning there
     /// stays valid.
-    pub(super) fn answered_by(&self, editor: &Editor<'_>) -> u64 {
+    pub(super) fn resolved_by(&self, editor: &Editor<'_>) -> u64 {
         let taken = editor.resumed.iter().filter(|(position, _)| self.has(*position));
         taken.map(|(_, seq)| *seq).max().unwrap_or(0)
     }
@@ -155,8 +155,8 @@ impl Selection {
         newest_edit.map_or(0, |edit| editor.edits[edit as usize].edited_by)
     }
 
-    /// The message that moved the cut to its place: the first one with which there was no room for what did
-    /// not fit. 0 if there is no cut.
+    /// The message that moved the cut to its position: the first one with which there was no room for what
+    /// did not fit. 0 if there is no cut.
     fn cut_by(&self, turns: &Turns<'_>, editor: &Editor<'_>) -> u64 {
         if self.cut.is_none() {
             return 0;

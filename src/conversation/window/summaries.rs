@@ -16,12 +16,12 @@ pub(super) struct PlannedSummary {
 }
 
 /// The summaries of this version by position, with those of their messages that `is_shown` admits, edited by
-/// the policy. Ranges that were taken back are not among them.
+/// the policy. Ranges that were rewound are not among them.
 pub(super) fn plan_summaries(
     view: &View<'_>,
     is_shown: fn(&MessageMeta) -> bool,
 ) -> Result<Vec<PlannedSummary>, HistoryError> {
-    let summaries = view.summaries.iter().filter(|summary| !summary.is_taken_back());
+    let summaries = view.summaries.iter().filter(|summary| !summary.is_rewound());
     summaries.map(|summary| plan_summary(view, summary, is_shown)).collect()
 }
 
@@ -69,7 +69,7 @@ impl Surroundings for Within<'_> {
         Ok(message.map_or(CallFate::Unknown, |message| self.rules.fate(message, part)))
     }
 
-    fn answered_in_summary(&mut self, _: u64, _: u32) -> Result<bool, HistoryError> {
+    fn resolved_in_summary(&mut self, _: u64, _: u32) -> Result<bool, HistoryError> {
         Ok(false)
     }
 }

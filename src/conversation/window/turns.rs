@@ -1,20 +1,21 @@
 //! Reads the log backwards in rounds, and only as far as needed.
 //!
 //! ```text
-//! user       tidy up        question            ┐
+//! user       tidy up        user message        ┐
 //! assistant  call a, b      ┐                   │
 //! tool       result b       │ round             │
 //! user       hurry!         │ (interjection)    │ turn
 //! tool       result a       ┘                   │
-//! assistant  done           round: the answer   ┘
+//! assistant  done           round: the reply    ┘
 //! ```
 //!
 //! - A *round* is what the assistant says and calls at one time, with everything that follows until it speaks
 //!   again. If several plain texts of the assistant follow each other, each is a round.
-//! - A *turn* is a question of the user and the rounds after it. A summary ends a turn.
-//! - An *interjection* is what the user says while a call waits for its result. It does not begin a turn.
+//! - A *turn* is a user message and the rounds after it. A summary ends a turn.
+//! - An *interjection* is what the user says while a call waits for its result. It does not begin a turn, and
+//!   does not count as a user message here.
 //! - A message with nothing that a model is shown belongs to no round.
-//! - What was taken back is passed over, as if it had never been said.
+//! - What was rewound is passed over, as if it had never been said.
 
 use std::ops::Range;
 
@@ -30,7 +31,7 @@ use crate::record::history::Events;
 use crate::record::outline::{Outline, STRETCH_RUNS};
 use crate::record::runs::{EVENT_RUN, HistoryError};
 
-/// Most messages that are read at once.
+/// Most messages that are read in one batch.
 pub(super) const BATCH: usize = 32;
 
 /// A live message with something that a model may be shown.
@@ -65,7 +66,7 @@ impl Line {
     }
 
     /// `None` if a model is not shown anything of the message.
-    fn of(seq: u64, meta: &MessageMeta, place: &ReadPosition) -> Option<Line> {
+    fn of(seq: u64, meta: &MessageMeta, position: &ReadPosition) -> Option<Line> {
         Some(Line {
             seq,
             location: meta.location,
@@ -73,15 +74,15 @@ impl Line {
             side: meta.side()?,
             is_listed: meta.parts.listed().is_some(),
             tool_use: meta.tool_use(),
-            stretch: place.stretch,
-            read_tokens: place.read_tokens,
+            stretch: position.stretch,
+            read_tokens: position.read_tokens,
             tokens: meta.token_count,
             edit: Line::WHOLE,
         })
     }
 }
 
-/// A question, or a round.
+/// A user message, or a round.
 #[derive(Clone, Debug)]
 pub(super) struct Round {
     /// Positions of its lines, the newest first.
@@ -90,14 +91,15 @@ pub(super) struct Round {
     pub(super) size: Size,
     /// Whether it is more than single texts.
     pub(super) is_listed: bool,
-    pub(super) is_question: bool,
-    /// Whether it begins the log, or follows a summary. Without a question, it begins a turn that has none.
+    pub(super) is_user_message: bool,
+    /// Whether it begins the log, or follows a summary. Without a user message, it begins a turn that has
+    /// none.
     pub(super) is_first: bool,
 }
 
 impl Round {
     pub(super) fn begins_turn(&self) -> bool {
-        self.is_question || self.is_first
+        self.is_user_message || self.is_first
     }
 }
 
@@ -131,18 +133,18 @@ pub(super) struct Turns<'a> {
     pub(super) lines: Vec<Line>,
     /// The lowest seq that may be read.
     first_seq: u64,
-    place: ReadPosition,
+    position: ReadPosition,
     /// Rules that leave out long stretches of messages, which then need not be read.
     skipping: Option<&'a Rules<'a>>,
-    /// The last stretch in which no question was found.
-    without_question: Option<u32>,
-    /// Messages that were skipped on the way to a question: first and last seq of each range.
+    /// The last stretch in which no user message was found.
+    without_user_message: Option<u32>,
+    /// Messages that were skipped on the way to a user message: first and last seq of each range.
     pub(super) skipped: Vec<(u64, u64)>,
 }
 
 impl<'a> Turns<'a> {
     pub(super) fn new(view: &'a View<'a>, events: Events<'a>, first_seq: u64, expected: usize) -> Turns<'a> {
-        let (next_seq, is_behind_summary) = view.next_live(view.last_seq);
+        let (next_seq, crossed_summary) = view.next_live(view.last_seq);
         let live_since = if next_seq > 0 { view.live_since(next_seq) } else { 1 };
         let lines = Vec::with_capacity(expected);
         Turns {
@@ -150,15 +152,15 @@ impl<'a> Turns<'a> {
             events,
             lines,
             first_seq,
-            place: ReadPosition {
+            position: ReadPosition {
                 returned: 0,
                 next_seq,
                 live_since,
-                stretch: u32::from(is_behind_summary),
+                stretch: u32::from(crossed_summary),
                 read_tokens: 0,
             },
             skipping: None,
-            without_question: None,
+            without_user_message: None,
             skipped: Vec::new(),
         }
     }
@@ -170,17 +172,17 @@ impl<'a> Turns<'a> {
 
     /// The newest seq that was not read. 0 if all were.
     pub(super) fn unread(&self) -> u64 {
-        if self.place.next_seq < self.first_seq { 0 } else { self.place.next_seq }
+        if self.position.next_seq < self.first_seq { 0 } else { self.position.next_seq }
     }
 
-    /// Returns the next older question or round. Also reads the next older line: the segments of the window
-    /// show whether one is left out there.
+    /// Returns the next older user message or round. Also reads the next older line: the segments of the
+    /// window show whether one is left out there.
     pub(super) fn next_round(&mut self) -> Result<Option<Round>, HistoryError> {
-        let start = self.place.returned;
+        let start = self.position.returned;
         if !self.reach(start)? {
             return Ok(None);
         }
-        let is_question = self.lines[start].side == Side::User;
+        let is_user_message = self.lines[start].side == Side::User;
         let (mut end, mut spoken, mut newest_call) = (start, false, 0);
         let (mut size, mut is_listed) = (Size::default(), false);
         let is_first = loop {
@@ -192,7 +194,7 @@ impl<'a> Turns<'a> {
             if is_last || self.lines[end].stretch != line.stretch {
                 break true;
             }
-            if is_question {
+            if is_user_message {
                 break false;
             }
             spoken |= line.side == Side::Assistant;
@@ -213,8 +215,8 @@ impl<'a> Turns<'a> {
                 break false;
             }
         };
-        self.place.returned = end;
-        Ok(Some(Round { lines: start..end, size, is_listed, is_question, is_first }))
+        self.position.returned = end;
+        Ok(Some(Round { lines: start..end, size, is_listed, is_user_message, is_first }))
     }
 
     /// Passes the next turns without returning their rounds, as long as they are [regular](super::regular),
@@ -224,7 +226,7 @@ impl<'a> Turns<'a> {
         room: Size,
         wanted: impl Fn(&Line) -> bool,
     ) -> Result<(Range<usize>, Size), HistoryError> {
-        let start = self.place.returned;
+        let start = self.position.returned;
         let (mut end, mut read, mut regular) = (start, Size::default(), Regular::default());
         let mut passed = (start..start, read);
         'turns: while self.reach(end)? {
@@ -241,77 +243,77 @@ impl<'a> Turns<'a> {
                 }
             }
         }
-        self.place.returned = passed.0.end;
+        self.position.returned = passed.0.end;
         Ok(passed)
     }
 
-    /// Finds the newest question that was not returned yet, and skips the rounds after it. Does not look
-    /// beyond a summary. If there is no question, nothing is skipped.
-    pub(super) fn find_question(&mut self) -> Result<Option<Round>, HistoryError> {
-        let before = self.place;
+    /// Finds the newest user message that was not returned yet, and skips the rounds after it. Does not look
+    /// beyond a summary. If there is no user message, nothing is skipped.
+    pub(super) fn find_user_message(&mut self) -> Result<Option<Round>, HistoryError> {
+        let before = self.position;
         let Some(newest) = before.returned.checked_sub(1) else { return Ok(None) };
         let stretch = self.lines[newest].stretch;
-        if self.without_question == Some(stretch) {
+        if self.without_user_message == Some(stretch) {
             return Ok(None);
         }
         while let Some(line) =
-            self.lines.get(self.place.returned).copied().filter(|line| line.stretch == stretch)
+            self.lines.get(self.position.returned).copied().filter(|line| line.stretch == stretch)
         {
-            self.place.returned += 1;
-            if self.is_question(line)? {
-                return self.found_question();
+            self.position.returned += 1;
+            if self.is_user_message(line)? {
+                return self.found_user_message();
             }
         }
-        while self.place.stretch == stretch && self.place.next_seq >= self.first_seq.max(1) {
-            if let Some(below) = self.jump(|outline| !outline.has_question())? {
-                self.place.next_seq = below;
-                self.settle_place();
+        while self.position.stretch == stretch && self.position.next_seq >= self.first_seq.max(1) {
+            if let Some(below) = self.jump(|outline| !outline.has_user_message())? {
+                self.position.next_seq = below;
+                self.skip_summary();
                 continue;
             }
             let lines = self.lines.len();
             self.read(1)?;
             if let Some(line) = self.lines.get(lines).copied() {
-                if self.is_question(line)? {
+                if self.is_user_message(line)? {
                     self.note_skipped(line.seq + 1, before.next_seq);
-                    self.place.returned = self.lines.len();
-                    return self.found_question();
+                    self.position.returned = self.lines.len();
+                    return self.found_user_message();
                 }
                 self.lines.truncate(lines);
             }
         }
-        self.place = before;
-        self.without_question = Some(stretch);
+        self.position = before;
+        self.without_user_message = Some(stretch);
         Ok(None)
     }
 
     /// Skips to the first round of the turn that is being read: `next_round` returns that one, and then the
-    /// question. Returns false if there is no question. Then nothing is skipped.
+    /// user message. Returns false if there is no user message. Then nothing is skipped.
     pub(super) fn skip_to_first_round(&mut self) -> Result<bool, HistoryError> {
-        let (before, lines, skipped) = (self.place, self.lines.len(), self.skipped.len());
-        let Some(question) = self.find_question()? else { return Ok(false) };
-        let question = self.lines[question.lines.start];
+        let (before, lines, skipped) = (self.position, self.lines.len(), self.skipped.len());
+        let Some(user_message) = self.find_user_message()? else { return Ok(false) };
+        let user_message = self.lines[user_message.lines.start];
         self.lines.truncate(lines);
         self.skipped.truncate(skipped);
-        self.place = before;
-        let FirstRound { last_seq, size, .. } = self.first_round_after(&question)?;
+        self.position = before;
+        let FirstRound { last_seq, size, .. } = self.first_round_after(&user_message)?;
         if last_seq < before.next_seq {
             self.note_skipped(last_seq + 1, before.next_seq);
-            self.place = ReadPosition {
+            self.position = ReadPosition {
                 returned: lines,
                 next_seq: last_seq,
                 live_since: self.view.live_since(last_seq),
-                stretch: question.stretch,
-                read_tokens: question.read_tokens - u64::from(question.tokens) - size.tokens,
+                stretch: user_message.stretch,
+                read_tokens: user_message.read_tokens - u64::from(user_message.tokens) - size.tokens,
             };
         }
         Ok(true)
     }
 
-    /// Finds the first round after a question, with everything before the assistant's first words. Its lines
-    /// need not have been read.
-    pub(super) fn first_round_after(&mut self, question: &Line) -> Result<FirstRound, HistoryError> {
-        let mut first = FirstRound { last_seq: question.seq, size: Size::default(), is_signed: false };
-        let (mut seq, mut size, mut before) = (question.seq, first.size, None);
+    /// Finds the first round after a user message, with everything before the assistant's first words. Its
+    /// lines need not have been read.
+    pub(super) fn first_round_after(&mut self, user_message: &Line) -> Result<FirstRound, HistoryError> {
+        let mut first = FirstRound { last_seq: user_message.seq, size: Size::default(), is_signed: false };
+        let (mut seq, mut size, mut before) = (user_message.seq, first.size, None);
         while let Some(newer) = self.view.next_newer(seq) {
             let meta = self.events.get(newer)?;
             size = size.plus(Size { tokens: meta.token_count.into(), messages: 1 });
@@ -338,17 +340,17 @@ impl<'a> Turns<'a> {
         }
     }
 
-    /// Returns the last line as a question. Also reads the next older line, as after every round.
-    fn found_question(&mut self) -> Result<Option<Round>, HistoryError> {
-        let end = self.place.returned;
+    /// Returns the last line as a user message. Also reads the next older line, as after every round.
+    fn found_user_message(&mut self) -> Result<Option<Round>, HistoryError> {
+        let end = self.position.returned;
         self.reach(end)?;
         let line = &self.lines[end - 1];
         let (size, is_listed) = (line.size(), line.is_listed);
-        Ok(Some(Round { lines: end - 1..end, size, is_listed, is_question: true, is_first: false }))
+        Ok(Some(Round { lines: end - 1..end, size, is_listed, is_user_message: true, is_first: false }))
     }
 
     /// Whether a line begins a turn. The lines after it were not read as rounds.
-    fn is_question(&mut self, line: Line) -> Result<bool, HistoryError> {
+    fn is_user_message(&mut self, line: Line) -> Result<bool, HistoryError> {
         if line.side != Side::User {
             return Ok(false);
         }
@@ -378,7 +380,7 @@ impl<'a> Turns<'a> {
         while after > call_seq.max(1) {
             let before = after - 1;
             match self.view.covering(before) {
-                Some(range) if range.is_taken_back() => {
+                Some(range) if range.is_rewound() => {
                     after = range.from_seq;
                     continue;
                 }
@@ -395,7 +397,7 @@ impl<'a> Turns<'a> {
         Ok(false)
     }
 
-    /// Seq of the newest call in another message that the results at `seq` answer. 0 if there is none.
+    /// Seq of the newest call in another message that the results at `seq` resolve. 0 if there is none.
     fn newest_call_of(&mut self, seq: u64) -> Result<u64, HistoryError> {
         let parts = self.events.get(seq)?.parts.listed().unwrap_or_default();
         let calls = parts.iter().filter_map(|part| match part.tool {
@@ -415,12 +417,12 @@ impl<'a> Turns<'a> {
     #[inline(never)]
     fn scan(&mut self) -> Result<bool, HistoryError> {
         let lines = self.lines.len();
-        while self.lines.len() == lines && self.place.next_seq >= self.first_seq.max(1) {
+        while self.lines.len() == lines && self.position.next_seq >= self.first_seq.max(1) {
             if let Some(rules) = self.skipping
                 && let Some(below) = self.jump(|outline| rules.skip_all_of(outline))?
             {
-                self.place.next_seq = below;
-                self.settle_place();
+                self.position.next_seq = below;
+                self.skip_summary();
             } else {
                 self.read(BATCH)?;
             }
@@ -430,42 +432,42 @@ impl<'a> Turns<'a> {
 
     /// Reads up to `most` messages of one stretch and one run.
     fn read(&mut self, most: usize) -> Result<(), HistoryError> {
-        let mut place = self.place;
-        let oldest = place.live_since.max(self.first_seq);
-        let metas = self.events.run_up_to(place.next_seq)?;
+        let mut position = self.position;
+        let oldest = position.live_since.max(self.first_seq);
+        let metas = self.events.run_up_to(position.next_seq)?;
         for meta in metas.iter().rev().take(most) {
-            place.read_tokens += u64::from(meta.token_count);
-            if let Some(line) = Line::of(place.next_seq, meta, &place) {
+            position.read_tokens += u64::from(meta.token_count);
+            if let Some(line) = Line::of(position.next_seq, meta, &position) {
                 self.lines.push(line);
             }
-            place.next_seq -= 1;
-            if place.next_seq < oldest {
+            position.next_seq -= 1;
+            if position.next_seq < oldest {
                 break;
             }
         }
-        self.place = place;
-        self.settle_place();
+        self.position = position;
+        self.skip_summary();
         Ok(())
     }
 
     /// If `next_seq` has reached a summary, moves it to the next message before that.
-    fn settle_place(&mut self) {
-        if self.place.next_seq < self.place.live_since {
-            let (next_seq, is_behind_summary) = self.view.next_live(self.place.next_seq);
-            self.place.next_seq = next_seq;
-            self.place.live_since = if next_seq > 0 { self.view.live_since(next_seq) } else { 1 };
-            self.place.stretch += u32::from(is_behind_summary);
+    fn skip_summary(&mut self) {
+        if self.position.next_seq < self.position.live_since {
+            let (next_seq, crossed_summary) = self.view.next_live(self.position.next_seq);
+            self.position.next_seq = next_seq;
+            self.position.live_since = if next_seq > 0 { self.view.live_since(next_seq) } else { 1 };
+            self.position.stretch += u32::from(crossed_summary);
         }
     }
 
-    /// Skips one sealed run or many at once, if `can_skip` says so for their outline. Returns the next seq to
+    /// Skips one or many sealed runs, if `can_skip` says so for their outline. Returns the next seq to
     /// read, or `None` if nothing can be skipped here.
     fn jump(&mut self, can_skip: impl Fn(&Outline) -> bool) -> Result<Option<u64>, HistoryError> {
-        let next = self.place.next_seq;
+        let next = self.position.next_seq;
         if !next.is_multiple_of(EVENT_RUN) || next > self.events.sealed_seq() {
             return Ok(None);
         }
-        let oldest = self.place.live_since.max(self.first_seq);
+        let oldest = self.position.live_since.max(self.first_seq);
         for runs in [STRETCH_RUNS, 1] {
             let events = runs * EVENT_RUN;
             if !next.is_multiple_of(events) || next - events + 1 < oldest {
@@ -473,7 +475,7 @@ impl<'a> Turns<'a> {
             }
             let outline = self.events.outline(next - events + 1, runs)?;
             if can_skip(&outline) {
-                self.place.read_tokens += outline.tokens;
+                self.position.read_tokens += outline.tokens;
                 return Ok(Some(next - events));
             }
         }

@@ -28,8 +28,8 @@ pub(super) struct Changed {
 }
 
 impl<'a> View<'a> {
-    /// `version` is as clients know it. One of an earlier life counts as the creation. `None`: the current
-    /// one.
+    /// `version` is as clients know it. One of an earlier generation counts as the creation. `None`: the
+    /// current one.
     pub(super) fn at(
         version: Option<u64>,
         conversation: &'a Conversation,
@@ -84,7 +84,7 @@ impl<'a> View<'a> {
 
     /// The last change up to this version. If there is none, the creation.
     ///
-    /// When the newest events are taken back, nothing changes that comes before the others. That also holds
+    /// When the newest events are rewound, nothing changes that comes before the others. That also holds
     /// if this lifts a summary, since all messages that are left were there before it.
     pub(super) fn last_change(
         &self,
@@ -99,7 +99,7 @@ impl<'a> View<'a> {
             for change in chunk.changes().iter().rev().filter(|change| change.version <= self.version) {
                 let changes_the_beginning = match &change.kind {
                     ChangeKind::Created(_) | ChangeKind::Metadata | ChangeKind::Tombstoned => continue,
-                    ChangeKind::Settings(_) | ChangeKind::EventErased { .. } => true,
+                    ChangeKind::Settings(_) | ChangeKind::Redacted { .. } => true,
                     ChangeKind::Compaction(summary) => summary.to_seq <= upto_seq,
                     ChangeKind::Rewound { from_seq, .. } => {
                         upto_seq = upto_seq.min(from_seq - 1);
@@ -133,22 +133,22 @@ impl<'a> View<'a> {
         self.next_live(seq).0
     }
 
-    /// The same. Also tells whether a summary with messages is between that message and `seq`. What was taken
-    /// back separates nothing.
+    /// The same. Also tells whether a summary with messages is between that message and `seq`. Rewound
+    /// messages do not count as a summary.
     pub(super) fn next_live(&self, mut seq: u64) -> (u64, bool) {
-        let mut is_behind_summary = false;
+        let mut crossed_summary = false;
         while let Some(summary) = self.covering(seq) {
-            is_behind_summary |= !summary.is_taken_back();
+            crossed_summary |= !summary.is_rewound();
             seq = summary.from_seq - 1;
         }
-        (seq, is_behind_summary)
+        (seq, crossed_summary)
     }
 
-    /// The next newer message that was not taken back. `None` if a summary or the end of the log comes first.
+    /// The next newer message that was not rewound. `None` if a summary or the end of the log comes first.
     pub(super) fn next_newer(&self, seq: u64) -> Option<u64> {
         let mut next = seq + 1;
         while let Some(range) = self.covering(next) {
-            if !range.is_taken_back() {
+            if !range.is_rewound() {
                 return None;
             }
             next = range.to_seq + 1;
@@ -156,22 +156,22 @@ impl<'a> View<'a> {
         (next <= self.last_seq).then_some(next)
     }
 
-    /// The ranges that were taken back, by position.
-    pub(super) fn taken_back(&self) -> impl Iterator<Item = &Summary> {
-        self.summaries.iter().filter(|summary| summary.is_taken_back())
+    /// The ranges that were rewound, by position.
+    pub(super) fn rewound(&self) -> impl Iterator<Item = &Summary> {
+        self.summaries.iter().filter(|summary| summary.is_rewound())
     }
 
-    /// Number of messages from `from_seq` to `to_seq` that were not taken back.
+    /// Number of messages from `from_seq` to `to_seq` that were not rewound.
     pub(super) fn standing_between(&self, from_seq: u64, to_seq: u64) -> u64 {
         let within =
             |range: &Summary| (range.to_seq.min(to_seq) + 1).saturating_sub(range.from_seq.max(from_seq));
-        (to_seq + 1).saturating_sub(from_seq) - self.taken_back().map(within).sum::<u64>()
+        (to_seq + 1).saturating_sub(from_seq) - self.rewound().map(within).sum::<u64>()
     }
 
-    /// The seq of the `n`th message after `seq`, without those that were taken back.
+    /// The seq of the `n`th message after `seq`, without those that were rewound.
     pub(super) fn standing_after(&self, seq: u64, n: u64) -> u64 {
         let mut found = seq + n;
-        for range in self.taken_back().filter(|range| range.from_seq > seq) {
+        for range in self.rewound().filter(|range| range.from_seq > seq) {
             if range.from_seq > found {
                 break;
             }

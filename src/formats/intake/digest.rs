@@ -8,16 +8,16 @@ use super::{EMPTY_METADATA, Message, NO_METADATA, NULL_METADATA};
 /// Digests of the messages in one request, as they were sent.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Digests {
-    /// Covers every member.
+    /// Covers every field.
     pub whole: [u8; 16],
     /// Covers only what a node of version 0.1.0 keeps: role, parts, metadata and token count. `None` if that
-    /// is everything, or if such a node would refuse one of the messages.
+    /// is everything, or if such a node would reject one of the messages.
     pub by_first: Option<[u8; 16]>,
 }
 
-/// Marks the beginning and the end of members that only some messages have. It cannot be mistaken for the
-/// length of a text, because no text is that long.
-const BESIDE: u64 = u64::MAX;
+/// Delimits the fields that only some messages have. It cannot be mistaken for the length of a text, because
+/// no text is that long.
+const DELIMITER: u64 = u64::MAX;
 
 impl Digests {
     pub fn of(messages: &[Message<'_>]) -> Digests {
@@ -30,7 +30,7 @@ impl Digests {
 impl Message<'_> {
     /// Whether a node of version 0.1.0 would keep the whole message.
     fn is_plain(&self) -> bool {
-        self.kept_by_first == Some(self.parts.len()) && self.beside.is_empty() && self.sent_as.is_none()
+        self.kept_by_first == Some(self.parts.len()) && self.extra_fields.is_empty() && self.sent_as.is_none()
     }
 }
 
@@ -50,10 +50,10 @@ fn digest(messages: &[Message<'_>], whole: bool) -> [u8; 16] {
         text(&mut hash, |piece| piece(metadata));
         hash.update(message.token_count.map_or(u64::MAX, u64::from).to_le_bytes());
         if whole && !message.is_plain() {
-            hash.update(BESIDE.to_le_bytes());
+            hash.update(DELIMITER.to_le_bytes());
             text(&mut hash, |piece| piece(message.sent_as.map_or("", |sent_as| sent_as.name())));
-            message.beside.iter().for_each(|member| text(&mut hash, |piece| piece(member)));
-            hash.update(BESIDE.to_le_bytes());
+            message.extra_fields.iter().for_each(|field| text(&mut hash, |piece| piece(field)));
+            hash.update(DELIMITER.to_le_bytes());
         }
     }
     let mut digest = [0; 16];

@@ -1,40 +1,40 @@
 //! Reads a message in the shape of any SDK and turns it into the stored form.
 //!
-//! The members of a message show which SDK it comes from. Nothing is dropped: members without a place in the
-//! stored form are kept as they were sent. A message is rejected only if it cannot be stored, or clearly
-//! belongs to another format than the one named. The error names the member.
+//! The fields of a message show which SDK it comes from. Nothing is dropped: fields that the stored form does
+//! not define are kept as they were sent, as *extra fields*. A message is rejected only if it cannot be
+//! stored, or clearly belongs to another format than the one named. The error names the field.
 //!
 //! The text is not parsed into a tree, and it is copied only where a part needs a `type`.
 
 mod digest;
-mod members;
 mod parts;
+mod sent;
 
 use std::borrow::Cow;
 
 use bytes::Bytes;
 
 pub use self::digest::Digests;
-use self::members::Sent;
 pub(super) use self::parts::CONFIG_ALONE;
 use self::parts::Found;
 pub use self::parts::Part;
+use self::sent::Sent;
 use super::Format;
 use super::date::is_date;
 use super::event_id::event_id;
 use super::json::{self, string};
 use super::shape::{self, Shape};
 use super::stored::{EMPTY_METADATA, NO_METADATA, NULL_METADATA, SentAs, Stored, text_alone};
-use crate::conversation::{EventId, PartFacts};
+use fastpaca_conversation::{EventId, PartFacts};
 
-/// Members beside the parts that hold words of a model, as they are written.
-const WORDS_BESIDE: [&str; 3] = [r#""refusal""#, r#""reasoning_content""#, r#""reasoning""#];
+/// Extra fields that hold a model's text. The names are JSON, with their quotes.
+const EXTRA_TEXT_FIELDS: [&str; 3] = [r#""refusal""#, r#""reasoning_content""#, r#""reasoning""#];
 
-/// Why a message is refused. The text begins with a member's name, such as `.role must be ...`, so that it
+/// Why a message is rejected. The text begins with a field's name, such as `.role must be ...`, so that it
 /// can follow the name of the message.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("{0}")]
-pub struct Refused(String);
+pub struct Rejected(String);
 
 /// A received message. It borrows from the request whatever is stored unchanged.
 #[derive(Clone, Debug)]
@@ -51,23 +51,23 @@ pub struct Message<'a> {
     /// The list of parts, if it is stored as it was sent.
     parts_json: Option<&'a str>,
     metadata: &'a str,
-    /// All other members, each with name and value.
-    beside: Vec<&'a str>,
+    /// The extra fields, each with name and value.
+    extra_fields: Vec<&'a str>,
     sent_as: Option<SentAs>,
     sent_format: Option<Format>,
-    /// How many of the parts a node of version 0.1.0 would keep. `None` if it would refuse the message.
+    /// How many of the parts a node of version 0.1.0 would keep. `None` if it would reject the message.
     kept_by_first: Option<usize>,
 }
 
 impl<'a> Message<'a> {
     /// Reads a message from the text of one valid JSON value. If `format` is given, the message must not have
     /// the shape of another one.
-    pub fn read(json: &'a str, format: Option<Format>) -> Result<Message<'a>, Refused> {
+    pub fn read(json: &'a str, format: Option<Format>) -> Result<Message<'a>, Rejected> {
         let sent = Sent::read(json)?;
         let mut message = if sent.is_item(format) {
             Message::of_item(json, &sent)?
         } else {
-            Message::of_members(&sent, format)?
+            Message::of_fields(&sent, format)?
         };
         message.token_count = sent.token_count()?;
         // The counts no longer fit if somebody has edited the copy.
@@ -76,8 +76,8 @@ impl<'a> Message<'a> {
         if fits && sent.part_tokens.len() == message.parts.len() {
             message.part_tokens.clone_from(&sent.part_tokens);
         }
-        let call = sent.beside("tool_call_id");
-        PartFacts::answer_call(&mut message.parts, &message.role, call, message.metadata);
+        let call = sent.extra_field("tool_call_id");
+        PartFacts::link_to_call(&mut message.parts, &message.role, call, message.metadata);
         match format {
             Some(format) => message.name_format(format)?,
             // A copy of a stored message keeps its format.
@@ -86,12 +86,13 @@ impl<'a> Message<'a> {
         Ok(message)
     }
 
-    fn of_members(sent: &Sent<'a>, format: Option<Format>) -> Result<Message<'a>, Refused> {
+    fn of_fields(sent: &Sent<'a>, format: Option<Format>) -> Result<Message<'a>, Rejected> {
         let (role_json, role) = sent.role(format)?;
-        sent.check_place(format)?;
-        let Found { parts, json, sent_as, kept_by_first, mut beside } = parts::find(sent, &role, format)?;
+        sent.check_layout(format)?;
+        let Found { parts, json, sent_as, kept_by_first, mut extra_fields } =
+            parts::find(sent, &role, format)?;
         let metadata = sent.metadata()?;
-        beside.extend(sent.beside.iter().map(|member| member.text));
+        extra_fields.extend(sent.extra_fields.iter().map(|field| field.text));
         Ok(Message {
             role,
             parts,
@@ -101,7 +102,7 @@ impl<'a> Message<'a> {
             role_json,
             parts_json: json,
             metadata,
-            beside,
+            extra_fields,
             sent_as,
             sent_format: None,
             kept_by_first,
@@ -110,7 +111,7 @@ impl<'a> Message<'a> {
 
     /// An item of OpenAI Responses is the only part of its message. If it has no role of its own, a result
     /// gets `tool`, and any other item `assistant`.
-    fn of_item(json: &'a str, sent: &Sent<'a>) -> Result<Message<'a>, Refused> {
+    fn of_item(json: &'a str, sent: &Sent<'a>) -> Result<Message<'a>, Rejected> {
         let part = parts::one(sent.item(json), "", 0)?;
         let kind = sent.kind();
         let is_result = kind.ends_with("_output") || kind == "mcp_approval_response";
@@ -126,7 +127,7 @@ impl<'a> Message<'a> {
             role_json,
             parts_json: None,
             metadata: sent.metadata()?,
-            beside: sent.date().into_iter().collect(),
+            extra_fields: sent.date().into_iter().collect(),
             sent_as: Some(SentAs::Item),
             sent_format: None,
             kept_by_first: None,
@@ -135,15 +136,15 @@ impl<'a> Message<'a> {
 
     /// Checks that the message can have this format, and records the format unless the shape shows it. Also
     /// finds the message's own id.
-    fn name_format(&mut self, format: Format) -> Result<(), Refused> {
+    fn name_format(&mut self, format: Format) -> Result<(), Rejected> {
         let mut body = String::with_capacity(self.body_bytes());
         self.write(|piece| body.push_str(piece));
-        let stored = Stored::read(&body).ok_or_else(|| Refused(" cannot be read".to_owned()))?;
+        let stored = Stored::read(&body).ok_or_else(|| Rejected(" cannot be read".to_owned()))?;
         let shape = Shape::of(&stored);
         let is_plain = || stored.parts.iter().all(|part| text_alone(part).is_some());
         if !shape.fits(format) || shape.only().is_none() && !is_plain() {
             if let Some(path) = shape::foreign(&stored, format) {
-                return Err(members::foreign(&path, format));
+                return Err(sent::foreign(&path, format));
             }
             self.sent_format = Some(format);
         }
@@ -157,7 +158,7 @@ impl<'a> Message<'a> {
         let mut body = String::with_capacity(self.body_bytes());
         self.write(|piece| body.push_str(piece));
         self.event_id = Stored::read(&body).and_then(|stored| event_id(&stored));
-        if self.beside.contains(&r#""erased":true"#) {
+        if self.extra_fields.contains(&r#""erased":true"#) {
             self.event_id.iter_mut().for_each(|own| own.content = EventId::ERASED);
         }
     }
@@ -169,11 +170,11 @@ impl<'a> Message<'a> {
 
     /// The message without its own date.
     pub fn undated(mut self) -> Message<'a> {
-        self.beside.retain(|member| !json::members(member).any(|member| is_date(&member)));
+        self.extra_fields.retain(|field| !json::fields_of(field).any(|field| is_date(&field)));
         self
     }
 
-    /// The bytes to store: the members of an object without its braces.
+    /// The bytes to store: the fields of an object without its braces.
     pub fn body(&self) -> Bytes {
         let mut body = Vec::with_capacity(self.body_bytes());
         self.write(|piece| body.extend_from_slice(piece.as_bytes()));
@@ -186,12 +187,12 @@ impl<'a> Message<'a> {
         bytes
     }
 
-    /// Texts beside the parts that a model is shown.
-    pub fn words_beside(&self) -> impl Iterator<Item = Cow<'a, str>> {
-        // With `Beside`, the part has the words.
-        self.beside.iter().filter(|_| self.sent_as != Some(SentAs::Beside)).filter_map(|member| {
-            let (name, value) = member.split_once(':')?;
-            let is_shown = WORDS_BESIDE.contains(&name.trim_ascii_end());
+    /// The texts in extra fields that a model is shown.
+    pub fn extra_text(&self) -> impl Iterator<Item = Cow<'a, str>> {
+        // With `SentAs::Beside`, the first part repeats the text, so it is counted there.
+        self.extra_fields.iter().filter(|_| self.sent_as != Some(SentAs::Beside)).filter_map(|field| {
+            let (name, value) = field.split_once(':')?;
+            let is_shown = EXTRA_TEXT_FIELDS.contains(&name.trim_ascii_end());
             if is_shown { string(value.trim_ascii_start()) } else { None }
         })
     }
@@ -204,8 +205,8 @@ impl<'a> Message<'a> {
         let parts = || self.parts.iter().map(|part| part.json.len()).sum::<usize>();
         match (self.token_count, self.parts.len()) {
             (None, _) => {
-                let beside: usize = self.words_beside().map(|words| words.len()).sum();
-                self.role.len() + beside + parts() + markers
+                let extra: usize = self.extra_text().map(|words| words.len()).sum();
+                self.role.len() + extra + parts() + markers
             }
             (Some(_), 0 | 1) => markers,
             (Some(_), _) => parts() + markers,
@@ -213,13 +214,13 @@ impl<'a> Message<'a> {
     }
 
     /// Passes the stored form to `piece`, one piece after the other. Readers rely on the order of its
-    /// members.
+    /// fields.
     fn write(&self, mut piece: impl FnMut(&str)) {
         [r#""role":"#, self.role_json, r#","parts":"#].into_iter().for_each(&mut piece);
         self.write_parts(self.parts.len(), &mut piece);
         [r#","metadata":"#, self.metadata].into_iter().for_each(&mut piece);
-        for member in &self.beside {
-            [",", member].into_iter().for_each(&mut piece);
+        for field in &self.extra_fields {
+            [",", field].into_iter().for_each(&mut piece);
         }
         if let Some(format) = self.sent_format {
             [r#","sent_format":""#, format.name(), "\""].into_iter().for_each(&mut piece);

@@ -2,12 +2,12 @@
 
 use std::borrow::Cow;
 
-use super::members::{Sent, foreign, must_be};
-use super::{Format, Refused, string};
-use crate::conversation::{MAX_PARTS, PartFacts, inspect_part};
-use crate::formats::fields::json_as_text;
-use crate::formats::stored::{SentAs, is_call};
-use crate::formats::{bare, json};
+use super::sent::{Sent, foreign, must_be};
+use super::{Format, Rejected, string};
+use crate::fields::json_as_text;
+use crate::stored::{SentAs, is_call};
+use crate::{bare, json};
+use fastpaca_conversation::{MAX_PARTS, PartFacts, inspect_part};
 
 /// The JSON of a part, and what planning needs to know about it.
 #[derive(Clone, Debug)]
@@ -31,30 +31,30 @@ pub(super) struct Found<'a> {
     /// See [`Message`](super::Message).
     pub(super) kept_by_first: Option<usize>,
     /// `content` or `tool_calls` as sent, if they did not become parts.
-    pub(super) beside: Vec<&'a str>,
+    pub(super) extra_fields: Vec<&'a str>,
 }
 
 /// The part of a system message of Anthropic that has no content, and only changes settings.
-pub(in crate::formats) const CONFIG_ALONE: &str = r#"{"type":"output_config"}"#;
+pub(crate) const CONFIG_ALONE: &str = r#"{"type":"output_config"}"#;
 
 /// Finds the type for a part that has none.
 type Namer = fn(&str) -> Cow<'_, str>;
 
-pub(super) fn find<'a>(sent: &Sent<'a>, role: &str, format: Option<Format>) -> Result<Found<'a>, Refused> {
+pub(super) fn find<'a>(sent: &Sent<'a>, role: &str, format: Option<Format>) -> Result<Found<'a>, Rejected> {
     if let Some(parts) = sent.parts {
         return in_parts(sent, parts, format);
     }
     if sent.sent_as.is_some() {
         return Err(must_be(".parts", "an array of objects, as it is given with `sent_as`"));
     }
-    // Calls beside the content show the format.
+    // A `tool_calls` field identifies the format.
     let has_calls = sent.tool_calls.as_ref().is_some_and(|calls| json::items(calls.value).next().is_some());
     let mut found = with_calls(in_content(sent, has_calls.then_some(Format::OpenaiChat).or(format))?, sent)?;
     let has_content = sent.content.as_ref().is_some_and(|content| !matches!(content.value, "null" | "[]"));
     if !found.parts.is_empty() || has_content {
         return Ok(found);
     }
-    if let Some(part) = said_beside(sent, role) {
+    if let Some(part) = part_from_extra_fields(sent, role) {
         found.parts.push(one(part.into(), "", 0)?);
         found.sent_as = Some(SentAs::Beside);
     } else if sent.content.is_none() && !matches!(role, "assistant" | "model") {
@@ -64,9 +64,10 @@ pub(super) fn find<'a>(sent: &Sent<'a>, role: &str, format: Option<Format>) -> R
     Ok(found)
 }
 
-/// What a message without content says in other members, as a part. Windows leave out messages without parts.
-fn said_beside(sent: &Sent<'_>, role: &str) -> Option<String> {
-    let object = |name| sent.beside(name).filter(|json| json.starts_with('{'));
+/// Makes a part from the extra fields of a message without content. Otherwise windows would leave the message
+/// out.
+fn part_from_extra_fields(sent: &Sent<'_>, role: &str) -> Option<String> {
+    let object = |name| sent.extra_field(name).filter(|json| json.starts_with('{'));
     let text = match role {
         "system" => return object("output_config").map(|_| CONFIG_ALONE.to_owned()),
         "tool" | "function" if sent.content.is_some() => "\"\"",
@@ -74,8 +75,11 @@ fn said_beside(sent: &Sent<'_>, role: &str) -> Option<String> {
             if let Some(call) = object("function_call") {
                 return Some(format!(r#"{{"type":"function","function":{call}}}"#));
             }
-            let transcript = object("audio").and_then(|audio| json::member(audio, "transcript"));
-            [sent.beside("refusal"), transcript].into_iter().flatten().find(|json| json.starts_with('"'))?
+            let transcript = object("audio").and_then(|audio| json::get_field(audio, "transcript"));
+            [sent.extra_field("refusal"), transcript]
+                .into_iter()
+                .flatten()
+                .find(|json| json.starts_with('"'))?
         }
         _ => return None,
     };
@@ -87,7 +91,7 @@ fn text_part(text: &str) -> String {
 }
 
 /// Adds the entries of `tool_calls` as parts.
-fn with_calls<'a>(mut found: Found<'a>, sent: &Sent<'a>) -> Result<Found<'a>, Refused> {
+fn with_calls<'a>(mut found: Found<'a>, sent: &Sent<'a>) -> Result<Found<'a>, Rejected> {
     let Some(calls) = &sent.tool_calls else { return Ok(found) };
     if !calls.value.starts_with('[') && calls.value != "null" {
         return Err(must_be(".tool_calls", "an array"));
@@ -107,14 +111,14 @@ fn with_calls<'a>(mut found: Found<'a>, sent: &Sent<'a>) -> Result<Found<'a>, Re
     if found.parts.len() > before {
         found.json = None;
     } else {
-        found.beside.push(calls.text);
+        found.extra_fields.push(calls.text);
     }
     Ok(found)
 }
 
-fn in_content<'a>(sent: &Sent<'a>, format: Option<Format>) -> Result<Found<'a>, Refused> {
+fn in_content<'a>(sent: &Sent<'a>, format: Option<Format>) -> Result<Found<'a>, Rejected> {
     let nothing =
-        Found { parts: Vec::new(), json: None, sent_as: None, kept_by_first: None, beside: Vec::new() };
+        Found { parts: Vec::new(), json: None, sent_as: None, kept_by_first: None, extra_fields: Vec::new() };
     let Some(content) = &sent.content else { return Ok(nothing) };
     let text = |text: &str| vec![Part { json: text_part(text).into(), facts: PartFacts::of_text(text) }];
     match content.value.as_bytes()[0] {
@@ -123,22 +127,22 @@ fn in_content<'a>(sent: &Sent<'a>, format: Option<Format>) -> Result<Found<'a>, 
             let (parts, is_bare) = list(content.value, Format::Bedrock, format)?;
             if let Some(last) = parts.last().filter(|last| !is_bare && is_call(&last.json)) {
                 let (index, kind) = (parts.len() - 1, last.facts.kind.as_str());
-                return Err(Refused(format!(
+                return Err(Rejected(format!(
                     ".content[{index}] is a call ({kind}): it belongs into `tool_calls`"
                 )));
             }
             if parts.is_empty() {
-                return Ok(Found { beside: vec![content.text], ..nothing });
+                return Ok(Found { extra_fields: vec![content.text], ..nothing });
             }
             let sent_as = Some(if is_bare { SentAs::BareContent } else { SentAs::Content });
             Ok(Found { json: unchanged(content.value, &parts), parts, sent_as, ..nothing })
         }
-        b'n' => Ok(Found { beside: vec![content.text], ..nothing }),
+        b'n' => Ok(Found { extra_fields: vec![content.text], ..nothing }),
         // Structured output that a server has parsed, or the value that a tool returned. Models read its
         // JSON.
         _ => {
             let parts = text(&json_as_text(content.value));
-            Ok(Found { parts, sent_as: Some(SentAs::Beside), beside: vec![content.text], ..nothing })
+            Ok(Found { parts, sent_as: Some(SentAs::Beside), extra_fields: vec![content.text], ..nothing })
         }
     }
 }
@@ -148,14 +152,14 @@ fn unchanged<'a>(list: &'a str, parts: &[Part<'_>]) -> Option<&'a str> {
     parts.iter().all(|part| matches!(part.json, Cow::Borrowed(_))).then_some(list)
 }
 
-fn in_parts<'a>(sent: &Sent<'a>, json: &'a str, format: Option<Format>) -> Result<Found<'a>, Refused> {
+fn in_parts<'a>(sent: &Sent<'a>, json: &'a str, format: Option<Format>) -> Result<Found<'a>, Rejected> {
     if !json.starts_with('[') {
         return Err(must_be(".parts", "an array"));
     }
     let calls = sent.tool_calls.as_ref();
     if calls.is_some_and(|calls| json::items(calls.value).next().is_some()) {
-        return Err(Refused(
-            ".tool_calls must stand beside `content`: beside `parts` its entries are parts".into(),
+        return Err(Rejected(
+            ".tool_calls must be sent with `content`: with `parts`, send its entries as parts".into(),
         ));
     }
     let (mut parts, is_bare) = list(json, Format::Gemini, format)?;
@@ -185,8 +189,8 @@ fn in_parts<'a>(sent: &Sent<'a>, json: &'a str, format: Option<Format>) -> Resul
     let content = sent.content.as_ref();
     let is_known = content.is_none_or(|content| content.value.starts_with(['"', 'n']));
     let kept_by_first = (json.is_some() && is_known).then_some(parts.len());
-    let beside = content.into_iter().chain(calls).map(|member| member.text).collect();
-    Ok(Found { parts, json, sent_as, kept_by_first, beside })
+    let extra_fields = content.into_iter().chain(calls).map(|field| field.text).collect();
+    Ok(Found { parts, json, sent_as, kept_by_first, extra_fields })
 }
 
 /// Whether these parts can have been sent as `sent_as` says.
@@ -210,19 +214,19 @@ fn type_first(part: &str) -> String {
     bare::with_type(&bare, &kind)
 }
 
-/// Reads the parts of a list. `untyped` is the format that has parts without a `type` in this place. Also
+/// Reads the parts of a list. `untyped` is the format that has parts without a `type` in this field. Also
 /// returns whether the list is of that format.
-fn list(json: &str, untyped: Format, format: Option<Format>) -> Result<(Vec<Part<'_>>, bool), Refused> {
+fn list(json: &str, untyped: Format, format: Option<Format>) -> Result<(Vec<Part<'_>>, bool), Rejected> {
     let (field, name): (_, Namer) =
         if untyped == Format::Gemini { (".parts", bare::gemini) } else { (".content", bare::bedrock) };
     let is_named = format == Some(untyped);
     let (mut parts, mut is_bare) = (Vec::new(), false);
     for (index, item) in json::items(json).enumerate() {
-        let has_no_type = || item.starts_with('{') && json::member(item, "type").is_none();
+        let has_no_type = || item.starts_with('{') && json::get_field(item, "type").is_none();
         // An empty object shows no format.
         let may_be_bare = || is_bare || index == 0 && (is_named || format.is_none() && item != "{}");
         let part = match one(item.into(), field, index) {
-            _ if index == MAX_PARTS => Err(Refused(String::new())),
+            _ if index == MAX_PARTS => Err(Rejected(String::new())),
             Err(_) if may_be_bare() && has_no_type() => {
                 is_bare = true;
                 one(bare::with_type(item, &name(item)).into(), field, index)
@@ -231,29 +235,29 @@ fn list(json: &str, untyped: Format, format: Option<Format>) -> Result<(Vec<Part
                 one(bare::retyped(item, "text").into(), field, index)
             }
             Ok(_) if is_bare => {
-                Err(Refused(format!("{field}[{index}] must have no `type`, as those before it")))
+                Err(Rejected(format!("{field}[{index}] must have no `type`, as those before it")))
             }
             Ok(_) if is_named && untyped == Format::Bedrock => Err(foreign("content[0]", untyped)),
             part => part,
         };
         match part {
             Ok(part) => parts.push(part),
-            Err(refused) => return Err(too_many(json, field).unwrap_or(refused)),
+            Err(rejected) => return Err(too_many(json, field).unwrap_or(rejected)),
         }
     }
     Ok((parts, is_bare))
 }
 
-/// The refusal of a list that is too long. It takes precedence over any other mistake in the list.
-fn too_many(json: &str, field: &str) -> Option<Refused> {
+/// The error for a list that is too long. It takes precedence over any other mistake in the list.
+fn too_many(json: &str, field: &str) -> Option<Rejected> {
     let count = json::items(json).count();
     (count > MAX_PARTS).then(|| must_be(field, &format!("an array of at most {MAX_PARTS}, not {count}")))
 }
 
-pub(super) fn one<'a>(json: Cow<'a, str>, field: &str, index: usize) -> Result<Part<'a>, Refused> {
+pub(super) fn one<'a>(json: Cow<'a, str>, field: &str, index: usize) -> Result<Part<'a>, Rejected> {
     let facts = inspect_part(&json).map_err(|error| match field {
-        "" => Refused(format!(" {error}")),
-        _ => Refused(format!("{field}[{index}] {error}")),
+        "" => Rejected(format!(" {error}")),
+        _ => Rejected(format!("{field}[{index}] {error}")),
     })?;
     Ok(Part { json, facts })
 }

@@ -27,7 +27,7 @@ pub use self::ai_sdk::rebuild::rebuilding_chunks;
 pub(super) use self::ai_sdk::steps::{Steps, is_preliminary, surviving_chunks};
 use super::Format;
 use super::reply::attempts::Cue;
-use super::reply::draft::Draft;
+use super::reply::draft::PartialJson;
 use super::reply::report::Report;
 use super::request::arrange::Arranged;
 use super::request::out::Out;
@@ -91,8 +91,8 @@ pub(super) struct Stream {
     pub(super) cue: fn(&str) -> Cue<'_>,
     /// The JSON of the text that a chunk adds.
     pub(super) text_delta: fn(&str) -> Option<Cow<'_, str>>,
-    /// The messages that a response adds up to. What the provider says beside them goes into the report.
-    pub(super) assemble: fn(&Response<'_>, &mut Report) -> Vec<Draft>,
+    /// The messages that a response adds up to. Everything else that the provider sends goes into the report.
+    pub(super) assemble: fn(&Response<'_>, &mut Report) -> Vec<PartialJson>,
     /// Whether each server-sent event is named after the `type` of its chunk.
     pub(super) names_events: bool,
     /// Whether `[DONE]` follows the last chunk.

@@ -1,13 +1,13 @@
-//! What each vendor refuses, taken from its documentation and its error messages. The code that makes
+//! What each provider rejects, taken from its documentation and its error messages. The code that makes
 //! requests does not use these rules, so they can test it. They need nothing but a request as JSON.
 
 use std::collections::BTreeSet;
 
 use serde_json::Value;
 
-use crate::formats::Format;
+use crate::Format;
 
-/// The rules of `format` that a request breaks, as text. Empty if the vendor accepts it.
+/// The rules of `format` that a request breaks, as text. Empty if the provider accepts it.
 pub(crate) fn broken(format: Format, request: &Value) -> Vec<String> {
     let mut faults = Faults::default();
     (format.provider().check)(request, &mut faults);
@@ -50,15 +50,15 @@ pub(super) fn is_id(id: &str, longest: usize) -> bool {
     !id.is_empty() && id.len() <= longest && id.bytes().all(fits)
 }
 
-/// How often a member with this name is in a request. In these tests, no text has one.
+/// How often a field with this name is in a request. In these tests, no text has one.
 pub(super) fn count(request: &Value, name: &str) -> usize {
     request.to_string().matches(&format!("\"{name}\":")).count()
 }
 
 /// Whether both lists have the same entries, and no entry twice.
 pub(super) fn same<'v>(calls: &[&'v str], results: &[&'v str]) -> bool {
-    let (known, answered): (BTreeSet<_>, BTreeSet<_>) = (calls.iter().collect(), results.iter().collect());
-    known == answered && known.len() == calls.len() && answered.len() == results.len()
+    let (known, resolved): (BTreeSet<_>, BTreeSet<_>) = (calls.iter().collect(), results.iter().collect());
+    known == resolved && known.len() == calls.len() && resolved.len() == results.len()
 }
 
 /// While tool calls are open, Claude wants back what it thought before it made them. In these tests, the id
@@ -72,8 +72,8 @@ pub(super) fn check_reasoning(turns: &[(&str, Vec<&Value>)], format: &str, fault
     let is_own_call = |block: &&Value| {
         text(block, "id").starts_with(format) || text(&block["toolUse"], "toolUseId").starts_with(format)
     };
-    let asked = turns.iter().rposition(|(role, blocks)| *role == "user" && !blocks.iter().all(is_result));
-    for (_, blocks) in &turns[asked.map_or(0, |asked| asked + 1)..] {
+    let last_user = turns.iter().rposition(|(role, blocks)| *role == "user" && !blocks.iter().all(is_result));
+    for (_, blocks) in &turns[last_user.map_or(0, |at| at + 1)..] {
         let before = blocks.iter().position(is_own_call).map(|call| &blocks[..call]);
         let holds = before.is_none_or(|before| before.iter().any(is_thought));
         faults.check(holds, "expected thinking, but found a tool call");

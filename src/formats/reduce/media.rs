@@ -7,20 +7,20 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 
 use super::{DEPTH_MAX, Patch};
-use crate::formats::fields::{is_spelling, literal};
-use crate::formats::json::{items, member, members, string};
-use crate::formats::stored::kind;
+use crate::fields::{is_spelling, literal};
+use crate::json::{fields_of, get_field, items, string};
+use crate::stored::kind;
 
 /// Shorter base64 is not worth replacing, and may be an id.
 const BASE64_BYTES_MIN: usize = 512;
 /// Encoders that wrap base64 write lines of at least this length. A list of words has shorter ones.
 const BASE64_LINE_MIN: usize = 60;
-/// A PNG of one pixel, for places where a provider accepts only an image.
-pub(in crate::formats) const BLANK_IMAGE: &str = "\"data:image/png;base64,\
+/// A PNG of one pixel, for fields in which a provider accepts only an image.
+pub(crate) const BLANK_IMAGE: &str = "\"data:image/png;base64,\
     iVBORw0KGgoAAAANSUhEUgAAAAEAAAABCAYAAAAfFcSJAAAADUlEQVR42mNkYPhfDwAChwGA60e6kgAAAABJRU5ErkJggg==\"";
 /// Gemini's signature of a reply with a generated image contains that image, and is larger than this.
 const IMAGE_SIGNATURE_BYTES_MIN: usize = 256 << 10;
-/// What Google accepts in place of a signature.
+/// The placeholder that Google accepts as a signature.
 const NO_SIGNATURE: &str = r#""skip_thought_signature_validator""#;
 /// Longest file name that a placeholder repeats.
 const NAME_BYTES_MAX: usize = 256;
@@ -28,7 +28,7 @@ const NAME_BYTES_MAX: usize = 256;
 /// A stored message without its inline media, and the number of files that it had. `None` if it has none.
 pub fn without_media(body: &str) -> Option<(String, usize)> {
     let mut finder = Finder { patch: Patch::new(body), links: false };
-    for field in members(body) {
+    for field in fields_of(body) {
         if field.name == "parts" {
             items(field.value).for_each(|part| finder.item(part, 0));
         } else {
@@ -48,7 +48,7 @@ pub(super) fn part_without_media(part: &str) -> String {
 
 struct Finder<'a> {
     patch: Patch<'a>,
-    /// Whether media behind a link or an id is replaced too.
+    /// Whether media that is referenced by a link or an ID is replaced too.
     links: bool,
 }
 
@@ -61,7 +61,7 @@ impl<'a> Finder<'a> {
         let (before, kind) = (self.patch.edits.len(), kind(item));
         self.value("", item, depth);
         // Bedrock names the kind by the only field.
-        let bare = members(item).next().filter(|first| kind.is_empty() && first.value.starts_with('{'));
+        let bare = fields_of(item).next().filter(|first| kind.is_empty() && first.value.starts_with('{'));
         let Some(noun) = noun(bare.as_ref().map_or(&*kind, |first| &*first.name)) else { return };
         let is_linked = self.links && (noun == "image" || depth == 0);
         // Gemini allows no text among the files of a function response.
@@ -72,10 +72,12 @@ impl<'a> Finder<'a> {
         self.patch.edits.truncate(before);
         let typed = match &*kind {
             "" => "",
-            kind if kind.starts_with("input_") && member(item, kind).is_none() => r#""type":"input_text","#,
+            kind if kind.starts_with("input_") && get_field(item, kind).is_none() => {
+                r#""type":"input_text","#
+            }
             _ => r#""type":"text","#,
         };
-        let breakpoint = members(item).find(|field| field.name == "cache_control");
+        let breakpoint = fields_of(item).find(|field| field.name == "cache_control");
         let breakpoint = breakpoint.map(|field| format!(",{}", field.text)).unwrap_or_default();
         let text = literal(&placeholder(noun, item));
         self.patch.replace(item, format!(r#"{{{typed}"text":{text}{breakpoint}}}"#));
@@ -103,11 +105,11 @@ impl<'a> Finder<'a> {
         if is_sealed(&kind) {
             return;
         }
-        members(object).for_each(|field| self.value(&field.name, field.value, depth + 1));
+        fields_of(object).for_each(|field| self.value(&field.name, field.value, depth + 1));
         if self.patch.edits.len() == before {
             return;
         }
-        // In these places, providers reject a placeholder that stands where base64 is expected.
+        // Providers expect base64 in these fields, and reject a text placeholder.
         let text = placeholder("file", object);
         let valid = match (name, &*kind) {
             (_, "computer_screenshot") => {
@@ -117,7 +119,7 @@ impl<'a> Finder<'a> {
                 format!(r#"{{"type":"text","media_type":"text/plain","data":{}}}"#, literal(&text))
             }
             (name, _) if is_spelling(name, "inlineData") => {
-                let named = members(object).find(|field| field.name.starts_with("display"));
+                let named = fields_of(object).find(|field| field.name.starts_with("display"));
                 let named = named.map(|field| format!(",{}", field.text)).unwrap_or_default();
                 format!(r#"{{"mimeType":"text/plain","data":"{}"{named}}}"#, STANDARD.encode(text))
             }
@@ -146,9 +148,9 @@ fn noun(kind: &str) -> Option<&'static str> {
 /// `[image omitted]` or `[file omitted: report.pdf]`.
 fn placeholder(noun: &str, part: &str) -> String {
     let nested =
-        members(part).filter(|field| field.value.starts_with('{')).flat_map(|field| members(field.value));
+        fields_of(part).filter(|field| field.value.starts_with('{')).flat_map(|field| fields_of(field.value));
     let (mut noun, mut name) = (noun, String::new());
-    for field in members(part).chain(nested).filter(|field| field.value.len() <= NAME_BYTES_MAX) {
+    for field in fields_of(part).chain(nested).filter(|field| field.value.len() <= NAME_BYTES_MAX) {
         let Some(text) = string(field.value) else { continue };
         match &*field.name {
             "filename" | "title" | "name" | "displayName" | "display_name" => name = format!(": {text}"),

@@ -8,10 +8,10 @@ use std::borrow::Cow;
 
 use super::media::part_without_media;
 use super::{DEPTH_MAX, Patch};
-use crate::conversation::Shortened;
-use crate::formats::fields::literal;
-use crate::formats::json::{items, member, members, string};
-use crate::formats::stored::kind;
+use crate::fields::literal;
+use crate::json::{fields_of, get_field, items, string};
+use crate::stored::kind;
+use fastpaca_conversation::Shortened;
 
 /// Tokens of a shortened result that are not its text: the id of the call, and the marker.
 const OVERHEAD_TOKENS: u32 = 40;
@@ -25,7 +25,7 @@ const INPUTS: [&str; 2] = ["input", "args"];
 /// A stored message with these of its results shortened.
 pub fn with_shortened(body: &str, results: &[Shortened]) -> String {
     let mut patch = Patch::new(body);
-    for (part, index) in items(member(body, "parts").unwrap_or_default()).zip(0..) {
+    for (part, index) in items(get_field(body, "parts").unwrap_or_default()).zip(0..) {
         if let Some(result) = results.iter().find(|result| result.part == index) {
             patch.replace(part, shortened(&part_without_media(part), result));
         }
@@ -35,9 +35,9 @@ pub fn with_shortened(body: &str, results: &[Shortened]) -> String {
 
 fn shortened(part: &str, result: &Shortened) -> String {
     let is_envelope = |json: &&str| json.starts_with('{');
-    let holder = ENVELOPES.iter().find_map(|name| member(part, name).filter(is_envelope)).unwrap_or(part);
+    let holder = ENVELOPES.iter().find_map(|name| get_field(part, name).filter(is_envelope)).unwrap_or(part);
     let largest = |names: &[&str]| {
-        let named = members(holder).filter(|field| names.contains(&&*field.name));
+        let named = fields_of(holder).filter(|field| names.contains(&&*field.name));
         named.map(|field| field.value).max_by_key(|value| value.len())
     };
     let output = largest(&OUTPUTS);
@@ -82,7 +82,7 @@ fn longest_string(value: &str, depth: usize) -> &str {
     match value.as_bytes().first() {
         Some(b'"') => value,
         Some(b'[') if depth < DEPTH_MAX => longest(&mut items(value)),
-        Some(b'{') if depth < DEPTH_MAX => longest(&mut members(value).map(|field| field.value)),
+        Some(b'{') if depth < DEPTH_MAX => longest(&mut fields_of(value).map(|field| field.value)),
         _ => "",
     }
 }
@@ -97,7 +97,7 @@ fn as_output(kind: &str, output: &str, text: &str) -> String {
             format!(r#"{{"type":"{}","value":{text}}}"#, if has_failed { "error-text" } else { "text" })
         }
         "shell_call_output" => {
-            let outcome = items(output).last().and_then(|last| member(last, "outcome"));
+            let outcome = items(output).last().and_then(|last| get_field(last, "outcome"));
             let outcome = outcome.unwrap_or(r#"{"type":"exit","exit_code":0}"#);
             format!(r#"[{{"stdout":{text},"stderr":"","outcome":{outcome}}}]"#)
         }
@@ -106,7 +106,7 @@ fn as_output(kind: &str, output: &str, text: &str) -> String {
 }
 
 /// The beginning and end of a text, together at most `bytes`, with a marker between them.
-pub(in crate::formats) fn ends(text: &str, bytes: usize) -> String {
+pub(crate) fn ends(text: &str, bytes: usize) -> String {
     let (head, rest) = text.split_at(text.floor_char_boundary(bytes / 2));
     let (omitted, tail) = rest.split_at(rest.ceil_char_boundary(rest.len().saturating_sub(bytes / 2)));
     format!("{head}\n[... {} characters omitted ...]\n{tail}", omitted.chars().count())

@@ -2,7 +2,7 @@ use proptest::prelude::*;
 use serde_json::{Value, json};
 
 use super::*;
-use crate::conversation::Shortened;
+use fastpaca_conversation::Shortened;
 
 fn body(parts: &Value) -> String {
     format!(r#""role":"user","parts":{parts},"metadata":{{}}"#)
@@ -120,7 +120,7 @@ fn shorten(part: &Value, tokens: u32, whole: u32) -> Value {
 }
 
 #[test]
-fn a_long_text_keeps_its_ends_and_its_place() {
+fn a_long_text_keeps_its_ends_and_its_position() {
     let log = format!("first {} last", "é\n".repeat(10_000));
     let content = json!([{"type": "text", "text": log}]);
     for (part, at) in [

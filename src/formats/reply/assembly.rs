@@ -3,16 +3,16 @@
 use serde::de::IgnoredAny;
 
 use super::cut::{cut, has_too_many_parts, prune, says_something};
-use super::draft::{Draft, PARTS_MAX};
+use super::draft::{PARTS_MAX, PartialJson};
 use super::report::{Failure, Finish, REPORT, Report, is_report};
 use super::{Attempts, Progress, ReplyFormat, Signal};
-use crate::conversation::{MAX_PARTS, ToolRef};
-use crate::formats::fields::literal;
-use crate::formats::intake::Message;
-use crate::formats::json::members;
-use crate::formats::providers::{Response, continued_message, surviving_chunks};
-use crate::formats::request::out::Out;
-use crate::formats::{Format, json_check};
+use crate::fields::literal;
+use crate::intake::Message;
+use crate::json::fields_of;
+use crate::providers::{Response, continued_message, surviving_chunks};
+use crate::request::out::Out;
+use crate::{Format, json_check};
+use fastpaca_conversation::{MAX_PARTS, ToolRef};
 
 const AI_SDK: ReplyFormat = ReplyFormat::Of(Format::AiSdk);
 
@@ -53,7 +53,7 @@ pub struct Assembled {
 
 /// What one response adds up to.
 struct Output {
-    drafts: Vec<Draft>,
+    drafts: Vec<PartialJson>,
     report: Report,
     /// Only the last response can have been interrupted.
     is_last: bool,
@@ -143,7 +143,7 @@ impl Assembly<'_> {
     }
 
     /// The messages and the report of a response. If an invalid part is left out, `invalid` gets the reason.
-    fn assemble(&self, response: &Response<'_>, invalid: &mut Option<String>) -> (Vec<Draft>, Report) {
+    fn assemble(&self, response: &Response<'_>, invalid: &mut Option<String>) -> (Vec<PartialJson>, Report) {
         let mut report = Report::new(response.is_interrupted);
         let drafts = match self.format.of_messages() {
             Some(format) => (format.provider().stream.assemble)(response, &mut report),
@@ -154,18 +154,20 @@ impl Assembly<'_> {
             if !says_something(&mut draft) {
                 continue;
             }
-            let mut json = mended(&draft);
+            let mut json = well_formed_json(&draft);
             match self.read(&json) {
                 Ok(message) => waiting += waiting_calls(&message),
                 Err(_) => {
-                    let why = prune(&mut draft, response.stored, |probe| self.read(&mended(probe)).map(drop));
+                    let why = prune(&mut draft, response.stored, |probe| {
+                        self.read(&well_formed_json(probe)).map(drop)
+                    });
                     *invalid = invalid.take().or(why);
-                    json = mended(&draft);
+                    json = well_formed_json(&draft);
                 }
             }
             report.sources.add_message(&json);
             // As text, a message takes far less memory.
-            kept.extend((!draft.is_absent()).then_some(Draft::Json(json)));
+            kept.extend((!draft.is_absent()).then_some(PartialJson::Json(json)));
         }
         // Gemini and OpenAI Responses have no reason of their own for this.
         if report.finish_reason == Finish::Stop && waiting > 0 {
@@ -196,10 +198,10 @@ impl Assembly<'_> {
     }
 
     /// A message of the assistant that has only the text of these chunks.
-    fn text_alone<'c>(&self, chunks: impl Iterator<Item = &'c str>) -> Draft {
-        let mut text = Draft::of(r#""""#);
+    fn text_alone<'c>(&self, chunks: impl Iterator<Item = &'c str>) -> PartialJson {
+        let mut text = PartialJson::of(r#""""#);
         chunks.filter_map(|chunk| self.format.text_delta(chunk)).for_each(|piece| text.append(&piece));
-        Draft::Json(match self.format.of_messages() {
+        PartialJson::Json(match self.format.of_messages() {
             Some(Format::Gemini) => format!(r#"{{"role":"model","parts":[{{"text":{text}}}]}}"#),
             Some(Format::Bedrock) => format!(r#"{{"role":"assistant","content":[{{"text":{text}}}]}}"#),
             Some(Format::AiSdk) => {
@@ -253,15 +255,15 @@ impl Assembly<'_> {
     /// The messages of a response with their metadata. The last one has the report.
     fn written(&self, output: &Output, is_cut: bool) -> Vec<String> {
         let status = if is_cut { Some("too_large") } else { self.interrupted };
-        let write = |(at, draft): (usize, &Draft)| {
+        let write = |(at, draft): (usize, &PartialJson)| {
             let mut message = draft.clone();
             if self.format == AI_SDK && !message.has("id") {
                 message.set("id", &literal(self.id));
             }
-            let is_taken = members(message.get("metadata").unwrap_or_default())
+            let is_taken = fields_of(message.get("metadata").unwrap_or_default())
                 .any(|field| field.name == REPORT && !is_report(&field))
-                || members(self.metadata.unwrap_or_default()).any(|field| field.name == REPORT);
-            for field in members(self.metadata.unwrap_or_default()) {
+                || fields_of(self.metadata.unwrap_or_default()).any(|field| field.name == REPORT);
+            for field in fields_of(self.metadata.unwrap_or_default()) {
                 message.at("metadata").set(&field.name, field.value);
             }
             if let Some(status) = status {
@@ -271,7 +273,7 @@ impl Assembly<'_> {
                 let is_interrupted = is_cut || output.is_last && status.is_some();
                 message.at("metadata").set(REPORT, &output.report.to_json(is_interrupted));
             }
-            mended(&message)
+            well_formed_json(&message)
         };
         output.drafts.iter().enumerate().map(write).collect()
     }
@@ -280,7 +282,7 @@ impl Assembly<'_> {
     fn read<'m>(&self, message: &'m str) -> Result<Message<'m>, String> {
         json_check::check(message.as_bytes(), 0).map_err(|fault| fault.to_string())?;
         serde_json::from_str::<IgnoredAny>(message).map_err(|error| error.to_string())?;
-        Message::read(message, self.format.of_messages()).map_err(|refused| format!("message{refused}"))
+        Message::read(message, self.format.of_messages()).map_err(|rejected| format!("message{rejected}"))
     }
 }
 
@@ -298,14 +300,14 @@ fn waiting_calls(message: &Message<'_>) -> isize {
     weights.sum()
 }
 
-/// The JSON of a message. A stream may break off between the two halves of a character.
-fn mended(message: &Draft) -> String {
-    let mut json = Out::after(message.to_string().into_bytes());
-    json.mend(0);
+/// The JSON of a message, with lone surrogates replaced: a stream may break off within a surrogate pair.
+fn well_formed_json(message: &PartialJson) -> String {
+    let mut json = Out::appending_to(message.to_string().into_bytes());
+    json.replace_lone_surrogates(0);
     json.split_off(0)
 }
 
-fn drafts_of(outputs: &mut [Output]) -> Vec<&mut Draft> {
+fn drafts_of(outputs: &mut [Output]) -> Vec<&mut PartialJson> {
     outputs.iter_mut().flat_map(|output| &mut output.drafts).collect()
 }
 

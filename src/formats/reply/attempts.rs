@@ -10,17 +10,17 @@ use std::ops::Range;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{Progress, ReplyFormat, Signal};
-use crate::formats::Format;
-use crate::formats::fields::inner;
-use crate::formats::providers::Steps;
+use crate::Format;
+use crate::fields::inner;
+use crate::providers::Steps;
 
 /// What a chunk says about its response.
 #[derive(Default)]
 pub(crate) struct Cue<'c> {
-    pub(crate) mark: Mark,
+    pub(crate) effect: Effect,
     /// `None` if the chunk does not say how far the stream has come.
     pub(crate) progress: Option<Progress>,
-    /// The ID of the response, in formats that have no [`Mark::Start`].
+    /// The ID of the response, in formats that have no [`Effect::Start`].
     pub(crate) id: Option<&'c str>,
     /// Whether it names the speaker, as the first chunk of a response does.
     pub(crate) has_role: bool,
@@ -28,11 +28,12 @@ pub(crate) struct Cue<'c> {
     pub(crate) looks_final: bool,
 }
 
+/// What a chunk does to the output of its response.
 #[derive(Clone, Copy, PartialEq, Eq, Default)]
-pub(crate) enum Mark {
+pub(crate) enum Effect {
     /// The chunk adds nothing to the message.
     #[default]
-    Aside,
+    Nothing,
     /// The format's own first chunk of a response.
     Start,
     Output,
@@ -113,10 +114,10 @@ impl Attempts {
             (None, Some(format)) => {
                 let mut cue = (format.provider().stream.cue)(chunk);
                 if format == Format::AiSdk {
-                    cue.mark = self.steps.mark(chunk, self.progress == Progress::Failed);
+                    cue.effect = self.steps.effect_of(chunk, self.progress == Progress::Failed);
                 }
-                let replaced = match cue.mark {
-                    Mark::Start => Some(self.begin_response(number)),
+                let replaced = match cue.effect {
+                    Effect::Start => Some(self.begin_response(number)),
                     _ => self.compare_id(number, &cue),
                 };
                 self.advance(number, &cue);
@@ -143,7 +144,7 @@ impl Attempts {
         let id = cue.id.map(inner).filter(|id| is_identifying(id)).map(|id| xxh3_64(id.as_bytes()))?;
         if self.id == Some(id) {
             return self.confirm_id();
-        } else if cue.mark != Mark::Output {
+        } else if cue.effect != Effect::Output {
             return None;
         }
         let may_be_first = cue.has_role || !self.began_with_role && cue.progress.is_none();
@@ -177,7 +178,7 @@ impl Attempts {
     }
 
     fn advance(&mut self, number: u64, cue: &Cue<'_>) {
-        let is_output = matches!(cue.mark, Mark::Start | Mark::Output);
+        let is_output = matches!(cue.effect, Effect::Start | Effect::Output);
         if is_output {
             (self.seems_complete, self.output_looks_final) = (false, cue.looks_final);
         } else if cue.looks_final && self.unfinished.is_some() && !self.output_looks_final {
@@ -188,7 +189,7 @@ impl Attempts {
         }
         match self.progress {
             Progress::Complete => self.unfinished = None,
-            Progress::Unfinished if cue.mark == Mark::Settled => self.unfinished = None,
+            Progress::Unfinished if cue.effect == Effect::Settled => self.unfinished = None,
             Progress::Unfinished if !is_output => {}
             Progress::Unfinished | Progress::Failed => _ = self.unfinished.get_or_insert(number),
         }

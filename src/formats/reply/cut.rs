@@ -4,17 +4,17 @@
 //! of the AI SDK may stay without its result. `stored` is the continued message, or empty. Nothing of it is
 //! removed.
 
-use super::draft::{Draft, field};
-use crate::conversation::MAX_PARTS;
-use crate::formats::fields::{content, literal};
-use crate::formats::json::items;
+use super::draft::{PartialJson, field};
+use crate::fields::{content, literal};
+use crate::json::items;
+use fastpaca_conversation::MAX_PARTS;
 
 /// Fields of a message that are never cut.
 const ENVELOPE: [&str; 4] = ["role", "id", "type", "status"];
 /// Fields of a message that hold its parts.
 const PARTS: [&str; 3] = ["content", "parts", "tool_calls"];
-/// Other fields in which a model says something.
-const SAID_BESIDE: [&str; 7] =
+/// Extra fields that hold a model's output.
+const EXTRA_OUTPUT_FIELDS: [&str; 7] =
     ["refusal", "function_call", "audio", "images", "reasoning", "reasoning_content", "reasoning_details"];
 
 /// What gets room first.
@@ -30,57 +30,57 @@ enum Rank {
 }
 
 /// Whether a message is worth an event.
-pub(super) fn says_something(message: &mut Draft) -> bool {
+pub(super) fn says_something(message: &mut PartialJson) -> bool {
     if message.is_absent() {
         return false;
     }
-    let is_void = |part: &Draft| {
+    let is_void = |part: &PartialJson| {
         let is_signed = part.has("thoughtSignature") || part.has("thought_signature");
         part.is_absent()
             || part.kind() == "step-start"
             || part.get("text") == Some("\"\"") && is_text(part) && !is_signed
     };
-    // Claude may answer with an empty text. Its response still has a model and a usage.
+    // Claude may reply with an empty text. Its response still has a model and a usage.
     let is_deliberate = message.get("stop_reason") == Some(r#""end_turn""#) && message.has("content");
     is_item(message)
         || is_deliberate
-        || SAID_BESIDE.iter().any(|name| message.has(name))
+        || EXTRA_OUTPUT_FIELDS.iter().any(|name| message.has(name))
         || message.fields().filter(|(name, _)| PARTS.contains(name)).any(|(_, parts)| {
             if parts.is_list() { !parts.list().iter().all(is_void) } else { !parts.is_empty() }
         })
 }
 
-pub(super) fn has_too_many_parts(message: &mut Draft) -> bool {
-    let count = |parts: &mut Draft| if parts.is_list() { parts.list().len() } else { 1 };
+pub(super) fn has_too_many_parts(message: &mut PartialJson) -> bool {
+    let count = |parts: &mut PartialJson| if parts.is_list() { parts.list().len() } else { 1 };
     let parts = message.fields().filter(|(name, parts)| PARTS.contains(name) && !parts.is_absent());
     parts.map(|(_, parts)| count(parts)).sum::<usize>() > MAX_PARTS
 }
 
 /// Removes the parts and fields that `check` rejects in a message of their own. Returns the first reason.
 pub(super) fn prune(
-    message: &mut Draft,
+    message: &mut PartialJson,
     stored: &str,
-    check: impl Fn(&Draft) -> Result<(), String>,
+    check: impl Fn(&PartialJson) -> Result<(), String>,
 ) -> Option<String> {
     if is_item(message) {
-        return check(message).err().inspect(|_| *message = Draft::Absent);
+        return check(message).err().inspect(|_| *message = PartialJson::Absent);
     }
     let role = if message.get("role") == Some(r#""model""#) { r#""model""# } else { r#""assistant""# };
-    let mut envelope = Draft::wrapping("role", Draft::of(role));
+    let mut envelope = PartialJson::wrapping("role", PartialJson::of(role));
     if message.get("id").is_some() && message.has("parts") {
         envelope.set("id", r#""""#);
     }
     let mut first_reason = None;
-    let mut is_valid = |name: &str, value: Draft| {
+    let mut is_valid = |name: &str, value: PartialJson| {
         let reason = check(&envelope.clone().with(name, value)).err();
         reason.map(|reason| _ = first_reason.get_or_insert(reason)).is_none()
     };
     for (name, value) in message.fields().filter(|(name, _)| *name != "role") {
         if PARTS.contains(&name) && value.is_list() {
-            let mut is_valid = |part: &Draft| is_valid(name, Draft::List(vec![part.clone()]));
+            let mut is_valid = |part: &PartialJson| is_valid(name, PartialJson::List(vec![part.clone()]));
             value.list().retain_mut(|part| is_valid(part) || drop_result(part) && is_valid(part));
         } else if !is_valid(name, value.clone()) {
-            *value = field(stored, &[name]).map(Draft::of).unwrap_or_default();
+            *value = field(stored, &[name]).map(PartialJson::of).unwrap_or_default();
         }
     }
     first_reason
@@ -89,10 +89,10 @@ pub(super) fn prune(
 /// Removes and shortens parts until their `cost` is within `room`. False if the continued message alone
 /// takes all of it.
 pub(super) fn cut(
-    messages: &mut [&mut Draft],
+    messages: &mut [&mut PartialJson],
     stored: &str,
     mut room: usize,
-    cost: impl Fn(&Draft) -> usize,
+    cost: impl Fn(&PartialJson) -> usize,
 ) -> bool {
     let mut has_room = true;
     for turn in [Rank::Stored, Rank::Text, Rank::Other, Rank::Data] {
@@ -110,18 +110,18 @@ pub(super) fn cut(
             } else if rank == Rank::Text && room > 0 && shorten(part, whole - room) {
                 room = 0;
             } else {
-                *part = before.map(Draft::of).unwrap_or_default();
+                *part = before.map(PartialJson::of).unwrap_or_default();
             }
         });
     }
     has_room
 }
 
-/// Visits all that can be left out, with its rank and with what the continued message had in its place.
+/// Visits all that can be left out, with its rank and with what the continued message had at its position.
 fn each_part(
-    messages: &mut [&mut Draft],
+    messages: &mut [&mut PartialJson],
     stored: &str,
-    mut visit: impl FnMut(&mut Draft, Rank, Option<&str>),
+    mut visit: impl FnMut(&mut PartialJson, Rank, Option<&str>),
 ) {
     for message in messages.iter_mut().filter(|message| !message.is_absent()) {
         if is_item(message) {
@@ -155,7 +155,7 @@ fn each_part(
 
 /// Replaces the result in a tool part of the AI SDK by an error, so that the tool is known to have run.
 /// False if the part has no result.
-fn drop_result(part: &mut Draft) -> bool {
+fn drop_result(part: &mut PartialJson) -> bool {
     let has_result = part.has("toolCallId") && part.get("output").is_some();
     if has_result {
         ["output", "preliminary"].into_iter().for_each(|name| part.remove(name));
@@ -166,17 +166,17 @@ fn drop_result(part: &mut Draft) -> bool {
 }
 
 /// Whether it is an item of OpenAI Responses that is no message.
-fn is_item(message: &Draft) -> bool {
+fn is_item(message: &PartialJson) -> bool {
     !message.has("role")
 }
 
-fn is_text(part: &Draft) -> bool {
+fn is_text(part: &PartialJson) -> bool {
     let has_text = part.get("text").is_some() || part.has("citationsContent");
     has_text && matches!(part.kind(), "" | "text" | "output_text") && !part.has("thought")
 }
 
 /// Removes about `excess` bytes from the end of a text. Returns whether anything is left of it.
-fn shorten(part: &mut Draft, excess: usize) -> bool {
+fn shorten(part: &mut PartialJson, excess: usize) -> bool {
     let text = match () {
         () if part.has("citationsContent") => part.at("citationsContent").at("content").item(0).at("text"),
         () if part.has("text") => part.at("text"),
@@ -186,6 +186,6 @@ fn shorten(part: &mut Draft, excess: usize) -> bool {
     let share = json.len().saturating_sub(excess + 2) as u64;
     let kept = &whole[..whole.floor_char_boundary((whole.len() as u64 * share / json.len() as u64) as usize)];
     let is_left = !kept.is_empty();
-    *text = Draft::Json(literal(kept));
+    *text = PartialJson::Json(literal(kept));
     is_left
 }

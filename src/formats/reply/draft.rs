@@ -10,9 +10,9 @@ use std::fmt;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 
-use crate::conversation::MAX_PARTS;
-use crate::formats::fields::{content, inner, is_blank, is_empty, is_object, literal};
-use crate::formats::json::{integer, items, member, members, string};
+use crate::fields::{content, inner, is_blank, is_empty, is_object, literal};
+use crate::json::{fields_of, get_field, integer, items, string};
+use fastpaca_conversation::MAX_PARTS;
 
 /// Assembly takes this many parts, which bounds its memory. No message can hold them anyway.
 pub(crate) const PARTS_MAX: usize = 4 * MAX_PARTS;
@@ -24,68 +24,68 @@ pub(crate) fn is_full(count: usize, is_kept_first: impl FnOnce() -> bool) -> boo
 
 /// A JSON value. Each edit first gives it the type that the edit needs, so that no chunk can cause a panic.
 #[derive(Clone, Default, Debug)]
-pub(crate) enum Draft {
+pub(crate) enum PartialJson {
     /// Left out of an object or a list.
     #[default]
     Absent,
     Json(String),
     /// Each field has its position.
-    Object(BTreeMap<String, (usize, Draft)>),
-    List(Vec<Draft>),
+    Object(BTreeMap<String, (usize, PartialJson)>),
+    List(Vec<PartialJson>),
 }
 
-impl Draft {
-    pub(crate) fn of(json: &str) -> Draft {
-        Draft::Json(json.to_owned())
+impl PartialJson {
+    pub(crate) fn of(json: &str) -> PartialJson {
+        PartialJson::Json(json.to_owned())
     }
 
     /// An object with one field.
-    pub(crate) fn wrapping(name: &str, value: Draft) -> Draft {
-        Draft::Absent.with(name, value)
+    pub(crate) fn wrapping(name: &str, value: PartialJson) -> PartialJson {
+        PartialJson::Absent.with(name, value)
     }
 
-    pub(crate) fn with(mut self, name: &str, value: Draft) -> Draft {
+    pub(crate) fn with(mut self, name: &str, value: PartialJson) -> PartialJson {
         *self.at(name) = value;
         self
     }
 
     pub(crate) fn is_absent(&self) -> bool {
-        matches!(self, Draft::Absent)
+        matches!(self, PartialJson::Absent)
     }
 
     /// Its JSON, unless it was opened for an edit. Strings and numbers never are.
     pub(crate) fn json(&self) -> Option<&str> {
-        if let Draft::Json(json) = self { Some(json) } else { None }
+        if let PartialJson::Json(json) = self { Some(json) } else { None }
     }
 
     /// The [`json`](Self::json) of a field, unless that is `null`.
     pub(crate) fn get(&self, name: &str) -> Option<&str> {
         match self {
-            Draft::Json(json) => field(json, &[name]),
-            Draft::Object(fields) => fields.get(name)?.1.json().filter(|json| *json != "null"),
-            Draft::Absent | Draft::List(_) => None,
+            PartialJson::Json(json) => field(json, &[name]),
+            PartialJson::Object(fields) => fields.get(name)?.1.json().filter(|json| *json != "null"),
+            PartialJson::Absent | PartialJson::List(_) => None,
         }
     }
 
     /// Whether a field holds something.
     pub(crate) fn has(&self, name: &str) -> bool {
         match self {
-            Draft::Object(fields) => fields.get(name).is_some_and(|(_, value)| !value.is_empty()),
+            PartialJson::Object(fields) => fields.get(name).is_some_and(|(_, value)| !value.is_empty()),
             _ => self.get(name).is_some_and(|json| !is_empty(json)),
         }
     }
 
     pub(crate) fn is_empty(&self) -> bool {
         match self {
-            Draft::Absent => true,
-            Draft::Json(json) => is_empty(json),
-            Draft::Object(fields) => fields.values().all(|(_, value)| value.is_absent()),
-            Draft::List(items) => items.iter().all(Draft::is_absent),
+            PartialJson::Absent => true,
+            PartialJson::Json(json) => is_empty(json),
+            PartialJson::Object(fields) => fields.values().all(|(_, value)| value.is_absent()),
+            PartialJson::List(items) => items.iter().all(PartialJson::is_absent),
         }
     }
 
     pub(crate) fn is_list(&self) -> bool {
-        matches!(self, Draft::List(_)) || self.json().is_some_and(|json| json.starts_with('['))
+        matches!(self, PartialJson::List(_)) || self.json().is_some_and(|json| json.starts_with('['))
     }
 
     /// Its `type`. Empty if it has none.
@@ -94,18 +94,18 @@ impl Draft {
     }
 
     /// A field, which is absent if it is new.
-    pub(crate) fn at(&mut self, name: &str) -> &mut Draft {
+    pub(crate) fn at(&mut self, name: &str) -> &mut PartialJson {
         let fields = self.open();
         let position = fields.len();
-        &mut fields.entry(name.to_owned()).or_insert((position, Draft::Absent)).1
+        &mut fields.entry(name.to_owned()).or_insert((position, PartialJson::Absent)).1
     }
 
     pub(crate) fn set(&mut self, name: &str, json: &str) {
-        *self.at(name) = Draft::of(json);
+        *self.at(name) = PartialJson::of(json);
     }
 
     pub(crate) fn remove(&mut self, name: &str) {
-        *self.at(name) = Draft::Absent;
+        *self.at(name) = PartialJson::Absent;
     }
 
     /// Sets those of these fields that `object` has.
@@ -116,39 +116,41 @@ impl Draft {
     }
 
     /// All fields, by name.
-    pub(crate) fn fields(&mut self) -> impl Iterator<Item = (&str, &mut Draft)> {
+    pub(crate) fn fields(&mut self) -> impl Iterator<Item = (&str, &mut PartialJson)> {
         self.open().iter_mut().map(|(name, (_, value))| (name.as_str(), value))
     }
 
-    fn open(&mut self) -> &mut BTreeMap<String, (usize, Draft)> {
+    fn open(&mut self) -> &mut BTreeMap<String, (usize, PartialJson)> {
         match self {
-            Draft::Object(fields) => fields,
+            PartialJson::Object(fields) => fields,
             _ => {
-                let fields = members(self.json().filter(|json| json.starts_with('{')).unwrap_or_default());
-                let fields =
-                    fields.zip(0..).map(|(field, at)| (field.name.into(), (at, Draft::of(field.value))));
-                *self = Draft::Object(fields.collect());
+                let fields = fields_of(self.json().filter(|json| json.starts_with('{')).unwrap_or_default());
+                let fields = fields
+                    .zip(0..)
+                    .map(|(field, at)| (field.name.into(), (at, PartialJson::of(field.value))));
+                *self = PartialJson::Object(fields.collect());
                 self.open()
             }
         }
     }
 
-    pub(crate) fn list(&mut self) -> &mut Vec<Draft> {
+    pub(crate) fn list(&mut self) -> &mut Vec<PartialJson> {
         match self {
-            Draft::List(items) => items,
+            PartialJson::List(items) => items,
             _ => {
-                *self = Draft::List(items(self.json().unwrap_or_default()).map(Draft::of).collect());
+                *self =
+                    PartialJson::List(items(self.json().unwrap_or_default()).map(PartialJson::of).collect());
                 self.list()
             }
         }
     }
 
     /// An item of a list. One that lies beyond the end is added directly after it.
-    pub(crate) fn item(&mut self, index: usize) -> &mut Draft {
+    pub(crate) fn item(&mut self, index: usize) -> &mut PartialJson {
         let items = self.list();
         let index = index.min(items.len());
         if index == items.len() {
-            items.push(Draft::Absent);
+            items.push(PartialJson::Absent);
         }
         &mut items[index]
     }
@@ -157,16 +159,16 @@ impl Draft {
     pub(crate) fn append(&mut self, more: &str) {
         let first = more.chars().next().filter(|first| matches!(first, '"' | '['));
         match (self, first) {
-            (Draft::Json(json), Some('"')) if json.starts_with('"') => {
+            (PartialJson::Json(json), Some('"')) if json.starts_with('"') => {
                 json.pop();
                 json.push_str(&more[1..]);
             }
-            (Draft::Json(json), Some('[')) if json.starts_with('[') && is_empty_list(more) => {}
-            (Draft::Json(json), Some('[')) if json.starts_with('[') && !is_empty_list(json) => {
+            (PartialJson::Json(json), Some('[')) if json.starts_with('[') && is_empty_list(more) => {}
+            (PartialJson::Json(json), Some('[')) if json.starts_with('[') && !is_empty_list(json) => {
                 json.pop();
                 json.extend([",", &more[1..]]);
             }
-            (other, _) => *other = Draft::of(more),
+            (other, _) => *other = PartialJson::of(more),
         }
     }
 
@@ -180,7 +182,7 @@ impl Draft {
     pub(crate) fn append_base64(&mut self, more: &str) {
         // Some encoders escape `=` and `/`.
         let Some(piece) = string(more) else { return self.append(more) };
-        if let Draft::Json(json) = self
+        if let PartialJson::Json(json) = self
             && json.ends_with("=\"")
             && let Some(start) = json.len().checked_sub(5)
             && let Ok(mut bytes) = STANDARD.decode(&json.as_bytes()[start..start + 4])
@@ -196,25 +198,27 @@ impl Draft {
 
     /// The input of a tool, from the string in which it was streamed. `None` unless it is a whole object. No
     /// text at all means `{}`.
-    pub(crate) fn whole_input(&self) -> Option<Draft> {
+    pub(crate) fn whole_input(&self) -> Option<PartialJson> {
         let json = self.to_string();
         if json.starts_with('{') {
-            Some(Draft::Json(json))
+            Some(PartialJson::Json(json))
         } else if is_blank(&json) {
-            Some(Draft::of("{}"))
+            Some(PartialJson::of("{}"))
         } else {
-            content(&json).filter(|json| is_object(json)).map(|json| Draft::of(json.trim()))
+            content(&json).filter(|json| is_object(json)).map(|json| PartialJson::of(json.trim()))
         }
     }
 }
 
-impl fmt::Display for Draft {
+impl fmt::Display for PartialJson {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (brackets, values): (_, Vec<_>) = match self {
-            Draft::Absent => return Ok(()),
-            Draft::Json(json) => return out.write_str(json),
-            Draft::List(items) => (["[", "]"], items.iter().map(|item| (String::new(), item)).collect()),
-            Draft::Object(fields) => {
+            PartialJson::Absent => return Ok(()),
+            PartialJson::Json(json) => return out.write_str(json),
+            PartialJson::List(items) => {
+                (["[", "]"], items.iter().map(|item| (String::new(), item)).collect())
+            }
+            PartialJson::Object(fields) => {
                 let mut fields: Vec<_> = fields.iter().collect();
                 fields.sort_by_key(|(_, (position, _))| *position);
                 (["{", "}"], fields.iter().map(|(name, (_, value))| (literal(name) + ":", value)).collect())
@@ -228,7 +232,7 @@ impl fmt::Display for Draft {
     }
 }
 
-/// Looks only at the end, so that appending does not read the same white space again and again.
+/// Looks only at the end, so that appending does not read the same whitespace again and again.
 fn is_empty_list(json: &str) -> bool {
     json.strip_suffix(']').is_some_and(|open| open.trim_ascii_end().ends_with('['))
 }
@@ -236,13 +240,14 @@ fn is_empty_list(json: &str) -> bool {
 /// The value at a path of nested objects, unless it is `null`. Python's SDKs write `null` for all that is
 /// missing.
 pub(crate) fn field<'a>(json: &'a str, path: &[&str]) -> Option<&'a str> {
-    let found = path.iter().try_fold(json, |json, name| json.starts_with('{').then(|| member(json, name))?);
+    let found =
+        path.iter().try_fold(json, |json, name| json.starts_with('{').then(|| get_field(json, name))?);
     found.filter(|json| *json != "null")
 }
 
 /// The fields of an object that are not `null`. Nothing for any other value.
 pub(crate) fn given(json: &str) -> impl Iterator<Item = (Cow<'_, str>, &str)> {
-    let fields = members(if json.starts_with('{') { json } else { "" });
+    let fields = fields_of(if json.starts_with('{') { json } else { "" });
     fields.filter(|field| field.value != "null").map(|field| (field.name, field.value))
 }
 

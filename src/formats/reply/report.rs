@@ -8,9 +8,9 @@ use serde_json::value::RawValue;
 
 use super::draft::{field, given};
 use super::sources::Sources;
-use crate::formats::fields::{content, inner, is_object, is_spelling, scalar};
-use crate::formats::json::{Member, integer, items};
-use crate::formats::json_check;
+use crate::fields::{content, inner, is_object, is_spelling, scalar};
+use crate::json::{Field, integer, items};
+use crate::json_check;
 
 /// The field of a message's metadata that has the report.
 pub(crate) const REPORT: &str = "reply";
@@ -24,7 +24,7 @@ const USAGE_BYTES_MAX: usize = 4 << 10;
 const WRAPPERS_MAX: usize = 4;
 
 /// Whether a field of a message's metadata is a report, and not an application's own field of that name.
-pub(crate) fn is_report(metadata: &Member<'_>) -> bool {
+pub(crate) fn is_report(metadata: &Field<'_>) -> bool {
     metadata.name == REPORT && field(metadata.value, &["finish_reason"]).is_some()
 }
 

@@ -9,8 +9,8 @@ use serde::Serialize;
 
 use super::draft::{field, kind};
 use super::report::{NAME_BYTES_MAX, shortened};
-use crate::formats::fields::content;
-use crate::formats::json::{integer, items};
+use crate::fields::content;
+use crate::json::{integer, items};
 
 /// Sources and passages beyond this much JSON are left out.
 const BYTES_MAX: usize = 44 << 10;

@@ -1,25 +1,24 @@
-//! Brings messages into the order that models expect: what the assistant said, the results of its calls, then
+//! Brings messages into the order that models expect: the assistant's output, the results of its calls, then
 //! everything else.
 //!
-//! - Each call has exactly one result. It comes directly after the assistant's words, in the order of the
-//!   calls.
-//! - No result is anywhere else. One that came too late becomes text at its own place. So the beginning of a
-//!   request does not change when messages are added. Only Anthropic has calls that stay open for more
-//!   results.
+//! - Each call has exactly one result. The results directly follow the assistant's output, in the order of
+//!   the calls.
+//! - A result that came too late becomes text and keeps its position. So adding messages does not change the
+//!   beginning of a request. The exception is Anthropic, where a call can stay open for more results.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::mem;
 
-use super::block::{Answer, Block, CallKind, MessagePart, Output};
+use super::block::{Block, CallKind, MessagePart, Output, ToolResult};
 use super::note::{Change, Notes};
 use super::read::{Content, Message, Speaker};
 use super::repair::Calls;
-use super::round::{CallOutcome, Round, Taken};
+use super::round::{CallOutcome, Pairing, Round};
 use super::{Target, Unready};
-use crate::formats::Format;
-use crate::formats::fields::{is_blank, json_as_text, literal};
-use crate::formats::json::members;
+use crate::Format;
+use crate::fields::{is_blank, json_as_text, literal};
+use crate::json::fields_of;
 
 /// How many turns, and calls in each, are searched for the call of a late result. This keeps the cost linear.
 const LATE_TURNS_MAX: usize = 32;
@@ -27,21 +26,22 @@ const LATE_TURNS_MAX: usize = 32;
 /// What one speaker said without interruption in one message, or the results of a round.
 #[derive(Clone, Debug)]
 pub(crate) struct Turn<'a> {
-    /// Position of the message that it comes from.
+    /// The position of the message that the turn comes from.
     pub(crate) at: usize,
-    /// The role that it has in the request. Only results have that of a tool.
+    /// The turn's role in the request. Only results have the role `Tool`.
     pub(crate) speaker: Speaker,
-    /// Whether everything directly before it is in the request too.
+    /// Whether no message is missing between the previous turn and this one.
     pub(crate) follows: bool,
     pub(crate) said: Said<'a>,
 }
 
+/// The content of a turn.
 #[derive(Clone, Debug)]
 pub(crate) enum Said<'a> {
-    /// As a JSON string.
+    /// A single text, as a JSON string.
     Text(&'a [u8]),
     Pieces(Vec<MessagePart<'a>>),
-    /// One for each call of the round before, in the same order.
+    /// One for each call of the preceding turns of the assistant, in the same order.
     Results(Vec<CallOutcome<'a>>),
 }
 
@@ -61,31 +61,33 @@ impl<'a> Turn<'a> {
             Said::Pieces(pieces) => (pieces, &mut []),
             Said::Results(results) => (&mut [], results),
         };
-        let answers = results.iter_mut().filter_map(|result| result.answer.as_mut());
+        let results = results.iter_mut().filter_map(|call| call.result.as_mut());
         let at = self.at;
-        pieces.iter_mut().map(move |piece| (at, piece)).chain(answers.map(|(at, piece)| (*at, piece)))
+        pieces.iter_mut().map(move |piece| (at, piece)).chain(results.map(|(at, piece)| (*at, piece)))
     }
 }
 
 /// The conversation in the order of the request.
 #[derive(Debug)]
 pub(crate) struct Arranged<'a> {
-    /// What becomes the system prompt. Empty for OpenAI Responses, where system messages keep their places.
+    /// What becomes the system prompt. Empty for OpenAI Responses, where system messages keep their
+    /// positions.
     pub(crate) system: Vec<Turn<'a>>,
     pub(crate) turns: Vec<Turn<'a>>,
-    /// Whether the provider may continue the assistant's last words.
+    /// Whether the request ends with output of the assistant, which the provider may continue.
     pub(crate) is_open: bool,
     /// Positions of the messages that begin a round.
     pub(crate) rounds: Vec<usize>,
 }
 
+/// Builds an [`Arranged`] conversation, one message at a time.
 pub(crate) struct Arranger<'a> {
     target: Target,
-    /// Whether everything between the last turn and the current message is shown.
+    /// Whether no message is missing between the last turn and the current message.
     follows: bool,
     calls: Calls<'a>,
     round: Option<Round<'a>>,
-    /// Calls whose first result said that more would follow: their ids as sent, and in the request.
+    /// Calls whose result said that more results would follow. Maps the id as sent to the id in the request.
     running: BTreeMap<Cow<'a, str>, Cow<'a, str>>,
     done: Arranged<'a>,
 }
@@ -105,8 +107,8 @@ impl<'a> Arranger<'a> {
         }
     }
 
-    /// Goes on behind a section, which `follows` the last message or not.
-    pub(crate) fn pass(&mut self, follows: bool) {
+    /// Skips the messages of a reused section. `follows` is false if messages are missing before it.
+    pub(crate) fn skip_section(&mut self, follows: bool) {
         self.follows &= follows;
     }
 
@@ -141,7 +143,8 @@ impl<'a> Arranger<'a> {
         self.follows = true;
     }
 
-    /// The assistant speaks. Returns the current round, or begins the next one.
+    /// Returns the round that the assistant's next output belongs to. Begins a new round if another speaker
+    /// has spoken in the current one.
     fn current_round(&mut self) -> &mut Round<'a> {
         match &mut self.round {
             Some(round) if round.end.is_some() && round.calls.is_empty() => round.begin_again(),
@@ -151,8 +154,9 @@ impl<'a> Arranger<'a> {
         self.round.get_or_insert_with(Round::default)
     }
 
-    /// Something else follows the assistant's words. So the results have their place here.
-    fn place_results(&mut self, at: usize) {
+    /// Marks the end of the assistant's output in this round. If the round has calls, reserves a turn for
+    /// their results, which [`Self::end_round`] fills.
+    fn end_output(&mut self, at: usize) {
         let Some(round) = &mut self.round else { return };
         if round.end.is_some() {
             return;
@@ -163,35 +167,36 @@ impl<'a> Arranger<'a> {
         }
     }
 
-    /// Ends the round: nothing can be added to it any more. Puts the results in their place.
+    /// Ends the round, and moves its results into the turn that was reserved for them.
     fn end_round(&mut self) {
         let Some(mut round) = self.round.take() else { return };
-        for call in round.calls.iter().filter(|call| call.is_hopeless()) {
-            if let Some(Turn { said: Said::Pieces(pieces), .. }) = self.done.turns.get_mut(call.place.0) {
-                pieces[call.place.1].block = Block::Removed;
+        for call in round.calls.iter().filter(|call| call.must_be_left_out()) {
+            if let Some(Turn { said: Said::Pieces(pieces), .. }) = self.done.turns.get_mut(call.position.0) {
+                pieces[call.position.1].block = Block::Removed;
             }
         }
         let end = round.end.and_then(|end| self.done.turns.get_mut(end));
         if let Some(Turn { said: Said::Results(results), .. }) = end {
-            round.calls.retain(|call| !call.is_hopeless());
+            round.calls.retain(|call| !call.must_be_left_out());
             round.calls.iter_mut().for_each(|call| self.calls.repair_result(call));
             *results = round.calls;
         }
     }
 
+    /// Ends the last round. Fails if its calls still wait for results.
     pub(crate) fn finish(
         mut self,
         messages: &[Message<'a>],
         notes: &mut Notes<'a>,
     ) -> Result<Arranged<'a>, Unready> {
         if let Some(round) = &mut self.round {
-            let since = round.end.is_some_and(|end| end + 1 < self.done.turns.len());
-            let ids = round.waits_for(since);
-            if !ids.is_empty() && !round.asked {
+            let is_last = round.end.is_none_or(|end| end + 1 >= self.done.turns.len());
+            let ids = round.waits_for(is_last);
+            if !ids.is_empty() && !round.has_user_spoken {
                 return Err(Unready::AwaitingResults { ids });
             }
             if !round.calls.is_empty() {
-                self.place_results(self.done.turns.last().map_or(0, |turn| turn.at));
+                self.end_output(self.done.turns.last().map_or(0, |turn| turn.at));
             }
             self.done.is_open = self.round.as_ref().is_some_and(|round| round.end.is_none());
             self.end_round();
@@ -199,52 +204,54 @@ impl<'a> Arranger<'a> {
         let turns = &self.done.turns;
         for turn in turns {
             let Said::Results(results) = &turn.said else { continue };
-            for call in results.iter().filter(|call| call.answer.is_none() && !call.runs) {
-                notes.about(messages[turns[call.place.0].at].seq, Change::Interrupted, call.name.clone());
+            for call in results.iter().filter(|call| call.result.is_none() && !call.runs) {
+                notes.about(messages[turns[call.position.0].at].seq, Change::Interrupted, call.name.clone());
             }
         }
         Ok(self.done)
     }
 
+    /// Adds the parts of a message of the assistant.
     fn assistant(&mut self, at: usize, seq: u64, pieces: Vec<MessagePart<'a>>, notes: &mut Notes<'a>) {
         let mut kept = Vec::with_capacity(pieces.len());
-        let (mut answered, mut stepped) = (false, false);
+        let (mut has_result, mut is_new_step) = (false, false);
         for mut piece in pieces {
             let is_of_call = match piece.block {
                 Block::Step => {
-                    stepped = true;
+                    is_new_step = true;
                     continue;
                 }
-                Block::Call(_) | Block::Answer(_) | Block::Permission { .. } | Block::Permitted { .. } => {
-                    true
-                }
+                Block::Call(_)
+                | Block::ToolResult(_)
+                | Block::Permission { .. }
+                | Block::Permitted { .. } => true,
                 _ => false,
             };
-            if answered && (stepped || !is_of_call) {
-                // A `UIMessage` has the results within the assistant's message. What follows them was said
-                // later.
+            if has_result && (is_new_step || !is_of_call) {
+                // A `UIMessage` has its results inside the assistant's message. Parts after them belong to
+                // the next round.
                 self.say(at, mem::take(&mut kept));
-                self.place_results(at);
-                answered = false;
+                self.end_output(at);
+                has_result = false;
             }
-            stepped = false;
+            is_new_step = false;
             self.current_round();
-            let place = (self.done.turns.len(), kept.len());
+            let position = (self.done.turns.len(), kept.len());
             let Some(round) = &mut self.round else { continue };
             match &piece.block {
                 Block::Call(call) if call.kind == CallKind::Repeatable && round.awaits(call.id.clone()) => {}
                 Block::Call(call) => {
-                    round.call(self.calls.repair(call.clone(), &mut piece, place, seq, notes));
+                    round.add_call(self.calls.repair(call.clone(), &mut piece, position, seq, notes));
                     kept.push(piece);
                 }
-                Block::Answer(_) => match round.answer(at, piece) {
-                    Taken::Yes(_) => answered = true,
-                    Taken::Again => notes.add(seq, Change::RepeatedResult),
-                    Taken::No(stray) => kept.extend(result_as_text(stray, seq, notes)),
+                Block::ToolResult(_) => match round.add_result(at, piece) {
+                    Pairing::Paired(_) => has_result = true,
+                    Pairing::Repeated => notes.add(seq, Change::RepeatedResult),
+                    Pairing::Stray(stray) => kept.extend(result_as_text(stray, seq, notes)),
                 },
                 Block::Permission { id, call } => match round.permission(id.clone(), call.clone()) {
-                    Some(sent_id) => {
-                        piece.set(&["toolCallId"], Some(&literal(sent_id)));
+                    Some(request_id) => {
+                        piece.set(&["toolCallId"], Some(&literal(request_id)));
                         kept.push(piece);
                     }
                     None => notes.add(seq, Change::Unpaired),
@@ -256,7 +263,7 @@ impl<'a> Arranger<'a> {
         self.say(at, kept);
     }
 
-    /// Adds what the assistant says.
+    /// Adds a turn of the assistant, unless it would be empty.
     fn say(&mut self, at: usize, pieces: Vec<MessagePart<'a>>) {
         if !pieces.is_empty() {
             self.current_round();
@@ -264,7 +271,8 @@ impl<'a> Arranger<'a> {
         }
     }
 
-    /// Adds what the user, the system or a tool says.
+    /// Adds a turn of the user, the system or a tool. Leading system messages and those of a summary go into
+    /// the system prompt instead.
     fn say_as_other(&mut self, at: usize, message: &Message<'a>, said: Said<'a>, notes: &mut Notes<'a>) {
         let (format, is_system) = (self.target.format, message.speaker == Speaker::System);
         let may_be_directive = matches!(format, Format::Anthropic | Format::Bedrock);
@@ -275,13 +283,15 @@ impl<'a> Arranger<'a> {
             && !(may_be_directive && message.is_directive)
         {
             if !matches!(format, Format::OpenaiChat | Format::AiSdk) {
-                members(&message.fields).for_each(|field| {
+                fields_of(&message.fields).for_each(|field| {
                     notes.about(message.seq, Change::ForeignField, field.name.into_owned());
                 });
             }
-            return self.done.system.push(Turn { at, speaker: Speaker::System, follows: true, said });
+            self.done.system.push(Turn { at, speaker: Speaker::System, follows: true, said });
+            return;
         }
-        // Older models of Anthropic and Bedrock reject the role here, so it stays only where it is needed.
+        // Older models of Anthropic and Bedrock reject the role `system` among the messages, so only a
+        // message that needs the role keeps it.
         let keeps_role = match format {
             Format::OpenaiChat | Format::OpenaiResponses => !self.target.strict,
             _ => may_be_directive && (message.is_directive || !message.fields.is_empty()),
@@ -289,9 +299,9 @@ impl<'a> Arranger<'a> {
         if is_system && !keeps_role {
             notes.add(message.seq, Change::SystemAsUser);
         }
-        self.place_results(at);
+        self.end_output(at);
         if let Some(round) = &mut self.round {
-            round.asked |= !is_system;
+            round.has_user_spoken |= !is_system;
         }
         self.push(at, if is_system && keeps_role { Speaker::System } else { Speaker::User }, said);
     }
@@ -307,9 +317,9 @@ impl<'a> Arranger<'a> {
         let (mut said, mut strays) = (Vec::new(), Vec::new());
         for piece in pieces {
             match &piece.block {
-                Block::Answer(_) => strays.extend(self.answer(at, message.seq, piece, notes)),
+                Block::ToolResult(_) => strays.extend(self.add_result(at, message.seq, piece, notes)),
                 Block::Permitted { id } => {
-                    self.place_results(at);
+                    self.end_output(at);
                     if !self.round.as_mut().is_some_and(|round| round.permit(id, piece.raw.clone())) {
                         notes.add(message.seq, Change::Unpaired);
                     }
@@ -333,34 +343,42 @@ impl<'a> Arranger<'a> {
         }
     }
 
-    /// Gives a result to its call. If it came too late or its call is missing, returns what stands for it.
-    fn answer(
+    /// Pairs a result with its call. If the result came too late or has no call, returns the parts that show
+    /// it in a user message instead.
+    fn add_result(
         &mut self,
         at: usize,
         seq: u64,
         piece: MessagePart<'a>,
         notes: &mut Notes<'a>,
     ) -> Vec<MessagePart<'a>> {
-        self.place_results(at);
-        let Block::Answer(Answer { id, is_running, .. }) = &piece.block else { return Vec::new() };
-        let open = id.clone().filter(|_| piece.is_native && self.target.format == Format::Anthropic);
+        self.end_output(at);
+        let Block::ToolResult(ToolResult { id, is_running, .. }) = &piece.block else { return Vec::new() };
+        let anthropic_id = id.clone().filter(|_| piece.is_native && self.target.format == Format::Anthropic);
         let is_running = *is_running;
-        let taken = match &mut self.round {
-            Some(round) => round.answer(at, piece),
-            None => Taken::No(piece),
+        let pairing = match &mut self.round {
+            Some(round) => round.add_result(at, piece),
+            None => Pairing::Stray(piece),
         };
-        // Such results look for their call in earlier rounds.
-        notes.ties.is_entangled |= is_running || matches!(taken, Taken::No(_));
-        match taken {
-            Taken::Yes(sent_id) => self.running.extend(open.filter(|_| is_running).map(|id| (id, sent_id))),
-            Taken::Again => notes.add(seq, Change::RepeatedResult),
-            Taken::No(mut piece) => {
-                let Some((id, sent_id)) = open.and_then(|id| self.running.remove_entry(&id)) else {
+        // These results may belong to a call in an earlier round, beyond a boundary.
+        notes.dependencies.forbids_reuse |= is_running || matches!(pairing, Pairing::Stray(_));
+        match pairing {
+            Pairing::Paired(request_id) => {
+                if is_running && let Some(id) = anthropic_id {
+                    self.running.insert(id, request_id);
+                }
+            }
+            Pairing::Repeated => notes.add(seq, Change::RepeatedResult),
+            Pairing::Stray(mut piece) => {
+                let Some((id, request_id)) = anthropic_id.and_then(|id| self.running.remove_entry(&id))
+                else {
                     self.name_tool(&mut piece);
                     return result_as_text(piece, seq, notes);
                 };
-                piece.set(&["tool_use_id"], Some(&literal(&sent_id)));
-                self.running.extend(is_running.then_some((id, sent_id)));
+                piece.set(&["tool_use_id"], Some(&literal(&request_id)));
+                if is_running {
+                    self.running.insert(id, request_id);
+                }
                 return vec![piece];
             }
         }
@@ -369,19 +387,21 @@ impl<'a> Arranger<'a> {
 
     /// Gives a late result the name of its tool, if its call was made in one of the last turns.
     fn name_tool(&self, piece: &mut MessagePart<'a>) {
-        let Block::Answer(answer @ Answer { id: Some(_), name: None, .. }) = &mut piece.block else { return };
+        let Block::ToolResult(result @ ToolResult { id: Some(_), name: None, .. }) = &mut piece.block else {
+            return;
+        };
         let rounds = self.done.turns.iter().rev().take(LATE_TURNS_MAX).filter_map(|turn| match &turn.said {
             Said::Results(calls) => Some(calls.iter().take(LATE_TURNS_MAX)),
             _ => None,
         });
-        answer.name =
-            rounds.flatten().find(|call| call.known_as.0 == answer.id).map(|call| call.name.clone());
+        result.name =
+            rounds.flatten().find(|call| call.known_as.0 == result.id).map(|call| call.name.clone());
     }
 }
 
-/// Turns a result into text.
+/// Turns a result without a waiting call into text and media.
 fn result_as_text<'a>(piece: MessagePart<'a>, seq: u64, notes: &mut Notes<'a>) -> Vec<MessagePart<'a>> {
-    let Block::Answer(Answer { name, output, .. }) = piece.block else { return Vec::new() };
+    let Block::ToolResult(ToolResult { name, output, .. }) = piece.block else { return Vec::new() };
     notes.add(seq, Change::StrayResult);
     let heading =
         MessagePart::text(&format!("[result of {}]", name.as_deref().unwrap_or("an earlier tool call")));

@@ -1,4 +1,4 @@
-//! The neutral form of messages, between the shapes of all providers.
+//! The neutral form of messages, into which the shapes of all providers are read.
 //!
 //! Each part keeps the JSON that it was read from. A *native* part already has the shape of the request's
 //! format. Its JSON is copied, with all fields that the server does not know.
@@ -6,7 +6,7 @@
 use std::borrow::Cow;
 
 use super::media::Media;
-use crate::formats::fields::{literal, with_field};
+use crate::fields::{literal, with_field};
 
 /// The result of a call that the user has denied, as a JSON string.
 pub(crate) const DENIED: &str = "\"The user did not allow this call.\"";
@@ -16,9 +16,10 @@ pub(crate) const DENIED: &str = "\"The user did not allow this call.\"";
 pub(crate) struct MessagePart<'a> {
     /// The JSON of the part. Empty after [`MessagePart::made`].
     pub(crate) raw: Cow<'a, str>,
-    /// A part that has nothing but a text is never native: each format writes it in its own way.
+    /// Whether `raw` is copied into the request. Never set for a plain text, which each format writes in its
+    /// own way.
     pub(crate) is_native: bool,
-    /// Whether it is an item of OpenAI Responses, and no part of a message.
+    /// Whether it is a top-level item of OpenAI Responses, instead of a part inside a message.
     pub(crate) is_item: bool,
     /// Whether it is a text that continues the one before it, so that nothing may be put between them.
     pub(crate) continues: bool,
@@ -28,11 +29,11 @@ pub(crate) struct MessagePart<'a> {
 /// What a part means.
 #[derive(Clone, Debug)]
 pub(crate) enum Block<'a> {
-    /// As a JSON string.
+    /// A text, as a JSON string.
     Text(Cow<'a, str>),
     Media(Box<Media<'a>>),
     Call(Call<'a>),
-    Answer(Answer<'a>),
+    ToolResult(ToolResult<'a>),
     Thought(Thought),
     /// A tool that the provider runs itself.
     Served(Served<'a>),
@@ -41,6 +42,7 @@ pub(crate) enum Block<'a> {
         id: Cow<'a, str>,
         call: Cow<'a, str>,
     },
+    /// The user's decision on a request for permission.
     Permitted {
         id: Cow<'a, str>,
     },
@@ -48,24 +50,27 @@ pub(crate) enum Block<'a> {
     Step,
     /// A native part whose meaning does not matter here.
     Opaque,
-    /// A repair has taken it out of the request.
+    /// A part that a repair has removed from the request.
     Removed,
 }
 
 /// The reasoning of a model.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Thought {
-    /// An item of OpenAI, which must be directly before the one that it led to.
+    /// A reasoning item of OpenAI Responses. The item that it led to must directly follow it.
     Leading,
-    /// It cannot be sent, or the words that followed it are gone.
+    /// Reasoning that is left out: it cannot be sent, or the output that followed it is missing.
     Lost,
+    /// Reasoning that any output of the assistant may follow.
     Free,
 }
 
+/// A call or a result of a tool that the provider runs itself, with the id of the call.
 #[derive(Clone, Debug)]
 pub(crate) enum Served<'a> {
     Call(Cow<'a, str>),
-    Answer(Cow<'a, str>),
+    ToolResult(Cow<'a, str>),
+    /// A part that needs no matching call or result.
     Whole,
 }
 
@@ -83,11 +88,13 @@ pub(crate) struct Call<'a> {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum CallKind {
     Function,
-    /// From a `UIMessage`, which is saved again as it grows. So the call may have come before.
+    /// A call in a `UIMessage`. Clients append such a message again as it grows, so the log may already have
+    /// the call.
     Repeatable,
     /// A type of call with its own fields, which no repair touches.
     Other,
-    /// The same, and only a result in the provider's own shape can answer it. So none can be made up.
+    /// Like `Other`, but its result must have the provider's own shape, so a missing result cannot be made
+    /// up.
     Builtin,
 }
 
@@ -95,15 +102,15 @@ pub(crate) enum CallKind {
 pub(crate) enum Input<'a> {
     /// Any JSON except a string. After the repairs, an object.
     Json(Cow<'a, str>),
-    /// JSON within a JSON string. After the repairs, only for formats that have it so.
+    /// JSON within a JSON string. The repairs convert it, unless the format encodes arguments this way.
     Encoded(&'a str),
-    /// Free text, as a JSON string. After the repairs, only for formats that have it so.
+    /// Free text, as a JSON string. The repairs convert it, unless the format has tools that take free text.
     Free(&'a str),
 }
 
 /// The result of a call.
 #[derive(Clone, Debug)]
-pub(crate) struct Answer<'a> {
+pub(crate) struct ToolResult<'a> {
     pub(crate) id: Option<Cow<'a, str>>,
     pub(crate) name: Option<Cow<'a, str>>,
     pub(crate) output: Output<'a>,
@@ -131,14 +138,14 @@ impl<'a> Output<'a> {
     }
 }
 
-impl<'a> Answer<'a> {
-    pub(crate) fn new(id: Option<Cow<'a, str>>, output: Output<'a>, failed: bool) -> Answer<'a> {
-        Answer { id, name: None, output, failed, is_running: false, is_edited: false }
+impl<'a> ToolResult<'a> {
+    pub(crate) fn new(id: Option<Cow<'a, str>>, output: Output<'a>, failed: bool) -> ToolResult<'a> {
+        ToolResult { id, name: None, output, failed, is_running: false, is_edited: false }
     }
 }
 
 impl<'a> MessagePart<'a> {
-    /// A part that is written from its meaning.
+    /// A part without JSON of its own. The writer generates that from `block`.
     pub(crate) fn made(block: Block<'a>) -> MessagePart<'a> {
         MessagePart { raw: Cow::Borrowed(""), is_native: false, is_item: false, continues: false, block }
     }

@@ -5,8 +5,8 @@ use std::borrow::Cow;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 
-use crate::formats::Format;
-use crate::formats::fields::{inner, literal};
+use crate::Format;
+use crate::fields::{inner, literal};
 
 /// File extensions with their media types. Where several have the same type, the first is Bedrock's name.
 const TYPES: [(&str, &str); 38] = [
@@ -136,10 +136,10 @@ impl Media<'_> {
     }
 
     /// Brings base64 into the standard alphabet, without line breaks: Google's Python SDK uses the alphabet
-    /// for URLs. Returns false if the content is no base64. Otherwise it needs no escapes in JSON.
+    /// for URLs. Returns false if the content is not base64. Otherwise it needs no escapes in JSON.
     pub(crate) fn normalise(&mut self) -> bool {
         let Body::Base64(data) = &mut self.body else { return true };
-        // Without an early exit, the compiler checks many bytes at once.
+        // Without an early exit, the compiler checks many bytes per instruction.
         let is_digit =
             |byte: u8| byte.is_ascii_alphanumeric() | (byte == b'+') | (byte == b'/') | (byte == b'=');
         let is_standard = |data: &str| data.bytes().fold(true, |is, byte| is & is_digit(byte));
@@ -185,8 +185,8 @@ impl Media<'_> {
         }
     }
 
-    /// Whether a request of this format can have it, if it came in another format and its media type is not
-    /// [rejected](Self::is_rejected_by).
+    /// Whether media from another format can be translated to this one. The caller also checks
+    /// [`Self::is_rejected_by`].
     pub(crate) fn translates_to(&self, format: Format) -> bool {
         let is_inline = match &self.body {
             Body::Base64(_) if !self.mime.is_empty() => true,
@@ -194,7 +194,7 @@ impl Media<'_> {
             Body::Text(_) => return format == Format::Anthropic,
             _ => return false,
         };
-        // A link without a known type may well be of the usual one.
+        // Assume that a link of unknown type has the usual type for its kind.
         let is = |is_usual: bool| is_usual || self.mime.is_empty();
         let extension = self.extension().unwrap_or_default();
         match (format, self.kind) {

@@ -1,17 +1,17 @@
-//! Everything that a request may leave out or change, and how a note says so.
+//! Everything that a request may leave out or change, and the text of the note that reports it.
 //!
 //! `docs/api/requests.md` has the same table for users.
 
 use std::borrow::Cow;
 
-use super::section::Ties;
+use super::section::Dependencies;
 
 /// What a request has left out of a message, or changed about it.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Note<'a> {
     pub seq: u64,
     pub change: Change,
-    /// The name of the field, the part or the tool. Empty if the text has no place for one.
+    /// The name of the field, the part or the tool. Empty if the text names none.
     subject: Cow<'a, str>,
 }
 
@@ -93,8 +93,9 @@ impl Note<'_> {
 #[derive(Default, Debug)]
 pub(crate) struct Notes<'a> {
     list: Vec<Note<'a>>,
-    /// What is noted for later requests, not for the client.
-    pub(crate) ties: Ties,
+    /// Not for the client: these decide what the next request can reuse. They are kept here because every
+    /// step that finds one already has the notes.
+    pub(crate) dependencies: Dependencies,
 }
 
 impl<'a> Notes<'a> {
@@ -106,11 +107,11 @@ impl<'a> Notes<'a> {
         self.list.push(Note { seq, change, subject: subject.into() });
     }
 
-    /// The notes in the order of the messages, each once.
-    pub(super) fn finish(mut self) -> (Vec<Note<'a>>, Ties) {
+    /// Returns the notes in the order of the messages and without duplicates, and the sorted dependencies.
+    pub(super) fn finish(mut self) -> (Vec<Note<'a>>, Dependencies) {
         self.list.sort_unstable();
         self.list.dedup();
-        self.ties.sort();
-        (self.list, self.ties)
+        self.dependencies.sort();
+        (self.list, self.dependencies)
     }
 }

@@ -2,28 +2,28 @@
 
 use memchr::{memchr, memmem};
 
-use super::Seam;
+use super::Boundary;
 
-/// Bytes and not a `String`, so that stored texts are copied without checking their UTF-8 again.
+/// Holds bytes instead of a `String`, so that stored texts are copied without checking their UTF-8 again.
 #[derive(Default, Debug)]
 pub(crate) struct Out {
     json: Vec<u8>,
-    starts: Vec<Seam>,
+    /// Where each entry of the list of messages begins. Only some of these are real boundaries.
+    starts: Vec<Boundary>,
 }
 
 impl Out {
-    /// Goes on after what was written before.
-    pub(crate) fn after(written: Vec<u8>) -> Out {
+    pub(crate) fn appending_to(written: Vec<u8>) -> Out {
         Out { json: written, starts: Vec::new() }
     }
 
-    /// Notes that the next entry of the list of messages begins with the message at this position.
+    /// Records that the next entry of the list of messages comes from the message at position `at`.
     #[inline]
     pub(crate) fn start(&mut self, at: usize) {
-        self.starts.push(Seam { before: at, offset: self.json.len() });
+        self.starts.push(Boundary { before: at, offset: self.json.len() });
     }
 
-    pub(super) fn take_starts(&mut self) -> Vec<Seam> {
+    pub(super) fn take_starts(&mut self) -> Vec<Boundary> {
         std::mem::take(&mut self.starts)
     }
 
@@ -51,7 +51,7 @@ impl Out {
         self.json.extend_from_slice(text);
     }
 
-    /// Takes back what was written after the first `len` bytes, and returns it.
+    /// Removes and returns what was written after the first `len` bytes.
     pub(crate) fn split_off(&mut self, len: usize) -> String {
         String::from_utf8_lossy(&self.json.split_off(len)).into_owned()
     }
@@ -68,11 +68,11 @@ impl Out {
         }
     }
 
-    /// Replaces each half of a surrogate pair from `at` on by the replacement character. It is valid JSON but
-    /// not valid text, and vendors and their SDKs refuse it.
-    pub(crate) fn mend(&mut self, mut at: usize) {
+    /// Replaces each unpaired surrogate from offset `at` on with the replacement character. Such an escape is
+    /// valid JSON but not valid text, and providers and their SDKs reject it.
+    pub(crate) fn replace_lone_surrogates(&mut self, mut at: usize) {
         let json = &mut self.json;
-        // A search for one byte is faster, and enough for texts without escapes.
+        // Most texts have no escapes, and a search for one byte finds that out faster.
         let Some(first) = memchr(b'\\', &json[at..]) else { return };
         at += first;
         let escape = memmem::Finder::new("\\u");
@@ -121,9 +121,9 @@ mod tests {
     #[test]
     fn halves_of_surrogate_pairs_are_replaced() {
         let json = r#"\ud800["\ud83d\ude00 \\ud800 \ud800\ud83d\ude00 \udc00 é\n\u00e9\ud8"]"#;
-        let mut out = Out::after(json.into());
-        out.mend(6);
-        let mended = r#"\ud800["\ud83d\ude00 \\ud800 \ufffd\ud83d\ude00 \ufffd é\n\u00e9\ud8"]"#;
-        assert_eq!(out.finish(), mended.as_bytes());
+        let mut out = Out::appending_to(json.into());
+        out.replace_lone_surrogates(6);
+        let expected = r#"\ud800["\ud83d\ude00 \\ud800 \ufffd\ud83d\ude00 \ufffd é\n\u00e9\ud8"]"#;
+        assert_eq!(out.finish(), expected.as_bytes());
     }
 }

@@ -1,151 +1,183 @@
-//! Lets a request reuse the JSON of an earlier one, so that a turn writes only what is new.
+//! Decides which JSON of one request the next request can reuse. The server's `api/windows/mod.rs` has a
+//! worked example.
 //!
-//! A *seam* is where the assistant begins a round. Almost nothing in a request reaches across one, so the
-//! messages between two seams, a *section*, are written in the same way wherever they stand. A later request
-//! leaves a *gap* for a section, and its caller puts the earlier JSON there. [`Ties`] records the exceptions.
+//! In a request, a [`Boundary`] lies before each message with which the assistant begins a round. Tool calls
+//! stay on the same side as their results, so the messages between two boundaries are usually written the
+//! same way in any window. [`Dependencies`] records the exceptions, and two functions check them:
+//!
+//! - [`Request::check_section`], before JSON is kept as a [`Section`].
+//! - [`Request::can_reuse`], before a later request leaves a [`Gap`] for that section.
 
 use std::ops::{Range, RangeInclusive};
+use std::sync::Arc;
 
+use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::Request;
 use super::arrange::Turn;
 use super::read::Speaker;
 
-/// A place at which a section may begin or end.
+/// A point between two messages at which the JSON of a response may be cut.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Seam {
-    /// Position of the message after it.
+pub struct Boundary {
+    /// The position of the message after the boundary.
     pub before: usize,
-    /// Where that message begins in the JSON, at the comma.
+    /// The offset in the JSON of the comma before that message.
     pub offset: usize,
 }
 
-/// What a request must know about messages that it does not read.
-#[derive(Debug)]
+/// The JSON of the messages between two boundaries, and what a later read needs to reuse it without reading
+/// those messages.
+#[derive(Default, Debug)]
 pub struct Section {
-    /// The number of their notes.
-    pub notes: usize,
-    pub(super) seqs: RangeInclusive<u64>,
-    /// Digests of their ids, sorted.
-    ids: Box<[u64]>,
-    /// See [`Ties::whole_before`].
-    is_whole: bool,
-    pub(super) has_signed: bool,
+    /// Begins with a comma.
+    pub json: Bytes,
+    pub first_seq: u64,
+    pub last_seq: u64,
+    pub message_count: usize,
+    /// The size of the message bodies, which counts towards the size limit of a window.
+    pub body_bytes: u64,
+    /// A digest of what the window's plan says about the messages. It changes if any of them does.
+    pub fingerprint: u64,
+
+    // `Request::check_section` sets the remaining fields. A window without a format does not use them.
+    /// How many notes the request had about the messages.
+    pub note_count: usize,
+    /// Digests of the call ids and item ids in the JSON, sorted.
+    pub ids: Box<[u64]>,
+    /// Whether the section lay before [`Dependencies::item_ids_end`].
+    pub keeps_item_ids: bool,
+    pub has_signed_reasoning: bool,
 }
 
-impl Section {
-    pub fn heap_bytes(&self) -> usize {
-        size_of_val(&*self.ids)
-    }
-}
-
-/// A section that is missing from the messages of a request.
-#[derive(Clone, Copy, Debug)]
-pub struct Gap<'a> {
-    /// Position of the message after it.
+/// A section that a window contains, but whose messages were not read.
+#[derive(Clone, Debug)]
+pub struct Gap {
+    /// The position of the message after the gap, among the messages that were read.
     pub before: usize,
-    pub section: &'a Section,
+    pub section: Arc<Section>,
 }
 
-/// How the messages of a request depend on others across seams. Messages are named by seq.
+/// What makes the JSON of a message depend on messages beyond the nearest boundaries. The reader, the
+/// arranger and the repairs record it while they make a request.
 #[derive(Debug)]
-pub(crate) struct Ties {
-    /// Messages with something of which a request may have only so many: media and cache breakpoints.
-    counted: Vec<u64>,
-    /// Messages with signed reasoning, which depends on `rebound`.
-    signed: Vec<u64>,
-    /// Digests of ids that must be unique in the request, each after its message.
+pub(crate) struct Dependencies {
+    /// Seqs of messages with media or cache breakpoints. Providers limit how many of these a request has, so
+    /// a newer message can displace them.
+    limited: Vec<u64>,
+    /// Seqs of messages with signed reasoning, which is left out up to `rebound`.
+    signed_reasoning: Vec<u64>,
+    /// The ids that must be unique in the request: the seq of the message, and a digest of the id.
     ids: Vec<(u64, u64)>,
-    /// In OpenAI Responses, items keep their ids up to the first message before which something is missing.
-    pub(crate) whole_before: u64,
-    /// Whether anything else may reach across a seam, such as a late result or a repeated id. Such a request
-    /// has no sections.
-    pub(crate) is_entangled: bool,
+    /// In OpenAI Responses, the seq of the first message before which something is missing. From there on,
+    /// items may lose their ids.
+    pub(crate) item_ids_end: u64,
+    /// Set for dependencies that are too rare to track by message, such as a late result or a repeated id.
+    /// The request then neither keeps nor reuses any section.
+    pub(crate) forbids_reuse: bool,
 }
 
-impl Default for Ties {
-    fn default() -> Ties {
-        let (counted, signed, ids) = Default::default();
-        Ties { counted, signed, ids, whole_before: u64::MAX, is_entangled: false }
+impl Default for Dependencies {
+    fn default() -> Dependencies {
+        let (limited, signed_reasoning, ids) = Default::default();
+        Dependencies { limited, signed_reasoning, ids, item_ids_end: u64::MAX, forbids_reuse: false }
     }
 }
 
-impl Ties {
-    pub(crate) fn counted(&mut self, seq: u64) {
-        self.counted.push(seq);
+impl Dependencies {
+    pub(crate) fn add_limited(&mut self, seq: u64) {
+        self.limited.push(seq);
     }
 
-    pub(crate) fn signed(&mut self, seq: u64) {
-        self.signed.push(seq);
+    pub(crate) fn add_signed_reasoning(&mut self, seq: u64) {
+        self.signed_reasoning.push(seq);
     }
 
-    pub(crate) fn id(&mut self, seq: u64, id: &str) {
+    pub(crate) fn add_id(&mut self, seq: u64, id: &str) {
         self.ids.push((seq, xxh3_64(id.as_bytes())));
     }
 
     pub(super) fn sort(&mut self) {
-        self.counted.sort_unstable();
-        self.signed.sort_unstable();
+        self.limited.sort_unstable();
+        self.signed_reasoning.sort_unstable();
         self.ids.sort_unstable();
+    }
+
+    fn keeps_item_ids(&self, seq: u64) -> bool {
+        seq < self.item_ids_end
     }
 }
 
-/// The items of a list, sorted by `seq`, that belong to these messages.
-fn within<'l, T>(list: &'l [T], seqs: &RangeInclusive<u64>, seq: impl Fn(&T) -> u64) -> &'l [T] {
-    let rest = &list[list.partition_point(|item| seq(item) < *seqs.start())..];
-    &rest[..rest.partition_point(|item| seq(item) <= *seqs.end())]
-}
-
 impl Request<'_> {
-    /// The seams among the places where the messages of the request begin, which `json` has.
-    pub(super) fn seams(&self, mut starts: Vec<Seam>, json: &[u8]) -> Vec<Seam> {
-        // Repairs may have removed what was on either side of the place where a round began.
-        let is_seam = |[before, turn]: &&[Turn<'_>; 2]| {
-            before.speaker != Speaker::Assistant
+    /// Selects the boundaries among `starts`, the points at which an entry of the list of messages begins in
+    /// `json`.
+    pub(super) fn boundaries(&self, mut starts: Vec<Boundary>, json: &[u8]) -> Vec<Boundary> {
+        // Repairs may have removed turns on either side of a round's beginning, so check the turns that
+        // remain.
+        let begins_round = |[previous, turn]: &&[Turn<'_>; 2]| {
+            previous.speaker != Speaker::Assistant
                 && turn.speaker == Speaker::Assistant
                 && self.arranged.rounds.binary_search(&turn.at).is_ok()
-                && before.at < turn.at
+                && previous.at < turn.at
         };
         let pairs = self.arranged.turns.windows(2).filter_map(<[_]>::first_chunk);
-        let mut seams = pairs.filter(is_seam).map(|[_, turn]| turn.at).peekable();
+        let mut rounds = pairs.filter(begins_round).map(|[_, turn]| turn.at).peekable();
         starts.retain(|start| {
-            seams.next_if_eq(&start.before).is_some() && json.get(start.offset) == Some(&b',')
+            rounds.next_if_eq(&start.before).is_some() && json.get(start.offset) == Some(&b',')
         });
         starts
     }
 
-    /// The section of the messages between two seams. `None` if their JSON depends on other messages.
-    pub fn section(&self, messages: Range<usize>) -> Option<Section> {
-        let (ties, next) = (&self.ties, &self.messages[messages.end]);
-        let seqs = self.messages[messages.start].seq..=self.messages[messages.end - 1].seq;
-        let has_signed = !within(&ties.signed, &seqs, |seq| *seq).is_empty();
-        let is_whole = *seqs.start() < ties.whole_before;
-        let is_tied = ties.is_entangled
-            || !within(&ties.counted, &seqs, |seq| *seq).is_empty()
-            || has_signed && *seqs.start() <= self.rebound
-            || next.seq != seqs.end() + 1
-            || is_whole != (next.seq < ties.whole_before)
-            || self.messages[messages].iter().any(|message| message.summary);
-        if is_tied {
+    /// Checks that the messages of `section`, which are at these `positions` between two boundaries, can be
+    /// reused. Returns the section with what [`Request::can_reuse`] needs, or `None` if its JSON depends on
+    /// other messages.
+    pub fn check_section(&self, section: Section, positions: Range<usize>) -> Option<Section> {
+        let (dependencies, seqs) = (&self.dependencies, section.first_seq..=section.last_seq);
+        let has_any = |list: &[u64]| !within(list, &seqs, |seq| *seq).is_empty();
+        if dependencies.forbids_reuse || has_any(&dependencies.limited) {
+            return None;
+        }
+        let has_signed_reasoning = has_any(&dependencies.signed_reasoning);
+        if has_signed_reasoning && self.is_rebound(&section) {
+            return None;
+        }
+        // A later request does not read the section, so it would not notice what is missing in it or directly
+        // after it.
+        let next_seq = self.messages[positions.end].seq;
+        let keeps_item_ids = dependencies.keeps_item_ids(section.first_seq);
+        if next_seq != section.last_seq + 1 || keeps_item_ids != dependencies.keeps_item_ids(next_seq) {
+            return None;
+        }
+        // The messages of a summary share one seq, and may move into the system prompt.
+        if self.messages[positions].iter().any(|message| message.summary) {
             return None;
         }
         let mut ids: Box<[u64]> =
-            within(&ties.ids, &seqs, |(seq, _)| *seq).iter().map(|(_, id)| *id).collect();
+            within(&dependencies.ids, &seqs, |(seq, _)| *seq).iter().map(|(_, id)| *id).collect();
         ids.sort_unstable();
-        let notes = within(&self.notes, &seqs, |note| note.seq).len();
-        Some(Section { notes, seqs, ids, is_whole, has_signed })
+        let note_count = within(&self.notes, &seqs, |note| note.seq).len();
+        Some(Section { note_count, ids, keeps_item_ids, has_signed_reasoning, ..section })
     }
 
-    /// Whether a section would be written in this gap as it was before.
-    pub(super) fn has_room_for(&self, Gap { before, section }: &Gap<'_>) -> bool {
-        let ties = &self.ties;
-        !ties.is_entangled
-            && (!section.has_signed || *section.seqs.start() > self.rebound)
-            && self
-                .messages
-                .get(*before)
-                .is_some_and(|next| section.is_whole == (next.seq < ties.whole_before))
-            && !ties.ids.iter().any(|(_, id)| section.ids.binary_search(id).is_ok())
+    /// Whether this request would write the messages of the gap exactly as its section has them.
+    pub(super) fn can_reuse(&self, Gap { before, section }: &Gap) -> bool {
+        let dependencies = &self.dependencies;
+        let Some(next) = self.messages.get(*before) else { return false };
+        let loses_reasoning = section.has_signed_reasoning && self.is_rebound(section);
+        let changes_item_ids = section.keeps_item_ids != dependencies.keeps_item_ids(next.seq);
+        let repeats_id = || dependencies.ids.iter().any(|(_, id)| section.ids.binary_search(id).is_ok());
+        !(dependencies.forbids_reuse || loses_reasoning || changes_item_ids || repeats_id())
     }
+
+    /// Whether this request may leave out signed reasoning in the section.
+    fn is_rebound(&self, section: &Section) -> bool {
+        section.first_seq <= self.rebound
+    }
+}
+
+/// The items of `list` whose `seq` is in `seqs`. The list must be sorted by `seq`.
+fn within<'l, T>(list: &'l [T], seqs: &RangeInclusive<u64>, seq: impl Fn(&T) -> u64) -> &'l [T] {
+    let rest = &list[list.partition_point(|item| seq(item) < *seqs.start())..];
+    &rest[..rest.partition_point(|item| seq(item) <= *seqs.end())]
 }

@@ -14,23 +14,24 @@
 //! Sunny, 24 degrees
 //! ```
 //!
-//! Only labels begin a line with `[`, so no message can pass for another speaker. Reasoning, interface parts
+//! Only labels begin a line with `[`, so a message cannot pose as another speaker. Reasoning, interface parts
 //! and redacted messages are left out, and media are only named.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-use super::block::{Answer, Block, Input, MessagePart, Output};
+use super::block::{Block, Input, MessagePart, Output, ToolResult};
 use super::media::{Body, Kind, Media};
 use super::read::{Content, Reader, Speaker};
 use super::{Shown, Target, Unready};
-use crate::conversation::{Source, SourceKind, TranscriptLimits};
-use crate::formats::Format;
-use crate::formats::erased::is_erased;
-use crate::formats::fields::{content, json_as_text};
-use crate::formats::reduce::{ends, without_media};
+use crate::Format;
+use crate::fields::{content, json_as_text};
+use crate::redacted::is_erased;
+use crate::reduce::{ends, without_media};
+use fastpaca_conversation::{Source, SourceKind, TranscriptLimits};
 
-/// The reader translates for this target. It passes on the fewest parts unread, and keeps speakers' names.
+/// The target that messages are read for. With it, the reader interprets the most parts instead of copying
+/// them, and keeps speakers' names.
 const PLAINEST: Target = Target { format: Format::OpenaiChat, strict: true, names: true };
 /// Longest name of a tool or a file, in characters.
 const NAME_CHARS_MAX: usize = 100;
@@ -82,7 +83,7 @@ impl<C: Fn(&str) -> u64> Transcript<C> {
             Content::Text(text) => vec![MessagePart::made(Block::Text(String::from_utf8_lossy(text)))],
             Content::Pieces(parts) => parts,
         };
-        let is_tool = |part: &MessagePart<'_>| matches!(part.block, Block::Call(_) | Block::Answer(_));
+        let is_tool = |part: &MessagePart<'_>| matches!(part.block, Block::Call(_) | Block::ToolResult(_));
         for parts in parts.chunk_by(|one, next| !is_tool(one) && !is_tool(next)) {
             match &parts[0].block {
                 Block::Call(call) => {
@@ -94,7 +95,7 @@ impl<C: Fn(&str) -> u64> Transcript<C> {
                     self.push(format!("assistant calls {name}"), &input, self.limits.tool);
                     self.tools.insert(call.id.as_deref().unwrap_or_default().to_owned(), name);
                 }
-                Block::Answer(answer) => self.result(answer),
+                Block::ToolResult(result) => self.result(result),
                 _ => {
                     let text = words(parts);
                     if !text.is_empty() {
@@ -106,15 +107,15 @@ impl<C: Fn(&str) -> u64> Transcript<C> {
         Ok(())
     }
 
-    fn result(&mut self, answer: &Answer<'_>) {
-        let called = || self.tools.get(answer.id.as_deref().unwrap_or_default()).cloned();
-        let name = answer.name.as_deref().map(short_name).or_else(called).unwrap_or_else(|| "a tool".into());
-        let output = match &answer.output {
+    fn result(&mut self, result: &ToolResult<'_>) {
+        let called = || self.tools.get(result.id.as_deref().unwrap_or_default()).cloned();
+        let name = result.name.as_deref().map(short_name).or_else(called).unwrap_or_else(|| "a tool".into());
+        let output = match &result.output {
             Output::Text(text) => unquoted(text).into_owned(),
             Output::Json(json) => readable(json),
             Output::Pieces(parts) => words(parts),
         };
-        let label = format!("{} of {name}", if answer.failed { "error" } else { "result" });
+        let label = format!("{} of {name}", if result.failed { "error" } else { "result" });
         self.push(label, &output, self.limits.tool);
     }
 
@@ -123,7 +124,8 @@ impl<C: Fn(&str) -> u64> Transcript<C> {
         self.passages.push(Passage { label, text, tokens });
     }
 
-    /// The beginning and end of a text, with at most `tokens_max` together. Also returns their tokens.
+    /// Shortens a text to its beginning and end, with at most `tokens_max` together. Also returns the token
+    /// count.
     fn within(&self, text: &str, tokens_max: u64) -> (String, u64) {
         let mut bytes = (text.len() as u64).min(tokens_max * BYTES_PER_TOKEN_MAX);
         loop {
@@ -143,7 +145,7 @@ impl<C: Fn(&str) -> u64> Transcript<C> {
         if excess == 0 && whole.len() as u64 <= self.limits.whole * BYTES_PER_TOKEN_MAX {
             return whole;
         }
-        // Texts that are counted one by one do not add up exactly.
+        // Add a margin, because the counts of separate texts do not add up exactly.
         excess += self.limits.whole / 100;
         let saved = |size: u64| self.passages.iter().map(|it| it.tokens.saturating_sub(size)).sum::<u64>();
         let (mut enough, mut too_large) = (2 * MARKER_TOKENS, self.limits.whole + 1);

@@ -1,19 +1,19 @@
-//! Writes an arranged and repaired conversation as a request, and has what the writers of all
-//! [`providers`](crate::formats::providers) share. Native parts are copied.
+//! Writes an arranged and repaired conversation as a request. Also has the helpers that the writers of all
+//! [`providers`](crate::providers) share. Native parts are copied.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 
 use super::Target;
 use super::arrange::{Arranged, Said, Turn};
-use super::block::{Answer, Block, Call, Input, MessagePart, Output};
+use super::block::{Block, Call, Input, MessagePart, Output, ToolResult};
 use super::media::{Body, Media};
 use super::out::Out;
 use super::read::{Message, Speaker};
 use super::round::CallOutcome;
-use crate::formats::bare::without_type;
-use crate::formats::fields::{joined, json_as_text, literal, with_field};
-use crate::formats::json::members;
+use crate::bare::without_type;
+use crate::fields::{joined, json_as_text, literal, with_field};
+use crate::json::fields_of;
 
 /// The result of a call that was interrupted.
 pub(crate) const INTERRUPTED: &str = "\"Interrupted: there is no result.\"";
@@ -74,8 +74,8 @@ pub(crate) fn begin(out: &mut Out, speaker: Speaker, is_developer: bool) {
     });
 }
 
-/// Ends a message with the fields that these turns had beside their content. Of fields with the same name,
-/// the first one stays.
+/// Ends a message with the extra fields of these turns. If several have the same name, the first one is
+/// written.
 #[inline]
 pub(crate) fn end(out: &mut Out, messages: &[Message<'_>], turns: &[Turn<'_>]) {
     match turns {
@@ -88,22 +88,22 @@ pub(crate) fn end(out: &mut Out, messages: &[Message<'_>], turns: &[Turn<'_>]) {
 fn write_fields(out: &mut Out, messages: &[Message<'_>], turns: &[Turn<'_>]) {
     let mut written = BTreeSet::new();
     let mut add = |at: usize| {
-        let new = members(&messages[at].fields).filter(|field| written.insert(field.name.to_string()));
+        let new = fields_of(&messages[at].fields).filter(|field| written.insert(field.name.to_string()));
         new.for_each(|field| push(out, &[",", field.text]));
     };
     for turn in turns {
         match &turn.said {
             Said::Results(results) => {
-                let answers = results.iter().filter_map(|result| Some(result.answer.as_ref()?.0));
+                let positions = results.iter().filter_map(|call| Some(call.result.as_ref()?.0));
                 // The fields of a `UIMessage` that holds its results are the assistant's.
-                answers.filter(|at| messages[*at].speaker != Speaker::Assistant).for_each(&mut add);
+                positions.filter(|at| messages[*at].speaker != Speaker::Assistant).for_each(&mut add);
             }
             _ => add(turn.at),
         }
     }
 }
 
-/// Whether the assistant has the first word.
+/// Whether the assistant speaks first.
 pub(crate) fn needs_opening(turns: &[Turn<'_>]) -> bool {
     turns.first().is_some_and(|turn| turn.speaker == Speaker::Assistant)
 }
@@ -111,11 +111,12 @@ pub(crate) fn needs_opening(turns: &[Turn<'_>]) -> bool {
 /// Which consecutive turns become one message.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Join {
-    /// Those of the assistant, if the first one has calls or ends with reasoning.
+    /// Turns of the assistant, if the first one has calls or ends with reasoning.
     OpenReplies,
-    /// Those of the assistant. Also results, and what the user said in the same message.
+    /// Turns of the assistant, and turns of one speaker that came in one message. Results are joined with the
+    /// user's parts from the same message.
     Replies,
-    /// All of the same speaker.
+    /// All turns of the same speaker.
     Speakers,
 }
 
@@ -124,7 +125,7 @@ pub(crate) fn grouped<'t, 'a>(turns: &'t [Turn<'a>], join: Join) -> impl Iterato
     let mut rest = turns;
     std::iter::from_fn(move || {
         let first = rest.first()?;
-        // Speakers mostly take turns.
+        // Fast path: speakers mostly alternate.
         if first.speaker != Speaker::Tool && rest.get(1).is_none_or(|next| next.speaker != first.speaker) {
             return rest.split_off(..1);
         }
@@ -146,6 +147,7 @@ pub(crate) fn grouped<'t, 'a>(turns: &'t [Turn<'a>], join: Join) -> impl Iterato
     })
 }
 
+/// Whether a turn of the assistant has calls or ends with reasoning.
 fn is_open(turn: &Turn<'_>) -> bool {
     let Said::Pieces(pieces) = &turn.said else { return false };
     let thought = pieces.last().is_some_and(|last| matches!(last.block, Block::Thought(_)));
@@ -154,11 +156,11 @@ fn is_open(turn: &Turn<'_>) -> bool {
 
 /// Whether a turn came in the same message as one of these results.
 fn came_with(results: &[CallOutcome<'_>], turn: &Turn<'_>) -> bool {
-    results.iter().any(|result| result.answer.as_ref().is_some_and(|(at, _)| *at == turn.at))
+    results.iter().any(|call| call.result.as_ref().is_some_and(|(at, _)| *at == turn.at))
 }
 
-/// Appends the text of these turns, if they have nothing else. Returns whether that is so. A text that was
-/// sent in a list stays in a list.
+/// If these turns are a single text, appends it and returns true. With `listed`, the text is written as a
+/// list of one part, because it was sent that way.
 pub(crate) fn wrote_text(out: &mut Out, turns: &[Turn<'_>], listed: bool) -> bool {
     let [turn] = turns else { return false };
     match &turn.said {
@@ -179,7 +181,7 @@ pub(crate) fn wrote_text(out: &mut Out, turns: &[Turn<'_>], listed: bool) -> boo
     true
 }
 
-/// The text of a part that has nothing else for the request.
+/// The text of a part, if the request needs nothing else from that part.
 pub(crate) fn plain_text<'t>(piece: &'t MessagePart<'_>) -> Option<&'t str> {
     match &piece.block {
         Block::Text(text) if !piece.is_native => Some(text),
@@ -207,13 +209,14 @@ pub(crate) fn results<'t, 'a>(turns: &'t [Turn<'a>]) -> &'t [CallOutcome<'a>] {
     if let Some(Turn { said: Said::Results(results), .. }) = turns.first() { results } else { &[] }
 }
 
-/// All texts of these parts as one literal, with an empty line before each that continues no other.
+/// Joins the texts of these parts into one JSON string. An empty line separates them, unless a text continues
+/// the previous one.
 pub(crate) fn all_text<'t, 'a: 't>(pieces: impl Iterator<Item = Cow<'t, MessagePart<'a>>>) -> String {
     let mut paragraphs = Vec::<String>::new();
     for piece in pieces {
         let Block::Text(text) = &piece.block else { continue };
         match paragraphs.last_mut().filter(|_| piece.continues) {
-            // In place of the closing quote.
+            // Replace the closing quote.
             Some(last) => last.replace_range(last.len() - 1.., &text[1..]),
             None => paragraphs.push(text.to_string()),
         }
@@ -242,12 +245,12 @@ pub(crate) fn output_text<'t>(output: &'t Output<'_>) -> Cow<'t, str> {
 /// The JSON of a native result. If a repair has changed its output, `write` gives the new value for `path`.
 pub(crate) fn native_result<'t>(
     out: &mut Out,
-    answer: &Answer<'_>,
+    result: &ToolResult<'_>,
     raw: &'t str,
     path: &[&str],
     write: impl FnOnce(&mut Out),
 ) -> Cow<'t, str> {
-    if !answer.is_edited {
+    if !result.is_edited {
         return Cow::Borrowed(raw);
     }
     let start = out.len();

@@ -7,11 +7,11 @@ use std::borrow::Cow;
 use super::Format;
 use super::date::is_date;
 use super::fields::{is_empty, is_spelling};
-use super::json::{items, member, members, string_len};
+use super::json::{fields_of, get_field, items, string_len};
 use super::reply::report::is_report;
 use super::reply::{ReplyFormat, Signal};
 use super::stored::{SentAs, Stored, kind};
-use crate::conversation::{ERASED_PART, Speaker};
+use fastpaca_conversation::{REDACTED_PART, Speaker};
 
 /// How much of a conversation a token may see.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
@@ -23,8 +23,8 @@ pub enum View {
     All,
 }
 
-/// The fields that pass, separated by white space. `a.b` is the field `b` of the object `a`, or of each
-/// object in the list `a`. A field without such children passes only if it is neither an object nor a list.
+/// The fields that pass, separated by whitespace. `a.b` is the field `b` of the object `a`, or of each object
+/// in the list `a`. A field without such children passes only if it is neither an object nor a list.
 type Fields = &'static str;
 
 /// A quotation in a citation is left out, since it may come from the result of a tool.
@@ -47,14 +47,14 @@ const FILE: Fields = "type url data filename title name mediaType mimeType detai
 const SOURCE: Fields =
     "type sourceId url title mediaType filename source.sourceType source.id source.url source.title";
 
-/// Beside the parts, in the view `text`.
-const BESIDE_TEXT: Fields = "id type status phase createdAt erased sent_format sent_as refusal
+/// The extra fields in the view `text`.
+const EXTRA_TEXT: Fields = "id type status phase createdAt erased sent_format sent_as refusal
     annotations.type annotations.url_citation.url annotations.url_citation.title
     annotations.url_citation.start_index annotations.url_citation.end_index
     experimental_attachments.name experimental_attachments.contentType experimental_attachments.url";
 
-/// What the view `messages` has beside that. These pass whole.
-const BESIDE_MESSAGES: Fields = "content name tool_calls tool_call_id toolCallId tool_use_id call_id
+/// What the view `messages` adds. These pass whole.
+const EXTRA_MESSAGES: Fields = "content name tool_calls tool_call_id toolCallId tool_use_id call_id
     is_error function_call executed_tools toolInvocations annotations audio images
     reasoning reasoning_content reasoning_details";
 
@@ -62,8 +62,8 @@ const BESIDE_MESSAGES: Fields = "content name tool_calls tool_call_id toolCallId
 const REPORT_TEXT: Fields =
     "finish_reason sources.url sources.title sources.citations.start sources.citations.end";
 
-/// What the view `messages` has beside that. A provider's error may quote the system prompt or name the
-/// account, and the model and usage show what a reply cost.
+/// What the view `messages` adds. A provider's error may quote the system prompt or name the account, and the
+/// model and usage show what a reply cost.
 const REPORT_MESSAGES: Fields = "provider_finish_reason sources.file_id error.type error.code";
 
 /// The fields of a part in the view `text`. `None` if the part is hidden.
@@ -79,7 +79,7 @@ fn fields_of_part(kind: &str) -> Option<Fields> {
         "image" | "image_url" | "input_image" | "audio" | "audio_url" | "input_audio" => FILE,
         "video" | "video_url" => FILE,
         "source" | "source-url" | "source-document" => SOURCE,
-        "step-start" | ERASED_PART => "type",
+        "step-start" | REDACTED_PART => "type",
         _ => return None,
     })
 }
@@ -123,21 +123,19 @@ impl View {
             Speaker::Tool | Speaker::System => return None,
         }
         let mut shown = Vec::new();
-        for field in members(body) {
+        for field in fields_of(body) {
             let name = &*field.name;
             let value = match (self, name) {
                 (_, "role") | (View::Messages, "parts") => Some(field.value.into()),
-                (View::Messages, _)
-                    if BESIDE_MESSAGES.split_ascii_whitespace().any(|shown| shown == name) =>
-                {
+                (View::Messages, _) if EXTRA_MESSAGES.split_ascii_whitespace().any(|shown| shown == name) => {
                     Some(field.value.into())
                 }
                 (_, "parts") => Some(visible_parts(&stored.parts)?.into()),
                 (_, "metadata") => Some(self.metadata(field.value).into()),
-                // The first part takes the place of the hidden field that it repeats.
+                // The first part replaces the hidden field that it repeats.
                 (View::Text, "sent_as" | "refusal") if stored.sent_as == Some(SentAs::Beside) => None,
                 _ if is_date(&field) => Some(field.value.into()),
-                _ => picked(field.value, &below(BESIDE_TEXT.split_ascii_whitespace(), name)),
+                _ => picked(field.value, &below(EXTRA_TEXT.split_ascii_whitespace(), name)),
             };
             shown.extend(
                 value.map(|value| [&field.text[..field.text.len() - field.value.len()], &value].concat()),
@@ -148,10 +146,10 @@ impl View {
 
     /// What is visible of a message's metadata.
     fn metadata(self, metadata: &str) -> String {
-        if self == View::Messages && !members(metadata).any(|field| is_report(&field)) {
+        if self == View::Messages && !fields_of(metadata).any(|field| is_report(&field)) {
             return metadata.to_owned();
         }
-        let shown = members(metadata).filter_map(|field| {
+        let shown = fields_of(metadata).filter_map(|field| {
             let value = match self {
                 _ if is_report(&field) => self.report(field.value),
                 View::Text => picked(field.value, &below(["interrupted"].into_iter(), &field.name))?,
@@ -211,9 +209,9 @@ fn visible_parts(parts: &[&str]) -> Option<String> {
     for part in parts {
         let kind = kind(part);
         // Gemini marks reasoning so, on texts and images alike.
-        let is_thought = members(part).any(|field| field.name == "thought" && !is_empty(field.value));
+        let is_thought = fields_of(part).any(|field| field.name == "thought" && !is_empty(field.value));
         if let Some(fields) = fields_of_part(&kind).filter(|_| !is_thought) {
-            shows_something |= kind != "step-start" && member(part, "text") != Some(r#""""#);
+            shows_something |= kind != "step-start" && get_field(part, "text") != Some(r#""""#);
             shown.extend(with_only(part, fields));
         }
     }
@@ -229,7 +227,7 @@ fn picked<'a>(json: &'a str, paths: &[&str]) -> Option<Cow<'a, str>> {
     let has_children = || paths.iter().any(|path| !path.is_empty());
     match json.as_bytes().first()? {
         b'{' if has_children() => {
-            let shown = members(json).filter_map(|field| {
+            let shown = fields_of(json).filter_map(|field| {
                 let value = picked(field.value, &below(paths.iter().copied(), &field.name))?;
                 Some([&field.text[..field.text.len() - field.value.len()], &value].concat())
             });

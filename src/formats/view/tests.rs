@@ -4,9 +4,9 @@ use proptest::prelude::*;
 use serde_json::{Value, json};
 
 use super::*;
-use crate::formats::erased::{is_erased, stand_in};
-use crate::formats::original::original;
-use crate::formats::reply::tests::{assembly, stored, streams};
+use crate::original::original;
+use crate::redacted::{is_erased, stand_in};
+use crate::reply::tests::{assembly, stored, streams};
 
 /// Messages that no stream has, each after its format. The view `text` shows each "seen" in them.
 const MESSAGES: &str = r#"
@@ -125,7 +125,7 @@ fn other_roles_are_hidden() {
 }
 
 #[test]
-fn a_redacted_message_keeps_its_place() {
+fn a_redacted_message_keeps_its_position() {
     let body =
         stored(r#"{"id":"m","role":"user","parts":[{"type":"text","text":"a"}]}"#, Some(Format::AiSdk));
     let body = stand_in(&body).unwrap().body;

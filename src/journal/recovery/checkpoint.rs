@@ -10,7 +10,7 @@ use crate::journal::scan::{Frame, Scanned, Scanner};
 
 use super::layout::Layout;
 use super::tail::Tail;
-use super::{corrupt, refuse};
+use super::{corrupt, reject};
 
 /// A checkpoint frame, and the journal's own part of its content.
 pub(super) struct FoundCheckpoint {
@@ -71,6 +71,6 @@ pub(super) fn find_checkpoint(
             Some(found) => Ok(Some(found)),
             None => Err(corrupt(batch.segment, batch.offset, &Damage::NoCheckpoint)),
         },
-        Err(error) => Err(refuse(error, batch.segment)),
+        Err(error) => Err(reject(error, batch.segment)),
     }
 }

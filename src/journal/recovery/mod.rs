@@ -4,7 +4,7 @@
 //! segment is written, and only after everything in earlier segments is synced. So every segment must be
 //! valid up to the end that the next valid header names. In the last segment an invalid batch is damage if
 //! any batch header after it says that it had been synced. Otherwise it is the torn tail of a crash. The tail
-//! is overwritten with zeros and synced. New batches take its place, with a new recovery epoch.
+//! is overwritten with zeros and synced. New batches replace it, with a new recovery epoch.
 //!
 //! Damage to the very last batch before a crash looks like a torn write, so that batch is cut off too. That
 //! is why an idle journal writes one more batch, which proves the one before it.
@@ -126,7 +126,7 @@ pub(super) fn corrupt(segment: u32, offset: u32, damage: &Damage) -> OpenError {
 }
 
 /// The error for damage in a part of the journal that must be valid.
-pub(super) fn refuse(error: ScanError, segment: u32) -> OpenError {
+pub(super) fn reject(error: ScanError, segment: u32) -> OpenError {
     match error {
         ScanError::Damaged { offset, damage } => corrupt(segment, offset, &damage),
         ScanError::Io(source) => {

@@ -8,7 +8,7 @@ use crate::journal::scan::{Frame, Link, Scanner};
 use super::checkpoint::{FoundCheckpoint, open_checkpoint};
 use super::layout::Layout;
 use super::tail::Tail;
-use super::{ScanFrom, Visit, corrupt, refuse};
+use super::{ScanFrom, Visit, corrupt, reject};
 
 /// Delivers frames to the visitor.
 pub(super) struct Replay<'a> {
@@ -68,7 +68,7 @@ impl Replay<'_> {
             if base >= header.segment_bytes {
                 return Err(corrupt(number, base, &Damage::SegmentEnd { expected: end }));
             }
-            let batch = scanner.next(base, &mut link).map_err(|e| refuse(e, number))?;
+            let batch = scanner.next(base, &mut link).map_err(|e| reject(e, number))?;
             reached = batch.end;
             for frame in batch.frames {
                 if frame.position >= scan_from {

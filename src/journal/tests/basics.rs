@@ -50,9 +50,9 @@ async fn one_append_may_carry_many_frames_and_pieces() {
     let disk: Arc<dyn Disk> = Arc::new(sim::SimDisk::new());
     let (journal, _, _) = open(&options(), &disk, ScanFrom::Checkpoint).unwrap();
     let drafts = [
-        Draft { kind: FrameKind::Vote, group: 7, payload: &[b"vo", b"", b"te"] },
-        Draft { kind: FrameKind::TruncateAfter, group: 65535, payload: &[] },
-        Draft { kind: FrameKind::Entry, group: 0, payload: &[b"entry"] },
+        NewFrame { kind: FrameKind::Vote, group: 7, payload: &[b"vo", b"", b"te"] },
+        NewFrame { kind: FrameKind::TruncateAfter, group: 65535, payload: &[] },
+        NewFrame { kind: FrameKind::Entry, group: 0, payload: &[b"entry"] },
     ];
     let (done, synced) = completion();
     let positions = journal.append(&drafts, done).await.unwrap();
@@ -110,7 +110,7 @@ async fn a_new_segment_can_begin_at_any_time() {
     let disk: Arc<dyn Disk> = Arc::new(sim::SimDisk::new());
     let (journal, _, _) = open(&options(), &disk, ScanFrom::Checkpoint).unwrap();
     assert_eq!(journal.roll().await, Ok(1), "nothing is in it yet");
-    let lazy = Draft { kind: FrameKind::Entry, group: 1, payload: &[b"before"] };
+    let lazy = NewFrame { kind: FrameKind::Entry, group: 1, payload: &[b"before"] };
     let before = journal.append(&[lazy], None).await.unwrap()[0];
     assert_eq!((before.segment, journal.roll().await, journal.roll().await), (1, Ok(2), Ok(2)));
     journal.block_until_synced(journal.end()).unwrap();
@@ -132,7 +132,7 @@ async fn a_failing_visitor_stops_the_opening() {
     let (journal, _, _) = open(&options(), &disk, ScanFrom::Checkpoint).unwrap();
     let position = append_synced(&journal, 1, b"x").await;
     drop(journal);
-    let refused = Journal::open(options(), disk, ScanFrom::Checkpoint, &mut |_| Err("no".into()));
-    let error = refused.err().unwrap();
+    let rejected = Journal::open(options(), disk, ScanFrom::Checkpoint, &mut |_| Err("no".into()));
+    let error = rejected.err().unwrap();
     assert!(matches!(error, OpenError::Visit { position: p, .. } if p == position), "{error}");
 }

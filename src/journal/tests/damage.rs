@@ -72,7 +72,7 @@ fn a_tail_torn_at_any_byte_is_cut_off() {
                 assert!(cleared[from as usize..].iter().all(|&byte| byte == 0));
             }
         }
-        // A new entry takes the place of the torn ones. It must be there after the next opening, which has a
+        // A new entry replaces the torn ones. It must be there after the next opening, which has a
         // new epoch.
         let epoch = rig.recovery.epoch;
         rig.append_synced(b"later");
@@ -156,7 +156,7 @@ async fn a_payload_damaged_while_the_journal_is_open_is_not_returned() {
 }
 
 #[test]
-fn refusing_a_corrupt_journal_changes_nothing() {
+fn rejecting_a_corrupt_journal_changes_nothing() {
     let (disk, batches) = journal(&mut Rng::new(8));
     let victim = &batches[batches.len() - 3];
     let name = segment_file(victim.base.segment);
@@ -205,7 +205,7 @@ fn missing_and_swapped_segments_are_reported() {
 
 /// Two blocks of a segment are swapped. All their checksums are right, but not at these positions.
 #[test]
-fn blocks_in_the_wrong_place_are_reported() {
+fn blocks_at_the_wrong_position_are_reported() {
     let disk = SimDisk::new();
     let mut rig = Rig::open(&disk, ScanFrom::Beginning).unwrap();
     for number in 0..3_u8 {

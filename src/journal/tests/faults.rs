@@ -37,8 +37,8 @@ fn a_failed_write_or_fsync_poisons_and_is_not_repeated() {
         assert_eq!(count.load(Ordering::SeqCst), 1);
         assert!(reason.lock().contains(&segment_file(1)), "{}", reason.lock());
         assert_eq!(rig.journal.poisoned().as_ref(), Some(&*reason.lock()));
-        let refused = rig.append(3, &[b"three".to_vec()]);
-        assert!(matches!(refused, Err(AppendError::Poisoned(_))), "{refused:?}");
+        let rejected = rig.append(3, &[b"three".to_vec()]);
+        assert!(matches!(rejected, Err(AppendError::Poisoned(_))), "{rejected:?}");
         assert!(rig.journal.block_until_synced(end).is_err());
         assert!(!rig.checkpoint(Position::ZERO, b""));
         // What is on disk can still be read. Apart from that, the disk is not used any more.
@@ -191,7 +191,7 @@ async fn appends_that_wait_for_space_continue_when_there_is_some() {
     )
     .unwrap();
     let payload = vec![1; 9000];
-    let drafts = [Draft { kind: FrameKind::Entry, group: 0, payload: &[&payload] }];
+    let drafts = [NewFrame { kind: FrameKind::Entry, group: 0, payload: &[&payload] }];
     let mut appended = 0;
     loop {
         let append = journal.append(&drafts, None);
@@ -208,7 +208,7 @@ async fn appends_that_wait_for_space_continue_when_there_is_some() {
     let waiting = {
         let (journal, payload) = (journal.clone(), payload.clone());
         tokio::spawn(async move {
-            let draft = Draft { kind: FrameKind::Entry, group: 0, payload: &[&payload] };
+            let draft = NewFrame { kind: FrameKind::Entry, group: 0, payload: &[&payload] };
             journal.append(&[draft], None).await
         })
     };

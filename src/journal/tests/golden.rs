@@ -7,7 +7,7 @@ use super::rig::Rig;
 use super::*;
 use crate::journal::format::{
     AnyHeader, BATCH_HEADER_BYTES, BLOCK_BYTES, BatchHeader, Damage, FRAME_HEADER_BYTES, FrameHeader,
-    HeaderPlace, SegmentHeader, parse_segment_file, segment_file,
+    HeaderContext, SegmentHeader, parse_segment_file, segment_file,
 };
 use crate::journal::scan::{Link, Scanner};
 use crate::journal::sim::SimDisk;
@@ -98,12 +98,12 @@ fn frame_header_bytes_of_every_kind() {
     for (index, kind) in FrameKind::ALL.into_iter().enumerate() {
         assert_eq!(kind as usize, index + 1, "ordinals are explicit and stay");
         let header = FrameHeader { len: 600, payload_crc: 0x0102_0304, kind, group: 255 };
-        let place = HeaderPlace { position: Position::new(7, 0x5020), epoch: 3 };
-        let bytes = header.encode(place);
+        let context = HeaderContext { position: Position::new(7, 0x5020), epoch: 3 };
+        let bytes = header.encode(context);
         assert_eq!(hex(&bytes), golden[index], "{kind:?}");
-        assert_eq!(FrameHeader::decode(&bytes, place), Ok(header));
-        let another_life = HeaderPlace { epoch: 4, ..place };
-        assert_eq!(FrameHeader::decode(&bytes, another_life), Err(Damage::FrameChecksum));
+        assert_eq!(FrameHeader::decode(&bytes, context), Ok(header));
+        let another_epoch = HeaderContext { epoch: 4, ..context };
+        assert_eq!(FrameHeader::decode(&bytes, another_epoch), Err(Damage::FrameChecksum));
     }
 }
 
@@ -137,7 +137,7 @@ fn file_names() {
 }
 
 #[test]
-fn a_newer_format_is_refused_by_name() {
+fn a_newer_format_is_rejected_by_name() {
     let disk = SimDisk::new();
     Rig::open(&disk, ScanFrom::Beginning).unwrap().append_synced(b"x");
     disk.tamper(&segment_file(1), |bytes| {
@@ -153,7 +153,7 @@ fn a_newer_format_is_refused_by_name() {
 }
 
 #[test]
-fn another_nodes_journal_is_refused() {
+fn another_nodes_journal_is_rejected() {
     let disk = SimDisk::new();
     Rig::open(&disk, ScanFrom::Beginning).unwrap();
     let stranger = Options { node_id: 1, ..rig::rig_options() };
@@ -189,15 +189,15 @@ proptest! {
         prop_assert_eq!(BatchHeader::decode(&bytes, at), Ok((batch, crc)));
 
         let frame = FrameHeader { len: count, payload_crc: chain, kind: FrameKind::ALL[kind], group };
-        let place = HeaderPlace { position: at, epoch };
-        prop_assert_eq!(FrameHeader::decode(&frame.encode(place), place), Ok(frame));
+        let context = HeaderContext { position: at, epoch };
+        prop_assert_eq!(FrameHeader::decode(&frame.encode(context), context), Ok(frame));
     }
 
     #[test]
     fn decoders_survive_anything(bytes in prop::collection::vec(any::<u8>(), 0..5000), at in position(), epoch: u32) {
         let _ = SegmentHeader::decode(&bytes);
         let _ = BatchHeader::decode(&bytes, at);
-        let _ = FrameHeader::decode(&bytes, HeaderPlace { position: at, epoch });
+        let _ = FrameHeader::decode(&bytes, HeaderContext { position: at, epoch });
     }
 
     /// Arbitrary headers with valid checksums. Only a bug or an attacker could write them.
@@ -214,9 +214,9 @@ proptest! {
         file[at..at + BATCH_HEADER_BYTES].copy_from_slice(&header.encode(base).0);
         file[at + BATCH_HEADER_BYTES..][..body.len()].copy_from_slice(&body);
         if let Some((len, byte)) = frame {
-            let place = HeaderPlace { position: base.plus(BATCH_HEADER_BYTES), epoch: 0 };
+            let context = HeaderContext { position: base.plus(BATCH_HEADER_BYTES), epoch: 0 };
             let kind = FrameKind::ALL[usize::from(byte) % FrameKind::ALL.len()];
-            let head = FrameHeader { len, payload_crc: 0, kind, group: 0 }.encode(place);
+            let head = FrameHeader { len, payload_crc: 0, kind, group: 0 }.encode(context);
             file[at + BATCH_HEADER_BYTES..][..FRAME_HEADER_BYTES].copy_from_slice(&head);
         }
         let disk = SimDisk::new();

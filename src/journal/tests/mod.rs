@@ -63,7 +63,7 @@ pub(super) fn completion() -> (Option<Completion>, oneshot::Receiver<io::Result<
 /// Appends one entry and waits until it is on disk.
 pub(super) async fn append_synced(journal: &Journal, group: u16, payload: &[u8]) -> Position {
     let (done, synced) = completion();
-    let draft = Draft { kind: FrameKind::Entry, group, payload: &[payload] };
+    let draft = NewFrame { kind: FrameKind::Entry, group, payload: &[payload] };
     let positions = journal.append(&[draft], done).await.unwrap();
     synced.await.unwrap().unwrap();
     positions[0]

@@ -7,7 +7,7 @@ use crate::journal::sim::{Op, Rng, SimDisk, Survival};
 use crate::testing::for_seeds;
 
 const SEEDS: u64 = 600;
-const LIVES: usize = 5;
+const RUNS: usize = 5;
 
 #[test]
 fn nothing_acknowledged_is_lost_and_nothing_is_invented() {
@@ -53,7 +53,7 @@ impl World {
     }
 
     fn run(mut self) {
-        for _ in 0..LIVES {
+        for _ in 0..RUNS {
             self.interrupt_opening();
             let rig = Rig::open(&self.disk, ScanFrom::Beginning).expect("opens after a crash");
             self.check_beginning(&rig);
@@ -139,7 +139,7 @@ impl World {
         };
         if let Ok(positions) = queued {
             for (payload, at) in payloads.iter().zip(&positions) {
-                // What is queued can be read at once, unless the disk has just failed.
+                // What is queued can be read immediately, unless the disk has just failed.
                 if rig.journal.poisoned().is_none() {
                     let read = rig.journal.read(at.segment, at.offset, payload.len() as u32).unwrap();
                     assert_eq!(&read, payload);

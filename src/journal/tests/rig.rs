@@ -65,8 +65,8 @@ impl Rig {
         done: Option<Completion>,
     ) -> Result<Vec<Position>, AppendError> {
         let pieces: Vec<[&[u8]; 1]> = payloads.iter().map(|payload| [payload.as_slice()]).collect();
-        let draft = |payload| Draft { kind: FrameKind::Entry, group: 1, payload };
-        let drafts: Vec<Draft<'_>> = pieces.iter().map(|pieces| draft(pieces.as_slice())).collect();
+        let draft = |payload| NewFrame { kind: FrameKind::Entry, group: 1, payload };
+        let drafts: Vec<NewFrame<'_>> = pieces.iter().map(|pieces| draft(pieces.as_slice())).collect();
         self.journal.try_append(&drafts, done)
     }
 

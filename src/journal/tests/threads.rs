@@ -13,8 +13,8 @@ fn sim() -> (SimDisk, Arc<dyn Disk>) {
     (disk.clone(), Arc::new(disk))
 }
 
-fn entry<'a>(payload: &'a [&'a [u8]]) -> Draft<'a> {
-    Draft { kind: FrameKind::Entry, group: 0, payload }
+fn entry<'a>(payload: &'a [&'a [u8]]) -> NewFrame<'a> {
+    NewFrame { kind: FrameKind::Entry, group: 0, payload }
 }
 
 fn eventually(what: &str, mut holds: impl FnMut() -> bool) {
@@ -39,7 +39,7 @@ fn appends_of_many_threads_keep_each_threads_order_and_complete_in_order() {
             scope.spawn(move || {
                 for number in 0..APPENDS {
                     let bytes = number.to_le_bytes();
-                    let draft = Draft { kind: FrameKind::Entry, group, payload: &[&bytes, &[0; 100]] };
+                    let draft = NewFrame { kind: FrameKind::Entry, group, payload: &[&bytes, &[0; 100]] };
                     loop {
                         // Completions run one after the other, so their positions must rise.
                         let at = Arc::new(AtomicU64::new(0));
@@ -124,8 +124,8 @@ async fn the_queue_is_bounded_and_appends_wait_for_room() {
     eventually("a segment ahead", || sim.count(Op::Rename) == 2);
     let held = sim.hold_syncs();
     let payload = [5; 1000];
-    let refused = (0..1000).find_map(|_| journal.try_append(&[entry(&[&payload])], None).err());
-    assert_eq!(refused, Some(AppendError::Busy));
+    let rejected = (0..1000).find_map(|_| journal.try_append(&[entry(&[&payload])], None).err());
+    assert_eq!(rejected, Some(AppendError::Busy));
     assert!((9_000..=10_000).contains(&journal.stats().queued_bytes));
     let tasks: Vec<_> = (0..20)
         .map(|_| {
@@ -186,7 +186,7 @@ async fn a_disk_that_does_not_finish_a_write_counts_as_hanging() {
     eventually("the disk hangs", || journal.hangs());
     drop(held);
     synced.await.unwrap().unwrap();
-    eventually("the disk answers", || !journal.hangs());
+    eventually("the disk responds", || !journal.hangs());
 }
 
 #[tokio::test]
@@ -221,7 +221,7 @@ async fn an_idle_journal_writes_one_watermark_and_then_nothing() {
 }
 
 #[tokio::test]
-async fn shutdown_writes_what_is_queued_and_refuses_the_rest() {
+async fn shutdown_writes_what_is_queued_and_rejects_the_rest() {
     let (_, disk) = sim();
     let (journal, _, _) = open(&options(), &disk, ScanFrom::Checkpoint).unwrap();
     journal.append(&[entry(&[b"lazy"])], None).await.unwrap();
@@ -229,8 +229,8 @@ async fn shutdown_writes_what_is_queued_and_refuses_the_rest() {
     journal.shutdown();
     journal.shutdown();
     assert!(journal.synced() >= end);
-    let refused = journal.append(&[entry(&[b"late"])], None).await;
-    assert_eq!(refused, Err(AppendError::Closed));
+    let rejected = journal.append(&[entry(&[b"late"])], None).await;
+    assert_eq!(rejected, Err(AppendError::Closed));
     assert_eq!(journal.checkpoint(Position::ZERO, b"").await, Err(AppendError::Closed));
     assert_eq!(journal.read(1, end.offset - 4, 4).unwrap(), "lazy");
 }
@@ -251,13 +251,13 @@ async fn the_last_handle_may_be_dropped_on_the_writer_thread() {
 }
 
 #[tokio::test]
-async fn an_append_larger_than_a_segment_is_refused_at_once() {
+async fn an_append_larger_than_a_segment_is_rejected_immediately() {
     let (_, disk) = sim();
     let (journal, _, _) = open(&options(), &disk, ScanFrom::Checkpoint).unwrap();
     let max = journal.inner.shared.options.append_bytes_max();
     let payload = vec![0; max as usize - 15];
-    let refused = journal.append(&[entry(&[&payload])], None).await;
-    assert_eq!(refused, Err(AppendError::TooLarge { bytes: max + 1, max }));
+    let rejected = journal.append(&[entry(&[&payload])], None).await;
+    assert_eq!(rejected, Err(AppendError::TooLarge { bytes: max + 1, max }));
     let at = append_synced(&journal, 0, &payload[1..]).await;
     assert_eq!(at.segment, 1, "fits exactly");
     append_synced(&journal, 0, &payload[1..]).await;

@@ -4,13 +4,13 @@ use super::*;
 use crate::config::PEER_PATH;
 
 /// Dials `b` from `a`, which must fail on both sides for the same reason.
-async fn refused(a: PeerSettings, b: PeerSettings, reason: Reason) -> String {
+async fn rejected(a: PeerSettings, b: PeerSettings, reason: Reason) -> String {
     let (a, b) = (Node::start(a).await, Node::start(b).await);
     a.peers.set_targets(vec![b.address]);
     let why = a.failure(b.address).await;
     assert!(why.contains(reason.label()), "{why}");
     let both_know = async {
-        while a.refusals(reason) == 0 || b.refusals(reason) == 0 {
+        while a.rejections(reason) == 0 || b.rejections(reason) == 0 {
             tokio::task::yield_now().await;
         }
     };
@@ -20,31 +20,31 @@ async fn refused(a: PeerSettings, b: PeerSettings, reason: Reason) -> String {
 }
 
 #[tokio::test]
-async fn without_a_common_secret_a_node_is_refused() {
+async fn without_a_common_secret_a_node_is_rejected() {
     let other = PeerSettings { secrets: secrets("t"), ..settings("b") };
-    let why = refused(settings("a"), other, Reason::WrongSecret).await;
+    let why = rejected(settings("a"), other, Reason::WrongSecret).await;
     assert!(why.contains("FASTPACA_CLUSTER_SECRET"), "{why}");
     let open = PeerSettings { secrets: Secrets::new(&[], &[]), ..settings("b") };
-    refused(settings("a"), open, Reason::WrongSecret).await;
+    rejected(settings("a"), open, Reason::WrongSecret).await;
 }
 
 #[tokio::test]
 async fn clusters_do_not_mix() {
     let of = |name, cluster| PeerSettings { cluster: Some(cluster), ..settings(name) };
-    let why = refused(of("a", 7), of("b", 8), Reason::OtherCluster).await;
+    let why = rejected(of("a", 7), of("b", 8), Reason::OtherCluster).await;
     assert!(why.contains("\"a\"") && why.contains("\"b\""), "{why}");
 }
 
 #[tokio::test]
-async fn two_nodes_with_the_same_name_or_id_are_refused() {
+async fn two_nodes_with_the_same_name_or_id_are_rejected() {
     let same_name = PeerSettings { node_id: 99, ..settings("a") };
-    refused(settings("a"), same_name, Reason::SameName).await;
+    rejected(settings("a"), same_name, Reason::SameName).await;
     let same_id = PeerSettings { name: "b".into(), ..settings("a") };
-    refused(settings("a"), same_id, Reason::SameId).await;
+    rejected(settings("a"), same_id, Reason::SameId).await;
 }
 
 #[tokio::test]
-async fn a_third_node_under_a_connected_name_is_refused() {
+async fn a_third_node_under_a_connected_name_is_rejected() {
     let (a, b) = (Node::start(settings("a")).await, Node::start(settings("b")).await);
     let pretender = Node::start(PeerSettings { node_id: 99, ..settings("b") }).await;
     a.link(&[&b]).await;
@@ -138,14 +138,14 @@ async fn garbage_instead_of_a_handshake_is_cut_off() {
     let (socket, _) = tokio_tungstenite::client_async(url, stream).await.unwrap();
     let mut raw = socket.into_inner();
     raw.write_all(&[0x82, 0x84, 0, 0, 0, 0, 1, 2, 3, 4]).await.unwrap();
-    let mut answer = Vec::new();
-    tokio::time::timeout(PATIENCE, raw.read_to_end(&mut answer)).await.unwrap().unwrap();
-    assert!(String::from_utf8_lossy(&answer).contains("expected a hello"));
-    assert_eq!(b.refusals(Reason::Malformed), 1);
+    let mut response = Vec::new();
+    tokio::time::timeout(PATIENCE, raw.read_to_end(&mut response)).await.unwrap().unwrap();
+    assert!(String::from_utf8_lossy(&response).contains("expected a hello"));
+    assert_eq!(b.rejections(Reason::Malformed), 1);
 }
 
 #[tokio::test]
-async fn an_unproven_connection_gives_back_its_places_with_the_proof() {
+async fn an_unproven_connection_releases_its_slots_with_the_proof() {
     let (a, b) = (Node::start(settings("a")).await, Node::start(settings("b")).await);
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();

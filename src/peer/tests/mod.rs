@@ -95,7 +95,7 @@ impl Node {
         self.peers.call(to.id, lane, method, &body, PATIENCE).await
     }
 
-    fn refusals(&self, reason: Reason) -> u64 {
+    fn rejections(&self, reason: Reason) -> u64 {
         self.metrics.peer_refusals.of(reason as usize).get()
     }
 }
@@ -119,9 +119,9 @@ struct Serving<F>(F);
 
 impl<F> Service for Serving<F>
 where
-    F: Fn(u16, Bytes) -> Result<Bytes, Refused> + Send + Sync + 'static,
+    F: Fn(u16, Bytes) -> Result<Bytes, Rejected> + Send + Sync + 'static,
 {
-    fn call<'a>(&'a self, _from: &'a Remote, method: u16, body: Bytes) -> Answer<'a> {
+    fn call<'a>(&'a self, _from: &'a Remote, method: u16, body: Bytes) -> ResponseFuture<'a> {
         let outcome = (self.0)(method, body);
         Box::pin(std::future::ready(outcome))
     }

@@ -76,7 +76,7 @@ async fn a_link_over_tls_accepts_a_certificate_for_the_address_or_a_known_name()
 }
 
 #[tokio::test]
-async fn another_authority_another_name_and_no_tls_are_refused() {
+async fn another_authority_another_name_and_no_tls_are_rejected() {
     let (certificates, others) = (Certificates::make("127.0.0.1"), Certificates::make("127.0.0.1"));
     let b = start(&certificates).await;
     let a = Node::start(PeerSettings { tls: Some(others.dialler(&[])), ..settings("a") }).await;

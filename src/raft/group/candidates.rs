@@ -12,14 +12,14 @@ pub(in crate::raft) fn voters(metrics: &RaftMetrics<TypeConfig>) -> impl Iterato
     let sets = configs.into_iter().flat_map(|config| config.membership().get_joint_config());
     // This runs for each request to a follower. Building a set of all voters would cost more than checking
     // the earlier configurations for duplicates.
-    sets.clone().enumerate().flat_map(move |(place, set)| {
-        let before = sets.clone().take(place);
+    sets.clone().enumerate().flat_map(move |(position, set)| {
+        let before = sets.clone().take(position);
         set.iter().filter(move |id| !before.clone().any(|earlier| earlier.contains(id)))
     })
 }
 
-/// The place of a replica in the election order, and how many replicas are in that order. The leader is not
-/// in it. Each group has another order, so that the groups of a lost node spread over the other nodes.
+/// The position of a replica in the election order, and how many replicas are in that order. The leader is
+/// not in it. Each group has another order, so that the groups of a lost node spread over the other nodes.
 pub(in crate::raft) fn rank(
     metrics: &RaftMetrics<TypeConfig>,
     group: u16,
@@ -28,6 +28,6 @@ pub(in crate::raft) fn rank(
     let leader = leader_replica(metrics);
     let stands = |id: &&ReplicaId| leader != Some(**id) || **id == replica;
     let rivals = voters(metrics).filter(stands).count();
-    let place = voters(metrics).filter(stands).filter(|id| **id < replica).count();
-    (((place + usize::from(group)) % rivals.max(1)) as u32, rivals)
+    let position = voters(metrics).filter(stands).filter(|id| **id < replica).count();
+    (((position + usize::from(group)) % rivals.max(1)) as u32, rivals)
 }

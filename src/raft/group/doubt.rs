@@ -2,10 +2,10 @@
 //! acknowledged, and it cannot know that. So it asks the other voters where their logs end before it votes
 //! and before it calls an election. It does not vote for a candidate whose log is shorter than one of theirs,
 //! and calls no election if its own log is. The doubt ends when a leader has contacted the replica, or when
-//! all other voters have answered and none has a longer log. See [`crate::raft::replication::losses`].
+//! all other voters have responded and none has a longer log. See [`crate::raft::replication::losses`].
 //!
 //! This takes one round trip, and only in the first elections after a start. If nothing was lost it changes
-//! nothing, because a majority refuses the shorter log anyway.
+//! nothing, because a majority rejects the shorter log anyway.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -49,7 +49,7 @@ impl Group {
         let Some(vote) = vote else { return false };
         let mut others = self.voters();
         others.retain(|replica, _| ![candidate, self.replica].contains(replica));
-        let mut unanswered = others.len();
+        let mut silent = others.len();
         others.retain(|_, node| self.node.liveness.may_lead(*node));
         let asked = others.into_iter().map(async |(replica, node)| {
             let to = Address { group: self.number(), replica };
@@ -60,10 +60,10 @@ impl Group {
             if end > last {
                 return true;
             }
-            unanswered -= usize::from(end.is_some());
+            silent -= usize::from(end.is_some());
         }
-        if unanswered == 0 && last <= own {
-            // All other voters have answered, and the candidate has said where its log ends. None has a
+        if silent == 0 && last <= own {
+            // All other voters have responded, and the candidate has said where its log ends. None has a
             // longer log than this replica. So it has lost nothing that is committed, or that can still be.
             self.doubt_ended.store(true, Ordering::Relaxed);
         }
@@ -93,7 +93,7 @@ mod tests {
     use crate::raft::testing::{Cluster, Fate, put};
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn the_doubt_ends_when_all_other_voters_have_answered_and_none_has_more() {
+    async fn the_doubt_ends_when_all_other_voters_have_responded_and_none_has_more() {
         const CANDIDATE: ReplicaId = 3;
         const OTHER: u128 = 1;
         let mut cluster = Cluster::start().await;
@@ -101,7 +101,7 @@ mod tests {
         cluster.agree(1).await;
         // The leader does not reach the second replica after its restart.
         cluster.net.judge(|_, call| match call.method {
-            method::APPEND | method::COMMITS => Fate::Refused,
+            method::APPEND | method::COMMITS => Fate::Rejected,
             _ => Fate::Served,
         });
         cluster.restart(1).await;
@@ -113,9 +113,9 @@ mod tests {
         // Far in the future, so that the node counts as alive for the whole test.
         let later = Instant::now() + Duration::from_secs(3_600);
         liveness.set_linked(OTHER, true);
-        liveness.answered(OTHER, later);
+        liveness.responded(OTHER, later);
         liveness.heard(OTHER, 1, Condition::default(), Claims::new(), later);
-        // On a busy machine an answer may come too late.
+        // On a busy machine a response may come too late.
         for _ in 0..20 {
             assert!(!group.knows_longer_log(CANDIDATE, last).await);
         }

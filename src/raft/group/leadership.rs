@@ -22,9 +22,9 @@ const TRANSFER_MAX: Duration = Duration::from_millis(100);
 const HEIR_LAG_MAX: u64 = 4;
 const HEIR_WAIT_MAX: Duration = Duration::from_millis(100);
 
-/// After handing over the lead, a replica may still have to answer writes that it accepted before, for up to
-/// this long.
-const ANSWERS_MAX: Duration = Duration::from_secs(1);
+/// After handing over the lead, a replica may still have to respond to writes that it accepted before, for up
+/// to this long.
+const RESPONSES_MAX: Duration = Duration::from_secs(1);
 
 /// How a leader sees its group. The replica may not know yet that another one leads.
 pub(super) struct LeaderView {
@@ -86,7 +86,7 @@ impl Group {
         led.map(drop).map_err(|e| NotStarted { group: self.number(), reason: e.to_string() })
     }
 
-    /// Whether enough voters answer this node for a proposal to be committed.
+    /// Whether enough voters respond to this node for a proposal to be committed.
     pub(crate) fn has_quorum_in_reach(&self) -> bool {
         self.has_quorum(|node| self.node.liveness.serves(node, self.number()))
     }
@@ -148,7 +148,7 @@ impl Group {
         hand_over();
         self.log.send_delays.hand_over(vote);
         // After the request below no write succeeds until the new leader has the whole log. So let it catch
-        // up first. If it does not catch up in time it is asked all the same, and may refuse.
+        // up first. If it does not catch up in time it is asked all the same, and may reject.
         let _ = timeout(HEIR_WAIT_MAX, self.has_nearly_all(to)).await;
         hand_over();
         // An error means that the group has stopped. That is reported elsewhere.
@@ -173,15 +173,15 @@ impl Group {
 
     /// On a follower: whether something on this node waits for commits. That is so if a client follows a
     /// conversation of the group, or if this replica has just handed over the lead and may have writes to
-    /// answer.
+    /// respond to.
     pub(in crate::raft) fn has_listeners(&self) -> bool {
         let handed_over = *self.handing_over.lock();
-        handed_over.is_some_and(|(_, at)| at.elapsed() < ANSWERS_MAX) || self.store.has_listeners()
+        handed_over.is_some_and(|(_, at)| at.elapsed() < RESPONSES_MAX) || self.store.has_listeners()
     }
 
     /// On the leader: whether commits can do without this follower, because enough other voters have all the
     /// entries that it has. Only the last voter in the election order can be spare, so the first one always
-    /// gets entries at once.
+    /// gets entries immediately.
     pub(in crate::raft) fn is_spare(&self, replica: ReplicaId) -> bool {
         let metrics = self.metrics.borrow_watched();
         let (rank, rivals) = rank(&metrics, self.number(), replica);
@@ -201,8 +201,8 @@ impl Group {
 
     /// On the leader: contacts the replicas on a node. It tells each of them which of its entries are
     /// committed, sends a heartbeat, and ends openraft's backoff for replicas that could not be reached. A
-    /// replica that lost data while it was away learns what it owes, and its answer shows what it
-    /// lacks.
+    /// replica that lost data while it was away learns which acknowledged entries it must have, and its
+    /// response shows what it lacks.
     pub(crate) async fn contact(&self, node: u128) {
         // An error means that the group has stopped. That is reported elsewhere.
         let _ = self.raft.trigger().reset_backoff([]).await;
@@ -219,15 +219,15 @@ impl Group {
         let _ = self.raft.trigger().heartbeat().await;
     }
 
-    /// Whether every replica on a node has answered a request that was sent after `since`. Also true if this
-    /// replica does not lead.
-    pub(crate) fn has_answer_of(&self, node: u128, since: Instant) -> bool {
+    /// Whether every replica on a node has responded to a request that was sent after `since`. Also true if
+    /// this replica does not lead.
+    pub(crate) fn has_response_from(&self, node: u128, since: Instant) -> bool {
         let metrics = self.metrics.borrow_watched();
-        let Some(answered) = &metrics.heartbeat else { return true };
+        let Some(responded) = &metrics.heartbeat else { return true };
         let membership = metrics.membership_config.membership();
         let mut there = membership.nodes().filter(|(_, host)| host.node_id == node);
         there.all(|(replica, _)| {
-            answered.get(replica).is_some_and(|at| at.is_some_and(|at| at.elapsed() <= since.elapsed()))
+            responded.get(replica).is_some_and(|at| at.is_some_and(|at| at.elapsed() <= since.elapsed()))
         })
     }
 
@@ -298,19 +298,19 @@ mod tests {
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn contacting_a_node_tells_it_what_is_committed() {
         let cluster = Cluster::start().await;
-        let (tx, mut refused) = tokio::sync::mpsc::unbounded_channel();
+        let (tx, mut rejected) = tokio::sync::mpsc::unbounded_channel();
         cluster.net.judge(move |_, call| {
             if call.method != method::COMMITS {
                 return Fate::Served;
             }
             tx.send(call.to).unwrap();
-            Fate::Refused
+            Fate::Rejected
         });
         cluster.leader().write(0, put()).await;
         let last = cluster.leader().last_index();
         // One follower acknowledged the entry before it was committed, so it must be told of the commit
         // separately.
-        let node = refused.recv().await.unwrap();
+        let node = rejected.recv().await.unwrap();
         cluster.net.judge(|_, _| Fate::Served);
         cluster.leader().group.contact(node).await;
         cluster.node(node as usize - 1).reaches(last).await;
@@ -318,7 +318,7 @@ mod tests {
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn a_replica_that_hands_over_the_lead_is_told_of_commits_at_once() {
+    async fn a_replica_that_hands_over_the_lead_is_told_of_commits_immediately() {
         let cluster = Cluster::start().await;
         let group = &cluster.leader().group;
         assert!(!group.has_listeners());
@@ -362,7 +362,7 @@ mod tests {
             liveness.set_linked(node.into(), true);
             // Far in the future, so that the nodes count as alive for the whole test.
             let later = Instant::now() + Duration::from_secs(3_600);
-            liveness.answered(node.into(), later);
+            liveness.responded(node.into(), later);
             liveness.heard(node.into(), 1, Condition::default(), Claims::new(), later);
         }
         // In group 0 the voter with the highest id is the last one in the election order.

@@ -14,7 +14,7 @@ use crate::raft::types::{Host, Membership, ReplicaId, TypeConfig};
 
 /// A replica may become a voter or the leader if it lacks at most this many entries.
 const CAUGHT_UP_LAG_MAX: u64 = 256;
-/// How long a change of the members may take to be committed. There must be a limit: openraft never answers
+/// How long a change of the members may take to be committed. There must be a limit: openraft never returns
 /// if the change removes the leader itself and another leader takes over meanwhile.
 const CHANGE_MAX: Duration = Duration::from_secs(10);
 
@@ -29,7 +29,7 @@ pub type Members = BTreeMap<ReplicaId, u128>;
 impl Group {
     /// Creates the group with these members. This replica must be one of them. Does nothing if the group
     /// already exists.
-    pub async fn found(&self, members: &Members) -> Result<(), MembershipError> {
+    pub async fn initialise(&self, members: &Members) -> Result<(), MembershipError> {
         let hosts: BTreeMap<ReplicaId, Host> =
             members.iter().map(|(replica, node_id)| (*replica, Host { node_id: *node_id })).collect();
         match self.raft.initialize(hosts).await {
@@ -85,7 +85,7 @@ impl Group {
         Some(last.saturating_sub(matched.min()?))
     }
 
-    /// On the leader: whether a replica answers and lacks only a few entries.
+    /// On the leader: whether a replica responds and lacks only a few entries.
     pub fn has_caught_up(&self, replica: ReplicaId) -> bool {
         let host = || {
             let metrics = self.metrics.borrow_watched();
@@ -167,7 +167,7 @@ mod tests {
 
     /// Once the change is committed, the old leader is no longer a member. So it is not told of the commit.
     #[tokio::test]
-    async fn a_deposed_leader_answers_a_change_that_leaves_it_out() {
+    async fn a_deposed_leader_responds_to_a_change_that_leaves_it_out() {
         let cluster = Cluster::start().await;
         let remaining: Members = [(2, 2), (3, 3)].into();
         let mut is_final = false;
@@ -195,7 +195,7 @@ mod tests {
         cluster.node(1).reaches(before + 3).await;
         assert_eq!(cluster.node(1).group.voters(), remaining);
 
-        // With the clock paused, the timeout of the change passes at once.
+        // With the clock paused, the timeout of the change passes immediately.
         tokio::time::pause();
         let changed = timeout(PATIENCE, change).await.expect("there is an end to it").unwrap();
         assert!(changed.unwrap_err().to_string().contains("in time"));

@@ -3,14 +3,14 @@
 //! - [`leadership`]: which replica leads.
 //! - [`members`]: which replicas belong to the group.
 //! - [`read_index`]: how a read is confirmed.
-//! - [`debt`]: what a replica that lost data owes.
+//! - [`missing`]: acknowledged entries that a replica has lost.
 //! - [`doubt`]: how a replica that has just started avoids harm if it lost data.
 
 pub(super) mod candidates;
-mod debt;
 mod doubt;
 mod leadership;
 mod members;
+mod missing;
 mod read_barrier;
 mod read_index;
 
@@ -38,7 +38,7 @@ use super::log::log_store::LogStore;
 use super::replication::network::Network;
 use super::runtime::TO_STATE_MACHINE;
 use super::state_machine::StateMachine;
-use super::types::{Answered, LogId, Proposal, ReplicaId, TypeConfig};
+use super::types::{AppliedProposal, LogId, Proposal, ReplicaId, TypeConfig};
 use crate::conversation::Outcome;
 use crate::store::{Failure, GroupStore};
 use crate::trace::{self, Kind, Span};
@@ -49,15 +49,15 @@ pub(super) const LEASE_MS: u64 = 600;
 /// lease.
 const VOTE_MS: u64 = LEASE_MS - 10;
 /// How often a write is tried, with a renewed lease before each new attempt. On an overloaded machine the
-/// lease may expire again right after a quorum has answered.
+/// lease may expire again right after a quorum has responded.
 const LEASE_RENEWALS_MAX: usize = 4;
 /// How long a read waits at most until this node has applied what the leader confirmed.
 const CATCH_UP_MAX: Duration = Duration::from_secs(5);
 
-/// Why a write through Raft has no reply.
+/// Why a write through Raft has no outcome.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum WriteFailure {
-    /// The command was refused before it was appended. It has no effect.
+    /// The command was rejected before it was appended. It has no effect.
     #[error("this node does not lead its group")]
     NotLeader,
     /// The command may have been applied, or may still be.
@@ -101,8 +101,8 @@ pub struct Group {
     current_with: AtomicU64,
     /// When this replica, as the leader, last asked another one to take over, and the term in which it did.
     handing_over: Mutex<Option<(u64, Instant)>>,
-    /// See [`Group::owes`].
-    owed: Mutex<Option<LogId>>,
+    /// See [`Group::missing_upto`].
+    missing_upto: Mutex<Option<LogId>>,
     started: Instant,
     /// Whether it is settled that this replica lost nothing, or that a leader knows what it lost. See
     /// [`doubt`].
@@ -148,7 +148,7 @@ impl Group {
             leases: Arc::default(),
             reads: Arc::default(),
             handing_over: Mutex::default(),
-            owed: Mutex::default(),
+            missing_upto: Mutex::default(),
             started: Instant::now(),
             doubt_ended: AtomicBool::new(false),
             calling_election: tokio::sync::Mutex::default(),
@@ -177,11 +177,11 @@ impl Group {
         self.replica
     }
 
-    /// Appends a command. Returns the reply once the command is committed and applied here.
+    /// Appends a command. Returns the outcome once the command is committed and applied here.
     pub async fn write(&self, command: Bytes) -> Result<Outcome, WriteFailure> {
         if !self.has_quorum_in_reach() {
             // This replica may still believe that it leads, but it cannot commit. A client can safely retry
-            // after a refusal, but not after a proposal that hangs.
+            // after a rejection, but not after a proposal that hangs.
             return Err(WriteFailure::NotLeader);
         }
         let mut span = trace::begin("raft", Kind::Internal);
@@ -201,13 +201,13 @@ impl Group {
                     if let Some(begun) = measured {
                         snapshot_pace.end_write(begun);
                     }
-                    let Answered { reply, times } = response.data;
+                    let AppliedProposal { outcome, times } = response.data;
                     if let (Some((begun, ended)), Some(mut span)) =
                         (times, trace::begin("apply", Kind::Internal))
                     {
                         span.at(begun, ended);
                     }
-                    return reply.ok_or_else(|| WriteFailure::Unknown("no reply".into()));
+                    return outcome.ok_or_else(|| WriteFailure::Unknown("no outcome".into()));
                 }
                 // Only this error means that nothing was appended. `LogEntryDiscarded` also names a leader,
                 // but does not mean that.

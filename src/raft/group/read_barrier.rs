@@ -48,7 +48,7 @@ impl ReadBarrier {
         };
         if start {
             // The rounds run in a task of their own, because the reader that starts them may give up before
-            // the others are answered.
+            // the others are served.
             tokio::spawn(self.clone().rounds(of.clone(), round));
         }
         rx.await.unwrap_or_else(|_| Err(ReadFailure::Unavailable("the node is stopping".into())))
@@ -69,7 +69,7 @@ impl ReadBarrier {
             };
             let unavailable = |why: &str| Err(ReadFailure::Unavailable(why.into()));
             let confirmed = match of.upgrade() {
-                // After a panic, later reads must still be answered.
+                // After a panic, later reads must still be served.
                 Some(of) => AssertUnwindSafe(round(of))
                     .catch_unwind()
                     .await

@@ -2,19 +2,19 @@
 //! arrived.
 //!
 //! openraft's own method does not suffice. It looks at when a follower was last heard, and can take a late
-//! answer to an append request for the answer to a heartbeat that was never sent. A leader that was stopped
-//! for longer than its lease could find such answers unread, and confirm a read although another replica
-//! leads by now.
+//! response to an append request for the response to a heartbeat that was never sent. A leader that was
+//! stopped for longer than its lease could find such responses unread, and confirm a read although another
+//! replica leads by now.
 //!
 //! The result is a log index that includes everything that any client has seen on any replica. A follower may
 //! apply a commit before the leader does. A read or a stream there then shows it first. So the index covers
 //! what is applied here *and* every commit that a follower was told of. A reader waits until its replica has
 //! applied the log up to that index.
 //!
-//! A voter answers whether it has voted for a later leader. It writes its vote to disk before it grants it.
-//! So when a majority has answered no, no other leader was elected before that.
+//! A voter reports whether it has voted for a later leader. It writes its vote to disk before it grants it.
+//! So when a majority has reported that it has not, no other leader was elected before that.
 //!
-//! A listing reads all groups at once. Then a node asks each other node once, for all groups that it leads,
+//! A listing reads all groups together. Then a node asks each other node once, for all groups that it leads,
 //! see [`read_indexes`].
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -36,7 +36,7 @@ use crate::raft::types::ReplicaId;
 
 /// How long a quorum may take to renew the lease.
 const LEASE_ROUND_MAX: Duration = Duration::from_secs(2);
-/// How long many groups wait for the voters together. Those that lack an answer then ask by themselves.
+/// How long many groups wait for the voters together. Those that lack a response then ask separately.
 const TOGETHER_MAX: Duration = Duration::from_millis(250);
 
 /// A read index that voters are asked to confirm.
@@ -76,7 +76,7 @@ impl Group {
     /// Whether the state here includes all that a read index would stand for. Asks no other node, so it is
     /// only true for the only voter of a group.
     ///
-    /// A listing asks this of all groups. So the answer is kept until the metrics change, unless another
+    /// A listing asks this of all groups. So the result is cached until the metrics change, unless another
     /// replica was told of a commit, since that one may be ahead.
     pub(crate) fn is_current(&self) -> bool {
         let told = self.log.send_delays.highest_told();
@@ -144,10 +144,10 @@ impl Group {
             let to = Address { group, replica };
             (replica, self.node.network.confirm(node, to, vote).await)
         });
-        let mut answers: FuturesUnordered<_> = asked.collect();
+        let mut responses: FuturesUnordered<_> = asked.collect();
         let mut is_deposed = false;
         while !round.is_confirmed() {
-            match answers.next().await {
+            match responses.next().await {
                 Some((replica, Confirmation::Confirmed)) => drop(round.confirmed.insert(replica)),
                 Some((_, Confirmation::Denied)) => {
                     is_deposed = true;
@@ -167,7 +167,7 @@ impl Group {
 }
 
 /// Read indexes of many groups, in the same order. Asks each other node once, for all groups that are led
-/// here. `None` for a group that this does not settle: it has to be asked by itself.
+/// here. `None` for a group that this does not settle: it has to be asked separately.
 pub(in crate::raft) async fn read_indexes(groups: &[Option<Arc<Group>>]) -> Vec<Option<u64>> {
     let mut rounds: Vec<Option<Round>> =
         groups.iter().map(|group| group.as_ref().and_then(|group| group.begin_round())).collect();
@@ -180,30 +180,30 @@ pub(in crate::raft) async fn read_indexes(groups: &[Option<Arc<Group>>]) -> Vec<
     groups.iter().zip(rounds).map(end).collect()
 }
 
-/// Returns once a majority has confirmed every round, or all nodes have answered.
+/// Returns once a majority has confirmed every round, or all nodes have responded.
 async fn ask_together(groups: &[Option<Arc<Group>>], rounds: &mut [Option<Round>]) {
     let Some(first) = groups.iter().flatten().next() else { return };
     let network = &first.node.network;
-    // For each node: the questions, and which round each of them belongs to.
-    let mut questions_to: BTreeMap<u128, (Vec<_>, Vec<usize>)> = BTreeMap::new();
+    // For each node: the requests, and which round each of them belongs to.
+    let mut requests_to: BTreeMap<u128, (Vec<_>, Vec<usize>)> = BTreeMap::new();
     for (at, (group, round)) in groups.iter().zip(&*rounds).enumerate() {
         let (Some(group), Some(round)) = (group, round) else { continue };
         for member in round.others() {
-            let (questions, of) = questions_to.entry(member.node).or_default();
-            questions.push((Address { group: group.number(), replica: member.replica }, round.view.vote));
+            let (requests, of) = requests_to.entry(member.node).or_default();
+            requests.push((Address { group: group.number(), replica: member.replica }, round.view.vote));
             of.push(at);
         }
     }
-    let asked = questions_to.into_iter().map(async |(node, (questions, of))| {
-        let confirmed = network.confirm_all(node, &questions).await;
-        (questions, of, confirmed)
+    let asked = requests_to.into_iter().map(async |(node, (requests, of))| {
+        let confirmed = network.confirm_all(node, &requests).await;
+        (requests, of, confirmed)
     });
-    let mut answers: FuturesUnordered<_> = asked.collect();
+    let mut responses: FuturesUnordered<_> = asked.collect();
     while !rounds.iter().flatten().all(Round::is_confirmed)
-        && let Some((questions, of, confirmed)) = answers.next().await
+        && let Some((requests, of, confirmed)) = responses.next().await
     {
-        let answered = questions.into_iter().zip(of).zip(confirmed);
-        for (((to, _), at), _) in answered.filter(|(_, is_confirmed)| *is_confirmed) {
+        let confirmations = requests.into_iter().zip(of).zip(confirmed);
+        for (((to, _), at), _) in confirmations.filter(|(_, is_confirmed)| *is_confirmed) {
             if let Some(round) = &mut rounds[at] {
                 round.confirmed.insert(to.replica);
             }
@@ -291,14 +291,14 @@ mod tests {
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn answers_that_were_read_late_confirm_no_read() {
+    async fn responses_that_were_read_late_confirm_no_read() {
         let cluster = Cluster::start().await;
         cluster.leader().write(0, put()).await;
         cluster.agree(1).await;
-        // The leader's requests arrive, but the answers are late, and other nodes cannot reach the leader.
+        // The leader's requests arrive, but the responses are late, and other nodes cannot reach the leader.
         cluster.net.judge(|_, call| match (call.from, call.to, call.method) {
             (1, _, method::APPEND) => Fate::Late,
-            (_, 1, _) => Fate::Refused,
+            (_, 1, _) => Fate::Rejected,
             _ => Fate::Served,
         });
         let last = cluster.leader().last_index() + 1;

@@ -15,7 +15,7 @@ use crate::raft::liveness::{ELECTION_TIMEOUT, HEARTBEAT, Liveness};
 /// lease.
 const STAGGER: Duration = Duration::from_millis(400);
 /// Pause before the same replica tries again. It doubles each time, up to `RETRY_DOUBLINGS_MAX` times: on a
-/// starved machine answers come late, and the next attempt must not come before them.
+/// starved machine responses come late, and the next attempt must not come before them.
 const RETRY: Duration = Duration::from_millis(350);
 const RETRY_DOUBLINGS_MAX: u32 = 3;
 /// For this long after suspecting the leader, the replica tries at every tick. The leader's lease ends within
@@ -84,7 +84,7 @@ impl ElectionTimer {
     }
 
     /// Called at every tick. Returns whether the replica should call an election now. `rank` is the replica's
-    /// place in the election order, and is only computed when needed.
+    /// position in the election order, and is only computed when needed.
     pub(crate) fn tick(
         &mut self,
         now: Instant,
@@ -240,7 +240,7 @@ mod tests {
     }
 
     #[test]
-    fn a_broken_link_is_suspicious_at_once_and_ranks_take_turns() {
+    fn a_broken_link_is_suspicious_immediately_and_ranks_take_turns() {
         let first = |rank| {
             let mut rig = Rig::new(rank);
             assert!(!rig.due_at(0));

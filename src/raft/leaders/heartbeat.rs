@@ -15,15 +15,15 @@ use super::clocks::Clocks;
 use crate::clock::now_ms;
 use crate::journal::Journal;
 use crate::metrics::Metrics;
-use crate::peer::{Answer, Beats, Lane, Peers, Refused, Remote, Service};
+use crate::peer::{Beats, Lane, Peers, Rejected, Remote, ResponseFuture, Service};
 use crate::raft::liveness::{Claims, Condition, ELECTION_TIMEOUT, HALTED, HEARTBEAT, Liveness};
 use crate::raft::slots::Slots;
 
 /// The number of the method that carries heartbeats.
 pub(crate) const METHOD: u16 = 15;
 
-/// First and longest pause before the replicas on a node are contacted again if they have not answered their
-/// leader.
+/// First and longest pause before the replicas on a node are contacted again if they have not responded to
+/// their leader.
 const CONTACT_PAUSE: (Duration, Duration) = (HEARTBEAT, Duration::from_secs(5));
 
 /// If Raft's runtime has run nothing for this long, other nodes should lead.
@@ -116,7 +116,7 @@ impl Heartbeats {
             for (node, _) in linked.difference(&up) {
                 self.liveness.set_linked(*node, false);
             }
-            // A node that has just come into reach is told at once which groups this node leads.
+            // A node that has just come into reach is told immediately which groups this node leads.
             for (node, _) in up.difference(&linked) {
                 self.liveness.set_linked(*node, true);
                 self.send(&peers, *node, self.encode(), &stop);
@@ -143,16 +143,16 @@ impl Heartbeats {
         let (this, peers, stop) = (self.clone(), peers.clone(), stop.clone());
         tokio::spawn(async move {
             let sent = Instant::now();
-            let answer = peers.call(node, Lane::Control, METHOD, &[body], ELECTION_TIMEOUT).await;
-            if answer.is_ok() && this.liveness.answered(node, sent) {
+            let response = peers.call(node, Lane::Control, METHOD, &[body], ELECTION_TIMEOUT).await;
+            if response.is_ok() && this.liveness.responded(node, sent) {
                 stop.run_until_cancelled(this.contact(node)).await;
             }
         });
     }
 
     /// Contacts the replicas on a node whose groups are led here, and repeats that until each of them has
-    /// answered. This brings what was lost while the link was down, such as the last commit. Until a replica
-    /// has heard from its leader, it cannot take over the lead. The answers matter too: in a group without
+    /// responded. This brings what was lost while the link was down, such as the last commit. Until a replica
+    /// has heard from its leader, it cannot take over the lead. The responses matter too: in a group without
     /// writes, nothing else would show that a replica lost data while it was away.
     async fn contact(&self, node: u128) {
         let begun = Instant::now();
@@ -166,7 +166,7 @@ impl Heartbeats {
             tokio::time::sleep(pause).await;
             pause = (pause * 2).min(longest);
             let group = |number: u16| self.slots.get(number)?.group();
-            left.retain(|number| group(*number).is_some_and(|group| !group.has_answer_of(node, begun)));
+            left.retain(|number| group(*number).is_some_and(|group| !group.has_response_from(node, begun)));
         }
     }
 
@@ -215,8 +215,8 @@ impl Heartbeats {
 }
 
 impl Service for Heartbeats {
-    fn call<'a>(&'a self, from: &'a Remote, _method: u16, body: Bytes) -> Answer<'a> {
-        let answer = match decode(&body) {
+    fn call<'a>(&'a self, from: &'a Remote, _method: u16, body: Bytes) -> ResponseFuture<'a> {
+        let response = match decode(&body) {
             Some((condition, mut claims)) => {
                 let now = Instant::now();
                 if let Some(time_ms) = claims.remove(&CLOCK) {
@@ -225,9 +225,9 @@ impl Service for Heartbeats {
                 self.liveness.heard(from.node_id, from.incarnation, condition, claims, now);
                 Ok(Bytes::new())
             }
-            None => Err(Refused("undecodable heartbeat".into())),
+            None => Err(Rejected("undecodable heartbeat".into())),
         };
-        Box::pin(std::future::ready(answer))
+        Box::pin(std::future::ready(response))
     }
 }
 

@@ -18,7 +18,7 @@ pub(super) const ENTRY_OVERHEAD_BYTES: usize = ENTRY_HEADER_BYTES + 4;
 const LOG_ID_BYTES: usize = 24;
 /// The length of [`encode_log_id`]'s output if there is a log id.
 pub(crate) const SOME_LOG_ID_BYTES: usize = 2 + LOG_ID_BYTES;
-/// The most replicas or configurations that a group may have. Decoding refuses more.
+/// The most replicas or configurations that a group may have. Decoding rejects more.
 const MAX_MEMBERS: usize = 1024;
 
 /// A frame with a valid checksum that cannot be decoded. It was written by a newer version, or there is a

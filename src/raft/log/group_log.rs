@@ -54,16 +54,16 @@ pub(crate) struct GroupLog {
     pub(super) import_from: Option<Position>,
     /// Where the frames begin of a snapshot that is installed, but not durable in the index yet.
     pub(super) installed_from: Option<Position>,
-    pub(in crate::raft) image: ImageState,
+    pub(in crate::raft) local_snapshot: LocalSnapshotState,
 }
 
-/// Whether a group's image may be written.
+/// Whether a group's local snapshot may be written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(in crate::raft) enum ImageState {
+pub(in crate::raft) enum LocalSnapshotState {
     #[default]
     Allowed,
-    /// An image is being written. Meanwhile the log is not purged: recovery needs the entries after the
-    /// image.
+    /// A local snapshot is being written. Meanwhile the log is not purged: recovery needs the entries after
+    /// the local snapshot.
     Running,
     /// A snapshot is being installed.
     Barred,

@@ -1,9 +1,9 @@
 //! Decides how long a leader waits before it sends a follower new entries and commits. A commit needs only a
-//! majority, so sending everything to every follower at once makes no commit safer, but costs a quarter of an
-//! append's CPU.
+//! majority, so sending everything to every follower immediately makes no commit safer, but costs a quarter
+//! of an append's CPU.
 //!
-//! - Followers that commits depend on get each entry at once. They hear of its commit with the next entry, or
-//!   after [`DELAY_MAX`].
+//! - Followers that commits depend on get each entry immediately. They hear of its commit with the next
+//!   entry, or after [`DELAY_MAX`].
 //! - One follower may be *spare*: commits do not need it while the others keep up. It gets entries in
 //!   batches, either when [`GATHERED_MAX`] of them are waiting or when it is its group's turn, once per
 //!   [`TURN`]. `Group::is_spare` says which one it is.
@@ -26,8 +26,8 @@ use crate::raft::types::{LogId, ReplicaId, Vote};
 
 /// Longest delay before a follower is sent new entries or commits. The spare follower waits up to [`TURN`].
 const DELAY_MAX: Duration = Duration::from_millis(250);
-/// The spare follower gets one batch per `TURN`. Groups are offset, so that they do not all send at once and
-/// keep appends waiting.
+/// The spare follower gets one batch per `TURN`. Groups are offset, so that they do not all send at the same
+/// time and keep appends waiting.
 const TURN: Duration = Duration::from_secs(1);
 /// How many different offsets there are. If there are more groups, some share an offset.
 const TURNS: u16 = 256;
@@ -35,7 +35,7 @@ const TURNS: u16 = 256;
 const GATHERED_MAX: u64 = 32;
 /// After a commit had to wait for a delayed follower, no follower is treated as spare for this long.
 const SPARE_PAUSE: Duration = Duration::from_secs(1);
-/// Another follower keeps up with the spare one if it answers within `KEEPS_UP_FACTOR` times the spare one's
+/// Another follower keeps up with the spare one if it responds within `KEEPS_UP_FACTOR` times the spare one's
 /// time, plus `KEEPS_UP_MARGIN`.
 const KEEPS_UP_FACTOR: u32 = 4;
 const KEEPS_UP_MARGIN: Duration = Duration::from_millis(5);
@@ -65,7 +65,7 @@ struct State {
     last: u64,
     /// Index of the last committed entry.
     committed: u64,
-    /// How long each follower takes to answer a request: a moving average.
+    /// How long each follower takes to respond to a request: a moving average.
     latencies: Vec<(ReplicaId, Duration)>,
     delays: Vec<Delay>,
     /// No follower is treated as spare until then: a commit recently had to wait for one.
@@ -119,8 +119,8 @@ impl SendDelays {
         self.told.load(Ordering::Acquire)
     }
 
-    /// A follower took this long to answer a request.
-    pub(in crate::raft) fn answered(&self, replica: ReplicaId, took: Duration) {
+    /// A follower took this long to respond to a request.
+    pub(in crate::raft) fn responded(&self, replica: ReplicaId, took: Duration) {
         let mut state = self.state.lock();
         match state.latencies.iter_mut().find(|(known, _)| *known == replica) {
             Some((_, usual)) => *usual = (*usual * 7 + took) / 8,
@@ -163,7 +163,7 @@ impl SendDelays {
     }
 
     /// Registers a delay. Returns what ends it early and how long it lasts at most, or `None` if the follower
-    /// should get its next request at once. `turn` is the time until the group's turn, if the follower is
+    /// should get its next request immediately. `turn` is the time until the group's turn, if the follower is
     /// spare.
     fn begin_delay(
         &self,
@@ -243,11 +243,11 @@ mod tests {
     const FIRST: ReplicaId = 2;
     const SPARE: ReplicaId = 3;
 
-    /// The delays in a group of three. Both followers have answered equally fast.
+    /// The delays in a group of three. Both followers have responded equally fast.
     fn two_followers() -> SendDelays {
         let delays = SendDelays::default();
-        delays.answered(FIRST, Duration::ZERO);
-        delays.answered(SPARE, Duration::ZERO);
+        delays.responded(FIRST, Duration::ZERO);
+        delays.responded(SPARE, Duration::ZERO);
         delays
     }
 
@@ -270,18 +270,18 @@ mod tests {
     }
 
     #[test]
-    fn a_follower_is_not_spare_beside_a_slow_one() {
+    fn a_follower_is_not_spare_alongside_a_slow_one() {
         let delays = two_followers();
         let ends_with_one = |last| {
             let (mut spare, _) = delays.begin_delay(LEADER, SPARE, last, Some(TURN)).unwrap();
             delays.appended(last + 1);
             is_over(&mut spare)
         };
-        delays.answered(FIRST, Duration::from_millis(20));
-        delays.answered(SPARE, Duration::from_millis(10));
+        delays.responded(FIRST, Duration::from_millis(20));
+        delays.responded(SPARE, Duration::from_millis(10));
         assert!(!ends_with_one(0));
         for _ in 0..20 {
-            delays.answered(FIRST, Duration::from_millis(100));
+            delays.responded(FIRST, Duration::from_millis(100));
         }
         assert!(ends_with_one(1));
     }
@@ -291,24 +291,24 @@ mod tests {
         let delays = two_followers();
         let is_needed = || delays.state.lock().is_needed(SPARE, Instant::now());
         for slow in [4, 5] {
-            delays.answered(slow, Duration::from_millis(100));
+            delays.responded(slow, Duration::from_millis(100));
         }
         assert!(is_needed(), "one other and the leader are no majority");
         for _ in 0..50 {
-            delays.answered(4, Duration::ZERO);
+            delays.responded(4, Duration::ZERO);
         }
         assert!(!is_needed());
     }
 
     #[test]
-    fn new_members_end_all_delays_and_none_is_spare_until_others_have_answered() {
+    fn new_members_end_all_delays_and_none_is_spare_until_others_have_responded() {
         let delays = two_followers();
         let (mut spare, _) = delays.begin_delay(LEADER, SPARE, 1, Some(TURN)).unwrap();
         delays.members_changed();
         assert!(is_over(&mut spare));
         let later = Instant::now() + SPARE_PAUSE;
         assert!(delays.state.lock().is_needed(SPARE, later));
-        delays.answered(FIRST, Duration::ZERO);
+        delays.responded(FIRST, Duration::ZERO);
         assert!(!delays.state.lock().is_needed(SPARE, later));
     }
 

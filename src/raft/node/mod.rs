@@ -250,7 +250,7 @@ impl Node {
     }
 
     /// The read indexes of groups that are led here, see [`Group::read_index`]. Takes one call to each other
-    /// node for all of them. `None` for a group that has to be asked by itself.
+    /// node for all of them. `None` for a group that has to be asked separately.
     pub async fn read_indexes(&self, groups: &[u16]) -> Vec<Option<u64>> {
         let groups: Vec<Option<Arc<Group>>> = groups.iter().map(|group| self.group(*group)).collect();
         group::read_indexes(&groups).await
@@ -285,7 +285,7 @@ impl Node {
         let _turn = slot.turn.lock().await;
         // No later erasure reaches what the replica leaves in the journal. So this must be known first.
         let shared = self.shared.clone();
-        let noted = tokio::task::spawn_blocking(move || shared.wipes.owe_removed([group])).await;
+        let noted = tokio::task::spawn_blocking(move || shared.wipes.schedule_removed([group])).await;
         noted
             .unwrap_or_else(|e| Err(std::io::Error::other(e)))
             .map_err(|source| HostError::Journal { group, source })?;

@@ -20,7 +20,7 @@ async fn a_removed_replica_is_forgotten_for_good() {
     assert!(node.group(1).is_none());
     let again = node.host(1, 2).await.unwrap();
     assert_eq!((again.replica(), again.applied_index()), (2, 0));
-    again.found(&[(2, 7)].into()).await.unwrap();
+    again.initialise(&[(2, 7)].into()).await.unwrap();
     again.led().await.unwrap();
     let (vote, replica) = again.log.with(|log| (log.vote, log.replica));
     assert_eq!((vote.unwrap().leader_id.node_id, replica), (2, 2));

@@ -4,14 +4,15 @@
 //! before it gains any (see [`plan`]). One turn:
 //!
 //! 1. Survey in which segments the live data lies, and choose a *floor*: the first segment to keep.
-//! 2. Write an image of every group into the journal. The images need no segment before the floor.
-//! 3. Write a checkpoint. It makes the images and the new places of messages durable.
-//! 4. Wait until no reader is left that looked up a place before that.
+//! 2. Write a local snapshot of every group into the journal. The local snapshots need no segment before the
+//!    floor.
+//! 3. Write a checkpoint. It makes the local snapshots and the new locations of messages durable.
+//! 4. Wait until no reader is left that looked up a location before that.
 //! 5. Remove the segments before the floor, oldest first.
 //!
-//! A turn may be cut short at any point, by a crash too. Until its last image is durable, the node can be
-//! rebuilt from the images of the turn before. After that, it leaves segments that are not needed, and a
-//! later pass finds them.
+//! A turn may be cut short at any point, by a crash too. Until its last local snapshot is durable, the node
+//! can be rebuilt from the local snapshots of the turn before. After that, it leaves segments that are not
+//! needed, and a later pass finds them.
 //!
 //! A survey reads the whole index, and mostly finds that nothing pays. So a pass first estimates that from a
 //! few groups, which are a fair sample: conversations are spread over them by a hash.
@@ -19,8 +20,8 @@
 //! Reading and writing are throttled, and there is no pass while nothing was appended. If there is no room
 //! for a single turn, the log, a metric and the node's health say how much is missing.
 //!
-//! Nothing is reclaimed while a group is halted: it has neither an image nor a checkpoint of its newest
-//! state.
+//! Nothing is reclaimed while a group is halted: it has neither a local snapshot nor a checkpoint of its
+//! newest state.
 //!
 //! A [`wipe`] goes further, whatever that gains: to where nothing is left that may hold erased data.
 
@@ -44,7 +45,7 @@ use tracing::{info, warn};
 use super::log::codec;
 use super::pace::Pace;
 use super::recovery::checkpoint::Checkpointer;
-use super::recovery::image::{self, Imaging};
+use super::recovery::local_snapshot::{self, LocalSnapshotGuard};
 use super::slots::{Slot, Slots};
 use super::snapshots::snapshot;
 use crate::conversation::ConversationId;
@@ -236,7 +237,7 @@ impl Reclaimer {
         self.is_short.load(Ordering::Relaxed) || !self.journal.has_space()
     }
 
-    /// Waits for the next pass. Ends early if appends begin to be refused for lack of space.
+    /// Waits for the next pass. Ends early if appends begin to be rejected for lack of space.
     async fn rest(&self, pause: Duration) {
         let until = Instant::now() + pause;
         let had_space = self.journal.has_space();
@@ -356,7 +357,7 @@ impl Reclaimer {
         let least_room = counts_on.saturating_sub(plan.writes) / 2;
         let turn = Turn { floor: plan.floor, least_room };
         for slot in self.slots.iter() {
-            self.image(slot, turn).await.inspect_err(|error| self.note_damage(error))?;
+            self.local_snapshot(slot, turn).await.inspect_err(|error| self.note_damage(error))?;
         }
         let journal = self.journal.clone();
         self.blocking(move || Ok(journal.block_until_synced(journal.end())?)).await?;
@@ -364,8 +365,8 @@ impl Reclaimer {
         if self.failure.is_raised() {
             return Err(ReclaimError::Stopped);
         }
-        // The checkpoint leaves out a group that has failed since its image was written. The index then still
-        // points into the segments before the floor.
+        // The checkpoint leaves out a group that has failed since its local snapshot was written. The index
+        // then still points into the segments before the floor.
         self.check_none_halted()?;
         self.earlier_readers_gone().await?;
         let journal = self.journal.clone();
@@ -442,52 +443,52 @@ impl Reclaimer {
         Ok(survey)
     }
 
-    /// Writes the image of one group, if this node has state of it.
-    async fn image(self: &Arc<Self>, slot: &Slot, turn: Turn) -> Result<(), ReclaimError> {
+    /// Writes the local snapshot of one group, if this node has state of it.
+    async fn local_snapshot(self: &Arc<Self>, slot: &Slot, turn: Turn) -> Result<(), ReclaimError> {
         // While this lock is held, the replica is neither removed nor replaced.
         let _alone = slot.turn.lock().await;
         let group = slot.store.group();
         if slot.log.with(|log| log.replica) == 0 {
             return Ok(());
         }
-        let imaging = Imaging::begin(&slot.log).ok_or(ReclaimError::Installing(group))?;
-        // This must be read after `Imaging::begin`, which stops the log from being purged. So every entry
-        // after this one stays.
+        let guard = LocalSnapshotGuard::begin(&slot.log).ok_or(ReclaimError::Installing(group))?;
+        // This must be read after `LocalSnapshotGuard::begin`, which stops the log from being purged. So
+        // every entry after this one stays.
         let (Some(at), membership) = slot.store.applied_state() else { return Ok(()) };
         let commit = snapshot::encode_commit(at, &codec::membership_of(&membership)?);
-        imaging.write(FrameKind::ImportBegin, &image::encode_begin(turn.floor)).await?;
+        guard.write(FrameKind::ImportBegin, &local_snapshot::encode_begin(turn.floor)).await?;
         let (this, store) = (self.clone(), slot.store.clone());
-        let written = self.blocking(move || this.write_blocks(&store, turn, imaging)).await?;
-        let imaging = written.ok_or(ReclaimError::Installing(group))?;
-        if imaging.commit(&commit).await? { Ok(()) } else { Err(ReclaimError::Installing(group)) }
+        let written = self.blocking(move || this.write_blocks(&store, turn, guard)).await?;
+        let guard = written.ok_or(ReclaimError::Installing(group))?;
+        if guard.commit(&commit).await? { Ok(()) } else { Err(ReclaimError::Installing(group)) }
     }
 
-    /// Writes the blocks of an image. `None` if a snapshot is being installed by now, because that deletes
-    /// the state that is being read.
+    /// Writes the blocks of a local snapshot. `None` if a snapshot is being installed by now, because that
+    /// deletes the state that is being read.
     fn write_blocks(
         &self,
         store: &GroupStore,
         turn: Turn,
-        imaging: Imaging,
-    ) -> Result<Option<Imaging>, StoreError> {
+        guard: LocalSnapshotGuard,
+    ) -> Result<Option<LocalSnapshotGuard>, StoreError> {
         let handle = Handle::current();
-        let written = store.write_image(turn.floor, &mut |block: Bytes| {
+        let written = store.write_local_snapshot(turn.floor, &mut |block: Bytes| {
             self.go_on()?;
             self.has_room(turn)?;
             self.shared.metrics.reclaim_written_bytes_total.inc_by(block.len() as u64);
             let at = handle.block_on(async {
                 self.pace.take(block.len()).await;
-                imaging.write(FrameKind::Import, &block).await
+                guard.write(FrameKind::Import, &block).await
             })?;
             Ok(at.into())
         });
-        if imaging.is_overtaken() {
+        if guard.is_overtaken() {
             return Ok(None);
         }
-        written.map(|()| Some(imaging))
+        written.map(|()| Some(guard))
     }
 
-    /// Waits until no reader is left that looked up a place before this call.
+    /// Waits until no reader is left that looked up a location before this call.
     async fn earlier_readers_gone(&self) -> Result<(), ReclaimError> {
         let earlier = self.shared.readers.so_far();
         while !earlier.are_gone() {

@@ -1,9 +1,9 @@
 //! Decides which segments to reclaim, in how many turns, and whether it is worth it. This is pure code.
 //!
 //! Segments must follow each other without a gap, so only the oldest ones can be removed. Their live data
-//! must be written again, with an image of all records. That needs room before any is gained. So segments go
-//! in turns: each one removes as many of the oldest as there is room for, and what it gains is room for the
-//! next. Each turn writes an image of its own, so there are as few as possible.
+//! must be written again, with a local snapshot of all records. That needs room before any is gained. So
+//! segments go in turns: each one removes as many of the oldest as there is room for, and what it gains is
+//! room for the next. Each turn writes a local snapshot of its own, so there are as few as possible.
 //!
 //! All turns together must gain a certain share of the space that they free, so what reclaiming writes is
 //! bounded by what it frees. A journal that is mostly dead shrinks wherever its dead bytes are, since
@@ -12,9 +12,9 @@
 use crate::journal::SegmentStats;
 use crate::store::Survey;
 
-/// How much more a record takes in an image, with its frame, than the record alone. An upper bound in
+/// How much more a record takes in a local snapshot, with its frame, than the record alone. An upper bound in
 /// percent.
-const IMAGE_OVERHEAD_PERCENT: u64 = 15;
+const LOCAL_SNAPSHOT_OVERHEAD_PERCENT: u64 = 15;
 
 /// The room is divided into this many parts, and one stays free. What will be written is only estimated, and
 /// others write at the same time, for hours if there is much to write. And a turn that is cut short needs
@@ -22,7 +22,7 @@ const IMAGE_OVERHEAD_PERCENT: u64 = 15;
 const ROOM_KEPT_PARTS: u64 = 4;
 
 /// The disk runs short once there is room for fewer turns than this, beyond the reserve. A turn counts as an
-/// image and a segment.
+/// local snapshot and a segment.
 const TURNS_AHEAD: u64 = 4;
 /// How much of their space, in percent, removing segments must gain on a disk that runs short. If it waited
 /// for more, there might be no room left for a turn.
@@ -49,7 +49,7 @@ pub(super) struct Journal {
     /// How many bytes fit into the files that exist.
     pub(super) prepared_bytes: u64,
     pub(super) free_bytes: u64,
-    /// Below this many free bytes, appends are refused.
+    /// Below this many free bytes, appends are rejected.
     pub(super) reserve_bytes: u64,
 }
 
@@ -74,13 +74,14 @@ impl Plan {
 }
 
 impl Journal {
-    /// How many bytes would be written to reclaim the whole journal at once: all live messages and an image.
+    /// How many bytes would be written to reclaim the whole journal in one turn: all live messages and a
+    /// local snapshot.
     pub(super) fn live_bytes(&self) -> u64 {
-        self.survey.live.values().sum::<u64>() + self.image_bytes()
+        self.survey.live.values().sum::<u64>() + self.local_snapshot_bytes()
     }
 
-    fn image_bytes(&self) -> u64 {
-        self.survey.record_bytes * (100 + IMAGE_OVERHEAD_PERCENT) / 100
+    fn local_snapshot_bytes(&self) -> u64 {
+        self.survey.record_bytes * (100 + LOCAL_SNAPSHOT_OVERHEAD_PERCENT) / 100
     }
 
     fn largest_segment(&self) -> u64 {
@@ -89,7 +90,7 @@ impl Journal {
 
     /// Whether there will soon be no room for a turn.
     pub(super) fn is_short(&self) -> bool {
-        let turn = self.image_bytes() + self.largest_segment();
+        let turn = self.local_snapshot_bytes() + self.largest_segment();
         self.free_bytes < self.reserve_bytes.saturating_add(TURNS_AHEAD * turn)
     }
 
@@ -134,7 +135,7 @@ impl Journal {
     pub(super) fn missing_bytes(&self, aim: Aim) -> Option<u64> {
         let segment = self.largest_segment().max(1);
         let suffice = |segments: u64| self.goal_with(self.free_bytes + segments * segment, aim).is_some();
-        // With six times the live data there is room for everything at once, and for what a turn leaves.
+        // With six times the live data there is room for everything in one turn, and for what a turn leaves.
         let (mut too_few, mut enough) = (0, 6 * self.live_bytes() / segment + 2);
         if !suffice(enough) {
             return None;
@@ -152,10 +153,10 @@ impl Journal {
 
     /// What it takes to remove the oldest segment, the two oldest, and so on, as far as there is room.
     fn plans(&self, free_bytes: u64) -> Vec<Plan> {
-        let image = self.image_bytes();
+        let local_snapshot = self.local_snapshot_bytes();
         let mut room = self.room(free_bytes);
         let mut budget = may_write(self.room_of_turn(room));
-        let mut all = Plan { floor: 0, turns: 1, frees: 0, writes: image };
+        let mut all = Plan { floor: 0, turns: 1, frees: 0, writes: local_snapshot };
         let mut turn = all;
         let mut plans = Vec::new();
         for segment in self.segments.iter().filter(|segment| segment.segment < self.needed_from) {
@@ -163,8 +164,8 @@ impl Journal {
             if turn.frees > 0 && turn.writes + live > budget {
                 room = room - turn.writes + turn.frees;
                 budget = may_write(self.room_of_turn(room));
-                turn = Plan { frees: 0, writes: image, ..turn };
-                all = Plan { turns: all.turns + 1, writes: all.writes + image, ..all };
+                turn = Plan { frees: 0, writes: local_snapshot, ..turn };
+                all = Plan { turns: all.turns + 1, writes: all.writes + local_snapshot, ..all };
             }
             if turn.writes + live > budget {
                 break;
@@ -185,16 +186,17 @@ impl Journal {
     fn room_of_turn(&self, room: u64) -> u64 {
         let within = room.min(room_for(self.reserve_bytes / 2));
         let safe = within.max(room.saturating_sub(self.reserve_bytes.saturating_mul(2)));
-        // If the image is too large for that, a turn that clients may foil is better than none.
-        let least = room_for(self.image_bytes() + self.largest_segment());
+        // If the local snapshot is too large for that, a turn that clients may foil is better than none.
+        let least = room_for(self.local_snapshot_bytes() + self.largest_segment());
         if safe < least { room } else { safe }
     }
 
-    /// How many bytes can be appended before the disk is full. A turn also writes new places of messages to
-    /// the index, which takes about as much as an image.
+    /// How many bytes can be appended before the disk is full. A turn also writes new locations of messages
+    /// to the index, which takes about as much as a local snapshot.
     fn room(&self, free_bytes: u64) -> u64 {
         let segment = self.largest_segment();
-        let segments = free_bytes.saturating_sub(self.image_bytes()).checked_div(segment).unwrap_or(0);
+        let segments =
+            free_bytes.saturating_sub(self.local_snapshot_bytes()).checked_div(segment).unwrap_or(0);
         self.prepared_bytes + segments * segment
     }
 }
@@ -243,7 +245,7 @@ mod tests {
         assert_eq!(goal(&[10, 90, 0, 0], 0, 99), Some((9, 400, 100)), "over what is live in between");
         assert_eq!(goal(&[0, 0, 0, 0], 0, 7), Some((7, 200, 0)), "recovery needs the others");
         assert_eq!(goal(&[60, 60, 60], 0, 99), None, "less than half is dead");
-        assert_eq!(goal(&[0, 0], 100, 99), None, "the image alone takes more than half");
+        assert_eq!(goal(&[0, 0], 100, 99), None, "the local snapshot alone takes more than half");
         assert_eq!(goal(&[0, 0, 0], 100, 99), Some((8, 300, 115)));
         assert_eq!(goal(&[], 0, 99), None);
     }
@@ -258,11 +260,11 @@ mod tests {
     }
 
     #[test]
-    fn what_does_not_fit_at_once_is_done_in_turns() {
-        // Messages that are all live, and dead bytes behind them. An image takes 23 bytes.
+    fn what_does_not_fit_in_one_turn_is_done_in_several() {
+        // Messages that are all live, and dead bytes after them. A local snapshot takes 23 bytes.
         let live = [80, 80, 80, 0, 0, 0, 0, 0, 0, 0];
-        let all_at_once = journal(&live, 20, 99, 1_000).goal(Gain(50));
-        assert_eq!(all_at_once, Some(Plan { floor: 15, turns: 1, frees: 1_000, writes: 263 }));
+        let in_one_turn = journal(&live, 20, 99, 1_000).goal(Gain(50));
+        assert_eq!(in_one_turn, Some(Plan { floor: 15, turns: 1, frees: 1_000, writes: 263 }));
         let small = journal(&live, 20, 99, 300);
         assert_eq!(small.goal(Gain(50)), Some(Plan { floor: 15, turns: 3, frees: 1_000, writes: 309 }));
         assert_eq!(small.turn(15), Some(Plan { floor: 6, turns: 1, frees: 100, writes: 103 }));
@@ -300,8 +302,12 @@ mod tests {
         assert_eq!(turn(0, 1_000), Some((8, 240)), "half of the reserve");
         assert_eq!(turn(0, 600), Some((8, 240)), "the same once clients have taken the rest");
         assert_eq!(turn(0, 300), Some((7, 160)), "and there is room after a turn that was cut short");
-        assert_eq!(turn(0, 10_000), Some((13, 640)), "all at once if there is plenty");
-        assert_eq!(turn(500, 1_600), Some((7, 735)), "the image alone takes more than half of the reserve");
+        assert_eq!(turn(0, 10_000), Some((13, 640)), "all in one turn if there is plenty");
+        assert_eq!(
+            turn(500, 1_600),
+            Some((7, 735)),
+            "the local snapshot alone takes more than half of the reserve"
+        );
     }
 
     #[test]
@@ -311,7 +317,7 @@ mod tests {
             let goal = journal(99, free_bytes).goal(Floor(8));
             goal.map(|plan| (plan.floor, plan.turns, plan.frees, plan.writes))
         };
-        assert_eq!(goal(1_000), Some((8, 1, 300, 213)), "all at once, live or not");
+        assert_eq!(goal(1_000), Some((8, 1, 300, 213)), "all in one turn, live or not");
         assert_eq!(goal(300), Some((8, 2, 300, 236)));
         assert_eq!((goal(100), journal(99, 100).missing_bytes(Floor(8))), (None, Some(100)));
         let needed = journal(7, 1_000);

@@ -2,7 +2,8 @@
 //! costs.
 //!
 //! A wipe begins when half of the promised time has passed since the oldest erasure, so that it covers all
-//! erasures of that half. [`crate::store::Wipes`] knows what is owed. The steps, and what a crash leaves:
+//! erasures of that half. [`crate::store::Wipes`] knows which wipes are pending. The steps, and what a crash
+//! leaves:
 //!
 //! 1. Note how far each group is applied, and begin a new segment, the *floor*. All that has to go lies
 //!    before it. A crash leaves a segment that is not full.
@@ -11,14 +12,14 @@
 //!    floor, the groups' state has all that is live there. A crash changes nothing.
 //! 3. Reclaim all segments before the floor, in turns as always, but whatever that gains. A crash leaves
 //!    some of the segments.
-//! 4. Write the lists of conversations again without stale places, and move the index to new files
+//! 4. Write the lists of conversations again without stale entries, and move the index to new files
 //!    (`store/index/engines.rs`). A crash leaves one whole index.
 //! 5. Empty the caches, and save what is wiped. A crash before that makes the next start wipe again.
 //!
 //! Wipes keep the pace of reclaiming, unless they would then take more than a quarter of the promised time. A
 //! pass under way, which a wipe has to wait for, goes faster, too. A wipe that is held up says by what, and
 //! is tried again after a pause. It writes nothing that it has no room to finish. Only the search for stale
-//! places keeps no pace: it reads one record for each place, on one thread.
+//! entries keeps no pace: it reads one record for each entry, on one thread.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -127,7 +128,8 @@ impl Reclaimer {
     }
 
     async fn begin_wipe(&self) -> Result<Wipe, ReclaimError> {
-        // Otherwise an image that is being written could copy to the new segment what was erased meanwhile.
+        // Otherwise a local snapshot that is being written could copy to the new segment what was erased
+        // meanwhile.
         let _one_at_a_time = self.passing.lock().await;
         let covered = self.shared.wipes.begin();
         let mut wiped = BTreeMap::new();
@@ -184,20 +186,20 @@ impl Reclaimer {
     async fn rewrite(self: &Arc<Self>, floor: u32) -> Result<(), ReclaimError> {
         let _one_at_a_time = self.passing.lock().await;
         self.remove_before(floor).await?;
-        self.forget_stale_places().await?;
+        self.forget_stale_list_entries().await?;
         self.renew_index().await
     }
 
-    /// A place that a crash has left in the lists would keep the id of an erased conversation.
-    async fn forget_stale_places(self: &Arc<Self>) -> Result<(), ReclaimError> {
+    /// An entry that a crash has left in the lists would keep the id of an erased conversation.
+    async fn forget_stale_list_entries(self: &Arc<Self>) -> Result<(), ReclaimError> {
         let this = self.clone();
         let forgotten = self.blocking(move || {
-            this.shared.lists.for_each_saved(|label, place| {
+            this.shared.lists.for_each_saved(|label, position| {
                 if this.is_stopping() {
                     return Err(IndexError::Denied("the node is stopping".into()).into());
                 }
-                let slot = this.slots.get((this.settings.group_of)(place.id()));
-                slot.map_or(Ok(()), |slot| slot.store.forget_if_stale(label, place))
+                let slot = this.slots.get((this.settings.group_of)(position.id()));
+                slot.map_or(Ok(()), |slot| slot.store.forget_if_stale(label, position))
             })
         });
         forgotten.await.map_err(|error| match error {
@@ -221,7 +223,7 @@ impl Reclaimer {
     /// Sets a pace at which a quarter of the promised time is enough, even if all of the journal is live.
     fn hurry(&self) {
         let journal: u64 = self.journal.segments().iter().map(|segment| u64::from(segment.file_bytes)).sum();
-        // The index is surveyed, written to the journal as images, and copied.
+        // The index is surveyed, written to the journal as local snapshots, and copied.
         let bytes = journal + 3 * self.shared.index.disk_bytes();
         let needed = bytes as f64 / (self.settings.erase_within / 4).as_secs_f64();
         let pace = self.settings.bytes_per_second.max(needed as u64);
@@ -243,7 +245,7 @@ impl Reclaimer {
     }
 
     /// Moves the index to new files. There must be room for both copies without the reserve, since appends
-    /// would be refused.
+    /// would be rejected.
     async fn renew_index(self: &Arc<Self>) -> Result<(), ReclaimError> {
         let disk = self.journal.stats();
         let needed_bytes = disk.reserve_bytes + plan::room_for(self.shared.index.disk_bytes());

@@ -161,7 +161,7 @@ impl Checkpointer {
         for slot in self.slots.iter() {
             let (Some(group), Some(persisted)) = (slot.group(), slot.store.persisted()) else { continue };
             let cutoff = if group.is_sole_voter() { end } else { cutoff };
-            if slot.log.is_imaged() {
+            if slot.log.has_local_snapshot() {
                 continue;
             }
             let Some(upto) = slot.log.with(|log| log.last_before(cutoff, persisted.index)) else { continue };
@@ -189,7 +189,7 @@ impl Checkpointer {
 
     /// Whether another checkpoint frame helps although nothing has changed. Without it, a node that gets no
     /// writes could not remove segments. It helps if recovery can start in a later segment than the last
-    /// frame says. It also helps if recovery should start at `cutoff`, since there must be a frame behind
+    /// frame says. It also helps if recovery should start at `cutoff`, since there must be a frame after
     /// that.
     fn lets_start_later(&self, scan_from: Position, cutoff: Position) -> bool {
         let said = self.journal.stats().checkpoint.unwrap_or(Position::ZERO);

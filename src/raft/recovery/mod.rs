@@ -4,7 +4,7 @@
 //! [`self::replay`] describes how the journal's frames are read.
 
 pub(super) mod checkpoint;
-pub(super) mod image;
+pub(super) mod local_snapshot;
 mod replay;
 
 use std::path::{Path, PathBuf};
@@ -19,7 +19,7 @@ use crate::journal::{Disk, FIRST_SEGMENT, Journal, OpenError, Options, Payloads,
 use crate::metrics::Metrics;
 use crate::store::{CacheSizes, GroupStore, IndexError, ListSettings, SharedStore, SledIndex, StoreError};
 
-/// Beside the index. See [`crate::store::Wipes`].
+/// Stored alongside the index. See [`crate::store::Wipes`].
 const WIPED_FILE: &str = "wiped.json";
 
 /// Where a node's files are, and how much memory the store may use.
@@ -154,7 +154,7 @@ fn attempt(
     if !is_noted {
         // The journal may still have data of replicas that were removed before anybody noted it.
         let absent = groups.iter().filter(|(_, log)| !is_new && log.replica == 0);
-        let noted = shared.wipes.owe_removed(absent.map(|(store, _)| store.group()));
+        let noted = shared.wipes.schedule_removed(absent.map(|(store, _)| store.group()));
         noted.map_err(|e| AttemptError::Fatal(StoreError::from(e).into()))?;
     }
     Ok(Recovered { journal, shared, groups, rebuilt: None })

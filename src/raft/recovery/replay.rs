@@ -8,8 +8,8 @@
 //! says that the group's log began again.
 //!
 //! If the journal's oldest segments were removed, a rebuild cannot begin with a group's first entry. The
-//! group then waits for an image (see [`super::image`]) that needs none of the missing segments, and
-//! continues from there.
+//! group then waits for a local snapshot (see [`super::local_snapshot`]) that needs none of the missing
+//! segments, and continues from there.
 //!
 //! A group that halts on an entry applies nothing more, but its log is still restored. So the checkpoints of
 //! this run keep the entries for a version that can apply them.
@@ -20,7 +20,7 @@ use bytes::Bytes;
 use tracing::info;
 
 use super::RecoverySettings;
-use super::image::{self, IMAGE};
+use super::local_snapshot::{self, LOCAL_SNAPSHOT};
 use crate::conversation::FrameLocation;
 use crate::journal::{FIRST_SEGMENT, Frame, FrameKind, Payloads, Position};
 use crate::raft::log::codec::{self, Checkpoint, GroupCheckpoint, ImportBegin, RecordError};
@@ -55,8 +55,8 @@ struct UncommittedSnapshot {
     frames: Vec<(Position, u32)>,
 }
 
-/// An image whose commit has not been read yet.
-struct Image {
+/// A local snapshot whose commit has not been read yet.
+struct LocalSnapshot {
     floor: u32,
     frames: Vec<(Position, u32)>,
 }
@@ -81,8 +81,8 @@ struct GroupReplay {
     log: GroupLog,
     /// The snapshot whose install-begin was read last.
     import: Option<UncommittedSnapshot>,
-    /// The image whose begin was read last.
-    image: Option<Image>,
+    /// The local snapshot whose begin was read last.
+    local_snapshot: Option<LocalSnapshot>,
     /// The last committed entry according to the checkpoint. The checkpoint is read before the frames that it
     /// covers, and these may contain entries that were replaced later. So this only counts at the end.
     claim: Option<LogId>,
@@ -91,7 +91,7 @@ struct GroupReplay {
     lack: Option<String>,
     /// The index had a state of this group before any frame of the current log was read.
     was_saved: bool,
-    /// The group waits for its state: the oldest segments are missing, and no image was read yet.
+    /// The group waits for its state: the oldest segments are missing, and no local snapshot was read yet.
     is_waiting: bool,
     /// A frame was read with which the group's log began again, for another replica.
     is_begun: bool,
@@ -108,7 +108,7 @@ impl GroupReplay {
             store,
             log: GroupLog::default(),
             import: None,
-            image: None,
+            local_snapshot: None,
             claim: None,
             lack: None,
             was_saved,
@@ -136,9 +136,9 @@ impl GroupReplay {
     }
 
     fn entry(&mut self, frame: &Frame) -> Result<(), RecordError> {
-        // Until its image is read, a waiting group keeps no payloads in memory (`u64::MAX`): it can apply
-        // nothing yet, and the image covers most entries. A group that lacks something or has halted
-        // applies nothing more.
+        // Until its local snapshot is read, a waiting group keeps no payloads in memory (`u64::MAX`): it can
+        // apply nothing yet, and the local snapshot covers most entries. A group that lacks something or has
+        // halted applies nothing more.
         let is_stuck = self.is_waiting || self.lack.is_some() || self.store.is_halted();
         let applied = if is_stuck { Some(u64::MAX) } else { self.applied() };
         self.log.replay_entry(frame.position, &frame.payload, applied)
@@ -162,7 +162,7 @@ impl GroupReplay {
         if here < Some(at.index) && !self.store.is_halted() {
             let Some(UncommittedSnapshot { base, frames }) = import else { return Ok(()) };
             // An index that lacks something will be emptied, by a later frame or a rebuild. A waiting group
-            // cannot use changes alone, but an image with the whole state will follow.
+            // cannot use changes alone, but a local snapshot with the whole state will follow.
             if self.lack.is_some() || base.is_some() && self.is_waiting {
                 return Ok(());
             }
@@ -180,18 +180,18 @@ impl GroupReplay {
         Ok(())
     }
 
-    fn install_image(
+    fn install_local_snapshot(
         &mut self,
-        image: Image,
+        local_snapshot: LocalSnapshot,
         at: Applied,
         membership: Bytes,
         payloads: &Payloads,
     ) -> Result<(), StoreError> {
-        let mut blocks = image.frames.into_iter().map(|(at, len)| {
+        let mut blocks = local_snapshot.frames.into_iter().map(|(at, len)| {
             let bytes = payloads.read(at, len)?;
             Ok((FrameLocation::from(at), bytes))
         });
-        self.store.install_image(at, membership, &mut blocks)?;
+        self.store.install_local_snapshot(at, membership, &mut blocks)?;
         self.is_waiting = false;
         self.log.committed = self.log.committed.max(Some(types::log_id(at)));
         Ok(())
@@ -250,11 +250,11 @@ impl Replay {
     }
 
     pub(in crate::raft) fn frame(&mut self, frame: Frame) -> Result<(), ReplayError> {
-        let group = frame.group & !IMAGE;
+        let group = frame.group & !LOCAL_SNAPSHOT;
         let bad = |source| ReplayError::Record { group, source };
         let at = usize::from(group);
-        if frame.group & IMAGE != 0 {
-            self.image_frame(at, &frame, bad)
+        if frame.group & LOCAL_SNAPSHOT != 0 {
+            self.local_snapshot_frame(at, &frame, bad)
         } else if frame.kind == FrameKind::Checkpoint {
             self.checkpoint(Checkpoint::decode(&frame.payload).map_err(bad)?)
         } else if at < self.groups.len() {
@@ -307,9 +307,9 @@ impl Replay {
         Ok(())
     }
 
-    /// Reads a frame of an image. Only a group that waits for its state needs it, and only if the image needs
-    /// none of the missing segments.
-    fn image_frame(
+    /// Reads a frame of a local snapshot. Only a group that waits for its state needs it, and only if the
+    /// local snapshot needs none of the missing segments.
+    fn local_snapshot_frame(
         &mut self,
         at: usize,
         frame: &Frame,
@@ -318,18 +318,20 @@ impl Replay {
         let Some(group) = self.groups.get_mut(at).filter(|group| group.is_waiting) else { return Ok(()) };
         match frame.kind {
             FrameKind::ImportBegin => {
-                let floor = image::decode_begin(&frame.payload).map_err(bad)?;
-                group.image = Some(Image { floor, frames: Vec::new() });
+                let floor = local_snapshot::decode_begin(&frame.payload).map_err(bad)?;
+                group.local_snapshot = Some(LocalSnapshot { floor, frames: Vec::new() });
             }
             FrameKind::Import => {
-                if let Some(image) = &mut group.image {
-                    image.frames.push((frame.position, frame.payload.len() as u32));
+                if let Some(local_snapshot) = &mut group.local_snapshot {
+                    local_snapshot.frames.push((frame.position, frame.payload.len() as u32));
                 }
             }
             FrameKind::ImportCommit => {
                 let (applied, membership) = snapshot::decode_commit(&frame.payload).map_err(bad)?;
-                if let Some(image) = group.image.take().filter(|image| image.floor >= self.oldest) {
-                    group.install_image(image, applied, membership, &self.payloads)?;
+                if let Some(local_snapshot) =
+                    group.local_snapshot.take().filter(|local_snapshot| local_snapshot.floor >= self.oldest)
+                {
+                    group.install_local_snapshot(local_snapshot, applied, membership, &self.payloads)?;
                 }
             }
             _ => {}

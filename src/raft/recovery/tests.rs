@@ -64,7 +64,7 @@ async fn a_node_recovers_with_and_without_its_index() {
     node.shutdown().await;
 }
 
-/// The index may lose records without an error. So the node must never answer "not found" just because the
+/// The index may lose records without an error. So the node must never report "not found" just because the
 /// index has no record.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_index_that_lost_a_record_stops_the_node_and_asks_for_a_rebuild() {
@@ -82,8 +82,8 @@ async fn an_index_that_lost_a_record_stops_the_node_and_asks_for_a_rebuild() {
 
     let failure = Failure::default();
     let node = start_with(dir.path(), failure.clone()).await;
-    let refused = group_of(&node, 1).store.read(&id(1), |c, _| c.version());
-    assert!(matches!(refused, Err(StoreError::Disagrees { group: 1, .. })), "{refused:?}");
+    let rejected = group_of(&node, 1).store.read(&id(1), |c, _| c.version());
+    assert!(matches!(rejected, Err(StoreError::Disagrees { group: 1, .. })), "{rejected:?}");
     let reason = failure.raised().await;
     assert!(reason.rebuild_index, "{reason:?}");
     stop(node).await;

@@ -2,8 +2,8 @@
 //!
 //! openraft sends a request without entries for every advance of a commit. Once a follower has acknowledged
 //! entries on a stream, such a request contains nothing but the commit. It is then taken out of the stream,
-//! and the commit is recorded here. The first commit for a node is sent at once. While a call is in flight,
-//! and for [`GATHER`] after it, further commits gather for the next call.
+//! and the commit is recorded here. The first commit for a node is sent immediately. While a call is in
+//! flight, and for [`GATHER`] after it, further commits gather for the next call.
 //!
 //! A follower is told only of commits up to the last entry that it has acknowledged, so it has those entries
 //! on its disk. If a call is lost, its commits are sent again up to [`RETRIES_MAX`] times. After that the
@@ -28,7 +28,7 @@ use crate::raft::types::{Host, LogId, TypeConfig, Vote};
 
 /// After a call, commits gather for this long before the next one.
 const GATHER: Duration = Duration::from_millis(4);
-/// A node must answer a call within this time. Otherwise the commits are sent again.
+/// A node must respond to a call within this time. Otherwise the commits are sent again.
 const LIMIT: Duration = Duration::from_secs(5);
 /// How often lost commits are sent again, and the pause before each attempt.
 const RETRIES_MAX: u32 = 20;
@@ -83,8 +83,8 @@ impl Commits {
                     self.put_back(node, commits);
                     RETRY
                 }
-                // A node that is starting refuses them. It is contacted once it answers heartbeats.
-                Err(CallError::Refused(reason)) => {
+                // A node that is starting rejects them. It is contacted once it responds to heartbeats.
+                Err(CallError::Rejected(reason)) => {
                     info!(event = "commits_refused", node = %Host { node_id: node }, reason);
                     RETRY
                 }
@@ -142,7 +142,7 @@ impl Told {
 
     /// A request that carried the commit `carried` was acknowledged up to `acked`. Returns the commit that
     /// the follower has to be told of, if any.
-    pub(in crate::raft) fn answered(
+    pub(in crate::raft) fn responded(
         &mut self,
         vote: Vote,
         acked: Option<LogId>,
@@ -196,7 +196,7 @@ mod tests {
     fn a_stream_begins_with_a_request_that_is_sent() {
         let mut stream = Told::default();
         assert_eq!(stream.asks(&request(3, 0..0)), Ok(()));
-        assert_eq!(told(stream.answered(VOTE, at(5), at(3))), None);
+        assert_eq!(told(stream.responded(VOTE, at(5), at(3))), None);
         assert_eq!(stream.asks(&request(3, 0..0)).map_err(told), Err(None));
         assert_eq!(stream.asks(&request(4, 0..0)).map_err(told), Err(Some(4)));
         assert_eq!(stream.asks(&request(4, 6..8)), Ok(()));
@@ -206,13 +206,13 @@ mod tests {
     fn a_follower_is_told_of_a_commit_once_it_has_acknowledged_the_entry() {
         let mut stream = Told::default();
         stream.asks(&request(0, 1..5)).unwrap();
-        assert_eq!(told(stream.answered(VOTE, at(4), at(0))), None);
+        assert_eq!(told(stream.responded(VOTE, at(4), at(0))), None);
         stream.asks(&request(2, 5..8)).unwrap();
         stream.asks(&request(2, 8..9)).unwrap();
         // The other followers were faster.
         assert_eq!(stream.asks(&request(8, 0..0)).map_err(told), Err(Some(4)));
-        assert_eq!(told(stream.answered(VOTE, at(7), at(2))), Some(7));
-        assert_eq!(told(stream.answered(VOTE, at(8), at(2))), Some(8));
+        assert_eq!(told(stream.responded(VOTE, at(7), at(2))), Some(7));
+        assert_eq!(told(stream.responded(VOTE, at(8), at(2))), Some(8));
         assert_eq!(stream.asks(&request(8, 0..0)).map_err(told), Err(None));
     }
 

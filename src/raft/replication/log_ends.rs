@@ -3,10 +3,10 @@
 //! openraft looks for the last entry that a follower shares with a new leader by binary search, with one
 //! request for each step. Only then does it send new entries. In a long log the search takes ten round trips,
 //! and nothing can be committed meanwhile. But each voter has said with its vote where its log ends. If the
-//! leader has that entry too, both logs are equal up to there, and the answers to most of the search requests
-//! are known.
+//! leader has that entry too, both logs are equal up to there, and the responses to most of the search
+//! requests are known.
 //!
-//! This is safe. These answers are only about entries from before the leadership, and such entries alone
+//! This is safe. These responses are only about entries from before the leadership, and such entries alone
 //! commit nothing: a commit needs an entry of the leader's own that was sent to a majority, and that the
 //! majority has.
 
@@ -48,9 +48,9 @@ impl LogEnds {
         }
     }
 
-    /// The answer that a follower would give to its leader. `None` if it is not known, so that the follower
+    /// The response that a follower would give to its leader. `None` if it is not known, so that the follower
     /// must be asked.
-    pub(super) fn known_answer(
+    pub(super) fn known_response(
         &self,
         follower: ReplicaId,
         request: &AppendEntriesRequest<TypeConfig>,
@@ -92,7 +92,7 @@ mod tests {
     use crate::raft::types::{Entry, LeaderId, LogId, Vote};
 
     #[test]
-    fn answers_are_known_from_a_vote_until_something_is_sent() {
+    fn responses_are_known_from_a_vote_until_something_is_sent() {
         let at = |index| LogId { leader_id: LeaderId { term: 1, node_id: 1 }, index };
         let request = |term, prev: u64, upto: u64| AppendEntriesRequest {
             vote: Vote { leader_id: LeaderId { term, node_id: 2 }, committed: true },
@@ -102,23 +102,23 @@ mod tests {
         };
         let ends = LogEnds::default();
         ends.voted(3, 5, 20);
-        assert_eq!(ends.known_answer(3, &request(5, 12, 20)), Some(AppendEntriesResponse::Success));
-        assert_eq!(ends.known_answer(3, &request(5, 21, 24)), Some(AppendEntriesResponse::Conflict));
-        assert_eq!(ends.known_answer(3, &request(5, 20, 20)), None, "a heartbeat");
-        assert_eq!(ends.known_answer(3, &request(5, 20, 21)), None);
-        assert_eq!(ends.known_answer(3, &request(5, 21, 22)), None, "it has more by now");
+        assert_eq!(ends.known_response(3, &request(5, 12, 20)), Some(AppendEntriesResponse::Success));
+        assert_eq!(ends.known_response(3, &request(5, 21, 24)), Some(AppendEntriesResponse::Conflict));
+        assert_eq!(ends.known_response(3, &request(5, 20, 20)), None, "a heartbeat");
+        assert_eq!(ends.known_response(3, &request(5, 20, 21)), None);
+        assert_eq!(ends.known_response(3, &request(5, 21, 22)), None, "it has more by now");
 
-        assert_eq!(ends.known_answer(1, &request(5, 12, 20)), None, "its vote is late");
+        assert_eq!(ends.known_response(1, &request(5, 12, 20)), None, "its vote is late");
         ends.voted(1, 5, 20);
-        assert_eq!(ends.known_answer(1, &request(5, 21, 22)), None, "it has more by now");
+        assert_eq!(ends.known_response(1, &request(5, 21, 22)), None, "it has more by now");
 
         ends.voted(3, 6, 22);
-        assert_eq!(ends.known_answer(3, &request(5, 12, 20)), None, "that term is over");
+        assert_eq!(ends.known_response(3, &request(5, 12, 20)), None, "that term is over");
         ends.voted(1, 5, 20);
-        assert_eq!(ends.known_answer(1, &request(6, 12, 20)), None, "it voted in another term");
-        assert_eq!(ends.known_answer(3, &request(6, 12, 20)), Some(AppendEntriesResponse::Success));
+        assert_eq!(ends.known_response(1, &request(6, 12, 20)), None, "it voted in another term");
+        assert_eq!(ends.known_response(3, &request(6, 12, 20)), Some(AppendEntriesResponse::Success));
         ends.forget(3, 6);
-        assert_eq!(ends.known_answer(3, &request(6, 23, 24)), None, "it was sent a snapshot");
+        assert_eq!(ends.known_response(3, &request(6, 23, 24)), None, "it was sent a snapshot");
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -2,7 +2,7 @@
 //!
 //! A call that fails grants nothing. If the other node certainly did not serve it, openraft gets
 //! `Unreachable` and backs off. If it may have been served, openraft gets a network error and retries a few
-//! times at once.
+//! times immediately.
 
 use std::future::Future;
 use std::ops::ControlFlow;
@@ -28,7 +28,7 @@ use tracing::{info, warn};
 
 use super::commits::{Commit, Commits, Told};
 use super::log_ends::LogEnds;
-use super::losses::{Acknowledged, Refusals};
+use super::losses::{Acknowledged, Rejections};
 use super::rpc::{self, Address, Appended, method};
 use super::send_snapshot;
 use super::snapshot_pace::SnapshotPace;
@@ -52,8 +52,8 @@ const BACKOFF: (Duration, Duration) = (Duration::from_millis(20), Duration::from
 
 /// Carries Raft's calls to other nodes.
 pub trait RaftTransport: Send + Sync + 'static {
-    /// Calls `method` on the node `to` and waits at most `limit` for the answer. Calls on one lane arrive in
-    /// the order in which their futures are first polled.
+    /// Calls `method` on the node `to` and waits at most `limit` for the response. Calls on one lane arrive
+    /// in the order in which their futures are first polled.
     fn call(
         &self,
         to: u128,
@@ -94,13 +94,13 @@ impl RaftTransport for Peers {
     }
 }
 
-/// What a replica answers when it is asked whether a leader still leads.
+/// A replica's response when it is asked whether a leader still leads.
 pub(crate) enum Confirmation {
     /// It has voted for no later leader.
     Confirmed,
     /// It has voted for a later leader.
     Denied,
-    /// It did not answer, or does not run there.
+    /// It did not respond, or does not run there.
     Missed,
 }
 
@@ -128,30 +128,31 @@ impl Network {
     /// Asks a replica on another node whether it has voted for a later leader than this one.
     pub(crate) async fn confirm(&self, node: u128, to: Address, leader: Vote) -> Confirmation {
         let body = vec![rpc::encode_confirm(to, leader)];
-        let answer = self.transport.call(node, Lane::Log, method::CONFIRM, body, CONFIRM_LIMIT).await;
-        match answer.map(|answer| rpc::decode_confirm_answer(&answer)) {
+        let response = self.transport.call(node, Lane::Log, method::CONFIRM, body, CONFIRM_LIMIT).await;
+        match response.map(|response| rpc::decode_confirm_response(&response)) {
             Ok(Ok(true)) => Confirmation::Confirmed,
             Ok(Ok(false)) => Confirmation::Denied,
             _ => Confirmation::Missed,
         }
     }
 
-    /// Asks several replicas on another node the same at once. Returns whether each of them has confirmed.
-    /// Fewer answers if the node did not answer, or is of a version that does not know this call.
-    pub(crate) async fn confirm_all(&self, node: u128, questions: &[(Address, Vote)]) -> Vec<bool> {
-        let body = vec![rpc::encode_confirm_all(questions)];
-        let answer = self.transport.call(node, Lane::Log, method::CONFIRM_ALL, body, CONFIRM_LIMIT).await;
-        let answer = answer.ok().and_then(|answer| rpc::decode_confirm_all_answer(&answer).ok());
-        answer.unwrap_or_default()
+    /// Sends the same request to several replicas on another node in one call. Returns whether each of them
+    /// has confirmed. Fewer responses if the node did not respond, or is of a version that does not know this
+    /// call.
+    pub(crate) async fn confirm_all(&self, node: u128, requests: &[(Address, Vote)]) -> Vec<bool> {
+        let body = vec![rpc::encode_confirm_all(requests)];
+        let response = self.transport.call(node, Lane::Log, method::CONFIRM_ALL, body, CONFIRM_LIMIT).await;
+        let response = response.ok().and_then(|response| rpc::decode_confirm_all_response(&response).ok());
+        response.unwrap_or_default()
     }
 
-    /// Asks a replica on another node where its log ends. `None` if it does not answer.
+    /// Asks a replica on another node where its log ends. `None` if it does not respond.
     pub(crate) async fn end_of(&self, node: u128, to: Address, vote: Vote) -> Option<LogId> {
-        // A vote request that cannot succeed, since its candidate has no log. The answer still says where the
-        // log ends.
+        // A vote request that cannot succeed, since its candidate has no log. The response still says where
+        // the log ends.
         let body = vec![rpc::encode_vote(to, &VoteRequest::new(vote, None))];
-        let answer = self.transport.call(node, Lane::Control, method::PRE_VOTE, body, END_LIMIT).await;
-        rpc::decode_vote_answer(&answer.ok()?).ok()?.last_log_id
+        let response = self.transport.call(node, Lane::Control, method::PRE_VOTE, body, END_LIMIT).await;
+        rpc::decode_vote_response(&response.ok()?).ok()?.last_log_id
     }
 
     /// Tells a replica on another node of a commit, soon. Must be called within a tokio runtime.
@@ -183,11 +184,11 @@ impl RaftNetworkFactory<TypeConfig> for NetworkFactory {
             log: self.log.clone(),
             ends: self.ends.clone(),
             acknowledged: self.acknowledged.clone(),
-            refusals: Refusals::default(),
+            rejections: Rejections::default(),
             node: host.node_id,
             to: Address { group: self.log.group, replica: target },
             has_listeners: AtomicBool::new(true),
-            snapshot_refused: AtomicBool::new(false),
+            snapshot_rejected: AtomicBool::new(false),
         }
     }
 }
@@ -199,13 +200,13 @@ pub(crate) struct Client {
     log: LogStore,
     ends: Arc<LogEnds>,
     acknowledged: Arc<Acknowledged>,
-    refusals: Refusals,
+    rejections: Rejections,
     node: u128,
     pub(in crate::raft) to: Address,
     /// Whether a client may be following a conversation of the group on that node.
     has_listeners: AtomicBool,
-    /// Whether a refusal of a snapshot was logged.
-    snapshot_refused: AtomicBool,
+    /// Whether a rejection of a snapshot was logged.
+    snapshot_rejected: AtomicBool,
 }
 
 impl Client {
@@ -224,21 +225,21 @@ impl Client {
     }
 
     /// Sends one request of a snapshot. openraft makes a client for each transfer and retries with it, so a
-    /// refusal is logged once per transfer.
+    /// rejection is logged once per transfer.
     pub(super) async fn call_for_snapshot(
         &self,
         method: u16,
         body: Vec<Bytes>,
         limit: Duration,
     ) -> Result<Bytes, RPCError<TypeConfig>> {
-        let answer = self.network.transport.call(self.node, Lane::Bulk, method, body, limit).await;
-        if let Err(CallError::Refused(reason)) = &answer
-            && !self.snapshot_refused.swap(true, Ordering::Relaxed)
+        let response = self.network.transport.call(self.node, Lane::Bulk, method, body, limit).await;
+        if let Err(CallError::Rejected(reason)) = &response
+            && !self.snapshot_rejected.swap(true, Ordering::Relaxed)
         {
             let (Address { group, replica }, node) = (self.to, Host { node_id: self.node });
             info!(event = "snapshot_refused", group, replica, %node, %reason, "it is tried again");
         }
-        answer.map_err(failed)
+        response.map_err(failed)
     }
 
     /// Tells the replica of a commit, soon.
@@ -254,11 +255,11 @@ impl Client {
     ) -> Result<Appended, RPCError<TypeConfig>> {
         self.log.send_delays.will_tell(rpc.leader_commit);
         let body = rpc::encode_append(self.to, rpc);
-        let answer = self.call(lane, method::APPEND, body, APPEND_LIMIT).await?;
-        rpc::decode_append_answer(&answer).map_err(undecodable)
+        let response = self.call(lane, method::APPEND, body, APPEND_LIMIT).await?;
+        rpc::decode_append_response(&response).map_err(undecodable)
     }
 
-    /// Sends one request of a stream. Returns its answer, and whether the stream continues after it.
+    /// Sends one request of a stream. Returns its response, and whether the stream continues after it.
     async fn append_of_stream(
         &self,
         rpc: AppendEntriesRequest<TypeConfig>,
@@ -267,27 +268,28 @@ impl Client {
     ) -> Streamed {
         let last = rpc.entries.last().map(|entry| entry.log_id).or(rpc.prev_log_id);
         let asked = Instant::now();
-        if let Some(known) = self.ends.known_answer(self.to.replica, &rpc) {
-            let answer = self.acknowledged(rpc.vote, known.into_stream_result(rpc.prev_log_id, last), asked);
-            let is_success = matches!(answer, Ok(Ok(_)));
-            return (answer, if is_success { ControlFlow::Continue(()) } else { ControlFlow::Break(()) });
+        if let Some(known) = self.ends.known_response(self.to.replica, &rpc) {
+            let response =
+                self.acknowledged(rpc.vote, known.into_stream_result(rpc.prev_log_id, last), asked);
+            let is_success = matches!(response, Ok(Ok(_)));
+            return (response, if is_success { ControlFlow::Continue(()) } else { ControlFlow::Break(()) });
         }
-        let answer = match self.append(&rpc, lane).await {
-            Ok(Appended { answer: AppendEntriesResponse::Conflict, .. }) if rpc.prev_log_id.is_none() => {
+        let response = match self.append(&rpc, lane).await {
+            Ok(Appended { response: AppendEntriesResponse::Conflict, .. }) if rpc.prev_log_id.is_none() => {
                 let reason = "a conflict without a log id to conflict with";
                 Err(RPCError::Network(NetworkError::from_string(reason)))
             }
-            Ok(Appended { answer, has_listeners, next }) => {
-                self.log.send_delays.answered(self.to.replica, asked.elapsed());
+            Ok(Appended { response, has_listeners, next }) => {
+                self.log.send_delays.responded(self.to.replica, asked.elapsed());
                 let had_listeners = self.has_listeners.swap(has_listeners, Ordering::Relaxed);
                 if has_listeners && !had_listeners {
-                    // The delay after this request may have begun before the answer came.
+                    // The delay after this request may have begun before the response came.
                     self.log.send_delays.end_all();
                 }
-                if let (AppendEntriesResponse::Conflict, Some(lacking)) = (&answer, rpc.prev_log_id) {
+                if let (AppendEntriesResponse::Conflict, Some(lacking)) = (&response, rpc.prev_log_id) {
                     self.lacks(lacking, next, &rpc).await;
                 }
-                self.acknowledged(rpc.vote, answer.into_stream_result(rpc.prev_log_id, last), asked)
+                self.acknowledged(rpc.vote, response.into_stream_result(rpc.prev_log_id, last), asked)
             }
             Err(error) => {
                 self.count_retry(Retried::Entries);
@@ -296,29 +298,29 @@ impl Client {
                 Err(error)
             }
         };
-        match &answer {
+        match &response {
             Ok(Ok(upto)) if *upto == last => {
-                if let Some(commit) = told.lock().answered(rpc.vote, last, rpc.leader_commit) {
+                if let Some(commit) = told.lock().responded(rpc.vote, last, rpc.leader_commit) {
                     self.tell(commit);
                 }
-                (answer, ControlFlow::Continue(()))
+                (response, ControlFlow::Continue(()))
             }
-            _ => (answer, ControlFlow::Break(())),
+            _ => (response, ControlFlow::Break(())),
         }
     }
 
-    /// Notes what an answer acknowledges. One that is stale becomes an error, so that openraft asks again.
+    /// Notes what a response acknowledges. One that is stale becomes an error, so that openraft asks again.
     fn acknowledged(
         &self,
         leader: Vote,
-        answer: StreamAppendResult<TypeConfig>,
+        response: StreamAppendResult<TypeConfig>,
         asked: Instant,
     ) -> StreamItem {
-        if let Ok(Some(upto)) = answer {
+        if let Ok(Some(upto)) = response {
             let noted = self.acknowledged.has(leader, self.to.replica, upto, asked);
             noted.map_err(|stale| NetworkError::new(&stale))?;
         }
-        Ok(answer)
+        Ok(response)
     }
 
     /// The replica lacks an entry. Either the leader is still searching for where the logs agree, or the
@@ -337,7 +339,7 @@ impl Client {
                 self.tell(Commit { vote: rpc.vote, upto: committed.min(upto) });
             }
         }
-        let pause = self.refusals.pause(lacking);
+        let pause = self.rejections.pause(lacking);
         if !pause.is_zero() {
             self.count_retry(Retried::Entries);
         }
@@ -348,7 +350,7 @@ impl Client {
         self.network.metrics.retries_of(what).inc();
     }
 
-    /// openraft gives up on a vote after its hard limit. A voter syncs its vote before it answers.
+    /// openraft gives up on a vote after its hard limit. A voter syncs its vote before it responds.
     async fn ask_for_vote(
         &self,
         method: u16,
@@ -356,8 +358,8 @@ impl Client {
         option: &RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
         let body = vec![rpc::encode_vote(self.to, rpc)];
-        let answer = self.call(Lane::Control, method, body, option.hard_ttl()).await?;
-        rpc::decode_vote_answer(&answer).map_err(undecodable)
+        let response = self.call(Lane::Control, method, body, option.hard_ttl()).await?;
+        rpc::decode_vote_response(&response).map_err(undecodable)
     }
 
     /// Whether a request of a stream must be sent. If not, the follower is told of its commit in another way.
@@ -383,7 +385,7 @@ fn lane_of(rpc: &AppendEntriesRequest<TypeConfig>) -> Lane {
 
 fn failed(error: CallError) -> RPCError<TypeConfig> {
     match error {
-        CallError::NotSent(_) | CallError::Refused(_) => Unreachable::from_string(error).into(),
+        CallError::NotSent(_) | CallError::Rejected(_) => Unreachable::from_string(error).into(),
         CallError::Lost(_) => NetworkError::from_string(error).into(),
     }
 }
@@ -400,17 +402,17 @@ impl RaftNetworkV2<TypeConfig> for Client {
         rpc: AppendEntriesRequest<TypeConfig>,
         _option: RPCOption,
     ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
-        self.append(&rpc, lane_of(&rpc)).await.map(|appended| appended.answer)
+        self.append(&rpc, lane_of(&rpc)).await.map(|appended| appended.response)
     }
 
     /// The pipeline of requests to one follower:
     ///
     /// 1. After a request with entries the next one may be delayed, see [`crate::raft::log::send_delays`].
-    /// 2. Requests that only tell of a commit are taken out. They are not answered, and the commit is sent by
+    /// 2. Requests that only tell of a commit are taken out. They get no response, and the commit is sent by
     ///    `commits`.
-    /// 3. Up to [`APPENDS_IN_FLIGHT`] requests are in flight. Answers come in the order of the requests.
+    /// 3. Up to [`APPENDS_IN_FLIGHT`] requests are in flight. Responses come in the order of the requests.
     ///    Lanes keep no order between them, so a request on the bulk lane is in flight alone.
-    /// 4. The stream ends with the first answer that is not a full success.
+    /// 4. The stream ends with the first response that is not a full success.
     fn stream_append<'s, S>(
         &'s mut self,
         input: S,
@@ -448,11 +450,11 @@ impl RaftNetworkV2<TypeConfig> for Client {
                 client.append_of_stream(rpc, lane, told).await
             }
         };
-        let answers = sent.map(append).buffered(APPENDS_IN_FLIGHT).boxed();
-        let until_broken = stream::unfold(Some(answers), |answers| async {
-            let mut answers = answers?;
-            let (answer, flow) = answers.next().await?;
-            Some((answer, flow.is_continue().then_some(answers)))
+        let responses = sent.map(append).buffered(APPENDS_IN_FLIGHT).boxed();
+        let until_broken = stream::unfold(Some(responses), |responses| async {
+            let mut responses = responses?;
+            let (response, flow) = responses.next().await?;
+            Some((response, flow.is_continue().then_some(responses)))
         });
         Box::pin(async move { Ok(until_broken.boxed()) })
     }
@@ -462,13 +464,13 @@ impl RaftNetworkV2<TypeConfig> for Client {
         rpc: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        let answer = self.ask_for_vote(method::VOTE, &rpc, &option).await?;
-        if let Some(last) = answer.last_log_id.filter(|_| answer.vote_granted)
+        let response = self.ask_for_vote(method::VOTE, &rpc, &option).await?;
+        if let Some(last) = response.last_log_id.filter(|_| response.vote_granted)
             && self.log.with(|log| log.has(&last))
         {
             self.ends.voted(self.to.replica, rpc.vote.leader_id.term, last.index);
         }
-        Ok(answer)
+        Ok(response)
     }
 
     async fn pre_vote(
@@ -502,8 +504,8 @@ impl RaftNetworkV2<TypeConfig> for Client {
         option: RPCOption,
     ) -> Result<TransferLeaderResponse<TypeConfig>, RPCError<TypeConfig>> {
         let body = vec![rpc::encode_transfer(self.to, &rpc)];
-        let answer = self.call(Lane::Control, method::TRANSFER_LEADER, body, option.hard_ttl()).await?;
-        rpc::decode_transfer_answer(&answer).map_err(undecodable)
+        let response = self.call(Lane::Control, method::TRANSFER_LEADER, body, option.hard_ttl()).await?;
+        rpc::decode_transfer_response(&response).map_err(undecodable)
     }
 
     fn backoff(&self) -> Option<Backoff> {

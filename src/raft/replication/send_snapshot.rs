@@ -31,8 +31,8 @@ pub(in crate::raft) async fn snapshot(
         return Err(Unreachable::from_string("only what is here can be sent").into());
     };
     let begin = rpc::encode_begin(client.to, &vote, &snapshot.meta);
-    let answer = client.call_for_snapshot(method::SNAPSHOT_BEGIN, vec![begin], BLOCKS_LIMIT).await?;
-    let (session, base, resume) = match Wanted::decode(&answer).map_err(undecodable)? {
+    let response = client.call_for_snapshot(method::SNAPSHOT_BEGIN, vec![begin], BLOCKS_LIMIT).await?;
+    let (session, base, resume) = match Wanted::decode(&response).map_err(undecodable)? {
         Wanted::Nothing(theirs) => return Ok(SnapshotResponse::new(theirs.unwrap_or(vote))),
         Wanted::Changes { session, base, resume } => (session, base, resume),
     };
@@ -49,10 +49,10 @@ pub(in crate::raft) async fn snapshot(
         bytes += size;
     }
     let end = rpc::encode_end(client.to, session, requests);
-    let answer = client.call_for_snapshot(method::SNAPSHOT_END, vec![end], INSTALL_LIMIT).await?;
+    let response = client.call_for_snapshot(method::SNAPSHOT_END, vec![end], INSTALL_LIMIT).await?;
     let Address { group, replica } = client.to;
     info!(event = "snapshot_sent", group, replica, base, resumed, requests, bytes);
-    let theirs = rpc::decode_vote_only(&answer).map_err(undecodable)?;
+    let theirs = rpc::decode_vote_only(&response).map_err(undecodable)?;
     Ok(SnapshotResponse::new(theirs))
 }
 

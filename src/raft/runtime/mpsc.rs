@@ -81,20 +81,20 @@ struct Queue<T> {
 }
 
 /// A message that was not added, and why.
-enum Refused<T> {
+enum Rejected<T> {
     Full(T),
     Closed(T),
 }
 
 impl<T> Shared<T> {
     /// Returns whether the receiver was waiting.
-    fn push(&self, message: T, has_turn: bool) -> Result<bool, Refused<T>> {
+    fn push(&self, message: T, has_turn: bool) -> Result<bool, Rejected<T>> {
         let mut queue = self.queue.lock();
         if queue.is_closed {
-            return Err(Refused::Closed(message));
+            return Err(Rejected::Closed(message));
         }
         if queue.messages.len() >= queue.capacity || (queue.blocked > 0 && !has_turn) {
-            return Err(Refused::Full(message));
+            return Err(Rejected::Full(message));
         }
         queue.messages.push_back(message);
         let receiver = queue.receiver.take();
@@ -113,8 +113,8 @@ impl<T> Shared<T> {
             let room = self.room.notified();
             match self.push(message, true) {
                 Ok(_) => return Ok(()),
-                Err(Refused::Closed(refused)) => return Err(SendError(refused)),
-                Err(Refused::Full(refused)) => message = refused,
+                Err(Rejected::Closed(rejected)) => return Err(SendError(rejected)),
+                Err(Rejected::Full(rejected)) => message = rejected,
             }
             room.await;
         }
@@ -164,8 +164,8 @@ impl<T: OptionalSend> Future for Sending<'_, T> {
                     this.rest = Some(Box::pin(yield_now().map(Ok)));
                 }
                 Ok(_) => {}
-                Err(Refused::Closed(message)) => return Poll::Ready(Err(SendError(message))),
-                Err(Refused::Full(message)) => this.rest = Some(Box::pin(shared.push_when_room(message))),
+                Err(Rejected::Closed(message)) => return Poll::Ready(Err(SendError(message))),
+                Err(Rejected::Full(message)) => this.rest = Some(Box::pin(shared.push_when_room(message))),
             }
         }
         this.rest.as_mut().map_or(Poll::Ready(Ok(())), |rest| rest.as_mut().poll(cx))

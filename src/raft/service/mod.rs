@@ -1,5 +1,5 @@
 //! Serves Raft's calls from other nodes: finds the replica that a call is for, passes the request to it, and
-//! encodes the answer.
+//! encodes the response.
 //!
 //! Append requests reach a group in the order in which the futures of [`RaftService::handle`] are first
 //! polled, because nothing waits before that point. A request that still arrives out of order is a conflict
@@ -16,7 +16,7 @@ use openraft::raft::{AppendEntriesResponse, VoteRequest, VoteResponse};
 use tokio::task::coop::unconstrained;
 use tokio_util::sync::CancellationToken;
 
-use self::receive_snapshot::{IMPORT_SILENCE_MAX, Imports, refused};
+use self::receive_snapshot::{IMPORT_SILENCE_MAX, Imports, rejected};
 use super::group::Group;
 use super::leaders::elections::Elections;
 use super::log::codec::{Reader, RecordError};
@@ -25,7 +25,7 @@ use super::replication::commits;
 use super::replication::rpc::{self, Address, Appended, method};
 use super::slots::Slots;
 use super::types::{TypeConfig, Vote};
-use crate::peer::{Answer, Refused, Remote, Service};
+use crate::peer::{Rejected, Remote, ResponseFuture, Service};
 
 /// What the service needs from the node.
 pub(crate) trait Hosted: Send + Sync + 'static {
@@ -43,7 +43,7 @@ pub struct RaftService {
 }
 
 impl Service for RaftService {
-    fn call<'a>(&'a self, _from: &'a Remote, method: u16, body: Bytes) -> Answer<'a> {
+    fn call<'a>(&'a self, _from: &'a Remote, method: u16, body: Bytes) -> ResponseFuture<'a> {
         self.handle(method, body)
     }
 }
@@ -64,7 +64,7 @@ impl Hosted for Running {
     }
 }
 
-impl From<RecordError> for Refused {
+impl From<RecordError> for Rejected {
     fn from(error: RecordError) -> Self {
         Self(error.to_string())
     }
@@ -79,7 +79,7 @@ impl RaftService {
     }
 
     /// Serves one call. The future must be polled to its end.
-    pub(crate) fn handle(&self, method: u16, body: Bytes) -> Answer<'_> {
+    pub(crate) fn handle(&self, method: u16, body: Bytes) -> ResponseFuture<'_> {
         match method {
             // Most calls are one of these two. The other ones need larger futures.
             method::APPEND => Box::pin(self.append(body)),
@@ -89,57 +89,57 @@ impl RaftService {
         }
     }
 
-    async fn append(&self, body: Bytes) -> Result<Bytes, Refused> {
+    async fn append(&self, body: Bytes) -> Result<Bytes, Rejected> {
         let (_, group, reader) = self.addressed(&body)?;
         let request = rpc::decode_append(&body, reader)?;
-        let answer = group.raft.append_entries(request).await.map_err(refused)?;
-        if answer == AppendEntriesResponse::Success {
+        let response = group.raft.append_entries(request).await.map_err(rejected)?;
+        if response == AppendEntriesResponse::Success {
             group.leader_made_contact();
         }
-        if matches!(answer, AppendEntriesResponse::Success | AppendEntriesResponse::PartialSuccess(_)) {
-            group.log.synced().await.map_err(refused)?;
+        if matches!(response, AppendEntriesResponse::Success | AppendEntriesResponse::PartialSuccess(_)) {
+            group.log.synced().await.map_err(rejected)?;
         }
         let next = || group.log.with(|log| log.last().map_or(0, |last| last.index + 1));
-        let next = (answer == AppendEntriesResponse::Conflict).then(next);
-        Ok(rpc::encode_append_answer(&Appended { answer, has_listeners: group.has_listeners(), next }))
+        let next = (response == AppendEntriesResponse::Conflict).then(next);
+        Ok(rpc::encode_append_response(&Appended { response, has_listeners: group.has_listeners(), next }))
     }
 
-    async fn serve(&self, method: u16, body: Bytes) -> Result<Bytes, Refused> {
+    async fn serve(&self, method: u16, body: Bytes) -> Result<Bytes, Rejected> {
         let (to, group, reader) = self.addressed(&body)?;
         match method {
             method::VOTE => {
                 let request = rpc::decode_vote(reader)?;
-                let answer = if supports(&group, &request).await {
-                    group.raft.vote(request).await.map_err(refused)?
+                let response = if supports(&group, &request).await {
+                    group.raft.vote(request).await.map_err(rejected)?
                 } else {
                     denied(&group)?
                 };
-                Ok(rpc::encode_vote_answer(&answer))
+                Ok(rpc::encode_vote_response(&response))
             }
             method::PRE_VOTE => self.pre_vote(&group, reader).await,
             method::TRANSFER_LEADER => {
                 let request = rpc::decode_transfer(reader)?;
-                if group.owes().is_some() {
-                    return Err(refused("this replica lacks what it acknowledged"));
+                if group.missing_upto().is_some() {
+                    return Err(rejected("this replica lacks what it acknowledged"));
                 }
-                let answer = group.raft.handle_transfer_leader(request).await.map_err(refused)?;
-                Ok(rpc::encode_transfer_answer(&answer))
+                let response = group.raft.handle_transfer_leader(request).await.map_err(rejected)?;
+                Ok(rpc::encode_transfer_response(&response))
             }
             method::CONFIRM => {
                 let leader = rpc::decode_confirm(reader)?;
-                Ok(rpc::encode_confirm_answer(confirms(&group, to, leader)))
+                Ok(rpc::encode_confirm_response(confirms(&group, to, leader)))
             }
             method::SNAPSHOT_BEGIN => self.imports.begin(to, &group, rpc::decode_begin(reader)?).await,
             method::SNAPSHOT_BLOCKS => self.imports.blocks(to, rpc::decode_blocks(&body, reader)?).await,
             method::SNAPSHOT_END => self.imports.end(to, &group, rpc::decode_end(reader)?).await,
-            _ => Err(Refused(format!("Raft has no method {method}"))),
+            _ => Err(Rejected(format!("Raft has no method {method}"))),
         }
     }
 
     /// The address of a call, the replica that it is for, and the rest of the request.
-    fn addressed<'a>(&self, body: &'a [u8]) -> Result<(Address, Arc<Group>, Reader<'a>), Refused> {
+    fn addressed<'a>(&self, body: &'a [u8]) -> Result<(Address, Arc<Group>, Reader<'a>), Rejected> {
         let (to, reader) = Address::split("raft request", body)?;
-        let not_here = || Refused(format!("replica {} of group {} does not run here", to.replica, to.group));
+        let not_here = || Rejected(format!("replica {} of group {} does not run here", to.replica, to.group));
         Ok((to, self.hosted(to).ok_or_else(not_here)?, reader))
     }
 
@@ -149,7 +149,7 @@ impl RaftService {
     }
 
     /// Tells the replicas that run here what is committed.
-    fn commits(&self, body: &[u8]) -> Result<Bytes, Refused> {
+    fn commits(&self, body: &[u8]) -> Result<Bytes, Rejected> {
         for (to, commit) in rpc::decode_commits(body)? {
             let Some(group) = self.hosted(to) else { continue };
             group.had_acknowledged(commit.upto);
@@ -162,19 +162,19 @@ impl RaftService {
         Ok(Bytes::new())
     }
 
-    /// Answers for each replica what [`method::CONFIRM`] asks one. A replica that does not run here confirms
+    /// Serves [`method::CONFIRM`] for several replicas in one call. A replica that does not run here confirms
     /// nothing.
-    fn confirm_all(&self, body: &[u8]) -> Result<Bytes, Refused> {
-        let questions = rpc::decode_confirm_all(body)?.into_iter();
-        Ok(rpc::encode_confirm_all_answer(
-            questions.map(|(to, leader)| self.hosted(to).is_some_and(|group| confirms(&group, to, leader))),
+    fn confirm_all(&self, body: &[u8]) -> Result<Bytes, Rejected> {
+        let requests = rpc::decode_confirm_all(body)?.into_iter();
+        Ok(rpc::encode_confirm_all_response(
+            requests.map(|(to, leader)| self.hosted(to).is_some_and(|group| confirms(&group, to, leader))),
         ))
     }
 
-    async fn pre_vote(&self, group: &Group, reader: Reader<'_>) -> Result<Bytes, Refused> {
+    async fn pre_vote(&self, group: &Group, reader: Reader<'_>) -> Result<Bytes, Rejected> {
         let request = rpc::decode_vote(reader)?;
-        let answer = if self.hosted.may_grant_pre_vote(group.number()) && supports(group, &request).await {
-            group.raft.pre_vote(request).await.map_err(refused)?
+        let response = if self.hosted.may_grant_pre_vote(group.number()) && supports(group, &request).await {
+            group.raft.pre_vote(request).await.map_err(rejected)?
         } else {
             if group.is_leader() {
                 // The replica may have lost an election in a later term. An idle leader sends it nothing, so
@@ -183,7 +183,7 @@ impl RaftService {
             }
             denied(group)?
         };
-        Ok(rpc::encode_vote_answer(&answer))
+        Ok(rpc::encode_vote_response(&response))
     }
 
     /// Regularly drops interrupted snapshots that no leader will continue.
@@ -195,7 +195,7 @@ impl RaftService {
 }
 
 /// Whether a replica has voted for no later leader than this one. It writes its vote to disk before it grants
-/// it, so the answer is durable.
+/// it, so the result is durable.
 fn confirms(group: &Group, to: Address, leader: Vote) -> bool {
     group.log.with(|log| log.replica == to.replica && log.vote <= Some(leader))
 }
@@ -207,15 +207,15 @@ async fn supports(group: &Group, candidate: &VoteRequest<TypeConfig>) -> bool {
         return false;
     }
     let last = candidate.last_log_id;
-    // If the candidate's log is shorter than the one here, Raft itself refuses the vote.
+    // If the candidate's log is shorter than the one here, Raft itself rejects the vote.
     let is_short = last < group.log.with(GroupLog::last);
-    group.owes() <= last
+    group.missing_upto() <= last
         && (is_short || !group.knows_longer_log(candidate.vote.leader_id.node_id, last).await)
 }
 
-/// An answer that grants no vote, whatever Raft would have answered.
-fn denied(group: &Group) -> Result<VoteResponse<TypeConfig>, Refused> {
+/// A response that grants no vote, whatever Raft would have decided.
+fn denied(group: &Group) -> Result<VoteResponse<TypeConfig>, Rejected> {
     let (vote, last) = group.log.with(|log| (log.vote, log.last()));
-    let vote = vote.ok_or_else(|| refused("this replica gives no vote now"))?;
+    let vote = vote.ok_or_else(|| rejected("this replica gives no vote now"))?;
     Ok(VoteResponse::new(vote, last, false))
 }

@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 use tracing::info;
 
-use crate::peer::Refused;
+use crate::peer::Rejected;
 use crate::raft::group::Group;
 use crate::raft::log::codec;
 use crate::raft::replication::rpc::{Address, Wanted};
@@ -20,7 +20,7 @@ use crate::raft::snapshots::import::Import;
 use crate::raft::snapshots::snapshot::{GroupSnapshot, Snapshot, SnapshotMeta};
 use crate::raft::types::{self, Vote};
 
-/// How many snapshots may be received at the same time. Other senders are refused and try again.
+/// How many snapshots may be received at the same time. Other senders are rejected and try again.
 const IMPORTS_MAX: usize = 2;
 /// A transfer that has been silent for this long no longer counts as active. What it brought is kept.
 pub(in crate::raft) const IMPORT_SILENCE_MAX: Duration = Duration::from_secs(10);
@@ -52,16 +52,16 @@ struct Transfer {
 }
 
 impl Imports {
-    /// Admits a snapshot and answers what the replica lacks of it.
+    /// Admits a snapshot and responds with what the replica lacks of it.
     pub(in crate::raft) async fn begin(
         &self,
         to: Address,
         group: &Group,
         (vote, meta): (Vote, SnapshotMeta),
-    ) -> Result<Bytes, Refused> {
+    ) -> Result<Bytes, Rejected> {
         let known = group.log.with(|log| log.vote);
         if known > Some(vote) {
-            // The sender no longer leads. The answer tells it so.
+            // The sender no longer leads. The response tells it so.
             return Ok(Wanted::Nothing(known).encode());
         }
         let Some(at) = meta.last_log_id.as_ref().map(types::applied).filter(|at| lacks(group, at.index))
@@ -73,12 +73,12 @@ impl Imports {
         let mut transfer = incoming.transfer.lock().await;
         let import = match transfer.take() {
             Some(Transfer { mut import, .. }) => {
-                import.resume(at.index).await.map_err(refused)?;
+                import.resume(at.index).await.map_err(rejected)?;
                 import
             }
             None => {
                 let base = group.store.applied().map(|here| here.index);
-                Import::begin(group.log.clone(), &group.store, base, at.index).await.map_err(refused)?
+                Import::begin(group.log.clone(), &group.store, base, at.index).await.map_err(rejected)?
             }
         };
         let (base, resume) = (import.base(), import.told());
@@ -95,23 +95,23 @@ impl Imports {
         &self,
         to: Address,
         (session, number, blocks): (u64, u64, Vec<Bytes>),
-    ) -> Result<Bytes, Refused> {
+    ) -> Result<Bytes, Rejected> {
         let incoming = self.of(to)?;
         let mut transfer = incoming.transfer.lock().await;
         let import = &mut current(&mut transfer, session, number)?.import;
         incoming.receives();
-        import.write(blocks).await.map_err(refused)?;
+        import.write(blocks).await.map_err(rejected)?;
         incoming.receives();
         Ok(Bytes::new())
     }
 
-    /// Installs the snapshot. Answers with Raft's vote after that.
+    /// Installs the snapshot. Responds with Raft's vote after that.
     pub(in crate::raft) async fn end(
         &self,
         to: Address,
         group: &Group,
         (session, requests): (u64, u64),
-    ) -> Result<Bytes, Refused> {
+    ) -> Result<Bytes, Rejected> {
         let incoming = self.of(to)?;
         let Transfer { vote, meta, import } = {
             let mut transfer = incoming.transfer.lock().await;
@@ -122,8 +122,8 @@ impl Imports {
         let snapshot = Snapshot { meta, snapshot: GroupSnapshot::Received(Box::new(import)) };
         let installed = group.raft.install_full_snapshot(vote, snapshot).await;
         self.forget(to);
-        let answer = installed.map_err(refused)?;
-        Ok(codec::encode_vote(&answer.vote).into())
+        let response = installed.map_err(rejected)?;
+        Ok(codec::encode_vote(&response.vote).into())
     }
 
     /// Drops interrupted transfers that no leader will continue, because their frames make recovery longer
@@ -135,24 +135,24 @@ impl Imports {
     }
 
     /// Registers the replica as receiving, unless too many others are.
-    fn admit(&self, to: Address) -> Result<Arc<Incoming>, Refused> {
+    fn admit(&self, to: Address) -> Result<Arc<Incoming>, Rejected> {
         let mut imports = self.0.lock();
         let others = imports.iter().filter(|(at, _)| **at != to);
         if others.filter(|(_, incoming)| incoming.is_busy()).count() >= IMPORTS_MAX {
-            return Err(Refused("as many snapshots as this node takes at a time are under way".into()));
+            return Err(Rejected("as many snapshots as this node takes at a time are under way".into()));
         }
         let incoming = imports.entry(to).or_insert_with(|| {
             Arc::new(Incoming { activity: Mutex::new(Activity::Idle), transfer: Default::default() })
         });
         if *incoming.activity.lock() == Activity::Installing {
-            return Err(Refused("a snapshot is being installed".into()));
+            return Err(Rejected("a snapshot is being installed".into()));
         }
         incoming.receives();
         Ok(incoming.clone())
     }
 
-    fn of(&self, to: Address) -> Result<Arc<Incoming>, Refused> {
-        self.0.lock().get(&to).cloned().ok_or_else(|| Refused("no snapshot was announced".into()))
+    fn of(&self, to: Address) -> Result<Arc<Incoming>, Rejected> {
+        self.0.lock().get(&to).cloned().ok_or_else(|| Rejected("no snapshot was announced".into()))
     }
 
     fn forget(&self, to: Address) {
@@ -182,17 +182,17 @@ impl Incoming {
 }
 
 /// The transfer, if it belongs to this session and expects the request with this number.
-fn current(transfer: &mut Option<Transfer>, session: u64, number: u64) -> Result<&mut Transfer, Refused> {
+fn current(transfer: &mut Option<Transfer>, session: u64, number: u64) -> Result<&mut Transfer, Rejected> {
     transfer
         .as_mut()
         .filter(|Transfer { import, .. }| import.session == session && import.next == Some(number))
-        .ok_or_else(|| Refused("the transfer was interrupted; begin again".into()))
+        .ok_or_else(|| Rejected("the transfer was interrupted; begin again".into()))
 }
 
 fn lacks(group: &Group, index: u64) -> bool {
     group.store.applied().is_none_or(|here| here.index < index)
 }
 
-pub(in crate::raft) fn refused(error: impl ToString) -> Refused {
-    Refused(error.to_string())
+pub(in crate::raft) fn rejected(error: impl ToString) -> Rejected {
+    Rejected(error.to_string())
 }

@@ -20,13 +20,13 @@ use tokio::time::timeout;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::{
-    PATIENCE, append, append_with_ids, compact, dump, id, journal_options, mark, narrow, newest_first,
-    numbered, open_disk, put, recovery_settings, trim,
+    PATIENCE, append, append_with_ids, compact, dump, id, journal_options, narrow, newest_first, numbered,
+    open_disk, put, recovery_settings, trim, watermark,
 };
 use crate::conversation::{Action, Command};
 use crate::journal::{Disk, Journal};
 use crate::metrics::Metrics;
-use crate::peer::{CallError, Lane, Refused};
+use crate::peer::{CallError, Lane, Rejected};
 use crate::raft::group::{self, Group, NodeContext};
 use crate::raft::liveness::Liveness;
 use crate::raft::log::log_store::LogStore;
@@ -43,11 +43,11 @@ const GROUP: u16 = 0;
 #[derive(Clone, Copy, PartialEq)]
 pub(crate) enum Fate {
     Served,
-    /// Served, but the answer is lost.
+    /// Served, but the response is lost.
     Lost,
-    /// Served, but the answer only arrives when [`Net::deliver`] is called.
+    /// Served, but the response only arrives when [`Net::deliver`] is called.
     Late,
-    Refused,
+    Rejected,
 }
 
 /// A call from one node to another.
@@ -78,7 +78,7 @@ pub(crate) struct Net {
     cut: Mutex<HashSet<u128>>,
     judge: Mutex<Option<Judge>>,
     delivered: CancellationToken,
-    /// The calls that were answered, with their answers.
+    /// The calls that were served, with their responses.
     seen: Mutex<Vec<(Call, Bytes)>>,
 }
 
@@ -87,7 +87,7 @@ impl Net {
         *self.judge.lock() = Some(Box::new(judge));
     }
 
-    /// From now on this service answers the calls to a node.
+    /// From now on this service serves the calls to a node.
     pub(crate) fn serve(&self, node: u128, service: RaftService) {
         self.services.lock().insert(node, Arc::new(service));
     }
@@ -97,15 +97,18 @@ impl Net {
         self.cut.lock().insert(node);
     }
 
-    /// Delivers all late answers. Later ones are no longer delayed.
+    /// Delivers all late responses. Later ones are no longer delayed.
     pub(crate) fn deliver(&self) {
         self.delivered.cancel();
     }
 
-    /// Calls `of` for each answered call of this method and its answer, and returns the results.
+    /// Calls `of` for each served call of this method and its response, and returns the results.
     pub(crate) fn seen<T>(&self, method: u16, of: impl Fn(&Call, &Bytes) -> T) -> Vec<T> {
         let seen = self.seen.lock();
-        seen.iter().filter(|(call, _)| call.method == method).map(|(call, answer)| of(call, answer)).collect()
+        seen.iter()
+            .filter(|(call, _)| call.method == method)
+            .map(|(call, response)| of(call, response))
+            .collect()
     }
 
     fn route(&self, call: &Call) -> Result<(Arc<RaftService>, Fate), CallError> {
@@ -124,19 +127,19 @@ impl Net {
 
     async fn call(&self, call: Call, limit: Duration) -> Result<Bytes, CallError> {
         let (service, fate) = self.route(&call)?;
-        if fate == Fate::Refused {
-            return Err(CallError::Refused("as the test wants".into()));
+        if fate == Fate::Rejected {
+            return Err(CallError::Rejected("as the test wants".into()));
         }
         let served = serve(service, call.method, call.body.clone());
         let served = timeout(limit, served).await.unwrap_or_else(|_| Err(CallError::Lost("late".into())));
         match fate {
             Fate::Lost => return Err(CallError::Lost("as the test wants".into())),
             Fate::Late => self.delivered.cancelled().await,
-            Fate::Served | Fate::Refused => {}
+            Fate::Served | Fate::Rejected => {}
         }
-        let answer = served?;
-        self.seen.lock().push((call, answer.clone()));
-        Ok(answer)
+        let response = served?;
+        self.seen.lock().push((call, response.clone()));
+        Ok(response)
     }
 }
 
@@ -146,9 +149,9 @@ async fn serve(service: Arc<RaftService>, method: u16, body: Bytes) -> Result<By
     let mut call = Box::pin(async move { service.handle(method, body).await });
     let served = match poll_fn(|cx| Poll::Ready(call.as_mut().poll(cx))).await {
         Poll::Ready(served) => served,
-        Poll::Pending => tokio::spawn(call).await.unwrap_or_else(|_| Err(Refused("panicked".into()))),
+        Poll::Pending => tokio::spawn(call).await.unwrap_or_else(|_| Err(Rejected("panicked".into()))),
     };
-    served.map_err(|Refused(text)| CallError::Refused(text))
+    served.map_err(|Rejected(text)| CallError::Rejected(text))
 }
 
 struct Loopback {
@@ -272,7 +275,7 @@ impl TestNode {
             self.write(n, append(&texts, Some(key))).await;
         }
         self.write(n, compact("summary")).await;
-        self.propose(mark([(n, 140)].into_iter())).await;
+        self.propose(watermark([(n, 140)].into_iter())).await;
         if n % 2 == 1 {
             self.write(n, narrow()).await;
             self.propose(trim(n)).await;
@@ -280,7 +283,7 @@ impl TestNode {
         }
     }
 
-    /// The end of the log. Not from openraft's metrics: a write may be answered before they show its entry.
+    /// The end of the log. Not from openraft's metrics: a write may return before they show its entry.
     pub(crate) fn last_index(&self) -> u64 {
         self.group.log.with(|log| log.last()).unwrap().index
     }
@@ -378,7 +381,7 @@ impl Cluster {
             cluster.nodes.push(None);
             cluster.launch(i).await;
         }
-        cluster.leader().group.found(&(1..=size).map(|id| (id, id.into())).collect()).await.unwrap();
+        cluster.leader().group.initialise(&(1..=size).map(|id| (id, id.into())).collect()).await.unwrap();
         cluster.leader().leads().await;
         cluster.leader().reaches(cluster.leader().last_index()).await;
         cluster
@@ -436,8 +439,8 @@ impl Cluster {
         request.leadership_transfer = true;
         let body = rpc::encode_vote(Address { group: GROUP, replica: voter }, &request);
         let call = Call { from: from.into(), to: voter.into(), method: method::VOTE, body };
-        let answer = self.net.call(call, PATIENCE).await.unwrap();
-        rpc::decode_vote_answer(&answer).unwrap().vote_granted
+        let response = self.net.call(call, PATIENCE).await.unwrap();
+        rpc::decode_vote_response(&response).unwrap().vote_granted
     }
 
     pub(crate) fn cut(&self, i: usize) {
@@ -468,7 +471,7 @@ impl Cluster {
             assert_eq!(node.dumps(conversations), expected, "node {}", node.id);
             node.group.store.ensure_verified().unwrap();
             // The lists are not completed here after a restart.
-            if let Ok(listed) = node.shared.lists.places(Label::ALL, None, 10_000) {
+            if let Ok(listed) = node.shared.lists.positions(Label::ALL, None, 10_000) {
                 assert_eq!(listed, newest_first([&*node.group.store].into_iter()), "node {}", node.id);
             }
         }

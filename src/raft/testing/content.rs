@@ -3,11 +3,11 @@
 use bytes::Bytes;
 
 use crate::conversation::{
-    Action, ArchiveMark, ArchiveMarks, CompactRange, ConversationId, EventId, EventRange, Idempotency,
-    Location, NewMessage, PartKind, PartMeta, Policy, Put, RoleKind, ToolRef, Trim, Trims, WindowQuery,
-    Write, plan_events, plan_window,
+    Action, CompactRange, ConversationId, EventId, EventRange, Idempotency, Location, NewMessage, PartKind,
+    PartMeta, Policy, Put, RoleKind, ToolRef, Trim, Trims, Watermark, Watermarks, WindowQuery, Write,
+    plan_events, plan_window,
 };
-use crate::store::{GroupStore, Place};
+use crate::store::{GroupStore, ListPosition};
 
 pub(crate) fn id(n: usize) -> ConversationId {
     ConversationId::parse(&format!("conversation-{n}")).unwrap()
@@ -72,9 +72,9 @@ pub(crate) fn compact(text: &str) -> Action {
 }
 
 /// The command that marks conversations as archived up to a version.
-pub(crate) fn mark(conversations: impl Iterator<Item = (usize, u64)>) -> Bytes {
-    let marks = conversations.map(|(n, archived_version)| ArchiveMark { id: id(n), archived_version });
-    ArchiveMarks::new(marks.collect()).encode()
+pub(crate) fn watermark(conversations: impl Iterator<Item = (usize, u64)>) -> Bytes {
+    let watermarks = conversations.map(|(n, archived_version)| Watermark { id: id(n), archived_version });
+    Watermarks::new(watermarks.collect()).encode()
 }
 
 /// The command that trims as much of a conversation as possible.
@@ -95,27 +95,27 @@ pub(crate) fn dump(store: &GroupStore, n: usize) -> String {
         (format!("{:?} {:?} {window:?} {ids:?}", c.describe(), c.standing()), events)
     });
     let Some((text, events)) = seen.unwrap() else { return "absent".into() };
-    let body = |at: Location| at.is_placed().then(|| store.bodies(&reading, &[at]).unwrap());
+    let body = |at: Location| at.is_local().then(|| store.bodies(&reading, &[at]).unwrap());
     let events: Vec<_> =
         events.iter().map(|e| (e.seq, e.inserted_at_ms, e.location.crc, body(e.location))).collect();
     format!("{text} {events:?}")
 }
 
-/// The places of all conversations of some groups in the list of all, from their records.
-pub(crate) fn newest_first<'a>(stores: impl Iterator<Item = &'a GroupStore>) -> Vec<Place> {
-    let mut places = Vec::new();
+/// The positions of some groups' conversations in the list of all conversations, computed from their records.
+pub(crate) fn newest_first<'a>(stores: impl Iterator<Item = &'a GroupStore>) -> Vec<ListPosition> {
+    let mut positions = Vec::new();
     for store in stores {
         for id in store.ids_after("", None, 10_000).unwrap() {
             let updated_at_ms = store.read(&id, |c, _| c.updated_at_ms()).unwrap().unwrap();
-            places.push(Place::new(updated_at_ms, id));
+            positions.push(ListPosition::new(updated_at_ms, id));
         }
     }
-    places.sort();
-    places
+    positions.sort();
+    positions
 }
 
 /// Where the events of a conversation lie, up to a sequence number. Empty if the conversation does not exist.
-pub(crate) fn places(store: &GroupStore, n: usize, to_seq: u64) -> Vec<Location> {
+pub(crate) fn locations(store: &GroupStore, n: usize, to_seq: u64) -> Vec<Location> {
     let id = id(n);
     let planned = store.read(&id, |c, history| plan_events(c, &id, history, &events_to(to_seq)).unwrap());
     planned.unwrap().unwrap_or_default().iter().map(|event| event.location).collect()

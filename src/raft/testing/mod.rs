@@ -9,14 +9,15 @@ use std::sync::Arc;
 
 pub(crate) use self::cluster::{Call, Cluster, Fate, TestNode, hold_up};
 pub(crate) use self::content::{
-    append, append_with_ids, compact, dump, id, mark, narrow, newest_first, numbered, places, put, trim,
+    append, append_with_ids, compact, dump, id, locations, narrow, newest_first, numbered, put, trim,
+    watermark,
 };
 pub(crate) use self::single::*;
 use super::recovery::RecoverySettings;
 use crate::journal::{OpenError, Options, RealDisk};
 use crate::store::{CacheSizes, ListSettings};
 
-/// Longest wait for something that should happen at once.
+/// Longest wait for something that should happen immediately.
 pub(crate) const PATIENCE: std::time::Duration = std::time::Duration::from_secs(60);
 
 pub(crate) fn journal_options() -> Options {
@@ -55,8 +56,8 @@ pub(crate) fn lose_from(dir: &Path, text: &str) {
         let path = segment.unwrap().path();
         let mut bytes = std::fs::read(&path).unwrap();
         let found = bytes.windows(text.len()).position(|window| window == text.as_bytes());
-        if let Some(place) = found {
-            bytes[place / BLOCK * BLOCK..].fill(0);
+        if let Some(offset) = found {
+            bytes[offset / BLOCK * BLOCK..].fill(0);
             return std::fs::write(&path, bytes).unwrap();
         }
     }

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::{
-    append, append_with_ids, compact, dump, id, journal_options, mark, narrow, newest_first, numbered,
-    open_disk, put, recovery_settings, trim,
+    append, append_with_ids, compact, dump, id, journal_options, narrow, newest_first, numbered, open_disk,
+    put, recovery_settings, trim, watermark,
 };
 use crate::conversation::{Action, Command, Outcome};
 use crate::journal::{Disk, Options};
@@ -68,7 +68,7 @@ pub(crate) async fn start_on(
     for group in (0..GROUPS).filter(|group| !node.halted().contains(group)) {
         let replica_id = if group == 1 { replica_of_1 } else { REPLICA };
         let replica = node.host(group, replica_id).await.unwrap();
-        replica.found(&[(replica_id, 7)].into()).await.unwrap();
+        replica.initialise(&[(replica_id, 7)].into()).await.unwrap();
         replica.led().await.unwrap();
     }
     node
@@ -99,7 +99,7 @@ pub(crate) fn group_of(node: &Node, n: usize) -> Arc<Group> {
     node.group(n as u16 % GROUPS).unwrap()
 }
 
-/// Writes to conversation `n`, which lives in group `n % GROUPS`.
+/// Writes to conversation `n`, which belongs to group `n % GROUPS`.
 pub(crate) async fn write(node: &Node, n: usize, action: Action) -> Outcome {
     let command = Command::new(id(n), 1_000, action);
     group_of(node, n).write(command.encode()).await.unwrap()
@@ -112,7 +112,7 @@ pub(crate) fn dump_all(node: &Node, conversations: usize) -> Vec<String> {
 /// Checks that the lists have every conversation of the node, and no other. Waits until they are complete.
 pub(crate) async fn check_lists(node: &Node) {
     let listed = loop {
-        match node.shared.lists.places(Label::ALL, None, 10_000) {
+        match node.shared.lists.positions(Label::ALL, None, 10_000) {
             Err(StoreError::IncompleteLists) => tokio::task::yield_now().await,
             listed => break listed.unwrap(),
         }
@@ -130,12 +130,12 @@ pub(crate) async fn fill(node: &Node, from: usize, to: usize) {
         write(node, n, append(&texts, Some(1))).await;
         write(node, n, compact("summary")).await;
         write(node, n, append_with_ids(&texts[..n % 5 + 1], Some(2))).await;
-        // Some are marked up to their current version, some move on from an earlier mark, and some are never
-        // marked.
+        // Some are marked up to their current version, some move on from an earlier watermark, and some are
+        // never marked.
         let group_mates = (0..=n).rev().step_by(usize::from(GROUPS)).filter(|n| n % 3 > 0);
-        let marks = mark(group_mates.map(|n| (n, 150 + n as u64 % 2)));
-        let marked = group_of(node, n).write(marks).await.unwrap();
-        assert!(matches!(marked, Outcome::Marked { .. }), "{marked:?}");
+        let watermarks = watermark(group_mates.map(|n| (n, 150 + n as u64 % 2)));
+        let marked = group_of(node, n).write(watermarks).await.unwrap();
+        assert!(matches!(marked, Outcome::WatermarksMoved { .. }), "{marked:?}");
         if n % 2 == 1 {
             write(node, n, narrow()).await;
             let trimmed = group_of(node, n).write(trim(n)).await.unwrap();

@@ -14,7 +14,7 @@ use crate::conversation::{ConversationId, Location};
 use crate::shards::ReadError;
 use crate::store::GroupStore;
 
-/// Most reads of the archive at once. More wait.
+/// Most concurrent reads of the archive. More wait.
 const READS_MAX: usize = 8;
 
 /// Where the bodies of trimmed messages are.
@@ -80,7 +80,7 @@ impl Archive {
         let seqs = wanted.iter().map(|(seq, _)| *seq).collect();
         let bodies = store.bodies(id, seqs).await.map_err(unavailable)?;
         if bodies.len() != wanted.len() {
-            return Err(ReadError::Internal("the archive answered another question".into()));
+            return Err(ReadError::Internal("the archive's response does not match the request".into()));
         }
         let as_appended =
             |(body, (_, at)): (Option<Bytes>, &(u64, Location))| body.filter(|body| at.is_of(body));

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use self::archive::Archive;
-use self::memory::{AnswerMemory, AnswerPermit};
+use self::memory::{ResponseMemory, ResponsePermit};
 use self::source::Sources;
 use super::blocking::run_blocking;
 use super::{ReadError, Unavailable};
@@ -28,7 +28,7 @@ pub(in crate::shards) struct BodyReader<'a> {
     archive: &'a Archive,
     sources: &'a dyn Sources,
     /// Where memory for the bodies is reserved. `None` if none has to be.
-    memory: Option<&'a AnswerMemory>,
+    memory: Option<&'a ResponseMemory>,
 }
 
 impl<'a> BodyReader<'a> {
@@ -42,7 +42,7 @@ impl<'a> BodyReader<'a> {
     }
 
     /// Reserves memory before bodies are read from the disk.
-    pub(in crate::shards) fn within(self, memory: &'a AnswerMemory) -> Self {
+    pub(in crate::shards) fn within(self, memory: &'a ResponseMemory) -> Self {
         Self { memory: Some(memory), ..self }
     }
 
@@ -52,18 +52,18 @@ impl<'a> BodyReader<'a> {
         self,
         wanted: impl Iterator<Item = (u64, Location)> + Clone,
     ) -> Result<Vec<Bytes>, ReadError> {
-        let elsewhere: Vec<_> = wanted.clone().filter(|(_, at)| !at.is_placed()).collect();
-        let placed = wanted.clone().map(|(_, at)| at).filter(Location::is_placed);
+        let elsewhere: Vec<_> = wanted.clone().filter(|(_, at)| !at.is_local()).collect();
+        let in_journal = wanted.clone().map(|(_, at)| at).filter(Location::is_local);
         if elsewhere.is_empty() {
-            return self.read_placed(placed).await;
+            return self.read_local(in_journal).await;
         }
         let mut others = match self.read_source(&elsewhere).await? {
             Some(bodies) => bodies,
             None => self.archive.read(self.store, self.id, &elsewhere).await?,
         }
         .into_iter();
-        let mut local = self.read_placed(placed).await?.into_iter();
-        let next = |(_, at): (u64, Location)| if at.is_placed() { local.next() } else { others.next() };
+        let mut local = self.read_local(in_journal).await?.into_iter();
+        let next = |(_, at): (u64, Location)| if at.is_local() { local.next() } else { others.next() };
         Ok(wanted.map_while(next).collect())
     }
 
@@ -75,8 +75,8 @@ impl<'a> BodyReader<'a> {
         self,
         wanted: &[(u64, Location)],
     ) -> Result<Vec<Option<Bytes>>, ReadError> {
-        let (placed, elsewhere): (Vec<_>, Vec<_>) =
-            wanted.iter().copied().partition(|(_, at)| at.is_placed());
+        let (in_journal, elsewhere): (Vec<_>, Vec<_>) =
+            wanted.iter().copied().partition(|(_, at)| at.is_local());
         let others = if elsewhere.is_empty() {
             Vec::new()
         } else if let Some(bodies) = self.read_source(&elsewhere).await? {
@@ -84,10 +84,10 @@ impl<'a> BodyReader<'a> {
         } else {
             self.archive.try_read(self.id, &elsewhere).await?
         };
-        let placed = placed.into_iter().map(|(_, at)| at).collect();
-        let local = self.read_journal(AnswerPermit::default(), placed).await?;
+        let in_journal = in_journal.into_iter().map(|(_, at)| at).collect();
+        let local = self.read_journal(ResponsePermit::default(), in_journal).await?;
         let (mut others, mut local) = (others.into_iter(), local.into_iter().map(Some));
-        let next = |(_, at): &(u64, Location)| if at.is_placed() { local.next() } else { others.next() };
+        let next = |(_, at): &(u64, Location)| if at.is_local() { local.next() } else { others.next() };
         Ok(wanted.iter().map_while(next).collect())
     }
 
@@ -98,13 +98,13 @@ impl<'a> BodyReader<'a> {
             self.store.read_also_hidden(self.id, |c, _| (c.copied_from().cloned(), c.trimmed_seq()))?;
         let (source, trimmed_seq) = copied.ok_or(Unavailable::BeingCopied)?;
         let Some(source) = source else {
-            // What was not trimmed has got its place since the location was looked up.
+            // A body that was not trimmed has been copied into the journal since its location was looked up.
             let is_trimmed = wanted.iter().all(|(seq, _)| *seq <= trimmed_seq);
             return if is_trimmed { Ok(None) } else { Err(Unavailable::BeingCopied.into()) };
         };
         let seqs = wanted.iter().map(|(seq, _)| *seq).collect();
         let bodies = self.sources.bodies(&source, seqs).await?;
-        // If the source's event was erased meanwhile, the fork is about to erase its own.
+        // If the source's message was redacted meanwhile, the fork is about to redact its own copy.
         let are_same = bodies.iter().zip(wanted).all(|(body, (_, at))| at.is_of(body));
         if bodies.len() == wanted.len() && are_same {
             Ok(Some(bodies))
@@ -114,7 +114,7 @@ impl<'a> BodyReader<'a> {
     }
 
     /// Returns bodies from the cache if all are there. Otherwise reads them from the journal.
-    pub(in crate::shards) async fn read_placed(
+    pub(in crate::shards) async fn read_local(
         self,
         locations: impl Iterator<Item = Location> + Clone,
     ) -> Result<Vec<Bytes>, ReadError> {
@@ -123,7 +123,7 @@ impl<'a> BodyReader<'a> {
         }
         let permit = match self.memory {
             Some(memory) => memory.take(locations.clone().map(|at| u64::from(at.len)).sum()).await?,
-            None => AnswerPermit::default(),
+            None => ResponsePermit::default(),
         };
         self.read_journal(permit, locations.collect()).await
     }
@@ -131,7 +131,7 @@ impl<'a> BodyReader<'a> {
     /// Reads bodies on the blocking pool, since that may do IO.
     async fn read_journal(
         self,
-        permit: AnswerPermit,
+        permit: ResponsePermit,
         locations: Vec<Location>,
     ) -> Result<Vec<Bytes>, ReadError> {
         let (store, reading) = (self.store.clone(), self.reading);

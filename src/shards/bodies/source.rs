@@ -6,7 +6,7 @@ use futures_util::future::BoxFuture;
 use crate::conversation::ForkSource;
 use crate::shards::ReadError;
 
-/// The sources of forks. A trait, since reading one asks the same questions as a client does.
+/// The sources of forks. A trait, since a source is read through the same path as a client's read.
 pub(in crate::shards) trait Sources: Send + Sync {
     /// Returns the bodies of these events as the source has them, in the same order.
     fn bodies<'a>(

@@ -124,8 +124,8 @@ impl Shards {
         run_blocking(look).await
     }
 
-    /// Looks for archive marks among the next records after `after`, in a group led here. Returns each
-    /// conversation with the version up to which the archive is marked to hold it. Also returns the last id
+    /// Looks for archive watermarks among the next records after `after`, in a group led here. Returns each
+    /// conversation with its watermark. Also returns the last id
     /// it looked at if more follow.
     pub async fn look_for_archived(
         &self,
@@ -137,9 +137,9 @@ impl Shards {
     }
 
     /// Returns the versions of a conversation that the archive lacks, oldest first. `held` is the version up
-    /// to which the archive says it holds the conversation. If that is less than its mark, also returns the
-    /// versions that the archive has lost. `None` if the group is not led here or the conversation does not
-    /// exist.
+    /// to which the archive says it holds the conversation. If that is less than its watermark, also returns
+    /// the versions that the archive has lost. `None` if the group is not led here or the conversation does
+    /// not exist.
     pub async fn unarchived(
         &self,
         id: &ConversationId,
@@ -157,7 +157,7 @@ impl Shards {
         }
     }
 
-    /// Returns the versions after event `seq` that the archive is marked to hold, oldest first. For seq 0,
+    /// Returns the versions after event `seq` up to the archive watermark, oldest first. For seq 0,
     /// begins with the creation. `None` if the group is not led here or the conversation does not exist.
     pub async fn archived_after(
         &self,
@@ -207,7 +207,7 @@ impl Shards {
         run_blocking(look).await
     }
 
-    /// Returns the version that is event `seq`, as it is after an erasure. `None` if the conversation does
+    /// Returns the version that is event `seq`, as it is after a redaction. `None` if the conversation does
     /// not exist any more.
     ///
     /// # Errors
@@ -217,7 +217,7 @@ impl Shards {
         id: &ConversationId,
         seq: u64,
     ) -> Result<Option<HistoryPage>, ReadError> {
-        let replica = self.led(group_of(id))?.ok_or(Unavailable::AskedFollower)?;
+        let replica = self.led(group_of(id))?.ok_or(Unavailable::PeerNotLeader)?;
         let bodies = BodyReader::new(replica.store(), id, &self.0.archive, self);
         page::read(bodies, First::Event { seq }, HistoryLimits { versions: 1, bytes: 0 }).await
     }
@@ -247,7 +247,7 @@ impl Shards {
     }
 
     /// As [`Shards::led`]. If the group is not led here, also stops tracking it. So if this node leads it
-    /// again at once, it scans all records again, as any new leader does.
+    /// again immediately, it scans all records again, as any new leader does.
     fn led_or_untracked(&self, group: u16) -> Result<Option<Arc<dyn LocalReplica>>, ReadError> {
         let led = self.led(group)?;
         if led.is_none()

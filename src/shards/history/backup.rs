@@ -103,7 +103,7 @@ impl Tail {
         // Skip keys that were removed meanwhile.
         let held = conversation.key_numbers();
         let first = from.key.max(held.start);
-        // While a backup is made, more keys may come and go than a conversation can hold at once.
+        // While a backup is made, more keys may come and go than a conversation can hold at a time.
         let wanted = held.end.min(first.saturating_add(MAX_KEYS.saturating_sub(from.keys)));
         let upto = wanted.min(first.saturating_add(KEYS_MAX as u64));
         let mut keys = Vec::new();

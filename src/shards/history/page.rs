@@ -13,7 +13,7 @@ use crate::conversation::{
 use crate::shards::bodies::BodyReader;
 use crate::shards::{DigestPage, ReadError};
 
-/// Most versions to digest at once, and about how many bytes of their bodies.
+/// Most versions to digest in one call, and about how many bytes of their bodies.
 const DIGESTS_MAX: usize = 1_000;
 const DIGESTED_BYTES: u64 = 4 << 20;
 
@@ -29,11 +29,11 @@ pub struct HistoryPage {
     pub changed_index: u64,
     pub archived_version: Option<u64>,
     pub versions: Vec<StoredVersion>,
-    /// The events before these versions that these versions have erased, as they are now.
-    pub erased: Vec<StoredVersion>,
+    /// Earlier events that these versions redact, in their redacted form.
+    pub redacted: Vec<StoredVersion>,
 }
 
-/// How much of a history to read at once.
+/// How much of a history to read in one call.
 #[derive(Debug, Clone, Copy)]
 pub struct HistoryLimits {
     pub versions: usize,
@@ -45,7 +45,7 @@ pub struct HistoryLimits {
 #[derive(Debug, Clone, Copy)]
 pub(super) enum First {
     Version(u64),
-    /// At the first version that is not archived. Usually that is the one after the archive mark. If the
+    /// At the first version that is not archived. Usually that is the one after the archive watermark. If the
     /// archive says that it only holds the conversation up to `held`, begin after that, but not before the
     /// first version that is not trimmed: trimmed messages were only in the archive.
     Unarchived {
@@ -103,14 +103,14 @@ pub(super) async fn read(
         };
         let mut planned = Planned::new(c, id, history, first, limits)?;
         let count = planned.len();
-        planned.add_erased(c, id, history, first)?;
+        planned.add_redacted(c, id, history, first)?;
         Ok::<_, HistoryError>((c.describe(), c.changed_index(), archived, planned, count))
     })?;
     let Some(planned) = planned else { return Ok(None) };
     let (description, changed_index, archived_version, planned, count) = planned?;
     let mut versions = with_bodies(bodies, planned).await?;
-    let erased = versions.split_off(count);
-    Ok(Some(HistoryPage { description, changed_index, archived_version, versions, erased }))
+    let redacted = versions.split_off(count);
+    Ok(Some(HistoryPage { description, changed_index, archived_version, versions, redacted }))
 }
 
 /// Versions without their message bodies.
@@ -145,8 +145,8 @@ impl Planned {
         self.versions.len()
     }
 
-    /// Adds the events before version `first` that these versions have erased.
-    fn add_erased(
+    /// Adds the events before version `first` that these versions redact.
+    fn add_redacted(
         &mut self,
         conversation: &Conversation,
         id: &ConversationId,
@@ -154,7 +154,7 @@ impl Planned {
         first: u64,
     ) -> Result<(), HistoryError> {
         for at in 0..self.versions.len() {
-            let VersionKind::Change(ChangeKind::EventErased { seq }) = self.versions[at].kind else {
+            let VersionKind::Change(ChangeKind::Redacted { seq }) = self.versions[at].kind else {
                 continue;
             };
             let version = version_after_event(conversation, id, context, seq)? - 1;

@@ -16,7 +16,7 @@ use crate::conversation::{
 /// About how many bytes one piece has, unless a single version is larger. With keys and metadata, its
 /// encoding must fit into the smallest segment that a journal can have (1 MiB).
 const PIECE_BYTES: usize = 256 << 10;
-/// What a message or another version takes besides its JSON.
+/// What a message or another version takes in addition to its JSON.
 const VERSION_BYTES: usize = 32;
 /// What the token counts and the tool link of a part add to that.
 const PART_BYTES: usize = 24;
@@ -217,10 +217,15 @@ pub(in crate::shards) fn new_message(message: StoredMessage) -> Result<NewMessag
 fn facts(body: &Body<'_>, tokens: &[(u32, u32)]) -> Result<Vec<PartFacts>, String> {
     let facts = body.parts.iter().map(|part| inspect_part(part.get()));
     let mut facts = facts.collect::<Result<Vec<_>, _>>().map_err(|error| error.to_string())?;
-    PartFacts::answer_call(&mut facts, &body.role, body.tool_call_id.map(RawValue::get), body.metadata.get());
+    PartFacts::link_to_call(
+        &mut facts,
+        &body.role,
+        body.tool_call_id.map(RawValue::get),
+        body.metadata.get(),
+    );
     // A call always has a marker. If a call has no marker tokens, the node that appended it did not know this
-    // vendor's calls, and the cluster plans windows accordingly. So it must not become a call, nor its result
-    // a result.
+    // provider's calls, and the cluster plans windows accordingly. So it must not become a call, nor its
+    // result a result.
     let mut unknown = BTreeSet::new();
     for (part, (_, marker_tokens)) in facts.iter_mut().zip(tokens) {
         let is_unknown = match part.tool {

@@ -117,7 +117,7 @@ impl Digest {
                 self.tag(6).number(*from_seq);
                 self.number(*to_seq);
             }
-            ChangeKind::EventErased { seq } => self.tag(7).number(*seq),
+            ChangeKind::Redacted { seq } => self.tag(7).number(*seq),
         }
     }
 
@@ -180,7 +180,7 @@ mod tests {
             })),
             StoredKind::Change(ChangeKind::Tombstoned),
             StoredKind::Change(ChangeKind::Rewound { from_seq: 1, to_seq: 2 }),
-            StoredKind::Change(ChangeKind::EventErased { seq: 1 }),
+            StoredKind::Change(ChangeKind::Redacted { seq: 1 }),
         ];
         let found: Vec<String> = kinds
             .into_iter()

@@ -11,8 +11,8 @@ use crate::peer::KNOWS_CHAT;
 use crate::shards::blocking::run_blocking;
 use crate::shards::bodies::BodyReader;
 use crate::shards::protocol::is_older;
-use crate::shards::types::question::{Answer, Question};
-use crate::shards::{CompactionAsked, CompactionStep, ReadError, ReadOptions, Shards};
+use crate::shards::types::request::{ReadRequest, ReadResponse};
+use crate::shards::{CompactionRead, CompactionStep, ReadError, ReadOptions, Shards};
 use crate::tokens::Estimator;
 
 /// Bodies are read in batches of about this size. Those with media are far larger than their transcript.
@@ -23,12 +23,12 @@ impl Shards {
     pub async fn compaction(
         &self,
         id: &ConversationId,
-        asked: CompactionAsked,
+        asked: CompactionRead,
         options: ReadOptions,
     ) -> Result<Option<Option<CompactionStep>>, ReadError> {
         self.check_protocol(KNOWS_CHAT)?;
-        match self.ask(id, options, Question::Compaction(asked)).await? {
-            Some(Answer::Compaction(step)) => Ok(Some(step)),
+        match self.ask(id, options, ReadRequest::Compaction(asked)).await? {
+            Some(ReadResponse::Compaction(step)) => Ok(Some(step)),
             other => none(other),
         }
     }
@@ -43,8 +43,8 @@ impl Shards {
         if is_older(self.check_protocol(KNOWS_CHAT))? {
             return Ok(None);
         }
-        match self.ask(id, ReadOptions::default(), Question::Harm(draft)).await? {
-            Some(Answer::Harm { version, harm }) => Ok(Some((version, harm))),
+        match self.ask(id, ReadOptions::default(), ReadRequest::Harm(draft)).await? {
+            Some(ReadResponse::Harm { version, harm }) => Ok(Some((version, harm))),
             other => none(other),
         }
     }
@@ -52,12 +52,12 @@ impl Shards {
 
 pub(super) async fn compaction(
     bodies: BodyReader<'_>,
-    asked: &CompactionAsked,
-) -> Result<Option<Answer>, ReadError> {
+    asked: &CompactionRead,
+) -> Result<Option<ReadResponse>, ReadError> {
     let Some(plan) = look(bodies.store, bodies.id, &asked.query, plan_compaction).await? else {
         return Ok(None);
     };
-    let Some(plan) = plan? else { return Ok(Some(Answer::Compaction(None))) };
+    let Some(plan) = plan? else { return Ok(Some(ReadResponse::Compaction(None))) };
     let estimator = Estimator::parse(&asked.estimator).map_err(internal)?;
     let mut transcript = Transcript::new(plan.limits, move |text: &str| estimator.count(text).into());
     let mut rest = &plan.sources[..];
@@ -70,7 +70,7 @@ pub(super) async fn compaction(
         };
         transcript = run_blocking(add).await?;
     }
-    Ok(Some(Answer::Compaction(Some(CompactionStep {
+    Ok(Some(ReadResponse::Compaction(Some(CompactionStep {
         from_seq: plan.from_seq,
         to_seq: plan.to_seq,
         read_version: plan.read_version,
@@ -92,9 +92,12 @@ fn next_batch<'s>(sources: &mut &'s [Source]) -> &'s [Source] {
     batch
 }
 
-pub(super) async fn harm(bodies: BodyReader<'_>, draft: &SummaryDraft) -> Result<Option<Answer>, ReadError> {
+pub(super) async fn harm(
+    bodies: BodyReader<'_>,
+    draft: &SummaryDraft,
+) -> Result<Option<ReadResponse>, ReadError> {
     let check = |c: &Conversation, id: &_, history: &dyn History, draft: &_| {
-        check_summary(c, id, history, draft).map(|harm| Answer::Harm { version: c.version(), harm })
+        check_summary(c, id, history, draft).map(|harm| ReadResponse::Harm { version: c.version(), harm })
     };
     Ok(look(bodies.store, bodies.id, draft, check).await?.transpose()?)
 }

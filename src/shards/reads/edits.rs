@@ -1,4 +1,4 @@
-//! What was done to a log besides appending, for those who copy it.
+//! The changes to a log other than appends, for clients that copy it.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use super::read::none;
 use crate::conversation::{ConversationId, HistoryError, LogEdit};
 use crate::shards::bodies::BodyReader;
-use crate::shards::types::question::{Answer, Question};
+use crate::shards::types::request::{ReadRequest, ReadResponse};
 use crate::shards::{ReadError, ReadOptions, Shards};
 
 /// See [`Conversation::edits`](crate::conversation::Conversation::edits). Nodes exchange it, so new fields
@@ -40,8 +40,8 @@ impl Shards {
         at_version: Option<u64>,
         options: ReadOptions,
     ) -> Result<Option<Edits>, ReadError> {
-        match self.ask(id, options, Question::Edits { at_version }).await? {
-            Some(Answer::Edits(edits)) => Ok(Some(edits)),
+        match self.ask(id, options, ReadRequest::Edits { at_version }).await? {
+            Some(ReadResponse::Edits(edits)) => Ok(Some(edits)),
             other => none(other),
         }
     }

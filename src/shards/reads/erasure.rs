@@ -11,7 +11,7 @@ use crate::shards::routing::local::LocalReplica;
 use crate::shards::routing::placement::META_GROUP;
 use crate::shards::routing::route::Route;
 use crate::shards::routing::search::Search;
-use crate::shards::types::erasures::{Obstacle, place_of};
+use crate::shards::types::erasures::{Obstacle, origin_of};
 use crate::shards::{ErasureStatus, ReadError, Shards, Unavailable};
 use crate::store::KnownErasure;
 
@@ -22,7 +22,7 @@ impl Shards {
     /// How far an erasure is. `None` if it is unknown, or was done so long ago that it is forgotten.
     pub async fn erasure(&self, number: u64) -> Result<Option<ErasureStatus>, ReadError> {
         let attached = self.attached()?;
-        let (group, _) = place_of(number);
+        let (group, _) = origin_of(number);
         if group >= META_GROUP {
             return Ok(None);
         }
@@ -32,8 +32,8 @@ impl Shards {
             let outcome = match search.leader() {
                 Route::Here => self.erasure_here(attached, number, &deadline).await,
                 Route::To(node) => {
-                    let answer = attached.links.erasure(node, number, deadline.left()).await;
-                    answer.unwrap_or_else(|why| ErasureOutcome::Missed(why.into()))
+                    let outcome = attached.links.erasure(node, number, deadline.left()).await;
+                    outcome.unwrap_or_else(|why| ErasureOutcome::Missed(why.into()))
                 }
                 Route::Nowhere => ErasureOutcome::Missed(attached.why_no_leader(group).into()),
             };
@@ -56,9 +56,9 @@ impl Shards {
         number: u64,
         deadline: &Deadline,
     ) -> ErasureOutcome {
-        let (group, index) = place_of(number);
+        let (group, index) = origin_of(number);
         let Some(replica) = attached.local.replica(group) else {
-            return ErasureOutcome::Missed(Unavailable::AskedStranger.into());
+            return ErasureOutcome::Missed(Unavailable::PeerNotHost.into());
         };
         if let Err(missed) = attached.confirm_leader(&*replica, deadline).await {
             return ErasureOutcome::Missed(missed);

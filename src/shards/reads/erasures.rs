@@ -47,7 +47,7 @@ impl Attached {
         query: ErasuresQuery,
         deadline: &Deadline,
     ) -> Result<ErasurePage, Missed> {
-        let replica = self.local.replica(query.group).ok_or(Unavailable::AskedStranger)?;
+        let replica = self.local.replica(query.group).ok_or(Unavailable::PeerNotHost)?;
         self.confirm_leader(&*replica, deadline).await?;
         let page = run_blocking(move || page(replica.store(), query)).await;
         page.map_err(|error| Unavailable::Reported(error.to_string()).into())

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use crate::conversation::{
-    ConversationId, Description, EventRange, EventRef, HistoryError, TakenBack, changes_after, part_tokens,
+    ConversationId, Description, EventRange, EventRef, HistoryError, RewoundSet, changes_after, part_tokens,
     plan_events_without,
 };
 use crate::shards::blocking::run_blocking;
@@ -20,23 +20,23 @@ pub(super) async fn events(
     query: &EventsQuery,
 ) -> Result<Option<EventPage>, ReadError> {
     let planned = bodies.store.read(bodies.id, |c, history| {
-        let taken_back = c.taken_back(bodies.id, history)?;
-        let skipped = if query.skip_taken_back { taken_back } else { &TakenBack::NONE };
+        let rewound = c.rewound(bodies.id, history)?;
+        let skipped = if query.skip_rewound { rewound } else { &RewoundSet::NONE };
         let range = resolve(query, c.last_seq(), skipped);
         let metas = plan_events_without(skipped, c, bodies.id, history, &range)?;
         let has_more = metas.last().is_some_and(|last| match range.newest_first {
             true => skipped.at_or_before(last.seq - 1) >= range.from_seq,
             false => skipped.at_or_after(last.seq + 1) <= range.to_seq,
         });
-        let marks: Vec<bool> = metas.iter().map(|meta| taken_back.contains(meta.seq)).collect();
+        let is_rewound: Vec<bool> = metas.iter().map(|meta| rewound.contains(meta.seq)).collect();
         let counts = part_tokens(c, bodies.id, history, if query.with_part_tokens { &metas } else { &[] })?;
-        Ok::<_, HistoryError>((metas, marks, counts, has_more, c.describe()))
+        Ok::<_, HistoryError>((metas, is_rewound, counts, has_more, c.describe()))
     })?;
     let Some(planned) = planned else { return Ok(None) };
-    let (metas, marks, counts, has_more, Description { version, last_seq, status, first_version, .. }) =
+    let (metas, is_rewound, counts, has_more, Description { version, last_seq, status, first_version, .. }) =
         planned?;
     let mut events = stored_events(bodies, metas).await?;
-    events.iter_mut().zip(marks).for_each(|(event, taken_back)| event.taken_back = taken_back);
+    events.iter_mut().zip(is_rewound).for_each(|(event, rewound)| event.rewound = rewound);
     events.iter_mut().zip(counts).for_each(|(event, counts)| event.part_tokens = counts);
     if query.tail_offset.is_some() {
         events.reverse();
@@ -81,14 +81,14 @@ async fn stored_events(bodies: BodyReader<'_>, metas: Vec<EventRef>) -> Result<V
         body,
         token_count: meta.token_count,
         inserted_at_ms: meta.inserted_at_ms,
-        taken_back: false,
+        rewound: false,
         part_tokens: Vec::new(),
     });
     Ok(events.collect())
 }
 
 /// The range of seqs that a query means, in a log of `last_seq` events. The `skipped` ones do not count.
-fn resolve(query: &EventsQuery, last_seq: u64, skipped: &TakenBack) -> EventRange {
+fn resolve(query: &EventsQuery, last_seq: u64, skipped: &RewoundSet) -> EventRange {
     let mut range = EventRange {
         from_seq: 1,
         to_seq: query.to_seq.unwrap_or(last_seq).min(last_seq),
@@ -124,7 +124,7 @@ mod tests {
     }
 
     fn resolved(query: EventsQuery, last_seq: u64) -> (u64, u64, bool) {
-        let range = resolve(&query, last_seq, &TakenBack::NONE);
+        let range = resolve(&query, last_seq, &RewoundSet::NONE);
         (range.from_seq, range.to_seq, range.newest_first)
     }
 

@@ -3,13 +3,13 @@
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 
-use crate::conversation::{Fork, ForkSource, HistoryError, Lender, place_of_source};
+use crate::conversation::{Fork, ForkSource, HistoryError, SourceRef, source_lookup_key};
 use crate::peer::KNOWS_EXACT_COPIES;
 use crate::shards::bodies::BodyReader;
 use crate::shards::bodies::source::Sources;
 use crate::shards::history::restore_pieces::new_message;
 use crate::shards::protocol::is_older;
-use crate::shards::types::question::{Answer, Question};
+use crate::shards::types::request::{ReadRequest, ReadResponse};
 use crate::shards::{ReadError, ReadOptions, Shards, StoredMessage, Unavailable};
 
 /// Returns what a fork with the first `at_seq` events begins with, unless that takes more than `bytes_max`.
@@ -44,7 +44,7 @@ pub(super) async fn fork(
 
 /// Returns the bodies of events, for a fork that lacks them. There are none if this replica does not have all
 /// of these events yet.
-pub(super) async fn lent_bodies(
+pub(super) async fn bodies_from_source(
     bodies: BodyReader<'_>,
     seqs: &[u64],
 ) -> Result<Option<Vec<Bytes>>, ReadError> {
@@ -77,14 +77,16 @@ impl Sources for Shards {
         seqs: Vec<u64>,
     ) -> BoxFuture<'a, Result<Vec<Bytes>, ReadError>> {
         Box::pin(async move {
-            let id = match source.lender {
-                Lender::Id { ref id, .. } => Some(id.clone()),
-                Lender::Loan { group, loan, .. } => self.at_place(group, place_of_source(loan)).await?,
+            let id = match source.reference {
+                SourceRef::Id { ref id, .. } => Some(id.clone()),
+                SourceRef::Pin { group, pin, .. } => {
+                    self.by_lookup_key(group, source_lookup_key(pin)).await?
+                }
             };
-            // Without a loan, the fork has everything, and this replica is about to learn of it.
+            // Without a pin, the fork has everything, and this replica is about to learn of it.
             let id = id.ok_or(Unavailable::BeingCopied)?;
-            match self.ask(&id, ReadOptions::default(), Question::Bodies(seqs)).await? {
-                Some(Answer::Bodies(bodies)) => Ok(bodies),
+            match self.ask(&id, ReadOptions::default(), ReadRequest::Bodies(seqs)).await? {
+                Some(ReadResponse::Bodies(bodies)) => Ok(bodies),
                 _ => Err(Unavailable::BeingCopied.into()),
             }
         })

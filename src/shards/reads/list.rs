@@ -9,7 +9,7 @@ use std::sync::Arc;
 use futures_util::future::join_all;
 
 use super::newest;
-use crate::conversation::{ConversationId, Description, member_texts};
+use crate::conversation::{ConversationId, Description, field_texts};
 use crate::shards::blocking::run_blocking;
 use crate::shards::routing::attached::Attached;
 use crate::shards::routing::attempt::Deadline;
@@ -18,7 +18,9 @@ use crate::shards::routing::placement::{GROUPS, group_of};
 use crate::shards::routing::route::{Route, RouteFacts, to_any_host};
 use crate::shards::routing::search::Search;
 use crate::shards::types::lists::ListShare;
-use crate::shards::{Consistency, ListOrder, ListPage, ListQuery, Place, ReadError, Shards, Unavailable};
+use crate::shards::{
+    Consistency, ListOrder, ListPage, ListPosition, ListQuery, ReadError, Shards, Unavailable,
+};
 use crate::store::GroupStore;
 
 /// About how many conversations a page with a filter looks at, in all groups together.
@@ -72,7 +74,7 @@ impl Shards {
         // At any time one of all groups may be without a leader for a moment. The rest of the time is for the
         // last attempt.
         let deadline = Deadline::with_retries(limit, limit * 9 / 10);
-        // Only used for its pauses. Hosts are chosen for all groups at once.
+        // Only used for its pauses. Hosts are chosen for all groups together.
         let mut search = Search::new(attached, 0);
         let mut shares = Vec::new();
         for attempt in 0.. {
@@ -88,8 +90,8 @@ impl Shards {
                 (groups, share)
             });
             let (listed_here, elsewhere) = tokio::join!(listed_here, join_all(elsewhere));
-            for (groups, answer) in elsewhere.into_iter().chain([listed_here]) {
-                match answer {
+            for (groups, result) in elsewhere.into_iter().chain([listed_here]) {
+                match result {
                     Ok(share) => shares.push(share),
                     Err(ReadError::Unavailable(why)) => {
                         open.extend(groups);
@@ -176,11 +178,11 @@ impl Attached {
     ) -> Result<ListShare, ReadError> {
         let _permit = self.call_limits.acquire_read(deadline).await?;
         self.metrics().forwarded_requests_total.inc();
-        let answer = self.links.list(node, groups, query, deadline.left()).await;
-        if answer.is_err() {
+        let result = self.links.list(node, groups, query, deadline.left()).await;
+        if result.is_err() {
             self.metrics().forward_failures_total.inc();
         }
-        answer?
+        result?
     }
 }
 
@@ -208,7 +210,7 @@ fn share_by_id(local: &dyn Local, groups: &[u16], query: &ListQuery) -> Result<L
             share.conversations.push((id, description));
         }
     }
-    share.upto = upto.map(|id| Place::new(0, id));
+    share.upto = upto.map(|id| ListPosition::new(0, id));
     Ok(share)
 }
 
@@ -216,9 +218,9 @@ fn share_by_id(local: &dyn Local, groups: &[u16], query: &ListQuery) -> Result<L
 /// and they are few.
 fn few_ids<'a>(stores: &'a [Arc<GroupStore>], query: &ListQuery) -> Result<Option<Found<'a>>, ReadError> {
     let Some(any) = stores.first() else { return Ok(None) };
-    let Some(places) = newest::few(any.lists(), query)? else { return Ok(None) };
+    let Some(positions) = newest::few(any.lists(), query)? else { return Ok(None) };
     let stores: BTreeMap<u16, &Arc<GroupStore>> = stores.iter().map(|store| (store.group(), store)).collect();
-    let ids = places.iter().map(Place::id);
+    let ids = positions.iter().map(ListPosition::id);
     let ids = ids.filter(|id| has_prefix(query, id) && query.cursor.as_ref().is_none_or(|at| *id > at.id()));
     let mut found: Found<'_> = ids.filter_map(|id| Some((id.clone(), *stores.get(&group_of(id))?))).collect();
     found.sort_unstable_by(|a, b| a.0.cmp(&b.0));
@@ -232,7 +234,7 @@ fn ids_after<'a>(
     query: &ListQuery,
 ) -> Result<(Found<'a>, Option<ConversationId>), ReadError> {
     let prefix = query.prefix.as_deref().unwrap_or("");
-    let after = query.cursor.as_ref().map(|place| place.id().as_str());
+    let after = query.cursor.as_ref().map(|position| position.id().as_str());
     let per_group = ids_per_group(query);
     let mut ids = Vec::new();
     // A group that returned a full page may have more ids after its last one. So ids are complete only up to
@@ -264,19 +266,19 @@ fn ids_per_group(query: &ListQuery) -> usize {
     if is_filtered { most } else { most.min(query.limit / 32 + 5) }
 }
 
-/// Merges the parts, up to the first place at which one of them ends.
+/// Merges the parts, up to the first position at which one of them ends.
 fn merge(shares: Vec<ListShare>, query: &ListQuery) -> ListPage {
     let order = query.order;
-    let place = |(id, description): &(ConversationId, Description)| order.place(id, description);
+    let position = |(id, description): &(ConversationId, Description)| order.position_of(id, description);
     let upto = shares.iter().filter_map(|share| share.upto.clone()).min();
     let mut conversations: Vec<_> = shares.into_iter().flat_map(|share| share.conversations).collect();
     if let Some(upto) = &upto {
-        conversations.retain(|conversation| place(conversation) <= *upto);
+        conversations.retain(|conversation| position(conversation) <= *upto);
     }
-    conversations.sort_by_cached_key(place);
+    conversations.sort_by_cached_key(position);
     let is_cut = conversations.len() > query.limit;
     conversations.truncate(query.limit);
-    let last = conversations.last().map(place).filter(|_| is_cut);
+    let last = conversations.last().map(position).filter(|_| is_cut);
     ListPage { order, conversations, next_cursor: last.or(upto) }
 }
 
@@ -292,7 +294,7 @@ pub(super) fn matches(query: &ListQuery, description: &Description) -> bool {
     if query.metadata.is_empty() {
         return true;
     }
-    let found = member_texts(&description.metadata, query.metadata.iter().map(|(key, _)| key.as_str()));
+    let found = field_texts(&description.metadata, query.metadata.iter().map(|(key, _)| key.as_str()));
     found.iter().zip(&query.metadata).all(|(found, (_, wanted))| found.as_deref() == Some(wanted.as_str()))
 }
 

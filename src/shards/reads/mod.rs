@@ -1,16 +1,16 @@
 //! Reads of one conversation, of a list of them, and of what follows a version.
 
-mod answer;
 mod compaction;
 pub(super) mod edits;
 mod erasure;
 mod erasures;
 mod events;
 mod fork;
-mod known;
 mod list;
 mod newest;
 pub(super) mod read;
 pub(super) mod reduced;
+mod sections;
+mod serve;
 pub(super) mod watcher;
 mod window;

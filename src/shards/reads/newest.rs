@@ -8,11 +8,11 @@ use super::list::{SCANNED_MAX, SHARE_BYTES_MAX, has_prefix, matches};
 use crate::shards::routing::local::{Local, LocalReplica};
 use crate::shards::routing::placement::{GROUPS, group_of};
 use crate::shards::types::lists::ListShare;
-use crate::shards::{ListQuery, Place, ReadError, Unavailable};
+use crate::shards::{ListPosition, ListQuery, ReadError, Unavailable};
 use crate::store::{Label, Lists, StoreError};
 
-/// How many times to read a page, because a conversation on it changed meanwhile. The last time, such a one
-/// is left out.
+/// How many times to read a page, because a conversation on it changed meanwhile. The last attempt leaves
+/// such a conversation out.
 const ATTEMPTS_MAX: usize = 4;
 
 /// The part of a page that comes from some groups, newest first.
@@ -25,7 +25,7 @@ pub(super) fn share(local: &dyn Local, groups: &[u16], query: &ListQuery) -> Res
     Ok(attempt(local, groups, query)?.0)
 }
 
-/// Also returns whether all conversations still had their places when they were read.
+/// Also returns whether all conversations still had their positions when they were read.
 fn attempt(local: &dyn Local, groups: &[u16], query: &ListQuery) -> Result<(ListShare, bool), ReadError> {
     let mut share = ListShare::default();
     let Some(any) = groups.first() else { return Ok((share, true)) };
@@ -37,26 +37,26 @@ fn attempt(local: &dyn Local, groups: &[u16], query: &ListQuery) -> Result<(List
     // One more than the page takes shows whether there is a next page.
     let mut wanted = query.limit.saturating_add(1).min(SCANNED_MAX);
     loop {
-        let (label, places) = shortest(lists, &labels, last.as_ref(), wanted)?;
-        let is_end = places.len() < wanted;
-        for place in places {
+        let (label, positions) = shortest(lists, &labels, last.as_ref(), wanted)?;
+        let is_end = positions.len() < wanted;
+        for position in positions {
             if share.conversations.len() == query.limit || bytes > SHARE_BYTES_MAX || looked == SCANNED_MAX {
                 share.upto = last;
                 return Ok((share, is_settled));
             }
             looked += 1;
-            let group = group_of(place.id());
-            if is_listed[usize::from(group)] && has_prefix(query, place.id()) {
-                match replica(local, group)?.store().describe_at(label, &place)? {
+            let group = group_of(position.id());
+            if is_listed[usize::from(group)] && has_prefix(query, position.id()) {
+                match replica(local, group)?.store().describe_at(label, &position)? {
                     Some(description) if matches(query, &description) => {
                         bytes += description.metadata.len() + description.policy.len();
-                        share.conversations.push((place.id().clone(), description));
+                        share.conversations.push((position.id().clone(), description));
                     }
                     Some(_) => {}
                     None => is_settled = false,
                 }
             }
-            last = Some(place);
+            last = Some(position);
         }
         if is_end {
             return Ok((share, is_settled));
@@ -66,15 +66,15 @@ fn attempt(local: &dyn Local, groups: &[u16], query: &ListQuery) -> Result<(List
     }
 }
 
-/// The places of all conversations of the node that can match, if the query names an indexed value and few
+/// The positions of all conversations of the node that can match, if the query names an indexed value and few
 /// have it.
-pub(super) fn few(lists: &Lists, query: &ListQuery) -> Result<Option<Vec<Place>>, ReadError> {
+pub(super) fn few(lists: &Lists, query: &ListQuery) -> Result<Option<Vec<ListPosition>>, ReadError> {
     let labels = labels(lists, query);
     if labels == [Label::ALL] {
         return Ok(None);
     }
     match shortest(lists, &labels, None, SCANNED_MAX) {
-        Ok((_, places)) => Ok(Some(places).filter(|places| places.len() < SCANNED_MAX)),
+        Ok((_, positions)) => Ok(Some(positions).filter(|positions| positions.len() < SCANNED_MAX)),
         // The records can be read without lists.
         Err(StoreError::IncompleteLists) => Ok(None),
         Err(error) => Err(error.into()),
@@ -88,17 +88,18 @@ fn labels(lists: &Lists, query: &ListQuery) -> Vec<Label> {
     if labels.is_empty() { vec![Label::ALL] } else { labels }
 }
 
-/// Reads on in several lists, and returns the places of the one that ends first or has come furthest. They
-/// have the same order, and all of them have what is looked for.
+/// Reads the next part of several lists, and returns the positions of the one that ends first or reaches
+/// furthest. Any of them will do: they have the same order, and each contains every match.
 fn shortest(
     lists: &Lists,
     labels: &[Label],
-    after: Option<&Place>,
+    after: Option<&ListPosition>,
     limit: usize,
-) -> Result<(Label, Vec<Place>), StoreError> {
-    let read = labels.iter().map(|label| Ok((*label, lists.places(*label, after, limit)?)));
+) -> Result<(Label, Vec<ListPosition>), StoreError> {
+    let read = labels.iter().map(|label| Ok((*label, lists.positions(*label, after, limit)?)));
     let read = read.collect::<Result<Vec<_>, StoreError>>()?;
-    let shortest = read.into_iter().max_by_key(|(_, places)| (Reverse(places.len()), places.last().cloned()));
+    let shortest =
+        read.into_iter().max_by_key(|(_, positions)| (Reverse(positions.len()), positions.last().cloned()));
     Ok(shortest.unwrap_or((Label::ALL, Vec::new())))
 }
 

@@ -17,8 +17,8 @@ use crate::shards::routing::links::{ForwardedRead, ReadOutcome};
 use crate::shards::routing::placement::{any_id_in, group_of};
 use crate::shards::routing::route::Route;
 use crate::shards::routing::search::Search;
-use crate::shards::types::question::{Answer, Question};
 use crate::shards::types::reads::MIN_VERSION_WAIT;
+use crate::shards::types::request::{ReadRequest, ReadResponse};
 use crate::shards::{
     ChangePage, Consistency, Cursor, DigestPage, EventPage, EventsQuery, Excerpt, FoundEvent, ReadError,
     ReadOptions, Shards, Unavailable, Usage, Window,
@@ -32,13 +32,13 @@ const HOST_WAIT: Duration = Duration::from_secs(1);
 /// Whatever a host has applied.
 const LOCAL: ReadOptions = ReadOptions { consistency: Consistency::Local, min_version: None };
 
-/// Where a read can be answered.
+/// Where a read is served.
 #[allow(clippy::large_enum_variant, reason = "it is only returned, and a box would cost an allocation")]
 enum ReadSource {
     /// From this state, which is as fresh as asked for.
     Here(Arc<GroupStore>),
-    /// Another node has answered it.
-    There(Option<Answer>),
+    /// Another node has served it.
+    There(Option<ReadResponse>),
 }
 
 impl Shards {
@@ -48,16 +48,16 @@ impl Shards {
         id: &ConversationId,
         options: ReadOptions,
     ) -> Result<Option<Description>, ReadError> {
-        match self.ask(id, options, Question::Describe).await? {
-            Some(Answer::Description(description)) => Ok(Some(description)),
+        match self.ask(id, options, ReadRequest::Describe).await? {
+            Some(ReadResponse::Description(description)) => Ok(Some(description)),
             other => none(other),
         }
     }
 
     /// Returns a conversation's version.
     pub async fn version(&self, id: &ConversationId, options: ReadOptions) -> Result<Option<u64>, ReadError> {
-        match self.ask(id, options, Question::Version).await? {
-            Some(Answer::Version(version)) => Ok(Some(version)),
+        match self.ask(id, options, ReadRequest::Version).await? {
+            Some(ReadResponse::Version(version)) => Ok(Some(version)),
             other => none(other),
         }
     }
@@ -69,8 +69,8 @@ impl Shards {
         read: impl Into<WindowRead>,
         options: ReadOptions,
     ) -> Result<Option<Window>, ReadError> {
-        match self.ask(id, options, Question::Window(read.into())).await? {
-            Some(Answer::Window(window)) => Ok(Some(window)),
+        match self.ask(id, options, ReadRequest::Window(read.into())).await? {
+            Some(ReadResponse::Window(window)) => Ok(Some(window)),
             other => none(other),
         }
     }
@@ -88,18 +88,18 @@ impl Shards {
         // If the leader was lost since then, the other replicas may apply this version only once there is a
         // new one. A linearizable read would wait for that too.
         let version_wait = self.0.request_timeout;
-        match self.ask_within(version_wait, id, options, Question::Window(read.into())).await? {
-            Some(Answer::Window(window)) => Ok(Some(window)),
+        match self.ask_within(version_wait, id, options, ReadRequest::Window(read.into())).await? {
+            Some(ReadResponse::Window(window)) => Ok(Some(window)),
             other => none(other),
         }
     }
 
     /// Returns how full the window is at a version. Reads no message bodies.
     pub async fn usage(&self, id: &ConversationId, at_version: u64) -> Result<Option<Usage>, ReadError> {
-        // The version came from another read, which a node that is further ahead may have answered.
+        // The version came from another read, which a node that is further ahead may have served.
         let options = ReadOptions { min_version: Some(at_version), ..LOCAL };
-        match self.ask(id, options, Question::Usage { at_version }).await? {
-            Some(Answer::Usage(usage)) => Ok(Some(usage)),
+        match self.ask(id, options, ReadRequest::Usage { at_version }).await? {
+            Some(ReadResponse::Usage(usage)) => Ok(Some(usage)),
             other => none(other),
         }
     }
@@ -111,8 +111,8 @@ impl Shards {
         query: EventsQuery,
         options: ReadOptions,
     ) -> Result<Option<EventPage>, ReadError> {
-        match self.ask(id, options, Question::Events(query)).await? {
-            Some(Answer::Events(page)) => Ok(Some(page)),
+        match self.ask(id, options, ReadRequest::Events(query)).await? {
+            Some(ReadResponse::Events(page)) => Ok(Some(page)),
             other => none(other),
         }
     }
@@ -125,8 +125,8 @@ impl Shards {
         options: ReadOptions,
     ) -> Result<Option<FoundEvent>, ReadError> {
         let event_id = EventId::digest(event_id);
-        match self.ask(id, options, Question::FindEvent { event_id }).await? {
-            Some(Answer::FoundEvent(found)) => Ok(Some(found)),
+        match self.ask(id, options, ReadRequest::FindEvent { event_id }).await? {
+            Some(ReadResponse::FoundEvent(found)) => Ok(Some(found)),
             other => none(other),
         }
     }
@@ -140,8 +140,8 @@ impl Shards {
     ) -> Result<Option<ChangePage>, ReadError> {
         // A host that does not have this version yet cannot tell what follows it.
         let options = ReadOptions { min_version: Some(after_version), ..LOCAL };
-        match self.ask(id, options, Question::Changes { after_version, limit_bytes }).await? {
-            Some(Answer::Changes(page)) => Ok(Some(page)),
+        match self.ask(id, options, ReadRequest::Changes { after_version, limit_bytes }).await? {
+            Some(ReadResponse::Changes(page)) => Ok(Some(page)),
             other => none(other),
         }
     }
@@ -153,8 +153,8 @@ impl Shards {
         first: u64,
         limit: u64,
     ) -> Result<Option<DigestPage>, ReadError> {
-        match self.ask(id, ReadOptions::default(), Question::Digests { first, limit }).await? {
-            Some(Answer::Digests(page)) => Ok(Some(page)),
+        match self.ask(id, ReadOptions::default(), ReadRequest::Digests { first, limit }).await? {
+            Some(ReadResponse::Digests(page)) => Ok(Some(page)),
             other => none(other),
         }
     }
@@ -166,33 +166,33 @@ impl Shards {
         from: Cursor,
         options: ReadOptions,
     ) -> Result<Option<Excerpt>, ReadError> {
-        match self.ask(id, options, Question::Excerpt(from)).await? {
-            Some(Answer::Excerpt(excerpt)) => Ok(Some(excerpt)),
+        match self.ask(id, options, ReadRequest::Excerpt(from)).await? {
+            Some(ReadResponse::Excerpt(excerpt)) => Ok(Some(excerpt)),
             other => none(other),
         }
     }
 
-    /// Returns the conversation that a loan knows by its group and a place there.
-    pub(in crate::shards) async fn at_place(
+    /// Returns the conversation that a pin refers to by its group and lookup key.
+    pub(in crate::shards) async fn by_lookup_key(
         &self,
         group: u16,
-        place: u64,
+        lookup_key: u64,
     ) -> Result<Option<ConversationId>, ReadError> {
         let Some(any) = any_id_in(group) else { return Ok(None) };
-        match self.ask(&any, ReadOptions::default(), Question::AtPlace(place)).await? {
-            Some(Answer::AtPlace(id)) => Ok(Some(id)),
+        match self.ask(&any, ReadOptions::default(), ReadRequest::ByLookupKey(lookup_key)).await? {
+            Some(ReadResponse::ByLookupKey(id)) => Ok(Some(id)),
             other => none(other),
         }
     }
 
-    /// Gets the answer to a question, from here or from another node.
+    /// Serves a request here, or forwards it to another node.
     pub(in crate::shards) async fn ask(
         &self,
         id: &ConversationId,
         options: ReadOptions,
-        question: Question,
-    ) -> Result<Option<Answer>, ReadError> {
-        self.ask_within(MIN_VERSION_WAIT, id, options, question).await
+        request: ReadRequest,
+    ) -> Result<Option<ReadResponse>, ReadError> {
+        self.ask_within(MIN_VERSION_WAIT, id, options, request).await
     }
 
     /// As [`Shards::ask`], but waits for `min_version` up to `version_wait`.
@@ -201,11 +201,11 @@ impl Shards {
         version_wait: Duration,
         id: &ConversationId,
         options: ReadOptions,
-        question: Question,
-    ) -> Result<Option<Answer>, ReadError> {
-        match self.reach(version_wait, id, options, &question).await? {
-            ReadSource::Here(store) => self.answer(&store, id, &question).await,
-            ReadSource::There(answer) => Ok(answer),
+        request: ReadRequest,
+    ) -> Result<Option<ReadResponse>, ReadError> {
+        match self.reach(version_wait, id, options, &request).await? {
+            ReadSource::Here(store) => self.serve_here(&store, id, &request).await,
+            ReadSource::There(response) => Ok(response),
         }
     }
 
@@ -216,7 +216,7 @@ impl Shards {
         version_wait: Duration,
         id: &ConversationId,
         options: ReadOptions,
-        question: &Question,
+        request: &ReadRequest,
     ) -> Result<ReadSource, ReadError> {
         let attached = self.attached()?;
         let group = group_of(id);
@@ -243,7 +243,7 @@ impl Shards {
                     }
                 }
                 None => {
-                    if question.needs_protocol_7() {
+                    if request.needs_protocol_7() {
                         self.require_protocol(KNOWS_CHAT).await?;
                     }
                     // A host gets a part of the time, so that others can be asked. The leader gets all of it:
@@ -251,12 +251,12 @@ impl Shards {
                     let others_may_be_ahead = options.min_version.is_some() && !linearizable;
                     let patience = patience_ends.saturating_duration_since(Instant::now());
                     let wait = others_may_be_ahead.then_some(patience.min(HOST_WAIT));
-                    let read = ForwardedRead { id, options, wait, question };
+                    let read = ForwardedRead { id, options, wait, request };
                     match attached.read_elsewhere(read, &mut search, &deadline).await {
-                        Ok(ReadOutcome::Answered(Err(ReadError::Unavailable(why)))) => Missed::from(why),
-                        Ok(ReadOutcome::Answered(answer)) => return answer.map(ReadSource::There),
+                        Ok(ReadOutcome::Responded(Err(ReadError::Unavailable(why)))) => Missed::from(why),
+                        Ok(ReadOutcome::Responded(response)) => return response.map(ReadSource::There),
                         Ok(ReadOutcome::NotLeader(leader)) => {
-                            Missed { why: Unavailable::AskedFollower, leader }
+                            Missed { why: Unavailable::PeerNotLeader, leader }
                         }
                         Ok(ReadOutcome::Behind(why)) if !linearizable && Instant::now() < patience_ends => {
                             Missed::from(why)
@@ -289,7 +289,7 @@ impl Attached {
             let group = group_of(read.id);
             return Err(if linearizable { self.why_no_leader(group) } else { Unavailable::NoHost });
         };
-        let _permit = if read.question.is_for_a_fork() {
+        let _permit = if read.request.is_for_a_fork() {
             self.call_limits.acquire_source_read(deadline).await?
         } else {
             self.call_limits.acquire_read(deadline).await?
@@ -300,19 +300,19 @@ impl Attached {
         let outcome = self.links.read(node, read, limit).await;
         match &outcome {
             Err(_) => metrics.forward_failures_total.inc(),
-            Ok(ReadOutcome::Answered(Err(ReadError::Unavailable(_)))) => {}
-            Ok(ReadOutcome::Answered(_)) if linearizable => search.found_leader(node),
-            Ok(ReadOutcome::Answered(_)) if has_min_version => search.found_at(node),
+            Ok(ReadOutcome::Responded(Err(ReadError::Unavailable(_)))) => {}
+            Ok(ReadOutcome::Responded(_)) if linearizable => search.found_leader(node),
+            Ok(ReadOutcome::Responded(_)) if has_min_version => search.found_at(node),
             Ok(_) => {}
         }
         outcome
     }
 }
 
-/// For an answer that is not the value asked for: there is none, or it is an error.
-pub(in crate::shards) fn none<T>(answer: Option<Answer>) -> Result<Option<T>, ReadError> {
-    match answer {
+/// Handles a response of another variant than expected: `None` passes through, anything else is an error.
+pub(in crate::shards) fn none<T>(response: Option<ReadResponse>) -> Result<Option<T>, ReadError> {
+    match response {
         None => Ok(None),
-        Some(_) => Err(ReadError::Internal("another node answered another question".into())),
+        Some(_) => Err(ReadError::Internal("another node's response does not match the request".into())),
     }
 }

@@ -40,8 +40,8 @@ impl BodyKey {
     }
 }
 
-/// Messages without their media, each with its number of files. Without it, every window would read all the
-/// media that it leaves out.
+/// Caches messages without their media, each with its number of files. Otherwise every window would read all
+/// the media that it leaves out.
 pub(in crate::shards) struct PlaceholderCache(Cache<(ConversationId, BodyKey), (Bytes, usize), Weight>);
 
 impl PlaceholderCache {
@@ -73,7 +73,7 @@ pub(super) struct SizeLimits {
     pub(super) max: u64,
 }
 
-/// The bodies that a window shows in place of the stored ones.
+/// The bodies that a window shows instead of the stored ones.
 #[derive(Default)]
 pub(super) struct Reduced {
     bodies: HashMap<BodyKey, Bytes>,
@@ -117,8 +117,8 @@ impl Reduced {
         self.body(message).map_or(message.location.len.into(), |body| body.len() as u64)
     }
 
-    /// Replays how the window grew. Whenever a message takes it over the limit, the oldest media goes: as
-    /// much as necessary, or with `cut_to` down to that share of the limit. So a longer window repeats the
+    /// Replays how the window grew. Whenever a message takes it over the limit, the oldest media is replaced:
+    /// as much as necessary, or with `cut_to` down to that share of the limit. So a longer window repeats the
     /// decisions of a shorter one with the same beginning, and nothing has to be stored.
     async fn replace_media(
         &mut self,
@@ -173,7 +173,7 @@ impl Reduced {
     }
 }
 
-/// Scanning megabytes would hold up other requests.
+/// Runs `work` on the blocking pool, because scanning megabytes would delay other requests.
 async fn compute<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, ReadError> {
     run_blocking(move || Ok::<_, ReadError>(work())).await
 }

@@ -1,7 +1,7 @@
 //! Follows a conversation's version, wherever its group is hosted.
 //!
 //! A wake-up only means that reading again is worthwhile. If the group is hosted elsewhere, a host is asked
-//! to delay its answer until there is a newer version. If the link breaks, another host is asked.
+//! to delay its response until there is a newer version. If the link breaks, another host is asked.
 
 use std::time::Duration;
 
@@ -31,12 +31,12 @@ enum News {
     Perhaps,
     /// No newer version yet.
     None,
-    /// No host could answer, or the host is behind.
+    /// No host responded, or the host is behind.
     Failed,
 }
 
-/// Wakes when a conversation gets a new version. One from [`Shards::watch_replies`] has the mark of the
-/// replies in place of the version.
+/// Wakes when a conversation gets a new version. A watcher from [`Shards::watch_replies`] follows the change
+/// counter of the replies instead of the version.
 pub struct Watcher {
     shards: Shards,
     id: ConversationId,
@@ -82,7 +82,7 @@ impl Watcher {
         let mut search = Search::new(attached, group);
         let mut pause = PAUSE_MIN;
         if self.is_erased() {
-            // This was told before. What is awaited may be a new life, which has another channel.
+            // This was told before. What is awaited may be a new generation, which has another channel.
             self.local = None;
         }
         loop {
@@ -131,9 +131,9 @@ impl LocalWatch {
     }
 
     async fn beyond(&mut self, seen: u64) -> News {
-        // A caller that finds nothing new comes back at once. It must not keep its thread for ever.
+        // A caller that finds nothing new calls again immediately. It must not occupy its thread forever.
         consume_budget().await;
-        // Not `known`: the version falls if an erased id gets a new life.
+        // Not `known`: the version falls if an erased id gets a new generation.
         while self.version() <= seen {
             tokio::select! {
                 biased;
@@ -156,7 +156,7 @@ impl Attached {
         Some(LocalWatch { versions, known, moves })
     }
 
-    /// Asks a host to answer once it has a version greater than `seen`, or after some time.
+    /// Asks a host to respond once it has a version greater than `seen`, or after some time.
     async fn wait_beyond(
         &self,
         search: &mut Search<'_>,

@@ -3,45 +3,48 @@
 
 use std::sync::Arc;
 
-use super::known::{fingerprint, skip_known};
 use super::reduced::{PlaceholderCache, Reduced, SizeLimits};
+use super::sections::{fingerprint, leave_gaps};
 use crate::conversation::{
     self, Conversation, ConversationId, Edit, History, PlanError, SummaryStatus, WindowPlan, WindowQuery,
     plan_served_window, plan_usage,
 };
+use crate::formats::request::Section;
 use crate::shards::blocking::run_blocking;
 use crate::shards::bodies::BodyReader;
-use crate::shards::{ReadError, Stretch, Usage, Window, WindowMessage, WindowRead};
+use crate::shards::{ReadError, Usage, Window, WindowMessage, WindowRead};
 use crate::store::{GroupStore, UnlockedRead};
 
 /// Upper bound of what one entry of a window takes besides its body, both between nodes and in JSON. An entry
-/// is a message, a segment, a note or a stretch that was left out.
+/// is a message, a segment, a note or a range that was left out.
 pub(super) const WINDOW_ENTRY_BYTES: u64 = 128;
 /// Upper bound of what a window takes besides its entries.
 pub(super) const WINDOW_FRAME_BYTES: u64 = 256;
 /// The smallest limit that providers set for a whole request.
 const REQUEST_BYTES_MAX: u64 = 20_000_000;
-/// Sealed runs to read on the thread of a request, which takes well under a millisecond.
+/// The most sealed runs to read on the thread of a request. This many take well under a millisecond.
 const RUNS_READ_MAX: usize = 8;
 
-/// Returns the window, unless it takes more than `bytes_max` in an answer between nodes even without media.
+/// Returns the window, unless it takes more than `bytes_max` in a response between nodes even without media.
 pub(super) async fn window(
     bodies: BodyReader<'_>,
     placeholders: &PlaceholderCache,
-    WindowRead { query, known }: &WindowRead,
+    WindowRead { query, sections }: &WindowRead,
     bytes_max: u64,
 ) -> Result<Option<Window>, ReadError> {
     let Some((mut plan, summaries)) = planned(&bodies, query, bytes_max, 0).await? else { return Ok(None) };
-    // The rest is for segments, notes and `left_out`: the messages must not depend on `explain`.
+    // Reserve a fixed share for segments, notes and `left_out`, so that the messages do not depend on
+    // `explain`.
     let with_media = bytes_max - bytes_max / 32;
     let with_media = if query.for_request { with_media.min(REQUEST_BYTES_MAX) } else { with_media };
     let stored = plan.messages.iter().map(|message| WINDOW_ENTRY_BYTES + u64::from(message.location.len));
     let mut reduced = Reduced::default();
     if WINDOW_FRAME_BYTES + stored.sum::<u64>() > with_media || !plan.shortened.is_empty() {
-        // Boxed, since most windows do without it and should not take memory for it.
+        // Boxed, so that the future of this function stays small for the many windows that need no reduction.
         let limits = SizeLimits { with_media, max: bytes_max };
         reduced = Box::pin(Reduced::of(&plan, &bodies, placeholders, limits)).await?;
     }
+    // Displaced media change the beginning of a request, so plan the same version again to update its `cut`.
     if reduced.displaced_by > 0 && plan.cut.is_some() {
         let same = WindowQuery { at_version: Some(plan.version), ..*query };
         let Some(again) = Box::pin(planned(&bodies, &same, bytes_max, reduced.displaced_by)).await? else {
@@ -49,10 +52,10 @@ pub(super) async fn window(
         };
         plan = again.0;
     }
-    fetch(bodies, plan, summaries, reduced, known, bytes_max).await.map(Some)
+    fetch(bodies, plan, summaries, reduced, sections, bytes_max).await.map(Some)
 }
 
-/// See [`plan_served_window`] for `changed_by`.
+/// Plans the window from records alone. See [`plan_served_window`] for `changed_by`.
 async fn planned(
     bodies: &BodyReader<'_>,
     query: &WindowQuery,
@@ -68,13 +71,14 @@ async fn planned(
     }
 }
 
-/// Reads the bodies that are neither known nor reduced, and edits the parts of all.
+/// Reads the bodies of the planned messages and applies the policy's edits. Does not read messages that are
+/// in one of the caller's `sections`, or already in `reduced`.
 async fn fetch(
     bodies: BodyReader<'_>,
     mut plan: WindowPlan,
     summaries: SummaryStatus,
     reduced: Reduced,
-    known: &[Stretch],
+    sections: &[Arc<Section>],
     bytes_max: u64,
 ) -> Result<Window, ReadError> {
     let entries = (plan.messages.len()
@@ -88,7 +92,7 @@ async fn fetch(
     };
     check(plan.messages.iter().map(|message| reduced.bytes(message)).sum())?;
     let fingerprint = |message: &_| fingerprint(message).filter(|_| reduced.body(message).is_none());
-    let skipped = skip_known(&mut plan.messages, known, fingerprint);
+    let gaps = leave_gaps(&mut plan.messages, sections, fingerprint);
     let fingerprints = plan.messages.iter().map(fingerprint).collect();
     let stored = plan.messages.iter().filter(|m| reduced.body(m).is_none()).map(|m| (m.seq, m.location));
     let calls = plan.messages.iter().flat_map(|m| m.edit.calls()).map(|call| (call.seq, call.location));
@@ -116,8 +120,8 @@ async fn fetch(
         });
     }
     // A marker may be longer than the call that it replaces, so check again.
-    let skipped_bytes: u64 = skipped.iter().map(|skipped| known[skipped.known].body_bytes).sum();
-    check(skipped_bytes + messages.iter().map(|message| message.body.len() as u64).sum::<u64>())?;
+    let reused_bytes: u64 = gaps.iter().map(|gap| gap.section.body_bytes).sum();
+    check(reused_bytes + messages.iter().map(|message| message.body.len() as u64).sum::<u64>())?;
     Ok(Window {
         version: plan.version,
         used_tokens: plan.used_tokens,
@@ -131,7 +135,7 @@ async fn fetch(
         left_out: plan.left_out,
         summaries_left_out: summaries.left_out,
         notes: reduced.notes,
-        skipped,
+        gaps,
         fingerprints,
     })
 }

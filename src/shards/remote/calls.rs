@@ -1,27 +1,29 @@
-//! Converts whole calls and answers between the types of this node and those sent between nodes.
+//! Converts whole calls and responses between the types of this node and those sent between nodes.
 
 use std::time::Duration;
 
-use super::wire::{ErasureAnswer, ErasuresAnswer, ListAnswer, ListCall, NoAnswer, ReadAnswer, ReadCall};
+use super::wire::{
+    ErasureResponse, ErasuresResponse, ListCall, ListResponse, ReadCall, ReadFailed, ReadResult,
+};
 use crate::shards::message_pack::{Undecodable, Wide, decode};
 use crate::shards::routing::attempt::Missed;
 use crate::shards::routing::links::{ErasureOutcome, ForwardedRead, ReadOutcome};
 use crate::shards::types::lists::{ListOrder, ListShare};
-use crate::shards::types::question::Question;
-use crate::shards::{Consistency, ErasurePage, ListQuery, Place, ReadError, ReadOptions, Unavailable};
+use crate::shards::types::request::ReadRequest;
+use crate::shards::{Consistency, ErasurePage, ListPosition, ListQuery, ReadError, ReadOptions, Unavailable};
 
 fn consistency(linearizable: bool) -> Consistency {
     if linearizable { Consistency::Linearizable } else { Consistency::Local }
 }
 
-impl<'a> From<ForwardedRead<'a>> for ReadCall<&'a Question> {
+impl<'a> From<ForwardedRead<'a>> for ReadCall<&'a ReadRequest> {
     fn from(read: ForwardedRead<'a>) -> Self {
         Self {
             id: read.id.clone(),
             linearizable: read.options.consistency == Consistency::Linearizable,
             min_version: read.options.min_version,
             wait_ms: read.wait.map(|wait| wait.as_millis() as u64),
-            question: read.question,
+            request: read.request,
         }
     }
 }
@@ -36,7 +38,7 @@ impl ReadCall {
     }
 }
 
-impl From<ReadError> for NoAnswer {
+impl From<ReadError> for ReadFailed {
     fn from(error: ReadError) -> Self {
         match error {
             ReadError::Unavailable(why) => Self::Unavailable(why.to_string()),
@@ -48,30 +50,30 @@ impl From<ReadError> for NoAnswer {
     }
 }
 
-impl ReadAnswer {
-    /// Tries both kinds in turn. Deriving this would first build a tree of the whole answer.
+impl ReadResult {
+    /// Tries both kinds in turn. Deriving this would first build a tree of the whole response.
     pub(super) fn decode(bytes: &[u8]) -> Result<Self, Undecodable> {
         decode(bytes).map(Self::Some).or_else(|error| decode(bytes).map(Self::None).map_err(|_| error))
     }
 }
 
-impl From<ReadAnswer> for ReadOutcome {
-    fn from(answer: ReadAnswer) -> Self {
-        let why = match answer {
-            ReadAnswer::Some(answer) => return Self::Answered(Ok(Some(answer))),
-            ReadAnswer::None(why) => why,
+impl From<ReadResult> for ReadOutcome {
+    fn from(response: ReadResult) -> Self {
+        let why = match response {
+            ReadResult::Some(response) => return Self::Responded(Ok(Some(response))),
+            ReadResult::None(why) => why,
         };
-        Self::Answered(Err(match why {
-            NoAnswer::Absent => return Self::Answered(Ok(None)),
-            NoAnswer::NotLeader { leader } => return Self::NotLeader(leader.map(u128::from)),
-            NoAnswer::Behind(why) => return Self::Behind(Unavailable::Reported(why)),
-            NoAnswer::Unavailable(why) => Unavailable::Reported(why).into(),
-            NoAnswer::VersionInFuture { requested, current } => {
+        Self::Responded(Err(match why {
+            ReadFailed::Absent => return Self::Responded(Ok(None)),
+            ReadFailed::NotLeader { leader } => return Self::NotLeader(leader.map(u128::from)),
+            ReadFailed::Behind(why) => return Self::Behind(Unavailable::Reported(why)),
+            ReadFailed::Unavailable(why) => Unavailable::Reported(why).into(),
+            ReadFailed::VersionInFuture { requested, current } => {
                 ReadError::VersionInFuture { requested, current }
             }
-            NoAnswer::WindowTooLarge { bytes_max } => ReadError::WindowTooLarge { bytes_max },
-            NoAnswer::Internal(why) => ReadError::Internal(why),
-            NoAnswer::ArchiveUnavailable(why) => ReadError::ArchiveUnavailable(why),
+            ReadFailed::WindowTooLarge { bytes_max } => ReadError::WindowTooLarge { bytes_max },
+            ReadFailed::Internal(why) => ReadError::Internal(why),
+            ReadFailed::ArchiveUnavailable(why) => ReadError::ArchiveUnavailable(why),
         }))
     }
 }
@@ -84,7 +86,7 @@ impl ListCall {
             prefix: query.prefix.clone(),
             status: query.status,
             metadata: query.metadata.clone(),
-            cursor: query.cursor.as_ref().map(|place| query.order.cursor(place)),
+            cursor: query.cursor.as_ref().map(|position| query.order.cursor(position)),
             limit: query.limit as u64,
         }
     }
@@ -97,46 +99,47 @@ impl ListCall {
             status: self.status,
             metadata: self.metadata,
             limit: usize::try_from(self.limit).unwrap_or(usize::MAX),
-            cursor: self.cursor.map(|text| place(order, &text)).transpose()?,
+            cursor: self.cursor.map(|text| parse_position(order, &text)).transpose()?,
             consistency: consistency(self.linearizable),
         })
     }
 }
 
-/// Parses a place in a listing that another node sent.
-fn place(order: ListOrder, text: &str) -> Result<Place, Unavailable> {
-    let bad = || Unavailable::Reported(format!("from another node: {text:?} is no place in a listing"));
-    order.place_at(text).ok_or_else(bad)
+/// Parses a position in a listing that another node sent.
+fn parse_position(order: ListOrder, text: &str) -> Result<ListPosition, Unavailable> {
+    let bad = || Unavailable::Reported(format!("from another node: {text:?} is not a position in a listing"));
+    order.position_at(text).ok_or_else(bad)
 }
 
-impl ListAnswer {
+impl ListResponse {
     pub(super) fn new(order: ListOrder, listed: Result<ListShare, ReadError>) -> Self {
         match listed {
             Ok(ListShare { conversations, upto }) => {
-                Self::Page { conversations, upto: upto.map(|place| order.cursor(&place)) }
+                Self::Page { conversations, upto: upto.map(|position| order.cursor(&position)) }
             }
             Err(ReadError::Unavailable(why)) => Self::Unavailable(why.to_string()),
             Err(error) => Self::Internal(error.to_string()),
         }
     }
 
-    /// What the other node answered. Fails if that makes no sense.
+    /// The other node's share of the listing. The outer error means that its response is invalid.
     pub(super) fn share(self, order: ListOrder) -> Result<Result<ListShare, ReadError>, Unavailable> {
         Ok(match self {
-            Self::Page { conversations, upto } => {
-                Ok(ListShare { conversations, upto: upto.map(|text| place(order, &text)).transpose()? })
-            }
+            Self::Page { conversations, upto } => Ok(ListShare {
+                conversations,
+                upto: upto.map(|text| parse_position(order, &text)).transpose()?,
+            }),
             Self::Unavailable(why) => Err(Unavailable::Reported(why).into()),
             Self::Internal(why) => Err(ReadError::Internal(why)),
         })
     }
 }
 
-impl From<ErasureOutcome> for ErasureAnswer {
+impl From<ErasureOutcome> for ErasureResponse {
     fn from(outcome: ErasureOutcome) -> Self {
         match outcome {
             ErasureOutcome::Known(status) => status.map_or(Self::Unknown, Self::Known),
-            ErasureOutcome::Missed(Missed { why: Unavailable::AskedFollower, leader }) => {
+            ErasureOutcome::Missed(Missed { why: Unavailable::PeerNotLeader, leader }) => {
                 Self::NotLeader { leader: leader.map(Wide::from) }
             }
             ErasureOutcome::Missed(Missed { why, .. }) => Self::Unavailable(why.to_string()),
@@ -145,25 +148,25 @@ impl From<ErasureOutcome> for ErasureAnswer {
     }
 }
 
-impl From<ErasureAnswer> for ErasureOutcome {
-    fn from(answer: ErasureAnswer) -> Self {
-        match answer {
-            ErasureAnswer::Known(status) => Self::Known(Some(status)),
-            ErasureAnswer::Unknown => Self::Known(None),
-            ErasureAnswer::NotLeader { leader } => {
-                Self::Missed(Missed { why: Unavailable::AskedFollower, leader: leader.map(u128::from) })
+impl From<ErasureResponse> for ErasureOutcome {
+    fn from(response: ErasureResponse) -> Self {
+        match response {
+            ErasureResponse::Known(status) => Self::Known(Some(status)),
+            ErasureResponse::Unknown => Self::Known(None),
+            ErasureResponse::NotLeader { leader } => {
+                Self::Missed(Missed { why: Unavailable::PeerNotLeader, leader: leader.map(u128::from) })
             }
-            ErasureAnswer::Unavailable(why) => Self::Missed(Unavailable::Reported(why).into()),
-            ErasureAnswer::Internal(why) => Self::Failed(why),
+            ErasureResponse::Unavailable(why) => Self::Missed(Unavailable::Reported(why).into()),
+            ErasureResponse::Internal(why) => Self::Failed(why),
         }
     }
 }
 
-impl ErasuresAnswer {
+impl ErasuresResponse {
     pub(super) fn new(page: Result<ErasurePage, Missed>) -> Self {
         match page {
             Ok(page) => Self::Page(page),
-            Err(Missed { why: Unavailable::AskedFollower, leader }) => {
+            Err(Missed { why: Unavailable::PeerNotLeader, leader }) => {
                 Self::NotLeader { leader: leader.map(Wide::from) }
             }
             Err(Missed { why, .. }) => Self::Unavailable(why.to_string()),
@@ -174,7 +177,7 @@ impl ErasuresAnswer {
         match self {
             Self::Page(page) => Ok(page),
             Self::NotLeader { leader } => {
-                Err(Missed { why: Unavailable::AskedFollower, leader: leader.map(u128::from) })
+                Err(Missed { why: Unavailable::PeerNotLeader, leader: leader.map(u128::from) })
             }
             Self::Unavailable(why) => Err(Unavailable::Reported(why).into()),
         }

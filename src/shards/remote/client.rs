@@ -1,4 +1,4 @@
-//! Asks other nodes: encodes the calls, and decodes the answers.
+//! Asks other nodes: encodes the calls, and decodes the responses.
 
 use std::time::Duration;
 
@@ -8,7 +8,9 @@ use serde::de::DeserializeOwned;
 
 use super::codec;
 use super::transport::{Method, RequestTransport, unknown_method};
-use super::wire::{ErasureAnswer, ErasuresAnswer, ListAnswer, ListCall, ReadAnswer, ReadCall, WaitCall};
+use super::wire::{
+    ErasureResponse, ErasuresResponse, ListCall, ListResponse, ReadCall, ReadResult, WaitCall,
+};
 use crate::conversation::{CodecError, ConversationId};
 use crate::peer::CallError;
 use crate::shards::message_pack::{self, Undecodable};
@@ -21,7 +23,7 @@ use crate::shards::types::lists::{ListOrder, ListShare};
 use crate::shards::{ErasurePage, ErasuresQuery, ListQuery, ReadError, Unavailable};
 use crate::store::Topic;
 
-/// How much longer than [`WAIT_MAX`] the answer to a wait may take.
+/// How much longer than [`WAIT_MAX`] the response to a wait may take.
 const WAIT_GRACE: Duration = Duration::from_secs(2);
 
 /// The other nodes, as far as `T` reaches them.
@@ -37,8 +39,8 @@ impl<T: RequestTransport> Client<T> {
         limit: Duration,
     ) -> Result<A, Unavailable> {
         let body = vec![message_pack::encode(&call)];
-        let answer = self.0.call(to, method, body, limit).await?;
-        message_pack::decode(&answer).map_err(undecodable)
+        let response = self.0.call(to, method, body, limit).await?;
+        message_pack::decode(&response).map_err(undecodable)
     }
 }
 
@@ -62,9 +64,9 @@ impl<T: RequestTransport> Links for Client<T> {
             Some(caller) => codec::forward_traced_write(write.group, caller, write.command),
         };
         Box::pin(async move {
-            let answer = self.0.call(to, Method::ForwardWrite, body, limit).await?;
+            let response = self.0.call(to, Method::ForwardWrite, body, limit).await?;
             // It may have been applied.
-            WriteOutcome::decode(answer).map_err(|error| CallError::Lost(leaders_answer(error)))
+            WriteOutcome::decode(response).map_err(|error| CallError::Lost(bad_leader_response(error)))
         })
     }
 
@@ -75,8 +77,8 @@ impl<T: RequestTransport> Links for Client<T> {
     ) -> BoxFuture<'a, Result<Vec<ReadIndex>, Unavailable>> {
         Box::pin(async move {
             let body = vec![codec::groups(groups)];
-            let answer = self.0.call(to, Method::ReadIndex, body, INDEX_CALL_MAX).await?;
-            codec::read_indexes(answer).map_err(|error| Unavailable::Reported(leaders_answer(error)))
+            let response = self.0.call(to, Method::ReadIndex, body, INDEX_CALL_MAX).await?;
+            codec::read_indexes(response).map_err(|error| Unavailable::Reported(bad_leader_response(error)))
         })
     }
 
@@ -88,8 +90,8 @@ impl<T: RequestTransport> Links for Client<T> {
     ) -> BoxFuture<'a, Result<ReadOutcome, Unavailable>> {
         Box::pin(async move {
             let body = vec![message_pack::encode(&ReadCall::from(read))];
-            let answer = self.0.call(to, Method::Read, body, limit).await?;
-            Ok(ReadAnswer::decode(&answer).map_err(undecodable)?.into())
+            let response = self.0.call(to, Method::Read, body, limit).await?;
+            Ok(ReadResult::decode(&response).map_err(undecodable)?.into())
         })
     }
 
@@ -119,8 +121,8 @@ impl<T: RequestTransport> Links for Client<T> {
                 ListOrder::Id => Method::List,
                 ListOrder::Updated => Method::ListNewest,
             };
-            let answer: ListAnswer = self.ask(to, method, ListCall::new(groups, query), limit).await?;
-            answer.share(query.order)
+            let response: ListResponse = self.ask(to, method, ListCall::new(groups, query), limit).await?;
+            response.share(query.order)
         })
     }
 
@@ -131,8 +133,8 @@ impl<T: RequestTransport> Links for Client<T> {
         limit: Duration,
     ) -> BoxFuture<'_, Result<ErasureOutcome, Unavailable>> {
         Box::pin(async move {
-            let answer: ErasureAnswer = self.ask(to, Method::Erasure, number, limit).await?;
-            Ok(answer.into())
+            let response: ErasureResponse = self.ask(to, Method::Erasure, number, limit).await?;
+            Ok(response.into())
         })
     }
 
@@ -143,21 +145,21 @@ impl<T: RequestTransport> Links for Client<T> {
         limit: Duration,
     ) -> BoxFuture<'_, Result<ErasurePage, Missed>> {
         Box::pin(async move {
-            match self.ask::<_, ErasuresAnswer>(to, Method::Erasures, query, limit).await {
+            match self.ask::<_, ErasuresResponse>(to, Method::Erasures, query, limit).await {
                 // No cluster with such a node has ever erased anything.
-                Err(Unavailable::Call(CallError::Refused(why)))
+                Err(Unavailable::Call(CallError::Rejected(why)))
                     if why == unknown_method(Method::Erasures as u16) =>
                 {
                     Ok(ErasurePage::default())
                 }
-                answer => answer?.page(),
+                response => response?.page(),
             }
         })
     }
 }
 
-fn leaders_answer(error: CodecError) -> String {
-    format!("the leader's answer: {error}")
+fn bad_leader_response(error: CodecError) -> String {
+    format!("the leader's response: {error}")
 }
 
 fn undecodable(error: Undecodable) -> Unavailable {

@@ -7,14 +7,14 @@ use bytes::{BufMut, Bytes, BytesMut};
 use crate::conversation::Reader;
 use crate::conversation::{CodecError, Outcome};
 use crate::shards::routing::links::{ReadIndex, WriteOutcome};
-use crate::shards::{Unanswered, Unavailable};
+use crate::shards::{Unavailable, UnknownOutcome};
 use crate::trace::Context;
 
 const FORMAT: u8 = 1;
 /// Format of a traced write.
 const TRACED: u8 = 2;
 
-/// Longest text in an answer.
+/// Longest text in a response.
 const TEXT_BYTES_MAX: usize = 1_024;
 
 const REPLY: u8 = 0;
@@ -60,9 +60,9 @@ impl WriteOutcome {
         let mut out = BytesMut::with_capacity(64);
         out.put_u8(FORMAT);
         match self {
-            WriteOutcome::Outcome(reply) => {
+            WriteOutcome::Outcome(outcome) => {
                 out.put_u8(REPLY);
-                out.put_slice(&reply.encode());
+                out.put_slice(&outcome.encode());
             }
             WriteOutcome::NotLeader(leader) => {
                 out.put_u8(NOT_LEADER);
@@ -87,7 +87,7 @@ impl WriteOutcome {
             REPLY => return Outcome::decode(input.rest()).map(WriteOutcome::Outcome),
             NOT_LEADER => WriteOutcome::NotLeader(node(&mut input)?),
             NOT_APPLIED => WriteOutcome::NotApplied(Unavailable::Reported(text(&mut input)?)),
-            UNKNOWN => WriteOutcome::Unknown(Unanswered::Reported(text(&mut input)?)),
+            UNKNOWN => WriteOutcome::Unknown(UnknownOutcome::Reported(text(&mut input)?)),
             FULL => WriteOutcome::Full,
             other => return Err(CodecError::UnknownOrdinal { what: "outcome", value: other.into() }),
         };
@@ -117,7 +117,7 @@ pub(in crate::shards) fn read_groups(bytes: Bytes) -> Result<Vec<u16>, CodecErro
     Ok(groups)
 }
 
-/// Encodes the answers, in the order of the groups.
+/// Encodes the responses, in the order of the groups.
 pub(in crate::shards) fn indexes(indexes: &[ReadIndex]) -> Bytes {
     let mut out = BytesMut::with_capacity(3 + indexes.len() * 9);
     out.put_u8(FORMAT);

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use tokio::runtime::Handle;
 
 use super::transport::{Method, RequestTransport};
-use crate::peer::{Answer, CallError, Lane, Peers, Refused, Remote, Service, served_by};
+use crate::peer::{CallError, Lane, Peers, Rejected, Remote, ResponseFuture, Service, served_by};
 use crate::shards::Shards;
 
 impl RequestTransport for Peers {
@@ -42,10 +42,10 @@ pub(in crate::shards) struct PeerService {
 }
 
 impl Service for PeerService {
-    fn call<'a>(&'a self, _: &'a Remote, method: u16, body: Bytes) -> Answer<'a> {
+    fn call<'a>(&'a self, _: &'a Remote, method: u16, body: Bytes) -> ResponseFuture<'a> {
         let shards = self.shards.clone();
         let lane = Lane::for_command(body.len());
-        let served = async move { shards.serve(method, body).await.map_err(Refused) };
+        let served = async move { shards.serve(method, body).await.map_err(Rejected) };
         match Method::from_number(method) {
             Some(Method::ForwardWrite) if lane == Lane::Log => Box::pin(served),
             _ => Box::pin(served_by(self.runtime.spawn(served))),

@@ -1,4 +1,5 @@
-//! Serves calls of other nodes. Never forwards a request: if a call does not belong here, the answer says so.
+//! Serves calls of other nodes. Never forwards a request: if a call does not belong here, the response says
+//! so.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -11,7 +12,7 @@ use tokio::time::{timeout, timeout_at};
 use super::codec;
 use super::transport::{Method, unknown_method};
 use super::wire::{
-    ErasureAnswer, ErasuresAnswer, ListAnswer, ListCall, NoAnswer, ReadAnswer, ReadCall, WaitCall,
+    ErasureResponse, ErasuresResponse, ListCall, ListResponse, ReadCall, ReadFailed, ReadResult, WaitCall,
 };
 use crate::conversation::{ConversationId, GroupCommand};
 use crate::guarded_bytes::hold;
@@ -22,16 +23,16 @@ use crate::shards::routing::freshness::await_version;
 use crate::shards::routing::links::{INDEX_CALL_MAX, ReadIndex, WAIT_MAX, WriteOutcome};
 use crate::shards::routing::placement::{GROUPS, META_GROUP, group_of};
 use crate::shards::types::lists::{ListOrder, ListShare};
-use crate::shards::types::question::Question;
 use crate::shards::types::reads::MIN_VERSION_WAIT;
+use crate::shards::types::request::ReadRequest;
 use crate::shards::writes::InFlight;
 use crate::shards::{Consistency, ErasuresQuery, ReadError, Shards, Unavailable, message_pack};
 use crate::store::Topic;
 use crate::trace;
 
-/// An answer up to this size does not count as a read any longer once it is made. So small answers on a slow
-/// link do not hold up other reads.
-const SMALL_ANSWER_BYTES: usize = 64 << 10;
+/// A response up to this size releases its read permit as soon as it is encoded, so that small responses on a
+/// slow link do not hold up other reads.
+const SMALL_RESPONSE_BYTES: usize = 64 << 10;
 
 /// How long a listing for another node waits for groups that are without a leader. After that, the other node
 /// may ask another host.
@@ -43,7 +44,7 @@ const QUIET_POLL: Duration = Duration::from_millis(5);
 
 impl Shards {
     /// Waits until no forwarded write of another node is in progress. For a node that leads no group and is
-    /// about to close its links: if an answer is lost, the client does not learn the outcome.
+    /// about to close its links: if a response is lost, the client does not learn the outcome.
     pub async fn peers_writes_ended(&self) {
         let mut quiet_since = Instant::now();
         while quiet_since.elapsed() < QUIET {
@@ -76,9 +77,9 @@ impl Shards {
             Method::Read => {
                 let call: ReadCall = message_pack::decode(&body).map_err(|e| e.to_string())?;
                 let mut permit = None;
-                let answer = self.serve_read(attached, call, &mut permit).await;
-                let answer = answer.unwrap_or_else(|error| ReadAnswer::None(error.into()));
-                Ok(hold_permit(message_pack::encode(&answer), permit))
+                let response = self.serve_read(attached, call, &mut permit).await;
+                let response = response.unwrap_or_else(|error| ReadResult::None(error.into()));
+                Ok(hold_permit(message_pack::encode(&response), permit))
             }
             Method::WaitBeyond => {
                 let call: WaitCall = message_pack::decode(&body).map_err(|e| e.to_string())?;
@@ -91,19 +92,19 @@ impl Shards {
                 let permit = self.acquire_read_permit().await.map_err(|e| e.to_string())?;
                 let deadline = Deadline::with_retries(self.0.request_timeout, LIST_RETRIES_MAX);
                 let listed = attached.serve_list(call, order, &deadline).await;
-                Ok(hold_permit(message_pack::encode(&ListAnswer::new(order, listed)), Some(permit)))
+                Ok(hold_permit(message_pack::encode(&ListResponse::new(order, listed)), Some(permit)))
             }
             Method::Erasure => {
                 let number: u64 = message_pack::decode(&body).map_err(|e| e.to_string())?;
                 let deadline = Deadline::after(self.0.request_timeout);
                 let outcome = self.erasure_here(attached, number, &deadline).await;
-                Ok(message_pack::encode(&ErasureAnswer::from(outcome)))
+                Ok(message_pack::encode(&ErasureResponse::from(outcome)))
             }
             Method::Erasures => {
                 let query: ErasuresQuery = message_pack::decode(&body).map_err(|e| e.to_string())?;
                 let deadline = Deadline::after(self.0.request_timeout);
                 let page = attached.erasures_here(query, &deadline).await;
-                Ok(message_pack::encode(&ErasuresAnswer::new(page)))
+                Ok(message_pack::encode(&ErasuresResponse::new(page)))
             }
         }
     }
@@ -132,21 +133,21 @@ impl Shards {
         Ok(attached.write_here(group, command, &deadline).await)
     }
 
-    /// Puts the permit of the read into `permit`, since it is held until the answer is sent.
+    /// Puts the permit of the read into `permit`, since it is held until the response is sent.
     async fn serve_read(
         &self,
         attached: &Attached,
         call: ReadCall,
         permit: &mut Option<OwnedSemaphorePermit>,
-    ) -> Result<ReadAnswer, ReadError> {
+    ) -> Result<ReadResult, ReadError> {
         let (id, options) = (&call.id, call.options());
-        let replica = attached.readable(group_of(id)).ok_or(Unavailable::AskedStranger)?;
+        let replica = attached.readable(group_of(id)).ok_or(Unavailable::PeerNotHost)?;
         if options.consistency == Consistency::Linearizable {
             let deadline = Deadline::after(self.0.request_timeout);
             match attached.confirm_leader(&*replica, &deadline).await {
                 Ok(()) => {}
-                Err(Missed { why: Unavailable::AskedFollower, leader }) => {
-                    return Ok(ReadAnswer::None(NoAnswer::NotLeader { leader: leader.map(Into::into) }));
+                Err(Missed { why: Unavailable::PeerNotLeader, leader }) => {
+                    return Ok(ReadResult::None(ReadFailed::NotLeader { leader: leader.map(Into::into) }));
                 }
                 Err(Missed { why, .. }) => return Err(why.into()),
             }
@@ -155,18 +156,18 @@ impl Shards {
         let wait = call.wait().unwrap_or(MIN_VERSION_WAIT).min(MIN_VERSION_WAIT);
         match attached.hasten_while(&replica, await_version(store, id, options, wait)).await {
             Err(ReadError::Unavailable(why)) => {
-                return Ok(ReadAnswer::None(NoAnswer::Behind(why.to_string())));
+                return Ok(ReadResult::None(ReadFailed::Behind(why.to_string())));
             }
             reached => reached?,
         }
-        *permit = Some(self.acquire_permit_for(&call.question).await?);
-        let answer = self.answer(store, id, &call.question).await?;
-        Ok(answer.map_or(ReadAnswer::None(NoAnswer::Absent), ReadAnswer::Some))
+        *permit = Some(self.acquire_permit_for(&call.request).await?);
+        let response = self.serve_here(store, id, &call.request).await?;
+        Ok(response.map_or(ReadResult::None(ReadFailed::Absent), ReadResult::Some))
     }
 
-    /// As [`Self::acquire_read_permit`], for a question about one conversation.
-    async fn acquire_permit_for(&self, question: &Question) -> Result<OwnedSemaphorePermit, Unavailable> {
-        if question.is_for_a_fork() {
+    /// As [`Self::acquire_read_permit`], for a request about one conversation.
+    async fn acquire_permit_for(&self, request: &ReadRequest) -> Result<OwnedSemaphorePermit, Unavailable> {
+        if request.is_for_a_fork() {
             return self.0.served.acquire_source_read(self.0.request_timeout).await;
         }
         self.acquire_read_permit().await
@@ -180,7 +181,7 @@ impl Shards {
 
 impl Attached {
     async fn serve_indexes(&self, groups: &[u16]) -> Vec<ReadIndex> {
-        let answer_by = tokio::time::Instant::now() + INDEX_CALL_MAX;
+        let respond_by = tokio::time::Instant::now() + INDEX_CALL_MAX;
         // Never more than there are groups, whatever was asked for.
         let groups = &groups[..groups.len().min(usize::from(GROUPS) + 1)];
         // Concurrent reads of one group share quorum rounds. A listing has one round for many groups.
@@ -192,7 +193,7 @@ impl Attached {
             let Some(replica) = self.local.replica(group) else { return ReadIndex::NotLeader(None) };
             let index = match index {
                 Some(index) => Ok(ReadIndex::At(index)),
-                None => timeout_at(answer_by, self.index_here(&*replica)).await,
+                None => timeout_at(respond_by, self.index_here(&*replica)).await,
             };
             replica.hasten();
             index.unwrap_or(ReadIndex::Failed(Unavailable::Unconfirmed))
@@ -201,7 +202,7 @@ impl Attached {
     }
 
     async fn serve_wait(&self, call: &WaitCall) -> Result<u64, ReadError> {
-        let replica = self.readable(group_of(&call.id)).ok_or(Unavailable::AskedStranger)?;
+        let replica = self.readable(group_of(&call.id)).ok_or(Unavailable::PeerNotHost)?;
         let topic = if call.replies { Topic::Replies } else { Topic::Version };
         let mut version = replica.store().watch_topic(&call.id, topic)?;
         // Do not keep the replica's state in memory just for this wait.
@@ -227,10 +228,10 @@ impl Attached {
     }
 }
 
-/// Ties the permit of a read to its answer until all of it is sent. So only a limited number of answers are
-/// in memory, however slow the links are.
-fn hold_permit(answer: Bytes, permit: Option<OwnedSemaphorePermit>) -> Bytes {
-    if answer.len() <= SMALL_ANSWER_BYTES { answer } else { hold(answer, permit) }
+/// Ties the permit of a read to its response until all of it is sent. So only a limited number of responses
+/// are in memory, however slow the links are.
+fn hold_permit(response: Bytes, permit: Option<OwnedSemaphorePermit>) -> Bytes {
+    if response.len() <= SMALL_RESPONSE_BYTES { response } else { hold(response, permit) }
 }
 
 /// Checks a command before it gets into the log. If replicas could not apply it, it would stop them all.
@@ -238,7 +239,9 @@ fn check(group: u16, entry: GroupCommand) -> Result<(), String> {
     let belongs = |id: &ConversationId| group == META_GROUP || group == group_of(id);
     let all_belong = match &entry {
         GroupCommand::Command(command, _) => belongs(&command.id),
-        GroupCommand::Marks(marks) => marks.as_slice().iter().all(|mark| belongs(&mark.id)),
+        GroupCommand::Watermarks(watermarks) => {
+            watermarks.as_slice().iter().all(|watermark| belongs(&watermark.id))
+        }
         GroupCommand::Trims(trims) => trims.as_slice().iter().all(|trim| belongs(&trim.id)),
         GroupCommand::Overdue(overdue) => {
             overdue.as_slice().iter().all(|conversation| belongs(&conversation.id))

@@ -13,12 +13,14 @@ use serde_json::Value;
 use super::codec;
 use super::transport::Method;
 use super::wire::*;
-use crate::conversation::{ConversationId, Description, Outcome, Reason, Refusal, Status, Uncopied, Written};
+use crate::conversation::{
+    ConversationId, Description, Outcome, Reason, Rejection, Status, Uncopied, Written,
+};
 use crate::shards::message_pack::{Wide, decode, encode};
 use crate::shards::routing::links::{ErasureOutcome, ReadIndex, WriteOutcome};
-use crate::shards::types::question::{Answer, Question};
+use crate::shards::types::request::{ReadRequest, ReadResponse};
 use crate::shards::{
-    Erased, ErasurePage, ErasureStatus, ErasuresQuery, Obstacle, StoredEvent, Unanswered, Unavailable,
+    Erased, ErasurePage, ErasureStatus, ErasuresQuery, Obstacle, StoredEvent, Unavailable, UnknownOutcome,
 };
 use crate::testing::hex;
 use crate::trace::Context;
@@ -46,39 +48,42 @@ fn golden_encodings() {
         created: true,
         deduped: false,
     };
-    let erased = Outcome::EventErased { index: 300, version: 5, summaries: vec![(1, 3)] };
+    let erased = Outcome::Redacted { index: 300, version: 5, summaries: vec![(1, 3)] };
     let rewound = Outcome::Rewound { version: 300, from_seq: 2, to_seq: 9, earlier: vec![(4, 5)] };
     let uncopied = Uncopied { records_before: 129, bodies_before: 300, erased_after: 305 };
-    let refused = |refusal| WriteOutcome::Outcome(Outcome::Refused(refusal));
+    let rejected = |rejection| WriteOutcome::Outcome(Outcome::Rejected(rejection));
     let outcomes = [
         (WriteOutcome::Outcome(appended), "01000101ac02ad02b102010207c801"),
         (
-            WriteOutcome::Outcome(Outcome::Refused(Refusal::Conflict { expected: 1, current: 2 })),
+            WriteOutcome::Outcome(Outcome::Rejected(Rejection::Conflict { expected: 1, current: 2 })),
             "01000104010102",
         ),
-        (WriteOutcome::Outcome(Outcome::Marked { moved: 300 }), "01000105ac02"),
+        (WriteOutcome::Outcome(Outcome::WatermarksMoved { moved: 300 }), "01000105ac02"),
         (WriteOutcome::Outcome(Outcome::Trimmed { events: 300 }), "01000107ac02"),
         (WriteOutcome::Outcome(Outcome::Restored { version: 300 }), "01000106ac02"),
         (WriteOutcome::Outcome(Outcome::Written(written)), "01000109ac0201000202ac020207c801"),
         (WriteOutcome::Outcome(Outcome::Erased { index: 300 }), "0100010aac02"),
         (WriteOutcome::Outcome(erased), "0100010bac0205010103"),
         (WriteOutcome::Outcome(rewound), "0100010cac020209010405"),
-        (WriteOutcome::Outcome(Outcome::Lent { version: 300, number: 5, first_loan: 0 }), "0100010dac0205"),
-        (WriteOutcome::Outcome(Outcome::Lent { version: 300, number: 5, first_loan: 4 }), "01000112ac020504"),
-        (WriteOutcome::Outcome(Outcome::Repaid { left: 300 }), "0100010eac02"),
+        (WriteOutcome::Outcome(Outcome::Pinned { version: 300, number: 5, first_pin: 0 }), "0100010dac0205"),
+        (
+            WriteOutcome::Outcome(Outcome::Pinned { version: 300, number: 5, first_pin: 4 }),
+            "01000112ac020504",
+        ),
+        (WriteOutcome::Outcome(Outcome::Unpinned { left: 300 }), "0100010eac02"),
         (WriteOutcome::Outcome(Outcome::Filled(uncopied)), "0100010f8101ac02b102"),
         (WriteOutcome::Outcome(Outcome::Ended { conversations: 300 }), "01000110ac02"),
         (WriteOutcome::Outcome(Outcome::ErasuresDone { erasures: 300 }), "01000111ac02"),
-        (refused(Refusal::PreconditionFailed { current: Some(300) }), "010001040801ac02"),
-        (refused(Refusal::PreconditionFailed { current: None }), "010001040800"),
-        (refused(Refusal::Erased { retry_after_ms: 300 }), "0100010409ac02"),
-        (refused(Refusal::EventIdTaken { seq: 300 }), "010001040aac02"),
-        (refused(Refusal::ConversationExists), "010001040b"),
-        (refused(Refusal::TooManyLoans), "010001040c"),
-        (refused(Refusal::BeingCopied), "010001040d"),
+        (rejected(Rejection::PreconditionFailed { current: Some(300) }), "010001040801ac02"),
+        (rejected(Rejection::PreconditionFailed { current: None }), "010001040800"),
+        (rejected(Rejection::Erased { retry_after_ms: 300 }), "0100010409ac02"),
+        (rejected(Rejection::EventIdTaken { seq: 300 }), "010001040aac02"),
+        (rejected(Rejection::ConversationExists), "010001040b"),
+        (rejected(Rejection::TooManyPins), "010001040c"),
+        (rejected(Rejection::BeingCopied), "010001040d"),
         (WriteOutcome::NotLeader(Some(5)), "010105000000000000000000000000000000"),
         (WriteOutcome::NotApplied(Unavailable::Reported("no".into())), "010202006e6f"),
-        (WriteOutcome::Unknown(Unanswered::Reported("?".into())), "010301003f"),
+        (WriteOutcome::Unknown(UnknownOutcome::Reported("?".into())), "010301003f"),
         (WriteOutcome::Full, "0104"),
     ];
     for (outcome, bytes) in outcomes {
@@ -107,7 +112,7 @@ fn golden_encodings() {
         linearizable: true,
         min_version: None,
         wait_ms: None,
-        question: Question::Version,
+        request: ReadRequest::Version,
     };
     let map = "84a26964a161ac6c696e656172697a61626c65c3ab6d696e5f76657273696f6ec0a87175657374696f6ea756657273696f6e";
     assert_eq!(hex(&encode(&call)), map);
@@ -144,12 +149,12 @@ fn contains(new: &Value, old: &Value) -> bool {
 
 #[test]
 fn reads_keep_their_names() {
-    golden::<Question>("Question");
+    golden::<ReadRequest>("Question");
     golden::<WaitCall>("WaitCall");
     golden::<ListCall>("ListCall");
-    golden::<ListAnswer>("ListAnswer");
-    for bytes in [golden::<Answer>("Answer"), golden::<NoAnswer>("NoAnswer")].concat() {
-        assert_eq!(encode(&ReadAnswer::decode(&bytes).unwrap()), bytes);
+    golden::<ListResponse>("ListAnswer");
+    for bytes in [golden::<ReadResponse>("Answer"), golden::<ReadFailed>("NoAnswer")].concat() {
+        assert_eq!(encode(&ReadResult::decode(&bytes).unwrap()), bytes);
     }
 }
 
@@ -160,29 +165,30 @@ struct NewerReadCall {
     id: String,
     linearizable: bool,
     min_version: Option<u64>,
-    question: NewerQuestion,
+    #[serde(rename = "question")]
+    request: NewerRequest,
 }
 
 #[derive(Serialize)]
-enum NewerQuestion {
+enum NewerRequest {
     Usage { at_version: u64, in_detail: bool },
     Summary,
 }
 
 #[test]
-fn unknown_members_are_ignored_and_unknown_questions_refused() {
-    let newer = |question| NewerReadCall {
+fn unknown_fields_are_ignored_and_unknown_requests_rejected() {
+    let newer = |request| NewerReadCall {
         hint: vec![1, 2],
         id: "chat".into(),
         linearizable: false,
         min_version: Some(3),
-        question,
+        request,
     };
     let known: ReadCall =
-        decode(&encode(&newer(NewerQuestion::Usage { at_version: 3, in_detail: true }))).unwrap();
-    assert!(matches!(known.question, Question::Usage { at_version: 3 }));
+        decode(&encode(&newer(NewerRequest::Usage { at_version: 3, in_detail: true }))).unwrap();
+    assert!(matches!(known.request, ReadRequest::Usage { at_version: 3 }));
     assert_eq!((known.id.as_str(), known.min_version), ("chat", Some(3)));
-    assert!(decode::<ReadCall>(&encode(&newer(NewerQuestion::Summary))).is_err());
+    assert!(decode::<ReadCall>(&encode(&newer(NewerRequest::Summary))).is_err());
 }
 
 #[test]
@@ -190,7 +196,7 @@ fn a_window_of_the_first_release_has_a_reason_more() {
     assert_eq!(decode::<Reason>(&encode(&"CallCompacted")).unwrap(), Reason::MessageSkipped);
 }
 
-/// Older nodes cannot decode the outcome that came with lives of ids.
+/// Older nodes cannot decode the outcome that came with generations of ids.
 #[test]
 fn a_plain_description_keeps_its_first_encoding() {
     let plain = Description {
@@ -207,10 +213,10 @@ fn a_plain_description_keeps_its_first_encoding() {
         expires_at_ms: None,
         expires_after_ms: None,
     };
-    let of_life = Description { first_version: 1, expires_at_ms: Some(6), ..plain.clone() };
-    let reply = |description: Description| Outcome::Settled { created: true, changed: true, description };
-    assert_eq!(reply(plain).encode()[..2], [1, 0]);
-    assert_eq!(reply(of_life).encode()[..2], [1, 8]);
+    let of_generation = Description { first_version: 1, expires_at_ms: Some(6), ..plain.clone() };
+    let outcome = |description: Description| Outcome::Settled { created: true, changed: true, description };
+    assert_eq!(outcome(plain).encode()[..2], [1, 0]);
+    assert_eq!(outcome(of_generation).encode()[..2], [1, 8]);
 }
 
 #[test]
@@ -227,14 +233,14 @@ fn the_state_of_an_erasure_survives_a_round_trip() {
         ],
         left_with: vec!["c".into()],
     };
-    survives(&ErasureAnswer::Known(status));
-    for answer in [
-        ErasureAnswer::Unknown,
-        ErasureAnswer::NotLeader { leader: Some(Wide::from(5)) },
-        ErasureAnswer::Unavailable("no".into()),
-        ErasureAnswer::Internal("no".into()),
+    survives(&ErasureResponse::Known(status));
+    for response in [
+        ErasureResponse::Unknown,
+        ErasureResponse::NotLeader { leader: Some(Wide::from(5)) },
+        ErasureResponse::Unavailable("no".into()),
+        ErasureResponse::Internal("no".into()),
     ] {
-        assert_eq!(ErasureAnswer::from(ErasureOutcome::from(answer.clone())), answer);
+        assert_eq!(ErasureResponse::from(ErasureOutcome::from(response.clone())), response);
     }
 }
 
@@ -243,13 +249,13 @@ fn a_page_of_erasures_survives_a_round_trip() {
     let erased = Erased { id: [7; 16], seq: 0, below_version: 85, at_ms: 1 };
     let page = ErasurePage { erased: vec![erased], next: Some(9), forgotten_ms: 3 };
     survives(&ErasuresQuery { group: 1, after: 2, since_ms: 3 });
-    for answer in [
-        ErasuresAnswer::Page(page),
-        ErasuresAnswer::NotLeader { leader: Some(Wide::from(5)) },
-        ErasuresAnswer::Unavailable("no".into()),
+    for response in [
+        ErasuresResponse::Page(page),
+        ErasuresResponse::NotLeader { leader: Some(Wide::from(5)) },
+        ErasuresResponse::Unavailable("no".into()),
     ] {
-        survives(&answer);
-        assert_eq!(ErasuresAnswer::new(answer.clone().page()), answer);
+        survives(&response);
+        assert_eq!(ErasuresResponse::new(response.clone().page()), response);
     }
 }
 
@@ -260,7 +266,7 @@ fn bodies_travel_as_bytes() {
         body: Bytes::from(vec![0xff; 100]),
         token_count: 2,
         inserted_at_ms: 3,
-        taken_back: false,
+        rewound: false,
         part_tokens: Vec::new(),
     };
     assert!(encode(&event).len() < 160);
@@ -275,7 +281,7 @@ fn status() -> impl Strategy<Value = Status> {
 }
 
 /// Most conversations have nothing of this.
-fn life() -> impl Strategy<Value = (u64, Option<u64>, Option<u64>)> {
+fn generation() -> impl Strategy<Value = (u64, Option<u64>, Option<u64>)> {
     let nothing = Just::<(u64, Option<u64>, Option<u64>)>((0, None, None));
     prop_oneof![nothing, any::<(u64, Option<u64>, Option<u64>)>()]
 }
@@ -283,7 +289,7 @@ fn life() -> impl Strategy<Value = (u64, Option<u64>, Option<u64>)> {
 prop_compose! {
     fn description()(
         numbers in any::<[u64; 5]>(), trigger_ratio in 0.0..1.0, policy in bytes(), metadata in bytes(),
-        status in status(), (first_version, expires_at_ms, expires_after_ms) in life(),
+        status in status(), (first_version, expires_at_ms, expires_after_ms) in generation(),
     ) -> Description {
         let [token_budget, version, last_seq, created_at_ms, updated_at_ms] = numbers;
         Description {
@@ -293,7 +299,7 @@ prop_compose! {
     }
 }
 
-fn reply() -> impl Strategy<Value = Outcome> {
+fn command_outcome() -> impl Strategy<Value = Outcome> {
     prop_oneof![
         (any::<(bool, bool)>(), description()).prop_map(|((created, changed), description)| {
             Outcome::Settled { created, changed, description }
@@ -305,16 +311,16 @@ fn reply() -> impl Strategy<Value = Outcome> {
         ),
         any::<u64>().prop_map(|version| Outcome::Compacted { version }),
         any::<bool>().prop_map(|changed| Outcome::Tombstoned { changed }),
-        any::<u32>().prop_map(|moved| Outcome::Marked { moved }),
+        any::<u32>().prop_map(|moved| Outcome::WatermarksMoved { moved }),
         any::<u64>().prop_map(|events| Outcome::Trimmed { events }),
         any::<u64>().prop_map(|version| Outcome::Restored { version }),
-        reply_of_life(),
-        refusal().prop_map(Outcome::Refused),
+        outcome_of_generation(),
+        rejection().prop_map(Outcome::Rejected),
     ]
 }
 
-/// Replies to commands that came with lives of ids.
-fn reply_of_life() -> impl Strategy<Value = Outcome> {
+/// Replies to commands that came with generations of ids.
+fn outcome_of_generation() -> impl Strategy<Value = Outcome> {
     prop_oneof![
         (vec(any::<u64>(), 0..9), vec(any::<u32>(), 0..9), any::<(u64, bool, bool)>()).prop_map(
             |(seqs, token_counts, (version, created, deduped))| {
@@ -323,16 +329,16 @@ fn reply_of_life() -> impl Strategy<Value = Outcome> {
         ),
         any::<u64>().prop_map(|index| Outcome::Erased { index }),
         (any::<u64>(), any::<u64>(), vec(any::<(u64, u64)>(), 0..5))
-            .prop_map(|(index, version, summaries)| Outcome::EventErased { index, version, summaries }),
+            .prop_map(|(index, version, summaries)| Outcome::Redacted { index, version, summaries }),
         (any::<(u64, u64, u64)>(), vec(any::<(u64, u64)>(), 0..5)).prop_map(
             |((version, from_seq, to_seq), earlier)| Outcome::Rewound { version, from_seq, to_seq, earlier }
         ),
-        any::<(u64, u64, u64)>().prop_map(|(version, number, first_loan)| Outcome::Lent {
+        any::<(u64, u64, u64)>().prop_map(|(version, number, first_pin)| Outcome::Pinned {
             version,
             number,
-            first_loan
+            first_pin
         }),
-        any::<u32>().prop_map(|left| Outcome::Repaid { left }),
+        any::<u32>().prop_map(|left| Outcome::Unpinned { left }),
         (1..1_u64 << 56, 1..1_u64 << 56, any::<u64>()).prop_map(
             |(records_before, bodies_before, erased_after)| {
                 Outcome::Filled(Uncopied { records_before, bodies_before, erased_after })
@@ -343,34 +349,34 @@ fn reply_of_life() -> impl Strategy<Value = Outcome> {
     ]
 }
 
-fn refusal() -> impl Strategy<Value = Refusal> {
+fn rejection() -> impl Strategy<Value = Rejection> {
     prop_oneof![
-        Just(Refusal::NotFound),
-        any::<(u64, u64)>().prop_map(|(expected, current)| Refusal::Conflict { expected, current }),
-        Just(Refusal::Tombstoned),
-        Just(Refusal::IdempotencyConflict),
+        Just(Rejection::NotFound),
+        any::<(u64, u64)>().prop_map(|(expected, current)| Rejection::Conflict { expected, current }),
+        Just(Rejection::Tombstoned),
+        Just(Rejection::IdempotencyConflict),
         (".{0,20}", any::<Option<(u64, u64)>>())
-            .prop_map(|(message, covering)| Refusal::InvalidRange { message, covering }),
-        Just(Refusal::TooManySummaries),
-        any::<u64>().prop_map(|retry_after_ms| Refusal::TooManyKeys { retry_after_ms }),
-        ".{0,20}".prop_map(|message| Refusal::InvalidMetadata { message }),
-        any::<Option<u64>>().prop_map(|current| Refusal::PreconditionFailed { current }),
-        any::<u64>().prop_map(|retry_after_ms| Refusal::Erased { retry_after_ms }),
-        any::<u64>().prop_map(|seq| Refusal::EventIdTaken { seq }),
+            .prop_map(|(message, covering)| Rejection::InvalidRange { message, covering }),
+        Just(Rejection::TooManySummaries),
+        any::<u64>().prop_map(|retry_after_ms| Rejection::TooManyKeys { retry_after_ms }),
+        ".{0,20}".prop_map(|message| Rejection::InvalidMetadata { message }),
+        any::<Option<u64>>().prop_map(|current| Rejection::PreconditionFailed { current }),
+        any::<u64>().prop_map(|retry_after_ms| Rejection::Erased { retry_after_ms }),
+        any::<u64>().prop_map(|seq| Rejection::EventIdTaken { seq }),
         proptest::sample::select(vec![
-            Refusal::ConversationExists,
-            Refusal::TooManyLoans,
-            Refusal::BeingCopied,
+            Rejection::ConversationExists,
+            Rejection::TooManyPins,
+            Rejection::BeingCopied,
         ]),
     ]
 }
 
 fn outcome() -> impl Strategy<Value = WriteOutcome> {
     prop_oneof![
-        reply().prop_map(WriteOutcome::Outcome),
+        command_outcome().prop_map(WriteOutcome::Outcome),
         option::of(1..u128::MAX).prop_map(WriteOutcome::NotLeader),
         ".{0,20}".prop_map(|why| WriteOutcome::NotApplied(Unavailable::Reported(why))),
-        ".{0,20}".prop_map(|why| WriteOutcome::Unknown(Unanswered::Reported(why))),
+        ".{0,20}".prop_map(|why| WriteOutcome::Unknown(UnknownOutcome::Reported(why))),
         Just(WriteOutcome::Full),
     ]
 }
@@ -398,7 +404,7 @@ proptest! {
     }
 
     #[test]
-    fn truncated_bytes_are_refused(outcome in outcome(), indexes in vec(index(), 1..4)) {
+    fn truncated_bytes_are_rejected(outcome in outcome(), indexes in vec(index(), 1..4)) {
         let (outcome, indexes) = (outcome.encode(), codec::indexes(&indexes));
         for len in 0..outcome.len() {
             prop_assert!(WriteOutcome::decode(outcome.slice(..len)).is_err());
@@ -409,9 +415,9 @@ proptest! {
     }
 
     #[test]
-    fn any_bytes_are_decoded_or_refused(mut bytes in vec(any::<u8>(), 0..300), versioned: bool) {
-        let _ = (decode::<ReadCall>(&bytes), ReadAnswer::decode(&bytes), decode::<WaitCall>(&bytes));
-        let _ = (decode::<ListCall>(&bytes), decode::<ListAnswer>(&bytes));
+    fn any_bytes_are_decoded_or_rejected(mut bytes in vec(any::<u8>(), 0..300), versioned: bool) {
+        let _ = (decode::<ReadCall>(&bytes), ReadResult::decode(&bytes), decode::<WaitCall>(&bytes));
+        let _ = (decode::<ListCall>(&bytes), decode::<ListResponse>(&bytes));
         if let Some(first) = bytes.first_mut().filter(|_| versioned) {
             *first = 1;
         }
@@ -422,12 +428,12 @@ proptest! {
     }
 
     #[test]
-    fn damaged_answers_are_decoded_or_refused(
-        answer in proptest::sample::select(golden::<Answer>("Answer")), at: prop::sample::Index, damage in 1..=255u8,
+    fn damaged_responses_are_decoded_or_rejected(
+        response in proptest::sample::select(golden::<ReadResponse>("Answer")), at: prop::sample::Index, damage in 1..=255u8,
     ) {
-        let mut bytes = answer.to_vec();
+        let mut bytes = response.to_vec();
         let at = at.index(bytes.len());
         bytes[at] ^= damage;
-        let _ = ReadAnswer::decode(&bytes);
+        let _ = ReadResult::decode(&bytes);
     }
 }

@@ -45,7 +45,7 @@ macro_rules! methods {
     };
 }
 
-/// The words with which a node refuses a method that it does not know. They must not change.
+/// The words with which a node rejects a method that it does not know. They must not change.
 pub(in crate::shards) fn unknown_method(number: u16) -> String {
     format!("unknown method {number}")
 }

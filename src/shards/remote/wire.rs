@@ -1,16 +1,16 @@
-//! The calls with which nodes read from each other, and their answers. [`crate::shards::types::question`]
+//! The calls with which nodes read from each other, and their responses. [`crate::shards::types::request`]
 //! says how they may change.
 
 use serde::{Deserialize, Serialize};
 
 use crate::conversation::{ConversationId, Description, Status};
 use crate::shards::message_pack::Wide;
-use crate::shards::types::question::{Answer, Question};
+use crate::shards::types::request::{ReadRequest, ReadResponse};
 use crate::shards::{ErasurePage, ErasureStatus};
 
 /// One read of a conversation, for a node that hosts its group.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub(in crate::shards) struct ReadCall<Q = Question> {
+pub(in crate::shards) struct ReadCall<R = ReadRequest> {
     pub id: ConversationId,
     /// If false, whatever the node has applied is enough.
     pub linearizable: bool,
@@ -19,27 +19,28 @@ pub(in crate::shards) struct ReadCall<Q = Question> {
     /// field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub wait_ms: Option<u64>,
-    pub question: Q,
+    #[serde(rename = "question")]
+    pub request: R,
 }
 
 #[derive(Debug, Serialize)]
 #[serde(untagged)]
-#[expect(clippy::large_enum_variant, reason = "nearly all are answers, and none is stored")]
-pub(in crate::shards) enum ReadAnswer {
-    Some(Answer),
-    None(NoAnswer),
+#[expect(clippy::large_enum_variant, reason = "nearly all are responses, and none is stored")]
+pub(in crate::shards) enum ReadResult {
+    Some(ReadResponse),
+    None(ReadFailed),
 }
 
-/// Why a read has no [`Answer`]. No variant may have the name of one of those.
+/// Why a read has no [`ReadResponse`]. No variant may have the name of one of those.
 #[derive(Debug, Serialize, Deserialize)]
-pub(in crate::shards) enum NoAnswer {
+pub(in crate::shards) enum ReadFailed {
     /// The conversation does not exist.
     Absent,
     /// The read needs the leader. Contains the leader, if known.
     NotLeader {
         leader: Option<Wide>,
     },
-    /// This node cannot answer at present.
+    /// This node cannot serve the call at present.
     Unavailable(String),
     /// This node did not reach `min_version` in time.
     Behind(String),
@@ -57,14 +58,14 @@ pub(in crate::shards) enum NoAnswer {
     },
 }
 
-/// Waits until the conversation's version is greater than `seen`, for `wait_ms` at most. The answer is the
+/// Waits until the conversation's version is greater than `seen`, for `wait_ms` at most. The response is the
 /// version, as a number.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(in crate::shards) struct WaitCall {
     pub id: ConversationId,
     pub seen: u64,
     pub wait_ms: u64,
-    /// Waits for the mark of the replies instead of the version.
+    /// Waits for the change counter of the replies instead of the version.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub replies: bool,
 }
@@ -83,7 +84,7 @@ pub(in crate::shards) struct ListCall {
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub(in crate::shards) enum ListAnswer {
+pub(in crate::shards) enum ListResponse {
     Page {
         conversations: Vec<(ConversationId, Description)>,
         /// No id up to this one is missing; after it, ids may be. `None` if the listing is complete.
@@ -95,26 +96,26 @@ pub(in crate::shards) enum ListAnswer {
 
 /// How far an erasure is.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub(in crate::shards) enum ErasureAnswer {
+pub(in crate::shards) enum ErasureResponse {
     Known(ErasureStatus),
     Unknown,
     /// Only the leader can tell. Contains the leader, if known.
     NotLeader {
         leader: Option<Wide>,
     },
-    /// This node cannot answer at present.
+    /// This node cannot serve the call at present.
     Unavailable(String),
     Internal(String),
 }
 
 /// A part of the erasures of a group.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub(in crate::shards) enum ErasuresAnswer {
+pub(in crate::shards) enum ErasuresResponse {
     Page(ErasurePage),
     /// Only the leader can tell. Contains the leader, if known.
     NotLeader {
         leader: Option<Wide>,
     },
-    /// This node cannot answer at present.
+    /// This node cannot serve the call at present.
     Unavailable(String),
 }

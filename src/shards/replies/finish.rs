@@ -1,7 +1,7 @@
 //! Finishes a closed reply: reads its chunks, has them assembled, and proposes the events.
 //!
-//! The node that has closed the reply does this at once. If it dies, the leader does. Several nodes may try
-//! at the same time, since only the first finish has an effect.
+//! The node that has closed the reply does this immediately. If it dies, the leader does. Several nodes may
+//! try at the same time, since only the first finish has an effect.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use tracing::error;
 
 use super::{ASSEMBLED_BYTES_MAX, ReplyError};
 use crate::conversation::{
-    ConversationId, Refusal, RepliesQuery, ReplyId, ReplyInfo, ReplyOptions, ReplyStatus, ReplyStep, Write,
+    ConversationId, Rejection, RepliesQuery, ReplyId, ReplyInfo, ReplyOptions, ReplyStatus, ReplyStep, Write,
 };
 use crate::shards::{EventsQuery, ReadError, ReadOptions, Shards, Unavailable, WriteError};
 
@@ -134,8 +134,9 @@ impl Shards {
         reply: &ReplyInfo,
         query: RepliesQuery,
     ) -> Result<(ReplyInfo, Vec<Bytes>), ReplyError> {
-        let mut page = self.ask_replies(id, query, ReadOptions::default()).await?.ok_or(Refusal::NotFound)?;
+        let mut page =
+            self.ask_replies(id, query, ReadOptions::default()).await?.ok_or(Rejection::NotFound)?;
         let current = page.replies.pop().filter(|current| current.begun == reply.begun);
-        Ok((current.ok_or(Refusal::NoSuchReply)?, page.chunks))
+        Ok((current.ok_or(Rejection::NoSuchReply)?, page.chunks))
     }
 }

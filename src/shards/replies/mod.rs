@@ -16,11 +16,11 @@ use std::sync::{Arc, OnceLock};
 use tokio::sync::Semaphore;
 
 pub use self::finish::{Assembler, ClosedReply, Finished};
-pub(super) use self::read::answer;
+pub(super) use self::read::serve_replies;
 pub use self::read::{ReplyNews, ReplyReader};
 pub use self::write::Begun;
 use super::{ReadError, WriteError};
-use crate::conversation::{MAX_REPLY_BYTES, Refusal};
+use crate::conversation::{MAX_REPLY_BYTES, Rejection};
 
 /// Most bytes of chunks that are being assembled on this node. More replies wait.
 const ASSEMBLED_BYTES_MAX: u32 = MAX_REPLY_BYTES as u32;
@@ -29,7 +29,7 @@ const ASSEMBLED_BYTES_MAX: u32 = MAX_REPLY_BYTES as u32;
 #[derive(Debug, thiserror::Error)]
 pub enum ReplyError {
     #[error(transparent)]
-    Refused(#[from] Refusal),
+    Rejected(#[from] Rejection),
     #[error(transparent)]
     Write(#[from] WriteError),
     #[error(transparent)]

@@ -8,7 +8,7 @@ use crate::conversation::{ConversationId, RepliesPage, RepliesQuery, ReplyId, Re
 use crate::peer::KNOWS_REPORTS;
 use crate::shards::bodies::BodyReader;
 use crate::shards::protocol::is_older;
-use crate::shards::types::question::{Answer, Question};
+use crate::shards::types::request::{ReadRequest, ReadResponse};
 use crate::shards::{Consistency, ReadError, ReadOptions, Shards, Watcher};
 use crate::store::Topic;
 
@@ -70,7 +70,7 @@ impl Shards {
         Ok(page.and_then(|mut page| page.replies.pop().zip(page.chunks.pop())))
     }
 
-    /// Follows [`RepliesPage::mark`].
+    /// Follows [`RepliesPage::changed_index`].
     pub fn watch_replies(&self, id: &ConversationId) -> Result<Watcher, ReadError> {
         self.watch_topic(id, Topic::Replies)
     }
@@ -99,22 +99,22 @@ impl Shards {
         query: RepliesQuery,
         options: ReadOptions,
     ) -> Result<Option<RepliesPage>, ReadError> {
-        match self.ask(id, options, Question::Replies(query.encode())).await? {
-            Some(Answer::Replies(page)) => Ok(Some(page)),
+        match self.ask(id, options, ReadRequest::Replies(query.encode())).await? {
+            Some(ReadResponse::Replies(page)) => Ok(Some(page)),
             other => crate::shards::reads::read::none(other),
         }
     }
 }
 
-/// Answers an encoded [`RepliesQuery`] from the state of this node.
-pub(in crate::shards) async fn answer(
+/// Serves an encoded [`RepliesQuery`] from the state of this node.
+pub(in crate::shards) async fn serve_replies(
     bodies: BodyReader<'_>,
     query: &Bytes,
 ) -> Result<Option<RepliesPage>, ReadError> {
     let undecodable = |error| ReadError::Internal(format!("reading replies: {error}"));
     let query = RepliesQuery::decode(query.clone()).map_err(undecodable)?;
     let Some(plan) = bodies.store.read(bodies.id, |c, _| c.plan_replies(&query))? else { return Ok(None) };
-    let pieces = bodies.read_placed(plan.locations.iter().copied()).await?;
+    let pieces = bodies.read_local(plan.locations.iter().copied()).await?;
     plan.fill(pieces).map(Some).map_err(undecodable)
 }
 
@@ -137,7 +137,8 @@ pub struct ReplyReader {
     begun: u64,
     from: Option<u64>,
     watcher: Watcher,
-    /// The mark of the last read, if that left nothing to tell.
+    /// The change counter ([`RepliesPage::changed_index`]) at the last read, if that read returned
+    /// everything.
     caught_up: Option<u64>,
 }
 
@@ -145,8 +146,8 @@ impl ReplyReader {
     /// Waits for news. Nothing is lost if it is cancelled or fails.
     pub async fn next(&mut self) -> Result<ReplyNews, ReadError> {
         loop {
-            if let Some(mark) = self.caught_up {
-                self.watcher.beyond(mark).await;
+            if let Some(changed_index) = self.caught_up {
+                self.watcher.beyond(changed_index).await;
                 self.caught_up = None;
             }
             // A replica that lacks the reply may just be behind. Only the leader can tell.
@@ -154,10 +155,12 @@ impl ReplyReader {
                 None => self.read(Consistency::Linearizable).await?,
                 found => found,
             };
-            let Some((reply, RepliesPage { mark, chunks, .. })) = found else { return Ok(ReplyNews::Gone) };
+            let Some((reply, RepliesPage { changed_index, chunks, .. })) = found else {
+                return Ok(ReplyNews::Gone);
+            };
             let next = self.from.map(|from| from + chunks.len() as u64);
             let is_behind = next.is_some_and(|next| next < reply.next);
-            self.caught_up = (!is_behind && reply.end.is_none()).then_some(mark);
+            self.caught_up = (!is_behind && reply.end.is_none()).then_some(changed_index);
             match std::mem::replace(&mut self.from, next) {
                 Some(from) if !chunks.is_empty() => return Ok(ReplyNews::Chunks { from, chunks }),
                 _ if is_behind => return Ok(ReplyNews::Gone),

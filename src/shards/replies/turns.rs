@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use super::ReplyError;
 use crate::clock::now_ms;
-use crate::conversation::{Command, FrameLocation, Guard, IfReplying, Outcome, Refusal, Rules};
+use crate::conversation::{Command, FrameLocation, Guard, IfReplying, Outcome, Rejection, Rules};
 use crate::peer::KNOWS_CHAT;
 use crate::shards::routing::placement::group_of;
 use crate::shards::{Shards, Unavailable, WriteError};
@@ -33,11 +33,11 @@ impl Shards {
         }
         for _ in 0..ROUNDS_MAX {
             let replies = match &outcome {
-                Outcome::Refused(Refusal::StopFirst { replies, version }) => {
+                Outcome::Rejected(Rejection::StopFirst { replies, version }) => {
                     command.guard.stopped_at.get_or_insert(*version);
                     replies
                 }
-                Outcome::Refused(Refusal::Replying { replies }) if command.rules == Rules::Protocol7 => {
+                Outcome::Rejected(Rejection::Replying { replies }) if command.rules == Rules::Protocol7 => {
                     replies
                 }
                 _ => break,
@@ -47,7 +47,7 @@ impl Shards {
                 match self.stop_reply(&command.id, reply).await {
                     Ok(stopped) => version = version.max(stopped.end.map(|end| end.version)),
                     // The next attempt tells what has become of the conversation.
-                    Err(ReplyError::Refused(_)) => {}
+                    Err(ReplyError::Rejected(_)) => {}
                     Err(ReplyError::Write(error @ (WriteError::Draining | WriteError::Full))) => {
                         return Err(error);
                     }

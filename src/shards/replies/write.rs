@@ -113,7 +113,7 @@ impl Shards {
     }
 
     fn check_takes_writes(&self) -> Result<(), WriteError> {
-        if self.refuses_writes() { Err(WriteError::Draining) } else { Ok(()) }
+        if self.rejects_writes() { Err(WriteError::Draining) } else { Ok(()) }
     }
 }
 
@@ -136,7 +136,7 @@ fn replied(outcome: Outcome) -> Result<(ReplyInfo, bool), ReplyError> {
 
 fn unexpected(outcome: Outcome) -> ReplyError {
     match outcome {
-        Outcome::Refused(refusal) => refusal.into(),
-        _ => ReadError::Internal("the leader answered another command".into()).into(),
+        Outcome::Rejected(rejection) => rejection.into(),
+        _ => ReadError::Internal("the leader's response does not match the command".into()).into(),
     }
 }

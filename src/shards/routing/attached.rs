@@ -27,10 +27,10 @@ pub(in crate::shards) struct Attached {
     placement: watch::Receiver<Arc<Placement>>,
     /// For each group not hosted here: the node that last led it, or that last had a version others lacked.
     remembered: Mutex<HashMap<u16, u128>>,
-    /// Replicas that may answer reads: they had state when the node started, or have caught up since.
-    readable: MarkedReplicas,
+    /// Replicas that may serve reads: they had state when the node started, or have caught up since.
+    readable: ReplicaSet,
     /// Replicas that have caught up once: they had applied everything committed at that time.
-    caught_up: MarkedReplicas,
+    caught_up: ReplicaSet,
 }
 
 impl Attached {
@@ -39,7 +39,7 @@ impl Attached {
         links: Arc<dyn Links>,
         placement: watch::Receiver<Arc<Placement>>,
     ) -> Self {
-        let readable = MarkedReplicas::new();
+        let readable = ReplicaSet::new();
         for replica in local.hosted() {
             if replica.store().applied().is_some() {
                 readable.set(&*replica);
@@ -54,7 +54,7 @@ impl Attached {
             placement,
             remembered: Mutex::default(),
             readable,
-            caught_up: MarkedReplicas::new(),
+            caught_up: ReplicaSet::new(),
         }
     }
 
@@ -125,7 +125,7 @@ impl Attached {
         if is_lost { Unavailable::NoMajority } else { Unavailable::NoLeader }
     }
 
-    /// Returns this node's replica of a group if it may answer reads. A replica that is still receiving its
+    /// Returns this node's replica of a group if it may serve reads. A replica that is still receiving its
     /// state may not, unless no other node can be asked.
     pub(in crate::shards) fn readable(&self, group: u16) -> Option<Arc<dyn LocalReplica>> {
         let replica = self.local.replica(group)?;
@@ -155,11 +155,11 @@ impl Attached {
     }
 }
 
-/// The marked replica of each group, by replica id. A new replica of the group has another id, so it is not
-/// marked.
-struct MarkedReplicas(Vec<AtomicU64>);
+/// At most one replica of each group, by replica ID. A new replica of the group has another ID, so it starts
+/// outside the set.
+struct ReplicaSet(Vec<AtomicU64>);
 
-impl MarkedReplicas {
+impl ReplicaSet {
     fn new() -> Self {
         Self((0..=META_GROUP).map(|_| AtomicU64::new(0)).collect())
     }

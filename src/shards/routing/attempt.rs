@@ -14,8 +14,8 @@ const RETRY_MAX: Duration = Duration::from_secs(10);
 pub(in crate::shards) struct Deadline {
     /// No new attempt begins after this.
     pub retry_until: Instant,
-    /// No answer is waited for after this.
-    pub answer_by: Instant,
+    /// The caller stops waiting for a response at this time.
+    pub respond_by: Instant,
 }
 
 impl Deadline {
@@ -26,11 +26,11 @@ impl Deadline {
     /// A deadline with new attempts for as long as `retries` says.
     pub(in crate::shards) fn with_retries(limit: Duration, retries: Duration) -> Self {
         let now = Instant::now();
-        Self { retry_until: now + retries, answer_by: now + limit }
+        Self { retry_until: now + retries, respond_by: now + limit }
     }
 
     pub(in crate::shards) fn left(&self) -> Duration {
-        self.answer_by.saturating_duration_since(Instant::now())
+        self.respond_by.saturating_duration_since(Instant::now())
     }
 }
 

@@ -39,7 +39,7 @@ impl Attached {
             };
             self.reach(&**replica, index).await
         };
-        timeout_at(deadline.answer_by, attempt).await.map_err(|_| Unavailable::Unconfirmed)?
+        timeout_at(deadline.respond_by, attempt).await.map_err(|_| Unavailable::Unconfirmed)?
     }
 
     /// Runs `waiting`, which waits for newer state in a replica here. If that takes time, asks the leader for
@@ -71,7 +71,7 @@ impl Attached {
     ) -> Result<(), Missed> {
         let attempts = self.refresh_some(replicas.iter().collect());
         let mut missed =
-            timeout_at(deadline.answer_by, attempts).await.map_err(|_| Unavailable::Unconfirmed)?;
+            timeout_at(deadline.respond_by, attempts).await.map_err(|_| Unavailable::Unconfirmed)?;
         missed.pop().map_or(Ok(()), |(_, why)| Err(why))
     }
 
@@ -98,16 +98,16 @@ impl Attached {
                 pause = (pause * 2).min(PAUSE_MAX);
             }
         };
-        timeout_at(deadline.answer_by, attempts).await.map_err(|_| Unavailable::Unconfirmed)?
+        timeout_at(deadline.respond_by, attempts).await.map_err(|_| Unavailable::Unconfirmed)?
     }
 
-    /// Whether this replica is still here and may answer reads.
+    /// Whether this replica is still here and may serve reads.
     fn is_readable(&self, replica: &Arc<dyn LocalReplica>) -> bool {
         self.readable(replica.group()).is_some_and(|readable| readable.id() == replica.id())
     }
 
     /// Brings replicas up to date. Repeats those that fail as long as others succeed, and returns the rest:
-    /// not all of hundreds of quorum rounds succeed at once.
+    /// with hundreds of quorum rounds, some fail on the first attempt.
     async fn refresh_some<'a>(
         &self,
         mut left: Vec<&'a Arc<dyn LocalReplica>>,
@@ -183,14 +183,14 @@ impl Attached {
         deadline: &Deadline,
     ) -> Result<(), Missed> {
         let confirmed = async { self.reach(replica, self.index_here(replica).await).await };
-        timeout_at(deadline.answer_by, confirmed).await.map_err(|_| Unavailable::Unconfirmed)?
+        timeout_at(deadline.respond_by, confirmed).await.map_err(|_| Unavailable::Unconfirmed)?
     }
 
-    /// Waits until a replica here has applied what the leader has answered.
+    /// Waits until a replica here has applied the read index that the leader returned.
     async fn reach(&self, replica: &dyn LocalReplica, index: ReadIndex) -> Result<(), Missed> {
         match index {
             ReadIndex::At(index) => replica.wait_applied(index).await.map_err(Unavailable::from)?,
-            ReadIndex::NotLeader(leader) => return Err(Missed { why: Unavailable::AskedFollower, leader }),
+            ReadIndex::NotLeader(leader) => return Err(Missed { why: Unavailable::PeerNotLeader, leader }),
             ReadIndex::Failed(why) => return Err(why.into()),
         }
         self.set_caught_up(replica);

@@ -18,7 +18,7 @@ type Waiters = Vec<oneshot::Sender<ReadIndex>>;
 /// The calls in progress.
 ///
 /// A key is in `waiting` exactly as long as its [`Indexes::serve`] task runs. So [`Indexes::one`] never has
-/// more than one call to a leader for a group in progress, and no read waits without a task that will answer
+/// more than one call to a leader for a group in progress, and no read waits without a task that will serve
 /// it.
 #[derive(Clone)]
 pub(super) struct Indexes {
@@ -35,16 +35,16 @@ impl Indexes {
 
     /// Returns a group's read index that was asked for after this method was called.
     pub(super) async fn one(&self, leader: u128, group: u16) -> ReadIndex {
-        let (answer, answered) = oneshot::channel();
+        let (sender, receiver) = oneshot::channel();
         match self.waiting.lock().entry((leader, group)) {
-            Entry::Occupied(mut next) => next.get_mut().push(answer),
+            Entry::Occupied(mut next) => next.get_mut().push(sender),
             Entry::Vacant(none) => {
                 none.insert(Vec::new());
                 // In its own task, since the read that started the call may be cancelled while others wait.
-                tokio::spawn(self.clone().serve((leader, group), vec![answer]));
+                tokio::spawn(self.clone().serve((leader, group), vec![sender]));
             }
         }
-        answered.await.unwrap_or(ReadIndex::Failed(Unavailable::Stopping))
+        receiver.await.unwrap_or(ReadIndex::Failed(Unavailable::Stopping))
     }
 
     /// Returns the read indexes of several groups, in the same order, with one call.

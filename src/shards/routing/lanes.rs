@@ -1,9 +1,9 @@
 //! What the leader of a group does with the writes of replies before it proposes them.
 //!
-//! An entry costs far more than a chunk. So the writers of a group are answered together, once per interval,
-//! and the interval grows with the load. Each keeps one write in flight, so their next writes arrive together
-//! too, and share an entry. Delaying the answers instead of the entry halves a chunk's time to its readers.
-//! After a pause, and for the first chunk of a reply, nothing waits.
+//! An entry costs far more than a chunk. So the writers of a group get their responses together, once per
+//! interval, and the interval grows with the load. Each keeps one write in flight, so their next writes
+//! arrive together too, and share an entry. Delaying the responses instead of the entry halves a chunk's time
+//! to its readers. After a pause, and for the first chunk of a reply, nothing waits.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -19,7 +19,7 @@ use super::local::LocalReplica;
 use super::placement::META_GROUP;
 use crate::conversation::{
     Action, CHUNK_PAGE_BYTES, ChunkWrite, Command, FrameLocation, IfReplying, MAX_CHUNK_WRITES, Outcome,
-    Refusal,
+    Rejection,
 };
 use crate::peer::Beats;
 use crate::raft::WriteFailure;
@@ -27,7 +27,7 @@ use crate::raft::WriteFailure;
 /// Most open replies of one group.
 const OPEN_PER_GROUP_MAX: usize = 256;
 
-/// Bounds of the time between two answers to a writer.
+/// Bounds of the time between two responses to a writer.
 const INTERVAL_MIN: Duration = Duration::from_millis(40);
 const INTERVAL_MAX: Duration = Duration::from_millis(240);
 /// What a write in progress adds to the interval, for each replica of its group. Between the bounds, a node
@@ -35,7 +35,7 @@ const INTERVAL_MAX: Duration = Duration::from_millis(240);
 const INTERVAL_PER_REPLICA: Duration = Duration::from_millis(2);
 /// An entry waits for more writes for up to one of this many parts of the interval.
 const GATHER_PARTS: u32 = 4;
-/// A writer that sends this much at once has more waiting. Pacing would only slow it down.
+/// A writer that sends this much in one write has more waiting. Pacing would only slow it down.
 const BULK_BYTES: usize = CHUNK_PAGE_BYTES / 2;
 /// Waits end at common times, so that the entries of many groups share a sync and a packet.
 const GRID: Duration = Duration::from_millis(20);
@@ -63,7 +63,7 @@ struct Gathered {
     /// A task will propose these. Proposals are limited in bytes, which bounds this queue.
     waiting: Vec<Waiting>,
     /// The end of the newest interval.
-    answer_at: Option<Instant>,
+    respond_at: Option<Instant>,
 }
 
 struct Waiting {
@@ -89,7 +89,7 @@ impl Attached {
         let lane = &lanes[usize::from(replica.group())];
         let counted = Counted::new(load, self.placement().hosts(replica.group()).len().max(1) as u32);
         let ((outcome, written), now) = (oneshot::channel(), Instant::now());
-        let answer_at = {
+        let respond_at = {
             let mut gathered = lane.gathered.lock();
             if gathered.waiting.is_empty() {
                 let propose_at = gathered.schedule(now, counted.interval(), self.local.beats());
@@ -97,14 +97,14 @@ impl Attached {
                 tokio::spawn(propose(lane.clone(), replica.clone(), propose_at, move || entries_total.inc()));
             }
             gathered.waiting.push(Waiting { entry, outcome });
-            gathered.answer_at.unwrap_or(now)
+            gathered.respond_at.unwrap_or(now)
         };
         let outcome = written
             .await
-            .map_err(|_| WriteFailure::Unknown("the entry was not answered in time".into()))??;
-        // A writer that is refused has to abort its model call, which must not wait.
+            .map_err(|_| WriteFailure::Unknown("the entry got no response in time".into()))??;
+        // A writer that is rejected has to abort its model call, which must not wait.
         if matches!(&outcome, Outcome::Chunks(results) if results.iter().all(Result::is_ok)) {
-            wait_until(answer_at).await;
+            wait_until(respond_at).await;
         }
         Ok(outcome)
     }
@@ -123,7 +123,7 @@ impl Attached {
             store.read(&id, |c, _| !c.has_reply(&begin.reply) && !must_wait(c.open_replies())).ok()?
         };
         if store.open_replies().is_ok_and(|open| open >= OPEN_PER_GROUP_MAX) && adds_one() == Some(true) {
-            return Ok(Outcome::Refused(Refusal::TooManyReplies));
+            return Ok(Outcome::Rejected(Rejection::TooManyReplies));
         }
         replica.write(command).await
     }
@@ -133,12 +133,12 @@ impl Gathered {
     /// Begins an interval, unless one is running. Returns when the next entry is to be proposed.
     fn schedule(&mut self, now: Instant, interval: Duration, beats: Beats) -> Instant {
         let within = |wait: Duration| beats.after(now + wait.saturating_sub(GRID), GRID);
-        let Some(last) = self.answer_at.filter(|last| now < *last + interval) else {
-            self.answer_at = Some(now);
+        let Some(last) = self.respond_at.filter(|last| now < *last + interval) else {
+            self.respond_at = Some(now);
             return now;
         };
         if last <= now {
-            self.answer_at = Some(within(interval));
+            self.respond_at = Some(within(interval));
         }
         within(interval / GATHER_PARTS)
     }

@@ -1,4 +1,4 @@
-//! Limits of calls between nodes that are not answered yet, in both directions. More calls wait, or fail.
+//! Limits of calls in flight between nodes, in both directions. More calls wait, or fail.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,9 +9,9 @@ use tokio::time::{timeout, timeout_at};
 use super::attempt::Deadline;
 use crate::shards::Unavailable;
 
-/// Most requests that are forwarded to other nodes and not answered yet. More wait. A connection serves a
-/// limited number of calls at once, including those of the Raft log. Two nodes that forward many requests to
-/// each other must never reach that limit.
+/// Most requests that are forwarded to other nodes and have no response yet. More wait. A connection serves a
+/// limited number of concurrent calls, including those of the Raft log. Two nodes that forward many requests
+/// to each other must never reach that limit.
 const FORWARDED_WRITES_MAX: usize = 256;
 const FORWARDED_READS_MAX: usize = 256;
 /// The same for chunks of replies. They wait at the leader for their entry, and must not hold up other
@@ -27,13 +27,13 @@ const FORWARDED_WAITS_MAX: usize = 256;
 /// node's own proposals, which may wait for another node: with one limit for both, two nodes could wait for
 /// each other for ever.
 const SERVED_WRITE_BYTES_MAX: usize = 64 << 20;
-/// Most reads of other nodes at once, until their answers are sent. Each may have a page in memory. More
-/// wait.
+/// Most concurrent reads of other nodes, each counted until its response is sent. Each may have a page in
+/// memory. More wait.
 const SERVED_READS_MAX: usize = 64;
 /// The same for reads of a fork's source.
 const SERVED_SOURCE_READS_MAX: usize = 32;
-/// Most waits of other nodes at once, including those that their caller has given up. A connection can serve
-/// more calls than this, so that Raft's calls always get through. More are refused.
+/// Most concurrent waits of other nodes, including those that their caller has given up. A connection can
+/// serve more calls than this, so that Raft's calls always get through. More are rejected.
 const SERVED_WAITS_MAX: usize = 512;
 
 /// Limits of what this node asks of others.
@@ -88,7 +88,7 @@ impl CallLimits {
 }
 
 async fn acquire<'a>(calls: &'a Semaphore, deadline: &Deadline) -> Result<SemaphorePermit<'a>, Unavailable> {
-    let permit = timeout_at(deadline.answer_by, calls.acquire()).await;
+    let permit = timeout_at(deadline.respond_by, calls.acquire()).await;
     permit.ok().and_then(Result::ok).ok_or(Unavailable::TooManyForwarded)
 }
 

@@ -1,4 +1,4 @@
-//! What routing asks of other nodes, and what they answer. `remote` turns it into calls.
+//! The requests that routing sends to other nodes, and their responses. `remote` turns them into calls.
 
 use std::time::Duration;
 
@@ -9,22 +9,22 @@ use super::attempt::Missed;
 use crate::conversation::{ConversationId, Outcome};
 use crate::peer::CallError;
 use crate::shards::types::lists::ListShare;
-use crate::shards::types::question::{Answer, Question};
+use crate::shards::types::request::{ReadRequest, ReadResponse};
 use crate::shards::{
-    ErasurePage, ErasureStatus, ErasuresQuery, ListQuery, ReadError, ReadOptions, Unanswered, Unavailable,
+    ErasurePage, ErasureStatus, ErasuresQuery, ListQuery, ReadError, ReadOptions, Unavailable, UnknownOutcome,
 };
 use crate::store::Topic;
 use crate::trace::Context;
 
 /// How long a leader may take to confirm that it still leads.
 pub(in crate::shards) const INDEX_CALL_MAX: Duration = Duration::from_secs(1);
-/// How long a host delays its answer to [`Links::wait_beyond`] if there is no newer version.
+/// How long a host delays its response to [`Links::wait_beyond`] if there is no newer version.
 pub(in crate::shards) const WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// The other nodes. They never forward what they are asked.
 pub(in crate::shards) trait Links: Send + Sync + 'static {
     fn is_up(&self, node: u128) -> bool;
-    /// The most bytes that every node in reach accepts at once.
+    /// The most bytes that every node in reach accepts in one call.
     fn body_bytes_max(&self) -> usize;
     /// Sends a command to the leader of its group.
     fn write<'a>(
@@ -33,7 +33,7 @@ pub(in crate::shards) trait Links: Send + Sync + 'static {
         write: ForwardedWrite<'a>,
         limit: Duration,
     ) -> BoxFuture<'a, Result<WriteOutcome, CallError>>;
-    /// Asks a leader for the read indexes of groups. The answer has them in the same order.
+    /// Asks a leader for the read indexes of groups. The response has them in the same order.
     fn read_indexes<'a>(
         &'a self,
         to: u128,
@@ -54,7 +54,7 @@ pub(in crate::shards) trait Links: Send + Sync + 'static {
         topic: Topic,
         seen: u64,
     ) -> BoxFuture<'a, Result<u64, Unavailable>>;
-    /// Asks for a page of the listing of some groups. The outer error means that there is no answer.
+    /// Asks for a page of the listing of some groups. The outer error means that there is no response.
     fn list<'a>(
         &'a self,
         to: u128,
@@ -96,12 +96,12 @@ pub(in crate::shards) enum WriteOutcome {
     /// Not applied, but may succeed later.
     NotApplied(Unavailable),
     /// May have been applied.
-    Unknown(Unanswered),
+    Unknown(UnknownOutcome),
     /// Not applied: the leader has no disk space left.
     Full,
 }
 
-/// A node's answer when it is asked for the read index of a group.
+/// A node's response to a request for the read index of a group.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(in crate::shards) enum ReadIndex {
     At(u64),
@@ -116,22 +116,22 @@ pub(in crate::shards) struct ForwardedRead<'a> {
     pub options: ReadOptions,
     /// How long that node waits for `min_version`, if not as long as this one would.
     pub wait: Option<Duration>,
-    pub question: &'a Question,
+    pub request: &'a ReadRequest,
 }
 
-/// A node's answer when it is asked for a read.
+/// A node's response to a forwarded read.
 #[derive(Debug)]
 #[allow(clippy::large_enum_variant, reason = "it is only returned, and a box would cost an allocation")]
 pub(in crate::shards) enum ReadOutcome {
     /// `None` if the conversation does not exist.
-    Answered(Result<Option<Answer>, ReadError>),
+    Responded(Result<Option<ReadResponse>, ReadError>),
     /// The read needs the leader. Contains the leader, if known.
     NotLeader(Option<u128>),
     /// The node did not reach `min_version` in time.
     Behind(Unavailable),
 }
 
-/// A node's answer when it is asked how far an erasure is.
+/// A node's response to a request for the status of an erasure.
 #[derive(Debug)]
 pub(in crate::shards) enum ErasureOutcome {
     /// `None` if there is no such erasure.

@@ -18,8 +18,8 @@ pub(in crate::shards) trait Local: Send + Sync + 'static {
     fn metrics(&self) -> &Metrics;
     /// The times of this node's regular work.
     fn beats(&self) -> Beats;
-    /// Told when a conversation here may have been lent to a fork.
-    fn new_loans(&self) -> watch::Receiver<()>;
+    /// Told when a conversation here may have been pinned by a fork.
+    fn new_pins(&self) -> watch::Receiver<()>;
     /// Told when a conversation here may end before all that were known to end.
     fn earlier_ends(&self) -> watch::Receiver<()>;
     /// Whether there is disk space for appends.
@@ -47,7 +47,7 @@ pub(in crate::shards) trait Local: Send + Sync + 'static {
     /// Whether this node has the newest state of all these groups and needs to ask no other one for that.
     fn is_alone_in(&self, groups: &[u16]) -> bool;
     /// On the leader of these groups: as [`LocalReplica::read_index`], for all of them together. `None` for a
-    /// group that has to be asked by itself.
+    /// group that has to be asked separately.
     fn read_indexes<'a>(&'a self, groups: &'a [u16]) -> BoxFuture<'a, Vec<Option<u64>>>;
 }
 

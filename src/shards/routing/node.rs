@@ -26,8 +26,8 @@ impl Local for Node {
         Node::beats(self)
     }
 
-    fn new_loans(&self) -> watch::Receiver<()> {
-        self.shared.new_loans.subscribe()
+    fn new_pins(&self) -> watch::Receiver<()> {
+        self.shared.new_pins.subscribe()
     }
 
     fn earlier_ends(&self) -> watch::Receiver<()> {

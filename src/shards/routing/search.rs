@@ -91,7 +91,7 @@ impl<'a> Search<'a> {
         self.attempt += 1;
     }
 
-    /// Remembers the node that has answered as the leader. The next search begins there.
+    /// Remembers the node that has responded as the leader. The next search begins there.
     pub(in crate::shards) fn found_leader(&self, node: u128) {
         self.attached.remember_node(self.group, Some(node));
     }

@@ -15,15 +15,15 @@ use super::search::Search;
 use crate::conversation::{ChunkWrite, Command, GroupCommand, Outcome};
 use crate::peer::CallError;
 use crate::raft::WriteFailure;
-use crate::shards::{Unanswered, Unavailable, WriteError};
+use crate::shards::{Unavailable, UnknownOutcome, WriteError};
 use crate::trace::{self, Kind};
 
 /// Upper bound of what Raft adds to a command when it sends it.
 const ENTRY_BYTES: usize = 4 << 10;
 
 impl Attached {
-    /// Replicates a command. Returns [`WriteError::UnknownOutcome`] at once. If the command certainly was not
-    /// applied, tries again until the deadline.
+    /// Replicates a command. Returns [`WriteError::UnknownOutcome`] immediately. If the command certainly was
+    /// not applied, tries again until the deadline.
     pub(in crate::shards) async fn write(
         &self,
         group: u16,
@@ -41,9 +41,9 @@ impl Attached {
                 Route::Nowhere => (WriteOutcome::NotApplied(self.why_no_leader(group)), None),
             };
             let (why, leader) = match outcome {
-                WriteOutcome::Outcome(reply) => {
+                WriteOutcome::Outcome(outcome) => {
                     self.remember_node(group, asked);
-                    return Ok(reply);
+                    return Ok(outcome);
                 }
                 WriteOutcome::Unknown(why) => return Err(WriteError::UnknownOutcome(why)),
                 WriteOutcome::Full => return Err(WriteError::Full),
@@ -76,9 +76,9 @@ impl Attached {
         }
         // Boxed, since hardly any write needs it.
         if replica.store().may_have_erased()
-            && let Some(reply) = Box::pin(self.answer_of_erased(&*replica, &command, deadline)).await
+            && let Some(outcome) = Box::pin(self.outcome_if_erased(&*replica, &command, deadline)).await
         {
-            return WriteOutcome::Outcome(reply);
+            return WriteOutcome::Outcome(outcome);
         }
         let write = if ChunkWrite::is_entry(&command) {
             Box::pin(self.write_chunks_here(&replica, command))
@@ -87,11 +87,11 @@ impl Attached {
         } else {
             replica.write(command)
         };
-        match timeout_at(deadline.answer_by, write).await {
-            Ok(Ok(reply)) => WriteOutcome::Outcome(reply),
+        match timeout_at(deadline.respond_by, write).await {
+            Ok(Ok(outcome)) => WriteOutcome::Outcome(outcome),
             Ok(Err(WriteFailure::NotLeader)) => self.not_leading(&replica, self.leader_elsewhere(&replica)),
-            Ok(Err(WriteFailure::Unknown(why))) => WriteOutcome::Unknown(Unanswered::Reported(why)),
-            Err(_) => WriteOutcome::Unknown(Unanswered::Late),
+            Ok(Err(WriteFailure::Unknown(why))) => WriteOutcome::Unknown(UnknownOutcome::Reported(why)),
+            Err(_) => WriteOutcome::Unknown(UnknownOutcome::Late),
         }
     }
 
@@ -102,7 +102,7 @@ impl Attached {
         self.local.can_spare_reserve() && (group == META_GROUP || GroupCommand::erases(command))
     }
 
-    /// Refuses a command that is too large for the log. A node that does not accept it would be sent the
+    /// Rejects a command that is too large for the log. A node that does not accept it would be sent the
     /// command for ever, and all later entries would have to wait.
     fn check_size(&self, command: &Bytes) -> Result<(), Unavailable> {
         let (bytes, bytes_max) = (command.len(), self.links.body_bytes_max());
@@ -130,26 +130,26 @@ impl Attached {
             span.fail();
         }
         match error {
-            CallError::Lost(why) => WriteOutcome::Unknown(Unanswered::Reported(why)),
-            CallError::NotSent(why) | CallError::Refused(why) => {
+            CallError::Lost(why) => WriteOutcome::Unknown(UnknownOutcome::Reported(why)),
+            CallError::NotSent(why) | CallError::Rejected(why) => {
                 WriteOutcome::NotApplied(Unavailable::Reported(why))
             }
         }
     }
 
-    /// Answers a command about an erased conversation if it would change nothing. Proposing it would only
-    /// bring the name back to the disks of all replicas. `None` if it must be proposed.
-    async fn answer_of_erased(
+    /// Returns the outcome of a command for an erased conversation if it would change nothing. Proposing it
+    /// would only bring the name back to the disks of all replicas. `None` if it must be proposed.
+    async fn outcome_if_erased(
         &self,
         replica: &dyn LocalReplica,
         command: &Bytes,
         deadline: &Deadline,
     ) -> Option<Outcome> {
-        let answer = || replica.store().answer_of_erased(command).ok().flatten();
-        answer()?;
+        let outcome = || replica.store().outcome_if_erased(command).ok().flatten();
+        outcome()?;
         // Another node may lead by now, and may have created the conversation again.
         self.confirm_leader(replica, deadline).await.ok()?;
-        answer()
+        outcome()
     }
 
     /// The outcome at a node that cannot have a write committed.

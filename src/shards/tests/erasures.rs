@@ -8,8 +8,8 @@ use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::fake::{CallFault, Cluster, FRESH, id};
-use crate::conversation::{Action, ConversationId, Outcome, Refusal};
-use crate::peer::KNOWS_LIVES;
+use crate::conversation::{Action, ConversationId, Outcome, Rejection};
+use crate::peer::KNOWS_GENERATIONS;
 use crate::shards::remote::transport::Method;
 use crate::shards::routing::placement::group_of;
 use crate::shards::{
@@ -18,10 +18,10 @@ use crate::shards::{
 };
 use crate::store::WipeReport;
 
-/// Three nodes that know lives, with one conversation that has one message.
+/// Three nodes that know generations, with one conversation that has one message.
 async fn cluster_with(id: &ConversationId) -> Cluster {
     let cluster = Cluster::of_three();
-    cluster.nodes.iter().for_each(|node| node.protocol_is_required(KNOWS_LIVES));
+    cluster.nodes.iter().for_each(|node| node.protocol_is_required(KNOWS_GENERATIONS));
     cluster.create(id).await;
     cluster.say(1, id, "hello").await.unwrap();
     cluster
@@ -43,12 +43,15 @@ async fn late_writes_to_an_erased_conversation_stay_out_of_the_log() {
     let entries = cluster.group(&id).commands();
     for node in [1, 2, 3] {
         let late = cluster.say(node, &id, "late").await;
-        assert!(matches!(late, Ok(Outcome::Refused(Refusal::NotFound))), "{late:?}");
+        assert!(matches!(late, Ok(Outcome::Rejected(Rejection::NotFound))), "{late:?}");
     }
-    assert_eq!(erase(&cluster, &id).await, erasure, "it answers the same again");
+    assert_eq!(erase(&cluster, &id).await, erasure, "a retry returns the same erasure");
     assert_eq!(cluster.group(&id).commands(), entries);
     cluster.create(&id).await;
-    assert!(matches!(cluster.say(3, &id, "a new life").await, Ok(Outcome::Appended { first_seq: 1, .. })));
+    assert!(matches!(
+        cluster.say(3, &id, "a new generation").await,
+        Ok(Outcome::Appended { first_seq: 1, .. })
+    ));
     assert_eq!(cluster.group(&id).commands(), entries + 2);
 }
 
@@ -69,9 +72,9 @@ async fn no_reader_waits_for_a_version_that_was_erased() {
     assert!(cluster.node(2).describe(&id, FRESH).await.unwrap().is_some());
 }
 
-/// A follower may learn of the new life only after a stream has begun there.
+/// A follower may learn of the new generation only after a stream has begun there.
 #[tokio::test(start_paused = true)]
-async fn a_watcher_that_began_before_a_new_life_waits_for_its_versions() {
+async fn a_watcher_that_began_before_a_new_generation_waits_for_its_versions() {
     let id = id("chat");
     let cluster = cluster_with(&id).await;
     erase(&cluster, &id).await;
@@ -80,23 +83,23 @@ async fn a_watcher_that_began_before_a_new_life_waits_for_its_versions() {
     cluster.create(&id).await;
     assert_eq!(watcher.version(), Some(2));
     assert!(timeout(Duration::from_secs(1), watcher.beyond(2)).await.is_err(), "there is nothing new");
-    cluster.say(1, &id, "a new life").await.unwrap();
+    cluster.say(1, &id, "a new generation").await.unwrap();
     watcher.beyond(2).await;
     assert_eq!(watcher.version(), Some(3));
 }
 
-/// Without this, a client that erases an event by its own id could erase an event of the next conversation.
+/// Without this, a client that redacts a message by its own ID could redact a message of the next generation.
 #[tokio::test(start_paused = true)]
 async fn a_page_tells_that_an_event_was_found_in_an_earlier_conversation() {
     let id = id("chat");
     let cluster = cluster_with(&id).await;
     let found = cluster.node(2).find_event(&id, "m1", FRESH).await.unwrap().unwrap();
-    let behind_the_end = EventsQuery { cursor: Some(9), limit: 1, limit_bytes: 1, ..EventsQuery::default() };
-    let page = async || cluster.node(2).events(&id, behind_the_end.clone(), FRESH).await.unwrap().unwrap();
+    let past_the_end = EventsQuery { cursor: Some(9), limit: 1, limit_bytes: 1, ..EventsQuery::default() };
+    let page = async || cluster.node(2).events(&id, past_the_end.clone(), FRESH).await.unwrap().unwrap();
     assert!(page().await.was_at(found.version));
     erase(&cluster, &id).await;
     cluster.create(&id).await;
-    cluster.say(1, &id, "a new life").await.unwrap();
+    cluster.say(1, &id, "a new generation").await.unwrap();
     assert!(!page().await.was_at(found.version));
 }
 
@@ -116,11 +119,11 @@ async fn any_node_lists_what_was_erased() {
         assert_eq!(list(node, rest).await, ErasurePage::default());
         assert!(list(node, ErasuresQuery { since_ms: u64::MAX, ..query }).await.erased.is_empty());
     }
-    // An older leader knows no erasures. Any other refusal says nothing.
+    // An older leader knows no erasures. Any other rejection says nothing.
     let fail = |fault| cluster.net.faults.lock().push_back((Method::Erasures, fault));
     fail(CallFault::Older);
     assert_eq!(list(3, query).await, ErasurePage::default());
-    fail(CallFault::Refused);
+    fail(CallFault::Rejected);
     assert_eq!(list(3, query).await.erased.len(), 1);
 }
 

@@ -51,7 +51,7 @@ pub(super) enum WriteFault {
     NotLeader,
     /// Applied, but reported as unknown.
     Unknown,
-    /// Never answered.
+    /// Never gets a response.
     Hangs,
 }
 
@@ -59,14 +59,14 @@ pub(super) enum WriteFault {
 #[derive(Debug, Clone, Copy)]
 pub(super) enum CallFault {
     NotSent,
-    /// Served, but the answer is lost.
+    /// Served, but the response is lost.
     Lost,
     /// Not served: the node has no service for it.
-    Refused,
+    Rejected,
     /// Not served: the node is older than the method.
     Older,
-    /// Answered with these bytes.
-    Answered(&'static [u8]),
+    /// Gets these bytes as its response.
+    Responded(&'static [u8]),
 }
 
 /// A group without Raft. The leader appends to a shared log, and the others apply it when they have to.
@@ -164,10 +164,10 @@ impl LocalReplica for FakeReplica {
             let at = Applied { term: 1, leader: 1, index: *applied as u64 };
             let frame =
                 FrameLocation { segment: u32::from(self.group.number), offset: (*applied as u32) << 16 };
-            let reply = self.store.apply(at, command, frame).unwrap().unwrap();
+            let outcome = self.store.apply(at, command, frame).unwrap().unwrap();
             match fault {
                 Some(WriteFault::Unknown) => Err(WriteFailure::Unknown("the leader went away".into())),
-                _ => Ok(reply),
+                _ => Ok(outcome),
             }
         })
     }
@@ -181,7 +181,7 @@ impl LocalReplica for FakeReplica {
             if *self.group.leader.borrow() == Some(self.node) {
                 Ok(self.group.commands() as u64)
             } else {
-                Err(ReadFailure::Unavailable("a quorum did not answer".into()))
+                Err(ReadFailure::Unavailable("a quorum did not respond".into()))
             }
         })
     }
@@ -229,8 +229,8 @@ impl Local for FakeLocal {
         self.beats
     }
 
-    fn new_loans(&self) -> watch::Receiver<()> {
-        self.shared.new_loans.subscribe()
+    fn new_pins(&self) -> watch::Receiver<()> {
+        self.shared.new_pins.subscribe()
     }
 
     fn earlier_ends(&self) -> watch::Receiver<()> {
@@ -338,22 +338,22 @@ impl RequestTransport for FakeLinks {
         let fault = net.fault(method);
         match fault {
             Some(CallFault::NotSent) => return Err(CallError::NotSent("no link".into())),
-            Some(CallFault::Refused) => return Err(CallError::Refused("no service".into())),
-            Some(CallFault::Older) => return Err(CallError::Refused(unknown_method(method as u16))),
-            Some(CallFault::Answered(bytes)) => return Ok(Bytes::from_static(bytes)),
+            Some(CallFault::Rejected) => return Err(CallError::Rejected("no service".into())),
+            Some(CallFault::Older) => return Err(CallError::Rejected(unknown_method(method as u16))),
+            Some(CallFault::Responded(bytes)) => return Ok(Bytes::from_static(bytes)),
             Some(CallFault::Lost) | None => {}
         }
         let node = net.nodes.read().get(&to).cloned();
         let node = node.ok_or_else(|| CallError::NotSent("no such node".into()))?;
         let mut whole = BytesMut::new();
         body.iter().for_each(|part| whole.extend_from_slice(part));
-        let late = |_| CallError::Lost("no answer in time".into());
+        let late = |_| CallError::Lost("no response in time".into());
         let served = tokio::time::timeout(limit, node.serve(method as u16, whole.freeze()));
-        let answer = served.await.map_err(late)?.map_err(CallError::Refused)?;
+        let response = served.await.map_err(late)?.map_err(CallError::Rejected)?;
         if fault.is_some() {
             return Err(CallError::Lost("the link broke".into()));
         }
-        Ok(answer)
+        Ok(response)
     }
 }
 
@@ -419,7 +419,7 @@ impl Cluster {
         self.nodes.push(shards);
     }
 
-    /// Starts an empty replica. Reads use it at once only if it has applied something.
+    /// Starts an empty replica. Reads use it immediately only if it has applied something.
     pub(super) fn host(&self, node: u128, group: u16) {
         let local = self.local(node);
         let store = Arc::new(GroupStore::open(group, local.shared.clone()).unwrap());

@@ -11,10 +11,10 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::fake::{Cluster, FRESH, WriteFault, id, put, say};
 use crate::conversation::{
-    Action, Borrower, CompactRange, ConversationId, Guard, Outcome, Refusal, Revisions, WindowQuery,
+    Action, CompactRange, ConversationId, ForkRef, Guard, Outcome, Rejection, Revisions, WindowQuery,
 };
-use crate::formats::erased::stand_in;
-use crate::peer::{KNOWS_LIVES, KNOWS_LOANS};
+use crate::formats::redacted::stand_in;
+use crate::peer::{KNOWS_GENERATIONS, KNOWS_PINS};
 use crate::shards::remote::transport::Method;
 use crate::shards::routing::local::LocalReplica;
 use crate::shards::routing::placement::group_of;
@@ -33,7 +33,7 @@ struct Family {
 
 impl Family {
     async fn new() -> Family {
-        Family::speaking(KNOWS_LOANS).await
+        Family::speaking(KNOWS_PINS).await
     }
 
     /// All nodes know that the cluster requires this version of the peer protocol.
@@ -49,7 +49,7 @@ impl Family {
         }
         cluster.ready(2).await;
         cluster.ready(3).await;
-        // Leaders look for forks some time after a loan, and at first every 100 ms. This clock stands still
+        // Leaders look for forks some time after a pin, and at first every 100 ms. This clock stands still
         // while a request is served. So none of them looks until the next one is done.
         sleep(Duration::from_millis(50)).await;
         Family { cluster, source, fork }
@@ -79,16 +79,16 @@ impl Family {
     /// Lets the fork be copied, and waits for that.
     async fn copy(&self) {
         self.cluster.group(&self.fork).faults.lock().clear();
-        while !self.is_copied() || self.loans() > 0 {
+        while !self.is_copied() || self.pins() > 0 {
             sleep(Duration::from_millis(100)).await;
         }
     }
 
-    /// How many loans the source has. 0 if it is gone.
-    fn loans(&self) -> usize {
+    /// How many pins the source has. 0 if it is gone.
+    fn pins(&self) -> usize {
         let leader = self.cluster.group(&self.source).leader.borrow().unwrap();
         let store = self.cluster.replica(leader, &self.source).store().clone();
-        store.read_also_hidden(&self.source, |c, _| c.loans().len()).unwrap().unwrap_or(0)
+        store.read_also_hidden(&self.source, |c, _| c.pins().len()).unwrap().unwrap_or(0)
     }
 
     async fn bodies(&self, node: u128, id: &ConversationId) -> Vec<Bytes> {
@@ -119,9 +119,9 @@ async fn every_node_reads_a_fork_before_it_is_copied() {
     family.check_bodies(expected).await;
 }
 
-/// While nothing is lent, no leader looks for loans.
+/// While nothing is pinned, no leader looks for pins.
 #[tokio::test(start_paused = true)]
-async fn a_fork_is_copied_at_once_after_a_long_rest() {
+async fn a_fork_is_copied_immediately_after_a_long_idle_period() {
     let family = Family::new().await;
     for (source, fork) in [(&family.source, &family.fork), (&family.fork, &id("another"))] {
         sleep(Duration::from_secs(10)).await;
@@ -148,7 +148,7 @@ async fn neither_group_has_the_id_of_the_other_conversation() {
     family.copy().await;
     let again = family.fork(3, 4).await;
     assert!(matches!(again, Outcome::Settled { created: false, changed: false, .. }), "{again:?}");
-    assert_eq!(family.fork(4, 3).await, Outcome::Refused(Refusal::ConversationExists));
+    assert_eq!(family.fork(4, 3).await, Outcome::Rejected(Rejection::ConversationExists));
     for erased in [fork, source] {
         cluster.node(1).propose(erased, Action::Erase).await.unwrap();
     }
@@ -156,7 +156,7 @@ async fn neither_group_has_the_id_of_the_other_conversation() {
     assert!(!family.knows(source, fork) && !family.knows(fork, source));
 }
 
-/// What the cluster answers while `node-3` is of an older build.
+/// What the cluster returns while `node-3` is of an older build.
 #[derive(Default)]
 struct Mixed {
     is_upgraded: AtomicBool,
@@ -168,10 +168,10 @@ impl RequireProtocol for Mixed {
     }
 
     fn check(&self, protocol: u16) -> Result<(), Unavailable> {
-        if protocol <= KNOWS_LIVES || self.is_upgraded.load(Ordering::Relaxed) {
+        if protocol <= KNOWS_GENERATIONS || self.is_upgraded.load(Ordering::Relaxed) {
             return Ok(());
         }
-        Err(Unavailable::OlderNode { name: "node-3".into(), protocol: KNOWS_LIVES })
+        Err(Unavailable::OlderNode { name: "node-3".into(), protocol: KNOWS_GENERATIONS })
     }
 }
 
@@ -192,13 +192,13 @@ async fn forks_inherit_superseded_summaries_once_all_nodes_can_read_them() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn forks_wait_for_nodes_that_know_loans() {
-    let (family, mixed) = (Family::speaking(KNOWS_LIVES).await, Arc::new(Mixed::default()));
+async fn forks_wait_for_nodes_that_know_pins() {
+    let (family, mixed) = (Family::speaking(KNOWS_GENERATIONS).await, Arc::new(Mixed::default()));
     let Family { cluster, source, fork } = &family;
     cluster.nodes.iter().for_each(|node| node.require_protocol_by(mixed.clone()));
-    let refused = cluster.node(2).fork(fork, Guard::default(), source, 4).await.unwrap_err();
-    assert!(refused.to_string().contains("node-3"), "{refused}");
-    assert_eq!(family.loans(), 0);
+    let rejected = cluster.node(2).fork(fork, Guard::default(), source, 4).await.unwrap_err();
+    assert!(rejected.to_string().contains("node-3"), "{rejected}");
+    assert_eq!(family.pins(), 0);
 
     mixed.is_upgraded.store(true, Ordering::Relaxed);
     assert!(matches!(family.fork(3, 4).await, Outcome::Settled { created: true, .. }));
@@ -213,7 +213,7 @@ async fn a_new_leader_goes_on_copying() {
     while faults.lock().len() == 100 {
         sleep(Duration::from_millis(10)).await;
     }
-    // The old one has begun, and still waits for an answer.
+    // The old one has begun, and still waits for a response.
     family.cluster.replica(3, &family.source).apply_all();
     family.cluster.group(&family.source).is_led_by(3);
     family.copy().await;
@@ -233,7 +233,7 @@ async fn an_erased_source_stays_for_its_fork_alone() {
     }
     family.check_bodies(&expected).await;
     let early = cluster.node(1).propose(source, put()).await.unwrap();
-    assert_eq!(early, Outcome::Refused(Refusal::BeingCopied));
+    assert_eq!(early, Outcome::Rejected(Rejection::BeingCopied));
     family.copy().await;
     assert_eq!(cluster.node(1).propose(source, Action::Erase).await.unwrap(), erased, "it is gone");
     cluster.create(source).await;
@@ -242,18 +242,15 @@ async fn an_erased_source_stays_for_its_fork_alone() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn words_that_are_erased_in_the_source_are_not_copied() {
+async fn content_that_is_redacted_in_the_source_is_not_copied() {
     let family = Family::new().await;
     let Family { cluster, source, .. } = &family;
     let said = family.bodies(1, source).await;
     family.fork_uncopied(2, EVENTS).await;
     let stand_in = stand_in(std::str::from_utf8(&said[1]).unwrap()).unwrap();
-    let erased = cluster
-        .node(3)
-        .propose(source, Action::EraseEvent { seq: 2, stand_in, at_version: None })
-        .await
-        .unwrap();
-    assert!(matches!(erased, Outcome::EventErased { .. }), "{erased:?}");
+    let redacted =
+        cluster.node(3).propose(source, Action::Redact { seq: 2, stand_in, at_version: None }).await.unwrap();
+    assert!(matches!(redacted, Outcome::Redacted { .. }), "{redacted:?}");
     let left = family.bodies(1, source).await;
     assert_ne!(left, said);
     family.copy().await;
@@ -265,10 +262,10 @@ async fn a_fork_is_created_although_its_client_gives_up() {
     let family = Family::new().await;
     family.cluster.net.held.send_replace(Some(Method::ForwardWrite));
     let given_up = timeout(Duration::from_secs(1), family.fork(1, EVENTS)).await;
-    assert!(given_up.is_err() && family.loans() == 1);
+    assert!(given_up.is_err() && family.pins() == 1);
     family.cluster.net.held.send_replace(None);
     let copied = async {
-        while family.loans() > 0 {
+        while family.pins() > 0 {
             sleep(Duration::from_millis(100)).await;
         }
     };
@@ -276,23 +273,23 @@ async fn a_fork_is_created_although_its_client_gives_up() {
     assert!(family.is_copied());
 }
 
-/// For example, the node that was to create the fork is killed right after the loan.
+/// For example, the node that was to create the fork is killed right after the pin.
 #[tokio::test(start_paused = true)]
 async fn an_erased_source_is_freed_in_the_end_if_its_fork_never_comes() {
     let family = Family::new().await;
     let Family { cluster, source, fork } = &family;
-    let lend = Action::Lend { fork: Borrower::In(group_of(fork)), at_seq: EVENTS };
-    let lent = cluster.node(1).propose(source, lend).await.unwrap();
-    assert!(matches!(lent, Outcome::Lent { .. }), "{lent:?}");
+    let pin = Action::Pin { fork: ForkRef::In(group_of(fork)), at_seq: EVENTS };
+    let pinned = cluster.node(1).propose(source, pin).await.unwrap();
+    assert!(matches!(pinned, Outcome::Pinned { .. }), "{pinned:?}");
     cluster.node(1).propose(source, Action::Erase).await.unwrap();
 
     // It waits for six request timeouts, which are 10 s here.
     sleep(Duration::from_secs(40)).await;
     assert_eq!(cluster.node(1).describe(source, FRESH).await.unwrap(), None);
     let early = cluster.node(1).propose(source, put()).await.unwrap();
-    assert_eq!(early, Outcome::Refused(Refusal::BeingCopied));
+    assert_eq!(early, Outcome::Rejected(Rejection::BeingCopied));
     sleep(Duration::from_secs(21)).await;
-    assert_eq!(family.loans(), 0);
+    assert_eq!(family.pins(), 0);
     cluster.create(source).await;
     assert!(family.bodies(1, source).await.is_empty());
 }
@@ -327,14 +324,14 @@ async fn a_pin_without_a_fork_is_released_soon_after_all_members_are_back() {
     let Family { cluster, source, fork } = &family;
     let members = Members::of(cluster);
     members.is_one_down.store(true, Ordering::Relaxed);
-    let lend = Action::Lend { fork: Borrower::In(group_of(fork)), at_seq: EVENTS };
-    cluster.node(1).propose(source, lend).await.unwrap();
+    let pin = Action::Pin { fork: ForkRef::In(group_of(fork)), at_seq: EVENTS };
+    cluster.node(1).propose(source, pin).await.unwrap();
     cluster.node(1).propose(source, Action::Erase).await.unwrap();
     sleep(Duration::from_secs(20)).await;
-    assert_eq!(family.loans(), 1, "the unreachable member may be creating the fork");
+    assert_eq!(family.pins(), 1, "the unreachable member may be creating the fork");
     members.is_one_down.store(false, Ordering::Relaxed);
     sleep(Duration::from_secs(6)).await;
-    assert_eq!(family.loans(), 0);
+    assert_eq!(family.pins(), 0);
     cluster.create(source).await;
 }
 
@@ -372,7 +369,7 @@ async fn an_erased_fork_frees_its_source() {
     assert!(begun.elapsed() < Duration::from_secs(1), "{:?}", begun.elapsed());
 }
 
-/// The old conversation stays for a while, since another fork still copies from it. Meanwhile the loan of the
+/// The old conversation stays for a while, since another fork still copies from it. Meanwhile the pin of the
 /// new one must not end.
 #[tokio::test(start_paused = true)]
 async fn an_erased_conversation_begins_again_as_a_fork() {
@@ -416,21 +413,21 @@ async fn an_erased_conversation_begins_again_as_a_fork() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn nothing_is_lent_for_a_fork_that_is_refused() {
+async fn nothing_is_pinned_for_a_fork_that_is_rejected() {
     let family = Family::new().await;
     let beyond = family.fork(1, EVENTS + 1).await;
-    assert!(matches!(beyond, Outcome::Refused(Refusal::InvalidRange { .. })), "{beyond:?}");
+    assert!(matches!(beyond, Outcome::Rejected(Rejection::InvalidRange { .. })), "{beyond:?}");
     let guard = Guard { one_of: Some(Revisions::Any), ..Guard::default() };
-    let refused = family.fork_if(guard, 1, 3).await;
-    assert_eq!(refused, Outcome::Refused(Refusal::PreconditionFailed { current: None }));
-    assert_eq!(family.loans(), 0);
+    let rejected = family.fork_if(guard, 1, 3).await;
+    assert_eq!(rejected, Outcome::Rejected(Rejection::PreconditionFailed { current: None }));
+    assert_eq!(family.pins(), 0);
     family.fork_uncopied(1, 3).await;
     family.cluster.group(&family.fork).faults.lock().clear();
     let again = family.fork(2, 3).await;
     assert!(matches!(again, Outcome::Settled { created: false, changed: false, .. }), "{again:?}");
-    assert_eq!(family.fork(4, 2).await, Outcome::Refused(Refusal::ConversationExists));
-    assert_eq!(family.loans(), 1, "that of the fork which exists");
+    assert_eq!(family.fork(4, 2).await, Outcome::Rejected(Rejection::ConversationExists));
+    assert_eq!(family.pins(), 1, "that of the fork which exists");
     family.copy().await;
     let missing = family.cluster.node(1).fork(&id("other"), Guard::default(), &id("nobody"), 0).await;
-    assert_eq!(missing.unwrap(), Outcome::Refused(Refusal::NotFound));
+    assert_eq!(missing.unwrap(), Outcome::Rejected(Rejection::NotFound));
 }

@@ -24,7 +24,7 @@ async fn the_other_replicas_serve_for_a_halted_one() {
 
 /// Node 3 has not learned that the entry is committed, and node 4 does not host the group.
 #[tokio::test(start_paused = true)]
-async fn every_node_rejects_requests_to_a_halted_group_at_once_and_stays_ready() {
+async fn every_node_rejects_requests_to_a_halted_group_immediately_and_stays_ready() {
     let (cluster, other, id) = (Cluster::new(4, |_| vec![1, 2, 3]), id("other"), id("chat"));
     let group = group_of(&id);
     cluster.create(&id).await;

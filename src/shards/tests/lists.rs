@@ -5,7 +5,7 @@ use std::time::Duration;
 use tokio::time::sleep;
 
 use super::fake::{CallFault, Cluster, FRESH, id};
-use crate::conversation::{Action, Put, member_texts};
+use crate::conversation::{Action, Put, field_texts};
 use crate::shards::remote::transport::Method;
 use crate::shards::{Consistency, ListOrder, ListQuery, ReadError, Shards};
 
@@ -68,7 +68,7 @@ async fn a_listing_is_fresh() {
 
 /// On a busy machine leaders come and go, and hardly ever have all groups one at the same moment.
 #[tokio::test(start_paused = true)]
-async fn a_listing_waits_for_each_group_by_itself() {
+async fn a_listing_waits_for_each_group_separately() {
     let cluster = Cluster::of_three();
     cluster.create(&id("chat")).await;
     cluster.ready(2).await;
@@ -92,7 +92,7 @@ async fn a_listing_waits_for_each_group_by_itself() {
 #[tokio::test(start_paused = true)]
 async fn other_hosts_replace_one_that_fails() {
     let (cluster, names) = filled().await;
-    for fault in [CallFault::Lost, CallFault::NotSent, CallFault::Refused] {
+    for fault in [CallFault::Lost, CallFault::NotSent, CallFault::Rejected] {
         cluster.net.faults.lock().push_back((Method::List, fault));
     }
     let query = ListQuery { limit: 1_000, ..ListQuery::default() };
@@ -102,14 +102,14 @@ async fn other_hosts_replace_one_that_fails() {
     assert!(matches!(cut_off, Err(ReadError::Unavailable(_))), "{cut_off:?}");
 }
 
-/// It is no client's fault, and another host may answer better.
+/// The client is not at fault, and another host may send a valid response.
 #[tokio::test(start_paused = true)]
-async fn an_answer_that_makes_no_sense_counts_as_none() {
+async fn an_invalid_response_counts_as_none() {
     let (cluster, names) = filled().await;
     // A page without conversations, up to an empty id.
     let bad_id = b"\x81\xa4Page\x82\xadconversations\x90\xa4upto\xa0";
-    for answer in [b"".as_slice(), bad_id] {
-        cluster.net.faults.lock().push_back((Method::List, CallFault::Answered(answer)));
+    for response in [b"".as_slice(), bad_id] {
+        cluster.net.faults.lock().push_back((Method::List, CallFault::Responded(response)));
     }
     let query = ListQuery { limit: 1_000, ..ListQuery::default() };
     assert_eq!(all(cluster.node(1), &query).await, names);
@@ -120,16 +120,16 @@ async fn an_answer_that_makes_no_sense_counts_as_none() {
 /// several nodes.
 async fn check(cluster: &Cluster, names: &[String], metadata: &[(&str, &str)]) {
     let metadata: Vec<_> = metadata.iter().map(|(key, text)| (key.to_string(), text.to_string())).collect();
-    let mut places = Vec::new();
+    let mut positions = Vec::new();
     for name in names {
         let found = cluster.node(1).describe(&id(name), FRESH).await.unwrap().unwrap();
-        let texts = member_texts(&found.metadata, metadata.iter().map(|(key, _)| key.as_str()));
+        let texts = field_texts(&found.metadata, metadata.iter().map(|(key, _)| key.as_str()));
         if texts.iter().zip(&metadata).all(|(text, (_, wanted))| text.as_deref() == Some(wanted.as_str())) {
-            places.push(ListOrder::Updated.place(&id(name), &found));
+            positions.push(ListOrder::Updated.position_of(&id(name), &found));
         }
     }
-    places.sort();
-    let newest: Vec<String> = places.iter().map(|place| place.id().to_string()).collect();
+    positions.sort();
+    let newest: Vec<String> = positions.iter().map(|position| position.id().to_string()).collect();
     let mut by_id = newest.clone();
     by_id.sort();
     for limit in [7, 1_000] {
@@ -173,7 +173,7 @@ async fn other_hosts_replace_one_whose_lists_are_not_complete() {
 async fn a_node_that_cannot_list_the_newest_is_not_taken_at_its_word() {
     let (cluster, names) = filled().await;
     for _ in 0..3 {
-        cluster.net.faults.lock().push_back((Method::ListNewest, CallFault::Refused));
+        cluster.net.faults.lock().push_back((Method::ListNewest, CallFault::Rejected));
     }
     check(&cluster, &names, &[]).await;
 }

@@ -8,8 +8,8 @@ use futures_util::future::{BoxFuture, join_all};
 use tokio::time::sleep;
 
 use super::fake::{Cluster, id, say};
-use crate::conversation::{Guard, Outcome, Refusal};
-use crate::peer::KNOWS_LIVES;
+use crate::conversation::{Guard, Outcome, Rejection};
+use crate::peer::KNOWS_GENERATIONS;
 use crate::shards::{RequireProtocol, Unavailable, WriteError};
 
 /// The rest of the cluster.
@@ -22,11 +22,11 @@ struct Others {
 
 impl RequireProtocol for Others {
     fn require(&self, protocol: u16) -> BoxFuture<'_, Result<(), Unavailable>> {
-        assert_eq!(protocol, KNOWS_LIVES);
+        assert_eq!(protocol, KNOWS_GENERATIONS);
         self.asked.fetch_add(1, Ordering::Relaxed);
         Box::pin(async {
             sleep(Duration::from_millis(10)).await;
-            self.check(KNOWS_LIVES)
+            self.check(KNOWS_GENERATIONS)
         })
     }
 
@@ -48,8 +48,8 @@ async fn a_new_command_waits_until_all_nodes_can_read_it() {
     let at = |version| Guard { version: Some(version), ..Guard::default() };
 
     others.are_older.store(true, Ordering::Relaxed);
-    let refused = node.propose_if(&id, at(0), say("hello")).await;
-    let Err(WriteError::NotApplied(why)) = refused else { panic!("{refused:?}") };
+    let rejected = node.propose_if(&id, at(0), say("hello")).await;
+    let Err(WriteError::NotApplied(why)) = rejected else { panic!("{rejected:?}") };
     assert_eq!(why.to_string(), "node-3 speaks protocol 3: upgrade it");
     assert!(node.has_older_nodes().await.unwrap());
     assert_eq!(cluster.group(&id).commands(), 1);
@@ -58,13 +58,13 @@ async fn a_new_command_waits_until_all_nodes_can_read_it() {
     others.are_older.store(false, Ordering::Relaxed);
     let asked = others.asked.load(Ordering::Relaxed);
     let replies = join_all((0..5).map(|_| node.propose_if(&id, at(1), say("only one")))).await;
-    let appended = |reply: &&Result<Outcome, WriteError>| matches!(reply, Ok(Outcome::Appended { .. }));
-    let late = |reply: &&Result<Outcome, WriteError>| {
-        matches!(reply, Ok(Outcome::Refused(Refusal::Conflict { expected: 1, current: 2 })))
+    let appended = |outcome: &&Result<Outcome, WriteError>| matches!(outcome, Ok(Outcome::Appended { .. }));
+    let late = |outcome: &&Result<Outcome, WriteError>| {
+        matches!(outcome, Ok(Outcome::Rejected(Rejection::Conflict { expected: 1, current: 2 })))
     };
     assert_eq!((replies.iter().filter(appended).count(), replies.iter().filter(late).count()), (1, 4));
     assert!(!node.has_older_nodes().await.unwrap());
-    assert_eq!(others.asked.load(Ordering::Relaxed), asked + 1, "the answer is remembered");
+    assert_eq!(others.asked.load(Ordering::Relaxed), asked + 1, "the result is remembered");
 }
 
 #[tokio::test(start_paused = true)]
@@ -74,6 +74,6 @@ async fn the_cluster_is_not_asked_if_its_state_says_so() {
     let (node, guard) = (cluster.node(1), Guard { version: Some(0), ..Guard::default() });
     let early = node.propose_if(&id, guard.clone(), say("hello")).await;
     assert!(matches!(early, Err(WriteError::NotApplied(Unavailable::Starting))), "{early:?}");
-    node.protocol_is_required(KNOWS_LIVES);
+    node.protocol_is_required(KNOWS_GENERATIONS);
     node.propose_if(&id, guard, say("hello")).await.unwrap();
 }

@@ -14,8 +14,8 @@ use crate::shards::Window;
 use crate::shards::remote::transport::Method;
 use crate::shards::remote::wire::ReadCall;
 use crate::shards::routing::placement::{Placement, group_of};
-use crate::shards::types::question::Question;
 use crate::shards::types::reads::MIN_VERSION_WAIT;
+use crate::shards::types::request::ReadRequest;
 use crate::shards::{EventsQuery, FoundEvent, ReadError, ReadOptions, Readiness, message_pack};
 
 fn page() -> EventsQuery {
@@ -23,7 +23,7 @@ fn page() -> EventsQuery {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_follower_answers_as_fresh_as_asked_for() {
+async fn a_follower_serves_reads_as_fresh_as_requested() {
     let (cluster, id) = (Cluster::of_three(), id("chat"));
     cluster.create(&id).await;
     cluster.ready(2).await;
@@ -94,7 +94,7 @@ async fn failed_reads_are_retried() {
         cluster.create(&id).await;
         cluster.ready(2).await;
         cluster.say(1, &id, "hello").await.unwrap();
-        for fault in [CallFault::Lost, CallFault::NotSent, CallFault::Refused] {
+        for fault in [CallFault::Lost, CallFault::NotSent, CallFault::Rejected] {
             cluster.net.faults.lock().push_back((method, fault));
         }
         assert_eq!(cluster.node(node).version(&id, FRESH).await.unwrap(), Some(1));
@@ -103,7 +103,7 @@ async fn failed_reads_are_retried() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn without_a_leader_only_local_reads_are_answered() {
+async fn without_a_leader_only_local_reads_are_served() {
     let (cluster, id) = (Cluster::of_three(), id("chat"));
     cluster.create(&id).await;
     cluster.ready(2).await;
@@ -137,7 +137,7 @@ async fn concurrent_reads_share_their_read_indexes() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_that_hosts_nothing_gives_the_same_answers() {
+async fn a_node_that_hosts_nothing_returns_the_same_results() {
     let (cluster, id) = (Cluster::new(4, |_| vec![1, 2, 3]), id("chat"));
     cluster.create(&id).await;
     for text in ["one", "two", "three"] {
@@ -162,7 +162,7 @@ async fn a_node_that_hosts_nothing_gives_the_same_answers() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn every_node_refuses_a_window_that_is_too_large() {
+async fn every_node_rejects_a_window_that_is_too_large() {
     let (cluster, id) = (Cluster::new(4, |_| vec![1, 2, 3]), id("chat"));
     cluster.create(&id).await;
     for _ in 0..4 {
@@ -192,10 +192,10 @@ async fn other_nodes_report_missing_conversations_and_versions() {
     assert!(matches!(window, Err(ReadError::VersionInFuture { requested: 9, current: 0 })), "{window:?}");
     assert_eq!(cluster.net.calls(Method::Read), 2);
     let behind = ReadOptions { min_version: Some(9), ..LOCAL };
-    let asked = Instant::now();
+    let started = Instant::now();
     let version = cluster.node(4).version(&chat, behind).await;
     assert!(matches!(version, Err(ReadError::Unavailable(_))), "{version:?}");
-    assert!(asked.elapsed() < MIN_VERSION_WAIT + Duration::from_millis(500), "{:?}", asked.elapsed());
+    assert!(started.elapsed() < MIN_VERSION_WAIT + Duration::from_millis(500), "{:?}", started.elapsed());
     assert!(cluster.net.calls(Method::Read) <= 2 + 6, "each host has a second");
 }
 
@@ -209,16 +209,16 @@ async fn a_read_finds_a_host_that_is_up_to_date() {
     cluster.say(2, &id, "hello").await.unwrap();
     let far = cluster.node(4);
     let at_1 = ReadOptions { min_version: Some(1), ..LOCAL };
-    let asked = Instant::now();
+    let started = Instant::now();
     let changes = far.changes(&id, 0, 1 << 20).await.unwrap().unwrap();
     assert_eq!((changes.changes.len(), changes.version), (1, 1));
     assert!(far.usage(&id, 1).await.unwrap().is_some());
     let events = far.events(&id, page(), at_1).await.unwrap().unwrap();
     assert_eq!(events.events.len(), 1);
     assert!(
-        asked.elapsed() < Duration::from_secs(2),
+        started.elapsed() < Duration::from_secs(2),
         "{:?}: what was found out is remembered",
-        asked.elapsed()
+        started.elapsed()
     );
     // Once the leader is known, the host that is behind is not asked.
     far.describe(&id, FRESH).await.unwrap().unwrap();
@@ -234,9 +234,9 @@ async fn a_read_does_not_wait_for_a_missing_conversation() {
     cluster.ready(2).await;
     let behind = ReadOptions { min_version: Some(1), ..FRESH };
     for node in [1, 2, 4] {
-        let asked = Instant::now();
+        let started = Instant::now();
         assert_eq!(cluster.node(node).version(&id("nobody"), behind).await.unwrap(), None, "on node {node}");
-        assert!(asked.elapsed() < Duration::from_secs(1), "{:?} on node {node}", asked.elapsed());
+        assert!(started.elapsed() < Duration::from_secs(1), "{:?} on node {node}", started.elapsed());
         let version = cluster.node(node).version(&chat, behind).await;
         assert!(matches!(version, Err(ReadError::Unavailable(_))), "{version:?} on node {node}");
     }
@@ -259,7 +259,7 @@ async fn a_replica_without_its_state_is_not_read() {
     *cluster.replica(4, &id).belief.write() = None;
     cluster.ready(4).await;
     cluster.net.down.write().extend([1, 2, 3]);
-    assert_eq!(far.version(&id, LOCAL).await.unwrap(), Some(2), "answered here");
+    assert_eq!(far.version(&id, LOCAL).await.unwrap(), Some(2), "served here");
     cluster.net.down.write().clear();
 
     let other = group + 1;
@@ -281,7 +281,7 @@ async fn a_node_is_ready_once_its_replicas_are() {
     cluster.say(2, &id("chat"), "served on").await.unwrap();
     cluster.node(2).set_moving_out(false);
     assert_eq!(cluster.node(2).readiness(), Readiness::Ready);
-    cluster.node(2).refuse_writes(true);
+    cluster.node(2).reject_writes(true);
     assert_eq!(cluster.node(2).readiness(), Readiness::Draining);
 }
 
@@ -384,18 +384,18 @@ async fn other_nodes_send_whole_descriptions() {
     assert_eq!(&*description.metadata, b"{}");
 }
 
-/// An answer that is still waiting for its link takes memory, too.
+/// A response that is still waiting for its link takes memory, too.
 #[tokio::test(start_paused = true)]
-async fn answers_keep_their_permits_until_they_are_sent() {
+async fn responses_keep_their_permits_until_they_are_sent() {
     let (cluster, id) = (Cluster::of_three(), id("chat"));
     let metadata = format!(r#"{{"x":"{}"}}"#, "y".repeat(MAX_METADATA_BYTES - 8));
     let put = Action::Put(Put { metadata: Some(metadata.into()), ..Put::default() });
     cluster.node(1).propose(&id, put).await.unwrap();
-    let question = Question::Describe;
-    let call = ReadCall { id, linearizable: false, min_version: None, wait_ms: None, question };
+    let request = ReadRequest::Describe;
+    let call = ReadCall { id, linearizable: false, min_version: None, wait_ms: None, request };
     let read = || cluster.node(1).serve(Method::Read as u16, message_pack::encode(&call));
     let mut unsent = join_all((0..64).map(|_| read())).await;
-    assert!(unsent.iter().flatten().all(|answer| answer.len() > 64 << 10), "more than a small one");
+    assert!(unsent.iter().flatten().all(|response| response.len() > 64 << 10), "more than a small one");
     assert!(timeout(Duration::from_secs(1), read()).await.is_err(), "64 are on their way");
     unsent.pop();
     assert!(timeout(Duration::from_secs(1), read()).await.is_ok());

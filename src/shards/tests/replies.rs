@@ -9,8 +9,8 @@ use tokio::time::{Instant, sleep};
 
 use super::fake::{Cluster, FRESH, id, put, say};
 use crate::conversation::{
-    Action, BeginReply, ConversationId, Guard, IfReplying, NewMessage, Outcome, Refusal, ReplyId, ReplyInfo,
-    ReplyStatus, ReplyStep, RoleKind, Write,
+    Action, BeginReply, ConversationId, Guard, IfReplying, NewMessage, Outcome, Rejection, ReplyId,
+    ReplyInfo, ReplyStatus, ReplyStep, RoleKind, Write,
 };
 use crate::peer::KNOWS_REPORTS;
 use crate::shards::{Assembler, Begun, ClosedReply, Finished, ReplyNews, Shards};
@@ -103,8 +103,8 @@ async fn the_leader_finishes_a_reply_whose_closer_died() {
     let (cluster, id) = start().await;
     let reply = begin(cluster.node(2), &id, "r", "a").await;
     cluster.node(2).step_reply(&id, &reply, ReplyStep::Stop).await.unwrap();
-    let refused = cluster.node(3).propose(&id, say("too early")).await.unwrap();
-    assert_eq!(refused, Outcome::Refused(Refusal::Replying { replies: vec![reply.id.clone()] }));
+    let rejected = cluster.node(3).propose(&id, say("too early")).await.unwrap();
+    assert_eq!(rejected, Outcome::Rejected(Rejection::Replying { replies: vec![reply.id.clone()] }));
     let (_, ended) = follow(cluster.node(4), &id, &reply).await;
     assert_eq!(ended.status, ReplyStatus::Stopped);
     assert_eq!(cluster.node(3).stop_reply(&id, &reply.id).await.unwrap(), ended);
@@ -118,7 +118,7 @@ async fn stopping_first_keeps_the_condition_of_a_request() {
     let replies = [begin(shards, &id, "r", "a").await, begin(shards, &id, "s", "b").await];
     let at = |version| Guard { version: Some(version), if_replying: IfReplying::Stop, ..Guard::default() };
     let stale = shards.propose_if(&id, at(7), say("stale")).await.unwrap();
-    assert_eq!(stale, Outcome::Refused(Refusal::Conflict { expected: 7, current: 0 }));
+    assert_eq!(stale, Outcome::Rejected(Rejection::Conflict { expected: 7, current: 0 }));
     assert_eq!(shards.replies(&id, FRESH).await.unwrap().unwrap().replies, replies, "it has stopped nothing");
 
     let racing = join_all([2, 4].map(|node| cluster.node(node).propose_if(&id, at(0), say("wait")))).await;

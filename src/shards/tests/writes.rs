@@ -14,8 +14,8 @@ use crate::shards::remote::transport::Method;
 use crate::shards::routing::links::WriteOutcome;
 use crate::shards::routing::placement::group_of;
 
-fn is_appended(reply: &Result<Outcome, WriteError>) -> bool {
-    matches!(reply, Ok(Outcome::Appended { .. }))
+fn is_appended(outcome: &Result<Outcome, WriteError>) -> bool {
+    matches!(outcome, Ok(Outcome::Appended { .. }))
 }
 
 #[tokio::test(start_paused = true)]
@@ -58,7 +58,7 @@ async fn a_stale_belief_is_corrected_by_the_node_asked() {
 async fn a_write_that_was_not_sent_is_retried() {
     let (cluster, id) = (Cluster::of_three(), id("chat"));
     cluster.create(&id).await;
-    for fault in [CallFault::NotSent, CallFault::Refused, CallFault::NotSent] {
+    for fault in [CallFault::NotSent, CallFault::Rejected, CallFault::NotSent] {
         cluster.net.faults.lock().push_back((Method::ForwardWrite, fault));
     }
     assert!(is_appended(&cluster.say(2, &id, "hello").await));
@@ -67,12 +67,12 @@ async fn a_write_that_was_not_sent_is_retried() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lost_answer_is_an_unknown_outcome_at_once() {
+async fn a_lost_response_is_immediately_an_unknown_outcome() {
     let (cluster, id) = (Cluster::of_three(), id("chat"));
     cluster.create(&id).await;
     cluster.net.faults.lock().push_back((Method::ForwardWrite, CallFault::Lost));
-    let reply = cluster.say(2, &id, "hello").await;
-    assert!(matches!(reply, Err(WriteError::UnknownOutcome(_))), "{reply:?}");
+    let outcome = cluster.say(2, &id, "hello").await;
+    assert!(matches!(outcome, Err(WriteError::UnknownOutcome(_))), "{outcome:?}");
     assert_eq!(cluster.net.calls(Method::ForwardWrite), 1);
     assert_eq!(cluster.group(&id).commands(), 2, "it was applied, once");
     assert_eq!(cluster.metrics(2).unknown_outcomes_total.get(), 1);
@@ -84,8 +84,8 @@ async fn an_unknown_outcome_at_the_leader_stays_one() {
     cluster.create(&id).await;
     for node in [1, 2] {
         cluster.group(&id).faults.lock().push_back(WriteFault::Unknown);
-        let reply = cluster.say(node, &id, "hello").await;
-        assert!(matches!(reply, Err(WriteError::UnknownOutcome(_))), "{reply:?}");
+        let outcome = cluster.say(node, &id, "hello").await;
+        assert!(matches!(outcome, Err(WriteError::UnknownOutcome(_))), "{outcome:?}");
     }
     assert_eq!(cluster.group(&id).commands(), 3);
 }
@@ -106,8 +106,8 @@ async fn wrong_beliefs_about_the_leader_cause_few_calls() {
     cluster.group(&id).is_led_by(None);
     *cluster.replica(2, &id).belief.write() = Some(Some(3));
     *cluster.replica(3, &id).belief.write() = Some(Some(2));
-    let reply = cluster.say(2, &id, "hello").await;
-    assert!(matches!(reply, Err(WriteError::NotApplied(_))), "{reply:?}");
+    let outcome = cluster.say(2, &id, "hello").await;
+    assert!(matches!(outcome, Err(WriteError::NotApplied(_))), "{outcome:?}");
     let calls = cluster.net.calls(Method::ForwardWrite);
     assert!((40..120).contains(&calls), "{calls} calls in ten seconds");
     assert_eq!(cluster.group(&id).commands(), 1);
@@ -123,12 +123,12 @@ async fn a_write_waits_for_a_leader() {
         sleep(Duration::from_secs(3)).await;
         group.is_led_by(3);
     };
-    let (reply, ()) = tokio::join!(cluster.say(2, &id, "hello"), elect);
-    assert!(is_appended(&reply), "{reply:?}");
+    let (outcome, ()) = tokio::join!(cluster.say(2, &id, "hello"), elect);
+    assert!(is_appended(&outcome), "{outcome:?}");
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_leader_elected_during_an_attempt_is_asked_at_once() {
+async fn a_leader_elected_during_an_attempt_is_tried_immediately() {
     let (cluster, id) = (Cluster::of_three(), id("chat"));
     cluster.create(&id).await;
     // By the seventh attempt the pauses have grown to 200 ms.
@@ -146,8 +146,8 @@ async fn a_leader_elected_during_an_attempt_is_asked_at_once() {
         cluster.net.held.send_replace(None);
         Instant::now()
     };
-    let (reply, elected) = tokio::join!(cluster.say(2, &id, "hello"), elect);
-    assert!(is_appended(&reply), "{reply:?}");
+    let (outcome, elected) = tokio::join!(cluster.say(2, &id, "hello"), elect);
+    assert!(is_appended(&outcome), "{outcome:?}");
     assert!(elected.elapsed() < Duration::from_millis(50), "{:?}", elected.elapsed());
 }
 
@@ -156,41 +156,41 @@ async fn without_a_leader_nothing_is_applied() {
     let (cluster, id) = (Cluster::of_three(), id("chat"));
     cluster.create(&id).await;
     cluster.group(&id).is_led_by(None);
-    let reply = cluster.say(2, &id, "hello").await;
-    assert!(matches!(reply, Err(WriteError::NotApplied(_))), "{reply:?}");
+    let outcome = cluster.say(2, &id, "hello").await;
+    assert!(matches!(outcome, Err(WriteError::NotApplied(_))), "{outcome:?}");
     cluster.group(&id).is_led_by(1);
     cluster.net.down.write().insert(1);
-    let reply = cluster.say(2, &id, "hello").await;
-    assert!(matches!(reply, Err(WriteError::NotApplied(_))), "{reply:?}");
+    let outcome = cluster.say(2, &id, "hello").await;
+    assert!(matches!(outcome, Err(WriteError::NotApplied(_))), "{outcome:?}");
     assert_eq!(cluster.group(&id).commands(), 1);
 }
 
 /// "This node does not lead" would send an operator to look for the leader.
 #[tokio::test(start_paused = true)]
-async fn a_refusal_says_that_the_majority_is_lost() {
+async fn a_rejection_says_that_the_majority_is_lost() {
     let (cluster, id) = (Cluster::of_three(), id("chat"));
     cluster.create(&id).await;
     cluster.ready(2).await;
-    let refusal = async |node| cluster.say(node, &id, "hello").await.expect_err("refused").to_string();
+    let rejection = async |node| cluster.say(node, &id, "hello").await.expect_err("rejected").to_string();
     let lost = "a majority of the group's nodes is out of reach";
     cluster.replica(1, &id).cut_off.store(true, Ordering::Relaxed);
-    assert_eq!([refusal(1).await, refusal(2).await], [lost, lost], "the leader knows");
+    assert_eq!([rejection(1).await, rejection(2).await], [lost, lost], "the leader knows");
     cluster.group(&id).is_led_by(None);
-    assert_eq!(refusal(2).await, "its group has no leader");
+    assert_eq!(rejection(2).await, "its group has no leader");
     cluster.replica(2, &id).cut_off.store(true, Ordering::Relaxed);
-    assert_eq!(refusal(2).await, lost);
-    let read = cluster.node(2).version(&id, FRESH).await.expect_err("refused");
+    assert_eq!(rejection(2).await, lost);
+    let read = cluster.node(2).version(&id, FRESH).await.expect_err("rejected");
     assert_eq!(read.to_string(), lost);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_write_that_is_never_answered_has_an_unknown_outcome() {
+async fn a_write_without_a_response_has_an_unknown_outcome() {
     let (cluster, id) = (Cluster::of_three(), id("chat"));
     cluster.create(&id).await;
     for node in [1, 2] {
         cluster.group(&id).faults.lock().push_back(WriteFault::Hangs);
-        let reply = cluster.say(node, &id, "hello").await;
-        assert!(matches!(reply, Err(WriteError::UnknownOutcome(_))), "{reply:?}");
+        let outcome = cluster.say(node, &id, "hello").await;
+        assert!(matches!(outcome, Err(WriteError::UnknownOutcome(_))), "{outcome:?}");
     }
 }
 
@@ -198,8 +198,8 @@ async fn a_write_that_is_never_answered_has_an_unknown_outcome() {
 async fn a_leader_proposes_nothing_that_replicas_could_not_read() {
     let (cluster, id) = (Cluster::of_three(), id("chat"));
     let invalid = Action::Put(Put { trigger_ratio: Some(2.0), ..Put::default() });
-    let reply = cluster.node(1).propose(&id, invalid).await;
-    assert!(matches!(reply, Err(WriteError::Undecodable(_))), "{reply:?}");
+    let outcome = cluster.node(1).propose(&id, invalid).await;
+    assert!(matches!(outcome, Err(WriteError::Undecodable(_))), "{outcome:?}");
     assert_eq!(cluster.group(&id).commands(), 0);
 }
 
@@ -209,8 +209,8 @@ async fn a_full_leader_is_not_asked_again() {
     cluster.create(&id).await;
     *cluster.local(1).full.write() = true;
     for node in [1, 2] {
-        let reply = cluster.say(node, &id, "hello").await;
-        assert!(matches!(reply, Err(WriteError::Full)), "{reply:?}");
+        let outcome = cluster.say(node, &id, "hello").await;
+        assert!(matches!(outcome, Err(WriteError::Full)), "{outcome:?}");
     }
     assert_eq!(cluster.net.calls(Method::ForwardWrite), 1);
     // A follower without disk space still forwards writes.
@@ -220,10 +220,10 @@ async fn a_full_leader_is_not_asked_again() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn draining_refuses_clients_but_serves_nodes() {
+async fn draining_rejects_clients_but_serves_nodes() {
     let (cluster, id) = (Cluster::of_three(), id("chat"));
     cluster.create(&id).await;
-    cluster.node(1).refuse_writes(true);
+    cluster.node(1).reject_writes(true);
     assert!(matches!(cluster.say(1, &id, "hello").await, Err(WriteError::Draining)));
     assert!(is_appended(&cluster.say(2, &id, "hello").await));
     assert!(cluster.node(1).version(&id, FRESH).await.unwrap().is_some());
@@ -235,8 +235,8 @@ async fn nothing_is_forwarded_twice() {
     let (cluster, id) = (Cluster::of_three(), id("chat"));
     let command = Command::new(id.clone(), now_ms(), put()).encode();
     let body = forward_write(group_of(&id), &command).concat();
-    let answer = cluster.node(2).serve(Method::ForwardWrite as u16, body.into()).await.unwrap();
-    assert_eq!(WriteOutcome::decode(answer), Ok(WriteOutcome::NotLeader(Some(1))));
+    let response = cluster.node(2).serve(Method::ForwardWrite as u16, body.into()).await.unwrap();
+    assert_eq!(WriteOutcome::decode(response), Ok(WriteOutcome::NotLeader(Some(1))));
     assert_eq!(cluster.net.calls(Method::ForwardWrite), 0);
 }
 

@@ -30,7 +30,8 @@ pub struct RestoringCommand {
     /// How many idempotency keys it restores.
     pub keys: u64,
     pub command: Bytes,
-    /// If it creates the conversation, the version of that. Left out if it is 0, as without an earlier life.
+    /// If the command creates the conversation, its first version. Omitted if that is 0, as it is for the
+    /// first generation of an ID.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub first_version: u64,
     /// The tool links of its events, by seq. They are not in the command, so that older versions can read it.

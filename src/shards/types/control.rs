@@ -1,5 +1,5 @@
 //! What the API asks of the cluster, as plain types and a trait. So the API does not depend on the code that
-//! answers.
+//! implements it.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -26,7 +26,7 @@ pub enum ControlError {
     NoSuchNode(String),
     /// Not possible in the cluster's current state.
     #[error("{0}")]
-    Refused(String),
+    Rejected(String),
     /// Not done. Safe to retry.
     #[error("{0}")]
     Unavailable(String),
@@ -64,11 +64,11 @@ pub struct NodeStatus {
     pub address: String,
     pub standing: NodeState,
     pub link: LinkStatus,
-    /// Conversation groups it hosts. If it does not answer, those that it should host.
+    /// Conversation groups it hosts. If it does not respond, those that it should host.
     pub groups: usize,
     /// Conversation groups it leads.
     pub leaders: usize,
-    /// Committed entries that it has not applied yet. `None` if it does not answer.
+    /// Committed entries that it has not applied yet. `None` if it does not respond.
     pub lag: Option<u64>,
     /// Rises with every start of the node.
     pub incarnation: Option<u64>,

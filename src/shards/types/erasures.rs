@@ -21,15 +21,15 @@ pub fn erasure_number(id: &ConversationId, index: u64) -> u64 {
 }
 
 /// The group and the log index of an erasure.
-pub(in crate::shards) fn place_of(number: u64) -> (u16, u64) {
+pub(in crate::shards) fn origin_of(number: u64) -> (u16, u64) {
     ((number % GROUPS_MAX) as u16, number / GROUPS_MAX)
 }
 
-/// How far an erasure is. Times are Unix times in milliseconds. Nodes send it to each other, so new members
+/// How far an erasure is. Times are Unix times in milliseconds. Nodes send it to each other, so new fields
 /// need `#[serde(default)]`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ErasureStatus {
-    /// The event that was erased. 0: a whole conversation.
+    /// The event that was redacted, or 0 if the whole conversation was erased.
     pub seq: u64,
     pub erased_at_ms: u64,
     /// When it must be done.
@@ -70,7 +70,7 @@ pub struct ErasuresQuery {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ErasurePage {
     pub erased: Vec<Erased>,
-    /// The log index behind which the next page begins. `None` after the last.
+    /// The log index after which the next page begins. `None` after the last.
     pub next: Option<u64>,
     /// All that was erased after this time is remembered.
     pub forgotten_ms: u64,
@@ -81,10 +81,10 @@ pub struct ErasurePage {
 pub struct Erased {
     /// Stands for the id of the conversation.
     pub id: IdDigest,
-    /// The event that was erased. 0: the whole conversation.
+    /// The event that was redacted, or 0 if the whole conversation was erased.
     pub seq: u64,
     /// For a conversation, all its versions are below this, and none of a later one by the same id is. For an
-    /// event, the version that erased it.
+    /// event, the version that redacted it.
     pub below_version: u64,
     pub at_ms: u64,
 }
@@ -164,7 +164,7 @@ mod tests {
     fn numbers_name_the_group_and_the_entry() {
         let id = ConversationId::parse("chat-1").unwrap();
         assert_eq!(erasure_number(&id, 7), 7 * 512 + 13);
-        assert_eq!(place_of(erasure_number(&id, 7)), (13, 7));
+        assert_eq!(origin_of(erasure_number(&id, 7)), (13, 7));
     }
 
     #[test]

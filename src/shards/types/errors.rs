@@ -1,6 +1,6 @@
 //! Why requests fail.
 //!
-//! Inside a node, causes are values. They become text at the edges only: in answers to clients and other
+//! Inside a node, causes are values. They become text at the edges only: in responses to clients and other
 //! nodes, and in logs.
 
 use std::time::Duration;
@@ -10,7 +10,7 @@ use crate::peer::CallError;
 use crate::raft::ReadFailure;
 use crate::store::StoreError;
 
-/// Why a write has no reply.
+/// Why a write has no outcome.
 #[derive(Debug, thiserror::Error)]
 pub enum WriteError {
     /// Certainly not applied. Safe to retry.
@@ -18,7 +18,7 @@ pub enum WriteError {
     NotApplied(#[from] Unavailable),
     /// May have been applied, or may still be.
     #[error(transparent)]
-    UnknownOutcome(#[from] Unanswered),
+    UnknownOutcome(#[from] UnknownOutcome),
     /// Not applied: the node is draining.
     #[error("the node is draining")]
     Draining,
@@ -33,14 +33,14 @@ pub enum WriteError {
     Undecodable(CodecError),
 }
 
-/// Why a read has no answer.
+/// Why a read failed.
 #[derive(Debug, thiserror::Error)]
 pub enum ReadError {
     #[error(transparent)]
     Unavailable(#[from] Unavailable),
     #[error("version {requested} lies in the future (current {current})")]
     VersionInFuture { requested: u64, current: u64 },
-    /// The window takes more than `bytes_max` in an answer between nodes.
+    /// The window takes more than `bytes_max` in a response between nodes.
     #[error("the window takes more than {bytes_max} bytes")]
     WindowTooLarge { bytes_max: u64 },
     /// Part of what was asked for was trimmed, and the archive cannot be read at present.
@@ -96,12 +96,12 @@ pub enum Unavailable {
     NotLeader,
     /// For a read.
     #[error("the node asked does not lead the group")]
-    AskedFollower,
+    PeerNotLeader,
     #[error("the group is not hosted by the node asked")]
-    AskedStranger,
+    PeerNotHost,
     #[error(transparent)]
     Call(#[from] CallError),
-    #[error("the leader answered for other groups")]
+    #[error("the leader responded for other groups")]
     OtherGroups,
     #[error(
         "{bytes} bytes, and another node takes {bytes_max}: is FASTPACA_BATCH_BODY_MAX_BYTES the same on all nodes?"
@@ -118,8 +118,8 @@ pub enum Unavailable {
     // Limits that were reached.
     #[error("too many bytes wait to be replicated")]
     TooManyProposals,
-    #[error("too many large answers are being made")]
-    TooManyLargeAnswers,
+    #[error("too many large responses are being made")]
+    TooManyLargeResponses,
     #[error("too many requests wait for other nodes")]
     TooManyForwarded,
     #[error("the leader has too much to do")]
@@ -134,8 +134,8 @@ pub enum Unavailable {
 
 /// Why it is unknown whether a write was applied.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum Unanswered {
-    #[error("the command was not answered in time")]
+pub enum UnknownOutcome {
+    #[error("the command got no response in time")]
     Late,
     /// The words of the leader or of the link to it.
     #[error("{0}")]

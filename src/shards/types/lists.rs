@@ -2,7 +2,7 @@
 
 use super::reads::Consistency;
 use crate::conversation::{ConversationId, Description, Status};
-use crate::store::Place;
+use crate::store::ListPosition;
 
 /// The order of a listing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -16,29 +16,29 @@ pub enum ListOrder {
 
 impl ListOrder {
     /// Where a conversation stands. In the order of ids all have the same time, so that only the id counts.
-    pub fn place(self, id: &ConversationId, of: &Description) -> Place {
+    pub fn position_of(self, id: &ConversationId, of: &Description) -> ListPosition {
         let time = match self {
             Self::Id => 0,
             Self::Updated => of.updated_at_ms,
         };
-        Place::new(time, id.clone())
+        ListPosition::new(time, id.clone())
     }
 
-    /// A place as text, for other nodes: `ID` or `TIME.ID`.
-    pub fn cursor(self, place: &Place) -> String {
+    /// A position as text, for other nodes: `ID` or `TIME.ID`.
+    pub fn cursor(self, position: &ListPosition) -> String {
         match self {
-            Self::Id => place.id().to_string(),
-            Self::Updated => format!("{}.{}", place.updated_at_ms(), place.id()),
+            Self::Id => position.id().to_string(),
+            Self::Updated => format!("{}.{}", position.updated_at_ms(), position.id()),
         }
     }
 
-    /// The opposite of [`ListOrder::cursor`]. `None` if the text is no place in this order.
-    pub fn place_at(self, cursor: &str) -> Option<Place> {
+    /// The opposite of [`ListOrder::cursor`]. `None` if the text is not a position in this order.
+    pub fn position_at(self, cursor: &str) -> Option<ListPosition> {
         let (time, id) = match self {
             Self::Id => ("0", cursor),
             Self::Updated => cursor.split_once('.')?,
         };
-        Some(Place::new(time.parse().ok()?, ConversationId::parse(id).ok()?))
+        Some(ListPosition::new(time.parse().ok()?, ConversationId::parse(id).ok()?))
     }
 }
 
@@ -52,8 +52,8 @@ pub struct ListQuery {
     /// text.
     pub metadata: Vec<(String, String)>,
     pub limit: usize,
-    /// Continue after this place.
-    pub cursor: Option<Place>,
+    /// Continue after this position.
+    pub cursor: Option<ListPosition>,
     /// How fresh each group's part must be. The groups are not read at one moment.
     pub consistency: Consistency,
 }
@@ -64,7 +64,7 @@ pub struct ListPage {
     pub order: ListOrder,
     pub conversations: Vec<(ConversationId, Description)>,
     /// Set if there may be more, even if this page is empty.
-    pub next_cursor: Option<Place>,
+    pub next_cursor: Option<ListPosition>,
 }
 
 /// The part of a page that comes from some groups.
@@ -72,8 +72,8 @@ pub struct ListPage {
 pub(in crate::shards) struct ListShare {
     /// In the order that was asked for.
     pub conversations: Vec<(ConversationId, Description)>,
-    /// No place up to this one is missing. `None` if none is missing at all.
-    pub upto: Option<Place>,
+    /// The share is complete up to this position. `None` if it is complete to the end.
+    pub upto: Option<ListPosition>,
 }
 
 #[cfg(test)]
@@ -82,16 +82,16 @@ mod tests {
 
     #[test]
     fn cursors_are_read_back() {
-        let place = |time| Place::new(time, ConversationId::parse("user.1:a").unwrap());
-        for (order, place, text) in
-            [(ListOrder::Id, place(0), "user.1:a"), (ListOrder::Updated, place(17), "17.user.1:a")]
+        let position = |time| ListPosition::new(time, ConversationId::parse("user.1:a").unwrap());
+        for (order, position, text) in
+            [(ListOrder::Id, position(0), "user.1:a"), (ListOrder::Updated, position(17), "17.user.1:a")]
         {
-            assert_eq!(order.cursor(&place), text);
-            assert_eq!(order.place_at(text), Some(place));
+            assert_eq!(order.cursor(&position), text);
+            assert_eq!(order.position_at(text), Some(position));
         }
         for text in ["", "a", "17", "17.", ".a", "x.a", "-1.a"] {
-            assert_eq!(ListOrder::Updated.place_at(text), None, "{text}");
+            assert_eq!(ListOrder::Updated.position_at(text), None, "{text}");
         }
-        assert_eq!(ListOrder::Id.place_at("a\nb"), None);
+        assert_eq!(ListOrder::Id.position_at("a\nb"), None);
     }
 }

@@ -1,13 +1,15 @@
 //! Reads of one conversation: how fresh they must be, what they ask for, and what they return.
 //!
-//! Nodes exchange the types that derive `Serialize`. [`super::question`] says how they may change.
+//! Nodes exchange the types that derive `Serialize`. [`super::request`] says how they may change.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::conversation::{CompactionQuery, Cut, LeftOut, OverBudget, Segment, Status, WindowQuery};
+use crate::formats::request::{Gap, Section};
 
 /// How long a read waits for `min_version`.
 pub(in crate::shards) const MIN_VERSION_WAIT: Duration = Duration::from_secs(5);
@@ -35,34 +37,16 @@ pub struct ReadOptions {
 #[serde(transparent)]
 pub struct WindowRead {
     pub query: WindowQuery,
-    /// What the caller still has of an earlier window, in order. The answer may leave these messages out.
+    /// The sections of the caller's last response, in order. If this node serves the read, it leaves
+    /// [gaps](Window::gaps) for those that are still in the window.
     #[serde(skip)]
-    pub known: Vec<Stretch>,
+    pub sections: Arc<[Arc<Section>]>,
 }
 
 impl From<WindowQuery> for WindowRead {
     fn from(query: WindowQuery) -> WindowRead {
-        WindowRead { query, known: Vec::new() }
+        WindowRead { query, sections: Arc::default() }
     }
-}
-
-/// Consecutive messages of a window.
-#[derive(Debug, Clone, Copy)]
-pub struct Stretch {
-    pub(in crate::shards) first_seq: u64,
-    pub(in crate::shards) messages: usize,
-    pub(in crate::shards) body_bytes: u64,
-    /// The sum of their fingerprints.
-    pub(in crate::shards) fingerprint: u64,
-}
-
-/// A known stretch that is in a window, but not among its `messages`.
-#[derive(Debug, Clone, Copy)]
-pub struct Skipped {
-    /// Position of the message after it.
-    pub before: usize,
-    /// Its position in [`WindowRead::known`].
-    pub known: usize,
 }
 
 /// A window that is ready to be sent.
@@ -83,14 +67,16 @@ pub struct Window {
     pub messages: Vec<WindowMessage>,
     /// Only if the query asked for an explanation.
     pub left_out: Vec<LeftOut>,
-    /// The ranges of the summaries among that.
+    /// The ranges of the summaries within `left_out`.
     #[serde(default)]
     pub summaries_left_out: Vec<(u64, u64)>,
     #[serde(default)]
     pub notes: Vec<WindowNote>,
+    /// The [sections](WindowRead::sections) that belong to the window, in order. `messages` lacks their
+    /// messages.
     #[serde(skip)]
-    pub skipped: Vec<Skipped>,
-    /// One for each of `messages`, if this node has planned the window: see [`Stretch`].
+    pub gaps: Vec<Gap>,
+    /// One for each of `messages`, to make new sections from. Empty if another node planned the window.
     #[serde(skip)]
     pub(in crate::shards) fingerprints: Vec<Option<u64>>,
 }
@@ -104,7 +90,7 @@ pub struct WindowNote {
 
 /// Asks for the next summary to write.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct CompactionAsked {
+pub struct CompactionRead {
     pub query: CompactionQuery,
     /// The name of the estimator that counts the transcript.
     pub estimator: String,
@@ -146,8 +132,8 @@ pub struct StoredEvent {
     pub token_count: u32,
     pub inserted_at_ms: u64,
     /// It was rewound. Never set in streams, which deliver the rewind itself.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub taken_back: bool,
+    #[serde(default, rename = "taken_back", skip_serializing_if = "std::ops::Not::not")]
+    pub rewound: bool,
     /// The token counts of its parts, if the query asked for them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub part_tokens: Vec<(u32, u32)>,
@@ -178,8 +164,8 @@ pub struct EventsQuery {
     /// Skip this many of the newest events, then return the newest page in chronological order.
     pub tail_offset: Option<u64>,
     /// Leave out rewound events. They do not count for `tail_offset` or a negative `from_seq` either.
-    #[serde(default)]
-    pub skip_taken_back: bool,
+    #[serde(default, rename = "skip_taken_back")]
+    pub skip_rewound: bool,
     /// Add the token counts of the parts. Older hosts do not.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub with_part_tokens: bool,
@@ -197,13 +183,13 @@ pub struct EventPage {
     pub version: u64,
     pub last_seq: u64,
     pub status: Status,
-    /// The version of the conversation's creation. It is not 0 if the id had an earlier life.
+    /// The version of the conversation's creation. It is not 0 if the id had an earlier generation.
     #[serde(default)]
     pub first_version: u64,
 }
 
 impl EventPage {
-    /// Whether this conversation was at `version`, and not an earlier one with its id.
+    /// Whether `version` belongs to this generation of the conversation, and not to an earlier one.
     pub fn was_at(&self, version: u64) -> bool {
         self.first_version <= version
     }

@@ -1,15 +1,15 @@
 //! Copies forks. The leader of a source's group copies to each fork what the fork lacks: first the older
 //! records, then the bodies, the newest first. What is erased in the source meanwhile comes before more
-//! bodies. After all that it ends the loan.
+//! bodies. After all that it releases the pin.
 //!
-//! The loans are in the source's record, and the fork says itself what it lacks. So a new leader goes on
+//! The pins are in the source's record, and the fork says itself what it lacks. So a new leader goes on
 //! where the old one was stopped, and it does no harm if two of them copy at the same time.
 //!
 //! A node that dies between pinning the source and creating the fork leaves a pin without a fork. That pin is
 //! released once all members confirm that they are not creating the fork, or else after a long timeout.
 //!
-//! While any group on this node has loans, the node looks for them every 100 ms. That includes groups that
-//! another node leads, since this one may become their leader. Without loans it waits until the store tells
+//! While any group on this node has pins, the node looks for them every 100 ms. That includes groups that
+//! another node leads, since this one may become their leader. Without pins it waits until the store tells
 //! of a new one.
 
 use std::collections::HashMap;
@@ -25,11 +25,11 @@ use tracing::warn;
 
 use crate::clock::now_ms;
 use crate::conversation::{
-    Action, Borrower, Conversation, ConversationId, EVENT_RUN, EventRange, Fill, FillPart, ForkSource,
-    HistoryError, Loan, Outcome, OverdueConversations, Records, Refusal, Uncopied, place_of_fork,
+    Action, Conversation, ConversationId, EVENT_RUN, EventRange, Fill, FillPart, ForkPin, ForkRef,
+    ForkSource, HistoryError, Outcome, OverdueConversations, Records, Rejection, Uncopied, fork_lookup_key,
     plan_events,
 };
-use crate::formats::erased::stand_in;
+use crate::formats::redacted::stand_in;
 use crate::logging::Retried;
 use crate::raft::Pace;
 use crate::shards::blocking::run_blocking;
@@ -41,16 +41,16 @@ use crate::shards::routing::placement::group_of;
 use crate::shards::{ReadError, Shards, Unavailable};
 use crate::store::GroupStore;
 
-/// How often to look for loans while there are some.
+/// How often to look for pins while there are some.
 const LOOK_INTERVAL: Duration = Duration::from_millis(100);
-/// A fork is created right after its loan. This is how long the first look waits for that.
+/// A fork is created right after its pin. This is how long the first look waits for that.
 const CREATION: Duration = Duration::from_millis(20);
 /// Pause before a copy that failed is tried again, and the longest one if the fork does not exist yet.
 const PAUSE: Duration = Duration::from_millis(200);
 /// Most forks that this node copies at the same time.
 const COPIES_MAX: usize = 32;
-/// Most conversations of a group whose loans are looked at together.
-const LENDERS_MAX: usize = 1_000;
+/// Most conversations of a group whose pins are looked at together.
+const SOURCES_MAX: usize = 1_000;
 /// Most runs of records in one entry. They are read under the group's lock.
 const RUNS_MAX: u64 = 32;
 /// About how many bytes of records one entry has. One run may take more.
@@ -60,7 +60,7 @@ const BODIES_MAX: usize = 1_000;
 const BODIES_BYTES: u64 = 256 << 10;
 /// What this node copies in a second, so that clients get their share of the disk.
 const BYTES_PER_SECOND: u64 = 32 << 20;
-/// The command that creates a fork is no longer on its way once its loan is this many request timeouts old.
+/// The command that creates a fork is no longer on its way once its pin is this many request timeouts old.
 const CREATION_TIMEOUTS: u32 = 6;
 /// The members are asked about a pin without a fork once it is this old.
 const ASK_AFTER: Duration = Duration::from_secs(2);
@@ -69,12 +69,12 @@ const IN_TRANSIT: Duration = Duration::from_secs(5);
 
 /// A fork that is to be copied.
 #[derive(Clone, PartialEq, Eq, Hash)]
-struct Lent {
+struct PendingCopy {
     /// The id of the source.
     id: ConversationId,
     /// What the fork knows it by.
     source: ForkSource,
-    loan: Loan,
+    pin: ForkPin,
 }
 
 /// What all copies of a node share.
@@ -84,33 +84,36 @@ struct Copier {
 }
 
 /// Copies the forks of all groups that this node leads. Ends when the shards are dropped.
-pub(in crate::shards) async fn copy_forks(shards: Weak<ShardsState>, mut new_loans: watch::Receiver<()>) {
+pub(in crate::shards) async fn copy_forks(shards: Weak<ShardsState>, mut new_pins: watch::Receiver<()>) {
     let copier = Arc::new(Copier { pace: Pace::new(BYTES_PER_SECOND), copies: Retried::default() });
-    let mut under_way: HashMap<Lent, JoinHandle<()>> = HashMap::new();
-    // When this node has first seen each loan. Clocks of other nodes do not count.
-    let mut seen: HashMap<Lent, Instant> = HashMap::new();
+    let mut under_way: HashMap<PendingCopy, JoinHandle<()>> = HashMap::new();
+    // When this node has first seen each pin. Clocks of other nodes do not count.
+    let mut seen: HashMap<PendingCopy, Instant> = HashMap::new();
     for look in 0_usize.. {
         let Some(inner) = shards.upgrade().map(Shards) else { return };
-        let found = inner.lent_here().await;
+        let found = inner.pending_copies().await;
         let may_rest = found.is_none();
-        let mut lent = found.unwrap_or_default();
+        let mut pending = found.unwrap_or_default();
         let now = Instant::now();
-        seen = lent.iter().map(|lent| (lent.clone(), seen.get(lent).copied().unwrap_or(now))).collect();
+        seen = pending
+            .iter()
+            .map(|pending| (pending.clone(), seen.get(pending).copied().unwrap_or(now)))
+            .collect();
         under_way.retain(|_, copying| !copying.is_finished());
-        // If there are more than can be copied at once, all get their turn.
-        let first = look % lent.len().max(1);
-        lent.rotate_left(first);
-        for lent in lent {
-            if under_way.len() < COPIES_MAX && !under_way.contains_key(&lent) {
-                let since = seen.get(&lent).copied().unwrap_or(now);
-                let copying = copier.clone().attempt(inner.clone(), lent.clone(), since);
-                under_way.insert(lent, tokio::spawn(copying));
+        // If there are more than can be copied concurrently, each still gets its turn.
+        let first = look % pending.len().max(1);
+        pending.rotate_left(first);
+        for pending in pending {
+            if under_way.len() < COPIES_MAX && !under_way.contains_key(&pending) {
+                let since = seen.get(&pending).copied().unwrap_or(now);
+                let copying = copier.clone().attempt(inner.clone(), pending.clone(), since);
+                under_way.insert(pending, tokio::spawn(copying));
             }
         }
         drop(inner);
         if !may_rest {
             sleep(LOOK_INTERVAL).await;
-        } else if new_loans.changed().await.is_ok() {
+        } else if new_pins.changed().await.is_ok() {
             sleep(CREATION).await;
         } else {
             // The store is gone, and the shards with it.
@@ -120,8 +123,8 @@ pub(in crate::shards) async fn copy_forks(shards: Weak<ShardsState>, mut new_loa
 }
 
 impl Copier {
-    async fn attempt(self: Arc<Self>, shards: Shards, lent: Lent, since: Instant) {
-        match shards.copy(&lent, since, &self.pace).await {
+    async fn attempt(self: Arc<Self>, shards: Shards, pending: PendingCopy, since: Instant) {
+        match shards.copy(&pending, since, &self.pace).await {
             Ok(true) => {
                 self.copies.succeeded();
             }
@@ -141,46 +144,46 @@ impl Copier {
 }
 
 impl Shards {
-    /// The loans of all groups that this node leads. `None` if no group on this node has loans, led here or
-    /// elsewhere. Then there is nothing to look for before the next loan.
-    async fn lent_here(&self) -> Option<Vec<Lent>> {
+    /// The pins of all groups that this node leads. `None` if no group on this node has pins, led here or
+    /// elsewhere. Then there is nothing to look for before the next pin.
+    async fn pending_copies(&self) -> Option<Vec<PendingCopy>> {
         let attached = self.attached().ok()?;
-        let mut lending = attached.local.hosted();
-        lending.retain(|replica| replica.store().may_lend());
-        if lending.is_empty() {
+        let mut with_pins = attached.local.hosted();
+        with_pins.retain(|replica| replica.store().may_be_pinned());
+        if with_pins.is_empty() {
             return None;
         }
         let here = attached.local.node_id();
-        let lent = move |replica: &Arc<dyn LocalReplica>| {
+        let pending = move |replica: &Arc<dyn LocalReplica>| {
             if replica.leader() == Some(here) {
-                return lent_of(replica.store());
+                return pending_copies_in(replica.store());
             }
-            // Only the leader copies. This call finds out whether the group still has loans. If not, the next
+            // Only the leader copies. This call finds out whether the group still has pins. If not, the next
             // look leaves it out.
-            let _ = replica.store().lent(1);
+            let _ = replica.store().pinned(1);
             Vec::new()
         };
-        let look = move || lending.iter().flat_map(lent).collect::<Vec<_>>();
+        let look = move || with_pins.iter().flat_map(pending).collect::<Vec<_>>();
         Some(spawn_blocking(look).await.unwrap_or_default())
     }
 
-    /// Copies until the fork has everything, and ends the loan. Returns false if the fork may still be
-    /// created. `since` is when the loan was first seen.
-    async fn copy(&self, lent: &Lent, since: Instant, pace: &Pace) -> Result<bool, ForkError> {
-        let is_done = self.fill_if_created(lent, pace).await?;
+    /// Copies until the fork has everything, and releases the pin. Returns false if the fork may still be
+    /// created. `since` is when the pin was first seen.
+    async fn copy(&self, pending: &PendingCopy, since: Instant, pace: &Pace) -> Result<bool, ForkError> {
+        let is_done = self.fill_if_created(pending, pace).await?;
         if !is_done && since.elapsed() < self.0.request_timeout * CREATION_TIMEOUTS {
-            if !self.settle_creation(lent, since.elapsed()).await? {
+            if !self.settle_creation(pending, since.elapsed()).await? {
                 return Ok(false);
             }
-            self.fill_if_created(lent, pace).await?;
+            self.fill_if_created(pending, pace).await?;
         }
-        self.apply_to(&lent.id, Action::Repay(lent.loan.clone())).await?;
+        self.apply_to(&pending.id, Action::Unpin(pending.pin.clone())).await?;
         Ok(true)
     }
 
     /// Returns true if the fork either exists by now or never will. `age` is the least age of its pin.
-    async fn settle_creation(&self, lent: &Lent, age: Duration) -> Result<bool, ForkError> {
-        let Borrower::In(group) = lent.loan.fork else { return Ok(false) };
+    async fn settle_creation(&self, pending: &PendingCopy, age: Duration) -> Result<bool, ForkError> {
+        let ForkRef::In(group) = pending.pin.fork else { return Ok(false) };
         if age < ASK_AFTER {
             return Ok(false);
         }
@@ -198,29 +201,29 @@ impl Shards {
     }
 
     /// Asks for the id of a fork. `None` if there is no fork yet, or never will be.
-    async fn find_fork(&self, lent: &Lent) -> Result<Option<ConversationId>, ReadError> {
-        match &lent.loan.fork {
-            Borrower::Id(id) => Ok(Some(id.clone())),
-            Borrower::In(group) => {
-                self.at_place(*group, place_of_fork(group_of(&lent.id), lent.loan.number)).await
+    async fn find_fork(&self, pending: &PendingCopy) -> Result<Option<ConversationId>, ReadError> {
+        match &pending.pin.fork {
+            ForkRef::Id(id) => Ok(Some(id.clone())),
+            ForkRef::In(group) => {
+                self.by_lookup_key(*group, fork_lookup_key(group_of(&pending.id), pending.pin.number)).await
             }
         }
     }
 
     /// Copies until the fork has everything. Returns false if there is no such fork.
-    async fn fill_if_created(&self, lent: &Lent, pace: &Pace) -> Result<bool, ForkError> {
-        let Some(fork) = self.find_fork(lent).await? else { return Ok(false) };
+    async fn fill_if_created(&self, pending: &PendingCopy, pace: &Pace) -> Result<bool, ForkError> {
+        let Some(fork) = self.find_fork(pending).await? else { return Ok(false) };
         let mut part = FillPart::Nothing;
         loop {
-            let fill = Fill { source: lent.source.clone(), part };
+            let fill = Fill { source: pending.source.clone(), part };
             let uncopied = match self.apply_to(&fork, Action::Fill(fill)).await? {
                 Outcome::Filled(Uncopied::NOTHING) => return Ok(true),
                 Outcome::Filled(uncopied) => uncopied,
                 // If the id has another conversation, that may be erased, and only stay for its own forks.
-                Outcome::Refused(Refusal::NotFound | Refusal::ConversationExists) => return Ok(false),
-                reply => return Err(unexpected(&reply)),
+                Outcome::Rejected(Rejection::NotFound | Rejection::ConversationExists) => return Ok(false),
+                outcome => return Err(unexpected(&outcome)),
             };
-            part = self.next_part(lent, uncopied).await?;
+            part = self.next_part(pending, uncopied).await?;
             pace.take(bytes_of(&part)).await;
         }
     }
@@ -231,9 +234,9 @@ impl Shards {
     }
 
     /// Reads what a fork lacks next from its source.
-    async fn next_part(&self, lent: &Lent, uncopied: Uncopied) -> Result<FillPart, ReadError> {
+    async fn next_part(&self, pending: &PendingCopy, uncopied: Uncopied) -> Result<FillPart, ReadError> {
         let Uncopied { records_before, bodies_before, erased_after } = uncopied;
-        let Lent { id, source, .. } = lent;
+        let PendingCopy { id, source, .. } = pending;
         let store = self.store_of(id)?;
         if records_before > 1 {
             return Ok(FillPart::Records(older_records(&store, id, records_before).await?));
@@ -295,20 +298,20 @@ async fn records_of(
     Ok(run_blocking(read).await?.ok_or(Unavailable::NotHosted)??)
 }
 
-/// The loans of a group's conversations. None while its state cannot be read: they are looked for again.
-fn lent_of(store: &GroupStore) -> Vec<Lent> {
-    let mut lent = Vec::new();
-    for id in store.lent(LENDERS_MAX).unwrap_or_default() {
-        let of_loan = |c: &Conversation, loan: &Loan| Lent {
+/// The pins of a group's conversations. None while its state cannot be read: they are looked for again.
+fn pending_copies_in(store: &GroupStore) -> Vec<PendingCopy> {
+    let mut pending = Vec::new();
+    for id in store.pinned(SOURCES_MAX).unwrap_or_default() {
+        let of_pin = |c: &Conversation, pin: &ForkPin| PendingCopy {
             id: id.clone(),
-            source: c.source_of(loan, &id, store.group()),
-            loan: loan.clone(),
+            source: c.source_of(pin, &id, store.group()),
+            pin: pin.clone(),
         };
-        let found = store
-            .read_also_hidden(&id, |c, _| c.loans().iter().map(|loan| of_loan(c, loan)).collect::<Vec<_>>());
-        lent.extend(found.ok().flatten().into_iter().flatten());
+        let found =
+            store.read_also_hidden(&id, |c, _| c.pins().iter().map(|pin| of_pin(c, pin)).collect::<Vec<_>>());
+        pending.extend(found.ok().flatten().into_iter().flatten());
     }
-    lent
+    pending
 }
 
 fn bytes_of(part: &FillPart) -> usize {
@@ -320,6 +323,6 @@ fn bytes_of(part: &FillPart) -> usize {
     }
 }
 
-fn unexpected(reply: &Outcome) -> ForkError {
-    ReadError::Internal(format!("a copy was answered with {reply:?}")).into()
+fn unexpected(outcome: &Outcome) -> ForkError {
+    ReadError::Internal(format!("a copy had the unexpected outcome {outcome:?}")).into()
 }

@@ -89,7 +89,7 @@ impl Shards {
     /// Ends up to [`MAX_OVERDUE`] conversations of each group.
     async fn end_overdue(&self) -> Result<(), ReadError> {
         let Ok(attached) = self.attached() else { return Ok(()) };
-        if self.refuses_writes() || attached.local.has_wrong_clock() {
+        if self.rejects_writes() || attached.local.has_wrong_clock() {
             return Ok(());
         }
         let (here, now_ms) = (attached.local.node_id(), now_ms());

@@ -24,8 +24,8 @@ use crate::shards::{ReadError, ReadOptions, ReplyError};
 use crate::store::StoreError;
 
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
-/// Most replies that are worked on at once.
-const AT_ONCE_MAX: usize = 64;
+/// Most replies that are processed concurrently.
+const CONCURRENT_MAX: usize = 64;
 
 /// A reply that needs something.
 struct Due {
@@ -63,7 +63,7 @@ pub(in crate::shards) async fn tend_replies(shards: Weak<ShardsState>, beats: Be
         }
         let jobs = plan(due, &mut seen, Instant::now());
         let shards = &shards;
-        let work = stream::iter(jobs).for_each_concurrent(AT_ONCE_MAX, |(due, job)| async move {
+        let work = stream::iter(jobs).for_each_concurrent(CONCURRENT_MAX, |(due, job)| async move {
             // What fails is found again by the next look.
             match shards.tend(&due.id, due.reply, job).await {
                 Err(ReplyError::Read(error @ ReadError::Internal(_))) => {
@@ -123,7 +123,7 @@ impl Shards {
         };
         let open = due.iter().filter(|due| due.reply.end.is_none()).count();
         attached.metrics().replies_open.set(open as i64);
-        Ok(if self.refuses_writes() { Vec::new() } else { due })
+        Ok(if self.rejects_writes() { Vec::new() } else { due })
     }
 
     /// Expires the overdue conversations whose replies have all been stalled for their idle time. Appending
@@ -141,7 +141,7 @@ impl Shards {
                 debug!(event = "reply_upkeep_deferred", %error);
             }
         };
-        stream::iter(idle_seconds.into_keys()).for_each_concurrent(AT_ONCE_MAX, expire).await;
+        stream::iter(idle_seconds.into_keys()).for_each_concurrent(CONCURRENT_MAX, expire).await;
     }
 
     async fn expire_if_overdue(&self, group: u16, id: ConversationId) -> Result<(), ReplyError> {

@@ -8,8 +8,8 @@ use parking_lot::MutexGuard;
 
 use super::GroupStore;
 use crate::conversation::{
-    ArchiveMarks, Command, Conversation, ConversationId, ErasuresDone, FrameLocation, GroupCommand, Location,
-    Outcome, OverdueConversation, OverdueConversations, Trims,
+    Command, Conversation, ConversationId, ErasuresDone, FrameLocation, GroupCommand, Location, Outcome,
+    OverdueConversation, OverdueConversations, Trims, Watermarks,
 };
 use crate::store::lists::Listed;
 use crate::store::state::GroupState;
@@ -60,7 +60,7 @@ impl GroupStore {
         })?;
         match entry {
             GroupCommand::Command(command, locations) => self.apply_command(at, &command, &locations),
-            GroupCommand::Marks(marks) => self.apply_marks(at, &marks).map(Some),
+            GroupCommand::Watermarks(watermarks) => self.apply_watermarks(at, &watermarks).map(Some),
             GroupCommand::Trims(trims) => self.apply_trims(at, &trims).map(Some),
             GroupCommand::ErasuresDone(done) => self.apply_done(at, &done).map(Some),
             GroupCommand::Overdue(overdue) => self.apply_overdue(at, &overdue).map(Some),
@@ -76,9 +76,9 @@ impl GroupStore {
     ) -> Result<Option<Outcome>, StoreError> {
         let mut state = self.begin_entry([&command.id])?;
         self.load(&mut state, &command.id)?;
-        let reply = self.execute(&mut state, at.index, command, locations)?;
+        let outcome = self.execute(&mut state, at.index, command, locations)?;
         self.end_entry(&mut state, at);
-        Ok(reply)
+        Ok(outcome)
     }
 
     fn execute(
@@ -118,7 +118,7 @@ impl GroupStore {
                             // The entry names it again.
                             self.note_erasure(erasures, index, record.named_again(command.now_ms));
                         }
-                        return Ok(Some(effects.reply));
+                        return Ok(Some(effects.outcome));
                     }
                 }
             }
@@ -126,7 +126,7 @@ impl GroupStore {
         if let Some(erasure) = effects.erased {
             due.moved(id, before.due, BTreeSet::new());
             self.erase(state, id, index, erasure)?;
-            return Ok(Some(effects.reply));
+            return Ok(Some(effects.outcome));
         }
         live.count_changed_bytes(&self.shared.record_memory, command);
         if effects.changed {
@@ -155,7 +155,7 @@ impl GroupStore {
             self.shared.metrics.appended_events_total.inc_by(events);
             self.shared.metrics.appended_bytes_total.inc_by(bytes);
         }
-        if let Some(record) = effects.erased_event {
+        if let Some(record) = effects.redacted_event {
             self.note_erasure(erasures, index, record);
         }
         for run in effects.replaced_events.drain(..) {
@@ -165,29 +165,29 @@ impl GroupStore {
         Ok(Some(unsaved.absorb(id, effects)))
     }
 
-    /// Applies the archive marks of one entry under one lock, so that a checkpoint has all of them or none.
-    /// Skips conversations that do not exist, and those that a snapshot brought in a newer state.
-    fn apply_marks(&self, at: Applied, marks: &ArchiveMarks) -> Result<Outcome, StoreError> {
-        let marks = marks.as_slice();
-        let mut state = self.begin_entry(marks.iter().map(|mark| &mark.id))?;
+    /// Applies the archive watermarks of one entry under one lock, so that a checkpoint has all of them or
+    /// none. Skips conversations that do not exist, and those that a snapshot brought in a newer state.
+    fn apply_watermarks(&self, at: Applied, watermarks: &Watermarks) -> Result<Outcome, StoreError> {
+        let watermarks = watermarks.as_slice();
+        let mut state = self.begin_entry(watermarks.iter().map(|watermark| &watermark.id))?;
         let mut moved = 0;
-        for mark in marks {
-            self.load(&mut state, &mark.id)?;
+        for watermark in watermarks {
+            self.load(&mut state, &watermark.id)?;
             let GroupState { records, erasures, unarchived, .. } = &mut *state;
-            let Some(live) = records.get_mut(&mark.id) else {
-                self.note_late_name(erasures, &mark.id, at.index)?;
+            let Some(live) = records.get_mut(&watermark.id) else {
+                self.note_late_name(erasures, &watermark.id, at.index)?;
                 continue;
             };
             if live.conversation().changed_index() < at.index {
                 let lacked = live.conversation().unarchived();
                 let is_further =
-                    live.mark_archived(&self.shared.record_memory, at.index, mark.archived_version);
-                unarchived.lag_changed(&mark.id, lacked, live.conversation().unarchived());
+                    live.mark_archived(&self.shared.record_memory, at.index, watermark.archived_version);
+                unarchived.lag_changed(&watermark.id, lacked, live.conversation().unarchived());
                 moved += u32::from(is_further);
             }
         }
         self.end_entry(&mut state, at);
-        Ok(Outcome::Marked { moved })
+        Ok(Outcome::WatermarksMoved { moved })
     }
 
     /// Applies the trims of one entry under one lock. Skips conversations that do not exist, and those that a
@@ -235,8 +235,8 @@ impl GroupStore {
             self.load(&mut state, id)?;
             if !state.records.get(id).is_some_and(has_time) {
                 let erase = Command::new(id.clone(), overdue.now_ms(), overdue.action());
-                let reply = self.execute(&mut state, at.index, &erase, &[])?;
-                conversations += u32::from(reply == Some(Outcome::Erased { index: at.index }));
+                let outcome = self.execute(&mut state, at.index, &erase, &[])?;
+                conversations += u32::from(outcome == Some(Outcome::Erased { index: at.index }));
             }
         }
         self.end_entry(&mut state, at);

@@ -53,13 +53,13 @@ impl GroupStore {
         hasher.update(&[0]);
         hasher.update(&state.logical_digest().to_le_bytes());
         // If the conversation is erased meanwhile, the applied index has changed, and this is done again.
-        let life = state.first_version();
+        let generation = state.first_version();
         for first_seq in state.event_runs() {
-            let run = self.run_in_life::<EventRun>(id, life, first_seq)?;
+            let run = self.run_in_generation::<EventRun>(id, generation, first_seq)?;
             hasher.update(&run.map_or(0, |run| run.logical_digest()).to_le_bytes());
         }
         for number in 0..state.sealed_change_runs() {
-            let run = self.run_in_life::<ChangeRun>(id, life, number)?;
+            let run = self.run_in_generation::<ChangeRun>(id, generation, number)?;
             hasher.update(&run.map_or(0, |run| run.logical_digest()).to_le_bytes());
         }
         for (number, key, record) in keys {

@@ -1,12 +1,12 @@
 //! Finding the conversations of a group that need attention without a request: those whose time is over (see
-//! [`super::overdue`]), and those that forks copy from. The same list finds the conversations of a loan.
+//! [`super::overdue`]), and those that forks copy from. The same list finds the conversations of a pin.
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 use std::sync::atomic::Ordering;
 
 use super::GroupStore;
-use crate::conversation::{AT_ONCE, ConversationId, REPLIES_DUE, TIMES_END};
+use crate::conversation::{ConversationId, IMMEDIATELY, REPLIES_DUE, TIMES_END};
 use crate::store::StoreError;
 use crate::store::state::GroupState;
 
@@ -44,46 +44,47 @@ impl GroupStore {
         Ok(due.into_iter().take(limit).collect())
     }
 
-    /// Whether a conversation of the group may be lent to forks, or hidden. Costs nothing, so it can be
+    /// Whether a conversation of the group may be pinned by forks, or hidden. Costs nothing, so it can be
     /// asked often.
-    pub(crate) fn may_lend(&self) -> bool {
-        self.may_lend.load(Ordering::Relaxed)
+    pub(crate) fn may_be_pinned(&self) -> bool {
+        self.may_be_pinned.load(Ordering::Relaxed)
     }
 
-    /// Returns up to `limit` conversations that are lent to forks, or hidden. Reads the index.
-    pub(crate) fn lent(&self, limit: usize) -> Result<Vec<ConversationId>, StoreError> {
+    /// Returns up to `limit` conversations that are pinned by forks, or hidden. Reads the index.
+    pub(crate) fn pinned(&self, limit: usize) -> Result<Vec<ConversationId>, StoreError> {
         let state = self.lock_readable()?;
-        let lent = self.due_in(&state, &(AT_ONCE..=AT_ONCE), limit)?;
-        // Loans are applied under the same lock. So this is never false while there is one.
-        self.may_lend.store(!lent.is_empty(), Ordering::Relaxed);
-        Ok(lent.into_iter().map(|(_, id)| id).collect())
+        let pinned = self.due_in(&state, &(IMMEDIATELY..=IMMEDIATELY), limit)?;
+        // Pins are applied under the same lock. So this is never false while there is one.
+        self.may_be_pinned.store(!pinned.is_empty(), Ordering::Relaxed);
+        Ok(pinned.into_iter().map(|(_, id)| id).collect())
     }
 
-    /// The conversation that a loan knows by a place, see [`place_of_source`] and [`place_of_fork`].
+    /// The conversation that a pin refers to by a lookup key, see [`source_lookup_key`] and
+    /// [`fork_lookup_key`].
     ///
-    /// [`place_of_source`]: crate::conversation::place_of_source
-    /// [`place_of_fork`]: crate::conversation::place_of_fork
-    pub(crate) fn at_place(&self, place: u64) -> Result<Option<ConversationId>, StoreError> {
-        let mut found = self.due(place..=place, 1)?;
+    /// [`source_lookup_key`]: crate::conversation::source_lookup_key
+    /// [`fork_lookup_key`]: crate::conversation::fork_lookup_key
+    pub(crate) fn by_lookup_key(&self, lookup_key: u64) -> Result<Option<ConversationId>, StoreError> {
+        let mut found = self.due(lookup_key..=lookup_key, 1)?;
         if found.is_empty() {
-            // A source whose fork is not found gives up what that may need. So "not found" must never be the
-            // answer of an index that lost records.
+            // If a fork is not found, its source releases the events that the fork may need. So "not found"
+            // must never come from an index that lost records.
             self.ensure_verified()?;
-            found = self.due(place..=place, 1)?;
+            found = self.due(lookup_key..=lookup_key, 1)?;
         }
         Ok(found.pop().map(|(_, id)| id))
     }
 
     /// A conversation has changed, and is due at these times.
     pub(super) fn note_due(&self, times: &BTreeSet<u64>) {
-        if times.contains(&AT_ONCE) {
-            self.may_lend.store(true, Ordering::Relaxed);
-            self.shared.new_loans.send_replace(());
+        if times.contains(&IMMEDIATELY) {
+            self.may_be_pinned.store(true, Ordering::Relaxed);
+            self.shared.new_pins.send_replace(());
         }
-        if let Some(place) = times.range(REPLIES_DUE..).next() {
-            self.next_reply_ms.fetch_min(place - REPLIES_DUE, Ordering::Relaxed);
+        if let Some(time) = times.range(REPLIES_DUE..).next() {
+            self.next_reply_ms.fetch_min(time - REPLIES_DUE, Ordering::Relaxed);
         }
-        if let Some(end_ms) = times.range(AT_ONCE + 1..TIMES_END).next() {
+        if let Some(end_ms) = times.range(IMMEDIATELY + 1..TIMES_END).next() {
             let known = self.next_end_ms.fetch_min(*end_ms, Ordering::Relaxed);
             // It is 0 until the first look. That may come long after the start, since only hosted groups are
             // looked at.
@@ -95,10 +96,10 @@ impl GroupStore {
 
     /// Any number of conversations have changed.
     pub(super) fn look_for_due(&self) {
-        self.may_lend.store(true, Ordering::Relaxed);
+        self.may_be_pinned.store(true, Ordering::Relaxed);
         self.next_end_ms.store(0, Ordering::Relaxed);
         self.next_reply_ms.store(0, Ordering::Relaxed);
-        self.shared.new_loans.send_replace(());
+        self.shared.new_pins.send_replace(());
         self.shared.earlier_ends.send_replace(());
     }
 }
@@ -110,15 +111,15 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::conversation::{Action, Borrower, Loan, NewExpiry, Put};
+    use crate::conversation::{Action, ForkPin, ForkRef, NewExpiry, Put};
     use crate::store::testing::{Fixture, id};
 
     const NAMES: usize = 6;
 
     impl Fixture {
-        fn loans_of(&self, name: usize) -> Vec<Loan> {
-            let loans = self.store.read_also_hidden(&id(&format!("c{name}")), |c, _| c.loans().to_vec());
-            loans.unwrap().unwrap_or_default()
+        fn pins_of(&self, name: usize) -> Vec<ForkPin> {
+            let pins = self.store.read_also_hidden(&id(&format!("c{name}")), |c, _| c.pins().to_vec());
+            pins.unwrap().unwrap_or_default()
         }
 
         /// What is due, by looking at every conversation.
@@ -141,9 +142,9 @@ mod tests {
             (0..NAMES).for_each(|name| fixture.put(name));
             for (step, name) in steps {
                 let action = match step {
-                    0 => Some(Action::Lend { fork: Borrower::Id(id("fork")), at_seq: 0 }),
-                    1..4 => Some(Action::Lend { fork: Borrower::In(7), at_seq: 0 }),
-                    4..7 => fixture.loans_of(name).pop().map(Action::Repay),
+                    0 => Some(Action::Pin { fork: ForkRef::Id(id("fork")), at_seq: 0 }),
+                    1..4 => Some(Action::Pin { fork: ForkRef::In(7), at_seq: 0 }),
+                    4..7 => fixture.pins_of(name).pop().map(Action::Unpin),
                     7 | 8 => {
                         let expiry = Some(NewExpiry::At { due_ms: 10 + u64::from(step) });
                         Some(Action::Put(Put { expiry, ..Put::default() }))
@@ -166,28 +167,28 @@ mod tests {
                 let due = |limit| fixture.store.due(0..=u64::MAX, limit).unwrap();
                 prop_assert_eq!(&due(usize::MAX), &scanned);
                 prop_assert_eq!(due(2), &scanned[..scanned.len().min(2)]);
-                for (place, id) in scanned.iter().filter(|(at_ms, _)| *at_ms >= TIMES_END) {
-                    let found = fixture.store.at_place(*place).unwrap();
+                for (lookup_key, id) in scanned.iter().filter(|(at_ms, _)| *at_ms >= TIMES_END) {
+                    let found = fixture.store.by_lookup_key(*lookup_key).unwrap();
                     prop_assert_eq!(found.as_ref(), Some(id));
                 }
-                let lent = scanned.iter().filter(|(at_ms, _)| *at_ms == AT_ONCE);
-                let lent: Vec<ConversationId> = lent.map(|(_, id)| id.clone()).collect();
-                prop_assert!(fixture.store.may_lend() || lent.is_empty());
-                prop_assert_eq!(fixture.store.lent(NAMES).unwrap(), lent);
+                let pinned = scanned.iter().filter(|(at_ms, _)| *at_ms == IMMEDIATELY);
+                let pinned: Vec<ConversationId> = pinned.map(|(_, id)| id.clone()).collect();
+                prop_assert!(fixture.store.may_be_pinned() || pinned.is_empty());
+                prop_assert_eq!(fixture.store.pinned(NAMES).unwrap(), pinned);
             }
         }
     }
 
-    /// Loans and ends are looked for only when the store tells of them.
+    /// Pins and ends are looked for only when the store tells of them.
     #[test]
-    fn new_loans_and_earlier_ends_are_told() {
+    fn new_pins_and_earlier_ends_are_told() {
         let mut fixture = Fixture::new(0);
         let shared = fixture.store.shared.clone();
-        let (mut loans, mut ends) = (shared.new_loans.subscribe(), shared.earlier_ends.subscribe());
+        let (mut pins, mut ends) = (shared.new_pins.subscribe(), shared.earlier_ends.subscribe());
         let mut told = |fixture: &mut Fixture, action| {
             fixture.command("c0", action);
-            let news = (loans.has_changed().unwrap(), ends.has_changed().unwrap());
-            loans.mark_unchanged();
+            let news = (pins.has_changed().unwrap(), ends.has_changed().unwrap());
+            pins.mark_unchanged();
             ends.mark_unchanged();
             news
         };
@@ -198,9 +199,9 @@ mod tests {
         assert_eq!(fixture.store.next_end_ms(), 50);
         assert_eq!(told(&mut fixture, ends_at(60)), (false, false), "it ends later");
         assert_eq!(told(&mut fixture, ends_at(40)), (false, true));
-        let lend = Action::Lend { fork: Borrower::In(7), at_seq: 0 };
-        assert_eq!(told(&mut fixture, lend), (true, false));
-        assert!(fixture.store.may_lend());
+        let pin = Action::Pin { fork: ForkRef::In(7), at_seq: 0 };
+        assert_eq!(told(&mut fixture, pin), (true, false));
+        assert!(fixture.store.may_be_pinned());
     }
 
     /// While a group is not hosted, its ends are left out of what the node waits for.
@@ -222,13 +223,13 @@ mod tests {
     fn a_hidden_conversation_is_never_overlooked() {
         let mut fixture = Fixture::new(0);
         fixture.put(0);
-        fixture.command("c0", Action::Lend { fork: Borrower::In(7), at_seq: 0 });
+        fixture.command("c0", Action::Pin { fork: ForkRef::In(7), at_seq: 0 });
         fixture.command("c0", Action::Erase);
         let (store, hidden_by) = (&fixture.store, fixture.index);
         thread::scope(|threads| {
             let looking = threads.spawn(|| {
                 for _ in 0..5_000 {
-                    assert_eq!(store.lent(9).unwrap(), [id("c0")]);
+                    assert_eq!(store.pinned(9).unwrap(), [id("c0")]);
                 }
             });
             while !looking.is_finished() {

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use super::GroupStore;
 use crate::conversation::{
     ChunkWrite, Command, Conversation, ConversationId, DoneErasures, DonePortion, Erasure, ErasureRecord,
-    FrameLocation, MAX_CHUNK_WRITES, MAX_MARKS, MAX_OVERDUE, MAX_TRIMS, Outcome, Refusal,
+    FrameLocation, MAX_CHUNK_WRITES, MAX_OVERDUE, MAX_TRIMS, MAX_WATERMARKS, Outcome, Rejection,
 };
 use crate::store::StoreError;
 use crate::store::index::group_index::GroupIndex;
@@ -93,8 +93,8 @@ impl GroupStore {
             return Ok(None);
         }
         // Looked for after that, so that none up to there is missed.
-        let lent = if self.may_lend() { self.lent(usize::MAX)? } else { Vec::new() };
-        for id in lent {
+        let pinned = if self.may_be_pinned() { self.pinned(usize::MAX)? } else { Vec::new() };
+        for id in pinned {
             let hidden_by = self.read_also_hidden(&id, |c, _| c.hidden_by())?.flatten();
             settled = hidden_by.map_or(settled, |index| settled.min(index - 1));
         }
@@ -124,14 +124,14 @@ impl GroupStore {
     pub(super) fn note_erasure(&self, erasures: &mut ErasureLog, at: u64, record: ErasureRecord) {
         erasures.add(at, record);
         self.may_have_erased.store(true, Ordering::Relaxed);
-        self.shared.wipes.owe(record.named_ms, self.group(), at);
+        self.shared.wipes.schedule(record.named_ms, self.group(), at);
     }
 
     /// Reads from the index what was erased, at the start or after a snapshot.
     pub(super) fn load_erasures(&self) -> Result<ErasureLog, StoreError> {
         let erasures = ErasureLog::load(&self.index)?;
         self.may_have_erased.store(erasures.has_records(), Ordering::Relaxed);
-        erasures.open().for_each(|(at, named_ms)| self.shared.wipes.owe(named_ms, self.group(), at));
+        erasures.open().for_each(|(at, named_ms)| self.shared.wipes.schedule(named_ms, self.group(), at));
         Ok(erasures)
     }
 
@@ -140,7 +140,7 @@ impl GroupStore {
         self.may_have_erased.load(Ordering::Relaxed)
     }
 
-    /// Whether a conversation was erased with a version greater than `version`, and has no new life.
+    /// Whether a conversation was erased with a version greater than `version`, and has no new generation.
     pub(crate) fn was_erased_beyond(&self, id: &ConversationId, version: u64) -> Result<bool, StoreError> {
         if !self.may_have_erased() {
             return Ok(false);
@@ -152,10 +152,10 @@ impl GroupStore {
         Ok(is_beyond && state.records.get(id).is_none_or(Conversation::is_hidden))
     }
 
-    /// The answer to an encoded command that names an erased conversation and creates no new life of it. Such
-    /// a command need not be proposed, and then the name does not get into the log again. `None` for all
-    /// other commands, and where nothing is erased.
-    pub(crate) fn answer_of_erased(&self, encoded: &Bytes) -> Result<Option<Outcome>, StoreError> {
+    /// The outcome of an encoded command that names an erased conversation and creates no new generation of
+    /// it. Such a command need not be proposed, and then the name does not get into the log again. `None` for
+    /// all other commands, and where nothing is erased.
+    pub(crate) fn outcome_if_erased(&self, encoded: &Bytes) -> Result<Option<Outcome>, StoreError> {
         if !self.may_have_erased() {
             return Ok(None);
         }
@@ -169,14 +169,14 @@ impl GroupStore {
             return Ok(None);
         }
         if ChunkWrite::is_entry(encoded) {
-            return Ok(Some(Outcome::Refused(Refusal::NotFound)));
+            return Ok(Some(Outcome::Rejected(Rejection::NotFound)));
         }
         let Ok((command, locations)) = Command::decode(encoded.clone(), FrameLocation::default()) else {
             return Ok(None);
         };
         let next = state.progress.applied().map_or(1, |at| at.index + 1);
         let (created, effects) = LiveRecord::create(next, &command, &locations, view)?;
-        Ok(created.is_none().then_some(effects.reply))
+        Ok(created.is_none().then_some(effects.outcome))
     }
 
     /// What is known of the erasure that the entry at this log index has made. `None` if there is none that
@@ -227,7 +227,7 @@ impl GroupStore {
     ) -> Result<Vec<(u64, ErasureRecord)>, StoreError> {
         let state = self.lock_readable()?;
         // More than one entry can be about.
-        let surplus = MAX_OVERDUE + MAX_MARKS + MAX_TRIMS + MAX_CHUNK_WRITES;
+        let surplus = MAX_OVERDUE + MAX_WATERMARKS + MAX_TRIMS + MAX_CHUNK_WRITES;
         let mut records = state.erasures.records_from(from, limit.saturating_add(surplus), &self.index)?;
         if let Some((last, _)) = records.get(limit.saturating_sub(1)).copied() {
             records.truncate(records.partition_point(|(at, _)| *at <= last));

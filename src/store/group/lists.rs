@@ -1,10 +1,10 @@
-//! What a group tells the lists of conversations, and how a place in them is read.
+//! How a group updates the lists of conversations, and how it checks a position in them.
 
 use super::GroupStore;
 use crate::conversation::{Conversation, ConversationId, Description};
 use crate::store::StoreError;
 use crate::store::index::IndexError;
-use crate::store::lists::{Label, Lists, Place};
+use crate::store::lists::{Label, ListPosition, Lists};
 use crate::store::state::GroupState;
 
 /// How many records are read before the group's lock is released for a moment.
@@ -16,38 +16,42 @@ impl GroupStore {
         &self.shared.lists
     }
 
-    /// Describes a conversation of this group if it has this place in a list. Otherwise it has changed or was
-    /// erased since the list was read, and the list forgets the place.
-    pub(crate) fn describe_at(&self, label: Label, place: &Place) -> Result<Option<Description>, StoreError> {
-        let mut state = self.lock_verified_for([place.id()])?;
-        self.load(&mut state, place.id())?;
-        let conversation = state.records.touch(place.id());
+    /// Describes a conversation of this group if it has this position in a list. Otherwise it has changed or
+    /// was erased since the list was read, and the list forgets the position.
+    pub(crate) fn describe_at(
+        &self,
+        label: Label,
+        position: &ListPosition,
+    ) -> Result<Option<Description>, StoreError> {
+        let mut state = self.lock_verified_for([position.id()])?;
+        self.load(&mut state, position.id())?;
+        let conversation = state.records.touch(position.id());
         let there = conversation.filter(|conversation| {
-            conversation.updated_at_ms() == place.updated_at_ms() && !conversation.is_hidden()
+            conversation.updated_at_ms() == position.updated_at_ms() && !conversation.is_hidden()
         });
         let description = there.map(|conversation| conversation.describe());
         if description.is_none() {
-            self.shared.lists.forget(label, place);
+            self.shared.lists.forget(label, position);
         }
         state.records.sweep_after_loads(&self.shared.record_memory);
         Ok(description)
     }
 
-    /// Has a list forget a place unless a conversation of this group has it. Keeps no record in memory, so a
-    /// look at all places does not push out those that clients use.
-    pub(crate) fn forget_if_stale(&self, label: Label, place: &Place) -> Result<(), StoreError> {
+    /// Removes a position from a list unless a conversation of this group has it. Keeps no record in memory,
+    /// so checking all positions does not evict the records that clients use.
+    pub(crate) fn forget_if_stale(&self, label: Label, position: &ListPosition) -> Result<(), StoreError> {
         let state = self.state.lock();
         match state.condition.check(self.group()) {
             Ok(()) | Err(StoreError::Retired { .. }) => {}
             Err(error) => return Err(error),
         }
-        let updated_at_ms = match state.records.get(place.id()) {
+        let updated_at_ms = match state.records.get(position.id()) {
             Some(conversation) => Some(conversation.updated_at_ms()),
-            None if state.unsaved.is_erased(place.id()) => None,
-            None => self.index.conversation(place.id())?.map(|conversation| conversation.updated_at_ms()),
+            None if state.unsaved.is_erased(position.id()) => None,
+            None => self.index.conversation(position.id())?.map(|conversation| conversation.updated_at_ms()),
         };
-        if updated_at_ms != Some(place.updated_at_ms()) {
-            self.shared.lists.forget(label, place);
+        if updated_at_ms != Some(position.updated_at_ms()) {
+            self.shared.lists.forget(label, position);
         }
         Ok(())
     }
@@ -118,7 +122,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::conversation::{Action, Put, member_texts};
+    use crate::conversation::{Action, Put, field_texts};
     use crate::store::ListSettings;
     use crate::store::testing::{Fixture, id};
 
@@ -129,7 +133,7 @@ mod tests {
             let lists = self.open_lists(indexed);
             let was_complete = lists.check().unwrap();
             if !was_complete {
-                assert!(matches!(lists.places(Label::ALL, None, 1), Err(StoreError::IncompleteLists)));
+                assert!(matches!(lists.positions(Label::ALL, None, 1), Err(StoreError::IncompleteLists)));
                 self.store.list_all().unwrap();
                 lists.completed().unwrap();
             }
@@ -152,28 +156,28 @@ mod tests {
             self.command(&format!("c{name}"), action);
         }
 
-        /// The places of all conversations that exist, or of those with this user, from the records.
-        fn scanned(&self, user: Option<&str>) -> Vec<Place> {
-            let mut places = Vec::new();
+        /// The positions of all conversations that exist, or of those with this user, from the records.
+        fn scanned(&self, user: Option<&str>) -> Vec<ListPosition> {
+            let mut positions = Vec::new();
             for id in self.store.ids_after("", None, 1_000).unwrap() {
                 let look = |c: &Conversation| (c.updated_at_ms(), c.metadata().clone());
                 let (at, metadata) = self.store.read(&id, |c, _| look(c)).unwrap().unwrap();
-                if user.is_none() || member_texts(&metadata, ["user"])[0].as_deref() == user {
-                    places.push(Place::new(at, id));
+                if user.is_none() || field_texts(&metadata, ["user"])[0].as_deref() == user {
+                    positions.push(ListPosition::new(at, id));
                 }
             }
-            places.sort();
-            places
+            positions.sort();
+            positions
         }
 
         /// Reads a list page by page.
-        fn listed(&self, label: Label, limit: usize) -> Vec<Place> {
-            let mut places: Vec<Place> = Vec::new();
+        fn listed(&self, label: Label, limit: usize) -> Vec<ListPosition> {
+            let mut positions: Vec<ListPosition> = Vec::new();
             loop {
-                let page = self.store.lists().places(label, places.last(), limit).unwrap();
-                places.extend_from_slice(&page);
+                let page = self.store.lists().positions(label, positions.last(), limit).unwrap();
+                positions.extend_from_slice(&page);
                 if page.len() < limit {
-                    return places;
+                    return positions;
                 }
             }
         }
@@ -251,7 +255,7 @@ mod tests {
 
     /// The index would keep the ids of conversations that are erased.
     #[test]
-    fn no_place_is_left_behind() {
+    fn no_stale_position_remains() {
         let mut fixture = Fixture::new(0);
         fixture.reopen("user");
         fixture.put(0);
@@ -264,9 +268,9 @@ mod tests {
 
         let put = Put { updated_at_ms: Some(first_ms), ..Put::default() };
         fixture.command("c0", Action::Put(put));
-        assert_eq!(fixture.listed(Label::ALL, 10), [Place::new(first_ms, id("c0"))]);
+        assert_eq!(fixture.listed(Label::ALL, 10), [ListPosition::new(first_ms, id("c0"))]);
         fixture.command("c0", Action::Erase);
-        assert_eq!(fixture.listed(Label::ALL, 10), [], "it had come back to its first place");
+        assert_eq!(fixture.listed(Label::ALL, 10), [], "it had come back to its first position");
     }
 
     /// A wipe checks the lists, whatever else is going on.
@@ -291,36 +295,37 @@ mod tests {
                 lists.completed().unwrap();
                 is_done.store(true, Ordering::Relaxed);
             });
-            assert_eq!(lists.places(Label::ALL, None, 100).unwrap().len(), 30);
+            assert_eq!(lists.positions(Label::ALL, None, 100).unwrap().len(), 30);
         }
     }
 
     #[test]
-    fn a_place_counts_only_while_the_conversation_has_it() {
+    fn a_position_counts_only_while_the_conversation_has_it() {
         let mut fixture = Fixture::new(0);
         fixture.put(0);
-        let place = fixture.listed(Label::ALL, 1).remove(0);
-        let describe =
-            |fixture: &Fixture, place: &Place| fixture.store.describe_at(Label::ALL, place).unwrap();
-        assert_eq!(describe(&fixture, &place).map(|found| found.version), Some(0));
+        let position = fixture.listed(Label::ALL, 1).remove(0);
+        let describe = |fixture: &Fixture, position: &ListPosition| {
+            fixture.store.describe_at(Label::ALL, position).unwrap()
+        };
+        assert_eq!(describe(&fixture, &position).map(|found| found.version), Some(0));
         fixture.now_ms += 1;
         fixture.append(0, 1);
-        assert!(describe(&fixture, &place).is_none());
+        assert!(describe(&fixture, &position).is_none());
         assert_eq!(fixture.listed(Label::ALL, 10), fixture.scanned(None));
 
         // The lists have a conversation that does not exist, until it is looked for.
         let lists = fixture.store.lists();
         let listed = fixture.store.read(&id("c0"), |c, _| lists.listed(c)).unwrap();
         lists.moved(0, &id("erased"), None, listed.as_ref());
-        let places = fixture.listed(Label::ALL, 10);
-        assert_eq!(places.len(), 2);
-        assert!(describe(&fixture, &places[0]).is_some() && describe(&fixture, &places[1]).is_none());
+        let positions = fixture.listed(Label::ALL, 10);
+        assert_eq!(positions.len(), 2);
+        assert!(describe(&fixture, &positions[0]).is_some() && describe(&fixture, &positions[1]).is_none());
         assert_eq!(fixture.listed(Label::ALL, 10), fixture.scanned(None));
     }
 
     /// They would keep the id on the disk after the conversation is erased.
     #[test]
-    fn the_places_that_a_crash_leaves_are_found_in_all_lists() {
+    fn the_positions_that_a_crash_leaves_are_found_in_all_lists() {
         let mut fixture = Fixture::new(0);
         fixture.open_lists("user");
         (2..9).for_each(|name| fixture.set_user(name, Some(1)));
@@ -329,14 +334,14 @@ mod tests {
         (0..2).for_each(|name| fixture.set_user(name, Some(1)));
         fixture.store.lists().save().unwrap();
         assert!(fixture.reopen("user"));
-        // One comes back and moves on. The other never does, as if a snapshot had taken the replay's place.
+        // One comes back and moves on. The other never does, as if a snapshot had replaced the replay.
         fixture.set_user(0, Some(1));
         fixture.now_ms += 1;
         fixture.append(0, 1);
         assert_eq!(fixture.listed(Label::ALL, 10).len(), fixture.scanned(None).len() + 2);
 
         let lists = fixture.store.lists();
-        lists.for_each_saved(|label, place| fixture.store.forget_if_stale(label, place)).unwrap();
+        lists.for_each_saved(|label, position| fixture.store.forget_if_stale(label, position)).unwrap();
         assert_eq!(fixture.listed(Label::ALL, 10), fixture.scanned(None));
         assert_eq!(fixture.listed(lists.label("user", "1").unwrap(), 10), fixture.scanned(Some("1")));
     }

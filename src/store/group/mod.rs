@@ -63,8 +63,8 @@ pub struct GroupStore {
     is_read: AtomicBool,
     /// See [`Self::set_proposed_here`].
     is_proposed_here: AtomicBool,
-    /// False if certainly no conversation here is lent to forks, or hidden.
-    may_lend: AtomicBool,
+    /// False if certainly no conversation here is pinned by forks, or hidden.
+    may_be_pinned: AtomicBool,
     /// No conversation ends before this time.
     next_end_ms: AtomicU64,
     /// No reply needs attention before this time.
@@ -89,7 +89,7 @@ impl GroupStore {
             may_have_listeners: AtomicBool::new(false),
             is_read: AtomicBool::new(true),
             is_proposed_here: AtomicBool::new(false),
-            may_lend: AtomicBool::new(true),
+            may_be_pinned: AtomicBool::new(true),
             next_end_ms: AtomicU64::new(0),
             next_reply_ms: AtomicU64::new(0),
             may_have_erased: AtomicBool::new(false),
@@ -173,7 +173,7 @@ impl GroupStore {
     }
 
     /// Locks the state. If one of `ids` is found neither in memory nor in the index, and the index is not
-    /// verified yet, verifies it first. So "not found" is never the answer of an index that lost records.
+    /// verified yet, verifies it first. So "not found" never comes from an index that lost records.
     fn lock_verified_for<'a>(
         &self,
         ids: impl IntoIterator<Item = &'a ConversationId>,
@@ -204,7 +204,7 @@ impl GroupStore {
     /// Loads a conversation into memory, if it exists and is not there.
     fn load(&self, state: &mut GroupState, id: &ConversationId) -> Result<(), StoreError> {
         if state.unsaved.is_erased(id) {
-            // The index still has it. If it has begun a new life, that is in memory.
+            // The index still has it. If it has begun a new generation, that is in memory.
             return Ok(());
         }
         Ok(state.records.load(id, &self.index, &self.shared.record_memory)?)

@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering;
 
 use super::GroupStore;
-use crate::conversation::{AT_ONCE, OverdueConversation, TIMES_END};
+use crate::conversation::{IMMEDIATELY, OverdueConversation, TIMES_END};
 use crate::store::StoreError;
 
 impl GroupStore {
@@ -25,7 +25,7 @@ impl GroupStore {
         }
         // A change that is applied from here on lowers it again.
         self.next_end_ms.store(u64::MAX, Ordering::Relaxed);
-        let ends = self.due(AT_ONCE + 1..=TIMES_END - 1, limit);
+        let ends = self.due(IMMEDIATELY + 1..=TIMES_END - 1, limit);
         let next = ends.as_ref().map_or(0, |ends| ends.first().map_or(u64::MAX, |(due_ms, _)| *due_ms));
         self.next_end_ms.fetch_min(next, Ordering::Relaxed);
         let over = ends?.into_iter().take_while(|(due_ms, _)| *due_ms <= now_ms);
@@ -41,7 +41,7 @@ mod tests {
 
     use super::*;
     use crate::conversation::{
-        Action, Borrower, Loan, NewExpiry, Outcome, OverdueConversations, Put, Write, Written,
+        Action, ForkPin, ForkRef, NewExpiry, Outcome, OverdueConversations, Put, Write, Written,
     };
     use crate::store::testing::{Fixture, id};
 
@@ -53,8 +53,8 @@ mod tests {
 
         /// Applies an entry as the leader proposes it. Returns how many conversations have ended.
         fn end(&mut self, now_ms: u64, ends: Vec<OverdueConversation>) -> usize {
-            let reply = self.apply(OverdueConversations::new(now_ms, ends).encode());
-            let Outcome::Ended { conversations } = reply else { panic!("{reply:?}") };
+            let outcome = self.apply(OverdueConversations::new(now_ms, ends).encode());
+            let Outcome::Ended { conversations } = outcome else { panic!("{outcome:?}") };
             conversations as usize
         }
     }
@@ -129,17 +129,17 @@ mod tests {
     fn a_conversation_whose_time_is_over_stays_for_its_forks() {
         let mut fixture = Fixture::new(0);
         fixture.set_expiry(0, NewExpiry::At { due_ms: 5 });
-        let lent = fixture.command("c0", Action::Lend { fork: Borrower::In(7), at_seq: 0 });
-        let Outcome::Lent { number, .. } = lent else { panic!("{lent:?}") };
+        let pinned = fixture.command("c0", Action::Pin { fork: ForkRef::In(7), at_seq: 0 });
+        let Outcome::Pinned { number, .. } = pinned else { panic!("{pinned:?}") };
         let over = fixture.store.overdue(5, 9).unwrap();
         assert_eq!(fixture.end(5, over.clone()), 1);
         let hidden_by = fixture.index;
         assert_eq!(fixture.end(5, over), 0, "it has ended");
         assert!(fixture.store.overdue(u64::MAX, 9).unwrap().is_empty());
-        assert_eq!(fixture.store.lent(9).unwrap(), [id("c0")]);
+        assert_eq!(fixture.store.pinned(9).unwrap(), [id("c0")]);
         assert_eq!(fixture.store.settled_erasures().unwrap(), Some(hidden_by - 1));
-        fixture.command("c0", Action::Repay(Loan { fork: Borrower::In(7), at_seq: 0, number }));
-        assert!(fixture.store.lent(9).unwrap().is_empty());
+        fixture.command("c0", Action::Unpin(ForkPin { fork: ForkRef::In(7), at_seq: 0, number }));
+        assert!(fixture.store.pinned(9).unwrap().is_empty());
         assert_eq!(fixture.store.settled_erasures().unwrap(), Some(fixture.index));
         // No client has asked for the erasure, so no append is a late one.
         let creating = Write { create: Some(Put::default()), ..Write::default() };

@@ -15,7 +15,7 @@ use crate::store::state::view::{GroupView, ids_missing, keys_missing};
 /// How many ids [`GroupStore::all_ids`] reads at a time.
 const IDS_AT_A_TIME: usize = 256;
 
-/// A conversation's record, and what the store has of it beside the record and the sealed runs.
+/// A conversation's record, and what the store has of it other than the record and the sealed runs.
 pub(in crate::store) struct Contents {
     pub(in crate::store) state: Conversation,
     pub(in crate::store) keys: Vec<KeyRecord>,
@@ -48,9 +48,9 @@ impl GroupStore {
         self.load(&mut state, id)?;
         let GroupState { records, unsaved, erasures, .. } = &mut *state;
         let Some(conversation) = records.touch(id) else { return Ok(None) };
-        let answer = look(conversation, &self.view(unsaved, erasures));
+        let result = look(conversation, &self.view(unsaved, erasures));
         records.sweep_after_loads(&self.shared.record_memory);
-        Ok(Some(answer))
+        Ok(Some(result))
     }
 
     /// Finds the events with this id. Returns their seqs, oldest first, and the conversation's version.
@@ -81,23 +81,23 @@ impl GroupStore {
         Ok(look(&self.view(&state.unsaved, &state.erasures))?)
     }
 
-    /// Returns a sealed run of a conversation, uncached. `None` if the conversation is no longer in the life
-    /// that began with `first_version`.
-    pub(in crate::store) fn run_in_life<R: SealedRun>(
+    /// Returns a sealed run of a conversation, uncached. `None` if the conversation is no longer in the
+    /// generation that began with `first_version`.
+    pub(in crate::store) fn run_in_generation<R: SealedRun>(
         &self,
         id: &ConversationId,
         first_version: u64,
         number: u64,
     ) -> Result<Option<Arc<R>>, StoreError> {
         let mut state = self.lock_readable()?;
-        if !self.is_in_life(&mut state, id, first_version)? {
+        if !self.is_in_generation(&mut state, id, first_version)? {
             return Ok(None);
         }
         Ok(Some(self.view(&state.unsaved, &state.erasures).run_uncached(id, number)?))
     }
 
-    /// Whether a conversation is still in the life that began with this version.
-    pub(super) fn is_in_life(
+    /// Whether a conversation is still in the generation that began with this version.
+    pub(super) fn is_in_generation(
         &self,
         state: &mut GroupState,
         id: &ConversationId,
@@ -106,7 +106,7 @@ impl GroupStore {
         if state.erasures.has_records() {
             self.load(state, id)?;
         }
-        Ok(state.is_in_life(id, first_version))
+        Ok(state.is_in_generation(id, first_version))
     }
 
     /// Returns a conversation's record with all its idempotency records and ids of events. If some were
@@ -127,8 +127,8 @@ impl GroupStore {
             }
             let has_keys = keys.len() as u64 == numbers.end - numbers.start;
             let has_ids = event_ids.iter().map(|(_, run)| run.len()).sum::<u64>() == state.events_with_id();
-            let life = state.first_version();
-            let compare = |c: &Conversation| (c.first_version() == life, c.key_numbers() == numbers);
+            let generation = state.first_version();
+            let compare = |c: &Conversation| (c.first_version() == generation, c.key_numbers() == numbers);
             match self.read_also_hidden(id, |c, _| compare(c))? {
                 Some((true, _)) if has_keys && has_ids => {
                     return Ok(Some(Contents { state, keys, event_ids }));

@@ -22,8 +22,8 @@ impl GroupStore {
     }
 
     /// Calls `relocate` with each location in a sealed run, and returns the changed run. `None` if the
-    /// conversation is no longer in the life that began with `first_version`: what was erased must not get
-    /// back into the index.
+    /// conversation is no longer in the generation that began with `first_version`: what was erased must not
+    /// get back into the index.
     pub(in crate::store) fn relocate_in_run<R: SealedRun>(
         &self,
         id: &ConversationId,
@@ -32,7 +32,7 @@ impl GroupStore {
         relocate: &mut dyn FnMut(&mut Location),
     ) -> Result<Option<R>, StoreError> {
         let mut state = self.lock_readable()?;
-        if !self.is_in_life(&mut state, id, first_version)? {
+        if !self.is_in_generation(&mut state, id, first_version)? {
             return Ok(None);
         }
         let run = self.view(&state.unsaved, &state.erasures).run_uncached::<R>(id, number)?;

@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering;
 
 use super::GroupStore;
 use crate::conversation::{
-    ChunkWrite, ConversationId, Location, Outcome, REPLIES_DUE, Refusal, ReplyInfo, ReplyNeed,
+    ChunkWrite, ConversationId, Location, Outcome, REPLIES_DUE, Rejection, ReplyInfo, ReplyNeed,
 };
 use crate::store::state::GroupState;
 use crate::store::{Applied, StoreError, Topic};
@@ -34,7 +34,7 @@ impl GroupStore {
                 if !records.contains(&write.id) {
                     self.note_late_name(erasures, &write.id, at.index)?;
                 }
-                results.push(Err(Refusal::NotFound));
+                results.push(Err(Rejection::NotFound));
                 continue;
             };
             let written = live.write_chunks(&self.shared.record_memory, at.index, write, *location);
@@ -42,7 +42,7 @@ impl GroupStore {
                 self.cache_new_body(*location, write.chunks.stored());
                 watchers.tell(Topic::Replies, &write.id, at.index);
             }
-            if let Some(record) = written.erased_event {
+            if let Some(record) = written.redacted_event {
                 self.note_erasure(erasures, at.index, record);
             }
             results.push(written.next);
@@ -65,7 +65,7 @@ impl GroupStore {
         self.next_reply_ms.store(u64::MAX, Ordering::Relaxed);
         let found = self.due(REPLIES_DUE..=REPLIES_DUE + now_ms, DUE_MAX).and_then(|due| {
             let next = if due.is_empty() { self.due(REPLIES_DUE..=u64::MAX, 1)? } else { due[..1].to_vec() };
-            Ok((due, next.first().map_or(u64::MAX, |(place, _)| place - REPLIES_DUE)))
+            Ok((due, next.first().map_or(u64::MAX, |(time, _)| time - REPLIES_DUE)))
         });
         self.next_reply_ms.fetch_min(found.as_ref().map_or(0, |(_, next_ms)| *next_ms), Ordering::Relaxed);
         let mut replies = Vec::new();
@@ -114,7 +114,7 @@ mod tests {
         };
         // The first write comes too early, but would fit if the entry were applied again.
         let entry = ChunkWrite::join([write("c0", 2), write("c0", 0), write("c1", 0), write("c0", 1)].iter());
-        let results = vec![Err(Refusal::ChunkGap { next: 0 }), Ok(1), Err(Refusal::NotFound), Ok(2)];
+        let results = vec![Err(Rejection::ChunkGap { next: 0 }), Ok(1), Err(Rejection::NotFound), Ok(2)];
         assert_eq!(fixture.apply(entry.clone()), Outcome::Chunks(results));
         let at = fixture.store.applied().unwrap();
         fixture.store.apply(at, entry, FrameLocation::default()).unwrap();
@@ -132,7 +132,7 @@ mod tests {
         fixture.command("c0", Action::Erase);
         assert_eq!(fixture.store.due_replies(1).unwrap(), []);
         assert!(!fixture.store.may_have_due_replies(u64::MAX - 1));
-        let late = fixture.store.answer_of_erased(&write("c0", 2)).unwrap();
-        assert_eq!(late, Some(Outcome::Refused(Refusal::NotFound)), "it does not get into the log");
+        let late = fixture.store.outcome_if_erased(&write("c0", 2)).unwrap();
+        assert_eq!(late, Some(Outcome::Rejected(Rejection::NotFound)), "it does not get into the log");
     }
 }

@@ -1,5 +1,5 @@
-//! What the archiver asks of a group: which conversations the archive is behind on, and which it is marked to
-//! hold. [`crate::store::state::unarchived`] says how that is tracked.
+//! What the archiver asks of a group: which conversations the archive is behind on, and which have an archive
+//! watermark. [`crate::store::state::unarchived`] says how that is tracked.
 
 use std::collections::BTreeMap;
 
@@ -13,8 +13,8 @@ use crate::store::state::unarchived::ScanProgress;
 /// A conversation, and how many of its versions the archive lacks.
 pub(crate) type Behind = (ConversationId, u64);
 
-/// A conversation, and up to which version the archive is marked to hold it.
-pub(crate) type Marked = (ConversationId, u64);
+/// A conversation and its archive watermark.
+pub(crate) type ArchivedUpto = (ConversationId, u64);
 
 impl GroupStore {
     /// Starts or stops tracking. Starting twice changes nothing.
@@ -73,17 +73,17 @@ impl GroupStore {
         Ok(Some(found.into_iter().collect()))
     }
 
-    /// Looks for archive marks in about `limit` records, from the first id after `after`. Also returns the
-    /// last id it looked at, or `None` after the last record.
+    /// Looks for archive watermarks in about `limit` records, from the first id after `after`. Also returns
+    /// the last id it looked at, or `None` after the last record.
     pub(crate) fn look_for_archived(
         &self,
         after: Option<&ConversationId>,
         limit: usize,
-    ) -> Result<(Vec<Marked>, Option<ConversationId>), StoreError> {
+    ) -> Result<(Vec<ArchivedUpto>, Option<ConversationId>), StoreError> {
         self.ensure_verified()?;
         let state = self.state.lock();
-        let marked = ArchiveProgress::archived_version;
-        let (found, upto) = look(&self.index, &state, after, limit, marked)?;
+        let watermark = ArchiveProgress::archived_version;
+        let (found, upto) = look(&self.index, &state, after, limit, watermark)?;
         let last = if let ScanProgress::Upto(last) = upto { Some(last) } else { None };
         Ok((found.into_iter().collect(), last))
     }
@@ -131,7 +131,7 @@ fn look(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::conversation::{Action, ArchiveMark, ArchiveMarks, Put};
+    use crate::conversation::{Action, Put, Watermark, Watermarks};
     use crate::store::state::unarchived::CHANGED_MAX;
     use crate::store::testing::{Fixture, id};
 
@@ -143,8 +143,8 @@ mod tests {
             self.command(name, action);
         }
 
-        fn mark(&mut self, name: &str, archived_version: u64) {
-            self.apply(ArchiveMarks::new(vec![ArchiveMark { id: id(name), archived_version }]).encode());
+        fn watermark(&mut self, name: &str, archived_version: u64) {
+            self.apply(Watermarks::new(vec![Watermark { id: id(name), archived_version }]).encode());
         }
 
         fn checkpoint(&self) {
@@ -173,11 +173,11 @@ mod tests {
             fixture.change(name);
             fixture.change(name);
         }
-        fixture.mark("b", 1);
+        fixture.watermark("b", 1);
         fixture.checkpoint();
         fixture.change("d");
         fixture.change("e");
-        fixture.mark("c", 0);
+        fixture.watermark("c", 0);
         assert_eq!(fixture.scan_all(1), [], "nothing is tracked yet");
         for limit in [1, 2, 100] {
             fixture.store.track_unarchived(false);
@@ -238,29 +238,29 @@ mod tests {
     }
 
     #[test]
-    fn archive_marks_are_found_in_the_index_and_in_memory() {
+    fn archive_watermarks_are_found_in_the_index_and_in_memory() {
         let mut fixture = Fixture::new(0);
         for name in ["a", "b", "c"] {
             fixture.change(name);
             fixture.change(name);
         }
-        fixture.mark("a", 0);
-        fixture.mark("b", 0);
+        fixture.watermark("a", 0);
+        fixture.watermark("b", 0);
         fixture.checkpoint();
         fixture.change("d");
-        fixture.mark("b", 1);
-        fixture.mark("d", 0);
+        fixture.watermark("b", 1);
+        fixture.watermark("d", 0);
         for limit in [1, 2, 100] {
-            let (mut marked, mut after) = (Vec::new(), None);
+            let (mut watermarks, mut after) = (Vec::new(), None);
             loop {
                 let (found, last) = fixture.store.look_for_archived(after.as_ref(), limit).unwrap();
-                marked.extend(found);
+                watermarks.extend(found);
                 after = last;
                 if after.is_none() {
                     break;
                 }
             }
-            assert_eq!(marked, [("a", 0), ("b", 1), ("d", 0)].map(|(name, upto)| (id(name), upto)));
+            assert_eq!(watermarks, [("a", 0), ("b", 1), ("d", 0)].map(|(name, upto)| (id(name), upto)));
         }
     }
 
@@ -279,11 +279,11 @@ mod tests {
         assert_eq!(fixture.store.unarchived_versions(), 2, "what lies beyond is counted when it is reached");
         fixture.scan_all(1);
         assert_eq!(fixture.store.unarchived_versions(), 6);
-        fixture.mark("e", 1);
-        fixture.mark("a", 0);
+        fixture.watermark("e", 1);
+        fixture.watermark("a", 0);
         assert_eq!(fixture.store.unarchived_versions(), 3);
         let expected: BTreeMap<_, _> = [("a".to_owned(), 1), ("b".to_owned(), 1)].into();
-        assert_eq!(fixture.changed(), expected, "what was marked since lacks nothing");
+        assert_eq!(fixture.changed(), expected, "an advanced watermark leaves nothing to archive");
     }
 
     #[test]

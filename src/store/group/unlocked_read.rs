@@ -49,13 +49,13 @@ impl GroupStore {
             has_read: Cell::new(false),
             failure: Cell::new(None),
         };
-        let answer = look(&conversation, &history);
+        let result = look(&conversation, &history);
         match history.failure.get() {
-            // If the conversation was erased meanwhile, the runs may be those of a new life.
-            None if history.has_read.get() && !self.is_still_in_life(id, history.first_version)? => {
+            // If the conversation was erased meanwhile, the runs may be those of a new generation.
+            None if history.has_read.get() && !self.is_still_in_generation(id, history.first_version)? => {
                 self.read(id, |conversation, view| look(conversation, view)).map(UnlockedRead::Done)
             }
-            None => Ok(UnlockedRead::Done(Some(answer))),
+            None => Ok(UnlockedRead::Done(Some(result))),
             Some(RunFailure::TooManyRuns) => Ok(UnlockedRead::TooManyRuns),
             // The group's whole state may have been replaced meanwhile. Read again under the lock: a run not
             // found there is really missing.
@@ -65,15 +65,15 @@ impl GroupStore {
         }
     }
 
-    fn is_still_in_life(&self, id: &ConversationId, first_version: u64) -> Result<bool, StoreError> {
+    fn is_still_in_generation(&self, id: &ConversationId, first_version: u64) -> Result<bool, StoreError> {
         let mut state = self.lock_readable()?;
-        self.is_in_life(&mut state, id, first_version)
+        self.is_in_generation(&mut state, id, first_version)
     }
 }
 
 struct UnlockedHistory<'a> {
     store: &'a GroupStore,
-    /// That of the life which is read.
+    /// That of the generation which is read.
     first_version: u64,
     reads_left: Cell<usize>,
     has_read: Cell<bool>,
@@ -108,7 +108,7 @@ impl UnlockedHistory<'_> {
         let caches = &self.store.shared.runs;
         let state = self.store.state.lock();
         let is_replaced = caches.replacements() != replacements || state.condition.is_installing();
-        if !is_replaced && state.is_in_life(id, self.first_version) {
+        if !is_replaced && state.is_in_generation(id, self.first_version) {
             insert(caches);
         }
     }
@@ -126,7 +126,7 @@ impl UnlockedHistory<'_> {
     fn count_read(&self) -> Result<(), HistoryError> {
         let Some(left) = self.reads_left.get().checked_sub(1) else {
             self.failure.set(Some(RunFailure::TooManyRuns));
-            return Err(HistoryError::Storage("too much to read at once".into()));
+            return Err(HistoryError::Storage("too much to read in one call".into()));
         };
         self.reads_left.set(left);
         Ok(())

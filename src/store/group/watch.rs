@@ -11,7 +11,8 @@ use crate::store::{ERASED, StoreError, Topic};
 impl GroupStore {
     /// Watches a conversation's version. The value is the newest version applied here. It is 0 if there is no
     /// conversation, and [`ERASED`] once it is erased. The channel closes then, and when a snapshot replaces
-    /// the state or the replica is removed. A channel that begins with [`ERASED`] goes on with a new life.
+    /// the state or the replica is removed. A channel that begins with [`ERASED`] goes on with a new
+    /// generation.
     pub(crate) fn watch(&self, id: &ConversationId) -> Result<watch::Receiver<u64>, StoreError> {
         self.watch_topic(id, Topic::Version)
     }

@@ -20,8 +20,8 @@ const VERSION: u8 = 1;
 /// By number: the key's digest and what is remembered of its request.
 pub(in crate::store) type Keys = BTreeMap<u64, (KeyDigest, IdempotencyRecord)>;
 
-/// A key as snapshots and images carry it: its number, its digest, and what is remembered of its request,
-/// encoded.
+/// A key as snapshots and local snapshots carry it: its number, its digest, and what is remembered of its
+/// request, encoded.
 pub(in crate::store) type KeyRecord = (u64, KeyDigest, Bytes);
 
 /// What is remembered under a number. `None` if it was removed.

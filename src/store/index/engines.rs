@@ -36,7 +36,7 @@ const READERS_POLL: Duration = Duration::from_millis(20);
 
 /// The index in sled.
 pub struct SledIndex {
-    places: Places,
+    paths: IndexPaths,
     cache_bytes: u64,
     /// Where records are read and written.
     engine: RwLock<Arc<SledEngine>>,
@@ -48,10 +48,10 @@ pub struct SledIndex {
 }
 
 impl SledIndex {
-    /// Opens or creates the index at `dir`. Its files may lie beside that directory.
+    /// Opens or creates the index at `dir`. Its files may be stored alongside that directory.
     pub fn open(dir: &Path, cache_bytes: u64) -> Result<Self, IndexError> {
-        let places = Places::of(dir);
-        let (current, other) = places.in_use();
+        let paths = IndexPaths::of(dir);
+        let (current, other) = paths.in_use();
         if other.exists()
             && let Err(error) = files::remove_dir(other)
         {
@@ -60,7 +60,7 @@ impl SledIndex {
         }
         let engine = Arc::new(SledEngine::open(current, cache_bytes)?);
         Ok(Self {
-            places,
+            paths,
             cache_bytes,
             engine: RwLock::new(engine),
             successor: RwLock::default(),
@@ -71,14 +71,14 @@ impl SledIndex {
     /// Sets the files of the index at `dir` aside, for a later investigation. Only the last ones are kept.
     /// The next [`Self::open`] creates an empty index. Durable on return.
     pub fn set_aside(dir: &Path) -> io::Result<()> {
-        let places = Places::of(dir);
-        let (current, other) = places.in_use();
+        let paths = IndexPaths::of(dir);
+        let (current, other) = paths.in_use();
         files::remove_dir(other)?;
         if current.exists() {
-            files::remove_dir(&places.distrusted)?;
-            files::rename(current, &places.distrusted)?;
+            files::remove_dir(&paths.distrusted)?;
+            files::rename(current, &paths.distrusted)?;
         }
-        if places.moved.exists() { places.swap() } else { Ok(()) }
+        if paths.moved.exists() { paths.swap() } else { Ok(()) }
     }
 
     fn engine(&self) -> Arc<SledEngine> {
@@ -122,7 +122,7 @@ impl SledIndex {
         held.take().map_or(Ok(()), |successor| successor.check())?;
         new.sync().map_err(of_copy)?;
         // If this fails, it is unknown which index the next start would find. It must rebuild the index.
-        self.places.swap().map_err(|e| IndexError::Engine(format!("moving the index: {e}")))?;
+        self.paths.swap().map_err(|e| IndexError::Engine(format!("moving the index: {e}")))?;
         Ok(std::mem::replace(&mut *self.engine.write(), new))
     }
 }
@@ -153,7 +153,7 @@ impl Index for SledIndex {
 
     fn renew(&self, copied: Copied<'_>) -> Result<(), IndexError> {
         let _once_at_a_time = self.moving.lock();
-        let (_, target) = self.places.in_use();
+        let (_, target) = self.paths.in_use();
         remove(target)?;
         let new = Arc::new(SledEngine::open(target, self.cache_bytes).map_err(of_copy)?);
         *self.successor.write() = Some(Successor::new(new.clone()));
@@ -164,7 +164,7 @@ impl Index for SledIndex {
             let _ = remove(target);
         })?;
         delete(old, copied)?;
-        remove(&self.places.distrusted)
+        remove(&self.paths.distrusted)
     }
 
     fn disk_bytes(&self) -> u64 {
@@ -232,8 +232,8 @@ fn remove(dir: &Path) -> Result<(), IndexError> {
     files::remove_dir(dir).map_err(|e| of_copy(failed(&e, format!("removing {}: {e}", dir.display()))))
 }
 
-/// The directories and files beside each other that an index may use.
-struct Places {
+/// The sibling directories and files that an index may use.
+struct IndexPaths {
     first: PathBuf,
     second: PathBuf,
     /// Exists while the index is in the second directory.
@@ -241,7 +241,7 @@ struct Places {
     distrusted: PathBuf,
 }
 
-impl Places {
+impl IndexPaths {
     fn of(dir: &Path) -> Self {
         Self {
             first: dir.to_owned(),
@@ -360,8 +360,8 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let index = open(dir.path());
         put(&index, &["kept"]);
-        let refused = index.renew(&mut |_| Err(IndexError::Denied("as the test wants".into())));
-        assert!(matches!(refused, Err(IndexError::Denied(_))), "{refused:?}");
+        let rejected = index.renew(&mut |_| Err(IndexError::Denied("as the test wants".into())));
+        assert!(matches!(rejected, Err(IndexError::Denied(_))), "{rejected:?}");
         put(&index, &["later"]);
         assert_eq!(contents(&index).len(), 2);
         assert!(!dir.path().join("index.2").exists());

@@ -1,4 +1,4 @@
-//! The interface to the ordered key-value engine behind the index.
+//! The interface to the ordered key-value engine that stores the index.
 //!
 //! The index can be rebuilt from the journal. So the engine only has to be fast, to apply each batch
 //! atomically, and to keep everything written before [`Index::sync`]. Records that it loses are detected by

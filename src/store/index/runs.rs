@@ -228,8 +228,8 @@ impl RunCaches {
         self.outlines.remove(&outline_key(id, stretch, true));
     }
 
-    /// Removes everything of a conversation, which has these runs. Its id may begin a new life, whose runs
-    /// have the same numbers.
+    /// Removes everything of a conversation, which has these runs. Its id may begin a new generation, whose
+    /// runs have the same numbers.
     pub(in crate::store) fn forget_all(&self, id: &ConversationId, runs: RunCounts) {
         self.note_replacement();
         for number in runs.events_after(RunCounts::default()) {

@@ -17,12 +17,12 @@ pub(crate) struct Label(u64);
 
 /// Where a conversation stands in a list: the newest change first, then by id.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Place {
+pub struct ListPosition {
     updated_at_ms: Reverse<u64>,
     id: ConversationId,
 }
 
-impl Place {
+impl ListPosition {
     pub fn new(updated_at_ms: u64, id: ConversationId) -> Self {
         Self { updated_at_ms: Reverse(updated_at_ms), id }
     }
@@ -79,12 +79,12 @@ pub(super) fn time_of(entry: &[u8]) -> Option<u64> {
     entry.get(8..)?.first_chunk::<8>().map(|time| !u64::from_be_bytes(*time))
 }
 
-/// The list and the place that an entry stands for.
-pub(super) fn decode(entry: &[u8]) -> Result<(Label, Place), IndexError> {
+/// The list and the position that an entry stands for.
+pub(super) fn decode(entry: &[u8]) -> Result<(Label, ListPosition), IndexError> {
     let decoded = || {
         let label = Label(u64::from_be_bytes(*entry.first_chunk()?));
         let id = std::str::from_utf8(entry.get(16..)?).ok()?;
-        Some((label, Place::new(time_of(entry)?, ConversationId::parse(id).ok()?)))
+        Some((label, ListPosition::new(time_of(entry)?, ConversationId::parse(id).ok()?)))
     };
     decoded().ok_or_else(|| IndexError::corrupt(entry, "undecodable entry of a list"))
 }
@@ -95,15 +95,15 @@ mod tests {
 
     use super::*;
 
-    fn place((updated_at_ms, id): (u64, String)) -> Place {
-        Place::new(updated_at_ms, ConversationId::parse(&id).unwrap())
+    fn position((updated_at_ms, id): (u64, String)) -> ListPosition {
+        ListPosition::new(updated_at_ms, ConversationId::parse(&id).unwrap())
     }
 
     proptest! {
         #[test]
-        fn entries_sort_as_their_places(a in (0..4_u64, "[a-c]{1,3}"), b in (0..4_u64, "[a-c]{1,3}")) {
-            let (a, b) = (place(a), place(b));
-            let entry = |place: &Place| Label(7).entry(place.updated_at_ms(), place.id());
+        fn entries_sort_as_their_positions(a in (0..4_u64, "[a-c]{1,3}"), b in (0..4_u64, "[a-c]{1,3}")) {
+            let (a, b) = (position(a), position(b));
+            let entry = |position: &ListPosition| Label(7).entry(position.updated_at_ms(), position.id());
             prop_assert_eq!(entry(&a).cmp(&entry(&b)), a.cmp(&b));
             prop_assert_eq!(decode(&entry(&a)).ok(), Some((Label(7), a)));
         }

@@ -10,7 +10,7 @@ use std::ops::Bound::{Excluded, Unbounded};
 
 use super::entry::ListEntry;
 
-/// Removed entries in a row that make a gap. To leap over a gap, a read must find its place in every run
+/// Removed entries in a row that make a gap. To leap over a gap, a read must find its position in every run
 /// again, and reads a block of each. So a gap has at least about as many entries as a block.
 pub(super) const STEPS_MIN: usize = if cfg!(test) { 1 } else { 64 };
 
@@ -52,8 +52,8 @@ impl Gaps {
         self.ends.insert(after, upto);
     }
 
-    /// Call it when an entry is added to the lists. Of a gap around it, only the part behind it stays: what
-    /// is new comes first in its list, so there is little before it.
+    /// Call it when an entry is added to the lists. If the entry falls into a gap, only the part of the gap
+    /// after it is kept: new entries come first in their list, so the part before it is short.
     pub(super) fn fill(&mut self, entry: &ListEntry) {
         let before = self.ends.range::<ListEntry, _>(..entry).next_back();
         let Some((after, _)) = before.filter(|(_, upto)| *upto >= entry) else { return };
@@ -131,7 +131,7 @@ mod tests {
         let beginning = Label::ALL.beginning();
         let erased = Gap { after: beginning.clone(), upto: Label::ALL.entry(110, &id("c10")) };
         for state in ["in memory", "saved"] {
-            let newest = lists.places(Label::ALL, None, 1).unwrap();
+            let newest = lists.positions(Label::ALL, None, 1).unwrap();
             assert_eq!(newest[0].id(), &id("c9"), "{state}");
             assert_eq!(lists.state.lock().gaps.next(&beginning).as_ref(), Some(&erased), "{state}");
             fixture.store.checkpoint_synced().unwrap();

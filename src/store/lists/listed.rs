@@ -7,13 +7,13 @@ use bytes::Bytes;
 
 use super::Lists;
 use super::entry::{Label, ListEntry};
-use crate::conversation::{Conversation, ConversationId, member_texts};
+use crate::conversation::{Conversation, ConversationId, field_texts};
 
 /// Where the lists have a conversation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(in crate::store) struct Listed {
     updated_at_ms: u64,
-    /// Its lists besides that of all conversations. `None`: there are none.
+    /// Its lists other than that of all conversations. `None`: there are none.
     labels: Option<Arc<[Label]>>,
 }
 
@@ -55,7 +55,7 @@ impl Lists {
     }
 
     fn labels(&self, metadata: &[u8]) -> Option<Arc<[Label]>> {
-        let texts = member_texts(metadata, self.keys().iter().map(String::as_str));
+        let texts = field_texts(metadata, self.keys().iter().map(String::as_str));
         let texts = self.keys().iter().zip(&texts);
         let labels: Arc<[Label]> =
             texts.filter_map(|(key, text)| Some(Label::of_value(key, text.as_deref()?))).collect();

@@ -1,8 +1,9 @@
 //! Lists of conversations, newest first: one of all, and one for each value of an indexed metadata key.
 //!
-//! They tell where to look, and the records tell what is so. A place counts only if the conversation still
-//! has that time, see [`super::GroupStore::describe_at`]. A crash can leave stale places, since the saved
-//! lists may be ahead of a group's checkpoint. Reads forget those that they meet, and a wipe forgets all.
+//! The lists are only hints, and the records are authoritative. A position counts only if the conversation
+//! still has that time, see [`super::GroupStore::describe_at`]. A crash can leave stale positions, since the
+//! saved lists may be ahead of a group's checkpoint. Reads forget those that they meet, and a wipe forgets
+//! all.
 //!
 //! An append moves a conversation to the top of its lists. Each of them would cost the index a write and a
 //! removal. So the lists are a small log-structured merge tree, which all groups of the node share:
@@ -31,7 +32,7 @@ use parking_lot::Mutex;
 
 pub(crate) use self::entry::Label;
 use self::entry::ListEntry;
-pub use self::entry::Place;
+pub use self::entry::ListPosition;
 use self::gaps::{Gap, Gaps, Steps};
 pub(in crate::store) use self::listed::{KnownLabels, Listed};
 use self::merge::Merge;
@@ -113,7 +114,7 @@ impl Lists {
         self.state.lock().completeness = Completeness::Partial;
     }
 
-    /// Saves a place that no conversation has, as a crash may leave one.
+    /// Saves a position that no conversation has, as a crash may leave one.
     #[cfg(test)]
     pub(crate) fn add_stale(&self, id: &ConversationId) {
         self.state.lock().add(Label::ALL.entry(1, id));
@@ -141,20 +142,20 @@ impl Lists {
         to.into_iter().flat_map(|to| to.entries(id)).for_each(|entry| state.add(entry));
     }
 
-    /// Removes a place that the conversation does not have. Call it under the lock of the conversation's
-    /// group, so that it does not get the place meanwhile.
-    pub(in crate::store) fn forget(&self, label: Label, place: &Place) {
-        self.state.lock().remove(label.entry(place.updated_at_ms(), place.id()));
+    /// Removes a position that the conversation does not have. Call it under the lock of the conversation's
+    /// group, so that it does not get that position meanwhile.
+    pub(in crate::store) fn forget(&self, label: Label, position: &ListPosition) {
+        self.state.lock().remove(label.entry(position.updated_at_ms(), position.id()));
     }
 
-    /// Returns up to `limit` places of a list, from the first after `after`. Fewer if the list ends.
-    pub(crate) fn places(
+    /// Returns up to `limit` positions of a list, from the first after `after`. Fewer if the list ends.
+    pub(crate) fn positions(
         &self,
         label: Label,
-        after: Option<&Place>,
+        after: Option<&ListPosition>,
         limit: usize,
-    ) -> Result<Vec<Place>, StoreError> {
-        let entry = |place: &Place| label.entry(place.updated_at_ms(), place.id());
+    ) -> Result<Vec<ListPosition>, StoreError> {
+        let entry = |position: &ListPosition| label.entry(position.updated_at_ms(), position.id());
         let mut found = Vec::new();
         let mut next = Some(after.map_or_else(|| label.beginning(), entry));
         while found.len() < limit
@@ -165,14 +166,14 @@ impl Lists {
         Ok(found)
     }
 
-    /// Adds places after the entry `from` to `found`, until that has `limit`. Returns the entry from which to
-    /// go on, or `None` at the end of the list.
+    /// Adds positions after the entry `from` to `found`, until that has `limit`. Returns the entry from which
+    /// to go on, or `None` at the end of the list.
     fn read_some(
         &self,
         label: Label,
         from: &ListEntry,
         limit: usize,
-        found: &mut Vec<Place>,
+        found: &mut Vec<ListPosition>,
     ) -> Result<Option<ListEntry>, StoreError> {
         // A page of few entries finds gaps, too.
         let fresh_max = limit.max(gaps::STEPS_MIN);
@@ -239,8 +240,8 @@ impl State {
     fn add(&mut self, entry: ListEntry) {
         self.gaps.fill(&entry);
         match self.fresh.entry(entry) {
-            btree_map::Entry::Vacant(place) => {
-                place.insert(true);
+            btree_map::Entry::Vacant(slot) => {
+                slot.insert(true);
             }
             btree_map::Entry::Occupied(mut change) => {
                 if !change.insert(true) {

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use xxhash_rust::xxh3::Xxh3;
 
-use super::entry::{self, Label, Place};
+use super::entry::{self, Label, ListPosition};
 use super::gaps::Gaps;
 use super::merge::Merge;
 use super::run::{self, ListChange, Run, RunWriter};
@@ -160,17 +160,17 @@ impl Lists {
         self.save_and_merge(runs_to_merge)
     }
 
-    /// Shows `look` every place of every saved list. It may miss what is saved meanwhile.
+    /// Calls `look` with every position of every saved list. It may miss what is saved meanwhile.
     pub(crate) fn for_each_saved(
         &self,
-        mut look: impl FnMut(Label, &Place) -> Result<(), StoreError>,
+        mut look: impl FnMut(Label, &ListPosition) -> Result<(), StoreError>,
     ) -> Result<(), StoreError> {
         self.check()?;
         let mut changes = self.saved_after(&[])?;
         while let Some((last, _)) = changes.last() {
             for (entry, _) in changes.iter().filter(|(_, is_added)| *is_added) {
-                let (label, place) = entry::decode(entry)?;
-                look(label, &place)?;
+                let (label, position) = entry::decode(entry)?;
+                look(label, &position)?;
             }
             changes = self.saved_after(last)?;
         }

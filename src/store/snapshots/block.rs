@@ -1,4 +1,4 @@
-//! A group's state as a sequence of self-contained blocks, which snapshots and images are made of.
+//! A group's state as a sequence of self-contained blocks, which snapshots and local snapshots are made of.
 //!
 //! The bodies of a document (a record or a sealed run) come first, in blocks of bounded size, then the
 //! document itself. A receiver gives its messages new locations in the order of `visit_locations`, such as
@@ -46,8 +46,8 @@ pub(crate) enum Block {
     },
     /// The digest and the first version of conversations that exist. With the last of these blocks the
     /// receiver knows all of them.
-    Lives {
-        lives: Vec<(IdDigest, u64)>,
+    Generations {
+        generations: Vec<(IdDigest, u64)>,
         is_last: bool,
     },
     /// The ids of the events in one run of messages.
@@ -94,11 +94,11 @@ impl Block {
                     put_bytes(&mut out, &record.encode());
                 }
             }
-            Self::Lives { lives, is_last } => {
+            Self::Generations { generations, is_last } => {
                 out.put_u8(7);
                 out.put_u8((*is_last).into());
-                out.put_u32_le(lives.len() as u32);
-                for (id, first_version) in lives {
+                out.put_u32_le(generations.len() as u32);
+                for (id, first_version) in generations {
                     out.put_slice(id);
                     out.put_u64_le(*first_version);
                 }
@@ -117,14 +117,14 @@ impl Block {
         let kind = reader.u8()?;
         let block = match kind {
             1 => {
-                let (mut bodies, mut places) = (Vec::new(), Vec::new());
+                let (mut bodies, mut offsets) = (Vec::new(), Vec::new());
                 for _ in 0..reader.fixed_u32()? {
                     let crc = reader.fixed_u32()?;
                     let body = read_bytes(&mut reader)?;
-                    places.push(((reader.position() - body.len()) as u32, crc));
+                    offsets.push(((reader.position() - body.len()) as u32, crc));
                     bodies.push(body);
                 }
-                return Ok((Self::Bodies(bodies), places));
+                return Ok((Self::Bodies(bodies), offsets));
             }
             2 => Self::Conversation { id: read_id(&mut reader)?, record: read_bytes(&mut reader)? },
             3 => Self::EventRun { id: read_id(&mut reader)?, run: read_bytes(&mut reader)? },
@@ -147,11 +147,11 @@ impl Block {
             }
             7 => {
                 let is_last = reader.u8()? != 0;
-                let mut lives = Vec::new();
+                let mut generations = Vec::new();
                 for _ in 0..reader.fixed_u32()? {
-                    lives.push((reader.digest()?, reader.fixed_u64()?));
+                    generations.push((reader.digest()?, reader.fixed_u64()?));
                 }
-                Self::Lives { lives, is_last }
+                Self::Generations { generations, is_last }
             }
             8 => {
                 let (id, run) = (read_id(&mut reader)?, read_bytes(&mut reader)?);
@@ -190,9 +190,9 @@ pub(super) fn keys_and_ids(
 }
 
 /// Splits messages into portions of about one block each.
-pub(super) fn by_block(places: &[Location], block_bytes: usize) -> impl Iterator<Item = &[Location]> {
+pub(super) fn by_block(locations: &[Location], block_bytes: usize) -> impl Iterator<Item = &[Location]> {
     let mut size = 0;
-    places.chunk_by(move |at, _| {
+    locations.chunk_by(move |at, _| {
         size += at.len as usize;
         let more = size < block_bytes;
         if !more {
@@ -245,9 +245,10 @@ mod tests {
             &record_bytes[..],
             &record[..],
         ];
-        let lives = Block::Lives { lives: vec![([8; 16], 7)], is_last: true };
-        let expected_lives = [&[VERSION, 7, 1, 1, 0, 0, 0][..], &[8; 16], &[7, 0, 0, 0, 0, 0, 0, 0]].concat();
-        for (block, expected) in [(erasures, expected.concat()), (lives, expected_lives)] {
+        let generations = Block::Generations { generations: vec![([8; 16], 7)], is_last: true };
+        let expected_generations =
+            [&[VERSION, 7, 1, 1, 0, 0, 0][..], &[8; 16], &[7, 0, 0, 0, 0, 0, 0, 0]].concat();
+        for (block, expected) in [(erasures, expected.concat()), (generations, expected_generations)] {
             let encoded = block.encode();
             assert_eq!(encoded, expected);
             assert_eq!(Block::decode(&encoded), Ok((block, Vec::new())));

@@ -1,4 +1,4 @@
-//! Erasures in snapshots and images.
+//! Erasures in snapshots and local snapshots.
 //!
 //! Blocks only say what exists. A conversation that was erased is simply missing, and its receiver may still
 //! get older entries of the log about it. To know better than to apply them, it needs the erasure.
@@ -14,7 +14,7 @@ use crate::store::{GroupStore, StoreError};
 /// Erasures in one block.
 const ERASURES_PER_BLOCK: usize = if cfg!(test) { 2 } else { 1_000 };
 /// Conversations in one block of those that exist.
-const LIVES_PER_BLOCK: usize = if cfg!(test) { 3 } else { 10_000 };
+const GENERATIONS_PER_BLOCK: usize = if cfg!(test) { 3 } else { 10_000 };
 
 /// Which erasures the receiver of a group's state has been told.
 pub(super) struct ToldErasures {
@@ -64,17 +64,17 @@ impl ToldErasures {
 
 impl GroupStore {
     /// Sends which conversations exist, for a receiver that has others from an older state.
-    pub(super) fn export_lives(&self, emit: Emit<'_>) -> Result<(), StoreError> {
-        let mut lives = Vec::new();
+    pub(super) fn export_generations(&self, emit: Emit<'_>) -> Result<(), StoreError> {
+        let mut generations = Vec::new();
         for id in self.all_ids(None) {
             let id = id?;
             let first_version = self.read_also_hidden(&id, |c, _| c.first_version())?;
-            lives.extend(first_version.map(|first_version| (id.digest(), first_version)));
-            if lives.len() == LIVES_PER_BLOCK {
-                emit(Block::Lives { lives: std::mem::take(&mut lives), is_last: false })?;
+            generations.extend(first_version.map(|first_version| (id.digest(), first_version)));
+            if generations.len() == GENERATIONS_PER_BLOCK {
+                emit(Block::Generations { generations: std::mem::take(&mut generations), is_last: false })?;
             }
         }
-        emit(Block::Lives { lives, is_last: true })
+        emit(Block::Generations { generations, is_last: true })
     }
 }
 

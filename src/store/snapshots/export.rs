@@ -52,7 +52,7 @@ impl GroupStore {
         // What the receiver has already is as of this log index or later.
         let held = base.or(resume.map(|resume| resume.since));
         if held.is_some() && Some(self.newest_erasure()?) > held {
-            self.export_lives(emit)?;
+            self.export_generations(emit)?;
         }
         told.follow(self, emit)
     }
@@ -89,18 +89,20 @@ impl GroupStore {
     ) -> Result<(), StoreError> {
         let Some(Contents { mut state, keys, event_ids }) = self.contents(id)? else { return Ok(()) };
         // The transfer may break off after this conversation. The receiver must then know of all erasures
-        // before this state: those of earlier lives, and of conversations that would have come before.
+        // before this state: those of earlier generations, and of conversations that would have come before.
         told.follow(self, emit)?;
-        let life = state.first_version();
+        let generation = state.first_version();
         for first_seq in state.event_runs() {
-            let run = self.run_in_life::<EventRun>(id, life, first_seq)?;
+            let run = self.run_in_generation::<EventRun>(id, generation, first_seq)?;
             let Some(run) = run else { return Ok(()) };
             let mut run = EventRun::clone(&run);
             self.emit_bodies(&mut |visit| run.visit_locations(visit), emit)?;
             emit(Block::EventRun { id: id.clone(), run: run.encode() })?;
         }
         for number in 0..state.sealed_change_runs() {
-            let Some(run) = self.run_in_life::<ChangeRun>(id, life, number)? else { return Ok(()) };
+            let Some(run) = self.run_in_generation::<ChangeRun>(id, generation, number)? else {
+                return Ok(());
+            };
             let mut run = ChangeRun::clone(&run);
             self.emit_bodies(&mut |visit| run.visit_locations(visit), emit)?;
             emit(Block::ChangeRun { id: id.clone(), run: run.encode() })?;
@@ -114,6 +116,6 @@ impl GroupStore {
         let mut locations = Vec::new();
         visit(&mut |location| locations.push(*location));
         by_block(&locations, BODIES_BLOCK_BYTES)
-            .try_for_each(|places| emit(Block::Bodies(self.bodies_uncached(places)?)))
+            .try_for_each(|block| emit(Block::Bodies(self.bodies_uncached(block)?)))
     }
 }

@@ -45,8 +45,8 @@ impl GroupStore {
         self.import(base, false, applied, membership, blocks)
     }
 
-    /// Imports an image: the group's whole state, whose locations are already valid in this journal.
-    pub(crate) fn install_image(
+    /// Imports a local snapshot: the group's whole state, whose locations are already valid in this journal.
+    pub(crate) fn install_local_snapshot(
         &self,
         applied: Applied,
         membership: Bytes,
@@ -74,7 +74,7 @@ impl GroupStore {
             if is_whole {
                 index.clear()?;
                 if had_state {
-                    // What there was under an id may be another life of it.
+                    // What there was under an id may be another generation of it.
                     caches.clear();
                 }
             }
@@ -86,13 +86,13 @@ impl GroupStore {
                 writer: index.writer(tally),
                 previous: (!is_whole).then_some(previous),
                 keeps_locations,
-                places: Vec::new(),
+                body_locations: Vec::new(),
                 keys: None,
                 event_ids: None,
                 in_batch: HashSet::new(),
                 arriving: None,
                 done: None,
-                lives: HashSet::new(),
+                generations: HashSet::new(),
             };
             for block in blocks {
                 let (frame, bytes) = block?;
@@ -118,7 +118,7 @@ struct Importer<'a> {
     /// The documents' locations are already valid in this journal.
     keeps_locations: bool,
     /// Locations of the bodies that belong to the next document.
-    places: Vec<Location>,
+    body_locations: Vec<Location>,
     /// Keys of the next conversation.
     keys: Option<(ConversationId, Keys)>,
     /// What was written of the ids of the next conversation's events.
@@ -130,7 +130,7 @@ struct Importer<'a> {
     /// Which erasures are done.
     done: Option<DoneErasures>,
     /// The conversations that exist, as far as they are named yet.
-    lives: HashSet<(IdDigest, u64)>,
+    generations: HashSet<(IdDigest, u64)>,
 }
 
 /// Ids of events that are in the index, or in the current batch.
@@ -144,16 +144,16 @@ impl Importer<'_> {
     fn block(&mut self, frame: FrameLocation, bytes: &Bytes) -> Result<(), StoreError> {
         let group = self.index.group();
         let bad = || StoreError::Block { group };
-        let (block, places) = Block::decode(bytes).map_err(|_| bad())?;
+        let (block, offsets) = Block::decode(bytes).map_err(|_| bad())?;
         match block {
             Block::Bodies(bodies) => {
-                let located = bodies.iter().zip(places).map(|(body, (offset, crc))| Location {
+                let located = bodies.iter().zip(offsets).map(|(body, (offset, crc))| Location {
                     segment: frame.segment,
                     offset: frame.offset + offset,
                     len: body.len() as u32,
                     crc,
                 });
-                self.places.extend(located);
+                self.body_locations.extend(located);
                 return Ok(());
             }
             Block::Conversation { id, record } => {
@@ -174,8 +174,8 @@ impl Importer<'_> {
                 return Ok(());
             }
             Block::Erasures { done, records } => return self.erasures(done, &records),
-            Block::Lives { lives, is_last } => {
-                self.lives.extend(lives);
+            Block::Generations { generations, is_last } => {
+                self.generations.extend(generations);
                 return if is_last { self.remove_others() } else { Ok(()) };
             }
             Block::EventIds { id, number, run } => self.id_run(id, number, &run)?,
@@ -219,7 +219,7 @@ impl Importer<'_> {
         self.drop_arriving_but(&id)?;
         let old = self.index.conversation(&id)?;
         if let Some(old) = &old {
-            // What an event says may have been erased since, and then outlines have changed.
+            // A message may have been redacted since, which changes the outlines.
             self.caches.forget_all(&id, RunCounts::of(old));
         }
         self.remove_runs_beyond(&id, state, old.as_ref())?;
@@ -258,8 +258,8 @@ impl Importer<'_> {
         self.flush_if_large()
     }
 
-    /// Removes the runs that a conversation does not have. They are of an earlier life: one that was here, in
-    /// the record `old`, or one that was erased while it was sent.
+    /// Removes the runs that a conversation does not have. They are of an earlier generation: one that was
+    /// here, in the record `old`, or one that was erased while it was sent.
     fn remove_runs_beyond(
         &mut self,
         id: &ConversationId,
@@ -300,15 +300,15 @@ impl Importer<'_> {
         self.flush()
     }
 
-    /// Removes the conversations that no longer exist, or of which only a later life does.
+    /// Removes the conversations that no longer exist, or of which only a later generation does.
     fn remove_others(&mut self) -> Result<(), StoreError> {
         self.drop_arriving()?;
         self.flush()?;
-        let lives = std::mem::take(&mut self.lives);
+        let generations = std::mem::take(&mut self.generations);
         let mut gone = Vec::new();
         for head in self.index.heads_from("") {
             let head = head?;
-            if !lives.contains(&(head.id.digest(), head.progress()?.first_version())) {
+            if !generations.contains(&(head.id.digest(), head.progress()?.first_version())) {
                 gone.push(head.id);
             }
         }
@@ -369,16 +369,16 @@ impl Importer<'_> {
     /// Gives a document's messages the locations of the bodies that came before it. Fails if the two do not
     /// match.
     fn relocate(&mut self, visit: VisitLocations<'_>) -> Result<(), StoreError> {
-        let mut places = std::mem::take(&mut self.places).into_iter();
+        let mut body_locations = std::mem::take(&mut self.body_locations).into_iter();
         if self.keeps_locations {
             return Ok(());
         }
         let mut complete = true;
-        visit(&mut |location| match places.next() {
-            Some(place) if place.len == location.len && place.crc == location.crc => *location = place,
+        visit(&mut |location| match body_locations.next() {
+            Some(stored) if stored.len == location.len && stored.crc == location.crc => *location = stored,
             _ => complete = false,
         });
-        if complete && places.next().is_none() { Ok(()) } else { Err(self.malformed()) }
+        if complete && body_locations.next().is_none() { Ok(()) } else { Err(self.malformed()) }
     }
 
     fn flush_if_large(&mut self) -> Result<(), StoreError> {
@@ -422,7 +422,7 @@ mod tests {
     }
 
     /// The conversation as blocks, without its sealed runs, and the applied position.
-    fn image(fixture: &Fixture) -> (Applied, Vec<Bytes>) {
+    fn local_snapshot(fixture: &Fixture) -> (Applied, Vec<Bytes>) {
         let id = id("c0");
         let Contents { state, keys, event_ids } = fixture.store.contents(&id).unwrap().unwrap();
         let record = Block::Conversation { id: id.clone(), record: state.encode() };
@@ -446,13 +446,13 @@ mod tests {
         let (mut source, target) = (Fixture::new(1 << 20), Fixture::new(1 << 20));
         source.put(0);
         append_keys(&mut source);
-        let (base, blocks) = image(&source);
+        let (base, blocks) = local_snapshot(&source);
         import(&target.store, None, base, &blocks).unwrap();
         target.store.verify().unwrap();
 
         source.now_ms += KEPT_MS + 2;
         source.append(0, 5_000);
-        let (at, blocks) = image(&source);
+        let (at, blocks) = local_snapshot(&source);
         import(&target.store, Some(base), at, &blocks).unwrap();
         target.store.verify().unwrap();
         let [expected, found] =
@@ -468,26 +468,26 @@ mod tests {
         for event_id in 0..2 * EVENT_RUN + 9 {
             source.append_with_id(0, event_id);
         }
-        let (base, blocks) = image(&source);
+        let (base, blocks) = local_snapshot(&source);
         import(&target.store, None, base, &blocks).unwrap();
         let ids = |store: &GroupStore| store.contents(&id("c0")).unwrap().unwrap().event_ids;
         assert_eq!(ids(&source.store).len(), 3);
         assert_eq!(ids(&target.store), ids(&source.store));
 
-        // The conversation as it would be in a later life of its id.
+        // The conversation as it would be in a later generation of its id.
         let mut later = Fixture::new(1 << 20);
         later.put(0);
         later.append(0, 1);
         later.append_with_id(0, 1);
-        let (_, blocks) = image(&later);
+        let (_, blocks) = local_snapshot(&later);
         import(&target.store, Some(base), base, &blocks).unwrap();
         target.store.verify().unwrap();
         assert_eq!(ids(&target.store), ids(&later.store));
         assert_eq!(target.store.find_event(&id("c0"), 1).unwrap(), Some((vec![2], 2)));
         assert_eq!(target.store.find_event(&id("c0"), 2).unwrap(), Some((vec![], 2)));
-        let (_, blocks) = image(&source);
-        let refused = import(&target.store, None, base, &blocks[1..]);
-        assert!(matches!(refused, Err(StoreError::Block { .. })), "{refused:?}");
+        let (_, blocks) = local_snapshot(&source);
+        let rejected = import(&target.store, None, base, &blocks[1..]);
+        assert!(matches!(rejected, Err(StoreError::Block { .. })), "{rejected:?}");
     }
 
     /// The cached run would keep its old locations after their segments were reclaimed.
@@ -504,7 +504,7 @@ mod tests {
         let mut new = EventRun::clone(&old);
         new.visit_locations(&mut |location| location.segment += 1);
         assert_ne!(new, *old);
-        let (at, mut blocks) = image(&fixture);
+        let (at, mut blocks) = local_snapshot(&fixture);
         blocks.insert(0, Block::EventRun { id: id.clone(), run: new.encode() }.encode());
 
         let installed = store.read_unlocked(&id, 1, |_, history| {
@@ -525,7 +525,7 @@ mod tests {
     fn a_bad_record_in_the_index_is_no_fault_of_the_snapshot() {
         let (mut source, target) = (Fixture::new(1 << 20), Fixture::new(1 << 20));
         source.put(0);
-        let (at, blocks) = image(&source);
+        let (at, blocks) = local_snapshot(&source);
         import(&target.store, None, at, &blocks).unwrap();
         let spoilt = target.store.replace(false, |index, _, meta| {
             let mut writer = index.writer(meta.tally);
@@ -533,8 +533,8 @@ mod tests {
             Ok(index.commit(writer, meta)?)
         });
         spoilt.unwrap();
-        let refused = import(&target.store, Some(at), at, &blocks).unwrap_err();
-        assert!(refused.wants_rebuild(), "{refused}");
+        let rejected = import(&target.store, Some(at), at, &blocks).unwrap_err();
+        assert!(rejected.wants_rebuild(), "{rejected}");
     }
 
     #[test]
@@ -542,9 +542,9 @@ mod tests {
         let (mut source, target) = (Fixture::new(1 << 20), Fixture::new(1 << 20));
         source.put(0);
         append_keys(&mut source);
-        let (at, mut blocks) = image(&source);
+        let (at, mut blocks) = local_snapshot(&source);
         blocks.remove(0);
-        let refused = import(&target.store, None, at, &blocks);
-        assert!(matches!(refused, Err(StoreError::Block { .. })), "{refused:?}");
+        let rejected = import(&target.store, None, at, &blocks);
+        assert!(matches!(rejected, Err(StoreError::Block { .. })), "{rejected:?}");
     }
 }

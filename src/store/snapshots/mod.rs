@@ -3,8 +3,8 @@
 pub(super) mod block;
 mod erasures;
 pub(super) mod export;
-mod image;
 mod install;
+mod local_snapshot;
 pub(super) mod survey;
 #[cfg(test)]
 mod tests;

@@ -1,5 +1,6 @@
-//! Surveys how much of each segment the index still refers to, and how large an image of the index would be.
-//! This decides whether reclaiming pays. It is an estimate, since the state changes meanwhile.
+//! Surveys how much of each segment the index still refers to, and how large a local snapshot of the index
+//! would be. This decides whether reclaiming is worthwhile. It is an estimate, since the state changes
+//! meanwhile.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +14,7 @@ use crate::store::{GroupStore, StoreError};
 pub(crate) struct Survey {
     /// Bytes of message bodies by segment. A segment without any may be missing.
     pub(crate) live: BTreeMap<u32, u64>,
-    /// Bytes of the index records, which is about the size of an image.
+    /// Bytes of the index records, which is about the size of a local snapshot.
     pub(crate) record_bytes: u64,
     /// Whether only some groups were read.
     pub(crate) is_estimate: bool,
@@ -61,7 +62,7 @@ impl Survey {
         }
         let mut found = Vec::new();
         let mut collect = |location: &mut Location| {
-            if location.is_placed() {
+            if location.is_local() {
                 found.push(*location);
             }
         };
@@ -76,8 +77,8 @@ impl Survey {
             Ok(())
         };
         if seen.is_err() {
-            // The chunks are from before and after a checkpoint. Skip the record: writing an image verifies
-            // all records anyway.
+            // The chunks are from before and after a checkpoint. Skip the record: writing a local snapshot
+            // verifies all records anyway.
             return;
         }
         // A record may hold the same location several times.

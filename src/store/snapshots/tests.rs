@@ -5,7 +5,7 @@ use std::ops::Range;
 use bytes::Bytes;
 
 use crate::conversation::{
-    Action, EVENT_RUN, Fill, FillPart, FrameLocation, Lender, Outcome, Records, Uncopied, place_of_fork,
+    Action, EVENT_RUN, Fill, FillPart, FrameLocation, Outcome, Records, SourceRef, Uncopied, fork_lookup_key,
 };
 use crate::store::Applied;
 use crate::store::testing::{Fixture, id};
@@ -32,7 +32,7 @@ fn a_snapshot_has_what_a_fork_has_so_far() {
     let source = long();
     let planned = source.store.read(&id("c0"), |c, outside| c.plan_fork(&id("c0"), outside, EVENTS));
     let mut begun = planned.unwrap().unwrap().unwrap().finish(Vec::new(), &[]);
-    begun.source.lender = Lender::Loan { group: 7, first_loan: 20, loan: 30 };
+    begun.source.reference = SourceRef::Pin { group: 7, first_pin: 20, pin: 30 };
     let from = begun.source.clone();
     let fill = |part| Action::Fill(Fill { source: from.clone(), part });
 
@@ -61,7 +61,7 @@ fn a_snapshot_has_what_a_fork_has_so_far() {
     let mut there = Fixture::new(0);
     there.store.install(None, at, Bytes::new(), &mut blocks).unwrap();
     there.store.verify().unwrap();
-    assert_eq!(there.store.at_place(place_of_fork(7, 30)).unwrap(), Some(id("fork")));
+    assert_eq!(there.store.by_lookup_key(fork_lookup_key(7, 30)).unwrap(), Some(id("fork")));
     there.index = here.index;
     assert_eq!(there.store.logical_digest().unwrap(), here.store.logical_digest().unwrap());
 

@@ -225,7 +225,8 @@ mod tests {
             assert_eq!(self.index.count().unwrap(), self.meta.tally);
         }
 
-        /// What a log tells of an id: the log index of its newest record, and where its next life begins.
+        /// What a log tells of an id: the log index of its newest record, and where its next generation
+        /// begins.
         fn newest(&self, log: &ErasureLog, name: u8) -> Option<(u64, u64)> {
             let newest = log.newest_of_digest(&[name; 16], &self.index).unwrap();
             newest.map(|(at, record)| (at, record.erasure.next_version))
@@ -262,7 +263,7 @@ mod tests {
             }
         }
         log.add(7, record(1, 30));
-        // An event of this conversation was erased. That begins no new life.
+        // A message of this conversation was redacted. That begins no new generation.
         log.add(8, ErasureRecord { seq: 4, ..record(2, 0) });
         assert_eq!([1, 2].map(|name| saved.newest(&log, name)), [Some((7, 30)), Some((3, 20))]);
         assert_eq!(log.records_from(4, 1, &saved.index).unwrap(), [(7, record(1, 30))]);

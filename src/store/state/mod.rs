@@ -60,11 +60,11 @@ impl GroupState {
         }
     }
 
-    /// Whether a conversation is certainly still in the life that began with this version. Under a new life
-    /// of its id, other runs have the same numbers.
-    pub(super) fn is_in_life(&self, id: &ConversationId, first_version: u64) -> bool {
-        let is_in_life = |conversation: &Conversation| conversation.first_version() == first_version;
-        !self.erasures.has_records() || self.records.get(id).is_some_and(is_in_life)
+    /// Whether a conversation is certainly still in the generation that began with this version. Under a new
+    /// generation of its id, other runs have the same numbers.
+    pub(super) fn is_in_generation(&self, id: &ConversationId, first_version: u64) -> bool {
+        let is_in_generation = |conversation: &Conversation| conversation.first_version() == first_version;
+        !self.erasures.has_records() || self.records.get(id).is_some_and(is_in_generation)
     }
 
     /// Forgets the group's contents. The index must be emptied, too. What stays is whether the replica was

@@ -131,7 +131,7 @@ impl LiveRecord {
         self.labels.listed(lists, &self.conversation)
     }
 
-    /// Applies an archive mark. Returns false if the archive was that far already.
+    /// Applies an archive watermark. Returns false if the archive was that far already.
     pub(in crate::store) fn mark_archived(
         &mut self,
         memory: &RecordMemory,
@@ -196,7 +196,7 @@ impl LiveRecord {
 
     /// Counts the bytes again after a command. For those of the conversation it visits all open messages, of
     /// which there may be many. So appends wait for that until they have added an eighth of them. Keys and
-    /// ids count at once: the first command that looks one up has read them all.
+    /// ids count immediately: the first command that looks one up has read them all.
     pub(in crate::store) fn count_changed_bytes(&mut self, memory: &RecordMemory, command: &Command) {
         let last_seq = self.conversation.last_seq();
         let (added, open) = (last_seq.saturating_sub(self.counted_seq), last_seq % EVENT_RUN);

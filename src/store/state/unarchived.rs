@@ -1,9 +1,9 @@
 //! Which conversations of a group the archive is behind on, and by how much in total.
 //!
-//! The truth is in the records: a conversation's version and its archive mark. Tracking only saves scanning
-//! all records again and again, so it may be lost. It remembers conversations that changed since the archiver
-//! last took them. When more than [`CHANGED_MAX`] changed, the records are scanned again. They are also
-//! scanned, in steps, when tracking begins: at each start and at each change of leader.
+//! The records are authoritative: a conversation's version and its archive watermark. Tracking only saves
+//! scanning all records again and again, so it may be lost. It remembers conversations that changed since the
+//! archiver last took them. When more than [`CHANGED_MAX`] changed, the records are scanned again. They are
+//! also scanned, in steps, when tracking begins: at each start and at each change of leader.
 
 use std::collections::{BTreeMap, HashSet};
 
@@ -38,7 +38,7 @@ pub(in crate::store) struct Unarchived {
     starts: u64,
 }
 
-/// What is tracked besides the records.
+/// What is tracked in addition to the records.
 ///
 /// - `lag` is the sum over all conversations in `counted`. Those beyond it are added when a scan
 ///   first reaches them.

@@ -1,5 +1,5 @@
-//! What apply has produced since the last checkpoint, besides conversation records: sealed runs, idempotency
-//! keys and ids of events.
+//! What apply has produced since the last checkpoint, other than conversation records: sealed runs,
+//! idempotency keys and ids of events.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
@@ -26,7 +26,7 @@ pub(in crate::store) struct Unsaved {
 #[derive(Default)]
 pub(in crate::store) struct Changes {
     /// Conversations that were erased. Older changes of them do not count, nor does what the index has. Newer
-    /// ones are of another life.
+    /// ones are of another generation.
     erased: HashSet<ConversationId>,
     runs: UnsavedRuns,
     /// By number. `None` stands for a key that was removed.
@@ -36,7 +36,7 @@ pub(in crate::store) struct Changes {
 }
 
 impl Unsaved {
-    /// Keeps the effects of a command and returns its reply.
+    /// Keeps the effects of a command and returns its outcome.
     pub(in crate::store) fn absorb(&mut self, id: &ConversationId, effects: Effects) -> Outcome {
         let Changes { runs, keys, event_ids, .. } = &mut self.newest;
         effects.sealed_events.into_iter().for_each(|run| runs.insert(id, run));
@@ -50,7 +50,7 @@ impl Unsaved {
         if !effects.event_ids.is_empty() {
             event_ids.entry(id.clone()).or_default().extend(effects.event_ids);
         }
-        effects.reply
+        effects.outcome
     }
 
     /// Keeps a run in place of an existing one with the same number. The index has the old one until the next
@@ -129,8 +129,8 @@ impl Unsaved {
 }
 
 impl Changes {
-    /// Removes what was erased. Call it before anything else is written: a new life may follow in the same
-    /// batch.
+    /// Removes what was erased. Call it before anything else is written: a new generation may follow in the
+    /// same batch.
     pub(in crate::store) fn erase(
         &self,
         index: &GroupIndex,

@@ -1,5 +1,5 @@
-//! The sealed runs, idempotency keys and ids of events of a group, wherever they are. Also what apply needs
-//! besides them.
+//! The sealed runs, idempotency keys and ids of events of a group, wherever they are. Also the other state
+//! that apply needs.
 
 use std::collections::HashMap;
 use std::ops::Range;

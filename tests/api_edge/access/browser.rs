@@ -4,7 +4,7 @@ use serde_json::json;
 
 use super::{ROOT, address, client, secret};
 use crate::browser::Browser;
-use crate::support::{PATIENCE, fresh, shared};
+use crate::harness::{PATIENCE, fresh, shared};
 
 /// Stands in for the application's backend. Its tokens follow for a moment only.
 const BACKEND: &str = r#"
@@ -14,8 +14,8 @@ async function mint(secret, sub, conversation) {
   const claims = { aud: "fastpaca", sub, conversation, exp: now + 60, follow_until: now + 0.4 };
   const signed = [{ alg: "HS256", kid: "reader" }, claims].map((part) => base64(JSON.stringify(part))).join(".");
   const key = await crypto.subtle.importKey("raw", bytes(secret), { name: "HMAC", hash: "SHA-256" }, false, ["sign"]);
-  const tag = new Uint8Array(await crypto.subtle.sign("HMAC", key, bytes(signed)));
-  return `${signed}.${base64(String.fromCharCode(...tag))}`;
+  const signature = new Uint8Array(await crypto.subtle.sign("HMAC", key, bytes(signed)));
+  return `${signed}.${base64(String.fromCharCode(...signature))}`;
 }"#;
 
 #[tokio::test]

@@ -2,11 +2,12 @@
 
 use reqwest::Method;
 use serde_json::{Value, json};
+use support::client::Response;
+use support::rng::Rng;
 
 use super::views::{VIEWS, add_new_fields, check, check_hidden, seed, whole};
 use super::{ROOT, address, client, socket, token};
-use crate::rng::Rng;
-use crate::support::{Answer, fresh};
+use crate::harness::fresh;
 
 /// A reply in each format, and the widest marker that the views `text` and `messages` see of its chunks.
 fn replies() -> [(&'static str, [&'static str; 2], Value); 7] {
@@ -118,7 +119,7 @@ async fn no_reader_of_a_reply_gets_what_its_view_hides() {
         backend.send(Method::POST, &path, json!({"chunks": chunks})).await.expect(200);
         let page = client(of("text"));
         let open = page.get(&format!("{id}/replies")).await.expect(200);
-        let stopped = Answer::of(page.request(Method::POST, &format!("{reply}/stop"))).await.expect(200);
+        let stopped = Response::of(page.request(Method::POST, &format!("{reply}/stop"))).await.expect(200);
         let outcome = page.get(&reply).await.expect(200);
         check(&[open, stopped, outcome].each_ref().map(whole).concat(), "", &what);
 

@@ -7,11 +7,12 @@ use std::time::{Duration, Instant};
 use fastpaca::config::{LoadedConfig, read_keys};
 use reqwest::Method;
 use serde_json::{Value, json};
+use support::client::Response;
+use support::process;
 
 use super::{GUARDED, Guarded, KEYS, ROOT, address, client, get, in_path, keys_file, secret, socket, token};
-use crate::process;
+use crate::harness::{Client, PATIENCE, fresh};
 use crate::streams::Events;
-use crate::support::{Answer, Client, PATIENCE, fresh};
 
 #[tokio::test]
 async fn a_key_is_rotated_without_a_restart_and_takes_its_tokens_and_streams_with_it() {
@@ -131,7 +132,7 @@ async fn a_tenant_learns_nothing_of_other_tenants() {
     fork(&ids("acme")[0]).await.expect(201);
 
     let erase = root.request(Method::DELETE, &format!("{}?erase=true", in_path(&ids("other")[0])));
-    let number = Answer::of(erase).await.expect(202).json["erasure"].take();
+    let number = Response::of(erase).await.expect(202).json["erasure"].take();
     let Value::Object(told) = get(&acme, &format!("/v1/erasures/{number}")).await.expect(200).json else {
         panic!()
     };

@@ -2,8 +2,6 @@
 
 mod browser;
 mod chunks;
-#[path = "../../support/jwt.rs"]
-mod jwt;
 mod keys;
 mod replies;
 mod revocation;
@@ -19,16 +17,18 @@ use std::time::Duration;
 use fastpaca::config::{Config, Secret};
 use reqwest::Method;
 use serde_json::{Value, json};
+use support::client::Response;
+use support::jwt;
 use tempfile::TempDir;
 use tokio_tungstenite::tungstenite::client::IntoClientRequest;
 
 use self::jwt::after;
+use crate::harness::{CONVERSATIONS, Client, TestServer, fresh, shared};
 use crate::streams::Socket;
-use crate::support::{Answer, CONVERSATIONS, Client, TestServer, fresh, shared};
 
 const ROOT: &str = "the-api-key-that-may-do-everything";
 
-/// The name of each key, and its fields besides the secret.
+/// The name of each key, and its fields other than the secret.
 const KEYS: [(&str, &str); 6] = [
     ("reader", r#"rights = ["read"]"#),
     ("writer", r#"rights = ["write"]"#),
@@ -104,8 +104,8 @@ fn in_path(id: &str) -> String {
     id.replace('/', "%2F")
 }
 
-async fn get(client: &Client, path: &str) -> Answer {
-    Answer::of(client.raw(Method::GET, path)).await
+async fn get(client: &Client, path: &str) -> Response {
+    Response::of(client.raw(Method::GET, path)).await
 }
 
 /// Opens a stream as a browser's `WebSocket` does.

@@ -9,9 +9,9 @@ use tokio::io::AsyncWriteExt;
 use tokio::time::{sleep, timeout};
 
 use super::{Guarded, ROOT, get, keys_file, secret, token};
+use crate::harness::PATIENCE;
 use crate::replies::Reply;
 use crate::replies::pipes::last_words;
-use crate::support::PATIENCE;
 
 const WRITER: (&str, &str) = ("writer", r#"rights = ["write"]"#);
 

@@ -4,9 +4,11 @@ use std::collections::BTreeSet;
 
 use reqwest::{Method, RequestBuilder};
 use serde_json::{Value, json};
+use support::client::Response;
+use support::jwt;
 
-use super::{ROOT, address, after, claims, jwt, secret, token};
-use crate::support::{Answer, CONVERSATIONS, Client};
+use super::{ROOT, address, after, claims, secret, token};
+use crate::harness::{CONVERSATIONS, Client};
 
 const ANYBODY: &str = "anybody";
 const KEYS: &str = "reader writer acme other operator backup";
@@ -15,7 +17,7 @@ const WRITERS: &str = "writer acme";
 const TOKENS: &str = "text all prefix stop reader-stop";
 const STREAMS: &str = "in-url in-subprotocol";
 
-/// Who may call each route besides the API key, which may call all. `{id}` is `acme/u1/chat`.
+/// Who may call each route other than the API key, which may call all. `{id}` is `acme/u1/chat`.
 const ROWS: &[(&str, &[&str])] = &[
     ("GET /", &[ANYBODY]),
     ("GET /health/live", &[ANYBODY]),
@@ -151,12 +153,12 @@ async fn every_route_admits_the_callers_of_its_row_and_no_others() {
         let admitted: Vec<&str> = row.iter().flat_map(|callers| callers.split(' ')).chain(["root"]).collect();
         let callers = KNOWN.split(' ').chain(["root"]).map(|caller| (caller, 403));
         let callers = callers.chain(UNKNOWN.split(' ').map(|caller| (caller, 401)));
-        for (turn, (caller, refusal)) in callers.enumerate() {
+        for (turn, (caller, rejection)) in callers.enumerate() {
             let id = IDS[(number + turn) % IDS.len()];
-            let Answer { status, text, .. } = Answer::of(request(&client, route, id, caller)).await;
-            let refused = Some(status.as_u16()).filter(|status| matches!(status, 401 | 403 | 429 | 500));
+            let Response { status, text, .. } = Response::of(request(&client, route, id, caller)).await;
+            let rejected = Some(status).filter(|status| matches!(status, 401 | 403 | 429 | 500));
             let is_admitted = admitted.contains(&caller) || admitted.contains(&ANYBODY);
-            assert_eq!(refused, (!is_admitted).then_some(refusal), "{route} of {id} by {caller}: {text}");
+            assert_eq!(rejected, (!is_admitted).then_some(rejection), "{route} of {id} by {caller}: {text}");
         }
     }
 }
@@ -166,8 +168,8 @@ async fn no_route_takes_a_similar_id_for_one_within_the_prefix() {
     let client = Client::new(CONVERSATIONS, address());
     for route in fastpaca::api::route_names().iter().filter(|route| route.contains("{id}")) {
         for (id, caller) in LOOKALIKES.iter().flat_map(|id| [(id, "acme"), (id, "prefix")]) {
-            let answer = Answer::of(request(&client, route, id, caller)).await;
-            assert_eq!(answer.json["error"], "forbidden", "{route} of {id} by {caller}: {}", answer.text);
+            let response = Response::of(request(&client, route, id, caller)).await;
+            assert_eq!(response.json["error"], "forbidden", "{route} of {id} by {caller}: {}", response.text);
         }
     }
 }

@@ -3,10 +3,12 @@
 use futures_util::future::join_all;
 use reqwest::Method;
 use serde_json::{Value, json};
+use support::client::Response;
+use support::jwt;
 
-use super::{Guarded, KEYS, ROOT, address, after, claims, client, get, in_path, jwt, secret, socket, token};
+use super::{Guarded, KEYS, ROOT, address, after, claims, client, get, in_path, secret, socket, token};
+use crate::harness::{CONVERSATIONS, Client, fresh, shared};
 use crate::streams::Events;
-use crate::support::{Answer, CONVERSATIONS, Client, fresh, shared};
 
 #[tokio::test]
 async fn only_a_correctly_signed_token_is_told_what_is_wrong() {
@@ -75,9 +77,9 @@ async fn a_token_in_a_url_is_short_lived_and_for_one_conversation() {
     ] {
         let request = client.request(Method::GET, &format!("a%2Fb/stream?token={}", token("writer", wrong)));
         let origin = format!("http://{}", shared());
-        let refused = Answer::of(request.header("origin", &origin)).await;
-        assert!(refused.fails(401, "unauthorized").contains("in a URL"));
-        assert_eq!(refused.header("access-control-allow-origin"), origin, "a page can read why");
+        let rejected = Response::of(request.header("origin", &origin)).await;
+        assert!(rejected.fails(401, "unauthorized").contains("in a URL"));
+        assert_eq!(rejected.header("access-control-allow-origin"), origin, "a page can read why");
     }
 }
 
@@ -120,17 +122,17 @@ async fn a_user_has_limits_that_new_tokens_do_not_reset() {
     client(ROOT).create(&path).await;
     let of = |key: &str, sub: &str| token(key, json!({"conversation": id, "sub": sub}));
     let http = Client::new(CONVERSATIONS, address());
-    let ask = |token: String| Answer::of(http.request(Method::GET, &path).bearer_auth(token));
+    let ask = |token: String| Response::of(http.request(Method::GET, &path).bearer_auth(token));
     let mut admitted = 0;
-    let refused = loop {
-        let answers = join_all((0..20).map(|_| ask(of("acme", "busy")))).await;
-        admitted += answers.iter().filter(|answer| answer.status == 200).count();
+    let rejected = loop {
+        let responses = join_all((0..20).map(|_| ask(of("acme", "busy")))).await;
+        admitted += responses.iter().filter(|response| response.status == 200).count();
         assert!(admitted < 10_000, "there is no limit");
-        if let Some(refused) = answers.into_iter().find(|answer| answer.status != 200) {
-            break refused;
+        if let Some(rejected) = responses.into_iter().find(|response| response.status != 200) {
+            break rejected;
         }
     };
-    refused.fails(429, "rate_limited");
+    rejected.fails(429, "rate_limited");
     assert!(admitted >= 100, "{admitted}");
     ask(of("acme", "calm")).await.expect(200);
     ask(of("reader", "busy")).await.expect(200);
@@ -154,7 +156,8 @@ async fn tokens_leave_room_for_backends_and_count_against_the_rate_of_their_key(
     node.client(secret("reader")).get("a/events?cursor=0&wait=0").await.expect(200);
 
     let callers = [secret("slow"), of("slow"), of("slow"), of("slow")].map(|caller| node.client(caller));
-    let answers = join_all(callers.iter().map(|caller| get(caller, "/v1/conversations/a"))).await;
-    let refused = answers.iter().find(|answer| answer.status != 200).expect("one a second is admitted");
-    assert!(refused.fails(429, "rate_limited").starts_with("This key"));
+    let responses = join_all(callers.iter().map(|caller| get(caller, "/v1/conversations/a"))).await;
+    let rejected =
+        responses.iter().find(|response| response.status != 200).expect("one a second is admitted");
+    assert!(rejected.fails(429, "rate_limited").starts_with("This key"));
 }

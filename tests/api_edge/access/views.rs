@@ -4,11 +4,12 @@
 
 use reqwest::Method;
 use serde_json::{Value, json};
+use support::client::Response;
+use support::rng::Rng;
 
 use super::{ROOT, address, client, get, in_path, socket, token};
-use crate::rng::Rng;
+use crate::harness::{Client, fresh};
 use crate::streams::Events;
-use crate::support::{Answer, Client, fresh};
 
 pub(super) const VIEWS: [&str; 3] = ["text", "messages", "all"];
 
@@ -130,8 +131,8 @@ pub(super) fn check(seen: &str, view: &str, what: &str) {
     }
 }
 
-pub(super) fn whole(answer: &Answer) -> String {
-    format!("{:?} {}\n", answer.headers, answer.text)
+pub(super) fn whole(response: &Response) -> String {
+    format!("{:?} {}\n", response.headers, response.text)
 }
 
 /// Every response and frame that a token gets for a conversation that was deleted.
@@ -150,7 +151,7 @@ async fn everything(id: &str, format: &str, view: &str) -> String {
     }
     let export =
         page.request(Method::GET, &format!("{path}/events")).header("accept", "application/x-ndjson");
-    seen += &whole(&Answer::of(export).await.expect(200));
+    seen += &whole(&Response::of(export).await.expect(200));
     let mut frames = socket(address(), &format!("{path}/stream?cursor=0"), &token).await;
     while let Ok(frame) = frames.next().await {
         seen += &frame.to_string();
@@ -201,7 +202,7 @@ async fn no_response_or_frame_has_what_the_view_hides() {
 }
 
 #[tokio::test]
-async fn cursors_pass_over_hidden_events_and_tags_depend_on_the_view() {
+async fn cursors_pass_over_hidden_events_and_etags_depend_on_the_view() {
     let (id, backend) = (fresh("holes"), client(ROOT));
     let roles = ["system", "user", "system", "system", "assistant"];
     let events = roles.iter().enumerate().map(|(at, role)| {
@@ -231,10 +232,10 @@ async fn cursors_pass_over_hidden_events_and_tags_depend_on_the_view() {
         assert_eq!(read(hidden).await, read(missing).await, "{hidden}");
     }
 
-    let tag = async |caller: Client| caller.get(&id).await.expect(200).header("etag").to_owned();
-    let mut tags = std::collections::BTreeSet::from([tag(backend).await]);
+    let etag = async |caller: Client| caller.get(&id).await.expect(200).header("etag").to_owned();
+    let mut etags = std::collections::BTreeSet::from([etag(backend).await]);
     for view in [json!({}), json!({}), json!({"see": "messages"}), json!({"metadata": ["title"]})] {
-        tags.insert(tag(with(view)).await);
+        etags.insert(etag(with(view)).await);
     }
-    assert_eq!(tags.len(), 4, "{tags:?}");
+    assert_eq!(etags.len(), 4, "{etags:?}");
 }

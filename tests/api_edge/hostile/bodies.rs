@@ -1,4 +1,4 @@
-//! Bodies that are no JSON, have members of wrong types, or are too large.
+//! Bodies that are no JSON, have fields of wrong types, or are too large.
 
 use std::time::Duration;
 
@@ -6,16 +6,17 @@ use fastpaca::config::Secret;
 use reqwest::Method;
 use reqwest::header::CONTENT_TYPE;
 use serde_json::{Value, json};
+use support::client::Response;
+use support::process::{Node, peak_resident_bytes, resident_bytes};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use crate::process::{Node, peak_resident_bytes, resident_bytes};
-use crate::support::{Answer, CONVERSATIONS, Client, DIALECTS, PATIENCE, TestServer, fresh};
+use crate::harness::{CONVERSATIONS, Client, DIALECTS, PATIENCE, TestServer, fresh};
 
-async fn post_text(client: &Client, id: &str, text: impl Into<reqwest::Body>) -> Answer {
+async fn post_text(client: &Client, id: &str, text: impl Into<reqwest::Body>) -> Response {
     let request = client.request(Method::POST, &client.log(id)).header(CONTENT_TYPE, "application/json");
-    Answer::of(request.body(text)).await
+    Response::of(request.body(text)).await
 }
 
 #[tokio::test]
@@ -24,8 +25,7 @@ async fn bodies_that_are_not_json_are_named_as_such() {
         let client = Client::shared(words);
         let id = fresh("not-json");
         client.create(&id).await;
-        let in_event =
-            |member: &str| format!(r#"{{"{}":{{"role":"user","parts":[{member}]}}}}"#, words.event);
+        let in_event = |field: &str| format!(r#"{{"{}":{{"role":"user","parts":[{field}]}}}}"#, words.event);
         for text in [
             String::new(),
             "{".to_owned(),
@@ -50,7 +50,7 @@ async fn bodies_that_are_not_json_are_named_as_such() {
                 "metadata" => Method::PATCH,
                 _ => Method::PUT,
             };
-            Answer::of(client.request(method, &path).body("{\"a\":")).await.fails(400, "invalid_json");
+            Response::of(client.request(method, &path).body("{\"a\":")).await.fails(400, "invalid_json");
         }
         assert_eq!(client.get(&id).await.json["version"], 0);
     }
@@ -106,7 +106,7 @@ async fn wrong_types_for_every_field_are_named() {
 }
 
 #[tokio::test]
-async fn bodies_over_the_limit_are_refused_whole() {
+async fn bodies_over_the_limit_are_rejected_whole() {
     // A segment of the default size, into which the largest batch fits.
     let server =
         TestServer::start(|config| (config.segment_bytes, config.body_max_bytes) = (64 << 20, 1 << 20));
@@ -130,11 +130,11 @@ async fn bodies_over_the_limit_are_refused_whole() {
     assert!(message.starts_with("events[0]"), "{message}");
     let put =
         client.request(Method::PUT, &id).body(format!(r#"{{"metadata":{{"a":"{}"}}}}"#, "x".repeat(1 << 20)));
-    Answer::of(put).await.fails(413, "too_large");
+    Response::of(put).await.fails(413, "too_large");
 }
 
 #[tokio::test]
-async fn a_client_that_is_still_sending_sees_the_refusal() {
+async fn a_client_that_is_still_sending_sees_the_rejection() {
     let server = TestServer::start(|config| {
         config.api_keys = vec![Secret::new("k")];
         config.max_inflight_requests = 1;
@@ -157,18 +157,18 @@ async fn a_client_that_is_still_sending_sees_the_refusal() {
             socket.write_all(&piece).await.unwrap_or_else(|error| panic!("{status}: {error}"));
             tokio::time::sleep(Duration::from_millis(10)).await;
             if sent == pieces / 2 {
-                // The refused request does not count as a request in flight.
+                // The rejected request does not count as a request in flight.
                 client.get("absent").await.fails(404, "not_found");
             }
         }
-        let mut answer = [0; 12];
-        timeout(PATIENCE, socket.read_exact(&mut answer)).await.unwrap().unwrap();
-        assert_eq!(String::from_utf8_lossy(&answer), format!("HTTP/1.1 {status}"));
+        let mut response = [0; 12];
+        timeout(PATIENCE, socket.read_exact(&mut response)).await.unwrap().unwrap();
+        assert_eq!(String::from_utf8_lossy(&response), format!("HTTP/1.1 {status}"));
     }
 }
 
 #[tokio::test]
-async fn a_hundred_megabytes_are_refused_in_bounded_memory() {
+async fn a_hundred_megabytes_are_rejected_in_bounded_memory() {
     let dir = tempfile::tempdir().unwrap();
     let server = Node::in_dir(dir.path()).with_env("FASTPACA_TOKEN_ESTIMATOR", "chars:4").start().unwrap();
     let client = Client::new(CONVERSATIONS, server.address());
@@ -187,7 +187,7 @@ async fn a_hundred_megabytes_are_refused_in_bounded_memory() {
 }
 
 #[tokio::test]
-async fn millions_of_items_are_refused_in_bounded_memory() {
+async fn millions_of_items_are_rejected_in_bounded_memory() {
     let dir = tempfile::tempdir().unwrap();
     let server = Node::in_dir(dir.path()).with_env("FASTPACA_TOKEN_ESTIMATOR", "chars:4").start().unwrap();
     let client = Client::new(CONVERSATIONS, server.address());
@@ -210,11 +210,11 @@ async fn millions_of_items_are_refused_in_bounded_memory() {
 }
 
 #[tokio::test]
-async fn a_large_body_is_rejected_while_uploads_are_behind() {
+async fn a_large_body_is_rejected_while_uploads_are_throttled() {
     let server = TestServer::start(|config| config.upload_bytes_per_second = Some(16 << 10));
     let (client, id) = (Client::new(CONVERSATIONS, server.address), fresh("uploads"));
     client.create(&id).await;
-    // The first upload is admitted at once, and takes up the next two minutes.
+    // The first upload is admitted immediately, and takes up the next two minutes.
     let photo = json!({"role": "user", "content": "a".repeat(2 << 20), "token_count": 1});
     client.post(&id, json!({"events": [photo]})).await.expect(201);
 

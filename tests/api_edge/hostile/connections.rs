@@ -1,24 +1,25 @@
-//! Connections that send slowly, nothing or garbage, and connections that take all places.
+//! Connections that send slowly, nothing or garbage, and connections that take all slots.
 
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use fastpaca::config::PEER_PATH;
 use reqwest::Method;
+use support::client::Response;
+use support::process::{Node, probe};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use crate::process::{Node, probe};
-use crate::support::{Answer, CONVERSATIONS, Client, PATIENCE, TestServer};
+use crate::harness::{CONVERSATIONS, Client, PATIENCE, TestServer};
 
 /// Sends bytes and reads until the connection ends.
 pub(crate) async fn exchange(address: SocketAddr, bytes: &[u8]) -> String {
     let mut socket = TcpStream::connect(address).await.unwrap();
     let _ = socket.write_all(bytes).await;
-    let mut answer = Vec::new();
-    let _ = timeout(PATIENCE, socket.read_to_end(&mut answer)).await.expect("the connection ends");
-    String::from_utf8_lossy(&answer).into_owned()
+    let mut response = Vec::new();
+    let _ = timeout(PATIENCE, socket.read_to_end(&mut response)).await.expect("the connection ends");
+    String::from_utf8_lossy(&response).into_owned()
 }
 
 #[tokio::test]
@@ -33,8 +34,8 @@ async fn slow_heads_bodies_and_idle_starts_are_cut_off() {
         ["", "P", "PRI * HTTP/2.0\r\n", "GET /health/live HT", "GET /health/live HTTP/1.1\r\nhost: x\r\n"]
     {
         let started = Instant::now();
-        let answer = exchange(address, head.as_bytes()).await;
-        assert!(!answer.contains(" 200 "), "{head:?}: {answer}");
+        let response = exchange(address, head.as_bytes()).await;
+        assert!(!response.contains(" 200 "), "{head:?}: {response}");
         assert!(started.elapsed() < PATIENCE, "{head:?}");
     }
     // Half of a second request, on a connection that has already served one.
@@ -42,16 +43,16 @@ async fn slow_heads_bodies_and_idle_starts_are_cut_off() {
     reused.write_all(b"GET /health/live HTTP/1.1\r\nhost: x\r\n\r\n").await.unwrap();
     tokio::time::sleep(Duration::from_millis(200)).await;
     reused.write_all(b"GET /health").await.unwrap();
-    let mut answer = String::new();
-    let _ = timeout(PATIENCE, reused.read_to_string(&mut answer)).await.expect("the connection ends");
-    assert_eq!(answer.matches(" 200 OK").count(), 1, "{answer}");
+    let mut response = String::new();
+    let _ = timeout(PATIENCE, reused.read_to_string(&mut response)).await.expect("the connection ends");
+    assert_eq!(response.matches(" 200 OK").count(), 1, "{response}");
     let body =
         b"POST /v1/conversations/a/events HTTP/1.1\r\nhost: x\r\ncontent-length: 100\r\n\r\n{\"event\"";
-    let answer = exchange(address, body).await;
-    assert!(answer.starts_with("HTTP/1.1 408") && answer.contains("request_timeout"), "{answer}");
+    let response = exchange(address, body).await;
+    assert!(response.starts_with("HTTP/1.1 408") && response.contains("request_timeout"), "{response}");
     let body = b"POST /internal/restore HTTP/1.1\r\nhost: x\r\ncontent-length: 100\r\n\r\n\x01";
-    let answer = exchange(address, body).await;
-    assert!(answer.starts_with("HTTP/1.1 408") && answer.contains("request_timeout"), "{answer}");
+    let response = exchange(address, body).await;
+    assert!(response.starts_with("HTTP/1.1 408") && response.contains("request_timeout"), "{response}");
     // A client that sends its head byte by byte, so that the connection is never idle.
     let mut dripping = TcpStream::connect(address).await.unwrap();
     let started = Instant::now();
@@ -67,9 +68,9 @@ async fn an_idle_connection_outlives_the_header_timeout() {
     let mut socket = TcpStream::connect(server.address).await.unwrap();
     for _ in 0..3 {
         socket.write_all(b"GET /health/live HTTP/1.1\r\nhost: x\r\n\r\n").await.unwrap();
-        let mut answer = [0; 512];
-        let read = timeout(PATIENCE, socket.read(&mut answer)).await.unwrap().unwrap();
-        assert!(answer[..read].starts_with(b"HTTP/1.1 200"));
+        let mut response = [0; 512];
+        let read = timeout(PATIENCE, socket.read(&mut response)).await.unwrap().unwrap();
+        assert!(response[..read].starts_with(b"HTTP/1.1 200"));
         tokio::time::sleep(Duration::from_millis(2_300)).await;
     }
 }
@@ -82,9 +83,9 @@ async fn an_idle_connection_is_kept_for_the_idle_timeout() {
     });
     let mut socket = TcpStream::connect(server.address).await.unwrap();
     socket.write_all(b"GET /health/live HTTP/1.1\r\nhost: x\r\n\r\n").await.unwrap();
-    let answered = Instant::now();
+    let responded = Instant::now();
     let _ = timeout(PATIENCE, socket.read_to_end(&mut Vec::new())).await.expect("it is closed");
-    assert!(answered.elapsed() >= idle, "{:?}", answered.elapsed());
+    assert!(responded.elapsed() >= idle, "{:?}", responded.elapsed());
 }
 
 #[tokio::test]
@@ -97,15 +98,15 @@ async fn half_open_connections_do_not_block_other_clients() {
     let _open = futures_util::future::join_all((0..1_000).map(|_| TcpStream::connect(server.address))).await;
     let client = Client::new(CONVERSATIONS, server.address);
     let served = async {
-        while Answer::try_of(client.raw(Method::GET, "/health/live")).await.is_none() {
+        while Response::try_of(client.raw(Method::GET, "/health/live")).await.is_err() {
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
     };
     timeout(PATIENCE, served).await.expect("the half-open ones are cut off");
-    let metrics = Answer::of(client.raw(Method::GET, "/metrics")).await.expect(200).text;
-    let refused =
+    let metrics = Response::of(client.raw(Method::GET, "/metrics")).await.expect(200).text;
+    let rejected =
         metrics.lines().find_map(|line| line.strip_prefix("fastpaca_connections_refused_total ")).unwrap();
-    assert!(refused.parse::<u64>().unwrap() > 0, "{refused}");
+    assert!(rejected.parse::<u64>().unwrap() > 0, "{rejected}");
 }
 
 /// What monitoring asks for.
@@ -166,9 +167,9 @@ async fn clients_that_take_every_connection_leave_room_for_nodes_and_monitoring(
          sec-websocket-key: dGhlIHNhbXBsZSBub25jZQ==\r\n\r\n"
     );
     node.write_all(upgrade.as_bytes()).await.unwrap();
-    let mut answer = [0; 512];
-    let read = timeout(PATIENCE, node.read(&mut answer)).await.unwrap().unwrap();
-    assert!(answer[..read].starts_with(b"HTTP/1.1 101"), "{}", String::from_utf8_lossy(&answer[..read]));
+    let mut response = [0; 512];
+    let read = timeout(PATIENCE, node.read(&mut response)).await.unwrap().unwrap();
+    assert!(response[..read].starts_with(b"HTTP/1.1 101"), "{}", String::from_utf8_lossy(&response[..read]));
 
     // Silent connections do not use up the reserve for nodes.
     let silent = futures_util::future::join_all((0..64).map(|_| TcpStream::connect(server.address))).await;
@@ -196,7 +197,7 @@ async fn garbage_and_oversized_heads_end_the_connection() {
         b"POST /v1/conversations/a HTTP/1.1\r\nhost: x\r\ncontent-length: 5\r\ncontent-length: 6\r\n\r\nabcdef".to_vec(),
         b"POST /v1/conversations/a HTTP/1.1\r\nhost: x\r\ntransfer-encoding: chunked\r\n\r\nzz\r\n".to_vec(),
     ] {
-        let answer = exchange(address, &bytes).await;
-        assert!(answer.is_empty() || answer.starts_with("HTTP/1.1 4"), "{answer}");
+        let response = exchange(address, &bytes).await;
+        assert!(response.is_empty() || response.starts_with("HTTP/1.1 4"), "{response}");
     }
 }

@@ -1,18 +1,19 @@
-//! Clients that do not read their answers.
+//! Clients that do not read their responses.
 
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use reqwest::Method;
 use serde_json::json;
+use support::client::Response;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpSocket, TcpStream};
 use tokio::time::timeout;
 
-use crate::support::{Answer, CONVERSATIONS, Client, PATIENCE, TestServer, fresh};
+use crate::harness::{CONVERSATIONS, Client, PATIENCE, TestServer, fresh};
 
 #[tokio::test]
-async fn an_unread_answer_blocks_no_other_client() {
+async fn an_unread_response_blocks_no_other_client() {
     let client = Client::shared(CONVERSATIONS);
     let id = fresh("unread");
     client.create(&id).await;
@@ -33,7 +34,7 @@ async fn an_unread_answer_blocks_no_other_client() {
     assert!(started.elapsed() < Duration::from_secs(60));
 }
 
-/// Sends a request and does not read the answer.
+/// Sends a request and does not read the response.
 pub(super) async fn ask_and_ignore(
     address: SocketAddr,
     method: &str,
@@ -49,7 +50,7 @@ pub(super) async fn ask_and_ignore(
 }
 
 #[tokio::test]
-async fn an_unsent_answer_counts_as_a_request_in_flight() {
+async fn an_unsent_response_counts_as_a_request_in_flight() {
     let server = TestServer::start(|config| {
         config.max_inflight_requests = 2;
         config.segment_bytes = 64 << 20;
@@ -60,11 +61,11 @@ async fn an_unsent_answer_counts_as_a_request_in_flight() {
     for _ in 0..16 {
         client.say("a", &"x".repeat(1_000_000), 1).await;
     }
-    let tag = client.get("a/window?budget_tokens=1").await.expect(200).header("etag").to_owned();
+    let etag = client.get("a/window?budget_tokens=1").await.expect(200).header("etag").to_owned();
     let mut unread = Vec::new();
     for (method, path, headers) in [
         ("HEAD", "a/window", String::new()),
-        ("GET", "a/window?budget_tokens=1", format!("if-none-match: {tag}\r\n")),
+        ("GET", "a/window?budget_tokens=1", format!("if-none-match: {etag}\r\n")),
         ("GET", "a/events", "accept: application/x-ndjson\r\n".to_owned()),
         ("GET", "a/stream?cursor=0", "accept: text/event-stream\r\n".to_owned()),
     ] {
@@ -96,7 +97,7 @@ async fn an_unsent_answer_counts_as_a_request_in_flight() {
 }
 
 #[tokio::test]
-async fn unread_answers_share_a_limit_in_bytes() {
+async fn unread_responses_share_a_limit_in_bytes() {
     let server = TestServer::start(|config| {
         config.segment_bytes = 64 << 20;
         // The cache holds the window once for all requests.
@@ -120,24 +121,24 @@ async fn unread_answers_share_a_limit_in_bytes() {
     }
     client.get("a").await.expect(200);
     client.say("a", &"x".repeat(1_000_000), 1).await;
-    // Answers to writes are sent whatever their size.
+    // Responses to writes are sent whatever their size.
     let metadata = json!({"m": "x".repeat((64 << 10) - 8)});
     assert!(client.put("b", json!({"metadata": metadata})).await.expect(201).text.len() > 64 << 10);
-    // So is that something was taken back, but not what it said.
-    let taken = client.send(Method::POST, "a/rewind", json!({"to_seq": 24})).await.expect(200).json;
-    let members = ["to_seq", "events", "has_more"].map(|member| taken[member].clone());
-    assert_eq!(members, [json!(25), json!([]), json!(true)]);
+    // So is that something was rewound, but not what it said.
+    let rewound = client.send(Method::POST, "a/rewind", json!({"to_seq": 24})).await.expect(200).json;
+    let fields = ["to_seq", "events", "has_more"].map(|field| rewound[field].clone());
+    assert_eq!(fields, [json!(25), json!([]), json!(true)]);
     // From now on memory is short, and clients that read nothing are disconnected within seconds.
     let (begun, mut ignored) = (Instant::now(), Vec::new());
-    let refused = loop {
+    let rejected = loop {
         let response = client.request(Method::GET, "a/window").send().await.unwrap();
         if response.status() != 200 {
-            break Answer::read(response).await;
+            break Response::read(response).await.unwrap();
         }
         ignored.push(response);
     };
-    let message = refused.fails(503, "unavailable");
-    assert!(message.contains("answers") && refused.header("retry-after") == "1", "{message}");
+    let message = rejected.fails(503, "unavailable");
+    assert!(message.contains("responses") && rejected.header("retry-after") == "1", "{message}");
     while client.get("a/window").await.status != 200 {
         assert!(begun.elapsed() < Duration::from_secs(20), "nobody makes room");
         tokio::time::sleep(Duration::from_millis(20)).await;
@@ -158,7 +159,7 @@ impl Http2 {
     const PING: u8 = 6;
     const WINDOW_UPDATE: u8 = 8;
 
-    /// Connects, and sets the initial window of each answer to `room` bytes.
+    /// Connects, and sets the initial window of each response to `room` bytes.
     async fn connect(address: SocketAddr, room: u32) -> Http2 {
         let mut connection = Http2(TcpStream::connect(address).await.unwrap());
         connection.0.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").await.unwrap();
@@ -231,7 +232,7 @@ async fn an_http2_stream_that_cannot_be_sent_is_closed_alone() {
     roomless.get(5, "/v1/conversations/a/stream?cursor=0", events).await;
     roomless.get(7, "/v1/conversations/a/events", lines).await;
     roomless.await_each(Http2::HEADERS, &[1, 3, 5, 7]).await;
-    // hyper buffers this whole answer and sends one byte of it.
+    // hyper buffers this whole response and sends one byte of it.
     let mut with_one_byte = Http2::connect(server.address, 1).await;
     with_one_byte.get(1, "/v1/conversations/a", json).await;
     while with_one_byte.next().await.expect("connected").0 != Http2::DATA {}
@@ -249,7 +250,7 @@ async fn an_http2_stream_that_cannot_be_sent_is_closed_alone() {
     timeout(PATIENCE, async { tokio::join!(cut_off, ended) }).await.expect("ended");
     assert!(begun.elapsed() > Duration::from_secs(20), "a pause is not held against anybody");
     client.get("a").await.expect(200);
-    let metrics = Answer::of(client.raw(Method::GET, "/metrics")).await.expect(200).text;
+    let metrics = Response::of(client.raw(Method::GET, "/metrics")).await.expect(200).text;
     for line in ["fastpaca_slow_streams_closed_total 5", "fastpaca_streams 0"] {
         assert!(metrics.lines().any(|other| other == line), "{line}: {metrics}");
     }

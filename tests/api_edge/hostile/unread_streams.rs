@@ -4,15 +4,16 @@ use std::net::SocketAddr;
 
 use reqwest::Method;
 use serde_json::{Value, json};
+use support::client::Response;
+use support::process::{Node, resident_bytes};
 use tokio::io::AsyncReadExt;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use super::unread::ask_and_ignore;
-use crate::process::{Node, resident_bytes};
+use crate::harness::{CONVERSATIONS, Client, PATIENCE, TestServer};
 use crate::replies::Reply;
 use crate::streams::Socket;
-use crate::support::{Answer, CONVERSATIONS, Client, PATIENCE, TestServer};
 
 /// More than the socket buffers hold. Its characters have two bytes, so that fragments split some.
 fn large_text() -> String {
@@ -103,13 +104,13 @@ async fn readers_that_do_not_read_make_room_for_those_that_do() {
         let request = client
             .request(Method::GET, &format!("{id}/events?to_seq=2"))
             .header("accept", "application/x-ndjson");
-        let lines = Answer::of(request).await.text;
+        let lines = Response::of(request).await.text;
         let texts =
             lines.lines().map(|line| serde_json::from_str::<Value>(line).unwrap()["parts"][0]["text"].take());
         assert!(texts.eq(["Hello", &text]));
     };
     let of_events = frames("?cursor=1", "event", "/event/parts/0/text");
     tokio::join!(of_events, frames("?replies=true", "chunks", "/chunks/0"), chunks, export);
-    let metrics = Answer::of(client.raw(Method::GET, "/metrics")).await.text;
+    let metrics = Response::of(client.raw(Method::GET, "/metrics")).await.text;
     assert!(!metrics.contains("\nfastpaca_slow_streams_closed_total 0\n"), "nobody had to go");
 }

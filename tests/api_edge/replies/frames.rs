@@ -51,7 +51,7 @@ async fn a_stream_catches_up_and_then_has_the_open_reply_from_its_beginning() {
     assert_eq!(released.frame().await["seq"], 2);
 }
 
-/// Whatever the stream's pace, each turn reads: question, announcement, all chunks, end, message.
+/// Whatever the stream's pace, each turn reads: user message, announcement, all chunks, end, message.
 #[tokio::test]
 async fn quick_turns_keep_their_order_on_a_websocket() {
     const TURNS: u64 = 8;

@@ -10,10 +10,11 @@ mod writing;
 
 use std::collections::VecDeque;
 
-use reqwest::{Method, RequestBuilder, Response};
+use reqwest::{Method, RequestBuilder};
 use serde_json::{Value, json};
+use support::client::Response;
 
-use crate::support::{Answer, CONVERSATIONS, Client, fresh};
+use crate::harness::{CONVERSATIONS, Client, fresh};
 
 /// A reply that a test has begun.
 pub(crate) struct Reply {
@@ -51,20 +52,20 @@ impl Reply {
         Reply::begin(&self.client, &self.id, reply, options).await
     }
 
-    pub(crate) async fn write(&self, from: u64, chunks: Value) -> Answer {
+    pub(crate) async fn write(&self, from: u64, chunks: Value) -> Response {
         let path = format!("{}/chunks?writer={}&from={from}", self.path, self.writer);
         self.client.send(Method::POST, &path, json!({"chunks": chunks})).await
     }
 
-    pub(crate) async fn end(&self, body: Value) -> Answer {
+    pub(crate) async fn end(&self, body: Value) -> Response {
         self.client.send(Method::POST, &format!("{}/end?writer={}", self.path, self.writer), body).await
     }
 
-    async fn stop(&self) -> Answer {
-        Answer::of(self.client.request(Method::POST, &format!("{}/stop", self.path))).await
+    async fn stop(&self) -> Response {
+        Response::of(self.client.request(Method::POST, &format!("{}/stop", self.path))).await
     }
 
-    async fn get(&self, rest: &str) -> Answer {
+    async fn get(&self, rest: &str) -> Response {
         self.client.get(&format!("{}{rest}", self.path)).await
     }
 
@@ -94,7 +95,7 @@ fn delta(text: &str, finish_reason: Option<&str>) -> Value {
 
 /// Reads the data of server-sent events as they arrive.
 pub(crate) struct Events {
-    response: Response,
+    response: reqwest::Response,
     received: Vec<u8>,
     data: VecDeque<String>,
 }

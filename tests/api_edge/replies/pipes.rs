@@ -2,21 +2,22 @@
 
 use reqwest::Method;
 use serde_json::{Value, json};
+use support::client::Response;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use super::{Events, Reply, delta, ended};
-use crate::support::{Answer, PATIENCE};
+use crate::harness::PATIENCE;
 
 impl Reply {
-    pub(super) async fn pipe(&self, from: u64, body: String) -> Answer {
+    pub(super) async fn pipe(&self, from: u64, body: String) -> Response {
         let path = format!("{}/chunks?writer={}&from={from}", self.path, self.writer);
         let request = self
             .client
             .request(Method::POST, &path)
             .header("content-type", "text/event-stream; charset=utf-8");
-        Answer::of(request.body(body)).await
+        Response::of(request.body(body)).await
     }
 
     /// A pipe that has sent `begun`, and stays open. Returns once a reader has the chunk.
@@ -82,7 +83,7 @@ async fn a_broken_pipe_leaves_the_reply_open_for_another() {
 }
 
 #[tokio::test]
-async fn a_stop_answers_and_closes_a_silent_pipe() {
+async fn a_stop_responds_to_and_closes_a_silent_pipe() {
     let reply = Reply::fresh("text").await;
     let pipe = reply.open_pipe("data: \"Half\"\n\n").await;
     let outcome = reply.stop().await.expect(200).json;

@@ -2,9 +2,10 @@
 
 use reqwest::Method;
 use serde_json::json;
+use support::client::Response;
 
 use super::{Events, Reply, delta};
-use crate::support::{Answer, CONVERSATIONS, Client, TestServer};
+use crate::harness::{CONVERSATIONS, Client, TestServer};
 
 #[tokio::test]
 async fn a_reader_replays_follows_and_resumes() {
@@ -19,12 +20,12 @@ async fn a_reader_replays_follows_and_resumes() {
     assert_eq!(reader.rest().await, [chunks[2].clone(), "[DONE]".into()]);
 
     let rest = format!("id: r:2\ndata: {}\n\ndata: [DONE]\n\n", chunks[2]);
-    assert_eq!(Answer::of(reply.stream("from=2")).await.text, rest);
-    assert_eq!(Answer::of(reply.stream("from=0").header("last-event-id", "r:1")).await.text, rest);
-    let text = Answer::of(reply.stream("as=text")).await.text;
+    assert_eq!(Response::of(reply.stream("from=2")).await.text, rest);
+    assert_eq!(Response::of(reply.stream("from=0").header("last-event-id", "r:1")).await.text, rest);
+    let text = Response::of(reply.stream("as=text")).await.text;
     assert_eq!(text, "id: r:0\ndata: \"Two\\nlines\"\n\nid: r:1\ndata: \"!\"\n\nid: r:2\n\n");
-    Answer::of(reply.stream("as=text").header("last-event-id", "r:2")).await.expect(204);
-    Answer::of(reply.stream("").header("last-event-id", "2")).await.fails(400, "invalid_request");
+    Response::of(reply.stream("as=text").header("last-event-id", "r:2")).await.expect(204);
+    Response::of(reply.stream("").header("last-event-id", "2")).await.fails(400, "invalid_request");
 }
 
 #[tokio::test]
@@ -42,7 +43,7 @@ async fn current_is_what_a_reloaded_page_should_show() {
     assert_eq!((&read[0], &read[2]["type"], &read[3]), (&start, &json!("abort"), &json!("[DONE]")));
 
     for (id, query) in [("absent", ""), (&reply.id, ""), (&reply.id, "after_version=2")] {
-        Answer::of(current(id, query)).await.expect(204);
+        Response::of(current(id, query)).await.expect(204);
     }
     assert_eq!(Events::open(current(&reply.id, "after_version=1")).await.rest().await, read);
     reply.next("newer", json!({"format": "text"})).await;
@@ -54,7 +55,7 @@ async fn current_is_what_a_reloaded_page_should_show() {
 async fn erasing_ends_readers_and_redacting_removes_chunks() {
     let reply = Reply::fresh("text").await;
     let delete =
-        async |path: String| Answer::of(reply.client.request(Method::DELETE, &path)).await.expect(202);
+        async |path: String| Response::of(reply.client.request(Method::DELETE, &path)).await.expect(202);
     reply.write(0, json!(["secret"])).await.expect(200);
     reply.end(json!({})).await.expect(200);
     delete(format!("{}/events/2", reply.id)).await;

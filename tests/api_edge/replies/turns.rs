@@ -2,12 +2,12 @@
 
 use reqwest::Method;
 use serde_json::{Value, json};
+use support::client::Response;
 
 use super::{Reply, ended};
-use crate::support::Answer;
 
 /// The three requests that begin a turn, each with these further fields.
-async fn turn(reply: &Reply, kind: &str, mut fields: Value) -> Answer {
+async fn turn(reply: &Reply, kind: &str, mut fields: Value) -> Response {
     let (method, rest, name, value) = match kind {
         "append" => (Method::POST, "events", "event", json!({"role": "user", "content": "Next"})),
         "rewind" => (Method::POST, "rewind", "to_seq", json!(0)),
@@ -30,7 +30,7 @@ async fn a_new_turn_is_rejected_or_stops_the_reply() {
         turn(&reply, kind, json!({"if_replying": "stop", "if_version": 7})).await.fails(409, "conflict");
         assert_eq!(reply.get("").await.json["status"], "open", "{kind}");
         let done = turn(&reply, kind, json!({"if_replying": "stop", "if_version": 1})).await;
-        assert!(done.status.is_success(), "{kind}: {}", done.text);
+        assert!(done.is_success(), "{kind}: {}", done.text);
         assert_eq!(
             ended(&reply.get("").await.json),
             json!({"status": "stopped", "seqs": [2], "version": 2}),

@@ -2,9 +2,10 @@
 
 use reqwest::Method;
 use serde_json::json;
+use support::client::Response;
 
 use super::{Events, Reply, delta};
-use crate::support::{Answer, CONVERSATIONS, Client, DIALECTS, TestServer};
+use crate::harness::{CONVERSATIONS, Client, DIALECTS, TestServer};
 
 #[tokio::test]
 async fn a_reply_is_appended_once_although_every_request_is_repeated() {
@@ -133,7 +134,7 @@ async fn each_new_event_is_counted_once() {
         client.send(Method::POST, &log, body.clone()).await.expect(201);
         client.send(Method::POST, &log, body).await.expect(200);
     }
-    let metrics = Answer::of(client.raw(Method::GET, "/metrics")).await.text;
+    let metrics = Response::of(client.raw(Method::GET, "/metrics")).await.text;
     assert!(metrics.contains("\nfastpaca_appended_events_total 5\n"), "{metrics}");
 }
 
@@ -170,7 +171,7 @@ async fn wrong_requests_name_their_fault() {
 }
 
 #[tokio::test]
-async fn limits_reject_or_cut_and_free_their_places() {
+async fn limits_reject_or_cut_and_free_their_slots() {
     let server =
         TestServer::start(|config| (config.body_max_bytes, config.reply_max_connections) = (4_096, 1));
     let reply = Reply::at(&Client::new(CONVERSATIONS, server.address), "text").await;
@@ -187,9 +188,9 @@ async fn limits_reject_or_cut_and_free_their_places() {
     assert!(reply.text(2).await.as_str().unwrap().contains("xy"));
     reply.get("/stream").await.expect(200);
 
-    let beside = json!({"format": "text", "if_replying": "proceed"});
+    let concurrent = json!({"format": "text", "if_replying": "proceed"});
     for number in 0..8 {
-        reply.next(&number.to_string(), beside.clone()).await;
+        reply.next(&number.to_string(), concurrent.clone()).await;
     }
-    reply.client.put(&format!("{}/replies/8", reply.id), beside).await.fails(429, "rate_limited");
+    reply.client.put(&format!("{}/replies/8", reply.id), concurrent).await.fails(429, "rate_limited");
 }

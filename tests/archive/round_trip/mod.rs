@@ -1,8 +1,9 @@
 //! Whatever the server accepts survives every form that it is stored in.
 //!
 //! A node gets random sequences of all commands. Then its responses are compared with those after a rebuild
-//! from images, those of a restored backup and a restored archive, and those of a node that joins and gets
-//! snapshots. `FASTPACA_SEED=N` runs other sequences, and `FASTPACA_TEST_CYCLES=N` runs N times as many.
+//! from local snapshots, those of a restored backup and a restored archive, and those of a node that joins
+//! and gets snapshots. `FASTPACA_SEED=N` runs other sequences, and `FASTPACA_TEST_CYCLES=N` runs N times as
+//! many.
 
 mod steps;
 
@@ -11,13 +12,13 @@ use std::collections::BTreeMap;
 use futures_util::future::join_all;
 use reqwest::Method;
 use serde_json::json;
+use support::client::Client;
+use support::postgres::Postgres;
+use support::process::Node;
+use support::rng::Rng;
+use support::{cycles, small_node, test_dir};
 
 use self::steps::{Family, call, crowd, regenerated, result};
-use crate::support::client::Client;
-use crate::support::postgres::Postgres;
-use crate::support::process::Node;
-use crate::support::rng::Rng;
-use crate::support::{cycles, small_node, test_dir};
 use crate::world::{World, fastpaca};
 
 const FAMILIES: u64 = 8;
@@ -27,7 +28,7 @@ const STEPS: usize = 60;
 type Responses = BTreeMap<String, Result<String, u16>>;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn random_commands_survive_snapshots_images_backups_and_archives() {
+async fn random_commands_survive_snapshots_local_snapshots_backups_and_archives() {
     let seed = std::env::var("FASTPACA_SEED").map_or(2, |seed| seed.parse().unwrap());
     eprintln!("FASTPACA_SEED={seed} replays this run");
     let Some(postgres) = Postgres::start() else { return };
@@ -45,7 +46,7 @@ async fn random_commands_survive_snapshots_images_backups_and_archives() {
     let original = responses(&client, "").await;
     assert!(original.len() > 100, "only {} responses", original.len());
 
-    rebuild_from_images(&mut world).await;
+    rebuild_from_local_snapshots(&mut world).await;
     compare(&original, &responses(&world.client, "").await, "images");
 
     let dirs = [(); 2].map(|()| test_dir());
@@ -75,16 +76,16 @@ fn of_cluster(node: Node, name: &str) -> Node {
     node.with_env("FASTPACA_NODE_NAME", name).with_env("FASTPACA_CLUSTER_SECRET", "shared-by-both-nodes")
 }
 
-/// Has a wipe replace the logs by images, and restarts the node without its index.
-async fn rebuild_from_images(world: &mut World) {
+/// Has a wipe replace the logs by local snapshots, and restarts the node without its index.
+async fn rebuild_from_local_snapshots(world: &mut World) {
     world.client.create("erased").await;
     let erased = world.client.request(Method::DELETE, "/v1/conversations/erased?erase=true", None).await;
-    let erasure = format!("/v1/erasures/{}", erased.unwrap().expect(202)["erasure"]);
+    let erasure = format!("/v1/erasures/{}", erased.unwrap().expect(202).json["erasure"]);
     world.process.kill();
     world.node = world.node.clone().with_env("FASTPACA_ERASE_WITHIN_MS", "1000");
     world.restart();
     world
-        .until("the wipe is done", async || world.client.get(&erasure).await.body["done_at"].is_string())
+        .until("the wipe is done", async || world.client.get(&erasure).await.json["done_at"].is_string())
         .await;
     world.process.kill();
     std::fs::write(world.node.data_dir().join("index.rebuild"), "").unwrap();
@@ -99,7 +100,7 @@ async fn check_snapshots(world: &World) {
     let node = of_cluster(small_node(&dir), "second").with_env("FASTPACA_POSTGRES_URL", &world.url);
     let joined = node.with_env("FASTPACA_CLUSTER_SEED", world.process.address().to_string()).start().unwrap();
     let client = Client::of(&joined);
-    let digests = async |client: &Client| client.get("/internal/digests").await.body["groups"].take();
+    let digests = async |client: &Client| client.get("/internal/digests").await.json["groups"].take();
     world
         .until("both nodes have the same state", async || {
             digests(&client).await == digests(&world.client).await
@@ -118,7 +119,7 @@ fn compare(expected: &Responses, found: &Responses, what: &str) {
 
 /// The path and the version of each conversation.
 async fn conversations(client: &Client) -> Vec<(String, u64)> {
-    let listing = client.get("/v1/conversations?limit=1000").await.expect(200);
+    let listing = client.get("/v1/conversations?limit=1000").await.expect(200).json;
     let listed = listing["conversations"].as_array().unwrap().iter();
     let path = |id: &str| format!("/v1/conversations/{id}");
     listed.map(|one| (path(one["id"].as_str().unwrap()), one["version"].as_u64().unwrap())).collect()
@@ -161,7 +162,7 @@ async fn continue_all(client: &Client) -> Responses {
         {
             let (write, window) = (format!("{path}/{step}"), format!("{path}/window?format=openai-chat"));
             let status = client.post(&write, &body).await.status;
-            let request = client.get(&window).await.body["request"].to_string();
+            let request = client.get(&window).await.json["request"].to_string();
             requests.insert(write, Ok(format!("{status} {request}")));
         }
     }

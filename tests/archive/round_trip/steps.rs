@@ -7,9 +7,8 @@ use fastpaca::conversation::{
 use futures_util::{StreamExt, stream};
 use reqwest::Method;
 use serde_json::{Value, json};
-
-use crate::support::client::{Answer, Client, message};
-use crate::support::rng::Rng;
+use support::client::{Client, Response, message};
+use support::rng::Rng;
 
 #[derive(Clone, Copy, Debug)]
 enum Step {
@@ -61,8 +60,8 @@ const _: fn(&GroupCommand) -> Option<Step> = |entry| match entry {
         Action::Write(_) => Some(Step::Write),
         Action::Compact { .. } | Action::Summarise { .. } => Some(Step::Summarise),
         Action::Rewind { .. } | Action::RewindOnce { .. } => Some(Step::Rewind),
-        Action::EraseEvent { .. } => Some(Step::Redact),
-        Action::Lend { .. } | Action::Fork(_) | Action::Fill(_) | Action::Repay(_) => Some(Step::Fork),
+        Action::Redact { .. } => Some(Step::Redact),
+        Action::Pin { .. } | Action::Fork(_) | Action::Fill(_) | Action::Unpin(_) => Some(Step::Fork),
         Action::Tombstone => Some(Step::Delete),
         Action::Erase => Some(Step::Erase),
         Action::Expire => Some(Step::Expire),
@@ -71,7 +70,7 @@ const _: fn(&GroupCommand) -> Option<Step> = |entry| match entry {
     },
     GroupCommand::Chunks(_) => Some(Step::Reply),
     GroupCommand::Overdue(_) => Some(Step::Expire),
-    GroupCommand::Marks(_) | GroupCommand::Trims(_) | GroupCommand::ErasuresDone(_) => None,
+    GroupCommand::Watermarks(_) | GroupCommand::Trims(_) | GroupCommand::ErasuresDone(_) => None,
 };
 
 /// A conversation, its forks, and theirs.
@@ -106,7 +105,7 @@ impl<'a> Family<'a> {
             send(client, Method::POST, &format!("{id}/events"), events).await.expect(201);
             return;
         }
-        let last_seq = described.body["last_seq"].as_u64().unwrap();
+        let last_seq = described.json["last_seq"].as_u64().unwrap();
         let (method, path, body) = match step {
             Step::Put => (Method::PUT, id.clone(), self.settings()),
             Step::Patch => {
@@ -140,7 +139,7 @@ impl<'a> Family<'a> {
             Step::Summarise => {
                 let from_seq = if self.rng.below(2) == 0 { 1 } else { self.seq(last_seq) };
                 let to_seq = self.seq(last_seq).max(from_seq);
-                let version = described.body["version"].as_u64().unwrap();
+                let version = described.json["version"].as_u64().unwrap();
                 let read_version = *self.rng.pick(&[None, None, Some(version), Some(version / 2)]);
                 let body = json!({"from_seq": from_seq, "to_seq": to_seq, "replacement": self.events(2),
                                   "read_version": read_version, "force": self.rng.below(2) == 0});
@@ -174,7 +173,7 @@ impl<'a> Family<'a> {
                 let path = format!("{id}/replies/r{}", self.rng.below(1_000));
                 let continues = (self.rng.below(2) == 0).then(|| self.seq(last_seq));
                 let begin = json!({"format": "ai-sdk", "continues": continues});
-                let begun = send(client, Method::PUT, &path, begin).await.body;
+                let begun = send(client, Method::PUT, &path, begin).await.json;
                 let (writer, from) = (begun["writer"].as_str().unwrap_or("0"), &begun["next"]);
                 let chunks = [
                     json!({"type": "start", "messageId": format!("m{}", self.rng.below(8))}),
@@ -200,10 +199,10 @@ impl<'a> Family<'a> {
                 }
             }
         };
-        let answer = send(client, method, &path, body).await;
-        if matches!(step, Step::Expire) && answer.status == 200 {
+        let response = send(client, method, &path, body).await;
+        if matches!(step, Step::Expire) && response.status == 200 {
             let path = format!("/v1/conversations/{id}");
-            client.ask_until(Method::GET, &path, None, |answer| answer.status == 404).await;
+            client.ask_until(Method::GET, &path, None, |response| response.status == 404).await;
         }
     }
 
@@ -281,7 +280,7 @@ pub(super) fn result(n: usize) -> Value {
     json!({"role": "tool", "tool_call_id": format!("call_{n}"), "content": "41"})
 }
 
-/// What chance does not reach: a conversation with more rewound ranges than may be in force at once, a fork
+/// What chance does not reach: a conversation with more rewound ranges than may be in force at a time, a fork
 /// of it, and a fork of that which ends inside their summary. Its bodies are larger than a journal segment.
 pub(super) async fn crowd(client: &Client) {
     let (ranges, events) = (MAX_SUMMARIES as u64 / 2 + 2, vec![message(&"x".repeat(600)); 260]);
@@ -299,8 +298,8 @@ pub(super) async fn crowd(client: &Client) {
                 json!({"from_seq": seq, "to_seq": seq, "replacement": []}),
             )
         };
-        let answers = stream::iter(0..ranges).map(take_out).buffer_unordered(16);
-        answers.for_each(async |answer| drop(answer.expect(200))).await;
+        let responses = stream::iter(0..ranges).map(take_out).buffer_unordered(16);
+        responses.for_each(async |response| drop(response.expect(200).json)).await;
         // No fork inherits the first summary, since it covers an event that is redacted below.
         let summary = json!({"replacement": [message("summary")]});
         send(client, Method::POST, "crowd/compact", summary).await.expect(200);
@@ -315,14 +314,15 @@ pub(super) async fn crowd(client: &Client) {
 pub(super) async fn regenerated(client: &Client) {
     let turn = json!({"events": [message("kept"), message("discarded")], "rewind_to": -1, "create": {}});
     let regenerate = |_| send(client, Method::POST, "regenerated/events", turn.clone());
-    let answers = stream::iter(0..MAX_SUMMARIES + 10).map(regenerate).buffer_unordered(16);
-    answers.for_each(async |answer| drop(answer.expect(201))).await;
+    let responses = stream::iter(0..MAX_SUMMARIES + 10).map(regenerate).buffer_unordered(16);
+    responses.for_each(async |response| drop(response.expect(201).json)).await;
 }
 
 /// Sends a request below `/v1/conversations/`. It may be rejected, but must not fail.
-async fn send(client: &Client, method: Method, path: &str, body: Value) -> Answer {
+async fn send(client: &Client, method: Method, path: &str, body: Value) -> Response {
     let (path, body) = (format!("/v1/conversations/{path}"), Some(&body).filter(|body| !body.is_null()));
-    let answer = client.ask_until(method, &path, body, |answer| answer.body["error"] != "unavailable").await;
-    assert!(answer.status < 500, "{path}: {answer:?}");
-    answer
+    let response =
+        client.ask_until(method, &path, body, |response| response.json["error"] != "unavailable").await;
+    assert!(response.status < 500, "{path}: {response:?}");
+    response
 }

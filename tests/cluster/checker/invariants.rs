@@ -1,5 +1,5 @@
-//! Conditions that the history of a conversation must fulfil besides being linearizable. Each check takes
-//! time linear in the length of the history.
+//! Conditions that the history of a conversation must fulfil in addition to being linearizable. Each check
+//! takes time linear in the length of the history.
 
 use super::{Final, Finding};
 use crate::history::{Operation, Outcome, Request, Shown, Time};
@@ -31,15 +31,15 @@ pub(super) fn log_is_whole(conversation: usize, operations: &[Operation], end: &
     findings
 }
 
-/// Acknowledged events are at the place in their answer, refused ones are absent, and unknown ones are
+/// Acknowledged events are at the position in their response, rejected ones are absent, and unknown ones are
 /// complete or absent.
-pub(super) fn appends_are_as_answered(operations: &[Operation], end: &Final) -> Vec<Finding> {
+pub(super) fn appends_match_their_responses(operations: &[Operation], end: &Final) -> Vec<Finding> {
     let mut findings = Vec::new();
     for operation in operations {
-        let places: Vec<Option<u64>> = texts_of(operation).map(|text| end.place_of(text)).collect();
-        let Some(first) = places.first() else { continue };
-        let from = |seq: u64| places.iter().copied().eq((seq..).take(places.len()).map(Some));
-        let absent = places.iter().all(Option::is_none);
+        let positions: Vec<Option<u64>> = texts_of(operation).map(|text| end.position_of(text)).collect();
+        let Some(first) = positions.first() else { continue };
+        let from = |seq: u64| positions.iter().copied().eq((seq..).take(positions.len()).map(Some));
+        let absent = positions.iter().all(Option::is_none);
         let kept = match operation.outcome {
             Outcome::Appended { first_seq, .. } => from(first_seq),
             Outcome::Changed { .. } => first.is_some_and(from),
@@ -47,7 +47,7 @@ pub(super) fn appends_are_as_answered(operations: &[Operation], end: &Final) -> 
             _ => absent || first.is_some_and(from),
         };
         if !kept {
-            findings.push(format!("{operation:?} is at {places:?}"));
+            findings.push(format!("{operation:?} is at {positions:?}"));
         }
     }
     findings
@@ -87,7 +87,7 @@ pub(super) fn versions_agree(operations: &[Operation], end: &Final) -> Vec<Findi
     findings
 }
 
-/// Every event that was read is at the same place in the final log.
+/// Every event that was read is at the same position in the final log.
 pub(super) fn pages_agree(operations: &[Operation], end: &Final) -> Vec<Finding> {
     let mut findings = Vec::new();
     for operation in operations {
@@ -96,7 +96,7 @@ pub(super) fn pages_agree(operations: &[Operation], end: &Final) -> Vec<Finding>
         else {
             continue;
         };
-        if let Some((seq, text)) = events.iter().find(|(seq, text)| end.place_of(text) != Some(*seq)) {
+        if let Some((seq, text)) = events.iter().find(|(seq, text)| end.position_of(text) != Some(*seq)) {
             findings.push(format!("client {} read {text:?} at {seq}, where it is not", operation.client));
         }
         if events.len() != events.last().map_or(0, |(seq, _)| (*limit).min(*seq as usize)) {
@@ -126,14 +126,14 @@ pub(super) fn forks_are_whole(operations: &[Operation], end: &Final) -> Vec<Find
 }
 
 /// A linearizable read is at least as new as everything that any client had seen before it began: in a read,
-/// also a local one, in a stream, or in the answer to a write, from any node.
+/// also a local one, in a stream, or in the response to a write, from any node.
 pub(super) fn reads_never_go_back(operations: &[Operation], shown: &[Shown]) -> Vec<Finding> {
     let streamed = shown.iter().map(|shown| (shown.at, Some(shown.version), Some(shown.last_seq)));
-    let answered = operations.iter().map(|operation| {
+    let responded = operations.iter().map(|operation| {
         let (version, last_seq) = seen_by(operation);
         (operation.returned, version, last_seq)
     });
-    let mut before: Vec<(Time, Option<u64>, Option<u64>)> = streamed.chain(answered).collect();
+    let mut before: Vec<(Time, Option<u64>, Option<u64>)> = streamed.chain(responded).collect();
     before.sort_unstable();
     let mut before = before.into_iter().peekable();
     let (mut newest, mut longest) = (None, None);
@@ -154,7 +154,7 @@ pub(super) fn reads_never_go_back(operations: &[Operation], shown: &[Shown]) -> 
     findings
 }
 
-/// The version and the number of events that an answer shows, if it shows them.
+/// The version and the number of events that a response shows, if it shows them.
 fn seen_by(operation: &Operation) -> (Option<u64>, Option<u64>) {
     match &operation.outcome {
         Outcome::Saw { version, last_seq } => (Some(*version), Some(*last_seq)),
@@ -170,7 +170,7 @@ fn texts_of(operation: &Operation) -> impl Iterator<Item = &String> {
     }
 }
 
-/// The version in an answer. An append that was repeated may get the version of its first attempt, which can
+/// The version in a response. An append that was repeated may get the version of its first attempt, which can
 /// be old, so it does not count.
 fn version_of(operation: &Operation) -> Option<u64> {
     match operation.outcome {

@@ -1,5 +1,5 @@
 //! Checks whether a history is linearizable: whether its operations could have happened one after another,
-//! each at some moment between its call and its return, so that a sequential model gives the same answers.
+//! each at some moment between its call and its return, so that a sequential model gives the same responses.
 //!
 //! This is Wing and Gong's search with Lowe's cache of configurations, as in Porcupine
 //! (<https://github.com/anishathalye/porcupine>):
@@ -12,13 +12,14 @@
 //! tried again. The set is stored as a hash of 128 bits, so a configuration takes the same memory for any
 //! length of history.
 //!
-//! An operation without an answer has no return: it may take effect at any moment after its call, even after
+//! An operation without a response has no return: it may take effect at any moment after its call, even after
 //! everything that was seen.
 
 use crate::history::Time;
-use crate::support::rng::mix;
 use std::collections::HashSet;
 use std::hash::Hash;
+
+use support::rng::mix;
 
 /// A sequential object. `step` returns the state after an operation, or `None` if the operation cannot have
 /// this outcome in this state.
@@ -123,7 +124,7 @@ fn is_call(event: usize) -> bool {
 }
 
 /// The part that an operation contributes to the hash of a set.
-fn mark(operation: usize) -> u128 {
+fn hash_of(operation: usize) -> u128 {
     let low = mix(operation as u64 + 1);
     (u128::from(mix(low ^ 0x5851_f42d_4c95_7f2d)) << 64) | u128::from(low)
 }
@@ -140,7 +141,7 @@ pub(crate) fn check<M: Model>(model: &M, intervals: &[Interval<M::Operation>]) -
     while events.head != NIL {
         let operation = event / 2;
         if event != NIL && is_call(event) {
-            let with = linearized ^ mark(operation);
+            let with = linearized ^ hash_of(operation);
             let after = model.step(&state, &intervals[operation].operation);
             match after.filter(|after| seen.insert((with, after.clone()))) {
                 Some(after) => {
@@ -158,7 +159,7 @@ pub(crate) fn check<M: Model>(model: &M, intervals: &[Interval<M::Operation>]) -
         }
         let Some((operation, before)) = choices.pop() else { return Err(worst) };
         state = before;
-        linearized ^= mark(operation);
+        linearized ^= hash_of(operation);
         events.unlift(operation);
         event = events.next[2 * operation];
     }

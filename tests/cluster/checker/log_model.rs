@@ -1,5 +1,5 @@
 //! A conversation as clients see it, as a sequential object: an append-only log, whose appends return their
-//! place, a window and a version.
+//! position, a window and a version.
 
 use super::linear::{Interval, Model, Stuck, check};
 use super::{Final, Finding};
@@ -107,7 +107,7 @@ impl Model for Log {
 
 /// Checks that all operations on a conversation, including the final read, are linearizable.
 ///
-/// The final log tells what happened to appends without an answer: those in the log took effect after their
+/// The final log tells what happened to appends without a response: those in the log took effect after their
 /// call, the others never did. The search would find the same, but this makes it faster.
 pub(crate) fn linearizable(conversation: usize, operations: &[Operation], end: &Final) -> Option<Finding> {
     let (sources, mut intervals): (Vec<&Operation>, Vec<_>) =
@@ -140,7 +140,7 @@ fn interval(operation: &Operation, end: &Final) -> Option<Interval<Step>> {
         }
         (Request::Append { texts, .. }, Outcome::Unknown) => Step::Append {
             count: texts.len() as u64,
-            first_seq: Some(end.place_of(&texts[0])?),
+            first_seq: Some(end.position_of(&texts[0])?),
             version: None,
         },
         (Request::Compact { if_version }, Outcome::Changed { .. } | Outcome::Unknown) => {

@@ -1,8 +1,8 @@
 //! Checks a history against the guarantees of the API. It uses no server, only a history.
 
+mod generations;
 mod invariants;
 pub(crate) mod linear;
-mod lives;
 pub(crate) mod log_model;
 #[cfg(test)]
 mod tests;
@@ -13,27 +13,27 @@ use std::collections::HashMap;
 /// Describes a broken guarantee.
 pub(crate) type Finding = String;
 
-/// The final state of a conversation, or of a life that was erased, from a linearizable read.
+/// The final state of a conversation, or of a generation that was erased, from a linearizable read.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Final {
     pub(crate) read_at: Time,
-    /// The version with which it began. It is 0 unless an earlier life was erased.
+    /// The version with which it began. It is 0 unless an earlier generation was erased.
     first_version: u64,
     pub(crate) version: u64,
     pub(crate) last_seq: u64,
     /// The seq and the text of every event.
     pub(crate) events: Vec<(u64, String)>,
-    places: HashMap<String, u64>,
+    positions: HashMap<String, u64>,
 }
 
 impl Final {
     pub(crate) fn new(read_at: Time, version: u64, last_seq: u64, events: Vec<(u64, String)>) -> Final {
-        let places = events.iter().map(|(seq, text)| (text.clone(), *seq)).collect();
-        Final { read_at, first_version: 0, version, last_seq, events, places }
+        let positions = events.iter().map(|(seq, text)| (text.clone(), *seq)).collect();
+        Final { read_at, first_version: 0, version, last_seq, events, positions }
     }
 
-    pub(crate) fn place_of(&self, text: &str) -> Option<u64> {
-        self.places.get(text).copied()
+    pub(crate) fn position_of(&self, text: &str) -> Option<u64> {
+        self.positions.get(text).copied()
     }
 }
 
@@ -47,12 +47,13 @@ pub(crate) fn check(operations: &[Operation], shown: &[Shown], ends: &[Final]) -
         operations.sort_by_key(|operation| (operation.called, operation.client));
         let of_it = shown.iter().filter(|shown| shown.conversation == conversation);
         let shown: Vec<Shown> = of_it.cloned().collect();
-        findings.extend(lives::missing_only_while_erased(&operations));
-        for life in lives::of(&operations, end) {
-            let (operations, shown, end) = (&life.operations(&operations), &life.shown(&shown), &life.end);
-            findings.extend(life.stays_erased(operations));
+        findings.extend(generations::missing_only_while_erased(&operations));
+        for generation in generations::of(&operations, end) {
+            let (operations, shown, end) =
+                (&generation.operations(&operations), &generation.shown(&shown), &generation.end);
+            findings.extend(generation.stays_erased(operations));
             findings.extend(invariants::log_is_whole(conversation, operations, end));
-            findings.extend(invariants::appends_are_as_answered(operations, end));
+            findings.extend(invariants::appends_match_their_responses(operations, end));
             findings.extend(invariants::versions_rise(operations, end));
             findings.extend(invariants::versions_agree(operations, end));
             findings.extend(invariants::pages_agree(operations, end));

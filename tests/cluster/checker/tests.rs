@@ -1,10 +1,11 @@
 //! Tests the checker: what it must reject, what it must accept, and that it ends.
 
+use support::rng::Rng;
+
 use super::linear::{Interval, Model, check as check_order};
 use super::log_model::{Log, Step};
 use super::{Final, check};
 use crate::history::{Operation, Outcome, Request, Shown, Time};
-use crate::support::rng::Rng;
 
 fn at(called: Time, returned: Time, operation: Step) -> Interval<Step> {
     Interval { called, returned: Some(returned), operation }
@@ -18,7 +19,7 @@ fn append(first_seq: u64) -> Step {
     Step::Append { count: 1, first_seq: Some(first_seq), version: None }
 }
 
-fn unanswered() -> Step {
+fn no_response() -> Step {
     Step::Append { count: 1, first_seq: None, version: None }
 }
 
@@ -49,7 +50,7 @@ fn a_stale_read_is_rejected() {
 
 #[test]
 fn a_read_that_goes_back_is_rejected() {
-    // Each answer alone is valid during the append, but not in this order.
+    // Each response alone is valid during the append, but not in this order.
     assert!(!is_linearizable(&[at(0, 9, append(1)), at(1, 2, read(1)), at(3, 4, read(0))]));
     assert!(is_linearizable(&[at(0, 9, append(1)), at(1, 2, read(0)), at(3, 4, read(1))]));
 }
@@ -61,18 +62,18 @@ fn a_lost_append_is_rejected() {
 }
 
 #[test]
-fn a_place_given_twice_is_rejected() {
+fn a_position_given_twice_is_rejected() {
     assert!(!is_linearizable(&[at(0, 9, append(1)), at(1, 8, append(1))]));
 }
 
 #[test]
-fn an_unanswered_append_may_happen_at_any_time_after_its_call() {
-    assert!(is_linearizable(&[open(0, unanswered()), at(5, 6, read(0))]));
-    assert!(is_linearizable(&[open(0, unanswered()), at(5, 6, read(1)), at(7, 8, append(2))]));
-    assert!(is_linearizable(&[open(0, unanswered()), at(1, 2, read(0)), at(5, 6, read(1))]));
+fn an_append_without_a_response_may_happen_at_any_time_after_its_call() {
+    assert!(is_linearizable(&[open(0, no_response()), at(5, 6, read(0))]));
+    assert!(is_linearizable(&[open(0, no_response()), at(5, 6, read(1)), at(7, 8, append(2))]));
+    assert!(is_linearizable(&[open(0, no_response()), at(1, 2, read(0)), at(5, 6, read(1))]));
     // But not before its call, and not twice.
-    assert!(!is_linearizable(&[at(0, 1, read(1)), open(2, unanswered())]));
-    assert!(!is_linearizable(&[open(0, unanswered()), at(1, 2, read(2))]));
+    assert!(!is_linearizable(&[at(0, 1, read(1)), open(2, no_response())]));
+    assert!(!is_linearizable(&[open(0, no_response()), at(1, 2, read(2))]));
 }
 
 #[test]
@@ -84,14 +85,14 @@ fn compactions_compare_and_set() {
     ]));
     assert!(!is_linearizable(&[at(0, 1, compact(0, Some(1))), at(2, 3, compact(0, Some(1)))]));
     assert!(!is_linearizable(&[at(0, 1, Step::Conflict { if_version: 0, version: 0 })]));
-    // Without an answer, the compaction is applied if the version still matches.
+    // Without a response, the compaction is applied if the version still matches.
     let bumped = Step::Read { version: 1, last_seq: 0 };
     assert!(is_linearizable(&[open(0, compact(0, None)), at(1, 2, bumped)]));
     assert!(is_linearizable(&[open(0, compact(0, None)), at(1, 2, append(1)), at(3, 4, read(1))]));
 }
 
 #[test]
-fn windows_have_what_was_not_taken_back() {
+fn windows_have_what_was_not_rewound() {
     let window = |version, seqs: &[u64]| Step::ReadWindow { version, seqs: seqs.into() };
     let rewind = |version| Step::Cut { if_version: 3, to_seq: 1, version };
     let three = Step::Append { count: 3, first_seq: Some(1), version: Some(3) };
@@ -101,12 +102,12 @@ fn windows_have_what_was_not_taken_back() {
     assert!(after(rewound.clone(), Step::Read { version: 4, last_seq: 3 }));
     assert!(!after(rewound.clone(), Step::Read { version: 4, last_seq: 1 }), "the log stays whole");
     assert!(!after(rewound.clone(), window(4, &[1, 2, 3])));
-    assert!(!after(rewound, window(4, &[1, 2])), "all of it leaves at once");
-    // Without an answer it has happened, or it has not.
-    let unanswered = open(2, rewind(None));
-    assert!(after(unanswered.clone(), window(4, &[1])));
-    assert!(after(unanswered.clone(), window(3, &[1, 2, 3])));
-    assert!(!after(unanswered, window(3, &[1])));
+    assert!(!after(rewound, window(4, &[1, 2])), "all of it leaves together");
+    // Without a response it has happened, or it has not.
+    let no_response = open(2, rewind(None));
+    assert!(after(no_response.clone(), window(4, &[1])));
+    assert!(after(no_response.clone(), window(3, &[1, 2, 3])));
+    assert!(!after(no_response, window(3, &[1])));
 }
 
 /// A valid history: the model runs each operation at a moment within its interval.
@@ -116,8 +117,8 @@ fn valid_history(seed: u64, operations: u64, overlap: u64) -> Vec<Interval<Step>
     let mut intervals = Vec::new();
     for moment in 1..=operations {
         let (if_version, version, last_seq) = (state.version, state.version, state.last_seq);
-        let before = (moment * 1000).saturating_sub(rng.next() % (overlap * 1000));
-        let after = moment * 1000 + rng.next() % (overlap * 1000);
+        let before = (moment * 1000).saturating_sub(rng.next_u64() % (overlap * 1000));
+        let after = moment * 1000 + rng.next_u64() % (overlap * 1000);
         let step = match rng.below(7) {
             0 | 1 => Step::Append { count: 1, first_seq: Some(last_seq + 1), version: Some(version + 1) },
             2 => Step::Append { count: 3, first_seq: Some(last_seq + 1), version: None },
@@ -141,7 +142,7 @@ fn long_valid_histories_pass() {
 }
 
 #[test]
-fn one_wrong_answer_in_a_long_history_is_found() {
+fn one_wrong_response_in_a_long_history_is_found() {
     for seed in 0..20 {
         let mut intervals = valid_history(seed, 2_000, 8);
         let mut rng = Rng::new(seed);
@@ -213,7 +214,7 @@ fn a_read_sees_what_was_shown_elsewhere_before() {
         let history: Vec<Operation> = [std::slice::from_ref(&append), reads].concat();
         check(&history, shown, &[end(&["a"])]).len()
     };
-    // During the append, both answers are valid. Once a client was shown the event, only one is.
+    // During the append, both responses are valid. Once a client was shown the event, only one is.
     for late in [saw(5, Request::Read, 0), tail(5, &[])] {
         let late = Operation { client: 1, ..late };
         assert_eq!(findings(&[saw(5, local.clone(), 1), late.clone()], &[streamed(6)]), 0);
@@ -264,14 +265,14 @@ fn window(called: Time, version: u64, seqs: &[u64]) -> Operation {
     operation(called, Request::ReadWindow, Outcome::SawWindow { version, seqs: seqs.into() })
 }
 
-/// A sound history of two lives. The first ends at version 3. The second has the events `b` and `c`, and ends
-/// at version 6.
-fn two_lives() -> Vec<Operation> {
+/// A sound history of two generations. The first ends at version 3. The second has the events `b` and `c`,
+/// and ends at version 6.
+fn two_generations() -> Vec<Operation> {
     let start_over = Request::StartOver { if_version: 3, log: log(&["a", "b"]) };
     let local = Request::ReadLocal { min_version: None };
     vec![
         sent(0, "a", acknowledged(1)),
-        // The first attempt was applied in the first life, the second one in the second life.
+        // The first attempt was applied in the first generation, the second one in the second generation.
         Operation {
             returned: 20,
             attempts: 2,
@@ -293,13 +294,13 @@ fn two_lives() -> Vec<Operation> {
 #[test]
 fn erasures_rewinds_and_forks_may_be_in_a_sound_history() {
     let end = Final::new(1_000, 6, 2, log(&["b", "c"]));
-    assert_eq!(check(&two_lives(), &[], &[end]), Vec::<String>::new());
+    assert_eq!(check(&two_generations(), &[], &[end]), Vec::<String>::new());
 }
 
 #[test]
 fn what_erasures_rewinds_and_forks_must_not_do_is_found() {
     let found = |more: &[Operation], end: Final, word: &str| {
-        let findings = check(&[two_lives().as_slice(), more].concat(), &[], &[end]);
+        let findings = check(&[two_generations().as_slice(), more].concat(), &[], &[end]);
         assert!(findings.iter().any(|finding| finding.contains(word)), "no {word:?} in {findings:?}");
     };
     let old = operation(30, Request::Read, Outcome::Saw { version: 3, last_seq: 2 });
@@ -316,7 +317,7 @@ fn what_erasures_rewinds_and_forks_must_not_do_is_found() {
         (window(7, 3, &[1, 2]), "not linearizable"),
         (fork(9, 1, &["c"]), "another beginning"),
         (fork(9, 2, &["a"]), "another beginning"),
-        // Of the life that was erased before.
+        // Of the generation that was erased before.
         (fork(28, 1, &["a"]), "another beginning"),
     ] {
         found(&[wrong], Final::new(1_000, 6, 2, log(&["b", "c"])), word);

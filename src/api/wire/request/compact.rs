@@ -4,8 +4,8 @@ use serde::Deserialize;
 use serde_json::value::RawValue;
 
 use super::{
-    IN_LIST, Message, Messages, Place, flag, members, named_estimator, named_format, optional,
-    optional_number, read, read_list, too_large,
+    IN_LIST, Location, Message, Messages, flag, named_estimator, named_format, optional, optional_number,
+    parse_fields, read, read_list, too_large,
 };
 use crate::api::error::ApiError;
 use crate::api::wire::shape::{must_be, string};
@@ -53,7 +53,7 @@ impl<'a> Compact<'a> {
             estimator: Option<&'a RawValue>,
             force: Option<&'a RawValue>,
         }
-        let (fields, _): (Fields<'a>, _) = members(bytes, IN_LIST)?;
+        let (fields, _): (Fields<'a>, _) = parse_fields(bytes, IN_LIST)?;
         let system = |raw: &'a RawValue| match &*string(raw)? {
             "keep" => Some(false),
             "replace" => Some(true),
@@ -72,7 +72,7 @@ impl<'a> Compact<'a> {
         let if_version = optional_number(fields.if_version, "if_version")?;
         let format = named_format(fields.format)?;
         let too_many = |message| ApiError::InvalidRange { message, covering: None };
-        // Released versions ignored `summary` beside `replacement`.
+        // Released versions ignored `summary` alongside `replacement`.
         let replacement = match (fields.replacement, fields.summary) {
             (Some(list), _) => read_list(list, 0, format, "replacement", one_bytes_max, too_many)?,
             (None, Some(text)) => vec![summary(text, one_bytes_max, buffer)?],
@@ -98,7 +98,7 @@ fn summary<'a>(
         return Err(ApiError::InvalidRequest(Harm::Blank.to_string()));
     }
     *buffer = format!(r#"{{"role":"system","content":{}}}"#, text.get());
-    let message = read(serde_json::from_str(buffer).map_err(super::syntax)?, None, Place::One("summary"))?;
+    let message = read(serde_json::from_str(buffer).map_err(super::syntax)?, None, Location::One("summary"))?;
     if message.body_bytes() > one_bytes_max {
         return Err(too_large("summary".into(), one_bytes_max));
     }

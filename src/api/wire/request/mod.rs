@@ -3,9 +3,9 @@
 //!
 //! The contents of a message are checked by [`formats::intake`](crate::formats::intake). Decisions where the
 //! API contract is silent:
-//! - A member that the server reads must not occur twice in one object (400). Inside parts and metadata,
+//! - A field that the server reads must not occur twice in one object (400). Inside parts and metadata,
 //!   duplicates are allowed, and the last one counts where the server looks.
-//! - `null` for an optional member means that it is absent. Only for the end of a conversation it means
+//! - `null` for an optional field means that it is absent. Only for the end of a conversation it means
 //!   never.
 
 mod compact;
@@ -27,10 +27,8 @@ pub(crate) use self::replies::{Begin, End, IF_REPLYING, chunk_too_large, chunks}
 use super::names::in_snake_case;
 use super::shape::{Items, List, Object, is_object, must_be, string, whole_number};
 use crate::api::dialect::Dialect;
-use crate::api::error::ApiError;
-use crate::api::transport::limits::BODY_SETTING;
+use crate::api::error::{ApiError, BODY_SETTING};
 use crate::api::wire::time;
-use crate::config::EstimatorSpec;
 use crate::conversation::{
     ConversationId, EventId, Idempotency, IfReplying, MAX_METADATA_BYTES, MAX_PARTS, MAX_POLICY_BYTES,
     NewExpiry, Policy, Put, valid_trigger_ratio,
@@ -38,17 +36,18 @@ use crate::conversation::{
 use crate::formats::Format;
 use crate::formats::date::date;
 pub(crate) use crate::formats::intake::Message;
-use crate::formats::intake::{Digests, Refused};
+use crate::formats::intake::{Digests, Rejected};
 use crate::formats::json::integer;
 use crate::formats::json_check::{self, KEPT_DEPTH_MAX};
 use crate::tokens::Estimator;
+use crate::tokens::EstimatorSpec;
 
 /// Most events of one batch, and most messages of one replacement.
 pub(crate) const BATCH_MAX: usize = 1_000;
 /// Most parts of all messages in a batch together. However small a part is, it costs some hundred bytes of
 /// memory and some time.
 const BATCH_PARTS_MAX: usize = 64 * MAX_PARTS;
-/// How many levels a body may have around stored JSON: one if it is a member of the body, two if it is in a
+/// How many levels a body may have around stored JSON: one if it is a field of the body, two if it is in a
 /// list.
 const ALONE: usize = 1;
 const IN_LIST: usize = 2;
@@ -76,7 +75,7 @@ pub(crate) struct Append<'a> {
 pub(crate) struct AppendOptions {
     /// The own id of each message. Empty if none has one.
     pub event_ids: Vec<Option<EventId>>,
-    /// Whether the events came as a list. Then the answer has a list too.
+    /// Whether the events came as a list. Then the response has a list too.
     pub is_batch: bool,
     pub idempotency: Option<Idempotency>,
     /// The same as a node of version 0.1.0 remembers it, if that differs.
@@ -87,7 +86,7 @@ pub(crate) struct AppendOptions {
     pub extras: Option<Box<Extras>>,
 }
 
-/// What an append does beside that, in the same step.
+/// What an append does other than appending, in the same step.
 #[derive(Default, PartialEq)]
 pub(crate) struct Extras {
     /// Creates the conversation with these settings, unless it exists.
@@ -128,7 +127,7 @@ impl<'a> Append<'a> {
             replace: Option<&'a RawValue>,
             keep_ids: Option<&'a RawValue>,
         }
-        let (fields, depth): (Fields<'a>, _) = members(bytes, IN_LIST)?;
+        let (fields, depth): (Fields<'a>, _) = parse_fields(bytes, IN_LIST)?;
         let (one, many) = match dialect {
             Dialect::Conversations => (fields.event, fields.events),
             Dialect::Contexts | Dialect::Mixed => (fields.message, fields.messages),
@@ -136,7 +135,7 @@ impl<'a> Append<'a> {
         let (event, events) = (dialect.event(), dialect.events());
         let format = named_format(fields.format)?;
         let (mut messages, is_batch) = match (one, many) {
-            (Some(one), None) => (vec![read(one, format, Place::One(event))?], false),
+            (Some(one), None) => (vec![read(one, format, Location::One(event))?], false),
             (None, Some(many)) => {
                 (read_list(many, 1, format, events, one_bytes_max, ApiError::InvalidRequest)?, true)
             }
@@ -223,9 +222,9 @@ impl Extras {
 /// `POST .../rewind`.
 #[derive(Debug, PartialEq)]
 pub(crate) struct Rewind {
-    /// The last event that stays. A negative number takes back as many of the newest events.
+    /// The last event that stays. A negative number rewinds as many of the newest events.
     pub to_seq: i64,
-    /// How the answer has the messages that were taken back.
+    /// The format in which the response returns the rewound messages.
     pub format: Option<Format>,
     pub if_version: Option<u64>,
     pub idempotency: Option<Idempotency>,
@@ -243,7 +242,7 @@ impl Rewind {
             idempotency_key: Option<&'a RawValue>,
             if_replying: Option<&'a RawValue>,
         }
-        let (fields, _): (Fields<'_>, _) = members(bytes, ALONE)?;
+        let (fields, _): (Fields<'_>, _) = parse_fields(bytes, ALONE)?;
         let to_seq =
             fields.to_seq.and_then(|raw| integer(raw.get())).ok_or_else(|| must_be("to_seq", SIGNED))?;
         let body = digest(format!("rewind {to_seq}").as_bytes());
@@ -313,7 +312,7 @@ impl Settings {
             fork_of: Option<Object<ForkFields<'a>>>,
         }
         let fields: Fields<'_> =
-            if bytes.trim_ascii().is_empty() { Fields::default() } else { members(bytes, ALONE)?.0 };
+            if bytes.trim_ascii().is_empty() { Fields::default() } else { parse_fields(bytes, ALONE)?.0 };
         let budget = |raw: &RawValue| positive(raw).filter(|budget| *budget <= EXACT_MAX);
         let token_budget =
             optional(fields.token_budget, "token_budget", "a whole number from 1 to 2^53 - 1", budget)?;
@@ -323,7 +322,7 @@ impl Settings {
         let policy = policy.transpose().map_err(|error| ApiError::InvalidRequest(error.to_string()))?;
         let metadata =
             optional(fields.metadata, "metadata", "an object", object)?.map(bounded_metadata).transpose()?;
-        // A ratio beside the policy takes precedence over one inside it.
+        // A ratio alongside the policy takes precedence over one inside it.
         let trigger_ratio = trigger_ratio.or_else(|| policy.as_ref().and_then(Policy::trigger_ratio));
         let if_version = optional_number(fields.if_version, "if_version")?;
         let time = |raw, field| optional(raw, field, "a date in RFC 3339, or a Unix time", any_date_ms);
@@ -345,8 +344,8 @@ impl Settings {
     }
 }
 
-/// `PATCH .../metadata`: a JSON object, as received. If its only member is an object called `metadata`, that
-/// object is the patch. `if_version` may stand beside it, as in a `PUT`, and is returned with the patch.
+/// `PATCH .../metadata`: a JSON object, as received. If its only field is an object called `metadata`, that
+/// object is the patch. `if_version` may be sent alongside it, as in a `PUT`, and is returned with the patch.
 pub(crate) fn metadata_patch(bytes: &[u8]) -> Result<(Bytes, Option<u64>), ApiError> {
     #[derive(Deserialize)]
     #[serde(deny_unknown_fields)]
@@ -370,7 +369,7 @@ pub(crate) fn metadata_patch(bytes: &[u8]) -> Result<(Bytes, Option<u64>), ApiEr
 pub(crate) fn if_version(bytes: &[u8]) -> Result<Option<u64>, ApiError> {
     let given = serde_json::from_slice::<BTreeMap<String, &RawValue>>(bytes).ok();
     optional_number(
-        given.and_then(|members| members.get("if_version").or(members.get("ifVersion")).copied()),
+        given.and_then(|fields| fields.get("if_version").or(fields.get("ifVersion")).copied()),
         "if_version",
     )
 }
@@ -395,10 +394,10 @@ fn read_list<'a>(
     let mut messages = Vec::with_capacity(count);
     let mut parts = 0;
     for (index, json) in kept.into_iter().enumerate() {
-        let place = Place::Item(field, index);
-        let message = read(json, format, place)?;
+        let location = Location::Item(field, index);
+        let message = read(json, format, location)?;
         if message.body_bytes() > one_bytes_max {
-            return Err(too_large(place.to_string().into(), one_bytes_max));
+            return Err(too_large(location.to_string().into(), one_bytes_max));
         }
         parts += message.parts.len();
         if parts > BATCH_PARTS_MAX {
@@ -414,12 +413,12 @@ fn too_large(what: Cow<'static, str>, limit_bytes: usize) -> ApiError {
     ApiError::TooLarge { what, limit_bytes, setting: Some(BODY_SETTING) }
 }
 
-fn read<'a>(json: &'a RawValue, format: Option<Format>, place: Place) -> Result<Message<'a>, ApiError> {
-    let named = |refused: Refused| ApiError::InvalidRequest(format!("{place}{refused}"));
+fn read<'a>(json: &'a RawValue, format: Option<Format>, location: Location) -> Result<Message<'a>, ApiError> {
+    let named = |rejected: Rejected| ApiError::InvalidRequest(format!("{location}{rejected}"));
     Message::read(json.get(), format).map_err(named)
 }
 
-/// The own ids of messages, for [`AppendOptions::event_ids`]. Refuses two different messages with the same
+/// The own ids of messages, for [`AppendOptions::event_ids`]. Rejects two different messages with the same
 /// id, unless they are items: some servers with the API of OpenAI Responses repeat ids within a response. So
 /// may a copy of a log, with `keep_ids`.
 pub(crate) fn event_ids(
@@ -442,7 +441,7 @@ pub(crate) fn event_ids(
         } else if keep_ids {
             Ok(Some(own))
         } else {
-            let (one, other) = (Place::Item(field, index), Place::Item(field, first));
+            let (one, other) = (Location::Item(field, index), Location::Item(field, first));
             Err(ApiError::InvalidRequest(format!("{one} has the id of {other}, and another content")))
         }
     };
@@ -467,22 +466,22 @@ fn named_estimator(raw: Option<&RawValue>) -> Result<Option<Estimator>, ApiError
 
 /// Where a message is in the body, for errors.
 #[derive(Clone, Copy)]
-enum Place {
+enum Location {
     One(&'static str),
     Item(&'static str, usize),
 }
 
-impl fmt::Display for Place {
+impl fmt::Display for Location {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Place::One(field) => f.write_str(field),
-            Place::Item(field, index) => write!(f, "{field}[{index}]"),
+            Location::One(field) => f.write_str(field),
+            Location::Item(field, index) => write!(f, "{field}[{index}]"),
         }
     }
 }
 
-/// Reads the members of a body that must be an object. Also returns how deep it is nested.
-fn members<'a, T: Deserialize<'a>>(bytes: &'a [u8], wraps: usize) -> Result<(T, usize), ApiError> {
+/// Reads the fields of a body that must be an object. Also returns how deep it is nested.
+fn parse_fields<'a, T: Deserialize<'a>>(bytes: &'a [u8], wraps: usize) -> Result<(T, usize), ApiError> {
     let (text, depth) = checked(bytes, wraps)?;
     let object: Object<T> = serde_json::from_str(text).map_err(syntax)?;
     Ok((object.expect("The body")?, depth))
@@ -492,7 +491,7 @@ fn checked(bytes: &[u8], wraps: usize) -> Result<(&str, usize), ApiError> {
     json_check::check(bytes, wraps).map_err(|fault| ApiError::InvalidJson(fault.to_string()))
 }
 
-/// The error for text that is not JSON, or JSON with a member twice.
+/// The error for text that is not JSON, or JSON with a field twice.
 fn syntax(error: serde_json::Error) -> ApiError {
     if error.is_data() {
         ApiError::InvalidRequest(format!("The body is not accepted: {error}"))
@@ -501,7 +500,7 @@ fn syntax(error: serde_json::Error) -> ApiError {
     }
 }
 
-/// Reads a member that may be absent, but must not have a wrong type.
+/// Reads a field that may be absent, but must not have a wrong type.
 fn optional<'a, T>(
     raw: Option<&'a RawValue>,
     field: &str,
@@ -516,9 +515,9 @@ fn optional_number(raw: Option<&RawValue>, field: &str) -> Result<Option<u64>, A
     optional(raw, field, "a whole number", whole_number)
 }
 
-/// Reads a member that may be `null`, and tells that from an absent one.
-fn even_null<'de, D: Deserializer<'de>>(member: D) -> Result<Option<&'de RawValue>, D::Error> {
-    <&RawValue>::deserialize(member).map(Some)
+/// Reads a field that may be `null`, and tells that from an absent one.
+fn even_null<'de, D: Deserializer<'de>>(field: D) -> Result<Option<&'de RawValue>, D::Error> {
+    <&RawValue>::deserialize(field).map(Some)
 }
 
 /// When a conversation is to end: some time after its last write, or at a date.

@@ -7,8 +7,8 @@ use serde::Deserialize;
 use serde_json::value::RawValue;
 
 use super::{
-    ALONE, IN_LIST, Message, Messages, bounded_metadata, event_ids, flag, members, named_estimator,
-    named_format, object, optional, optional_number, read_list, too_large,
+    ALONE, IN_LIST, Message, Messages, bounded_metadata, event_ids, flag, named_estimator, named_format,
+    object, optional, optional_number, parse_fields, read_list, too_large,
 };
 use crate::api::error::ApiError;
 use crate::api::wire::shape::{Items, List, must_be, string, whole_number};
@@ -57,7 +57,7 @@ impl Begin {
             if_replying: Option<&'a RawValue>,
         }
         // The metadata will lie one level deep in a message, as it does in this body.
-        let (fields, _): (Fields<'_>, _) = members(bytes, ALONE - 1)?;
+        let (fields, _): (Fields<'_>, _) = parse_fields(bytes, ALONE - 1)?;
         let format = fields.format.and_then(string).and_then(|name| ReplyFormat::parse(&name));
         let format = format.ok_or_else(|| {
             must_be("format", &format!("one of {}", ReplyFormat::ALL.map(ReplyFormat::name).join(", ")))
@@ -97,7 +97,7 @@ pub(crate) fn chunks(
         #[serde(borrow)]
         chunks: Option<List<&'a RawValue, CHUNKS_MAX>>,
     }
-    let (fields, _): (Fields<'_>, _) = members(body, IN_LIST)?;
+    let (fields, _): (Fields<'_>, _) = parse_fields(body, IN_LIST)?;
     let Items { kept, count } =
         fields.chunks.ok_or_else(|| must_be("chunks", "an array"))?.expect("chunks")?;
     if count > CHUNKS_MAX {
@@ -127,7 +127,7 @@ pub(crate) struct End<'a> {
     pub failed: bool,
     /// Any JSON that says why the model call has failed.
     pub error: Option<&'a str>,
-    /// Appended in place of the assembled message.
+    /// Appended instead of the assembled message.
     pub messages: Option<Vec<Message<'a>>>,
     pub event_ids: Vec<Option<EventId>>,
     pub estimator: Option<Estimator>,
@@ -148,7 +148,7 @@ impl<'a> End<'a> {
             estimator: Option<&'a RawValue>,
         }
         let fields: Fields<'a> =
-            if bytes.trim_ascii().is_empty() { Fields::default() } else { members(bytes, IN_LIST)?.0 };
+            if bytes.trim_ascii().is_empty() { Fields::default() } else { parse_fields(bytes, IN_LIST)?.0 };
         let format = named_format(fields.format)?.or(of.of_messages());
         let field = if fields.events.is_some() { "events" } else { "messages" };
         let read = |list| read_list(list, 0, format, field, one_bytes_max, ApiError::InvalidRequest);

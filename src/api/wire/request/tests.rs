@@ -11,7 +11,7 @@ fn append(body: &Value) -> Result<Vec<String>, String> {
     append_bytes(body.to_string().as_bytes(), Dialect::Conversations)
 }
 
-/// The stored bodies, or the message of the refusal.
+/// The stored bodies, or the message of the rejection.
 fn append_bytes(bytes: &[u8], dialect: Dialect) -> Result<Vec<String>, String> {
     let append = Append::parse(bytes, dialect, LIMIT).map_err(text)?;
     Ok(append
@@ -28,8 +28,8 @@ fn text(error: ApiError) -> String {
     }
 }
 
-fn refused(body: Value) -> String {
-    append(&body).expect_err("should be refused")
+fn rejected(body: Value) -> String {
+    append(&body).expect_err("should be rejected")
 }
 
 #[test]
@@ -58,20 +58,20 @@ fn each_dialect_has_its_keys() {
         Err("either event or events is required".into())
     );
     let batch = br#"{"messages": [{"role":"user","parts":1}]}"#;
-    let refusal = "messages[0].parts must be an array";
-    assert_eq!(append_bytes(batch, Dialect::Contexts), Err(refusal.into()));
+    let rejection = "messages[0].parts must be an array";
+    assert_eq!(append_bytes(batch, Dialect::Contexts), Err(rejection.into()));
     assert_eq!(
-        refused(json!({"event": {"role": "u", "content": ""}, "events": []})),
+        rejected(json!({"event": {"role": "u", "content": ""}, "events": []})),
         "either event or events is required"
     );
 }
 
 #[test]
 fn wrong_types_are_named() {
-    let event = |member: &str, value: Value| {
+    let event = |field: &str, value: Value| {
         let mut event = json!({"role": "user", "parts": []});
-        event[member] = value;
-        refused(json!({"event": event}))
+        event[field] = value;
+        rejected(json!({"event": event}))
     };
     for wrong in [json!(1), json!(true), json!([]), json!({}), json!("")] {
         assert_eq!(event("role", wrong), "event.role must be a non-empty string");
@@ -95,14 +95,14 @@ fn wrong_types_are_named() {
     );
     assert_eq!(event("parts", json!([{}])), "event.parts[0] must have a string `type`");
     assert!(event("parts", json!([{"type": "x".repeat(73)}])).contains("parts[0] `type` must not be longer"));
-    assert_eq!(refused(json!({"event": []})), "event must be an object");
-    assert_eq!(refused(json!({"events": {}})), "events must be an array");
-    assert_eq!(refused(json!({"events": [[]]})), "events[0] must be an object");
-    assert_eq!(refused(json!({"events": []})), "events must be an array of 1 to 1000, not 0");
-    assert_eq!(refused(json!({"events": vec![1; 1_001]})), "events must be an array of 1 to 1000, not 1001");
-    assert_eq!(refused(json!({"events": vec![1; 1_000]})), "events[0] must be an object");
-    assert_eq!(refused(json!([])), "The body must be an object");
-    assert_eq!(refused(json!({"event": {"role": "user"}})), "event.parts must be an array of objects");
+    assert_eq!(rejected(json!({"event": []})), "event must be an object");
+    assert_eq!(rejected(json!({"events": {}})), "events must be an array");
+    assert_eq!(rejected(json!({"events": [[]]})), "events[0] must be an object");
+    assert_eq!(rejected(json!({"events": []})), "events must be an array of 1 to 1000, not 0");
+    assert_eq!(rejected(json!({"events": vec![1; 1_001]})), "events must be an array of 1 to 1000, not 1001");
+    assert_eq!(rejected(json!({"events": vec![1; 1_000]})), "events[0] must be an object");
+    assert_eq!(rejected(json!([])), "The body must be an object");
+    assert_eq!(rejected(json!({"event": {"role": "user"}})), "event.parts must be an array of objects");
 }
 
 #[test]
@@ -112,15 +112,15 @@ fn a_format_may_be_named() {
     let with = |format: Value, message: &Value| append(&json!({"events": [message], "format": format}));
     assert_eq!(with(json!("openai-chat"), &message), append(&json!({"event": message})));
     assert_eq!(with(Value::Null, &message), append(&json!({"event": message})));
-    let refusal = "events[0].tool_calls belongs to another format than anthropic";
-    assert_eq!(with(json!("anthropic"), &message), Err(refusal.into()));
+    let rejection = "events[0].tool_calls belongs to another format than anthropic";
+    assert_eq!(with(json!("anthropic"), &message), Err(rejection.into()));
     for wrong in [json!("openai"), json!(1), json!([])] {
         let names = "openai-chat, openai-responses, anthropic, gemini, bedrock, ai-sdk";
         assert_eq!(with(wrong, &message), Err(format!("format must be one of {names}")));
     }
     let compact = json!({"replacement": [message], "format": "gemini"}).to_string();
-    let refusal = Compact::parse(compact.as_bytes(), LIMIT, &mut String::new()).err().map(text);
-    assert_eq!(refusal.as_deref(), Some("replacement[0].content belongs to another format than gemini"));
+    let rejection = Compact::parse(compact.as_bytes(), LIMIT, &mut String::new()).err().map(text);
+    assert_eq!(rejection.as_deref(), Some("replacement[0].content belongs to another format than gemini"));
 }
 
 #[test]
@@ -138,9 +138,9 @@ fn ids_are_taken_from_messages_with_a_format() {
 
 #[test]
 fn guards_and_keys_are_checked() {
-    let with = |member: &str, value: Value| {
+    let with = |field: &str, value: Value| {
         let mut body = json!({"event": {"role": "user", "content": "a"}});
-        body[member] = value;
+        body[field] = value;
         append(&body).map(drop)
     };
     for wrong in [json!(-1), json!("1"), json!(1.5), json!({})] {
@@ -158,17 +158,17 @@ fn guards_and_keys_are_checked() {
 }
 
 #[test]
-fn bad_texts_are_refused_as_invalid_json() {
-    let refused = |text: &[u8]| Append::parse(text, Dialect::Conversations, LIMIT).err().expect("refused");
+fn bad_texts_are_rejected_as_invalid_json() {
+    let rejected = |text: &[u8]| Append::parse(text, Dialect::Conversations, LIMIT).err().expect("rejected");
     for bad in ["", "{", "nul", "{\"event\":}", "{} x", "{\"event\":{\"role\":\"a\nb\"}}"] {
-        assert!(matches!(refused(bad.as_bytes()), ApiError::InvalidJson(_)), "{bad}");
+        assert!(matches!(rejected(bad.as_bytes()), ApiError::InvalidJson(_)), "{bad}");
     }
-    assert!(matches!(refused(b"\xff"), ApiError::InvalidJson(_)));
+    assert!(matches!(rejected(b"\xff"), ApiError::InvalidJson(_)));
     let deep = |depth: usize| {
         format!(r#"{{"event":{{"role":"a","parts":[],"x":{}{}}}}}"#, "[".repeat(depth), "]".repeat(depth))
     };
-    assert!(matches!(refused(deep(200).as_bytes()), ApiError::InvalidJson(text) if text.contains("nested")));
-    assert!(matches!(refused(deep(100_000).as_bytes()), ApiError::InvalidJson(_)));
+    assert!(matches!(rejected(deep(200).as_bytes()), ApiError::InvalidJson(text) if text.contains("nested")));
+    assert!(matches!(rejected(deep(100_000).as_bytes()), ApiError::InvalidJson(_)));
     assert!(Append::parse(deep(100).as_bytes(), Dialect::Conversations, LIMIT).is_ok());
     let nested = |opening: &str, depth: usize, closing: &str| {
         let value = format!("{}{}", "[".repeat(depth - 1), "]".repeat(depth - 1));
@@ -186,9 +186,9 @@ fn bad_texts_are_refused_as_invalid_json() {
         assert_eq!(Settings::parse(settings.as_bytes()).is_ok(), is_accepted);
     }
     let lone = br#"{"event":{"role":"a","parts":[{"type":"text","text":"\ud800"}]}}"#;
-    assert!(matches!(refused(lone), ApiError::InvalidJson(text) if text.contains(r"\ud800")));
+    assert!(matches!(rejected(lone), ApiError::InvalidJson(text) if text.contains(r"\ud800")));
     let twice = br#"{"event":{"role":"a","role":"b","parts":[]}}"#;
-    assert!(matches!(refused(twice), ApiError::InvalidRequest(text) if text.contains("role")));
+    assert!(matches!(rejected(twice), ApiError::InvalidRequest(text) if text.contains("role")));
 }
 
 #[test]
@@ -215,13 +215,13 @@ fn parts_are_bounded() {
     assert!(append(&json!({"event": most})).is_ok());
     assert!(append(&json!({"events": [most, most]})).is_ok());
     assert_eq!(compact(json!({"replacement": [most, most]})), Ok(()));
-    let refused_at = |place: &str| format!("{place}.parts must be an array of at most 1024, not 1025");
-    assert_eq!(refused(json!({"event": beyond})), refused_at("event"));
-    assert_eq!(refused(json!({"events": [most, beyond]})), refused_at("events[1]"));
-    assert_eq!(compact(json!({"replacement": [most, beyond]})), Err(refused_at("replacement[1]")));
+    let rejected_at = |location: &str| format!("{location}.parts must be an array of at most 1024, not 1025");
+    assert_eq!(rejected(json!({"event": beyond})), rejected_at("event"));
+    assert_eq!(rejected(json!({"events": [most, beyond]})), rejected_at("events[1]"));
+    assert_eq!(compact(json!({"replacement": [most, beyond]})), Err(rejected_at("replacement[1]")));
     assert!(append(&json!({"events": vec![&most; 64]})).is_ok());
     let too_many = "events must not have more than 65536 parts in all";
-    assert_eq!(refused(json!({"events": vec![&most; 65]})), too_many);
+    assert_eq!(rejected(json!({"events": vec![&most; 65]})), too_many);
 }
 
 #[test]
@@ -281,9 +281,9 @@ fn a_key_is_tied_to_what_else_is_done() {
 
 #[test]
 fn what_else_an_append_does_is_checked() {
-    let with = |member: &str, value: Value| {
+    let with = |field: &str, value: Value| {
         let mut body = json!({"event": {"role": "user", "content": "a"}});
-        body[member] = value;
+        body[field] = value;
         append(&body).map(drop)
     };
     assert_eq!(with("create", json!([])), Err("create must be an object".into()));
@@ -334,12 +334,12 @@ fn a_fork_names_its_source_and_nothing_else() {
         (json!({"fork_of": {"id": "a", "at_seq": -1}}), "fork_of.at_seq must be"),
         (json!({"fork_of": {"id": "a", "at_seq": 1}, "metadata": {}}), "fork_of goes with no other settings"),
     ] {
-        let refused = text(parse(body).expect_err(expected));
-        assert!(refused.starts_with(expected), "{refused}");
+        let rejected = text(parse(body).expect_err(expected));
+        assert!(rejected.starts_with(expected), "{rejected}");
     }
     let create = json!({"fork_of": {"id": "a", "at_seq": 1}});
     let event = json!({"role": "user", "content": "hello"});
-    assert!(refused(json!({"event": event, "create": create})).starts_with("create must not have fork_of"));
+    assert!(rejected(json!({"event": event, "create": create})).starts_with("create must not have fork_of"));
 }
 
 #[test]
@@ -380,7 +380,7 @@ fn settings_are_checked() {
         (json!({"expires_at": "soon"}), "expires_at"),
         (json!({"if_version": "1"}), "if_version"),
     ] {
-        let message = text(settings(body).expect_err("refused"));
+        let message = text(settings(body).expect_err("rejected"));
         assert!(message.starts_with(&format!("{field} must be")), "{message}");
     }
     assert!(matches!(
@@ -406,7 +406,7 @@ fn a_conversation_ends_after_a_while_or_at_a_date() {
         assert_eq!(expiry(body.clone()), Ok(expected), "{body}");
     }
     let both = expiry(json!({"expires_in_seconds": 60, "expires_at": "2029-05-11T10:00:01Z"}));
-    assert!(text(both.expect_err("refused")).contains("must not both be set"));
+    assert!(text(both.expect_err("rejected")).contains("must not both be set"));
 }
 
 #[test]
@@ -452,14 +452,14 @@ fn any_json() -> impl Strategy<Value = Value> {
         prop_oneof![
             prop::collection::vec(inner.clone(), 0..4).prop_map(Value::from),
             prop::collection::vec((".{0,6}", inner), 0..4)
-                .prop_map(|members| Value::Object(members.into_iter().collect())),
+                .prop_map(|fields| Value::Object(fields.into_iter().collect())),
         ]
     })
 }
 
 fn object_with(extra: impl Strategy<Value = Value>) -> impl Strategy<Value = Value> {
     prop::collection::vec((".{0,6}", extra), 0..4)
-        .prop_map(|members| Value::Object(members.into_iter().collect()))
+        .prop_map(|fields| Value::Object(fields.into_iter().collect()))
 }
 
 proptest! {

@@ -14,14 +14,14 @@ use crate::advise::trial::Traffic;
 use crate::advise::trial::text::{Random, append_body};
 use crate::advise::units::bytes;
 use crate::advise::workload::Workload;
-use crate::cli::advise::nodes::{Nodes, figures};
-use crate::cli::answers::Page;
+use crate::cli::advise::nodes::{Nodes, read_metrics};
 use crate::cli::client::{ATTEMPTS_APART, ATTEMPTS_MAX, Client, ClientError, encoded, path_of};
+use crate::cli::responses::Page;
 use crate::cli::{EXIT_USAGE, Failed, progress, remark};
 
 /// Every id begins with this.
 const PREFIX: &str = "load-test-";
-/// Requests at once while conversations are created and erased.
+/// Concurrent requests while conversations are created and erased.
 const AT_ONCE: usize = 64;
 /// Limits of a batch. They are below the nodes' defaults.
 const BATCH_MESSAGES_MAX: usize = 500;
@@ -61,19 +61,19 @@ impl TestConversations {
         &self.nodes[0]
     }
 
-    /// Refuses the test if it would do harm.
+    /// Rejects the test if it would do harm.
     pub(super) async fn check(&self, measure: Duration, among_others: bool) -> Result<(), Failed> {
-        let refuse = |why: String| Err(Failed { why, code: EXIT_USAGE });
+        let reject = |why: String| Err(Failed { why, code: EXIT_USAGE });
         if let (false, Some(id)) = (among_others, self.another_conversation().await?) {
-            return refuse(format!(
-                "{} holds conversations that no load test made, such as {id}: their users would wait behind the load. Test a system that is not live yet, or add --among-others",
+            return reject(format!(
+                "{} holds conversations that no load test made, such as {id}: their users would be slowed down by the load. Test a system that is not live yet, or add --among-others",
                 self.first().name()
             ));
         }
         let to_write = self.bytes_to_write(measure);
-        let free = figures(self.first()).await?.get("fastpaca_disk_free_bytes").unwrap_or(f64::MAX);
+        let free = read_metrics(self.first()).await?.get("fastpaca_disk_free_bytes").unwrap_or(f64::MAX);
         if to_write > free / 2.0 {
-            return refuse(format!(
+            return reject(format!(
                 "the test would write about {} to each disk, and {} has {} free: lower --seconds or --share",
                 bytes(to_write),
                 self.first().name(),
@@ -85,8 +85,8 @@ impl TestConversations {
 
     /// Finds a conversation that no load test has created. It is listed before or after those of load tests.
     async fn another_conversation(&self) -> Result<Option<String>, ClientError> {
-        let behind = format!("&cursor={}", encoded(&format!("{PREFIX}~")));
-        for cursor in ["", &behind] {
+        let after = format!("&cursor={}", encoded(&format!("{PREFIX}~")));
+        for cursor in ["", &after] {
             let page: Page = self.first().read(&format!("/v1/conversations?limit=1{cursor}")).await?;
             let other = page.conversations.into_iter().map(|described| described.conversation.id);
             if let Some(id) = other.into_iter().find(|id| !id.starts_with(PREFIX)) {
@@ -180,8 +180,8 @@ async fn erase_one(node: &Client, id: &str) -> bool {
     let path = format!("{}?erase=true", path_of(id));
     for _ in 0..ATTEMPTS_MAX {
         match node.exchange(Method::DELETE, &path, Bytes::new()).await {
-            Ok(_) | Err(ClientError::Refused { status: 404, .. }) => return true,
-            Err(ClientError::Refused { status: 429, .. }) => sleep(ATTEMPTS_APART).await,
+            Ok(_) | Err(ClientError::Rejected { status: 404, .. }) => return true,
+            Err(ClientError::Rejected { status: 429, .. }) => sleep(ATTEMPTS_APART).await,
             Err(_) => return false,
         }
     }

@@ -1,5 +1,5 @@
-//! Sends requests at a given rate, whether or not answers come. So a slow answer does not delay the requests
-//! after it.
+//! Sends requests at a given rate, whether or not responses come. So a slow response does not delay the
+//! requests after it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,14 +13,14 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
 use crate::advise::check::Look;
-use crate::advise::figures::Figures;
+use crate::advise::factors::Factors;
 use crate::advise::trial::text::{Random, append_body};
 use crate::advise::trial::{Arrival, Arrivals, BODIES, Latencies, Reached, Requests, Traffic};
 use crate::cli::advise::nodes::Nodes;
 use crate::cli::client::{Client, ClientError, Lines, path_of};
 use crate::metrics::Metrics;
 
-/// Most requests at once. Further ones wait, and the wait counts as part of their latency.
+/// Most concurrent requests. Further ones wait, and the wait counts as part of their latency.
 const UNDER_WAY_MAX: usize = 512;
 /// Any number will do. Since it is fixed, every run sends the same traffic.
 const SEED: u64 = 7;
@@ -38,8 +38,8 @@ struct DriveState {
     ids: Vec<String>,
     traffic: Traffic,
     bodies: Vec<Bytes>,
-    /// Has the sizes of the heads of requests and answers, which the client does not tell.
-    figures: Figures,
+    /// Has the sizes of the heads of requests and responses, which the client does not tell.
+    factors: Factors,
     tally: Mutex<Tally>,
 }
 
@@ -70,7 +70,7 @@ impl Drive {
             ids: ids.to_vec(),
             traffic,
             bodies: (0..BODIES).map(|seed| body(seed).into()).collect(),
-            figures: Figures::built_in(),
+            factors: Factors::built_in(),
             tally: Mutex::default(),
         };
         let mut drive = Drive { shared: Arc::new(shared), readers: JoinSet::new() };
@@ -103,11 +103,11 @@ impl Drive {
             }
             sleep_until(due).await;
             // If no other request ends in time, this one is due but not sent.
-            let Ok(Ok(place)) = timeout_at(end, Arc::clone(&room).acquire_owned()).await else { continue };
+            let Ok(Ok(permit)) = timeout_at(end, Arc::clone(&room).acquire_owned()).await else { continue };
             let shared = Arc::clone(&self.shared);
             requests.spawn(async move {
                 shared.serve(arrival, due, counts.then_some(end)).await;
-                drop(place);
+                drop(permit);
             });
             while requests.try_join_next().is_some() {}
         }
@@ -167,25 +167,25 @@ impl DriveState {
         self.node(number).lines(&path, "text/event-stream").await
     }
 
-    /// Sends an append and the reads after it. Each counts if it is answered by `end`. `None`: none counts.
+    /// Sends an append and the reads after it. Each counts if it completes by `end`. `None`: none counts.
     async fn serve(&self, arrival: Arrival, due: Instant, end: Option<Instant>) {
         let (node, path) = (self.node(arrival.conversation + arrival.body), self.path(arrival.conversation));
         let body = &self.bodies[arrival.body as usize];
         let appended = node.exchange(Method::POST, &format!("{path}/events"), body.clone()).await;
         self.count(|tally| &mut tally.appends, &appended, due, end);
-        self.count_bytes(self.figures.request_bytes + self.traffic.message_bytes as f64, &appended, end);
+        self.count_bytes(self.factors.request_bytes + self.traffic.message_bytes as f64, &appended, end);
         for _ in 0..arrival.windows {
             let begun = Instant::now();
             let read = node.exchange(Method::GET, &format!("{path}/window"), Bytes::new()).await;
             self.count(|tally| &mut tally.windows, &read, begun, end);
-            self.count_bytes(self.figures.read_request_bytes, &read, end);
+            self.count_bytes(self.factors.read_request_bytes, &read, end);
         }
     }
 
     fn count(
         &self,
         of: impl Fn(&mut Tally) -> &mut RequestTally,
-        answer: &Result<Bytes, ClientError>,
+        response: &Result<Bytes, ClientError>,
         since: Instant,
         end: Option<Instant>,
     ) {
@@ -195,19 +195,19 @@ impl DriveState {
         }
         let mut tally = self.tally.lock();
         let kind = of(&mut tally);
-        kind.requests.answered += 1;
+        kind.requests.completed += 1;
         kind.latencies.add((now - since).as_micros() as u64);
-        if let Err(error) = answer {
+        if let Err(error) = response {
             kind.requests.failed += 1;
             kind.requests.first_failure.get_or_insert(error.to_string());
         }
     }
 
-    fn count_bytes(&self, sent: f64, answer: &Result<Bytes, ClientError>, end: Option<Instant>) {
-        if let (Ok(body), Some(_)) = (answer, end) {
+    fn count_bytes(&self, sent: f64, response: &Result<Bytes, ClientError>, end: Option<Instant>) {
+        if let (Ok(body), Some(_)) = (response, end) {
             let mut tally = self.tally.lock();
             tally.sent_bytes += sent;
-            tally.received_bytes += self.figures.head_bytes + body.len() as f64;
+            tally.received_bytes += self.factors.head_bytes + body.len() as f64;
         }
     }
 }

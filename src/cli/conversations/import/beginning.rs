@@ -6,12 +6,12 @@ use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::value::RawValue;
 
-use crate::cli::answers::{Conversation, parse};
 use crate::cli::client::{Client, ClientError, path_of};
 use crate::cli::conversations::edits::{Edit, Edits, Kind, Range};
+use crate::cli::responses::{Conversation, parse};
 use crate::formats::date::date;
 
-/// A line that begins a conversation. It has no other member: an event may also have a member `conversation`,
+/// A line that begins a conversation. It has no other field: an event may also have a field `conversation`,
 /// but always has others.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -29,7 +29,7 @@ impl Beginning<'_> {
     }
 }
 
-/// The members of a conversation that an import uses.
+/// The fields of a conversation that an import uses.
 #[derive(Deserialize)]
 pub(super) struct ConversationFields<'a> {
     #[serde(borrow)]
@@ -43,12 +43,12 @@ pub(super) struct ConversationFields<'a> {
     pub(super) updated_at: Option<&'a RawValue>,
     expires_in_seconds: Option<&'a RawValue>,
     expires_at: Option<&'a RawValue>,
-    #[serde(default)]
-    taken_back: Vec<Range>,
+    #[serde(default, rename = "taken_back")]
+    rewound: Vec<Range>,
     edits: Option<Vec<Edit>>,
     #[serde(default)]
     has_ids: bool,
-    /// Only read to refuse them.
+    /// Only read to reject them.
     #[serde(alias = "events")]
     messages: Option<Vec<IgnoredAny>>,
 }
@@ -86,19 +86,19 @@ impl<'a> ConversationFields<'a> {
 
     /// What is to be repeated between the events. Older exports have only `taken_back`.
     pub(super) fn take_edits(&mut self) -> Edits {
-        let ranges = || self.taken_back.iter().copied().map(Edit::from).collect();
+        let ranges = || self.rewound.iter().copied().map(Edit::from).collect();
         Edits { has_ids: self.has_ids, edits: self.edits.take().unwrap_or_else(ranges) }
     }
 
     /// The body of the request that applies these settings.
     pub(super) fn body(&self) -> String {
-        let members = [
+        let fields = [
             ("token_budget", self.token_budget),
             ("trigger_ratio", self.trigger_ratio),
             ("policy", self.policy),
             ("metadata", self.metadata),
         ];
-        let given = members.into_iter().filter_map(|(name, value)| Some(format!("\"{name}\":{}", value?)));
+        let given = fields.into_iter().filter_map(|(name, value)| Some(format!("\"{name}\":{}", value?)));
         let created_at = written(self.created_at).map(|at| format!(r#""created_at":{at}"#));
         format!("{{{}}}", given.chain(created_at).collect::<Vec<_>>().join(","))
     }
@@ -110,16 +110,16 @@ impl<'a> ConversationFields<'a> {
         let path = path_of(id);
         let Conversation { version, last_seq, updated_at, .. } =
             match client.patiently(Method::GET, &path, Bytes::new()).await {
-                Err(ClientError::Refused { status: 404, .. }) => return Ok(false),
-                answer => parse(&answer?, &path)?,
+                Err(ClientError::Rejected { status: 404, .. }) => return Ok(false),
+                response => parse(&response?, &path)?,
             };
         Ok(version > last_seq && format!("{updated_at:?}") > exported_at)
     }
 
-    /// When the conversation ends by itself, as a member of a request.
+    /// When the conversation expires, as a field of a request.
     pub(super) fn expiry(&self) -> Option<String> {
-        let members = [("expires_in_seconds", self.expires_in_seconds), ("expires_at", self.expires_at)];
-        members.into_iter().find_map(|(name, value)| Some(format!(r#""{name}":{}"#, value?)))
+        let fields = [("expires_in_seconds", self.expires_in_seconds), ("expires_at", self.expires_at)];
+        fields.into_iter().find_map(|(name, value)| Some(format!(r#""{name}":{}"#, value?)))
     }
 }
 

@@ -3,13 +3,13 @@
 use crate::conversation::ToolRef;
 use crate::formats::date::date;
 use crate::formats::intake::{Digests, Message, Part};
-use crate::formats::json::member;
+use crate::formats::json::get_field;
 
 /// Adds the time at which an event was stored as its own date, unless it has one.
 pub(super) fn dated(event: String) -> String {
-    let stored_at = member(&event, "inserted_at").filter(|at| date(at).is_some());
-    match (stored_at, member(&event, "created_at"), event.trim_end().strip_suffix('}')) {
-        (Some(at), None, Some(members)) => format!(r#"{members},"created_at":{at}}}"#),
+    let stored_at = get_field(&event, "inserted_at").filter(|at| date(at).is_some());
+    match (stored_at, get_field(&event, "created_at"), event.trim_end().strip_suffix('}')) {
+        (Some(at), None, Some(fields)) => format!(r#"{fields},"created_at":{at}}}"#),
         _ => event,
     }
 }
@@ -20,21 +20,22 @@ pub(super) fn is_result(event: &str) -> bool {
     Message::read(event.trim_ascii(), None).is_ok_and(|mut message| message.parts.iter_mut().any(is_result))
 }
 
-/// Whether an event of the log equals this one. Members that the server adds are ignored, and so are dates:
-/// those of the log may come from an earlier import. If one of them was erased, only their roles and first
+/// Whether an event of the log equals this one. Fields that the server adds are ignored, and so are dates:
+/// those of the log may come from an earlier import. If one of them was redacted, only their roles and first
 /// dates are left to compare.
 pub(super) fn is_logged_as(event: &str, logged: &[u8]) -> bool {
     let Ok(logged) = std::str::from_utf8(logged) else { return false };
-    let is_erased = [event, logged].iter().any(|line| member(line, "erased") == Some("true"));
-    let first_date = |line| ["created_at", "inserted_at"].iter().find_map(|name| date(member(line, name)?));
-    if is_erased && first_date(event).is_some_and(|at| Some(at) != first_date(logged)) {
+    let is_redacted = [event, logged].iter().any(|line| get_field(line, "erased") == Some("true"));
+    let first_date =
+        |line| ["created_at", "inserted_at"].iter().find_map(|name| date(get_field(line, name)?));
+    if is_redacted && first_date(event).is_some_and(|at| Some(at) != first_date(logged)) {
         return false;
     }
     let (Ok(mut event), Ok(logged)) = (Message::read(event.trim_ascii(), None), Message::read(logged, None))
     else {
         return false;
     };
-    if is_erased {
+    if is_redacted {
         return event.role == logged.role;
     }
     event.token_count = event.token_count.or(logged.token_count);

@@ -1,7 +1,7 @@
 //! `fastpaca import`: appends what [`super::export`] wrote to the conversations of its ids.
 //!
 //! The events get seqs of the new log. The time at which an event was stored before becomes its own date,
-//! `created_at`. If a conversation is to end by itself, that is set after its last event.
+//! `created_at`. If a conversation has an expiry, it is set after its last event.
 
 mod beginning;
 mod event;
@@ -19,14 +19,14 @@ use tokio::time::sleep;
 use self::beginning::{Beginning, ConversationFields, written};
 use self::event::{dated, is_logged_as, is_result};
 use self::repeat::Target;
-use super::batches::{Appended, Batches, Life, Run};
+use super::batches::{Appended, Batches, Generation, Run};
 use super::edits::{Edit, Edits};
 use super::events::{NDJSON, RANGE_PATIENCE};
 use super::export::FailedAt;
 use super::recognise;
-use crate::cli::answers::{Conversation, parse};
 use crate::cli::client::{ATTEMPTS_APART, ATTEMPTS_MAX, Client, ClientError, NodeArgs, path_of};
 use crate::cli::input::{Input, Line};
+use crate::cli::responses::{Conversation, parse};
 use crate::cli::show::on_one_line;
 use crate::cli::{Failed, progress, remark};
 use crate::config::Config;
@@ -52,10 +52,10 @@ pub(crate) async fn run(args: &ImportArgs, config: &Config) -> Result<String, Fa
     };
     for Doubtful { id, fault } in doubtful {
         match client.patiently(Method::GET, &path_of(&id), Bytes::new()).await {
-            Err(ClientError::Refused { status: 404, .. }) => {
+            Err(ClientError::Rejected { status: 404, .. }) => {
                 return Err(format!("{fault}. Nothing was imported").into());
             }
-            answer => drop(answer.map_err(|error| error.about(&id))?),
+            response => drop(response.map_err(|error| error.about(&id))?),
         }
     }
     let bar = progress::bytes("importing", input.bytes());
@@ -89,7 +89,7 @@ pub(crate) async fn run(args: &ImportArgs, config: &Config) -> Result<String, Fa
     })
 }
 
-/// An id that the server refuses, unless the conversation exists there.
+/// An id that the server rejects, unless the conversation exists there.
 struct Doubtful {
     id: String,
     fault: String,
@@ -135,12 +135,12 @@ fn explained(error: String, input: &mut Input) -> String {
 struct Begun<'a> {
     client: &'a Client,
     id: String,
-    life: Life,
+    generation: Generation,
     /// The last event that it had before the import.
     last_seq: u64,
     token_budget: u64,
     edits: Edits,
-    /// What to set after the import, as members of a request: when it was last changed before it was
+    /// What to set after the import, as fields of a request: when it was last changed before it was
     /// exported, unless the server keeps no dates, and when it ends.
     times: Vec<String>,
     /// Whether to delete it after the import, because it was exported as deleted.
@@ -154,16 +154,16 @@ impl<'a> Begun<'a> {
         let (id, is_deleted) = (settings.id()?, settings.is_deleted());
         let path = path_of(&id);
         let is_newer_here = settings.is_outdated(client, &id).await.map_err(|error| error.about(&id))?;
-        let answer = match client.patiently(Method::PUT, &path, settings.body().into()).await {
+        let response = match client.patiently(Method::PUT, &path, settings.body().into()).await {
             // An earlier attempt has already deleted it at the end. If events are missing, appending them is
-            // refused as well.
-            Err(ClientError::Refused { status: 409, .. }) if is_deleted => {
+            // rejected as well.
+            Err(ClientError::Rejected { status: 409, .. }) if is_deleted => {
                 client.patiently(Method::GET, &path, Bytes::new()).await
             }
-            answer => answer,
+            response => response,
         };
-        let answer = answer.map_err(|error| error.about(&id))?;
-        let Conversation { version, last_seq, token_budget, created_at, .. } = parse(&answer, &path)?;
+        let response = response.map_err(|error| error.about(&id))?;
+        let Conversation { version, last_seq, token_budget, created_at, .. } = parse(&response, &path)?;
         // Nodes of version 0.1.0 ignore dates. So does a cluster that still has some.
         let keeps_dates = written(settings.created_at).is_none_or(|asked| format!("{created_at:?}") <= asked);
         let updated_at = written(settings.updated_at).filter(|_| keeps_dates && !is_deleted);
@@ -175,11 +175,11 @@ impl<'a> Begun<'a> {
                 on_one_line(&id)
             ));
         }
-        let life = Life { created_at, version };
+        let generation = Generation { created_at, version };
         Ok(Begun {
             client,
             id,
-            life,
+            generation,
             last_seq,
             token_budget,
             edits: settings.take_edits(),
@@ -194,7 +194,7 @@ impl<'a> Begun<'a> {
         let mut edits = self.edits.edits.as_slice();
         if known == 0 && self.last_seq > 0 {
             let id = on_one_line(&self.id);
-            if edits.iter().any(Edit::takes_back) {
+            if edits.iter().any(Edit::rewinds) {
                 return Err(format!(
                     "{id}: it has other events, so the file's `taken_back` does not fit: change the id"
                 ));
@@ -208,10 +208,10 @@ impl<'a> Begun<'a> {
             format!("{}. Its rewinds or summaries may be missing: import it again", error.about(&self.id))
         };
         let mut target = Target::of(self, &self.edits).await.map_err(unfinished)?;
-        let mut run = Run::first(self.client, &self.id).only_in(self.life.clone());
+        let mut run = Run::first(self.client, &self.id).only_in(self.generation.clone());
         run.done = Appended { events: known, known };
         (run.keeps_ids, run.is_copy) = (self.edits.has_ids, true);
-        let mut batches = Batches::behind(known);
+        let mut batches = Batches::after(known);
         for _ in 0..known {
             next_event(input)?;
         }
@@ -237,7 +237,7 @@ impl<'a> Begun<'a> {
         if let Some(rest) = batches.end() {
             run.send(&rest).await?;
         }
-        if let Some(edit) = edits.find(|edit| edit.takes_back() || edit.is_summary()) {
+        if let Some(edit) = edits.find(|edit| edit.rewinds() || edit.is_summary()) {
             let (id, seq) = (on_one_line(&self.id), edit.after_seq);
             return Err(format!(
                 "{id}: the file ends before event #{seq}, which a rewind or a summary follows"
@@ -253,7 +253,7 @@ impl<'a> Begun<'a> {
         if self.is_deleted {
             match self.client.patiently(Method::DELETE, &path_of(&self.id), Bytes::new()).await {
                 // With 404, its time was over already.
-                Ok(_) | Err(ClientError::Refused { status: 404, .. }) => {}
+                Ok(_) | Err(ClientError::Rejected { status: 404, .. }) => {}
                 Err(error) => return Err(error.into()),
             }
         }
@@ -265,7 +265,7 @@ impl<'a> Begun<'a> {
     async fn set_times(&self, version: u64) -> Result<(), String> {
         let body = format!(r#"{{{},"if_version":{version}}}"#, self.times.join(","));
         match self.client.patiently(Method::PUT, &path_of(&self.id), body.into()).await {
-            Ok(_) | Err(ClientError::Refused { status: 409, .. }) => Ok(()),
+            Ok(_) | Err(ClientError::Rejected { status: 409, .. }) => Ok(()),
             Err(error) => Err(error.about(&self.id).into()),
         }
     }
@@ -273,7 +273,7 @@ impl<'a> Begun<'a> {
     /// Returns how many of the events an earlier import has already appended: the log then begins with them.
     /// If the log begins with other events, the result is 0 and all events are appended.
     async fn known(&self, input: &mut Input) -> Result<u64, String> {
-        let first = input.place();
+        let first = input.position();
         let mut attempts = 0;
         loop {
             let known = match self.last_seq {
@@ -293,8 +293,8 @@ impl<'a> Begun<'a> {
         }
     }
 
-    /// Refuses a file that has most events of the log at their places, but not all. It is a corrected copy,
-    /// and would double the conversation. A few equal events are chance: "hello", or a system prompt.
+    /// Rejects a file that has most events of the log at the same positions, but not all. It is a corrected
+    /// copy, and would double the conversation. A few equal events are chance: "hello", or a system prompt.
     async fn compare(&self, input: &mut Input) -> Result<u64, FailedAt> {
         let range = format!("{}/events?from_seq=1&to_seq={}", path_of(&self.id), self.last_seq);
         let mut log = self.client.lines(&range, NDJSON).await.map_err(FailedAt::Node)?;
@@ -322,7 +322,7 @@ impl<'a> Begun<'a> {
 
 /// Returns the next event of the same conversation; `None` at the next conversation or the end.
 fn next_event(input: &mut Input) -> Result<Option<Line>, String> {
-    let before = input.place();
+    let before = input.position();
     let event = input.next()?.filter(|line| Beginning::read(&line.text).is_none());
     if event.is_none() {
         input.go_to(before)?;

@@ -1,14 +1,14 @@
 //! Repeats the edits of an export in the new log, each after the same event as in the old one. That keeps
-//! tool results paired with the same calls, and windows cut at the same places.
+//! tool results paired with the same calls, and windows cut at the same positions.
 
 use bytes::Bytes;
 use http::Method;
 use serde::Deserialize;
 
-use crate::cli::answers::parse;
 use crate::cli::client::{Client, ClientError, path_of};
 use crate::cli::conversations::edits::{Edit, Edits, Kind};
-use crate::conversation::TakenBack;
+use crate::cli::responses::parse;
+use crate::conversation::RewoundSet;
 
 /// The conversation in which edits are repeated.
 pub(super) struct Target<'a> {
@@ -20,7 +20,7 @@ pub(super) struct Target<'a> {
     /// Number of events that it had before the import.
     had_events: u64,
     had: Edits,
-    taken_back: TakenBack,
+    rewound: RewoundSet,
     /// Somebody has rewound it here. A summary from the file could bring back what they have removed.
     has_own_rewinds: bool,
 }
@@ -28,20 +28,20 @@ pub(super) struct Target<'a> {
 impl<'a> Target<'a> {
     /// Reads which of the `wanted` edits an earlier import has already made.
     pub(super) async fn of(begun: &super::Begun<'a>, wanted: &Edits) -> Result<Target<'a>, ClientError> {
-        let super::Begun { client, id, life, last_seq, token_budget, .. } = begun;
+        let super::Begun { client, id, generation, last_seq, token_budget, .. } = begun;
         let is_new = *last_seq == 0 || wanted.edits.is_empty();
         let get = async |path: &str| client.patiently(Method::GET, path, Bytes::new()).await;
-        let had = if is_new { Edits::default() } else { Edits::of(get, id, life.version).await? };
-        let (taken_back, in_file) = (had.taken_back(), wanted.taken_back());
-        let has_own_rewinds = taken_back.ranges().iter().any(|(from, to)| in_file.at_or_after(*from) <= *to);
+        let had = if is_new { Edits::default() } else { Edits::of(get, id, generation.version).await? };
+        let (rewound, in_file) = (had.rewound(), wanted.rewound());
+        let has_own_rewinds = rewound.ranges().iter().any(|(from, to)| in_file.at_or_after(*from) <= *to);
         Ok(Target {
             client,
             path: path_of(id),
             token_budget: *token_budget,
-            version: life.version,
+            version: generation.version,
             had_events: *last_seq,
             had,
-            taken_back,
+            rewound,
             has_own_rewinds,
         })
     }
@@ -51,7 +51,7 @@ impl<'a> Target<'a> {
         let Edit { after_seq, from_seq, to_seq, .. } = *edit;
         let (is_new, is_at_end) = (after_seq > self.had_events, after_seq >= self.had_events);
         // The first of its events that still stands.
-        let first = self.taken_back.at_or_after(from_seq);
+        let first = self.rewound.at_or_after(from_seq);
         match edit.kind {
             Kind::Settings if is_new => self.touch_settings().await?,
             // An import never erases what was here before.
@@ -64,7 +64,7 @@ impl<'a> Target<'a> {
                 let covers = |had: &Edit| {
                     had.is_summary()
                         && had.from_seq <= first
-                        && self.taken_back.at_or_before(to_seq) <= had.to_seq
+                        && self.rewound.at_or_before(to_seq) <= had.to_seq
                 };
                 if is_new || is_at_end && !self.has_own_rewinds && !self.had.edits.iter().any(covers) {
                     self.compact(edit).await?;
@@ -73,16 +73,16 @@ impl<'a> Target<'a> {
             Kind::Compaction if is_new => self.compact(edit).await?,
             _ if first > to_seq => {}
             // Of an older file's range, a result that follows suggests that it was compacted, with its call.
-            Kind::Rewind | Kind::TakenBack
-                if is_at_end && !(edit.kind == Kind::TakenBack && before_result) =>
+            Kind::Rewind | Kind::RewoundRange
+                if is_at_end && !(edit.kind == Kind::RewoundRange && before_result) =>
             {
                 self.post(Method::POST, "/rewind", &format!(r#""to_seq":{}"#, first.saturating_sub(1)))
                     .await?;
             }
             _ => self.compact(edit).await?,
         }
-        if edit.takes_back() {
-            self.taken_back.insert((from_seq, to_seq));
+        if edit.rewinds() {
+            self.rewound.insert((from_seq, to_seq));
         }
         Ok(())
     }
@@ -91,12 +91,12 @@ impl<'a> Target<'a> {
         // Without the summaries that once separated them, rewound ranges have joined. The server would widen
         // a summary that ends inside one, perhaps over the next summary.
         let (mut from_seq, mut to_seq) = (edit.from_seq, edit.to_seq);
-        if self.taken_back.at_or_after(from_seq) <= to_seq {
-            if self.taken_back.contains(from_seq.saturating_sub(1)) {
-                from_seq = self.taken_back.at_or_after(from_seq);
+        if self.rewound.at_or_after(from_seq) <= to_seq {
+            if self.rewound.contains(from_seq.saturating_sub(1)) {
+                from_seq = self.rewound.at_or_after(from_seq);
             }
-            if self.taken_back.contains(to_seq.saturating_add(1)) {
-                to_seq = self.taken_back.at_or_before(to_seq);
+            if self.rewound.contains(to_seq.saturating_add(1)) {
+                to_seq = self.rewound.at_or_before(to_seq);
             }
         }
         let replacement = edit.replacement.iter().map(|message| message.get()).collect::<Vec<_>>().join(",");
@@ -105,7 +105,7 @@ impl<'a> Target<'a> {
         );
         match self.post(Method::POST, "/compact?copy=true", &fields).await {
             // It cuts through a summary that was made here.
-            Err(ClientError::Refused { status: 400, .. }) if edit.from_seq <= self.had_events => Ok(()),
+            Err(ClientError::Rejected { status: 400, .. }) if edit.from_seq <= self.had_events => Ok(()),
             done => done,
         }
     }

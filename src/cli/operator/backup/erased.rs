@@ -1,7 +1,7 @@
 //! What was erased after it had been saved: a restore must leave it out.
 //!
 //! A backup ends with the erasures since it began, and `fastpaca erasures --since` writes later ones to a
-//! file. Both are lines of JSON. They have digests in place of ids, so they do not tell who was erased:
+//! file. Both are lines of JSON. They have digests instead of ids, so they do not tell who was erased:
 //!
 //! ```text
 //! {"digest":"ba7816bf8f01cfea414140de5dae2223","below_version":85,"erased_at":"2026-11-21T08:00:00.000Z"}
@@ -25,17 +25,17 @@ use serde_json::Value;
 use crate::cli::client::{Client, ClientError, path_of};
 use crate::cli::missing::Missing;
 use crate::cli::rescue::Rescue;
-use crate::cli::{answers, remark};
+use crate::cli::{remark, responses};
 use crate::conversation::{ConversationId, IdDigest};
 use crate::shards::placement::GROUPS;
 use crate::text;
 
-/// Groups asked at once.
-const AT_ONCE: usize = 16;
+/// Number of groups that are queried concurrently.
+const CONCURRENCY: usize = 16;
 /// Clocks may differ by so much. An erasure that a backup knows of already does no harm in the list.
 const CLOCKS_DIFFER_MS: u64 = 3_600_000;
 
-/// A conversation or an event that was erased.
+/// An erased conversation or a redacted message.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(in crate::cli) struct Erasure {
     /// Stands for the id of the conversation.
@@ -60,7 +60,7 @@ struct End {
 #[derive(Debug, Deserialize)]
 struct Page {
     erasures: Vec<Erasure>,
-    /// The member is required, so that other JSON does not pass for a last page.
+    /// The field is required, so that other JSON does not pass for a last page.
     #[serde(deserialize_with = "Option::deserialize")]
     next: Option<u64>,
     forgotten_ms: u64,
@@ -81,7 +81,7 @@ pub(in crate::cli) async fn since(rescue: &Rescue<'_>, since: Timestamp) -> Resu
             found => found,
         }
     });
-    let groups: Vec<(Vec<Erasure>, u64)> = groups.buffered(AT_ONCE).try_collect().await?;
+    let groups: Vec<(Vec<Erasure>, u64)> = groups.buffered(CONCURRENCY).try_collect().await?;
     let forgotten_ms = groups.iter().map(|(_, forgotten_ms)| *forgotten_ms).max().unwrap_or(0);
     if forgotten_ms > since_ms {
         let forgotten =
@@ -102,7 +102,7 @@ async fn of_group(
     let (mut all, mut after) = (Vec::new(), 0);
     loop {
         let path = format!("/internal/erasures?group={group}&after={after}&since_ms={since_ms}");
-        let Page { erasures, next, forgotten_ms } = answers::parse(&get(&path).await?, &path)?;
+        let Page { erasures, next, forgotten_ms } = responses::parse(&get(&path).await?, &path)?;
         all.extend(erasures);
         match next {
             Some(next) => after = next,
@@ -153,12 +153,12 @@ fn read(path: &Path) -> Result<Vec<Erasure>, String> {
 pub(in crate::cli) struct Erased {
     /// Conversations that were created at lower versions.
     below: HashMap<IdDigest, u64>,
-    /// Events, each with the version that erased it.
+    /// Events, each with the version that redacted it.
     events: HashMap<IdDigest, BTreeMap<u64, u64>>,
 }
 
 impl Erased {
-    /// What these files say, and what the cluster that is filled has erased by itself.
+    /// Collects the erasures in these files and those of the target cluster.
     pub(in crate::cli) async fn gather(
         client: &Client,
         files: &[impl AsRef<Path>],
@@ -170,7 +170,7 @@ impl Erased {
             read.map_err(|error| format!("{}: {error}", file.display()))?;
         }
         let get = async |path: &str| client.patiently(Method::GET, path, Bytes::new()).await;
-        let mut groups = stream::iter(0..GROUPS).map(|group| of_group(&get, group, 0)).buffered(AT_ONCE);
+        let mut groups = stream::iter(0..GROUPS).map(|group| of_group(&get, group, 0)).buffered(CONCURRENCY);
         while let Some((erasures, _)) = groups.try_next().await? {
             erased.add(&erasures)?;
         }
@@ -211,11 +211,11 @@ impl Erased {
         self.below.get(&id.digest()).is_some_and(|below| first_version < *below)
     }
 
-    /// Erases again what events of a restored conversation said that were erased after this version.
+    /// Repeats in a restored conversation the redactions that happened after this version.
     ///
     /// # Errors
     /// Also if somebody has written to the conversation since: then these may be other events.
-    pub(in crate::cli) async fn erase_events(
+    pub(in crate::cli) async fn redact_events(
         &self,
         client: &Client,
         id: &ConversationId,
@@ -229,7 +229,7 @@ impl Erased {
                 Ok(event) if event["erased"] == true => newest += 1,
                 Ok(_) => left.push(seq),
                 // It was appended after this version.
-                Err(ClientError::Refused { status: 404, .. }) => {}
+                Err(ClientError::Rejected { status: 404, .. }) => {}
                 Err(error) => return Err(error.about(id.as_str()).into()),
             }
         }
@@ -251,7 +251,7 @@ impl Erased {
         Ok(())
     }
 
-    /// The events of a conversation that were erased after this version.
+    /// The events of a conversation that were redacted after this version.
     pub(super) fn events_after(&self, id: &ConversationId, version: u64) -> Vec<u64> {
         let erased = self.events.get(&id.digest()).into_iter().flatten();
         erased.filter(|(_, erased_at)| **erased_at > version).map(|(seq, _)| *seq).collect()
@@ -268,7 +268,7 @@ mod tests {
     }
 
     #[test]
-    fn files_that_are_cut_off_are_refused() {
+    fn files_that_are_cut_off_are_rejected() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("erasures");
         let erasures = [erasure("abc", None, 85), erasure("b", Some(7), 9)];

@@ -15,7 +15,7 @@
 //! The digest (XXH3, 128 bits) covers the backup's id, the block's offset, the bytes before the digest in the
 //! block, and the payload. So a block that was damaged, moved or copied from another backup is detected. A
 //! file without an end block is an interrupted backup that can be resumed. The format has no encryption;
-//! encrypt the place where the file is stored. Only the user who makes a backup can read it.
+//! encrypt the location where the file is stored. Only the user who makes a backup can read it.
 //!
 //! Format 1 has no erased blocks. Versions that know no missing blocks reject an incomplete backup, so they
 //! never take it for a complete one.
@@ -523,8 +523,8 @@ mod tests {
         assert_eq!(broken_off(&path, &erasure(&a)), Ok(sum));
         let erased = Reader::open(&path).unwrap().erased();
         assert!(erased.has(&a, 0) && !erased.has(&a, 2) && !erased.has(&b, 0));
-        let refused = broken_off(&dir.path().join("other"), &erasure(&b)).unwrap_err();
-        assert!(refused.contains("a is not whole"), "{refused}");
+        let rejected = broken_off(&dir.path().join("other"), &erasure(&b)).unwrap_err();
+        assert!(rejected.contains("a is not whole"), "{rejected}");
     }
 
     #[test]
@@ -534,8 +534,8 @@ mod tests {
         let header = Header::new("cluster");
         for theirs in ["mine", &"mine ".repeat(100), "fastpaca backup\n and more"] {
             fs::write(&path, theirs).unwrap();
-            let refused = Writer::open(&path, &header, &mut Walk::default()).err().unwrap();
-            assert!(refused.contains("it is left as it is"), "{refused}");
+            let rejected = Writer::open(&path, &header, &mut Walk::default()).err().unwrap();
+            assert!(rejected.contains("it is left as it is"), "{rejected}");
             assert_eq!(fs::read(&path).unwrap(), theirs.as_bytes());
         }
         fs::write(&path, "").unwrap();

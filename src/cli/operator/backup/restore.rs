@@ -16,7 +16,6 @@ use super::file::Reader;
 use super::survey::{Survey, edited};
 use super::walk::{Sum, Walk};
 use crate::archive::RestoreError;
-use crate::cli::answers::Described;
 use crate::cli::client::Client;
 use crate::cli::listing::Listing;
 use crate::cli::missing::Missing;
@@ -24,11 +23,12 @@ use crate::cli::operator::digests;
 use crate::cli::operator::restoring;
 use crate::cli::operator::restoring::{Expiries, Omitted};
 use crate::cli::progress;
+use crate::cli::responses::Described;
 use crate::conversation::{ConversationId, Replay};
 use crate::shards::placement::group_of;
 use crate::shards::{DigestPage, Excerpt, RestoringCommand, digest_of_digests};
 
-/// Number of conversations restored at once. Their writes share the flushes of the disk.
+/// Number of conversations restored concurrently. Their writes share the flushes of the disk.
 const WORKERS: usize = 16;
 /// Number of commands that wait for each worker. A command is far below 1 MiB, unless it holds a single
 /// larger message or summary.
@@ -83,7 +83,7 @@ pub(super) async fn run(
 ) -> Result<String, String> {
     erased.extend(Reader::open(path)?.erased());
     let target = Arc::new(Target { client, erased });
-    // A damaged backup, or a cluster with other contents, is refused before anything is written.
+    // A damaged backup, or a cluster with other contents, is rejected before anything is written.
     let mut survey = Survey::new(expiries);
     let (is_empty, missing) = check_contents(&target, path, &mut survey).await?;
     let (mut senders, mut workers) = (Vec::new(), JoinSet::new());
@@ -244,7 +244,7 @@ async fn work(
             Err(RestoreError::Rejected(why)) => {
                 // Redactions also apply to a conversation that was restored only in part.
                 if let Some(reached) = command.after {
-                    target.erased.erase_events(&target.client, id, reached).await?;
+                    target.erased.redact_events(&target.client, id, reached).await?;
                 }
                 failed.push(format!("{id}: {why}"));
                 (current, rejected) = (Sum::default(), Some(id.clone()));
@@ -252,7 +252,7 @@ async fn work(
             }
         }
         if *is_last {
-            target.erased.erase_events(&target.client, id, command.upto).await?;
+            target.erased.redact_events(&target.client, id, command.upto).await?;
             restored += Sum { conversations: 1, ..std::mem::take(&mut current) };
         }
     }
@@ -273,8 +273,8 @@ async fn compare(target: &Target, Job { id, command, is_last }: &Job) -> Result<
         return Ok(false);
     }
     // An earlier attempt may have erased them again.
-    let has_erased_events = !target.erased.events_after(id, command.upto).is_empty();
-    if version < command.upto || *is_last && version > command.upto && !has_erased_events {
+    let has_redacted_events = !target.erased.events_after(id, command.upto).is_empty();
+    if version < command.upto || *is_last && version > command.upto && !has_redacted_events {
         return Err(others(version));
     }
     while (digests.len() as u64) < command.upto + 1 - first {
@@ -283,7 +283,7 @@ async fn compare(target: &Target, Job { id, command, is_last }: &Job) -> Result<
         digests.extend(more.filter(|more| !more.digests.is_empty()).ok_or_else(|| others(version))?.digests);
     }
     let is_equal = digest_of_digests(digests) == command.digest();
-    if is_equal || has_erased_events { Ok(true) } else { Err(others(version)) }
+    if is_equal || has_redacted_events { Ok(true) } else { Err(others(version)) }
 }
 
 /// Writes versions. `is_empty`: no earlier restore can have written them.

@@ -100,7 +100,7 @@ mod tests {
     fn only_the_conversation_that_a_cluster_would_reject_is_named() {
         let mut survey = Survey::new(Expiries { restart: false });
         survey.take(&excerpt("a", &[RestoredVersion::Change(ChangeKind::Metadata)]));
-        survey.take(&excerpt("b", &[RestoredVersion::Change(ChangeKind::EventErased { seq: 1 })]));
+        survey.take(&excerpt("b", &[RestoredVersion::Change(ChangeKind::Redacted { seq: 1 })]));
         survey.take(&excerpt("c", &[]));
         assert_eq!(survey.rejected, BTreeMap::from([("b".to_owned(), "there is no event 1".to_owned())]));
     }

@@ -13,18 +13,18 @@ use super::erased;
 use super::file::{Header, Writer};
 use super::summary;
 use super::walk::Walk;
-use crate::cli::answers::Described;
 use crate::cli::client::{Client, ClientError, encoded};
 use crate::cli::listing::{Amount, Listing};
 use crate::cli::missing::Missing;
 use crate::cli::quorum::STATUS_PATH;
 use crate::cli::rescue::Rescue;
+use crate::cli::responses::Described;
 use crate::cli::{Failed, progress, show};
 use crate::files;
 use crate::shards::{Cursor, Excerpt};
 
-/// Number of conversations whose first excerpts are fetched at once. Each excerpt is held in memory.
-const AT_ONCE: usize = 8;
+/// Number of conversations whose first excerpts are fetched concurrently. Each excerpt is held in memory.
+const CONCURRENCY: usize = 8;
 
 pub(super) async fn run(client: &Client, path: &Path, json: bool) -> Result<(), Failed> {
     let rescue = Rescue::begin(client).await?;
@@ -109,7 +109,7 @@ impl<'a> Backup<'a> {
             let beginning = excerpt(rescue, &conversation.id, Cursor::default()).await?;
             Ok::<_, ClientError>((conversation.id, beginning))
         });
-        let mut beginnings = pin!(beginnings.try_buffered(AT_ONCE));
+        let mut beginnings = pin!(beginnings.try_buffered(CONCURRENCY));
         while let Some((id, beginning)) = beginnings.try_next().await? {
             self.note_lost_groups()?;
             self.fill(Some(&id))?;
@@ -200,7 +200,7 @@ async fn excerpt(rescue: &Rescue<'_>, id: &str, from: Cursor) -> Result<Fetched,
             let unreadable = |why| ClientError::Unreadable { what: path, why };
             Excerpt::decode(&bytes).map(Fetched::Excerpt).map_err(unreadable)
         }
-        Err(ClientError::Refused { status: 404, .. }) => Ok(Fetched::Erased),
+        Err(ClientError::Rejected { status: 404, .. }) => Ok(Fetched::Erased),
         Err(error) => rescue.reason(error).await.map(Fetched::Unreadable).map_err(|error| error.about(id)),
     }
 }

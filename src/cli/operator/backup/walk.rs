@@ -103,7 +103,7 @@ impl Walk {
             if restoring.after.is_none() {
                 self.first_version = restoring.first_version;
             }
-            // A restore would be refused, and it is unknown for which of the two requests the key stands.
+            // A restore would be rejected, and it is unknown for which of the two requests the key stands.
             let mut keys = restore.keys.iter().flat_map(|keys| &keys.keys);
             if !keys.all(|(key, _)| self.keys.insert(*key)) {
                 return Err(format!(

@@ -8,7 +8,7 @@ use serde::Deserializer as _;
 use serde::de::{IgnoredAny, MapAccess, Visitor};
 use serde_json::value::RawValue;
 
-use super::{ERASED_PART, InvalidPart};
+use super::{InvalidPart, REDACTED_PART};
 use crate::messages::kinds::is_served_result;
 
 pub(super) enum Role {
@@ -18,7 +18,7 @@ pub(super) enum Role {
     Exchange,
 }
 
-/// The members of a part that matter for planning. If a member is given twice, the last one counts.
+/// The fields of a part that matter for planning. If a field is given twice, the last one counts.
 #[derive(Default)]
 pub(super) struct PartHead<'a> {
     pub(super) kind: Cow<'a, str>,
@@ -26,13 +26,13 @@ pub(super) struct PartHead<'a> {
     /// The state of the call, as JSON. Only parts that can hold both a call and its result have one.
     state: Option<&'a str>,
     has_output: bool,
-    /// Options for the model's vendor, in the shape of the AI SDK.
+    /// Options for the model's provider, in the shape of the AI SDK.
     provider: Option<&'a str>,
     wrapped: Option<&'a str>,
     name: Name<'a>,
 }
 
-/// The members that name a call: its id and its tool.
+/// The fields that name a call: its id and its tool.
 #[derive(Default)]
 pub(super) struct Name<'a> {
     ids: [Option<&'a RawValue>; ID_KEYS.len()],
@@ -40,11 +40,11 @@ pub(super) struct Name<'a> {
     has_output: bool,
 }
 
-/// Members that hold the id of a call, most specific first. A result may have an `id` of its own beside the
-/// id of its call.
+/// Fields that hold the id of a call, most specific first. A result may have an `id` of its own in addition
+/// to the ID of its call.
 const ID_KEYS: [&str; 7] =
     ["tool_call_id", "tool_use_id", "toolCallId", "toolUseId", "call_id", "approval_request_id", "id"];
-/// Members that hold the name of the tool.
+/// Fields that hold the name of the tool.
 const NAME_KEYS: [&str; 3] = ["name", "toolName", "tool_name"];
 
 impl<'a> PartHead<'a> {
@@ -81,8 +81,8 @@ impl<'a> PartHead<'a> {
             // These refer to a call that is another part of the message.
             "tool-approval-request" | "tool-approval-response" if self.state.is_none() => Role::Plain,
             // Only what stands for a call names it, also by `null`.
-            ERASED_PART if !self.name.ids.iter().any(Option::is_some) => Role::Plain,
-            other if matches!(other, "dynamic-tool" | ERASED_PART) || other.starts_with("tool-") => {
+            REDACTED_PART if !self.name.ids.iter().any(Option::is_some) => Role::Plain,
+            other if matches!(other, "dynamic-tool" | REDACTED_PART) || other.starts_with("tool-") => {
                 if self.has_result() { Role::Exchange } else { Role::Call }
             }
             other if is_served_result(other) => Role::Result,
@@ -100,15 +100,15 @@ impl<'a> PartHead<'a> {
         }
     }
 
-    /// Whether the vendor has signed this part.
+    /// Whether the provider has signed this part.
     pub(super) fn is_signed(&self) -> bool {
         self.provider.is_some_and(|json| {
-            let vendors: Result<BTreeMap<Cow<'_, str>, Signed>, _> = serde_json::from_str(json);
-            vendors.is_ok_and(|vendors| vendors.values().any(|signed| signed.0))
+            let providers: Result<BTreeMap<Cow<'_, str>, Signed>, _> = serde_json::from_str(json);
+            providers.is_ok_and(|providers| providers.values().any(|signed| signed.0))
         })
     }
 
-    /// The members of the wrapped object that name the call.
+    /// The fields of the wrapped object that name the call.
     pub(super) fn wrapped(&self) -> Name<'a> {
         let read = |json| serde_json::Deserializer::from_str(json).deserialize_map(NameVisitor).ok();
         self.wrapped.and_then(read).unwrap_or_default()
@@ -117,8 +117,8 @@ impl<'a> PartHead<'a> {
     pub(super) fn id(&self, wrapped: &Name<'a>) -> Option<Cow<'a, str>> {
         let mut ids = &self.name.ids[..];
         if self.kind.starts_with("tool_search_") {
-            // For searches that the vendor runs itself, `id` is not the id of a call: no other item refers to
-            // it.
+            // For searches that the provider runs itself, `id` is not the id of a call: no other item refers
+            // to it.
             ids = &ids[..ID_KEYS.len() - 1];
         }
         ids.iter().chain(&wrapped.ids).flatten().find_map(|raw| scalar(raw.get()))
@@ -142,7 +142,7 @@ impl<'a> PartHead<'a> {
 }
 
 impl<'a> Name<'a> {
-    /// Stores the member's value if the member names the call or its tool. Returns whether it did.
+    /// Stores the field's value if the field names the call or its tool. Returns whether it did.
     fn take<A: MapAccess<'a>>(&mut self, key: &str, map: &mut A) -> Result<bool, A::Error> {
         if let Some(at) = ID_KEYS.iter().position(|known| *known == key) {
             self.ids[at] = Some(map.next_value()?);
@@ -164,7 +164,7 @@ pub(super) fn scalar(json: &str) -> Option<Cow<'_, str>> {
     }
 }
 
-/// Whether a JSON string is empty or only white space. The first character decides for most texts.
+/// Whether a JSON string is empty or only whitespace. The first character decides for most texts.
 pub(super) fn is_blank(json: &str) -> bool {
     match json.as_bytes() {
         [b'"', b'"' | b'\\' | b' ' | 128.., ..] => scalar(json).is_some_and(|text| text.trim().is_empty()),
@@ -176,15 +176,15 @@ pub(super) fn is_blank(json: &str) -> bool {
 #[derive(serde::Deserialize)]
 struct Text<'a>(#[serde(borrow)] Cow<'a, str>);
 
-/// Whether the options of one vendor contain a signature.
+/// Whether the options of one provider contain a signature.
 struct Signed(bool);
 
 impl<'de> serde::Deserialize<'de> for Signed {
     fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Signed, D::Error> {
         let said: &RawValue = serde::Deserialize::deserialize(deserializer)?;
-        let members: Result<BTreeMap<Cow<'_, str>, IgnoredAny>, _> = serde_json::from_str(said.get());
+        let fields: Result<BTreeMap<Cow<'_, str>, IgnoredAny>, _> = serde_json::from_str(said.get());
         let signs = |name: &Cow<'_, str>| matches!(&**name, "signature" | "redactedData");
-        Ok(Signed(members.is_ok_and(|members| members.keys().any(signs))))
+        Ok(Signed(fields.is_ok_and(|fields| fields.keys().any(signs))))
     }
 }
 

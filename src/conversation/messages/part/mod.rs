@@ -12,7 +12,7 @@ use serde_json::value::RawValue;
 use xxhash_rust::xxh3::xxh3_64;
 
 use self::head::{PartHead, Role, is_blank, scalar};
-use super::kinds::{UNANSWERED, is_of_interface};
+use super::kinds::{UNRESOLVED, is_of_interface};
 
 /// Most parts that the edge accepts in one message.
 pub const MAX_PARTS: usize = 1_024;
@@ -76,9 +76,9 @@ impl PartKind {
     }
 }
 
-/// The `type` of a part that stands for one whose event was erased. If that was a tool call, it names the
+/// The `type` of the placeholder for a part of a redacted message. The placeholder for a tool call names the
 /// call, so that results still find it. No model is shown such a part.
-pub const ERASED_PART: &str = "data-erased";
+pub const REDACTED_PART: &str = "data-erased";
 
 /// The role of a part in a tool call. The number is the [`tool_digest`] of the call's id, if the part has
 /// one.
@@ -129,11 +129,11 @@ pub fn tool_digest(id: &str) -> u64 {
     xxh3_64(id.as_bytes())
 }
 
-/// Kind of a text part that is empty or only white space.
+/// Kind of a text part that is empty or only whitespace.
 const BLANK_TEXT: &str = "text-blank";
 /// Kind of the text parts in a `tool` message: they are the tool's result.
 const TOOL_TEXT: &str = "tool_result";
-/// Kind of signed reasoning in the shape of the AI SDK. The vendor refuses it once the messages before it
+/// Kind of signed reasoning in the shape of the AI SDK. The provider rejects it once the messages before it
 /// have changed.
 const SIGNED_REASONING: &str = "reasoning-signed";
 
@@ -155,8 +155,8 @@ pub fn inspect_part(json: &str) -> Result<PartFacts, InvalidPart> {
     let role = head.role();
     let kind = PartKind::new(kind).ok_or(InvalidPart::TypeTooLong)?;
     let waits = matches!(role, Role::Call) && is_of_interface(kind.as_str());
-    let unanswered = waits.then(|| PartKind::new(&format!("{}{UNANSWERED}", kind.as_str()))).flatten();
-    let kind = unanswered.unwrap_or(kind);
+    let unresolved = waits.then(|| PartKind::new(&format!("{}{UNRESOLVED}", kind.as_str()))).flatten();
+    let kind = unresolved.unwrap_or(kind);
     if let Role::Plain = role {
         return Ok(PartFacts { kind, tool: ToolRef::None, marker: None });
     }
@@ -172,7 +172,7 @@ pub fn inspect_part(json: &str) -> Result<PartFacts, InvalidPart> {
     Ok(PartFacts { kind, tool, marker })
 }
 
-/// The id of the call that a part makes or answers, and the name of its tool.
+/// The id of the call that a part makes or belongs to, and the name of its tool.
 pub fn names_of_call(json: &str) -> (Option<String>, Option<String>) {
     let Ok(head) = PartHead::read(json) else { return (None, None) };
     let wrapped = head.wrapped();
@@ -189,20 +189,20 @@ impl PartFacts {
     /// Marks the parts of a `tool` message as the result of a call, if none of them says so itself. Does
     /// nothing for other messages, so it can be called for every message.
     ///
-    /// Many SDKs name the call beside the parts, in `tool_call_id`, and some in the metadata. With a name,
-    /// every part is a result of that call. Without one, only the first part is a result, and it answers the
-    /// next unanswered call.
-    pub fn answer_call<P: AsMut<PartFacts>>(
+    /// Many SDKs name the call outside the parts, in `tool_call_id`, and some in the metadata. With a name,
+    /// every part is a result of that call. Without one, only the first part is a result, and it resolves the
+    /// next unresolved call.
+    pub fn link_to_call<P: AsMut<PartFacts>>(
         parts: &mut [P],
         role: &str,
         tool_call_id: Option<&str>,
         metadata: &str,
     ) {
-        let is_answer = |part: &mut P| {
+        let is_tool_part = |part: &mut P| {
             let PartFacts { kind, tool, .. } = part.as_mut();
             *tool != ToolRef::None || kind.as_str() == "tool-approval-response"
         };
-        if !role.eq_ignore_ascii_case("tool") || parts.iter_mut().any(is_answer) {
+        if !role.eq_ignore_ascii_case("tool") || parts.iter_mut().any(is_tool_part) {
             return;
         }
         let id = tool_call_id.and_then(scalar).or_else(|| {
@@ -313,14 +313,14 @@ mod tests {
     }
 
     #[test]
-    fn tools_that_a_vendor_runs_are_not_calls() {
+    fn tools_that_a_provider_runs_are_not_calls() {
         for kind in
             ["web_search_call", "file_search_call", "code_interpreter_call", "mcp_call", "mcp_list_tools"]
         {
             assert_eq!(tool(&format!(r#"{{"type":"{kind}","id":"x"}}"#)), ToolRef::None);
         }
         let approval = r#"{"type":"tool-approval-request","approvalId":"a","toolCallId":"x"}"#;
-        assert_eq!(tool(approval), ToolRef::None, "the call stands beside it");
+        assert_eq!(tool(approval), ToolRef::None, "the call is a separate part");
     }
 
     #[test]
@@ -338,8 +338,8 @@ mod tests {
 
     #[test]
     fn blank_texts_and_signed_reasoning_have_kinds_of_their_own() {
-        let signed = |member: &str, signs: &str| {
-            format!(r#"{{"type":"reasoning","text":"so","{member}":{{"anthropic":{{{signs}}},"x":1}}}}"#)
+        let signed = |field: &str, signs: &str| {
+            format!(r#"{{"type":"reasoning","text":"so","{field}":{{"anthropic":{{{signs}}},"x":1}}}}"#)
         };
         for (part, kind) in [
             (r#"{"type":"text","text":" \n\t\u00a0"}"#.to_owned(), "text-blank"),
@@ -361,7 +361,7 @@ mod tests {
     fn parts_of_a_tool_message_are_its_result() {
         let facts = |role: &str, id: Option<&str>, metadata: &str, parts: &[&str]| {
             let mut facts: Vec<PartFacts> = parts.iter().map(|part| inspect_part(part).unwrap()).collect();
-            PartFacts::answer_call(&mut facts, role, id, metadata);
+            PartFacts::link_to_call(&mut facts, role, id, metadata);
             facts.iter().map(|part| (part.kind.as_str().to_owned(), part.tool)).collect::<Vec<_>>()
         };
         let text = r#"{"type":"text","text":"41"}"#;

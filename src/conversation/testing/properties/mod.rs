@@ -1,4 +1,4 @@
-//! Applies random histories to a real conversation and to the simple model. Both must agree on every reply,
+//! Applies random histories to a real conversation and to the simple model. Both must agree on every outcome,
 //! and on everything that is read: see `reads`.
 
 mod reads;
@@ -12,13 +12,13 @@ use proptest::sample::select;
 use super::super::*;
 use super::generate::{Op, history};
 use super::model::{Model, ModelEvent, ModelItem};
-use super::{FIRST_VERSIONS, Harness, text, without_places};
+use super::{FIRST_VERSIONS, Harness, text, without_positions};
 
-/// Stands for the body of a request if one of its events was erased.
+/// Stands for the body of a request if one of its events was redacted.
 const ANY_BODY: u8 = u8::MAX;
 
 fn idempotency(key: Option<(u8, u8)>) -> Option<Idempotency> {
-    // A digest of zeros is that of an erased request, which no other one has.
+    // A digest of zeros is that of a request with a redacted message. No other request has it.
     key.map(|(key, body)| Idempotency { key: [key; 16], body: [body + 1; 16] })
 }
 
@@ -37,10 +37,10 @@ struct Pair {
 
 impl Pair {
     fn new(first_version: u64) -> Pair {
-        Pair::begin(first_version, Harness::of_life(first_version))
+        Pair::begin(first_version, Harness::of_generation(first_version))
     }
 
-    /// Begins a life of the conversation, which does not exist.
+    /// Begins a generation of the conversation, which does not exist.
     fn begin(first_version: u64, real: Harness) -> Pair {
         let mut pair = Pair {
             first_version,
@@ -51,7 +51,7 @@ impl Pair {
             metadata: serde_json::Map::new(),
             windows: Vec::new(),
         };
-        assert_eq!(pair.real.apply(super::append(vec![text(1)])), Outcome::Refused(Refusal::NotFound));
+        assert_eq!(pair.real.apply(super::append(vec![text(1)])), Outcome::Rejected(Rejection::NotFound));
         let created = pair.real.apply(super::put());
         assert!(matches!(created, Outcome::Settled { created: true, changed: true, .. }));
         pair.model.items.push(ModelItem::Created(Settings::default()));
@@ -66,7 +66,7 @@ impl Pair {
 
     fn remember_window(&mut self) {
         let plan = self.real.window(&WindowQuery { explain: true, ..WindowQuery::default() }).unwrap();
-        let plan = without_places(plan);
+        let plan = without_positions(plan);
         // Versions within a batch were never current. They get the window of the version after the batch.
         self.windows.resize(self.model.version() as usize, plan.clone());
         self.windows.push(plan);
@@ -92,7 +92,7 @@ impl Pair {
                 self.compact(from, to, replacement, Some(self.model.version().saturating_sub(read_ago)));
             }
             Op::Trim { archived, keep, upto } => self.trim(archived, keep, upto),
-            Op::EraseEvent { at } => self.erase_event(at),
+            Op::Redact { at } => self.redact(at),
             Op::Tombstone => {
                 let expected = Outcome::Tombstoned { changed: !self.tombstoned };
                 assert_eq!(self.real.apply(Action::Tombstone), expected);
@@ -106,31 +106,34 @@ impl Pair {
         self.check_current();
     }
 
-    /// Nothing of the old life may show in the new one, whose versions begin above.
+    /// Nothing of the old generation may show in the new one, whose versions begin above.
     fn erase(&mut self) {
         let erased = Outcome::Erased { index: self.real.index + 1 };
         assert_eq!(self.real.apply(Action::Erase), erased);
-        assert_eq!(self.real.apply(Action::Erase), erased, "it answers the same again");
+        assert_eq!(self.real.apply(Action::Erase), erased, "a retry gets the same outcome");
         let first_version = self.outer(self.model.version()) + 1;
         *self = Pair::begin(first_version, std::mem::replace(&mut self.real, Harness::new()));
     }
 
-    /// The event keeps its place, its counts of tokens and its links.
-    fn erase_event(&mut self, at: u64) {
+    /// The event keeps its seq, its token counts and its links.
+    fn redact(&mut self, at: u64) {
         let seq = (at * (self.model.events.len() as u64 + 1)).div_ceil(1_000);
         let event = seq.checked_sub(1).and_then(|index| self.model.events.get_mut(index as usize));
         let Some(ModelEvent { message, .. }) = event else {
-            let reply = self.real.apply(Action::EraseEvent { seq, stand_in: text(0), at_version: None });
-            return assert!(matches!(reply, Outcome::Refused(Refusal::InvalidRange { .. })), "{reply:?}");
+            let outcome = self.real.apply(Action::Redact { seq, stand_in: text(0), at_version: None });
+            return assert!(
+                matches!(outcome, Outcome::Rejected(Rejection::InvalidRange { .. })),
+                "{outcome:?}"
+            );
         };
         for part in &mut message.parts {
             let is_result = matches!(part.tool, ToolRef::Result(_));
-            part.kind = PartKind::new(if is_result { "tool_result" } else { ERASED_PART }).unwrap();
+            part.kind = PartKind::new(if is_result { "tool_result" } else { REDACTED_PART }).unwrap();
         }
         message.body = Bytes::from_static(b"(erased)");
         let stand_in = NewMessage { token_count: 0, ..message.clone() };
-        let reply = self.real.apply(Action::EraseEvent { seq, stand_in, at_version: None });
-        self.model.items.push(ModelItem::EventErased(seq));
+        let outcome = self.real.apply(Action::Redact { seq, stand_in, at_version: None });
+        self.model.items.push(ModelItem::Redacted(seq));
         // Windows of older versions change too, and so does what a repeated request must be like.
         self.windows.iter_mut().for_each(|plan| plan.version = u64::MAX);
         let with_it = self.keys.values_mut().filter(|(_, written)| written.seqs.contains(&seq));
@@ -140,7 +143,7 @@ impl Pair {
         summaries.retain(|(from, to, said)| (*from..=*to).contains(&seq) && !said.is_empty());
         let summaries = summaries.iter().map(|(from, to, _)| (*from, *to)).collect();
         let (index, version) = (self.real.index, self.outer(version));
-        assert_eq!(reply, Outcome::EventErased { index, version, summaries });
+        assert_eq!(outcome, Outcome::Redacted { index, version, summaries });
     }
 
     fn put(
@@ -158,9 +161,9 @@ impl Pair {
             metadata: metadata.map(Bytes::from_static_str),
             ..Put::default()
         });
-        let reply = self.real.apply(action);
+        let outcome = self.real.apply(action);
         if self.tombstoned {
-            return assert_eq!(reply, Outcome::Refused(Refusal::Tombstoned));
+            return assert_eq!(outcome, Outcome::Rejected(Rejection::Tombstoned));
         }
         let current = self.model.settings_at(self.model.version());
         let settings = Settings {
@@ -176,13 +179,13 @@ impl Pair {
             self.model.items.push(ModelItem::Metadata);
         }
         self.metadata = metadata;
-        assert!(matches!(reply, Outcome::Settled { created: false, .. }));
+        assert!(matches!(outcome, Outcome::Settled { created: false, .. }));
     }
 
     fn patch(&mut self, patch: &'static str, action: fn(Bytes) -> Action) {
-        let reply = self.real.apply(action(Bytes::from_static_str(patch)));
+        let outcome = self.real.apply(action(Bytes::from_static_str(patch)));
         if self.tombstoned {
-            return assert_eq!(reply, Outcome::Refused(Refusal::Tombstoned));
+            return assert_eq!(outcome, Outcome::Rejected(Rejection::Tombstoned));
         }
         self.merge(patch);
     }
@@ -207,8 +210,8 @@ impl Pair {
         let version = self.outer(self.model.version());
         let if_version = version_off_by.map(|off_by| version + off_by);
         let idempotency = idempotency(key);
-        let reply = self.real.apply(Action::Append { messages: messages.clone(), idempotency, if_version });
-        if let Some(first) = self.answered_before(key) {
+        let outcome = self.real.apply(Action::Append { messages: messages.clone(), idempotency, if_version });
+        if let Some(first) = self.applied_before(key) {
             let expected = match first {
                 Ok(Written { seqs, token_counts, version, .. }) => Outcome::Appended {
                     first_seq: seqs[0],
@@ -217,15 +220,18 @@ impl Pair {
                     token_counts,
                     deduped: true,
                 },
-                Err(refusal) => Outcome::Refused(refusal),
+                Err(rejection) => Outcome::Rejected(rejection),
             };
-            return assert_eq!(reply, expected);
+            return assert_eq!(outcome, expected);
         }
         if self.tombstoned {
-            return assert_eq!(reply, Outcome::Refused(Refusal::Tombstoned));
+            return assert_eq!(outcome, Outcome::Rejected(Rejection::Tombstoned));
         }
         if let Some(expected) = if_version.filter(|expected| *expected != version) {
-            return assert_eq!(reply, Outcome::Refused(Refusal::Conflict { expected, current: version }));
+            return assert_eq!(
+                outcome,
+                Outcome::Rejected(Rejection::Conflict { expected, current: version })
+            );
         }
         let written = self.add(&messages);
         let expected = Outcome::Appended {
@@ -235,7 +241,7 @@ impl Pair {
             token_counts: written.token_counts.clone(),
             deduped: false,
         };
-        assert_eq!(reply, expected);
+        assert_eq!(outcome, expected);
         self.remember(key, written);
     }
 
@@ -259,12 +265,12 @@ impl Pair {
         }
     }
 
-    /// What the first request with this key has done, or why another one is refused.
-    fn answered_before(&self, key: Option<(u8, u8)>) -> Option<Result<Written, Refusal>> {
+    /// What the first request with this key has done, or why another one is rejected.
+    fn applied_before(&self, key: Option<(u8, u8)>) -> Option<Result<Written, Rejection>> {
         let (key, body) = key?;
         let (first_body, first) = self.keys.get(&key)?;
         let is_same = [body, ANY_BODY].contains(first_body);
-        Some(if is_same { Ok(first.clone()) } else { Err(Refusal::IdempotencyConflict) })
+        Some(if is_same { Ok(first.clone()) } else { Err(Rejection::IdempotencyConflict) })
     }
 
     fn remember(&mut self, key: Option<(u8, u8)>, written: Written) {
@@ -292,19 +298,19 @@ impl Pair {
             ..Write::default()
         };
         let guard = Guard { version, ..Guard::default() };
-        let reply = self.real.apply_if(guard, Action::Write(Box::new(write)));
-        if let Some(first) = self.answered_before(key) {
+        let outcome = self.real.apply_if(guard, Action::Write(Box::new(write)));
+        if let Some(first) = self.applied_before(key) {
             let expected = match first {
                 Ok(first) => Outcome::Written(Written { deduped: true, ..first }),
-                Err(refusal) => Outcome::Refused(refusal),
+                Err(rejection) => Outcome::Rejected(rejection),
             };
-            return assert_eq!(reply, expected);
+            return assert_eq!(outcome, expected);
         }
         if self.tombstoned {
-            return assert_eq!(reply, Outcome::Refused(Refusal::Tombstoned));
+            return assert_eq!(outcome, Outcome::Rejected(Rejection::Tombstoned));
         }
         if let Some(expected) = version.filter(|expected| *expected != current) {
-            return assert_eq!(reply, Outcome::Refused(Refusal::Conflict { expected, current }));
+            return assert_eq!(outcome, Outcome::Rejected(Rejection::Conflict { expected, current }));
         }
         patch.into_iter().for_each(|patch| self.merge(patch));
         let mut written = self.add(&messages);
@@ -313,7 +319,7 @@ impl Pair {
             self.tombstoned = true;
             written.version += 1;
         }
-        assert_eq!(reply, Outcome::Written(written.clone()));
+        assert_eq!(outcome, Outcome::Written(written.clone()));
         self.remember(key, written);
     }
 
@@ -323,12 +329,12 @@ impl Pair {
         let to_seq = scaled.map_or(to, |seq| seq as i64);
         let key = (u128::MAX - u128::from(self.real.index)).to_le_bytes();
         let keyed = Action::RewindOnce { to_seq, idempotency: Some(Idempotency { key, body: key }) };
-        let reply = self.real.apply(if once { keyed.clone() } else { Action::Rewind { to_seq } });
+        let outcome = self.real.apply(if once { keyed.clone() } else { Action::Rewind { to_seq } });
         if once {
-            assert_eq!(self.real.apply(keyed), reply, "a retry gets the first outcome");
+            assert_eq!(self.real.apply(keyed), outcome, "a retry gets the first outcome");
         }
         if self.tombstoned {
-            return assert_eq!(reply, Outcome::Refused(Refusal::Tombstoned));
+            return assert_eq!(outcome, Outcome::Rejected(Rejection::Tombstoned));
         }
         let standing = self.model.standing_at(version);
         let upto = scaled.unwrap_or_else(|_| {
@@ -339,8 +345,8 @@ impl Pair {
         let around = left.iter().find(|(from, to, _)| *from <= upto && upto < *to);
         let covering = around.map(|(from, to, _)| (*from, *to));
         if upto > last_seq || covering.is_some() {
-            let Outcome::Refused(Refusal::InvalidRange { covering: found, .. }) = reply else {
-                panic!("{reply:?}")
+            let Outcome::Rejected(Rejection::InvalidRange { covering: found, .. }) = outcome else {
+                panic!("{outcome:?}")
             };
             return assert_eq!(found, covering);
         }
@@ -349,7 +355,7 @@ impl Pair {
         if let Some(to) = newest {
             self.model.items.push(ModelItem::Rewound { from: upto + 1, to });
         }
-        let Outcome::Rewound { version, from_seq, to_seq, earlier } = reply else { panic!("{reply:?}") };
+        let Outcome::Rewound { version, from_seq, to_seq, earlier } = outcome else { panic!("{outcome:?}") };
         assert_eq!(version, self.outer(self.model.version()));
         assert_eq!((from_seq, to_seq), (upto + 1, newest.unwrap_or(upto)));
         let is_earlier = |seq: &u64| earlier.iter().any(|(from, to)| (*from..=*to).contains(seq));
@@ -368,7 +374,7 @@ impl Pair {
         let scaled = |bound: Option<u64>| bound.map(|bound| (bound * (last_seq + 1)).div_ceil(1_000));
         let range = CompactRange { from: scaled(from), to: scaled(to) };
         let (said, if_version) = (replacement.clone(), None);
-        let reply = self.real.apply(match read.map(|read| self.outer(read)) {
+        let outcome = self.real.apply(match read.map(|read| self.outer(read)) {
             None => Action::Compact { range, replacement: said, if_version },
             read_version => Action::Summarise { range, replacement: said, if_version, read_version },
         });
@@ -378,30 +384,32 @@ impl Pair {
             ModelItem::Compaction { from: f, to: t, .. } | ModelItem::Rewound { from: f, to: t } => {
                 f <= to && from <= t
             }
-            ModelItem::EventErased(seq) => (from..=to).contains(&seq),
+            ModelItem::Redacted(seq) => (from..=to).contains(&seq),
             _ => false,
         });
         let mut cut = self.model.summaries_at(self.model.version());
         cut.retain(|(f, t, _)| *f <= to && from <= *t && (*f < from || to < *t));
-        // What was taken back is not cut. The range is widened by it.
+        // What was rewound is not cut. The range is widened by it.
         let (widening, cut): (Vec<_>, Vec<_>) = cut.into_iter().partition(|(.., said)| said.is_empty());
         if self.tombstoned {
-            assert_eq!(reply, Outcome::Refused(Refusal::Tombstoned));
+            assert_eq!(outcome, Outcome::Rejected(Rejection::Tombstoned));
         } else if is_stale {
-            assert_eq!(reply, Outcome::Refused(Refusal::StaleSummary));
+            assert_eq!(outcome, Outcome::Rejected(Rejection::StaleSummary));
         } else if from == 0 || from > to || to > last_seq {
             assert!(
-                matches!(reply, Outcome::Refused(Refusal::InvalidRange { covering: None, .. })),
-                "{reply:?}"
+                matches!(outcome, Outcome::Rejected(Rejection::InvalidRange { covering: None, .. })),
+                "{outcome:?}"
             );
         } else if let Some((f, t, _)) = cut.first() {
-            let Outcome::Refused(Refusal::InvalidRange { covering, .. }) = reply else { panic!("{reply:?}") };
+            let Outcome::Rejected(Rejection::InvalidRange { covering, .. }) = outcome else {
+                panic!("{outcome:?}")
+            };
             assert_eq!(covering, Some((*f, *t)));
         } else {
             let from = widening.iter().map(|(f, ..)| *f).chain([from]).min().unwrap();
             let to = widening.iter().map(|(_, t, _)| *t).chain([to]).max().unwrap();
             self.model.items.push(ModelItem::Compaction { from, to, replacement });
-            assert_eq!(reply, Outcome::Compacted { version: self.outer(self.model.version()) });
+            assert_eq!(outcome, Outcome::Compacted { version: self.outer(self.model.version()) });
         }
     }
 
@@ -409,12 +417,12 @@ impl Pair {
     /// must stay the same.
     fn trim(&mut self, archived: u64, keep: u64, upto: u64) {
         let (version, last_seq) = (self.model.version(), self.model.events.len() as u64);
-        let mark = self.outer(version * archived / 1_000);
+        let watermark = self.outer(version * archived / 1_000);
         let conversation = self.real.conversation.as_mut().unwrap();
         self.real.index += 1;
-        conversation.mark_archived(self.real.index, mark);
-        let marked = conversation.archived_version().unwrap() - self.first_version;
-        let archived_seq = self.model.last_seq_at(marked);
+        conversation.mark_archived(self.real.index, watermark);
+        let archived_version = conversation.archived_version().unwrap() - self.first_version;
+        let archived_seq = self.model.last_seq_at(archived_version);
         let before = conversation.trimmed_seq();
         let upto = last_seq * upto / 1_000;
         let trimmed = self.real.trim(keep, upto);
@@ -426,7 +434,7 @@ impl Pair {
         assert!(frontier <= upto.min(archived_seq).min(last_seq.saturating_sub(keep)));
         let window = self.check_window(version, None);
         let shown = |message: &&PlannedMessage| message.to_seq.is_some() || message.seq > before;
-        assert!(window.messages.iter().filter(shown).all(|message| message.location.is_placed()));
+        assert!(window.messages.iter().filter(shown).all(|message| message.location.is_local()));
     }
 
     /// Checks the current state and the current window.

@@ -3,7 +3,7 @@
 use super::Pair;
 use crate::messages::kinds::is_signed;
 use crate::testing::model::{ModelEvent, ModelItem, ModelWindow, PartAt, Shown, kept_pairs};
-use crate::testing::without_places;
+use crate::testing::without_positions;
 use crate::*;
 
 impl Pair {
@@ -162,9 +162,10 @@ impl Pair {
         let mut pairs = self.model.pairs_at(plan.version - self.first_version);
         let standing = self.model.standing_at(plan.version - self.first_version);
         pairs.retain(|(result, _)| standing.binary_search(&result.0).is_ok());
-        let is_erased = |(seq, part): PartAt| log[seq as usize - 1].parts[part].kind.as_str() == ERASED_PART;
+        let is_erased =
+            |(seq, part): PartAt| log[seq as usize - 1].parts[part].kind.as_str() == REDACTED_PART;
         let orphans = pairs.iter().filter(|(result, call)| is_erased(*call) && !is_erased(*result));
-        orphans.for_each(|(result, call)| assert!(!present(*result), "{result:?} of the erased {call:?}"));
+        orphans.for_each(|(result, call)| assert!(!present(*result), "{result:?} of the redacted {call:?}"));
         pairs.retain(|(result, call)| !is_erased(*result) && !is_erased(*call));
         for (result, call) in &pairs {
             let is_whole =
@@ -202,7 +203,7 @@ impl Pair {
             let query = WindowQuery { at_version, explain: true, ..WindowQuery::default() };
             let plan = self.real.window(&query).unwrap();
             if Some(self.windows[at as usize].version) == at_version {
-                assert_eq!(without_places(plan), self.windows[at as usize]);
+                assert_eq!(without_positions(plan), self.windows[at as usize]);
             }
         }
         let current = self.outer(version);
@@ -227,7 +228,7 @@ impl Pair {
             if newest_first {
                 expected.reverse();
             }
-            let skipped = conversation.taken_back(id, store).unwrap();
+            let skipped = conversation.rewound(id, store).unwrap();
             let all = EventRange {
                 from_seq: 0,
                 to_seq: u64::MAX,
@@ -243,8 +244,12 @@ impl Pair {
     fn check_changes(&self) {
         let (conversation, id, store) = (self.real.current(), &self.real.id, &self.real.store);
         let version = self.model.version();
-        let of_earlier_life = changes_after(conversation, id, store, 0, 1_000_000, u64::MAX).unwrap();
-        assert_eq!(of_earlier_life.len() as u64, version, "the cursor of an earlier life reads everything");
+        let of_earlier_generation = changes_after(conversation, id, store, 0, 1_000_000, u64::MAX).unwrap();
+        assert_eq!(
+            of_earlier_generation.len() as u64,
+            version,
+            "the cursor of an earlier generation reads everything"
+        );
         for (after, limit) in [(0, 1_000_000), (0, 7), (version / 2, 50), (version, 5), (version + 9, 5)] {
             let cursor = self.outer(after);
             let items = changes_after(conversation, id, store, cursor, limit, u64::MAX).unwrap();
@@ -262,8 +267,8 @@ impl Pair {
                     (ModelItem::Rewound { from, to }, StreamedVersion::Rewound { from_seq, to_seq, .. }) => {
                         (*from, *to) == (from_seq, to_seq)
                     }
-                    (ModelItem::EventErased(erased), StreamedVersion::EventErased { seq, .. }) => {
-                        *erased == seq
+                    (ModelItem::Redacted(redacted), StreamedVersion::Redacted { seq, .. }) => {
+                        *redacted == seq
                     }
                     (ModelItem::Settings(_) | ModelItem::Metadata, StreamedVersion::Settings { .. })
                     | (ModelItem::Tombstoned, StreamedVersion::Tombstoned { .. }) => true,

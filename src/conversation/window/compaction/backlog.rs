@@ -113,7 +113,7 @@ impl Backlog {
             let (seq, covering) = (next, view.covering(next));
             next = covering.map_or(seq, |summary| summary.to_seq) + 1;
             let boundary = match covering {
-                Some(summary) if summary.is_taken_back() => None,
+                Some(summary) if summary.is_rewound() => None,
                 Some(summary) => {
                     backlog.add_summary(summary, compactor.window.parts.is_left_out(seq), limits)
                 }

@@ -71,11 +71,11 @@ pub fn check_summary(
         return Ok(Some(Harm::Blank));
     }
     let Some(old) = view.covering(to_seq) else { return Ok(None) };
-    if old.is_taken_back() {
+    if old.is_rewound() {
         let brings_back = old.from_seq <= from_seq && !draft.is_blank;
         return Ok((brings_back && !draft.is_guarded).then_some(Harm::Cleared));
     }
-    // A range that begins with the leading system message is moved behind it.
+    // A range that begins with the leading system message is moved to begin after it.
     if from_seq.max(2) != old.from_seq.max(2) {
         return Ok(None);
     }

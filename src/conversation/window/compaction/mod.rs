@@ -26,12 +26,12 @@ use crate::messages::message::Location;
 use crate::record::runs::{History, HistoryError};
 use crate::{Conversation, ConversationId, Status};
 
-/// A summary gets one part in this many of the room beside the system message.
+/// A summary gets the room that the system message leaves, divided by this number.
 const SUMMARY_SHARE: u64 = 8;
 /// Bounds of that size. Every model can write as much as the upper one in a single reply.
 const SUMMARY_TOKENS_MIN: u64 = 24;
 const SUMMARY_TOKENS_MAX: u64 = 4_096;
-/// Tokens of a summary's message besides its text.
+/// Tokens of a summary's message other than its text.
 const FRAMING_TOKENS: u64 = 8;
 /// Bounds of the size of a transcript.
 pub const MIN_INPUT_TOKENS: u64 = 100;
@@ -132,7 +132,7 @@ struct Compactor<'c, 'p, 'a> {
     window: &'c Planned<'p, 'a>,
     /// Whether the window has lost messages or summaries. Then even a small step is worth a model call.
     is_losing: bool,
-    /// Tokens that a window has beside the system message.
+    /// Tokens that the system message leaves for the rest of a window.
     room: u64,
     /// Tokens that a summary should have.
     summary_tokens: u64,
@@ -219,8 +219,8 @@ impl<'c, 'p, 'a> Compactor<'c, 'p, 'a> {
     fn rounds(&self, backlog: &Backlog, is_urgent: bool) -> Option<Step> {
         let (task, start) = backlog.last_turn();
         let task_tokens = task.map_or(0, |task| backlog.of(task, start).live_tokens);
-        let beside = task_tokens + 2 * self.summary_tokens;
-        let kept_from = self.kept_from(self.keep_tokens.min(self.room.saturating_sub(beside)));
+        let taken_tokens = task_tokens + 2 * self.summary_tokens;
+        let kept_from = self.kept_from(self.keep_tokens.min(self.room.saturating_sub(taken_tokens)));
         let mut chosen = None;
         for end in backlog.boundaries(Boundary::Round, start) {
             let range = backlog.of(start, end);

@@ -4,7 +4,7 @@ use super::candidates::{Candidate, Candidates};
 use super::select::Selection;
 use super::{PlannedSummary, View};
 use crate::record::runs::HistoryError;
-use crate::window::assemble::{Assembly, merged, taken_back};
+use crate::window::assemble::{Assembly, merged, rewound};
 use crate::window::selection::Choice;
 use crate::window::{Cut, Reason, WindowPlan, WindowQuery, cut_seq};
 
@@ -36,7 +36,7 @@ pub(super) fn assemble(
     summaries.for_each(|(summary, choice)| out.summary(summary, choice));
     let mut left_out = out.left_out.unwrap_or_default();
     if query.explain {
-        left_out.extend(taken_back(view));
+        left_out.extend(rewound(view));
     }
     Ok(WindowPlan {
         version: view.version,

@@ -12,7 +12,7 @@ use crate::record::history::Events;
 use crate::record::runs::HistoryError;
 use crate::window::{Edit, PlannedMessage, Reason};
 
-/// Most plain texts that are read at once.
+/// Most plain texts that are read in one batch.
 const BATCH: usize = 64;
 /// Most candidates for which memory is reserved in advance.
 const MAX_EXPECTED: u64 = 512;
@@ -67,7 +67,7 @@ pub(super) struct Candidates<'a> {
     /// The next seq to read. 0 if there is none.
     next_seq: u64,
     groups: Vec<Group>,
-    /// Pairs of a call's seq, which is not read yet, and the position of a candidate that answers it.
+    /// Pairs of a call's seq, which is not read yet, and the position of a candidate with its result.
     awaited: BTreeSet<(u64, u32)>,
 }
 
@@ -83,7 +83,7 @@ impl<'a> Candidates<'a> {
             view,
             events: events.clone(),
             editor: Editor::new(Rules::of(&view.settings.policy)),
-            around: Around { view, events, rules, answered: BTreeSet::new(), looked_down_to: u64::MAX },
+            around: Around { view, events, rules, resolved: BTreeSet::new(), looked_down_to: u64::MAX },
             first_seq: 1,
             leading: None,
             scanned: Vec::with_capacity(expected as usize),
@@ -184,7 +184,7 @@ impl<'a> Candidates<'a> {
         self.group(position).map(|group| group.members.as_slice())
     }
 
-    /// Reads one more message, or several plain texts at once.
+    /// Reads one more message, or several plain texts in one batch.
     fn scan_next(&mut self) -> Result<(), HistoryError> {
         let seq = self.next_seq;
         if self.leading.is_some() && seq == 1 {
@@ -213,16 +213,16 @@ impl<'a> Candidates<'a> {
         Ok(())
     }
 
-    /// Ties the candidate that was just read to those that answer its calls, and notes which calls it
-    /// answers.
+    /// Ties the candidate that was just read to those with results of its calls, and notes the calls of its
+    /// own results.
     fn tie(&mut self, seq: u64) {
         let position = self.scanned.len() as u32 - 1;
-        while let Some(&(_, answering)) = self.awaited.last().filter(|(call_seq, _)| *call_seq == seq) {
-            self.awaited.remove(&(seq, answering));
-            self.join(position, answering);
+        while let Some(&(_, with_result)) = self.awaited.last().filter(|(call_seq, _)| *call_seq == seq) {
+            self.awaited.remove(&(seq, with_result));
+            self.join(position, with_result);
         }
-        for n in 0..self.editor.answers().len() {
-            let call_seq = self.editor.answers()[n];
+        for n in 0..self.editor.call_seqs().len() {
+            let call_seq = self.editor.call_seqs()[n];
             let group = self.group_of(position);
             let reaches_seq = &mut self.groups[group as usize].reaches_seq;
             *reaches_seq = call_seq.min(*reaches_seq);
@@ -275,7 +275,7 @@ struct Around<'a> {
     events: Events<'a>,
     rules: Rules<'a>,
     /// Live calls whose results were compacted away, by seq and part.
-    answered: BTreeSet<(u64, u32)>,
+    resolved: BTreeSet<(u64, u32)>,
     /// Compacted messages from this seq on were searched for such results.
     looked_down_to: u64,
 }
@@ -293,7 +293,7 @@ impl Surroundings for Around<'_> {
 
     /// Searches the compacted messages after `seq` for results, as far as a result may be from its call. Must
     /// be called with falling seqs. So no message is searched twice.
-    fn answered_in_summary(&mut self, seq: u64, part: u32) -> Result<bool, HistoryError> {
+    fn resolved_in_summary(&mut self, seq: u64, part: u32) -> Result<bool, HistoryError> {
         let end = self.looked_down_to.min(seq.saturating_add(PAIR_REACH + 1));
         let after = self.view.summaries.partition_point(|summary| summary.to_seq <= seq);
         for summary in &self.view.summaries[after..] {
@@ -303,12 +303,12 @@ impl Surroundings for Around<'_> {
                     let ToolLink::Result(Some(call)) = part.tool else { continue };
                     let call_seq = covered.saturating_sub(call.back.into());
                     if self.view.covering(call_seq).is_none() {
-                        self.answered.insert((call_seq, call.part));
+                        self.resolved.insert((call_seq, call.part));
                     }
                 }
             }
         }
         self.looked_down_to = self.looked_down_to.min(seq + 1);
-        Ok(self.answered.contains(&(seq, part)))
+        Ok(self.resolved.contains(&(seq, part)))
     }
 }

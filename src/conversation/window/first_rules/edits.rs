@@ -62,7 +62,7 @@ pub(in crate::window) trait Surroundings {
     /// What happened to the call of a kept result.
     fn call(&mut self, seq: u64, part: u32) -> Result<CallFate, HistoryError>;
     /// Whether a result of this live call was compacted away.
-    fn answered_in_summary(&mut self, seq: u64, part: u32) -> Result<bool, HistoryError>;
+    fn resolved_in_summary(&mut self, seq: u64, part: u32) -> Result<bool, HistoryError>;
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -88,15 +88,15 @@ pub(in crate::window) struct Edited {
 pub(in crate::window) struct Editor<'a> {
     rules: Rules<'a>,
     /// Calls with a kept result, by seq and part.
-    answered: BTreeSet<(u64, u32)>,
+    resolved: BTreeSet<(u64, u32)>,
     /// Calls with a dropped result, by seq and part.
-    unanswered: BTreeSet<(u64, u32)>,
+    unresolved: BTreeSet<(u64, u32)>,
     work: Work,
 }
 
 impl<'a> Editor<'a> {
     pub(in crate::window) fn new(rules: Rules<'a>) -> Editor<'a> {
-        Editor { rules, answered: BTreeSet::new(), unanswered: BTreeSet::new(), work: Work::default() }
+        Editor { rules, resolved: BTreeSet::new(), unresolved: BTreeSet::new(), work: Work::default() }
     }
 
     /// Whether messages of a single text stay as they are.
@@ -128,9 +128,9 @@ impl<'a> Editor<'a> {
         Ok(edited)
     }
 
-    /// Seqs of the other messages whose calls are answered by the last edited message.
-    pub(in crate::window) fn answers(&self) -> &[u64] {
-        &self.work.answers
+    /// Seqs of the other messages whose calls have a result in the last edited message.
+    pub(in crate::window) fn call_seqs(&self) -> &[u64] {
+        &self.work.call_seqs
     }
 
     fn pair_results(
@@ -144,7 +144,7 @@ impl<'a> Editor<'a> {
             let ToolLink::Result(Some(call)) = part.tool else { continue };
             let Some(call_seq) = seq.checked_sub(call.back.into()).filter(|seq| *seq > 0) else { continue };
             if work.edits[index] == PartEdit::Drop {
-                self.unanswered.insert((call_seq, call.part));
+                self.unresolved.insert((call_seq, call.part));
                 continue;
             }
             let fate = match work.edits.get(call.part as usize) {
@@ -154,9 +154,9 @@ impl<'a> Editor<'a> {
             };
             match fate {
                 CallFate::Kept => {
-                    self.answered.insert((call_seq, call.part));
+                    self.resolved.insert((call_seq, call.part));
                     if call_seq != seq {
-                        work.answers.push(call_seq);
+                        work.call_seqs.push(call_seq);
                     }
                 }
                 CallFate::Dropped => work.drop(index, Reason::PartsSkipped),
@@ -179,13 +179,13 @@ impl<'a> Editor<'a> {
             }
             // Removed, because all results of this call are newer, so it is not looked up again.
             let key = (seq, index as u32);
-            let (answered, unanswered) = (self.answered.remove(&key), self.unanswered.remove(&key));
-            if answered {
+            let (resolved, unresolved) = (self.resolved.remove(&key), self.unresolved.remove(&key));
+            if resolved {
                 continue;
             }
-            if unanswered {
+            if unresolved {
                 work.drop(index, Reason::PartsSkipped);
-            } else if around.answered_in_summary(seq, index as u32)? {
+            } else if around.resolved_in_summary(seq, index as u32)? {
                 work.drop(index, Reason::ResultCompacted);
             }
         }
@@ -197,7 +197,7 @@ impl<'a> Editor<'a> {
 #[derive(Default)]
 struct Work {
     edits: Vec<PartEdit>,
-    answers: Vec<u64>,
+    call_seqs: Vec<u64>,
     reason: Option<Reason>,
 }
 
@@ -205,7 +205,7 @@ impl Work {
     fn begin(&mut self, edits: impl Iterator<Item = PartEdit>) {
         self.edits.clear();
         self.edits.extend(edits);
-        self.answers.clear();
+        self.call_seqs.clear();
         self.reason = self.edits.contains(&PartEdit::Drop).then_some(Reason::PartsSkipped);
     }
 

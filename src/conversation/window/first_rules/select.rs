@@ -24,7 +24,7 @@ pub(super) struct Caps {
     pub(super) max_tokens: u64,
     /// `u64::MAX` to find out what the policy wants without a budget.
     pub(super) budget: u64,
-    /// Most live messages that the server allows. A window with more is refused.
+    /// Most live messages that the server allows. A window with more is rejected.
     pub(super) messages_max: u64,
 }
 
@@ -43,7 +43,7 @@ pub(super) struct Selection {
     pub(super) cut: Option<Reason>,
 }
 
-/// Whether something fits beside what was taken already.
+/// Whether something fits alongside what was taken already.
 enum Fit {
     Enough,
     TooLittle(Reason),
@@ -90,7 +90,7 @@ impl Selection {
     ) -> Result<(), PlanError> {
         let mut position = 0;
         while self.tokens <= give_up_above {
-            // Within the budget, the selection is the same with and without it. So this bound may refuse it
+            // Within the budget, the selection is the same with and without it. So this bound may reject it
             // here.
             if self.messages > self.caps.messages_max {
                 return Err(PlanError::TooManyMessages { max: self.caps.messages_max });

@@ -3,16 +3,16 @@ mod round_trips;
 use std::collections::BTreeMap;
 
 use super::*;
-use crate::conversation::{MAX_PARTS, ToolRef, tool_digest};
-use crate::formats::json::{items, members};
-use crate::formats::original::{Original, original};
+use crate::json::{fields_of, items};
+use crate::original::{Original, original};
+use fastpaca_conversation::{MAX_PARTS, ToolRef, tool_digest};
 
 fn stored(json: &str, format: Option<Format>) -> Result<String, String> {
-    let message = Message::read(json, format).map_err(|refused| refused.to_string())?;
+    let message = Message::read(json, format).map_err(|rejected| rejected.to_string())?;
     Ok(String::from_utf8(message.body().to_vec()).expect("UTF-8"))
 }
 
-/// A JSON value that keeps numbers as text. A usual parser would change `1.50` and refuse `1e400`.
+/// A JSON value that keeps numbers as text. A usual parser would change `1.50` and reject `1e400`.
 #[derive(PartialEq, Debug)]
 enum Value {
     Scalar(String),
@@ -24,7 +24,7 @@ fn value(json: &str) -> Value {
     serde_json::from_str::<&serde_json::value::RawValue>(json)
         .unwrap_or_else(|error| panic!("{error}: {json}"));
     match json.as_bytes()[0] {
-        b'{' => Value::Object(members(json).map(|m| (m.name.into_owned(), value(m.value))).collect()),
+        b'{' => Value::Object(fields_of(json).map(|m| (m.name.into_owned(), value(m.value))).collect()),
         b'[' => Value::List(items(json).map(value).collect()),
         b'"' => Value::Scalar(format!("{:?}", string(json).expect("a string"))),
         _ => Value::Scalar(json.to_owned()),
@@ -148,7 +148,7 @@ const GOLDEN: [(&str, &str, &str); 22] = [
 #[test]
 fn golden_messages_of_every_format() {
     for (formats, sent, expected) in GOLDEN {
-        let body = stored(sent, None).unwrap_or_else(|refused| panic!("{refused}: {sent}"));
+        let body = stored(sent, None).unwrap_or_else(|rejected| panic!("{rejected}: {sent}"));
         assert_eq!(body, expected);
         for format in formats.split_whitespace().map(|name| Format::parse(name).expect("a format")) {
             assert_eq!(stored(sent, Some(format)).as_deref(), Ok(expected), "{format:?}");
@@ -159,13 +159,13 @@ fn golden_messages_of_every_format() {
     }
 }
 
-/// Every format admits a date. It is kept beside the message, and does not belong to it.
+/// Every format admits a date. It is stored with the message, but is not part of it.
 #[test]
 fn messages_of_every_format_may_bring_a_date() {
     for (formats, sent, _) in GOLDEN {
         let dated = sent.replacen('{', r#"{"created_at":1873180801,"#, 1);
         for format in formats.split_whitespace().map(|name| Format::parse(name).expect("a format")) {
-            let body = stored(&dated, Some(format)).unwrap_or_else(|refused| panic!("{refused}: {dated}"));
+            let body = stored(&dated, Some(format)).unwrap_or_else(|rejected| panic!("{rejected}: {dated}"));
             let Original { message, created_at, .. } = Original::of(&body, format).expect("of this format");
             assert_eq!((value(&message), created_at), (value(sent), Some("1873180801")), "{format:?}");
             assert_eq!(read_back(&body), Ok(body));
@@ -187,8 +187,8 @@ fn read_back(body: &str) -> Result<String, String> {
 }
 
 #[test]
-fn refusals_name_the_member() {
-    for (sent, refusal) in [
+fn rejections_name_the_field() {
+    for (sent, rejection) in [
         ("3", " must be an object"),
         (r#"{"role":7,"content":"a"}"#, ".role must be a non-empty string"),
         (r#"{"type":"ai","content":"a"}"#, ".role must be a non-empty string"),
@@ -210,7 +210,7 @@ fn refusals_name_the_member() {
         (r#"{"role":"assistant","content":"","tool_calls":{}}"#, ".tool_calls must be an array"),
         (
             r#"{"role":"assistant","parts":[],"tool_calls":[{"type":"function"}]}"#,
-            ".tool_calls must stand beside `content`: beside `parts` its entries are parts",
+            ".tool_calls must be sent with `content`: with `parts`, send its entries as parts",
         ),
         (
             r#"{"role":"user","parts":[{"type":"a"}],"sent_as":"mail"}"#,
@@ -221,11 +221,11 @@ fn refusals_name_the_member() {
             ".sent_as must be what the message was given with: it says how `parts` were sent",
         ),
     ] {
-        assert_eq!(stored(sent, None), Err(refusal.to_owned()), "{sent}");
+        assert_eq!(stored(sent, None), Err(rejection.to_owned()), "{sent}");
     }
     let many: String = (0..65).map(|n| format!(r#","m{n}":0"#)).collect();
-    let refused = stored(&format!(r#"{{"role":"user","content":"a"{many}}}"#), None).expect_err("too many");
-    assert!(refused.starts_with(" must not have more than 64 members beside its parts"), "{refused}");
+    let rejected = stored(&format!(r#"{{"role":"user","content":"a"{many}}}"#), None).expect_err("too many");
+    assert!(rejected.starts_with(" must not have more than 64 fields other than its parts"), "{rejected}");
     let most = many.replacen(r#""m0":0"#, r#""created_at":0"#, 1);
     assert!(stored(&format!(r#"{{"role":"user","content":"a"{most}}}"#), None).is_ok());
     let long =
@@ -249,8 +249,8 @@ fn a_message_of_another_format_than_the_named_one_is_rejected() {
         (Format::Gemini, r#"{"role":"user","parts":[{"type":"text","text":"a"}]}"#, "parts[0]"),
         (Format::Bedrock, r#"{"role":"user","content":[{"type":"text","text":"a"}]}"#, "content[0]"),
     ] {
-        let refusal = format!(".{path} belongs to another format than {}", format.name());
-        assert_eq!(stored(sent, Some(format)), Err(refusal), "{sent}");
+        let rejection = format!(".{path} belongs to another format than {}", format.name());
+        assert_eq!(stored(sent, Some(format)), Err(rejection), "{sent}");
     }
 }
 
@@ -271,7 +271,7 @@ fn what_imitations_of_an_api_send_comes_back_as_it_was_sent() {
         ),
         (Format::Gemini, r#"{"role":"model","parts":[{"thoughtSignature":"c2ln"},{},{"tool_call":{}}]}"#),
     ] {
-        let body = stored(sent, Some(format)).unwrap_or_else(|refused| panic!("{refused}: {sent}"));
+        let body = stored(sent, Some(format)).unwrap_or_else(|rejected| panic!("{rejected}: {sent}"));
         assert_eq!(original(&body, format).as_deref().map(value), Some(value(sent)), "{body}");
         assert_eq!(read_back(&body), Ok(body));
     }
@@ -293,7 +293,7 @@ fn calls_and_results_are_recognised() {
 }
 
 #[test]
-fn digests_cover_every_member_and_tell_what_the_first_version_kept() {
+fn digests_cover_every_field_and_tell_what_the_first_version_kept() {
     let digests = |sent: &[&str]| {
         let messages: Vec<_> = sent.iter().map(|json| Message::read(json, None).expect("accepted")).collect();
         Digests::of(&messages)
@@ -307,6 +307,6 @@ fn digests_cover_every_member_and_tell_what_the_first_version_kept() {
     let named = |name: &str| digests(&[&format!(r#"{{"role":"assistant","content":"a","name":"{name}"}}"#)]);
     assert_eq!(named("b").by_first, Some(plain.whole));
     assert_ne!(named("b").whole, named("c").whole);
-    let refused_before = r#"{"role":"assistant","content":[{"type":"text","text":"a"}]}"#;
-    assert_eq!(digests(&[refused_before, r#"{"role":"a","content":"","name":"b"}"#]).by_first, None);
+    let rejected_before = r#"{"role":"assistant","content":[{"type":"text","text":"a"}]}"#;
+    assert_eq!(digests(&[rejected_before, r#"{"role":"a","content":"","name":"b"}"#]).by_first, None);
 }

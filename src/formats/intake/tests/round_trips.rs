@@ -1,5 +1,5 @@
 //! Every message comes back as it was sent. The messages are generated for all formats, with unusual but
-//! valid members.
+//! valid fields.
 
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -79,9 +79,9 @@ fn any_json() -> impl Strategy<Value = String> {
     leaf.prop_recursive(3, 12, 3, |inner| {
         prop_oneof![
             vec(inner.clone(), 0..3).prop_map(|items| format!("[ {}]", items.join(" ,"))),
-            vec((select(vec!["a", "type", "text", "\\u0061", "role"]), inner), 0..2).prop_map(|members| {
-                let members: Vec<_> = members.into_iter().map(|(k, v)| format!("\"{k}\": {v}")).collect();
-                format!("{{{}}}", members.join(",\n"))
+            vec((select(vec!["a", "type", "text", "\\u0061", "role"]), inner), 0..2).prop_map(|fields| {
+                let fields: Vec<_> = fields.into_iter().map(|(k, v)| format!("\"{k}\": {v}")).collect();
+                format!("{{{}}}", fields.join(",\n"))
             }),
         ]
     })
@@ -102,7 +102,7 @@ fn any_message() -> impl Strategy<Value = (Format, String)> {
             _ => template.to_owned(),
         };
         let (mut values, mut texts) = (values.iter().cycle(), texts.iter().cycle());
-        let fill = |mark| match mark {
+        let fill = |symbol| match symbol {
             '~' => values.next().cloned().unwrap_or_default(),
             '\'' => texts.next().cloned().unwrap_or_default(),
             other => other.to_string(),
@@ -115,7 +115,7 @@ proptest! {
     #[test]
     fn every_message_comes_back_as_it_was_sent((format, sent) in any_message()) {
         value(&sent);
-        let body = stored(&sent, Some(format)).map_err(|refused| TestCaseError::fail(format!("{refused}: {sent}")))?;
+        let body = stored(&sent, Some(format)).map_err(|rejected| TestCaseError::fail(format!("{rejected}: {sent}")))?;
         let given = original(&body, format);
         prop_assert_eq!(given.as_deref().map(value), Some(value(&sent)), "{}", body);
         prop_assert_eq!(&read_back(&body), &Ok(body.clone()));
@@ -127,7 +127,7 @@ proptest! {
     }
 
     #[test]
-    fn any_object_is_taken_or_refused(json in any_json()) {
+    fn any_object_is_taken_or_rejected(json in any_json()) {
         for sent in [json.clone(), format!(r#"{{"role":"tool","parts":{json},"content":{json}}}"#), format!(r#"{{"role":"a","content":{json},"tool_calls":{json}}}"#)] {
             if let Ok(body) = stored(&sent, None) {
                 value(&format!("{{{body}}}"));

@@ -1,16 +1,14 @@
-//! Reads a tool part of a `UIMessage` of Vercel's AI SDK. It holds a call, the user's decision and the result
-//! at once. They become separate parts, as in the SDK's `convertToModelMessages`.
+//! Reads a tool part of a `UIMessage` of Vercel's AI SDK. One such part holds a call, the user's decision and
+//! the result. They become separate parts, as in the SDK's `convertToModelMessages`.
 
 use std::borrow::Cow;
 
-use crate::formats::Format;
-use crate::formats::fields::{Object, joined, literal};
-use crate::formats::request::block::{
-    Answer, Block, Call, CallKind, DENIED, Input, MessagePart, Output, Served,
-};
-use crate::formats::request::note::Change;
-use crate::formats::request::read::Reader;
-use crate::formats::request::write::INTERRUPTED;
+use crate::Format;
+use crate::fields::{Object, joined, literal};
+use crate::request::block::{Block, Call, CallKind, DENIED, Input, MessagePart, Output, Served, ToolResult};
+use crate::request::note::Change;
+use crate::request::read::Reader;
+use crate::request::write::INTERRUPTED;
 
 impl<'a> Reader<'a> {
     pub(crate) fn ui_tool(&mut self, kind: &str, part: &mut Object<'a>, out: &mut Vec<MessagePart<'a>>) {
@@ -76,10 +74,10 @@ impl<'a> Reader<'a> {
                 (Output::Pieces(_), _) => String::new(),
             };
             let block = match id {
-                Some(id) if is_served => Block::Served(Served::Answer(id)),
-                id => Block::Answer(Answer {
+                Some(id) if is_served => Block::Served(Served::ToolResult(id)),
+                id => Block::ToolResult(ToolResult {
                     name: Some(name.clone()),
-                    ..Answer::new(id, result.clone(), failed)
+                    ..ToolResult::new(id, result.clone(), failed)
                 }),
             };
             add(block, &|| {

@@ -2,12 +2,12 @@
 //! reply starts with an empty message.
 
 use super::stream::{TOOL_FIELDS, WHOLE_PARTS};
-use crate::formats::Format;
-use crate::formats::fields::{inner, literal};
-use crate::formats::json::{items, member, members};
-use crate::formats::original::Original;
-use crate::formats::reply::draft::{Draft, field, kind};
-use crate::formats::reply::report::is_report;
+use crate::Format;
+use crate::fields::{inner, literal};
+use crate::json::{fields_of, get_field, items};
+use crate::original::Original;
+use crate::reply::draft::{PartialJson, field, kind};
+use crate::reply::report::is_report;
 
 /// The chunks that add up to a stored message. `None` unless it is a `UIMessage` of the assistant that was
 /// not redacted, and whose parts all have a chunk.
@@ -19,8 +19,8 @@ pub fn rebuilding_chunks(body: &str) -> Option<Vec<String>> {
 /// metadata says about an earlier end is left out.
 pub(crate) fn continued_message(body: &str) -> Option<String> {
     let original = Original::of(body, Format::AiSdk).filter(|original| !original.is_erased)?;
-    let mut message = Draft::of(&original.message);
-    let metadata = members(field(&original.message, &["metadata"]).unwrap_or_default());
+    let mut message = PartialJson::of(&original.message);
+    let metadata = fields_of(field(&original.message, &["metadata"]).unwrap_or_default());
     for field in metadata.filter(|field| field.name == "interrupted" || is_report(field)) {
         message.at("metadata").remove(&field.name);
     }
@@ -47,7 +47,7 @@ pub(super) fn chunks_of(message: &str) -> Option<Vec<String>> {
             }
             words @ ("text" | "reasoning") => {
                 let id = field(part, &["id"])
-                    .map_or_else(|| Draft::Json(format!("\"part-{position}\"")), Draft::of);
+                    .map_or_else(|| PartialJson::Json(format!("\"part-{position}\"")), PartialJson::of);
                 for (event, fields) in [
                     ("start", &[("providerMetadata", "providerMetadata")][..]),
                     ("delta", &[("delta", "text")]),
@@ -58,24 +58,24 @@ pub(super) fn chunks_of(message: &str) -> Option<Vec<String>> {
             }
             tool if tool == "dynamic-tool" || tool.starts_with("tool-") => add_tool(&mut chunks, tool, part)?,
             whole if whole.starts_with("data-") || WHOLE_PARTS.contains(&whole) => {
-                chunks.push(Draft::of(part))
+                chunks.push(PartialJson::of(part))
             }
             _ => return None,
         }
     }
     chunks.push(chunk("finish-step", "", &[]));
-    Some(chunks.iter().map(Draft::to_string).collect())
+    Some(chunks.iter().map(PartialJson::to_string).collect())
 }
 
 /// A chunk with fields of `from`, each given by its name in the chunk and its name there.
-fn chunk(kind: &str, from: &str, fields: &[(&str, &str)]) -> Draft {
+fn chunk(kind: &str, from: &str, fields: &[(&str, &str)]) -> PartialJson {
     let given = fields.iter().filter_map(|(name, source)| Some((name, field(from, &[source])?)));
-    given.fold(Draft::wrapping("type", Draft::Json(literal(kind))), |chunk, (name, json)| {
-        chunk.with(name, Draft::of(json))
+    given.fold(PartialJson::wrapping("type", PartialJson::Json(literal(kind))), |chunk, (name, json)| {
+        chunk.with(name, PartialJson::of(json))
     })
 }
 
-fn add_tool(chunks: &mut Vec<Draft>, kind: &str, part: &str) -> Option<()> {
+fn add_tool(chunks: &mut Vec<PartialJson>, kind: &str, part: &str) -> Option<()> {
     const ID: (&str, &str) = ("toolCallId", "toolCallId");
     const ERROR: (&str, &str) = ("errorText", "errorText");
     const OF_CALL: (&str, &str) = ("providerMetadata", "callProviderMetadata");
@@ -93,14 +93,17 @@ fn add_tool(chunks: &mut Vec<Draft>, kind: &str, part: &str) -> Option<()> {
         chunk
     };
     let state = inner(field(part, &["state"])?);
-    let input = member(part, "input");
+    let input = get_field(part, "input");
     chunks.push(about_input("tool-input-start", &[OF_CALL]));
     if state == "input-available" {
-        chunks.push(about_input("tool-input-available", &[]).with("input", Draft::of(input.unwrap_or("{}"))));
+        chunks.push(
+            about_input("tool-input-available", &[]).with("input", PartialJson::of(input.unwrap_or("{}"))),
+        );
     } else if let Some(input) = input {
         // After `tool-input-available`, a browser would run its own tools again.
-        chunks
-            .push(chunk("tool-input-delta", part, &[ID]).with("inputTextDelta", Draft::Json(literal(input))));
+        chunks.push(
+            chunk("tool-input-delta", part, &[ID]).with("inputTextDelta", PartialJson::Json(literal(input))),
+        );
     }
     if let Some(approval) = field(part, &["approval"]) {
         let mut request = chunk("tool-approval-request", approval, &[("approvalId", "id")]);
@@ -113,7 +116,7 @@ fn add_tool(chunks: &mut Vec<Draft>, kind: &str, part: &str) -> Option<()> {
     }
     chunks.extend(match state {
         "output-available" => {
-            let output = Draft::of(member(part, "output").unwrap_or("null"));
+            let output = PartialJson::of(get_field(part, "output").unwrap_or("null"));
             let fields = [ID, OF_RESULT, ("preliminary", "preliminary")];
             Some(chunk("tool-output-available", part, &fields).with("output", output))
         }

@@ -1,28 +1,28 @@
-//! Rules for the `ModelMessage`s of Vercel's AI SDK. It may send them to any vendor, so the strictest order
+//! Rules for the `ModelMessage`s of Vercel's AI SDK. It may send them to any provider, so the strictest order
 //! applies.
 
 use serde_json::Value;
 
-use crate::formats::providers::rules::{Faults, is_blank, list, only, same, text};
+use crate::providers::rules::{Faults, is_blank, list, only, same, text};
 
 pub(super) fn check(request: &Value, faults: &mut Faults) {
-    faults.check(only(request, &["system", "messages"]), "unknown members of the request");
+    faults.check(only(request, &["system", "messages"]), "unknown fields of the request");
     faults.check(request["system"].is_null() || !is_blank(&request["system"]), "system: must be a text");
     let messages = list(request, "messages");
     faults.check(
         messages.first().is_some_and(|first| first["role"] == "user"),
         "the first message must be the user's",
     );
-    faults.check(messages.last().is_some_and(|last| last["role"] != "assistant"), "nothing to answer");
+    faults.check(messages.last().is_some_and(|last| last["role"] != "assistant"), "nothing to reply to");
     let mut before: Vec<&str> = Vec::new();
     // If the newest message permits calls, the SDK runs them before it asks the model. So they need no result
     // yet.
     let allowed = messages.last().map_or(&[] as &[_], |last| list(last, "content"));
     let allowed: Vec<&str> = allowed.iter().map(|part| text(part, "approvalId")).collect();
     let runs = |id: &&str| {
-        let asked = messages.iter().flat_map(|message| list(message, "content"));
-        let mut asked = asked.filter(|part| part["type"] == "tool-approval-request");
-        asked.any(|part| part["toolCallId"] == *id && allowed.contains(&text(part, "approvalId")))
+        let parts = messages.iter().flat_map(|message| list(message, "content"));
+        let mut requests = parts.filter(|part| part["type"] == "tool-approval-request");
+        requests.any(|part| part["toolCallId"] == *id && allowed.contains(&text(part, "approvalId")))
     };
     for (at, message) in messages.iter().enumerate() {
         faults.check(only(message, &["role", "content", "providerOptions"]), "invalid ModelMessage");

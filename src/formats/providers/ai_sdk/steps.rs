@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::formats::reply::attempts::Mark;
-use crate::formats::reply::draft::{field, kind};
+use crate::reply::attempts::Effect;
+use crate::reply::draft::{field, kind};
 
 /// Tells a `start` that begins a new attempt from that of a stream which the application merges in.
 #[derive(Clone, Default, Debug)]
@@ -21,22 +21,22 @@ pub(crate) struct Steps {
 }
 
 impl Steps {
-    pub(crate) fn mark(&mut self, chunk: &str, has_failed: bool) -> Mark {
+    pub(crate) fn effect_of(&mut self, chunk: &str, has_failed: bool) -> Effect {
         match &*kind(chunk) {
             "start" => {
                 let id = field(chunk, &["messageId"]).map(|id| xxh3_64(id.as_bytes()));
                 let is_other = id.zip(self.id).is_some_and(|(id, known)| id != known);
                 self.id = id.or(self.id);
                 return match self.is_in_step || self.is_streaming {
-                    _ if has_failed => Mark::Start,
-                    true if self.running == 0 || is_other => Mark::Start,
-                    true => Mark::Aside,
-                    false => Mark::Settled,
+                    _ if has_failed => Effect::Start,
+                    true if self.running == 0 || is_other => Effect::Start,
+                    true => Effect::Nothing,
+                    false => Effect::Settled,
                 };
             }
             "finish-step" | "finish" => {
                 *self = Steps { id: self.id, ..Steps::default() };
-                return Mark::Settled;
+                return Effect::Settled;
             }
             "start-step" => self.is_in_step = true,
             "tool-input-available" => (self.is_streaming, self.running) = (false, self.running + 1),
@@ -47,7 +47,7 @@ impl Steps {
             "tool-input-start" | "tool-input-delta" => self.is_streaming = true,
             _ => {}
         }
-        Mark::Output
+        Effect::Output
     }
 }
 
@@ -64,17 +64,17 @@ fn is_result(chunk: &str) -> bool {
 /// The reasoning before them stays too, because providers reject a call without it.
 pub(crate) fn surviving_chunks<'c>(replaced: &[&'c str]) -> Vec<&'c str> {
     let call_of = |chunk: &'c str| field(chunk, &["toolCallId"]);
-    let answered: BTreeSet<&str> =
+    let with_result: BTreeSet<&str> =
         replaced.iter().filter(|chunk| is_result(chunk)).filter_map(|chunk| call_of(chunk)).collect();
-    let is_answered = |chunk: &'c str| call_of(chunk).is_some_and(|id| answered.contains(id));
+    let has_result = |chunk: &'c str| call_of(chunk).is_some_and(|id| with_result.contains(id));
     let last_call =
-        replaced.iter().rposition(|chunk| kind(chunk) == "tool-input-available" && is_answered(chunk));
+        replaced.iter().rposition(|chunk| kind(chunk) == "tool-input-available" && has_result(chunk));
     let stays = |(at, chunk): &(usize, &'c str)| match &*kind(chunk) {
         "start" | "tool-approval-response" => true,
         "start-step" | "reasoning-start" | "reasoning-delta" => Some(*at) < last_call,
         // It may come late, and has the signature.
         "reasoning-end" => last_call.is_some(),
-        tool => tool.starts_with("tool-") && is_answered(chunk),
+        tool => tool.starts_with("tool-") && has_result(chunk),
     };
     let kept = replaced.iter().copied().enumerate().filter(stays).map(|(_, chunk)| chunk);
     kept.chain([r#"{"type":"finish-step"}"#]).collect()

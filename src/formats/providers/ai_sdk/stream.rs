@@ -4,28 +4,28 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use super::rebuild::chunks_of;
-use crate::formats::fields::{Object, content, inner};
-use crate::formats::json::{items, member, members};
-use crate::formats::providers::{Response, Stream};
-use crate::formats::reply::Progress;
-use crate::formats::reply::attempts::Cue;
-use crate::formats::reply::draft::{Draft, field, is_full, kind};
-use crate::formats::reply::report::{Finish, Report};
+use crate::fields::{Object, content, inner};
+use crate::json::{fields_of, get_field, items};
+use crate::providers::{Response, Stream};
+use crate::reply::Progress;
+use crate::reply::attempts::Cue;
+use crate::reply::draft::{PartialJson, field, is_full, kind};
+use crate::reply::report::{Finish, Report};
 
 pub(super) const STREAM: Stream =
     Stream { cue, text_delta, assemble, names_events: false, ends_with_done: true };
 
-/// Chunks that are parts as they are, besides `data-*`.
+/// Chunks that become parts unchanged. So do those of the types `data-*`.
 pub(super) const WHOLE_PARTS: [&str; 5] =
     ["file", "reasoning-file", "source-url", "source-document", "custom"];
 /// Fields that a tool's part and the chunks of its input have in common.
 pub(super) const TOOL_FIELDS: [&str; 4] = ["toolCallId", "title", "toolMetadata", "providerExecuted"];
-/// Names in the `providerMetadata` of reasoning that a provider takes back.
+/// Names in the `providerMetadata` of reasoning that can be sent back to its provider.
 const SEALS: [&str; 4] = ["ignature\"", "\"redacted", "EncryptedContent\"", "\"itemId\""];
 /// Metadata that is nested deeper is replaced, not merged.
 const DEPTH_MAX: usize = 16;
 
-/// Its mark depends on earlier chunks, so [`Steps`](super::steps::Steps) adds that.
+/// A chunk's effect depends on earlier chunks, so [`Steps`](super::steps::Steps) sets it.
 fn cue(chunk: &str) -> Cue<'_> {
     let progress = match &*kind(chunk) {
         "error" => Some(Progress::Failed),
@@ -42,8 +42,8 @@ fn text_delta(chunk: &str) -> Option<Cow<'_, str>> {
     field(chunk, &["delta"]).filter(|_| kind(chunk) == "text-delta").map(Cow::Borrowed)
 }
 
-fn assemble(response: &Response<'_>, report: &mut Report) -> Vec<Draft> {
-    let mut reply = Reply { message: Draft::of(r#"{"id":"","role":"assistant"}"#), ..Reply::default() };
+fn assemble(response: &Response<'_>, report: &mut Report) -> Vec<PartialJson> {
+    let mut reply = Reply { message: PartialJson::of(r#"{"id":"","role":"assistant"}"#), ..Reply::default() };
     let rebuilt = chunks_of(response.stored).map_or(0, |chunks| chunks.len());
     let (rebuilding, new) = response.chunks.split_at(rebuilt.min(response.chunks.len()));
     rebuilding.iter().for_each(|chunk| reply.add(chunk));
@@ -55,18 +55,18 @@ fn assemble(response: &Response<'_>, report: &mut Report) -> Vec<Draft> {
     report.set_reason(reply.reason);
     reply.drop_unfinished(response.is_interrupted, report.finish_reason);
     reply.parts.retain(|part| !part.is_absent());
-    vec![reply.message.with("parts", Draft::List(reply.parts))]
+    vec![reply.message.with("parts", PartialJson::List(reply.parts))]
 }
 
 #[derive(Default)]
 struct Reply<'c> {
-    message: Draft,
-    /// A part that is taken back becomes absent, so that positions stay valid.
-    parts: Vec<Draft>,
+    message: PartialJson,
+    /// A part that is removed becomes absent, so that positions stay valid.
+    parts: Vec<PartialJson>,
     /// The position of a part, by the kind of its id and the id.
     positions: BTreeMap<(Cow<'c, str>, &'c str), usize>,
     /// The inputs of tools as the text that has come so far, by the position of their part.
-    inputs: BTreeMap<usize, Draft>,
+    inputs: BTreeMap<usize, PartialJson>,
     /// The position at which the current step begins.
     step: usize,
     /// The parts before this position are from calls of the model that have ended well.
@@ -79,10 +79,12 @@ struct Reply<'c> {
 }
 
 impl<'c> Reply<'c> {
-    /// Puts the continued message in place of what its chunks have rebuilt. They cannot carry all fields.
+    /// Replaces what the chunks have rebuilt with the continued message, because chunks cannot carry all
+    /// fields.
     fn restore(&mut self, stored: &str) {
-        self.message = Draft::of(stored).with("parts", Draft::Absent);
-        let parts: Vec<Draft> = items(field(stored, &["parts"]).unwrap_or_default()).map(Draft::of).collect();
+        self.message = PartialJson::of(stored).with("parts", PartialJson::Absent);
+        let parts: Vec<PartialJson> =
+            items(field(stored, &["parts"]).unwrap_or_default()).map(PartialJson::of).collect();
         // Chunks join parts that have the same ID.
         if parts.len() == self.parts.len() {
             self.parts = parts;
@@ -108,12 +110,12 @@ impl<'c> Reply<'c> {
             }
             "start-step" => {
                 self.reason = None;
-                self.push(Draft::of(r#"{"type":"step-start"}"#));
+                self.push(PartialJson::of(r#"{"type":"step-start"}"#));
                 self.step = self.parts.len();
             }
             "finish-step" if !self.has_failed => self.settled = self.parts.len(),
             "reset-step" => {
-                self.parts[self.step.max(self.stored)..].fill(Draft::Absent);
+                self.parts[self.step.max(self.stored)..].fill(PartialJson::Absent);
                 self.step = self.parts.len();
             }
             "error" => self.has_failed = true,
@@ -125,13 +127,13 @@ impl<'c> Reply<'c> {
             data if data.starts_with("data-") && field(chunk, &["transient"]) != Some("true") => {
                 match field(chunk, &["id"]).map(|id| (id, self.position(kind.clone(), id))) {
                     Some((_, Some(at))) => {
-                        self.parts[at].set("data", member(chunk, "data").unwrap_or("null"))
+                        self.parts[at].set("data", get_field(chunk, "data").unwrap_or("null"))
                     }
-                    Some((id, None)) => _ = self.begin(kind, id, Draft::of(chunk)),
-                    None => _ = self.push(Draft::of(chunk)),
+                    Some((id, None)) => _ = self.begin(kind, id, PartialJson::of(chunk)),
+                    None => _ = self.push(PartialJson::of(chunk)),
                 }
             }
-            whole if WHOLE_PARTS.contains(&whole) => _ = self.push(Draft::of(chunk)),
+            whole if WHOLE_PARTS.contains(&whole) => _ = self.push(PartialJson::of(chunk)),
             _ => {}
         }
     }
@@ -141,13 +143,13 @@ impl<'c> Reply<'c> {
     }
 
     /// Adds a part, and returns its position. `None` if there are too many.
-    fn push(&mut self, part: Draft) -> Option<usize> {
+    fn push(&mut self, part: PartialJson) -> Option<usize> {
         let at = self.parts.len();
         let is_kept_first = || part.kind() == "text" || part.has("toolCallId");
         (!is_full(at, is_kept_first)).then(|| self.parts.push(part)).map(|()| at)
     }
 
-    fn begin(&mut self, kind: impl Into<Cow<'c, str>>, id: &'c str, part: Draft) -> Option<usize> {
+    fn begin(&mut self, kind: impl Into<Cow<'c, str>>, id: &'c str, part: PartialJson) -> Option<usize> {
         self.push(part).inspect(|at| _ = self.positions.insert((kind.into(), id), *at))
     }
 
@@ -155,7 +157,7 @@ impl<'c> Reply<'c> {
     fn add_words(&mut self, kind: &'static str, event: &str, chunk: &'c str) -> Option<()> {
         let id = field(chunk, &["id"]).unwrap_or_default();
         let at = self.position(kind, id).filter(|_| !event.ends_with("-start")).or_else(|| {
-            let mut part = Draft::Json(format!(r#"{{"type":"{kind}","text":"","state":"streaming"}}"#));
+            let mut part = PartialJson::Json(format!(r#"{{"type":"{kind}","text":"","state":"streaming"}}"#));
             part.copy(chunk, if kind == "reasoning" { &["id"] } else { &[] });
             self.begin(kind, id, part)
         })?;
@@ -213,7 +215,7 @@ impl<'c> Reply<'c> {
             return Some(());
         }
         for name in ["output", "errorText", "preliminary"] {
-            *part.at(name) = with_null(name).map(Draft::of).unwrap_or_default();
+            *part.at(name) = with_null(name).map(PartialJson::of).unwrap_or_default();
         }
         if let Some(input) = with_null("input") {
             // The input of a tool with a schema has that schema's type, so an invalid one is kept apart.
@@ -235,7 +237,7 @@ impl<'c> Reply<'c> {
             Some("true") => format!(r#"{{"type":"dynamic-tool","toolName":{name},"toolCallId":{id}}}"#),
             _ => format!(r#"{{"type":"tool-{}","toolCallId":{id}}}"#, inner(name)),
         };
-        self.begin("tool", id, Draft::Json(part))
+        self.begin("tool", id, PartialJson::Json(part))
     }
 
     fn drop_unfinished(&mut self, is_interrupted: bool, ending: Finish) {
@@ -258,26 +260,26 @@ impl<'c> Reply<'c> {
             is_last &= !is_call && !matches!(part.kind(), "text" | "reasoning" | "step-start");
             led_to_call = is_call && stays || led_to_call && part.kind() != "step-start";
             if !stays {
-                *part = Draft::Absent;
+                *part = PartialJson::Absent;
             } else if state == Some("streaming") && is_interrupted {
                 part.set("state", r#""done""#);
             }
         }
-        let is_void = |part: &mut Draft| part.is_absent() || part.kind() == "step-start";
+        let is_void = |part: &mut PartialJson| part.is_absent() || part.kind() == "step-start";
         while is_interrupted && self.parts.len() > self.stored && self.parts.pop_if(is_void).is_some() {}
     }
 }
 
 /// The JSON that was streamed as a text, if it is whole.
-fn parsed(text: &Draft) -> Option<Cow<'_, str>> {
+fn parsed(text: &PartialJson) -> Option<Cow<'_, str>> {
     content(text.json()?).filter(|json| serde_json::from_str::<serde::de::IgnoredAny>(json).is_ok())
 }
 
 /// Merges objects field by field. Any other value replaces what was there.
-fn merge(so_far: &mut Draft, json: &str, depth: usize) {
+fn merge(so_far: &mut PartialJson, json: &str, depth: usize) {
     if json.starts_with('{') && depth < DEPTH_MAX && !so_far.is_empty() {
-        members(json).for_each(|field| merge(so_far.at(&field.name), field.value, depth + 1));
+        fields_of(json).for_each(|field| merge(so_far.at(&field.name), field.value, depth + 1));
     } else {
-        *so_far = Draft::of(json);
+        *so_far = PartialJson::of(json);
     }
 }

@@ -3,15 +3,15 @@
 
 use std::slice;
 
-use crate::formats::fields::literal;
-use crate::formats::json::member;
-use crate::formats::request::arrange::{Arranged, Said, Turn};
-use crate::formats::request::block::{Block, DENIED, MessagePart, Output};
-use crate::formats::request::media::{Body, Kind, Media};
-use crate::formats::request::out::Out;
-use crate::formats::request::read::{Message, Speaker};
-use crate::formats::request::round::CallOutcome;
-use crate::formats::request::write::{
+use crate::fields::literal;
+use crate::json::get_field;
+use crate::request::arrange::{Arranged, Said, Turn};
+use crate::request::block::{Block, DENIED, MessagePart, Output};
+use crate::request::media::{Body, Kind, Media};
+use crate::request::out::Out;
+use crate::request::read::{Message, Speaker};
+use crate::request::round::CallOutcome;
+use crate::request::write::{
     INTERRUPTED, Join, OPENING, all_text, begin, call_values, end, entry, grouped, native_result,
     needs_opening, pieces, push, text_part, write_location, wrote_text,
 };
@@ -31,7 +31,7 @@ pub(super) fn write(out: &mut Out, messages: &[Message<'_>], arranged: &Arranged
         out.start(group[0].at);
         if let Said::Results(results) = &group[0].said {
             entry(out, &["{\"role\":\"tool\",\"content\":["]);
-            results.iter().for_each(|result| write_result(out, result));
+            results.iter().for_each(|outcome| write_result(out, outcome));
             // Unknown parts of a `tool` message stay in it.
             let belongs = |next: &&[Turn<'_>]| {
                 messages[next[0].at].speaker == Speaker::Tool
@@ -57,7 +57,7 @@ fn write_system(out: &mut Out, messages: &[Message<'_>], turns: &[Turn<'_>]) {
     // A `UIMessage` has the options in its texts.
     let options = |turn: &Turn<'_>| {
         pieces(slice::from_ref(turn))
-            .filter_map(|piece| Some(member(piece.native()?, "providerOptions")?.to_owned()))
+            .filter_map(|piece| Some(get_field(piece.native()?, "providerOptions")?.to_owned()))
             .last()
     };
     if turns.iter().all(|turn| messages[turn.at].fields.is_empty() && options(turn).is_none()) {
@@ -71,7 +71,7 @@ fn write_system(out: &mut Out, messages: &[Message<'_>], turns: &[Turn<'_>]) {
         begin(out, Speaker::System, false);
         out.push_str(&all_text(pieces(slice::from_ref(turn))));
         if let Some(options) =
-            options(turn).filter(|_| member(&messages[turn.at].fields, "providerOptions").is_none())
+            options(turn).filter(|_| get_field(&messages[turn.at].fields, "providerOptions").is_none())
         {
             push(out, &[",\"providerOptions\":", &options]);
         }
@@ -125,25 +125,26 @@ fn write_media(out: &mut Out, media: &Media<'_>, kind: &str, field: &str) {
     out.push(b'}');
 }
 
-fn write_result(out: &mut Out, result: &CallOutcome<'_>) {
-    if let Some(permitted) = &result.permitted {
+fn write_result(out: &mut Out, outcome: &CallOutcome<'_>) {
+    if let Some(permitted) = &outcome.permitted {
         entry(out, &[permitted]);
-        if result.answer.is_none() && result.runs {
+        if outcome.result.is_none() && outcome.runs {
             return;
         }
     }
-    let answer = result.answer();
-    if let Some((answer, Some(raw))) = answer {
-        let json = native_result(out, answer, raw, &["output"], |out| {
-            write_output(out, &answer.output, answer.failed)
+    let result = outcome.result();
+    if let Some((result, Some(raw))) = result {
+        let json = native_result(out, result, raw, &["output"], |out| {
+            write_output(out, &result.output, result.failed)
         });
         return entry(out, &[&json]);
     }
-    let (id, name) = (literal(&result.id), literal(&result.name));
+    let (id, name) = (literal(&outcome.id), literal(&outcome.name));
     entry(out, &["{\"type\":\"tool-result\",\"toolCallId\":", &id, ",\"toolName\":", &name, ",\"output\":"]);
-    let is_denied = result.permitted.as_ref().is_some_and(|said| member(said, "approved") == Some("false"));
-    match answer {
-        Some((answer, _)) => write_output(out, &answer.output, answer.failed),
+    let is_denied =
+        outcome.permitted.as_ref().is_some_and(|said| get_field(said, "approved") == Some("false"));
+    match result {
+        Some((result, _)) => write_output(out, &result.output, result.failed),
         None => write_output(out, &Output::of(if is_denied { DENIED } else { INTERRUPTED }), true),
     }
     out.push(b'}');

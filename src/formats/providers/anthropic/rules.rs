@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use crate::formats::providers::rules::{
+use crate::providers::rules::{
     Faults, check_reasoning, count, is_blank, is_id, list, only, same, text, turns,
 };
 
@@ -23,7 +23,7 @@ const BLOCKS: [&str; 13] = [
 ];
 
 pub(super) fn check(request: &Value, faults: &mut Faults) {
-    faults.check(only(request, &["system", "messages"]), "unknown members of the request");
+    faults.check(only(request, &["system", "messages"]), "unknown fields of the request");
     match &request["system"] {
         Value::Null => {}
         Value::Array(blocks) => {
@@ -32,8 +32,8 @@ pub(super) fn check(request: &Value, faults: &mut Faults) {
         }
         system => faults.check(!is_blank(system), "system: must not be empty"),
     }
-    let marks = count(request, "cache_control");
-    faults.check(marks <= 4, "a maximum of 4 blocks with cache_control may be provided");
+    let breakpoints = count(request, "cache_control");
+    faults.check(breakpoints <= 4, "a maximum of 4 blocks with cache_control may be provided");
     let messages = list(request, "messages");
     for message in messages {
         faults.check(only(message, &["role", "content"]), "extra inputs are not permitted");

@@ -3,25 +3,25 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-use crate::formats::json::{items, members};
-use crate::formats::providers::{Response, Stream};
-use crate::formats::reply::Progress;
-use crate::formats::reply::attempts::{Cue, Mark};
-use crate::formats::reply::draft::{Draft, field, given, index, is_full, kind};
-use crate::formats::reply::report::{Finish, Report, Usage, count, sum};
+use crate::json::{fields_of, items};
+use crate::providers::{Response, Stream};
+use crate::reply::Progress;
+use crate::reply::attempts::{Cue, Effect};
+use crate::reply::draft::{PartialJson, field, given, index, is_full, kind};
+use crate::reply::report::{Finish, Report, Usage, count, sum};
 
 pub(super) const STREAM: Stream =
     Stream { cue, text_delta, assemble, names_events: true, ends_with_done: false };
 
 fn cue(chunk: &str) -> Cue<'_> {
-    let (mark, progress) = match &*kind(chunk) {
-        "message_start" => (Mark::Start, None),
-        "content_block_start" | "content_block_delta" => (Mark::Output, None),
-        "message_stop" => (Mark::Aside, Some(Progress::Complete)),
-        "error" => (Mark::Aside, Some(Progress::Failed)),
-        _ => (Mark::Aside, None),
+    let (effect, progress) = match &*kind(chunk) {
+        "message_start" => (Effect::Start, None),
+        "content_block_start" | "content_block_delta" => (Effect::Output, None),
+        "message_stop" => (Effect::Nothing, Some(Progress::Complete)),
+        "error" => (Effect::Nothing, Some(Progress::Failed)),
+        _ => (Effect::Nothing, None),
     };
-    Cue { mark, progress, ..Cue::default() }
+    Cue { effect, progress, ..Cue::default() }
 }
 
 fn text_delta(chunk: &str) -> Option<Cow<'_, str>> {
@@ -35,25 +35,25 @@ fn text_delta(chunk: &str) -> Option<Cow<'_, str>> {
 
 #[derive(Default)]
 struct Block {
-    draft: Draft,
+    draft: PartialJson,
     /// The input of a tool, as the text that has come so far.
-    input: Draft,
+    input: PartialJson,
     has_stopped: bool,
     /// What its `content_block_stop` says, if the request asked for that.
     is_incomplete: Option<bool>,
 }
 
-fn assemble(response: &Response<'_>, report: &mut Report) -> Vec<Draft> {
-    let mut message = Draft::Absent;
+fn assemble(response: &Response<'_>, report: &mut Report) -> Vec<PartialJson> {
+    let mut message = PartialJson::Absent;
     // The block that follows an incomplete one has the same index, so the key counts those too.
     let (mut blocks, mut incomplete) = (BTreeMap::<(usize, usize), Block>::new(), 0);
     for chunk in response.chunks {
         let get = |name| field(chunk, &[name]).filter(|json| json.starts_with('{')).unwrap_or("{}");
         let at = (incomplete, index(chunk, "index"));
         match &*kind(chunk) {
-            "message_start" => message = Draft::of(get("message")),
+            "message_start" => message = PartialJson::of(get("message")),
             "message_delta" => {
-                members(get("delta")).for_each(|field| message.set(&field.name, field.value));
+                fields_of(get("delta")).for_each(|field| message.set(&field.name, field.value));
                 given(get("usage")).for_each(|(name, value)| message.at("usage").set(&name, value));
                 message.copy(chunk, &["context_management", "input_transformations"]);
             }
@@ -61,7 +61,7 @@ fn assemble(response: &Response<'_>, report: &mut Report) -> Vec<Draft> {
             "content_block_start" => {
                 // Another model has taken over.
                 message.copy(field(get("content_block"), &["to"]).unwrap_or_default(), &["model"]);
-                blocks.insert(at, Block { draft: Draft::of(get("content_block")), ..Block::default() });
+                blocks.insert(at, Block { draft: PartialJson::of(get("content_block")), ..Block::default() });
             }
             "content_block_delta" => blocks.entry(at).or_default().add(get("delta")),
             "content_block_stop" => {
@@ -126,7 +126,7 @@ impl Block {
         }
     }
 
-    fn finish(self, is_interrupted: bool, ending: Finish, is_last: bool) -> Option<Draft> {
+    fn finish(self, is_interrupted: bool, ending: Finish, is_last: bool) -> Option<PartialJson> {
         let Block { mut draft, input, has_stopped, is_incomplete } = self;
         let stays = match draft.kind() {
             "" => false,

@@ -1,15 +1,15 @@
 //! Writes requests for Anthropic Messages: `{system, messages}`. Results come first in the user's message
 //! after their calls.
 
-use crate::formats::fields::literal;
-use crate::formats::intake::CONFIG_ALONE;
-use crate::formats::request::arrange::{Arranged, Turn};
-use crate::formats::request::block::{Block, MessagePart, Output};
-use crate::formats::request::media::{Body, Kind, Media};
-use crate::formats::request::out::Out;
-use crate::formats::request::read::Message;
-use crate::formats::request::round::CallOutcome;
-use crate::formats::request::write::{
+use crate::fields::literal;
+use crate::intake::CONFIG_ALONE;
+use crate::request::arrange::{Arranged, Turn};
+use crate::request::block::{Block, MessagePart, Output};
+use crate::request::media::{Body, Kind, Media};
+use crate::request::out::Out;
+use crate::request::read::Message;
+use crate::request::round::CallOutcome;
+use crate::request::write::{
     INTERRUPTED, Join, OPENING, begin, call_values, end, entry, grouped, native_result, needs_opening,
     output_text, pieces, push, results, text_part, write_location, wrote_text,
 };
@@ -36,7 +36,7 @@ pub(super) fn write(out: &mut Out, messages: &[Message<'_>], arranged: &Arranged
 fn write_content(out: &mut Out, messages: &[Message<'_>], turns: &[Turn<'_>]) {
     if !wrote_text(out, turns, messages[turns[0].at].listed) {
         out.push(b'[');
-        results(turns).iter().for_each(|result| write_result(out, result));
+        results(turns).iter().for_each(|outcome| write_result(out, outcome));
         pieces(turns).for_each(|piece| write_block(out, &piece));
         out.push(b']');
     }
@@ -46,9 +46,9 @@ fn write_block(out: &mut Out, piece: &MessagePart<'_>) {
     match &piece.block {
         // The message itself has the field that this part stands for.
         Block::Opaque if piece.raw == CONFIG_ALONE => {}
-        Block::Answer(answer) => {
+        Block::ToolResult(result) => {
             let json =
-                native_result(out, answer, &piece.raw, &["content"], |out| write_output(out, &answer.output));
+                native_result(out, result, &piece.raw, &["content"], |out| write_output(out, &result.output));
             entry(out, &[&json]);
         }
         _ if piece.is_native => entry(out, &[&piece.raw]),
@@ -80,17 +80,17 @@ fn write_media(out: &mut Out, media: &Media<'_>) {
     out.push_str("}}");
 }
 
-fn write_result(out: &mut Out, result: &CallOutcome<'_>) {
-    if let Some((_, piece)) = result.answer.as_ref().filter(|(_, piece)| piece.is_native) {
+fn write_result(out: &mut Out, outcome: &CallOutcome<'_>) {
+    if let Some((_, piece)) = outcome.result.as_ref().filter(|(_, piece)| piece.is_native) {
         return write_block(out, piece);
     }
-    entry(out, &["{\"type\":\"tool_result\",\"tool_use_id\":", &literal(&result.id), ",\"content\":"]);
-    let answer = result.answer().map(|(answer, _)| answer);
-    match answer {
-        Some(answer) => write_output(out, &answer.output),
+    entry(out, &["{\"type\":\"tool_result\",\"tool_use_id\":", &literal(&outcome.id), ",\"content\":"]);
+    let result = outcome.result().map(|(result, _)| result);
+    match result {
+        Some(result) => write_output(out, &result.output),
         None => out.push_str(INTERRUPTED),
     }
-    out.push_str(if answer.is_none_or(|answer| answer.failed) { ",\"is_error\":true}" } else { "}" });
+    out.push_str(if result.is_none_or(|result| result.failed) { ",\"is_error\":true}" } else { "}" });
 }
 
 fn write_output(out: &mut Out, output: &Output<'_>) {

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use serde_json::Value;
 
-use crate::formats::providers::rules::{
+use crate::providers::rules::{
     Faults, check_reasoning, count, is_blank, is_id, list, only, same, text, turns,
 };
 
@@ -23,7 +23,7 @@ const BLOCKS: [&str; 11] = [
 ];
 
 pub(super) fn check(request: &Value, faults: &mut Faults) {
-    faults.check(only(request, &["system", "messages"]), "unknown members of the request");
+    faults.check(only(request, &["system", "messages"]), "unknown fields of the request");
     let fits = |block: &Value| {
         only(block, &["text", "cachePoint"]) && (block["text"].is_null() || !is_blank(&block["text"]))
     };
@@ -60,7 +60,7 @@ pub(super) fn check(request: &Value, faults: &mut Faults) {
         let thinks = blocks.last().is_some_and(|block| block["reasoningContent"].is_object());
         faults.check(!thinks, "an assistant message cannot end with reasoning");
         let has = |kind: &str| blocks.iter().any(|block| !block[kind].is_null());
-        faults.check(!has("document") || has("text"), "a document needs a text beside it");
+        faults.check(!has("document") || has("text"), "a document needs a text in the same message");
         before = ids(blocks, "toolUse");
         before.retain(|id| !served.contains(id));
     }
@@ -81,8 +81,8 @@ fn ids<'v>(blocks: &'v [Value], kind: &str) -> Vec<&'v str> {
 }
 
 fn check_block(block: &Value, faults: &mut Faults) {
-    let members = block.as_object().map_or(0, serde_json::Map::len);
-    faults.check(members == 1 && only(block, &BLOCKS), "a block is one of the union's members");
+    let fields = block.as_object().map_or(0, serde_json::Map::len);
+    faults.check(fields == 1 && only(block, &BLOCKS), "a block is one of the union's variants");
     faults.check(block["text"].is_null() || !is_blank(&block["text"]), "the text field is blank");
     if !block["toolUse"].is_null() {
         let call = &block["toolUse"];

@@ -4,11 +4,11 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-use crate::formats::providers::{Response, Stream};
-use crate::formats::reply::Progress;
-use crate::formats::reply::attempts::{Cue, Mark};
-use crate::formats::reply::draft::{Draft, field, given, index, is_full};
-use crate::formats::reply::report::{Finish, Report, Usage, count, sum};
+use crate::providers::{Response, Stream};
+use crate::reply::Progress;
+use crate::reply::attempts::{Cue, Effect};
+use crate::reply::draft::{PartialJson, field, given, index, is_full};
+use crate::reply::report::{Finish, Report, Usage, count, sum};
 
 pub(super) const STREAM: Stream =
     Stream { cue, text_delta, assemble, names_events: false, ends_with_done: false };
@@ -17,8 +17,8 @@ fn cue(chunk: &str) -> Cue<'_> {
     let mut cue = Cue::default();
     for (event, _) in given(chunk) {
         match &*event {
-            "messageStart" => cue.mark = Mark::Start,
-            "contentBlockStart" | "contentBlockDelta" => cue.mark = Mark::Output,
+            "messageStart" => cue.effect = Effect::Start,
+            "contentBlockStart" | "contentBlockDelta" => cue.effect = Effect::Output,
             "messageStop" => cue.progress = Some(Progress::Complete),
             _ if event.ends_with("Exception") => cue.progress = Some(Progress::Failed),
             _ => {}
@@ -33,12 +33,12 @@ fn text_delta(chunk: &str) -> Option<Cow<'_, str>> {
 
 #[derive(Default)]
 struct Block {
-    draft: Draft,
-    citations: Draft,
+    draft: PartialJson,
+    citations: PartialJson,
     has_stopped: bool,
 }
 
-fn assemble(response: &Response<'_>, report: &mut Report) -> Vec<Draft> {
+fn assemble(response: &Response<'_>, report: &mut Report) -> Vec<PartialJson> {
     let mut blocks: BTreeMap<usize, Block> = BTreeMap::new();
     for (event, body) in response.chunks.iter().flat_map(|chunk| given(chunk)) {
         let at = index(body, "contentBlockIndex");
@@ -64,7 +64,7 @@ fn assemble(response: &Response<'_>, report: &mut Report) -> Vec<Draft> {
     let content = blocks.into_iter().filter_map(|(at, block)| {
         block.finish(response.is_interrupted, report.finish_reason, Some(at) == last)
     });
-    vec![Draft::of(r#"{"role":"assistant"}"#).with("content", Draft::List(content.collect()))]
+    vec![PartialJson::of(r#"{"role":"assistant"}"#).with("content", PartialJson::List(content.collect()))]
 }
 
 fn usage(json: &str) -> Usage {
@@ -98,7 +98,7 @@ impl Block {
         }
     }
 
-    fn finish(self, is_interrupted: bool, ending: Finish, is_last: bool) -> Option<Draft> {
+    fn finish(self, is_interrupted: bool, ending: Finish, is_last: bool) -> Option<PartialJson> {
         let Block { mut draft, citations, has_stopped } = self;
         let is_whole = if draft.is_empty() {
             return None;
@@ -128,8 +128,9 @@ impl Block {
             has_stopped
         };
         if !citations.is_absent() {
-            let cited = Draft::wrapping("content", Draft::List(vec![draft])).with("citations", citations);
-            draft = Draft::wrapping("citationsContent", cited);
+            let cited =
+                PartialJson::wrapping("content", PartialJson::List(vec![draft])).with("citations", citations);
+            draft = PartialJson::wrapping("citationsContent", cited);
         }
         (is_whole || !is_interrupted).then_some(draft)
     }

@@ -3,14 +3,14 @@
 
 use std::slice;
 
-use crate::formats::fields::{is_blank, json_as_text, literal};
-use crate::formats::request::arrange::{Arranged, Said, Turn};
-use crate::formats::request::block::{Block, MessagePart, Output};
-use crate::formats::request::media::{Body, Kind, Media};
-use crate::formats::request::out::Out;
-use crate::formats::request::read::{Message, Speaker};
-use crate::formats::request::round::CallOutcome;
-use crate::formats::request::write::{
+use crate::fields::{is_blank, json_as_text, literal};
+use crate::request::arrange::{Arranged, Said, Turn};
+use crate::request::block::{Block, MessagePart, Output};
+use crate::request::media::{Body, Kind, Media};
+use crate::request::out::Out;
+use crate::request::read::{Message, Speaker};
+use crate::request::round::CallOutcome;
+use crate::request::write::{
     INTERRUPTED, OPENING, begin, call_values, copy_untyped, end, entry, native_result, needs_opening, pieces,
     push, untyped_text, write_location,
 };
@@ -43,7 +43,7 @@ pub(super) fn write(out: &mut Out, messages: &[Message<'_>], arranged: &Arranged
 fn write_turn(out: &mut Out, turn: &Turn<'_>) {
     let (mut document, mut text) = (false, false);
     match &turn.said {
-        Said::Results(results) => results.iter().for_each(|result| write_result(out, result)),
+        Said::Results(results) => results.iter().for_each(|outcome| write_result(out, outcome)),
         Said::Text(text) => untyped_text(out, text),
         Said::Pieces(_) => pieces(slice::from_ref(turn)).for_each(|piece| {
             document |= matches!(&piece.block, Block::Media(media) if media.kind == Kind::Document);
@@ -90,17 +90,17 @@ fn write_media(out: &mut Out, media: &Media<'_>) {
     out.push_str(if is_link { "}}}}" } else { "}}}" });
 }
 
-fn write_result(out: &mut Out, result: &CallOutcome<'_>) {
-    let answer = result.answer();
-    if let Some((answer, Some(raw))) = answer {
-        let json = native_result(out, answer, raw, &["toolResult", "content"], |out| {
-            write_output(out, &answer.output)
+fn write_result(out: &mut Out, outcome: &CallOutcome<'_>) {
+    let result = outcome.result();
+    if let Some((result, Some(raw))) = result {
+        let json = native_result(out, result, raw, &["toolResult", "content"], |out| {
+            write_output(out, &result.output)
         });
         return copy_untyped(out, &json);
     }
-    entry(out, &["{\"toolResult\":{\"toolUseId\":", &literal(&result.id), ",\"content\":"]);
-    write_output(out, answer.map_or(&Output::of(INTERRUPTED), |(answer, _)| &answer.output));
-    let failed = answer.is_none_or(|(answer, _)| answer.failed);
+    entry(out, &["{\"toolResult\":{\"toolUseId\":", &literal(&outcome.id), ",\"content\":"]);
+    write_output(out, result.map_or(&Output::of(INTERRUPTED), |(result, _)| &result.output));
+    let failed = result.is_none_or(|(result, _)| result.failed);
     out.push_str(if failed { ",\"status\":\"error\"}}" } else { "}}" });
 }
 

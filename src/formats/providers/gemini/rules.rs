@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use crate::formats::providers::rules::{Faults, is_blank, list, only, text};
+use crate::providers::rules::{Faults, is_blank, list, only, text};
 
 const DATA: [&str; 7] = [
     "text",
@@ -15,7 +15,7 @@ const DATA: [&str; 7] = [
 ];
 
 pub(super) fn check(request: &Value, faults: &mut Faults) {
-    faults.check(only(request, &["systemInstruction", "contents"]), "unknown members of the request");
+    faults.check(only(request, &["systemInstruction", "contents"]), "unknown fields of the request");
     let contents = list(request, "contents");
     let instructions = list(&request["systemInstruction"], "parts");
     faults

@@ -6,14 +6,14 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-use crate::formats::fields::{content, is_empty, is_spelling};
-use crate::formats::json::{integer, items, string};
-use crate::formats::providers::{Response, Stream};
-use crate::formats::reply::Progress;
-use crate::formats::reply::attempts::{Cue, Mark};
-use crate::formats::reply::draft::{Draft, PARTS_MAX, concatenated, given, index, is_full};
-use crate::formats::reply::report::{Failure, Finish, Report, Usage, count, sum};
-use crate::formats::reply::sources::{Passage, Source, Sources};
+use crate::fields::{content, is_empty, is_spelling};
+use crate::json::{integer, items, string};
+use crate::providers::{Response, Stream};
+use crate::reply::Progress;
+use crate::reply::attempts::{Cue, Effect};
+use crate::reply::draft::{PARTS_MAX, PartialJson, concatenated, given, index, is_full};
+use crate::reply::report::{Failure, Finish, Report, Usage, count, sum};
+use crate::reply::sources::{Passage, Source, Sources};
 
 pub(super) const STREAM: Stream =
     Stream { cue, text_delta, assemble, names_events: false, ends_with_done: false };
@@ -55,7 +55,8 @@ fn cue(chunk: &str) -> Cue<'_> {
             "candidates" => {
                 let first = first_of(value).unwrap_or_default();
                 let mut fields = list(get(first, "content").unwrap_or_default(), "parts").flat_map(given);
-                cue.mark = if fields.any(|(_, value)| !is_empty(value)) { Mark::Output } else { Mark::Aside };
+                cue.effect =
+                    if fields.any(|(_, value)| !is_empty(value)) { Effect::Output } else { Effect::Nothing };
                 cue.progress = finish_reason(first).map(|_| Progress::Complete);
             }
             _ => {}
@@ -69,11 +70,11 @@ fn text_delta(chunk: &str) -> Option<Cow<'_, str>> {
     Some(concatenated(said.filter_map(|part| get(part, "text"))))
 }
 
-fn assemble(response: &Response<'_>, report: &mut Report) -> Vec<Draft> {
+fn assemble(response: &Response<'_>, report: &mut Report) -> Vec<PartialJson> {
     describe(response.chunks, report);
-    let mut all: Vec<Draft> = Vec::new();
+    let mut all: Vec<PartialJson> = Vec::new();
     // A call whose arguments are still coming, and whether the last part is a text that may grow.
-    let (mut open, mut may_grow) = (None::<Draft>, false);
+    let (mut open, mut may_grow) = (None::<PartialJson>, false);
     for part in response.chunks.iter().flat_map(|chunk| parts(chunk)) {
         let is_thought = get(part, "thought") == Some("true");
         let text =
@@ -95,7 +96,10 @@ fn assemble(response: &Response<'_>, report: &mut Report) -> Vec<Draft> {
         {
             last.at("text").append(text);
         } else {
-            all.push(given(part).fold(Draft::Absent, |all, (name, value)| all.with(&name, Draft::of(value))));
+            all.push(
+                given(part)
+                    .fold(PartialJson::Absent, |all, (name, value)| all.with(&name, PartialJson::of(value))),
+            );
         }
         may_grow = text.is_some();
     }
@@ -103,7 +107,7 @@ fn assemble(response: &Response<'_>, report: &mut Report) -> Vec<Draft> {
     if open.is_none() && !report.finish_reason.confirms_last_call(true) {
         let last = all.iter_mut().rfind(|part| part.get("text") != Some(r#""""#));
         if let Some(call) = last.filter(|part| part.has("functionCall") || part.has("function_call")) {
-            *call = Draft::Absent;
+            *call = PartialJson::Absent;
         }
     }
     if response.is_interrupted {
@@ -111,10 +115,10 @@ fn assemble(response: &Response<'_>, report: &mut Report) -> Vec<Draft> {
             !part.has("thought") || part.has("thoughtSignature") || part.has("thought_signature")
         });
     }
-    vec![Draft::of(r#"{"role":"model"}"#).with("parts", Draft::List(all))]
+    vec![PartialJson::of(r#"{"role":"model"}"#).with("parts", PartialJson::List(all))]
 }
 
-/// Notes what the chunks say beside their content.
+/// Records the fields of the chunks other than their content.
 fn describe(chunks: &[&str], report: &mut Report) {
     let newest_first = || chunks.iter().rev().copied();
     let ended = newest_first().filter_map(candidate).find(|candidate| finish_reason(candidate).is_some());
@@ -194,7 +198,7 @@ fn code_points_at(chunks: &[&str], offsets: impl Iterator<Item = usize>) -> BTre
 }
 
 /// Adds a piece of a call whose arguments are streamed.
-fn add_to_call(so_far: &mut Draft, part: &str, call: &str) {
+fn add_to_call(so_far: &mut PartialJson, part: &str, call: &str) {
     for (name, value) in given(call).filter(|(name, _)| !is_spelling(name, "willContinue")) {
         let so_far = so_far.at("functionCall");
         if is_spelling(&name, "partialArgs") {
@@ -209,24 +213,24 @@ fn add_to_call(so_far: &mut Draft, part: &str, call: &str) {
 }
 
 /// Sets or continues the value at a path such as `$.stops[0]['first name']`.
-fn add_argument(mut place: &mut Draft, piece: &str) -> Option<()> {
+fn add_argument(mut target: &mut PartialJson, piece: &str) -> Option<()> {
     let path = string(get(piece, "jsonPath")?)?;
     let mut rest = path.strip_prefix('$')?;
     for _ in 0..PATH_MAX {
         let step;
         if rest.is_empty() {
             let value = ["stringValue", "numberValue", "boolValue"].iter().find_map(|name| get(piece, name));
-            place.append(value.unwrap_or("null"));
+            target.append(value.unwrap_or("null"));
             break;
         } else if let Some(name) = rest.strip_prefix('.') {
             (step, rest) = name.split_at(name.find(['.', '[']).unwrap_or(name.len()));
-            place = place.at(step);
+            target = target.at(step);
         } else if let Some(quote) = ["'", "\""].into_iter().find(|quote| rest.get(1..2) == Some(quote)) {
             (step, rest) = rest.get(2..)?.split_once(&format!("{quote}]"))?;
-            place = place.at(step);
+            target = target.at(step);
         } else {
             (step, rest) = rest.strip_prefix('[')?.split_once(']')?;
-            place = place.item(step.parse().ok()?);
+            target = target.item(step.parse().ok()?);
         }
     }
     Some(())

@@ -1,15 +1,15 @@
 //! Writes requests for Gemini: `{systemInstruction, contents}`. Results are paired with calls by order and by
 //! the name of the tool.
 
-use crate::formats::fields::literal;
-use crate::formats::json::members;
-use crate::formats::request::arrange::{Arranged, Said, Turn};
-use crate::formats::request::block::{Block, MessagePart, Output};
-use crate::formats::request::media::{Body, Kind, Media};
-use crate::formats::request::out::Out;
-use crate::formats::request::read::{Message, Speaker};
-use crate::formats::request::round::CallOutcome;
-use crate::formats::request::write::{
+use crate::fields::literal;
+use crate::json::fields_of;
+use crate::request::arrange::{Arranged, Said, Turn};
+use crate::request::block::{Block, MessagePart, Output};
+use crate::request::media::{Body, Kind, Media};
+use crate::request::out::Out;
+use crate::request::read::{Message, Speaker};
+use crate::request::round::CallOutcome;
+use crate::request::write::{
     INTERRUPTED, Join, OPENING, call_values, copy_untyped, end, entry, grouped, needs_opening, output_text,
     pieces, push, results, untyped_text, write_location,
 };
@@ -50,7 +50,7 @@ fn write_parts(out: &mut Out, turns: &[Turn<'_>]) {
         write_part(out, &piece);
         let Block::Call(call) = &piece.block else { continue };
         let is_signed =
-            || piece.native().is_some_and(|raw| members(raw).any(|field| field.name.ends_with("ignature")));
+            || piece.native().is_some_and(|raw| fields_of(raw).any(|field| field.name.ends_with("ignature")));
         if let Some(signature) = call.signature.or((is_first_call && !is_signed()).then_some(UNSIGNED)) {
             out.pop();
             push(out, &[",\"thoughtSignature\":", signature, "}"]);
@@ -91,24 +91,24 @@ fn write_media(out: &mut Out, media: &Media<'_>) {
 /// Writes all results of a round, and after them the media that they contain.
 fn write_results(out: &mut Out, results: &[CallOutcome<'_>]) {
     let mut attached = Vec::new();
-    for result in results {
-        let answer = result.answer();
-        if let Some((_, Some(raw))) = answer.filter(|(answer, _)| !answer.is_edited) {
+    for outcome in results {
+        let result = outcome.result();
+        if let Some((_, Some(raw))) = result.filter(|(result, _)| !result.is_edited) {
             copy_untyped(out, raw);
             continue;
         }
         entry(out, &["{\"functionResponse\":{"]);
-        if result.native && !result.id.is_empty() {
-            push(out, &["\"id\":", &literal(&result.id), ","]);
+        if outcome.native && !outcome.id.is_empty() {
+            push(out, &["\"id\":", &literal(&outcome.id), ","]);
         }
-        push(out, &["\"name\":", &literal(&result.name), ",\"response\":{"]);
-        match answer {
-            Some((answer, _)) => {
+        push(out, &["\"name\":", &literal(&outcome.name), ",\"response\":{"]);
+        match result {
+            Some((result, _)) => {
                 push(
                     out,
-                    &[if answer.failed { "\"error\":" } else { "\"output\":" }, &output_text(&answer.output)],
+                    &[if result.failed { "\"error\":" } else { "\"output\":" }, &output_text(&result.output)],
                 );
-                if let Output::Pieces(pieces) = &answer.output {
+                if let Output::Pieces(pieces) = &result.output {
                     attached.extend(pieces.iter().filter(|piece| matches!(piece.block, Block::Media(_))));
                 }
             }

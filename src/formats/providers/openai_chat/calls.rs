@@ -7,11 +7,11 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use super::stream::merge;
-use crate::formats::fields::{content, is_empty, is_object, with_field};
-use crate::formats::json::items;
-use crate::formats::json_digest::digest;
-use crate::formats::reply::draft::{Draft, field, index, is_full};
-use crate::formats::reply::report::Finish;
+use crate::fields::{content, is_empty, is_object, with_field};
+use crate::json::items;
+use crate::json_digest::digest;
+use crate::reply::draft::{PartialJson, field, index, is_full};
+use crate::reply::report::Finish;
 
 #[derive(Default)]
 pub(super) struct Calls<'c> {
@@ -23,7 +23,7 @@ pub(super) struct Calls<'c> {
 
 #[derive(Default)]
 struct Call<'c> {
-    draft: Draft,
+    draft: PartialJson,
     id: Option<&'c str>,
     name: Option<&'c str>,
     /// In how many pieces its arguments came.
@@ -103,7 +103,7 @@ impl<'c> Calls<'c> {
 
     /// The calls that the provider finished. `is_vouched` says that its finish reason covers all of them.
     /// Also returns whether any was left out.
-    pub(super) fn finished(mut self, ending: Finish, is_vouched: bool) -> (Vec<Draft>, bool) {
+    pub(super) fn finished(mut self, ending: Finish, is_vouched: bool) -> (Vec<PartialJson>, bool) {
         self.all.retain(|call| !call.may_be_echo || call.pieces > 0);
         let count = self.all.len();
         let finish = |(at, Call { mut draft, is_displaced, .. }): (usize, Call<'_>)| {
@@ -126,7 +126,7 @@ impl<'c> Calls<'c> {
 }
 
 /// Whether the arguments of a `function` are whole.
-pub(super) fn is_whole(function: &mut Draft, ending: Finish, is_last: bool) -> bool {
+pub(super) fn is_whole(function: &mut PartialJson, ending: Finish, is_last: bool) -> bool {
     let arguments = function.at("arguments");
     // Calls may be announced together, so a later one does not show that this one takes no arguments.
     let has_begun = !arguments.is_empty() || arguments.json() == Some("{}") || ending.is_natural();
@@ -181,7 +181,7 @@ impl<'c> Call<'c> {
     }
 }
 
-/// The text of arguments. Some servers send the object itself in place of a string.
+/// The text of arguments. Some servers send the object itself instead of a string.
 fn text_of(arguments: &str) -> Cow<'_, str> {
     content(arguments).unwrap_or(Cow::Borrowed(arguments))
 }

@@ -2,10 +2,10 @@
 
 use serde_json::Value;
 
-use crate::formats::providers::rules::{Faults, is_id, list, only, same, text};
+use crate::providers::rules::{Faults, is_id, list, only, same, text};
 
 pub(super) fn check(request: &Value, faults: &mut Faults) {
-    faults.check(only(request, &["messages"]), "unknown members of the request");
+    faults.check(only(request, &["messages"]), "unknown fields of the request");
     let messages = list(request, "messages");
     faults.check(!messages.is_empty(), "messages: too short");
     let leading =

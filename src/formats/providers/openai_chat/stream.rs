@@ -7,14 +7,14 @@ use std::borrow::Cow;
 use std::mem;
 
 use super::calls::{Calls, is_whole};
-use crate::formats::fields::is_empty;
-use crate::formats::json::items;
-use crate::formats::providers::{Response, Stream};
-use crate::formats::reply::Progress;
-use crate::formats::reply::attempts::{Cue, Mark};
-use crate::formats::reply::draft::{Draft, concatenated, field, given, index, is_full, kind};
-use crate::formats::reply::report::{Finish, Report, Usage, count};
-use crate::formats::reply::sources::Source;
+use crate::fields::is_empty;
+use crate::json::items;
+use crate::providers::{Response, Stream};
+use crate::reply::Progress;
+use crate::reply::attempts::{Cue, Effect};
+use crate::reply::draft::{PartialJson, concatenated, field, given, index, is_full, kind};
+use crate::reply::report::{Finish, Report, Usage, count};
+use crate::reply::sources::Source;
 
 pub(super) const STREAM: Stream =
     Stream { cue, text_delta, assemble, names_events: false, ends_with_done: true };
@@ -62,7 +62,7 @@ fn cue(chunk: &str) -> Cue<'_> {
         }
     }
     if has_output || cue.has_role && cue.progress.is_none() && !cue.looks_final {
-        cue.mark = Mark::Output;
+        cue.effect = Effect::Output;
     }
     Cue { progress: if has_failed { Some(Progress::Failed) } else { cue.progress }, ..cue }
 }
@@ -74,9 +74,9 @@ fn text_delta(chunk: &str) -> Option<Cow<'_, str>> {
     Some(concatenated([content].into_iter().chain(listed).chain(field(delta, &["refusal"]))))
 }
 
-fn assemble(response: &Response<'_>, report: &mut Report) -> Vec<Draft> {
+fn assemble(response: &Response<'_>, report: &mut Report) -> Vec<PartialJson> {
     let mut reply =
-        Reply { message: Draft::of(r#"{"role":"assistant","content":null}"#), ..Reply::default() };
+        Reply { message: PartialJson::of(r#"{"role":"assistant","content":null}"#), ..Reply::default() };
     response.chunks.iter().filter_map(|chunk| choice(chunk)).for_each(|choice| reply.add_choice(choice));
     report.set_reason(reply.reason);
     describe(response.chunks, report);
@@ -112,12 +112,12 @@ fn assemble(response: &Response<'_>, report: &mut Report) -> Vec<Draft> {
         ("tool_calls", calls),
     ];
     for (name, list) in lists.into_iter().filter(|(_, list)| !list.is_empty()) {
-        *message.at(name) = Draft::List(list);
+        *message.at(name) = PartialJson::List(list);
     }
     vec![message]
 }
 
-/// Notes what the chunks say beside their choices.
+/// Records the fields of the chunks other than their choices.
 fn describe(chunks: &[&str], report: &mut Report) {
     let (mut model, mut counts, mut results, mut urls) = (None, None, None, None);
     for (name, value) in chunks.iter().flat_map(|chunk| given(chunk)).filter(|(_, value)| !is_empty(value)) {
@@ -164,13 +164,13 @@ fn usage(json: &str) -> Usage {
 
 #[derive(Default)]
 struct Reply<'c> {
-    message: Draft,
+    message: PartialJson,
     /// The content, once a chunk has had it as a list. Mistral sends reasoning so.
-    parts: Vec<Draft>,
+    parts: Vec<PartialJson>,
     /// OpenRouter's `reasoning_details`.
-    details: Vec<Draft>,
+    details: Vec<PartialJson>,
     /// LiteLLM's `thinking_blocks`.
-    thinking: Vec<Draft>,
+    thinking: Vec<PartialJson>,
     calls: Calls<'c>,
     /// The finish reason, as JSON.
     reason: Option<&'c str>,
@@ -179,7 +179,7 @@ struct Reply<'c> {
 impl<'c> Reply<'c> {
     fn add_choice(&mut self, choice: &'c str) {
         let reason = field(choice, &["finish_reason"]).filter(|reason| !is_empty(reason));
-        // Gateways hide the token limit behind `tool_calls`, or follow it with a `stop` of their own.
+        // Gateways report `tool_calls` instead of the token limit, or follow it with a `stop` of their own.
         let is_cut = |reason: &&str| Finish::of(reason) == Finish::Length;
         let native = reason.and_then(|_| field(choice, &["native_finish_reason"])).filter(is_cut);
         let reason = reason.filter(is_cut).or(native).or(reason);
@@ -203,7 +203,7 @@ impl<'c> Reply<'c> {
             "reasoning_details" => items(value).for_each(|piece| add_reasoning(&mut self.details, piece)),
             "thinking_blocks" => items(value).for_each(|piece| add_reasoning(&mut self.thinking, piece)),
             "content" if value.starts_with('[') => {
-                let before = mem::replace(self.message.at(name), Draft::of("null"));
+                let before = mem::replace(self.message.at(name), PartialJson::of("null"));
                 self.add_text(before.json().unwrap_or_default());
                 items(value).for_each(|part| add_part(&mut self.parts, part));
             }
@@ -233,38 +233,38 @@ impl<'c> Reply<'c> {
 }
 
 /// Adds a piece to a list of reasoning blocks. A signature ends a block.
-fn add_reasoning(blocks: &mut Vec<Draft>, piece: &str) {
+fn add_reasoning(blocks: &mut Vec<PartialJson>, piece: &str) {
     let has_room = !is_full(blocks.len(), || false);
-    let continues = |last: &&mut Draft| {
+    let continues = |last: &&mut PartialJson| {
         last.kind() == kind(piece) && last.get("index") == field(piece, &["index"]) && !is_signed(last)
     };
     match blocks.last_mut().filter(continues) {
         Some(last) => {
             // LiteLLM may repeat the whole text with its signature.
-            if is_signed(&Draft::of(piece)) && last.get("thinking") == field(piece, &["thinking"]) {
+            if is_signed(&PartialJson::of(piece)) && last.get("thinking") == field(piece, &["thinking"]) {
                 last.remove("thinking");
             }
             merge(last, "", piece, 0);
         }
-        None if has_room => blocks.push(Draft::of(piece)),
+        None if has_room => blocks.push(PartialJson::of(piece)),
         None => {}
     }
 }
 
-fn is_signed(reasoning: &Draft) -> bool {
+fn is_signed(reasoning: &PartialJson) -> bool {
     reasoning.has("signature") || reasoning.has("data")
 }
 
 /// Adds a part to a list, or to its last part if that is of the same kind.
-fn add_part(parts: &mut Vec<Draft>, part: &str) {
+fn add_part(parts: &mut Vec<PartialJson>, part: &str) {
     let kind = kind(part);
     if is_full(parts.len(), || kind == "text") {
         return;
     } else if !matches!(&*kind, "text" | "thinking") {
-        return parts.push(Draft::of(part));
+        return parts.push(PartialJson::of(part));
     }
     if parts.last().is_none_or(|last| last.kind() != kind) {
-        parts.push(Draft::Absent);
+        parts.push(PartialJson::Absent);
     }
     let Some(last) = parts.last_mut() else { return };
     for (name, value) in given(part) {
@@ -290,7 +290,7 @@ fn is_joined(name: &str) -> bool {
 }
 
 /// Adds the next piece of the field `name`.
-pub(super) fn merge(so_far: &mut Draft, name: &str, piece: &str, depth: usize) {
+pub(super) fn merge(so_far: &mut PartialJson, name: &str, piece: &str, depth: usize) {
     if piece.starts_with('{') && depth < DEPTH_MAX {
         given(piece).for_each(|(name, piece)| merge(so_far.at(&name), &name, piece, depth + 1));
     } else if name == "data" {
@@ -298,6 +298,6 @@ pub(super) fn merge(so_far: &mut Draft, name: &str, piece: &str, depth: usize) {
     } else if piece.starts_with('[') || is_joined(name) {
         so_far.append(piece);
     } else if so_far.is_empty() {
-        *so_far = Draft::of(piece);
+        *so_far = PartialJson::of(piece);
     }
 }

@@ -1,16 +1,16 @@
-//! Writes requests for OpenAI Chat Completions: `{messages}`. Calls are beside the content, and each result
-//! is a message of its own.
+//! Writes requests for OpenAI Chat Completions: `{messages}`. Calls are in a field of their own, and each
+//! result is a message of its own.
 //!
 //! A strict request also suits chat templates: user and assistant alternate, and texts are strings.
 
-use crate::formats::fields::literal;
-use crate::formats::request::arrange::{Arranged, Said, Turn};
-use crate::formats::request::block::{Block, Input, MessagePart, Output};
-use crate::formats::request::media::{Kind, Media};
-use crate::formats::request::out::Out;
-use crate::formats::request::read::{Message, Speaker};
-use crate::formats::request::round::CallOutcome;
-use crate::formats::request::write::{
+use crate::fields::literal;
+use crate::request::arrange::{Arranged, Said, Turn};
+use crate::request::block::{Block, Input, MessagePart, Output};
+use crate::request::media::{Kind, Media};
+use crate::request::out::Out;
+use crate::request::read::{Message, Speaker};
+use crate::request::round::CallOutcome;
+use crate::request::write::{
     INTERRUPTED, Join, OPENING, all_text, begin, call_values, end, entry, file_name, grouped, needs_opening,
     output_text, pieces, plain_text, push, text_part, write_location, wrote_text,
 };
@@ -35,7 +35,7 @@ pub(super) fn write(out: &mut Out, messages: &[Message<'_>], arranged: &Arranged
         before = group[0].speaker;
         match &group[0].said {
             Said::Results(results) => {
-                results.iter().for_each(|result| write_result(out, messages, result, strict))
+                results.iter().for_each(|outcome| write_result(out, messages, outcome, strict))
             }
             _ => write_message(out, messages, group, strict),
         }
@@ -62,7 +62,7 @@ fn write_content(out: &mut Out, message: &Message<'_>, group: &[Turn<'_>], stric
     let may_join =
         strict || count == 1 && !message.listed || group.len() > 1 && group[0].speaker == Speaker::System;
     if count == 0 {
-        // Some servers send an empty text beside calls, in place of `null`. Chat templates need one.
+        // Some servers send an empty text instead of `null` alongside calls. Chat templates need one.
         out.push_str(if message.begins_empty || strict { "\"\"" } else { "null" });
     } else if may_join && content().all(|piece| plain_text(&piece).is_some()) {
         out.push_str(&all_text(content()));
@@ -120,9 +120,9 @@ fn write_media(out: &mut Out, media: &Media<'_>) {
     out.push_str("}}");
 }
 
-fn write_result(out: &mut Out, messages: &[Message<'_>], result: &CallOutcome<'_>, strict: bool) {
-    entry(out, &["{\"role\":\"tool\",\"tool_call_id\":", &literal(&result.id), ",\"content\":"]);
-    match result.answer().map(|(answer, _)| &answer.output) {
+fn write_result(out: &mut Out, messages: &[Message<'_>], outcome: &CallOutcome<'_>, strict: bool) {
+    entry(out, &["{\"role\":\"tool\",\"tool_call_id\":", &literal(&outcome.id), ",\"content\":"]);
+    match outcome.result().map(|(result, _)| &result.output) {
         None => out.push_str(INTERRUPTED),
         Some(Output::Pieces(pieces)) if pieces.iter().any(|piece| !strict || piece.is_native) => {
             out.push(b'[');
@@ -131,7 +131,7 @@ fn write_result(out: &mut Out, messages: &[Message<'_>], result: &CallOutcome<'_
         }
         Some(output) => out.push_str(&output_text(output)),
     }
-    let message = result.answer.as_ref().map(|(at, _)| &messages[*at]);
+    let message = outcome.result.as_ref().map(|(at, _)| &messages[*at]);
     push(
         out,
         &[

@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 
 use serde_json::Value;
 
-use crate::formats::providers::rules::{Faults, is_blank, list, only, text};
+use crate::providers::rules::{Faults, is_blank, list, only, text};
 
 pub(super) fn check(request: &Value, faults: &mut Faults) {
-    faults.check(only(request, &["input"]), "unknown members of the request");
+    faults.check(only(request, &["input"]), "unknown fields of the request");
     let items = list(request, "input");
     faults.check(!items.is_empty(), "input: must not be empty");
     let (mut open, mut seen, mut reasons) = (Vec::new(), BTreeSet::new(), BTreeSet::new());

@@ -6,12 +6,12 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-use crate::formats::json::items;
-use crate::formats::providers::{Response, Stream};
-use crate::formats::reply::Progress;
-use crate::formats::reply::attempts::{Cue, Mark};
-use crate::formats::reply::draft::{Draft, field, index, is_full, kind};
-use crate::formats::reply::report::{Finish, Report, Usage, count};
+use crate::json::items;
+use crate::providers::{Response, Stream};
+use crate::reply::Progress;
+use crate::reply::attempts::{Cue, Effect};
+use crate::reply::draft::{PartialJson, field, index, is_full, kind};
+use crate::reply::report::{Finish, Report, Usage, count};
 
 pub(super) const STREAM: Stream =
     Stream { cue, text_delta, assemble, names_events: true, ends_with_done: false };
@@ -21,16 +21,16 @@ const TEXT: &str = r#"{"type":"output_text","annotations":[],"text":""}"#;
 const REFUSAL: &str = r#"{"type":"refusal","refusal":""}"#;
 
 fn cue(chunk: &str) -> Cue<'_> {
-    let (mark, progress) = match &*kind(chunk) {
-        "response.created" => (Mark::Start, None),
+    let (effect, progress) = match &*kind(chunk) {
+        "response.created" => (Effect::Start, None),
         // A response is incomplete if the model has run out of tokens. The stream is not.
-        "response.completed" | "response.incomplete" => (Mark::Aside, Some(Progress::Complete)),
-        "response.failed" | "response.error" | "error" => (Mark::Aside, Some(Progress::Failed)),
-        "response.output_item.added" | "response.output_item.done" => (Mark::Output, None),
-        delta if delta.ends_with(".delta") => (Mark::Output, None),
-        _ => (Mark::Aside, field(chunk, &["error"]).map(|_| Progress::Failed)),
+        "response.completed" | "response.incomplete" => (Effect::Nothing, Some(Progress::Complete)),
+        "response.failed" | "response.error" | "error" => (Effect::Nothing, Some(Progress::Failed)),
+        "response.output_item.added" | "response.output_item.done" => (Effect::Output, None),
+        delta if delta.ends_with(".delta") => (Effect::Output, None),
+        _ => (Effect::Nothing, field(chunk, &["error"]).map(|_| Progress::Failed)),
     };
-    Cue { mark, progress, ..Cue::default() }
+    Cue { effect, progress, ..Cue::default() }
 }
 
 fn text_delta(chunk: &str) -> Option<Cow<'_, str>> {
@@ -40,11 +40,11 @@ fn text_delta(chunk: &str) -> Option<Cow<'_, str>> {
 
 #[derive(Default)]
 struct Item {
-    draft: Draft,
+    draft: PartialJson,
     is_done: bool,
 }
 
-fn assemble(response: &Response<'_>, report: &mut Report) -> Vec<Draft> {
+fn assemble(response: &Response<'_>, report: &mut Report) -> Vec<PartialJson> {
     let mut output: BTreeMap<usize, Item> = BTreeMap::new();
     for chunk in response.chunks {
         let event = kind(chunk);
@@ -61,13 +61,13 @@ fn assemble(response: &Response<'_>, report: &mut Report) -> Vec<Draft> {
             output.clear();
             for item in all {
                 if !is_full(output.len(), || kind(item) == "message") {
-                    output.insert(output.len(), Item { draft: Draft::of(item), is_done: true });
+                    output.insert(output.len(), Item { draft: PartialJson::of(item), is_done: true });
                 }
             }
         }
     }
     // From the end, because unsigned reasoning stays only with what it led to.
-    let (mut kept, mut has_call) = (Vec::<Draft>::new(), false);
+    let (mut kept, mut has_call) = (Vec::<PartialJson>::new(), false);
     for (position, item) in output.into_values().rev().enumerate() {
         let Some(item) = item.finish(report.finish_reason, position == 0) else { continue };
         // Reasoning that only refers to what OpenAI has stored stays, since later items are bound to it.
@@ -104,7 +104,7 @@ fn describe(event: &str, response: &str, report: &mut Report) {
     }
 }
 
-fn is_unsigned(item: &Draft) -> bool {
+fn is_unsigned(item: &PartialJson) -> bool {
     item.kind() == "reasoning" && !item.has("encrypted_content")
 }
 
@@ -113,11 +113,11 @@ impl Item {
         let get = |name| field(chunk, &[name]);
         match (event, get("item"), get("part"), get("delta"), get("annotation")) {
             ("response.output_item.added" | "response.output_item.done", Some(item), ..) => {
-                *self = Item { draft: Draft::of(item), is_done: event.ends_with("done") };
+                *self = Item { draft: PartialJson::of(item), is_done: event.ends_with("done") };
             }
             _ if self.is_done => {}
             ("response.content_part.added" | "response.content_part.done", _, Some(part), ..) => {
-                *self.part(chunk, TEXT) = Draft::of(part);
+                *self.part(chunk, TEXT) = PartialJson::of(part);
             }
             ("response.output_text.delta", _, _, Some(text), _) => {
                 self.part(chunk, TEXT).at("text").append(text)
@@ -133,18 +133,18 @@ impl Item {
     }
 
     /// The part that an event is about. It is `empty` if no event has announced it.
-    fn part(&mut self, chunk: &str, empty: &str) -> &mut Draft {
+    fn part(&mut self, chunk: &str, empty: &str) -> &mut PartialJson {
         if self.draft.is_absent() {
-            self.draft = Draft::of(MESSAGE);
+            self.draft = PartialJson::of(MESSAGE);
         }
         let part = self.draft.at("content").item(index(chunk, "content_index"));
         if part.is_absent() {
-            *part = Draft::of(empty);
+            *part = PartialJson::of(empty);
         }
         part
     }
 
-    fn finish(self, ending: Finish, is_last: bool) -> Option<Draft> {
+    fn finish(self, ending: Finish, is_last: bool) -> Option<PartialJson> {
         let Item { mut draft, is_done } = self;
         let stays = match (draft.kind(), draft.get("status")) {
             ("message", _) => {
@@ -163,7 +163,7 @@ impl Item {
             (_, Some(r#""incomplete""# | r#""in_progress""#)) => false,
             // Servers that imitate the API mark every call as completed, wherever it was cut.
             ("function_call", _) => {
-                let input = draft.get("arguments").map(Draft::of).unwrap_or_default();
+                let input = draft.get("arguments").map(PartialJson::of).unwrap_or_default();
                 let has_input = !input.is_empty();
                 input.whole_input().is_some() && (!is_last || ending.confirms_last_call(has_input))
             }

@@ -3,16 +3,16 @@
 
 use std::borrow::Cow;
 
-use crate::formats::fields::literal;
-use crate::formats::json::members;
-use crate::formats::reduce::BLANK_IMAGE;
-use crate::formats::request::arrange::{Said, Turn};
-use crate::formats::request::block::{Block, Input, MessagePart, Output};
-use crate::formats::request::media::{Body, Kind, Media};
-use crate::formats::request::out::Out;
-use crate::formats::request::read::{Message, Speaker};
-use crate::formats::request::round::CallOutcome;
-use crate::formats::request::write::{
+use crate::fields::literal;
+use crate::json::fields_of;
+use crate::reduce::BLANK_IMAGE;
+use crate::request::arrange::{Said, Turn};
+use crate::request::block::{Block, Input, MessagePart, Output};
+use crate::request::media::{Body, Kind, Media};
+use crate::request::out::Out;
+use crate::request::read::{Message, Speaker};
+use crate::request::round::CallOutcome;
+use crate::request::write::{
     INTERRUPTED, all_text, begin, call_values, entry, file_name, native_result, output_text, plain_text,
     push, write_location,
 };
@@ -23,7 +23,7 @@ pub(super) fn write(out: &mut Out, messages: &[Message<'_>], turns: &[Turn<'_>])
         out.start(turn.at);
         let message = &messages[turn.at];
         match &turn.said {
-            Said::Results(results) => results.iter().for_each(|result| write_result(out, result)),
+            Said::Results(results) => results.iter().for_each(|outcome| write_result(out, outcome)),
             Said::Text(text) => write_said(out, message, turn, text),
             Said::Pieces(pieces) => write_pieces(out, message, turn, pieces),
         }
@@ -80,13 +80,14 @@ fn write_said(out: &mut Out, message: &Message<'_>, turn: &Turn<'_>, text: &[u8]
     end_message(out, message, whole && turn.follows);
 }
 
-/// Ends a message with the fields that it had beside its content. If it is not the item as it came (`whole`
-/// is false), it goes without those that identify the item.
+/// Ends a message with its extra fields. If it is not the item as it came (`whole` is false), it goes without
+/// those that identify the item.
 fn end_message(out: &mut Out, message: &Message<'_>, whole: bool) {
     if whole || message.fields.is_empty() {
         out.push_str(&message.fields);
     } else {
-        let kept = members(&message.fields).filter(|field| !matches!(&*field.name, "id" | "type" | "status"));
+        let kept =
+            fields_of(&message.fields).filter(|field| !matches!(&*field.name, "id" | "type" | "status"));
         kept.for_each(|field| push(out, &[",", field.text]));
     }
     out.push(b'}');
@@ -133,22 +134,22 @@ fn write_media(out: &mut Out, media: &Media<'_>) {
     out.push(b'}');
 }
 
-fn write_result(out: &mut Out, result: &CallOutcome<'_>) {
-    let answer = result.answer();
-    if let Some((answer, Some(raw))) = answer {
-        let json = native_result(out, answer, raw, &["output"], |out| match &*result.name {
-            // Only a screenshot can answer this tool.
-            "computer" if result.strict => {
+fn write_result(out: &mut Out, outcome: &CallOutcome<'_>) {
+    let result = outcome.result();
+    if let Some((result, Some(raw))) = result {
+        let json = native_result(out, result, raw, &["output"], |out| match &*outcome.name {
+            // The result of this tool must be a screenshot.
+            "computer" if outcome.needs_native_result => {
                 push(out, &[r#"{"type":"computer_screenshot","image_url":"#, BLANK_IMAGE, "}"])
             }
-            _ => write_output(out, &answer.output),
+            _ => write_output(out, &result.output),
         });
         return entry(out, &[&json]);
     }
-    let kind = if result.free { "custom_tool_call_output" } else { "function_call_output" };
-    entry(out, &["{\"type\":\"", kind, "\",\"call_id\":", &literal(&result.id), ",\"output\":"]);
-    match answer {
-        Some((answer, _)) => write_output(out, &answer.output),
+    let kind = if outcome.free { "custom_tool_call_output" } else { "function_call_output" };
+    entry(out, &["{\"type\":\"", kind, "\",\"call_id\":", &literal(&outcome.id), ",\"output\":"]);
+    match result {
+        Some((result, _)) => write_output(out, &result.output),
         None => out.push_str(INTERRUPTED),
     }
     out.push(b'}');

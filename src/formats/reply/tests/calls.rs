@@ -1,7 +1,7 @@
 //! Tool calls: how their pieces are joined, and that half of one is never offered.
 
 use super::*;
-use crate::conversation::ToolRef;
+use fastpaca_conversation::ToolRef;
 
 const CHAT: ReplyFormat = ReplyFormat::Of(Format::OpenaiChat);
 
@@ -151,7 +151,7 @@ fn pieces_are_joined_into_the_calls_that_the_model_made() {
         (&[("", "f", one), ("", "f", one)], &[("f", one)]),
         (&[("a", "f", "{}"), ("", "", r#"{"n""#), ("", "", ":1}"), ("", "", "{}")], &[("f", one)]),
         (&[("a", "f", r#"{"n""#), ("b", "f", two)], &[("f", two)]),
-        // The model's own mistake is for the application to answer.
+        // The application must handle the model's own mistake.
         (&[("a", "f", "{n:1}")], &[("f", "{n:1}")]),
     ] {
         let chunks = pieces.iter().zip(1..).map(|((id, name, arguments), count)| {

@@ -9,12 +9,12 @@ use proptest::prelude::*;
 use serde_json::{Value, json};
 
 use super::*;
-use crate::conversation::MAX_PARTS;
-use crate::formats::fields::with_field;
-use crate::formats::intake::Message;
-use crate::formats::providers::rules;
-use crate::formats::request::{Shown, Window, request};
-use crate::formats::view::View;
+use crate::fields::with_field;
+use crate::intake::Message;
+use crate::providers::rules;
+use crate::request::{RequestInput, Shown, request};
+use crate::view::View;
+use fastpaca_conversation::MAX_PARTS;
 
 pub(crate) struct Recorded {
     pub(crate) name: &'static str,
@@ -57,7 +57,7 @@ pub(crate) fn assembly(format: ReplyFormat, interrupted: Option<&'static str>) -
 }
 
 pub(crate) fn stored(message: &str, format: Option<Format>) -> String {
-    let read = Message::read(message, format).unwrap_or_else(|refused| panic!("{refused}: {message}"));
+    let read = Message::read(message, format).unwrap_or_else(|rejected| panic!("{rejected}: {message}"));
     String::from_utf8(read.body().to_vec()).unwrap()
 }
 
@@ -80,7 +80,9 @@ fn next_request(format: ReplyFormat, messages: &[String], target: Format) -> Str
     let bodies: Vec<String> = [user.clone()].into_iter().chain(reply).chain([user]).collect();
     let shown = bodies.iter().zip(1..).map(|(body, seq)| Shown { seq, to_seq: None, body: body.as_bytes() });
     let (shown, mut json) = (shown.collect::<Vec<_>>(), Vec::new());
-    request(Window { messages: &shown, rebound: 0, cut_to: None }, target.into()).unwrap().write(&mut json);
+    request(RequestInput { messages: &shown, rebound: 0, cut_to: None }, target.into())
+        .unwrap()
+        .write(&mut json);
     String::from_utf8(json).unwrap()
 }
 
@@ -90,8 +92,10 @@ fn check_next_request(format: ReplyFormat, messages: &[String]) {
         let json = next_request(format, messages, target);
         let mut broken = rules::broken(target, &value(&json));
         if format.of_messages() == Some(target) {
-            let is_imitated = |mark: &str| messages.iter().any(|message| message.contains(mark));
-            broken.retain(|fault| !IMITATIONS.iter().any(|(mark, rule)| fault == rule && is_imitated(mark)));
+            let is_imitated = |marker: &str| messages.iter().any(|message| message.contains(marker));
+            broken.retain(|fault| {
+                !IMITATIONS.iter().any(|(marker, rule)| fault == rule && is_imitated(marker))
+            });
         }
         assert_eq!(broken, [""; 0], "{}: {json}", target.name());
     }

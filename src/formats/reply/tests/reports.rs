@@ -1,7 +1,7 @@
 //! What a reply says about its end.
 
 use super::*;
-use crate::formats::reply::report::Failure;
+use crate::reply::report::Failure;
 
 const CHAT: ReplyFormat = ReplyFormat::Of(Format::OpenaiChat);
 

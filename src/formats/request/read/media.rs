@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use super::super::media::{Body, Kind, Media, type_of_extension};
-use crate::formats::fields::Object;
+use crate::fields::Object;
 use crate::tokens::type_of_content;
 
 /// Fields that hold a link or base64.

@@ -1,9 +1,9 @@
 //! Reads stored messages into the neutral form, in one pass over each.
 //!
-//! There is one reader for all formats, since providers differ in names more than in meaning. It knows the
-//! format of the request: what that format cannot carry is left out here, with a note.
+//! There is one reader for all formats, because providers differ more in names than in meaning. The reader
+//! knows the format of the request, and leaves out with a note what that format cannot carry.
 
-mod beside;
+mod extra_fields;
 mod media;
 mod native;
 mod part;
@@ -19,12 +19,12 @@ use self::prose::Prose;
 use super::block::{Block, MessagePart};
 use super::note::{Change, Notes};
 use super::{Section, Shown, Target, Unready};
-pub(crate) use crate::conversation::Speaker;
-use crate::formats::Format;
-use crate::formats::fields::{Object, inner, is_blank, scalar};
-use crate::formats::json::{Walk, member, string_len};
-use crate::formats::shape::Shape;
-use crate::formats::stored::{SentAs, Stored};
+use crate::Format;
+use crate::fields::{Object, inner, is_blank, scalar};
+use crate::json::{Walk, get_field, string_len};
+use crate::shape::Shape;
+use crate::stored::{SentAs, Stored};
+pub(crate) use fastpaca_conversation::Speaker;
 
 /// What a request needs to know about a message besides its content.
 #[derive(Clone, Debug)]
@@ -33,26 +33,27 @@ pub(crate) struct Message<'a> {
     /// The length of its stored form.
     pub(crate) bytes: usize,
     pub(crate) speaker: Speaker,
-    /// Whether the system speaks in the role `developer`.
+    /// Whether it is a system message with the role `developer`.
     pub(crate) developer: bool,
     /// Whether it is a system message that only works in that role, such as one that adds a tool.
     pub(crate) is_directive: bool,
     /// Whether it is from a summary.
     pub(crate) summary: bool,
-    /// Whether the message directly before it is shown too. False if this one was erased and nothing is left
-    /// of it. Then the next message follows nothing either.
+    /// Whether the message with the previous seq is shown too. Also false if this message was redacted and
+    /// nothing of it is left, so that the next turn counts it as missing.
     pub(crate) follows: bool,
     /// Whether its parts were sent as a list in `content`.
     pub(crate) listed: bool,
     /// Whether its parts begin with an empty text.
     pub(crate) begins_empty: bool,
-    /// The fields beside its content that go into the request, each after a comma.
+    /// The extra fields that go into the request, each after a comma.
     pub(crate) fields: Cow<'a, str>,
 }
 
 #[derive(Clone, Debug)]
 pub(crate) enum Content<'a> {
-    /// Only a text, which is not blank. As a JSON string, whose UTF-8 was checked when it came.
+    /// A single text that is not only whitespace, as a JSON string. Its UTF-8 was checked when it was
+    /// appended.
     Text(&'a [u8]),
     Pieces(Vec<MessagePart<'a>>),
 }
@@ -63,11 +64,11 @@ pub(crate) struct Source<'a> {
     pub(crate) seq: u64,
     /// Its stored form. Empty for a message of one text.
     body: &'a str,
-    /// All fields after its metadata, without the server's own `sent_format` and `sent_as`.
-    beside: &'a str,
+    /// Its extra fields: all fields after its metadata, except the server's own `sent_format` and `sent_as`.
+    extra: &'a str,
     sent_as: Option<SentAs>,
     sent_format: Option<Format>,
-    /// Found when it is first needed, which is seldom.
+    /// Computed on first use, because few messages need it.
     shape: Option<Shape>,
     is_directive: bool,
 }
@@ -76,30 +77,32 @@ pub(crate) struct Source<'a> {
 #[derive(Debug)]
 pub(crate) struct Reader<'a> {
     pub(crate) notes: Notes<'a>,
-    /// Whether the request has reasoning that is bound to what comes before it.
-    pub(crate) has_sealed: bool,
+    /// Whether the request keeps signed reasoning, which is bound to the messages before it.
+    pub(crate) has_signed_reasoning: bool,
     pub(crate) target: Target,
-    /// See [`Window`](super::Window).
+    /// See [`RequestInput`](super::RequestInput).
     rebound: u64,
-    /// Seq of the last message. 0 if the next one does not follow it directly.
-    end: u64,
+    /// The seq of the previous message. 0 after a summary, which no message follows directly.
+    last_seq: u64,
     pub(crate) source: Source<'a>,
-    /// The ids of calls that a provider ran itself. They tell their results from those of the client.
+    /// The ids of calls that a provider ran itself, to tell their results from those of the client's tools.
     served: BTreeSet<Cow<'a, str>>,
-    /// Memory for the fields of a part.
+    /// A buffer for the fields of a part, reused to avoid allocations.
     part: Object<'a>,
 }
 
 impl<'a> Reader<'a> {
     pub(crate) fn new(target: Target, rebound: u64) -> Reader<'a> {
         let (notes, source, served, part) = Default::default();
-        Reader { notes, has_sealed: false, target, rebound, end: 0, source, served, part }
+        Reader { notes, has_signed_reasoning: false, target, rebound, last_seq: 0, source, served, part }
     }
 
-    /// Goes on behind a section. Returns whether it directly follows the last message.
-    pub(crate) fn pass(&mut self, section: &Section) -> bool {
-        self.has_sealed |= section.has_signed;
-        mem::replace(&mut self.end, *section.seqs.end()) + 1 == *section.seqs.start()
+    /// Skips the messages of a reused section. Returns whether it directly follows the previous message.
+    pub(crate) fn skip_section(&mut self, section: &Section) -> bool {
+        let follows = section.first_seq == self.last_seq + 1;
+        self.last_seq = section.last_seq;
+        self.has_signed_reasoning |= section.has_signed_reasoning;
+        follows
     }
 
     #[inline]
@@ -111,13 +114,13 @@ impl<'a> Reader<'a> {
             developer: false,
             is_directive: false,
             summary: shown.to_seq.is_some(),
-            follows: shown.seq == self.end + 1,
+            follows: shown.seq == self.last_seq + 1,
             listed: false,
             begins_empty: false,
             fields: Cow::Borrowed(""),
         };
         // The messages that a summary replaces are not shown. So the next message does not follow directly.
-        self.end = if message.summary { 0 } else { shown.seq };
+        self.last_seq = if message.summary { 0 } else { shown.seq };
         let mut content = match self.one_text(shown.body, &mut message) {
             Some(content) => content,
             None => {
@@ -126,16 +129,16 @@ impl<'a> Reader<'a> {
                 Content::Pieces(self.any_parts(body, &mut message))
             }
         };
-        if !self.source.beside.is_empty() {
-            self.beside(&mut message, &mut content);
+        if !self.source.extra.is_empty() {
+            self.extra_fields(&mut message, &mut content);
         }
         message.listed = self.source.sent_as == Some(SentAs::Content);
         message.is_directive = self.source.is_directive && message.speaker == Speaker::System;
         Ok((message, content))
     }
 
-    /// Reads a message that says one text, as most do. `None` for any other one, which [`Self::any_parts`]
-    /// reads.
+    /// The fast path for a message with a single text, as most are. Returns `None` for any other message,
+    /// which [`Self::any_parts`] then reads.
     fn one_text(&mut self, body: &'a [u8], message: &mut Message<'a>) -> Option<Content<'a>> {
         let rest = body.strip_prefix(br#""role":""#)?;
         let (role, rest) = rest.split_at(rest.iter().position(|byte| matches!(byte, b'"' | b'\\'))?);
@@ -151,49 +154,50 @@ impl<'a> Reader<'a> {
         let fits = match message.speaker {
             Speaker::Tool => false,
             Speaker::Assistant => input.is_none(),
-            // In a list of OpenAI Responses, their texts have the type `input_text`.
+            // In OpenAI Responses, the texts in a `content` list of these roles have the type `input_text`.
             Speaker::System | Speaker::User => {
                 input.is_none() || self.source.sent_as == Some(SentAs::Content)
             }
         };
-        let says = fits && (is_visible(text[1]) || !is_blank(std::str::from_utf8(text).ok()?));
-        says.then_some(Content::Text(text))
+        let is_plain = fits && (is_visible(text[1]) || !is_blank(std::str::from_utf8(text).ok()?));
+        is_plain.then_some(Content::Text(text))
     }
 
     /// Reads any message.
     fn any_parts(&mut self, body: &'a str, message: &mut Message<'a>) -> Vec<MessagePart<'a>> {
-        // The order of members in the stored form is fixed, so no names have to be compared.
+        // The order of fields in the stored form is fixed, so no names have to be compared.
         let mut walk = Walk::new(body);
-        let role = walk.member(r#""role":"#).and_then(scalar).unwrap_or_default();
+        let role = walk.get_field(r#""role":"#).and_then(scalar).unwrap_or_default();
         (message.speaker, message.developer) = speaker(role.as_bytes()).unwrap_or_else(|| {
             self.notes.about(message.seq, Change::UnknownRole, role.clone());
             (Speaker::User, false)
         });
         walk.pass(r#","parts":"#);
         message.begins_empty = walk.rest().starts_with(r#"[{"type":"text","text":""}"#);
-        // The end of the message says how to read its parts.
+        // The server's own fields at the end of the message say how to read its parts, so read them first.
         self.source = Source::new(message.seq, body, body);
-        let own_bytes = body.len() - self.source.beside.len();
-        self.source.beside = "";
+        let own_bytes = body.len() - self.source.extra.len();
+        self.source.extra = "";
         let mut pieces = self.pieces(&mut walk, message.speaker);
-        let metadata = walk.member(r#","metadata":"#).unwrap_or_default();
-        self.source.beside =
+        let metadata = walk.get_field(r#","metadata":"#).unwrap_or_default();
+        self.source.extra =
             walk.rest().get(..walk.rest().len().saturating_sub(own_bytes)).unwrap_or_default();
-        let has_blank = self.drop_blanks(&mut pieces);
-        let beside = self.source.beside;
-        let names_call = || [beside, metadata].iter().any(|fields| member(fields, "tool_call_id").is_some());
-        if pieces.is_empty() && member(beside, "erased") == Some("true") {
+        let had_whitespace = self.drop_whitespace(&mut pieces);
+        let extra = self.source.extra;
+        let names_call =
+            || [extra, metadata].iter().any(|fields| get_field(fields, "tool_call_id").is_some());
+        if pieces.is_empty() && get_field(extra, "erased") == Some("true") {
             // Only windows with `"pairing": "off"` have such a message. It counts as left out.
             message.follows = false;
-        } else if message.speaker == Speaker::Tool && (has_blank || !pieces.is_empty() || names_call()) {
+        } else if message.speaker == Speaker::Tool && (had_whitespace || !pieces.is_empty() || names_call()) {
             self.tool_message(&mut pieces, metadata, message);
-        } else if has_blank && pieces.is_empty() {
+        } else if had_whitespace && pieces.is_empty() {
             self.notes.add(message.seq, Change::EmptyMessage);
         }
         pieces
     }
 
-    /// Reads the list of parts that is next.
+    /// Reads the list of parts at the position of `walk`.
     fn pieces(&mut self, walk: &mut Walk<'a>, speaker: Speaker) -> Vec<MessagePart<'a>> {
         let mut pieces = Vec::new();
         if !walk.enter(b'[') {
@@ -219,9 +223,10 @@ impl<'a> Reader<'a> {
         pieces
     }
 
-    /// Removes blank texts, which providers reject. Returns whether there were any. White space between two
-    /// texts is part of what was said: Claude writes it between citations, and accepts it back.
-    fn drop_blanks(&mut self, pieces: &mut Vec<MessagePart<'a>>) -> bool {
+    /// Removes texts that are empty or only whitespace, which providers reject. Returns whether there were
+    /// any. Whitespace between two texts is kept: Claude writes it between citations, and accepts it in a
+    /// request.
+    fn drop_whitespace(&mut self, pieces: &mut Vec<MessagePart<'a>>) -> bool {
         fn text<'p>(piece: Option<&'p MessagePart<'_>>) -> Option<&'p str> {
             if let Block::Text(text) = &piece?.block { Some(text) } else { None }
         }
@@ -230,19 +235,19 @@ impl<'a> Reader<'a> {
         }
         let mut rest = mem::take(pieces).into_iter().peekable();
         while let Some(piece) = rest.next() {
-            let Some(blank) = text(Some(&piece)).filter(|text| is_blank(text)) else {
+            let Some(whitespace) = text(Some(&piece)).filter(|text| is_blank(text)) else {
                 pieces.push(piece);
                 continue;
             };
-            if let Some(next) = rest.peek_mut().filter(|_| blank != "\"\"") {
+            if let Some(next) = rest.peek_mut().filter(|_| whitespace != "\"\"") {
                 next.continues &= piece.continues;
             }
             let Some(before) = text(pieces.last())
-                .filter(|_| blank != "\"\"" && text(rest.peek()).is_some_and(|next| !is_blank(next)))
+                .filter(|_| whitespace != "\"\"" && text(rest.peek()).is_some_and(|next| !is_blank(next)))
             else {
                 continue;
             };
-            let joined = format!("\"{}{}\"", inner(before), inner(blank));
+            let joined = format!("\"{}{}\"", inner(before), inner(whitespace));
             if self.source.only_format() == Some(self.target.format) {
                 pieces.push(piece);
             } else if let Some(last) = pieces.last_mut() {
@@ -255,14 +260,15 @@ impl<'a> Reader<'a> {
 }
 
 impl<'a> Source<'a> {
-    /// `end` is the end of the stored form. What is before the server's own fields becomes `beside`.
+    /// `end` is a suffix of the stored form. The server's own fields are split off it, and the rest becomes
+    /// `extra`.
     fn new(seq: u64, body: &'a str, end: &'a str) -> Source<'a> {
         let (end, sent_as) = last_field(end, r#","sent_as":"#, SentAs::parse);
-        let (beside, sent_format) = last_field(end, r#","sent_format":"#, Format::parse);
-        Source { seq, body, beside, sent_as, sent_format, shape: None, is_directive: false }
+        let (extra, sent_format) = last_field(end, r#","sent_format":"#, Format::parse);
+        Source { seq, body, extra, sent_as, sent_format, shape: None, is_directive: false }
     }
 
-    /// The format of the message, if the client named it or the place of its parts shows it.
+    /// The format of the message, if the client named it or the way its parts were sent shows it.
     fn format(&self) -> Option<Format> {
         self.sent_format.or(match self.sent_as {
             Some(SentAs::BareParts) => Some(Format::Gemini),
@@ -277,7 +283,7 @@ impl<'a> Source<'a> {
         self.shape
     }
 
-    /// The format of the message, if it can be of only one.
+    /// The format of the message, if it is known or only one format has this shape.
     fn only_format(&mut self) -> Option<Format> {
         self.format().or_else(|| self.shape()?.only())
     }
@@ -299,13 +305,14 @@ fn speaker(role: &[u8]) -> Option<(Speaker, bool)> {
     Some((Speaker::of(role)?, role.eq_ignore_ascii_case(b"developer")))
 }
 
-/// Whether a text that begins with this byte cannot be blank: it begins neither white space nor an escape.
+/// Whether a text that begins with this byte certainly has more than whitespace: the byte begins neither
+/// whitespace nor an escape.
 fn is_visible(byte: u8) -> bool {
     matches!(byte, b'!' | b'#'..=b'[' | b']'..=b'~' | 0xc3..=0xe0 | 0xe4..)
 }
 
-/// Passes the part that is next, if it is only a text, as most are. Returns the text. [`Reader::part`] would
-/// read the same, but takes longer.
+/// The fast path for a part with only a text, as most are: advances `walk` past it and returns the text.
+/// [`Reader::part`] would read the same, but takes longer.
 fn plain_text<'a>(walk: &mut Walk<'a>) -> Option<&'a str> {
     let mut ahead = walk.clone();
     let text = ahead.pass(r#"{"type":"text","text":"#).then(|| ahead.value())?;
@@ -322,8 +329,8 @@ mod tests {
 
     #[test]
     fn a_message_of_one_text_has_no_parts() {
-        let text = |parts: &str, beside: &str| {
-            let body = format!(r#""role":"user","parts":{parts},"metadata":{{}}{beside}"#);
+        let text = |parts: &str, extra: &str| {
+            let body = format!(r#""role":"user","parts":{parts},"metadata":{{}}{extra}"#);
             let shown = Shown { seq: 1, to_seq: None, body: body.as_bytes() };
             match Reader::new(Format::OpenaiChat.into(), 0).next(&shown).unwrap() {
                 (_, Content::Text(text)) => Some(String::from_utf8(text.to_vec()).unwrap()),
@@ -347,7 +354,7 @@ mod tests {
     }
 
     #[test]
-    fn white_space_and_escapes_are_not_taken_for_visible() {
+    fn whitespace_and_escapes_do_not_count_as_visible() {
         for char in ('\0'..=char::MAX).filter(|char| char.is_whitespace() || matches!(char, '"' | '\\')) {
             assert!(!is_visible(char.to_string().as_bytes()[0]), "{char:?}");
         }

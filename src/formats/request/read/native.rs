@@ -5,11 +5,11 @@ use std::borrow::Cow;
 
 use super::Reader;
 use super::media::kind_of_part;
-use crate::formats::bare::SENT_TYPE;
-use crate::formats::fields::{Object, literal, with_field};
-use crate::formats::json::member;
-use crate::formats::stored::SentAs;
-use crate::formats::{Format, shape};
+use crate::bare::SENT_TYPE;
+use crate::fields::{Object, literal, with_field};
+use crate::json::get_field;
+use crate::stored::SentAs;
+use crate::{Format, shape};
 
 impl<'a> Reader<'a> {
     /// Whether a part has the shape of the request's format.
@@ -46,7 +46,8 @@ impl<'a> Reader<'a> {
             });
             raw = Cow::Owned(format!("{{{}}}", kept.collect::<Vec<_>>().join(",")));
         }
-        // Chat templates need the `type` of a call, so only they get one that was added.
+        // The server may have added a `type` to store the part. Restore the one that was sent, but keep an
+        // added one for chat templates, which need it.
         if part.has(SENT_TYPE) && (field(SENT_TYPE).is_some() || !self.target.strict) {
             raw = Cow::Owned(with_field(&raw, &["type"], field(SENT_TYPE)));
         }
@@ -62,7 +63,7 @@ impl<'a> Reader<'a> {
             (Format::AiSdk, "file" | "reasoning-file") => match (field("providerReference"), field("data")) {
                 (Some(reference), _) => Some((&["data"][..], Some(reference.to_owned()))),
                 (_, Some(data)) if data.starts_with('{') => {
-                    member(data, "url").map(|url| (&["data"][..], Some(url.to_owned())))
+                    get_field(data, "url").map(|url| (&["data"][..], Some(url.to_owned())))
                 }
                 _ => None,
             },
@@ -83,7 +84,7 @@ fn name_in_request<'n>(format: Format, kind: &str, name: &'n str, value: &str) -
         (Format::AiSdk, "input") => Some(name),
         _ if value == "null" => None,
         (_, SENT_TYPE | "created_by" | "parsed" | "parsed_output" | "parsed_arguments") => None,
-        // Python's SDKs dump keywords so.
+        // Python's SDKs append an underscore to names that are keywords.
         (_, "async_" | "from_") => name.strip_suffix('_'),
         // From a `UIMessage` to a `ModelMessage`.
         (Format::AiSdk, "providerMetadata" | "experimental_providerMetadata") => Some("providerOptions"),

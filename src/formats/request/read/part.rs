@@ -8,19 +8,19 @@ use super::super::note::Change;
 use super::Reader;
 use super::media::{kind_of_part, media};
 use super::reasoning::is_reasoning;
-use crate::conversation::ERASED_PART;
-use crate::formats::bare::{self, SENT_TYPE};
-use crate::formats::fields::{Object, is_blank, is_spelling, json_as_text};
-use crate::formats::json::{items, member, members};
-use crate::formats::stored::SentAs;
-use crate::formats::{Format, shape};
+use crate::bare::{self, SENT_TYPE};
+use crate::fields::{Object, is_blank, is_spelling, json_as_text};
+use crate::json::{fields_of, get_field, items};
+use crate::stored::SentAs;
+use crate::{Format, shape};
+use fastpaca_conversation::REDACTED_PART;
 
 /// Fields that say nothing to a model, so that a translation drops them without a note.
 const ENVELOPE: [&str; 8] = ["type", SENT_TYPE, "id", "status", "state", "index", "caller", "created_by"];
 /// Wrappers that are nested deeper are shown as JSON. Each level scans its content again.
 const DEPTH_MAX: u8 = 4;
 
-/// Where a text or a file is.
+/// Where a nested text or file is: inside a result or a wrapper.
 #[derive(Clone, Copy)]
 pub(super) struct Nesting {
     /// Whether the part around it is copied.
@@ -29,7 +29,8 @@ pub(super) struct Nesting {
 }
 
 impl<'a> Reader<'a> {
-    /// Reads a part, and adds what the request has of it: nothing, one piece, or the content of a wrapper.
+    /// Reads a part, and adds to `out` what goes into the request: nothing, the part, or the content of a
+    /// wrapper.
     pub(super) fn part(&mut self, raw: &'a str, part: &mut Object<'a>, out: &mut Vec<MessagePart<'a>>) {
         let (seq, kind) = (self.source.seq, part.text(&["type"]).unwrap_or_default());
         let is_item = self.source.sent_as == Some(SentAs::Item) && kind != "text"
@@ -49,7 +50,7 @@ impl<'a> Reader<'a> {
             },
             // Gemini sometimes sends a part with nothing in it, but rejects one.
             None if kind == "thoughtSignature" && !is_signed(part) => return,
-            // Gemini signs empty texts too, so they must stay.
+            // Gemini also signs empty texts, and a signed text must stay.
             None if is_native
                 && kind == "text"
                 && is_signed(part)
@@ -76,7 +77,7 @@ impl<'a> Reader<'a> {
             }
             _ => self.note_unread(part),
         }
-        let fields = || if let Cow::Owned(raw) = &raw { members(raw).count() } else { part.iter().count() };
+        let fields = || if let Cow::Owned(raw) = &raw { fields_of(raw).count() } else { part.iter().count() };
         let is_plain = kind == "text" && fields() == 2;
         out.push(MessagePart {
             raw,
@@ -95,7 +96,7 @@ impl<'a> Reader<'a> {
     ) -> bool {
         match &*kind {
             "step-start" => out.push(MessagePart::made(Block::Step)),
-            ERASED_PART => {}
+            REDACTED_PART => {}
             "tool-call" | "tool-result" | "tool-approval-request" | "tool-approval-response"
                 if !part.has("state") =>
             {
@@ -191,7 +192,7 @@ fn is_wrapper(kind: &str, part: &Object<'_>) -> bool {
         "compaction" => part.has("content"),
         "document" => {
             let source = part.iter().find(|(name, _)| *name == "source").map_or("", |(_, source)| source);
-            member(source, "content").is_some()
+            get_field(source, "content").is_some()
         }
         _ => false,
     }

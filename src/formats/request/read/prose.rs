@@ -5,11 +5,11 @@
 //! used a tool. Where a request needs one string, only such paragraphs get an empty line between them.
 
 use super::super::block::{Block, MessagePart};
-use crate::formats::fields::{content, is_empty, is_spelling};
-use crate::formats::json::members;
-use crate::formats::stored::kind;
+use crate::fields::{content, is_empty, is_spelling};
+use crate::json::fields_of;
+use crate::stored::kind;
 
-/// Follows the parts of one message of the assistant.
+/// Tracks the texts of one message of the assistant.
 pub(super) struct Prose<'a> {
     is_geminis: bool,
     /// The last text, unless something has interrupted it: the JSON of its part, and its position.
@@ -21,7 +21,7 @@ impl<'a> Prose<'a> {
         Prose { is_geminis, open: None }
     }
 
-    /// Takes the next stored part, which was read into the pieces from `first` on.
+    /// Adds the next stored part, which was read into `pieces[first..]`, and sets `continues` on its texts.
     pub(super) fn add(&mut self, part: &'a str, pieces: &mut [MessagePart<'a>], first: usize) {
         if first == pieces.len() && self.open.is_some() && !is_annotation(part) {
             self.open = None;
@@ -55,11 +55,12 @@ fn is_annotation(part: &str) -> bool {
 
 fn is_cited_or_signed(part: &str) -> bool {
     let names = ["citations", "citationsContent", "thoughtSignature"];
-    members(part)
+    fields_of(part)
         .any(|field| !is_empty(field.value) && names.iter().any(|name| is_spelling(&field.name, name)))
 }
 
-/// Whether two JSON strings have their own spacing, or the second begins with what no paragraph does.
+/// Whether two JSON strings read as one text: whitespace already separates them, or the second begins with
+/// punctuation.
 fn read_as_one(before: &str, next: &str) -> bool {
     let begins_within = |char: char| char.is_whitespace() || ",.;:!?)".contains(char);
     content(before).is_some_and(|before| before.ends_with(char::is_whitespace))

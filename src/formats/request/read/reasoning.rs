@@ -1,11 +1,11 @@
-//! Reads the reasoning of a model, which only goes back to its own provider.
+//! Reads the reasoning of a model, which is only sent back to the same provider.
 
 use super::super::block::Thought;
 use super::super::note::Change;
 use super::Reader;
-use crate::formats::Format;
-use crate::formats::fields::{Object, is_empty, scalar};
-use crate::formats::json::member;
+use crate::Format;
+use crate::fields::{Object, is_empty, scalar};
+use crate::json::get_field;
 
 pub(super) fn is_reasoning(kind: &str, part: &Object<'_>) -> bool {
     match kind {
@@ -44,15 +44,15 @@ impl<'a> Reader<'a> {
                     || part.literal(&["signature"]).is_some_and(|signature| signature != "\"\"")
             }
         };
-        let is_blank = part.literal(&["thinking", "text"]) == Some("\"\"");
+        let has_no_text = part.literal(&["thinking", "text"]) == Some("\"\"");
         if !is_signed {
             return Err(Change::UnsignedReasoning);
         }
-        self.notes.ties.signed(self.source.seq);
-        if self.source.seq <= self.rebound && is_bound(self.source.body, is_blank) {
+        self.notes.dependencies.add_signed_reasoning(self.source.seq);
+        if self.source.seq <= self.rebound && is_bound(self.source.body, has_no_text) {
             Err(Change::ReboundReasoning)
         } else {
-            self.has_sealed = true;
+            self.has_signed_reasoning = true;
             Ok(Thought::Free)
         }
     }
@@ -64,26 +64,27 @@ fn item_thought(item: &Object<'_>) -> Thought {
     // Other servers with this API have ids of another shape, and no rule for what must follow.
     let is_of_openai = item.text(&["id"]).is_some_and(|id| id.starts_with("rs_") && !id.contains('-'));
     match (has("encrypted_content"), has("content")) {
-        // It only refers to what OpenAI has stored. With `store: false` that is nothing, and an error.
+        // The item only refers to reasoning that OpenAI has stored. With `store: false` there is none, and
+        // OpenAI rejects the request.
         (false, false) => Thought::Lost,
         (true, _) if is_of_openai => Thought::Leading,
         _ => Thought::Free,
     }
 }
 
-/// Whether Claude refuses this reasoning once anything before it has changed. Its models since 5.1 do, and
-/// take the request without it. Those up to 4.5 refuse an open tool round without its reasoning.
+/// Whether Claude rejects this reasoning once anything before it has changed. Models since 5.1 do, and accept
+/// the request without it. Models up to 4.5 instead reject an open tool round that lacks its reasoning.
 ///
 /// With `thinking.block_binding`, the provider would decide itself. But only its newest models accept that
 /// field, and only with an extra header, so the request could not be sent as it is.
 ///
-/// The message names the model if the SDK's response was appended whole. Those of Bedrock never name it.
-/// Without a name, the text of the reasoning decides: newer models hold it back unless they are asked for it,
-/// older ones never do. In doubt, the reasoning stays: a client can send `block_binding` to a newer model,
-/// but nothing like it to an older one.
-fn is_bound(message: &str, is_blank: bool) -> bool {
-    let model = member(message, "model").and_then(scalar);
-    model.and_then(|model| claude_version(&model)).map_or(is_blank, |version| version > (5, 0))
+/// The message names the model if the SDK's whole response was appended, but responses of Bedrock never do.
+/// Without a name, the text of the reasoning decides: newer models omit it by default, and older ones never
+/// do. In doubt, the reasoning stays, because a client can send `block_binding` to a newer model, but has no
+/// such option for an older one.
+fn is_bound(message: &str, has_no_text: bool) -> bool {
+    let model = get_field(message, "model").and_then(scalar);
+    model.and_then(|model| claude_version(&model)).map_or(has_no_text, |version| version > (5, 0))
 }
 
 /// Major and minor version in names such as `claude-3-7-sonnet-20250219` and

@@ -2,19 +2,19 @@
 
 use std::borrow::Cow;
 
-use super::super::block::{Answer, Block, Call, CallKind, DENIED, Input, MessagePart, Output, Served};
+use super::super::block::{Block, Call, CallKind, DENIED, Input, MessagePart, Output, Served, ToolResult};
 use super::part::Nesting;
 use super::{Message, Reader, Speaker};
-use crate::formats::Format;
-use crate::formats::fields::{Object, is_blank, json_as_text};
-use crate::formats::json::{items, member, members};
-use crate::formats::stored::SentAs;
+use crate::Format;
+use crate::fields::{Object, is_blank, json_as_text};
+use crate::json::{fields_of, get_field, items};
+use crate::stored::SentAs;
 
 /// Fields that hold the id of a call, most specific first.
 const IDS: &[&str] =
     &["call_id", "tool_use_id", "tool_call_id", "toolCallId", "toolUseId", "approval_request_id", "id"];
 const NAMES: &[&str] = &["name", "toolName", "tool_name"];
-/// Fields beside the content of a `tool` message that describe its result.
+/// The extra fields of a `tool` message that describe its result.
 pub(super) const RESULT_FIELDS: [&[&str]; 3] = [IDS, NAMES, &["status", "is_error"]];
 const NO_TEXT: &str = "\"\"";
 
@@ -67,7 +67,7 @@ impl<'a> Reader<'a> {
                 }
             }
             "tool_search_output" if is_servers() || part.any(&["call_id"]).is_none() => {
-                Block::Served(part.text(&["call_id"]).map_or(Served::Whole, Served::Answer))
+                Block::Served(part.text(&["call_id"]).map_or(Served::Whole, Served::ToolResult))
             }
             "tool_result" | "tool-result" | "toolResult" | "functionResponse" | "function_response" => {
                 self.result(kind, part, is_native)
@@ -78,13 +78,13 @@ impl<'a> Reader<'a> {
             {
                 self.result(kind, part, is_native)
             }
-            _ if kind.ends_with("_tool_result") => Block::Served(Served::Answer(part.text(IDS)?)),
+            _ if kind.ends_with("_tool_result") => Block::Served(Served::ToolResult(part.text(IDS)?)),
             _ => return None,
         })
     }
 
     fn served_call(&mut self, id: Option<Cow<'a, str>>) -> Block<'a> {
-        self.notes.ties.is_entangled |= id.is_some();
+        self.notes.dependencies.forbids_reuse |= id.is_some();
         self.served.extend(id.clone());
         Block::Served(id.map_or(Served::Whole, Served::Call))
     }
@@ -118,7 +118,7 @@ impl<'a> Reader<'a> {
         let names = ["thoughtSignature", "thought_signature"];
         let within = |(name, options): (&str, &'a str)| {
             let is_options = matches!(name, "extra_content" | "providerOptions" | "callProviderMetadata");
-            let mut providers = members(options).filter(|_| is_options);
+            let mut providers = fields_of(options).filter(|_| is_options);
             let found = providers.find_map(|provider| Object::read(provider.value)?.literal(&names))?;
             call.any(&[name]).and(Some(found))
         };
@@ -126,11 +126,11 @@ impl<'a> Reader<'a> {
     }
 
     fn result(&mut self, kind: &str, part: &mut Object<'a>, is_native: bool) -> Block<'a> {
-        // The `id` of an item is its own, except where the provider names the call by it.
+        // The `id` of an output item identifies the item, not its call. The exception is the local shell.
         let has_own_id = kind.ends_with("_output") && kind != "local_shell_call_output";
         let id = part.text(if has_own_id { &["call_id"] } else { IDS });
         if let Some(id) = id.clone().filter(|id| self.served.contains(id)) {
-            return Block::Served(Served::Answer(id));
+            return Block::Served(Served::ToolResult(id));
         }
         let mut failed = part.is("is_error", "true")
             || matches!(part.any(&["status"]), Some(r#""error""# | r#""failed""#));
@@ -149,13 +149,13 @@ impl<'a> Reader<'a> {
                 (failed, list) = (object.any(&["error"]).is_some(), part.any(&["parts"]));
                 output = text.map_or(output, Output::of);
             }
-            // The AI SDK tags its results. Up to version 4 they were any JSON.
+            // The AI SDK gives each output a `type`. Up to version 4, an output was any JSON.
             "tool-result" => {
-                let tag = object.text(&["type"]).unwrap_or_default();
+                let output_type = object.text(&["type"]).unwrap_or_default();
                 let value = object.any(&["value", "reason"]);
-                failed = tag.starts_with("error") || tag == "execution-denied";
-                list = value.filter(|_| tag == "content");
-                match &*tag {
+                failed = output_type.starts_with("error") || output_type == "execution-denied";
+                list = value.filter(|_| output_type == "content");
+                match &*output_type {
                     "text" | "json" | "error-text" | "error-json" => {
                         output = Output::of(value.unwrap_or("null"))
                     }
@@ -166,33 +166,41 @@ impl<'a> Reader<'a> {
             "toolResult" => {
                 let mut blocks = items(given.unwrap_or_default());
                 if let Some(json) =
-                    blocks.next().filter(|_| blocks.next().is_none()).and_then(|only| member(only, "json"))
+                    blocks.next().filter(|_| blocks.next().is_none()).and_then(|only| get_field(only, "json"))
                 {
                     (output, list) = (Output::of(json), None);
                 }
             }
             _ => {}
         }
-        let mut answer = Answer::new(id, output, failed);
-        (answer.name, answer.is_running) = (part.text(NAMES), part.is("status", r#""running""#));
-        // Only here is a list certain to hold parts. Elsewhere it may be what a tool has returned.
+        let mut result = ToolResult::new(id, output, failed);
+        (result.name, result.is_running) = (part.text(NAMES), part.is("status", r#""running""#));
+        // Only in these kinds is a list certain to hold parts. In others, it may be data that a tool has
+        // returned.
         let is_certain =
             matches!(kind, "toolResult" | "tool-result" | "functionResponse" | "function_response");
         if let Some(list) = list.filter(|list| list.starts_with(['[', '{'])) {
-            self.result_content(list, is_certain, is_native, &mut answer);
+            self.result_content(list, is_certain, is_native, &mut result);
         }
         if matches!(kind, "functionResponse" | "function_response")
-            && let (Output::Pieces(pieces), Some(response)) = (&mut answer.output, given)
+            && let (Output::Pieces(pieces), Some(response)) = (&mut result.output, given)
         {
             pieces.insert(0, MessagePart::made(Block::Text(Cow::Owned(json_as_text(response)))));
         }
-        Block::Answer(answer)
+        Block::ToolResult(result)
     }
 
     /// Reads a list of texts and files, or one of them, as the output of a result.
-    fn result_content(&mut self, list: &'a str, is_certain: bool, is_native: bool, answer: &mut Answer<'a>) {
+    fn result_content(
+        &mut self,
+        list: &'a str,
+        is_certain: bool,
+        is_native: bool,
+        result: &mut ToolResult<'a>,
+    ) {
         let all = || list.starts_with('{').then_some(list).into_iter().chain(items(list));
-        let is_typed = |item: &str| item.starts_with('{') && members(item).any(|field| field.name == "type");
+        let is_typed =
+            |item: &str| item.starts_with('{') && fields_of(item).any(|field| field.name == "type");
         if !is_certain && !all().next().is_some_and(is_typed) {
             return;
         }
@@ -201,22 +209,22 @@ impl<'a> Reader<'a> {
         if is_content {
             let count = pieces.len();
             pieces.retain(|piece| !matches!(&piece.block, Block::Text(text) if is_blank(text)));
-            answer.is_edited = pieces.len() < count
+            result.is_edited = pieces.len() < count
                 || self.target.format == Format::Bedrock && count == 0
                 || self.target.format == Format::AiSdk && pieces.iter().any(|piece| !piece.is_native);
-            answer.output = Output::Pieces(pieces);
+            result.output = Output::Pieces(pieces);
         }
     }
 
     /// Reads a message with the role `tool`. If none of its parts is a result, together they are the result
-    /// of the call that is named beside them.
+    /// of the call that its extra fields or metadata name.
     pub(super) fn tool_message(
         &mut self,
         pieces: &mut Vec<MessagePart<'a>>,
         metadata: &'a str,
         message: &mut Message<'a>,
     ) {
-        if pieces.iter().any(|piece| matches!(piece.block, Block::Answer(_) | Block::Permitted { .. })) {
+        if pieces.iter().any(|piece| matches!(piece.block, Block::ToolResult(_) | Block::Permitted { .. })) {
             return;
         }
         if pieces.iter().any(|piece| piece.is_item || matches!(piece.block, Block::Served(_))) {
@@ -224,19 +232,22 @@ impl<'a> Reader<'a> {
             message.speaker = Speaker::Assistant;
             return;
         }
-        let beside = Object::bare(self.source.beside);
-        // Most such messages have no other field, so none has to be looked for.
+        let extra = Object::bare(self.source.extra);
+        // Fast path: most such messages have one text and only `tool_call_id`.
         if let (1, [MessagePart { block: Block::Text(text), .. }], None) =
-            (beside.iter().count(), pieces.as_slice(), self.source.sent_as)
-            && let Some(id) = beside.text(&["tool_call_id"])
+            (extra.iter().count(), pieces.as_slice(), self.source.sent_as)
+            && let Some(id) = extra.text(&["tool_call_id"])
         {
-            pieces[0] =
-                MessagePart::made(Block::Answer(Answer::new(Some(id), Output::Text(text.clone()), false)));
-            self.source.beside = "";
+            pieces[0] = MessagePart::made(Block::ToolResult(ToolResult::new(
+                Some(id),
+                Output::Text(text.clone()),
+                false,
+            )));
+            self.source.extra = "";
             return;
         }
         let ids = &IDS[..IDS.len() - 1];
-        let id = beside.text(ids).or_else(|| Object::read(metadata)?.text(ids));
+        let id = extra.text(ids).or_else(|| Object::read(metadata)?.text(ids));
         let output = match pieces.as_slice() {
             [] => Output::of(NO_TEXT),
             [MessagePart { block: Block::Text(text), .. }]
@@ -246,8 +257,8 @@ impl<'a> Reader<'a> {
             }
             _ => Output::Pieces(std::mem::take(pieces)),
         };
-        let failed = beside.is("status", "\"error\"") || beside.is("is_error", "true");
-        let answer = Answer { name: beside.text(NAMES), ..Answer::new(id, output, failed) };
-        *pieces = vec![MessagePart::made(Block::Answer(answer))];
+        let failed = extra.is("status", "\"error\"") || extra.is("is_error", "true");
+        let result = ToolResult { name: extra.text(NAMES), ..ToolResult::new(id, output, failed) };
+        *pieces = vec![MessagePart::made(Block::ToolResult(result))];
     }
 }

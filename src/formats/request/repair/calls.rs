@@ -1,6 +1,6 @@
 //! Gives tool calls an id, a name and arguments that the provider accepts.
 //!
-//! What fits stays as it is. A replacement depends only on the original and on earlier calls, so that later
+//! Valid values stay unchanged. A replacement depends only on the original and on earlier calls, so later
 //! messages do not change it.
 
 use std::borrow::Cow;
@@ -12,37 +12,39 @@ use super::super::Target;
 use super::super::block::{Block, Call, CallKind, Input, MessagePart};
 use super::super::note::{Change, Notes};
 use super::super::round::CallOutcome;
-use crate::formats::Format;
-use crate::formats::fields::{content, is_blank, is_object, literal};
-use crate::formats::providers::Path;
+use crate::Format;
+use crate::fields::{content, is_blank, is_object, literal};
+use crate::providers::Path;
 
 /// Longest name of a tool that every provider accepts, in bytes.
 const NAME_BYTES_MAX: usize = 64;
 /// Mistral and its chat templates accept only ids of this many letters and digits.
 const STRICT_ID_LEN: usize = 9;
-/// LiteLLM carries Gemini's signature in the id of a call, after this.
+/// LiteLLM appends Gemini's signature to the id of a call, after this separator.
 const SIGNATURE_IN_ID: &str = "__thought__";
 
 /// Repairs the calls of one request. Each gets an id that is unique in it.
 #[derive(Debug)]
-pub(in crate::formats::request) struct Calls<'a> {
+pub(in crate::request) struct Calls<'a> {
     target: Target,
     /// How often each id was requested.
     given: BTreeMap<Cow<'a, str>, u32>,
+    /// Whether an id was requested twice, and had to get a suffix.
     has_repeated: bool,
 }
 
 impl<'a> Calls<'a> {
-    pub(in crate::formats::request) fn new(target: Target) -> Calls<'a> {
+    pub(in crate::request) fn new(target: Target) -> Calls<'a> {
         Calls { target, given: BTreeMap::new(), has_repeated: false }
     }
 
-    /// Repairs the next call, the block of `piece` at `place`. Afterwards it has what the request says.
-    pub(in crate::formats::request) fn repair(
+    /// Repairs `call`, which is the block of `piece`, and stores the repaired call in `piece`. For
+    /// `position`, see [`CallOutcome::position`].
+    pub(in crate::request) fn repair(
         &mut self,
         mut call: Call<'a>,
         piece: &mut MessagePart<'a>,
-        place: (usize, usize),
+        position: (usize, usize),
         seq: u64,
         notes: &mut Notes<'a>,
     ) -> CallOutcome<'a> {
@@ -57,14 +59,16 @@ impl<'a> Calls<'a> {
         let id = if format == Format::Gemini {
             call.id.clone().unwrap_or_default()
         } else {
-            let id = self.give(call.id.clone());
-            notes.ties.id(seq, &id);
-            notes.ties.is_entangled |= self.has_repeated;
+            let id = self.unique_id(call.id.clone());
+            notes.dependencies.add_id(seq, &id);
+            notes.dependencies.forbids_reuse |= self.has_repeated;
             id
         };
         if format != Format::Gemini && call.id.as_ref() != Some(&id) {
-            // The provider accepts no other id for its built-in tools, so the call becomes one of a function.
-            piece.is_native &= call.kind != CallKind::Builtin;
+            // The provider accepts no other id for its built-in tools, so the call becomes a function call.
+            if call.kind == CallKind::Builtin {
+                piece.is_native = false;
+            }
             piece.set(id_path, Some(&literal(&id)));
             if let Some(sent) = call.id.replace(id.clone()) {
                 notes.about(seq, Change::CallId, sent);
@@ -92,29 +96,32 @@ impl<'a> Calls<'a> {
             name: call.name.clone(),
             native: piece.is_native,
             free: matches!(call.input, Input::Free(_)),
-            answer: None,
+            result: None,
             permitted: None,
             runs: false,
-            place,
-            strict: call.kind == CallKind::Builtin && piece.is_native,
+            position,
+            needs_native_result: call.kind == CallKind::Builtin && piece.is_native,
         };
         piece.block = Block::Call(call);
         outcome
     }
 
-    /// Makes a native result name its call as the request does.
-    pub(in crate::formats::request) fn repair_result(&self, call: &mut CallOutcome<'a>) {
-        let Some((_, piece)) = call.answer.as_mut().filter(|(_, piece)| piece.is_native && !call.strict)
+    /// Gives a native result the id and tool name that its call has in the request.
+    pub(in crate::request) fn repair_result(&self, call: &mut CallOutcome<'a>) {
+        let Some((_, piece)) =
+            call.result.as_mut().filter(|(_, piece)| piece.is_native && !call.needs_native_result)
         else {
             return;
         };
-        let Block::Answer(answer) = &piece.block else { return };
+        let Block::ToolResult(result) = &piece.block else { return };
         let (has_id, has_name) =
-            (answer.id.as_ref() == Some(&call.id), answer.name.as_ref() == Some(&call.name));
+            (result.id.as_ref() == Some(&call.id), result.name.as_ref() == Some(&call.name));
         let format = self.target.format;
-        // There, only the output of a function can answer a call that was translated.
+        // In these formats, a translated call is a function call, and its result must be a function's output.
+        // So the result is translated too.
         if !call.native && matches!(format, Format::OpenaiResponses | Format::Gemini) {
-            return piece.is_native = false;
+            piece.is_native = false;
+            return;
         }
         let [id_path, name_path] = format.provider().calls.result_fields;
         for (is_right, path, value) in [(has_id, id_path, &call.id), (has_name, name_path, &call.name)] {
@@ -124,8 +131,8 @@ impl<'a> Calls<'a> {
         }
     }
 
-    /// The id for the next call in the request.
-    fn give(&mut self, id: Option<Cow<'a, str>>) -> Cow<'a, str> {
+    /// Returns an id for the next call that is valid for the provider and unique in the request.
+    fn unique_id(&mut self, id: Option<Cow<'a, str>>) -> Cow<'a, str> {
         let id = id.filter(|id| !id.is_empty()).unwrap_or(Cow::Borrowed("call"));
         let mut candidate = self.fitted(id);
         loop {
@@ -143,6 +150,7 @@ impl<'a> Calls<'a> {
         }
     }
 
+    /// Changes an id, if necessary, so that the provider accepts its characters and length.
     fn fitted(&self, id: Cow<'a, str>) -> Cow<'a, str> {
         let calls = &self.target.format.provider().calls;
         match calls.has_plain_ids {
@@ -157,8 +165,8 @@ fn plain(char: char) -> bool {
     char.is_ascii_alphanumeric() || matches!(char, '_' | '-')
 }
 
-/// Makes a text fit: only `allowed` characters and at most `longest` bytes. If it has to be changed, it ends
-/// with a digest of the original.
+/// Returns a text with only `allowed` characters and at most `longest` bytes. A text that had to be changed
+/// ends with a digest of the original.
 fn fitted(text: Cow<'_, str>, longest: usize, allowed: impl Fn(char) -> bool) -> Cow<'_, str> {
     if text.len() <= longest && text.chars().all(&allowed) {
         return text;
@@ -187,7 +195,7 @@ fn tool_name(name: &str, format: Format) -> Cow<'_, str> {
 }
 
 /// The input of a tool as an object, and whether it had to be wrapped in one. `None` if it can stay as it is.
-/// `is_encoded` says that the format has arguments within a string, and tools that take free text.
+/// `is_encoded` says that the format encodes arguments as a string, and has tools that take free text.
 fn as_object(input: &Input<'_>, is_encoded: bool) -> Option<(String, bool)> {
     let wrapped = |json: &str| format!("{{\"input\":{json}}}");
     match input {
@@ -208,23 +216,23 @@ mod tests {
     #[test]
     fn ids_that_fit_stay_and_none_is_given_twice() {
         let mut ids = Calls::new(Format::Anthropic.into());
-        assert_eq!(ids.give(Some("toolu_1".into())), "toolu_1");
-        assert_eq!(ids.give(Some("toolu_1".into())), "toolu_1_2");
-        assert_eq!(ids.give(Some("toolu_1_2".into())), "toolu_1_2_2");
-        assert_eq!(ids.give(Some("toolu_1".into())), "toolu_1_3");
-        assert_eq!(ids.give(None), "call");
-        assert_eq!(ids.give(Some("".into())), "call_2");
-        let odd = ids.give(Some("functions.stock:0".into()));
+        assert_eq!(ids.unique_id(Some("toolu_1".into())), "toolu_1");
+        assert_eq!(ids.unique_id(Some("toolu_1".into())), "toolu_1_2");
+        assert_eq!(ids.unique_id(Some("toolu_1_2".into())), "toolu_1_2_2");
+        assert_eq!(ids.unique_id(Some("toolu_1".into())), "toolu_1_3");
+        assert_eq!(ids.unique_id(None), "call");
+        assert_eq!(ids.unique_id(Some("".into())), "call_2");
+        let odd = ids.unique_id(Some("functions.stock:0".into()));
         assert!(odd.starts_with("functions_stock_0_") && odd.chars().all(plain), "{odd}");
     }
 
     #[test]
     fn long_ids_are_told_apart_by_their_digest() {
         let mut ids = Calls::new(Format::OpenaiChat.into());
-        let mut long = |end| ids.give(Some(format!("{}{end}", "x".repeat(300)).into()));
+        let mut long = |end| ids.unique_id(Some(format!("{}{end}", "x".repeat(300)).into()));
         let (one, two, again) = (long(1), long(2), long(2));
         assert!(one != two && two != again && [&one, &two, &again].iter().all(|id| id.len() <= 40));
-        assert_eq!(ids.give(Some("a.b:1".into())), "a.b:1");
+        assert_eq!(ids.unique_id(Some("a.b:1".into())), "a.b:1");
         let digest = xxh3_64("näher".as_bytes()) as u32;
         assert_eq!(tool_name("näher", Format::Anthropic), format!("n_her_{digest:08x}"));
     }

@@ -1,7 +1,8 @@
 //! Keeps the images and files of a request within what the provider accepts.
 //!
-//! One that the provider would reject becomes a text that names it. If there are too many, the oldest do.
-//! Afterwards a writer can attach every one that is left. The window has already limited their total size.
+//! A file that the provider would reject is replaced with a text that names it. If there are too many files,
+//! the oldest are replaced. A writer can then attach all that remain. The window has already limited their
+//! total size.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -11,11 +12,11 @@ use super::super::block::{Block, MessagePart, Output};
 use super::super::media::{Body, Kind, Media};
 use super::super::note::{Change, Notes};
 use super::super::read::{Message, Speaker};
-use crate::formats::Format;
-use crate::formats::fields::literal;
-use crate::formats::json::member;
-use crate::formats::providers::FEW_IMAGES;
-use crate::formats::stored::kind;
+use crate::Format;
+use crate::fields::literal;
+use crate::json::get_field;
+use crate::providers::FEW_IMAGES;
+use crate::stored::kind;
 use crate::tokens::image_size;
 
 /// Claude accepts no image with a longer side.
@@ -32,7 +33,7 @@ struct Attached {
     is_displaced: bool,
 }
 
-/// Returns the seq of the last message for which older media had to go, or 0.
+/// Returns the seq of the newest message whose media displaced older media, or 0.
 pub(super) fn fit<'a>(
     arranged: &mut Arranged<'a>,
     messages: &[Message<'a>],
@@ -44,7 +45,7 @@ pub(super) fn fit<'a>(
     each_media(arranged, |at, speaker, piece| {
         let seq = messages[at].seq;
         let Block::Media(media) = &mut piece.block else { return false };
-        notes.ties.counted(seq);
+        notes.dependencies.add_limited(seq);
         let (kind, bytes) = (media.kind, media.bytes());
         let side = match &media.body {
             Body::Base64(data)
@@ -104,13 +105,13 @@ fn each_media<'a>(
         for (at, piece) in turn.parts() {
             if is_media(piece) {
                 visit(at, speaker, piece);
-            } else if let Block::Answer(answer) = &mut piece.block
-                && let Output::Pieces(pieces) = &mut answer.output
+            } else if let Block::ToolResult(result) = &mut piece.block
+                && let Output::Pieces(pieces) = &mut result.output
             {
                 for inner in pieces.iter_mut().filter(|inner| is_media(inner)) {
                     // The parts of a result that is translated are translated too.
                     inner.is_native &= piece.is_native || piece.raw.is_empty();
-                    answer.is_edited |= visit(at, Speaker::Tool, inner);
+                    result.is_edited |= visit(at, Speaker::Tool, inner);
                 }
             }
         }
@@ -119,19 +120,20 @@ fn each_media<'a>(
 
 /// Whether the provider accepts such media from this speaker.
 fn is_accepted(media: &mut Media<'_>, is_native: bool, speaker: Speaker, format: Format) -> bool {
-    let has_place = match speaker {
+    let may_have_media = match speaker {
         Speaker::User => true,
         Speaker::Tool => format != Format::Bedrock || media.kind != Kind::Audio,
         Speaker::Assistant => matches!(format, Format::Gemini | Format::AiSdk),
         Speaker::System => format == Format::OpenaiResponses,
     };
-    has_place
+    may_have_media
         && !media.is_rejected_by(format)
         && (is_native || media.normalise() && media.translates_to(format))
 }
 
-/// Corrects the media type of a native part, where the provider checks it against the content. Returns
-/// whether it has changed the part.
+/// Corrects the media type of a native part, if the provider checks it against the content. Returns whether
+/// the part has changed. A part whose field cannot simply be set is translated instead, which requires valid
+/// base64.
 fn correct_type<'a>(
     piece: &mut MessagePart<'a>,
     speaker: Speaker,
@@ -142,7 +144,7 @@ fn correct_type<'a>(
     let Block::Media(media) = &mut piece.block else { return false };
     let (mime, extension) = (media.mime.clone(), media.extension().unwrap_or_default());
     let is_wrong = piece.is_native && media.is_mislabelled && media.kind == Kind::Image;
-    let is_image_part = || kind(&piece.raw) == "image" || member(&piece.raw, "image").is_some();
+    let is_image_part = || kind(&piece.raw) == "image" || get_field(&piece.raw, "image").is_some();
     match format {
         // The AI SDK accepts the assistant's images only as files.
         Format::AiSdk
@@ -156,11 +158,12 @@ fn correct_type<'a>(
         }
         Format::Anthropic if is_wrong => piece.set(&["source", "media_type"], Some(&literal(&mime))),
         Format::Bedrock if is_wrong => piece.set(&["image", "format"], Some(&literal(extension))),
-        // OpenAI only checks that a type of image is named.
+        // OpenAI only checks that the declared type is an image type.
         Format::OpenaiChat | Format::OpenaiResponses if is_wrong && !piece.raw.contains("\"data:image") => {
             piece.is_native = !media.normalise();
         }
-        // Gemini tolerates a wrong type, but not this one. The content or the name has shown a better one.
+        // Gemini tolerates a wrong type, but not `application/octet-stream`. Use the type that the content or
+        // the file name indicates.
         Format::Gemini
             if piece.is_native && media.bytes() > 0 && piece.raw.contains("application/octet-stream") =>
         {
@@ -179,10 +182,12 @@ fn replace<'a>(piece: &mut MessagePart<'a>, seq: u64, change: Change, notes: &mu
     notes.about(seq, change, placeholder);
 }
 
-/// Marks the media of one kind that must go. Returns the position of the last message for which some had to.
+/// Marks the media of one kind that exceed `limit` as displaced. Returns the position of the newest message
+/// that displaced any.
 ///
-/// It goes through the messages as they arrived. Whenever the limit is exceeded, the oldest media go until
-/// only `share` of it is used. So the same media stay away as the window grows, and go in batches.
+/// This replays the messages in the order of their arrival. Whenever they exceed the limit, the oldest media
+/// are displaced until only `share` of it is used. So media are displaced in batches, and stay displaced as
+/// the window grows.
 fn displace(attached: &mut [Attached], kind: Kind, limit: usize, share: f64) -> Option<usize> {
     let mut all: Vec<&mut Attached> = attached.iter_mut().filter(|media| media.kind == kind).collect();
     all.sort_by_key(|media| media.at);
@@ -194,7 +199,7 @@ fn displace(attached: &mut [Attached], kind: Kind, limit: usize, share: f64) -> 
         if (end - oldest) as f64 <= most(large) {
             continue;
         }
-        // What has just arrived goes only if it must.
+        // Media of the newest message are displaced only down to the limit itself.
         while (end - oldest) as f64 > most(large) * if all[oldest].at == at { 1.0 } else { share } {
             all[oldest].is_displaced = true;
             large -= usize::from(all[oldest].is_large);
@@ -209,15 +214,15 @@ fn move_out_of_results(turns: &mut Vec<Turn<'_>>) {
     for mut turn in std::mem::take(turns) {
         let mut moved = Vec::new();
         let results = if let Said::Results(results) = &mut turn.said { &mut results[..] } else { &mut [] };
-        for result in results {
-            if let Some((_, MessagePart { block: Block::Answer(answer), .. })) = &mut result.answer
-                && let Output::Pieces(pieces) = &mut answer.output
+        for call in results {
+            if let Some((_, MessagePart { block: Block::ToolResult(result), .. })) = &mut call.result
+                && let Output::Pieces(pieces) = &mut result.output
                 && pieces.iter().any(|piece| matches!(piece.block, Block::Media(_)))
             {
-                moved.push(MessagePart::text(&format!("[result of {}]", result.name)));
+                moved.push(MessagePart::text(&format!("[result of {}]", call.name)));
                 moved.extend(pieces.extract_if(.., |piece| matches!(piece.block, Block::Media(_))));
                 if pieces.is_empty() {
-                    answer.output = Output::of("\"The result is shown below.\"");
+                    result.output = Output::of("\"The result is shown below.\"");
                 }
             }
         }
@@ -237,13 +242,13 @@ struct Names {
 }
 
 impl Names {
-    /// Gives a document a name that Bedrock accepts. Returns whether that is another than it had.
+    /// Gives a document a name that Bedrock accepts. Returns whether the name has changed.
     fn give<'a>(&mut self, piece: &mut MessagePart<'a>, seq: u64, notes: &mut Notes<'a>) -> bool {
         let Block::Media(media) = &mut piece.block else { return false };
         if media.kind != Kind::Document {
             return false;
         }
-        // It allows single spaces and at most 200 characters. Some of these are left for a number.
+        // Bedrock allows single spaces and at most 200 characters. Leave room for a numeric suffix.
         let fits = |char: char| char.is_ascii_alphanumeric() || "-_()[]".contains(char);
         let sent = media.name.as_deref().unwrap_or_default();
         let words: String = sent.chars().take(180).map(|char| if fits(char) { char } else { ' ' }).collect();

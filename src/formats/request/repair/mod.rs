@@ -3,7 +3,7 @@
 //! Repairs apply in a message's own format too. Each changes as little as it can, and has a note:
 //! [`Change`] lists them.
 
-mod cache_marks;
+mod cache_breakpoints;
 mod calls;
 mod media;
 mod reasoning;
@@ -15,11 +15,11 @@ use super::arrange::{Arranged, Said, Turn};
 use super::block::{Block, Thought};
 use super::note::{Change, Notes};
 use super::read::{Message, Speaker};
-use crate::formats::Format;
-use crate::formats::stored::kind;
+use crate::Format;
+use crate::stored::kind;
 
-/// Makes the repairs that depend on several messages. Returns the seq of the last message for which older
-/// media had to go, or 0.
+/// Makes the repairs that depend on several messages. Returns the seq of the newest message whose media
+/// displaced older media, or 0.
 pub(super) fn all<'a>(
     arranged: &mut Arranged<'a>,
     messages: &[Message<'a>],
@@ -30,7 +30,7 @@ pub(super) fn all<'a>(
     let format = target.format;
     let is_plain = |turn: &Turn<'_>| matches!(turn.said, Said::Text(_));
     if matches!(format, Format::Anthropic | Format::Bedrock) {
-        place_directives(&mut arranged.turns, messages, notes);
+        move_directives(&mut arranged.turns, messages, notes);
     }
     if format != Format::OpenaiResponses && arranged.system.iter().chain(&arranged.turns).all(is_plain) {
         return 0;
@@ -53,14 +53,14 @@ pub(super) fn all<'a>(
         }
     }
     let displaced_by = media::fit(arranged, messages, format, cut_to, notes);
-    cache_marks::drop_old(arranged, messages, format, notes);
+    cache_breakpoints::drop_old(arranged, messages, format, notes);
     arranged.turns.retain(|turn| !turn.is_empty());
     displaced_by
 }
 
-/// Claude accepts a system message only between the user's words and its own. So one that came earlier moves
-/// there, and one between two of its own messages is left out.
-fn place_directives<'a>(turns: &mut Vec<Turn<'a>>, messages: &[Message<'a>], notes: &mut Notes<'a>) {
+/// Claude accepts a system message only after a user message and before its own. So this moves an earlier one
+/// there, and leaves out one that lies between two messages of the assistant.
+fn move_directives<'a>(turns: &mut Vec<Turn<'a>>, messages: &[Message<'a>], notes: &mut Notes<'a>) {
     let is = |turn: &Turn<'_>, speaker| turn.speaker == speaker;
     if !turns.iter().any(|turn| is(turn, Speaker::System)) {
         return;

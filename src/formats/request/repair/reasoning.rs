@@ -1,4 +1,4 @@
-//! Removes reasoning that leads to nothing, and what is bound to reasoning that is missing.
+//! Removes reasoning that no output follows, and ids that are bound to missing reasoning.
 
 use std::collections::BTreeSet;
 
@@ -6,25 +6,26 @@ use super::super::arrange::{Said, Turn};
 use super::super::block::{Block, CallKind, MessagePart, Served, Thought};
 use super::super::note::{Change, Notes};
 use super::super::read::{Message, Speaker};
-use crate::formats::Format;
-use crate::formats::json::member;
+use crate::Format;
+use crate::json::get_field;
 
 /// What follows a piece of reasoning.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Next {
     Nothing,
-    /// More reasoning, or words that are not the item that it led to.
+    /// More reasoning, or output that is not the item that the reasoning led to.
     Other,
+    /// A call, or an item of OpenAI Responses.
     Item,
 }
 
-/// Marks reasoning as lost if nothing follows that it led to.
+/// Marks reasoning as lost if the output that it led to does not follow it.
 pub(super) fn drop_stranded(turns: &mut [Turn<'_>], messages: &[Message<'_>], format: Format) {
     // Gemini may put its signature into a last thought.
     let at_end = if format == Format::Gemini { Next::Other } else { Next::Nothing };
     let mut next = at_end;
     for turn in turns.iter_mut().rev() {
-        let has_id = || member(&messages[turn.at].fields, "id").is_some();
+        let has_id = || get_field(&messages[turn.at].fields, "id").is_some();
         let pieces = match &mut turn.said {
             Said::Pieces(pieces) if turn.speaker == Speaker::Assistant => pieces,
             _ => {
@@ -56,37 +57,38 @@ pub(super) fn drop_stranded(turns: &mut [Turn<'_>], messages: &[Message<'_>], fo
 /// missing, that reasoning may be missing too. So the item loses its id, or is left out if it needs one. The
 /// same happens to an item that comes a second time.
 ///
-/// Afterwards `follows` says whether a message keeps its id.
+/// This also overwrites [`Turn::follows`] with whether the turn's message keeps its id.
 pub(super) fn drop_stale_ids<'a>(turns: &mut [Turn<'a>], messages: &[Message<'a>], notes: &mut Notes<'a>) {
-    let (mut whole, mut led) = (true, false);
+    // An item keeps its id if nothing before it is missing, or if its reasoning is in the same round.
+    let (mut is_complete, mut has_reasoning) = (true, false);
     let mut seen = BTreeSet::new();
     for turn in turns {
         let message = &messages[turn.at];
-        whole &= turn.follows;
-        let ties = &mut notes.ties;
-        if !whole {
-            ties.whole_before = ties.whole_before.min(message.seq);
+        is_complete &= turn.follows;
+        let dependencies = &mut notes.dependencies;
+        if !is_complete {
+            dependencies.item_ids_end = dependencies.item_ids_end.min(message.seq);
         }
         let mut is_repeated = |json: &str| {
-            let Some(id) = member(json, "id") else { return false };
+            let Some(id) = get_field(json, "id") else { return false };
             let is_repeated = !seen.insert(id.to_owned());
-            ties.id(message.seq, id);
-            ties.is_entangled |= is_repeated;
+            dependencies.add_id(message.seq, id);
+            dependencies.forbids_reuse |= is_repeated;
             is_repeated
         };
-        led &= turn.follows && turn.speaker == Speaker::Assistant;
+        has_reasoning &= turn.follows && turn.speaker == Speaker::Assistant;
         let pieces: &mut [MessagePart<'a>] =
             if let Said::Pieces(pieces) = &mut turn.said { pieces } else { &mut [] };
         for piece in pieces.iter_mut().filter(|piece| piece.is_item) {
-            let is_stale = !(whole || led);
+            let is_stale = !(is_complete || has_reasoning);
             match &piece.block {
                 // xAI gives several items of reasoning the same id.
-                Block::Thought(Thought::Free) => led = true,
+                Block::Thought(Thought::Free) => has_reasoning = true,
                 Block::Thought(thought) if *thought == Thought::Lost || is_repeated(&piece.raw) => {
-                    (whole, led) = (false, false);
+                    (is_complete, has_reasoning) = (false, false);
                     piece.block = Block::Removed;
                 }
-                Block::Thought(_) => led = true,
+                Block::Thought(_) => has_reasoning = true,
                 Block::Served(Served::Call(_) | Served::Whole) if is_repeated(&piece.raw) || is_stale => {
                     piece.block = Block::Removed;
                 }
@@ -99,10 +101,10 @@ pub(super) fn drop_stale_ids<'a>(turns: &mut [Turn<'a>], messages: &[Message<'a>
             }
         }
         let is_bound = turn.speaker == Speaker::Assistant;
-        turn.follows = (whole || led || !is_bound) && !is_repeated(&message.fields);
+        turn.follows = (is_complete || has_reasoning || !is_bound) && !is_repeated(&message.fields);
         let is_annotated = |piece: &MessagePart<'_>| {
             let annotations =
-                piece.native().filter(|_| !piece.is_item).and_then(|raw| member(raw, "annotations"));
+                piece.native().filter(|_| !piece.is_item).and_then(|raw| get_field(raw, "annotations"));
             annotations.is_some_and(|list| list != "[]")
         };
         if is_bound && !turn.follows && pieces.iter().any(is_annotated) {

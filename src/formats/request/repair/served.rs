@@ -1,8 +1,8 @@
 //! Pairs the calls and results of tools that the provider runs itself. Providers reject one without the
 //! other.
 //!
-//! Both are in the assistant's words. Such a tool may wait for the client's tools or call them. Its result
-//! then comes some rounds later:
+//! Both are part of the assistant's output. Such a tool may wait for the client's tools or call them. Its
+//! result then comes some rounds later:
 //!
 //! ```text
 //! assistant  server_tool_use s, tool_use a (its caller is s)
@@ -17,32 +17,33 @@ use super::super::arrange::{Said, Turn};
 use super::super::block::{Block, MessagePart, Served};
 use super::super::note::Notes;
 use super::super::read::Speaker;
-use crate::formats::Format;
-use crate::formats::fields::Object;
-use crate::formats::json::member;
+use crate::Format;
+use crate::fields::Object;
+use crate::json::get_field;
 
-/// Removes calls and results that lack their other half. `open` says whether the provider may continue the
-/// assistant's last words. A call may still wait for its result then, or if results of the client come last.
+/// Removes calls without a result, and results without a call. A call may still wait for its result if the
+/// request ends with the client's results, or with output that the provider may continue (`open`).
 pub(super) fn keep_pairs(turns: &mut [Turn<'_>], format: Format, open: bool, notes: &mut Notes<'_>) {
-    let is_concerned =
+    let is_relevant =
         |piece: &MessagePart<'_>| matches!(piece.block, Block::Served(_)) || caller_of(piece).is_some();
-    if matches!(format, Format::OpenaiChat | Format::Gemini)
-        || !pieces(turns).any(|piece| is_concerned(piece))
+    if matches!(format, Format::OpenaiChat | Format::Gemini) || !pieces(turns).any(|piece| is_relevant(piece))
     {
         return;
     }
-    notes.ties.is_entangled = true;
+    notes.dependencies.forbids_reuse = true;
     if format == Format::OpenaiResponses {
-        // There, most such calls have no result of their own.
-        return remove_others(turns, |_| true);
+        // In this format, most such calls have no separate result.
+        remove_others(turns, |_| true);
+        return;
     }
-    let is_at_work = |turn: &Turn<'_>| matches!(turn.speaker, Speaker::Assistant | Speaker::Tool);
-    let mut stretches = turns.chunk_by_mut(|one, next| is_at_work(one) == is_at_work(next)).peekable();
-    while let Some(stretch) = stretches.next() {
-        if is_at_work(&stretch[0]) {
-            let may_wait = stretches.peek().is_none() && (open || stretch.last().is_some_and(is_results));
-            let kept = kept_calls(stretch, may_wait);
-            remove_others(stretch, |index| kept.contains(&index));
+    let is_assistant_or_tool = |turn: &Turn<'_>| matches!(turn.speaker, Speaker::Assistant | Speaker::Tool);
+    let mut runs =
+        turns.chunk_by_mut(|one, next| is_assistant_or_tool(one) == is_assistant_or_tool(next)).peekable();
+    while let Some(run) = runs.next() {
+        if is_assistant_or_tool(&run[0]) {
+            let may_wait = runs.peek().is_none() && (open || run.last().is_some_and(is_results));
+            let kept = kept_calls(run, may_wait);
+            remove_others(run, |index| kept.contains(&index));
         }
     }
 }
@@ -60,7 +61,7 @@ fn kept_calls(turns: &mut [Turn<'_>], may_wait: bool) -> BTreeSet<usize> {
     for (index, piece) in pieces(turns).enumerate() {
         match &piece.block {
             Block::Served(Served::Call(id)) => _ = waiting.entry(id.to_string()).or_insert(index),
-            Block::Served(Served::Answer(id)) => kept.extend(waiting.remove(&**id)),
+            Block::Served(Served::ToolResult(id)) => kept.extend(waiting.remove(&**id)),
             Block::Call(_) if index >= older => callers.extend(caller_of(piece)),
             _ => {}
         }
@@ -70,15 +71,15 @@ fn kept_calls(turns: &mut [Turn<'_>], may_wait: bool) -> BTreeSet<usize> {
     kept
 }
 
-/// Removes the calls that are not kept, and results without a call. A call of the client's tool stays if its
-/// caller goes, but does not name it any more.
+/// Removes the calls that are not kept, and results without a call. If a removed call has called a tool of
+/// the client, the client's call stays but loses its `caller` field.
 fn remove_others(turns: &mut [Turn<'_>], keeps_call: impl Fn(usize) -> bool) {
     let mut open = BTreeSet::new();
     for (index, piece) in pieces(turns).enumerate() {
         match &piece.block {
             Block::Served(Served::Call(id)) if keeps_call(index) => _ = open.insert(id.to_string()),
-            Block::Served(Served::Answer(id)) if open.remove(&**id) => {}
-            Block::Served(Served::Call(_) | Served::Answer(_)) => piece.block = Block::Removed,
+            Block::Served(Served::ToolResult(id)) if open.remove(&**id) => {}
+            Block::Served(Served::Call(_) | Served::ToolResult(_)) => piece.block = Block::Removed,
             _ if caller_of(piece).is_some_and(|caller| !open.contains(&caller)) => {
                 piece.set(&["caller"], None)
             }
@@ -87,15 +88,15 @@ fn remove_others(turns: &mut [Turn<'_>], keeps_call: impl Fn(usize) -> bool) {
     }
 }
 
-/// The id of the provider's own call that has made this call, or the call of this result.
+/// The id in the `caller` field of a call or a result: the provider's own call that made it.
 fn caller_of(piece: &MessagePart<'_>) -> Option<String> {
     let may_have_one = match &piece.block {
         Block::Call(_) => true,
-        Block::Answer(_) => piece.is_item,
+        Block::ToolResult(_) => piece.is_item,
         _ => false,
     };
     let raw = piece.native().filter(|raw| may_have_one && raw.contains("\"caller\""))?;
-    Object::read(member(raw, "caller")?)?.text(&["tool_id", "caller_id"]).map(Cow::into_owned)
+    Object::read(get_field(raw, "caller")?)?.text(&["tool_id", "caller_id"]).map(Cow::into_owned)
 }
 
 fn pieces<'t, 'a>(turns: &'t mut [Turn<'a>]) -> impl Iterator<Item = &'t mut MessagePart<'a>> {

@@ -1,4 +1,4 @@
-//! Requests from generated conversations break no rule of any vendor.
+//! Requests from generated conversations break no rule of any provider.
 
 mod odd;
 mod open;
@@ -13,14 +13,14 @@ use proptest::prelude::*;
 use serde_json::{Value, json};
 
 use super::super::Format;
-use super::super::erased::stand_in;
-use super::{Change, Shown, Target, Unready, Window, request};
-use crate::conversation::ERASED_PART;
-use crate::formats::providers::rules;
+use super::super::redacted::stand_in;
+use super::{Change, RequestInput, Shown, Target, Unready, request};
+use crate::providers::rules;
+use fastpaca_conversation::REDACTED_PART;
 use odd::ODD;
 use sdk::{EVENTS, Event, Talk, stored};
 
-/// Events, each with the vendor that was in use at the time.
+/// Events, each with the provider that was in use at the time.
 fn events() -> impl Strategy<Value = Vec<(Event, Format)>> {
     vec((0..EVENTS.len(), 0..Format::ALL.len()), 1..24).prop_map(|picks| {
         picks.into_iter().map(|(event, format)| (EVENTS[event], Format::ALL[format])).collect()
@@ -43,8 +43,8 @@ fn shown(bodies: &[String]) -> Vec<Shown<'_>> {
 /// Bedrock accepts no more in one request.
 const DOCUMENTS_MAX: usize = 5;
 
-fn window<'a>(messages: &'a [Shown<'a>]) -> Window<'a> {
-    Window { messages, rebound: 0, cut_to: None }
+fn window<'a>(messages: &'a [Shown<'a>]) -> RequestInput<'a> {
+    RequestInput { messages, rebound: 0, cut_to: None }
 }
 
 /// What the notes of a request say, by seq.
@@ -56,7 +56,7 @@ fn changes(messages: &[Shown<'_>], target: impl Into<Target>) -> Vec<(u64, Chang
 fn written(messages: &[Shown<'_>], target: impl Into<Target>, rebound: bool) -> Result<Value, Unready> {
     let mut json = Vec::new();
     let rebound = if rebound { u64::MAX } else { 0 };
-    request(Window { rebound, ..window(messages) }, target.into())?.write(&mut json);
+    request(RequestInput { rebound, ..window(messages) }, target.into())?.write(&mut json);
     let json = String::from_utf8(json).expect("UTF-8");
     Ok(serde_json::from_str(&json).unwrap_or_else(|error| panic!("{error}: {json}")))
 }
@@ -83,7 +83,7 @@ fn messages(request: &Value) -> &[Value] {
 proptest! {
     #![proptest_config(ProptestConfig { cases: ProptestConfig::default().cases / 4, ..ProptestConfig::default() })]
 
-    /// Messages of all vendors mixed, with some of them not shown.
+    /// Messages of all providers mixed, with some of them not shown.
     #[test]
     fn no_rule_is_broken(events in events(), gone in vec(any::<bool>(), 0..40), cut in 0..8_usize, rebound: bool) {
         let bodies = bodies(&events);
@@ -107,12 +107,12 @@ proptest! {
         rebound: bool,
     ) {
         let mut bodies = bodies(&events);
-        for (odd, place, _) in &odd {
-            bodies.insert(place.index(bodies.len() + 1), ODD[*odd].to_owned());
+        for (odd, position, _) in &odd {
+            bodies.insert(position.index(bodies.len() + 1), ODD[*odd].to_owned());
         }
         let mut all = shown(&bodies);
-        for (_, place, _) in odd.iter().filter(|(.., summary)| *summary) {
-            let index = place.index(all.len());
+        for (_, position, _) in odd.iter().filter(|(.., summary)| *summary) {
+            let index = position.index(all.len());
             all[index].to_seq = Some(all[index].seq);
         }
         for format in Format::ALL {
@@ -121,10 +121,10 @@ proptest! {
         let _ = repairs::strict(&all);
     }
 
-    /// A message that is only a text is read and written by a shorter way. A space in the JSON of its part
-    /// prevents that.
+    /// A message with only a text is read and written by a fast path. A space in the JSON of its part
+    /// disables that path.
     #[test]
-    fn a_text_is_the_same_by_both_ways(events in events(), rebound: bool) {
+    fn a_text_is_the_same_on_both_paths(events in events(), rebound: bool) {
         let bodies = bodies(&events);
         let (part, spaced) = (r#""parts":[{"type":"text","text":"#, r#""parts":[{"type":"text", "text":"#);
         let others: Vec<String> = bodies.iter().map(|body| body.replacen(part, spaced, 1)).collect();
@@ -134,9 +134,9 @@ proptest! {
         }
     }
 
-    /// A summary may end anywhere, also in the middle of an answer.
+    /// A summary may end anywhere, also in the middle of a reply.
     #[test]
-    fn no_rule_is_broken_behind_a_summary(events in events(), end in 1..8_usize) {
+    fn no_rule_is_broken_after_a_summary(events in events(), end in 1..8_usize) {
         let bodies = bodies(&events);
         let mut all = shown(&bodies);
         let end = end.min(all.len());
@@ -147,7 +147,7 @@ proptest! {
         }
     }
 
-    /// What was said last was taken back, and the conversation went on.
+    /// The last messages were rewound, and the conversation continued.
     #[test]
     fn no_rule_is_broken_after_a_rewind(
         events in events(), end: prop::sample::Index, left: prop::sample::Index,
@@ -161,15 +161,15 @@ proptest! {
         }
     }
 
-    /// What some messages said was erased. Windows leave out those that have nothing for a model any more.
+    /// Some messages were redacted. Windows leave out those that have nothing for a model any more.
     /// With `"pairing": "off"` they hold them, and the request is the same.
     #[test]
-    fn no_rule_is_broken_by_erased_messages(events in events(), erased in vec(any::<bool>(), 0..40)) {
+    fn no_rule_is_broken_by_redacted_messages(events in events(), redactions in vec(any::<bool>(), 0..40)) {
         let mut bodies = bodies(&events);
         let mut gone = vec![false; bodies.len()];
-        for (at, body) in bodies.iter_mut().enumerate().filter(|(at, _)| erased.get(*at) == Some(&true)) {
+        for (at, body) in bodies.iter_mut().enumerate().filter(|(at, _)| redactions.get(*at) == Some(&true)) {
             let stand_in = stand_in(body).expect("a stored message");
-            gone[at] = stand_in.parts.iter().all(|part| part.kind.as_str() == ERASED_PART);
+            gone[at] = stand_in.parts.iter().all(|part| part.kind.as_str() == REDACTED_PART);
             *body = String::from_utf8(stand_in.body.into()).unwrap();
         }
         let all = shown(&bodies);
@@ -180,7 +180,7 @@ proptest! {
         }
     }
 
-    /// Messages of one vendor in requests to the same vendor.
+    /// Messages of one provider in requests to the same provider.
     #[test]
     fn no_rule_is_broken_by_its_own_messages(events in events(), cut in 0..8_usize, rebound: bool) {
         for format in Format::ALL {
@@ -231,9 +231,9 @@ proptest! {
     }
 }
 
-/// Each vendor has a text in another place. The shorter way reads it from all of them.
+/// Each provider has its text in a different field. The fast path reads all of them.
 #[test]
-fn a_text_from_any_place_is_the_same_by_both_ways() {
+fn a_text_from_any_field_is_the_same_on_both_paths() {
     const TAILS: [&str; 6] = [
         "",
         r#","name":"ann""#,
@@ -242,12 +242,12 @@ fn a_text_from_any_place_is_the_same_by_both_ways() {
         r#","sent_as":"bare_content""#,
         r#","type":"message","id":"msg_1","sent_as":"content""#,
     ];
-    let question = r#""role":"user","parts":[{"type":"text","text":"Well?"}],"metadata":{}"#.to_owned();
+    let user_message = r#""role":"user","parts":[{"type":"text","text":"Well?"}],"metadata":{}"#.to_owned();
     let check = |role: &str, kind: &str, text: &str, tail: &str| {
         let said = |gap: &str| {
             let part = format!(r#"{{"type":"{kind}",{gap}"text":"{text}"}}"#);
             let body = format!(r#""role":"{role}","parts":[{part}],"metadata":{{}}{tail}"#);
-            [question.clone(), body, question.clone()]
+            [user_message.clone(), body, user_message.clone()]
         };
         for format in Format::ALL {
             let [shorter, longer] = ["", " "].map(|gap| written(&shown(&said(gap)), format, false));
@@ -267,26 +267,26 @@ fn a_text_from_any_place_is_the_same_by_both_ways() {
 #[test]
 fn a_message_that_is_not_text_is_named() {
     let damaged = Shown { seq: 7, to_seq: None, body: b"\"role\":\"user\",\"parts\":[\"\xff\"]" };
-    let refused = request(window(&[damaged]), Format::Anthropic.into()).unwrap_err();
-    assert!(matches!(refused, Unready::Damaged { seq: 7, .. }), "{refused}");
+    let rejected = request(window(&[damaged]), Format::Anthropic.into()).unwrap_err();
+    assert!(matches!(rejected, Unready::Damaged { seq: 7, .. }), "{rejected}");
 }
 
 #[test]
 fn an_open_round_has_the_reasoning_that_its_model_wants() {
-    let begins_with_thought = |format, thought: &str, call: &str, beside: &str| {
-        let question = r#""role":"user","parts":[{"type":"text","text":"Why?"}],"metadata":{}"#;
-        let called = format!(r#""role":"assistant","parts":[{thought},{call}],"metadata":{{}}{beside}"#);
+    let begins_with_thought = |format, thought: &str, call: &str, extra: &str| {
+        let user_message = r#""role":"user","parts":[{"type":"text","text":"Why?"}],"metadata":{}"#;
+        let called = format!(r#""role":"assistant","parts":[{thought},{call}],"metadata":{{}}{extra}"#);
         let result =
             r#""role":"tool","parts":[{"type":"text","text":"41"}],"metadata":{},"tool_call_id":"a""#;
-        let bodies = [question, &called, result].map(str::to_owned);
+        let bodies = [user_message, &called, result].map(str::to_owned);
         let request = made(&shown(&bodies), format, true).unwrap();
         messages(&request)[1]["content"].as_array().unwrap().len() == 2
     };
     let call = r#"{"type":"tool_use","id":"a","name":"see","input":{}}"#;
     let claude = |text: &str, model: &str| {
         let thought = format!(r#"{{"type":"thinking","thinking":"{text}","signature":"c2ln"}}"#);
-        let beside = if model.is_empty() { String::new() } else { format!(r#","model":"{model}""#) };
-        begins_with_thought(Format::Anthropic, &thought, call, &beside)
+        let extra = if model.is_empty() { String::new() } else { format!(r#","model":"{model}""#) };
+        begins_with_thought(Format::Anthropic, &thought, call, &extra)
     };
     for older in [
         "claude-sonnet-4-5-20250929",
@@ -316,7 +316,7 @@ fn an_open_round_has_the_reasoning_that_its_model_wants() {
 }
 
 #[test]
-fn reasoning_that_only_the_vendor_could_look_up_is_left_out() {
+fn reasoning_that_only_the_provider_could_look_up_is_left_out() {
     let items = [
         r#"{"role":"user","content":"Why?"}"#,
         r#"{"type":"reasoning","id":"rs_1","summary":[],"encrypted_content":null}"#,
@@ -339,7 +339,7 @@ fn documents_for_bedrock_have_different_names() {
     let blocks = messages(&request)[0]["content"].as_array().unwrap();
     let names: Vec<&str> = blocks.iter().filter_map(|block| block["document"]["name"].as_str()).collect();
     assert_eq!(names, ["report", "report-2", "Report-3"], "{request:#}");
-    // Only the name is another one.
+    // Only the name differs.
     assert_eq!(blocks[2]["document"]["format"], "docx");
 }
 
@@ -358,9 +358,9 @@ fn tool_round(id: &str, content: Value) -> [Value; 2] {
 
 #[test]
 fn documents_in_results_for_bedrock_have_different_names() {
-    let question = json!({"role": "user", "content": [{"text": "Read it twice."}]});
+    let user_message = json!({"role": "user", "content": [{"text": "Read it twice."}]});
     let rounds = ["c1", "c2"].map(|id| tool_round(id, json!([docx("report")])));
-    let sent = [question].into_iter().chain(rounds.into_iter().flatten());
+    let sent = [user_message].into_iter().chain(rounds.into_iter().flatten());
     let bodies: Vec<String> = sent.map(|message| stored(&message, None)).collect();
     let request = made(&shown(&bodies), Format::Bedrock, false).unwrap();
     let attached = [2, 4].map(|at| &messages(&request)[at]["content"][0]["toolResult"]["content"][0]);
@@ -399,17 +399,17 @@ fn only_the_newest_documents_go_to_bedrock() {
 }
 
 #[test]
-fn only_the_newest_marks_of_prompt_caches_stay() {
+fn only_the_newest_cache_breakpoints_stay() {
     let anthropic = r#"[{"type":"text","text":"Well?","cache_control":{"type":"ephemeral"}}]"#;
     let bedrock = r#"[{"text":"Well?"},{"cachePoint":{"type":"default"}}]"#;
-    for (format, mark, content) in
+    for (format, breakpoint, content) in
         [(Format::Anthropic, "cache_control", anthropic), (Format::Bedrock, "cachePoint", bedrock)]
     {
         let said = |role| format!(r#"{{"role":"{role}","content":{content}}}"#);
         let sent = ["system", "user", "user", "user", "user"].map(said);
         let bodies = sent.map(|message| stored(&serde_json::from_str(&message).unwrap(), Some(format)));
         let request = made(&shown(&bodies), format, false).unwrap();
-        let is_marked = |json: &Value| json.to_string().contains(mark);
+        let is_marked = |json: &Value| json.to_string().contains(breakpoint);
         assert!(is_marked(&request["system"]), "{request:#}");
         let blocks = messages(&request).iter().flat_map(|message| message["content"].as_array().unwrap());
         let marked: Vec<bool> = blocks.map(is_marked).collect();
@@ -438,14 +438,14 @@ const SUMMARY: &str = r#""role":"system","parts":[{"type":"text","text":"Much wa
 const STEPS: [&[Event]; 9] = [
     &[Event::Ask],
     &[Event::Ask, Event::Reply],
-    &[Event::Ask, Event::Call(1), Event::Answer { count: 9, reversed: false }, Event::Reply],
+    &[Event::Ask, Event::Call(1), Event::ToolResult { count: 9, reversed: false }, Event::Reply],
     &[
         Event::Ask,
         Event::Call(3),
-        Event::Answer { count: 2, reversed: true },
-        Event::Answer { count: 9, reversed: false },
+        Event::ToolResult { count: 2, reversed: true },
+        Event::ToolResult { count: 9, reversed: false },
     ],
-    &[Event::Ask, Event::Call(2), Event::Show, Event::Reply, Event::Answer { count: 9, reversed: false }],
+    &[Event::Ask, Event::Call(2), Event::Show, Event::Reply, Event::ToolResult { count: 9, reversed: false }],
     &[Event::Ask, Event::Silence],
     &[Event::Show, Event::Muse],
     &[Event::Ask, Event::Search],
@@ -456,11 +456,11 @@ const STEPS: [&[Event]; 9] = [
 const ROUNDS: [&[Event]; 4] = [
     &[Event::Ask, Event::Reply],
     &[Event::Show, Event::Reply],
-    &[Event::Ask, Event::Call(2), Event::Answer { count: 9, reversed: false }, Event::Reply],
+    &[Event::Ask, Event::Call(2), Event::ToolResult { count: 9, reversed: false }, Event::Reply],
     &[Event::Ask, Event::Search],
 ];
 
-/// Whether `request` begins with the messages of `before`. Some vendors require that user and assistant
+/// Whether `request` begins with the messages of `before`. Some providers require that user and assistant
 /// alternate. There, the last message of the user may have become longer.
 fn begins_with(request: &Value, before: &Value) -> bool {
     let (all, first) = (messages(request), messages(before));

@@ -1,7 +1,7 @@
 //! Unusual messages that may be stored: old ones, those of other programs, and those that a policy has
 //! edited.
 
-/// Members of messages, without braces. Several share an id. So calls and results occur twice, late, or
+/// Fields of messages, without braces. Several share an id. So calls and results occur twice, late, or
 /// alone.
 pub(super) const ODD: [&str; 45] = [
     r#""role":"tool","parts":[{"type":"text","text":"41 pieces"}],"metadata":{}"#,
@@ -47,6 +47,6 @@ pub(super) const ODD: [&str; 45] = [
     r#""role":"assistant","parts":[{"type":"server_tool_use","id":"s2","name":"code_execution","input":{}},{"type":"tool_use","id":"a","name":"see","input":{},"caller":{"type":"code_execution_20250825","tool_id":"s2"}}],"metadata":{},"sent_as":"content""#,
     r#""role":"assistant","parts":[{"type":"code_execution_tool_result","tool_use_id":"s2","content":{}},{"type":"compaction","content":"Much."}],"metadata":{},"sent_as":"content""#,
     r#""role":"assistant","parts":[{"type":"tool-pay","toolCallId":"p","state":"approval-responded","input":{},"approval":{"id":"ok2","approved":false}}],"metadata":{},"id":"m""#,
-    r#""role":"assistant","parts":[{"type":"function","function":{"name":"stock","arguments":"{}"}}],"metadata":{},"content":null,"function_call":{"name":"stock","arguments":"{}"},"sent_as":"beside""#,
+    r#""role":"assistant","parts":[{"type":"function","function":{"name":"stock","arguments":"{}"}}],"metadata":{},"content":null,"function_call":{"name":"stock","arguments":"{}"},"sent_as":"extra""#,
     r#""role":"user","parts":[{"type":"file","mediaType":"text/csv","data":"YSxi"},{"type":"file","mediaType":"text/plain","data":"?"}],"metadata":{},"sent_as":"content""#,
 ];

@@ -8,11 +8,11 @@ use serde_json::{Value, json};
 use super::super::super::Format;
 use super::super::super::original::original;
 use super::super::{Change, Target};
-use super::rare::{asked, bodies, question, said};
+use super::rare::{asked, bodies, said, user_message};
 use super::sdk::{Event, Talk, stored};
 use super::{ROUNDS, changes, made, messages, shown, written};
 
-/// Adds something that no provider has invented yet to a message, or puts an item in its place.
+/// Adds something that no provider has invented yet to a message, or puts an item instead.
 fn invent(sent: &mut Vec<Value>, at: usize, kind: u8, name: &str, format: Format) {
     let value = json!({"text": ["not", "read"], "n": 1});
     let has_types = !matches!(format, Format::Gemini | Format::Bedrock);
@@ -34,13 +34,13 @@ proptest! {
 
     #[test]
     fn what_is_unknown_returns_to_its_format_and_is_noted_in_others(
-        steps in vec(0..ROUNDS.len(), 1..4), place: Index, kind in 0..4_u8, name in "novel[a-z_]{0,6}",
+        steps in vec(0..ROUNDS.len(), 1..4), position: Index, kind in 0..4_u8, name in "novel[a-z_]{0,6}",
     ) {
         for format in Format::ALL {
             let mut talk = Talk::default();
             let events = steps.iter().flat_map(|step| ROUNDS[*step]).chain([&Event::Ask]);
             let mut sent: Vec<Value> = events.flat_map(|event| talk.next(*event, format)).collect();
-            let at = place.index(sent.len());
+            let at = position.index(sent.len());
             invent(&mut sent, at, kind, &name, format);
             let seq = 1 + at as u64;
             let bodies: Vec<String> = sent.iter().map(|message| stored(message, Some(format))).collect();
@@ -65,7 +65,7 @@ proptest! {
 fn unknown_fields_stay_out_unless_the_format_is_named() {
     let sent = json!({"role": "user", "content": "Well?", "user_email": "a@example.com"});
     let unnamed = [stored(&sent, None)];
-    assert_eq!(messages(&made(&shown(&unnamed), Format::OpenaiChat, false).unwrap()), [question()]);
+    assert_eq!(messages(&made(&shown(&unnamed), Format::OpenaiChat, false).unwrap()), [user_message()]);
     assert_eq!(changes(&shown(&unnamed), Format::OpenaiChat), [(1, Change::UnnamedField)]);
 }
 
@@ -84,7 +84,8 @@ fn what_describes_a_response_stays_out_without_a_note() {
     let content = json!([{"type": "text", "text": "Yes.", "citations": null}]);
     let response = json!({"id": "msg_1", "type": "message", "role": "assistant", "content": content,
         "usage": {"output_tokens": 1}, "diagnostics": {"novel": 1}});
-    let bodies = [question(), response, question()].map(|sent| stored(&sent, Some(Format::Anthropic)));
+    let bodies =
+        [user_message(), response, user_message()].map(|sent| stored(&sent, Some(Format::Anthropic)));
     let request = made(&shown(&bodies), Format::Anthropic, false).unwrap();
     assert_eq!(messages(&request)[1], said("assistant", json!([{"type": "text", "text": "Yes."}])));
     assert!(Format::ALL.iter().all(|format| changes(&shown(&bodies), *format).is_empty()));
@@ -114,12 +115,12 @@ fn tools_that_the_provider_ran_stay_in_the_reply() {
         (Format::Bedrock, vec![said("assistant", bedrock)]),
         (Format::AiSdk, vec![said("assistant", sdk)]),
     ] {
-        let bodies = bodies(&[&[question()], &reply[..], &[question()]].concat());
+        let bodies = bodies(&[&[user_message()], &reply[..], &[user_message()]].concat());
         let request = written(&shown(&bodies), format, false).unwrap();
         assert_eq!(messages(&request)[1..=reply.len()], reply);
         assert!(changes(&shown(&bodies), Format::Gemini).contains(&(2, Change::ForeignTool)));
     }
-    let without_program = bodies(&[&[question()], &responses[2..]].concat());
+    let without_program = bodies(&[&[user_message()], &responses[2..]].concat());
     let request = written(&shown(&without_program), Format::OpenaiResponses, false).unwrap().to_string();
     assert!(!request.contains("caller") && request.contains("42"), "{request}");
 }
@@ -130,7 +131,7 @@ fn a_call_of_anthropic_may_stay_open_for_more_results() {
         |status| said("user", json!([{"type": "tool_result", "tool_use_id": "a", "status": status}]));
     let call = said("assistant", json!([{"type": "tool_use", "id": "a", "name": "build", "input": {}}]));
     let sent =
-        [question(), call, result("running"), said("assistant", json!("Waiting.")), result("completed")];
+        [user_message(), call, result("running"), said("assistant", json!("Waiting.")), result("completed")];
     assert_eq!(messages(&written(&shown(&bodies(&sent)), Format::Anthropic, false).unwrap()), sent);
 }
 
@@ -141,10 +142,10 @@ fn a_system_message_keeps_its_role_where_it_needs_it() {
     let request = |sent: &[Value]| {
         messages(&written(&shown(&bodies(sent)), Format::Anthropic, false).unwrap()).to_vec()
     };
-    let placed = [question(), reply.clone(), question(), adds.clone()];
-    assert_eq!(request(&placed), placed);
-    assert_eq!(request(&[question(), reply, adds, question()]), placed);
-    assert_eq!(request(&[question(), said("system", json!("Well?"))]), [question(), question()]);
+    let expected = [user_message(), reply.clone(), user_message(), adds.clone()];
+    assert_eq!(request(&expected), expected);
+    assert_eq!(request(&[user_message(), reply, adds, user_message()]), expected);
+    assert_eq!(request(&[user_message(), said("system", json!("Well?"))]), [user_message(), user_message()]);
 }
 
 #[test]
@@ -173,7 +174,7 @@ fn text_and_files_in_wrappers_and_results_reach_other_providers() {
     for (sent, content) in cases {
         for format in [Format::OpenaiChat, Format::OpenaiResponses, Format::Anthropic, Format::AiSdk] {
             let request =
-                json!(asked(&[question(), call.clone(), sent.clone()], format).unwrap()).to_string();
+                json!(asked(&[user_message(), call.clone(), sent.clone()], format).unwrap()).to_string();
             assert!(request.contains(content) && !request.contains(r#""media""#), "{request}");
         }
     }
@@ -184,7 +185,7 @@ fn a_ui_message_keeps_what_its_calls_carry() {
     let options = json!({"google": {"thoughtSignature": "c2ln"}});
     let call = json!({"type": "tool-see", "toolCallId": "a", "state": "output-available", "input": {},
         "output": 41, "callProviderMetadata": options});
-    let sent = [question(), json!({"id": "m", "role": "assistant", "parts": [call]})];
+    let sent = [user_message(), json!({"id": "m", "role": "assistant", "parts": [call]})];
     let request = asked(&sent, Format::AiSdk).unwrap();
     assert_eq!([1, 2].map(|at| &request[at]["content"][0]["providerOptions"]), [&options; 2]);
     assert_eq!(asked(&sent, Format::Gemini).unwrap()[1]["parts"][0]["thoughtSignature"], "c2ln");

@@ -1,4 +1,4 @@
-//! What the generated conversations lack, as SDKs have it: rare blocks, members and states.
+//! What the generated conversations lack, as SDKs have it: rare blocks, fields and states.
 
 use serde_json::{Value, json};
 
@@ -12,7 +12,7 @@ pub(super) fn said(role: &str, content: Value) -> Value {
     json!({"role": role, "content": content})
 }
 
-pub(super) fn question() -> Value {
+pub(super) fn user_message() -> Value {
     said("user", json!("Well?"))
 }
 
@@ -28,13 +28,13 @@ pub(super) fn asked(sent: &[Value], format: Format) -> Result<Vec<Value>, Unread
 #[test]
 fn openai_gets_no_id_of_a_ui_message() {
     let sent = json!({"id": "aB3xK9", "role": "user", "parts": [{"type": "text", "text": "Well?"}]});
-    assert_eq!(asked(&[sent], Format::OpenaiResponses).unwrap(), [question()]);
+    assert_eq!(asked(&[sent], Format::OpenaiResponses).unwrap(), [user_message()]);
 }
 
 #[test]
-fn pictures_of_googles_python_sdk_become_standard_base64() {
-    let picture = json!({"inlineData": {"mimeType": "image/png", "data": "a-b_"}});
-    let sent = [json!({"role": "user", "parts": [picture]})];
+fn images_of_googles_python_sdk_become_standard_base64() {
+    let image = json!({"inlineData": {"mimeType": "image/png", "data": "a-b_"}});
+    let sent = [json!({"role": "user", "parts": [image]})];
     for format in Format::ALL {
         let request = json!(asked(&sent, format).unwrap()).to_string();
         assert!(request.contains(if format == Format::Gemini { "a-b_" } else { "a+b/" }), "{request}");
@@ -43,8 +43,11 @@ fn pictures_of_googles_python_sdk_become_standard_base64() {
 
 #[test]
 fn a_compaction_of_anthropic_is_not_one_of_openai() {
-    let sent =
-        [question(), said("assistant", json!([{"type": "compaction", "content": "Much."}])), question()];
+    let sent = [
+        user_message(),
+        said("assistant", json!([{"type": "compaction", "content": "Much."}])),
+        user_message(),
+    ];
     assert_eq!(asked(&sent, Format::Anthropic).unwrap(), sent);
     assert_eq!(asked(&sent, Format::OpenaiResponses).unwrap()[1], said("assistant", json!("Much.")));
 }
@@ -57,19 +60,19 @@ fn a_tool_of_anthropic_waits_for_those_of_the_client() {
     let code = json!({"type": "server_tool_use", "id": "s", "name": "code_execution", "input": {}});
     let done = json!({"type": "code_execution_tool_result", "tool_use_id": "s", "content": {}});
     let sent = [
-        question(),
+        user_message(),
         said("assistant", json!([code, call("a")])),
         result("a"),
         said("assistant", json!([call("b")])),
         result("b"),
         said("assistant", json!([done, {"type": "text", "text": "82."}])),
-        question(),
+        user_message(),
     ];
     for end in [3, 5, 7] {
         assert_eq!(asked(&sent[..end], Format::Anthropic).unwrap(), sent[..end]);
     }
     // The user interrupts it, or the window has lost its call.
-    for sent in [[&sent[..5], &[question()]].concat(), [&sent[..1], &sent[3..]].concat()] {
+    for sent in [[&sent[..5], &[user_message()]].concat(), [&sent[..1], &sent[3..]].concat()] {
         let request = json!(asked(&sent, Format::Anthropic).unwrap()).to_string();
         assert!(request.contains("tool_use") && !request.contains("code_execution"), "{request}");
     }
@@ -77,44 +80,44 @@ fn a_tool_of_anthropic_waits_for_those_of_the_client() {
 
 #[test]
 fn the_ai_sdk_learns_what_the_user_has_decided() {
-    let answer = |state, approval| {
+    let message = |state, approval| {
         let call =
             json!({"type": "tool-pay", "toolCallId": "c", "state": state, "input": {}, "approval": approval});
         json!({"id": "2", "role": "assistant", "parts": [{"type": "step-start"}, call]})
     };
-    let undecided = answer("approval-requested", json!({"id": "ok"}));
-    let decided = answer("approval-responded", json!({"id": "ok", "approved": false, "reason": "Dear."}));
+    let undecided = message("approval-requested", json!({"id": "ok"}));
+    let decided = message("approval-responded", json!({"id": "ok", "approved": false, "reason": "Dear."}));
     let call = json!({"type": "tool-call", "toolCallId": "c", "toolName": "pay", "input": {}});
     let asks = json!({"type": "tool-approval-request", "approvalId": "ok", "toolCallId": "c"});
     let denies =
         json!({"type": "tool-approval-response", "approvalId": "ok", "approved": false, "reason": "Dear."});
-    let expected = [question(), said("assistant", json!([call, asks])), said("tool", json!([denies]))];
+    let expected = [user_message(), said("assistant", json!([call, asks])), said("tool", json!([denies]))];
     let waits = Err(Unready::AwaitingResults { ids: vec!["c".into()] });
 
-    assert_eq!(asked(&[question(), undecided.clone()], Format::AiSdk), waits);
-    assert_eq!(asked(&[question(), decided.clone()], Format::AiSdk).unwrap(), expected);
-    let both = [question(), undecided, decided];
+    assert_eq!(asked(&[user_message(), undecided.clone()], Format::AiSdk), waits);
+    assert_eq!(asked(&[user_message(), decided.clone()], Format::AiSdk).unwrap(), expected);
+    let both = [user_message(), undecided, decided];
     assert_eq!(asked(&both, Format::AiSdk).unwrap(), expected);
     for (sent, format) in
-        [(both.to_vec(), Format::Anthropic), ([&both[..], &[question()]].concat(), Format::AiSdk)]
+        [(both.to_vec(), Format::Anthropic), ([&both[..], &[user_message()]].concat(), Format::AiSdk)]
     {
         let request = json!(asked(&sent, format).unwrap()).to_string();
         assert_eq!(request.matches("did not allow").count(), 1, "{request}");
     }
-    let allowed = answer("approval-responded", json!({"id": "ok", "approved": true}));
-    assert_eq!(asked(&[question(), allowed], Format::Anthropic), waits);
+    let allowed = message("approval-responded", json!({"id": "ok", "approved": true}));
+    assert_eq!(asked(&[user_message(), allowed], Format::Anthropic), waits);
 }
 
 #[test]
 fn what_an_sdk_has_parsed_does_not_go_back() {
     let function = json!({"name": "see", "arguments": "{}", "parsed_arguments": {}});
     let sent = [
-        question(),
+        user_message(),
         json!({"role": "assistant", "tool_calls": [{"id": "a", "type": "function", "function": function}]}),
         json!({"type": "function_call", "call_id": "b", "name": "see", "arguments": "{}", "parsed_arguments": {}}),
         said("assistant", json!([{"type": "output_text", "text": "1", "parsed": 1}])),
         said("assistant", json!([{"type": "text", "text": "1", "parsed_output": 1}])),
-        question(),
+        user_message(),
     ];
     for format in Format::ALL {
         let request = json!(asked(&sent, format).unwrap()).to_string();
@@ -123,25 +126,25 @@ fn what_an_sdk_has_parsed_does_not_go_back() {
 }
 
 #[test]
-fn an_empty_answer_of_gemini_is_taken_and_left_out() {
+fn an_empty_reply_of_gemini_is_taken_and_left_out() {
     for empty in [json!({"role": "model"}), json!({"role": "model", "parts": null})] {
         assert_eq!(stored(&empty, Some(Format::Gemini)), stored(&empty, None));
-        assert_eq!(asked(&[question(), empty], Format::Gemini).unwrap().len(), 1);
+        assert_eq!(asked(&[user_message(), empty], Format::Gemini).unwrap().len(), 1);
     }
 }
 
 #[test]
-fn an_answer_without_content_is_shown_and_given_back() {
+fn a_reply_without_content_is_shown_and_given_back() {
     let audio = json!({"id": "audio_1", "data": "AA==", "expires_at": 1, "transcript": "No."});
     let call = json!({"name": "see", "arguments": "{}"});
-    for (member, value) in [("refusal", json!("No.")), ("audio", audio), ("function_call", call.clone())] {
-        let answer = json!({"role": "assistant", "content": null, "tool_calls": null, member: value});
-        let body = stored(&answer, Some(Format::OpenaiChat));
-        assert_eq!(original(&body, Format::OpenaiChat), Some(answer.to_string()));
+    for (field, value) in [("refusal", json!("No.")), ("audio", audio), ("function_call", call.clone())] {
+        let reply = json!({"role": "assistant", "content": null, "tool_calls": null, field: value});
+        let body = stored(&reply, Some(Format::OpenaiChat));
+        assert_eq!(original(&body, Format::OpenaiChat), Some(reply.to_string()));
         assert_eq!(stored(&serde_json::from_str(&format!("{{{body}}}")).unwrap(), None), body, "a copy");
-        if member == "function_call" {
+        if field == "function_call" {
             let result = json!({"role": "function", "name": "see", "content": "41"});
-            let request = asked(&[question(), answer, result], Format::OpenaiChat).unwrap();
+            let request = asked(&[user_message(), reply, result], Format::OpenaiChat).unwrap();
             assert_eq!(
                 (&request[1]["tool_calls"][0]["function"], &request[2]["role"]),
                 (&call, &json!("tool"))
@@ -149,7 +152,7 @@ fn an_answer_without_content_is_shown_and_given_back() {
             continue;
         }
         for format in [Format::OpenaiChat, Format::Anthropic] {
-            let request = asked(&[question(), answer.clone(), question()], format).unwrap();
+            let request = asked(&[user_message(), reply.clone(), user_message()], format).unwrap();
             assert_eq!(request[1], said("assistant", json!("No.")));
         }
     }

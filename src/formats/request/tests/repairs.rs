@@ -5,10 +5,10 @@ use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 
 use super::super::super::Format;
-use super::super::{Change, Shown, Target, Unready, Window, request};
-use super::rare::{asked, bodies, question, said};
+use super::super::{Change, RequestInput, Shown, Target, Unready, request};
+use super::rare::{asked, bodies, said, user_message};
 use super::{changes, messages, shown, window, written};
-use crate::formats::providers::rules;
+use crate::providers::rules;
 
 /// Makes a strict request, and checks it as the chat templates of Mistral and Gemma do.
 pub(super) fn strict(shown: &[Shown<'_>]) -> Result<Value, Unready> {
@@ -36,7 +36,7 @@ fn a_repaired_call_keeps_its_other_fields() {
     };
     let repaired = |call: Value| {
         let result = json!({"role": "tool", "tool_call_id": call["id"], "content": "41"});
-        let bodies = bodies(&[question(), json!({"role": "assistant", "tool_calls": [call]}), result]);
+        let bodies = bodies(&[user_message(), json!({"role": "assistant", "tool_calls": [call]}), result]);
         let request = written(&shown(&bodies), Format::OpenaiChat, false).unwrap();
         let (call, result) = (&messages(&request)[1]["tool_calls"][0], &messages(&request)[2]);
         assert_eq!(call["id"], result["tool_call_id"]);
@@ -53,7 +53,7 @@ fn a_repaired_call_keeps_its_other_fields() {
 
 #[test]
 fn parsed_output_is_sent_as_text() {
-    let bodies = bodies(&[question(), said("assistant", json!({"age": 3})), question()]);
+    let bodies = bodies(&[user_message(), said("assistant", json!({"age": 3})), user_message()]);
     let request = written(&shown(&bodies), Format::OpenaiChat, false).unwrap();
     assert_eq!(messages(&request)[1]["content"], r#"{"age":3}"#);
     assert_eq!(changes(&shown(&bodies), Format::OpenaiChat), [(2, Change::ContentAsText)]);
@@ -72,7 +72,7 @@ fn attached(images: &[Value], format: Format, cut_to: Option<f64>) -> (usize, u6
     let bodies = bodies(&images.iter().map(|image| said("user", json!([image]))).collect::<Vec<_>>());
     let shown = shown(&bodies);
     let (request, mut json) =
-        (request(Window { cut_to, ..window(&shown) }, format.into()).unwrap(), Vec::new());
+        (request(RequestInput { cut_to, ..window(&shown) }, format.into()).unwrap(), Vec::new());
     request.write(&mut json);
     let count = String::from_utf8(json).unwrap().matches("iVBOR").count();
     assert_eq!(count + request.notes.len(), images.len());
@@ -100,7 +100,7 @@ fn a_media_type_follows_the_content() {
     let result =
         |image| said("user", json!([{"type": "tool_result", "tool_use_id": "a", "content": [image]}]));
     let call = said("assistant", json!([{"type": "tool_use", "id": "a", "name": "see", "input": {}}]));
-    let sent = [question(), call, result(wrong)];
+    let sent = [user_message(), call, result(wrong)];
     assert_eq!(asked(&sent, Format::Anthropic).unwrap()[2], result(right));
     assert_eq!(changes(&shown(&bodies(&sent)), Format::Anthropic), [(3, Change::MediaType)]);
 }

@@ -1,4 +1,4 @@
-//! Generates conversations in the shape of each vendor, with everything that may go wrong in them.
+//! Generates conversations in the shape of each provider, with everything that may go wrong in them.
 
 use serde_json::{Value, json};
 
@@ -9,17 +9,17 @@ use super::super::super::intake::Message;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Event {
     Ask,
-    /// The user sends a picture or a document.
+    /// The user sends an image or a document.
     Show,
     Reply,
     /// The stream broke off before the model said anything.
     Silence,
     /// The stream broke off after the reasoning.
     Muse,
-    /// Number of calls made at once.
+    /// Number of calls made in parallel.
     Call(u8),
     /// Results for the oldest `count` calls that still wait. The newest comes first if `reversed`.
-    Answer {
+    ToolResult {
         count: u8,
         reversed: bool,
     },
@@ -28,7 +28,7 @@ pub(super) enum Event {
     /// A result without a call.
     Stray,
     Instruct,
-    /// The vendor runs a tool itself.
+    /// The provider runs a tool itself.
     Search,
 }
 
@@ -36,12 +36,12 @@ pub(super) const EVENTS: [Event; 16] = [
     Event::Ask,
     Event::Reply,
     Event::Call(1),
-    Event::Answer { count: 1, reversed: false },
-    Event::Answer { count: 9, reversed: false },
+    Event::ToolResult { count: 1, reversed: false },
+    Event::ToolResult { count: 9, reversed: false },
     Event::Show,
     Event::Call(3),
-    Event::Answer { count: 9, reversed: true },
-    Event::Answer { count: 2, reversed: true },
+    Event::ToolResult { count: 9, reversed: true },
+    Event::ToolResult { count: 2, reversed: true },
     Event::Call(2),
     Event::Silence,
     Event::Muse,
@@ -57,7 +57,7 @@ pub(super) struct Talk {
     made: usize,
     /// Id and tool name of each call without a result.
     waiting: Vec<(String, String)>,
-    answered: Option<(String, String)>,
+    last_result: Option<(String, String)>,
 }
 
 const PIXEL: &str = "iVBORw0KGgo=";
@@ -81,17 +81,17 @@ impl Talk {
                 self.waiting.extend(calls.clone());
                 called(n, &calls, format)
             }
-            Event::Answer { count, reversed } => {
+            Event::ToolResult { count, reversed } => {
                 let count = usize::from(count).min(self.waiting.len());
                 let mut results: Vec<_> = self.waiting.drain(..count).collect();
-                self.answered = results.last().cloned().or(self.answered.take());
+                self.last_result = results.last().cloned().or(self.last_result.take());
                 if reversed {
                     results.reverse();
                 }
-                answers(&results, format)
+                tool_results(&results, format)
             }
-            Event::Repeat => answers(&self.answered.clone().into_iter().collect::<Vec<_>>(), format),
-            Event::Stray => answers(&[(format!("gone_{n}"), "tool_0".to_owned())], format),
+            Event::Repeat => tool_results(&self.last_result.clone().into_iter().collect::<Vec<_>>(), format),
+            Event::Stray => tool_results(&[(format!("gone_{n}"), "tool_0".to_owned())], format),
             Event::Instruct => vec![said("system", &format!("Rule {n}."), format)],
             Event::Search => searched(n, format),
         }
@@ -214,7 +214,7 @@ fn called(n: usize, calls: &[(String, String)], format: Format) -> Vec<Value> {
     }
 }
 
-fn answers(calls: &[(String, String)], format: Format) -> Vec<Value> {
+fn tool_results(calls: &[(String, String)], format: Format) -> Vec<Value> {
     let part = |(id, name): &(String, String)| match format {
         Format::OpenaiChat => json!({"role": "tool", "tool_call_id": id, "content": format!("41 of {id}")}),
         Format::OpenaiResponses => json!({"type": "function_call_output", "call_id": id, "output": "41"}),
@@ -260,6 +260,6 @@ fn searched(n: usize, format: Format) -> Vec<Value> {
 /// A message as it is stored.
 pub(super) fn stored(message: &Value, format: Option<Format>) -> String {
     let json = message.to_string();
-    let read = Message::read(&json, format).unwrap_or_else(|refused| panic!("{refused}: {json}"));
+    let read = Message::read(&json, format).unwrap_or_else(|rejected| panic!("{rejected}: {json}"));
     String::from_utf8(read.body().to_vec()).unwrap()
 }

@@ -1,57 +1,73 @@
 //! A request with gaps, filled with the sections of an earlier request, equals the one of all messages.
 
 use std::ops::Range;
+use std::sync::Arc;
 
 use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::sample::Index;
 
-use super::super::{Gap, Section, Shown, Target, Window, request, request_around};
+use super::super::{Gap, RequestInput, Section, Shown, Target, request, request_with_gaps};
 use super::sdk::{EVENTS, Event};
 use super::{ODD, ROUNDS, STEPS, bodies, shown, window};
-use crate::formats::Format;
+use crate::Format;
 
-/// Every section of a request that reaches from one seam to the next: its seqs and its JSON.
-fn sections(window: Window<'_>, target: Target) -> Vec<(Range<u64>, Vec<u8>, Section)> {
+/// Every section of a request that reaches from one boundary to the next, with the seqs that it covers.
+fn sections(window: RequestInput<'_>, target: Target) -> Vec<(Range<u64>, Arc<Section>)> {
     let Ok(request) = request(window, target) else { return Vec::new() };
     let mut json = Vec::new();
-    let seams = request.write(&mut json);
-    let sections = seams.windows(2).filter_map(|pair| {
+    let boundaries = request.write(&mut json);
+    let seq = |position: usize| window.messages[position].seq;
+    let sections = boundaries.windows(2).filter_map(|pair| {
         let (from, to) = (pair[0], pair[1]);
-        let section = request.section(from.before..to.before)?;
-        let seqs = window.messages[from.before].seq..window.messages[to.before].seq;
-        Some((seqs, json[from.offset..to.offset].to_vec(), section))
+        let section = Section {
+            json: json[from.offset..to.offset].to_vec().into(),
+            first_seq: seq(from.before),
+            last_seq: seq(to.before - 1),
+            ..Section::default()
+        };
+        let section = request.check_section(section, from.before..to.before)?;
+        Some((seq(from.before)..seq(to.before), Arc::new(section)))
     });
     sections.collect()
 }
 
 /// Checks the later request with those sections of the earlier one that it has and `is_chosen` picks. Returns
 /// how many it has reused.
-fn check(earlier: Window<'_>, later: Window<'_>, target: Target, is_chosen: impl Fn(usize) -> bool) -> usize {
+fn check(
+    earlier: RequestInput<'_>,
+    later: RequestInput<'_>,
+    target: Target,
+    is_chosen: impl Fn(usize) -> bool,
+) -> usize {
     let sections = sections(earlier, target);
-    let seqs_in = |window: Window<'_>, seqs: &Range<u64>| -> Vec<u64> {
+    let seqs_in = |window: RequestInput<'_>, seqs: &Range<u64>| -> Vec<u64> {
         window.messages.iter().map(|shown| shown.seq).filter(|seq| seqs.contains(seq)).collect()
     };
     let chosen =
         sections.iter().enumerate().filter(|(index, _)| is_chosen(*index)).map(|(_, section)| section);
-    let reused: Vec<_> = chosen.filter(|(seqs, ..)| seqs_in(earlier, seqs) == seqs_in(later, seqs)).collect();
-    let is_read = |shown: &&Shown<'_>| !reused.iter().any(|(seqs, ..)| seqs.contains(&shown.seq));
+    let reused: Vec<_> = chosen.filter(|(seqs, _)| seqs_in(earlier, seqs) == seqs_in(later, seqs)).collect();
+    let is_read = |shown: &&Shown<'_>| !reused.iter().any(|(seqs, _)| seqs.contains(&shown.seq));
     let read: Vec<Shown<'_>> = later.messages.iter().filter(is_read).copied().collect();
     let before = |seqs: &Range<u64>| read.partition_point(|shown| shown.seq < seqs.start);
     let gaps: Vec<_> =
-        reused.iter().map(|(seqs, _, section)| Gap { before: before(seqs), section }).collect();
+        reused.iter().map(|(seqs, section)| Gap { before: before(seqs), section: section.clone() }).collect();
 
-    let Some(made) = request_around(Window { messages: &read, ..later }, &gaps, target) else { return 0 };
+    let Some(made) = request_with_gaps(RequestInput { messages: &read, ..later }, &gaps, target) else {
+        return 0;
+    };
     let mut json = Vec::new();
-    let seams = made.write(&mut json);
-    for (gap, (_, filling, _)) in gaps.iter().zip(&reused).rev() {
-        let Some(seam) = seams.iter().find(|seam| seam.before == gap.before) else { return 0 };
-        json.splice(seam.offset..seam.offset, filling.iter().copied());
+    let boundaries = made.write(&mut json);
+    for gap in gaps.iter().rev() {
+        let Some(boundary) = boundaries.iter().find(|boundary| boundary.before == gap.before) else {
+            return 0;
+        };
+        json.splice(boundary.offset..boundary.offset, gap.section.json.iter().copied());
     }
     let (whole, mut expected) = (request(later, target).unwrap(), Vec::new());
     whole.write(&mut expected);
     assert_eq!(String::from_utf8(json), String::from_utf8(expected), "{target:?}");
-    let notes = made.notes.len() + gaps.iter().map(|gap| gap.section.notes).sum::<usize>();
+    let notes = made.notes.len() + gaps.iter().map(|gap| gap.section.note_count).sum::<usize>();
     assert_eq!((notes, made.displaced_by), (whole.notes.len(), whole.displaced_by), "{target:?}");
     gaps.len()
 }
@@ -65,7 +81,7 @@ fn targets() -> impl Iterator<Item = Target> {
 fn events() -> impl Strategy<Value = Vec<(Event, Format)>> {
     let step = prop_oneof![
         12 => (0..3_usize).prop_map(|round| ROUNDS[round].to_vec()),
-        4 => Just(vec![Event::Call(1), Event::Answer { count: 1, reversed: false }]),
+        4 => Just(vec![Event::Call(1), Event::ToolResult { count: 1, reversed: false }]),
         4 => (0..STEPS.len()).prop_map(|step| STEPS[step].to_vec()),
         2 => (0..EVENTS.len()).prop_map(|event| vec![EVENTS[event]]),
     ];
@@ -102,13 +118,13 @@ proptest! {
         left_out in vec(0..16_usize, 0..4),
     ) {
         let mut bodies = bodies(&events);
-        for (odd, place) in &odd {
-            bodies.insert(place.index(bodies.len() + 1), ODD[*odd].to_owned());
+        for (odd, position) in &odd {
+            bodies.insert(position.index(bodies.len() + 1), ODD[*odd].to_owned());
         }
         let all = shown(&bodies);
         let messages = [chosen(&all, &earlier), chosen(&all, &later)];
-        let earlier = Window { rebound: earlier.3, ..window(&messages[0]) };
-        let later = Window { rebound: later.3, ..window(&messages[1]) };
+        let earlier = RequestInput { rebound: earlier.3, ..window(&messages[0]) };
+        let later = RequestInput { rebound: later.3, ..window(&messages[1]) };
         for target in targets() {
             check(earlier, later, target, |index| !left_out.contains(&index));
         }

@@ -1,9 +1,9 @@
-//! The texts of a reply read as they did where a request joins them.
+//! Where a request joins the texts of a reply, sentences and paragraphs stay as they were.
 
 use serde_json::{Value, json};
 
 use super::super::super::Format;
-use super::rare::{asked, bodies, question, said};
+use super::rare::{asked, bodies, said, user_message};
 use super::repairs::strict;
 use super::{messages, shown};
 
@@ -13,7 +13,7 @@ fn text(text: &str) -> Value {
 
 /// The string that stands for a reply in the requests that need one.
 fn joined(reply: Value) -> Value {
-    let sent = [question(), reply, question()];
+    let sent = [user_message(), reply, user_message()];
     let content = asked(&sent, Format::OpenaiResponses).unwrap()[1]["content"].take();
     assert_eq!(messages(&strict(&shown(&bodies(&sent))).unwrap())[1]["content"], content);
     content
@@ -50,7 +50,7 @@ fn paragraphs_stay_apart() {
         assert_eq!(joined(reply.clone()), "Wait.\n\nFound.", "{reply}");
     }
     let user = said("user", json!([text("One "), text("two")]));
-    let sent = [user, said("assistant", json!("Wait.")), said("assistant", json!([cited])), question()];
+    let sent = [user, said("assistant", json!("Wait.")), said("assistant", json!([cited])), user_message()];
     let request = strict(&shown(&bodies(&sent))).unwrap();
     let expected = [said("user", json!("One \n\ntwo")), said("assistant", json!("Wait.\n\nFound."))];
     assert_eq!(messages(&request)[..2], expected);

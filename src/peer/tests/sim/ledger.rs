@@ -13,10 +13,10 @@ use super::*;
 /// The methods: what the service does with a call.
 pub(super) const ECHO: u16 = 1;
 pub(super) const SLOW: u16 = 2;
-pub(super) const REFUSE: u16 = 3;
+pub(super) const REJECT: u16 = 3;
 pub(super) const PANIC: u16 = 4;
 
-const REFUSAL: &str = "as asked";
+const REJECTION: &str = "as asked";
 const HEAD_BYTES: usize = 8 + 16;
 
 /// Random bytes. The body of each call is a piece of them.
@@ -81,9 +81,9 @@ impl Ledger {
     }
 
     /// Checks all calls. Returns the trace, or panics with it if something is wrong:
-    /// - A call that was answered or refused was served exactly once.
+    /// - A call that got a response or a rejection was served exactly once.
     /// - A call that was not sent was never served, any other at most once.
-    /// - Answered calls of one burst were served in order.
+    /// - Successful calls of one burst were served in order.
     pub(super) fn check(&self) -> String {
         let inner = self.0.lock();
         let mut findings = inner.findings.clone();
@@ -98,8 +98,8 @@ impl Ledger {
         for (id, call) in &inner.calls {
             let served = times.get(id).map_or(&[][..], Vec::as_slice);
             let is_sound = match &call.outcome {
-                Some(Ok(body)) => served.len() == 1 && *body == answer_of(*id, call.method),
-                Some(Err(CallError::Refused(why))) => served.len() == 1 && why == REFUSAL,
+                Some(Ok(body)) => served.len() == 1 && *body == response_to(*id, call.method),
+                Some(Err(CallError::Rejected(why))) => served.len() == 1 && why == REJECTION,
                 Some(Err(CallError::NotSent(_))) => served.is_empty(),
                 Some(Err(CallError::Lost(_))) | None => served.len() <= 1,
             };
@@ -141,8 +141,8 @@ pub(super) fn body_of(id: u64, from: u128, size: usize) -> Bytes {
     body.freeze()
 }
 
-/// The answer to a call. Some answers are large, some are empty.
-fn answer_of(id: u64, method: u16) -> Bytes {
+/// The response to a call. Some responses are large, some are empty.
+fn response_to(id: u64, method: u16) -> Bytes {
     let size = Rng::new(id).below(4) * Rng::new(id + 1).below(100_000);
     body_of(id, method.into(), if id.is_multiple_of(5) { size as usize } else { (id % 7) as usize })
 }
@@ -154,7 +154,7 @@ pub(super) struct Server {
 }
 
 impl Service for Server {
-    fn call<'a>(&'a self, from: &'a Remote, method: u16, body: Bytes) -> Answer<'a> {
+    fn call<'a>(&'a self, from: &'a Remote, method: u16, body: Bytes) -> ResponseFuture<'a> {
         let id = u64::from_be_bytes(body[..8].try_into().unwrap());
         {
             let mut inner = self.ledger.0.lock();
@@ -168,11 +168,11 @@ impl Service for Server {
             match method {
                 ECHO => {}
                 SLOW => sleep(Duration::from_millis(Rng::new(id).below(3_000))).await,
-                REFUSE => return Err(Refused(REFUSAL.to_owned())),
+                REJECT => return Err(Rejected(REJECTION.to_owned())),
                 // `resume_unwind` does not call the panic hook, so nothing is printed.
                 _ => resume_unwind(Box::new("as asked")),
             }
-            Ok(answer_of(id, method))
+            Ok(response_to(id, method))
         })
     }
 }

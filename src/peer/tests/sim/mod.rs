@@ -11,7 +11,7 @@ mod network;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
-use self::ledger::{Call, ECHO, Ledger, PANIC, REFUSE, SLOW, Server, body_of};
+use self::ledger::{Call, ECHO, Ledger, PANIC, REJECT, SLOW, Server, body_of};
 use self::network::{Net, NodeNetwork};
 use super::*;
 use crate::testing::{Rng, for_seeds};
@@ -198,11 +198,11 @@ impl World {
                 let call = Call { to: other.id, method: ECHO, burst: u64::MAX, outcome: None };
                 let id = self.ledger.begin(node.id, lane, call);
                 let body = [body_of(id, node.id, 10)];
-                let answer = node.peers().call(other.id, lane, ECHO, &body, HEALED_AFTER).await;
-                if let Err(error) = &answer {
+                let result = node.peers().call(other.id, lane, ECHO, &body, HEALED_AFTER).await;
+                if let Err(error) = &result {
                     self.ledger.add_finding(format!("{id} fails when all is well again: {error}"));
                 }
-                self.ledger.end(id, answer);
+                self.ledger.end(id, result);
             }
         }
     }
@@ -261,7 +261,7 @@ impl Client {
         burst: u64,
         is_large: bool,
     ) -> impl Future<Output = ()> + use<> {
-        let method = [ECHO, ECHO, ECHO, ECHO, SLOW, SLOW, SLOW, REFUSE][self.rng.below(8) as usize];
+        let method = [ECHO, ECHO, ECHO, ECHO, SLOW, SLOW, SLOW, REJECT][self.rng.below(8) as usize];
         let method = if self.rng.chance(1) { PANIC } else { method };
         let size = match self.rng.below(20) {
             _ if is_large => 300_000,

@@ -84,7 +84,7 @@ impl Elections {
                     (*replica, *timer) = (group.replica(), ElectionTimer::new(now));
                 }
                 if let Some(reason) = group.broken() {
-                    // A core that has panicked or met a storage error answers no calls, and is not started
+                    // A core that has panicked or met a storage error serves no calls, and is not started
                     // again.
                     self.failure.raise(format!("Raft group {}: {reason}", group.number()), false);
                     return;
@@ -110,8 +110,8 @@ impl Elections {
         };
         // Learners and removed replicas call no elections, nor does a replica that lost entries it had
         // acknowledged.
-        if !may_stand || group.owes().is_some() {
-            let is_lost = leadership.leader.is_none_or(|node| !self.liveness.answers(node));
+        if !may_stand || group.missing_upto().is_some() {
+            let is_lost = leadership.leader.is_none_or(|node| !self.liveness.is_responsive(node));
             self.suspicious[usize::from(number)].store(is_lost, Ordering::Relaxed);
             return if is_lost { Election::Near } else { Election::Far };
         }

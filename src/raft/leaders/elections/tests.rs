@@ -37,7 +37,7 @@ impl Driver {
         Self { node: node.id, slots, liveness, heartbeats }
     }
 
-    /// Sends a heartbeat to another node, which answers it.
+    /// Sends a heartbeat to another node, which responds.
     async fn beat(&self, to: &Self) {
         let sent = Instant::now();
         let from = Remote {
@@ -50,7 +50,7 @@ impl Driver {
             protocol: 1,
         };
         to.heartbeats.call(&from, heartbeat::METHOD, self.heartbeats.encode()).await.unwrap();
-        self.liveness.answered(to.node, sent);
+        self.liveness.responded(to.node, sent);
     }
 
     fn leads(&self) -> bool {
@@ -92,7 +92,7 @@ async fn a_leader_without_a_majority_does_not_prevent_elections() {
     let cluster = Cluster::of(5, group::config()).await;
     cluster
         .net
-        .judge(move |_, call| if are_linked(call.from, call.to) { Fate::Served } else { Fate::Refused });
+        .judge(move |_, call| if are_linked(call.from, call.to) { Fate::Served } else { Fate::Rejected });
     let stop = CancellationToken::new();
     let drivers: Vec<Driver> = (0..5).map(|i| Driver::start(cluster.node(i), &stop)).collect();
     assert_ne!(leader_of(&drivers, are_linked).await.node, LEADER);
@@ -125,7 +125,7 @@ async fn a_replica_that_lost_data_waits_for_one_that_has_it() {
     }
     let started = Instant::now();
     cluster.net.judge(move |_, call| match (call.from, call.method) {
-        (1, method::PRE_VOTE) if started.elapsed() < LAST_TO_STAND => Fate::Refused,
+        (1, method::PRE_VOTE) if started.elapsed() < LAST_TO_STAND => Fate::Rejected,
         _ => Fate::Served,
     });
     let stop = CancellationToken::new();
@@ -152,7 +152,7 @@ async fn a_replica_that_lost_a_later_election_finds_a_leader_again() {
     let mut votes = 0;
     cluster.net.judge(move |_, call| {
         votes += usize::from(call.method == method::VOTE);
-        if call.method == method::VOTE && votes <= 2 { Fate::Refused } else { Fate::Served }
+        if call.method == method::VOTE && votes <= 2 { Fate::Rejected } else { Fate::Served }
     });
     let loser = &cluster.node(2).group;
     let (term, deadline) = (loser.term(), Instant::now() + PATIENCE / 3);
@@ -192,7 +192,7 @@ async fn no_election_is_near_while_a_learner_is_linked_to_its_leader() {
     let mut check = || elections.check(&learner.group, &mut timer, Instant::now());
     assert_eq!(check(), Election::Near, "it has not heard from its leader's node");
     learner.liveness.set_linked(LEADER, true);
-    learner.liveness.answered(LEADER, Instant::now());
+    learner.liveness.responded(LEADER, Instant::now());
     assert_eq!(check(), Election::Far);
     drop(elections);
     cluster.stop().await;

@@ -4,14 +4,14 @@
 //! everything before it in the journal is on disk. openraft asks for less.
 //!
 //! There is one exception. On a follower, openraft is told that new entries are on disk before they are. This
-//! saves a step of its core. **So an answer that tells a leader of entries must wait for
+//! saves a step of its core. **So a response that tells a leader of entries must wait for
 //! [`LogStore::synced`].** Nothing else that openraft does on a follower relies on the disk:
 //!
 //! - Before a replica grants a vote or becomes a candidate, its vote is synced, and so is everything before
 //!   it in the journal. So no vote and no new leader relies on entries that a power loss could take.
 //! - Committed entries are applied without waiting for the disk in any case. A checkpoint syncs the journal
 //!   before it writes the index.
-//! - Conflicting entries are removed by a frame behind theirs, which is synced before they are forgotten
+//! - Conflicting entries are removed by a frame after theirs, which is synced before they are forgotten
 //!   here.
 //!
 //! A leader's own entries are reported when they are on disk, because commits count them.
@@ -28,14 +28,14 @@ use parking_lot::Mutex;
 use tokio::task::yield_now;
 
 use super::codec::{self, ENTRY_HEADER_BYTES, ENTRY_OVERHEAD_BYTES, ImportBegin};
-use super::group_log::{GroupLog, ImageState, Retained};
+use super::group_log::{GroupLog, LocalSnapshotState, Retained};
 use super::log_reader::LogReader;
 use super::send_delays::SendDelays;
-use crate::journal::{Completion, Draft, FRAME_HEADER_BYTES, FrameKind, Journal, Position};
+use crate::journal::{Completion, FRAME_HEADER_BYTES, FrameKind, Journal, NewFrame, Position};
 use crate::raft::types::{Entry, LogId, ReplicaId, TypeConfig, Vote};
 
-/// openraft may hand over many entries at once. They are split into appends of about this many bytes, since
-/// one append must fit into a segment.
+/// openraft may hand over many entries in one call. They are split into appends of about this many bytes,
+/// since one append must fit into a segment.
 const APPEND_BYTES_MAX: u64 = 4 << 20;
 
 /// The log of one group. openraft's core, its readers and the state machine each have a clone. All clones
@@ -111,7 +111,7 @@ impl LogStore {
         let mut positions = Vec::with_capacity(blocks.len());
         // One append for each, since they may not fit into one segment together.
         for block in blocks {
-            let draft = Draft { kind: FrameKind::Import, group: self.group, payload: &[block] };
+            let draft = NewFrame { kind: FrameKind::Import, group: self.group, payload: &[block] };
             positions.extend(self.journal.append(&[draft], None).await.map_err(io::Error::other)?);
         }
         Ok(positions)
@@ -126,7 +126,7 @@ impl LogStore {
     /// The snapshot is installed: the index contains it.
     pub(crate) fn end_import(&self) {
         let mut state = self.state.lock();
-        state.image = ImageState::Allowed;
+        state.local_snapshot = LocalSnapshotState::Allowed;
         let from = state.import_from.take();
         state.installed_from = state.installed_from.or(from);
     }
@@ -149,14 +149,14 @@ impl LogStore {
     /// Tells the journal how far the log is committed, unless it knows. The frame waits for the next batch.
     /// If it is lost in a crash, only the end of the log has to be committed again.
     pub(in crate::raft) fn note_commit(&self) {
-        // The lock is held until the frame is queued. So the frame cannot come behind one with which the log
+        // The lock is held until the frame is queued. So the frame cannot come after one with which the log
         // begins again for another replica.
         let mut state = self.state.lock();
         if !state.has_unnoted_commit || state.writing_from.is_some() {
             return;
         }
         let committed = codec::encode_log_id(state.committed.as_ref());
-        let draft = Draft { kind: FrameKind::Committed, group: self.group, payload: &[&committed] };
+        let draft = NewFrame { kind: FrameKind::Committed, group: self.group, payload: &[&committed] };
         // If the journal has no room, the next call tries again.
         state.has_unnoted_commit = self.journal.try_append(&[draft], None).is_err();
     }
@@ -168,7 +168,7 @@ impl LogStore {
         payload: &[u8],
         done: Option<Completion>,
     ) -> io::Result<Position> {
-        let draft = Draft { kind, group: self.group, payload: &[payload] };
+        let draft = NewFrame { kind, group: self.group, payload: &[payload] };
         let positions = self.journal.append(&[draft], done).await.map_err(io::Error::other)?;
         Ok(positions[0])
     }
@@ -184,9 +184,9 @@ impl LogStore {
     async fn append_batch(&self, batch: Vec<Encoded>, done: Option<Completion>) -> io::Result<()> {
         let _writing = self.writing();
         let parts: Vec<[&[u8]; 2]> = batch.iter().map(|e| [&e.header[..], &e.body[..]]).collect();
-        let drafts: Vec<Draft<'_>> = parts
+        let drafts: Vec<NewFrame<'_>> = parts
             .iter()
-            .map(|payload| Draft { kind: FrameKind::Entry, group: self.group, payload })
+            .map(|payload| NewFrame { kind: FrameKind::Entry, group: self.group, payload })
             .collect();
         let frames = self.journal.append(&drafts, done).await.map_err(io::Error::other)?;
         let regroups = batch.iter().any(|e| matches!(e.entry.payload, EntryPayload::Membership(_)));
@@ -310,7 +310,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         if !last.last().is_some_and(|newest| self.is_replicated(&newest.entry)) {
             return self.append_batch(last, Some(Box::new(|result| callback.io_completed(result)))).await;
         }
-        // The completion does nothing, but frames with one are written at once.
+        // The completion does nothing, but frames with one are written immediately.
         self.append_batch(last, Some(Box::new(|_| {}))).await?;
         callback.io_completed(Ok(()));
         // Another task of openraft passes this on. Once it has, the core goes on with it in the same step.

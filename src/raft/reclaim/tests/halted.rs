@@ -63,16 +63,16 @@ async fn a_halted_group_loses_nothing_and_goes_on_once_its_entry_can_be_applied(
     write(&node, 4, append(&["not in a checkpoint".into()], None)).await;
     let oldest_before = oldest(&node);
 
-    // The group halts after a turn has written its image, and before the checkpoint of that turn.
+    // The group halts after a turn has written its local snapshot, and before the checkpoint of that turn.
     let slots = &node.reclaimer.slots;
-    let next_image = slots.get(1).unwrap().turn.lock().await;
+    let next_local_snapshot = slots.get(1).unwrap().turn.lock().await;
     let halting = async {
         let written = &node.shared.metrics.reclaim_written_bytes_total;
-        while written.get() == 0 || slots.get(0).unwrap().log.is_imaged() {
+        while written.get() == 0 || slots.get(0).unwrap().log.has_local_snapshot() {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
         halt_by_panic(&node).await;
-        drop(next_image);
+        drop(next_local_snapshot);
     };
     let (reclaimed, ()) = tokio::join!(node.reclaim(), halting);
     assert!(matches!(reclaimed, Err(ReclaimError::Halted(0))), "{reclaimed:?}");
@@ -102,7 +102,7 @@ async fn a_halted_group_loses_nothing_and_goes_on_once_its_entry_can_be_applied(
 async fn a_node_starts_with_an_entry_that_does_not_decode() {
     let dir = tempfile::tempdir().unwrap();
     let node = filled(dir.path()).await;
-    // So a rebuild begins with images.
+    // So a rebuild begins with local snapshots.
     node.reclaim().await.unwrap().expect("most of it is dead");
     let group = group_of(&node, 0);
     let applied = group.store.applied();

@@ -14,8 +14,8 @@ use crate::conversation::{Action, Command, CompactRange, Location, Outcome};
 use crate::journal::segment_file;
 use crate::raft::node::Node;
 use crate::raft::testing::{
-    GROUPS, append, compact, crash, dump_all, fill, group_of, id, lose_index, numbered, places, put, start,
-    write,
+    GROUPS, append, compact, crash, dump_all, fill, group_of, id, locations, lose_index, numbered, put,
+    start, write,
 };
 
 const CONVERSATIONS: usize = 9;
@@ -39,12 +39,12 @@ pub(super) async fn settle(node: &Node) {
 }
 
 /// Changes one bit of a message in the journal.
-pub(super) fn damage(dir: &Path, place: &Location) {
-    let path = dir.join("journal").join(segment_file(place.segment));
+pub(super) fn damage(dir: &Path, location: &Location) {
+    let path = dir.join("journal").join(segment_file(location.segment));
     let file = std::fs::OpenOptions::new().read(true).write(true).open(path).unwrap();
     let mut byte = [0];
-    file.read_exact_at(&mut byte, place.offset.into()).unwrap();
-    file.write_all_at(&[byte[0] ^ 1], place.offset.into()).unwrap();
+    file.read_exact_at(&mut byte, location.offset.into()).unwrap();
+    file.write_all_at(&[byte[0] ^ 1], location.offset.into()).unwrap();
 }
 
 fn digests(node: &Node) -> Vec<(u64, u128)> {
@@ -88,8 +88,8 @@ async fn reclaiming_loses_no_data() {
         for group in node.hosted() {
             group.store.ensure_verified().unwrap();
         }
-        // What is written after an image must survive too, with or without a checkpoint.
-        write(&node, round, append(&[format!("after image {round}")], None)).await;
+        // What is written after a local snapshot must survive too, with or without a checkpoint.
+        write(&node, round, append(&[format!("after local snapshot {round}")], None)).await;
         let before = dump_all(&node, CONVERSATIONS);
         crash(node).await;
         node = start(dir.path()).await;
@@ -140,7 +140,8 @@ async fn a_sample_decides_whether_the_whole_index_is_surveyed() {
     node.shutdown().await;
 }
 
-/// The log grows while an image is written, and checkpoints would purge the entries that the image needs.
+/// The log grows while a local snapshot is written, and checkpoints would purge the entries that the local
+/// snapshot needs.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn appends_reads_and_checkpoints_work_while_reclaiming() {
     let dir = tempfile::tempdir().unwrap();
@@ -191,37 +192,37 @@ async fn a_segment_is_kept_until_earlier_readers_have_finished() {
     let dir = tempfile::tempdir().unwrap();
     let node = Arc::new(filled(dir.path()).await);
     let store = group_of(&node, 2).store.clone();
-    let places = || places(&store, 2, 5);
+    let locations = || locations(&store, 2, 5);
     let reading = store.reading();
-    let old = places();
-    assert!(old.iter().all(|place| place.segment == 1));
+    let old = locations();
+    assert!(old.iter().all(|location| location.segment == 1));
     let pass = tokio::spawn({
         let node = node.clone();
         async move { node.reclaim().await.unwrap().unwrap() }
     });
-    while places().iter().any(|place| place.segment == 1) {
+    while locations().iter().any(|location| location.segment == 1) {
         tokio::task::yield_now().await;
     }
     // Read from the disk, because the cache may still have the messages.
-    let direct = |place: &Location| node.journal.read(place.segment, place.offset, place.len);
-    assert!(old.iter().all(|place| crc32c::crc32c(&direct(place).unwrap()) == place.crc));
+    let direct = |location: &Location| node.journal.read(location.segment, location.offset, location.len);
+    assert!(old.iter().all(|location| crc32c::crc32c(&direct(location).unwrap()) == location.crc));
     assert_eq!(oldest(&node), 1);
     drop(reading);
     pass.await.unwrap();
     assert!(oldest(&node) > 1);
-    assert!(direct(&old[0]).is_err(), "an old place is an error, never other bytes");
+    assert!(direct(&old[0]).is_err(), "an old location is an error, never other bytes");
     let reading = store.reading();
-    assert_eq!(store.bodies(&reading, &places()).unwrap().len(), 5);
+    assert_eq!(store.bodies(&reading, &locations()).unwrap().len(), 5);
     node.shutdown().await;
 }
 
 /// Otherwise each pass would write the same data again for nothing, until the disk is full.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_damaged_message_keeps_its_segment_and_those_behind_it() {
+async fn a_damaged_message_keeps_its_segment_and_those_after_it() {
     let dir = tempfile::tempdir().unwrap();
     let node = filled(dir.path()).await;
-    let place = places(&group_of(&node, 2).store, 2, 1)[0];
-    damage(dir.path(), &place);
+    let location = locations(&group_of(&node, 2).store, 2, 1)[0];
+    damage(dir.path(), &location);
 
     let failed = node.reclaim().await;
     assert!(matches!(failed, Err(ReclaimError::Store(StoreError::Damaged { segment: 1, .. }))), "{failed:?}");
@@ -261,16 +262,16 @@ async fn the_data_of_a_removed_replica_is_reclaimed() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_image_is_not_committed_after_a_snapshot() {
+async fn an_local_snapshot_is_not_committed_after_a_snapshot() {
     let dir = tempfile::tempdir().unwrap();
     let node = filled(dir.path()).await;
     let log = group_of(&node, 3).log.clone();
-    let imaging = Imaging::begin(&log).unwrap();
-    assert!(Imaging::begin(&log).is_none(), "one at a time");
-    log.bar_image();
-    assert!(!imaging.commit(b"").await.unwrap(), "the snapshot's state is not in it");
-    let refused = node.reclaim().await;
-    assert!(matches!(refused, Err(ReclaimError::Installing(3))), "{refused:?}");
+    let guard = LocalSnapshotGuard::begin(&log).unwrap();
+    assert!(LocalSnapshotGuard::begin(&log).is_none(), "one at a time");
+    log.forbid_local_snapshot();
+    assert!(!guard.commit(b"").await.unwrap(), "the snapshot's state is not in it");
+    let rejected = node.reclaim().await;
+    assert!(matches!(rejected, Err(ReclaimError::Installing(3))), "{rejected:?}");
     assert_eq!(oldest(&node), 1);
     log.end_import();
     assert!(node.reclaim().await.unwrap().is_some());
@@ -278,17 +279,17 @@ async fn an_image_is_not_committed_after_a_snapshot() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn state_that_a_snapshot_deletes_while_it_is_imaged_is_not_damage() {
+async fn state_that_a_snapshot_deletes_during_a_local_snapshot_is_not_damage() {
     let dir = tempfile::tempdir().unwrap();
     let node = filled(dir.path()).await;
     let group = group_of(&node, 2);
-    let imaging = Imaging::begin(&group.log).unwrap();
-    let write = async |imaging: Imaging| {
+    let guard = LocalSnapshotGuard::begin(&group.log).unwrap();
+    let write = async |guard: LocalSnapshotGuard| {
         let (reclaimer, store) = (node.reclaimer.clone(), group.store.clone());
         let turn = Turn { floor: 2, least_room: 0 };
-        tokio::task::spawn_blocking(move || reclaimer.write_blocks(&store, turn, imaging)).await.unwrap()
+        tokio::task::spawn_blocking(move || reclaimer.write_blocks(&store, turn, guard)).await.unwrap()
     };
-    let imaging = write(imaging).await.unwrap().expect("nothing came in between");
+    let guard = write(guard).await.unwrap().expect("nothing came in between");
 
     // This is the state that the beginning of an installation leaves.
     let index = &node.shared.index;
@@ -297,15 +298,15 @@ async fn state_that_a_snapshot_deletes_while_it_is_imaged_is_not_damage() {
         batch.remove(record.unwrap().0);
     }
     index.write(batch).unwrap();
-    group.log.bar_image();
-    assert!(write(imaging).await.unwrap().is_none());
+    group.log.forbid_local_snapshot();
+    assert!(write(guard).await.unwrap().is_none());
     group.log.end_import();
-    let imaging = Imaging::begin(&group.log).unwrap();
-    assert!(write(imaging).await.is_err_and(|error| error.wants_rebuild()), "no snapshot took it away");
+    let guard = LocalSnapshotGuard::begin(&group.log).unwrap();
+    assert!(write(guard).await.is_err_and(|error| error.wants_rebuild()), "no snapshot took it away");
     node.stop_without_checkpoint().await;
 }
 
-/// When a summary is taken back, an older one comes into the record again, with the place that it had in a
+/// When a summary is rewound, an older one comes into the record again, with the location that it had in a
 /// run of changes. If that is in a segment that goes, the summary would be lost.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_summary_that_stands_again_during_a_turn_is_kept() {
@@ -325,23 +326,23 @@ async fn a_summary_that_stands_again_during_a_turn_is_kept() {
 
     let floor = node.journal.roll().await.unwrap();
     let group = group_of(&node, 2);
-    let imaging = Imaging::begin(&group.log).unwrap();
+    let guard = LocalSnapshotGuard::begin(&group.log).unwrap();
     let mut rewind = Some(Command::new(id(2), 1_000, Action::Rewind { to_seq: 100 }).encode());
-    let imaged = tokio::task::spawn_blocking(move || {
+    let snapshotted = tokio::task::spawn_blocking(move || {
         let handle = Handle::current();
-        let written = group.store.write_image(floor, &mut |block: Bytes| {
+        let written = group.store.write_local_snapshot(floor, &mut |block: Bytes| {
             // The first run of messages comes after the record was read, and before any run of changes.
             let is_event_run = block[1] == 3;
             if let Some(rewind) = rewind.take_if(|_| is_event_run) {
-                let reply = handle.block_on(group.write(rewind)).unwrap();
-                assert!(matches!(reply, Outcome::Rewound { from_seq: 101, .. }), "{reply:?}");
+                let outcome = handle.block_on(group.write(rewind)).unwrap();
+                assert!(matches!(outcome, Outcome::Rewound { from_seq: 101, .. }), "{outcome:?}");
             }
-            Ok(handle.block_on(imaging.write(FrameKind::Import, &block))?.into())
+            Ok(handle.block_on(guard.write(FrameKind::Import, &block))?.into())
         });
         written.unwrap();
-        assert!(rewind.is_none(), "the image has no run of messages");
+        assert!(rewind.is_none(), "the local snapshot has no run of messages");
     });
-    imaged.await.unwrap();
+    snapshotted.await.unwrap();
     let least = group_of(&node, 2).store.read(&id(2), |c, _| {
         assert_eq!(c.summaries()[0].to_seq, 2, "the older summary stands again");
         let (mut record, mut least) = (c.clone(), u32::MAX);

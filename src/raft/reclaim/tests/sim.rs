@@ -1,8 +1,8 @@
 //! Reclaiming on a simulated disk that loses power or fails at any moment. A node restarts several times,
 //! with and without its index. A failure prints its seed. `FASTPACA_SEED=n` runs only that seed.
 //!
-//! Some disks are so small that live data has no room to be written again at once. There reclaiming has to
-//! work in turns.
+//! Some disks are so small that live data has no room to be written again in one turn. There reclaiming has
+//! to work in turns.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -16,12 +16,12 @@ use crate::journal::sim::{Rng, SimDisk, Survival};
 use crate::journal::{Disk, Options};
 use crate::raft::node::Node;
 use crate::raft::testing::{
-    append, crash, dump_all, group_of, id, journal_options, places, put, start_on, write,
+    append, crash, dump_all, group_of, id, journal_options, locations, put, start_on, write,
 };
 use crate::store::Failure;
 
 const SEEDS: u64 = 10;
-const LIVES: usize = 4;
+const GENERATIONS: usize = 4;
 const CONVERSATIONS: u64 = 10;
 
 const SEGMENT_BYTES: u32 = 64 << 10;
@@ -96,7 +96,7 @@ impl World {
 
     async fn run(&mut self) {
         let mut dir = tempfile::tempdir().unwrap();
-        for _ in 0..LIVES {
+        for _ in 0..GENERATIONS {
             let node = self.start(dir.path()).await;
             self.check(&node);
             if self.rng.chance(50) {
@@ -276,7 +276,7 @@ fn metadata(number: u64, filling: usize) -> Action {
     Action::PatchMetadata { patch: patch.into() }
 }
 
-/// The reply, or `None` if the disk has failed.
+/// The outcome, or `None` if the disk has failed.
 async fn propose(node: &Node, n: u64, action: Action) -> Option<Outcome> {
     let command = Command::new(id(n as usize), 1_000, action);
     let group = group_of(node, n as usize);
@@ -295,7 +295,7 @@ fn numbers_in(bytes: &[u8]) -> BTreeSet<u64> {
 fn texts(node: &Node, n: usize) -> Vec<String> {
     let store = &group_of(node, n).store;
     let reading = store.reading();
-    let bodies = store.bodies(&reading, &places(store, n, u64::MAX)).unwrap();
+    let bodies = store.bodies(&reading, &locations(store, n, u64::MAX)).unwrap();
     bodies
         .iter()
         .map(|body| {

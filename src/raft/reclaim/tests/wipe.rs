@@ -14,7 +14,7 @@ use crate::conversation::{Action, Command, Outcome};
 use crate::journal::segment_file;
 use crate::raft::node::Node;
 use crate::raft::testing::{
-    PATIENCE, append, check_lists, crash, dump, dump_all, fill, group_of, hold_up, id, lose_index, places,
+    PATIENCE, append, check_lists, crash, dump, dump_all, fill, group_of, hold_up, id, locations, lose_index,
     put, start, stop, write,
 };
 use crate::raft::types::Proposal;
@@ -120,7 +120,7 @@ async fn what_was_erased_is_in_no_file_and_stays_erased() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_place_that_a_crash_has_left_in_the_lists_is_in_no_file() {
+async fn an_entry_that_a_crash_has_left_in_the_lists_is_in_no_file() {
     let dir = tempfile::tempdir().unwrap();
     let node = filled(dir.path()).await;
     let erased = id(777);
@@ -174,7 +174,7 @@ async fn the_node_works_on_during_wipes() {
     stop(node).await;
 }
 
-/// Otherwise the entry would be in no image, and its segment would be gone.
+/// Otherwise the entry would be in no local snapshot, and its segment would be gone.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_wipe_waits_for_entries_that_are_not_applied() {
     let dir = tempfile::tempdir().unwrap();
@@ -212,7 +212,7 @@ async fn a_wipe_waits_for_entries_that_are_not_applied() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_a_removed_replica_left_is_owed_and_wiped() {
+async fn what_a_removed_replica_left_is_scheduled_and_wiped() {
     let dir = tempfile::tempdir().unwrap();
     let node = filled(dir.path()).await;
     write(&node, 1, put()).await;
@@ -242,8 +242,8 @@ async fn a_damaged_message_holds_a_wipe_up_by_name() {
     let dir = tempfile::tempdir().unwrap();
     let node = filled(dir.path()).await;
     node.checkpoint().await;
-    let place = places(&group_of(&node, 2).store, 2, 1)[0];
-    damage(dir.path(), &place);
+    let location = locations(&group_of(&node, 2).store, 2, 1)[0];
+    damage(dir.path(), &location);
 
     let mut wipe = None;
     let failed = node.reclaimer.wipe(&mut wipe).await;
@@ -251,7 +251,7 @@ async fn a_damaged_message_holds_a_wipe_up_by_name() {
     let written = || node.shared.metrics.reclaim_written_bytes_total.get();
     let before = written();
     let held_up = node.reclaimer.wipe(&mut wipe).await.unwrap_err().to_string();
-    assert!(held_up.contains(&segment_file(place.segment)), "{held_up}");
+    assert!(held_up.contains(&segment_file(location.segment)), "{held_up}");
     assert_eq!(written(), before, "nothing is written for it any more");
     node.stop_without_checkpoint().await;
 }

@@ -7,33 +7,33 @@
 //! - **The leader sends the entries again.** If a follower lacks an entry that it had acknowledged to this
 //!   leader, it has lost it. The leader searches again for where the logs agree, and continues from there or
 //!   sends a snapshot (openraft's `allow_log_reversion`). It logs and counts the loss.
-//! - **The follower owes the entries.** The leader tells the follower up to which entry its acknowledged log
-//!   is committed: when it notices the loss, and whenever the link to the follower's node is established.
-//!   Until the follower's log is that long again, the follower is no candidate and votes for no candidate
-//!   with a shorter log (`group/debt.rs`).
+//! - **The follower knows that entries are missing.** The leader tells the follower up to which entry its
+//!   acknowledged log is committed: when it notices the loss, and whenever the link to the follower's node is
+//!   established. Until the follower's log is that long again, the follower is no candidate and votes for no
+//!   candidate with a shorter log (`group/missing.rs`).
 //! - **A replica that has just started asks.** It does not know whether it lost something. So it asks the
 //!   other voters in reach where their logs end. It does not vote for a candidate with a shorter log than one
 //!   of them, and is no candidate if its own log is shorter. It stops asking when a leader has contacted it,
-//!   when all other voters have answered and none has a longer log, or after some seconds, since the voter
+//!   when all other voters have responded and none has a longer log, or after some seconds, since the voter
 //!   with the longest log may be unable to lead. If it has only its vote left, it neither votes nor is a
 //!   candidate (`group/doubt.rs`).
 //! - **An acknowledgement counts once.** The leader knows how far each voter has come. When it finds a loss,
-//!   it takes that back. Entries that the voter acknowledges again count for that voter only. An answer to a
-//!   request from before the loss was found does not count: openraft 0.10.0-alpha.37 would accept it, and
-//!   take the lost entries for replicated again.
+//!   it resets that progress. Entries that the voter acknowledges again count for that voter only. A response
+//!   to a request from before the loss was found does not count: openraft 0.10.0-alpha.37 would accept it,
+//!   and take the lost entries for replicated again.
 //!
 //! Why no acknowledged write is lost when one replica loses data:
 //!
 //! 1. A write is acknowledged once a majority has its entry, and a later leader needs the votes of a
 //!    majority. So at least one voter, `v`, is in both.
-//! 2. If `v` still has the entry, it refuses candidates that lack it, as always in Raft.
-//! 3. If `v` lost the entry, it refuses such candidates as soon as the leader has contacted it, which the
-//!    leader does first of all. Until then `v` refuses them if any voter in reach has the entry.
-//! 4. If all other voters have answered `v`, and none has a longer log, `v` did not lose the entry: the
+//! 2. If `v` still has the entry, it rejects candidates that lack it, as always in Raft.
+//! 3. If `v` lost the entry, it rejects such candidates as soon as the leader has contacted it, which the
+//!    leader does first of all. Until then `v` rejects them if any voter in reach has the entry.
+//! 4. If all other voters have responded to `v`, and none has a longer log, `v` did not lose the entry: the
 //!    others that acknowledged it would have it, and what `v` has left of its log ends before it.
 //! 5. A commit may also rely on an acknowledgement whose entry was lost since. The leader has that entry and
-//!    tells the follower of the commit, so the follower owes it. Only this leader can count the
-//!    acknowledgement, and while it leads, its own log is longer. So `v` does not stop asking by rule 4.
+//!    tells the follower of the commit, so the follower knows that it is missing. Only this leader can count
+//!    the acknowledgement, and while it leads, its own log is longer. So `v` does not stop asking by rule 4.
 //!
 //! One case is left: no voter in reach has the entry, and `v` was not told that it exists. Then the entry
 //! can be lost for good, as if a majority of the disks had lost it. `docs/cluster.md` says so.
@@ -44,7 +44,7 @@ use parking_lot::Mutex;
 
 use crate::raft::types::{LogId, ReplicaId, Vote};
 
-/// First and longest pause before a follower that refused an entry is sent the same entry again.
+/// First and longest pause before a follower that rejected an entry is sent the same entry again.
 const PAUSE: (Duration, Duration) = (Duration::from_millis(20), Duration::from_millis(500));
 
 /// What each follower of a group has acknowledged to the leader on this node.
@@ -75,8 +75,8 @@ impl State {
 }
 
 impl Acknowledged {
-    /// A follower has acknowledged everything up to this entry, in answer to a request sent at `asked`. Fails
-    /// if a loss was found since then: the follower may no longer have what it acknowledged.
+    /// A follower has acknowledged everything up to this entry, in response to a request sent at `asked`.
+    /// Fails if a loss was found since then: the follower may no longer have what it acknowledged.
     pub(in crate::raft) fn has(
         &self,
         leader: Vote,
@@ -101,20 +101,21 @@ impl Acknowledged {
     pub(in crate::raft) fn lost(&self, leader: Vote, follower: ReplicaId, lacking: LogId) -> Option<LogId> {
         let mut state = self.0.lock();
         let all = state.of(leader);
-        let place = all.iter().position(|(known, upto)| *known == follower && lacking.index <= upto.index)?;
-        let (_, upto) = all.swap_remove(place);
+        let position =
+            all.iter().position(|(known, upto)| *known == follower && lacking.index <= upto.index)?;
+        let (_, upto) = all.swap_remove(position);
         state.losses.retain(|(known, _)| *known != follower);
         state.losses.push((follower, Instant::now()));
         Some(upto)
     }
 }
 
-/// Slows down a follower and a leader that repeat the same request and refusal. While the leader searches for
-/// where the logs agree, each refusal is about another entry, and there is no pause.
+/// Slows down a follower and a leader that repeat the same request and rejection. While the leader searches
+/// for where the logs agree, each rejection is about another entry, and there is no pause.
 #[derive(Default)]
-pub(super) struct Refusals(Mutex<Option<(LogId, Duration)>>);
+pub(super) struct Rejections(Mutex<Option<(LogId, Duration)>>);
 
-impl Refusals {
+impl Rejections {
     /// How long to wait before the follower is asked again, given that it lacks this entry.
     pub(in crate::raft) fn pause(&self, lacking: LogId) -> Duration {
         let (first, longest) = PAUSE;

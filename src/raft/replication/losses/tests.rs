@@ -28,7 +28,7 @@ async fn a_follower_without_its_last_batch_is_sent_it_again() {
     cluster.leader().group.contact(2).await;
     cluster.agree(1).await;
     assert_eq!(cluster.leader().shared.metrics.lost_entries_total.get(), 1);
-    assert_eq!(cluster.node(1).group.owes(), None);
+    assert_eq!(cluster.node(1).group.missing_upto(), None);
     cluster.leader().write(1, put()).await;
     cluster.agree(2).await;
     cluster.stop().await;
@@ -59,7 +59,7 @@ async fn a_follower_that_has_only_its_vote_is_sent_everything() {
 /// Of three replicas, one never had the entry and one has lost it. These two must not elect a leader without
 /// it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_replica_that_owes_an_entry_votes_for_no_candidate_without_it() {
+async fn a_replica_that_lost_an_acknowledged_entry_votes_for_no_candidate_without_it() {
     let mut cluster = Cluster::start().await;
     cluster.leader().write(0, put()).await;
     cluster.agree(1).await;
@@ -68,11 +68,11 @@ async fn a_replica_that_owes_an_entry_votes_for_no_candidate_without_it() {
     cluster.node(1).reaches(cluster.leader().last_index()).await;
     cluster.kill(1).await;
     lose_from(cluster.dirs[1].path(), LOST);
-    // The follower is told what it owes, but does not get the entries.
-    cluster.net.judge(|_, call| if call.method == method::APPEND { Fate::Refused } else { Fate::Served });
+    // The follower is told which entries are missing, but does not get them.
+    cluster.net.judge(|_, call| if call.method == method::APPEND { Fate::Rejected } else { Fate::Served });
     cluster.launch(1).await;
     cluster.leader().group.contact(2).await;
-    while cluster.node(1).group.owes().is_none() {
+    while cluster.node(1).group.missing_upto().is_none() {
         tokio::task::yield_now().await;
     }
 
@@ -82,12 +82,13 @@ async fn a_replica_that_owes_an_entry_votes_for_no_candidate_without_it() {
     cluster.net.judge(|_, _| Fate::Served);
     cluster.leader().write(1, put()).await;
     cluster.agree(2).await;
-    assert_eq!(cluster.node(1).group.owes(), None);
+    assert_eq!(cluster.node(1).group.missing_upto(), None);
     assert!(cluster.votes_for(1, 2).await);
     cluster.stop().await;
 }
 
-/// The follower installs a snapshot and then loses its disk. Its answer arrives after the leader found that.
+/// The follower installs a snapshot and then loses its disk. Its response arrives after the leader found
+/// that.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_acknowledgement_from_before_a_loss_does_not_count() {
     let mut cluster = Cluster::start().await;
@@ -143,13 +144,13 @@ fn a_loss_is_reported_once_and_a_search_is_no_loss() {
 }
 
 #[test]
-fn repeated_refusals_have_longer_and_longer_pauses() {
+fn repeated_rejections_have_longer_and_longer_pauses() {
     let at = |index| LogId { leader_id: LeaderId { term: 1, node_id: 1 }, index };
-    let refusals = Refusals::default();
-    let pauses: Vec<u128> = [9, 4, 4, 4, 4, 5, 5].map(|index| refusals.pause(at(index)).as_millis()).into();
+    let rejections = Rejections::default();
+    let pauses: Vec<u128> = [9, 4, 4, 4, 4, 5, 5].map(|index| rejections.pause(at(index)).as_millis()).into();
     assert_eq!(pauses, [0, 0, 20, 40, 80, 0, 20]);
     for _ in 0..9 {
-        refusals.pause(at(5));
+        rejections.pause(at(5));
     }
-    assert_eq!(refusals.pause(at(5)), PAUSE.1);
+    assert_eq!(rejections.pause(at(5)), PAUSE.1);
 }

@@ -1,7 +1,7 @@
 //! The encoding of Raft's calls between nodes. The version comes first, then the replica that the call is
 //! for. Integers are fixed-width little endian, and kinds have fixed numbers.
 //!
-//! Every request names its group and its replica, so a node that lost its data cannot answer for the replica
+//! Every request names its group and its replica, so a node that lost its data cannot respond for the replica
 //! it used to hold. Large commands are not copied, neither when a request is encoded nor when it is decoded.
 
 use std::collections::HashMap;
@@ -38,7 +38,7 @@ pub(crate) mod method {
 /// Commands up to this size are copied into the buffer of their header. A part of its own would cost more
 /// than the copy.
 const INLINE_BYTES: usize = 256;
-/// The most entries or blocks in one request. Decoding refuses more.
+/// The most entries or blocks in one request. Decoding rejects more.
 const ITEMS_MAX: u32 = 1 << 20;
 
 /// The replica that a request is for. These fields follow the version.
@@ -114,19 +114,19 @@ pub(crate) fn decode_append(
     Ok(AppendEntriesRequest { vote, prev_log_id, entries, leader_commit })
 }
 
-/// What a follower answers to an append request.
+/// A follower's response to an append request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Appended {
-    pub(crate) answer: AppendEntriesResponse<TypeConfig>,
+    pub(crate) response: AppendEntriesResponse<TypeConfig>,
     /// Whether a client follows a conversation of the group on the follower's node.
     pub(crate) has_listeners: bool,
     /// The index after the last entry of its log. Only sent with a conflict, and not by older versions.
     pub(crate) next: Option<u64>,
 }
 
-pub(crate) fn encode_append_answer(appended: &Appended) -> Bytes {
+pub(crate) fn encode_append_response(appended: &Appended) -> Bytes {
     let mut out = vec![VERSION];
-    match &appended.answer {
+    match &appended.response {
         AppendEntriesResponse::Success => out.push(0),
         AppendEntriesResponse::PartialSuccess(upto) => {
             out.push(1);
@@ -145,19 +145,19 @@ pub(crate) fn encode_append_answer(appended: &Appended) -> Bytes {
     out.into()
 }
 
-pub(crate) fn decode_append_answer(body: &[u8]) -> Result<Appended, RecordError> {
-    let mut reader = Reader::new("append answer", body);
+pub(crate) fn decode_append_response(body: &[u8]) -> Result<Appended, RecordError> {
+    let mut reader = Reader::new("append response", body);
     reader.version()?;
-    let answer = match reader.u8()? {
+    let response = match reader.u8()? {
         0 => AppendEntriesResponse::Success,
         1 => AppendEntriesResponse::PartialSuccess(reader.option_log_id()?),
         2 => AppendEntriesResponse::Conflict,
         3 => AppendEntriesResponse::HigherVote(reader.vote()?),
-        _ => return Err(reader.error("unknown answer")),
+        _ => return Err(reader.error("unknown response")),
     };
     // Nodes of older versions send neither of these fields. They may have clients that follow a conversation.
     let has_listeners = reader.u8() != Ok(0);
-    Ok(Appended { answer, has_listeners, next: reader.u64().ok() })
+    Ok(Appended { response, has_listeners, next: reader.u64().ok() })
 }
 
 /// Asks a replica whether it has voted for a later leader than this one.
@@ -171,20 +171,20 @@ pub(crate) fn decode_confirm(mut reader: Reader<'_>) -> Result<Vote, RecordError
     reader.vote()
 }
 
-pub(crate) fn encode_confirm_answer(is_confirmed: bool) -> Bytes {
+pub(crate) fn encode_confirm_response(is_confirmed: bool) -> Bytes {
     vec![VERSION, u8::from(is_confirmed)].into()
 }
 
-pub(crate) fn decode_confirm_answer(body: &[u8]) -> Result<bool, RecordError> {
-    let mut reader = Reader::new("confirm answer", body);
+pub(crate) fn decode_confirm_response(body: &[u8]) -> Result<bool, RecordError> {
+    let mut reader = Reader::new("confirm response", body);
     reader.version()?;
     Ok(reader.u8()? != 0)
 }
 
 /// Asks several replicas of one node what [`encode_confirm`] asks one.
-pub(crate) fn encode_confirm_all(questions: &[(Address, Vote)]) -> Bytes {
+pub(crate) fn encode_confirm_all(requests: &[(Address, Vote)]) -> Bytes {
     let mut out = vec![VERSION];
-    for (to, leader) in questions {
+    for (to, leader) in requests {
         to.put(&mut out);
         codec::put_vote(&mut out, leader);
     }
@@ -194,20 +194,20 @@ pub(crate) fn encode_confirm_all(questions: &[(Address, Vote)]) -> Bytes {
 pub(crate) fn decode_confirm_all(body: &[u8]) -> Result<Vec<(Address, Vote)>, RecordError> {
     let mut reader = Reader::new("confirm request", body);
     reader.version()?;
-    let mut questions = Vec::new();
+    let mut requests = Vec::new();
     while !reader.rest().is_empty() {
-        questions.push((Address::read(&mut reader)?, reader.vote()?));
+        requests.push((Address::read(&mut reader)?, reader.vote()?));
     }
-    Ok(questions)
+    Ok(requests)
 }
 
-pub(crate) fn encode_confirm_all_answer(are_confirmed: impl Iterator<Item = bool>) -> Bytes {
+pub(crate) fn encode_confirm_all_response(are_confirmed: impl Iterator<Item = bool>) -> Bytes {
     [VERSION].into_iter().chain(are_confirmed.map(u8::from)).collect()
 }
 
-/// Returns the answers in the order of the questions.
-pub(crate) fn decode_confirm_all_answer(body: &[u8]) -> Result<Vec<bool>, RecordError> {
-    let mut reader = Reader::new("confirm answer", body);
+/// Returns the responses in the order of the requests.
+pub(crate) fn decode_confirm_all_response(body: &[u8]) -> Result<Vec<bool>, RecordError> {
+    let mut reader = Reader::new("confirm response", body);
     reader.version()?;
     Ok(reader.rest().iter().map(|confirmed| *confirmed != 0).collect())
 }
@@ -249,16 +249,16 @@ pub(crate) fn decode_vote(mut reader: Reader<'_>) -> Result<VoteRequest<TypeConf
     Ok(request)
 }
 
-pub(crate) fn encode_vote_answer(answer: &VoteResponse<TypeConfig>) -> Bytes {
+pub(crate) fn encode_vote_response(response: &VoteResponse<TypeConfig>) -> Bytes {
     let mut out = vec![VERSION];
-    codec::put_vote(&mut out, &answer.vote);
-    out.push(u8::from(answer.vote_granted));
-    codec::put_option_log_id(&mut out, answer.last_log_id.as_ref());
+    codec::put_vote(&mut out, &response.vote);
+    out.push(u8::from(response.vote_granted));
+    codec::put_option_log_id(&mut out, response.last_log_id.as_ref());
     out.into()
 }
 
-pub(crate) fn decode_vote_answer(body: &[u8]) -> Result<VoteResponse<TypeConfig>, RecordError> {
-    let mut reader = Reader::new("vote answer", body);
+pub(crate) fn decode_vote_response(body: &[u8]) -> Result<VoteResponse<TypeConfig>, RecordError> {
+    let mut reader = Reader::new("vote response", body);
     reader.version()?;
     let (vote, granted) = (reader.vote()?, reader.u8()? != 0);
     Ok(VoteResponse::new(vote, reader.option_log_id()?, granted))
@@ -279,9 +279,9 @@ pub(crate) fn decode_transfer(
     Ok(TransferLeaderRequest::new(from, to, reader.option_log_id()?))
 }
 
-pub(crate) fn encode_transfer_answer(answer: &TransferLeaderResponse<TypeConfig>) -> Bytes {
+pub(crate) fn encode_transfer_response(response: &TransferLeaderResponse<TypeConfig>) -> Bytes {
     let mut out = vec![VERSION];
-    match answer {
+    match response {
         Ok(()) => out.push(0),
         Err(TransferLeaderError::VoteChanged { expected, actual }) => {
             out.push(1);
@@ -297,8 +297,10 @@ pub(crate) fn encode_transfer_answer(answer: &TransferLeaderResponse<TypeConfig>
     out.into()
 }
 
-pub(crate) fn decode_transfer_answer(body: &[u8]) -> Result<TransferLeaderResponse<TypeConfig>, RecordError> {
-    let mut reader = Reader::new("transfer answer", body);
+pub(crate) fn decode_transfer_response(
+    body: &[u8],
+) -> Result<TransferLeaderResponse<TypeConfig>, RecordError> {
+    let mut reader = Reader::new("transfer response", body);
     reader.version()?;
     Ok(match reader.u8()? {
         0 => Ok(()),
@@ -307,7 +309,7 @@ pub(crate) fn decode_transfer_answer(body: &[u8]) -> Result<TransferLeaderRespon
             expected: reader.option_log_id()?,
             actual: reader.option_log_id()?,
         }),
-        _ => return Err(reader.error("unknown answer")),
+        _ => return Err(reader.error("unknown response")),
     })
 }
 
@@ -327,7 +329,7 @@ pub(crate) fn decode_begin(mut reader: Reader<'_>) -> Result<(Vote, SnapshotMeta
     Ok((vote, SnapshotMeta { last_log_id, last_membership }))
 }
 
-/// What the receiver answers when a snapshot is announced.
+/// The receiver's response to the announcement of a snapshot.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Wanted {
     /// It lacks nothing. Contains its vote.
@@ -360,7 +362,7 @@ impl Wanted {
     }
 
     pub(crate) fn decode(body: &[u8]) -> Result<Self, RecordError> {
-        let mut reader = Reader::new("snapshot answer", body);
+        let mut reader = Reader::new("snapshot response", body);
         reader.version()?;
         match reader.u8()? {
             0 => Ok(Self::Nothing(if reader.u8()? == 0 { None } else { Some(reader.vote()?) })),
@@ -373,7 +375,7 @@ impl Wanted {
                 };
                 Ok(Self::Changes { session, base, resume: since.map(|since| Resume { since, upto }) })
             }
-            _ => Err(reader.error("unknown answer")),
+            _ => Err(reader.error("unknown response")),
         }
     }
 }
@@ -418,7 +420,7 @@ pub(crate) fn decode_end(mut reader: Reader<'_>) -> Result<(u64, u64), RecordErr
     Ok((reader.u64()?, reader.u64()?))
 }
 
-/// Decodes the answer to the end of a snapshot: the receiver's vote.
+/// Decodes the response to the end of a snapshot: the receiver's vote.
 pub(crate) fn decode_vote_only(body: &[u8]) -> Result<Vote, RecordError> {
     codec::decode_vote(body)
 }

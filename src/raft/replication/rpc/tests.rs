@@ -74,11 +74,11 @@ proptest! {
             let _ = decode_blocks(&body, open().unwrap());
             let _ = decode_end(open().unwrap());
         }
-        let _ = decode_append_answer(&body);
-        let _ = decode_vote_answer(&body);
+        let _ = decode_append_response(&body);
+        let _ = decode_vote_response(&body);
         let _ = decode_commits(&body);
-        let _ = (decode_confirm_all(&body), decode_confirm_all_answer(&body));
-        let _ = decode_transfer_answer(&body);
+        let _ = (decode_confirm_all(&body), decode_confirm_all_response(&body));
+        let _ = decode_transfer_response(&body);
         let _ = Wanted::decode(&body);
         let _ = decode_vote_only(&body);
     }
@@ -86,7 +86,7 @@ proptest! {
 
 #[test]
 fn small_messages_survive() {
-    for answer in [
+    for response in [
         AppendEntriesResponse::Success,
         AppendEntriesResponse::PartialSuccess(None),
         AppendEntriesResponse::PartialSuccess(Some(log_id(1, 2))),
@@ -94,9 +94,9 @@ fn small_messages_survive() {
         AppendEntriesResponse::HigherVote(vote(5)),
     ] {
         for has_listeners in [false, true] {
-            let next = (answer == AppendEntriesResponse::Conflict).then_some(7);
-            let appended = Appended { answer: answer.clone(), has_listeners, next };
-            assert_eq!(decode_append_answer(&encode_append_answer(&appended)).unwrap(), appended);
+            let next = (response == AppendEntriesResponse::Conflict).then_some(7);
+            let appended = Appended { response: response.clone(), has_listeners, next };
+            assert_eq!(decode_append_response(&encode_append_response(&appended)).unwrap(), appended);
         }
     }
     for leadership_transfer in [false, true] {
@@ -104,24 +104,27 @@ fn small_messages_survive() {
         request.leadership_transfer = leadership_transfer;
         let body = encode_vote(TO, &request);
         assert_eq!(decode_vote(Address::split("test", &body).unwrap().1).unwrap(), request);
-        let answer = VoteResponse::new(vote(7), None, leadership_transfer);
-        assert_eq!(decode_vote_answer(&encode_vote_answer(&answer)).unwrap(), answer);
+        let response = VoteResponse::new(vote(7), None, leadership_transfer);
+        assert_eq!(decode_vote_response(&encode_vote_response(&response)).unwrap(), response);
     }
     let commits = [(TO, Commit { vote: vote(2), upto: log_id(1, 2) })];
     assert_eq!(decode_commits(&encode_commits(&commits.into())).unwrap(), commits);
-    let questions = [(TO, vote(2)), (Address { group: 5, replica: 6 }, vote(3))];
-    assert_eq!(decode_confirm_all(&encode_confirm_all(&questions)).unwrap(), questions);
-    let answers = [true, false];
-    assert_eq!(decode_confirm_all_answer(&encode_confirm_all_answer(answers.into_iter())).unwrap(), answers);
+    let requests = [(TO, vote(2)), (Address { group: 5, replica: 6 }, vote(3))];
+    assert_eq!(decode_confirm_all(&encode_confirm_all(&requests)).unwrap(), requests);
+    let responses = [true, false];
+    assert_eq!(
+        decode_confirm_all_response(&encode_confirm_all_response(responses.into_iter())).unwrap(),
+        responses
+    );
     let request = TransferLeaderRequest::new(vote(8), 4, Some(log_id(8, 9)));
     let body = encode_transfer(TO, &request);
     assert_eq!(decode_transfer(Address::split("test", &body).unwrap().1).unwrap(), request);
-    for answer in [
+    for response in [
         Ok(()),
         Err(TransferLeaderError::VoteChanged { expected: vote(1), actual: vote(2) }),
         Err(TransferLeaderError::LogNotFlushed { expected: Some(log_id(1, 2)), actual: None }),
     ] {
-        assert_eq!(decode_transfer_answer(&encode_transfer_answer(&answer)).unwrap(), answer);
+        assert_eq!(decode_transfer_response(&encode_transfer_response(&response)).unwrap(), response);
     }
     let membership = StoredMembership::new(Some(log_id(1, 1)), Membership::default());
     let meta = SnapshotMeta { last_log_id: Some(log_id(2, 3)), last_membership: membership };
@@ -132,7 +135,7 @@ fn small_messages_survive() {
 }
 
 #[test]
-fn answers_to_announcements_survive() {
+fn responses_to_announcements_survive() {
     let upto = ConversationId::parse("c-1").unwrap();
     for wanted in [
         Wanted::Nothing(None),
@@ -165,12 +168,12 @@ fn golden_bytes() {
         hex(&encode_vote(TO, &VoteRequest::new(vote(1), None))),
         "0102010300000000000000010000000000000009000000000000000000 00".replace(' ', "")
     );
-    let answer = AppendEntriesResponse::Conflict;
-    let conflict = Appended { answer, has_listeners: false, next: Some(3) };
-    assert_eq!(hex(&encode_append_answer(&conflict)), "0102000300000000000000");
+    let response = AppendEntriesResponse::Conflict;
+    let conflict = Appended { response, has_listeners: false, next: Some(3) };
+    assert_eq!(hex(&encode_append_response(&conflict)), "0102000300000000000000");
     for (of_older_version, has_listeners) in [(&[1, 2][..], true), (&[1, 2, 0], false)] {
         let expected = Appended { has_listeners, next: None, ..conflict.clone() };
-        assert_eq!(decode_append_answer(of_older_version).unwrap(), expected);
+        assert_eq!(decode_append_response(of_older_version).unwrap(), expected);
     }
     assert_eq!(hex(&encode_end(TO, 1, 2)), "010201030000000000000001000000000000000200000000000000");
     let commit = Commit { vote: vote(2), upto: log_id(2, 7) };
@@ -180,7 +183,7 @@ fn golden_bytes() {
          0700000000000000"
     );
     assert_eq!(hex(&encode_confirm(TO, vote(2))), "01020103000000000000000200000000000000090000000000000001");
-    assert_eq!(hex(&encode_confirm_answer(true)), "0101");
+    assert_eq!(hex(&encode_confirm_response(true)), "0101");
     let wanted = Wanted::Changes { session: 1, base: Some(2), resume: None };
     assert_eq!(hex(&wanted.encode()), "0101010000000000000001020000000000000000");
 }

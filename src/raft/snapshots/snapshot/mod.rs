@@ -109,7 +109,7 @@ pub(crate) async fn install(
         GroupSnapshot::Local(source) => copy(source, store, log).await?,
     };
     let commit = encode_commit(at, &meta.last_membership);
-    log.bar_image();
+    log.forbid_local_snapshot();
     log.write_synced(FrameKind::ImportCommit, &commit).await?;
     let (base, frames) = import.committed();
     let membership = commit[codec::SOME_LOG_ID_BYTES..].to_vec().into();

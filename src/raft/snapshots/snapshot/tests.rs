@@ -43,7 +43,7 @@ async fn a_snapshot_rebuilds_a_group_on_an_empty_node() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_incomplete_snapshot_is_refused() {
+async fn an_incomplete_snapshot_is_rejected() {
     let (from, to) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let (source, target) = (start(from.path()).await, start(to.path()).await);
     fill(&source, 0, 1).await;
@@ -56,18 +56,18 @@ async fn an_incomplete_snapshot_is_refused() {
     let store = group_of(&source, 0).store.clone();
     store.export(None, None, &mut collect).unwrap();
     blocks.remove(0);
-    let place = FrameLocation { segment: 0, offset: 0 };
-    let mut damaged = blocks.into_iter().map(|block| Ok((place, block)));
+    let location = FrameLocation { segment: 0, offset: 0 };
+    let mut damaged = blocks.into_iter().map(|block| Ok((location, block)));
     let (at, membership) = store.persisted_state();
-    let refused = group_of(&target, 0).store.install(None, at.unwrap(), membership, &mut damaged);
-    assert!(refused.is_err());
+    let rejected = group_of(&target, 0).store.install(None, at.unwrap(), membership, &mut damaged);
+    assert!(rejected.is_err());
     source.shutdown().await;
     target.shutdown().await;
 }
 
 /// For each transfer: the base that the receiver named, and whether it continued an interrupted one.
 fn announced(cluster: &Cluster) -> Vec<(Option<u64>, bool)> {
-    let wanted = cluster.net.seen(method::SNAPSHOT_BEGIN, |_, answer| Wanted::decode(answer).unwrap());
+    let wanted = cluster.net.seen(method::SNAPSHOT_BEGIN, |_, response| Wanted::decode(response).unwrap());
     wanted
         .into_iter()
         .filter_map(|wanted| match wanted {
@@ -123,18 +123,18 @@ async fn a_lagging_replica_loses_what_was_erased_meanwhile() {
         leader.write(n, Action::Erase).await;
     }
     leader.write(4, put()).await;
-    leader.write(4, append(&["another life".to_owned()], None)).await;
+    leader.write(4, append(&["another generation".to_owned()], None)).await;
     leader.purge().await;
     cluster.heal(2);
     let expected = cluster.agree(6).await;
     assert!(expected[1].ends_with("absent") && expected[2].ends_with("absent"), "{expected:?}");
-    assert!(expected[4].contains("another life") && !expected[4].contains("message 4"));
+    assert!(expected[4].contains("another generation") && !expected[4].contains("message 4"));
     assert!(matches!(announced(&cluster)[..], [(Some(_), false)]));
     let digests =
         |cluster: &Cluster| [0, 1, 2].map(|n| cluster.node(n).group.store.logical_digest().unwrap());
     assert!(digests(&cluster).iter().all(|digest| digest.is_some() && *digest == digests(&cluster)[0]));
 
-    // The lists of lives and erasures lie in the journal, too.
+    // The lists of generations and erasures lie in the journal, too.
     cluster.kill(2).await;
     lose_index(cluster.dirs[2].path());
     cluster.launch(2).await;

@@ -9,9 +9,8 @@ use proptest::prelude::*;
 
 use super::super::*;
 use crate::conversation::{
-    Action, ArchiveMark, ArchiveMarks, Command, Conversation, EVENT_RUN, ErasuresDone, EventId,
-    FrameLocation, History, Idempotency, NewMessage, Outcome, Put, Refusal, RoleKind, Write, Written,
-    changes_after,
+    Action, Command, Conversation, EVENT_RUN, ErasuresDone, EventId, FrameLocation, History, Idempotency,
+    NewMessage, Outcome, Put, Rejection, RoleKind, Watermark, Watermarks, Write, Written, changes_after,
 };
 use crate::store::testing::{Fixture, id, open_store};
 use crate::store::{Batch, Copied, ERASED, Index, IndexError, SledIndex, UnlockedRead};
@@ -82,12 +81,12 @@ enum Step {
 }
 
 /// A store with one conversation, and what it should hold.
-struct Lives {
+struct Generations {
     store: Arc<GroupStore>,
     index: Arc<SlowIndex>,
     at: u64,
-    /// The number of this life, which is also the token count of each of its messages.
-    life: u32,
+    /// The number of this generation, which is also the token count of each of its messages.
+    generation: u32,
     exists: bool,
     first_version: u64,
     version: u64,
@@ -97,7 +96,7 @@ struct Lives {
     _dir: tempfile::TempDir,
 }
 
-impl Lives {
+impl Generations {
     fn new() -> Self {
         let dir = tempfile::tempdir().unwrap();
         let index = SlowIndex::open(dir.path());
@@ -105,7 +104,7 @@ impl Lives {
             store: Arc::new(open_store(index.clone(), 1 << 20)),
             index,
             at: 0,
-            life: 1,
+            generation: 1,
             exists: false,
             first_version: 0,
             version: 0,
@@ -129,7 +128,7 @@ impl Lives {
     fn create_if_missing(&mut self) {
         if !self.exists {
             let late = self.append(1, None);
-            assert_eq!(late, Outcome::Refused(Refusal::NotFound));
+            assert_eq!(late, Outcome::Rejected(Rejection::NotFound));
             self.command(Action::Put(Put::default()));
             self.exists = true;
         }
@@ -137,7 +136,7 @@ impl Lives {
 
     fn message(&self) -> NewMessage {
         let body = r#""role":"user","parts":[],"metadata":{}"#.into();
-        NewMessage { body, token_count: self.life, role: RoleKind::User, parts: Vec::new() }
+        NewMessage { body, token_count: self.generation, role: RoleKind::User, parts: Vec::new() }
     }
 
     fn append(&mut self, count: usize, key: Option<u8>) -> Outcome {
@@ -158,7 +157,7 @@ impl Lives {
                 self.create_if_missing();
                 let is_new = self.keys.insert(*key);
                 let Outcome::Appended { deduped, .. } = self.append(1, Some(*key)) else { panic!() };
-                assert_eq!(deduped, !is_new, "keys of an earlier life are unknown");
+                assert_eq!(deduped, !is_new, "keys of an earlier generation are unknown");
                 self.events += u64::from(is_new);
                 self.version += u64::from(is_new);
             }
@@ -168,9 +167,9 @@ impl Lives {
                 let own = EventId { id: (*event_id).into(), content: 1 };
                 let write =
                     Write { messages: vec![self.message()], event_ids: vec![Some(own)], ..Write::default() };
-                let reply = self.command(Action::Write(Box::new(write)));
-                let Outcome::Written(Written { deduped, .. }) = reply else { panic!("{reply:?}") };
-                assert_eq!(deduped, !is_new, "ids of an earlier life are unknown");
+                let outcome = self.command(Action::Write(Box::new(write)));
+                let Outcome::Written(Written { deduped, .. }) = outcome else { panic!("{outcome:?}") };
+                assert_eq!(deduped, !is_new, "ids of an earlier generation are unknown");
                 self.events += u64::from(is_new);
                 self.version += u64::from(is_new);
             }
@@ -186,7 +185,7 @@ impl Lives {
                 self.create_if_missing();
                 assert_eq!(self.command(Action::Erase), Outcome::Erased { index: self.at });
                 self.exists = false;
-                self.life += 1;
+                self.generation += 1;
                 self.first_version = self.version + 1;
                 self.version = self.first_version;
                 self.events = 0;
@@ -223,11 +222,17 @@ impl Lives {
 
     /// Reads everything, under the lock and without it.
     fn check(&self) {
-        let (id, life) = (id("c"), u64::from(self.life));
+        let (id, generation) = (id("c"), u64::from(self.generation));
         let expected = self.exists.then(|| {
             let runs = self.events / EVENT_RUN;
-            let in_several = (runs >= SEVERAL).then_some(SEVERAL * EVENT_RUN * life);
-            (self.first_version, self.version, runs * EVENT_RUN * life, in_several, self.events * life)
+            let in_several = (runs >= SEVERAL).then_some(SEVERAL * EVENT_RUN * generation);
+            (
+                self.first_version,
+                self.version,
+                runs * EVENT_RUN * generation,
+                in_several,
+                self.events * generation,
+            )
         });
         let look = |c: &Conversation, history: &dyn History| {
             let runs = c.sealed_event_runs();
@@ -279,52 +284,52 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 48, ..ProptestConfig::default() })]
 
     #[test]
-    fn a_new_life_has_nothing_of_the_old_one(steps in proptest::collection::vec(step(), 1..25)) {
-        let mut lives = Lives::new();
+    fn a_new_generation_has_nothing_of_the_old_one(steps in proptest::collection::vec(step(), 1..25)) {
+        let mut generations = Generations::new();
         for step in steps {
-            lives.step(&step);
+            generations.step(&step);
         }
-        lives.check();
-        lives.checkpoint(&[]);
-        lives.check();
+        generations.check();
+        generations.checkpoint(&[]);
+        generations.check();
     }
 }
 
 #[test]
 fn a_name_that_comes_late_must_leave_the_disk_again() {
-    let mut lives = Lives::new();
-    lives.step(&Step::Append(1));
-    lives.step(&Step::Erase);
-    let named = |lives: &Lives| -> Vec<u64> {
-        lives.store.erasures_from(0, 100).unwrap().into_iter().map(|(at, _)| at).collect()
+    let mut generations = Generations::new();
+    generations.step(&Step::Append(1));
+    generations.step(&Step::Erase);
+    let named = |generations: &Generations| -> Vec<u64> {
+        generations.store.erasures_from(0, 100).unwrap().into_iter().map(|(at, _)| at).collect()
     };
-    let erased = lives.at;
-    assert_eq!(named(&lives), [erased]);
-    let append = lives.append(1, None);
-    assert_eq!(append, Outcome::Refused(Refusal::NotFound));
-    assert_eq!(lives.command(Action::Erase), Outcome::Erased { index: erased });
-    let mark = ArchiveMark { id: id("c"), archived_version: 1 };
-    lives.apply(ArchiveMarks::new(vec![mark]).encode());
+    let erased = generations.at;
+    assert_eq!(named(&generations), [erased]);
+    let append = generations.append(1, None);
+    assert_eq!(append, Outcome::Rejected(Rejection::NotFound));
+    assert_eq!(generations.command(Action::Erase), Outcome::Erased { index: erased });
+    let watermark = Watermark { id: id("c"), archived_version: 1 };
+    generations.apply(Watermarks::new(vec![watermark]).encode());
     // An id that was never erased leaves no trace.
     let other = Command::new(id("other"), 1, Action::Erase).encode();
-    assert_eq!(lives.apply(other), Outcome::Refused(Refusal::NotFound));
-    assert_eq!(named(&lives), [erased, erased + 1, erased + 2, erased + 3]);
-    let open = lives.store.open_erasures().unwrap();
+    assert_eq!(generations.apply(other), Outcome::Rejected(Rejection::NotFound));
+    assert_eq!(named(&generations), [erased, erased + 1, erased + 2, erased + 3]);
+    let open = generations.store.open_erasures().unwrap();
     assert_eq!((open.count, open.from, open.upto), (4, erased, erased + 3));
-    assert!(lives.store.erasures_from(erased + 3, 1).unwrap()[0].1.is_archived, "the archive named it");
-    assert_eq!(lives.store.erasures_from(erased, 2).unwrap().len(), 2);
-    assert!(lives.store.shared.wipes.due_at(std::time::Duration::ZERO).is_some());
+    assert!(generations.store.erasures_from(erased + 3, 1).unwrap()[0].1.is_archived, "the archive named it");
+    assert_eq!(generations.store.erasures_from(erased, 2).unwrap().len(), 2);
+    assert!(generations.store.shared.wipes.due_at(std::time::Duration::ZERO).is_some());
 
     let done = |upto_index| ErasuresDone { upto_index, at_ms: 1, left_with: Vec::new() }.encode();
-    assert_eq!(lives.apply(done(erased)), Outcome::ErasuresDone { erasures: 1 });
-    assert_eq!(lives.store.open_erasures().map(|open| open.from), Some(erased + 1));
-    assert_eq!(lives.apply(done(erased + 3)), Outcome::ErasuresDone { erasures: 3 });
-    assert_eq!(lives.store.open_erasures(), None);
-    lives.step(&Step::Append(1));
-    lives.check();
+    assert_eq!(generations.apply(done(erased)), Outcome::ErasuresDone { erasures: 1 });
+    assert_eq!(generations.store.open_erasures().map(|open| open.from), Some(erased + 1));
+    assert_eq!(generations.apply(done(erased + 3)), Outcome::ErasuresDone { erasures: 3 });
+    assert_eq!(generations.store.open_erasures(), None);
+    generations.step(&Step::Append(1));
+    generations.check();
 }
 
-/// Otherwise a reader that goes on behind the entry would miss the rest.
+/// Otherwise a reader that continues after the entry would miss the rest.
 #[test]
 fn what_one_entry_names_is_read_as_a_whole() {
     let mut fixture = Fixture::new(0);
@@ -333,8 +338,8 @@ fn what_one_entry_names_is_read_as_a_whole() {
         fixture.command(name, Action::Put(Put::default()));
         fixture.command(name, Action::Erase);
     }
-    let marks = names.map(|name| ArchiveMark { id: id(name), archived_version: 0 });
-    fixture.apply(ArchiveMarks::new(marks.into()).encode());
+    let watermarks = names.map(|name| Watermark { id: id(name), archived_version: 0 });
+    fixture.apply(Watermarks::new(watermarks.into()).encode());
     let named = |from, limit| -> Vec<u64> {
         let records = fixture.store.erasures_from(from, limit).unwrap();
         records.into_iter().map(|(at, _)| at).collect()
@@ -344,32 +349,35 @@ fn what_one_entry_names_is_read_as_a_whole() {
 }
 
 #[test]
-fn late_writes_are_answered_without_the_log() {
-    let mut lives = Lives::new();
-    lives.step(&Step::Append(1));
+fn late_writes_get_their_outcome_without_the_log() {
+    let mut generations = Generations::new();
+    generations.step(&Step::Append(1));
     let encoded = |action| Command::new(id("c"), 1, action).encode();
     let (late, put) = (encoded(Action::Tombstone), encoded(Action::Put(Put::default())));
-    assert_eq!(lives.store.answer_of_erased(&late).unwrap(), None);
-    lives.step(&Step::Erase);
-    assert_eq!(lives.store.answer_of_erased(&late).unwrap(), Some(Outcome::Refused(Refusal::NotFound)));
-    let again = lives.store.answer_of_erased(&encoded(Action::Erase)).unwrap();
-    assert_eq!(again, Some(Outcome::Erased { index: lives.at }));
-    assert_eq!(lives.store.answer_of_erased(&put).unwrap(), None, "it begins a new life");
-    assert!(lives.store.was_erased_beyond(&id("c"), 1).unwrap());
-    assert!(!lives.store.was_erased_beyond(&id("c"), 2).unwrap());
-    lives.apply(put);
-    assert_eq!(lives.store.answer_of_erased(&late).unwrap(), None);
-    assert!(!lives.store.was_erased_beyond(&id("c"), 1).unwrap());
+    assert_eq!(generations.store.outcome_if_erased(&late).unwrap(), None);
+    generations.step(&Step::Erase);
+    assert_eq!(
+        generations.store.outcome_if_erased(&late).unwrap(),
+        Some(Outcome::Rejected(Rejection::NotFound))
+    );
+    let again = generations.store.outcome_if_erased(&encoded(Action::Erase)).unwrap();
+    assert_eq!(again, Some(Outcome::Erased { index: generations.at }));
+    assert_eq!(generations.store.outcome_if_erased(&put).unwrap(), None, "it begins a new generation");
+    assert!(generations.store.was_erased_beyond(&id("c"), 1).unwrap());
+    assert!(!generations.store.was_erased_beyond(&id("c"), 2).unwrap());
+    generations.apply(put);
+    assert_eq!(generations.store.outcome_if_erased(&late).unwrap(), None);
+    assert!(!generations.store.was_erased_beyond(&id("c"), 1).unwrap());
 }
 
 #[test]
 fn watchers_learn_of_an_erasure() {
-    let mut lives = Lives::new();
-    lives.step(&Step::Append(1));
-    let watcher = lives.store.watch(&id("c")).unwrap();
-    lives.step(&Step::Erase);
+    let mut generations = Generations::new();
+    generations.step(&Step::Append(1));
+    let watcher = generations.store.watch(&id("c")).unwrap();
+    generations.step(&Step::Erase);
     assert_eq!(*watcher.borrow(), ERASED);
-    assert_eq!(*lives.store.watch(&id("c")).unwrap().borrow(), ERASED, "those that come late, too");
-    lives.step(&Step::Append(1));
-    assert_eq!(*lives.store.watch(&id("c")).unwrap().borrow(), 3);
+    assert_eq!(*generations.store.watch(&id("c")).unwrap().borrow(), ERASED, "those that come late, too");
+    generations.step(&Step::Append(1));
+    assert_eq!(*generations.store.watch(&id("c")).unwrap().borrow(), 3);
 }

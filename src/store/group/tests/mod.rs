@@ -1,4 +1,4 @@
-//! When a group caches new messages, what it counts as memory, and when it refuses to be read.
+//! When a group caches new messages, what it counts as memory, and when it rejects reads.
 
 mod erase;
 
@@ -8,7 +8,7 @@ use std::thread;
 
 use super::*;
 use crate::conversation::{
-    Action, EVENT_RUN, EventId, History, Idempotency, NewMessage, Outcome, PartKind, PartMeta, Refusal,
+    Action, EVENT_RUN, EventId, History, Idempotency, NewMessage, Outcome, PartKind, PartMeta, Rejection,
     RoleKind, ToolRef, Write,
 };
 use crate::store::Batch;
@@ -32,7 +32,7 @@ fn a_removed_replica_is_not_read_as_empty() {
     assert!(read(&fixture.store).unwrap().is_none());
 }
 
-/// The API answers a panic like any error, and the node goes on.
+/// The API responds to a panic as to any other error, and the node keeps running.
 #[test]
 fn a_panic_while_reading_loses_no_record() {
     let mut fixture = Fixture::new(0);
@@ -126,7 +126,7 @@ fn keys_count_as_memory_once_they_are_read() {
 
 /// Windows are planned from cached runs and outlines.
 #[test]
-fn what_is_cached_of_an_event_changes_when_it_is_erased() {
+fn what_is_cached_of_a_message_changes_when_it_is_redacted() {
     let mut fixture = Fixture::new(0);
     fixture.put(0);
     let said = |kind: &'static str| NewMessage {
@@ -155,39 +155,39 @@ fn what_is_cached_of_an_event_changes_when_it_is_erased() {
         cached.unwrap()
     };
     let before = look(&fixture.store);
-    fixture.command("c0", Action::EraseEvent { seq: 5, stand_in: said("file"), at_version: None });
+    fixture.command("c0", Action::Redact { seq: 5, stand_in: said("file"), at_version: None });
     for _ in 0..2 {
         let after = look(&fixture.store);
         assert!(after.0 != before.0 && after.1 != before.1);
         fixture.store.checkpoint().unwrap();
     }
     // A client that sends the message again brings it back into the journal.
-    for owed in 1..3 {
-        assert_eq!(fixture.store.open_erasures().map(|open| open.count), Some(owed));
+    for pending in 1..3 {
+        assert_eq!(fixture.store.open_erasures().map(|open| open.count), Some(pending));
         let again = fixture.command("c0", append(2));
         assert!(matches!(again, Outcome::Appended { deduped: true, .. }), "{again:?}");
     }
 }
 
-/// The words are in the journal again, although no client can read them.
+/// The content is in the journal again, although no client can read it.
 #[test]
-fn a_write_that_is_refused_may_bring_erased_words() {
+fn a_rejected_write_may_bring_back_redacted_content() {
     let mut fixture = Fixture::new(0);
     fixture.put(0);
     fixture.append_with_id(0, 7);
     let message = NewMessage { body: "said".into(), token_count: 1, role: RoleKind::User, parts: Vec::new() };
-    fixture.command("c0", Action::EraseEvent { seq: 1, stand_in: message.clone(), at_version: None });
+    fixture.command("c0", Action::Redact { seq: 1, stand_in: message.clone(), at_version: None });
     fixture.command("c0", Action::Tombstone);
     let event_ids = vec![Some(EventId { id: 7, content: 1 }), None];
     let write = Write { messages: vec![message; 2], event_ids, ..Write::default() };
-    let refused = fixture.command("c0", Action::Write(Box::new(write)));
-    assert_eq!(refused, Outcome::Refused(Refusal::Tombstoned));
+    let rejected = fixture.command("c0", Action::Write(Box::new(write)));
+    assert_eq!(rejected, Outcome::Rejected(Rejection::Tombstoned));
     assert_eq!(fixture.store.open_erasures().map(|open| open.count), Some(2));
 }
 
 /// Some clients send everything that was said with each request.
 #[test]
-fn a_write_that_changes_nothing_may_bring_erased_words() {
+fn a_write_that_changes_nothing_may_bring_back_redacted_content() {
     let mut fixture = Fixture::new(0);
     fixture.put(0);
     fixture.append_with_id(0, 7);
@@ -199,12 +199,12 @@ fn a_write_that_changes_nothing_may_bring_erased_words() {
         Action::Write(Box::new(Write { messages, event_ids, idempotency, ..Write::default() }))
     };
     fixture.command("c0", request(1, 1));
-    fixture.command("c0", Action::EraseEvent { seq: 1, stand_in: message.clone(), at_version: None });
+    fixture.command("c0", Action::Redact { seq: 1, stand_in: message.clone(), at_version: None });
     let again = fixture.command("c0", request(1, 1));
     assert!(matches!(&again, Outcome::Written(written) if written.deduped), "{again:?}");
     assert_eq!(fixture.store.open_erasures().map(|open| open.count), Some(2));
     let taken = fixture.command("c0", request(2, 2));
-    assert_eq!(taken, Outcome::Refused(Refusal::EventIdTaken { seq: 2 }));
+    assert_eq!(taken, Outcome::Rejected(Rejection::EventIdTaken { seq: 2 }));
     assert_eq!(fixture.store.open_erasures().map(|open| open.count), Some(3));
 }
 
@@ -223,8 +223,8 @@ fn ids_of_events_that_the_index_lost_are_noticed() {
     batch.remove(value::chunk_key(&ids, 0));
     fixture.store.shared.index.write(batch).unwrap();
     fixture.restart();
-    let refused = fixture.try_append_with_id(0, 7);
-    assert!(matches!(refused, Err(StoreError::History(_))), "{refused:?}");
+    let rejected = fixture.try_append_with_id(0, 7);
+    assert!(matches!(rejected, Err(StoreError::History(_))), "{rejected:?}");
 }
 
 #[test]
@@ -239,8 +239,8 @@ fn a_half_applied_entry_blocks_reads_and_checkpoints() {
     fixture.store.shared.index.write(batch).unwrap();
     fixture.restart();
 
-    let refused = fixture.try_append(0, 2);
-    assert!(matches!(refused, Err(StoreError::History(_))), "{refused:?}");
+    let rejected = fixture.try_append(0, 2);
+    assert!(matches!(rejected, Err(StoreError::History(_))), "{rejected:?}");
     let broken = |error| matches!(error, StoreError::Broken { group: 0 });
     assert!(fixture.store.read(&id("c0"), |_, _| ()).is_err_and(broken));
     assert!(fixture.store.checkpoint().is_err_and(broken));
@@ -268,13 +268,13 @@ fn a_group_halts_on_a_missing_record_only_if_its_index_is_intact() {
             store.index.commit(writer, meta).unwrap();
         }
         fixture.restart();
-        let refused = fixture.try_append(0, 2);
-        assert!(matches!(refused, Err(StoreError::History(_))), "{refused:?}");
+        let rejected = fixture.try_append(0, 2);
+        assert!(matches!(rejected, Err(StoreError::History(_))), "{rejected:?}");
         assert_eq!(fixture.store.is_halted(), !is_damaged);
     }
 }
 
-/// After a start, many may need that at once.
+/// After a start, many requests may need the verification concurrently.
 #[test]
 fn an_index_is_not_read_again_if_it_was_verified_meanwhile() {
     let mut fixture = Fixture::new(0);

@@ -1,0 +1,167 @@
+//! Values of one node and of its machine, from two looks at it.
+
+use super::{Machine, NodeLook, Seen, Unseen, disk};
+use crate::advise::thresholds::{Signal, THRESHOLDS};
+
+/// CPU time of the node.
+const OWN_SECONDS: &str = "process_cpu_seconds_total";
+/// Time in which other guests of the host had this machine's cores.
+const STOLEN_SECONDS: &str = "fastpaca_host_stolen_cpu_seconds_total";
+const HOST_CORES: &str = "fastpaca_host_cores";
+
+/// Every value of a node that two looks tell.
+pub fn node_values(node: &NodeLook) -> Vec<Seen> {
+    let seen = |signal: Signal| {
+        if signal == Signal::DiskDays {
+            return Some(disk::days_left(node));
+        }
+        Some(Seen::new(signal, &node.name, value(node, signal)?))
+    };
+    THRESHOLDS.iter().filter_map(|threshold| seen(threshold.signal)).collect()
+}
+
+/// None: it is no value of a single node.
+fn value(node: &NodeLook, signal: Signal) -> Option<Result<f64, Unseen>> {
+    let after = &node.after;
+    Some(match signal {
+        Signal::Memory => node.ratio("process_resident_memory_bytes", "fastpaca_available_memory_bytes"),
+        Signal::HostMemory => host_memory(node),
+        Signal::Cpu => cpu(node, OWN_SECONDS, "fastpaca_available_cores"),
+        Signal::HostCpu => host_cpu(node),
+        Signal::CpuThrottled => throttled(node),
+        Signal::AppendLatencyP95 => node.quantile("fastpaca_append_latency_ms", 0.95),
+        Signal::WindowLatencyP95 => node.quantile("fastpaca_window_latency_ms", 0.95),
+        Signal::FsyncP99 => {
+            node.quantile("fastpaca_journal_fsync_seconds", 0.99).map(|seconds| seconds * 1e3)
+        }
+        Signal::DiskUsed => {
+            node.ratio("fastpaca_disk_free_bytes", "fastpaca_disk_size_bytes").map(|free| 1.0 - free)
+        }
+        Signal::DiskFull => after.get("fastpaca_disk_full"),
+        Signal::Streams => node.ratio("fastpaca_streams", "fastpaca_stream_limit"),
+        Signal::Connections => node.ratio("fastpaca_connections", "fastpaca_connection_limit"),
+        Signal::ArchiveBacklog => after.get("fastpaca_raft_pending_flush_messages"),
+        Signal::ArchiveStopped => after.get("fastpaca_archive_stopped_conversations"),
+        // Trims are minutes apart: between two looks there would be none.
+        Signal::TrimsRejected => after.get("fastpaca_trims_refused_total"),
+        // Disks lose data when they lose power: hours may lie between two losses.
+        Signal::EntriesLost => after.get("fastpaca_lost_entries_total"),
+        Signal::ErasureLate => after.get("fastpaca_erasure_late_seconds"),
+        Signal::GroupsHalted => after.get("fastpaca_groups_halted"),
+        Signal::Errors => errors(node),
+        Signal::Overload => overload(node),
+        Signal::DiskDays
+        | Signal::NodeDown
+        | Signal::GroupsWithoutLeader
+        | Signal::LinksMissing
+        | Signal::RoundTrip
+        | Signal::LeaderImbalance => return None,
+    })
+}
+
+/// The share of the cores in one series that the CPU time in another one takes.
+fn cpu(node: &NodeLook, seconds: &str, cores: &str) -> Result<f64, Unseen> {
+    Ok(node.rate(seconds)? / node.after.known(cores)?)
+}
+
+fn host_cpu(node: &NodeLook) -> Result<f64, Unseen> {
+    let used = cpu(node, "fastpaca_host_cpu_seconds_total", HOST_CORES)?;
+    // The kernel counts in ticks, so that a busy machine may seem to have used more than there is.
+    Ok((used + cpu(node, STOLEN_SECONDS, HOST_CORES)?).min(1.0))
+}
+
+/// What can be freed immediately, such as cached files, is not in use.
+fn host_memory(node: &NodeLook) -> Result<f64, Unseen> {
+    let free = node.ratio("fastpaca_host_memory_available_bytes", "fastpaca_host_memory_bytes")?;
+    Ok(1.0 - free)
+}
+
+/// Without a quota nothing is ever held back.
+fn throttled(node: &NodeLook) -> Result<f64, Unseen> {
+    let periods = node.grown("fastpaca_cpu_periods_total")?;
+    Ok(if periods > 0.0 { node.grown("fastpaca_throttled_cpu_periods_total")? / periods } else { 0.0 })
+}
+
+fn errors(node: &NodeLook) -> Result<f64, Unseen> {
+    let of = |class: &str| node.grown(&format!("fastpaca_http_requests_total{{status=\"{class}\"}}"));
+    let all = of("2xx")? + of("3xx")? + of("4xx")? + of("5xx")?;
+    if all > 0.0 { Ok(of("5xx")? / all) } else { Err(Unseen::NoTraffic) }
+}
+
+fn overload(node: &NodeLook) -> Result<f64, Unseen> {
+    Ok(node.rate("fastpaca_overloaded_total")?
+        + node.rate("fastpaca_rate_limited_total")?
+        + node.rate("fastpaca_connections_refused_total")?)
+}
+
+/// What a node takes of its machine, and what all processes take.
+pub fn machine_of(node: &NodeLook) -> Machine {
+    let written = |series: &str| node.after.known(series).and_then(|_| node.rate(series)).ok();
+    Machine {
+        of: node.name.clone(),
+        all_cpu: host_cpu(node).ok(),
+        own_cpu: cpu(node, OWN_SECONDS, HOST_CORES).ok(),
+        stolen_cpu: cpu(node, STOLEN_SECONDS, HOST_CORES).ok(),
+        all_memory: host_memory(node).ok(),
+        own_memory: node.ratio("process_resident_memory_bytes", "fastpaca_host_memory_bytes").ok(),
+        own_written_bytes_per_second: written("fastpaca_written_bytes_total"),
+        all_written_bytes_per_second: written("fastpaca_disk_written_bytes_total"),
+        is_reclaiming: node.grown("fastpaca_reclaim_written_bytes_total").is_ok_and(|bytes| bytes > 0.0),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::look::tests::looks;
+    use super::*;
+
+    fn of(node: &NodeLook, signal: Signal) -> Result<f64, Unseen> {
+        value(node, signal).unwrap()
+    }
+
+    #[test]
+    fn rates_and_ratios() {
+        let node = looks(
+            "process_cpu_seconds_total 1\nfastpaca_overloaded_total 0\nfastpaca_rate_limited_total 0\nfastpaca_connections_refused_total 5\n",
+            "# HELP x y\nprocess_cpu_seconds_total 11\nfastpaca_available_cores 2\nfastpaca_streams 5\nfastpaca_stream_limit 10\n\
+             fastpaca_disk_free_bytes 25\nfastpaca_disk_size_bytes 100\nfastpaca_overloaded_total 20\nfastpaca_rate_limited_total 0\n\
+             fastpaca_connections_refused_total 5\nprocess_resident_memory_bytes 1\nfastpaca_available_memory_bytes 0\n",
+        );
+        assert_eq!(of(&node, Signal::Cpu), Ok(0.5));
+        assert_eq!(of(&node, Signal::Streams), Ok(0.5));
+        assert_eq!(of(&node, Signal::DiskUsed), Ok(0.75));
+        assert_eq!(of(&node, Signal::Overload), Ok(2.0));
+        let unseen = |signal| of(&node, signal).unwrap_err().to_string();
+        assert!(unseen(Signal::Memory).contains("fastpaca_available_memory_bytes"));
+        assert!(unseen(Signal::DiskFull).contains("fastpaca_disk_full"));
+        assert!(unseen(Signal::HostCpu).contains("fastpaca_host_cpu_seconds_total"), "an older node");
+    }
+
+    #[test]
+    fn a_machine_is_more_than_its_node() {
+        let node = looks(
+            "process_cpu_seconds_total 0\nfastpaca_host_cpu_seconds_total 100\nfastpaca_host_stolen_cpu_seconds_total 0\n\
+             fastpaca_cpu_periods_total 100\nfastpaca_throttled_cpu_periods_total 0\n\
+             fastpaca_written_bytes_total 10\nfastpaca_disk_written_bytes_total 1000\nfastpaca_reclaim_written_bytes_total 5\n",
+            "process_cpu_seconds_total 2\nfastpaca_host_cpu_seconds_total 115\nfastpaca_host_stolen_cpu_seconds_total 2.5\n\
+             fastpaca_host_cores 2\nfastpaca_cpu_periods_total 200\nfastpaca_throttled_cpu_periods_total 40\n\
+             fastpaca_host_memory_bytes 1000\nfastpaca_host_memory_available_bytes 50\nprocess_resident_memory_bytes 100\n\
+             fastpaca_written_bytes_total 60\nfastpaca_disk_written_bytes_total 9000\nfastpaca_reclaim_written_bytes_total 45\n",
+        );
+        assert_eq!(of(&node, Signal::HostCpu), Ok(0.875));
+        assert_eq!(of(&node, Signal::HostMemory), Ok(0.95));
+        assert_eq!(of(&node, Signal::CpuThrottled), Ok(0.4));
+        let expected = Machine {
+            of: "n".into(),
+            all_cpu: Some(0.875),
+            own_cpu: Some(0.1),
+            stolen_cpu: Some(0.125),
+            all_memory: Some(0.95),
+            own_memory: Some(0.1),
+            own_written_bytes_per_second: Some(5.0),
+            all_written_bytes_per_second: Some(800.0),
+            is_reclaiming: true,
+        };
+        assert_eq!(machine_of(&node), expected);
+    }
+}

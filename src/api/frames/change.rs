@@ -1,0 +1,66 @@
+//! A change of a conversation as its streams send it, with its frame.
+
+use crate::api::dialect::Dialect;
+use crate::api::frames::Frame;
+use crate::api::transport::response_budget::StreamMemory;
+use crate::api::wire::viewed::Viewed;
+use crate::formats::view::View;
+use crate::shards::StreamedVersion;
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct FramedChange {
+    pub version: u64,
+    pub kind: Kind,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Kind {
+    /// The window may show something else. There is no frame if the client does not want or see the change.
+    Content(Option<Frame>),
+    /// Settings or metadata. The frame says how full the window is, which needs a lookup.
+    Settings,
+    Tombstoned,
+}
+
+impl FramedChange {
+    pub(crate) fn new(
+        change: StreamedVersion,
+        dialect: Dialect,
+        view: View,
+        include_events: bool,
+    ) -> FramedChange {
+        let content =
+            |frame: Frame| FramedChange { version: frame.version, kind: Kind::Content(Some(frame)) };
+        match change {
+            StreamedVersion::Event { version, event } => {
+                let visible = include_events.then(|| Viewed::of(view, &event)).flatten();
+                let frame = visible.map(|event| Frame::event(dialect, version, &event));
+                FramedChange { version, kind: Kind::Content(frame) }
+            }
+            StreamedVersion::Compaction { version, .. } | StreamedVersion::Settings { version }
+                if view != View::All =>
+            {
+                FramedChange { version, kind: Kind::Content(None) }
+            }
+            StreamedVersion::Compaction { version, from_seq, to_seq } => {
+                content(Frame::compaction(version, from_seq, to_seq))
+            }
+            StreamedVersion::Rewound { version, from_seq, to_seq } => {
+                content(Frame::rewind(version, from_seq, to_seq))
+            }
+            StreamedVersion::Redacted { version, seq } => content(Frame::redacted_event(version, seq)),
+            StreamedVersion::Settings { version } => FramedChange { version, kind: Kind::Settings },
+            StreamedVersion::Tombstoned { version } => FramedChange { version, kind: Kind::Tombstoned },
+        }
+    }
+
+    pub(crate) fn is_large(&self) -> bool {
+        matches!(&self.kind, Kind::Content(Some(frame)) if frame.is_large())
+    }
+
+    /// See [`StreamMemory::hold`].
+    pub(crate) fn held(self, memory: &mut StreamMemory) -> Option<FramedChange> {
+        let Kind::Content(Some(frame)) = self.kind else { return Some(self) };
+        Some(FramedChange { kind: Kind::Content(Some(frame.held(memory)?)), ..self })
+    }
+}

@@ -1,0 +1,194 @@
+//! The frames that a stream sends: JSON objects with a `type` and a `version`, in the dialect's words.
+
+use std::borrow::Cow;
+use std::ops::Range;
+
+use bytes::Bytes;
+
+use crate::api::dialect::Dialect;
+use crate::api::transport::response_budget::{SMALL_BYTES_MAX, StreamMemory};
+use crate::api::wire::json_writer::Json;
+use crate::api::wire::viewed::Viewed;
+use crate::conversation::{ReplyId, ReplyInfo};
+use crate::formats::reply::ReplyFormat;
+use crate::shards::Usage;
+
+/// A frame. After processing it, a client can resume with `version` as its cursor.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Frame {
+    pub version: u64,
+    /// JSON on one line.
+    pub text: Bytes,
+}
+
+impl Frame {
+    pub(crate) fn event(dialect: Dialect, version: u64, event: &Viewed<'_>) -> Frame {
+        Frame::new(dialect.event(), version, event.body.len() + 256, |json| {
+            json.raw(r#","seq":"#).number(event.seq);
+            json.raw(r#",""#).raw(dialect.event()).raw(r#"":"#).event_on_one_line(event);
+        })
+    }
+
+    pub(crate) fn window(dialect: Dialect, version: u64, usage: Usage) -> Frame {
+        Frame::new(dialect.window(), version, 128, |json| {
+            json.raw(r#","used_tokens":"#).number(usage.used_tokens);
+            json.raw(r#","needs_compaction":"#).bool(usage.needs_compaction);
+        })
+    }
+
+    pub(crate) fn compaction(version: u64, from_seq: u64, to_seq: u64) -> Frame {
+        Frame::new("compaction", version, 128, |json| {
+            json.raw(r#","range":{"#).range(from_seq..=to_seq).raw("}");
+        })
+    }
+
+    /// The client takes these events out of what it shows.
+    pub(crate) fn rewind(version: u64, from_seq: u64, to_seq: u64) -> Frame {
+        Frame::new("rewind", version, 128, |json| {
+            json.raw(r#","range":{"#).range(from_seq..=to_seq).raw("}");
+        })
+    }
+
+    /// This event was redacted. The client reads the event again, or forgets it.
+    pub(crate) fn redacted_event(version: u64, seq: u64) -> Frame {
+        Frame::new("erased", version, 64, |json| {
+            json.raw(r#","seq":"#).number(seq);
+        })
+    }
+
+    /// Versions from `expected` up to `actual` (exclusive) can no longer be delivered.
+    pub(crate) fn gap(expected: u64, actual: u64) -> Frame {
+        Frame::new("gap", actual - 1, 96, |json| {
+            json.raw(r#","expected":"#).number(expected).raw(r#","actual":"#).number(actual);
+        })
+    }
+
+    pub(crate) fn tombstoned(version: u64) -> Frame {
+        Frame::new("tombstoned", version, 64, |_| {})
+    }
+
+    /// The conversation is gone, and all that the client has of it should go too.
+    pub(crate) fn erased(version: u64) -> Frame {
+        Frame::new("erased", version, 64, |_| {})
+    }
+
+    /// The client's cursor is of another generation of the conversation.
+    pub(crate) fn reset(version: u64) -> Frame {
+        Frame::new("reset", version, 64, |_| {})
+    }
+
+    /// The client's token has expired, or its key is revoked. It reconnects with another one.
+    pub(crate) fn expired(version: u64) -> Frame {
+        Frame::new("expired", version, 64, |_| {})
+    }
+
+    /// The replies that the client should show, with the format of their chunks.
+    pub(crate) fn replies<'a>(version: u64, open: impl Iterator<Item = (&'a ReplyId, ReplyFormat)>) -> Frame {
+        Frame::new("replies", version, 128, |json| {
+            json.raw(r#","open":"#).list(open, |json, (id, format)| {
+                json.raw(r#"{"id":"#).string(id.as_str()).raw(r#","format":"#).string(format.name()).raw("}");
+            });
+        })
+    }
+
+    /// A chunk that the client does not get is `null`, so that the others keep their numbers. `replaced`
+    /// are the numbers of chunks that new attempts among these have replaced.
+    pub(crate) fn chunks<'a>(
+        version: u64,
+        reply: &ReplyId,
+        from: u64,
+        chunks: impl Iterator<Item = Option<Cow<'a, str>>>,
+        replaced: Vec<Range<u64>>,
+    ) -> Frame {
+        Frame::new("chunks", version, 512, |json| {
+            json.raw(r#","reply":"#).string(reply.as_str()).raw(r#","from":"#).number(from);
+            json.raw(r#","chunks":"#).list(chunks, |json, chunk| {
+                json.raw_on_one_line(chunk.as_deref().unwrap_or("null"));
+            });
+            if !replaced.is_empty() {
+                json.raw(r#","replaced":"#).list(replaced, |json, Range { start, end }| {
+                    json.raw(r#"{"from":"#).number(start).raw(r#","next":"#).number(end).raw("}");
+                });
+            }
+        })
+    }
+
+    pub(crate) fn reply_ended(version: u64, reply: &ReplyInfo) -> Frame {
+        Frame::new("reply_ended", version, 128, |json| {
+            json.raw(r#","reply":"#)
+                .string(reply.id.as_str())
+                .raw(r#","status":"#)
+                .string(reply.status.as_str());
+            json.raw(r#","seqs":"#).list(reply.end.iter().flat_map(|end| &end.seqs), |json, seq| {
+                json.number(*seq);
+            });
+        })
+    }
+
+    pub(crate) fn ping(version: u64) -> Frame {
+        Frame::new("ping", version, 64, |_| {})
+    }
+
+    /// Whether it counts against the memory for unsent responses. Then it must not be copied.
+    pub(crate) fn is_large(&self) -> bool {
+        self.text.len() > SMALL_BYTES_MAX
+    }
+
+    /// See [`StreamMemory::hold`].
+    pub(crate) fn held(self, memory: &mut StreamMemory) -> Option<Frame> {
+        if self.is_large() {
+            Some(Frame { text: memory.hold(self.text.into())?, ..self })
+        } else {
+            Some(self)
+        }
+    }
+
+    fn new(kind: &str, version: u64, capacity: usize, write_fields: impl FnOnce(&mut Json)) -> Frame {
+        let mut json = Json::with_capacity(capacity);
+        json.raw(r#"{"type":""#).raw(kind).raw(r#"","version":"#).number(version);
+        write_fields(&mut json);
+        json.raw("}");
+        Frame { version, text: json.finish().into() }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_dialect_has_its_words() {
+        let body = "\"role\":\"user\",\n\"parts\":[],\"metadata\":{}".as_bytes().into();
+        let event = Viewed { seq: 7, body, token_count: Some(3), inserted_at_ms: 0, rewound: false };
+        assert_eq!(
+            Frame::event(Dialect::Conversations, 9, &event).text,
+            r#"{"type":"event","version":9,"seq":7,"event":{"seq":7,"role":"user", "parts":[],"metadata":{},"token_count":3,"inserted_at":"1970-01-01T00:00:00.000Z"}}"#
+        );
+        let message = Frame::event(Dialect::Contexts, 9, &event).text;
+        assert!(message.starts_with(br#"{"type":"message","version":9,"seq":7,"message":{"#));
+        let usage = Usage { used_tokens: 5, needs_compaction: false };
+        assert_eq!(
+            Frame::window(Dialect::Contexts, 2, usage).text,
+            r#"{"type":"context","version":2,"used_tokens":5,"needs_compaction":false}"#
+        );
+    }
+
+    #[test]
+    fn frames_without_words_of_a_dialect() {
+        let text = |frame: Frame| frame.text;
+        assert_eq!(
+            text(Frame::compaction(5, 1, 4)),
+            r#"{"type":"compaction","version":5,"range":{"from_seq":1,"to_seq":4}}"#
+        );
+        assert_eq!(
+            text(Frame::rewind(5, 1, 4)),
+            r#"{"type":"rewind","version":5,"range":{"from_seq":1,"to_seq":4}}"#
+        );
+        assert_eq!(text(Frame::redacted_event(5, 4)), r#"{"type":"erased","version":5,"seq":4}"#);
+        assert_eq!(text(Frame::gap(3, 9)), r#"{"type":"gap","version":8,"expected":3,"actual":9}"#);
+        assert_eq!(text(Frame::tombstoned(3)), r#"{"type":"tombstoned","version":3}"#);
+        assert_eq!(text(Frame::erased(3)), r#"{"type":"erased","version":3}"#);
+        assert_eq!(text(Frame::reset(3)), r#"{"type":"reset","version":3}"#);
+        assert_eq!(text(Frame::ping(3)), r#"{"type":"ping","version":3}"#);
+    }
+}

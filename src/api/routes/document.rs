@@ -1,0 +1,241 @@
+//! The API document (`GET /openapi.json`), made from the table of routes. Each operation is described next to
+//! its handler, and a test calls every operation that the document names.
+
+use std::sync::LazyLock;
+
+use axum::response::Response;
+use bytes::Bytes;
+use http::{Method, StatusCode};
+use serde_json::{Value, json};
+use utoipa::openapi::path::{HttpMethod, Paths};
+use utoipa::openapi::schema::Components;
+use utoipa::openapi::security::{HttpAuthScheme, HttpBuilder, SecurityRequirement, SecurityScheme};
+use utoipa::openapi::{Info, OpenApi};
+
+use crate::api::access::Right;
+use crate::api::dialect::Dialect;
+use crate::api::extract::AcceptsJson;
+use crate::api::openapi::{Operation, describe};
+use crate::api::routes;
+use crate::api::wire::response;
+
+/// The name of the security scheme.
+const SECURITY: &str = "api_key";
+
+static JSON: LazyLock<Bytes> = LazyLock::new(|| {
+    let mut json = serde_json::to_value(document()).unwrap_or_default();
+    open(&mut json);
+    list_aliases_last(&mut json["paths"]);
+    Bytes::from(json.to_string())
+});
+
+pub(super) async fn read(_: AcceptsJson) -> Response {
+    response::respond(StatusCode::OK, JSON.clone())
+}
+
+pub(super) fn read_doc(_: Dialect) -> Operation {
+    describe("openapi", "This document").any_json(200, "OpenAPI.").fails(&[])
+}
+
+/// Says of every object that it may have more fields than its schema names. Otherwise generated clients drop
+/// or reject those: fields that clients sent themselves, and those of later versions.
+fn open(json: &mut Value) {
+    match json {
+        Value::Object(fields) => {
+            // An empty schema says the same, and generators make a pointer of it.
+            let says_nothing = fields.get("additionalProperties").is_none_or(|more| more == &json!({}));
+            if fields.get("type").is_some_and(is_object) && says_nothing {
+                fields.insert("additionalProperties".into(), true.into());
+            }
+            fields.values_mut().for_each(open);
+        }
+        Value::Array(items) => items.iter_mut().for_each(open),
+        _ => {}
+    }
+}
+
+/// Moves the paths under `/v1/contexts` to the end, so that readers meet the main routes first. utoipa sorts
+/// paths by name.
+fn list_aliases_last(paths: &mut Value) {
+    let Value::Object(paths) = paths else { return };
+    let prefix = Dialect::Contexts.path("/v1/conversations");
+    let mut sorted: Vec<_> = std::mem::take(paths).into_iter().collect();
+    sorted.sort_by_key(|(path, _)| path.starts_with(&prefix));
+    paths.extend(sorted);
+}
+
+/// Whether the `type` of a schema admits objects.
+fn is_object(kind: &Value) -> bool {
+    kind == "object" || kind.as_array().is_some_and(|kinds| kinds.iter().any(|kind| kind == "object"))
+}
+
+fn document() -> OpenApi {
+    let (mut paths, mut components) = (Paths::new(), Components::new());
+    // The mixed dialect is left out: the document already has each of its routes twice.
+    for route in routes::api().filter(|route| route.dialect != Dialect::Mixed) {
+        let Some(doc) = route.doc else { continue };
+        let Operation { spec: mut operation, schemas } = doc(route.dialect);
+        components.schemas.extend(schemas);
+        if !matches!(route.right, Right::Public | Right::Metrics) {
+            operation.security = Some(vec![SecurityRequirement::new::<_, [&str; 0], &str>(SECURITY, [])]);
+        }
+        let method = match route.method {
+            Method::PUT => HttpMethod::Put,
+            Method::POST => HttpMethod::Post,
+            Method::PATCH => HttpMethod::Patch,
+            Method::DELETE => HttpMethod::Delete,
+            _ => HttpMethod::Get,
+        };
+        paths.add_path_operation(route.path(), vec![method], operation);
+    }
+    let bearer = HttpBuilder::new().scheme(HttpAuthScheme::Bearer).build();
+    components.add_security_scheme(SECURITY, SecurityScheme::Http(bearer));
+    let mut document = OpenApi::new(Info::new("Fastpaca", env!("CARGO_PKG_VERSION")), paths);
+    document.info.description =
+        Some("A replicated conversation log: append, window, compact, replay, stream.".into());
+    document.components = Some(components);
+    document
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+    use crate::formats::Format;
+
+    fn json() -> Value {
+        serde_json::from_slice(&JSON).expect("JSON")
+    }
+
+    /// Shows every object in a text.
+    fn visit(json: &Value, look: &mut impl FnMut(&serde_json::Map<String, Value>)) {
+        match json {
+            Value::Object(fields) => {
+                look(fields);
+                fields.values().for_each(|value| visit(value, look));
+            }
+            Value::Array(items) => items.iter().for_each(|item| visit(item, look)),
+            _ => {}
+        }
+    }
+
+    /// Generators do worse with other schemas: they drop fields, take a number for a shorter one or do not
+    /// compile it, and guess one of several alternatives.
+    #[test]
+    fn schemas_are_of_the_kind_that_generated_clients_keep_whole() {
+        let (mut objects, mut integers) = (0, 0);
+        visit(&json(), &mut |schema| {
+            let kind = schema.get("type").map(|kinds| kinds.get(0).unwrap_or(kinds));
+            let is = |wanted: &str| kind.is_some_and(|kind| kind == wanted);
+            if is("object") {
+                objects += 1;
+                assert!(schema.contains_key("additionalProperties"), "{schema:?}");
+            }
+            if is("integer") {
+                integers += 1;
+                let range = match schema.get("format").and_then(Value::as_str) {
+                    Some("int32") => i32::MAX.into(),
+                    Some("int64") => i64::MAX,
+                    other => panic!("{other:?} of {schema:?}"),
+                };
+                for bound in ["minimum", "maximum"].into_iter().filter_map(|name| schema.get(name)) {
+                    assert!(bound.as_i64().is_some_and(|bound| bound <= range), "{schema:?}");
+                }
+            }
+            assert!(!schema.contains_key("anyOf"), "{schema:?}");
+            assert!(
+                !schema.contains_key("default"),
+                "clients would send it, and change what was set: {schema:?}"
+            );
+        });
+        assert!(objects > 30 && integers > 30, "{objects} objects, {integers} integers");
+    }
+
+    /// A schema and a parameter list the formats by hand.
+    #[test]
+    fn every_list_of_formats_is_complete() {
+        let formats = json!(Format::ALL.map(Format::name));
+        let mut lists = 0;
+        visit(&json(), &mut |schema| {
+            if let Some(list) = schema.get("enum").filter(|list| list[0] == formats[0]) {
+                assert_eq!(list, &formats);
+                lists += 1;
+            }
+        });
+        assert!(lists > 1, "{lists} lists");
+    }
+
+    /// Every `$ref` names a component that exists, and every component is referred to.
+    #[test]
+    fn references_hold_together() {
+        fn collect(value: &Value, found: &mut BTreeSet<String>) {
+            match value {
+                Value::Object(fields) => fields.iter().for_each(|(key, value)| match (key.as_str(), value) {
+                    ("$ref", Value::String(target)) => {
+                        let name = target.strip_prefix("#/components/schemas/").expect("a schema");
+                        found.insert(name.to_owned());
+                    }
+                    _ => collect(value, found),
+                }),
+                Value::Array(items) => items.iter().for_each(|item| collect(item, found)),
+                _ => {}
+            }
+        }
+        let json = json();
+        let mut referred = BTreeSet::new();
+        collect(&json, &mut referred);
+        let defined: BTreeSet<String> =
+            json["components"]["schemas"].as_object().expect("schemas").keys().cloned().collect();
+        assert_eq!(referred, defined);
+    }
+
+    #[test]
+    fn every_route_is_in_the_document_and_operation_ids_are_unique() {
+        let json = json();
+        let mut documented = BTreeSet::new();
+        let mut ids = BTreeSet::new();
+        for (path, item) in json["paths"].as_object().expect("paths") {
+            for (method, operation) in item.as_object().expect("operations") {
+                documented.insert(format!("{} {path}", method.to_uppercase()));
+                assert!(
+                    ids.insert(operation["operationId"].as_str().expect("an id").to_owned()),
+                    "{operation}"
+                );
+            }
+        }
+        let is_for_clients = |route: &routes::Route| !route.path().starts_with("/internal/");
+        let registered =
+            routes::api().filter(|route| route.dialect != Dialect::Mixed && is_for_clients(route));
+        let registered = registered.map(|route| format!("{} {}", route.method, route.path()));
+        assert_eq!(documented, registered.collect::<BTreeSet<_>>());
+    }
+
+    #[test]
+    fn the_main_routes_come_before_their_aliases() {
+        let json = json();
+        let paths = json["paths"].as_object().expect("paths").keys();
+        let mut are_aliases: Vec<bool> = paths.map(|path| path.starts_with("/v1/contexts")).collect();
+        are_aliases.dedup();
+        assert_eq!(are_aliases, [false, true]);
+    }
+
+    /// A dialect's entries use its own words alone.
+    #[test]
+    fn dialects_do_not_mix() {
+        let json = json();
+        for (path, item) in json["paths"].as_object().expect("paths") {
+            let of_protocols = ["text/event-stream", "last-event-id", "server-sent event"];
+            let text = item.to_string().to_lowercase();
+            let text = of_protocols.iter().fold(text, |text, of_protocol| text.replace(of_protocol, ""));
+            let foreign: &[&str] = match path {
+                path if path.starts_with("/v1/contexts") => &["conversations/", "event", "a window"],
+                path if path.starts_with("/v1/conversations") => &["contexts/", "_messages", "_context"],
+                _ => &[],
+            };
+            for word in foreign {
+                assert!(!text.contains(word), "{path} says {word:?}: {text}");
+            }
+        }
+    }
+}

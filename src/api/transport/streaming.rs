@@ -1,0 +1,28 @@
+//! What the streams of conversations and of replies have in common: their headers, and when they ping.
+
+use std::time::Duration;
+
+use axum::body::Body;
+use axum::response::Response;
+use http::{HeaderName, HeaderValue, header};
+use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at};
+
+use crate::api::wire::media_type;
+
+/// A response of server-sent events, which proxies must neither cache nor buffer.
+pub(crate) fn event_stream(events: Body) -> Response {
+    let mut response = Response::new(events);
+    let mut set = |name, value| response.headers_mut().insert(name, HeaderValue::from_static(value));
+    set(header::CONTENT_TYPE, media_type::EVENT_STREAM);
+    set(header::CACHE_CONTROL, "no-cache");
+    set(HeaderName::from_static("x-accel-buffering"), "no");
+    response
+}
+
+/// When to send `ping`, which tells the client that the connection works. The first tick comes after one
+/// period, and missed ticks are not made up for.
+pub(crate) fn pings(every: Duration) -> Interval {
+    let mut interval = interval_at(Instant::now() + every, every);
+    interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    interval
+}

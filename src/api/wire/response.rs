@@ -1,0 +1,375 @@
+//! Writes responses by copying stored bytes into one buffer. Message bodies are not parsed or serialised
+//! again, unless a provider's format is asked for.
+
+use std::ops::RangeInclusive;
+
+use axum::body::Body;
+use axum::response::Response;
+use http::{HeaderValue, StatusCode, header};
+use serde::Serialize;
+
+use super::cursor;
+use super::json_writer::Json;
+use super::media_type;
+use super::viewed::Viewed;
+use crate::api::access::{CursorSeal, Principal};
+use crate::api::dialect::Dialect;
+use crate::api::error::ApiError;
+use crate::conversation::{ConversationId, Cut, Description, LeftOut, OverBudget, Reason, Segment};
+use crate::formats::Format;
+use crate::formats::original::Original;
+use crate::formats::request::{Boundary, Gap, Note, Request};
+use crate::formats::view::View;
+use crate::shards::{EventPage, ListPage, StoredEvent, Window, WindowMessage};
+
+/// Bytes that an event takes in a response besides its body: seq, token count, time and their keys.
+const STAMPS_BYTES: usize = 128;
+/// A page of a listing ends early once its JSON is longer than this, because metadata may be large.
+const LISTING_BYTES_MAX: usize = 4 << 20;
+
+/// The building blocks of responses. Each writes an object, or a part of one.
+impl Json {
+    /// One event of the log.
+    fn event(&mut self, event: &Viewed<'_>) -> &mut Json {
+        self.raw(r#"{"seq":"#).number(event.seq).raw(",").raw(&event.body);
+        self.event_stamps(event)
+    }
+
+    /// Like [`Json::event`], but without line breaks, for formats in which they have a meaning.
+    pub(crate) fn event_on_one_line(&mut self, event: &Viewed<'_>) -> &mut Json {
+        self.raw(r#"{"seq":"#).number(event.seq).raw(",").raw_on_one_line(&event.body);
+        self.event_stamps(event)
+    }
+
+    /// One event on one line, with its message in the format of the SDK that sent it. A message of another
+    /// shape stays in the server's own format, which `"format":null` says.
+    pub(crate) fn event_as(&mut self, event: &Viewed<'_>, format: Format) -> &mut Json {
+        self.raw(r#"{"seq":"#).number(event.seq);
+        let sent = std::str::from_utf8(&event.body).ok().and_then(|body| Original::of(body, format));
+        match sent {
+            Some(Original { message, metadata, created_at, is_erased }) => {
+                self.raw(r#","message":"#).raw_on_one_line(message);
+                if let Some(metadata) = metadata {
+                    self.raw(r#","metadata":"#).raw_on_one_line(metadata);
+                }
+                if let Some(created_at) = created_at {
+                    self.raw(r#","created_at":"#).raw(created_at);
+                }
+                if is_erased {
+                    self.raw(r#","erased":true"#);
+                }
+            }
+            None => {
+                self.raw(r#","format":null,"message":{"#).raw_on_one_line(&event.body).raw("}");
+            }
+        }
+        self.event_stamps(event)
+    }
+
+    /// One event of the log, with its message in the given format if there is one.
+    fn event_in(&mut self, format: Option<Format>, event: &Viewed<'_>) -> &mut Json {
+        match format {
+            None => self.event(event),
+            Some(format) => self.event_as(event, format),
+        }
+    }
+
+    /// One message of a window.
+    fn message(&mut self, message: &WindowMessage) -> &mut Json {
+        self.raw(r#"{"seq":"#).number(message.seq);
+        if let Some(to_seq) = message.to_seq {
+            self.raw(r#","to_seq":"#).number(to_seq);
+        }
+        self.raw(",").raw(&message.body);
+        self.stamps(Some(message.token_count), message.inserted_at_ms)
+    }
+
+    /// Appends the field with the token counts of a message's parts, if it has any.
+    pub(crate) fn part_tokens(&mut self, counts: &[(u32, u32)]) -> &mut Json {
+        if counts.is_empty() {
+            return self;
+        }
+        self.raw(r#","part_tokens":"#).list(counts, |json, (tokens, marker_tokens)| {
+            json.raw("[").number((*tokens).into()).raw(",").number((*marker_tokens).into()).raw("]");
+        })
+    }
+
+    fn event_stamps(&mut self, event: &Viewed<'_>) -> &mut Json {
+        if event.rewound {
+            self.raw(r#","taken_back":true"#);
+        }
+        self.stamps(event.token_count, event.inserted_at_ms)
+    }
+
+    fn stamps(&mut self, token_count: Option<u32>, inserted_at_ms: u64) -> &mut Json {
+        if let Some(token_count) = token_count {
+            self.raw(r#","token_count":"#).number(token_count.into());
+        }
+        self.raw(r#","inserted_at":"#).time(inserted_at_ms).raw("}")
+    }
+
+    /// Appends one more field: what a window leaves out. Each range names the `summaries` that it contains.
+    fn left_out(&mut self, left_out: &[LeftOut], mut summaries: &[(u64, u64)]) {
+        self.raw(r#","left_out":"#).list(left_out, |json, left_out| {
+            json.raw("{").range(left_out.from_seq..=left_out.to_seq);
+            json.raw(r#","reason":""#).raw(left_out.reason.as_str()).raw("\"");
+            let within;
+            (within, summaries) =
+                summaries.split_at(summaries.partition_point(|(_, to)| *to <= left_out.to_seq));
+            if !within.is_empty() {
+                json.summaries(within);
+            }
+            json.raw("}");
+        });
+    }
+
+    /// Appends one more field: the ranges of some summaries.
+    fn summaries(&mut self, ranges: &[(u64, u64)]) {
+        self.raw(r#","summaries":"#).list(ranges, |json, (from_seq, to_seq)| {
+            json.raw("{").range(*from_seq..=*to_seq).raw("}");
+        });
+    }
+
+    /// Appends the number of notes, if there are any. With `explain`, also the notes.
+    fn notes(&mut self, window: &Window, of_request: &[Note<'_>], gaps: &[Gap], explain: bool) {
+        let in_gaps: usize = gaps.iter().map(|gap| gap.section.note_count).sum();
+        let count = window.notes.len() + of_request.len() + in_gaps;
+        if count > 0 {
+            self.raw(r#","omitted":"#).number(count as u64);
+        }
+        if explain {
+            let of_window = window.notes.iter().map(|note| (note.seq, note.text.clone()));
+            let mut notes: Vec<_> =
+                of_window.chain(of_request.iter().map(|note| (note.seq, note.text()))).collect();
+            notes.sort_by_key(|(seq, _)| *seq);
+            self.raw(r#","notes":"#).list(&notes, |json, (seq, text)| {
+                json.raw(r#"{"seq":"#).number(*seq).raw(r#","text":"#).string(text).raw("}");
+            });
+        }
+    }
+
+    /// A conversation with its settings and state, as far as the caller sees them.
+    fn conversation(&mut self, caller: &Principal, id: &ConversationId, of: &Description) -> &mut Json {
+        if let Some(keys) = caller.visible_metadata() {
+            self.viewed_conversation(id, of, keys);
+            return self;
+        }
+        self.raw(r#"{"id":"#).string(id.as_str());
+        self.raw(r#","token_budget":"#).number(of.token_budget);
+        self.raw(r#","trigger_ratio":"#).raw(of.trigger_ratio.to_string());
+        self.raw(r#","policy":"#).raw(&of.policy);
+        self.raw(r#","metadata":"#).raw(&of.metadata);
+        self.raw(r#","status":""#).raw(of.status.as_str());
+        self.raw(r#"","version":"#).number(of.version);
+        self.raw(r#","last_seq":"#).number(of.last_seq);
+        self.raw(r#","created_at":"#).time(of.created_at_ms);
+        self.raw(r#","updated_at":"#).time(of.updated_at_ms);
+        // Only what was set, so that a client can send back what it has read.
+        match (of.expires_after_ms, of.expires_at_ms) {
+            (Some(after_ms), _) => self.raw(r#","expires_in_seconds":"#).number(after_ms / 1_000),
+            (None, Some(due_ms)) => self.raw(r#","expires_at":"#).time(due_ms),
+            (None, None) => self,
+        };
+        self.raw("}")
+    }
+}
+
+impl From<Json> for Body {
+    fn from(json: Json) -> Body {
+        Body::from(json.finish())
+    }
+}
+
+/// Responds with a finished JSON text.
+pub(crate) fn respond(status: StatusCode, text: impl Into<Body>) -> Response {
+    let mut response = Response::new(text.into());
+    *response.status_mut() = status;
+    response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(media_type::JSON));
+    response
+}
+
+/// Responds with a value whose type is also its schema in the API document.
+pub(crate) fn json(status: StatusCode, value: &impl Serialize) -> Response {
+    respond(status, serde_json::to_vec(value).expect("a response has only strings as keys"))
+}
+
+/// A conversation with its settings and state.
+pub(crate) fn conversation(
+    caller: &Principal,
+    status: StatusCode,
+    id: &ConversationId,
+    description: &Description,
+) -> Response {
+    let mut json = Json::with_capacity(512);
+    json.conversation(caller, id, description);
+    respond(status, json)
+}
+
+/// A page of conversations. Its cursor is encrypted if there is a `seal`.
+pub(crate) fn listing(
+    dialect: Dialect,
+    caller: &Principal,
+    seal: Option<&CursorSeal>,
+    page: &ListPage,
+) -> Result<Response, ApiError> {
+    let mut json = Json::with_capacity(page.conversations.len() * 512 + 64);
+    json.raw(r#"{""#).raw(dialect.resources()).raw(r#"":["#);
+    let mut next_cursor = page.next_cursor.as_ref().map(|position| cursor::after(page.order, position));
+    for (index, (id, description)) in page.conversations.iter().enumerate() {
+        if index > 0 {
+            json.raw(",");
+        }
+        json.conversation(caller, id, description);
+        if json.len() > LISTING_BYTES_MAX && index + 1 < page.conversations.len() {
+            next_cursor = Some(cursor::after(page.order, &page.order.position_of(id, description)));
+            break;
+        }
+    }
+    json.raw(r#"],"next_cursor":"#);
+    match (next_cursor, seal) {
+        (Some(cursor), Some(seal)) => json.string(&seal.seal(&cursor)?),
+        (Some(cursor), None) => json.string(&cursor),
+        (None, _) => json.raw("null"),
+    };
+    json.raw("}");
+    Ok(respond(StatusCode::OK, json))
+}
+
+/// One event of the log.
+pub(crate) fn event(format: Option<Format>, event: &Viewed<'_>) -> Response {
+    let mut json = Json::with_capacity(event.body.len() + STAMPS_BYTES);
+    json.event_in(format, event);
+    respond(StatusCode::OK, json)
+}
+
+/// A page of the log. `next_cursor` is where the next page begins. `reset` says that the id has a new
+/// generation, so the client must discard the events that it has.
+pub(crate) fn event_page(
+    dialect: Dialect,
+    view: View,
+    format: Option<Format>,
+    page: &EventPage,
+    next_cursor: Option<u64>,
+    reset: bool,
+) -> Response {
+    let mut json = events(dialect, view, format, &page.events);
+    json.raw(r#","next_cursor":"#).optional(next_cursor);
+    json.raw(r#","has_more":"#).bool(page.has_more);
+    if reset {
+        json.raw(r#","reset":true"#);
+    }
+    json.raw("}");
+    respond(StatusCode::OK, json)
+}
+
+/// A page counted from the end of the log. `next_offset` is where the page before it begins, if there is one.
+pub(crate) fn event_tail(
+    dialect: Dialect,
+    view: View,
+    format: Option<Format>,
+    page: &EventPage,
+    next_offset: Option<u64>,
+) -> Response {
+    let mut json = events(dialect, view, format, &page.events);
+    json.raw(r#","next_offset":"#).optional(next_offset);
+    json.raw(r#","has_more":"#).bool(next_offset.is_some()).raw("}");
+    respond(StatusCode::OK, json)
+}
+
+/// The rewound events. `page` is `None` if they were not read.
+pub(crate) fn rewound(
+    dialect: Dialect,
+    format: Option<Format>,
+    version: u64,
+    range: RangeInclusive<u64>,
+    page: Option<&EventPage>,
+) -> Response {
+    let has_more = page.map_or(!range.is_empty(), |page| page.has_more);
+    let mut json = events(dialect, View::All, format, page.map_or(&[][..], |page| page.events.as_slice()));
+    json.raw(r#","version":"#).number(version).raw(",").range(range);
+    json.raw(r#","has_more":"#).bool(has_more).raw("}");
+    respond(StatusCode::OK, json)
+}
+
+/// The visible events under the dialect's key. The JSON object is left open, for more fields after the list.
+fn events(dialect: Dialect, view: View, format: Option<Format>, events: &[StoredEvent]) -> Json {
+    let bodies: usize = events.iter().map(|event| event.body.len() + STAMPS_BYTES).sum();
+    let mut json = Json::with_capacity(bodies + 128);
+    let visible = events.iter().filter_map(|event| Viewed::of(view, event));
+    json.raw(r#"{""#).raw(dialect.events()).raw(r#"":"#).list(visible, |json, event| {
+        json.event_in(format, &event);
+    });
+    json
+}
+
+/// The window of a conversation, and the boundaries between its messages. With `explain`, also what was left
+/// out.
+pub(crate) fn window(window: &Window, explain: bool) -> (Vec<u8>, Vec<Boundary>) {
+    let bodies: usize = window.messages.iter().map(|message| message.body.len() + STAMPS_BYTES).sum();
+    let mut json = Json::with_capacity(bodies + 256);
+    json.raw(r#"{"version":"#).number(window.version);
+    let mut boundaries = Vec::with_capacity(window.messages.len());
+    json.raw(r#","messages":"#).list(window.messages.iter().enumerate(), |json, (before, message)| {
+        boundaries.extend((before > 0).then(|| Boundary { before, offset: json.len() - ",".len() }));
+        json.message(message);
+    });
+    json.raw(r#","used_tokens":"#).number(window.used_tokens);
+    json.raw(r#","needs_compaction":"#).bool(window.needs_compaction);
+    json.raw(r#","compaction_due":"#).bool(window.compaction_due);
+    json.raw(r#","segments":"#).list(&window.segments, |json, segment| {
+        let (kind, from, to) = match segment {
+            Segment::Summary { from_seq, to_seq } => ("summary", *from_seq, *to_seq),
+            Segment::Live { from_seq, to_seq } => ("live", *from_seq, *to_seq),
+        };
+        json.raw(r#"{"type":""#).raw(kind).raw(r#"","#).range(from..=to).raw("}");
+    });
+    if let Some(over) = &window.over_budget {
+        json.raw(r#","over_budget":{"seq":"#).number(over.seq);
+        json.raw(r#","token_count":"#).number(over.token_count.into()).raw("}");
+    }
+    match &window.over_budget {
+        _ if explain => json.left_out(&window.left_out, &window.summaries_left_out),
+        // A client that does not ask must still see that this window is incomplete.
+        Some(OverBudget { seq, .. }) => {
+            json.left_out(&[LeftOut { from_seq: *seq, to_seq: *seq, reason: Reason::ExceedsBudget }], &[]);
+        }
+        None => {}
+    }
+    json.notes(window, &[], &[], explain && !window.notes.is_empty());
+    json.raw("}");
+    (json.finish(), boundaries)
+}
+
+/// A request to a provider's model, and its boundaries. With `explain`, also what happened to each message.
+pub(crate) fn request(
+    window: &Window,
+    request: &Request<'_>,
+    gaps: &[Gap],
+    explain: bool,
+) -> (Vec<u8>, Vec<Boundary>) {
+    let mut boundaries = Vec::new();
+    let mut json = Json::with_capacity(request.bytes() + 256);
+    json.raw(r#"{"version":"#).number(window.version);
+    json.raw(r#","used_tokens":"#).number(window.used_tokens);
+    json.raw(r#","needs_compaction":"#).bool(window.needs_compaction);
+    json.raw(r#","compaction_due":"#).bool(window.compaction_due);
+    let cut = window.cut.unwrap_or(Cut { seq: 1, version: window.version, rebound: u64::MAX });
+    json.raw(r#","cut_seq":"#)
+        .number(cut.seq)
+        .raw(r#","cut_version":"#)
+        .number(cut.version.max(version_of(window, request.displaced_by)));
+    json.raw(r#","request":"#).written(|out| boundaries = request.write(out));
+    if explain {
+        json.left_out(&window.left_out, &window.summaries_left_out);
+    }
+    json.notes(window, &request.notes, gaps, explain);
+    json.raw("}");
+    (json.finish(), boundaries)
+}
+
+/// The version that appended an event of the window, or a later one if the conversation was changed in other
+/// ways since. 0 for seq 0.
+fn version_of(window: &Window, seq: u64) -> u64 {
+    let newest = window.messages.last().map_or(0, |message| message.to_seq.unwrap_or(message.seq));
+    if seq == 0 { 0 } else { window.version.saturating_sub(newest.saturating_sub(seq)) }
+}

@@ -1,0 +1,94 @@
+//! What belongs to one generation of a conversation's id. Many conversations have nothing of it: they are the
+//! first under their id, do not expire, have to do with no fork, and their messages bring no ids.
+//!
+//! Versions in a record count from 0 in every generation. `first_version` is added wherever one leaves the
+//! record, and taken off wherever one enters it.
+
+use super::runs::MAX_COUNT;
+use super::times::Expiry;
+use crate::Conversation;
+use crate::encoding::codec::{CodecError, Reader, Writer};
+use crate::encoding::commands::{read_some, write_some};
+use crate::fork::Origin;
+use crate::fork::pins::{ForkPin, MAX_PINS};
+use crate::retention::erasure::Hidden;
+
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub(crate) struct Generation {
+    /// The version of the creation, as it is counted outside the record. Above all versions of earlier
+    /// generations.
+    pub(crate) first_version: u64,
+    pub(crate) expiry: Option<Expiry>,
+    /// The forks that still copy from this conversation, in order. At most [`MAX_PINS`].
+    pub(crate) pins: Vec<ForkPin>,
+    /// The number of the first pin whose fork is not known by its id, or 0. Forks know this generation by it.
+    pub(crate) first_pin: u64,
+    /// Set if the conversation is a fork.
+    pub(crate) origin: Option<Box<Origin>>,
+    /// Set if the conversation is erased, but some fork still needs it.
+    pub(crate) hidden: Option<Hidden>,
+    /// Number of events with an id of their own. The store has the ids.
+    pub(crate) events_with_id: u64,
+}
+
+impl Generation {
+    /// `first_version` comes first, so that [`Conversation::peek`] finds it. `first_pin` is left out: older
+    /// formats lack it.
+    pub(crate) fn write_to(&self, out: &mut Writer) {
+        out.varint(self.first_version);
+        write_some(out, &self.expiry, |out, expiry| expiry.write_to(out));
+        out.count(self.pins.len());
+        self.pins.iter().for_each(|pin| pin.write_to(out));
+        write_some(out, &self.origin, |out, origin| origin.write_to(out));
+        write_some(out, &self.hidden, |out, hidden| hidden.write_to(out));
+        out.varint(self.events_with_id);
+    }
+
+    pub(crate) fn read_from(input: &mut Reader) -> Result<Generation, CodecError> {
+        let first_version = Generation::read_first_version(input)?;
+        let expiry = read_some(input, Expiry::read_from)?;
+        let count = input.count()?;
+        if count > MAX_PINS {
+            return Err(CodecError::Invalid("number of pins"));
+        }
+        let pins = (0..count).map(|_| ForkPin::read_from(input)).collect::<Result<Vec<_>, _>>()?;
+        if !pins.windows(2).all(|pair| pair[0] < pair[1]) {
+            return Err(CodecError::Invalid("order of pins"));
+        }
+        let origin = read_some(input, |input| Origin::read_from(input).map(Box::new))?;
+        let hidden = read_some(input, Hidden::read_from)?;
+        let events_with_id = input.varint()?;
+        Ok(Generation { first_version, expiry, pins, first_pin: 0, origin, hidden, events_with_id })
+    }
+
+    pub(crate) fn read_first_version(input: &mut Reader) -> Result<u64, CodecError> {
+        match input.varint()? {
+            first_version if first_version <= MAX_COUNT => Ok(first_version),
+            _ => Err(CodecError::Invalid("first version")),
+        }
+    }
+
+    pub(crate) fn heap_bytes(&self) -> usize {
+        let origin = self.origin.as_ref().map_or(0, |origin| origin.heap_bytes());
+        let forks: usize = self.pins.iter().map(|pin| pin.fork.heap_bytes()).sum();
+        self.pins.capacity() * size_of::<ForkPin>() + forks + origin
+    }
+}
+
+impl Conversation {
+    /// The version of the conversation's creation. It is not 0 if the id had an earlier generation.
+    pub fn first_version(&self) -> u64 {
+        self.generation.first_version
+    }
+
+    /// A version of this record, as it is counted outside.
+    pub(crate) fn outer(&self, version: u64) -> u64 {
+        self.generation.first_version.saturating_add(version)
+    }
+
+    /// The version of this record that others call `version`. One of an earlier generation counts as the
+    /// creation.
+    pub(crate) fn inner(&self, version: u64) -> u64 {
+        version.saturating_sub(self.generation.first_version)
+    }
+}

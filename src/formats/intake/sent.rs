@@ -1,0 +1,241 @@
+//! Reads the fields of a message as it was sent.
+
+use std::borrow::Cow;
+
+use super::{EMPTY_METADATA, Format, NO_METADATA, NULL_METADATA, Rejected, string};
+use crate::date::is_date;
+use crate::json::{Field, fields_of, integer};
+use crate::stored::format_in;
+use crate::{bare, shape};
+use fastpaca_conversation::MAX_PARTS;
+
+/// The most extra fields that a message may have. Its date does not count.
+const EXTRA_FIELDS_MAX: usize = 64;
+
+/// Fields that the server adds when a message is read. They are ignored when it is sent again.
+const STAMPS: [&str; 4] = ["seq", "to_seq", "inserted_at", "taken_back"];
+
+/// A field by which a whole response of a provider is known, and what to append instead.
+const RESPONSES: [(&str, &str); 6] = [
+    ("choices", "`choices[0].message`"),
+    ("candidates", "`candidates[0].content`"),
+    ("stopReason", "`output.message`"),
+    ("output", "the items of `output`"),
+    ("finish_reason", "`message`"),
+    ("finishReason", "`content`"),
+];
+
+/// The fields of a message. `role`, `parts`, `sent_as` and `token_count` count as absent if they are `null`.
+/// SDKs do write `null` in `content`, `tool_calls` and `metadata`.
+#[derive(Default)]
+pub(super) struct Sent<'a> {
+    role: Option<&'a str>,
+    pub(super) parts: Option<&'a str>,
+    pub(super) content: Option<Field<'a>>,
+    pub(super) tool_calls: Option<Field<'a>>,
+    pub(super) sent_as: Option<&'a str>,
+    pub(super) sent_format: Option<Format>,
+    metadata: Option<&'a str>,
+    token_count: Option<&'a str>,
+    pub(super) part_tokens: Vec<(u32, u32)>,
+    /// Whether the message was read from a conversation: it has fields that the server adds.
+    is_stamped: bool,
+    pub(super) extra_fields: Vec<Field<'a>>,
+}
+
+impl<'a> Sent<'a> {
+    pub(super) fn read(json: &'a str) -> Result<Sent<'a>, Rejected> {
+        if !json.starts_with('{') {
+            return Err(Rejected(" must be an object".to_owned()));
+        }
+        let mut sent = Sent::default();
+        let mut seen = 0_u8;
+        for field in fields_of(json) {
+            let (slot, bit) = match &*field.name {
+                "role" => (&mut sent.role, 1),
+                "parts" => (&mut sent.parts, 2),
+                "sent_as" => (&mut sent.sent_as, 4),
+                "metadata" => (&mut sent.metadata, 8),
+                "token_count" => (&mut sent.token_count, 16),
+                "sent_format" if format_in(field.value).is_some() => {
+                    sent.sent_format = format_in(field.value);
+                    continue;
+                }
+                "part_tokens" if token_pairs(field.value).is_some() => {
+                    sent.part_tokens = token_pairs(field.value).unwrap_or_default();
+                    continue;
+                }
+                name if STAMPS.contains(&name) => {
+                    sent.is_stamped = true;
+                    continue;
+                }
+                _ => {
+                    sent.keep(field)?;
+                    continue;
+                }
+            };
+            if seen & bit != 0 {
+                return Err(twice(&field));
+            }
+            seen |= bit;
+            *slot = Some(field.value);
+        }
+        for slot in [&mut sent.role, &mut sent.parts, &mut sent.sent_as, &mut sent.token_count] {
+            *slot = slot.filter(|json| *json != "null");
+        }
+        Ok(sent)
+    }
+
+    fn keep(&mut self, field: Field<'a>) -> Result<(), Rejected> {
+        let slot = match &*field.name {
+            "content" => &mut self.content,
+            "tool_calls" => &mut self.tool_calls,
+            _ => return self.keep_extra_field(field),
+        };
+        match slot {
+            Some(_) => Err(twice(&field)),
+            None => {
+                *slot = Some(field);
+                Ok(())
+            }
+        }
+    }
+
+    fn keep_extra_field(&mut self, field: Field<'a>) -> Result<(), Rejected> {
+        if self.extra_fields.iter().any(|kept| kept.name == field.name) {
+            return Err(twice(&field));
+        }
+        let others = self.extra_fields.iter().filter(|kept| !is_date(kept)).count();
+        if others == EXTRA_FIELDS_MAX && !is_date(&field) {
+            let text = format!(
+                " must not have more than {EXTRA_FIELDS_MAX} fields other than its parts; `metadata` takes any number"
+            );
+            return Err(Rejected(text));
+        }
+        self.extra_fields.push(field);
+        Ok(())
+    }
+
+    pub(super) fn extra_field(&self, name: &str) -> Option<&'a str> {
+        self.extra_fields.iter().find(|field| field.name == name).map(|field| field.value)
+    }
+
+    /// The role as JSON and as text.
+    pub(super) fn role(&self, format: Option<Format>) -> Result<(&'a str, Cow<'a, str>), Rejected> {
+        let role = self.role.and_then(|json| Some((json, string(json)?)));
+        if let Some(role) = role.filter(|(_, role)| !role.is_empty()) {
+            return Ok(role);
+        }
+        if format == Some(Format::Gemini) && self.parts.is_some() && self.role.is_none() {
+            // Gemini's default.
+            return Ok((r#""user""#, Cow::Borrowed("user")));
+        }
+        Err(match RESPONSES.iter().find(|(field, _)| self.extra_field(field).is_some()) {
+            Some((_, message)) => Rejected(format!(" is a response, not a message: append {message}")),
+            None => must_be(".role", "a non-empty string"),
+        })
+    }
+
+    /// The metadata to store. For a `UIMessage`, whitespace in the stored object tells whether it was sent as
+    /// `{}` or `null`.
+    pub(super) fn metadata(&self) -> Result<&'a str, Rejected> {
+        let is_ui = !self.is_stamped && self.parts.is_some() && self.extra_field("id").is_some();
+        match self.metadata {
+            None => Ok(NO_METADATA),
+            Some("null") if is_ui => Ok(NULL_METADATA),
+            Some("null") => Ok(NO_METADATA),
+            Some("{}") if is_ui => Ok(EMPTY_METADATA),
+            Some(json) if json.starts_with('{') => Ok(json),
+            Some(_) => Err(must_be(".metadata", "an object")),
+        }
+    }
+
+    pub(super) fn token_count(&self) -> Result<Option<u32>, Rejected> {
+        let expected = || must_be(".token_count", &format!("a whole number from 0 to {}", u32::MAX));
+        self.token_count.map(|json| integer(json).ok_or_else(expected)).transpose()
+    }
+
+    /// The `type` of an item. Empty if it has none.
+    pub(super) fn kind(&self) -> Cow<'a, str> {
+        self.extra_field("type").and_then(string).unwrap_or_default()
+    }
+
+    /// Whether this is an item of OpenAI Responses that is not a message.
+    pub(super) fn is_item(&self, format: Option<Format>) -> bool {
+        let is_message = self.parts.is_some() || self.role.is_some() && self.content.is_some();
+        let is_named = format == Some(Format::OpenaiResponses);
+        match &*self.kind() {
+            _ if is_message => false,
+            "message" => false,
+            // The `type` of a reference is optional.
+            "" => {
+                is_named
+                    && self.role.is_none()
+                    && self.extra_fields.len() == 1
+                    && self.extra_field("id").is_some()
+            }
+            kind => {
+                let has_id = self.extra_field("id").or(self.extra_field("call_id")).is_some();
+                is_named || shape::is_item(kind) || has_id && self.role.is_none() && self.content.is_none()
+            }
+        }
+    }
+
+    /// Checks that the parts are where the format has them. A message that was read from a conversation has
+    /// them where the server put them, so it is not checked.
+    pub(super) fn check_layout(&self, format: Option<Format>) -> Result<(), Rejected> {
+        let Some(format) = format.filter(|_| !self.is_stamped && self.sent_as.is_none()) else {
+            return Ok(());
+        };
+        match (format, self.parts, &self.content) {
+            (Format::Gemini, _, Some(_)) => Err(foreign("content", format)),
+            (Format::AiSdk, Some(_), _) if self.extra_field("id").is_none() => {
+                Err(Rejected(".id is required by ai-sdk alongside `parts`".to_owned()))
+            }
+            (Format::Gemini | Format::AiSdk, ..) => Ok(()),
+            (_, Some(_), _) => Err(foreign("parts", format)),
+            _ => Ok(()),
+        }
+    }
+
+    /// The message's own date, with its name.
+    pub(super) fn date(&self) -> Option<&'a str> {
+        self.extra_fields.iter().find(|field| is_date(field)).map(|field| field.text)
+    }
+
+    /// The item without the fields that belong to the server.
+    pub(super) fn item(&self, json: &'a str) -> Cow<'a, str> {
+        let own = |field: &Field<'_>| {
+            matches!(&*field.name, "metadata" | "token_count")
+                || field.name == "role" && field.value == "null"
+                || STAMPS.contains(&&*field.name)
+                || is_date(field)
+        };
+        let is_typed = !self.kind().is_empty();
+        if is_typed && !fields_of(json).any(|field| own(&field)) {
+            return Cow::Borrowed(json);
+        }
+        let kept: Vec<&str> = fields_of(json).filter(|field| !own(field)).map(|field| field.text).collect();
+        let item = format!("{{{}}}", kept.join(","));
+        Cow::Owned(if is_typed { item } else { bare::retyped(&item, "item_reference") })
+    }
+}
+
+/// Reads `part_tokens` as the server writes it. With any other value, it is an ordinary field.
+fn token_pairs(json: &str) -> Option<Vec<(u32, u32)>> {
+    const BYTES_MAX: usize = 32 * MAX_PARTS;
+    let pairs: Vec<_> = serde_json::from_str(Some(json).filter(|json| json.len() <= BYTES_MAX)?).ok()?;
+    (!pairs.is_empty()).then_some(pairs)
+}
+
+pub(super) fn must_be(field: &str, expected: &str) -> Rejected {
+    Rejected(format!("{field} must be {expected}"))
+}
+
+pub(super) fn foreign(path: &str, format: Format) -> Rejected {
+    Rejected(format!(".{path} belongs to another format than {}", format.name()))
+}
+
+fn twice(field: &Field<'_>) -> Rejected {
+    Rejected(format!(".{} is given twice", field.name))
+}

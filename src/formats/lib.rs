@@ -1,0 +1,91 @@
+//! Translates between the message shapes of SDKs, the stored form, and requests to models. Nothing here does
+//! any IO.
+//!
+//! A message is stored in one form, whatever SDK it came from: `role`, `parts` (each an object with a
+//! `type`), `metadata`, and every other field that it had (its *extra fields*), always in this order. The
+//! last field, `sent_as`, says where the parts were, if the message itself does not show it:
+//!
+//! | `sent_as` | The message had its parts |
+//! | --- | --- |
+//! | (none) | in `parts`, or as the text of `content` |
+//! | `content` | in `content`, a list |
+//! | `bare_content` | in `content`, each without a `type` (Bedrock) |
+//! | `bare_parts` | in `parts`, each without a `type` (Gemini) |
+//! | `item` | nowhere: it was an item, which is the only part (OpenAI Responses) |
+//! | `beside` | nowhere: the first part repeats another field, such as a `refusal` or a `content` that is no text |
+//!
+//! Entries of `tool_calls` become parts after those of the content. A part without a `type` gets one.
+//!
+//! Formats are open: unknown parts and fields are stored, and go back to their own format. If the client
+//! named a format that the shape of the message does not show, `sent_format` records it, directly before
+//! `sent_as`.
+//!
+//! A [`date`] that came with a message belongs to the server, as metadata and the token count do: every
+//! format admits it, and no model is shown it. The same holds for the field `erased`.
+//!
+//! - [`intake`] reads a message into the stored form.
+//! - [`redacted`] makes the placeholder for a redacted message.
+//! - [`original`] gives a stored message back as it was sent.
+//! - [`reduce`] makes a stored message smaller for a window.
+//! - [`request`] makes a request to a model from a window.
+//! - [`reply`] reads the chunks of a streamed reply, and assembles its messages.
+//! - [`view`] reduces messages and chunks to what a browser may see.
+//! - [`tokens`] counts what a message costs in a model's context window.
+//! - `providers` has a folder for each format, with all that is particular to it.
+
+mod bare;
+pub mod date;
+mod event_id;
+mod fields;
+pub mod intake;
+pub mod json;
+pub mod json_check;
+mod json_digest;
+pub mod original;
+mod providers;
+pub mod redacted;
+pub mod reduce;
+pub mod reply;
+pub mod request;
+mod shape;
+pub mod stored;
+pub mod tokens;
+pub mod view;
+
+/// A provider's SDK, whose messages have a shape of their own.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub enum Format {
+    OpenaiChat,
+    OpenaiResponses,
+    Anthropic,
+    Gemini,
+    Bedrock,
+    AiSdk,
+}
+
+impl Format {
+    pub const ALL: [Format; 6] = [
+        Format::OpenaiChat,
+        Format::OpenaiResponses,
+        Format::Anthropic,
+        Format::Gemini,
+        Format::Bedrock,
+        Format::AiSdk,
+    ];
+
+    /// The name that clients write in `format`.
+    pub fn name(self) -> &'static str {
+        match self {
+            Format::OpenaiChat => "openai-chat",
+            Format::OpenaiResponses => "openai-responses",
+            Format::Anthropic => "anthropic",
+            Format::Gemini => "gemini",
+            Format::Bedrock => "bedrock",
+            Format::AiSdk => "ai-sdk",
+        }
+    }
+
+    pub fn parse(name: &str) -> Option<Format> {
+        Format::ALL.into_iter().find(|format| format.name() == name)
+    }
+}

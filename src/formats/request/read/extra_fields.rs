@@ -1,0 +1,124 @@
+//! Decides which of a message's extra fields go into the request. Extra fields are those other than its role,
+//! parts and metadata.
+
+use std::borrow::Cow;
+
+use super::super::block::{Block, MessagePart};
+use super::super::note::Change;
+use super::tools::RESULT_FIELDS;
+use super::{Content, Message, Reader, Speaker};
+use crate::Format;
+use crate::date::is_date;
+use crate::fields::{content, inner, is_empty, literal};
+use crate::json::{Field, fields_of, get_field};
+use crate::shape::{self, Purpose};
+use crate::stored::SentAs;
+
+impl<'a> Reader<'a> {
+    pub(super) fn extra_fields(&mut self, message: &mut Message<'a>, said: &mut Content<'a>) {
+        let extra = self.source.extra;
+        if message.speaker == Speaker::Assistant
+            && self.source.sent_as == Some(SentAs::Content)
+            && shape::is_response(|name| get_field(extra, name))
+        {
+            return;
+        }
+        let mut kept = String::new();
+        for field in fields_of(extra).filter(|field| field.value != "null") {
+            if field.name == "name" {
+                kept.extend(self.name(field.value, message.speaker, said));
+            } else if self.keeps(&field, message.speaker) {
+                kept.extend([",", field.text]);
+            }
+        }
+        message.fields = Cow::Owned(kept);
+    }
+
+    /// Whether a field goes into the request. Adds a note if leaving it out loses information.
+    fn keeps(&mut self, field: &Field<'a>, speaker: Speaker) -> bool {
+        let (source, format) = (&mut self.source, self.target.format);
+        let name = &*field.name;
+        let is_value = || source.sent_as == Some(SentAs::Beside) && !field.value.starts_with(['"', '[']);
+        if name == "content" && speaker != Speaker::Tool && is_value() {
+            self.notes.add(source.seq, Change::ContentAsText);
+        }
+        let is_part = match name {
+            "content" | "tool_call_id" => true,
+            // These were read as parts. OpenAI rejects them without content, and keeps a recording only
+            // briefly.
+            "refusal" | "audio" | "function_call" => source.sent_as == Some(SentAs::Beside),
+            _ => speaker == Speaker::Tool && RESULT_FIELDS.iter().any(|names| names.contains(&name)),
+        };
+        if is_part || name == "erased" || is_date(field) {
+            return false;
+        }
+        let change = match shape::of_field(name, field.value) {
+            Some((_, Purpose::Bookkeeping)) => return false,
+            // OpenAI rejects ids that are not like its own, such as that of a `UIMessage`.
+            Some((_, Purpose::Envelope)) if name == "id" => {
+                let is_own = || field.value.starts_with("\"msg") || get_field(source.extra, "type").is_some();
+                return format == Format::OpenaiResponses && is_own();
+            }
+            Some((_, Purpose::Envelope)) => return format == Format::OpenaiResponses,
+            // Mistral rejects fields that it does not know, even empty ones.
+            _ if self.target.strict && is_empty(field.value) => return false,
+            Some((formats, Purpose::Request)) if formats.has(format) => {
+                source.is_directive |= format == Format::Anthropic;
+                return true;
+            }
+            None if source.sent_format == Some(format) => return true,
+            None if source.sent_format.is_none() => Change::UnnamedField,
+            _ => Change::ForeignField,
+        };
+        if !is_empty(field.value) {
+            self.notes.about(source.seq, change, field.name.clone());
+        }
+        false
+    }
+
+    /// Returns the `name` field for the request, if its format has one. Otherwise puts the name before the
+    /// text, or notes that it is left out.
+    fn name(&mut self, json: &'a str, speaker: Speaker, said: &mut Content<'a>) -> Option<String> {
+        let (seq, name) = (self.source.seq, content(json).filter(|name| !name.is_empty())?);
+        // A strict request joins the messages of several speakers.
+        if self.target.format == Format::OpenaiChat && (!self.target.strict || speaker == Speaker::Tool) {
+            let is_rejected = |char: char| char.is_whitespace() || "<|\\/>".contains(char);
+            let accepted = name.replace(is_rejected, "_");
+            if accepted != name {
+                self.notes.about(seq, Change::Name, name);
+            }
+            return Some(format!(r#","name":{}"#, literal(&accepted)));
+        }
+        match speaker {
+            Speaker::Tool => {}
+            _ if self.target.names => put_name_first(inner(json), said),
+            _ => self.notes.add(seq, Change::SpeakerName),
+        }
+        None
+    }
+}
+
+/// Puts `NAME: ` before the first text, or before the media of a message that has none.
+fn put_name_first(name: &str, said: &mut Content<'_>) {
+    let named = |text: &str| format!("\"{name}: {}\"", inner(text));
+    let made = |text: &str| MessagePart::made(Block::Text(Cow::Owned(named(text))));
+    let pieces = match said {
+        Content::Text(text) => {
+            *said = Content::Pieces(vec![made(&String::from_utf8_lossy(text))]);
+            return;
+        }
+        Content::Pieces(pieces) => pieces,
+    };
+    let Some(first) = pieces.iter().position(|piece| matches!(piece.block, Block::Text(_) | Block::Media(_)))
+    else {
+        return;
+    };
+    let piece = &mut pieces[first];
+    if let Block::Text(text) = &piece.block {
+        let text = named(text);
+        piece.set(&["text"], Some(&text));
+        piece.block = Block::Text(Cow::Owned(text));
+    } else {
+        pieces.insert(first, made("\"\""));
+    }
+}

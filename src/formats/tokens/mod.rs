@@ -1,0 +1,163 @@
+//! Counts tokens: what a message costs in a model's context window, and what each of its parts costs.
+//!
+//! The node that receives a message counts its tokens once, and the command carries the counts from then on.
+//! Replicas never count. Text and JSON are counted in the form that a model sees, images and files by the
+//! model's formula; the rules are in `docs/tokens.md`. Counting takes bounded memory and time linear in the
+//! text.
+//!
+//! The counts are not exact for any one provider: delimiters and prices of images differ between models and
+//! change over time. A client that knows better sends its own `token_count`.
+
+mod base64;
+mod bpe;
+mod chunks;
+mod images;
+mod media;
+mod models;
+mod mp4;
+mod pdf;
+mod sealed;
+mod spec;
+mod visible;
+
+use std::panic::catch_unwind;
+
+use tiktoken_rs::tokenizer::Tokenizer;
+use tiktoken_rs::{CoreBPE, bpe_for_tokenizer};
+
+pub(crate) use media::type_of_content;
+use models::Model;
+use spec::Method;
+pub use spec::{EstimatorError, EstimatorSpec};
+use visible::Visible;
+
+/// Longer texts should be counted on a thread that may block. Counting this much takes 0.1 ms for English
+/// prose, 0.5 ms for code or Chinese, and up to 5 ms for text made to be slow.
+pub const LARGE_TEXT_BYTES: usize = 16 << 10;
+
+/// Width and height of an image in base64. Only its header is decoded.
+pub(crate) fn image_size(base64: &str) -> Option<(u32, u32)> {
+    images::size(base64::Base64(base64))
+}
+
+/// What every message costs besides its role and parts: the delimiters around it that a chat model sees.
+pub const MESSAGE_OVERHEAD_TOKENS: u32 = 3;
+
+/// The instructions that Claude is given if a document has citations enabled. Counted once per message.
+const CITATIONS_TOKENS: u32 = 590;
+
+/// A rough estimate for weights, which need not be exact.
+const BYTES_PER_TOKEN: usize = 4;
+
+/// Counts tokens. Clones share the vocabulary, which is loaded once for the process.
+#[derive(Clone, Copy)]
+pub struct Estimator {
+    method: Loaded,
+    model: Model,
+}
+
+#[derive(Clone, Copy)]
+enum Loaded {
+    Bpe(&'static bpe::Encoding),
+    Tiktoken(&'static CoreBPE),
+    Chars(u32),
+}
+
+/// The token counts of a message.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Measured {
+    pub total: u32,
+    /// One count per part. They add up to `total` minus role and delimiters, or exactly to `total` if the
+    /// client gave the count.
+    pub parts: Vec<u32>,
+}
+
+/// Why an estimator could not be created.
+#[derive(Debug, thiserror::Error)]
+pub enum LoadError {
+    #[error(transparent)]
+    Unknown(#[from] EstimatorError),
+    #[error("the vocabulary of token estimator {0} cannot be loaded")]
+    Vocabulary(EstimatorSpec),
+}
+
+impl Estimator {
+    /// Loads the vocabulary on first use.
+    pub fn new(spec: &EstimatorSpec) -> Result<Estimator, LoadError> {
+        let method = match spec.method() {
+            Method::Chars(per_token) => Loaded::Chars(per_token),
+            Method::NewestGpt | Method::Claude(_) | Method::Gemini(_) => Loaded::Bpe(&bpe::O200K),
+            Method::Tiktoken(Tokenizer::O200kBase | Tokenizer::O200kHarmony) => Loaded::Bpe(&bpe::O200K),
+            Method::Tiktoken(Tokenizer::Cl100kBase) => Loaded::Bpe(&bpe::CL100K),
+            Method::Tiktoken(encoding) => {
+                let bpe = catch_unwind(|| bpe_for_tokenizer(encoding).ok()).ok().flatten();
+                Loaded::Tiktoken(bpe.ok_or_else(|| LoadError::Vocabulary(spec.clone()))?)
+            }
+        };
+        Ok(Estimator { method, model: Model::of(spec.method(), &spec.model()) })
+    }
+
+    /// The estimator with this name; see [`EstimatorSpec`].
+    pub fn parse(name: &str) -> Result<Estimator, LoadError> {
+        Estimator::new(&name.parse()?)
+    }
+
+    /// Tokens of a text.
+    pub fn count(&self, text: &str) -> u32 {
+        let tokens = match self.method {
+            Loaded::Bpe(encoding) => encoding.count(text),
+            Loaded::Tiktoken(bpe) => chunks::count(bpe, text),
+            Loaded::Chars(per_token) => text.chars().count().div_ceil(per_token as usize),
+        };
+        let tokens = (tokens as u64 * u64::from(self.model.text_percent)).div_ceil(100);
+        u32::try_from(tokens).unwrap_or(u32::MAX)
+    }
+
+    /// Counts the tokens of a message. Each part is the JSON of an object. If the client gave the total
+    /// (`given`), it is kept, and split over the parts by their rough size without running the tokenizer.
+    pub fn measure(&self, role: &str, parts: &[&str], given: Option<u32>) -> Measured {
+        if let Some(total) = given {
+            return Measured { total, parts: self.spread(total, parts) };
+        }
+        let mut overhead = MESSAGE_OVERHEAD_TOKENS;
+        let count = |part: &&str| {
+            let visible = Visible::of(part, &self.model);
+            if visible.is_citable {
+                overhead = MESSAGE_OVERHEAD_TOKENS + CITATIONS_TOKENS;
+            }
+            self.count(&visible.text).saturating_add(visible.other_tokens)
+        };
+        let parts: Vec<u32> = parts.iter().map(count).collect();
+        let framing = overhead.saturating_add(self.count(role));
+        let total = parts.iter().fold(framing, |sum, part| sum.saturating_add(*part));
+        Measured { total, parts }
+    }
+
+    /// Splits `total` over the parts. The shares add up to `total`.
+    fn spread(&self, total: u32, parts: &[&str]) -> Vec<u32> {
+        if let [_] = parts {
+            return vec![total];
+        }
+        let weights: Vec<u64> = parts.iter().map(|part| self.weight(part)).collect();
+        let all: u64 = weights.iter().sum();
+        let (mut before, mut given) = (0u64, 0u32);
+        let share = |weight: u64| {
+            before += weight;
+            let until = (u128::from(total) * u128::from(before) / u128::from(all)) as u32;
+            let share = until - given;
+            given = until;
+            share
+        };
+        weights.into_iter().map(share).collect()
+    }
+
+    /// The relative size of a part. It is at least 1, so that every part counts and the weights never add up
+    /// to 0.
+    fn weight(&self, json: &str) -> u64 {
+        let Visible { text, other_tokens, .. } = Visible::of(json, &self.model);
+        1 + (text.len() / BYTES_PER_TOKEN) as u64 + u64::from(other_tokens)
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,41 @@
+//! Missing acknowledged entries: committed entries that a replica had acknowledged, but its log has lost. See
+//! [`crate::raft::replication::losses`].
+//!
+//! This is only kept in memory. After a restart the leader tells the replica again which are missing. If the
+//! only node with these entries is gone for good, a restart lets the group continue without them.
+
+use tracing::warn;
+
+use super::Group;
+use crate::raft::log::group_log::GroupLog;
+use crate::raft::types::LogId;
+
+impl Group {
+    /// The leader says that this replica had acknowledged everything up to this entry, and that the entry is
+    /// committed.
+    pub(in crate::raft) fn had_acknowledged(&self, upto: LogId) {
+        let last = self.log.with(GroupLog::last);
+        // Entries that came as a snapshot are applied, but may not be in the log's state yet.
+        if last >= Some(upto) || self.applied_index() >= upto.index {
+            return;
+        }
+        let mut missing_upto = self.missing_upto.lock();
+        if missing_upto.is_none() {
+            let (group, ends_at, upto) = (self.number(), last.map(|id| id.index), upto.index);
+            warn!(
+                event = "acknowledged_entries_missing",
+                group, ends_at, upto, "this node's disk lost what it had taken; the leader sends it again"
+            );
+        }
+        *missing_upto = (*missing_upto).max(Some(upto));
+    }
+
+    /// The last entry that this replica had acknowledged and now lacks.
+    pub(in crate::raft) fn missing_upto(&self) -> Option<LogId> {
+        let mut missing_upto = self.missing_upto.lock();
+        if missing_upto.is_some() && self.log.with(GroupLog::last) >= *missing_upto {
+            *missing_upto = None;
+        }
+        *missing_upto
+    }
+}

@@ -1,0 +1,96 @@
+//! Serves read requests for the groups that are hosted here, whichever node sent them.
+
+use std::sync::Arc;
+
+use super::compaction::{compaction, harm};
+use super::edits::edits;
+use super::events::{changes, events, find};
+use super::fork::{bodies_from_source, fork};
+use super::window::{usage, window};
+use crate::conversation::ConversationId;
+use crate::shards::bodies::BodyReader;
+use crate::shards::history::{backup, page};
+use crate::shards::routing::copy_wait::CopyWait;
+use crate::shards::types::request::{ReadRequest, ReadResponse};
+use crate::shards::{ReadError, Shards, replies};
+use crate::store::GroupStore;
+
+impl Shards {
+    /// Serves a request from the state of the conversation's group. `None` if the conversation does not
+    /// exist. If a fork lacks data that is still being copied, waits for it.
+    pub(in crate::shards) async fn serve_here(
+        &self,
+        store: &Arc<GroupStore>,
+        id: &ConversationId,
+        request: &ReadRequest,
+    ) -> Result<Option<ReadResponse>, ReadError> {
+        let mut wait = CopyWait::begin();
+        loop {
+            match self.try_serve_here(store, id, request).await {
+                Err(error) if wait.may_help(&error) => wait.pause().await,
+                result => return result,
+            }
+        }
+    }
+
+    async fn try_serve_here(
+        &self,
+        store: &Arc<GroupStore>,
+        id: &ConversationId,
+        request: &ReadRequest,
+    ) -> Result<Option<ReadResponse>, ReadError> {
+        let (archive, memory) = (&self.0.archive, &self.0.response_memory);
+        let bodies = || BodyReader::new(store, id, archive, self);
+        Ok(match *request {
+            ReadRequest::Describe => store.read(id, |c, _| c.describe())?.map(ReadResponse::Description),
+            ReadRequest::Version => store.read(id, |c, _| c.version())?.map(ReadResponse::Version),
+            ReadRequest::Window(ref read) => {
+                let (placeholders, bytes_max) = (&self.0.placeholders, self.window_bytes_max());
+                window(bodies().within(memory), placeholders, read, bytes_max)
+                    .await?
+                    .map(ReadResponse::Window)
+            }
+            ReadRequest::Usage { at_version } => usage(store, id, at_version).await?.map(ReadResponse::Usage),
+            ReadRequest::Compaction(ref asked) => compaction(bodies().within(memory), asked).await?,
+            ReadRequest::Harm(ref draft) => harm(bodies(), draft).await?,
+            ReadRequest::Events(ref query) => {
+                events(bodies().within(memory), query).await?.map(ReadResponse::Events)
+            }
+            ReadRequest::Changes { after_version, limit_bytes } => {
+                changes(bodies().within(memory), after_version, limit_bytes).await?.map(ReadResponse::Changes)
+            }
+            ReadRequest::Digests { first, limit } => {
+                page::digests(bodies(), first, limit).await?.map(ReadResponse::Digests)
+            }
+            ReadRequest::Excerpt(from) => {
+                backup::read_excerpt(bodies(), from).await?.map(ReadResponse::Excerpt)
+            }
+            ReadRequest::FindEvent { event_id } => {
+                find(store, id, event_id).await?.map(ReadResponse::FoundEvent)
+            }
+            ReadRequest::Edits { at_version } => {
+                edits(bodies().within(memory), at_version).await?.map(ReadResponse::Edits)
+            }
+            ReadRequest::Fork { at_seq } => {
+                let mut fork = fork(bodies().within(memory), at_seq, self.fork_bytes_max()).await?;
+                if let Some(fork) = &mut fork {
+                    self.fit_to_cluster(fork).await?;
+                }
+                fork.map(ReadResponse::Fork)
+            }
+            ReadRequest::Bodies(ref seqs) => {
+                bodies_from_source(bodies().within(memory), seqs).await?.map(ReadResponse::Bodies)
+            }
+            ReadRequest::Replies(ref query) => {
+                replies::serve_replies(bodies().within(memory), query).await?.map(ReadResponse::Replies)
+            }
+            ReadRequest::ByLookupKey(lookup_key) => {
+                store.by_lookup_key(lookup_key)?.map(ReadResponse::ByLookupKey)
+            }
+            ReadRequest::ForkOf { source, at_seq } => {
+                let described = store.read(id, |c, _| c.was_fork_of(source, at_seq).then(|| c.describe()))?;
+                described.flatten().map(ReadResponse::ForkOf)
+            }
+        })
+    }
+}
