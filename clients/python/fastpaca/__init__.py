@@ -11,23 +11,28 @@ The adapters `fastpaca.langchain`, `fastpaca.openai_agents` and `fastpaca.pydant
 from ._blocking import Conversation, Fastpaca, Reply
 from ._client import AsyncFastpaca
 from ._conversation import AsyncConversation, Summarise
-from ._formats import Format, Json
 from ._http import ATTEMPTS_MAX, SILENCE_MAX, Refused, Unreachable, pause
 from ._reply import AsyncReply
+from ._types import Appended, Base, Format, Json, Outcome, Settings, Synced
 
 __all__ = [
     "ATTEMPTS_MAX",
     "SILENCE_MAX",
+    "Appended",
     "AsyncConversation",
     "AsyncFastpaca",
     "AsyncReply",
+    "Base",
     "Conversation",
     "Fastpaca",
     "Format",
     "Json",
+    "Outcome",
     "Refused",
     "Reply",
+    "Settings",
     "Summarise",
+    "Synced",
     "Unreachable",
     "pause",
 ]

@@ -7,17 +7,21 @@ has the framework's original, which the model gets back as long as the window ha
 from __future__ import annotations
 
 import asyncio
+import copy
+import functools
 import hashlib
 import json
-from collections.abc import Iterator
+import uuid
+from collections.abc import Callable, Iterator
 from typing import Any, TypeVar
 
-from ._blocking import Fastpaca
+from ._blocking import Fastpaca, Reply
 from ._client import AsyncFastpaca
 from ._conversation import AsyncConversation, Summarise
-from ._formats import Json
 from ._http import Refused
-from ._runtime import Work, finish
+from ._reply import AsyncReply
+from ._runtime import Tasks, Work, finish
+from ._types import Json, ReplyOptions, Settings
 
 T = TypeVar("T")
 JsonPath = list[str | int]
@@ -31,7 +35,7 @@ URL_SAFE = str.maketrans("+/", "-_")
 class Store:
     """The conversations of one adapter."""
 
-    def __init__(self, client: Fastpaca | AsyncFastpaca, summarise: Summarise | None, settings: Json) -> None:
+    def __init__(self, client: Fastpaca | AsyncFastpaca, summarise: Summarise | None, settings: Settings) -> None:
         strategy = (settings.get("policy") or {}).get("strategy")
         if strategy in ("skip_parts", "strip_tool_results"):
             raise ValueError(f"adapters keep the framework's messages whole, so they cannot use the policy {strategy}")
@@ -49,6 +53,32 @@ class Store:
             work.close()
             raise TypeError("blocking calls need a Fastpaca client instead of an AsyncFastpaca")
         return finish(work)
+
+    async def reply(self, id: str, run: Callable[[], Any], options: ReplyOptions) -> AsyncReply:
+        """Starts an agent's `run`, which returns a stream of its text, as a task of the current event loop.
+
+        Returns once its `Run` has saved the input and begun the reply, or raises what it has raised until then.
+        """
+        return await start_reply(self._asynchronous, id, run, options)
+
+    def reply_blocking(self, id: str, run: Callable[[], Any], options: ReplyOptions) -> Reply:
+        """The same on a thread. An asynchronous stream gets its own event loop there."""
+        return Reply(self.run_blocking(start_reply(self.client, id, run, options)))
+
+    @functools.cached_property
+    def _asynchronous(self) -> AsyncFastpaca:
+        if not self._blocks:
+            return self.client
+        client = object.__new__(AsyncFastpaca)
+        vars(client).update(vars(self.client), _http=copy.copy(self.client._http))
+        client._http.runtime = Tasks(client._trust_env)
+        return client
+
+
+async def start_reply(client: AsyncFastpaca, id: str, run: Callable[[], Any], options: ReplyOptions) -> AsyncReply:
+    reply = AsyncReply(client.conversation(id), str(uuid.uuid4()), "text", options)
+    await reply._start(run, begins_later=True)
+    return reply
 
 
 async def append(chat: AsyncConversation, events: list[Json], rewind_to: int | None = None) -> int:

@@ -4,13 +4,16 @@ from __future__ import annotations
 
 import functools
 from collections.abc import AsyncGenerator, Callable, Generator
-from typing import Any, Concatenate, ParamSpec, TypeVar
+from typing import TYPE_CHECKING, Any, Concatenate, Generic, Literal, ParamSpec, TypeVar, overload
 
 from ._client import AsyncFastpaca, Client
-from ._conversation import AsyncConversation, Summarise
-from ._formats import Format
+from ._conversation import AsyncConversation, Request, Summarise
 from ._reply import AsyncReply
 from ._runtime import Threads, Work, finish
+from ._types import AnthropicRequest, ChatRequest, Format, ResponsesRequest, Settings, WindowQuery
+
+if TYPE_CHECKING:
+    from typing_extensions import Unpack
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -59,16 +62,16 @@ class Reply:
     stop = blocking(AsyncReply.stop)
 
 
-class Conversation:
+class Conversation(Generic[Request]):
     """Create one with `Fastpaca.conversation`. It holds no messages, so it is cheap to create for each request."""
 
-    def __init__(self, inner: AsyncConversation) -> None:
+    def __init__(self, inner: AsyncConversation[Request]) -> None:
         self._inner, self.id, self.format = inner, inner.id, inner.format
         self.token = inner.token
 
     append = blocking(AsyncConversation.append)
     note = blocking(AsyncConversation.note)
-    request = blocking(AsyncConversation.request)
+    sync = blocking(AsyncConversation.sync)
     window = blocking(AsyncConversation.window)
     messages = blocking(AsyncConversation.messages)
     events = iterating(AsyncConversation.events)
@@ -83,7 +86,11 @@ class Conversation:
     delete = blocking(AsyncConversation.delete)
     erase = blocking(AsyncConversation.erase)
 
-    def fork(self, id: str, at_seq: int | None = None) -> Conversation:
+    def request(self, /, instructions: str | None = None, **query: Unpack[WindowQuery]) -> Request:
+        """The keyword arguments for the next model call. Pass your system prompt as `instructions`."""
+        return finish(self._inner.request(instructions, **query))
+
+    def fork(self, id: str, at_seq: int | None = None) -> Conversation[Request]:
         """Creates the conversation `id` from the first `at_seq` events of this one, or from all."""
         return Conversation(finish(self._inner.fork(id, at_seq)))
 
@@ -100,9 +107,29 @@ class Fastpaca(Client):
         vars(inner).update(vars(self))
         return inner
 
+    @overload
     def conversation(
-        self, id: str, format: Format | None = None, summarise: Summarise | None = None, **settings: Any
-    ) -> Conversation:
+        self, id: str, format: Literal["openai-chat"], summarise: Summarise | None = None, **settings: Unpack[Settings]
+    ) -> Conversation[ChatRequest]: ...
+    @overload
+    def conversation(
+        self, id: str, format: Literal["anthropic"], summarise: Summarise | None = None, **settings: Unpack[Settings]
+    ) -> Conversation[AnthropicRequest]: ...
+    @overload
+    def conversation(
+        self,
+        id: str,
+        format: Literal["openai-responses"],
+        summarise: Summarise | None = None,
+        **settings: Unpack[Settings],
+    ) -> Conversation[ResponsesRequest]: ...
+    @overload
+    def conversation(
+        self, id: str, format: Format | None = None, summarise: Summarise | None = None, **settings: Unpack[Settings]
+    ) -> Conversation[Any]: ...
+    def conversation(
+        self, id: str, format: Format | None = None, summarise: Summarise | None = None, **settings: Unpack[Settings]
+    ) -> Conversation[Any]:
         """A handle for one conversation. Sends nothing: the first append creates it, with these settings.
 
         `summarise` passes a prompt to your model and returns the text. It runs in the background when needed.
@@ -113,6 +140,7 @@ class Fastpaca(Client):
     put = blocking(AsyncFastpaca.put)
     get = blocking(AsyncFastpaca.get)
     append = blocking(AsyncFastpaca.append)
+    sync = blocking(AsyncFastpaca.sync)
     events = iterating(AsyncFastpaca.events)
     window = blocking(AsyncFastpaca.window)
     compact = blocking(AsyncFastpaca.compact)

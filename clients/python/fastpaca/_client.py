@@ -8,15 +8,35 @@ import time
 import uuid
 from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping, Sequence
 from contextlib import aclosing
-from typing import Any, Literal, TypeVar
+from typing import TYPE_CHECKING, Any, Literal, TypeVar, cast, overload
 
 import httpx2
 
 from . import _server, _tokens
 from ._conversation import AsyncConversation, Summarise
-from ._formats import Format, Json
-from ._http import ATTEMPTS_MAX, Http, Refused, path, pause, present
+from ._http import ATTEMPTS_MAX, Http, Refused, node_urls, path, pause, present
 from ._runtime import Runtime, Tasks
+from ._types import (
+    AnthropicRequest,
+    Appended,
+    BatchOptions,
+    ChatRequest,
+    EventsQuery,
+    FollowQuery,
+    Format,
+    Json,
+    ListQuery,
+    PutOptions,
+    ResponsesRequest,
+    RewindOptions,
+    Settings,
+    SyncOptions,
+    SyncResponse,
+    WindowQuery,
+)
+
+if TYPE_CHECKING:
+    from typing_extensions import Unpack
 
 Self = TypeVar("Self", bound="Client")
 
@@ -29,7 +49,7 @@ class Client:
 
     def __init__(
         self,
-        url: str | None = None,
+        url: str | Sequence[str] | None = None,
         key: str | None = None,
         timeout: float = 35,
         *,
@@ -37,6 +57,8 @@ class Client:
         trust_env: bool = True,
     ) -> None:
         """`url` and `key` default to `FASTPACA_URL` and `FASTPACA_API_KEY`.
+
+        `url` may be several nodes, as a list or with commas. The client uses one, and goes on to the next if it fails.
 
         To sign tokens, pass a named key's secret as `key` and its name as `key_name`. With `trust_env=False`, the
         environment's proxies are ignored.
@@ -48,6 +70,7 @@ class Client:
         self.key, self.key_name, self._trust_env = key or None, key_name, trust_env
         self._http = Http(type(self)._runtime(trust_env), url, key, timeout)
         self._summarising: dict[str, object] = {}
+        self._checked: set[bytes] = set()
         self._server: _server.Server | None = None
 
     @classmethod
@@ -60,13 +83,13 @@ class Client:
         server = _server.open(path, settings)
         client = cls(server.url, server.key, key_name=_server.KEY_NAME, trust_env=False)
         client._server = server
-        server.users.add(client._http)
+        server.use(client._http)
         return client
 
     def __getstate__(self) -> Json:
         """Process pools and job queues pickle their arguments. A copy has its own connections."""
         arguments = {"key": self.key or "", "key_name": self.key_name, "trust_env": self._trust_env}
-        return {"url": self.url, "timeout": self.timeout, "headers": self.headers, **arguments}
+        return {"url": self._http.urls, "timeout": self.timeout, "headers": self.headers, **arguments}
 
     def __setstate__(self, state: Json) -> None:
         headers = state.pop("headers")
@@ -75,11 +98,12 @@ class Client:
 
     @property
     def url(self) -> str:
-        return self._http.url
+        """The node in use."""
+        return self._http.urls[0]
 
     @url.setter
-    def url(self, url: str) -> None:
-        self._http.url = url
+    def url(self, url: str | Sequence[str]) -> None:
+        self._http.urls = node_urls(url)
 
     @property
     def timeout(self) -> float:
@@ -135,9 +159,29 @@ class AsyncFastpaca(Client):
 
     _runtime = Tasks
 
+    @overload
     def conversation(
-        self, id: str, format: Format | None = None, summarise: Summarise | None = None, **settings: Any
-    ) -> AsyncConversation:
+        self, id: str, format: Literal["openai-chat"], summarise: Summarise | None = None, **settings: Unpack[Settings]
+    ) -> AsyncConversation[ChatRequest]: ...
+    @overload
+    def conversation(
+        self, id: str, format: Literal["anthropic"], summarise: Summarise | None = None, **settings: Unpack[Settings]
+    ) -> AsyncConversation[AnthropicRequest]: ...
+    @overload
+    def conversation(
+        self,
+        id: str,
+        format: Literal["openai-responses"],
+        summarise: Summarise | None = None,
+        **settings: Unpack[Settings],
+    ) -> AsyncConversation[ResponsesRequest]: ...
+    @overload
+    def conversation(
+        self, id: str, format: Format | None = None, summarise: Summarise | None = None, **settings: Unpack[Settings]
+    ) -> AsyncConversation[Any]: ...
+    def conversation(
+        self, id: str, format: Format | None = None, summarise: Summarise | None = None, **settings: Unpack[Settings]
+    ) -> AsyncConversation[Any]:
         """A handle for one conversation. Sends nothing: the first append creates it, with these settings.
 
         `summarise` passes a prompt to your model and returns the text. It runs in the background when needed.
@@ -145,9 +189,10 @@ class AsyncFastpaca(Client):
         return AsyncConversation(self, id, format, summarise, settings)
 
     async def conversations(
-        self, /, *, metadata: Mapping[str, Any] | None = None, **query: Any
+        self, /, *, metadata: Mapping[str, Any] | None = None, **options: Unpack[ListQuery]
     ) -> AsyncGenerator[Json, None]:
         """All conversations that match `metadata`, `prefix` and `status`. `order="updated"` starts with the newest."""
+        query: Json = dict(options)
         for name, value in (metadata or {}).items():
             query[f"metadata.{name}"] = value if isinstance(value, str) else json.dumps(value, separators=(",", ":"))
         while True:
@@ -158,9 +203,9 @@ class AsyncFastpaca(Client):
                 return
             query["cursor"] = page["next_cursor"]
 
-    async def put(self, /, conversation: str, **settings: Any) -> Json:
+    async def put(self, /, conversation: str, **settings: Unpack[PutOptions]) -> Json:
         """Creates a conversation, or changes its settings."""
-        return await self._http.json("PUT", path(conversation), settings)
+        return await self._http.json("PUT", path(conversation), dict(settings))
 
     async def get(self, conversation: str) -> Json:
         """A conversation's settings, metadata and state."""
@@ -173,21 +218,30 @@ class AsyncFastpaca(Client):
         event: Any,
         idempotency_key: str | None = None,
         if_version: int | None = None,
-        **options: Any,
-    ) -> Json:
+        **options: Unpack[BatchOptions],
+    ) -> Appended:
         """Appends a message, or a list of them, exactly once. `options` are the request's other fields.
 
         If your job can run again after a crash, pass its ID as `idempotency_key`.
         """
         body = present(idempotency_key=idempotency_key or str(uuid.uuid4()), if_version=if_version, **options)
         body["events" if isinstance(event, list) else "event"] = event
-        return await self._http.json("POST", path(conversation, "events"), body)
+        return cast(Appended, await self._write(conversation, "events", body))
+
+    async def sync(self, /, conversation: str, messages: Sequence[Any], **options: Unpack[SyncOptions]) -> SyncResponse:
+        """Makes the transcript end with these messages. A conversation's `sync` sends only what is new."""
+        body = {"idempotency_key": str(uuid.uuid4())} | present(messages=list(messages), **options)
+        return cast(SyncResponse, await self._write(conversation, "sync", body))
+
+    async def _write(self, conversation: str, action: str, body: Json) -> Json:
+        """A write that may create the conversation."""
+        return await self._http.json("POST", path(conversation, action), body)
 
     async def events(
-        self, /, conversation: str, from_seq: int = 1, to_seq: int | None = None, **query: Any
+        self, /, conversation: str, from_seq: int = 1, to_seq: int | None = None, **options: Unpack[EventsQuery]
     ) -> AsyncGenerator[Json, None]:
         """The log from one seq to another, read page by page."""
-        query |= {"from_seq": None if from_seq == 1 else from_seq, "to_seq": to_seq}
+        query: Json = {**options, "from_seq": None if from_seq == 1 else from_seq, "to_seq": to_seq}
         while True:
             page = await self._http.json("GET", path(conversation, "events"), **query)
             for event in page["events"]:
@@ -198,7 +252,7 @@ class AsyncFastpaca(Client):
             start = "to_seq" if query.get("order") == "desc" else "from_seq"
             query |= {"cursor": page["next_cursor"], start: None, "after": None}
 
-    async def window(self, /, conversation: str, **query: Any) -> Json:
+    async def window(self, /, conversation: str, **query: Unpack[WindowQuery]) -> Json:
         """The messages that fit the budget. With `format`, its `request` is the next request for that provider."""
         return await self._http.json("GET", path(conversation, "window"), **query)
 
@@ -233,7 +287,7 @@ class AsyncFastpaca(Client):
                 if rejection.code not in ("invalid_range", "stale_summary") or attempt == ATTEMPTS_MAX:
                     raise
 
-    async def rewind(self, /, conversation: str, to_seq: int, **options: Any) -> Json:
+    async def rewind(self, /, conversation: str, to_seq: int, **options: Unpack[RewindOptions]) -> Json:
         """Rewinds every event after `to_seq`. A negative number rewinds that many events."""
         body = {"to_seq": to_seq, "idempotency_key": str(uuid.uuid4())} | present(**options)
         return await self._http.json("POST", path(conversation, "rewind"), body)
@@ -247,7 +301,7 @@ class AsyncFastpaca(Client):
         return await self._http.json("DELETE", path(conversation), erase=True)
 
     async def follow(
-        self, /, conversation: str, cursor: int | None = None, *, pings: bool = False, **query: Any
+        self, /, conversation: str, cursor: int | None = None, *, pings: bool = False, **query: Unpack[FollowQuery]
     ) -> AsyncGenerator[Json, None]:
         """The frames after the version `cursor`, or from now, until the conversation is deleted or erased.
 
@@ -256,7 +310,8 @@ class AsyncFastpaca(Client):
         """
         failures = 0
         while True:
-            connection = self._http.server_sent_events(path(conversation, "stream"), cursor=cursor, **query)
+            url = self.url
+            connection = self._http.server_sent_events(url + path(conversation, "stream"), cursor=cursor, **query)
             try:
                 async with aclosing(connection):
                     async for fields in connection:
@@ -272,11 +327,10 @@ class AsyncFastpaca(Client):
                             return
             except EOFError:
                 return
-            except Refused as rejection:
-                if not rejection.may_pass():
+            except (Refused, httpx2.TransportError) as error:
+                if isinstance(error, Refused) and not error.may_pass():
                     raise
-            except httpx2.TransportError:
-                pass
+                self._http.leave(url, error)
             failures += 1
             if pings:
                 yield {"type": "ping", "version": cursor}

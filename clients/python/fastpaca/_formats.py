@@ -4,20 +4,29 @@ from __future__ import annotations
 
 import base64
 import json
+import re
 from collections.abc import Mapping
 from datetime import datetime
-from typing import Any, Literal
+from typing import Any, Generic, TypeVar
 
-Json = dict[str, Any]
-Format = Literal["openai-chat", "openai-responses", "anthropic", "gemini", "bedrock", "ai-sdk"]
+from ._types import Format, Json
+
+T = TypeVar("T")
 
 # The SDKs' `stream()` helpers add these events, most of which repeat all the text so far.
 ANTHROPIC_HELPER_EVENTS = {"text", "citation", "thinking", "signature", "input_json", "compaction"}
 HELPER_FIELDS = {"snapshot", "sdk_http_response", "automatic_function_calling_history"}
+SDK_PACKAGES = {"openai", "anthropic", "google", "litellm", "mistralai", "ollama"}
+# In JSON: an escaped backslash, a surrogate pair, or half of one.
+ESCAPE = re.compile(r"\\\\|\\ud[89ab]..\\ud[c-f]..|(\\ud[89a-f]..)")
 
 
 def encode(value: Any) -> bytes:
-    return json.dumps(value, default=plain, separators=(",", ":"), allow_nan=False).encode()
+    text = json.dumps(value, default=plain, separators=(",", ":"), allow_nan=False)
+    if "\\ud" in text:
+        # The server rejects half a character, such as an undecodable byte of a file's name.
+        text = ESCAPE.sub(lambda escape: "\\ufffd" if escape[1] else escape[0], text)
+    return text.encode()
 
 
 def plain(value: Any, exclude: set[str] | None = None) -> Any:
@@ -25,7 +34,11 @@ def plain(value: Any, exclude: set[str] | None = None) -> Any:
     if hasattr(value, "model_dump"):
         # The SDKs name the fields that they add to what the provider sent.
         exclude = exclude or getattr(value, "__api_exclude__", None)
-        return value.model_dump(mode="json", by_alias=True, exclude_unset=True, exclude=exclude, warnings=False)
+        # An SDK's defaults are what the provider did not send. Those of the application's own models are data.
+        is_sdks = hasattr(value, "to_dict") or any(
+            c.__module__.split(".")[0] in SDK_PACKAGES for c in type(value).__mro__
+        )
+        return value.model_dump(mode="json", by_alias=True, exclude_unset=is_sdks, exclude=exclude, warnings=False)
     if isinstance(value, bytes | bytearray):
         return base64.b64encode(value).decode()
     if isinstance(value, datetime):
@@ -43,6 +56,35 @@ def encode_chunk(chunk: Any, format: str) -> bytes | None:
     if format == "openai-chat" and kind is not None and not hasattr(chunk, "choices"):
         return encode(chunk.chunk) if kind == "chunk" else None
     return encode(plain(chunk, HELPER_FIELDS) if format != "json" and hasattr(chunk, "model_dump") else chunk)
+
+
+class AutomaticCalls(Generic[T]):
+    """Gemini's SDK runs functions by itself. Their results appear only in the history of the next response's chunks."""
+
+    def __init__(self) -> None:
+        self._held: list[T] = []
+        self._known = 0
+
+    def hold(self, chunk: Any, item: T) -> bool:
+        """Keeps `item` back if its response has a call, since the server would store that without its result."""
+        if self._held or getattr(chunk, "function_calls", None):
+            self._held.append(item)
+        return bool(self._held)
+
+    def release(self) -> list[T]:
+        held, self._held = self._held, []
+        return held
+
+    def finished_round(self, chunk: Any) -> list[Json]:
+        """The previous response and its results, if this is the first chunk after them."""
+        history = getattr(chunk, "automatic_function_calling_history", None) or []
+        if len(history) <= self._known:
+            return []
+        *contents, results = map(plain, history[self._known :])
+        self._known = len(history)
+        start = max((at + 1 for at, content in enumerate(contents) if content.get("role") != "model"), default=0)
+        parts = [part for content in contents[start:] for part in content.get("parts") or []]
+        return [{"role": "model", "parts": parts}, results]
 
 
 def sdk_arguments(request: Json, format: Format, instructions: str | None) -> Json:

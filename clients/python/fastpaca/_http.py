@@ -5,19 +5,23 @@ from __future__ import annotations
 import json
 import logging
 import random
-from collections.abc import AsyncGenerator
+import time
+from collections.abc import AsyncGenerator, Sequence
 from contextlib import aclosing
 from typing import Any
 from urllib.parse import quote
 
 import httpx2
 
-from ._formats import Json, encode
+from ._formats import encode
 from ._runtime import Runtime
+from ._types import Json
 
 ATTEMPTS_MAX = 6
 # The server pings every 30 seconds, so a stream that is silent for longer is broken.
 SILENCE_MAX = 75
+# With several nodes, one that accepts no connection within this time is skipped.
+CONNECT_SECONDS = 3
 # Bounds the memory that remembers which warnings were logged.
 WARNINGS_MAX = 100
 
@@ -60,10 +64,18 @@ def present(**fields: Any) -> Json:
     return {name: value for name, value in fields.items() if value is not None}
 
 
+def node_urls(given: str | Sequence[str]) -> list[str]:
+    urls = [url.strip() for url in (given.split(",") if isinstance(given, str) else given) if url.strip()]
+    if not urls:
+        raise ValueError(f"{given!r} has no URL")
+    return [(url if "://" in url else f"http://{url}").rstrip("/") for url in urls]
+
+
 class Http:
-    def __init__(self, runtime: Runtime, url: str, key: str | None, timeout: float) -> None:
+    def __init__(self, runtime: Runtime, url: str | Sequence[str], key: str | None, timeout: float) -> None:
         self.runtime, self.timeout = runtime, timeout
-        self.url = (url if "://" in url else f"http://{url}").rstrip("/")
+        # Requests go to the first one, until it fails.
+        self.urls = node_urls(url)
         self.headers = {"authorization": f"Bearer {key}"} if key else {}
         self._warned: set[str] = set()
 
@@ -72,30 +84,52 @@ class Http:
         return (await self.exchange(method, path, body, query))[0]
 
     async def exchange(
-        self, method: str, path: str, body: Json | bytes | None, query: Json, headers: dict[str, str] | None = None
+        self,
+        method: str,
+        path: str,
+        body: Json | bytes | None,
+        query: Json,
+        headers: dict[str, str] | None = None,
+        *,
+        timeout: float | None = None,
+        patience: float = 0,
     ) -> tuple[Json, int]:
-        """The response's body, and the number of attempts that it took."""
+        """The response's body, and the number of attempts that it took. Retries for at least `patience` seconds."""
         content = encode(body) if isinstance(body, dict) else body
         headers = {"content-type": "application/json", **(headers or {})}
-        timeout = self.timeout + float(query.get("wait") or 0)
-        attempt = 1
+        timeout = (timeout or self.timeout) + float(query.get("wait") or 0)
+        attempt, deadline = 1, time.monotonic() + patience
         while True:
+            url, wait = self.urls[0], 0.0
+            # Each round tries every node once.
+            rounds, tried = divmod(attempt, len(self.urls))
             try:
-                response = await self._open(method, path, query, headers, timeout, content)
+                response = await self._open(method, url + path, query, headers, timeout, content)
                 return await self._read(response), attempt
-            except Refused as rejection:
-                if attempt == ATTEMPTS_MAX or not rejection.may_pass():
+            except (Refused, httpx2.TransportError) as error:
+                if isinstance(error, Refused) and not error.may_pass():
                     raise
-                await self.runtime.sleep(max(rejection.retry_after, pause(attempt)))
-            except httpx2.TransportError as error:
-                if attempt == ATTEMPTS_MAX:
-                    raise Unreachable(f"no response from Fastpaca at {self.url}: {error!r}") from error
-                await self.runtime.sleep(pause(attempt))
+                self.leave(url, error)
+                if rounds >= ATTEMPTS_MAX and time.monotonic() >= deadline:
+                    if isinstance(error, Refused):
+                        raise
+                    raise Unreachable(f"no response from Fastpaca at {', '.join(self.urls)}: {error!r}") from error
+                if isinstance(error, Refused):
+                    wait = error.retry_after
+            if tried == 0 or self.urls[0] == url:
+                # A writer must notice soon that its node is back.
+                await self.runtime.sleep(max(wait, min(pause(rounds), 1) if patience else pause(rounds)))
             attempt += 1
 
-    async def server_sent_events(self, path: str, **query: Any) -> AsyncGenerator[dict[bytes, bytes], None]:
+    def leave(self, url: str, error: Exception) -> None:
+        """Goes on to the next node, unless another request has done so, or the error is a rate limit."""
+        urls = self.urls
+        if urls[0] == url and not (isinstance(error, Refused) and error.status == 429):
+            self.urls = [*urls[1:], url]
+
+    async def server_sent_events(self, url: str, **query: Any) -> AsyncGenerator[dict[bytes, bytes], None]:
         """The fields of each complete event of one connection. Raises `EOFError` if no event will ever follow."""
-        response = await self._open("GET", path, query, {"accept": "text/event-stream"}, SILENCE_MAX)
+        response = await self._open("GET", url, query, {"accept": "text/event-stream"}, SILENCE_MAX)
         if response.status_code == 204:
             await self._read(response)
             raise EOFError
@@ -122,15 +156,16 @@ class Http:
             log.warning(message)
 
     async def _open(
-        self, method: str, path: str, query: Json, headers: dict[str, str], timeout: float, content: bytes | None = None
+        self, method: str, url: str, query: Json, headers: dict[str, str], timeout: float, content: bytes | None = None
     ) -> httpx2.Response:
+        connect = min(timeout, CONNECT_SECONDS) if len(self.urls) > 1 else timeout
         request = httpx2.Request(
             method,
-            self.url + path,
+            url,
             params=present(**query),
             content=content,
             headers=self.headers | headers,
-            extensions={"timeout": httpx2.Timeout(timeout).as_dict()},
+            extensions={"timeout": httpx2.Timeout(timeout, connect=connect).as_dict()},
         )
         response = await self.runtime.send(request)
         if ignored := response.headers.get("fastpaca-ignored"):

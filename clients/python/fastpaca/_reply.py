@@ -2,148 +2,295 @@
 
 One job reads the provider, and another sends whatever has arrived, with one request in flight. Neither depends on
 the caller, so the reply completes even if the browser that asked for it has gone.
+
+An agent that runs inside the reply puts *steps* between the chunks, such as storing a finished message. The second job
+takes them in order, so a step sees every chunk before it and none after it.
 """
 
 from __future__ import annotations
 
-from collections.abc import AsyncGenerator, Callable
-from contextlib import aclosing
-from typing import Any
+import contextvars
+from collections.abc import AsyncGenerator, Awaitable, Callable
+from concurrent.futures import Future
+from contextlib import suppress
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING, Any, cast
 
-from ._formats import Json, encode_chunk
-from ._http import Http, Refused, log, path
+from ._formats import AutomaticCalls, encode_chunk
+from ._http import Refused, Unreachable, log, path, present
+from ._types import Json, Outcome, ReplyOptions
+
+if TYPE_CHECKING:
+    from ._conversation import AsyncConversation
 
 # A heartbeat keeps the reply open while the model is silent, and its response tells whether the reply was stopped.
 HEARTBEAT_SECONDS = 1
+IDLE_SECONDS = 30
+# A node that has restarted, or a new leader, gives the writer its idle time anew.
+RESTART_SECONDS = 15
 BATCH_BYTES_MAX = 256 * 1024
 BATCH_CHUNKS_MAX = 1_000
 ERROR_CHARACTERS_MAX = 2_000
+
+# The reply whose stream the current code produces.
+current: contextvars.ContextVar[AsyncReply | None] = contextvars.ContextVar("fastpaca_reply", default=None)
+
+
+@dataclass
+class Chunk:
+    value: Any
+    # `None` if only the caller gets it.
+    json: bytes | None
+
+
+@dataclass
+class Step:
+    take: Callable[[], Awaitable[object]]
+    done: Future[None] = field(default_factory=Future)
 
 
 class AsyncReply:
     """A reply that is being written. Iterate over it for the provider's chunks, or `wait` for its outcome."""
 
-    def __init__(self, http: Http, conversation: str, id: str, format: str) -> None:
+    def __init__(self, chat: AsyncConversation[Any], id: str, format: str, options: ReplyOptions) -> None:
         self.id = id
-        self._http, self._conversation, self._format = http, conversation, format
-        self._changed = http.runtime.signal()
-        # What the provider yielded, each with its JSON. The first `_committed` of them are stored.
-        self._chunks: list[tuple[Any, bytes | None]] = []
-        self._committed = 0
+        self._chat, self._http, self._format, self._options = chat, chat._http, format, options
+        self._changed = self._http.runtime.signal()
+        # The first `_taken` of these are stored or done.
+        self._queue: list[Chunk | Step] = []
+        self._taken = 0
+        self._writer: str | None = None
+        self._next = 0
         self._is_read = self._has_ended = False
         self._outcome: Json = {}
         self._error: BaseException | None = None
+        # For agents: the text since their last message, what of that message is still to arrive, and the messages
+        # to end with.
+        self._text = self._late_text = ""
+        self._final: list[Json] = []
+        self._final_format = "ai-sdk"
 
     async def __aiter__(self) -> AsyncGenerator[Any, None]:
         """Yields each chunk once it is stored, and ends after the message was appended."""
         position = 0
 
         def has_news() -> bool:
-            return position < self._committed or self._has_ended
+            return position < self._taken or self._has_ended
 
         while True:
             await self._changed.until(has_news)
-            if position == self._committed:
+            if position == self._taken:
                 break
-            yield self._chunks[position][0]
+            if isinstance(item := self._queue[position], Chunk):
+                yield item.value
             position += 1
-        await self.wait()
+        if self._error is not None:
+            raise self._error
 
-    async def wait(self) -> Json:
-        """Returns the outcome, with `status` and `seqs`. If the provider's stream raised an error, so does this."""
+    async def wait(self) -> Outcome:
+        """Returns the outcome, with `status` and `messages`. If the provider's stream raised an error, so does this."""
         await self._changed.until(lambda: self._has_ended)
         if self._error is not None:
             raise self._error
-        return self._outcome
+        if "messages" not in self._outcome:
+            seqs = self._outcome.get("seqs")
+            self._outcome["messages"] = await self._chat._messages(min(seqs), max(seqs)) if seqs else []
+        return cast(Outcome, self._outcome)
 
-    async def stop(self) -> Json:
+    async def stop(self) -> Outcome:
         """Ends the reply with what it has so far, and returns the outcome."""
-        return await self._http.json("POST", self._path("stop"))
+        return cast(Outcome, await self._http.json("POST", self._path("stop")))
 
     def _path(self, *rest: str) -> str:
-        return path(self._conversation, "replies", self.id, *rest)
+        return path(self._chat.id, "replies", self.id, *rest)
 
-    async def _begin(self, stream: Any, options: Json) -> None:
-        body = {"format": self._format} | options
+    async def _start(self, stream: Any, *, begins_later: bool = False) -> None:
+        """Returns once the reply has begun. With `begins_later`, the stream's own code begins it, in a step."""
+        runtime = self._http.runtime
         try:
-            begun, attempts = await self._http.exchange("PUT", self._path(), body, {})
-            if "writer" not in begun and attempts > 1 and begun.get("next") == 0:
-                # The response to an earlier attempt was lost.
-                begun = await self._http.json("PUT", self._path(), body | {"take_over": True})
-            if "writer" not in begun:
-                raise Refused(409, begun | {"error": "exists", "message": f"the reply {self.id!r} has already begun"})
+            if not begins_later:
+                await self._begin()
         except BaseException:
-            await self._http.runtime.discard(stream)
+            await runtime.discard(stream)
             raise
-        cancel = self._http.runtime.spawn(self._read(stream), awaited=False)
-        self._http.runtime.spawn(self._write(begun["writer"], begun["next"], cancel))
+        runtime.spawn(self._write(runtime.spawn(self._read(stream), awaited=False)))
+        await self._changed.until(lambda: self._writer is not None or self._has_ended)
+        if self._writer is None and self._error is not None:
+            raise self._error
+
+    def _step(self, take: Callable[[], Awaitable[object]]) -> Future[None]:
+        """Queues a step. It may be called from any thread."""
+        step = Step(take)
+        self._queue.append(step)
+        self._changed.notify()
+        if self._has_ended:
+            self._reject(step)
+        return step.done
+
+    def _reject(self, step: Step) -> None:
+        message = f"the reply {self.id!r} has ended"
+        with suppress(Exception):  # Both threads may get here, and the future accepts only one result.
+            step.done.set_exception(Refused(409, self._outcome | {"error": "reply_ended", "message": message}))
 
     async def _read(self, stream: Any) -> None:
+        runtime, automatic = self._http.runtime, AutomaticCalls[Chunk]()
+
+        def take(value: Any) -> bool:
+            is_late = isinstance(value, str) and value != "" and self._late_text.startswith(value)
+            if isinstance(value, str):
+                self._late_text = self._late_text[len(value) :] if is_late or not value else ""
+                self._text += "" if is_late else value
+            chunk = Chunk(value, None if is_late else encode_chunk(value, self._format))
+            if self._format == "gemini" and (messages := automatic.finished_round(value)):
+                self._queue += [Chunk(held.value, None) for held in automatic.release()]
+                self._step(lambda: self._store(messages))
+            if not self._has_ended and not (self._format == "gemini" and automatic.hold(value, chunk)):
+                self._queue.append(chunk)
+                self._changed.notify()
+            return not self._has_ended
+
         try:
+            current.set(self)
             if callable(stream):
-                stream = await self._http.runtime.call(stream)
-            async with aclosing(self._http.runtime.items(stream)) as chunks:
-                async for chunk in chunks:
-                    if self._has_ended:
-                        break
-                    self._chunks.append((chunk, encode_chunk(chunk, self._format)))
-                    self._changed.notify()
+                stream = await runtime.call(stream)
+            # A reply that only holds the turn has no chunks, and ends when its owner says so.
+            await (runtime.wait(stream) if isinstance(stream, Future) else runtime.consume(stream, take))
         except BaseException as error:
             if not self._has_ended:
                 self._error = error
             if not isinstance(error, Exception):
                 raise
         finally:
+            self._queue += automatic.release()
             self._is_read = True
             self._changed.notify()
 
-    async def _write(self, writer: str, number: int, cancel_reading: Callable[[], object]) -> None:
+    async def _write(self, cancel_reading: Callable[[], object]) -> None:
         try:
-            self._outcome = await self._send(writer, number)
+            try:
+                await self._send()
+            except BaseException as error:
+                if isinstance(error, Unreachable) or self._writer is None:
+                    raise
+                if not has_ended(error):
+                    # The server would keep the reply open, and reject every user message meanwhile.
+                    self._error = error
+            if self._writer is not None:
+                self._outcome = await self._end()
         except BaseException as error:
             self._error = error
-            if not isinstance(error, Exception):
-                raise
         finally:
             self._has_ended = True
+            if self._outcome.get("status") == "stopped":
+                # An agent notices a stop as an error.
+                self._error = None
+            for step in self._queue[self._taken :]:
+                if isinstance(step, Step):
+                    self._reject(step)
             cancel_reading()
             self._changed.notify()
-        if self._error is not None:
+        if self._error is not None and self._writer is not None:
             # The caller may never ask.
-            log.warning("The reply %r in %r failed: %r", self.id, self._conversation, self._error)
+            log.warning("The reply %r in %r failed: %r", self.id, self._chat.id, self._error)
 
-    async def _send(self, writer: str, number: int) -> Json:
-        def is_behind() -> bool:
-            return self._committed < len(self._chunks)
+    async def _send(self) -> None:
+        """Takes the queue until the stream has ended."""
 
+        def next_step() -> Step | None:
+            return next((item for item in self._queue[self._taken :] if isinstance(item, Step)), None)
+
+        # Chunks wait until a step has begun the reply.
+        while self._writer is None:
+            await self._changed.until(lambda: self._is_read or next_step())
+            if step := next_step():
+                self._queue.remove(step)
+                await self._take(step)
+            elif self._error is not None:
+                return
+            else:
+                await self._begin()
+            self._changed.notify()
+        while True:
+            await self._changed.until(lambda: self._is_read or self._taken < len(self._queue), HEARTBEAT_SECONDS)
+            if self._is_read and self._taken == len(self._queue):
+                return
+            items = self._queue[self._taken : self._taken + BATCH_CHUNKS_MAX]
+            if items and isinstance(items[0], Step):
+                await self._take(items[0])
+                self._taken += 1
+            else:
+                self._taken += await self._send_chunks(items)
+            self._changed.notify()
+
+    async def _take(self, step: Step) -> None:
+        is_wanted = step.done.set_running_or_notify_cancel()
         try:
-            while True:
-                await self._changed.until(lambda: self._is_read or is_behind(), HEARTBEAT_SECONDS)
-                if self._is_read and not is_behind():
-                    end: Json = {"next": number, "failed": self._error is not None}
-                    if self._error is not None:
-                        # The server rejects half a character, and the reply would stay open.
-                        message = str(self._error)[:ERROR_CHARACTERS_MAX].encode(errors="replace").decode()
-                        end["error"] = {"type": type(self._error).__name__, "message": message}
-                    return await self._http.json("POST", self._path("end"), end, writer=writer)
-                batch = self._batch()
-                chunks = [chunk for chunk in batch if chunk is not None]
-                body = b'{"chunks":[' + b",".join(chunks) + b"]}"
-                await self._http.json("POST", self._path("chunks"), body, writer=writer, **{"from": number})
-                number += len(chunks)
-                self._committed += len(batch)
-                self._changed.notify()
-        except Refused as rejection:
-            if rejection.code != "reply_ended":
+            await step.take()
+        except Exception as error:
+            if is_wanted:
+                step.done.set_exception(error)
+            if has_ended(error):
                 raise
-            return await self._http.json("GET", self._path(), wait=60)
+        else:
+            if is_wanted:
+                step.done.set_result(None)
 
-    def _batch(self) -> list[bytes | None]:
-        batch: list[bytes | None] = []
-        size = 0
-        for _, chunk in self._chunks[self._committed : self._committed + BATCH_CHUNKS_MAX]:
-            size += len(chunk or b"")
-            if batch and size > BATCH_BYTES_MAX:
+    async def _send_chunks(self, items: list[Chunk | Step]) -> int:
+        """Sends one batch from the start of `items`, and returns how many it has taken. None is a heartbeat."""
+        chunks: list[bytes] = []
+        size = count = 0
+        for item in items:
+            if isinstance(item, Step) or (chunks and size + len(item.json or b"") > BATCH_BYTES_MAX):
                 break
-            batch.append(chunk)
-        return batch
+            count += 1
+            if item.json is not None:
+                chunks.append(item.json)
+                size += len(item.json)
+        body = b'{"chunks":[' + b",".join(chunks) + b"]}"
+        await self._request("POST", "chunks", body, writer=self._writer, **{"from": self._next})
+        self._next += len(chunks)
+        return count
+
+    async def _request(self, method: str, action: str | None, body: Json | bytes | None, **query: Any) -> Json:
+        """Retries for as long as the server would wait, and leaves a silent node in time to try another."""
+        idle = self._options.get("idle_seconds") or IDLE_SECONDS
+        url, timeout = self._path(action) if action else self._path(), min(self._http.timeout, idle / 3)
+        sent = self._http.exchange(method, url, body, query, timeout=timeout, patience=idle + RESTART_SECONDS)
+        return (await sent)[0]
+
+    async def _begin(self, **options: Any) -> None:
+        body = present(format=self._format, **{**self._options, **options})
+        begun, attempts = await self._http.exchange("PUT", self._path(), body, {})
+        if "writer" not in begun and attempts > 1 and begun.get("next") == 0:
+            # The response to an earlier attempt was lost.
+            begun = await self._http.json("PUT", self._path(), body | {"take_over": True})
+        if "writer" not in begun:
+            raise Refused(409, begun | {"error": "exists", "message": f"the reply {self.id!r} has already begun"})
+        self._writer, self._next = begun["writer"], begun["next"]
+
+    async def _restart(self) -> None:
+        """Discards the unfinished output, for readers and for the message. Fails if the reply has ended."""
+        # The version rules out a new reply: that would begin if this one was forgotten, or its conversation erased.
+        begun = await self._request("PUT", None, {"format": self._format, "restart": True, "if_version": 2**53 - 1})
+        self._writer, self._next = begun["writer"], begun["next"]
+
+    async def _store(self, messages: list[Json]) -> None:
+        await self._restart()
+        await self._chat.append(messages, format="gemini")
+
+    async def _end(self) -> Json:
+        end: Json = {"next": self._next, "failed": self._error is not None}
+        if self._error is not None:
+            end["error"] = {"type": type(self._error).__name__, "message": str(self._error)[:ERROR_CHARACTERS_MAX]}
+        if self._final:
+            try:
+                final = {"events": self._final, "format": self._final_format}
+                return await self._request("POST", "end", end | final, writer=self._writer)
+            except Refused as rejection:
+                # The text is better than nothing.
+                self._error, end["failed"] = self._error or rejection, True
+        return await self._request("POST", "end", end, writer=self._writer)
+
+
+def has_ended(error: BaseException) -> bool:
+    return isinstance(error, Refused) and error.code == "reply_ended"

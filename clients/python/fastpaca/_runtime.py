@@ -14,6 +14,7 @@ import os
 import threading
 import time
 from collections.abc import AsyncGenerator, Callable, Coroutine
+from concurrent.futures import Future
 from contextlib import AsyncExitStack, ExitStack, suppress
 from typing import Any, Protocol, TypeVar
 
@@ -61,14 +62,16 @@ class Runtime(Protocol):
 
     def signal(self) -> Signal: ...
 
+    async def wait(self, future: Future[T]) -> T: ...
+
     def spawn(self, work: Work[None], *, awaited: bool = True) -> Callable[[], object]:
         """Starts background work, which `close` waits for if `awaited`. The result cancels it, where possible."""
 
     async def call(self, function: Callable[..., Any], *arguments: Any) -> Any:
         """Calls a function of the application, which may block or be asynchronous."""
 
-    def items(self, stream: Any) -> AsyncGenerator[Any, None]:
-        """Iterates over a provider's stream, and closes it."""
+    async def consume(self, stream: Any, take: Callable[[Any], bool]) -> None:
+        """Passes the items of a provider's stream to `take` until that returns false, and closes the stream."""
 
     async def discard(self, stream: Any) -> None:
         """Closes a provider's stream."""
@@ -101,6 +104,9 @@ class Threads:
     def signal(self) -> Signal:
         return ThreadSignal()
 
+    async def wait(self, future: Future[T]) -> T:
+        return future.result()
+
     def spawn(self, work: Work[None], *, awaited: bool = True) -> Callable[[], object]:
         def run() -> None:
             try:
@@ -119,14 +125,17 @@ class Threads:
         result = function(*arguments)
         return asyncio.run(result) if inspect.iscoroutine(result) else result
 
-    async def items(self, stream: Any) -> AsyncGenerator[Any, None]:
+    async def consume(self, stream: Any, take: Callable[[Any], bool]) -> None:
+        if hasattr(stream, "__aiter__") and not hasattr(stream, "__iter__"):
+            return asyncio.run(Tasks(self._trust_env).consume(stream, take))
         with ExitStack() as stack:
             if hasattr(stream, "__enter__"):
                 stream = stack.enter_context(stream)
             elif hasattr(stream, "close"):
                 stack.callback(stream.close)
             for item in stream:
-                yield item
+                if not take(item):
+                    break
 
     async def discard(self, stream: Any) -> None:
         if hasattr(stream, "close"):
@@ -179,6 +188,9 @@ class Tasks:
     def signal(self) -> Signal:
         return TaskSignal()
 
+    async def wait(self, future: Future[T]) -> T:
+        return await asyncio.wrap_future(future)
+
     def spawn(self, work: Work[None], *, awaited: bool = True) -> Callable[[], object]:
         task = asyncio.create_task(work)
         self._jobs[task] = awaited
@@ -191,7 +203,7 @@ class Tasks:
         result = await asyncio.to_thread(function, *arguments)
         return await result if inspect.isawaitable(result) else result
 
-    async def items(self, stream: Any) -> AsyncGenerator[Any, None]:
+    async def consume(self, stream: Any, take: Callable[[Any], bool]) -> None:
         async with AsyncExitStack() as stack:
             if inspect.isawaitable(stream):
                 stream = await stream
@@ -201,12 +213,13 @@ class Tasks:
                 stack.push_async_callback(self.discard, stream)
             if hasattr(stream, "__aiter__"):
                 async for item in stream:
-                    yield item
+                    if not take(item):
+                        break
             else:
                 # boto3 has only blocking streams.
                 items, end = iter(stream), object()
-                while (item := await asyncio.to_thread(next, items, end)) is not end:
-                    yield item
+                while (item := await asyncio.to_thread(next, items, end)) is not end and take(item):
+                    pass
 
     async def discard(self, stream: Any) -> None:
         close = getattr(stream, "aclose", None) or getattr(stream, "close", None)
@@ -228,14 +241,20 @@ class TaskSignal:
         self._waiters: set[asyncio.Future[None]] = set()
 
     def notify(self) -> None:
-        while self._waiters:
-            self._waiters.pop().set_result(None)
+        """May be called from any thread."""
+        for waiter in self._waiters.copy():
+            with suppress(RuntimeError):  # Its loop was closed.
+                waiter.get_loop().call_soon_threadsafe(waiter.cancel)
 
     async def until(self, condition: Callable[[], object], seconds: float | None = None) -> None:
         loop = asyncio.get_running_loop()
         deadline = None if seconds is None else loop.time() + seconds
-        while not condition() and (deadline is None or loop.time() < deadline):
-            waiter = loop.create_future()
-            self._waiters.add(waiter)
-            await asyncio.wait([waiter], timeout=None if deadline is None else deadline - loop.time())
-            self._waiters.discard(waiter)
+        while deadline is None or loop.time() < deadline:
+            # Registered before the check, since another thread may notify in between.
+            self._waiters.add(waiter := loop.create_future())
+            try:
+                if condition():
+                    return
+                await asyncio.wait([waiter], timeout=None if deadline is None else deadline - loop.time())
+            finally:
+                self._waiters.discard(waiter)

@@ -36,7 +36,9 @@ def open(path: str | os.PathLike[str] | None, settings: Mapping[str, object]) ->
     data = None if path is None else Path(path).expanduser().resolve()
     with lock:
         server = running.get(data) if data else None
-        if server is not None and server.process.poll() is not None:
+        # A notebook keeps the clients of earlier runs of a cell, so only the newest can be closed.
+        is_replaced = server is not None and server.newest is None and server.settings != settings
+        if server is not None and (is_replaced or server.process.poll() is not None):
             server.stop()
             server = None
         if server is None:
@@ -51,6 +53,7 @@ class Server:
         command = [program(), "serve", "--stop-on-stdin-close"]
         self.settings, self.key, self.url = settings, secrets.token_urlsafe(32), ""
         self.users: weakref.WeakSet[object] = weakref.WeakSet()
+        self.newest: int | None = None
         self._scratch = Path(tempfile.mkdtemp(prefix="fastpaca-"))
         self._data, self._is_temporary = data or self._scratch / "data", data is None
         self._last_lines: deque[str] = deque(maxlen=10)
@@ -80,8 +83,13 @@ class Server:
             self.stop()
             raise
 
+    def use(self, user: object) -> None:
+        self.users.add(user)
+        self.newest = id(user)
+
     def release(self, user: object) -> None:
         with lock:
+            self.newest = None if self.newest == id(user) else self.newest
             self.users.discard(user)
             if not self.users:
                 self.stop()

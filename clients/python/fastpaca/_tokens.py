@@ -3,7 +3,7 @@
 import base64
 import hmac
 
-from ._formats import Json, encode
+from ._types import Json, encode
 
 
 def sign(claims: Json, key_name: str, secret: str) -> str:

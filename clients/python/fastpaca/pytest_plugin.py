@@ -6,7 +6,6 @@ All tests share one server, and what a test leaves behind is erased after it.
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import Any
 
 import pytest
 
@@ -47,20 +46,20 @@ def _fastpaca_erased(fastpaca_server: Fastpaca) -> Iterator[set[str]]:
 
 
 def reuse_ids(client: AsyncFastpaca, erased: set[str]) -> None:
-    """Lets appends create the IDs of earlier tests again. IDs that this test erases are rejected, as in production."""
-    append, erase = client.append, client.erase
+    """Lets writes create the IDs of earlier tests again. IDs that this test erases are rejected, as in production."""
+    write, erase = client._write, client.erase
 
-    async def append_again(conversation: str, *args: Any, **options: Any) -> Json:
+    async def write_again(conversation: str, action: str, body: Json) -> Json:
         try:
-            return await append(conversation, *args, **options)
+            return await write(conversation, action, body)
         except Refused as rejection:
             if rejection.code != "erased" or conversation in erased:
                 raise
-        await client.put(conversation, **options["create"])
-        return await append(conversation, *args, **options)
+        await client.put(conversation, **body["create"])
+        return await write(conversation, action, body)
 
     async def erase_for_good(conversation: str) -> Json:
         erased.add(conversation)
         return await erase(conversation)
 
-    vars(client).update(append=append_again, erase=erase_for_good)
+    vars(client).update(_write=write_again, erase=erase_for_good)

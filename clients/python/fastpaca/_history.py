@@ -1,0 +1,74 @@
+"""Works out how much of a history a sync has to send, from digests of the one that was synced before."""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import Any
+
+from ._formats import encode, plain
+from ._types import Base, Json, SyncOptions, SyncResponse
+
+# Marks the digest of a message that the server has left out.
+SKIPPED = "-"
+
+
+@dataclass
+class History:
+    """A caller's list of messages, without its leading system messages."""
+
+    messages: list[Json]
+    instructions: list[Json]
+    digests: list[str]
+
+    @classmethod
+    def of(cls, given: Sequence[Any]) -> History:
+        messages = [message if isinstance(message, dict) else plain(message) for message in given]
+        roles = (message.get("role") for message in messages)
+        start = next((at for at, role in enumerate(roles) if role not in ("system", "developer")), len(messages))
+        digests = [hashlib.blake2b(encode(message), digest_size=6).hexdigest() for message in messages[start:]]
+        return cls(messages[start:], messages[:start], digests)
+
+    def unchanged(self, base: Base) -> int:
+        """How many of its first messages are those of `base`."""
+        pairs = zip(self.digests, base["digests"].split(), strict=False)
+        same = [own == known.lstrip(SKIPPED) for own, known in pairs]
+        return [*same, False].index(False)
+
+    def extends(self, base: Base) -> bool:
+        return self.unchanged(base) == len(base["digests"].split())
+
+    def to_send(self, base: Base) -> tuple[list[int], SyncOptions]:
+        """The positions of the messages that the server needs, and the fields that describe them."""
+        known, unchanged = base["digests"].split(), self.unchanged(base)
+        if unchanged == len(known):
+            return list(range(unchanged, len(self.messages))), {"base_version": base["version"], "partial": True}
+        # The server aligns the list by its first ID, so what others have appended before that stays.
+        anchors = (at for at in reversed(range(unchanged)) if known[at][0] != SKIPPED and is_anchor(self.messages[at]))
+        skipped, old = self._skipped(base), {digest.lstrip(SKIPPED) for digest in known}
+        positions = [at for at in range(next(anchors, 0), len(self.messages)) if at not in skipped]
+        in_step = max((count for count, at in enumerate(positions, 1) if self.digests[at] in old), default=0)
+        return positions, {"base_version": base["version"], "base_count": in_step}
+
+    def base_after(self, base: Base | None, positions: list[int], response: SyncResponse) -> Base:
+        skipped = {positions[at] for at in response["skipped"]} | (self._skipped(base) if base else set())
+        marked = (SKIPPED + digest if at in skipped else digest for at, digest in enumerate(self.digests))
+        return {"version": response["version"], "digests": " ".join(marked)}
+
+    def _skipped(self, base: Base) -> set[int]:
+        """The messages that the server left out before. Without an ID, only the position identifies one."""
+        known, unchanged = base["digests"].split(), self.unchanged(base)
+        gone = {digest[1:] for digest in known if digest[0] == SKIPPED}
+        by_id = (at for at, digest in enumerate(self.digests) if digest in gone and self.messages[at].get("id"))
+        return {at for at in range(unchanged) if known[at][0] == SKIPPED}.union(by_id)
+
+    def instruction_text(self) -> str:
+        contents = [message.get("content") or message.get("parts") or "" for message in self.instructions]
+        parts = (part for c in contents for part in ([{"text": c}] if isinstance(c, str) else c))
+        return "\n\n".join(part["text"] for part in parts if part.get("text"))
+
+
+def is_anchor(message: Json) -> bool:
+    # A list that begins with a system message would lose it, and placeholder IDs identify nothing.
+    return message.get("id") not in (None, "", "__fake_id__") and message.get("role") not in ("system", "developer")

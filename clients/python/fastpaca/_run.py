@@ -1,0 +1,165 @@
+"""What an adapter does during one run of an agent: it saves messages, and keeps a tool from running twice.
+
+A run may be inside a reply, which then carries the text of the model call in progress. When that call's message is
+saved, the reply discards the text, so it is stored once. The last message is stored by the end of the reply.
+"""
+
+from __future__ import annotations
+
+import uuid
+from collections.abc import Mapping, Sequence
+from concurrent.futures import Future
+from contextlib import suppress
+from typing import Any
+
+from . import _reply
+from ._conversation import AsyncConversation
+from ._history import History
+from ._http import ATTEMPTS_MAX, Refused
+from ._reply import AsyncReply
+from ._types import AppendOptions, Base, Format, IfReplying, Json, Synced, SyncOptions
+
+EVENTS_MAX = 1_000
+
+
+class Run:
+    """Cheap to create. A framework that saves its state should keep `base` there, and pass it to the next `Run`.
+
+    `metadata` is merged into the conversation's. Methods raise `Refused` with `reply_ended` once the reply was stopped.
+    """
+
+    def __init__(
+        self,
+        chat: AsyncConversation[Any],
+        base: Base | None = None,
+        metadata: Mapping[str, Any] | None = None,
+        format: Format = "ai-sdk",
+    ) -> None:
+        self.chat, self.base, self._metadata, self._format = chat, base, metadata or None, format
+        reply = _reply.current.get()
+        self.reply = reply if reply is not None and reply._chat.id == chat.id else None
+        self._lock: Future[None] | None = None
+
+    async def sync(self, events: Sequence[Json], *, rewind: bool = False, alone: bool = False) -> Synced:
+        """Saves all the messages that the framework holds. Only those that are new since `base` are sent.
+
+        With `alone`, raises `moved_on` instead if others have appended messages since `base`. That is the lock of a
+        run without a reply: of two equal runs, only one gets to store its tool calls.
+        """
+        history = History.of(events)
+        await self._settle(history.messages[history.unchanged(self.base) if self.base else 0 :])
+        for attempt in range(1, ATTEMPTS_MAX + 1):
+            options: SyncOptions = {"format": self._format, "metadata": self._metadata, "rewind": rewind}
+            if alone and self.base and self.reply is None:
+                options["if_version"] = await self._version_if_alone(self.base) if attempt > 1 else self.base["version"]
+            try:
+                synced = await self.chat._sync(history, self.base, options | {"if_replying": self._if_replying()})
+                break
+            except Refused as rejection:
+                # A summary or a note also changes the version.
+                if rejection.code != "conflict" or attempt == ATTEMPTS_MAX:
+                    raise
+        self.base = synced["base"]
+        await self._begin(synced["version"])
+        return synced
+
+    async def append(self, events: Sequence[Json], **options: Any) -> None:
+        """Saves new messages. Tool results are saved even after a stop, since those tools have run."""
+        await self._settle(events)
+        given: AppendOptions = {"format": self._format, "metadata": self._metadata, "if_replying": self._if_replying()}
+        given.update(options)  # type: ignore[typeddict-item]
+        for start in range(0, len(events), EVENTS_MAX):
+            appended = await self.chat.append(list(events[start : start + EVENTS_MAX]), **given)
+            given.update({"rewind_to": None, "if_version": None, "idempotency_key": None})
+        if events:
+            await self._begin(appended["version"])
+
+    def end_with(self, events: Sequence[Json]) -> bool:
+        """Has the end of the reply store the run's last messages, so that its readers keep their text.
+
+        Returns false if there is no reply: save them yourself then. If the run goes on, the next save must have them.
+        """
+        if self.reply is None or self.reply._writer is None or self.reply._has_ended or self._lock is not None:
+            return False
+        self.reply._final, self.reply._final_format = list(events), self._format
+        return True
+
+    async def discard_text(self, text: str = "") -> None:
+        """Keeps the reply's text from being stored, as when a guard has rejected it. `text` is all that was said."""
+        if (reply := self.reply) is None or reply._writer is None:
+            return
+        reply._final = []
+        # The framework may be ahead of the code that reads its stream.
+        arrived, reply._text = reply._text, ""
+        reply._late_text += text[len(arrived) :] if text.startswith(arrived) else ""
+        await self.chat._http.runtime.wait(reply._step(reply._restart if arrived else lambda: reply._send_chunks([])))
+
+    async def check(self) -> None:
+        """Raises if the reply was stopped. Call it right before a tool starts."""
+        if (reply := self.reply) is not None and reply._writer is not None:
+            await self.chat._http.runtime.wait(reply._step(lambda: reply._send_chunks([])))
+
+    async def lock(self, if_version: int | None = None) -> None:
+        """Begins the run's reply, or else an empty one until `unlock`. Raises `replying` if another run has one."""
+        if self.reply is not None:
+            return await self._begin(if_version)
+        reply, released = AsyncReply(self.chat, str(uuid.uuid4()), "text", {"if_version": if_version}), Future[None]()
+        await reply._start(released)
+        self.reply, self._lock = reply, released
+
+    async def unlock(self) -> None:
+        if self._lock is not None and self.reply is not None:
+            reply, self.reply = self.reply, None
+            self._lock.set_result(None)
+            self._lock = None
+            with suppress(Refused):
+                await reply.wait()
+
+    def _if_replying(self) -> IfReplying | None:
+        # A run whose reply was stopped must not write into the next turn.
+        if self.reply is None or self.reply._has_ended:
+            return None
+        return self.reply._options.get("if_replying") if self.reply._writer is None else "proceed"
+
+    async def _begin(self, version: int | None) -> None:
+        """Begins a reply that has waited for the run's input to be saved."""
+        if (reply := self.reply) is None or reply._writer is not None:
+            return
+
+        async def begin(version: int | None) -> None:
+            await self.chat._http.runtime.wait(reply._step(lambda: reply._begin(if_version=version)))
+
+        try:
+            await begin(version)
+        except Refused as rejection:
+            if rejection.code != "conflict" or version is None:
+                raise
+            await begin(await self._version_if_alone({"version": version, "digests": ""}))
+
+    async def _version_if_alone(self, base: Base) -> int:
+        """The current version. Raises if messages were appended since `base`."""
+        since = await self.chat._client.sync(
+            self.chat.id, [], format=self._format, base_version=base["version"], partial=True
+        )
+        if since["unseen"]:
+            raise Refused(409, {"error": "moved_on", "message": f"another run has continued {self.chat.id!r}"})
+        return since["version"]
+
+    async def _settle(self, new: Sequence[Json]) -> None:
+        """Takes the text of the model's new messages out of the reply, before they are saved."""
+        turn = max((at for at, event in enumerate(new) if event.get("role") == "user"), default=-1)
+        said = [event for event in new[turn + 1 :] if is_models(event)]
+        if said or (self.reply is not None and self.reply._final):
+            await self.discard_text("".join(map(text_of, said)))
+
+
+def is_models(event: Json) -> bool:
+    # Items of OpenAI Responses have no role.
+    return event.get("role") == "assistant" or ("role" not in event and not str(event.get("type")).endswith("_output"))
+
+
+def text_of(event: Json) -> str:
+    content = event.get("content") or []
+    if isinstance(content, str):
+        return content
+    return "".join(part["text"] for part in content if part.get("type") in ("text", "output_text"))

@@ -1,0 +1,211 @@
+"""The options and results of the client. They have the field names of the HTTP API."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from datetime import datetime
+from typing import Any, Literal, TypedDict
+
+Json = dict[str, Any]
+Format = Literal["openai-chat", "openai-responses", "anthropic", "gemini", "bedrock", "ai-sdk"]
+IfReplying = Literal["reject", "stop", "proceed"]
+
+
+class Limits(TypedDict, total=False):
+    """The settings of a conversation, apart from its metadata."""
+
+    token_budget: int
+    trigger_ratio: float
+    policy: Mapping[str, Any]
+    expires_in_seconds: int | None
+    expires_at: str | datetime | None
+    created_at: str | float | datetime
+    updated_at: str | float | datetime
+
+
+class Settings(Limits, total=False):
+    metadata: Mapping[str, Any]
+
+
+class PutOptions(Settings, total=False):
+    if_version: int | None
+    fork_of: Mapping[str, Any]
+
+
+class CommonWriteOptions(TypedDict, total=False):
+    format: Format | None
+    if_replying: IfReplying | None
+
+
+class EventOptions(CommonWriteOptions, total=False):
+    create: Settings | None
+    metadata: Mapping[str, Any] | None
+    estimator: str | None
+
+
+class BatchOptions(EventOptions, total=False):
+    rewind_to: int | None
+    replace: bool
+    keep_ids: bool
+    close: bool
+
+
+class Conditions(TypedDict, total=False):
+    idempotency_key: str | None
+    if_version: int | None
+
+
+class AppendOptions(BatchOptions, Conditions, total=False):
+    pass
+
+
+class SyncOptions(EventOptions, Conditions, total=False):
+    rewind: bool
+    base_version: int | None
+    base_count: int | None
+    partial: bool
+
+
+class RewindOptions(CommonWriteOptions, Conditions, total=False):
+    pass
+
+
+class ReplyOptions(TypedDict, total=False):
+    metadata: Mapping[str, Any] | None
+    estimator: str | None
+    idle_seconds: int | None
+    if_version: int | None
+    if_replying: IfReplying | None
+    take_over: bool
+    restart: bool
+    continues: int | None
+
+
+class Freshness(TypedDict, total=False):
+    consistency: Literal["linearizable", "local"]
+    min_version: int | None
+
+
+class WindowQuery(Freshness, total=False):
+    format: Format | None
+    budget_tokens: int | None
+    at_version: int | None
+    if_version: int | None
+    explain: bool
+    strict: bool
+    names: bool
+
+
+class EventsQuery(Freshness, total=False):
+    format: Format | None
+    order: Literal["asc", "desc"]
+    cursor: int | None
+    after: str | None
+    id: str | None
+    include_taken_back: bool
+    limit: int | None
+    wait: int | None
+
+
+class FollowQuery(TypedDict, total=False):
+    replies: bool
+    includeEvents: bool
+    format: Format | None
+
+
+class ListQuery(Freshness, total=False):
+    order: Literal["id", "updated"]
+    prefix: str | None
+    status: Literal["active", "tombstoned"] | None
+    limit: int | None
+    cursor: str | None
+
+
+class TokenOptions(TypedDict, total=False):
+    see: Literal["text", "messages", "all"]
+    metadata: Sequence[str]
+    stop: bool
+    seconds: int
+    follow_seconds: int | None
+
+
+class Appended(TypedDict, total=False):
+    """One message has `seq` and `token_estimate`. A list has `first_seq`, `last_seq` and `token_estimates`."""
+
+    version: int
+    seq: int
+    token_estimate: int
+    first_seq: int
+    last_seq: int
+    seqs: list[int]
+    token_estimates: list[int]
+    created: bool
+    deduped: bool
+
+
+class Base(TypedDict):
+    """What a history was like when it was last in step with the log. It is plain JSON, and has no content."""
+
+    version: int
+    digests: str
+
+
+class SeqRange(TypedDict):
+    from_seq: int
+    to_seq: int
+
+
+class SyncedSometimes(TypedDict, total=False):
+    seq: int
+    rewound: SeqRange
+    created: bool
+    deduped: bool
+
+
+class SyncResponse(SyncedSometimes):
+    version: int
+    appended: list[int]
+    skipped: list[int]
+    unseen: int
+
+
+class Synced(SyncResponse):
+    base: Base
+
+
+class OutcomeSometimes(TypedDict, total=False):
+    finish_reason: str
+    provider_finish_reason: str
+    model: str
+    usage: Json
+    sources: list[Json]
+    error: Json
+    messages: list[Json]
+
+
+class Outcome(OutcomeSometimes):
+    """How a reply ended. Only `Reply.wait` adds its `messages`."""
+
+    status: Literal["completed", "stopped", "failed", "abandoned", "too_large"]
+    seqs: list[int]
+    version: int
+
+
+class ChatRequest(TypedDict):
+    messages: Any
+
+
+class AnthropicSystem(TypedDict, total=False):
+    system: Any
+
+
+class AnthropicRequest(AnthropicSystem):
+    messages: Any
+
+
+class ResponsesInstructions(TypedDict, total=False):
+    instructions: str
+
+
+class ResponsesRequest(ResponsesInstructions):
+    input: Any
