@@ -7,9 +7,10 @@ use crate::Error;
 use crate::driver::{Extent, Outcome, Response, closed_loop};
 use crate::http::{self, Connection};
 use crate::run::{Assistant, Measured, Role, assist};
-use crate::text::{Random, append_body};
+use crate::text::{Random, append_body, prose};
 use fastpaca::formats::Format;
 use serde::{Deserialize, Serialize};
+use serde_json::json;
 use std::net::SocketAddr;
 use std::ops::Range;
 use std::time::Duration;
@@ -264,6 +265,10 @@ pub(crate) enum Request {
     Rewind { events: u64 },
     /// Reads the newest page of the events that were not rewound.
     Transcript,
+    /// Reads the first 1,000 events, as they are stored or in the format of [`Request::Sync`].
+    Page { in_format: bool },
+    /// Syncs the first messages of a chat, which are the same for all conversations.
+    Sync { messages: usize },
     /// Erases a conversation.
     Erase,
 }
@@ -289,7 +294,7 @@ impl Request {
         match self {
             Request::Create { .. } | Request::CreateFor { .. } => ("PUT", &[200, 201]),
             Request::Fork { .. } => ("PUT", &[201]),
-            Request::Append { .. } => ("POST", &[201]),
+            Request::Append { .. } | Request::Sync { .. } => ("POST", &[201]),
             Request::Rewind { .. } => ("POST", &[200]),
             Request::Erase => ("DELETE", &[202]),
             _ => ("GET", &[200]),
@@ -316,6 +321,9 @@ impl Request {
             Request::NewestOf { users } => write!(f, "{newest}&metadata.user=u{}", id.0 % users),
             Request::Rewind { .. } => write!(f, "{path}/rewind"),
             Request::Transcript => write!(f, "{path}/events?order=desc&include_taken_back=false"),
+            Request::Page { in_format: false } => write!(f, "{path}/events?limit=1000"),
+            Request::Page { in_format: true } => write!(f, "{path}/events?limit=1000&format=openai-chat"),
+            Request::Sync { .. } => write!(f, "{path}/sync"),
             Request::Erase => write!(f, "{path}?erase=true"),
         }
     }
@@ -324,6 +332,13 @@ impl Request {
     pub(crate) fn bodies(self) -> Vec<Vec<u8>> {
         match self {
             Request::Rewind { events } => vec![format!(r#"{{"to_seq":-{events}}}"#).into()],
+            Request::Sync { messages } => {
+                let mut random = Random::new(0);
+                let message = |role| json!({"role": role, "content": prose(&mut random, MESSAGE_BYTES)});
+                let messages: Vec<_> =
+                    ["user", "assistant"].iter().cycle().take(messages).map(message).collect();
+                vec![json!({"format": "openai-chat", "messages": messages}).to_string().into()]
+            }
             Request::CreateFor { users } => {
                 (0..users).map(|user| format!(r#"{{"metadata":{{"user":"u{user}"}}}}"#).into()).collect()
             }

@@ -105,6 +105,11 @@ impl BodyParser {
 }
 
 impl Counter<'_> {
+    /// Fails if reading this many bytes besides the body would hold up other requests.
+    pub(crate) fn may_read(&self, bytes: usize) -> Result<(), NotParsed> {
+        if bytes > INLINE_BYTES_MAX && !self.may_block { Err(NotParsed::TooLong) } else { Ok(()) }
+    }
+
     /// Counts the tokens of messages and converts them to their stored form. Uses the node's estimator unless
     /// the request names one.
     pub(crate) fn count(

@@ -69,6 +69,28 @@ impl Preconditions {
         self.if_replying.unwrap_or_default()
     }
 
+    /// Takes `if_version` of the body or the query out of the conditions, for a caller that checks it itself.
+    pub(crate) fn take_version(&mut self, in_body: Option<u64>) -> Result<Option<u64>, ApiError> {
+        let version = self.if_version(in_body);
+        self.in_query = None;
+        version
+    }
+
+    /// Forgets the headers, once a step of the same request has passed them and changed the conversation.
+    pub(crate) fn forget_revisions(&mut self) {
+        (self.if_match, self.if_none_match) = (None, None);
+    }
+
+    /// The same, but an open reply rejects the write.
+    pub(crate) fn without_stop(self) -> Preconditions {
+        Preconditions { if_replying: None, ..self }
+    }
+
+    /// The same, for a conversation that must not exist.
+    pub(crate) fn if_absent(self) -> Preconditions {
+        Preconditions { if_none_match: Some(Revisions::Any), ..self }
+    }
+
     /// What must hold for the conversation when the write is applied.
     pub(crate) fn guard(self, in_body: Option<u64>) -> Result<Guard, ApiError> {
         let (version, if_replying) = (self.if_version(in_body)?, self.if_replying());

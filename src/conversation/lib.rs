@@ -40,6 +40,7 @@ pub use policy::{
     Bounds, DEFAULT_LIMIT, DEFAULT_TOKEN_BUDGET, DEFAULT_TRIGGER_RATIO, InvalidPolicy, MAX_POLICY_BYTES,
     Policy, Settings, Strategy, valid_trigger_ratio,
 };
+pub use record::base::{Age, BaseStart, Compared};
 pub use record::edits::LogEdit;
 pub use record::event_ids::{EventId, EventIds};
 pub use record::idempotency::{IdempotencyIndex, IdempotencyRecord, KEPT_KEYS, KEPT_MS, MAX_KEYS};

@@ -20,7 +20,7 @@ pub(super) fn event_id(stored: &Stored<'_>) -> Option<EventId> {
     own_id(stored).map(|id| EventId::new(&id, content(stored)))
 }
 
-fn own_id<'a>(stored: &Stored<'a>) -> Option<Cow<'a, str>> {
+pub(super) fn own_id<'a>(stored: &Stored<'a>) -> Option<Cow<'a, str>> {
     let id = match (stored.sent_as, stored.parts.as_slice()) {
         // A reference has the id of another item.
         (Some(SentAs::Item), [item]) if kind(item) != "item_reference" => get_field(item, "id"),

@@ -29,6 +29,7 @@
 //! - [`reduce`] makes a stored message smaller for a window.
 //! - [`request`] makes a request to a model from a window.
 //! - [`reply`] reads the chunks of a streamed reply, and assembles its messages.
+//! - [`sync`] compares a history that a caller holds with the log.
 //! - [`view`] reduces messages and chunks to what a browser may see.
 //! - [`tokens`] counts what a message costs in a model's context window.
 //! - `providers` has a folder for each format, with all that is particular to it.
@@ -49,6 +50,7 @@ pub mod reply;
 pub mod request;
 mod shape;
 pub mod stored;
+pub mod sync;
 pub mod tokens;
 pub mod view;
 

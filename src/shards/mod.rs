@@ -48,6 +48,7 @@ pub use self::history::restore_pieces::{Piece, Pieces, digest_of_digests};
 pub use self::history::version::{StoredKind, StoredMessage, StoredSummary, StoredVersion};
 pub use self::protocol::RequireProtocol;
 pub use self::readiness::Readiness;
+pub use self::reads::compared::{COMPARED_MAX, ComparedLog, ComparedQuery};
 pub use self::reads::edits::{Edits, SummaryMessage};
 pub use self::reads::watcher::Watcher;
 pub use self::replies::{Assembler, Begun, ClosedReply, Finished, ReplyError, ReplyNews, ReplyReader};

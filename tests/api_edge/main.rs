@@ -28,6 +28,7 @@ mod rewinds;
 mod secure;
 mod streams;
 mod summaries;
+mod sync;
 mod transcript;
 mod turns;
 mod windows;

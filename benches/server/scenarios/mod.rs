@@ -9,6 +9,7 @@ mod listing;
 mod scale;
 mod serving;
 mod summaries;
+mod sync;
 mod transcript;
 
 use crate::Error;
@@ -42,6 +43,8 @@ pub(crate) enum Scenario {
     Forks,
     /// A page before 100,000 rewound events, compared with an ordinary page
     Transcript,
+    /// A sync of 1,000 known messages and a new one, compared with reading them as a page
+    Sync,
     /// Plans of summaries with 400 unsummarised events and with 100,000
     Summaries,
     /// Appends during the erasure of 10,000 conversations
@@ -97,6 +100,7 @@ pub(crate) fn run(
             Scenario::Newest => bench.newest()?,
             Scenario::Forks => bench.forks()?,
             Scenario::Transcript => bench.transcript()?,
+            Scenario::Sync => bench.sync()?,
             Scenario::Summaries => bench.summaries()?,
             Scenario::Erasures => bench.erasures()?,
             Scenario::Idle => bench.idle()?,

@@ -13,7 +13,7 @@ pub(crate) struct Error {
     /// With `conflict`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub expected_version: Option<u64>,
-    /// With `conflict`.
+    /// With `conflict` and `moved_on`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub current_version: Option<u64>,
     /// With `invalid_range`: the summary that the range would cut through, or the range that was rewound
@@ -24,6 +24,7 @@ pub(crate) struct Error {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub limit_bytes: Option<u64>,
     /// With `over_budget`: the message that does not fit. With `event_id_taken`: the one that has the id.
+    /// With `moved_on`: the one that the list does not fit.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub seq: Option<u64>,
     /// With `over_budget`.

@@ -16,6 +16,7 @@ use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use self::body::Error;
 use super::dialect::Dialect;
 use crate::conversation::{MAX_METADATA_BYTES, Outcome, Rejection, ReplyId, ReplyStatus};
+use crate::formats::sync;
 use crate::shards::{ControlError, ForkError, ReadError, ReplyError, WriteError};
 
 /// The settings that a `413` names.
@@ -88,6 +89,16 @@ pub(crate) enum ApiError {
     IdempotencyConflict,
     /// The range of a summary has changed since its `read_version`.
     StaleSummary,
+    /// The history of a sync does not fit the log, which is at `version`.
+    MovedOn {
+        why: MovedOn,
+        version: Option<u64>,
+    },
+    /// A sync would have to compare more than this many events or bytes.
+    TooMuchToCompare {
+        limit: usize,
+        limit_bytes: u64,
+    },
     /// These replies are open, and the request would begin another turn.
     Replying(Vec<ReplyId>),
     ReplyEnded(ReplyStatus),
@@ -142,6 +153,14 @@ pub(crate) enum ApiError {
     Draining,
 }
 
+/// Why a sync is rejected.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum MovedOn {
+    History(sync::MovedOn),
+    /// Its base was erased, and nothing tells which messages that had.
+    Erased,
+}
+
 impl ApiError {
     /// The rejection of a conversation's id. `why` follows the noun: "must not be empty".
     pub(crate) fn invalid_id(dialect: Dialect, why: impl Display) -> ApiError {
@@ -188,15 +207,17 @@ impl ApiError {
             ApiError::Erased { .. } => (StatusCode::CONFLICT, "erased"),
             ApiError::EventIdTaken { .. } => (StatusCode::CONFLICT, "event_id_taken"),
             ApiError::StaleSummary => (StatusCode::CONFLICT, "stale_summary"),
+            ApiError::MovedOn { .. } => (StatusCode::CONFLICT, "moved_on"),
             ApiError::Exists => (StatusCode::CONFLICT, "exists"),
             ApiError::IdempotencyConflict => (StatusCode::CONFLICT, "idempotency_conflict"),
             ApiError::Replying(_) => (StatusCode::CONFLICT, "replying"),
             ApiError::ReplyEnded(_) => (StatusCode::CONFLICT, "reply_ended"),
             ApiError::TakenOver => (StatusCode::CONFLICT, "taken_over"),
             ApiError::ChunkGap { .. } => (StatusCode::CONFLICT, "chunk_gap"),
-            ApiError::TooLarge { .. } | ApiError::WindowTooLarge { .. } | ApiError::ForkTooLarge { .. } => {
-                (StatusCode::PAYLOAD_TOO_LARGE, "too_large")
-            }
+            ApiError::TooLarge { .. }
+            | ApiError::TooMuchToCompare { .. }
+            | ApiError::WindowTooLarge { .. }
+            | ApiError::ForkTooLarge { .. } => (StatusCode::PAYLOAD_TOO_LARGE, "too_large"),
             ApiError::UnsupportedMediaType(_) => {
                 (StatusCode::UNSUPPORTED_MEDIA_TYPE, "unsupported_media_type")
             }
@@ -287,6 +308,14 @@ impl ApiError {
             ApiError::StaleSummary => {
                 "The range was rewound, redacted, summarised or erased since read_version: plan again".into()
             }
+            ApiError::MovedOn { why: MovedOn::Erased, .. } => format!(
+                "{subject} was erased since base_version: send base_count, so that its messages do not return"
+            ),
+            ApiError::MovedOn { why: MovedOn::History(why), .. } => why.to_string(),
+            ApiError::TooMuchToCompare { limit, limit_bytes } => format!(
+                "A sync compares at most {limit} messages and {limit_bytes} bytes of the log: send only the new \
+                 messages with base_version and partial, or begin the list at a later message with an id"
+            ),
             ApiError::Exists => format!("{subject} exists, and is another one"),
             ApiError::IdempotencyConflict => "idempotency_key was used before with another body".into(),
             ApiError::NoSuchReply => format!("{subject} has no such reply, or it has ended too long ago"),
@@ -343,13 +372,19 @@ impl ApiError {
             }
             ApiError::AwaitingResults(ids) => body.tool_call_ids = Some(ids.clone()),
             ApiError::EventIdTaken { seq } => body.seq = Some(*seq),
+            ApiError::MovedOn { why, version } => {
+                body.current_version = *version;
+                body.seq = if let MovedOn::History(why) = why { Some(why.seq()) } else { None };
+            }
             ApiError::Replying(replies) => {
                 body.replies = Some(replies.iter().map(|reply| reply.as_str().to_owned()).collect());
             }
             ApiError::ReplyEnded(status) => body.status = Some(status.as_str().to_owned()),
             ApiError::ChunkGap { next } => body.next = Some(*next),
             ApiError::TooLarge { limit_bytes, .. } => body.limit_bytes = Some(*limit_bytes as u64),
-            ApiError::WindowTooLarge { limit_bytes } | ApiError::ForkTooLarge { limit_bytes } => {
+            ApiError::TooMuchToCompare { limit_bytes, .. }
+            | ApiError::WindowTooLarge { limit_bytes }
+            | ApiError::ForkTooLarge { limit_bytes } => {
                 body.limit_bytes = Some(*limit_bytes);
             }
             ApiError::Erased { retry_after_ms } | ApiError::RateLimited { retry_after_ms, .. } => {

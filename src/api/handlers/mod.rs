@@ -16,4 +16,6 @@ pub(super) mod internal;
 pub(super) mod listing;
 pub(super) mod rewind;
 pub(crate) mod root;
+pub(super) mod sync;
+pub(super) mod transcript;
 pub(super) mod window;

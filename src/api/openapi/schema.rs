@@ -196,6 +196,42 @@ macro_rules! append {
 append!(AppendEvents { event | events });
 append!(AppendMessages { message | messages });
 
+/// The history that the caller holds. The transcript is made to end with it.
+#[derive(ToSchema)]
+pub(crate) struct SyncMessages {
+    /// Leading system messages are neither compared nor stored.
+    #[schema(max_items = 100_000)]
+    messages: Vec<NewMessage>,
+    format: Format,
+    /// Rewinds what the list has dropped or changed. Otherwise such a list gets 409.
+    rewind: Option<bool>,
+    /// The version at which the list was last in step. What has happened to the log since then stays.
+    base_version: Option<u64>,
+    /// How many of the messages were in step at `base_version`. Needed if the log was erased since.
+    base_count: Option<u64>,
+    /// The list has only the messages that are new since `base_version`.
+    partial: Option<bool>,
+    /// Counts the tokens of new messages instead of the node's estimator.
+    estimator: Option<String>,
+    /// 1 to 128 bytes.
+    #[schema(min_length = 1, max_length = 128)]
+    idempotency_key: Option<String>,
+    if_version: Option<u64>,
+    /// Creates the conversation with these settings, unless it exists.
+    create: Option<Settings>,
+    /// Merged into the metadata. `null` removes a key.
+    metadata: Option<Map<String, Value>>,
+    if_replying: Option<IfReplying>,
+}
+
+/// The messages that were not rewound, translated into one format.
+#[derive(ToSchema)]
+pub(crate) struct Transcript {
+    version: u64,
+    /// Has the fields of a request to the provider.
+    request: Map<String, Value>,
+}
+
 /// A message of the log, in the stored form, with all fields that it had. With `format`, the field
 /// `message` has it as it was sent. If it was sent in another format, `message` has the stored form, and a
 /// field `format` is null.

@@ -11,7 +11,7 @@ use crate::api::access::Right::{
 };
 use crate::api::handlers::{
     append, cluster, compact, compaction, conversations, edits, erasures, event, events, health, internal,
-    listing, rewind, root, window,
+    listing, rewind, root, sync, transcript, window,
 };
 use crate::api::replies::{read, replay, write};
 use crate::api::{console, stream};
@@ -50,6 +50,8 @@ pub(super) fn api() -> Vec<Route> {
         route(GET, "/v1/conversations/{id}/events", View, LastingIf(events::waits), events::read)
             .doc(events::read_doc),
         route(GET, "/v1/conversations/{id}/tail", View, Work, events::tail).doc(events::tail_doc),
+        route(POST, "/v1/conversations/{id}/sync", Write, Work, sync::sync).doc(sync::sync_doc),
+        route(GET, "/v1/conversations/{id}/transcript", Read, Work, transcript::read).doc(transcript::read_doc),
         route(GET, "/v1/conversations/{id}/window", Inspect, Work, window::read).doc(window::read_doc),
         route(GET, "/v1/conversations/{id}/compaction", Inspect, Work, compaction::plan)
             .doc(compaction::plan_doc),

@@ -1,5 +1,6 @@
 //! The record of a conversation, and its history: what apply changes and what reads look at.
 
+pub(crate) mod base;
 pub(crate) mod edits;
 pub(crate) mod event_ids;
 pub(crate) mod generation;

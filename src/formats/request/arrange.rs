@@ -183,16 +183,17 @@ impl<'a> Arranger<'a> {
         }
     }
 
-    /// Ends the last round. Fails if its calls still wait for results.
+    /// Ends the last round. If its calls have no results, fails if it `may_wait` for them.
     pub(crate) fn finish(
         mut self,
         messages: &[Message<'a>],
         notes: &mut Notes<'a>,
+        may_wait: bool,
     ) -> Result<Arranged<'a>, Unready> {
         if let Some(round) = &mut self.round {
             let is_last = round.end.is_none_or(|end| end + 1 >= self.done.turns.len());
             let ids = round.waits_for(is_last);
-            if !ids.is_empty() && !round.has_user_spoken {
+            if may_wait && !ids.is_empty() && !round.has_user_spoken {
                 return Err(Unready::AwaitingResults { ids });
             }
             if !round.calls.is_empty() {

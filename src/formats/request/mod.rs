@@ -134,7 +134,12 @@ pub enum Unready {
 
 /// Makes the next request.
 pub fn request(window: RequestInput<'_>, target: Target) -> Result<Request<'_>, Unready> {
-    make(window, &[], target)
+    make(window, &[], target, Purpose::NextCall)
+}
+
+/// Translates messages as for a request, however they end. Calls without a result count as interrupted.
+pub fn history<'a>(messages: &'a [Shown<'a>], format: Format) -> Result<Request<'a>, Unready> {
+    make(RequestInput { messages, rebound: 0, cut_to: None }, &[], format.into(), Purpose::History)
 }
 
 /// Makes the next request, but leaves `gaps` for sections that earlier requests wrote for the same target.
@@ -142,10 +147,23 @@ pub fn request(window: RequestInput<'_>, target: Target) -> Result<Request<'_>, 
 /// Returns `None` if a section cannot be reused, or if there is no request to make. The caller must then read
 /// all messages and call [`request`].
 pub fn request_with_gaps<'a>(window: RequestInput<'a>, gaps: &[Gap], target: Target) -> Option<Request<'a>> {
-    make(window, gaps, target).ok().filter(|request| gaps.iter().all(|gap| request.can_reuse(gap)))
+    make(window, gaps, target, Purpose::NextCall)
+        .ok()
+        .filter(|request| gaps.iter().all(|gap| request.can_reuse(gap)))
 }
 
-fn make<'a>(window: RequestInput<'a>, gaps: &[Gap], target: Target) -> Result<Request<'a>, Unready> {
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Purpose {
+    NextCall,
+    History,
+}
+
+fn make<'a>(
+    window: RequestInput<'a>,
+    gaps: &[Gap],
+    target: Target,
+    purpose: Purpose,
+) -> Result<Request<'a>, Unready> {
     let count = window.messages.len();
     let (mut reader, mut messages) = (Reader::new(target, window.rebound), Vec::with_capacity(count));
     let mut arranger = Arranger::new(target, count);
@@ -165,13 +183,14 @@ fn make<'a>(window: RequestInput<'a>, gaps: &[Gap], target: Target) -> Result<Re
         messages.push(message);
     }
     let mut notes = reader.notes;
-    let mut arranged = arranger.finish(&messages, &mut notes)?;
+    let mut arranged = arranger.finish(&messages, &mut notes, purpose == Purpose::NextCall)?;
     let displaced_by = repair::all(&mut arranged, &messages, target, window.cut_to, &mut notes);
     if displaced_by > window.rebound && reader.has_signed_reasoning {
         // Earlier reasoning is bound to media that are no longer shown. Start again without that reasoning.
-        return make(RequestInput { rebound: displaced_by, ..window }, gaps, target);
+        return make(RequestInput { rebound: displaced_by, ..window }, gaps, target, purpose);
     }
     match arranged.turns.last() {
+        _ if purpose == Purpose::History => {}
         // OpenAI accepts a request with only a system prompt.
         None if target.format == Format::OpenaiChat && !target.strict && !arranged.system.is_empty() => {}
         None => return Err(Unready::Empty),

@@ -1,6 +1,7 @@
 //! Reads of one conversation, of a list of them, and of what follows a version.
 
 mod compaction;
+pub(super) mod compared;
 pub(super) mod edits;
 mod erasure;
 mod erasures;

@@ -8,7 +8,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::conversation::{ConversationId, Description, EventId};
-use crate::peer::KNOWS_CHAT;
+use crate::peer::{KNOWS_CHAT, KNOWS_SYNC};
 use crate::shards::WindowRead;
 use crate::shards::routing::attached::Attached;
 use crate::shards::routing::attempt::{Deadline, Missed};
@@ -245,6 +245,9 @@ impl Shards {
                 None => {
                     if request.needs_protocol_7() {
                         self.require_protocol(KNOWS_CHAT).await?;
+                    }
+                    if matches!(request, ReadRequest::Compared(_)) {
+                        self.check_protocol(KNOWS_SYNC)?;
                     }
                     // A host gets a part of the time, so that others can be asked. The leader gets all of it:
                     // no replica can be ahead of it.

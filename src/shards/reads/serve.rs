@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use super::compaction::{compaction, harm};
+use super::compared::compared;
 use super::edits::edits;
 use super::events::{changes, events, find};
 use super::fork::{bodies_from_source, fork};
@@ -71,6 +72,9 @@ impl Shards {
             ReadRequest::Edits { at_version } => {
                 edits(bodies().within(memory), at_version).await?.map(ReadResponse::Edits)
             }
+            ReadRequest::Compared(query) => compared(bodies().within(memory), query, self.window_bytes_max())
+                .await?
+                .map(ReadResponse::Compared),
             ReadRequest::Fork { at_seq } => {
                 let mut fork = fork(bodies().within(memory), at_seq, self.fork_bytes_max()).await?;
                 if let Some(fork) = &mut fork {

@@ -14,7 +14,7 @@ use super::reads::{
     ChangePage, CompactionRead, CompactionStep, EventPage, EventsQuery, FoundEvent, Usage, Window, WindowRead,
 };
 use crate::conversation::{ConversationId, Description, Fork, Harm, IdDigest, RepliesPage, SummaryDraft};
-use crate::shards::Edits;
+use crate::shards::{ComparedLog, ComparedQuery, Edits};
 
 /// A read of one conversation. Its response is the variant of [`ReadResponse`] at the same position.
 #[derive(Debug, Serialize, Deserialize)]
@@ -65,6 +65,7 @@ pub(in crate::shards) enum ReadRequest {
     },
     /// An encoded [`RepliesQuery`](crate::conversation::RepliesQuery).
     Replies(Bytes),
+    Compared(ComparedQuery),
 }
 
 impl ReadRequest {
@@ -106,6 +107,7 @@ pub(in crate::shards) enum ReadResponse {
     ByLookupKey(ConversationId),
     ForkOf(Description),
     Replies(#[serde(with = "replies")] RepliesPage),
+    Compared(ComparedLog),
 }
 
 /// Defines a module for `#[serde(with)]` that sends a value in its own binary encoding.

@@ -44,6 +44,8 @@ const ROWS: &[(&str, &[&str])] = &[
     ("GET /v1/conversations/{id}/compaction", &[READERS, "all"]),
     ("POST /v1/conversations/{id}/compact", &[WRITERS]),
     ("POST /v1/conversations/{id}/rewind", &[WRITERS]),
+    ("POST /v1/conversations/{id}/sync", &[WRITERS]),
+    ("GET /v1/conversations/{id}/transcript", &[READERS]),
     ("GET /v1/conversations/{id}/edits", &[READERS]),
     ("GET /v1/conversations/{id}/stream", &[READERS, TOKENS, STREAMS]),
     ("GET /v1/conversations/{id}/replies", &[READERS, TOKENS]),

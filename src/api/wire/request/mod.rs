@@ -10,6 +10,7 @@
 
 mod compact;
 mod replies;
+mod sync;
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -24,6 +25,7 @@ use sha2::{Digest, Sha256};
 pub(crate) use self::compact::{Compact, CompactOptions};
 use self::replies::if_replying;
 pub(crate) use self::replies::{Begin, End, IF_REPLYING, chunk_too_large, chunks};
+pub(crate) use self::sync::{SyncRequest, batches, check_history};
 use super::names::in_snake_case;
 use super::shape::{Items, List, Object, is_object, must_be, string, whole_number};
 use crate::api::dialect::Dialect;

@@ -1,0 +1,297 @@
+//! Makes the transcript end with a history that the caller holds.
+//!
+//! A sync reads the log, compares it with the history ([`formats::sync`](crate::formats::sync)), and proposes
+//! an ordinary write on the condition that the log is still at the version that it read.
+
+use std::sync::Arc;
+
+use axum::extract::State;
+use axum::response::Response;
+use http::StatusCode;
+use serde::Serialize;
+use utoipa::ToSchema;
+
+use crate::api::body_parser::{Counter, NotParsed};
+use crate::api::dialect::Dialect;
+use crate::api::error::body::Range;
+use crate::api::error::{ApiError, MovedOn};
+use crate::api::extract::{AcceptsJson, BatchBody, Id};
+use crate::api::openapi::{Operation, body, describe, schema};
+use crate::api::precondition::Preconditions;
+use crate::api::scope::Scope;
+use crate::api::transport::body::Received;
+use crate::api::wire::request::{self, SyncRequest};
+use crate::api::wire::response;
+use crate::conversation::{Action, ConversationId, IfReplying, Outcome, ReplyId, Write, Written};
+use crate::formats::sync;
+use crate::shards::{COMPARED_MAX, ComparedLog, ComparedQuery, ReadError, ReplyError};
+
+/// How often to compare again because another write came first.
+const ATTEMPTS_MAX: usize = 8;
+
+/// What a sync has changed.
+#[derive(Default, Serialize, ToSchema)]
+pub(crate) struct Synced {
+    /// Begin the reply with this as `if_version`, and pass it as the next `base_version`.
+    version: u64,
+    /// The seqs of the messages that were appended.
+    appended: Vec<u64>,
+    /// Present if messages were rewound.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    rewound: Option<Range>,
+    /// The seq of the list's last message. Absent if that is not in the transcript.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    seq: Option<u64>,
+    /// The positions in the list of messages that stay out, because they were rewound, redacted or erased.
+    skipped: Vec<usize>,
+    /// How many messages others have appended since `base_version` that the list lacks.
+    unseen: usize,
+    /// Present (`true`) if the request created the conversation.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    created: Option<bool>,
+    /// Present (`true`) if an earlier request with this key was applied. `version` and `appended` are its own.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    deduped: Option<bool>,
+}
+
+/// The result of one comparison.
+struct Planned {
+    /// One, unless there are more new messages than an append takes.
+    writes: Vec<Write>,
+    /// Which of the new messages is the last one of the list.
+    last: Option<usize>,
+    response: Synced,
+}
+
+struct Syncing<'a> {
+    scope: &'a Scope,
+    id: &'a ConversationId,
+    body: &'a Received,
+    request: Arc<SyncRequest>,
+    query: ComparedQuery,
+    conditions: Preconditions,
+    if_version: Option<u64>,
+}
+
+pub(crate) async fn sync(
+    State(scope): State<Scope>,
+    Id(id): Id,
+    _: AcceptsJson,
+    conditions: Preconditions,
+    BatchBody(body): BatchBody,
+) -> Result<Response, ApiError> {
+    let request = scope.app.body_parser.parse(&body, |bytes, _| Ok(SyncRequest::parse(bytes)?)).await?;
+    let mut conditions = conditions.with_if_replying(request.if_replying)?;
+    let (if_version, query) = (conditions.take_version(request.if_version)?, request.query);
+    let request = Arc::new(request);
+    let mut syncing = Syncing { scope: &scope, id: &id, body: &body, request, query, conditions, if_version };
+    for _ in 0..ATTEMPTS_MAX {
+        if let Some(synced) = syncing.attempt().await? {
+            let has_changed =
+                synced.created.is_some() || synced.rewound.is_some() || !synced.appended.is_empty();
+            let status =
+                if has_changed && synced.deduped.is_none() { StatusCode::CREATED } else { StatusCode::OK };
+            return Ok(response::json(status, &synced));
+        }
+    }
+    Err(ApiError::Unavailable("other writes keep changing the log".into()))
+}
+
+pub(crate) fn sync_doc(dialect: Dialect) -> Operation {
+    describe(&format!("sync_{}", dialect.resource()), "Make the transcript end with a list of messages")
+        .id()
+        .guarded()
+        .takes(body::<schema::SyncMessages>(), true)
+        .responds(201, "Appended or rewound.", body::<Synced>())
+        .responds(200, "In step already, or applied by an earlier request with this key.", body::<Synced>())
+        .may_be_trimmed()
+        .fails(&[400, 404, 408, 409, 413, 415])
+}
+
+impl Syncing<'_> {
+    /// `None` if the log has changed, and must be compared again.
+    async fn attempt(&mut self) -> Result<Option<Synced>, ApiError> {
+        let log = self.read().await?;
+        let version = log.as_ref().map(|log| log.version);
+        let planned = match self.plan(log).await {
+            Err(error @ (ApiError::MovedOn { .. } | ApiError::Conflict { .. })) => {
+                return self.first_response(version).await?.map(Some).ok_or(error);
+            }
+            planned => planned?,
+        };
+        // Only the last write has the key, and a retry must not get as far as the first.
+        if planned.writes.len() > 1
+            && let Some(first) = self.first_response(version).await?
+        {
+            return Ok(Some(first));
+        }
+        // The list may have its own copy of an open reply. So that is stopped first, and then compared too.
+        let stops_first =
+            self.conditions.if_replying() == IfReplying::Stop && planned.response.rewound.is_none();
+        match self.write(planned, version, stops_first).await {
+            Err(ApiError::Replying(replies)) if stops_first => {
+                self.stop(&replies).await?;
+                self.query.base_version = self.query.base_version.or(version);
+                self.if_version = None;
+                self.conditions.forget_revisions();
+                Ok(None)
+            }
+            Err(ApiError::Conflict { .. }) => Ok(None),
+            Err(ApiError::PreconditionFailed { current: Some(_) }) if version.is_none() => Ok(None),
+            written => written.map(Some),
+        }
+    }
+
+    async fn read(&self) -> Result<Option<ComparedLog>, ApiError> {
+        match self.scope.app.shards.compared(self.id, self.query).await {
+            Ok(None) if self.request.create.is_none() => Err(ApiError::NotFound),
+            Err(ReadError::WindowTooLarge { bytes_max }) => {
+                Err(ApiError::TooMuchToCompare { limit: COMPARED_MAX, limit_bytes: bytes_max })
+            }
+            log => Ok(log?),
+        }
+    }
+
+    async fn plan(&self, log: Option<ComparedLog>) -> Result<Planned, ApiError> {
+        let (request, bytes_max) = (self.request.clone(), self.scope.app.limits.body_bytes);
+        let version = log.as_ref().map(|log| log.version);
+        let is_base_erased =
+            self.query.base_version.is_some() && log.as_ref().is_none_or(|log| !log.has_base);
+        if is_base_erased && !self.query.is_partial && request.base_count.is_none() {
+            return Err(ApiError::MovedOn { why: MovedOn::Erased, version });
+        }
+        let plan = move |bytes: &[u8], counter: &Counter<'_>| {
+            plan(&request, bytes, log.as_ref(), counter, bytes_max)
+        };
+        let planned = self.scope.app.body_parser.parse(self.body, plan).await?;
+        let changes = planned.writes.iter().any(|write| !write.messages.is_empty() || write.may_rewind());
+        match (self.if_version, version) {
+            (Some(_), None) => Err(ApiError::NotFound),
+            (Some(expected), Some(current)) if changes && expected != current => {
+                Err(ApiError::Conflict { expected, current })
+            }
+            _ => Ok(planned),
+        }
+    }
+
+    /// Applies a plan that was made at `version`, which is `None` if the conversation did not exist.
+    async fn write(
+        &self,
+        planned: Planned,
+        mut version: Option<u64>,
+        stops_first: bool,
+    ) -> Result<Synced, ApiError> {
+        let Planned { writes, last, mut response } = planned;
+        let mut conditions = self.conditions.clone();
+        if stops_first {
+            conditions = conditions.without_stop();
+        }
+        for write in writes {
+            if let Some(version) = version.filter(|_| write == Write::default()) {
+                return Ok(Synced { version, ..response });
+            }
+            self.scope.app.uploads.admit(&write.messages).await?;
+            let (changes, action) =
+                (!write.messages.is_empty() || write.may_rewind(), Action::Write(Box::new(write)));
+            let guarded = if version.is_some() { conditions.clone() } else { conditions.clone().if_absent() };
+            let written = match guarded.propose_or_create(self.scope, self.id, version, action).await? {
+                Outcome::Written(written) => written,
+                other => return Err(ApiError::unexpected(other)),
+            };
+            if written.deduped && (changes || is_earlier(&written, version)) {
+                return Ok(Synced::repeating(written));
+            }
+            // A write that changes nothing is not checked, so the log may have moved on since the comparison.
+            response.version = version.filter(|_| written.deduped).unwrap_or(written.version);
+            response.created = response.created.or(written.created.then_some(true));
+            response.appended.extend(written.seqs);
+            version = Some(response.version);
+            conditions.forget_revisions();
+        }
+        let seq = last.and_then(|at| response.appended.get(at).copied()).or(response.seq);
+        Ok(Synced { seq, ..response })
+    }
+
+    /// The response to an earlier request with the same key. A write without messages looks that up.
+    async fn first_response(&self, version: Option<u64>) -> Result<Option<Synced>, ApiError> {
+        let idempotency @ Some(_) = self.request.idempotency.filter(|_| version.is_some()) else {
+            return Ok(None);
+        };
+        let lookup = Action::Write(Box::new(Write { idempotency, ..Write::default() }));
+        match self.scope.app.shards.propose(self.id, lookup).await? {
+            Outcome::Written(written) => {
+                Ok(is_earlier(&written, version).then(|| Synced::repeating(written)))
+            }
+            other => Err(ApiError::unexpected(other)),
+        }
+    }
+
+    async fn stop(&self, replies: &[ReplyId]) -> Result<(), ApiError> {
+        for reply in replies {
+            match self.scope.app.shards.stop_reply(self.id, reply).await {
+                // The next attempt tells what has become of the conversation.
+                Ok(_) | Err(ReplyError::Rejected(_)) => {}
+                Err(error) => return Err(error.into()),
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Whether a write without messages got the outcome of an earlier one, by its key.
+fn is_earlier(written: &Written, version: Option<u64>) -> bool {
+    !written.seqs.is_empty() || Some(written.version) < version
+}
+
+impl Synced {
+    fn repeating(Written { seqs, version, created, .. }: Written) -> Synced {
+        let (seq, created) = (seqs.last().copied(), created.then_some(true));
+        Synced { version, seq, appended: seqs, created, deduped: Some(true), ..Synced::default() }
+    }
+}
+
+fn plan(
+    request: &SyncRequest,
+    bytes: &[u8],
+    log: Option<&ComparedLog>,
+    counter: &Counter<'_>,
+    one_bytes_max: usize,
+) -> Result<Planned, NotParsed> {
+    let (version, events) = (log.map(|log| log.version), log.map_or(&[][..], |log| &log.events));
+    counter.may_read(events.iter().map(|event| event.message.len()).sum())?;
+    let events = events.iter().map(|event| match str::from_utf8(&event.message) {
+        Ok(message) => Ok(event.with(message)),
+        Err(error) => Err(ApiError::Internal(format!("stored message {}: {error}", event.seq))),
+    });
+    let (events, messages) = (events.collect::<Result<Vec<_>, _>>()?, request.messages(bytes));
+    let history = request.history(&messages);
+    let plan = sync::plan(history, &events).or_else(|why| {
+        // An invalid message differs from every event.
+        request::check_history(history)?;
+        Err(ApiError::MovedOn { why: MovedOn::History(why), version })
+    })?;
+
+    let mut writes = Vec::new();
+    for batch in request::batches(&plan.new, one_bytes_max)? {
+        let mut event_ids: Vec<_> = batch.iter().map(|message| message.event_id).collect();
+        if event_ids.iter().all(Option::is_none) {
+            event_ids.clear();
+        }
+        let (keep_ids, messages) = (!event_ids.is_empty(), counter.count(batch, request.estimator)?);
+        // The comparison has decided what is new, so the write deduplicates nothing.
+        writes.push(Write { messages, event_ids, keep_ids, ..Write::default() });
+    }
+    if let Some(first) = writes.first_mut() {
+        first.rewind_to = plan.rewound.map(|(from_seq, _)| from_seq.cast_signed() - 1);
+        first.create = request.create.clone().filter(|_| log.is_none());
+        first.metadata.clone_from(&request.metadata);
+    }
+    if let Some(last) = writes.last_mut() {
+        last.idempotency = request.idempotency;
+    }
+    let last = plan.new.iter().position(|new| new.position.is_some_and(|at| at + 1 == messages.len()));
+    let sync::Plan { rewound, skipped, unseen, last_seq, .. } = plan;
+    let response =
+        Synced { rewound: rewound.map(Range::from), seq: last_seq, skipped, unseen, ..Synced::default() };
+    Ok(Planned { writes, last, response })
+}

@@ -1,0 +1,145 @@
+//! The body of a sync.
+
+use std::ops::Range;
+
+use bytes::Bytes;
+use serde::Deserialize;
+use serde_json::value::RawValue;
+
+use super::{
+    BATCH_MAX, BATCH_PARTS_MAX, Extras, IN_LIST, Location, Message, digest, flag, if_replying, key_digest,
+    named_estimator, named_format, optional_number, parse_fields, too_large,
+};
+use crate::api::error::ApiError;
+use crate::api::wire::shape::{Items, List, must_be};
+use crate::conversation::{Idempotency, IfReplying, Put};
+use crate::formats::Format;
+use crate::formats::intake::Rejected;
+use crate::formats::sync::{History, NewEvent};
+use crate::shards::{COMPARED_MAX, ComparedQuery};
+use crate::tokens::Estimator;
+
+/// `POST .../sync`. Most messages are in the log already, so they are not read here.
+pub(crate) struct SyncRequest {
+    /// Where each message is in the body.
+    messages: Vec<Range<usize>>,
+    format: Format,
+    may_rewind: bool,
+    pub base_count: Option<usize>,
+    pub query: ComparedQuery,
+    pub estimator: Option<Estimator>,
+    pub idempotency: Option<Idempotency>,
+    pub if_version: Option<u64>,
+    pub if_replying: Option<IfReplying>,
+    pub create: Option<Put>,
+    pub metadata: Option<Bytes>,
+}
+
+#[derive(Deserialize)]
+struct Fields<'a> {
+    #[serde(borrow)]
+    messages: Option<List<&'a RawValue, COMPARED_MAX>>,
+    format: Option<&'a RawValue>,
+    rewind: Option<&'a RawValue>,
+    base_version: Option<&'a RawValue>,
+    base_count: Option<&'a RawValue>,
+    partial: Option<&'a RawValue>,
+    estimator: Option<&'a RawValue>,
+    idempotency_key: Option<&'a RawValue>,
+    if_version: Option<&'a RawValue>,
+    if_replying: Option<&'a RawValue>,
+    create: Option<&'a RawValue>,
+    metadata: Option<&'a RawValue>,
+}
+
+impl SyncRequest {
+    pub(crate) fn parse(bytes: &[u8]) -> Result<SyncRequest, ApiError> {
+        let (fields, _): (Fields<'_>, _) = parse_fields(bytes, IN_LIST)?;
+        let required = |field: &str| ApiError::InvalidRequest(format!("{field} is required"));
+        let Items { kept, count } =
+            fields.messages.ok_or_else(|| required("messages"))?.expect("messages")?;
+        if count > COMPARED_MAX {
+            return Err(must_be("messages", &format!("an array of at most {COMPARED_MAX}, not {count}")));
+        }
+        let format = named_format(fields.format)?.ok_or_else(|| required("format"))?;
+        let base_version = optional_number(fields.base_version, "base_version")?;
+        let base_count = optional_number(fields.base_count, "base_count")?.map(|count| count as usize);
+        let (is_partial, may_rewind) = (flag(fields.partial, "partial")?, flag(fields.rewind, "rewind")?);
+        if base_version.is_none() && (is_partial || base_count.is_some()) {
+            return Err(ApiError::InvalidRequest("partial and base_count need base_version".into()));
+        }
+        if is_partial && base_count.is_some() {
+            return Err(ApiError::InvalidRequest("partial and base_count exclude each other".into()));
+        }
+        let messages: Vec<&str> = kept.into_iter().map(RawValue::get).collect();
+        let first_id =
+            History { messages: &messages, format, is_partial, base_count: 0, may_rewind }.first_id();
+        let Extras { create, metadata, .. } = Extras::read(fields.create, fields.metadata, None)?;
+        // A retry may change its conditions, as that of an append may.
+        let idempotency = key_digest(fields.idempotency_key)?.map(|key| {
+            let mut hash = xxhash_rust::xxh3::Xxh3::new();
+            messages.iter().for_each(|message| hash.update(message.as_bytes()));
+            let request = format!("sync {:x} {may_rewind} {is_partial} {metadata:?}", hash.digest128());
+            Idempotency { key, body: digest(request.as_bytes()) }
+        });
+        let start = |message: &str| message.as_ptr().addr() - bytes.as_ptr().addr();
+        Ok(SyncRequest {
+            messages: messages.iter().map(|message| start(message)..start(message) + message.len()).collect(),
+            format,
+            may_rewind,
+            base_count,
+            query: ComparedQuery { base_version, is_partial, first_id },
+            estimator: named_estimator(fields.estimator)?,
+            idempotency,
+            if_version: optional_number(fields.if_version, "if_version")?,
+            if_replying: if_replying(fields.if_replying)?,
+            create,
+            metadata,
+        })
+    }
+
+    /// The JSON of each message. `bytes` are those that were parsed.
+    pub(crate) fn messages<'a>(&self, bytes: &'a [u8]) -> Vec<&'a str> {
+        let text = str::from_utf8(bytes).unwrap_or_default();
+        self.messages.iter().filter_map(|range| text.get(range.clone())).collect()
+    }
+
+    pub(crate) fn history<'a>(&self, messages: &'a [&'a str]) -> History<'a> {
+        let (is_partial, base_count) = (self.query.is_partial, self.base_count.unwrap_or(0));
+        History { messages, format: self.format, is_partial, base_count, may_rewind: self.may_rewind }
+    }
+}
+
+/// Fails if a message of the history is invalid.
+pub(crate) fn check_history(history: History<'_>) -> Result<(), ApiError> {
+    history.messages.iter().enumerate().try_for_each(|(position, json)| {
+        Message::read(json, Some(history.format)).map(drop).map_err(|rejected| invalid(position, &rejected))
+    })
+}
+
+/// Reads the messages to append, in batches that each fit into one write. There is always at least one.
+pub(crate) fn batches<'a>(
+    new: &'a [NewEvent<'_>],
+    one_bytes_max: usize,
+) -> Result<Vec<Vec<Message<'a>>>, ApiError> {
+    let (mut batches, mut batch, mut parts) = (Vec::new(), Vec::new(), 0);
+    for event in new {
+        let position = event.position.unwrap_or_default();
+        let message = event.read().map_err(|rejected| invalid(position, &rejected))?;
+        if event.position.is_some() && message.body_bytes() > one_bytes_max {
+            return Err(too_large(Location::Item("messages", position).to_string().into(), one_bytes_max));
+        }
+        parts += message.parts.len();
+        if batch.len() == BATCH_MAX || parts > BATCH_PARTS_MAX {
+            batches.push(std::mem::take(&mut batch));
+            parts = message.parts.len();
+        }
+        batch.push(message);
+    }
+    batches.push(batch);
+    Ok(batches)
+}
+
+fn invalid(position: usize, rejected: &Rejected) -> ApiError {
+    ApiError::InvalidRequest(format!("{}{rejected}", Location::Item("messages", position)))
+}

@@ -1,0 +1,109 @@
+//! Selects the events that a caller's history is compared with.
+//!
+//! The *base* is the transcript at the version at which that history was last in step with the log.
+
+use serde::{Deserialize, Serialize};
+
+use super::history::{Changes, Events};
+use super::rewound::RewoundSet;
+use super::runs::{ChangeKind, History, HistoryError};
+use crate::{Conversation, ConversationId, EventRef};
+
+/// How an event relates to the base. Nodes exchange it, so the names must not change.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum Age {
+    /// It was in the transcript at the base version.
+    Base,
+    /// It was appended since.
+    Later,
+    /// Neither. It is listed because it was redacted, and must not return under its ID.
+    Earlier,
+}
+
+/// An event that a history is compared with. `E` is the form of its message.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Compared<E> {
+    pub seq: u64,
+    pub age: Age,
+    /// Whether it is rewound now.
+    pub is_rewound: bool,
+    pub message: E,
+}
+
+/// Where the comparison with the base begins.
+#[derive(Clone, Copy, Debug)]
+pub enum BaseStart<'a> {
+    /// At the oldest of these events that belongs to the base or follows it. Without one, at the first event.
+    OneOf(&'a [u64]),
+    /// After the base.
+    End,
+}
+
+impl Conversation {
+    /// Whether the conversation has had this version. If not, the version is from an erased conversation.
+    pub fn has_version(&self, version: u64) -> bool {
+        (self.first_version()..=self.version()).contains(&version)
+    }
+
+    /// The events of the base from `start` on, and all later ones, in order. `None` if there are more than
+    /// `limit`. The base of an erased conversation is empty.
+    pub fn compared_events(
+        &self,
+        id: &ConversationId,
+        history: &dyn History,
+        base_version: u64,
+        start: BaseStart<'_>,
+        limit: usize,
+    ) -> Result<Option<Vec<Compared<EventRef>>>, HistoryError> {
+        let (changes, rewound) = (Changes::new(self, id, history), self.rewound(id, history)?);
+        let version = if self.has_version(base_version) { self.inner(base_version) } else { 0 };
+        let base_end = changes.last_seq_at(version)?;
+        let earlier_set;
+        let rewound_then = if version == self.version || matches!(start, BaseStart::End) {
+            rewound
+        } else {
+            earlier_set = RewoundSet::as_of(version, &changes)?;
+            &earlier_set
+        };
+        let first = match start {
+            BaseStart::OneOf(seqs) => seqs.iter().copied().find(|seq| !rewound_then.contains(*seq)),
+            BaseStart::End => Some(base_end + 1),
+        };
+        let standing = |seq: u64| Some(rewound_then.at_or_after(seq));
+        let base = std::iter::successors(standing(first.unwrap_or(1)), |seq| standing(seq + 1));
+        let base = base.take_while(|seq| *seq <= base_end).map(|seq| (seq, Age::Base));
+        let later = (base_end + 1..=self.last_seq).map(|seq| (seq, Age::Later));
+        let mut seqs: Vec<_> = base.chain(later).take(limit + 1).collect();
+        if self.events_with_id() > 0 {
+            seqs.extend(redacted(&changes)?.into_iter().map(|seq| (seq, Age::Earlier)));
+            seqs.sort_by_key(|(seq, _)| *seq);
+            seqs.dedup_by_key(|(seq, _)| *seq);
+        }
+        if seqs.len() > limit {
+            return Ok(None);
+        }
+        let mut events = Events::new(self, id, history);
+        let compared = |(seq, age)| {
+            Ok(Compared { seq, age, is_rewound: rewound.contains(seq), message: events.get(seq)?.event(seq) })
+        };
+        seqs.into_iter().map(compared).collect::<Result<_, _>>().map(Some)
+    }
+}
+
+impl<E> Compared<E> {
+    /// The same event with its message in another form.
+    pub fn with<T>(&self, message: T) -> Compared<T> {
+        Compared { seq: self.seq, age: self.age, is_rewound: self.is_rewound, message }
+    }
+}
+
+fn redacted(changes: &Changes<'_>) -> Result<Vec<u64>, HistoryError> {
+    let mut seqs = Vec::new();
+    for number in 0..=changes.last_chunk() {
+        seqs.extend(changes.chunk(number)?.changes().iter().filter_map(|change| match change.kind {
+            ChangeKind::Redacted { seq } => Some(seq),
+            _ => None,
+        }));
+    }
+    Ok(seqs)
+}

@@ -1,0 +1,300 @@
+//! Pairs the messages of a history with events of the log.
+//!
+//! A *position* counts messages of the history. An *index* counts the events that were read.
+
+use std::cell::OnceCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+
+use fastpaca_conversation::{Age, Compared, MAX_PENDING_CALLS, Speaker};
+
+use super::gist::{Gist, Relation, is_verbatim};
+use super::{History, MovedOn};
+use crate::intake::Message;
+use crate::redacted::is_erased;
+
+/// How far from its place a redacted message without an ID is looked for.
+const SHIFT_MAX: usize = 32;
+
+/// A history and the events, with the gists that were needed so far.
+pub(super) struct Lists<'a> {
+    pub(super) history: History<'a>,
+    pub(super) events: &'a [Compared<&'a str>],
+    sent: Vec<OnceCell<Box<Gist>>>,
+    stored: Vec<OnceCell<Box<Gist>>>,
+}
+
+/// A message of the history, and the event that it is.
+pub(super) struct Pair {
+    pub(super) sent: usize,
+    pub(super) event: usize,
+    pub(super) relation: Relation,
+}
+
+/// How far the history and the log agree.
+pub(super) struct Aligned {
+    pub(super) pairs: Vec<Pair>,
+    /// Messages that were in step although the base lacks them: they were rewound or erased before.
+    pub(super) skipped: Vec<usize>,
+    /// The events of the base after the last pair.
+    pub(super) base_left: Vec<usize>,
+    rest: Range<usize>,
+    /// Results among the rest that were appended since the base version.
+    known: BTreeSet<usize>,
+}
+
+impl Aligned {
+    /// The messages that the log lacks.
+    pub(super) fn rest(&self) -> impl Iterator<Item = usize> {
+        self.rest.clone().filter(|position| !self.known.contains(position))
+    }
+}
+
+impl<'a> Lists<'a> {
+    pub(super) fn new(history: History<'a>, events: &'a [Compared<&'a str>]) -> Lists<'a> {
+        let cells = |count| std::iter::repeat_with(OnceCell::new).take(count).collect();
+        Lists { history, events, sent: cells(history.messages.len()), stored: cells(events.len()) }
+    }
+
+    pub(super) fn sent(&self, position: usize) -> &Gist {
+        let History { messages, format, .. } = self.history;
+        let gist = || {
+            let body = Message::read(messages[position], Some(format)).ok()?.body();
+            Gist::of(str::from_utf8(&body).ok()?, format)
+        };
+        self.sent[position].get_or_init(|| Box::new(gist().unwrap_or_default()))
+    }
+
+    pub(super) fn stored(&self, at: usize) -> &Gist {
+        let gist = || Gist::of(self.events[at].message, self.history.format).unwrap_or_default();
+        self.stored[at].get_or_init(|| Box::new(gist()))
+    }
+
+    /// The message of an event as a JSON object.
+    pub(super) fn object(&self, at: usize) -> String {
+        format!("{{{}}}", self.events[at].message)
+    }
+
+    pub(super) fn is_redacted(&self, at: usize) -> bool {
+        is_erased(self.events[at].message.as_bytes())
+    }
+
+    pub(super) fn has_same_id(&self, position: usize, at: usize) -> bool {
+        self.sent(position).has_id_of(self.stored(at))
+    }
+
+    pub(super) fn relation(&self, position: usize, at: usize) -> Relation {
+        if is_verbatim(self.history.messages[position], self.events[at].message) {
+            return Relation::Same;
+        }
+        self.sent(position).relation_to(self.stored(at))
+    }
+
+    fn matches(&self, position: usize, at: usize) -> bool {
+        self.relation(position, at) != Relation::Different
+    }
+
+    /// The number of system messages with which the history begins.
+    pub(super) fn instructions(&self) -> usize {
+        let count = if self.history.is_partial { 0 } else { self.sent.len() };
+        (0..count).take_while(|position| self.sent(*position).speaker == Some(Speaker::System)).count()
+    }
+
+    /// Pairs the history with the base: from the start of both, or else from the first ID that both have.
+    pub(super) fn align_with_base(&self) -> Aligned {
+        let base = (0..self.events.len()).filter(|at| self.events[*at].age == Age::Base);
+        let base: Vec<usize> =
+            base.skip_while(|at| self.stored(*at).speaker == Some(Speaker::System)).collect();
+        let first = self.instructions();
+        let from_start = self.pass_common(first, &base);
+        if from_start.rest.is_empty() && from_start.pairs.is_empty() || from_start.base_left.is_empty() {
+            return from_start;
+        }
+        let Some((position, offset)) = self.first_known_id(first, &base) else { return from_start };
+        if position < from_start.rest.start {
+            return from_start;
+        }
+        let before = self.required(&base[..offset]);
+        let mut ends = (first..position).rev().zip(before.iter().rev());
+        let is_trimmed = position - first < before.len() && ends.all(|(sent, at)| self.matches(sent, *at));
+        // Otherwise the history has changed a message before that ID.
+        let begins_elsewhere = from_start.pairs.is_empty() && position - first != before.len();
+        if is_trimmed || begins_elsewhere { self.pass_common(position, &base[offset..]) } else { from_start }
+    }
+
+    /// The first message whose ID is in `base`, and the offset of that event.
+    fn first_known_id(&self, first: usize, base: &[usize]) -> Option<(usize, usize)> {
+        let mut sent = (first..self.sent.len()).filter_map(|at| Some((at, self.sent(at).id?))).peekable();
+        sent.peek()?;
+        let ids =
+            base.iter().enumerate().rev().filter_map(|(offset, at)| Some((self.stored(*at).id?, offset)));
+        let offsets: BTreeMap<u64, usize> = ids.collect();
+        sent.find_map(|(position, id)| Some((position, *offsets.get(&id)?)))
+    }
+
+    /// Pairs the messages from `first` on with `base`, up to the first difference.
+    fn pass_common(&self, first: usize, mut base: &[usize]) -> Aligned {
+        let (mut pairs, mut skipped, mut position) = (Vec::with_capacity(base.len()), Vec::new(), first);
+        // Few histories need this, and it takes the gist of every event.
+        let mut required: Option<Vec<usize>> = None;
+        while position < self.sent.len() {
+            if let Some((offset, relation)) = self.find_next(position, base) {
+                pairs.push(self.pair(position, base[offset], relation));
+                (position, base) = (position + 1, &base[offset + 1..]);
+                continue;
+            }
+            if let Some(results) = self.reordered_results(position, base) {
+                (position, base) = (position + results.len(), &base[results.len()..]);
+                pairs.extend(results);
+                continue;
+            }
+            if position >= self.history.base_count {
+                break;
+            }
+            let required = required.get_or_insert_with(|| self.required(base));
+            let passed = required.partition_point(|at| base.first().is_none_or(|next| at < next));
+            let Some(next) = self.resumes_at(position, &required[passed..]) else { break };
+            skipped.extend(position..next);
+            let optional = required.get(passed).map_or(0, |next| base.partition_point(|at| at < next));
+            (position, base) = (next, &base[optional..]);
+        }
+        Aligned {
+            pairs,
+            skipped,
+            base_left: base.to_vec(),
+            rest: position..self.sent.len(),
+            known: BTreeSet::new(),
+        }
+    }
+
+    /// The offset in `base` of the event that a message is. Only optional events may come before it.
+    fn find_next(&self, position: usize, base: &[usize]) -> Option<(usize, Relation)> {
+        let mut redacted = None;
+        for (offset, at) in base.iter().copied().enumerate() {
+            match self.relation(position, at) {
+                Relation::Different if self.stored(at).is_optional() && !self.has_same_id(position, at) => {}
+                Relation::Different => break,
+                // Without an ID, any message may be a redacted one. But the history may also lack that.
+                _ if self.is_redacted(at) && !self.has_same_id(position, at) => {
+                    _ = redacted.get_or_insert(offset)
+                }
+                relation => return Some((offset, relation)),
+            }
+        }
+        redacted.map(|offset| (offset, Relation::Same))
+    }
+
+    /// Pairs the results with which `base` begins, if the history has the same ones in another order. Parallel
+    /// tools are saved as they finish, but listed as they were called.
+    fn reordered_results(&self, position: usize, base: &[usize]) -> Option<Vec<Pair>> {
+        let results = base.iter().copied().take_while(|at| self.stored(*at).is_result());
+        let mut results: Vec<usize> = results.take(MAX_PENDING_CALLS).collect();
+        let positions = position..position + results.len();
+        if results.len() < 2 || positions.end > self.sent.len() {
+            return None;
+        }
+        let pair = |sent| {
+            let event = results.remove(results.iter().position(|at| self.matches(sent, *at))?);
+            Some(Pair { sent, event, relation: Relation::Same })
+        };
+        positions.map(pair).collect()
+    }
+
+    fn required(&self, events: &[usize]) -> Vec<usize> {
+        events.iter().copied().filter(|at| !self.stored(*at).is_optional()).collect()
+    }
+
+    /// Where the history goes on with the `required` events, if more of its messages were in step than that.
+    fn resumes_at(&self, position: usize, required: &[usize]) -> Option<usize> {
+        let in_step = self.history.base_count.min(self.sent.len());
+        let Some(next) = required.first() else { return Some(in_step) };
+        let surplus = (self.history.base_count - position).checked_sub(required.len())?;
+        (position + 1..in_step).take(surplus).find(|later| self.matches(*later, *next))
+    }
+
+    /// Makes a pair. If the event was replaced since the base version, the message stands for its newest save.
+    fn pair(&self, sent: usize, event: usize, relation: Relation) -> Pair {
+        let is_newer_save =
+            |at: &usize| !self.events[*at].is_rewound && self.stored(*at).has_id_of(self.stored(event));
+        let may_be_replaced = self.events[event].is_rewound && self.stored(event).id.is_some();
+        let later = (event..self.events.len()).rev().take_while(|at| self.events[*at].age == Age::Later);
+        match later.take_while(|_| may_be_replaced).find(is_newer_save) {
+            Some(event) if self.relation(sent, event) == Relation::Advanced => {
+                Pair { sent, event, relation: Relation::Advanced }
+            }
+            Some(event) => Pair { sent, event, relation: Relation::Same },
+            None => Pair { sent, event, relation },
+        }
+    }
+
+    /// Pairs the start of the rest with events that were appended since the base version. Others may lie
+    /// between them.
+    pub(super) fn align_with_later(&self, aligned: &mut Aligned) -> Result<(), MovedOn> {
+        let mut later: Vec<usize> =
+            (0..self.events.len()).filter(|at| self.events[*at].age == Age::Later).collect();
+        // Results may be in any order after their calls. So the search does not pass any, and some may be new.
+        let (mut start, mut new_results) = (0, 0);
+        for position in aligned.rest.clone() {
+            let is_taken = |at: usize| !self.events[at].is_rewound && self.has_same_id(position, at);
+            let found = later[start..].iter().position(|at| self.matches(position, *at) || is_taken(*at));
+            let is_result = start < later.len() && self.sent(position).is_result();
+            let Some(offset) = found.filter(|_| is_result || new_results == 0) else {
+                new_results += 1;
+                if is_result && new_results < MAX_PENDING_CALLS { continue } else { break }
+            };
+            let at = later[start + offset];
+            match self.relation(position, at) {
+                Relation::Different => return Err(MovedOn::AppendedSince { seq: self.events[at].seq }),
+                relation => aligned.pairs.push(self.pair(position, at, relation)),
+            }
+            aligned.known.insert(position);
+            if is_result {
+                later[start..=start + offset].rotate_right(1);
+            }
+            start += if is_result { 1 } else { offset + 1 };
+        }
+        Ok(())
+    }
+
+    /// The redacted event that a message of the rest is, by the message's position.
+    pub(super) fn redacted_in_rest(&self, aligned: &Aligned) -> BTreeMap<usize, usize> {
+        let (mut found, rest, left) = (BTreeMap::new(), aligned.rest.clone(), &aligned.base_left);
+        let mut by_id = BTreeMap::new();
+        for at in (0..self.events.len()).filter(|at| self.is_redacted(*at)) {
+            by_id.extend(self.stored(at).id.map(|id| (id, at)));
+        }
+        // An ID is in use again if a later save of it was not redacted.
+        for at in left.iter().filter(|_| !rest.is_empty()) {
+            if let Some(id) = self.stored(*at).id.filter(|id| by_id.get(id).is_some_and(|old| old < at)) {
+                by_id.remove(&id);
+            }
+        }
+        found.extend(
+            rest.clone().filter_map(|position| Some((position, *by_id.get(&self.sent(position).id?)?))),
+        );
+
+        // Without IDs, the neighbours tell. The history may have gained or lost messages before them.
+        let mut shift = 0;
+        for (offset, at) in left.iter().copied().enumerate().filter(|(_, at)| self.is_redacted(*at)) {
+            let is_neighbour = |position: Option<usize>, offset: Option<usize>| {
+                let event = offset.and_then(|offset| left.get(offset)).filter(|at| !self.is_redacted(**at));
+                let position = position.filter(|position| rest.contains(position));
+                position.zip(event).is_some_and(|(position, at)| self.matches(position, *at))
+            };
+            let is_free = |position: &usize| {
+                rest.contains(position) && !found.contains_key(position) && self.matches(*position, at)
+            };
+            let expected = (rest.start + offset).saturating_add_signed(shift);
+            let near = (0..=SHIFT_MAX).flat_map(|by| [expected.saturating_sub(by), expected + by]);
+            let by_neighbour = near.filter(is_free).find(|position| {
+                is_neighbour(Some(position + 1), Some(offset + 1))
+                    || is_neighbour(position.checked_sub(1), offset.checked_sub(1))
+            });
+            if let Some(position) = by_neighbour.or(Some(expected).filter(is_free)) {
+                shift = position.wrapping_sub(rest.start + offset).cast_signed();
+                found.insert(position, at);
+            }
+        }
+        found
+    }
+}

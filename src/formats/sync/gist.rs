@@ -1,0 +1,319 @@
+//! Decides whether a message of a caller's history is a stored message.
+//!
+//! SDKs do not send a message back as they received it: fields come and go, reasoning is dropped, and a text
+//! may be a string or a list. So messages are compared by their *gist*, which is what a model would be told.
+
+use std::cmp::Ordering;
+
+use fastpaca_conversation::Speaker;
+
+use crate::Format;
+use crate::event_id::own_id;
+use crate::fields::{content, is_object, with_field};
+use crate::json::{fields_of, get_field, items, string};
+use crate::json_digest::{digest, of_array, of_string};
+use crate::original::Original;
+use crate::request::Shown;
+use crate::request::block::{Block, Input, MessagePart, Output, Served};
+use crate::request::media::Body;
+use crate::request::read::{Content, Reader};
+use crate::stored::{Stored, kind};
+
+/// What a message says. The default is the gist of an invalid message, which is no other message.
+#[derive(Default, Debug)]
+pub(super) struct Gist {
+    pub(super) id: Option<u64>,
+    pub(super) speaker: Option<Speaker>,
+    name: Option<u64>,
+    pieces: Vec<Piece>,
+    /// How far each tool call of a `UIMessage` has come.
+    progress: Vec<Progress>,
+    /// It has only `data-*` parts.
+    pub(super) is_note: bool,
+    pub(super) is_redacted: bool,
+    is_interrupted: bool,
+    /// The caller's format cannot hold it.
+    is_foreign: bool,
+}
+
+/// `call` is a digest of the call's ID, or of its tool's name if it has none.
+#[derive(PartialEq, Debug)]
+enum Piece {
+    /// Adjacent texts are joined.
+    Text(String),
+    Call {
+        call: u64,
+        digest: u64,
+    },
+    /// A result, or the user's decision on a call.
+    Answer {
+        call: u64,
+        digest: u64,
+    },
+    Other(u64),
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Progress {
+    stage: Stage,
+    digest: u64,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+enum Stage {
+    Called,
+    Decided,
+    Running,
+    Finished,
+}
+
+/// How a message of the caller relates to a stored one.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Relation {
+    /// The stored message, or an earlier state of it.
+    Same,
+    /// A later state: it has a new result or approval, or goes on after its calls.
+    Advanced,
+    /// The same calls with another result or decision.
+    Contradicts,
+    Different,
+}
+
+impl Gist {
+    /// `body` is a message in the stored form.
+    pub(super) fn of(body: &str, format: Format) -> Option<Gist> {
+        let stored = Stored::read(body)?;
+        let shown = Shown { seq: 1, to_seq: None, body: body.as_bytes() };
+        let (message, said) = Reader::new(format.into(), 0).next(&shown).ok()?;
+        let data = || stored.parts.iter().filter(|part| kind(part).starts_with("data-"));
+        let is_assistant = message.speaker == Speaker::Assistant;
+        let mut gist = Gist {
+            id: own_id(&stored).map(|id| of_string(&id)),
+            speaker: Some(message.speaker),
+            name: stored.extra_field("name").and_then(string).map(|name| of_string(&name)),
+            pieces: Vec::new(),
+            progress: stored
+                .parts
+                .iter()
+                .filter(|_| is_assistant)
+                .filter_map(|part| progress(part))
+                .collect(),
+            is_note: !stored.is_erased && !stored.parts.is_empty() && data().count() == stored.parts.len(),
+            is_redacted: stored.is_erased,
+            is_interrupted: get_field(stored.metadata, "interrupted").is_some(),
+            is_foreign: Original::of(body, format).is_none(),
+        };
+        match said {
+            Content::Text(text) => gist.add_text(str::from_utf8(text).ok()?),
+            Content::Pieces(parts) => parts.iter().for_each(|part| gist.add(part, is_assistant)),
+        }
+        // The data parts of a reply change while it streams. Those of a user are what the user chose.
+        if gist.is_note || !is_assistant && !gist.is_redacted {
+            gist.pieces.extend(data().map(|part| Piece::Other(digest(part))));
+        }
+        // Some providers give results the role of the user.
+        if !gist.pieces.is_empty() && gist.answers().count() == gist.pieces.len() {
+            gist.speaker = Some(Speaker::Tool);
+        }
+        Some(gist)
+    }
+
+    fn add_text(&mut self, json: &str) {
+        let text = content(json).unwrap_or_default();
+        match self.pieces.last_mut() {
+            Some(Piece::Text(before)) => before.push_str(&text),
+            _ => self.pieces.push(Piece::Text(text.into_owned())),
+        }
+    }
+
+    fn add(&mut self, part: &MessagePart<'_>, is_assistant: bool) {
+        let has_progress = !self.progress.is_empty();
+        self.pieces.push(match &part.block {
+            Block::Text(text) => return self.add_text(text),
+            Block::Media(_) => Piece::Other(content_digest(part)),
+            Block::Call(call) => {
+                let input = match &call.input {
+                    Input::Json(json) => json.as_ref(),
+                    Input::Encoded(json) | Input::Free(json) => *json,
+                };
+                return self.add_call(call.id.as_deref(), &call.name, input);
+            }
+            Block::Served(Served::Call(id)) if has_progress => return self.add_call(Some(id), "", ""),
+            Block::Permission { id, .. } if !has_progress => return self.add_call(Some(id), "", ""),
+            // What else a model's message has is optional, or is compared as progress.
+            _ if is_assistant => return,
+            Block::ToolResult(result) => Piece::Answer {
+                call: of_string(result.id.as_deref().or(result.name.as_deref()).unwrap_or_default()),
+                digest: match &result.output {
+                    Output::Text(json) => value_digest(json),
+                    Output::Json(json) => value_digest(json),
+                    Output::Pieces(parts) if parts.len() == 1 => content_digest(&parts[0]),
+                    Output::Pieces(parts) => of_array(parts.iter().map(content_digest)),
+                },
+            },
+            Block::Permitted { id } => Piece::Answer { call: of_string(id), digest: digest(&part.raw) },
+            // Callers move cache breakpoints with every turn.
+            Block::Opaque if kind(&part.raw) != "cachePoint" => Piece::Other(digest(&part.raw)),
+            _ => return,
+        });
+    }
+
+    fn add_call(&mut self, id: Option<&str>, name: &str, input: &str) {
+        let whole = || of_array([of_string(name), value_digest(input)].into_iter());
+        let digest = if self.progress.is_empty() { whole() } else { 0 };
+        self.pieces.push(Piece::Call { call: of_string(id.unwrap_or(name)), digest });
+    }
+
+    pub(super) fn calls(&self) -> impl Iterator<Item = u64> {
+        self.pieces
+            .iter()
+            .filter_map(|piece| if let Piece::Call { call, .. } = piece { Some(*call) } else { None })
+    }
+
+    /// The calls of other messages for which it has a result or a decision.
+    pub(super) fn answers(&self) -> impl Iterator<Item = u64> {
+        self.pieces
+            .iter()
+            .filter_map(|piece| if let Piece::Answer { call, .. } = piece { Some(*call) } else { None })
+    }
+
+    pub(super) fn is_result(&self) -> bool {
+        self.speaker == Some(Speaker::Tool)
+    }
+
+    pub(super) fn begins_turn(&self) -> bool {
+        self.speaker == Some(Speaker::User) && !self.is_note && self.answers().next().is_none()
+    }
+
+    /// Whether a history may lack this stored message and still equal the transcript.
+    pub(super) fn is_optional(&self) -> bool {
+        self.is_note || self.is_redacted || self.is_foreign || self.pieces.is_empty()
+    }
+
+    pub(super) fn has_id_of(&self, other: &Gist) -> bool {
+        self.id.is_some() && self.id == other.id
+    }
+
+    pub(super) fn relation_to(&self, stored: &Gist) -> Relation {
+        let differ = |one: Option<u64>, other: Option<u64>| one.zip(other).is_some_and(|(a, b)| a != b);
+        if stored.is_redacted && self.has_id_of(stored) {
+            return Relation::Same;
+        }
+        if self.speaker != stored.speaker || differ(self.id, stored.id) || differ(self.name, stored.name) {
+            return Relation::Different;
+        }
+        if stored.is_redacted {
+            return Relation::Same;
+        }
+        // The caller may have seen more or less of a reply than was kept, and a `UIMessage` grows after calls.
+        let may_grow = |shorter: &Gist| match shorter.pieces.as_slice() {
+            [] => stored.is_interrupted && self.has_id_of(stored),
+            _ => stored.is_interrupted || !shorter.progress.is_empty(),
+        };
+        let mut is_advanced = match self.length_beside(stored) {
+            Some(Ordering::Equal) => false,
+            Some(Ordering::Less) if may_grow(self) => false,
+            Some(Ordering::Greater) if may_grow(stored) => !stored.is_interrupted,
+            _ => return Relation::Different,
+        };
+        for (own, known) in self.progress.iter().zip(&stored.progress) {
+            if own.stage == known.stage && own.digest != known.digest {
+                return if own.stage == Stage::Called { Relation::Different } else { Relation::Contradicts };
+            }
+            is_advanced |= own.stage > known.stage;
+        }
+        if is_advanced { Relation::Advanced } else { Relation::Same }
+    }
+
+    /// Which message is longer, if one begins with the other.
+    fn length_beside(&self, other: &Gist) -> Option<Ordering> {
+        let begins = |whole: &[Piece], start: &[Piece]| match (start.split_last(), whole.get(..start.len())) {
+            (Some((Piece::Text(last), before)), Some([whole_before @ .., Piece::Text(whole_last)])) => {
+                before == whole_before && whole_last.starts_with(last)
+            }
+            _ => whole.starts_with(start),
+        };
+        match (begins(&self.pieces, &other.pieces), begins(&other.pieces, &self.pieces)) {
+            (true, true) => Some(Ordering::Equal),
+            (true, false) => Some(Ordering::Greater),
+            (false, true) => Some(Ordering::Less),
+            (false, false) => None,
+        }
+    }
+}
+
+/// The longer of two states of a `UIMessage`, with each call as far as either has it. Each is a JSON object
+/// with its gist. Where they contradict each other, the caller's state wins.
+pub(super) fn merged(sent: (&str, &Gist), stored: (&str, &Gist)) -> String {
+    let is_sent_longer = sent.1.length_beside(stored.1) == Some(Ordering::Greater);
+    let (longer, shorter) = if is_sent_longer { (sent.0, stored.0) } else { (stored.0, sent.0) };
+    let parts = |message| items(get_field(message, "parts").unwrap_or_default());
+    let mut others = parts(shorter).filter_map(|part| Some((part, progress(part)?)));
+    let furthest = |part| {
+        let Some((own, (other_part, other))) = progress(part).and_then(|own| Some((own, others.next()?)))
+        else {
+            return part;
+        };
+        let contradicts = own.stage == other.stage && own.digest != other.digest;
+        if other.stage > own.stage || contradicts && !is_sent_longer { other_part } else { part }
+    };
+    let parts: Vec<&str> = parts(longer).map(furthest).collect();
+    with_field(longer, &["parts"], Some(&format!("[{}]", parts.join(","))))
+}
+
+/// Whether the bytes alone show that `sent` is the `stored` message. Most are recognised this way, without
+/// making a gist.
+pub(super) fn is_verbatim(sent: &str, stored: &str) -> bool {
+    let (mut role, mut said, mut others) = ("", "", Vec::new());
+    for field in fields_of(sent) {
+        match &*field.name {
+            "role" => role = field.value,
+            "content" | "parts" => said = field.value,
+            "metadata" | "created_at" | "token_count" => {}
+            _ => others.push(field),
+        }
+    }
+    let (open, close) = if said.starts_with('"') { (r#"[{"type":"text","text":"#, "}]") } else { ("", "") };
+    let start = [r#""role":"#, role, r#","parts":"#, open, said, close, r#","metadata":"#];
+    start.into_iter().try_fold(stored, |rest, piece| rest.strip_prefix(piece)).is_some_and(|rest| {
+        let rest = &stored[stored.len() - rest.len() - r#""metadata":"#.len()..];
+        others.iter().all(|field| field.value == "null" || get_field(rest, &field.name) == Some(field.value))
+    })
+}
+
+/// `None` unless the part is a whole tool call of a `UIMessage`.
+fn progress(part: &str) -> Option<Progress> {
+    let field = |name| get_field(part, name);
+    let state = field("state").filter(|_| field("toolCallId").is_some())?;
+    let approved = || get_field(field("approval")?, "approved");
+    let (stage, outcome) = match &*string(state)? {
+        "input-streaming" => return None,
+        "input-available" | "approval-requested" => (Stage::Called, None),
+        "approval-responded" => (Stage::Decided, approved()),
+        _ if field("preliminary") == Some("true") => (Stage::Running, None),
+        _ => (Stage::Finished, field("errorText").or_else(|| field("output"))),
+    };
+    let values = [field("input"), outcome].map(|json| digest(json.unwrap_or("null")));
+    Some(Progress { stage, digest: of_array(values.into_iter()) })
+}
+
+/// Some formats have arguments and results as an object, others as its text.
+fn value_digest(json: &str) -> u64 {
+    match content(json) {
+        Some(text) if is_object(&text) => digest(&text),
+        _ => digest(json),
+    }
+}
+
+/// The digest of a text or a file.
+fn content_digest(part: &MessagePart<'_>) -> u64 {
+    match &part.block {
+        Block::Text(json) => value_digest(json),
+        Block::Media(media) => match &media.body {
+            Body::Base64(text) | Body::Url(text) => of_string(text),
+            Body::Text(json) => digest(json),
+            Body::Stored => digest(&with_field(&part.raw, &["cache_control"], None)),
+        },
+        _ => digest(&part.raw),
+    }
+}
