@@ -127,7 +127,12 @@ class Run:
             return
 
         async def begin(version: int | None) -> None:
-            await self.chat._http.runtime.wait(reply._step(lambda: reply._begin(if_version=version)))
+            async def once() -> None:
+                # Parallel tool calls of a resumed run get here together.
+                if reply._writer is None:
+                    await reply._begin(if_version=version)
+
+            await self.chat._http.runtime.wait(reply._step(once))
 
         try:
             await begin(version)
