@@ -68,7 +68,7 @@ class AsyncReply:
         # to end with.
         self._text = self._late_text = ""
         self._final: list[Json] = []
-        self._final_format = "ai-sdk"
+        self._final_format: str | None = "ai-sdk"
 
     async def __aiter__(self) -> AsyncGenerator[Any, None]:
         """Yields each chunk once it is stored, and ends after the message was appended."""

@@ -33,7 +33,7 @@ class Run:
         chat: AsyncConversation[Any],
         base: Base | None = None,
         metadata: Mapping[str, Any] | None = None,
-        format: Format = "ai-sdk",
+        format: Format | None = "ai-sdk",
     ) -> None:
         self.chat, self.base, self._metadata, self._format = chat, base, metadata or None, format
         reply = _reply.current.get()
