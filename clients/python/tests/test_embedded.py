@@ -20,9 +20,8 @@ def test_a_path_keeps_its_conversations(tmp_path, monkeypatch, proxy):
     monkeypatch.setenv("NO_PROXY", "")
     monkeypatch.chdir(tmp_path)
     with Fastpaca.embedded("my chats") as first:
-        with Fastpaca.embedded(tmp_path / "my chats") as second:
+        with Fastpaca.embedded(tmp_path / "my chats") as second, pytest.raises(ValueError, match="already open"):
             assert second.url == first.url
-        with pytest.raises(ValueError, match="already open"):
             Fastpaca.embedded("my chats", console=False)
         first.conversation("chat").append(user("a"))
         with pytest.raises(Refused, match="401"):
@@ -48,3 +47,11 @@ def test_the_server_ends_with_its_process(tmp_path, killed):
         parent.kill() if killed else parent.communicate("\n")
     until(lambda: not is_listening(url))
     assert killed or not list(tmp_path.iterdir())
+
+
+def test_closing_the_newest_client_allows_other_settings(tmp_path):
+    with Fastpaca.embedded(tmp_path) as of_an_earlier_cell:
+        of_an_earlier_cell.put("chat")
+        Fastpaca.embedded(tmp_path).close()
+        with Fastpaca.embedded(tmp_path, indexed_metadata="user") as fp:
+            assert fp.get("chat")["version"] == 0

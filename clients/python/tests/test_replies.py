@@ -5,7 +5,7 @@ import anthropic
 import httpx2
 import openai
 import pytest
-from fastpaca import Refused
+from fastpaca import ATTEMPTS_MAX, Refused
 from scripted_model import anthropic_chunks, server_sent_events
 from support import assistant, once, until, user
 
@@ -135,3 +135,50 @@ def test_stopping_from_elsewhere_closes_the_provider(fp, chat, fastpaca_server):
     may_continue.set()
     until(closed.is_set)
     assert chat.messages()[-1] == assistant("We ")
+
+
+def test_the_outcome_has_the_message(chat):
+    assert chat.reply(PIECES, format="text").wait()["messages"] == [assistant("We have seven.")]
+
+
+def test_a_chunk_that_the_server_rejects_ends_the_reply(chat):
+    reply = chat.reply([{"not": "text"}], format="text")
+    with pytest.raises(Refused, match="400"):
+        reply.wait()
+    assert chat.append(user("Hello?"))["seq"] == 2
+
+
+def test_a_writer_retries_for_longer_than_other_requests(proxied, proxy, chat):
+    failures = iter(range(3 * ATTEMPTS_MAX))
+    proxy.fault = lambda request: 0 if "/chunks" in request and next(failures, None) is not None else None
+    assert chat.reply(PIECES, format="text").wait()["status"] == "completed"
+
+
+def test_a_writer_goes_on_at_another_node(fp, proxy, chat, fastpaca_server):
+    getattr(fp, "inner", fp).url = [proxy.url, fastpaca_server.url]
+
+    def stream():
+        yield "We "
+        proxy.fault = lambda request: 0
+        yield from PIECES[1:]
+
+    assert chat.reply(stream, format="text").wait()["messages"] == [assistant("We have seven.")]
+    assert fp.url == fastpaca_server.url
+
+
+def test_a_function_that_geminis_sdk_runs_is_stored_with_its_result(fastpaca):
+    class Response(dict):
+        """As `GenerateContentResponse` of google-genai."""
+
+        def __init__(self, part, history=None):
+            super().__init__(candidates=[{"content": {"role": "model", "parts": [part]}, "finishReason": "STOP"}])
+            self.function_calls, self.automatic_function_calling_history = part.get("functionCall"), history
+
+    question = {"role": "user", "parts": [{"text": "How many?"}]}
+    call = {"role": "model", "parts": [{"functionCall": {"name": "stock", "args": {}}}]}
+    result = {"role": "user", "parts": [{"functionResponse": {"name": "stock", "response": {"result": 7}}}]}
+    chat = fastpaca.conversation("chat", "gemini")
+    chat.append(question)
+    chunks = [Response(call["parts"][0]), Response({"text": "Seven."}, [question, call, result])]
+    assert list(chat.reply(chunks)) == chunks
+    assert chat.messages() == [question, call, result, {"role": "model", "parts": [{"text": "Seven."}]}]
