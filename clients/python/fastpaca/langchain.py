@@ -6,191 +6,344 @@ agent.invoke({"messages": ["Hello"]}, {"configurable": {"thread_id": "chat-1"}})
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Iterator, Mapping
-from typing import Annotated, Any
+import asyncio
+import contextvars
+import dataclasses
+import uuid
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping
+from concurrent.futures import Future
+from contextlib import contextmanager, suppress
+from typing import Annotated, Any, TypeVar
 
-from langchain.agents.middleware import AgentMiddleware, AgentState, ModelRequest, ModelResponse
+from langchain.agents.middleware import AgentMiddleware, AgentState, ExtendedModelResponse, ModelRequest, ModelResponse
 from langchain.agents.middleware.types import PrivateStateAttr
-from langchain_core.messages import AIMessage, BaseMessage, HumanMessage, SystemMessage, ToolMessage, messages_from_dict
+from langchain_core.messages import AIMessage, BaseMessage, SystemMessage, ToolMessage
+from langchain_core.runnables import RunnableConfig, ensure_config
+from langchain_core.tools import BaseTool
+from langgraph.channels.untracked_value import UntrackedValue
+from langgraph.constants import CONFIG_KEY_CHECKPOINTER
+from langgraph.prebuilt.tool_node import ToolCallRequest
+from langgraph.pregel import Pregel
 from langgraph.runtime import Runtime
-from pydantic_core import to_jsonable_python
-from typing_extensions import NotRequired
+from langgraph.types import Command
+from typing_extensions import NotRequired, Unpack
 
-from . import AsyncConversation, AsyncFastpaca, Fastpaca, Json, Summarise
+from . import AsyncFastpaca, AsyncReply, Fastpaca, Json, Refused, Reply, Settings, Summarise
 from . import _adapters as shared
+from ._conversation import is_note
+from ._langchain_messages import (
+    FRAMEWORK,
+    MARK,
+    from_events,
+    is_instruction,
+    joined,
+    jsonable,
+    original,
+    paired,
+    to_event,
+)
+from ._langchain_step import Mark, Step
+from ._run import Run
+from ._types import ReplyOptions
 
 __all__ = ["FastpacaMiddleware"]
 
-FRAMEWORK = "langchain"
+T = TypeVar("T")
+ToolResult = ToolMessage | Command[Any]
+
+# The conversation whose tool is running. A subagent inherits its thread, but is no part of that conversation.
+calling: contextvars.ContextVar[str | None] = contextvars.ContextVar("fastpaca_calling", default=None)
 
 
 class State(AgentState[Any]):
-    # The `id` and `seq` of the last stored message. Without them, a checkpointer would refill an erased conversation.
     fastpaca_stored: NotRequired[Annotated[Json, PrivateStateAttr]]
+    # Whether this run has called the model. Checkpoints do not keep it.
+    fastpaca_running: NotRequired[Annotated[bool, UntrackedValue, PrivateStateAttr]]
 
 
 class FastpacaMiddleware(AgentMiddleware[State, Any, Any]):
     """Stores each thread as the conversation `prefix + thread_id`, which is created with `settings`.
 
-    It replaces the messages of every model request, so list it before other middleware that changes them.
+    List it first: it then stores messages after other middleware has guarded them, and that middleware gets the window.
+    A run's `conversation_metadata`, next to its `thread_id`, is merged into the conversation's metadata.
     """
 
     state_schema = State
 
     def __init__(
-        self, client: Fastpaca | AsyncFastpaca, *, summarise: Summarise | None = None, prefix: str = "", **settings: Any
+        self,
+        client: Fastpaca | AsyncFastpaca,
+        *,
+        summarise: Summarise | None = None,
+        prefix: str = "",
+        **settings: Unpack[Settings],
     ) -> None:
         self._store, self._prefix = shared.Store(client, summarise, settings), prefix
 
-    def before_model(self, state: State, runtime: Runtime[Any]) -> Json | None:
-        return self._store.run_blocking(save(self._chat(runtime), state))
+    def reply(
+        self,
+        agent: Pregel[Any, Any, Any, Any],
+        input: Any,
+        config: RunnableConfig,
+        *,
+        context: Any = None,
+        **options: Unpack[ReplyOptions],
+    ) -> Reply:
+        """Runs an agent that has this middleware in the background, and streams its text into a reply.
 
-    async def abefore_model(self, state: State, runtime: Runtime[Any]) -> Json | None:
-        return await self._store.run(save(self._chat(runtime), state))
+        Returns once the input is stored and the reply has begun. `options` are fields such as `if_replying`.
+        """
+        id = self._id(config.get("configurable", {}).get("thread_id"))
 
-    after_agent = before_model
-    aafter_agent = abefore_model
+        def stream() -> Iterator[str]:
+            text = ReplyText(Run(self._store.conversation(id)))
+            try:
+                for item in agent.stream(input, config, context=context, stream_mode="messages", subgraphs=True):
+                    if message := shown(item):
+                        if text.is_replaced_by(message):
+                            self._store.run_blocking(text.discard())
+                        yield message.text
+            finally:
+                self._store.run_blocking(text.discard())
+
+        return self._store.reply_blocking(id, stream, options)
+
+    async def areply(
+        self,
+        agent: Pregel[Any, Any, Any, Any],
+        input: Any,
+        config: RunnableConfig,
+        *,
+        context: Any = None,
+        **options: Unpack[ReplyOptions],
+    ) -> AsyncReply:
+        """Like `reply`, as a task of the current event loop."""
+        id = self._id(config.get("configurable", {}).get("thread_id"))
+
+        async def stream() -> AsyncIterator[str]:
+            text = ReplyText(Run(self._store.conversation(id)))
+            items: Any = agent.astream(input, config, context=context, stream_mode="messages", subgraphs=True)
+            try:
+                async for item in items:
+                    if message := shown(item):
+                        if text.is_replaced_by(message):
+                            await self._store.run(text.discard())
+                        yield message.text
+            finally:
+                await items.aclose()
+                await self._store.run(text.discard())
+
+        return await self._store.reply(id, stream, options)
+
+    def messages(self, thread_id: object) -> list[BaseMessage]:
+        """The thread's whole transcript, without notes and rewound or redacted messages."""
+        return self._store.run_blocking(self._messages(thread_id))
+
+    async def amessages(self, thread_id: object) -> list[BaseMessage]:
+        return await self._store.run(self._messages(thread_id))
 
     def wrap_model_call(
         self, request: ModelRequest[Any], handler: Callable[[ModelRequest[Any]], ModelResponse[Any]]
-    ) -> ModelResponse[Any]:
-        return handler(self._store.run_blocking(with_window(self._chat(request.runtime), request)))
+    ) -> ModelResponse[Any] | ExtendedModelResponse[Any]:
+        if not (step := self._step(request.state, request.runtime)):
+            return handler(request)
+        request, mark = self._store.run_blocking(with_window(step, request))
+        return self._store.run_blocking(marked(step, handler(request), mark))
 
     async def awrap_model_call(
         self, request: ModelRequest[Any], handler: Callable[[ModelRequest[Any]], Awaitable[ModelResponse[Any]]]
-    ) -> ModelResponse[Any]:
-        return await handler(await self._store.run(with_window(self._chat(request.runtime), request)))
+    ) -> ModelResponse[Any] | ExtendedModelResponse[Any]:
+        if not (step := self._step(request.state, request.runtime)):
+            return await handler(request)
+        request, mark = await self._store.run(with_window(step, request))
+        return await self._store.run(marked(step, await handler(request), mark))
 
-    def _chat(self, runtime: Runtime[Any]) -> AsyncConversation:
-        thread = runtime.execution_info and runtime.execution_info.thread_id
+    def wrap_tool_call(self, request: ToolCallRequest, handler: Callable[[ToolCallRequest], ToolResult]) -> ToolResult:
+        if not (step := self._step(request.state, request.runtime)):
+            return handler(request)
+        call, run = ToolCall(step, request), self._store.run_blocking
+        try:
+            if stored := run(call.begin()):
+                return stored
+            with call.running():
+                return run(call.save(handler(request)))
+        finally:
+            run(call.end())
+
+    async def awrap_tool_call(
+        self, request: ToolCallRequest, handler: Callable[[ToolCallRequest], Awaitable[ToolResult]]
+    ) -> ToolResult:
+        if not (step := self._step(request.state, request.runtime)):
+            return await handler(request)
+        call, run = ToolCall(step, request), self._store.run
+
+        async def call_tool() -> ToolResult:
+            with call.running():
+                return await to_the_end(run(call.save(await handler(request))))
+
+        try:
+            if stored := await to_the_end(run(call.begin())):
+                return stored
+            # Cancelling does not stop a tool on a thread, so its result is still to come.
+            return await (to_the_end(call_tool()) if is_blocking(request.tool) else call_tool())
+        finally:
+            await to_the_end(run(call.end()))
+
+    def after_agent(self, state: State, runtime: Runtime[Any]) -> None:
+        if step := self._step(state, runtime):
+            self._store.run_blocking(step.save(is_end=True))
+
+    async def aafter_agent(self, state: State, runtime: Runtime[Any]) -> None:
+        if step := self._step(state, runtime):
+            await self._store.run(step.save(is_end=True))
+
+    def _id(self, thread: object) -> str:
         if thread is None:
             raise ValueError("name the conversation, as in invoke(..., {'configurable': {'thread_id': 'chat-1'}})")
-        return self._store.conversation(f"{self._prefix}{thread}")
+        return f"{self._prefix}{thread}"
+
+    def _step(self, state: Mapping[str, Any], runtime: Any) -> Step | None:
+        """`None` in a subagent."""
+        id = self._id(runtime.execution_info and runtime.execution_info.thread_id)
+        if calling.get() == id:
+            return None
+        given = ensure_config().get("configurable", {})
+        has_checkpointer = bool(given.get(CONFIG_KEY_CHECKPOINTER))
+        return Step(self._store.conversation(id), state, given.get("conversation_metadata"), has_checkpointer)
+
+    async def _messages(self, thread: object) -> list[BaseMessage]:
+        events = self._store.conversation(self._id(thread)).events(include_taken_back=False)
+        return from_events([event async for event in events if not is_note(event)], keeps_reasoning=True)
 
 
-async def save(chat: AsyncConversation, state: Mapping[str, Any]) -> Json | None:
-    """Makes the log end like the graph's messages, and returns the update of the state. Repeating it does nothing."""
-    messages = [message for message in state["messages"] if not isinstance(message, SystemMessage)]
-    if not messages:
-        return None
-    new, rewind_to, seq = await compare(chat, messages, state.get("fastpaca_stored"))
-    if new:
-        seq = await shared.append(chat, [to_event(message) for message in new], rewind_to)
-    elif rewind_to is not None:
-        await chat.rewind(rewind_to)
-    return None if seq is None else {"fastpaca_stored": {"id": (new or messages)[-1].id, "seq": seq}}
+async def with_window(step: Step, request: ModelRequest[Any]) -> tuple[ModelRequest[Any], Mark]:
+    await step.save()
+    window = await shared.fitting_window(step.chat)
+    stored = [step.edits.get(message.id, message) for message in from_events(window)]
+    system: list[BaseMessage] = [request.system_message] if request.system_message else []
+    system += [message for message in request.messages if is_instruction(message)]
+    system += [message for message in stored if isinstance(message, SystemMessage)]
+    messages: list[Any] = paired([m for m in stored if not isinstance(m, SystemMessage)], step.messages)
+    return request.override(system_message=joined(system), messages=messages), step.mark(window)
 
 
-async def compare(
-    chat: AsyncConversation, messages: list[BaseMessage], stored: Json | None
-) -> tuple[list[BaseMessage], int | None, int | None]:
-    """The messages that the log lacks, the seq to rewind it to, and the seq of the last message that both have."""
-    positions = {message.id: position for position, message in enumerate(messages)}
-
-    def is_current(event: Json) -> bool:
-        if event.get("taken_back") or not is_ours(event) or event["id"] not in positions:
-            return False
-        parts = to_parts(messages[positions[event["id"]]])
-        return bool(event.get("erased")) or event["parts"] == (parts or [shared.text("")])
-
-    if stored:
-        log = [event async for event in chat.events(stored["seq"])]
-        if not log or log[0].get("id") != stored["id"]:
-            # The conversation was erased, and its messages must not come back.
-            return messages[positions.get(stored["id"], -2) + 1 :], None, None
-        has_diverged = not is_current(log[0])
-    else:
-        # Without a checkpointer, the input is either new or repeats the history.
-        log, has_diverged = [], bool([event async for event in chat.events(id=messages[0].id)])
-    if has_diverged:
-        log = [event async for event in chat.events()]
-
-    # The log is rewound from its first message that the graph has edited, or else from after the last one in common.
-    standing = [event for event in log if not event.get("taken_back")]
-    ours = [event for event in standing if is_ours(event)]
-    edited = next((event["seq"] for event in ours if event["id"] in positions and not is_current(event)), None)
-    common = [event for event in ours if event["id"] in positions and (edited is None or event["seq"] < edited)]
-    last = common[-1] if common else None
-    undone = next((event["seq"] for event in ours if event["seq"] > last["seq"]), None) if last else edited
-    rewind_to = undone and max((event["seq"] for event in standing if event["seq"] < undone), default=0)
-
-    redacted = {event.get("id") for event in log if event.get("erased")}
-    new = [message for message in messages[positions[last["id"]] + 1 if last else 0 :] if message.id not in redacted]
-    return new, rewind_to, last["seq"] if last else None
+async def marked(step: Step, response: ModelResponse[Any], mark: Mark) -> ExtendedModelResponse[Any]:
+    # A stopped run must write no checkpoint: that would hide those of the runs since the stop.
+    await step.check()
+    result = list(response.result)
+    if result:
+        result[0] = result[0].model_copy(update={"response_metadata": {**result[0].response_metadata, MARK: mark}})
+    update = {"fastpaca_stored": mark, "fastpaca_running": True}
+    return ExtendedModelResponse(dataclasses.replace(response, result=result), Command(update=update))
 
 
-def is_ours(event: Json) -> bool:
-    """Notes, and what an operator has appended, are unknown to the graph without being undone."""
-    return "id" in event and (FRAMEWORK in event["metadata"] or bool(event.get("erased")))
+class ToolCall:
+    """Stores a call before its tool runs, and the result as soon as it exists."""
+
+    def __init__(self, step: Step, request: ToolCallRequest) -> None:
+        self._step, self._call = step, request.tool_call
+        self._ends_turn = bool(request.tool and request.tool.return_direct)
+        self._caller = next((m.id for m in reversed(step.messages) if isinstance(m, AIMessage)), None)
+        # Models reuse call IDs, but every attempt at this call of this message gets the same ID for its result.
+        name = [self._caller, self._call["id"], self._call["name"], self._call["args"]]
+        self._id = str(uuid.uuid5(uuid.NAMESPACE_OID, shared.digest(jsonable(name))))
+        self._claim: tuple[Future[None], AsyncReply] | None = None
+
+    async def begin(self) -> ToolMessage | None:
+        """Returns the result if the tool has run before. Raises if it must not run."""
+        step = self._step
+        await step.save()
+        self._claim = await step.claim(self._id)
+        await step.read()
+        if (caller := step.known.get(self._caller)) is None or caller.get("taken_back"):
+            raise Refused(409, {"error": "moved_on", "message": f"{step.chat.id!r} no longer has this tool call"})
+        if (event := step.known.get(self._id)) is None:
+            await step.check()
+            return None
+        result = original(event)
+        if not isinstance(result, ToolMessage):
+            return ToolMessage("erased", id=self._id, tool_call_id=self._call["id"], name=self._call["name"])
+        return await self.save(result) if event.get("taken_back") else result
+
+    @contextmanager
+    def running(self) -> Iterator[None]:
+        token = calling.set(self._step.chat.id)
+        try:
+            yield
+        finally:
+            calling.reset(token)
+
+    async def save(self, result: T) -> T:
+        for message in messages_of(result):
+            if isinstance(message, ToolMessage) and message.tool_call_id == self._call["id"]:
+                message.id = self._id
+                event = to_event(message)
+                event["metadata"][FRAMEWORK] |= {"ends_turn": True} if self._ends_turn else {}
+                await self._step.append([event])
+                break
+        await self._step.check()
+        return result
+
+    async def end(self) -> None:
+        if self._claim is not None:
+            released, lock = self._claim
+            if not released.done():
+                released.set_result(None)
+            with suppress(Refused):
+                await lock.wait()
 
 
-async def with_window(chat: AsyncConversation, request: ModelRequest[Any]) -> ModelRequest[Any]:
-    # A graph that resumes from an old checkpoint may skip `before_model`.
-    await save(chat, request.state)
-    system = [request.system_message] if request.system_message else []
-    system += [message for message in request.messages if isinstance(message, SystemMessage)]
-    messages: list[Any] = []
-    for message in from_window(await shared.fitting_window(chat)):
-        if isinstance(message, SystemMessage):
-            system.append(message)
-        else:
-            messages.append(message)
-    return request.override(system_message=joined(system), messages=messages)
+def messages_of(result: object) -> list[object]:
+    """The messages that a tool has returned, newest first."""
+    if isinstance(result, Command):
+        result = result.update.get("messages", []) if isinstance(result.update, dict) else []
+    return (
+        [message for item in reversed(result) for message in messages_of(item)]
+        if isinstance(result, list)
+        else [result]
+    )
 
 
-def joined(system: list[SystemMessage]) -> SystemMessage | None:
-    """Many chat templates accept only one system message."""
-    if len(system) < 2:
-        return system[0] if system else None
-    contents = [message.content for message in system]
-    if all(isinstance(content, str) for content in contents):
-        return SystemMessage("\n\n".join(map(str, contents)))
-    return SystemMessage([block for c in contents for block in ([shared.text(c)] if isinstance(c, str) else c)])
+def is_blocking(tool: BaseTool | None) -> bool:
+    return tool is not None and (getattr(tool, "coroutine", True) is None or type(tool)._arun is BaseTool._arun)
 
 
-def to_event(message: BaseMessage) -> Json:
-    role = "assistant" if isinstance(message, AIMessage) else "tool" if isinstance(message, ToolMessage) else "user"
-    original = {"type": message.type, "data": jsonable(message.model_dump(exclude_defaults=True))}
-    return shared.event(FRAMEWORK, str(message.id), role, to_parts(message), original)
+async def to_the_end(work: Awaitable[T]) -> T:
+    """Delays a cancellation until the work is done."""
+    task = asyncio.ensure_future(work)
+    try:
+        return await asyncio.shield(task)
+    except asyncio.CancelledError:
+        while not task.done():
+            with suppress(asyncio.CancelledError):
+                await asyncio.wait([task])
+        if not task.cancelled():
+            task.exception()  # Otherwise asyncio logs it as forgotten.
+        raise
 
 
-def to_parts(message: BaseMessage) -> list[Json]:
-    parts = []
-    # `content_blocks` takes data URLs apart, but a file is stored once only if both forms have the same string.
-    urls = {url.partition(",")[2]: url for _, url in shared.long_strings(message.content, []) if url[:5] == "data:"}
-    for block in jsonable(message.content_blocks):
-        if block["type"] in ("text", "text-plain") and block.get("text"):
-            parts.append(shared.text(block["text"]))
-        elif block["type"] == "reasoning" or block.get("value", {}).get("type") == "redacted_thinking":
-            parts.append(shared.text(block.get("reasoning", ""), "reasoning"))
-        elif data := block.get("base64") or block.get("url"):
-            media_type = block.get("mime_type") or ("image/*" if block["type"] == "image" else "application/pdf")
-            parts.append(shared.file(urls.get(data, data), media_type))
-    if isinstance(message, ToolMessage):
-        return [shared.tool_result(message.tool_call_id, message.name or "tool", parts, message.status == "error")]
-    if isinstance(message, AIMessage):
-        calls = jsonable([*message.tool_calls, *message.invalid_tool_calls])
-        parts += [shared.tool_call(call["id"] or "", call["name"] or "tool", call["args"]) for call in calls]
-    return parts
+class ReplyText:
+    """Keeps text out of the log that is no finished message: that of a retried, failed, blocked or paused call."""
+
+    def __init__(self, run: Run) -> None:
+        self._run = run
+        self._message: str | None = None
+
+    def is_replaced_by(self, message: AIMessage) -> bool:
+        previous, self._message = self._message, message.id
+        return previous not in (None, message.id)
+
+    async def discard(self) -> None:
+        reply = self._run.reply
+        if reply is not None and reply._text and not reply._final:
+            # After a stop, the server has stored the text.
+            with suppress(Refused):
+                await self._run.discard_text()
 
 
-def jsonable(value: Any) -> Any:
-    # A tool's artifact may be any object.
-    return to_jsonable_python(value, fallback=repr, bytes_mode="base64", inf_nan_mode="null")
-
-
-def from_window(window: list[Json]) -> Iterator[BaseMessage]:
-    for message, role, parts in shared.readable(window):
-        words = shared.text_of(parts)
-        if original := shared.original(FRAMEWORK, message):
-            yield from messages_from_dict([original])
-        elif role == "assistant" and parts:
-            calls = [part for part in parts if part["type"] == "tool-call" and isinstance(part["input"], dict)]
-            tool_calls = [{"id": call["toolCallId"], "name": call["toolName"], "args": call["input"]} for call in calls]
-            yield AIMessage(words, tool_calls=tool_calls)
-        else:
-            for part in parts:
-                if part["type"] == "tool-result":
-                    yield ToolMessage(part["text"], tool_call_id=part["toolCallId"], name=part["toolName"])
-            if words:
-                yield SystemMessage(words) if role == "system" else HumanMessage(words)
+def shown(item: Any) -> AIMessage | None:
+    """The message of a stream's item, unless it comes from a tool, a subagent or a model that middleware has called."""
+    namespace, (message, source) = item
+    nodes = [part.partition(":")[0] for part in namespace] + [source["langgraph_node"]]
+    is_internal = "tools" in nodes or (nodes[-1] != "model" and "ls_model_type" in source)
+    return message if isinstance(message, AIMessage) and message.text and not is_internal else None

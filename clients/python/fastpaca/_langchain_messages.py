@@ -1,0 +1,137 @@
+"""Converts between LangChain's messages and events."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any
+
+from langchain_core.messages import (
+    AIMessage,
+    BaseMessage,
+    ChatMessage,
+    HumanMessage,
+    SystemMessage,
+    ToolMessage,
+    messages_from_dict,
+)
+from pydantic_core import to_jsonable_python
+
+from . import _adapters as shared
+from ._types import Json
+
+FRAMEWORK = "langchain"
+# The key in a reply's `response_metadata` that has its `Mark`.
+MARK = "fastpaca"
+INTERRUPTED = "Interrupted. The tool may or may not have run."
+
+
+def is_instruction(message: BaseMessage) -> bool:
+    is_named_so = isinstance(message, ChatMessage) and message.role in ("system", "developer")
+    return is_named_so or isinstance(message, SystemMessage)
+
+
+def role_of(message: BaseMessage) -> str:
+    roles = {"human": "user", "user": "user", "ai": "assistant", "assistant": "assistant"}
+    if isinstance(message, ChatMessage):
+        return roles.get(message.role, "system")
+    # Any other kind, such as a `FunctionMessage`, must be hidden from the user like a system message.
+    kinds = {HumanMessage: "user", AIMessage: "assistant", ToolMessage: "tool"}
+    return next((role for kind, role in kinds.items() if isinstance(message, kind)), "system")
+
+
+def to_event(message: BaseMessage) -> Json:
+    data = jsonable(message.model_dump(exclude_defaults=True))
+    data.get("response_metadata", {}).pop(MARK, None)
+    original = {"type": message.type, "data": data}
+    return shared.event(FRAMEWORK, str(message.id), role_of(message), to_parts(message), original)
+
+
+def to_parts(message: BaseMessage) -> list[Json]:
+    parts = []
+    # `content_blocks` takes data URLs apart, but a file is stored once only if both forms have the same string.
+    urls = {url.partition(",")[2]: url for _, url in shared.long_strings(message.content, []) if url[:5] == "data:"}
+    for block in jsonable(message.content_blocks):
+        if block["type"] in ("text", "text-plain") and block.get("text"):
+            parts.append(shared.text(block["text"]))
+        elif block["type"] == "reasoning" or block.get("value", {}).get("type") == "redacted_thinking":
+            parts.append(shared.text(block.get("reasoning", ""), "reasoning"))
+        elif data := block.get("base64") or block.get("url"):
+            media_type = block.get("mime_type") or ("image/*" if block["type"] == "image" else "application/pdf")
+            parts.append(shared.file(urls.get(data) or data, media_type))
+    if isinstance(message, ToolMessage):
+        return [shared.tool_result(message.tool_call_id, message.name or "tool", parts, message.status == "error")]
+    if isinstance(message, AIMessage):
+        calls = jsonable([*message.tool_calls, *message.invalid_tool_calls])
+        parts += [shared.tool_call(call["id"] or "", call["name"] or "tool", call["args"]) for call in calls]
+    return parts or [shared.text("")]
+
+
+def jsonable(value: Any) -> Any:
+    # A tool's artifact may be any object.
+    return to_jsonable_python(value, fallback=repr, bytes_mode="base64", inf_nan_mode="null")
+
+
+def original(event: Json) -> BaseMessage | None:
+    kept = shared.original(FRAMEWORK, event)
+    return messages_from_dict([kept])[0] if kept else None
+
+
+def from_events(events: list[Json], *, keeps_reasoning: bool = False) -> list[BaseMessage]:
+    """The original messages. Those that the window has changed, or others have appended, are rebuilt."""
+    originals = [original(event) if keeps_reasoning else None for event in events]
+    messages: list[BaseMessage] = []
+    for kept, (event, role, parts) in zip(originals, shared.readable(events), strict=True):
+        words, id = shared.text_of(parts), event.get("id")
+        if message := kept or original(event):
+            messages.append(message)
+        elif role == "assistant" and parts:
+            calls = [part for part in parts if part["type"] == "tool-call" and isinstance(part["input"], dict)]
+            tool_calls = [{"id": call["toolCallId"], "name": call["toolName"], "args": call["input"]} for call in calls]
+            messages.append(AIMessage(words, id=id, tool_calls=tool_calls))
+        else:
+            for part in parts:
+                if part["type"] == "tool-result":
+                    messages.append(ToolMessage(part["text"], tool_call_id=part["toolCallId"], name=part["toolName"]))
+            if words:
+                messages.append(SystemMessage(words) if role == "system" else HumanMessage(words, id=id))
+    return messages
+
+
+def paired(messages: list[BaseMessage], state: Sequence[BaseMessage]) -> list[BaseMessage]:
+    """Puts a result for each call right after the call, as providers require.
+
+    The log has results in the order in which the tools finished, and none for a tool that failed or was cancelled.
+    """
+    rounds: list[tuple[BaseMessage, list[ToolMessage]]] = []
+    results_by_call: dict[str | None, list[ToolMessage]] = {}
+    for message in messages:
+        if isinstance(message, ToolMessage) and message.tool_call_id in results_by_call:
+            results_by_call[message.tool_call_id].append(message)
+        else:
+            rounds.append((message, []))
+            results_by_call.update((call, rounds[-1][1]) for call in call_ids(message))
+    positions, ordered = {message.id: at for at, message in enumerate(state)}, []
+    for message, results in rounds:
+        calls, answered = call_ids(message), {result.tool_call_id for result in results}
+        results += [ToolMessage(INTERRUPTED, tool_call_id=id, status="error") for id in calls if id not in answered]
+        results.sort(key=lambda result: (positions.get(result.id, len(state)), calls.index(result.tool_call_id)))
+        ordered += [message, *results]
+    return ordered
+
+
+def call_ids(message: BaseMessage) -> list[str]:
+    if not isinstance(message, AIMessage):
+        return []
+    return [call["id"] or "" for call in message.tool_calls] + [call["id"] or "" for call in message.invalid_tool_calls]
+
+
+def joined(system: Sequence[BaseMessage]) -> SystemMessage | None:
+    """Many chat templates accept only one system message."""
+    if not system:
+        return None
+    if len(system) == 1 and isinstance(system[0], SystemMessage):
+        return system[0]
+    contents = [message.content for message in system]
+    if all(isinstance(content, str) for content in contents):
+        return SystemMessage("\n\n".join(map(str, contents)))
+    return SystemMessage([block for c in contents for block in ([shared.text(c)] if isinstance(c, str) else c)])

@@ -1,0 +1,319 @@
+"""Saves a graph's messages at one step of its run.
+
+The graph's list is not the transcript: it may hold only the new input, middleware may have trimmed it, and it lacks the
+results of a failed run. So a step finds out by message IDs which messages are new, and syncs those. A `Mark` limits
+that to the events since the last model call.
+"""
+
+from __future__ import annotations
+
+import itertools
+from collections.abc import Mapping, Sequence
+from concurrent.futures import Future
+from contextlib import aclosing
+from typing import Any, TypedDict
+
+from langchain_core.messages import BaseMessage
+
+from . import _adapters as shared
+from ._conversation import AsyncConversation, is_note
+from ._http import ATTEMPTS_MAX, Refused
+from ._langchain_messages import FRAMEWORK, MARK, is_instruction, jsonable, role_of, to_event, to_parts
+from ._reply import AsyncReply
+from ._run import Run
+from ._types import Json
+
+
+class Mark(TypedDict, total=False):
+    """Where the graph and the log stood at a model call. Earlier releases saved only `id` and `seq`.
+
+    The graph's state has it, and so does the model's message, which is all that a parent graph or a caller keeps.
+    """
+
+    conversation: str
+    version: int
+    # The newest event. If the log has another at this seq, the conversation was erased.
+    seq: int
+    inserted_at: str
+    # The graph's last message, and a digest of all messages up to it.
+    id: str | None
+    digest: str
+
+
+class Step(Run):
+    def __init__(
+        self,
+        chat: AsyncConversation[Any],
+        state: Mapping[str, Any],
+        metadata: Mapping[str, Any] | None,
+        has_checkpointer: bool,
+    ) -> None:
+        super().__init__(chat, metadata=metadata)
+        self.messages: list[BaseMessage] = [message for message in state["messages"] if is_stored(message)]
+        # Events since the mark, by ID.
+        self.known: dict[str | None, Json] = {}
+        # Changes to stored messages that must wait, because a log cannot be rewound while a reply is open.
+        self.edits: dict[str | None, BaseMessage] = {}
+        self._has_checkpointer, self._is_first = has_checkpointer, not state.get("fastpaca_running")
+        self._start, self._mark = self._find_mark(state.get("fastpaca_stored"))
+
+    async def discard_text(self, text: str = "") -> None:
+        # LangGraph streams a node's text before it starts the next node, so none is still to arrive.
+        await super().discard_text()
+
+    async def save(self, *, is_end: bool = False) -> None:
+        """Makes the log end like the graph's messages. Repeating it does nothing."""
+        await self.check()
+        replied = max((at + 1 for at, message in enumerate(self.messages) if role_of(message) != "user"), default=0)
+        has_history = any(role_of(message) == "assistant" for message in self.messages)
+        if self._mark or self._has_checkpointer:
+            await self._save_by_ids(is_end)
+        elif has_history and not is_end:
+            await self._sync_history(replied)
+        else:
+            await self._save_input(self.messages, is_end)
+
+    def mark(self, window: list[Json]) -> Mark:
+        """The mark for the model call that gets this window."""
+        if not window or not self.base:
+            return {}
+        newest = max(window, key=lambda event: event["seq"])
+        return {
+            "conversation": self.chat.id,
+            "version": self.base["version"],
+            "seq": newest["seq"],
+            "inserted_at": newest["inserted_at"],
+            "id": self.messages[-1].id if self.messages else None,
+            "digest": "" if self.edits else digest(self.messages),
+        }
+
+    async def claim(self, result: str) -> tuple[Future[None], AsyncReply] | None:
+        """Takes the right to run one tool call, until the future is resolved. Raises if another run has it.
+
+        A run in a reply has that right already. For any other, it is an empty reply that is named after the result.
+        """
+        released = Future[None]()
+        for attempt in itertools.count() if self.reply is None else ():
+            try:
+                return released, await self.chat.reply(released, id=f"{result}-{attempt}", if_replying="proceed")
+            except Refused as rejection:
+                if rejection.code != "exists":
+                    raise
+                if rejection.body.get("status") == "open":
+                    message = f"another run of {self.chat.id!r} is running this tool call"
+                    raise Refused(409, {"error": "replying", "message": message}) from None
+        return None
+
+    async def read(self) -> list[Json]:
+        """The events from the mark on."""
+        log = [event async for event in self.chat.events(self._mark.get("seq", 1))]
+        self.known = {event["id"]: event for event in log if "id" in event}
+        return log
+
+    def _find_mark(self, saved: Mark | None) -> tuple[int, Mark]:
+        """The newest mark, and the number of messages that it covers."""
+        for at, message in reversed(list(enumerate(self.messages))):
+            if saved and saved.get("id") == message.id and saved.get("conversation", self.chat.id) == self.chat.id:
+                return at + 1, saved
+            if (mark := message.response_metadata.get(MARK)) and mark.get("conversation") == self.chat.id:
+                return at, mark
+        return 0, saved if saved and saved.get("id") is None else {}
+
+    async def _save_by_ids(self, is_end: bool) -> None:
+        mark = self._mark
+        version = mark.get("version") or await self._version()
+        log = await self.read()
+        if mark and not (log and is_marked(log[0], mark)):
+            return await self._begin_anew(is_end)
+        is_changed = bool(mark) and mark.get("digest") != digest(self.messages[: self._start])
+        if (is_changed or self._first_undone(log)) and await self._go_back():
+            version, log = await self._version(), await self.read()
+
+        tail = self.messages[self._start :]
+        last = max((at for at, message in enumerate(tail) if message.id in self.known), default=-1)
+        # An unknown user message before a known message was blocked by a guard.
+        new = [m for at, m in enumerate(tail) if m.id not in self.known and (at > last or role_of(m) == "tool")]
+        if mark and self.known.get(log[0].get("id"), log[0]).get("taken_back"):
+            # The application has rewound the marked turn, so its end must not follow.
+            new = list(itertools.dropwhile(lambda message: role_of(message) != "user", new))
+        if self._is_first and not self._has_checkpointer:
+            new = without_retried(new, [event for event in log[1:] if not event.get("taken_back")])
+        await self._add(new, version, is_end)
+
+    async def _begin_anew(self, is_end: bool) -> None:
+        """After an erasure. Even the user message of a failed run may have been erased, so only the last is new."""
+        users = [at for at, message in enumerate(self.messages) if role_of(message) == "user" and at >= self._start]
+        if not users:
+            raise Refused(409, {"error": "erased", "message": f"{self.chat.id!r} was erased during this turn"})
+        await self._save_input(self.messages[users[-1] :], is_end)
+
+    async def _save_input(self, messages: list[BaseMessage], is_end: bool) -> None:
+        """Adds messages that follow whatever the log has."""
+        version = await self._version()
+        same_id = [event async for event in self.chat.events(id=messages[0].id)] if messages and version else []
+        if any(is_edited(event, messages[0]) for event in same_id):
+            await self._go_back()
+            return await self._save_by_ids(is_end)
+        turn: list[Json] = []
+        async with aclosing(self.chat.events(order="desc", include_taken_back=False, limit=8)) as events:
+            async for event in events:
+                if ends_turn(event):
+                    break
+                turn.insert(0, event)
+        await self._add(without_retried(messages, turn), version, is_end)
+
+    async def _sync_history(self, replied: int) -> None:
+        """Saves a history that the application keeps. LangGraph invents its IDs anew for each run."""
+        log = [event async for event in self.chat.events(include_taken_back=False) if not is_note(event)]
+        events = [{name: value for name, value in to_event(m).items() if name != "id"} for m in self.messages]
+        try:
+            await self.sync(with_tool_rounds(events, log))
+        except Refused as rejection:
+            if rejection.code != "moved_on" or not log:
+                raise
+            if rejection.body["seq"] > log[0]["seq"]:
+                await self.sync(with_tool_rounds(events, log), rewind=True)
+                return
+            # The list begins elsewhere: it is the end of this conversation, or comes from another one.
+            replies = [shared.text_of(event["parts"]) for event in log if ends_turn(event)]
+            is_trimmed = replies[-1:] == [self.messages[replied - 1].text]
+            await self._save_input(self.messages[replied if is_trimmed else 0 :], is_end=False)
+
+    async def _add(self, new: list[BaseMessage], version: int, is_end: bool) -> None:
+        if is_end:
+            # No model has got this input, so a guard has blocked it.
+            new = new[max((at + 1 for at, message in enumerate(new) if role_of(message) == "user"), default=0) :]
+        events = [to_event(message) for message in new]
+        if is_end and events:
+            events[-1]["metadata"][FRAMEWORK]["ends_turn"] = True
+        self.base = {"version": version, "digests": ""}
+        if is_end and self.reply is not None and self.reply._writer is None:
+            await self.sync([])
+        if is_end and (not events or self.end_with(events)):
+            return
+        if events and events[0]["role"] == "system":
+            # A sync would take it for instructions.
+            await self.append(events)
+            events = []
+        await self.sync(events)
+
+    def _first_undone(self, log: list[Json]) -> Json | None:
+        """The first event that the graph has edited, or has dropped by going back to an earlier state."""
+        by_id = {message.id: message for message in self.messages}
+        standing = [event for event in log if not event.get("taken_back")]
+        shared_seqs = [event["seq"] for event in log if event.get("id") in by_id]
+        edited = (event for event in standing if event.get("id") in by_id and is_edited(event, by_id[event["id"]]))
+        # What appears later in a run comes from a concurrent run.
+        if (first := next(edited, None)) or not self._is_first or not (shared_seqs or self._mark):
+            return first
+        in_common = [event["seq"] for event in standing if event.get("id") in by_id]
+        after = max([*in_common, min(shared_seqs, default=0), self._mark.get("seq", 0) if log[0] in standing else 0])
+        later = [event for event in standing if event["seq"] > after]
+        own = [event for event in later if FRAMEWORK in event["metadata"]]
+        if any(map(ends_turn, own)) or (own and not any(map(is_tool_use, own))):
+            return own[0]
+        # The tool calls of a failed run stay. The text of a stopped one goes only if that run is resumed.
+        texts = [event for event in later if not is_note(event)][-1:]
+        if not texts or not is_reply_text(texts[0]) or not self.messages:
+            return None
+        last = self.messages[-1]
+        is_resumed = "interrupted" in texts[0]["metadata"] if last.id in self.known else role_of(last) != "user"
+        return texts[0] if is_resumed else None
+
+    async def _go_back(self) -> bool:
+        """Rewinds what the graph has undone, and appends its own version. Returns whether the log may have changed."""
+        for attempt in range(1, ATTEMPTS_MAX + 1):
+            version = await self._version()
+            log = [event async for event in self.chat.events()]
+            if not (undone := self._first_undone(log)):
+                return attempt > 1
+            newest = {event.get("id"): event for event in log}
+            is_edit = any(message.id == undone.get("id") for message in self.messages)
+            if self.reply is not None and self.reply._writer is not None:
+                if not is_edit and not is_reply_text(undone):
+                    message = "an open reply keeps the run from going back: start it with FastpacaMiddleware.reply"
+                    raise Refused(409, {"error": "replying", "message": message})
+                self.edits = {m.id: m for m in self.messages if m.id in newest and is_edited(newest[m.id], m)}
+                return False
+            kept = [event for event in log if event["seq"] < undone["seq"] and not event.get("taken_back")]
+            kept_ids, redacted = {event.get("id") for event in kept}, {e.get("id") for e in log if e.get("erased")}
+            start = max((at + 1 for at, message in enumerate(self.messages) if message.id in kept_ids), default=0)
+            # Rewound messages return only if the graph has changed to their branch.
+            again = [m for m in self.messages[start:] if m.id in newest and m.id not in redacted]
+            again = [message for message in again if not (is_edit and newest[message.id].get("taken_back"))]
+            to_seq = kept[-1]["seq"] if kept else 0
+            try:
+                if again:
+                    await self.append([to_event(message) for message in again], rewind_to=to_seq, if_version=version)
+                else:
+                    await self.chat.rewind(to_seq, if_version=version, if_replying=self._if_replying())
+                return True
+            except Refused as rejection:
+                # Parallel tool calls go back at the same time.
+                if rejection.code not in ("conflict", "replying") or attempt == ATTEMPTS_MAX:
+                    raise
+        return True
+
+    async def _version(self) -> int:
+        try:
+            return int((await self.chat.get())["version"])
+        except Refused as rejection:
+            if rejection.code != "not_found":
+                raise
+            return 0
+
+
+def is_stored(message: BaseMessage) -> bool:
+    # `SummarizationMiddleware` presents its summary as a user message.
+    return not is_instruction(message) and message.additional_kwargs.get("lc_source") != "summarization"
+
+
+def digest(messages: Sequence[BaseMessage]) -> str:
+    return shared.digest(jsonable([[message.content, getattr(message, "tool_calls", None)] for message in messages]))
+
+
+def is_edited(event: Json, message: BaseMessage) -> bool:
+    kept = event["metadata"].get(FRAMEWORK)
+    return bool(kept) and not event.get("taken_back") and kept["digest"] != shared.digest(to_parts(message))
+
+
+def is_marked(event: Json, mark: Mark) -> bool:
+    return bool(event["inserted_at"] == mark.get("inserted_at") or event.get("id", "") == mark.get("id"))
+
+
+def is_tool_use(event: Json) -> bool:
+    return any(part["type"] in ("tool-call", "tool-result") for part in event.get("parts") or event["content"])
+
+
+def is_reply_text(event: Json) -> bool:
+    """Whether the server has stored it from a reply's text, as after a stop."""
+    return "id" not in event and "reply" in event["metadata"] and FRAMEWORK not in event["metadata"]
+
+
+def ends_turn(event: Json) -> bool:
+    is_reply = event["role"] == "assistant" and not is_tool_use(event) and not is_note(event)
+    return is_reply or bool(event["metadata"].get(FRAMEWORK, {}).get("ends_turn"))
+
+
+def without_retried(new: list[BaseMessage], log: list[Json]) -> list[BaseMessage]:
+    """Drops the user messages that a failed run has left at the end of the log."""
+    turn = log[max((at + 1 for at, event in enumerate(log) if ends_turn(event)), default=0) :]
+    stored = [event["parts"] for event in turn if event["role"] == "user" and not is_note(event)]
+    given = [to_parts(message) for message in itertools.takewhile(lambda message: role_of(message) == "user", new)]
+    return new[max((count for count in range(1, len(given) + 1) if given[:count] == stored[-count:]), default=0) :]
+
+
+def with_tool_rounds(events: list[Json], log: list[Json]) -> list[Json]:
+    """Adds the stored tool calls and results to a history that has only texts, so that the sync keeps them."""
+    merged: list[Json] = []
+    users = (at for at, event in enumerate(log) if event["role"] == "user")
+    for event, following in itertools.zip_longest(events, events[1:]):
+        merged.append(event)
+        if event["role"] != "user" or (at := next(users, None)) is None or log[at]["parts"] != event["content"]:
+            continue
+        turn = list(itertools.takewhile(lambda stored: stored["role"] != "user", log[at + 1 :]))
+        # A list that stops before a finished reply asks for another one.
+        if not (is_tool_use(following) if following else any(map(ends_turn, turn))):
+            rounds = (e for e in turn if FRAMEWORK in e["metadata"] and is_tool_use(e))
+            merged += [{"role": e["role"], "content": e["parts"], "metadata": e["metadata"]} for e in rounds]
+    return merged

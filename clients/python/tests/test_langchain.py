@@ -1,0 +1,346 @@
+"""What the LangChain adapter does that LangGraph's own store does not, so the oracle cannot check it."""
+
+import asyncio
+import json
+import threading
+from contextvars import Context
+from pathlib import Path
+
+import pytest
+from fastpaca import Refused
+from langchain.agents.middleware import (
+    HumanInTheLoopMiddleware,
+    ModelRetryMiddleware,
+    PIIDetectionError,
+    PIIMiddleware,
+    SummarizationMiddleware,
+    after_model,
+    before_agent,
+    before_model,
+)
+from langchain.agents.structured_output import ToolStrategy
+from langchain_core.messages import AIMessage, ChatMessage, FunctionMessage, HumanMessage, messages_from_dict
+from langchain_shop import OutageError, Scripted, Shop, calls, fail
+from langgraph.checkpoint.memory import InMemorySaver
+from langgraph.graph import START, MessagesState, StateGraph
+from langgraph.types import Command
+from support import assistant, until, user
+
+APPROVE = Command(resume={"decisions": [{"type": "approve"}]})
+RELEASED = json.loads((Path(__file__).parent / "fixtures" / "langchain_released.json").read_text())
+with_and_without_checkpointer = pytest.mark.parametrize("saver", [lambda: None, InMemorySaver], ids=["none", "saver"])
+
+
+@pytest.fixture
+def chat(fastpaca):
+    return fastpaca.conversation("chat")
+
+
+def whole_log(chat):
+    return json.dumps(list(chat.events()))
+
+
+def approving(fastpaca):
+    shop = Shop(fastpaca, HumanInTheLoopMiddleware({"pay": True}), checkpointer=InMemorySaver())
+    return shop.will(calls("pay", text="Paying."), "Paid.")
+
+
+def in_parent_graph(shop):
+    graph = StateGraph(MessagesState).add_node("agent", shop.agent).add_edge(START, "agent")
+    shop.agent = graph.compile(InMemorySaver())
+    return shop
+
+
+@pytest.mark.parametrize("keeper", ["nobody", "caller", "checkpointer"])
+def test_a_conversation_of_the_released_adapter_continues(fastpaca, chat, keeper):
+    chat.append(RELEASED["events"], format="ai-sdk")
+    shop = Shop(fastpaca, checkpointer=InMemorySaver() if keeper == "checkpointer" else None)
+    held = messages_from_dict(RELEASED["messages"])
+    if keeper == "checkpointer":
+        shop.agent.update_state(
+            shop.config, {"messages": held, "fastpaca_stored": RELEASED["fastpaca_stored"]}, "model"
+        )
+    shop.ask(*held if keeper == "caller" else [], "q3")
+    assert shop.seen() == [
+        "q1",
+        'c1:pay{"amount": 1} c2:pay{"amount": 2}',
+        "c1=paid 1",
+        "c2=paid 2",
+        "a1",
+        "q2",
+        "a2",
+        "q3",
+    ]
+    assert shop.model.inputs[-1][4].content[0]["signature"] == "c2ln" and len(list(chat.events())) == 9
+
+
+@pytest.mark.parametrize("earlier", ["not sent", "as objects", "as texts"])
+def test_a_retry_continues_after_the_tools_of_a_failed_run(fastpaca, earlier):
+    shop = Shop(fastpaca).will("a1", calls("pay", "notify"))
+    held = {"not sent": [], "as objects": shop.ask("q1"), "as texts": [user("q1"), assistant("a1")]}[earlier]
+    shop.during["notify"] = lambda: until(lambda: "pay" in shop.ran) and fail()
+    with pytest.raises(OutageError):
+        shop.ask(*held, "q2")
+    assert shop.stored()[2:] == ["q2", "c0:pay c1:notify", "c0=paid 1"]
+    shop.ask(*held, "q2")
+    assert shop.seen()[2:5] == shop.stored()[2:5] and shop.seen()[5].startswith("c1=Interrupted")
+    assert shop.stored()[5:] == ["Done."]
+
+
+def test_an_equal_message_after_a_reply_is_a_new_one(fastpaca):
+    shop, again = Shop(fastpaca), HumanMessage("Go on.")
+    for message in (again, "And?", "And?", again):
+        shop.ask(message)
+    assert shop.stored()[::2] == ["Go on.", "And?", "And?", "Go on."]
+
+
+def test_a_structured_response_ends_its_turn(fastpaca):
+    shop = Shop(fastpaca, response_format=ToolStrategy({"title": "Rating", "type": "object", "properties": {}}))
+    for _ in range(2):
+        updates = list(shop.will(calls("Rating")).agent.stream({"messages": ["Rate."]}, shop.config))
+        assert updates[0]["model"]["structured_response"] == {}
+    assert [line[:9] for line in shop.stored()] == ["Rate.", "c0:Rating", "c0=Return"] * 2
+
+
+def test_a_history_of_texts_keeps_tool_calls_and_may_be_trimmed(fastpaca, chat):
+    shop = Shop(fastpaca).will(calls("pay"), "a1", "a2", "a3")
+    shop.ask("q1")
+    shop.ask(user("q1"), assistant("a1"), user("q2"))
+    shop.ask(user("q2"), assistant("a2"), user("q3"))
+    assert shop.seen() == ["q1", "c0:pay", "c0=paid 1", "a1", "q2", "a2", "q3"] and len(list(chat.events())) == 8
+
+
+def test_concurrent_runs_both_stay(fastpaca):
+    shop = Shop(fastpaca).will([lambda: Shop(fastpaca).ask("q2"), *calls("pay")], "a1")
+    shop.ask("q1")
+    assert shop.stored() == ["q1", "q2", "Done.", "c0:pay", "c0=paid 1", "a1"]
+
+
+def test_a_repeated_approval_runs_the_tool_once(fastpaca):
+    shop, rejections = approving(fastpaca), []
+    shop.ask("Pay.")
+    paused = shop.agent.get_state(shop.config).config
+
+    def approve_concurrently():
+        try:
+            shop.agent.invoke(APPROVE, paused)
+        except Refused as rejection:
+            rejections.append(rejection.code)
+
+    def start_and_join():
+        (thread := threading.Thread(target=approve_concurrently)).start()
+        thread.join()
+
+    shop.during["pay"] = start_and_join
+    shop.agent.invoke(APPROVE, paused)
+    assert rejections == ["replying"]
+    shop.agent.invoke(APPROVE, paused)
+    assert shop.ran == ["pay"] and shop.stored() == ["Pay.", "Paying. c0:pay", "c0=paid 1", "Done."]
+
+
+@pytest.mark.parametrize("undo", [lambda chat: chat.rewind(0), lambda chat: chat.erase()], ids=["rewind", "erase"])
+def test_an_approval_runs_nothing_once_its_turn_is_gone(fastpaca, chat, undo):
+    shop = approving(fastpaca)
+    shop.ask("Pay.")
+    undo(chat)
+    with pytest.raises(Refused):
+        shop.agent.invoke(APPROVE, shop.config)
+    assert shop.ran == [] and shop.stored() == []
+
+
+def test_a_cancelled_run_stores_the_result_of_its_running_tool(async_fastpaca, fastpaca):
+    shop = Shop(async_fastpaca).will(calls("pay"))
+
+    async def run():
+        task, loop = (
+            asyncio.ensure_future(shop.agent.ainvoke({"messages": ["Pay."]}, shop.config)),
+            asyncio.get_running_loop(),
+        )
+        shop.during["pay"] = lambda: asyncio.run_coroutine_threadsafe(cancel(task), loop).result()
+        await task
+
+    async def cancel(task):
+        task.cancel()
+        await asyncio.sleep(0.02)
+
+    with pytest.raises(asyncio.CancelledError):
+        asyncio.run(run())
+    assert Shop(fastpaca).stored() == ["Pay.", "c0:pay", "c0=paid 1"]
+
+
+@pytest.mark.parametrize("is_node", [False, True])
+def test_what_the_application_removed_does_not_return_from_a_checkpoint(fastpaca, chat, is_node):
+    shop = in_parent_graph(Shop(fastpaca)) if is_node else Shop(fastpaca, checkpointer=InMemorySaver())
+    for text in ("q1", "q2"):
+        shop.ask(text)
+    chat.rewind(2)
+    chat.append(assistant("An operator."))
+    shop.ask("q3")
+    last = shop.ask("q4")[-2]
+    assert shop.seen() == ["q1", "Done.", "An operator.", "q3", "Done.", "q4"]
+    shop.ask(last.model_copy(update={"content": "Edited."}), "q5")
+    assert shop.seen() == ["q1", "Done.", "An operator.", "q3", "Done.", "Edited.", "Done.", "q5"]
+
+    with pytest.raises(OutageError):
+        shop.will([fail]).ask("q6")
+    chat.erase()
+    fastpaca.put("chat")
+    last = shop.ask("q7")[-2]
+    shop.ask(last.model_copy(update={"content": "Edited."}), "q8")
+    assert shop.seen() == ["Edited.", "Done.", "q8"]
+
+
+def test_a_history_can_start_another_thread(fastpaca):
+    shop = Shop(fastpaca, thread="other")
+    shop.ask(*Shop(fastpaca).ask("q1"), "q2")
+    assert shop.stored() == ["q1", "Done.", "q2", "Done."]
+
+
+def test_summarising_the_state_leaves_the_transcript_whole(fastpaca):
+    shorten = SummarizationMiddleware(Scripted(script=[], inputs=[]), trigger=("messages", 3), keep=("messages", 1))
+    shop = Shop(fastpaca, shorten, checkpointer=InMemorySaver())
+    for text in ("q1", "q2", "q3"):
+        shop.ask(text)
+    assert shop.stored() == ["q1", "Done.", "q2", "Done.", "q3", "Done."]
+
+
+def test_guards_redact_before_anything_is_stored(fastpaca, chat):
+    shop = Shop(fastpaca, PIIMiddleware("email", apply_to_output=True, apply_to_tool_results=True))
+    shop.will(calls("look_up", text="For cy@example.com"), "It is bob@example.com")
+    assert "example.com" not in "".join(shop.reply("I am ada@example.com")) + whole_log(chat)
+    assert [line.count("[REDACTED_EMAIL]") for line in shop.stored()] == [1, 1, 1, 1]
+
+
+@with_and_without_checkpointer
+def test_blocked_input_is_never_stored(fastpaca, chat, saver):
+    @before_agent(can_jump_to=["end"])
+    def decline(state, runtime):
+        if "forbidden" in state["messages"][-1].text:
+            return {"messages": [AIMessage("I cannot.")], "jump_to": "end"}
+        return None
+
+    shop = Shop(fastpaca, decline, PIIMiddleware("email", strategy="block"), checkpointer=saver())
+    assert "".join(shop.reply("Something forbidden")) == "I cannot."
+    shop.ask("q1")
+    shop.ask("More forbidden")
+    shop.ask("q2")
+    with pytest.raises(PIIDetectionError):
+        shop.reply("I am ada@example.com")
+    assert shop.stored() == ["I cannot.", "q1", "Done.", "I cannot.", "q2", "Done."]
+    assert "forbidden" not in whole_log(chat) + str(shop.model.inputs)
+
+
+def test_output_that_a_guard_blocks_is_not_stored_from_the_reply(fastpaca):
+    shop = Shop(fastpaca, after_model(lambda state, runtime: fail(), name="block"))
+    with pytest.raises(OutageError):
+        shop.reply("q1").wait()
+    assert shop.stored() == ["q1"]
+
+
+def test_a_result_that_is_edited_during_a_reply_is_corrected_by_the_next_run(fastpaca):
+    @before_model
+    def hide(state, runtime):
+        last = state["messages"][-1]
+        return {"messages": [last.model_copy(update={"content": "hidden"})]} if last.type == "tool" else None
+
+    shop = Shop(fastpaca, hide, checkpointer=InMemorySaver()).will(calls("look_up"))
+    shop.reply("q1").wait()
+    assert shop.seen() == ["q1", "c0:look_up", "c0=hidden"]
+    shop.ask("q2")
+    assert shop.stored() == ["q1", "c0:look_up", "c0=hidden", "Done.", "q2", "Done."]
+
+
+def test_only_the_users_words_have_the_role_user(fastpaca, chat):
+    shop = Shop(fastpaca).will(calls("delegate"))
+    shop.ask(ChatMessage(role="system", content="Rules."), FunctionMessage(name="f", content="Found."), "q1")
+    assert [event["role"] for event in chat.events()] == ["system", "user", "assistant", "tool", "assistant"]
+    assert [message.type for message in shop.model.inputs[0]] == ["system", "function", "human"]
+
+
+def test_each_run_gives_its_metadata_to_the_conversation(fastpaca, chat):
+    shop = Shop(fastpaca)
+    for metadata in ({"user": "42"}, {"plan": "pro"}):
+        shop.config["configurable"]["conversation_metadata"] = metadata
+        shop.ask("q")
+    assert chat.get()["metadata"] == {"user": "42", "plan": "pro"}
+
+
+@pytest.mark.parametrize("how", ["reply", "areply", "areply-blocking", "chat.reply", "node"])
+def test_a_reply_stores_each_message_once(fastpaca, async_fastpaca, chat, how):
+    shop = Shop(async_fastpaca if how == "areply" else fastpaca)
+    shop.will(calls("pay", "delegate", text="One moment. "), "One payment made.")
+    input = {"messages": ["Pay."]}
+
+    async def areply():
+        reply = await shop.history.areply(shop.agent, input, shop.config)
+        return [text async for text in reply], await reply.wait()
+
+    def tokens():
+        stream = shop.agent.stream(input, shop.config, stream_mode="messages")
+        return (token.text for token, source in stream if source["langgraph_node"] == "model")
+
+    fastpaca.put("chat")
+    if how.startswith("areply"):
+        texts, outcome = asyncio.run(areply())
+    else:
+        reply = (
+            chat.reply(tokens)
+            if how == "chat.reply"
+            else (in_parent_graph(shop) if how == "node" else shop).reply("Pay.")
+        )
+        texts, outcome = list(reply), reply.wait()
+    assert "".join(texts) == "One moment. One payment made."
+    assert (outcome["status"], outcome["seqs"]) == ("completed", [5]) and len(list(chat.events())) == 5
+    assert sorted(Shop(fastpaca).stored()[1:4]) == [
+        "One moment.  c0:pay c1:delegate",
+        "c0=paid 1",
+        "c1=Internal notes.",
+    ]
+
+
+def test_a_reply_pauses_for_an_approval(fastpaca):
+    shop = approving(fastpaca)
+    assert shop.reply("Pay.").wait()["seqs"] == []
+    assert "".join(shop.history.reply(shop.agent, APPROVE, shop.config)) == "Paid."
+    assert shop.stored() == ["Pay.", "Paying. c0:pay", "c0=paid 1", "Paid."]
+
+
+def stop_after_text(chat):
+    def stop():
+        for frame in chat.follow(0, replies=True):
+            if frame["type"] == "chunks" and "a " in frame["chunks"]:
+                break
+        chat.stop()
+
+    return ["Half a ", stop, *calls("pay", text="sentence.")]
+
+
+@with_and_without_checkpointer
+def test_a_stop_keeps_the_text_once_and_starts_no_tool(fastpaca, chat, saver):
+    shop = Shop(fastpaca, checkpointer=saver()).will(stop_after_text(chat))
+    assert shop.reply("q1").wait()["status"] == "stopped"
+    shop.reply("q2").wait()
+    assert shop.ran == [] and shop.stored() == ["q1", "Half a", "q2", "Done."] == [*shop.seen(), "Done."]
+
+
+def test_a_resumed_run_replaces_its_stopped_text(fastpaca, chat):
+    shop = Shop(fastpaca, checkpointer=InMemorySaver()).will(stop_after_text(chat))
+    shop.reply("q1").wait()
+    shop.history.reply(shop.agent, None, shop.config).wait()
+    assert shop.seen() == ["q1"] and shop.stored() == ["q1", "Done."]
+
+
+@with_and_without_checkpointer
+def test_a_tool_that_outlasts_a_stop_is_stored_and_reaches_the_model(fastpaca, chat, saver):
+    shop = Shop(fastpaca, checkpointer=saver()).will(calls("pay"), "Done.", "a2")
+    shop.during["pay"] = lambda: Context().run(shop.reply, "q2", if_replying="stop").wait()
+    assert shop.reply("q1").wait()["status"] == "stopped"
+    until(lambda: "paid 1" in whole_log(chat))
+    shop.ask("q3")
+    assert shop.stored() == ["q1", "c0:pay", "q2", "Done.", "c0=paid 1", "q3", "a2"] and "paid 1" in shop.seen()[-2]
+
+
+def test_a_retried_model_call_replaces_its_text_in_the_reply(fastpaca, chat):
+    shop = Shop(fastpaca, ModelRetryMiddleware(initial_delay=0)).will(["Lost. ", fail], stop_after_text(chat))
+    shop.reply("q1").wait()
+    assert shop.stored() == ["q1", "Half a"]
