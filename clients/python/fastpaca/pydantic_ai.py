@@ -6,181 +6,336 @@ await agent.run("Hello", conversation_id="chat-1")
 
 from __future__ import annotations
 
+import asyncio
 import copy
-import json
-from collections.abc import Iterator, Sequence
+import inspect
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
+from contextvars import ContextVar
 from dataclasses import replace
-from typing import Any
+from typing import Any, TypedDict, TypeVar
 
-from pydantic_ai import AgentRunResult, RunContext
+import anyio
+from pydantic_ai import (
+    AgentRunResult,
+    AgentRunResultEvent,
+    CallToolsNode,
+    DeferredToolResults,
+    ModelSettings,
+    RunContext,
+    RunUsage,
+    ToolDefinition,
+    ToolDenied,
+    ToolFailed,
+    UsageLimits,
+    UserPromptNode,
+)
 from pydantic_ai import messages as m
-from pydantic_ai.capabilities import AbstractCapability
-from pydantic_ai.models import ModelRequestContext
+from pydantic_ai.agent import AbstractAgent
+from pydantic_ai.capabilities import (
+    AbstractCapability,
+    AgentNode,
+    CapabilityOrdering,
+    NodeResult,
+    WrapModelRequestHandler,
+    WrapRunHandler,
+    WrapToolExecuteHandler,
+)
+from pydantic_ai.models import Model, ModelRequestContext
+from pydantic_ai.output import OutputSpec
+from pydantic_ai.toolsets import AbstractToolset
+from typing_extensions import Unpack
 
-from . import AsyncConversation, AsyncFastpaca, Fastpaca, Json, Summarise
+from . import AsyncFastpaca, AsyncReply, Fastpaca, Reply, Summarise
 from . import _adapters as shared
+from ._http import log
+from ._pydantic_messages import storable, to_messages
+from ._pydantic_run import Recorder, result_of
+from ._pydantic_turn import since
+from ._run import Run
+from ._runtime import Work
+from ._types import ReplyOptions, Settings
 
-__all__ = ["FastpacaHistory"]
+__all__ = ["FastpacaHistory", "RunOptions"]
 
-FRAMEWORK = "pydantic_ai"
-# The other parts of a request, such as system prompts and changes of tools, describe only the current run.
-STORED_PARTS = (m.UserPromptPart, m.ToolReturnPart, m.RetryFeedbackPart)
+T = TypeVar("T")
+OnResult = Callable[[AgentRunResult[Any]], object]
+Prompt = str | Sequence[m.UserContent] | None
+
+# The runs whose tools the current code is part of.
+callers: ContextVar[tuple[RunHistory, ...]] = ContextVar("fastpaca_pydantic_ai_callers", default=())
+
+
+class RunOptions(TypedDict, total=False):
+    """Arguments of `Agent.run`."""
+
+    deps: Any
+    model: Model | str
+    model_settings: ModelSettings
+    instructions: str
+    output_type: OutputSpec[Any]
+    message_history: Sequence[m.ModelMessage]
+    deferred_tool_results: DeferredToolResults
+    toolsets: Sequence[AbstractToolset[Any]]
+    capabilities: Sequence[AbstractCapability[Any]]
+    usage: RunUsage
+    usage_limits: UsageLimits
+    timeout: float
+    user_id: str
+    metadata: dict[str, Any]
 
 
 class FastpacaHistory(AbstractCapability[Any]):
     """Stores each run in the conversation `prefix + conversation_id`, which is created with `settings`.
 
-    It replaces the messages of every model request, so list it before other capabilities that change them.
+    What `conversation_metadata` returns for a run is merged into its conversation's metadata.
     """
 
     def __init__(
-        self, client: Fastpaca | AsyncFastpaca, *, summarise: Summarise | None = None, prefix: str = "", **settings: Any
+        self,
+        client: Fastpaca | AsyncFastpaca,
+        *,
+        summarise: Summarise | None = None,
+        prefix: str = "",
+        conversation_metadata: Callable[[RunContext[Any]], Mapping[str, Any] | None] | None = None,
+        **settings: Unpack[Settings],
     ) -> None:
         self._store, self._prefix = shared.Store(client, summarise, settings), prefix
-        self._stored: set[str] = set()
+        self._metadata = conversation_metadata
+
+    async def messages(self, conversation_id: str) -> list[m.ModelMessage]:
+        """The whole transcript, without rewound and redacted messages."""
+        return await self._store.run(self._messages(conversation_id))
+
+    def messages_sync(self, conversation_id: str) -> list[m.ModelMessage]:
+        return self._store.run_blocking(self._messages(conversation_id))
+
+    async def reply(
+        self,
+        agent: AbstractAgent[Any, Any],
+        prompt: Prompt = None,
+        *,
+        conversation_id: str,
+        on_result: OnResult | None = None,
+        reply_options: ReplyOptions | None = None,
+        **run: Unpack[RunOptions],
+    ) -> AsyncReply:
+        """Runs the agent in the background, and streams its text into a reply. Returns once the prompt is stored.
+
+        `on_result` gets the run's result, such as its deferred calls, before the reply ends. It may be asynchronous.
+        """
+        id, text = self._prefix + conversation_id, self._text(agent, prompt, conversation_id, on_result, run)
+        return await self._store.reply(id, text, reply_options or {})
+
+    def reply_sync(
+        self,
+        agent: AbstractAgent[Any, Any],
+        prompt: Prompt = None,
+        *,
+        conversation_id: str,
+        on_result: OnResult | None = None,
+        reply_options: ReplyOptions | None = None,
+        **run: Unpack[RunOptions],
+    ) -> Reply:
+        id, text = self._prefix + conversation_id, self._text(agent, prompt, conversation_id, on_result, run)
+        return self._store.reply_blocking(id, text, reply_options or {})
 
     @classmethod
     def get_serialization_name(cls) -> None:
         """A client cannot be written into an agent's spec."""
 
-    async def for_run(self, ctx: RunContext[Any]) -> FastpacaHistory:
-        run = copy.copy(self)
-        run._stored = set()
-        return run
+    def get_ordering(self) -> CapabilityOrdering:
+        """Other capabilities must see the window, and what they return is stored."""
+        return CapabilityOrdering(position="outermost")
 
-    async def before_model_request(
-        self, ctx: RunContext[Any], request_context: ModelRequestContext
-    ) -> ModelRequestContext:
-        chat = self._chat(ctx)
-        await self._store.run(self._save(chat, ctx, ctx.messages))
-        window = await self._store.run(shared.fitting_window(chat))
-        request_context.messages = from_window(window, request_context.messages)
-        return request_context
+    async def for_run(self, ctx: RunContext[Any]) -> AbstractCapability[Any]:
+        return RunHistory(self, f"{self._prefix}{ctx.conversation_id}")
 
-    async def after_run(self, ctx: RunContext[Any], *, result: AgentRunResult[Any]) -> AgentRunResult[Any]:
-        await self._store.run(self._save(self._chat(ctx), ctx, result.all_messages()))
+    async def _messages(self, conversation_id: str) -> list[m.ModelMessage]:
+        chat = self._store.conversation(self._prefix + conversation_id)
+        return to_messages(await since(chat, lambda _: False), conversation_id)
+
+    def _text(
+        self,
+        agent: AbstractAgent[Any, Any],
+        prompt: Prompt,
+        conversation_id: str,
+        on_result: OnResult | None,
+        run: RunOptions,
+    ) -> Callable[[], AsyncIterator[str]]:
+        present = [*run.get("capabilities", [])]
+        agent.root_capability.apply(present.append)
+        if not any(capability is self for capability in present):
+            run["capabilities"] = [self, *run.get("capabilities", [])]
+
+        async def text() -> AsyncIterator[str]:
+            reply = Run(self._store.conversation(self._prefix + conversation_id))
+            async with agent.run_stream_events(prompt, conversation_id=conversation_id, **run) as events:
+                async for event in events:
+                    if isinstance(event, m.PartStartEvent) and isinstance(event.part, m.TextPart):
+                        yield event.part.content
+                    elif isinstance(event, m.PartDeltaEvent) and isinstance(event.delta, m.TextPartDelta):
+                        yield event.delta.content_delta
+                    elif isinstance(event, m.ModelResponseRejectedEvent):
+                        await self._store.run(reply.discard_text())
+                    elif isinstance(event, AgentRunResultEvent) and on_result is not None:
+                        if inspect.isawaitable(handled := on_result(event.result)):
+                            await handled
+
+        return text
+
+
+class RunHistory(AbstractCapability[Any]):
+    """The hooks of one run."""
+
+    _recorder: Recorder
+
+    def __init__(self, history: FastpacaHistory, id: str) -> None:
+        self._history, self._id, self._busy = history, id, asyncio.Lock()
+        self._is_running = False
+        self._messages: list[m.ModelMessage] = []
+        # Of the current step: its last request and all its parts before the hooks, and its messages after them.
+        self._outgoing: tuple[m.ModelMessage, list[object]] | None = None
+        self._expected: list[object] = []
+        self._prepared: list[m.ModelMessage] | None = None
+
+    def get_ordering(self) -> CapabilityOrdering:
+        return self._history.get_ordering()
+
+    async def wrap_run(self, ctx: RunContext[Any], *, handler: WrapRunHandler) -> AgentRunResult[Any]:
+        if any(caller._is_running and caller._id == self._id for caller in callers.get()):
+            # A sub-agent's messages are the inside of a tool call, even if it has its caller's conversation.
+            return await handler()
+        metadata = self._history._metadata and self._history._metadata(ctx)
+        run = Run(self._history._store.conversation(self._id), metadata=metadata or None)
+        self._recorder, self._is_running = Recorder(run, ctx.run_id, ctx.conversation_id), True
+        try:
+            result = await handler()
+        except BaseException as error:
+            self._is_running = False
+            try:
+                await self._do(self._recorder.close(self._messages, error))
+            except Exception:
+                log.exception("Could not store the end of a failed run in %r.", self._id)
+            raise
+        self._is_running = False
+        await self._do(self._recorder.close(self._messages, None))
         return result
 
-    def _chat(self, ctx: RunContext[Any]) -> AsyncConversation:
-        return self._store.conversation(f"{self._prefix}{ctx.conversation_id}")
+    async def before_node_run(self, ctx: RunContext[Any], *, node: AgentNode[Any]) -> AgentNode[Any]:
+        if not (self._is_running and isinstance(node, UserPromptNode)):
+            # The first node replaces the list.
+            self._messages = ctx.messages
+            return node
+        answers, has_history = node.deferred_tool_results, bool(ctx.messages)
+        await self._do(self._recorder.open(list(ctx.messages), node.user_prompt is not None, answers is not None))
+        turn = self._recorder.turn
+        ctx.messages[:] = turn.history
+        if turn.history and not has_history and ctx.agent is not None:
+            # Pydantic AI adds system prompts only to an empty history.
+            ctx.messages.insert(0, m.ModelRequest(await ctx.agent.system_prompt_parts(deps=ctx.deps, usage=ctx.usage)))
+        return replace(node, deferred_tool_results=without(answers, turn.answered)) if answers is not None else node
 
-    async def _save(self, chat: AsyncConversation, ctx: RunContext[Any], messages: list[m.ModelMessage]) -> None:
-        new = [message for message in messages if message.run_id == ctx.run_id]
-        # A `message_history` from elsewhere begins a new conversation. This conversation's own is stored already.
-        foreign = [message for message in messages if message.conversation_id != ctx.conversation_id]
-        if foreign and not self._stored and not [event async for event in chat.events(1, 1)]:
-            new = foreign + new
-        events = {event["id"]: event for message in new for event in to_events(message)}
-        if unstored := [event for id, event in events.items() if id not in self._stored]:
-            await shared.append(chat, unstored)
-            self._stored.update(events)
+    async def after_node_run(
+        self, ctx: RunContext[Any], *, node: AgentNode[Any], result: NodeResult[Any]
+    ) -> NodeResult[Any]:
+        is_first = self._is_running and isinstance(node, UserPromptNode)
+        if is_first and isinstance(result, CallToolsNode) and result.model_response.tool_calls:
+            await self._do(self._recorder.resume(result.model_response))
+        return result
+
+    async def wrap_model_request(
+        self, ctx: RunContext[Any], *, request_context: ModelRequestContext, handler: WrapModelRequestHandler
+    ) -> m.ModelResponse:
+        if not self._is_running:
+            return await handler(request_context)
+        self._messages, self._prepared = ctx.messages, None
+        await self._do(self._recorder.before_hooks(ctx.messages, has_processors(ctx)))
+        request_context.messages = request = self._recorder.request(ctx.messages)
+        self._outgoing = request[-1], storable(request[-1:])
+        self._expected = [copy.copy(part) for part in storable(request)]
+        try:
+            return await handler(request_context)
+        finally:
+            # History processors and compactions replace the run's messages.
+            requests = (at for at, message in enumerate(ctx.messages, 1) if isinstance(message, m.ModelRequest))
+            self._recorder.taken = max(requests, default=0)
+
+    async def prepare_model_request(
+        self, ctx: RunContext[Any], request_context: ModelRequestContext
+    ) -> ModelRequestContext:
+        """Runs after all history processors and guards, and again for each fallback model."""
+        if self._outgoing is None:
+            return request_context
+        if self._prepared is None:
+            messages, (outgoing, parts) = ctx.messages, self._outgoing
+            if storable([outgoing]) != parts and not has_processors(ctx):
+                # A hook has changed our copy of the request in place, and means the run's history.
+                messages = [*messages[:-1], outgoing]
+            is_as_seen = await self._do(self._recorder.after_hooks(messages))
+            if storable(request_context.messages) == self._expected:
+                request_context.messages = self._recorder.request(request_context.messages)
+            elif not is_as_seen and ctx.root_capability is not None:
+                # What the hooks have made of the earlier window would ignore the budget, or a retried turn.
+                request_context.messages = self._recorder.request(ctx.messages)
+                processed = list(ctx.messages)
+                request_context = await ctx.root_capability.before_model_request(ctx, request_context)
+                # The framework has already noted where the new messages begin in this list.
+                ctx.messages[:] = processed
+            self._prepared = request_context.messages
+        request_context.messages = list(self._prepared)
+        return request_context
+
+    async def wrap_tool_execute(
+        self,
+        ctx: RunContext[Any],
+        *,
+        call: m.ToolCallPart,
+        tool_def: ToolDefinition,
+        args: dict[str, Any],
+        handler: WrapToolExecuteHandler,
+    ) -> Any:
+        # A tool may call other tools, whose calls are not the model's.
+        if not self._is_running or any(caller is self for caller in callers.get()):
+            return await handler(args)
+        self._messages = ctx.messages
+        if not await self._do(self._recorder.before_tool(ctx.messages, call)):
+            raise ToolFailed(m.INTERRUPTED_TOOL_RETURN_CONTENT)
+        token = callers.set((*callers.get(), self))
+        try:
+            result = await handler(args)
+        finally:
+            callers.reset(token)
+        # Other results become messages only at the end of the round, and are stored then.
+        if not (isinstance(result, m.ToolReturn | ToolDenied) or tool_def.tool_kind or has_processors(ctx)):
+            await self._do(self._recorder.after_tool(result_of(call, result, "success")))
+        return result
+
+    async def _do(self, work: Work[T]) -> T:
+        """Runs one step of the recorder at a time, and to its end even if the run is cancelled."""
+
+        async def step() -> T:
+            async with self._busy:
+                return await self._history._store.run(work)
+
+        task = asyncio.ensure_future(step())
+        try:
+            return await asyncio.shield(task)
+        except asyncio.CancelledError:
+            with anyio.CancelScope(shield=True):
+                await asyncio.wait([task])
+            raise
 
 
-def to_events(message: m.ModelMessage) -> Iterator[Json]:
-    if isinstance(message, m.ModelRequest):
-        yield from (request_event(part) for part in message.parts if isinstance(part, STORED_PARTS))
-    elif message.state != "suspended":
-        original = dump(message)
-        id = shared.digest([original["timestamp"], original["parts"]])
-        yield shared.event(FRAMEWORK, id, "assistant", list(response_parts(message)), original)
+def has_processors(ctx: RunContext[Any]) -> bool:
+    """Whether a history processor may redact results, which then must not be stored before it has."""
+    return ctx.root_capability is not None and ctx.root_capability._has_process_history
 
 
-def request_event(part: m.UserPromptPart | m.ToolReturnPart | m.RetryFeedbackPart) -> Json:
-    if isinstance(part, m.ToolReturnPart):
-        content = [shared.text(part.model_response_str(wrap_if_error=False)), *content_parts(part.files)]
-        role, parts = (
-            "tool",
-            [shared.tool_result(part.tool_call_id, part.tool_name, content, part.outcome != "success")],
-        )
-    elif isinstance(part, m.UserPromptPart):
-        role, parts = "user", list(content_parts([part.content] if isinstance(part.content, str) else part.content))
-    else:
-        # As a user message, it would begin a new turn, and the task could leave the window.
-        role, parts = "system", [shared.text(str(part.content))]
-    original = dump(m.ModelRequest([part]))
-    return shared.event(FRAMEWORK, shared.digest(original), role, parts, original)
-
-
-def dump(message: m.ModelMessage) -> Any:
-    return json.loads(m.ModelMessagesTypeAdapter.dump_json([message], fallback=repr))[0]
-
-
-def content_parts(content: Sequence[object]) -> Iterator[Json]:
-    for item in content:
-        if isinstance(item, str):
-            yield shared.text(item)
-        elif isinstance(item, m.BinaryContent):
-            yield shared.file(item.base64, item.media_type)
-        elif isinstance(item, m.FileUrl):
-            yield shared.file(item.url, "image/*" if isinstance(item, m.ImageUrl) else "application/octet-stream")
-        elif (words := getattr(item, "content", None)) is not None:
-            yield shared.text(str(words))
-
-
-def response_parts(response: m.ModelResponse) -> Iterator[Json]:
-    for part in response.parts:
-        if isinstance(part, m.ToolCallPart):
-            yield shared.tool_call(part.tool_call_id, part.tool_name, part.args_as_dict())
-        elif isinstance(part, m.ThinkingPart):
-            yield shared.text(part.content, "reasoning")
-        elif isinstance(part, m.TextPart | m.FilePart):
-            yield from content_parts([part.content])
-
-
-def from_window(window: list[Json], run: list[m.ModelMessage]) -> list[m.ModelMessage]:
-    """The window's messages, with the parts of the current run that are not stored."""
-    # Such a part stays after the stored part that it followed, or moves to the start if that has left the window.
-    present = {message.get("id") for message in window}
-    parts_after: dict[str | None, list[m.ModelRequestPart]] = {}
-    for request in run:
-        if isinstance(request, m.ModelRequest) and not all(isinstance(part, STORED_PARTS) for part in request.parts):
-            id = None
-            for part in request.parts:
-                if isinstance(part, STORED_PARTS):
-                    id = request_event(part)["id"]
-                else:
-                    parts_after.setdefault(id if id in present else None, []).append(part)
-
-    messages: list[m.ModelMessage] = []
-
-    def add(message: m.ModelMessage) -> None:
-        if isinstance(message, m.ModelRequest) and messages and isinstance(messages[-1], m.ModelRequest):
-            messages[-1].parts = [*messages[-1].parts, *message.parts]
-        elif message.parts:
-            messages.append(message)
-
-    add(m.ModelRequest(parts_after.get(None, [])))
-    for stored, role, parts in shared.readable(window):
-        if original := shared.original(FRAMEWORK, stored):
-            add(m.ModelMessagesTypeAdapter.validate_json(json.dumps([original]))[0])
-        else:
-            add(rebuilt(role, parts))
-        if "id" in stored:
-            add(m.ModelRequest(parts_after.get(stored["id"], [])))
-    if isinstance(run[-1], m.ModelResponse):
-        # The provider has suspended this response, and continues it now.
-        messages.append(run[-1])
-    elif messages and isinstance(messages[-1], m.ModelRequest):
-        messages[-1] = replace(run[-1], parts=messages[-1].parts)
-    return messages
-
-
-def rebuilt(role: str, parts: list[Json]) -> m.ModelMessage:
-    if role == "assistant":
-        return m.ModelResponse(
-            [
-                m.TextPart(part["text"])
-                if "text" in part
-                else m.ToolCallPart(part["toolName"], part["input"], part["toolCallId"])
-                for part in parts
-            ]
-        )
-    prompt = m.SystemPromptPart if role == "system" else m.UserPromptPart
-    return m.ModelRequest(
-        [
-            prompt(part["text"])
-            if part["type"] == "text"
-            else m.ToolReturnPart(part["toolName"], part["text"], part["toolCallId"])
-            for part in parts
-        ]
+def without(answers: DeferredToolResults, calls: set[str]) -> DeferredToolResults | None:
+    """Drops the answers to calls that have their result, from an earlier attempt."""
+    rest = replace(
+        answers,
+        calls={id: answer for id, answer in answers.calls.items() if id not in calls},
+        approvals={id: answer for id, answer in answers.approvals.items() if id not in calls},
     )
+    return rest if rest.calls or rest.approvals or not calls else None

@@ -1,0 +1,199 @@
+"""Converts between the messages of Pydantic AI and events. A request becomes one event for each stored part."""
+
+from __future__ import annotations
+
+import json
+import uuid
+from collections.abc import Collection, Iterator, Sequence
+from dataclasses import replace
+from datetime import datetime, timezone
+
+from pydantic_ai import messages as m
+
+from . import _adapters as shared
+from ._types import Json
+
+FRAMEWORK = "pydantic_ai"
+# The other parts of a request, such as system prompts and changes of tools, describe only the current run.
+STORED_PARTS = (m.UserPromptPart, m.ToolReturnPart, m.RetryFeedbackPart)
+# Marks system prompts that come from the log, such as summaries. History processors copy them into the run's messages.
+FROM_LOG = datetime.fromtimestamp(0, timezone.utc)
+
+
+def response_event(response: m.ModelResponse) -> Json:
+    parts: list[Json] = []
+    for part in response.parts:
+        if isinstance(part, m.ToolCallPart):
+            parts.append(shared.tool_call(part.tool_call_id, part.tool_name, part.args_as_dict()))
+        elif isinstance(part, m.ThinkingPart):
+            parts.append(shared.text(part.content, "reasoning"))
+        elif isinstance(part, m.TextPart | m.FilePart):
+            parts += content_parts([part.content])
+    event = to_event("assistant", parts, response)
+    if response.state == "interrupted":
+        event["metadata"]["interrupted"] = "stopped"
+    return event
+
+
+def request_events(
+    request: m.ModelRequest, open_calls: Collection[str], tool_content: list[m.UserPromptPart]
+) -> Iterator[Json]:
+    """The events of a request, without the results of calls that are not open.
+
+    `tool_content` is stored with the last result, since it must have neither the user's role nor a system prompt's.
+    """
+    results = [p for p in request.parts if isinstance(p, m.ToolReturnPart) and p.tool_call_id in open_calls]
+    for result in results:
+        extras = tool_content if result is results[-1] else []
+        content = [shared.text(result.model_response_str(wrap_if_error=False)), *content_parts(result.files)]
+        content += [item for extra in extras for item in prompt_parts(extra)]
+        stored = shared.tool_result(result.tool_call_id, result.tool_name, content, result.outcome != "success")
+        yield to_event("tool", [stored], replace(request, parts=[result, *extras], instructions=None))
+    for part in request.parts:
+        if isinstance(part, m.UserPromptPart) and part not in tool_content:
+            yield to_event("user", prompt_parts(part), replace(request, parts=[part], instructions=None))
+        elif isinstance(part, m.RetryFeedbackPart):
+            # As a user message, it would begin a new turn, and the task could leave the window.
+            feedback = [shared.text(str(part.content))]
+            yield to_event("system", feedback, replace(request, parts=[part], instructions=None))
+
+
+def to_event(role: str, parts: list[Json], message: m.ModelMessage) -> Json:
+    original = json.loads(m.ModelMessagesTypeAdapter.dump_json([message], fallback=repr))[0]
+    # An ID from the content would drop a message object that is passed twice.
+    return shared.event(FRAMEWORK, uuid.uuid4().hex, role, parts, original)
+
+
+def prompt_parts(prompt: m.UserPromptPart) -> list[Json]:
+    return list(content_parts([prompt.content] if isinstance(prompt.content, str) else prompt.content))
+
+
+def content_parts(content: Sequence[object]) -> Iterator[Json]:
+    for item in content:
+        if isinstance(item, str):
+            yield shared.text(item)
+        elif isinstance(item, m.BinaryContent):
+            yield shared.file(item.base64, item.media_type)
+        elif isinstance(item, m.FileUrl):
+            yield shared.file(item.url, "image/*" if isinstance(item, m.ImageUrl) else "application/octet-stream")
+        elif (words := getattr(item, "content", None)) is not None:
+            yield shared.text(str(words))
+
+
+def to_messages(events: list[Json], conversation_id: str | None, *, is_window: bool = False) -> list[m.ModelMessage]:
+    """The messages of a window or a transcript. Results are stored as tools finish, and return in call order."""
+    messages: list[m.ModelMessage] = []
+    # For each call's ID: the request that follows the call, and the call's position in its response.
+    rounds: dict[str, tuple[m.ModelRequest, int]] = {}
+    results: list[tuple[int, m.ModelRequest, m.ModelRequest]] = []
+    # In a window, reading removes the originals whose reasoning is outdated.
+    readable = shared.readable([dict(event) for event in events])
+    for event, (read, role, parts) in zip(events, readable, strict=True):
+        if original := shared.original(FRAMEWORK, read if is_window else event):
+            message = m.ModelMessagesTypeAdapter.validate_json(json.dumps([original]))[0]
+        elif not (message := rebuilt(role, parts, event)).parts:
+            continue
+        if isinstance(message, m.ModelResponse):
+            following = m.ModelRequest([])
+            rounds |= {call.tool_call_id: (following, at) for at, call in enumerate(message.tool_calls)}
+            messages += [message, following]
+        elif isinstance(first := message.parts[0], m.ToolReturnPart) and first.tool_call_id in rounds:
+            following, position = rounds[first.tool_call_id]
+            results.append((position, following, message))
+        else:
+            messages.append(message)
+    for _, following, result in sorted(results, key=lambda found: found[0]):
+        parts_so_far = [*following.parts, *result.parts]
+        following.parts = sorted(parts_so_far, key=lambda part: not isinstance(part, m.ToolReturnPart))
+        following.run_id, following.timestamp = result.run_id, result.timestamp
+    for message in messages:
+        message.conversation_id = conversation_id
+    messages = [message for message in messages if message.parts or isinstance(message, m.ModelResponse)]
+    return merged(messages) if is_window else messages
+
+
+def rebuilt(role: str, parts: list[Json], event: Json) -> m.ModelMessage:
+    time = FROM_LOG if role == "system" else time_of(event)
+    if role == "assistant":
+        said = [
+            m.TextPart(part["text"])
+            if "text" in part
+            else m.ToolCallPart(part["toolName"], part["input"], part["toolCallId"])
+            for part in parts
+        ]
+        state: m.ModelResponseState = "interrupted" if event["metadata"].get("interrupted") else "complete"
+        return m.ModelResponse(said, timestamp=time, state=state)
+    prompt = m.SystemPromptPart if role == "system" else m.UserPromptPart
+    return m.ModelRequest(
+        [
+            prompt(part["text"], timestamp=time)
+            if part["type"] == "text"
+            else m.ToolReturnPart(part["toolName"], part["text"], part["toolCallId"], timestamp=time)
+            for part in parts
+        ]
+    )
+
+
+def time_of(event: Json) -> datetime:
+    """The timestamp of an event's response. It identifies one in a history, even if a processor has changed it."""
+    original = event["metadata"].get(FRAMEWORK, {}).get("original", {})
+    written = original.get("timestamp") or event.get("inserted_at")
+    return datetime.fromisoformat(written.replace("Z", "+00:00")) if written else FROM_LOG
+
+
+def merged(messages: Sequence[m.ModelMessage]) -> list[m.ModelMessage]:
+    result: list[m.ModelMessage] = []
+    for message in messages:
+        if isinstance(message, m.ModelRequest) and result and isinstance(before := result[-1], m.ModelRequest):
+            result[-1] = replace(message, parts=[*before.parts, *message.parts])
+        else:
+            result.append(message)
+    return result
+
+
+def with_unstored(stored: list[m.ModelMessage], run: Sequence[m.ModelMessage]) -> list[m.ModelMessage]:
+    """Adds the parts of the run's messages that are never stored, such as system prompts.
+
+    Each stays after the response or the prompt that it followed, or moves to the start if that has left the window.
+    """
+    present = timestamps(stored)
+    after: dict[datetime | None, list[m.ModelRequestPart]] = {}
+    anchor = None
+    for message in run:
+        if isinstance(message, m.ModelResponse):
+            anchor = message.timestamp
+            continue
+        for part in message.parts:
+            if isinstance(part, m.UserPromptPart | m.RetryFeedbackPart):
+                anchor = part.timestamp if part.timestamp in present else anchor
+            elif not isinstance(part, STORED_PARTS) and getattr(part, "timestamp", None) != FROM_LOG:
+                after.setdefault(anchor if anchor in present else None, []).append(part)
+
+    result: list[m.ModelMessage] = []
+    due = after.pop(None, [])
+    for message in stored:
+        if isinstance(message, m.ModelResponse):
+            result += [m.ModelRequest(due), message] if due else [message]
+            due = after.pop(message.timestamp, [])
+            continue
+        parts: list[m.ModelRequestPart] = []
+        for part in message.parts:
+            if isinstance(part, m.ToolReturnPart):
+                parts.append(part)
+            elif isinstance(part, STORED_PARTS) or getattr(part, "timestamp", None) == FROM_LOG:
+                parts += [*due, part]
+                due = after.pop(part.timestamp, []) if isinstance(part, STORED_PARTS) else []
+        result.append(replace(message, parts=[*parts, *due]))
+        due = []
+    return [*result, m.ModelRequest(due)] if due else result
+
+
+def timestamps(messages: Sequence[m.ModelMessage]) -> set[datetime]:
+    """Those of the responses, and of the stored parts of the requests."""
+    responses = {message.timestamp for message in messages if isinstance(message, m.ModelResponse)}
+    return responses | {part.timestamp for x in messages for part in x.parts if isinstance(part, STORED_PARTS)}
+
+
+def storable(messages: Sequence[m.ModelMessage]) -> list[object]:
+    """The parts that the log would hold."""
+    return [p for x in messages for p in x.parts if isinstance(x, m.ModelResponse) or isinstance(p, STORED_PARTS)]

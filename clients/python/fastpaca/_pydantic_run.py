@@ -1,0 +1,384 @@
+"""Stores one run of Pydantic AI, and reads the windows for its requests."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from contextlib import suppress
+from dataclasses import replace
+from datetime import datetime
+from itertools import takewhile
+from typing import Any, Literal
+
+from pydantic_ai import messages as m
+
+from . import _adapters as shared
+from ._http import ATTEMPTS_MAX, Refused
+from ._pydantic_messages import FRAMEWORK, request_events, response_event, timestamps, to_messages, with_unstored
+from ._pydantic_turn import (
+    ENDS_RUN,
+    Turn,
+    after_last_response,
+    find_turn,
+    has_failed,
+    is_finished,
+    is_user,
+    moved_on,
+)
+from ._run import Run
+from ._types import Json
+
+# In the conversation's metadata while approved tools run. If their process dies, nothing else shows that they began.
+STARTED = "pydantic_ai_started"
+PROMPTS = (m.UserPromptPart, m.RetryFeedbackPart)
+
+
+class Recorder:
+    """Its methods wait only through the client, and must not overlap. `messages` are always the run's own."""
+
+    def __init__(self, run: Run, run_id: str | None, conversation_id: str | None) -> None:
+        self._run, self._chat, self._run_id, self._id = run, run.chat, run_id, conversation_id
+        self.turn = Turn([])
+        # How many of the run's messages were taken, and those of them that are not stored yet.
+        self.taken: int | None = None
+        self._pending: list[m.ModelMessage] = []
+        # The last window, and the version on which the run's next decision rests.
+        self._window: list[Json] = []
+        self._over_budget: Json | None = None
+        self._version: int | None = None
+        # The calls of the last response, and its timestamp.
+        self._calls: list[m.ToolCallPart] = []
+        self._called_at = ""
+        # While the run answers an earlier run's calls: those whose tools it has started.
+        self._resumed: set[str] | None = None
+        self._has_prompt = self._has_written = self._has_response = False
+        self._is_claimed = self._is_marked = self._has_crashed = False
+        self._failure: Exception | None = None
+
+    async def open(self, history: list[m.ModelMessage], has_prompt: bool, has_answers: bool) -> None:
+        if history or has_answers:
+            # Read first, so that `_claim` notices whatever is appended from now on.
+            try:
+                self._version = (await self._chat.get())["version"]
+            except Refused as rejection:
+                if rejection.code != "not_found":
+                    raise
+        self.turn = await find_turn(self._chat, self._id, history, has_prompt, has_answers)
+        self._pending, self._has_prompt = list(self.turn.adopted), has_prompt
+
+    async def resume(self, response: m.ModelResponse) -> None:
+        """Takes the turn, to answer the calls of an earlier run."""
+        await self._flush(len(self._pending))
+        self._calls, self._called_at, self._resumed = response.tool_calls, response.timestamp.isoformat(), set()
+        await self._claim()
+        started = (await self._chat.get())["metadata"].get(STARTED)
+        self._is_marked = self._has_crashed = started == self._called_at
+
+    async def before_tool(self, messages: list[m.ModelMessage], call: m.ToolCallPart) -> bool:
+        """Stores the call. Returns false if its tool may have run before."""
+        if self._failure is not None:
+            raise self._failure
+        self._take(messages)
+        try:
+            await self._flush(max(0, after_last_response(self._pending) - 1))
+            await self._claim()
+            await self._flush(len(self._pending))
+        except Exception as error:
+            # The calls are not in the log, so neither this tool nor the others of its round may run.
+            self._failure = error
+            raise
+        await self._run.check()
+        if self._resumed is not None:
+            if not self._is_marked:
+                await self._chat.update(metadata={STARTED: self._called_at}, touch=False)
+            self._is_marked = True
+            self._resumed.add(call.tool_call_id)
+        return not self._has_crashed
+
+    async def after_tool(self, result: m.ToolReturnPart) -> None:
+        await self._write(self._events([m.ModelRequest([result], run_id=self._run_id)]))
+
+    async def before_hooks(self, messages: list[m.ModelMessage], holds_results: bool) -> None:
+        """Stores what a request's hooks need not see first, and reads the window."""
+        if self.taken is None:
+            # The first request may be the history's last message.
+            self.taken = min(self._start(messages), len(messages) - 1)
+        has_response = self._take(messages)
+        if has_response:
+            await self._flush(after_last_response(self._pending))
+        if not (holds_results or after_last_response(self._pending)):
+            await self._write(self._results())
+        await self._read_window()
+        if not after_last_response(self._pending):
+            known = timestamps(self._kept()) if self.turn.is_repeated or self._has_written else set()
+            self._pending = [rest for request in self._pending if (rest := self._unstored(request, known)).parts]
+
+    async def after_hooks(self, messages: list[m.ModelMessage]) -> bool:
+        """Stores the input as the hooks have left it. Returns whether the window is what they have seen."""
+        seen = self._kept_events()
+        known = timestamps(self._kept()) - timestamps(self._pending)
+        adopts = bool(self.turn.adopted) and not self._has_written
+
+        def is_new(message: m.ModelMessage) -> bool:
+            if adopts and message.conversation_id != self._id:
+                return True
+            if isinstance(message, m.ModelResponse):
+                is_stored = message.timestamp in known or message.timestamp.isoformat() == self._called_at
+                return message.run_id == self._run_id and not is_stored and message.state != "suspended"
+            return message.run_id == self._run_id or message is messages[-1]
+
+        new = [without_prompts(message, known) for message in takewhile(is_new, reversed(messages))]
+        events = self._events(new[::-1])
+        if not (adopts or after_last_response(new)):
+            # A result that a processor has dropped is stored all the same, since its tool has run.
+            events[:0] = self._results()
+        is_changed = bool(events) or not self._has_written
+        self._pending = []
+        await (self._write(events) if self._has_written else self._begin_turn(events))
+        await self._release()
+        await self._run.check()
+        if is_changed:
+            await self._read_window()
+        if self._over_budget:
+            # Without the user message or the last results, a model would only repeat itself.
+            message = f"event {self._over_budget['seq']} of {self._chat.id!r} does not fit the token budget"
+            raise Refused(409, {"error": "over_budget", "message": message, **self._over_budget})
+        old, added = self._window[: len(seen)], self._window[len(seen) :]
+        is_kept = [event["parts"] for event in old] == [event["parts"] for event in seen]
+        return is_kept and len(added) == len(events) and all(shared.original(FRAMEWORK, event) for event in added)
+
+    def request(self, messages: list[m.ModelMessage]) -> list[m.ModelMessage]:
+        """The window, followed by the input that is not stored yet."""
+        request = with_unstored([*self._kept(), *self._pending], messages)
+        if isinstance(last := messages[-1], m.ModelResponse):
+            # The provider has suspended this response, and continues it now.
+            return [*request, last]
+        if request and isinstance(outgoing := request[-1], m.ModelRequest):
+            return [*request[:-1], replace(last, parts=outgoing.parts)]
+        return [*request, replace(last, parts=[])]
+
+    async def close(self, messages: list[m.ModelMessage], error: BaseException | None) -> None:
+        """Stores what is left when the run ends, however it ends."""
+        has_begun = self._take(messages) or self._has_written or self._is_claimed
+        try:
+            if error is None:
+                events = self._events(self._pending)
+                for event in events[-1:]:
+                    event["metadata"][FRAMEWORK][ENDS_RUN] = True
+                await self._finish(events)
+            elif has_begun and self._failure is None:
+                await self._finish(await self._interrupted(is_failure=isinstance(error, Exception)))
+        finally:
+            await self._release()
+
+    async def _interrupted(self, is_failure: bool) -> list[Json]:
+        """The last events of a run that has failed or was cancelled."""
+        end = after_last_response(self._pending)
+        is_cut = end > 0 and self._pending[end - 1].state == "interrupted"
+        has_reached_tools = is_cut or self._is_claimed or end < len(self._pending)
+        if is_failure and not has_reached_tools:
+            # A validator or a guard has rejected the output, if there is any.
+            del self._pending[-1:]
+            end = len(self._pending)
+            with suppress(Refused):
+                await self._run.discard_text()
+        events = self._events(self._pending[:end])
+        if is_cut and is_failure and events:
+            events[-1]["metadata"]["interrupted"] = "failed"
+        # No hook has accepted the rest of the input.
+        del self._pending[:end]
+        events += self._results()
+        if has_reached_tools:
+            # A call without a result leaves the window, so the model would not learn that its tool may have run.
+            calls = [call for call in self._calls if self._resumed is None or call.tool_call_id in self._resumed]
+            events += self._events([m.ModelRequest([interrupted(call) for call in calls])])
+        return events
+
+    async def _finish(self, events: list[Json]) -> None:
+        said = max((at for at, event in enumerate(events) if event["role"] == "assistant"), default=len(events))
+        await self._write(events[:said])
+        if events[said:] and not self._run.end_with(events[said:]):
+            try:
+                await self._write(events[said:])
+            except Refused as rejection:
+                # The server has stored the text of the stopped reply.
+                if rejection.code != "reply_ended":
+                    raise
+
+    def _take(self, messages: list[m.ModelMessage]) -> bool:
+        """Makes the run's new messages pending, and returns whether a response is among them."""
+        new = messages[self._start(messages) if self.taken is None else self.taken :]
+        new, self.taken = [message for message in new if message.state != "suspended"], len(messages)
+        self._pending += new
+        return after_last_response(new) > 0
+
+    def _start(self, messages: list[m.ModelMessage]) -> int:
+        return next((at for at, message in enumerate(messages) if message.run_id == self._run_id), len(messages))
+
+    def _events(self, messages: Sequence[m.ModelMessage]) -> list[Json]:
+        """Converts the next messages to store. That opens their calls, and closes those that they answer."""
+        events: list[Json] = []
+        for message in messages:
+            if isinstance(message, m.ModelResponse):
+                self._calls, self._called_at = message.tool_calls, message.timestamp.isoformat()
+                self._resumed, self._has_crashed = None, False
+                self._has_response |= message.run_id == self._run_id
+                self.turn.open_calls = {call.tool_call_id for call in self._calls}
+                events += [response_event(message)] if message.parts else []
+            else:
+                events += request_events(message, self.turn.open_calls, self._tool_content(message))
+                self.turn.open_calls -= {p.tool_call_id for p in message.parts if isinstance(p, m.ToolReturnPart)}
+        return events
+
+    def _results(self) -> list[Json]:
+        """The events of the pending results, without the other input."""
+        events: list[Json] = []
+        for request in takewhile(lambda message: isinstance(message, m.ModelRequest), self._pending):
+            events += [event for event in self._events([request]) if event["role"] == "tool"]
+        return events
+
+    def _tool_content(self, request: m.ModelRequest) -> list[m.UserPromptPart]:
+        """The `content` of each `ToolReturn`, which looks like a user prompt that follows the results."""
+        prompts = [part for part in request.parts if isinstance(part, m.UserPromptPart)]
+        if not any(isinstance(part, m.ToolReturnPart) for part in request.parts):
+            return []
+        if request.run_id is None:
+            # Pydantic AI has merged the results with the next run's prompt.
+            return prompts[:-1]
+        if request.run_id != self._run_id or self._has_response:
+            return prompts
+        # The run's first request has the caller's own input, unless it answers deferred calls.
+        return [] if self._resumed is None else prompts[:-1] if self._has_prompt else prompts
+
+    def _unstored(self, request: m.ModelMessage, known: set[datetime]) -> m.ModelMessage:
+        assert isinstance(request, m.ModelRequest)
+        held = [p for p in request.parts if isinstance(p, m.ToolReturnPart) and p.tool_call_id in self.turn.open_calls]
+        stored = [] if held else self._tool_content(request)
+        prompts = [p for p in request.parts if isinstance(p, PROMPTS) and p.timestamp not in known and p not in stored]
+        return replace(request, parts=[*held, *prompts])
+
+    async def _flush(self, count: int) -> None:
+        messages, self._pending = self._pending[:count], self._pending[count:]
+        await self._write(self._events(messages))
+
+    async def _write(self, events: list[Json]) -> None:
+        if not events:
+            return
+        if not self._has_written and events[0]["role"] != "tool":
+            return await self._begin_turn(events)
+        if not self._has_written:
+            # Of two requests with the same results, only one may go on.
+            await self._claim()
+        await self._run.append(events)
+        self._has_written, self._version = True, None
+
+    async def _begin_turn(self, events: list[Json]) -> None:
+        """The run's first write, which may replace a turn or continue one."""
+        if events and events[0]["role"] == "tool":
+            await self._claim()
+        if self.turn.message_id and events and is_user(events[-1]):
+            events[-1]["id"] = self.turn.message_id
+        for attempt in range(1, ATTEMPTS_MAX + 1):
+            try:
+                if not await self._retry(events):
+                    await self._save_input(events, self._version if attempt < ATTEMPTS_MAX else None)
+                break
+            except Refused as rejection:
+                # An equal request may have got there first.
+                if rejection.code not in ("conflict", "moved_on") or attempt == ATTEMPTS_MAX:
+                    raise
+                self._version = None
+                await self._read_window()
+        self._has_written, self._version = True, None
+
+    async def _retry(self, events: list[Json]) -> bool:
+        """Continues the log's last turn, if it is unfinished and the run has the same user message or none."""
+        asked = [event for event in self._window if is_user(event) and "to_seq" not in event]
+        if not asked or is_finished(self._window[-1]) or any(not is_user(event) for event in events):
+            return False
+        question, replaces = asked[-1], self.turn.replaces
+        if replaces and replaces["seq"] != question["seq"]:
+            return False
+        if events and (len(events) > 1 or question["parts"] != events[0]["content"]):
+            return False
+        if self.turn.message_id not in (None, question.get("id")):
+            return False
+        if self._run._if_replying() == "stop" and await self._chat.stop():
+            raise moved_on(self._chat)
+        if has_failed(last := self._window[-1]) and self._run._if_replying() != "proceed":
+            self._version = (await self._chat.rewind(last["seq"] - 1, if_version=self._version))["version"]
+        # Rejects the run if that turn's tools are still running, or its reply is open.
+        await self._run.lock(self._version)
+        await self._run.unlock()
+        return True
+
+    async def _save_input(self, events: list[Json], version: int | None) -> None:
+        if replaces := self.turn.replaces:
+            is_same = self.turn.message_id or self.turn.is_repeated or not replaces.get("erased")
+            if len(events) == 1 and is_user(events[0]) and is_user(replaces) and "id" in replaces and is_same:
+                # The server keeps an unchanged user message, and does not restore a redacted one.
+                await self._run.sync([events[0] | {"id": replaces["id"]}], rewind=True)
+            elif events:
+                await self._run.append(events, rewind_to=replaces["seq"] - 1)
+            else:
+                await self._chat.rewind(replaces["seq"] - 1, if_replying=self._run._if_replying())
+        elif self._version is None and not self._window:
+            await self._run.sync(events)
+        else:
+            await self._run.append(events, if_version=None if self._is_claimed else version)
+        if self._run.reply is not None:
+            await self._run.lock()
+
+    async def _claim(self) -> None:
+        """Holds the turn while tools run, unless the log has moved on since the run chose them."""
+        if self._is_claimed:
+            return
+        is_exposed = self._run.reply is None or not self._has_written
+        await self._run.lock()
+        if is_exposed and self._version is not None:
+            self._run.base = {"version": self._version, "digests": ""}
+            unseen, self._run.base = (await self._run.sync([]))["unseen"], None
+            if unseen:
+                raise moved_on(self._chat)
+        self._is_claimed = True
+
+    async def _release(self) -> None:
+        try:
+            if self._is_marked:
+                await self._chat.update(metadata={STARTED: None}, touch=False)
+        finally:
+            self._is_claimed = self._is_marked = False
+            await self._run.unlock()
+
+    async def _read_window(self) -> None:
+        try:
+            window = await self._chat.window()
+        except Refused as rejection:
+            if rejection.code != "not_found" or self._has_written:
+                raise
+            return
+        self._window, self._over_budget = window["messages"], window.get("over_budget")
+        if self._has_written or self._version is None:
+            self._version = window["version"]
+
+    def _kept_events(self) -> list[Json]:
+        replaces = None if self._has_written else self.turn.replaces
+        return [x for x in self._window if not replaces or (x.get("to_seq") or x["seq"]) < replaces["seq"]]
+
+    def _kept(self) -> list[m.ModelMessage]:
+        return to_messages(self._kept_events(), self._id, is_window=True)
+
+
+def without_prompts(message: m.ModelMessage, known: set[datetime]) -> m.ModelMessage:
+    if isinstance(message, m.ModelResponse):
+        return message
+    return replace(message, parts=[p for p in message.parts if not (isinstance(p, PROMPTS) and p.timestamp in known)])
+
+
+def interrupted(call: m.ToolCallPart) -> m.ToolReturnPart:
+    return result_of(call, m.INTERRUPTED_TOOL_RETURN_CONTENT, outcome="interrupted")
+
+
+def result_of(call: m.ToolCallPart, content: Any, outcome: Literal["success", "interrupted"]) -> m.ToolReturnPart:
+    return m.ToolReturnPart(
+        call.tool_name, content, call.tool_call_id, ui_visibility=call.ui_visibility, outcome=outcome
+    )

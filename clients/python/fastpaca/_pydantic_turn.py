@@ -1,0 +1,240 @@
+"""Works out where a run of Pydantic AI continues its conversation.
+
+A `message_history` cannot be synced as a whole: it may lack the runs that were started without one, history
+processors trim and rewrite it, and a browser may have forged it. So only its end counts, and the log supplies the rest.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from contextlib import aclosing
+from dataclasses import dataclass, field, replace
+from itertools import takewhile
+from typing import Any
+
+from pydantic_ai import messages as m
+
+from ._conversation import AsyncConversation, is_note
+from ._http import Refused, log
+from ._pydantic_messages import FRAMEWORK, prompt_parts, time_of, to_messages
+from ._types import Json
+
+# In an event's metadata, next to the original: a run has returned after this event.
+ENDS_RUN = "ends_run"
+
+
+@dataclass
+class Turn:
+    # The history for the framework to begin with.
+    history: list[m.ModelMessage]
+    # The messages in it that the log lacks, such as a history from elsewhere.
+    adopted: list[m.ModelMessage] = field(default_factory=list)
+    # The first event that an edit or a regenerate replaces.
+    replaces: Json | None = None
+    # The ID that a browser gave to its user message.
+    message_id: str | None = None
+    # The calls that wait for a result, and those of the same response that have one.
+    open_calls: set[str] = field(default_factory=set)
+    answered: set[str] = field(default_factory=set)
+    # Whether the history ends with a request that an earlier run has sent.
+    is_repeated: bool = False
+
+
+async def find_turn(
+    chat: AsyncConversation[Any], id: str | None, history: list[m.ModelMessage], has_prompt: bool, has_answers: bool
+) -> Turn:
+    """`has_answers` says whether the run was given results or approvals for deferred calls."""
+    if any(message.run_id is None and ui_id(message) for message in history):
+        return await browser_turn(chat, id, history)
+    if not history and has_answers:
+        turn = resumed(await since(chat, is_user), id)
+        if not (turn.open_calls or turn.answered):
+            raise moved_on(chat)
+        return turn
+    if not history:
+        return Turn([])
+
+    # A stream that fails before its first token leaves an empty response, which is not stored.
+    history = [
+        message for message in history if message.parts or message.state != "interrupted" or message.kind == "request"
+    ]
+    own = [at for at, message in enumerate(history) if message.conversation_id == id]
+    # A trailing request without a prompt is the run's input.
+    end = len(history) if has_prompt or has_answers else after_last_response(history)
+    if not own:
+        if await since(chat, lambda _: True):
+            return Turn(history)
+        return Turn(history, adopted=history[:end])
+
+    turn = Turn(history, adopted=history[own[-1] + 1 : end], is_repeated=own[-1] >= end)
+    position = after_last_response(history[: own[-1] + 1])
+    if position == 0:
+        # No response marks the place, so only an equal user message can be regenerated.
+        said = [prompt_parts(p) for p in history[-1].parts if isinstance(p, m.UserPromptPart) and turn.is_repeated]
+
+        def is_same(event: Json) -> bool:
+            return is_user(event) and event["parts"] == said[-1]
+
+        later = await since(chat, is_same) if said else []
+        turn.replaces = first_finished(later, True) if later and is_same(later[0]) else None
+        return turn
+
+    response = history[position - 1]
+    assert isinstance(response, m.ModelResponse)
+
+    def is_response(event: Json) -> bool:
+        return event["role"] == "assistant" and time_of(event) == response.timestamp
+
+    events = await since(chat, is_response)
+    awaits = has_answers or (not has_prompt and unanswered(history[position - 1 :]))
+    if not (events and is_response(events[0])):
+        if awaits:
+            raise moved_on(chat)
+        log.warning("%r lacks the last response of `message_history`, so the run continues the log.", chat.id)
+        return turn
+    results = list(takewhile(lambda event: event["role"] in ("tool", "system"), events[1:]))
+    later = events[1 + len(results) :]
+    if awaits and later:
+        raise moved_on(chat)
+    turn.replaces = first_finished(later, turn.is_repeated)
+    if not later:
+        stored = to_messages(events, id)
+        turn.open_calls = unanswered(stored)
+        turn.answered = {call.tool_call_id for call in response.tool_calls} - turn.open_calls
+        if awaits and (missing := turn.answered & unanswered(history[position - 1 :])):
+            # An earlier attempt has run these tools.
+            parts = [p for p in stored[-1].parts if isinstance(p, m.ToolReturnPart) and p.tool_call_id in missing]
+            turn.history = [*history, m.ModelRequest(parts)]
+    return turn
+
+
+async def browser_turn(chat: AsyncConversation[Any], id: str | None, history: list[m.ModelMessage]) -> Turn:
+    """Takes only the new user messages, and results of open calls."""
+    end = after_last_response(history)
+    new = [part for request in history[end:] for part in request.parts]
+    prompts = [part for part in new if isinstance(part, m.UserPromptPart)]
+    results = [part for part in new if isinstance(part, m.ToolReturnPart)]
+    # The adapter has removed them, unless the application lets the browser set them.
+    system = [part for part in history[0].parts if isinstance(part, m.SystemPromptPart)]
+    asked = max((at for at in range(end) if asks(history[at]) and ui_id(history[at])), default=None)
+    asked_id = None if asked is None else ui_id(history[asked])
+
+    turn = Turn([], message_id=ui_id(history[-1]) if prompts else None)
+    if turn.message_id:
+        known = [event async for event in chat.events(id=turn.message_id, include_taken_back=False)]
+        if known and not is_user(known[-1]):
+            raise moved_on(chat)
+        turn.replaces = known[-1] if known else None
+    if len(prompts) > 1:
+        # Pydantic AI joins user messages that got no reply. The log has those of failed runs.
+        def is_earlier(event: Json) -> bool:
+            is_kept = not turn.replaces or event["seq"] < turn.replaces["seq"]
+            return is_kept and (is_finished(event) or event.get("id", "") == asked_id)
+
+        later = [event for event in await since(chat, is_earlier) if is_user(event) and not is_earlier(event)]
+        stored_count = len([event for event in later if not turn.replaces or event["seq"] < turn.replaces["seq"]])
+        prompts = prompts[min(stored_count, len(prompts) - 1) :]
+
+    if not prompts or (results and not turn.replaces):
+        events = await since(chat, is_user)
+        found = resumed(events, id)
+        # Models reuse call IDs, so an answer must belong to the same user message and the same round.
+        waiting = found.open_calls | found.answered
+        is_same_turn = asked_id is None or (events and events[0].get("id") == asked_id)
+        sent, stored = call_ids(history[asked or 0 : end]), call_ids(found.history)
+        if is_same_turn and any(0 < sent.count(call) == stored.count(call) for call in waiting):
+            turn = replace(found, message_id=turn.message_id)
+        elif not prompts:
+            raise moved_on(chat)
+    if answers := [result for result in results if result.tool_call_id in turn.open_calls]:
+        turn.history.append(m.ModelRequest(answers))
+    if prompts:
+        turn.history.append(m.ModelRequest(prompts))
+    if system:
+        turn.history.insert(0, m.ModelRequest(system))
+    return turn
+
+
+def resumed(events: list[Json], id: str | None) -> Turn:
+    """Continues the turn that the log ends with."""
+    history = to_messages(events, id)
+    last = history[max(0, after_last_response(history) - 1) :]
+    open_calls = unanswered(last)
+    return Turn(history, open_calls=open_calls, answered=set(call_ids(last)) - open_calls, is_repeated=True)
+
+
+async def since(chat: AsyncConversation[Any], is_first: Callable[[Json], bool]) -> list[Json]:
+    """The transcript from the newest event that `is_first` accepts, or all of it."""
+    found: list[Json] = []
+    async with aclosing(chat.events(order="desc", include_taken_back=False, limit=32)) as events:
+        async for event in events:
+            if event.get("erased") or not is_note(event):
+                found.append(event)
+                if is_first(event):
+                    break
+    return found[::-1]
+
+
+def first_finished(events: list[Json], by_anyone: bool) -> Json | None:
+    """The start of the first turn that a run has finished, or with `by_anyone`, of the first finished one.
+
+    The application got no history from a run that failed or was stopped, nor from other writers. So a history that
+    lacks their messages has not dropped them.
+    """
+    starts = [at for at, event in enumerate(events) if at == 0 or is_user(event)]
+    for start, end in zip(starts, [*starts[1:], None], strict=False):
+        turn = [event for event in events[start:end] if by_anyone or is_of_run(event)]
+        if turn and is_finished(turn[-1]):
+            return events[start]
+    return None
+
+
+def is_of_run(event: Json) -> bool:
+    kept = event["metadata"].get(FRAMEWORK)
+    return bool(kept and (kept.get(ENDS_RUN) or not event["metadata"].get("interrupted")))
+
+
+def is_finished(last: Json) -> bool:
+    """Whether a turn that ends with this event needs no further request to the model."""
+    if last["metadata"].get(FRAMEWORK, {}).get(ENDS_RUN):
+        return True
+    if last["role"] == "tool":
+        # Earlier releases did not mark the end of a run with an output tool.
+        return any(part.get("output", {}).get("value") == "Final result processed." for part in last["parts"])
+    has_calls = any(part["type"] == "tool-call" for part in last["parts"])
+    return last["role"] == "assistant" and not has_calls and not has_failed(last)
+
+
+def has_failed(event: Json) -> bool:
+    return event["role"] == "assistant" and event["metadata"].get("interrupted") in ("failed", "abandoned")
+
+
+def unanswered(messages: Sequence[m.ModelMessage]) -> set[str]:
+    results = {p.tool_call_id for message in messages for p in message.parts if isinstance(p, m.ToolReturnPart)}
+    return set(call_ids(messages)) - results
+
+
+def call_ids(messages: Sequence[m.ModelMessage]) -> list[str]:
+    return [part.tool_call_id for message in messages for part in message.parts if isinstance(part, m.ToolCallPart)]
+
+
+def after_last_response(messages: Sequence[m.ModelMessage]) -> int:
+    return max((at for at, message in enumerate(messages, 1) if isinstance(message, m.ModelResponse)), default=0)
+
+
+def asks(message: m.ModelMessage) -> bool:
+    return any(isinstance(part, m.UserPromptPart) for part in message.parts)
+
+
+def is_user(event: Json) -> bool:
+    return bool(event["role"] == "user")
+
+
+def ui_id(message: m.ModelMessage) -> str | None:
+    """The ID that a UI adapter of Pydantic AI has taken from the browser's message."""
+    id: str | None = (message.metadata or {}).get("__pydantic_ai__", {}).get("ui_message_id")
+    return id
+
+
+def moved_on(chat: AsyncConversation[Any]) -> Refused:
+    return Refused(409, {"error": "moved_on", "message": f"{chat.id!r} has moved on since this run's history"})
