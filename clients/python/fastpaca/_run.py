@@ -15,7 +15,7 @@ from typing import Any
 from . import _reply
 from ._conversation import AsyncConversation
 from ._history import History
-from ._http import ATTEMPTS_MAX, Refused
+from ._http import ATTEMPTS_MAX, Refused, present
 from ._reply import AsyncReply
 from ._types import AppendOptions, Base, Format, IfReplying, Json, Synced, SyncOptions
 
@@ -130,7 +130,7 @@ class Run:
             async def once() -> None:
                 # Parallel tool calls of a resumed run get here together.
                 if reply._writer is None:
-                    await reply._begin(if_version=version)
+                    await reply._begin(**present(if_version=version))
 
             await self.chat._http.runtime.wait(reply._step(once))
 
