@@ -1,26 +1,57 @@
 """Keeps a session of the OpenAI Agents SDK in Fastpaca, and gives its model the window.
 
 session = FastpacaSession("chat-1", fp, token_budget=50_000)
-await Runner.run(agent, "Hello", session=session, run_config=session.run_config())
+result = await session.run(agent, "Hello")
 """
 
 from __future__ import annotations
 
-from contextlib import aclosing
-from typing import Any, cast
+import asyncio
+import sys
+from collections.abc import Mapping
+from contextlib import AbstractAsyncContextManager
+from typing import TYPE_CHECKING, Any, TypedDict, cast
 
-from agents import RunConfig, SessionSettings, TResponseInputItem
+from agents import (
+    Agent,
+    RunConfig,
+    RunErrorHandlers,
+    RunHooks,
+    Runner,
+    RunResult,
+    RunResultStreaming,
+    SessionSettings,
+    TResponseInputItem,
+)
 from agents.memory import SessionABC
-from agents.run import CallModelData, ModelInputData
 
-from . import AsyncFastpaca, Fastpaca, Json, Refused, Summarise
 from . import _adapters as shared
-from ._conversation import is_note
+from . import _agents_items as convert
+from ._agents_input import Input
+from ._agents_run import AgentRun, OnResult, RunInput, saving
+from ._blocking import Fastpaca, Reply
+from ._client import AsyncFastpaca
+from ._conversation import Summarise
+from ._http import Refused
+from ._reply import AsyncReply
+from ._run import Run
+from ._types import Json, ReplyOptions, Settings
 
-__all__ = ["FastpacaSession"]
+if TYPE_CHECKING:
+    from typing_extensions import Unpack
 
-# What the server adds to a message.
-STORED_FIELDS = {"seq", "to_seq", "parts", "metadata", "token_count", "inserted_at", "created_at", "taken_back"}
+__all__ = ["FastpacaSession", "RunOptions"]
+
+
+class RunOptions(TypedDict, total=False):
+    """The options of the SDK's `Runner`, and `metadata`, which is merged into the conversation's."""
+
+    context: Any
+    max_turns: int | None
+    hooks: RunHooks[Any] | None
+    run_config: RunConfig | Json | None
+    error_handlers: RunErrorHandlers[Any] | None
+    metadata: Mapping[str, Any] | None
 
 
 class FastpacaSession(SessionABC):
@@ -29,6 +60,8 @@ class FastpacaSession(SessionABC):
     Do not wrap it in `OpenAIResponsesCompactionSession`, which would erase the log. Pass `summarise` instead.
     """
 
+    session_settings: SessionSettings | None
+
     def __init__(
         self,
         session_id: str,
@@ -36,74 +69,127 @@ class FastpacaSession(SessionABC):
         *,
         summarise: Summarise | None = None,
         session_settings: SessionSettings | Json | None = None,
-        **settings: Any,
+        **settings: Unpack[Settings],
     ) -> None:
         self.session_id = session_id
         self.session_settings = SessionSettings().resolve(session_settings)
         self._store = shared.Store(client, summarise, settings)
         self._chat = self._store.conversation(session_id)
+        # The fingerprints of what was read or saved, as opposed to what a filter has written.
+        self._stored: set[str] = set()
+
+    async def run(self, agent: Agent[Any], input: RunInput, **options: Unpack[RunOptions]) -> RunResult:
+        """Like `Runner.run`, but one run at a time, with each tool call in the log before its tool starts."""
+        run = AgentRun(self, options)
+        async with run.holding_the_turn(input):
+            return await Runner.run(agent, input, **run.options)
+
+    def run_streamed(
+        self, agent: Agent[Any], input: RunInput, **options: Unpack[RunOptions]
+    ) -> AbstractAsyncContextManager[RunResultStreaming]:
+        """The same for `Runner.run_streamed`. Leaving the `async with` block cancels an unfinished run."""
+        return AgentRun(self, options).streamed(agent, input)
+
+    async def reply(
+        self,
+        agent: Agent[Any],
+        input: RunInput,
+        *,
+        on_result: OnResult | None = None,
+        reply_options: ReplyOptions | None = None,
+        **options: Unpack[RunOptions],
+    ) -> AsyncReply:
+        """Starts a run in the background, and writes its text to a reply. Returns once the input is stored.
+
+        `on_result` gets the SDK's result, such as its approval requests, before the reply ends. It may be asynchronous.
+        """
+        run = AgentRun(self, options)
+        reply = await self._store.reply(self.session_id, lambda: run.text(agent, input, on_result), reply_options or {})
+        if not await asyncio.wrap_future(run.started):
+            await reply.wait()
+        return reply
+
+    def reply_sync(
+        self,
+        agent: Agent[Any],
+        input: RunInput,
+        *,
+        on_result: OnResult | None = None,
+        reply_options: ReplyOptions | None = None,
+        **options: Unpack[RunOptions],
+    ) -> Reply:
+        """The same on a thread, for a `Fastpaca` client."""
+        run = AgentRun(self, options)
+        start = self._store.reply_blocking
+        reply = start(self.session_id, lambda: run.text(agent, input, on_result), reply_options or {})
+        if not run.started.result():
+            reply.wait()
+        return reply
+
+    def run_config(self, **options: Any) -> RunConfig:
+        """For calling `Runner` yourself: a `RunConfig` with these fields that keeps a long run within the budget."""
+        return RunConfig(**options | Input(self, options).callbacks())
+
+    async def history(self) -> list[TResponseInputItem]:
+        """The whole transcript, without summaries and whatever the budget."""
+        return await self.get_items(sys.maxsize)
 
     async def get_items(self, limit: int | None = None) -> list[TResponseInputItem]:
         """The window's items. With a limit, the newest items that were not popped."""
         if limit is None and self.session_settings:
             limit = self.session_settings.limit
-        return to_items(await self._store.run(self._window() if limit is None or limit < 0 else self._newest(limit)))
+        items = await self._store.run(self._read(limit))
+        self._stored.update(map(convert.fingerprint, items))
+        return cast(list[TResponseInputItem], items)
 
     async def add_items(self, items: list[TResponseInputItem]) -> None:
-        # A format would deduplicate by ID, but some model providers give all their items the same one.
-        for start in range(0, len(items), shared.EVENTS_MAX):
-            await self._store.run(self._chat.append(items[start : start + shared.EVENTS_MAX]))
+        """Appends the items. In a reply, its end stores the model's last message."""
+        await self._store.run(self._add(cast(list[Json], items)))
+        self._stored.update(map(convert.fingerprint, cast(list[Json], items)))
 
     async def pop_item(self) -> TResponseInputItem | None:
         """Rewinds the newest item, which stays in the log."""
-        return await self._store.run(self._pop())
+        return cast(TResponseInputItem | None, await self._store.run(self._pop()))
 
     async def clear_session(self) -> None:
         """Erases the conversation, and creates an empty one."""
         await self._store.run(self._clear())
 
-    def run_config(self, **options: Any) -> RunConfig:
-        """A `RunConfig` that also keeps a long run within the budget. It overrides the input filters of handoffs."""
-        return RunConfig(call_model_input_filter=self._filter, **options)
+    async def _add(self, items: list[Json]) -> None:
+        # A format would deduplicate by ID, but some model providers give all their items the same one.
+        run = saving.get() or Run(self._chat, format=None)
+        # These are the last messages of an earlier run in the same reply.
+        waiting = run.reply._final if run.reply and not run.reply._has_ended else []
+        is_last = bool(items) and items[-1].get("role") == "assistant" and items[-1].get("type") == "message"
+        is_last = is_last and not any(convert.call_id(item) or item.get("role") == "user" for item in items)
+        if (waiting or items) and not (is_last and run.end_with(waiting + items)):
+            await run.append(waiting + list(map(convert.to_event, items)))
 
-    async def _filter(self, call: CallModelData[Any]) -> ModelInputData:
-        # Only tool results are sure to be saved by now: a streamed run saves its user message after this call.
-        last = cast(Json, call.model_data.input[-1]) if call.model_data.input else {}
-        if not str(last.get("type")).endswith("_output"):
-            return call.model_data
-        items = cast(list[Json], to_items(await self._store.run(shared.fitting_window(self._chat))))
-        if not any(item.get("type") == last["type"] and item.get("call_id") == last.get("call_id") for item in items):
-            return call.model_data
-        # The SDK removes its own fields from a session's items, but not from a filter's.
-        items = [
-            {k: v for k, v in item.items() if not k.startswith("_agents_") and k != "created_by"} for item in items
-        ]
-        return ModelInputData(cast(list[TResponseInputItem], items), call.model_data.instructions)
-
-    async def _window(self) -> list[Json]:
+    async def _read(self, limit: int | None) -> list[Json]:
+        await self._add([])
+        if limit is not None and limit >= 0:
+            return (await convert.to_items(self._chat, await convert.newest(self._chat, limit)))[-limit:]
         # `over_budget` is no error here: it is about the previous run, and this one brings a new user message.
         try:
-            return cast(list[Json], (await self._chat.window())["messages"])
+            window = await self._chat.window()
         except Refused as rejection:
             if rejection.code != "not_found":
                 raise
             return []
+        # The server cannot tell which encrypted items belong together, so they are in no window.
+        is_current = window["messages"] and window["messages"][-1]["seq"] == window["version"]
+        if not is_current and any(map(convert.is_opaque, await convert.newest(self._chat, 1))):
+            return await self._read(sys.maxsize)
+        return [item for _, item in await convert.window_items(self._chat, window)]
 
-    async def _newest(self, limit: int) -> list[Json]:
-        newest: list[Json] = []
-        events = self._chat.events(order="desc", include_taken_back=False, limit=min(limit + 1, shared.EVENTS_MAX))
-        async with aclosing(events):
-            async for event in events:
-                if len(newest) == limit:
-                    break
-                if not is_note(event):
-                    newest.append(event)
-        return newest[::-1]
-
-    async def _pop(self) -> TResponseInputItem | None:
-        while await self._newest(1) and (events := (await self._chat.rewind(-1))["events"]):
-            if not is_note(events[0]):
-                return cast(TResponseInputItem, to_item(events[0], {}))
+    async def _pop(self) -> Json | None:
+        for event in await convert.newest(self._chat, 1):
+            items = await convert.to_items(self._chat, [event])
+            # Notes and redacted messages that follow the item are rewound with it.
+            while (events := (await self._chat.rewind(-1))["events"]) and not convert.is_item(events[0]):
+                pass
+            if events:
+                return items[-1] if items and events[0]["seq"] == event["seq"] else convert.to_item(events[0], {})
         return None
 
     async def _clear(self) -> None:
@@ -113,28 +199,3 @@ class FastpacaSession(SessionABC):
             if rejection.code != "not_found":
                 raise
         await self._store.client.put(self.session_id, **self._store.settings)
-
-
-def to_items(events: list[Json]) -> list[TResponseInputItem]:
-    calls: dict[str, str] = {}
-    items = []
-    for event, following in zip(events, [*events[1:], None], strict=False):
-        item = to_item(event, calls)
-        if "call_id" in item and str(item.get("type")).endswith("_call"):
-            calls[item["call_id"]] = item["type"]
-        # OpenAI rejects reasoning whose reply is gone, such as a redacted one.
-        if item.get("type") != "reasoning" or following is None or following["role"] == "assistant":
-            items.append(cast(TResponseInputItem, item))
-    return items
-
-
-def to_item(event: Json, calls: dict[str, str]) -> Json:
-    """Undoes the stored form. `calls` has the type of each earlier tool call."""
-    parts: list[Json] = event["parts"]
-    if event.get("erased"):
-        call = parts[0].get("tool_use_id", "")
-        return {"type": f"{calls.get(call, 'function_call')}_output", "call_id": call, "output": "erased"}
-    if event.get("sent_as") == "item":
-        return parts[0]
-    item = {name: value for name, value in event.items() if name not in STORED_FIELDS and not name.startswith("sent_")}
-    return item | {"content": parts if event.get("sent_as") == "content" else shared.text_of(parts)}

@@ -54,6 +54,11 @@ def openai_response(request):
     return {"id": "r", "object": "response", "created_at": 1, "model": "m", "status": "completed", "output": [item]}
 
 
+def openai_chunks(request):
+    deltas = [{"type": "response.output_text.delta", "delta": piece} for piece in re.findall(r"\S+ ?", text(request))]
+    return [*deltas, {"type": "response.completed", "response": openai_response(request)}]
+
+
 def server_sent_events(chunks):
     return "".join(f"event: {chunk.get('type', 'message')}\ndata: {json.dumps(chunk)}\n\n" for chunk in chunks)
 
@@ -61,7 +66,9 @@ def server_sent_events(chunks):
 class Handler(BaseHTTPRequestHandler):
     def do_POST(self):
         request = json.loads(self.rfile.read(int(self.headers["content-length"])))
-        if request.get("stream"):
+        if request.get("stream") and "input" in request:
+            kind, body = "text/event-stream", server_sent_events(openai_chunks(request))
+        elif request.get("stream"):
             kind, body = "text/event-stream", server_sent_events(anthropic_chunks(re.findall(r"\S+ ?", text(request))))
         else:
             respond = openai_response if "input" in request else anthropic_message

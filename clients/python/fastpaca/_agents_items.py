@@ -1,0 +1,156 @@
+"""Converts between events and the items of the OpenAI Agents SDK, which are those of OpenAI's Responses API."""
+
+from __future__ import annotations
+
+import hashlib
+import json
+from collections.abc import Iterator
+from contextlib import aclosing, suppress
+
+from ._adapters import EVENTS_MAX, text_of
+from ._conversation import AsyncConversation, is_note
+from ._http import Refused, path
+from ._types import Json
+
+# What the server adds to a message.
+STORED_FIELDS = {"seq", "to_seq", "parts", "metadata", "token_count", "inserted_at", "created_at", "taken_back"}
+# Fields that the SDK or this adapter removes before a model sees an item.
+UNSTABLE_FIELDS = ("id", "status", "metadata", "created_by", "_agents_tool_description", "_agents_tool_title")
+ROLES = ("user", "assistant", "system", "developer")
+CONTENT_TYPES = ("input_text", "input_image", "input_file", "input_audio", "output_text", "refusal")
+# The note that holds an item which the server cannot read, such as an encrypted one.
+OPAQUE = "data-agents-item"
+
+
+def fingerprint(item: Json) -> str:
+    stable = {name: value for name, value in item.items() if name not in UNSTABLE_FIELDS}
+    return hashlib.sha256(json.dumps(stable, sort_keys=True, default=str).encode()).hexdigest()[:24]
+
+
+def is_result(item: Json) -> bool:
+    return str(item.get("type")).endswith(("_output", "approval_response"))
+
+
+def call_id(item: Json) -> str | None:
+    """What links a call that the application must handle to its result."""
+    is_request = item.get("type") == "mcp_approval_request"
+    return item.get("id") if is_request else item.get("call_id") or item.get("approval_request_id")
+
+
+def identity(item: Json) -> str:
+    """Stays the same if a result is shortened or redacted."""
+    return f"{item.get('type')}:{call_id(item)}" if call_id(item) else fingerprint(item)
+
+
+def without_orphans(items: list[Json]) -> list[Json]:
+    """Providers reject a result whose call is missing."""
+    calls = {item.get("call_id") for item in items if not is_result(item)}
+    return [item for item in items if not is_result(item) or not item.get("call_id") or item["call_id"] in calls]
+
+
+def to_event(item: Json) -> Json:
+    is_readable = item.keys() & {"role", "type"}
+    return item if is_readable else {"role": "assistant", "parts": [{"type": OPAQUE, "data": item}]}
+
+
+def is_opaque(event: Json) -> bool:
+    return any(part["type"] == OPAQUE for part in event["parts"])
+
+
+def is_item(event: Json) -> bool:
+    return is_opaque(event) or not is_note(event)
+
+
+async def newest(chat: AsyncConversation, limit: int) -> list[Json]:
+    """The newest events that are items, oldest first."""
+    found: list[Json] = []
+    async with aclosing(chat.events(order="desc", include_taken_back=False, limit=min(limit + 1, EVENTS_MAX))) as log:
+        async for event in log:
+            if len(found) < limit and is_item(event):
+                found.append(event)
+            if len(found) == limit:
+                break
+    return found[::-1]
+
+
+async def to_items(chat: AsyncConversation, events: list[Json]) -> list[Json]:
+    return [item for _, item in await with_events(chat, events)]
+
+
+async def with_events(chat: AsyncConversation, events: list[Json]) -> list[tuple[Json | None, Json]]:
+    """The items, each with its event unless the server has translated it from another format."""
+    calls: dict[str, str] = {}
+    found: list[tuple[Json | None, Json]] = []
+    for group in groups(events):
+        if any(map(is_foreign, group)):
+            query = {"format": "openai-responses", "from_seq": group[0]["seq"], "to_seq": group[-1]["seq"]}
+            translated = await chat._http.json("GET", path(chat.id, "transcript"), **query)
+            found += [(None, item) for item in translated["request"]["input"]]
+            continue
+        for event in group:
+            item = to_item(event, calls)
+            if "call_id" in item and not is_result(item):
+                calls[item["call_id"]] = item["type"]
+            # OpenAI rejects reasoning whose reply is gone, such as a redacted one.
+            while event["role"] != "assistant" and found and found[-1][1].get("type") == "reasoning":
+                found.pop()
+            found.append((event, item))
+    return found
+
+
+async def window_items(chat: AsyncConversation, window: Json) -> list[tuple[Json | None, Json]]:
+    found = await with_events(chat, window["messages"])
+    if window.get("omitted") and any(event is None for event, _ in found):
+        # The transcript has whole results where the window has shortened them.
+        with suppress(Refused):
+            request = (await chat.window(format="openai-responses", at_version=window["version"]))["request"]
+            results = {identity(item): item for item in request["input"] if is_result(item)}
+            return [(event, item if event else results.get(identity(item), item)) for event, item in found]
+    return found
+
+
+def groups(events: list[Json]) -> Iterator[list[Json]]:
+    """Splits events into ranges that can be translated in one request. Summaries and the SDK's items stand alone."""
+
+    def stands_alone(event: Json) -> bool:
+        return "to_seq" in event or "type" in event or event.get("sent_as") == "item" or is_opaque(event)
+
+    group: list[Json] = []
+    for event in events:
+        # A range must not span what the window leaves out, which never lies between a call and its result.
+        has_results = any(part["type"] in ("tool_result", "toolResult", "functionResponse") for part in event["parts"])
+        follows = group and (event["seq"] == group[-1]["seq"] + 1 or event["role"] == "tool" or has_results)
+        if group and (not follows or stands_alone(event) or stands_alone(group[-1])):
+            yield group
+            group = []
+        group.append(event)
+    if group:
+        yield group
+
+
+def is_foreign(event: Json) -> bool:
+    """Whether the event was stored in a form that the Responses API rejects."""
+    if "to_seq" in event or event.get("erased") or event.get("sent_as") == "item" or is_opaque(event):
+        return False
+    if event.get("type") == "message":
+        return event.get("sent_format") == "anthropic" or "stop_reason" in event
+    types = CONTENT_TYPES if event.get("sent_as") == "content" else ("text",)
+    is_plain = own_fields(event).keys() <= {"role", "status", "phase"} and event["role"] in ROLES
+    return not is_plain or any(part["type"] not in types for part in event["parts"])
+
+
+def own_fields(event: Json) -> Json:
+    return {name: value for name, value in event.items() if name not in STORED_FIELDS and not name.startswith("sent_")}
+
+
+def to_item(event: Json, calls: dict[str, str]) -> Json:
+    """Undoes the stored form. `calls` has the type of each earlier tool call."""
+    parts: list[Json] = event["parts"]
+    if event.get("erased"):
+        call = parts[0].get("tool_use_id", "")
+        return {"type": f"{calls.get(call, 'function_call')}_output", "call_id": call, "output": "erased"}
+    if is_opaque(event):
+        return dict(parts[0]["data"])
+    if event.get("sent_as") == "item":
+        return parts[0]
+    return own_fields(event) | {"content": parts if event.get("sent_as") == "content" else text_of(parts)}

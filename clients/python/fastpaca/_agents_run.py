@@ -1,0 +1,319 @@
+"""One run of the OpenAI Agents SDK, whose tools run at most once.
+
+The SDK saves a model's response together with the results of its calls, so a run that ends in between would leave no
+trace of them. Here, the response is saved before its first tool starts, and each result when its tool ends. What the
+SDK saves afterwards is stored only if it is still missing.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextvars
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Mapping
+from concurrent.futures import Future, InvalidStateError
+from contextlib import aclosing, asynccontextmanager, suppress
+from dataclasses import dataclass, field, replace
+from typing import TYPE_CHECKING, Any, cast
+
+from agents import (
+    Agent,
+    AgentHookContext,
+    FunctionTool,
+    ItemHelpers,
+    ModelResponse,
+    RunConfig,
+    RunContextWrapper,
+    RunHooks,
+    Runner,
+    RunResultStreaming,
+    RunState,
+    Tool,
+    TResponseInputItem,
+    UserError,
+)
+from agents.memory.session import await_session_mutation
+from agents.tool_context import ToolContext
+
+from ._adapters import digest
+from ._agents_input import AWAITS_MODEL, Input, resolved
+from ._agents_items import call_id, identity, is_item, is_result, to_item
+from ._http import Refused
+from ._run import Run
+from ._types import Json
+
+if TYPE_CHECKING:
+    from .openai_agents import FastpacaSession
+
+RunInput = str | list[TResponseInputItem] | RunState[Any]
+OnResult = Callable[[RunResultStreaming], object]
+
+INTERRUPTED = "Interrupted: the run ended before this call had a result."
+# The note that says that an approved tool may have started.
+RESUMED = "data-agents-resumed"
+
+# Tells `FastpacaSession.add_items`, which a subclass may override, for which run it saves.
+saving: contextvars.ContextVar[Run | None] = contextvars.ContextVar("fastpaca_agents_run", default=None)
+
+
+@dataclass
+class Round:
+    """The model's last response in the log, and what follows it."""
+
+    items: list[Json] = field(default_factory=list)
+    resumed: list[str] = field(default_factory=list)
+
+    def open_calls(self, new: list[Json]) -> list[Json]:
+        done = {call_id(item) for item in self.items + new if is_result(item)}
+        return [item for item in self.items if call_id(item) and call_id(item) not in done]
+
+
+class AgentRun(RunHooks[Any]):
+    """The hooks and the session that the SDK gets for one run. `options` are the application's, for `Runner`."""
+
+    def __init__(self, session: FastpacaSession, options: Mapping[str, Any]) -> None:
+        options = dict(options)
+        metadata = options.pop("metadata", None)
+        self.session_id, self.session_settings = session.session_id, session.session_settings
+        self._session, self._chat, self._call, self._metadata = session, session._chat, session._store.run, metadata
+        self._hooks: RunHooks[Any] = options.get("hooks") or RunHooks()
+        config = options.get("run_config") or {}
+        self._config: Json = vars(config) if isinstance(config, RunConfig) else config
+        self._input = Input(session, self._config)
+        callbacks = self._input.callbacks()
+        config = replace(config, **callbacks) if isinstance(config, RunConfig) else config | callbacks
+        self.options: Json = {**options, "session": self, "hooks": self, "run_config": config}
+        # True once the run's input is in the log, and false if the run ends before that.
+        self.started = Future[bool]()
+        self._saving = asyncio.Lock()
+        # What must be saved before a tool starts, and what of the last response and its results was saved early.
+        self._before_tools: list[Json] = []
+        self._saved: set[str] = set()
+        self._awaits_model = False
+        self._reasoning_ids = self._config.get("reasoning_item_id_policy")
+
+    @asynccontextmanager
+    async def holding_the_turn(self, input: RunInput) -> AsyncIterator[None]:
+        """Raises `replying` if another run has the turn, and `moved_on` if an approval is outdated."""
+        self._run = Run(self._chat, metadata=self._metadata, format=None)
+        try:
+            await await_session_mutation(self._begin(input))
+            yield
+        except UserError as error:
+            # The SDK wraps what a hook raises.
+            if isinstance(error.__cause__, Refused):
+                raise error.__cause__ from None
+            raise
+        finally:
+            self._mark_started(False)
+            await await_session_mutation(self._end())
+
+    async def _begin(self, input: RunInput) -> None:
+        if isinstance(input, RunState):
+            # An outdated approval must not stop the reply of a later turn.
+            self._check_pause(input, await self._call(self._last_round()))
+        await self._call(self._lock())
+        last = await self._call(self._last_round())
+        if isinstance(input, RunState):
+            self._saved = set(map(identity, last.items))
+            self._awaits_model = getattr(input._current_agent, "tool_use_behavior", None) == "run_llm_again"
+            self._reasoning_ids = self._reasoning_ids or input._reasoning_item_id_policy
+            if self._check_pause(input, last):
+                await self._save(self._before_tools)
+            self._mark_started(True)
+            return
+        # The SDK would hide these calls from the model, which might then repeat them.
+        calls = last.open_calls([] if isinstance(input, str) else cast(list[Json], input))
+        await self._store(
+            [
+                {"type": f"{call['type']}_output", "call_id": call["call_id"], "output": INTERRUPTED}
+                for call in calls
+                if call["type"] in ("function_call", "custom_tool_call") and not call.get("async")
+            ],
+            awaits_model=True,
+        )
+
+    async def _lock(self) -> None:
+        try:
+            await self._run.lock()
+        except Refused as rejection:
+            if rejection.code != "not_found":
+                raise
+            await self._chat.sync([], format="openai-responses", metadata=self._metadata, base_version=0, partial=True)
+            await self._run.lock()
+
+    async def _end(self) -> None:
+        async with self._saving:
+            await self._call(self._run.unlock())
+
+    async def _last_round(self) -> Round:
+        last = Round()
+        async with aclosing(self._chat.events(order="desc", include_taken_back=False, limit=20)) as log:
+            async for event in log:
+                last.resumed += [part["data"] for part in event["parts"] if part["type"] == RESUMED]
+                if not is_item(event):
+                    continue
+                has_response = any(call_id(item) and not is_result(item) for item in last.items)
+                is_finished = last.items and last.items[-1].get("role") == "assistant"
+                if event["role"] == "user" or (event["role"] == "tool" and (has_response or is_finished)):
+                    break
+                last.items.insert(0, to_item(event, {}))
+        return last
+
+    def _check_pause(self, state: RunState[Any], last: Round) -> bool:
+        """Raises unless the log still waits for the state's approvals. True if one is of an agent that is a tool."""
+        asked = {same_call(dict(each.raw_item)) for each in state.get_interruptions()}
+        if not asked:
+            return False
+        pause = digest(sorted(asked))
+        response = set(map(same_call, cast(list[Json], state._model_responses[-1].to_input_items())))
+        waiting = response & set(map(same_call, last.open_calls([])))
+        if not waiting or pause in last.resumed or not response & asked <= waiting:
+            message = f"{self.session_id!r} no longer waits for this approval"
+            raise Refused(409, {"error": "moved_on", "message": message})
+        self._before_tools = [{"role": "assistant", "parts": [{"type": RESUMED, "data": pause}]}]
+        # No hook announces the tools of such an agent.
+        return not asked <= response
+
+    def _mark_started(self, has_started: bool) -> None:
+        with suppress(InvalidStateError):
+            self.started.set_result(has_started)
+
+    def _guards_output(self, agent: Agent[Any]) -> bool:
+        return bool(agent.output_guardrails or self._config.get("output_guardrails"))
+
+    def _guards_results(self, agent: Agent[Any]) -> bool:
+        return self._guards_output(agent) and agent.tool_use_behavior != "run_llm_again"
+
+    async def _save(self, items: list[Json], *, is_early: bool = True) -> None:
+        """Saves what is missing. A cancelled run waits for that, since the items may tell of a tool that has run."""
+
+        async def save() -> None:
+            async with self._saving:
+                missing = [item for item in items if identity(item) not in self._saved]
+                await self._store(missing, awaits_model=self._awaits_model)
+                self._saved.update(map(identity, missing if is_early else []))
+
+        await await_session_mutation(save())
+
+    async def _store(self, items: list[Json], *, awaits_model: bool) -> None:
+        items = [item | {"metadata": AWAITS_MODEL} if awaits_model and is_result(item) else item for item in items]
+        if items:
+            # Every caller is a task of its own, so the variable needs no reset.
+            saving.set(self._run)
+            await self._session.add_items(cast(list[TResponseInputItem], items))
+
+    @asynccontextmanager
+    async def streamed(self, agent: Agent[Any], input: RunInput) -> AsyncIterator[RunResultStreaming]:
+        async with self.holding_the_turn(input):
+            result = Runner.run_streamed(agent, input, **self.options)
+            try:
+                yield result
+            finally:
+                if (task := result.run_loop_task) is not None and not task.done():
+                    result.cancel()
+                    await asyncio.wait([task])
+
+    async def text(self, agent: Agent[Any], input: RunInput, on_result: OnResult | None) -> AsyncGenerator[str, None]:
+        """The model's text. A stop stores what a reply has, so text waits for the guardrails that may reject it."""
+        guardrails = agent.input_guardrails + (self._config.get("input_guardrails") or [])
+        input_guardrails, held = 0 if isinstance(input, RunState) else len(guardrails), list[str]()
+        async with (
+            self.streamed(agent, input) as result,
+            aclosing(cast(AsyncGenerator[Any, None], result.stream_events())) as events,
+        ):
+            agent = result.current_agent
+            try:
+                async for event in events:
+                    if event.type == "agent_updated_stream_event":
+                        agent = event.new_agent
+                    elif event.type == "raw_response_event" and event.data.type == "response.output_text.delta":
+                        held.append(event.data.delta)
+                    passed = sum(not each.output.tripwire_triggered for each in result.input_guardrail_results)
+                    while held and passed >= input_guardrails and not self._guards_output(agent):
+                        yield held.pop(0)
+            except GeneratorExit:
+                # Otherwise closing the events would wait for the end of the run.
+                result.cancel()
+                raise
+            except Exception:
+                # The SDK stores nothing of a failed model call, so that the run can be retried.
+                with suppress(Refused):
+                    await self._call(self._run.discard_text())
+                raise
+        for piece in held:
+            yield piece
+        if on_result is not None:
+            await resolved(on_result(result))
+
+    # The SDK's `Session`.
+
+    async def get_items(self, limit: int | None = None) -> list[TResponseInputItem]:
+        return await self._session.get_items(limit)
+
+    async def add_items(self, items: list[TResponseInputItem]) -> None:
+        await self._save(cast(list[Json], items), is_early=False)
+        self._mark_started(True)
+
+    async def pop_item(self) -> TResponseInputItem | None:
+        return await self._session.pop_item()
+
+    async def clear_session(self) -> None:
+        await self._session.clear_session()
+
+    # The SDK's `RunHooks`.
+
+    async def on_llm_start(
+        self,
+        context: RunContextWrapper[Any],
+        agent: Agent[Any],
+        system_prompt: str | None,
+        input_items: list[TResponseInputItem],
+    ) -> None:
+        if not self._input.is_new:
+            self._mark_started(True)
+        await self._call(self._run.check())
+        await self._hooks.on_llm_start(context, agent, system_prompt, input_items)
+
+    async def on_llm_end(self, context: RunContextWrapper[Any], agent: Agent[Any], response: ModelResponse) -> None:
+        await self._hooks.on_llm_end(context, agent, response)
+        self._before_tools, self._saved = cast(list[Json], response.to_input_items()), set()
+        self._awaits_model = agent.tool_use_behavior == "run_llm_again"
+        for item in self._before_tools:
+            if item.get("type") == "reasoning" and self._reasoning_ids == "omit":
+                item.pop("id", None)
+        # The SDK saves nothing when such an agent pauses, but an approval is only valid for a call in the log.
+        if self._guards_results(agent) and any(map(call_id, self._before_tools)):
+            await self._save(self._before_tools)
+
+    async def on_tool_start(self, context: RunContextWrapper[Any], agent: Agent[Any], tool: Tool) -> None:
+        await self._hooks.on_tool_start(context, agent, tool)
+        await self._save(self._before_tools)
+        await self._call(self._run.check())
+
+    async def on_tool_end(self, context: RunContextWrapper[Any], agent: Agent[Any], tool: Tool, result: object) -> None:
+        call = context.tool_call if isinstance(context, ToolContext) else None
+        if isinstance(tool, FunctionTool) and call is not None and not self._guards_results(agent):
+            # An error message does not fit the tool's schema. The SDK saves it later.
+            with suppress(UserError):
+                output = ItemHelpers.tool_call_output_item(
+                    call,
+                    result,
+                    output_json_schema=tool.output_json_schema,
+                    output_type_adapter=tool._output_type_adapter,
+                )
+                await self._save([dict(output)])
+        await self._hooks.on_tool_end(context, agent, tool, result)
+
+    async def on_agent_start(self, context: AgentHookContext[Any], agent: Agent[Any]) -> None:
+        await self._hooks.on_agent_start(context, agent)
+
+    async def on_agent_end(self, context: AgentHookContext[Any], agent: Agent[Any], output: Any) -> None:
+        await self._hooks.on_agent_end(context, agent, output)
+
+    async def on_handoff(self, context: RunContextWrapper[Any], from_agent: Agent[Any], to_agent: Agent[Any]) -> None:
+        await self._hooks.on_handoff(context, from_agent, to_agent)
+
+
+def same_call(call: Json) -> str:
+    """Some models give every call the same ID."""
+    return digest([call_id(call), call.get("name"), call.get("arguments")])
