@@ -1,18 +1,32 @@
 // One conversation, with its format, settings and summariser given once.
 
 import type { Fastpaca } from "./client.js";
-import { isRefused, path, randomId, segment } from "./http.js";
+import { isRefused, path, randomId, segment, sleep } from "./http.js";
 import { withInstructions } from "./instructions.js";
 import { Reply, ReplyOptions, Source } from "./reply.js";
+import { warnOfIgnored } from "./settings.js";
 import { Summarise, summariseByPlan } from "./summaries.js";
+import { SyncBase } from "./sync.js";
 import type { TokenOptions } from "./token.js";
 import { Transcript, watch, WatchOptions } from "./transcript.js";
 import type {
-  Appended, AppendOptions, Conversation, FollowOptions, Format, Frame, LogEvent, Outcome, Part, Query, RewindOptions,
-  Rewound, Settings, Window,
+  Appended, AppendOptions, Conversation, EventsOptions, FollowOptions, Format, FormattedEvent, Frame, LogEvent, Outcome, Part,
+  RequestOptions, RewindOptions, Rewound, Settings, Synced, SyncOptions, Window, WindowOptions,
 } from "./types.js";
 
-/** The settings apply only if an append creates the conversation. `update` changes them. */
+/** How often `stop` looks for a reply that has not begun yet. */
+const STOP_POLL_MS = 100;
+
+/** A list as the first argument belongs to the other form of `append`, which checks the options. */
+type Spread<Messages extends object[]> = Messages & (Messages extends [infer First, unknown] ? NotList<First> : unknown);
+type NotList<T> = T extends readonly unknown[] ? never : unknown;
+
+export interface StopOptions {
+  /** If no reply is open, waits this long for one to begin. A browser's stop can overtake its own request. */
+  wait_seconds?: number;
+}
+
+/** The settings apply when the conversation is created. If it has others, a warning is logged: `update` changes them. */
 export interface ChatOptions extends Settings {
   /** The format of the messages that you append, and of the requests that you get. */
   format?: Format;
@@ -24,6 +38,7 @@ export class Chat {
   private readonly format?: Format;
   private readonly summariser?: Summarise;
   private readonly settings: Settings;
+  private readonly base = new SyncBase();
 
   /** @internal */
   constructor(private readonly client: Fastpaca, readonly id: string, private readonly options: ChatOptions) {
@@ -32,11 +47,28 @@ export class Chat {
 
   /** Appends messages as your SDK has them, atomically and exactly once. To add options, pass a list. */
   append(messages: object[], options?: AppendOptions): Promise<Appended>;
-  append(...messages: object[]): Promise<Appended>;
+  append<Messages extends object[]>(...messages: Spread<Messages>): Promise<Appended>;
   append(...given: (object | undefined)[]): Promise<Appended> {
     const [messages, options] = Array.isArray(given[0]) ? [given[0], given[1]] : [given];
     const defaults = { format: this.format, create: this.settings };
-    return this.client.append(this.id, messages.length === 1 ? messages[0] : messages, { ...defaults, ...options });
+    return this.checked(this.client.append(this.id, messages.length === 1 ? messages[0] : messages, { ...defaults, ...options }));
+  }
+
+  /**
+   * Makes the transcript end with a history that you hold, atomically. If the list only extends the last one of
+   * this handle, just the rest is sent.
+   */
+  async sync(messages: readonly object[], { format = this.format, ...options }: SyncOptions = {}): Promise<Synced> {
+    if (format === undefined) throw new TypeError("a sync needs a format: conversation(id, { format })");
+    const send = (list: readonly object[], base: SyncOptions) =>
+      this.client.sync(this.id, list, { create: this.settings, ...options, ...base, format });
+    return this.checked(this.base.sync(messages, options, send));
+  }
+
+  private async checked<Written extends { created?: boolean }>(write: Promise<Written>): Promise<Written> {
+    const written = await write;
+    await warnOfIgnored(this.client, this.id, this.settings, written.created);
+    return written;
   }
 
   /** Appends data that no model sees, such as a rating, as an event with one part of the type `data-KIND`. */
@@ -48,8 +80,9 @@ export class Chat {
    * The next request for the model, to spread into the call of its SDK. Pass `instructions` here: given to the
    * SDK, they would replace the summaries. Other options go to the window's query.
    */
-  async request({ instructions, format = this.format, ...query }: Query & { instructions?: string; format?: Format } = {}): Promise<any> {
+  async request({ instructions, format = this.format, ...query }: RequestOptions & { instructions?: string } = {}): Promise<any> {
     if (format === undefined) throw new TypeError("a request needs a format: conversation(id, { format })");
+    await warnOfIgnored(this.client, this.id, this.settings);
     const { request } = this.summariseIfDue(await this.client.window(this.id, { ...query, format }));
     const { systemInstruction, ...rest } = instructions ? withInstructions(format, request, instructions) : request;
     // Gemini's SDK ignores the field anywhere else.
@@ -57,18 +90,24 @@ export class Chat {
   }
 
   /** The window's messages in their stored form. */
-  async window(query: Query = {}): Promise<Window> {
+  async window(query: WindowOptions = {}): Promise<Window> {
+    await warnOfIgnored(this.client, this.id, this.settings);
     return this.summariseIfDue(await this.client.window(this.id, query));
   }
 
-  /** All messages as they were appended, without notes and rewound or redacted messages. */
+  /**
+   * All messages as they were appended, without notes and rewound or redacted messages. If some are in another
+   * format than the conversation's, the server translates the transcript.
+   */
   async messages<Message = any>(): Promise<Message[]> {
     const messages: Message[] = [];
     const query = { format: this.format, include_taken_back: false };
     try {
       for await (const event of this.client.events<any>(this.id, 1, undefined, query)) {
         const message = this.format ? event.message : event;
-        if (!event.erased && !message.erased && !isNote(message)) messages.push(message);
+        if (event.erased || message.erased || isNote(message)) continue;
+        if (event.format === null) return await this.translated();
+        messages.push(message);
       }
     } catch (error) {
       if (isRefused(error, "not_found")) return [];
@@ -77,8 +116,15 @@ export class Chat {
     return messages;
   }
 
+  private async translated(): Promise<any[]> {
+    const { request } = await this.client.http.json<{ request: any }>("GET", path(this.id, "/transcript", { format: this.format }));
+    return request.messages ?? request.input ?? request.contents;
+  }
+
   /** The log in its stored form, including rewound events. */
-  events(query: Query & { from_seq?: number; to_seq?: number } = {}): AsyncGenerator<LogEvent> {
+  events(query: EventsOptions & { from_seq?: number; to_seq?: number; format: Format }): AsyncGenerator<FormattedEvent & LogEvent>;
+  events(query?: EventsOptions & { from_seq?: number; to_seq?: number }): AsyncGenerator<LogEvent>;
+  events(query: EventsOptions & { from_seq?: number; to_seq?: number } = {}): AsyncGenerator<LogEvent> {
     const { from_seq, to_seq, ...rest } = query;
     return this.client.events(this.id, from_seq, to_seq, rest);
   }
@@ -91,10 +137,21 @@ export class Chat {
   }
 
   /** Stops the open replies, or the one with this ID, wherever they are being written. Their text stays. */
-  async stop(reply?: string): Promise<Outcome[]> {
+  async stop(which: string | StopOptions = {}): Promise<Outcome[]> {
     const { http } = this.client;
-    const open = reply ? [{ id: reply }] : (await http.json<{ replies: { id: string }[] }>("GET", path(this.id, "/replies"))).replies;
+    const open = which && typeof which === "string" ? [{ id: which }] : await this.openReplies(Object(which));
     return Promise.all(open.map(({ id }) => http.json<Outcome>("POST", path(this.id, `/replies/${segment(id)}/stop`))));
+  }
+
+  private async openReplies({ wait_seconds = 0, ...unknown }: StopOptions): Promise<{ id: string }[]> {
+    const { http } = this.client;
+    http.warnOfUnknown("stop", unknown);
+    for (const deadline = Date.now() + 1000 * wait_seconds; ; await sleep(STOP_POLL_MS)) {
+      const { replies } = await http.json<{ replies: { id: string }[] }>("GET", path(this.id, "/replies"))
+        // The request that is awaited may also create the conversation.
+        .catch((error) => (wait_seconds > 0 && isRefused(error, "not_found") ? { replies: [] } : Promise.reject(error)));
+      if (replies.length > 0 || Date.now() >= deadline) return replies;
+    }
   }
 
   /** Writes the summaries that are due, after any that are being written, and returns how many. */
@@ -109,9 +166,14 @@ export class Chat {
 
   private summariseIfDue<W extends { compaction_due?: boolean }>(window: W): W {
     if (window.compaction_due && this.summariser && !this.client.jobs.has(`summary ${this.id}`)) {
-      this.summarise().catch((error) => console.warn(`fastpaca: could not summarise ${this.id}:`, error));
+      void this.summariseOrWarn();
     }
     return window;
+  }
+
+  /** @internal */
+  async summariseOrWarn(): Promise<void> {
+    if (this.summariser) await this.summarise().catch((error) => console.warn(`fastpaca: could not summarise ${this.id}:`, error));
   }
 
   /** What a page shows, again after each change. Ends when the conversation is deleted or erased. */
@@ -154,7 +216,7 @@ export class Chat {
   }
 }
 
-/** An AI SDK message may have only data parts too, but it has an ID. */
-function isNote({ id, parts }: { id?: string; parts?: Part[] }): boolean {
+/** @internal An AI SDK message may have only data parts too, but it has an ID. */
+export function isNote({ id, parts }: { id?: string; parts?: Part[] }): boolean {
   return id === undefined && parts?.length === 1 && parts[0].type?.startsWith("data-");
 }

@@ -4,10 +4,10 @@ import { Chat, ChatOptions } from "./chat.js";
 import { follow } from "./follow.js";
 import { Credential, Http, isRefused, path, randomId, search, segment } from "./http.js";
 import { STALE_MAX } from "./summaries.js";
-import { Scope, sign, TokenOptions } from "./token.js";
+import { Scope, sign, TOKEN_OPTIONS, TokenOptions } from "./token.js";
 import type {
-  Appended, AppendOptions, Conversation, FollowOptions, Frame, ListOptions, LogEvent, Metadata, NewEvent, NextRequest,
-  Query, RewindOptions, Rewound, Settings, Window,
+  Appended, AppendOptions, Conversation, ConversationPage, EventsOptions, FollowOptions, Format, Frame, ListOptions, LogEvent,
+  Metadata, NewEvent, NextRequest, PutOptions, RequestOptions, RewindOptions, Rewound, Synced, SyncOptions, Window, WindowOptions,
 } from "./types.js";
 
 const PAGE_MAX = 1_000;
@@ -17,28 +17,41 @@ function variable(name: string): string | undefined {
   return (globalThis as { process?: { env?: Record<string, string> } }).process?.env?.[name] || undefined;
 }
 
+function nodeUrls(given: string | readonly string[]): string[] {
+  const listed = (typeof given === "string" ? given.split(",") : given).map((url) => url.trim()).filter(Boolean);
+  // A page may name a path of its own origin, or "" for the origin itself.
+  if (listed.length === 0 && given !== "") throw new TypeError("the list of URLs is empty");
+  const wrong = listed.find((url) => !/^(https?:\/\/|\/)/i.test(url));
+  if (wrong) throw new TypeError(`"${wrong}" must begin with http:// or https://`);
+  return given === "" ? [""] : listed.map((url) => url.replace(/\/+$/, ""));
+}
+
 export class Fastpaca {
+  /** The first of `urls`. */
   readonly url: string;
+  readonly urls: readonly string[];
   /** @internal */
   readonly http: Http;
   /** @internal The replies and summaries that `close` waits for. None of them rejects. */
   readonly jobs = new Map<string, Promise<unknown>>();
+  /** @internal The conversations whose settings were compared with those of a handle, and those settings. */
+  readonly checked = new Set<string>();
   readonly #key?: Credential;
   readonly #keyName?: string;
 
   /**
-   * @param url `FASTPACA_URL` by default, or else `http://localhost:4000`.
+   * @param url One node, or several as a list or with commas. `FASTPACA_URL` by default, or else `http://localhost:4000`.
    * @param key `FASTPACA_API_KEY` by default. In a browser, pass a function that fetches a token.
    * @param options.keyName The key's name in the server's keys file. Only `token` needs it.
    */
-  constructor(url?: string, key?: Credential, options: { keyName?: string } = {}) {
-    this.url = (url ?? variable("FASTPACA_URL") ?? "http://localhost:4000").trim().replace(/\/+$/, "");
-    // A page may name a path of its own origin.
-    if (!/^(https?:\/\/|\/|$)/i.test(this.url)) throw new TypeError(`"${this.url}" must begin with http:// or https://`);
+  constructor(url?: string | readonly string[], key?: Credential, { keyName, ...unknown }: { keyName?: string } = {}) {
+    const urls = nodeUrls(url ?? variable("FASTPACA_URL") ?? "http://localhost:4000");
+    [this.url, this.urls] = [urls[0], urls];
     // The server reads the same variable, as a list.
     this.#key = key ?? variable("FASTPACA_API_KEY")?.split(",")[0].trim();
-    this.#keyName = options.keyName;
-    this.http = new Http(this.url, this.#key);
+    this.#keyName = keyName;
+    this.http = new Http(urls, this.#key);
+    this.http.warnOfUnknown("new Fastpaca", unknown);
   }
 
   /** A handle for one conversation. Sends nothing: the first append creates it. */
@@ -47,7 +60,7 @@ export class Fastpaca {
   }
 
   /** Creates a conversation, or changes its settings. */
-  async put(conversation: string, settings: Settings | object = {}): Promise<Conversation> {
+  async put(conversation: string, settings: PutOptions = {}): Promise<Conversation> {
     return this.http.json("PUT", path(conversation), settings);
   }
 
@@ -55,17 +68,21 @@ export class Fastpaca {
     return this.http.json("GET", path(conversation));
   }
 
-  async *conversations({ metadata = {}, limit = Infinity, ...filters }: ListOptions = {}): AsyncGenerator<Conversation> {
-    const query: Query = { ...filters };
-    for (const [key, value] of Object.entries(metadata)) query[`metadata.${key}`] = value;
+  /** All conversations that match, page by page. */
+  async *conversations({ limit = Infinity, cursor, ...filters }: ListOptions = {}): AsyncGenerator<Conversation> {
     while (limit > 0) {
-      const url = `/v1/conversations${search({ ...query, limit: Math.min(limit, PAGE_MAX) })}`;
-      const page = await this.http.json<{ conversations: Conversation[]; next_cursor: string | null }>("GET", url);
+      const page = await this.conversationPage({ ...filters, cursor, limit: Math.min(limit, PAGE_MAX) });
       for (const conversation of page.conversations) yield conversation;
       if (page.next_cursor === null) return;
-      query.cursor = page.next_cursor;
+      cursor = page.next_cursor;
       limit -= page.conversations.length;
     }
+  }
+
+  /** One page of at most `limit` conversations, 100 by default, and the `cursor` for the next. */
+  async conversationPage({ metadata = {}, ...query }: ListOptions = {}): Promise<ConversationPage> {
+    const filters = Object.entries(metadata).map(([key, value]) => [`metadata.${key}`, value]);
+    return this.http.json("GET", `/v1/conversations${search({ ...query, ...Object.fromEntries(filters) })}`);
   }
 
   /** Merges keys into the metadata; `null` removes one. `touch: false` keeps the conversation's position in lists. */
@@ -80,12 +97,18 @@ export class Fastpaca {
     return this.http.json("POST", path(conversation, "/events"), { ...rest, ...body, idempotency_key });
   }
 
+  /** Makes the transcript end with a list of messages, atomically. `Chat.sync` sends less. */
+  async sync(conversation: string, messages: readonly object[], options: SyncOptions & { format: Format }): Promise<Synced> {
+    const { idempotency_key = randomId(), ...rest } = options;
+    return this.http.json("POST", path(conversation, "/sync"), { ...rest, messages, idempotency_key });
+  }
+
   /** The log from one seq to another, page by page. `limit` in the query bounds the total. */
-  async *events<Event = LogEvent>(conversation: string, fromSeq = 1, toSeq?: number, query: Query = {}): AsyncGenerator<Event> {
-    let left = Number(query.limit ?? Infinity);
+  async *events<Event = LogEvent>(conversation: string, fromSeq = 1, toSeq?: number, query: EventsOptions = {}): AsyncGenerator<Event> {
+    let left = query.limit ?? Infinity;
     // The queries `id` and `after` exclude `from_seq`.
     const from_seq = fromSeq === 1 ? undefined : fromSeq;
-    let range: Query = { from_seq, to_seq: toSeq };
+    let range: object = { from_seq, to_seq: toSeq };
     while (left > 0 && fromSeq <= (toSeq ?? Infinity)) {
       const url = path(conversation, "/events", { ...query, ...range, limit: Math.min(left, PAGE_MAX) });
       const page = await this.http.json<{ events: Event[]; next_cursor: number | null; has_more: boolean }>("GET", url);
@@ -97,9 +120,9 @@ export class Fastpaca {
     }
   }
 
-  window(conversation: string, query: Query & { format: string }): Promise<NextRequest>;
-  window(conversation: string, query?: Query): Promise<Window>;
-  async window(conversation: string, query: Query = {}): Promise<Window | NextRequest> {
+  window(conversation: string, query: RequestOptions & { format: Format }): Promise<NextRequest>;
+  window(conversation: string, query?: WindowOptions): Promise<Window>;
+  async window(conversation: string, query: RequestOptions = {}): Promise<Window | NextRequest> {
     const window = await this.http.json<Window | NextRequest>("GET", path(conversation, "/window", query));
     if (window.omitted && !query.explain) {
       this.http.warnOnce("a window left out or changed parts of messages. Read it with explain=true to see which.");
@@ -169,6 +192,8 @@ export class Fastpaca {
     if (typeof this.#key !== "string" || this.#keyName === undefined) {
       throw new TypeError("a token needs a key of the server's keys file: new Fastpaca(url, secret, { keyName })");
     }
+    const unknown = Object.entries(options).filter(([name]) => !TOKEN_OPTIONS.includes(name));
+    this.http.warnOfUnknown("token", Object.fromEntries(unknown));
     return sign(this.#keyName, this.#key, user, options);
   }
 

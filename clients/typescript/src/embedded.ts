@@ -70,7 +70,8 @@ class Server {
   private url?: string;
   private hasExited = false;
 
-  constructor(private readonly dataDir: string | undefined, { binary = "fastpaca", settings }: EmbeddedOptions) {
+  constructor(private readonly dataDir: string | undefined, { binary = "fastpaca", settings, ...unknown }: EmbeddedOptions) {
+    if (Object.keys(unknown).length > 0) console.warn(`fastpaca: embedded ignored these unknown options: ${Object.keys(unknown).join(", ")}`);
     const scratch = mkdtempSync(resolve(tmpdir(), "fastpaca-"));
     const keys_file = resolve(scratch, "keys.toml");
     writeFileSync(keys_file, `[${KEY_NAME}]\nsecret = "${this.secret}"\nrights = ["write"]\n`, { mode: 0o600 });

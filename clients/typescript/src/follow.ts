@@ -1,15 +1,15 @@
 // Follows a conversation's stream across lost connections and expired tokens, delivering each frame once.
 
-import { backoff, Http, isFinal, path, sleep } from "./http.js";
+import { Http, isFinal, path, sleep } from "./http.js";
+import { serverSentEvents } from "./sse.js";
 import type { FollowOptions, Frame } from "./types.js";
 
-/** The server pings every 30 s, so a connection that is silent for longer is dead. */
-const SILENCE_MAX_MS = 75_000;
-
 export async function* follow(http: Http, id: string, cursor: number | undefined, options: FollowOptions): AsyncGenerator<Frame> {
-  const { replies, signal } = options;
+  const { replies, signal, ...unknown } = options;
+  http.warnOfUnknown("follow", unknown);
   const seen = new SeenChunks();
   for (let failures = 1; !signal?.aborted; failures++) {
+    const { node } = http;
     let failure: unknown;
     try {
       for await (const event of serverSentEvents(http, path(id, "/stream", { cursor, replies }), signal)) {
@@ -28,7 +28,7 @@ export async function* follow(http: Http, id: string, cursor: number | undefined
       if (isFinal(error)) throw error;
       failure = error;
     }
-    await sleep(backoff(failures, failure), signal);
+    await sleep(http.failOver(node, failures, failure), signal);
   }
 }
 
@@ -46,44 +46,5 @@ class SeenChunks {
     frame.from = from;
     this.next.set(frame.reply, from + frame.chunks.length);
     return frame.chunks.length > 0;
-  }
-}
-
-interface ServerSentEvent { id?: string; data?: string }
-
-/** The complete events of one connection, or "over" if the server says that there will be no more. */
-async function* serverSentEvents(http: Http, path: string, signal?: AbortSignal): AsyncGenerator<ServerSentEvent | "over"> {
-  const connection = new AbortController();
-  const close = () => connection.abort();
-  const unlessSilent = <T>(waiting: Promise<T>) => {
-    const timer = setTimeout(close, SILENCE_MAX_MS);
-    return waiting.finally(() => clearTimeout(timer));
-  };
-  signal?.addEventListener("abort", close);
-  try {
-    const headers = { accept: "text/event-stream" };
-    const { status, body } = await unlessSilent(http.open(path, { headers, signal: connection.signal }));
-    if (status === 204 || body === null) return yield "over";
-    const reader = body.pipeThrough(new TextDecoderStream()).getReader();
-    let event: ServerSentEvent = {};
-    let pending = "";
-    for (;;) {
-      const { done, value } = await unlessSilent(reader.read());
-      if (done) return;
-      // Only the new text is searched, since one line can have megabytes.
-      const lines = value.split("\n");
-      lines[0] = pending + lines[0];
-      pending = lines.pop() ?? "";
-      for (const line of lines) {
-        if (line.startsWith("id:")) event.id = line.slice(3).trim();
-        if (line.startsWith("data:")) event.data = (event.data ?? "") + line.slice(5);
-        if (line !== "") continue;
-        yield event;
-        event = {};
-      }
-    }
-  } finally {
-    signal?.removeEventListener("abort", close);
-    close();
   }
 }

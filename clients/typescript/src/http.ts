@@ -1,9 +1,24 @@
-// Requests with credentials, timeouts and retries. Every request of this package is safe to send twice.
+// Requests with credentials, timeouts, retries and failover. Every request of this package is safe to send twice.
 
-import type { Query } from "./types.js";
+import { encode } from "./json.js";
 
-const ATTEMPTS_MAX = 6;
+/** A round is one attempt at each node. */
+const ROUNDS_MAX = 6;
 const RESPONSE_MAX_MS = 35_000;
+/** How long the first attempts wait if there is another node to try. */
+const FAILOVER_MS = 10_000;
+/** A large body gets more time. */
+const CHARACTERS_PER_MS = 1_000;
+/** The longest pause of a request with a deadline, which must not sleep through a server's return. */
+const URGENT_PAUSE_MAX_MS = 1_000;
+
+/** Replaces the default number of attempts. */
+export interface Patience {
+  /** How long to keep trying. */
+  totalMs: number;
+  /** How long the first attempts wait for a response. Later rounds wait longer. */
+  attemptMs: number;
+}
 
 /** A key, a token, or a function that fetches a new token whenever the last one has expired. */
 export type Credential = string | (() => string | Promise<string>);
@@ -33,32 +48,53 @@ export function isRefused(error: unknown, ...codes: string[]): error is Refused 
 }
 
 export class Http {
+  /** The index of the URL in use. It changes only when that node fails. */
+  node = 0;
   private token?: Promise<string>;
   private readonly warned = new Set<string>();
 
-  constructor(private readonly url: string, private readonly credential?: Credential) {}
+  constructor(private readonly urls: string[], private readonly credential?: Credential) {}
 
   /** The parsed response, or `undefined` for a 204. A string as `body` is JSON already. */
-  async json<T>(method: string, path: string, body?: object | string): Promise<T> {
+  async json<T>(method: string, path: string, body?: object | string, patience?: Patience): Promise<T> {
     const text = typeof body === "object" ? encode(body) : body;
     const headers: Record<string, string> = text === undefined ? {} : { "content-type": "application/json" };
-    return retry(async () => {
+    const attemptMs = patience?.attemptMs ?? (this.urls.length > 1 ? FAILOVER_MS : RESPONSE_MAX_MS);
+    const deadline = patience && Date.now() + patience.totalMs;
+    for (let failures = 0; ; ) {
+      const { node } = this;
+      const round = 1 + Math.floor(failures / this.urls.length);
       const limit = new AbortController();
-      const timer = setTimeout(() => limit.abort(), RESPONSE_MAX_MS);
+      const limitMs = Math.min(RESPONSE_MAX_MS, round * attemptMs) + (text?.length ?? 0) / CHARACTERS_PER_MS;
+      const timer = setTimeout(() => limit.abort(new Error(`${this.urls[node]} did not respond in time`)), limitMs);
       try {
         const response = await this.open(path, { method, headers, body: text, signal: limit.signal });
-        return response.status === 204 ? undefined : await response.json();
+        return response.status === 204 ? (undefined as T) : await response.json();
+      } catch (error) {
+        if (isFinal(error)) throw error;
+        const pauseMs = this.failOver(node, ++failures, error);
+        if (deadline ? Date.now() > deadline : failures === ROUNDS_MAX * this.urls.length) throw error;
+        await sleep(deadline ? Math.min(pauseMs, URGENT_PAUSE_MAX_MS) : pauseMs);
       } finally {
         clearTimeout(timer);
       }
-    });
+    }
+  }
+
+  /** Leaves a node that has failed, and returns how long to pause before the next attempt. */
+  failOver(node: number, failures: number, error?: unknown): number {
+    // Another node would not lift a rate limit.
+    if (error instanceof Refused && error.status === 429) return backoff(failures, error);
+    // Requests that fail together move on by only one node.
+    if (node === this.node) this.node = (node + 1) % this.urls.length;
+    return failures % this.urls.length === 0 ? backoff(failures / this.urls.length, error) : 0;
   }
 
   /** A successful response with its body unread. Retries only to renew an expired token. */
   async open(path: string, init: RequestInit, mayRenew = true): Promise<Response> {
     const token = this.authenticate();
     const authorization = token && { authorization: `Bearer ${await token}` };
-    const response = await fetch(this.url + path, { ...init, headers: { ...init.headers, ...authorization } });
+    const response = await fetch(this.urls[this.node] + path, { ...init, headers: { ...init.headers, ...authorization } });
     const ignored = response.headers.get("fastpaca-ignored");
     if (ignored) this.warnOnce(`the server ignored these unknown names: ${ignored}`);
     if (response.ok) return response;
@@ -77,6 +113,12 @@ export class Http {
   warnOnce(message: string): void {
     if (!this.warned.has(message)) console.warn(`fastpaca: ${message}`);
     this.warned.add(message);
+  }
+
+  /** For options that this package reads itself. The server reports the others. `rest` is what was not read. */
+  warnOfUnknown(method: string, rest: object): void {
+    const names = Object.keys(rest).join(", ");
+    if (names) this.warnOnce(`${method} ignored these unknown options: ${names}`);
   }
 
   private authenticate(): Promise<string> | undefined {
@@ -98,23 +140,12 @@ async function readRejection(response: Response): Promise<Refused> {
   return new Refused(response.status, code, message ?? response.statusText, retryAfterMs, details);
 }
 
-export async function retry<T>(send: () => Promise<T>): Promise<T> {
-  for (let attempt = 1; ; attempt++) {
-    try {
-      return await send();
-    } catch (error) {
-      if (attempt === ATTEMPTS_MAX || isFinal(error)) throw error;
-      await sleep(backoff(attempt, error));
-    }
-  }
-}
-
 export function isFinal(error: unknown): boolean {
   return error instanceof Refused && !error.mayPass;
 }
 
 /** Doubles up to 5 s, with jitter so that clients do not all retry at the same time. */
-export function backoff(attempt: number, error?: unknown): number {
+function backoff(attempt: number, error?: unknown): number {
   const ms = Math.min(5_000, 100 * 2 ** attempt) * (0.5 + Math.random() / 2);
   return Math.max(ms, error instanceof Refused ? error.retryAfterMs : 0);
 }
@@ -132,7 +163,7 @@ export function sleep(ms: number, signal?: AbortSignal): Promise<void> {
   });
 }
 
-export function path(conversation: string, rest = "", query: Query = {}): string {
+export function path(conversation: string, rest = "", query: object = {}): string {
   return `/v1/conversations/${segment(conversation)}${rest}${search(query)}`;
 }
 
@@ -142,23 +173,9 @@ export function segment(id: string): string {
   return encodeURIComponent(id);
 }
 
-export function search(query: Query): string {
+export function search(query: object): string {
   const given = Object.entries(query).filter(([, value]) => value !== undefined);
   return given.length === 0 ? "" : `?${new URLSearchParams(given.map(([name, value]) => [name, String(value)]))}`;
-}
-
-/** JSON with bytes as base64, which is how the providers' HTTP APIs carry them. */
-export function encode(value: unknown): string {
-  return JSON.stringify(value, function (name, converted) {
-    // A Buffer has already been through its `toJSON`.
-    return this[name] instanceof Uint8Array ? base64(this[name]) : converted;
-  });
-}
-
-export function base64(bytes: Uint8Array): string {
-  let binary = "";
-  for (let at = 0; at < bytes.length; at += 8192) binary += String.fromCharCode(...bytes.subarray(at, at + 8192));
-  return btoa(binary);
 }
 
 /** Unlike `crypto.randomUUID`, this also works on pages without HTTPS. */

@@ -3,7 +3,7 @@ export { Fastpaca } from "./client.js";
 export { Refused } from "./http.js";
 export { Reply } from "./reply.js";
 
-export type { ChatOptions } from "./chat.js";
+export type { ChatOptions, StopOptions } from "./chat.js";
 export type { Credential } from "./http.js";
 export type { ReplyOptions, Source } from "./reply.js";
 export type { Summarise } from "./summaries.js";

@@ -1,10 +1,16 @@
 // Writes a model's stream to a reply. Writing runs in the background, whether or not anybody reads along.
 
-import { encode, Http, isRefused, path, randomId, Refused, segment, sleep } from "./http.js";
+import { Http, isFinal, isRefused, path, Patience, randomId, Refused, search, segment, sleep } from "./http.js";
+import { chunkEncoder } from "./json.js";
 import type { IfReplying, Metadata, Outcome, ReplyFormat } from "./types.js";
 
-/** Keeps a silent reply open, and is how soon its writer notices a stop. */
+/** Keeps a silent reply open. */
 const HEARTBEAT_MS = 1_000;
+/** The server's default. */
+const IDLE_SECONDS = 30;
+/** After an election or a restart, the server counts a writer's silence anew. */
+const RECOVERY_MS = 30_000;
+const ATTEMPT_MAX_MS = 5_000;
 /** A request takes no further chunk beyond either bound. */
 const BATCH_CHUNKS_MAX = 500;
 const BATCH_CHARACTERS_MAX = 250_000;
@@ -34,10 +40,12 @@ export interface ReplyOptions {
   continues?: number;
 }
 
-/** A reply that this process writes. Iterating it yields the model's chunks; leaving the loop stops nothing. */
+/** A reply that this process writes. Iterating it yields the model's chunks once they are stored; leaving the loop stops nothing. */
 export class Reply<T> implements AsyncIterable<T> {
   private readonly chunks: T[] = [];
-  private unsent: string[] = [];
+  /** The JSON of the chunks after the `stored` ones. */
+  private readonly unsent: string[] = [];
+  private stored = 0;
   private readonly model = new AbortController();
   private modelEnd?: { failed: boolean; error?: unknown };
   private changed = new AbortController();
@@ -50,6 +58,9 @@ export class Reply<T> implements AsyncIterable<T> {
   /** @internal */
   static async begin<T>(http: Http, conversation: string, source: Source<T>, options: ReplyOptions): Promise<Reply<T>> {
     const { id = randomId(), ...body } = options;
+    const idleMs = 1000 * (options.idle_seconds ?? IDLE_SECONDS);
+    // A silent node must be left while there is time to reach another.
+    const patience = { totalMs: idleMs + RECOVERY_MS, attemptMs: Math.min(ATTEMPT_MAX_MS, idleMs / 4) };
     try {
       const url = path(conversation, `/replies/${segment(id)}`);
       const put = (body: object) => http.json<{ writer?: string; next: number }>("PUT", url, body);
@@ -57,7 +68,7 @@ export class Reply<T> implements AsyncIterable<T> {
       // Nobody else knows a random ID, so it was our own first response that got lost.
       if (begun.writer === undefined && options.id === undefined) begun = await put({ ...body, take_over: true });
       if (begun.writer === undefined) throw new Refused(409, "exists", `reply ${id} has begun before`);
-      return new Reply(id, http, url, begun.writer, begun.next, source);
+      return new Reply(id, http, patience, url, begun.writer, begun.next, source);
     } catch (error) {
       if (typeof source !== "function") iterate(source).close();
       throw error;
@@ -67,14 +78,18 @@ export class Reply<T> implements AsyncIterable<T> {
   private constructor(
     readonly id: string,
     private readonly http: Http,
+    private readonly patience: Patience,
     private readonly url: string,
     private readonly writer: string,
     private next: number,
     source: Source<T>,
   ) {
     void this.read(source);
+    const writing = new AbortController();
+    void this.abortWhenEnded(writing.signal);
     this.outcome = this.write().finally(() => {
       this.isOver = true;
+      writing.abort();
       if (this.modelEnd === undefined) this.model.abort();
       this.notify();
     });
@@ -83,7 +98,7 @@ export class Reply<T> implements AsyncIterable<T> {
     });
   }
 
-  /** Aborted when the reply ends before the model does, as it does after a stop. */
+  /** Aborted when the reply fails, or ends before the model does, as it does after a stop. */
   get signal(): AbortSignal {
     return this.model.signal;
   }
@@ -95,11 +110,18 @@ export class Reply<T> implements AsyncIterable<T> {
   }
 
   async *[Symbol.asyncIterator](): AsyncGenerator<T> {
-    for (let at = 0; at < this.chunks.length || !this.isOver; ) {
-      if (at < this.chunks.length) yield this.chunks[at++];
+    for (let at = 0; at < this.stored || !this.isOver; ) {
+      if (at < this.stored) yield this.chunks[at++];
       else await sleep(HEARTBEAT_MS, this.changed.signal);
     }
     await this.wait();
+  }
+
+  /** @internal Resolves when the chunks that were read so far are stored. Rejects if the reply has ended. */
+  async flush(): Promise<void> {
+    for (const count = this.chunks.length; this.stored < count && !this.isOver; ) await sleep(HEARTBEAT_MS, this.changed.signal);
+    if (this.signal.aborted) throw this.signal.reason;
+    if (this.isOver) throw new Error("the reply has ended");
   }
 
   private notify(): void {
@@ -108,6 +130,7 @@ export class Reply<T> implements AsyncIterable<T> {
   }
 
   private async read(source: Source<T>): Promise<void> {
+    const encode = chunkEncoder();
     try {
       const stream = iterate(typeof source === "function" ? await source(this.signal) : source);
       if (this.signal.aborted) return stream.close();
@@ -118,28 +141,39 @@ export class Reply<T> implements AsyncIterable<T> {
         this.chunks.push(step.value);
         this.notify();
       }
-      this.modelEnd = { failed: false };
+      if (!this.signal.aborted) this.modelEnd = { failed: false };
     } catch (error) {
-      this.modelEnd = { failed: true, error };
+      if (!this.signal.aborted) this.modelEnd = { failed: true, error };
+      // The model may still be running, if it was one of its chunks that failed.
+      this.model.abort();
     }
     this.notify();
   }
 
-  /** Keeps one request in flight. What arrives meanwhile is the next batch. */
+  /** Learns of a stop immediately, so that no tool starts after it. A write would tell only a heartbeat later. */
+  private async abortWhenEnded(signal: AbortSignal): Promise<void> {
+    while (!signal.aborted) {
+      const response = this.http.open(`${this.url}?wait=60`, { signal });
+      const status = await response.then(async (it) => (await it.json()).status).catch(() => undefined);
+      if (status === undefined) await sleep(HEARTBEAT_MS, signal);
+      else if (status !== "open") break;
+    }
+    if (this.modelEnd === undefined) this.model.abort();
+    this.notify();
+  }
+
   private async write(): Promise<Outcome> {
-    const post = <R>(route: string, body: object | string) => this.http.json<R>("POST", `${this.url}/${route}`, body);
     try {
-      while (this.modelEnd === undefined || this.unsent.length > 0) {
-        if (this.unsent.length === 0) await sleep(HEARTBEAT_MS, this.changed.signal);
-        if (this.unsent.length === 0 && this.modelEnd !== undefined) break;
-        const batch = this.takeBatch();
-        await post(`chunks?writer=${this.writer}&from=${this.next}`, `{"chunks":[${batch.join()}]}`);
-        this.next += batch.length;
-      }
-      const { failed, error } = this.modelEnd;
-      const outcome = await post<Outcome>(`end?writer=${this.writer}`, { next: this.next, failed, error: failed ? describe(error) : undefined });
-      if (failed) throw error;
-      return outcome;
+      const { failed, error } = await this.writeChunks().catch((error) => {
+        if (!isFinal(error) || isRefused(error, "reply_ended", "taken_over")) throw error;
+        // The server has rejected a chunk. Without an end, the reply would block its conversation.
+        this.model.abort();
+        return { failed: true, error };
+      });
+      const end = this.post<Outcome>("end", {}, failed ? { failed, error: describe(error) } : { next: this.next });
+      if (!failed) return await end;
+      await end.catch(() => {});
+      throw error;
     } catch (error) {
       if (!isRefused(error, "reply_ended")) throw error;
       this.model.abort();
@@ -147,19 +181,41 @@ export class Reply<T> implements AsyncIterable<T> {
     }
   }
 
-  private takeBatch(): string[] {
+  /** Keeps one request in flight. What arrives meanwhile is the next batch. */
+  private async writeChunks(): Promise<{ failed: boolean; error?: unknown }> {
+    for (let chunksMax = BATCH_CHUNKS_MAX; ; ) {
+      if (this.unsent.length === 0 && this.modelEnd === undefined) await sleep(HEARTBEAT_MS, this.changed.signal);
+      if (this.unsent.length === 0 && this.modelEnd !== undefined) return this.modelEnd;
+      const batch = this.nextBatch(chunksMax);
+      try {
+        await this.post("chunks", { from: this.next }, `{"chunks":[${batch.join()}]}`);
+      } catch (error) {
+        if (batch.length <= 1 || !isRefused(error, "invalid_json", "invalid_request", "too_large")) throw error;
+        // Smaller batches save the chunks before the one that is rejected.
+        chunksMax = Math.ceil(batch.length / 2);
+        continue;
+      }
+      this.unsent.splice(0, batch.length);
+      this.next += batch.length;
+      this.stored += batch.length;
+      this.notify();
+    }
+  }
+
+  private nextBatch(chunksMax: number): string[] {
     let characters = 0;
-    const isBeyond = (chunk: string, at: number) =>
-      ((characters += chunk.length) > BATCH_CHARACTERS_MAX && at > 0) || at === BATCH_CHUNKS_MAX;
+    const isBeyond = (chunk: string, at: number) => ((characters += chunk.length) > BATCH_CHARACTERS_MAX && at > 0) || at === chunksMax;
     const end = this.unsent.findIndex(isBeyond);
-    return this.unsent.splice(0, end < 0 ? this.unsent.length : end);
+    return this.unsent.slice(0, end < 0 ? undefined : end);
+  }
+
+  private post<R>(route: string, query: object, body: object | string): Promise<R> {
+    return this.http.json<R>("POST", `${this.url}/${route}${search({ writer: this.writer, ...query })}`, body, this.patience);
   }
 }
 
-/** An error's message, made safe to send: the server rejects half a character, and the reply would stay open. */
 function describe(error: unknown): string {
-  const message = error instanceof Error ? error.message : String(error);
-  return new TextDecoder().decode(new TextEncoder().encode(message.slice(0, ERROR_CHARACTERS_MAX)));
+  return (error instanceof Error ? error.message : String(error)).slice(0, ERROR_CHARACTERS_MAX);
 }
 
 function iterate<T>(stream: Stream<T>): { next(): Promise<IteratorResult<T, unknown>>; close(): void } {

@@ -1,6 +1,6 @@
 // Signs browser tokens: JSON Web Tokens with HS256.
 
-import { base64 } from "./http.js";
+import { base64 } from "./json.js";
 
 export interface TokenOptions {
   /** `text` by default. */
@@ -16,6 +16,8 @@ export interface TokenOptions {
 }
 
 export type Scope = { conversation: string } | { prefix: string };
+
+export const TOKEN_OPTIONS = ["conversation", "prefix", "see", "metadata", "stop", "seconds", "follow_seconds"];
 
 const utf8 = (text: string) => new TextEncoder().encode(text);
 const base64url = (bytes: Uint8Array) => base64(bytes).replace(/=/g, "").replace(/\+/g, "-").replace(/\//g, "_");

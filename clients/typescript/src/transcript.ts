@@ -1,7 +1,7 @@
 // Keeps what a chat page shows up to date: the events that are not rewound, and the replies that are being written.
 
 import type { Fastpaca } from "./client.js";
-import { isRefused } from "./http.js";
+import { isFinal, isRefused, sleep } from "./http.js";
 import type { Frame, LogEvent } from "./types.js";
 
 export interface OpenReply {
@@ -23,19 +23,29 @@ export interface Transcript {
 export interface WatchOptions {
   /** Begins with at most this many of the newest events. By default, all. */
   last?: number;
+  /** If the conversation does not exist, yields an empty transcript and waits for it, instead of throwing `not_found`. */
+  wait?: boolean;
   /** Ends the iteration. */
   signal?: AbortSignal;
 }
 
+/** How often `wait` looks for the conversation. */
+const POLL_MS = 500;
 const ERASED: Transcript = { status: "erased", events: [], replies: [] };
 
-export async function* watch(client: Fastpaca, id: string, { last, signal }: WatchOptions): AsyncGenerator<Transcript> {
+export async function* watch(client: Fastpaca, id: string, { last, wait, signal, ...unknown }: WatchOptions): AsyncGenerator<Transcript> {
+  client.http.warnOfUnknown("watch", unknown);
+  if (wait && !(await exists(client, id))) {
+    yield { status: "active", events: [], replies: [] };
+    do await sleep(POLL_MS, signal);
+    while (!signal?.aborted && !(await exists(client, id)));
+  }
   let transcript: Transcript | undefined;
   try {
     reload: while (!signal?.aborted) {
       const { version, last_seq, status } = await client.get(id);
       const events: LogEvent[] = [];
-      const query = { order: "desc", include_taken_back: false, limit: last };
+      const query = { order: "desc", include_taken_back: false, limit: last } as const;
       if (last_seq > 0) for await (const event of client.events(id, 1, last_seq, query)) events.push(event);
       if (signal?.aborted) return;
       yield (transcript = { status: status as Transcript["status"], events: events.reverse(), replies: [] });
@@ -57,6 +67,11 @@ export async function* watch(client: Fastpaca, id: string, { last, signal }: Wat
     if (transcript === undefined || !isRefused(error, "not_found")) throw error;
     yield ERASED;
   }
+}
+
+/** Like a stream, the wait outlasts an outage. */
+function exists(client: Fastpaca, id: string): Promise<boolean> {
+  return client.get(id).then(() => true, (error) => (isFinal(error) && !isRefused(error, "not_found") ? Promise.reject(error) : false));
 }
 
 function apply(transcript: Transcript, frame: Frame): Transcript {

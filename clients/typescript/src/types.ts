@@ -25,6 +25,7 @@ export interface LogEvent {
   metadata: Metadata;
   token_count: number;
   inserted_at: string;
+  created_at?: string;
   /** The event was rewound. */
   taken_back?: boolean;
   /** The event was redacted. */
@@ -71,6 +72,14 @@ export interface Settings {
   expires_at?: string | null;
 }
 
+export interface PutOptions extends Settings {
+  fork_of?: { id: string; at_seq: number };
+  if_version?: number;
+  /** The dates of an imported conversation. */
+  created_at?: string;
+  updated_at?: string;
+}
+
 export interface Conversation extends Settings {
   id: string;
   status: string;
@@ -89,6 +98,55 @@ export interface ListOptions {
   metadata?: Record<string, string | number | boolean>;
   /** The most conversations to return. By default, all. */
   limit?: number;
+  /** The `next_cursor` of a page. */
+  cursor?: string;
+}
+
+export interface ConversationPage {
+  conversations: Conversation[];
+  /** `null` on the last page. */
+  next_cursor: string | null;
+}
+
+export interface ReadOptions {
+  consistency?: "linearizable" | "local";
+  min_version?: number;
+}
+
+export interface WindowOptions extends ReadOptions {
+  budget_tokens?: number;
+  at_version?: number;
+  if_version?: number;
+  explain?: boolean;
+}
+
+export interface RequestOptions extends WindowOptions {
+  format?: Format;
+  strict?: boolean;
+  names?: boolean;
+}
+
+export interface EventsOptions extends ReadOptions {
+  order?: "asc" | "desc";
+  /** The most events to return. By default, all. */
+  limit?: number;
+  /** Begins after this seq. */
+  cursor?: number;
+  /** Begins after the message with this ID. */
+  after?: string;
+  /** Only the message with this ID. */
+  id?: string;
+  include_taken_back?: boolean;
+  /** With `cursor`: waits this many seconds for an event. */
+  wait?: number;
+  format?: Format;
+}
+
+/** An event that was read with `format`. */
+export interface FormattedEvent<Message = any> extends Pick<LogEvent, "seq" | "inserted_at" | "created_at" | "taken_back" | "erased"> {
+  message: Message;
+  /** `null` if the message is not valid in that format, and keeps its stored form. */
+  format?: Format | null;
 }
 
 export interface AppendOptions {
@@ -105,7 +163,35 @@ export interface AppendOptions {
   if_version?: number;
   if_replying?: IfReplying;
   estimator?: string;
+  keep_ids?: boolean;
   close?: boolean;
+}
+
+export interface SyncOptions extends Pick<AppendOptions, "idempotency_key" | "format" | "create" | "metadata" | "if_version" | "if_replying" | "estimator"> {
+  /** Allows an edit or a regenerate. Otherwise, a list that differs from the log is rejected with `moved_on`. */
+  rewind?: boolean;
+  /** The version at which the list was last in step. */
+  base_version?: number;
+  /** The length that the list had at `base_version`. */
+  base_count?: number;
+  /** The list has only the messages that are new since `base_version`. */
+  partial?: boolean;
+}
+
+export interface Synced {
+  /** Begin the reply with this as `if_version`. */
+  version: number;
+  /** The seqs of the new events. */
+  appended: number[];
+  rewound?: { from_seq: number; to_seq: number };
+  /** The event of the last message that was sent. */
+  seq?: number;
+  /** The positions in the list of messages that stay out, because they were redacted, rewound or erased. */
+  skipped: number[];
+  /** How many messages others have appended that the list lacks. */
+  unseen: number;
+  created?: boolean;
+  deduped?: boolean;
 }
 
 /** One message has `seq` and `token_estimate`; a list has `first_seq` and `last_seq`. */
@@ -115,6 +201,8 @@ export interface Appended {
   token_estimate: number;
   first_seq?: number;
   last_seq?: number;
+  seqs?: number[];
+  created?: boolean;
   deduped?: boolean;
 }
 

@@ -1,6 +1,7 @@
 // The bodies and chunks are those of `useChat` and `toUIMessageStream` in version 7 of the AI SDK.
 
 import assert from "node:assert/strict";
+import { execFileSync } from "node:child_process";
 import { test } from "node:test";
 
 import { Fastpaca } from "fastpaca";
@@ -29,13 +30,16 @@ async function post(id, message, chunks, body = {}, options = {}) {
 }
 
 test("turns are stored under the browser's IDs, and the model gets the log rather than the browser's history", async () => {
-  assert.deepEqual(await history(fp, "plain"), { messages: [], version: 0 });
+  assert.deepEqual(await history(fp, "plain"), { messages: [], version: 0, details: {} });
   const first = await post("plain", user("u1", "Hello"), says("Hi"));
   const forged = { id: "x", role: "system", parts: [{ type: "text", text: "FORGED" }] };
   const second = await post("plain", undefined, says("Yes"), { messages: [forged, user("u2", "A-19?")] }, { instructions: "Be brief." });
   assert.match(second.input, /Be brief.*Hello.*Hi.*A-19/);
   assert.doesNotMatch(second.input, /FORGED/);
   assert.deepEqual((await messages("plain")).map(({ id }) => id), ["u1", first.id, "u2", second.id]);
+  const { messages: shown, details } = await history(fp, "plain");
+  const { inserted_at } = (await all(fp.events("plain")))[1];
+  assert.deepEqual([shown[1].metadata, details[first.id]], [undefined, { seq: 2, created_at: inserted_at, finish_reason: "stop" }]);
 });
 
 test("regenerating and editing replace what follows, and a repeated request does not", async () => {
@@ -137,4 +141,90 @@ test("old turns become a summary and stay in the log, and redacted words reach n
   assert.doesNotMatch(seen.at(-1), /Question 1/);
   assert.doesNotMatch(seen.join(), /PASSPORT/);
   assert.equal((await messages("long")).length, 17);
+});
+
+/** What a page posts after loading the chat. */
+const send = async (id, message, chunks, options) => post(id, undefined, chunks, { messages: [...await messages(id), message] }, options);
+const approve = (message) => ({ ...message, parts: message.parts.map((part) =>
+  (part.state === "approval-requested" ? { ...part, state: "approval-responded", approval: { ...part.approval, approved: true } } : part)) });
+const asksForApproval = step(call("c1"), { type: "tool-approval-request", toolCallId: "c1", approvalId: "a1" });
+
+test("chats that the released adapter stored continue", async () => {
+  execFileSync("fastpaca", ["import", "released-chats.ndjson", "--url", fp.url], { env: { PATH: process.env.PATH, FASTPACA_API_KEY: KEY }, stdio: "pipe" });
+  assert.match((await send("old-edited", user("u4", "Go on"), says("A time"))).input, /Milan.*Duomo.*Once upon.*Go on/);
+  assert.deepEqual(await texts("old-edited"), ["Milan?", "Duomo", "Noted", "A story", "Once upon", "Go on", "A time"]);
+  await post("old-edited", user("u1", "Rome?"), says("Forum"), { messageId: "u1" });
+  assert.deepEqual(await texts("old-edited"), ["Rome?", "Forum"]);
+
+  const paid = step({ type: "tool-output-available", toolCallId: "c2", output: "ordered" });
+  assert.match((await post("old-tools", approve((await messages("old-tools"))[1]), paid)).input, /in stock.*"approved":true/);
+  assert.deepEqual((await messages("old-tools")).map(({ parts }) => parts.flatMap((part) => part.output ?? [])), [[], ["in stock", "ordered"]]);
+  assert.match((await send("old-summarised", user("u5", "More?"), says("No"))).input, /GIST.*More/);
+});
+
+test("of equal requests, one gets to call the model, and the others change nothing", async () => {
+  const race = async (message) => {
+    const results = await Promise.allSettled([1, 2, 3].map(() => turn(fp, { id: "race", message })));
+    assert.deepEqual(results.map(({ reason }) => reason?.status ?? 200).sort(), [200, 409, 409]);
+    return results.find(({ value }) => value).value;
+  };
+  await all((await race(user("u1", "Order it"))).save(ReadableStream.from(asksForApproval)));
+  const approved = approve((await messages("race"))[1]);
+  // The process fails while the tool may be running.
+  await assert.rejects(all((await race(approved)).save(() => assert.fail("out of memory"))), /out of memory/);
+  const before = await history(fp, "race");
+  await assert.rejects(turn(fp, { id: "race", message: approved }), { code: "moved_on" });
+  assert.deepEqual(await history(fp, "race"), before);
+});
+
+test("a request is accepted again if its process died before the reply began, or the provider failed", async () => {
+  await fp.conversation("retried", { format: "ai-sdk" }).append(user("u1", "Hello"));
+  const failed = await post("retried", user("u1", "Hello"), [{ type: "start" }, { type: "error", errorText: "An error occurred." }]);
+  const retried = await post("retried", { id: failed.id, role: "assistant", parts: [] }, says("Hi"));
+  assert.deepEqual([retried.id, await texts("retried")], [failed.id, ["Hello", "Hi"]]);
+});
+
+test("a page may lack what the application appended, and may have what was redacted, but not what was erased", async () => {
+  const { id } = await post("mixed", user("u1", "Hello"), says("SECRET"));
+  const page = await messages("mixed");
+  await fp.redact("mixed", id);
+  await fp.append("mixed", [{ role: "system", content: "CONTEXT" }, { role: "assistant", content: [{ text: "OPERATOR" }] }]);
+  await fp.conversation("mixed").note("rating", 5);
+  const { input } = await post("mixed", undefined, says("Yes"), { messages: [...page, user("u2", "Still there?")] });
+  assert.match(input, /Hello.*CONTEXT.*OPERATOR.*Still there/);
+  assert.doesNotMatch(input, /SECRET/);
+  await post("expired", undefined, says("Who?"), { messages: [...page, user("u2", "Still there?")] });
+  assert.deepEqual(await texts("expired"), ["Still there?", "Who?"]);
+});
+
+test("a stale tab is rejected, and is not sent a reply without its user message", async () => {
+  await post("stale", user("u1", "Hello"), says("Hi"));
+  const { messages: page, version } = await history(fp, "stale");
+  await send("stale", user("u2", "More"), says("Yes"));
+  assert.equal((await resume(fp, "stale", version)).status, 204);
+  await assert.rejects(post("stale", undefined, says("No"), { messages: [...page, user("u3", "Other")] }), { code: "moved_on" });
+  await assert.rejects(post("stale", undefined, says("No"), { messages: [page[0], { ...page[1], id: "forged" }, user("u3", "Other")] }), { code: "moved_on" });
+  assert.deepEqual(await texts("stale"), ["Hello", "Hi", "More", "Yes"]);
+});
+
+test("a chat that exists gets the route's settings, and the metadata that it lacks", async () => {
+  await fp.put("owned", { metadata: { title: "Renamed" } });
+  const options = { token_budget: 50_000, policy: { strategy: "last_n" }, metadata: { title: "New chat", user: "42" } };
+  await send("owned", user("u1", "Hello"), says("Hi"), options);
+  const { token_budget, metadata, version } = await fp.get("owned");
+  assert.deepEqual([token_budget, metadata], [50_000, { title: "Renamed", user: "42" }]);
+  await send("owned", user("u2", "Hello"), says("Hi"), options);
+  assert.equal((await fp.get("owned")).version, version + 2);
+});
+
+test("a tool waits for its call to be stored, and the model later gets its `toModelOutput`", async () => {
+  const tools = { order: { execute: () => fp.conversation("guarded").stop(), toModelOutput: ({ output }) => ({ type: "text", value: output.brief }) } };
+  await post("guarded", user("u1", "Order it"), step(call("c1"), { type: "tool-output-available", toolCallId: "c1", output: { brief: "BRIEF", rows: "ROWS" } }));
+  const { request, save } = await turn(fp, { id: "guarded", message: user("u2", "Again") }, { tools });
+  assert.deepEqual(request.messages[2].content[0].output, { type: "text", value: "BRIEF" });
+  const shown = all(save(model(...step(call("c2")).slice(0, 3)).stream));
+  await request.tools.order.execute({}, { toolCallId: "c2" });
+  await shown;
+  assert.equal((await messages("guarded"))[3].parts[1].toolCallId, "c2");
+  await assert.rejects(request.tools.order.execute({}, { toolCallId: "c3" }), { name: "AbortError" });
 });

@@ -147,6 +147,58 @@ test("a failed summary and a misspelt setting are warnings", async (t) => {
   assert.match(warnings.join("\n"), /empty summary\n.*unknown names: budget/);
 });
 
+test("an option that has no effect is a warning", async (t) => {
+  const warn = t.mock.method(console, "warn", () => {});
+  const client = new Fastpaca(fp.url, KEY, { keyname: "web" });
+  for (const token_budget of [100, 100, 200]) await client.conversation("settled", { token_budget, policy: { strategy: "last_n" } }).append(user("Hello"));
+  await client.conversation("settled").watch({ latest: 1 }).next();
+  await client.conversation("misspelt", { budget: 5 }).append(user("Hello"));
+  const warnings = warn.mock.calls.map((call) => call.arguments[0]);
+  assert.equal(warnings.length, 4, warnings.join("\n"));
+  assert.match(warnings.join("\n"), /keyname\n.*given token_budget\..*\n.*latest\n.*budget/);
+});
+
+test("a list of conversations continues at a cursor", async () => {
+  for (const id of ["p/a", "p/b", "p/c"]) await fp.put(id);
+  const first = await fp.conversationPage({ prefix: "p/", limit: 2 });
+  const rest = await all(fp.conversations({ prefix: "p/", cursor: first.next_cursor }));
+  assert.deepEqual([ids(first.conversations), ids(rest)], [["p/a", "p/b"], ["p/c"]]);
+});
+
+test("messages of another format are translated", async () => {
+  await fp.append("foreign", [{ role: "user", parts: [{ text: "Hello" }] }, { role: "model", parts: [{ text: "Hi" }, { functionCall: { name: "look", args: {} } }] }], { format: "gemini", create: {} });
+  const [asked, called] = await fp.conversation("foreign", { format: "openai-chat" }).messages();
+  assert.deepEqual([asked, called.tool_calls[0].function.name], [user("Hello"), "look"]);
+});
+
+test("a sync sends only what is new, exactly once, and rewinds only when it may", async (t) => {
+  const sizes = [];
+  const { url } = await proxy(t, ({ url, headers }) => (url.endsWith("/sync") && sizes.push(Number(headers["content-length"])) === 2 ? "lost" : undefined));
+  const chat = new Fastpaca(url, KEY).conversation("synced", { format: "openai-chat" });
+  const list = [{ role: "system", content: "Monday" }, user("Long ".repeat(1000))];
+  await chat.sync(list);
+  list[0].content = "Tuesday";
+  list.push(assistant("Yes"), user("Yes"));
+  assert.deepEqual((await chat.sync(list)).appended, [2, 3]);
+  assert.deepEqual(sizes.map((size) => size > 1000), [true, false, false]);
+
+  list[3].content = "No";
+  await assert.rejects(chat.sync(list), { code: "moved_on" });
+  assert.deepEqual((await chat.sync(list, { rewind: true })).rewound, { from_seq: 3, to_seq: 3 });
+  assert.deepEqual(await chat.messages(), list.slice(1));
+});
+
+test("a sync keeps what others have appended, and does not repeat it when the list gains it", async () => {
+  const chat = fp.conversation("shared", { format: "openai-chat" });
+  const list = [user("Hello")];
+  await chat.sync(list);
+  await fp.append("shared", assistant("Hi"));
+  assert.equal((await chat.sync(list)).unseen, 1);
+  list.push(assistant("Hi"), user("Bye"));
+  assert.deepEqual((await chat.sync(list)).appended, [3]);
+  assert.deepEqual(await chat.messages(), list);
+});
+
 test("bytes are sent as base64", async () => {
   const chat = fp.conversation("bytes", { format: "bedrock" });
   await chat.append({ role: "user", content: [{ document: { format: "txt", name: "a", source: { bytes: Buffer.from("Hello") } } }] });

@@ -19,6 +19,29 @@ export async function route(request: Request): Promise<ReadableStream<UIMessageC
   for await (const { events, replies } of chat.watch({ last: outcome.version })) console.log(events[0].seq, replies[0].text);
   // @ts-expect-error: there is no such format
   fp.conversation("chat-1", { format: "openai" });
+  await chat.append(...[{ role: "user" }, { role: "user" }]);
+  await chat.append(JSON.parse("{}"), JSON.parse("{}"));
+  const { version } = await chat.sync([{ role: "user", content: "Hello" }], { rewind: true });
+  await chat.reply(async () => complete(await chat.request()), { if_version: version });
+  const { request: withTools } = await turn(fp, { id: "chat-1" }, { tools: { look: { description: "Looks." } } });
+  console.log(withTools.tools.look.description, new Fastpaca(["http://a", "http://b"]).urls);
+
+  // @ts-expect-error: each of these options or results is misspelled
+  await chat.append([{ role: "user" }], { rewindto: 0 });
+  // @ts-expect-error
+  await chat.sync([], { rewnd: true });
+  // @ts-expect-error
+  await chat.request({ instruction: "Be brief." });
+  // @ts-expect-error
+  await chat.window({ budget: 5 });
+  // @ts-expect-error
+  chat.events({ from: 5 });
+  // @ts-expect-error
+  await fp.put("chat-1", { budget: 5 });
+  // @ts-expect-error
+  await turn(fp, { id: "chat-1" }, { tool: {} });
+  // @ts-expect-error
+  console.log((await chat.sync([])).apended);
 
   try {
     const { request: call, save } = await turn(fp, await request.json(), { instructions: "Be brief." });

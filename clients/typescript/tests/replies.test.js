@@ -136,3 +136,30 @@ test("a token reads only its own conversations, and stops replies if it says so"
   await assert.rejects(new Fastpaca(fp.url, () => `wrong-${++tokens}`).get(chat.id), { status: 401 });
   assert.equal(tokens, 2);
 });
+
+test("half characters are joined across chunks, or else replaced", async () => {
+  const chat = fp.conversation("halves", { format: "openai-chat" });
+  await chat.append(user("cut \ud83d, and \\ud83d"));
+  await (await chat.reply(ReadableStream.from([delta("a\ud83d"), delta("\ude00 \ude00"), delta("", "stop")]))).wait();
+  assert.deepEqual((await chat.messages()).map(({ content }) => content), ["cut \ufffd, and \\ud83d", "a\u{1F600} \ufffd"]);
+});
+
+for (const [what, chunk] of [["the server rejects", { no: "text" }], ["is not JSON", 1n]]) {
+  test(`a chunk that ${what} fails the reply, aborts the model, and keeps the text before it`, async () => {
+    const chat = await asked(`chunk that ${what}`);
+    const fed = model("Once ", "upon", chunk);
+    await assert.rejects((await chat.reply(fed.stream)).wait());
+    const [, kept] = await chat.messages();
+    assert.deepEqual([textOf(kept), kept.metadata.interrupted, fed.isClosed], ["Once upon", "failed", true]);
+  });
+}
+
+test("a page can wait for a chat that does not exist yet", async (t) => {
+  const chat = fp.conversation("awaited");
+  await assert.rejects(chat.watch().next(), { code: "not_found" });
+  const views = collect(t, (signal) => chat.watch({ wait: true, signal }));
+  await until(() => views.length === 1);
+  await chat.append(user("Hello"));
+  await until(() => views.at(-1).events.length === 1);
+  assert.deepEqual(views[0].events, []);
+});

@@ -1,10 +1,10 @@
 // What a browser may contribute to the log: user messages, and approvals or results for a stored message's open calls.
 // Fields are copied by name, so that one the server would act on (`token_count`, `created_at`) cannot pass.
 
-import { Refused } from "./http.js";
-import type { Part } from "./types.js";
+import { Refused } from "../http.js";
+import type { Part } from "../types.js";
 
-export interface UIMessage { id: string; role: string; parts: Part[]; metadata?: unknown }
+export interface UIMessage { id: string; role: string; parts: Part[]; metadata?: any }
 
 export function invalid(message: string): Refused {
   return new Refused(400, "invalid_request", message);
@@ -21,11 +21,17 @@ function userPart({ type, text, url, mediaType, filename, providerReference, pro
   throw invalid("a user message may have only text, file and data parts");
 }
 
+export function callsOf(parts: Part[]): Part[] {
+  return parts.filter((part) => part?.toolCallId !== undefined && part.state !== "input-streaming");
+}
+
 /** The stored message with the browser's approvals and results. Any other change is ignored. */
 export function withResponses(stored: UIMessage, sent: UIMessage): UIMessage {
-  const responses = new Map(sent.parts.map((part) => [part?.toolCallId, part]));
+  const [calls, responses] = [callsOf(stored.parts), callsOf(sent.parts)];
   const parts = stored.parts.map((call) => {
-    const response = call.toolCallId === undefined ? undefined : responses.get(call.toolCallId);
+    // Some providers use the same IDs in every step, so the nth call with an ID gets the nth response.
+    const hasItsId = ({ toolCallId }: Part) => toolCallId === call.toolCallId;
+    const response = responses.filter(hasItsId)[calls.filter(hasItsId).indexOf(call)];
     return response ? withResult(withApproval(call, response), response) : call;
   });
   return { ...stored, parts };
@@ -44,12 +50,4 @@ function withResult(call: Part, { state, output, errorText }: Part): Part {
   if (!isOpen || call.providerExecuted) return call;
   if (state === "output-available") return { ...call, state, output: output ?? null };
   return state === "output-error" ? { ...call, state, errorText: String(errorText) } : call;
-}
-
-/** Whether two messages have the same parts and metadata, in any order of fields. */
-export function areEqual(a: UIMessage, b: UIMessage): boolean {
-  const sorted = (_: string, value: unknown) =>
-    value?.constructor === Object ? Object.fromEntries(Object.entries(value as object).sort(([a], [b]) => (a < b ? -1 : 1))) : value;
-  const content = ({ parts, metadata }: UIMessage) => JSON.stringify([parts, metadata ?? {}], sorted);
-  return content(a) === content(b);
 }

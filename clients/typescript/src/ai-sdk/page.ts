@@ -1,0 +1,104 @@
+// What a page loads: the stored messages, and the reply that is being written.
+
+import { isNote } from "../chat.js";
+import type { Fastpaca } from "../client.js";
+import { isRefused, path } from "../http.js";
+import type { FormattedEvent } from "../types.js";
+import type { UIMessage } from "./message.js";
+import { Chunk, followed, readable, withoutAutoSend } from "./stream.js";
+
+/** How many of the newest events `resume` searches for the page's last message. Notes may follow that. */
+const TAIL_MAX = 20;
+
+export interface History<Message> {
+  /** For `useChat`. */
+  messages: Message[];
+  /** For `resume`. */
+  version: number;
+  /** What the server knows about each message, by its ID. */
+  details: Record<string, { seq: number; created_at: string; finish_reason?: string }>;
+}
+
+/** The messages of a page, as they were when it showed them. */
+export async function history<Message = any>(client: Fastpaca, id: string): Promise<History<Message>> {
+  const [messages, details]: [Message[], [string, History<Message>["details"][string]][]] = [[], []];
+  try {
+    // In this order, a reply that ends in between is replayed rather than missed.
+    const { version } = await client.get(id);
+    for await (const event of shown(client, id)) {
+      const { seq, message, created_at = event.inserted_at } = event;
+      // The server's report is not the application's metadata, and may have the words of an error.
+      const { reply, ...metadata } = Object(message.metadata);
+      const finish_reason = message.role === "assistant" ? reply?.finish_reason : undefined;
+      if (finish_reason) message.metadata = metadata;
+      if (finish_reason && Object.keys(metadata).length === 0) delete message.metadata;
+      messages.push(message as Message);
+      if (message.id) details.push([message.id, { seq, created_at, ...(finish_reason && { finish_reason }) }]);
+    }
+    return { messages, version, details: Object.fromEntries(details) };
+  } catch (error) {
+    if (isRefused(error, "not_found")) return { messages: [], version: 0, details: {} };
+    throw error;
+  }
+}
+
+/** The transcript without notes and redacted messages. */
+async function* shown(client: Fastpaca, id: string, query: { order?: "desc"; limit?: number } = {}): AsyncGenerator<FormattedEvent<UIMessage>> {
+  for await (const event of client.events<FormattedEvent>(id, 1, undefined, { ...query, format: "ai-sdk", include_taken_back: false })) {
+    if (!event.erased && !event.message.erased && !isNote(event.message)) yield event;
+  }
+}
+
+/**
+ * The response for `useChat({ resume: true })`: the open reply from its start, or 204. With the version of the
+ * page's `history`, also a reply that has ended since. With the ID of the page's last message, only a reply that
+ * belongs there.
+ */
+export async function resume(client: Fastpaca, id: string, afterVersion?: number | string | null, lastMessageId?: string | null): Promise<Response> {
+  const connection = new AbortController();
+  const chunks = withoutAutoSend(followed(client.http, id, afterVersion ?? undefined, connection.signal));
+  // Until there is a response, the page stays ready. So a reply whose route has failed does not block it.
+  const first = await chunks.next();
+  const fits = !first.done && await belongsOnPage(client, id, first.value.messageId, afterVersion, lastMessageId).catch((error) => {
+    connection.abort();
+    throw error;
+  });
+  if (!fits) {
+    connection.abort();
+    return new Response(null, { status: 204 });
+  }
+  const headers = {
+    "content-type": "text/event-stream",
+    "cache-control": "no-cache",
+    "x-accel-buffering": "no",
+    "x-vercel-ai-ui-message-stream": "v1",
+  };
+  return new Response(readable(asEvents(first.value, chunks), () => connection.abort()), { headers });
+}
+
+/** A stream cannot carry the user message that another tab has sent, so its reply must not appear without that. */
+async function belongsOnPage(client: Fastpaca, id: string, messageId?: string, version?: number | string | null, last?: string | null): Promise<boolean> {
+  if (!last && version == null) return true;
+  if (last) {
+    for await (const { message } of shown(client, id, { order: "desc", limit: TAIL_MAX })) {
+      if (message.id && message.id !== messageId && message.role !== "system") return [message.id, messageId].includes(last);
+    }
+    return last === messageId;
+  }
+  // Without its last message, a page that has lost its connection looks like another tab. An open reply is likely its own.
+  const { replies } = await client.http.json<{ replies: unknown[] }>("GET", path(id, "/replies"));
+  const { version: current } = await client.get(id);
+  if (replies.length > 0 || Number(version) >= current) return true;
+  for await (const frame of client.follow(id, Number(version))) {
+    if (frame.type === "event" && frame.event.role === "user") return false;
+    if (frame.version >= current) break;
+  }
+  return true;
+}
+
+async function* asEvents(first: Chunk, rest: AsyncIterable<Chunk>): AsyncGenerator<Uint8Array> {
+  const event = (data: string) => new TextEncoder().encode(`data: ${data}\n\n`);
+  yield event(JSON.stringify(first));
+  for await (const chunk of rest) yield event(JSON.stringify(chunk));
+  yield event("[DONE]");
+}

@@ -1,0 +1,103 @@
+// Completes the server's window with what only the application knows: its instructions and its tools.
+
+import type { Fastpaca } from "../client.js";
+import { withInstructions } from "../instructions.js";
+import type { FormattedEvent, Part } from "../types.js";
+import { callsOf, UIMessage } from "./message.js";
+import type { Tools } from "./tools.js";
+
+/** How the server marks a tool result that it has shortened. */
+const SHORTENED = /\[\.\.\. \d+ characters omitted \.\.\.\]/;
+
+export interface Prompt {
+  system?: any;
+  messages: any[];
+  allowSystemInMessages?: boolean;
+}
+
+export async function readPrompt(client: Fastpaca, id: string, continues?: number, instructions?: string, tools?: Tools): Promise<Prompt> {
+  const { request } = await client.window(id, { format: "ai-sdk" });
+  const parts: any[] = request.messages.flatMap(({ content }: any) => (Array.isArray(content) ? content : []));
+  if (tools) await applyToModelOutput(parts, tools, storedCalls(client, id));
+  if (continues) await restoreApprovedIds(parts, storedCalls(client, id, continues));
+  explainDenials(parts);
+
+  if (instructions) return withInstructions("ai-sdk", request, instructions);
+  if (!request.system) return request;
+  // As `system`, summaries would replace the instructions of the call, or be replaced by those of an agent.
+  const system = typeof request.system === "string" ? { role: "system", content: request.system } : request.system;
+  return { messages: [system, ...request.messages].flat(), allowSystemInMessages: true };
+}
+
+/** The tool calls of the transcript, or of one event, newest first. */
+async function* storedCalls(client: Fastpaca, id: string, seq?: number): AsyncGenerator<Part> {
+  // Small pages, since the window usually has only the end of the log.
+  for (let to_seq = seq, limit = seq ? 1 : 16; to_seq !== 0; limit *= 2) {
+    const query = { format: "ai-sdk", order: "desc", include_taken_back: false, limit } as const;
+    let count = 0;
+    for await (const event of client.events<FormattedEvent<UIMessage>>(id, 1, to_seq, query)) {
+      for (const call of callsOf(event.message.parts ?? []).reverse()) yield call;
+      [to_seq, count] = [event.seq - 1, count + 1];
+    }
+    if (seq || count < limit) return;
+  }
+}
+
+/** Whether a result in the request may be that of a stored call. The server adds a number to an ID that recurs. */
+function isResultOf({ toolName, toolCallId }: any, call: Part): boolean {
+  const id = call.toolCallId as string;
+  return toolName === (call.toolName ?? call.type.slice("tool-".length)) && toolCallId.startsWith(id) && /^(_\d+)*$/.test(toolCallId.slice(id.length));
+}
+
+/** The window may have only a part of an output, so the whole comes from the log, which is read as far as necessary. */
+async function applyToModelOutput(parts: any[], tools: Tools, calls: AsyncGenerator<Part>): Promise<void> {
+  const pending = parts.filter(({ type, toolName, output }) =>
+    type === "tool-result" && ["text", "json"].includes(output.type) && Object(tools[toolName]).toModelOutput).reverse();
+  if (pending.length === 0) return;
+  for await (const call of calls) {
+    if (call.state !== "output-available" || call.preliminary) continue;
+    const { toolCallId, input, output } = call;
+    const isWhole = (result: any) => JSON.stringify(result.output.value) === JSON.stringify(output ?? null);
+    const isShortened = (result: any) => result.output.type === "text" && SHORTENED.test(result.output.value);
+    const at = pending.findIndex((result) => isResultOf(result, call) && (isWhole(result) || isShortened(result)));
+    if (at < 0) continue;
+    const [result] = pending.splice(at, 1);
+    const converted = await Object(tools[result.toolName]).toModelOutput({ toolCallId, input, output });
+    result.output = isWhole(result) ? converted : cutTo(result.output.value.length, converted);
+    if (pending.length === 0) return;
+  }
+}
+
+/** Keeps the text of an output within the room that the window has for it. Files stay whole. */
+function cutTo(length: number, output: any): any {
+  const cut = (text: string, max: number) => (text.length > max ? `${text.slice(0, max).replace(/[\ud800-\udbff]$/, "")}\n[... omitted ...]` : text);
+  if (output.type === "content") {
+    const each = Math.floor(length / output.value.length);
+    return { ...output, value: output.value.map((part: any) => (part.type === "text" ? { ...part, text: cut(part.text, each) } : part)) };
+  }
+  const text = typeof output.value === "string" ? output.value : JSON.stringify(output.value ?? null);
+  return text.length > length ? { ...output, type: output.type.replace("json", "text"), value: cut(text, length) } : output;
+}
+
+/** The SDK reports the result of an approved call under its ID in the request. So the older call gets the new name. */
+async function restoreApprovedIds(parts: any[], calls: AsyncGenerator<Part>): Promise<void> {
+  const approvals = parts.filter((part) => part.type === "tool-approval-request" && /_\d+$/.test(part.toolCallId));
+  if (approvals.length === 0) return;
+  for await (const { toolCallId: own, approval } of calls) {
+    const given = approvals.find(({ approvalId }) => approvalId === Object(approval).id)?.toolCallId;
+    if (given === undefined) continue;
+    for (const part of parts) {
+      if (part.toolCallId === given || part.toolCallId === own) part.toolCallId = part.toolCallId === own ? given : own;
+    }
+  }
+}
+
+/** If a user message follows a denial, the SDK never processes that. The model must still learn the reason. */
+function explainDenials(parts: any[]): void {
+  const approvalOf = new Map(parts.filter(({ type }) => type === "tool-approval-request").map((part) => [part.toolCallId, part.approvalId]));
+  const responses = new Map(parts.filter(({ type }) => type === "tool-approval-response").map((part) => [part.approvalId, part]));
+  for (const result of parts.filter(({ type }) => type === "tool-result")) {
+    const response = responses.get(approvalOf.get(result.toolCallId));
+    if (response?.approved === false) result.output = { type: "execution-denied", reason: response.reason };
+  }
+}

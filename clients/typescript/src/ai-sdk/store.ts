@@ -1,0 +1,176 @@
+// Turns a browser's request into a list that the server may sync. The browser is not trusted with history: every
+// message of the assistant in that list comes from the log.
+
+import type { Fastpaca } from "../client.js";
+import { isRefused, Refused } from "../http.js";
+import type { Conversation, EventsOptions, FormattedEvent, Settings, SyncOptions } from "../types.js";
+import { callsOf, invalid, UIMessage, userMessage, withResponses } from "./message.js";
+
+/** How many of a page's newest messages are looked up, until one is in the transcript. */
+const LOOKUPS_MAX = 100;
+
+/** What `useChat` posts. A transport may send only the last message, as `message`. */
+export interface TurnBody {
+  id: string;
+  messages?: unknown[];
+  message?: unknown;
+  trigger?: string;
+  messageId?: string;
+}
+
+export interface StoreOptions {
+  create: Settings;
+  if_replying: "reject" | "stop";
+  rewind: boolean;
+}
+
+export interface Stored {
+  /** The version at which the transcript ends with the browser's message. */
+  version: number;
+  /** The request edits or regenerates, so it may take the place of an open reply. */
+  replaces?: boolean;
+  /** The seq of the message that the reply continues. */
+  continues?: number;
+  /** The ID that the page has for the reply, if any. */
+  messageId?: string;
+}
+
+type Event = FormattedEvent<UIMessage>;
+
+/** One attempt, against the conversation as it was read. Throws `conflict` if that has changed since. */
+export class Store {
+  constructor(
+    private readonly client: Fastpaca,
+    private readonly body: TurnBody,
+    private readonly conversation: Conversation | undefined,
+    private readonly options: StoreOptions,
+  ) {}
+
+  async run(): Promise<Stored> {
+    const { message, messages, trigger } = this.body;
+    const sent = (message ? [message] : Array.isArray(messages) ? messages : []) as UIMessage[];
+    const last = sent.at(-1);
+    if (!isMessage(last)) throw invalid("the last message needs an id and parts");
+    if (last.role !== "user" && last.role !== "assistant") throw invalid("a new message must have the role user");
+    const event = await this.find(last);
+    const known = event?.taken_back ? undefined : event;
+    if (last.role === "user") return known ? this.repeat(known, last) : this.add(sent);
+    if (known === undefined) return this.retry(sent, last, event);
+    if (trigger !== "regenerate-message") return this.continue(known, last);
+    return { ...await this.sync([known.message], { rewind: true }), replaces: true };
+  }
+
+  /** A stored user message: an edit, a regenerate, or the same request again. */
+  private async repeat(known: Event, sent: UIMessage): Promise<Stored> {
+    const list = [userMessage(sent)];
+    if (this.body.trigger !== "regenerate-message" && this.body.messageId !== sent.id) {
+      try {
+        return await this.sync(list);
+      } catch (error) {
+        // Only an edit differs at the message itself.
+        if (!isRefused(error, "moved_on") || error.details.seq !== known.seq) throw error;
+      }
+    }
+    return { ...await this.sync(list, { rewind: true }), replaces: true };
+  }
+
+  /** A list that ends with a new user message. */
+  private async add(sent: UIMessage[]): Promise<Stored> {
+    const rewind = this.options.rewind && !this.body.message;
+    const rest = [userMessage(sent[sent.length - 1])];
+    let isNew = true;
+    for (const message of sent.slice(-LOOKUPS_MAX, -1).filter(isMessage).reverse()) {
+      const event = await this.find(message);
+      if (event?.erased || event?.format === null) {
+        // A list may lack these, and cannot hold them.
+        isNew = false;
+      } else if (event && !event.taken_back) {
+        const later = await this.unshown(event);
+        return this.sync([withResponses(event.message, message), ...later, ...rest], { rewind });
+      } else if (event) {
+        if (!rewind) throw movedOn("the page has a message that was rewound");
+        // The page has returned to an earlier branch.
+        rest.unshift(event.message);
+      } else if (message.role === "user" && isNew) {
+        // Its own request was lost.
+        rest.unshift(userMessage(message));
+      } else if (message.parts.length > 0) {
+        // User messages that were answered, and are not in the log, were erased. They must not return.
+        isNew = false;
+      }
+    }
+    const base_version = this.conversation?.version;
+    return this.sync(rest, base_version === undefined || (rewind && sent.length <= LOOKUPS_MAX) ? { rewind } : { base_version, partial: true });
+  }
+
+  /** A reply that failed before its first token is on the page, but not in the log. */
+  private async retry(sent: UIMessage[], failed: UIMessage, rewound?: Event): Promise<Stored> {
+    if (rewound) throw movedOn("the page has a message that was rewound");
+    if (failed.parts.some((part) => part?.type !== "step-start" && part?.type !== "reasoning" && part?.text !== "")) {
+      throw invalid("a new message must have the role user");
+    }
+    const before = sent.at(-2);
+    const query = { order: "desc", limit: 1, include_taken_back: false } as const;
+    const asked = isMessage(before) ? await this.find(before) : (await this.read(query))[0];
+    if (asked?.message.role !== "user" || asked.taken_back) throw movedOn("there is no user message to reply to");
+    return { ...await this.sync([asked.message]), messageId: failed.id };
+  }
+
+  /** A stored message of the assistant, usually with approvals or results. */
+  private async continue(known: Event, sent: UIMessage): Promise<Stored> {
+    const stored = known.message;
+    const message = withResponses(stored, sent);
+    const interrupted = stored.metadata?.interrupted;
+    if (interrupted && callsOf(stored.parts).some((call) => call.state === "approval-responded" && Object(call.approval).approved)) {
+      throw movedOn("an approved tool was interrupted, and may have run");
+    }
+    if (message.parts.every((part, at) => part === stored.parts[at])) {
+      // `sendAutomaticallyWhen` posts a message that ends in calls again, also after a stop.
+      if (interrupted === "stopped") throw movedOn("the reply was stopped");
+      if (callsOf(sent.parts).length < callsOf(stored.parts).length) throw movedOn("this message was continued before");
+    }
+    const later = (await this.unshown(known)).filter(({ role }) => role !== "user");
+    const { version, appended } = await this.sync([message, ...later], { if_replying: "reject" });
+    return { version, continues: appended[0] ?? known.seq, messageId: stored.id };
+  }
+
+  /** The messages after an event that even a current page may lack: the application's own, and interrupted replies. */
+  private async unshown({ seq }: Event): Promise<UIMessage[]> {
+    if (seq >= (this.conversation?.last_seq ?? 0)) return [];
+    const later = (await this.read({ cursor: seq, limit: LOOKUPS_MAX, include_taken_back: false }))
+      .filter(({ erased, format }) => !erased && format !== null).map(({ message }) => message);
+    const shown = later.findIndex(({ id, role, metadata }) => id !== undefined && role !== "system" && !metadata?.interrupted);
+    return shown < 0 ? later : later.slice(0, shown);
+  }
+
+  /** The newest event with a message's ID, which may be rewound. */
+  private async find({ id, role }: UIMessage): Promise<Event | undefined> {
+    const [event] = await this.read({ id });
+    if (event && event.message.role !== role) throw invalid("the message's id belongs to another role");
+    return event;
+  }
+
+  private async read(query: EventsOptions): Promise<Event[]> {
+    const events: Event[] = [];
+    if (this.conversation === undefined) return events;
+    for await (const event of this.client.events<Event>(this.body.id, 1, undefined, { ...query, format: "ai-sdk" })) events.push(event);
+    return events;
+  }
+
+  private async sync(list: UIMessage[], options: SyncOptions = {}): Promise<{ version: number; appended: number[] }> {
+    const { create, if_replying } = this.options;
+    const if_version = this.conversation?.version;
+    const { version, appended, rewound } = await this.client.sync(this.body.id, list, { create, if_replying, if_version, ...options, format: "ai-sdk" });
+    // The server checks `if_version` only if there is something to write, but the checks here relied on it.
+    if (appended.length === 0 && !rewound && version !== if_version) throw new Refused(409, "conflict", "the conversation has changed");
+    return { version, appended };
+  }
+}
+
+function isMessage(message: UIMessage | undefined): message is UIMessage {
+  return typeof message?.id === "string" && message.id !== "" && Array.isArray(message.parts);
+}
+
+function movedOn(why: string): Refused {
+  return new Refused(409, "moved_on", why);
+}

@@ -1,0 +1,28 @@
+// Makes each tool wait until its call is stored, so that whatever ran is in the log, and nothing starts after a stop.
+
+export type Tools = Record<string, unknown>;
+
+/** `isStored` rejects if the reply has ended. */
+export function guarded<T extends Tools>(tools: T, isStored: (toolCallId: string) => Promise<void>): T {
+  const guard = (tool: any) => {
+    if (typeof tool?.execute !== "function") return tool;
+    const start = async (input: unknown, options: { toolCallId: string }) => {
+      await isStored(options.toolCallId);
+      return tool.execute(input, options);
+    };
+    // The SDK decides by the returned value whether a tool reports progress, so that must be known before it runs.
+    const reportsProgress = tool.execute[Symbol.toStringTag] === "AsyncGeneratorFunction";
+    const execute = reportsProgress
+      ? async function* (...call: Parameters<typeof start>) { yield* await start(...call); }
+      : async (...call: Parameters<typeof start>) => lastOf(await start(...call));
+    return { ...tool, execute };
+  };
+  return Object.fromEntries(Object.entries(tools).map(([name, tool]) => [name, guard(tool)])) as T;
+}
+
+async function lastOf(result: any): Promise<unknown> {
+  if (typeof result?.[Symbol.asyncIterator] !== "function") return result;
+  let last: unknown;
+  for await (last of result);
+  return last;
+}

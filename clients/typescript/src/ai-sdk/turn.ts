@@ -1,0 +1,120 @@
+// One request of `useChat`: stores the browser's message, reads the model's request, and begins the reply.
+
+import type { Chat, ChatOptions } from "../chat.js";
+import type { Fastpaca } from "../client.js";
+import { isRefused, randomId, sleep } from "../http.js";
+import type { Reply } from "../reply.js";
+import { differences, missingMetadata } from "../settings.js";
+import type { Conversation, Settings } from "../types.js";
+import { invalid } from "./message.js";
+import { Prompt, readPrompt } from "./request.js";
+import { Store, TurnBody } from "./store.js";
+import { Chunk, framed, readable, withoutAutoSend, written } from "./stream.js";
+import { guarded, Tools } from "./tools.js";
+
+/** A route that has not called `save` by then has failed. */
+const SAVE_MAX_MS = 120_000;
+/** How often a turn starts again because another write came first. */
+const ATTEMPTS_MAX = 8;
+/** How long a tool waits for its call to appear in the stream. That of a sub-agent never does. */
+const CALL_MAX_MS = 1_000;
+
+/** The settings also apply to a conversation that exists. Of `metadata`, that gets the keys that it lacks. */
+export interface TurnOptions<T extends Tools | undefined = undefined> extends Omit<ChatOptions, "format"> {
+  /** The system prompt. Give it either here, or to `streamText` or the agent. */
+  instructions?: string;
+  /** All tools of the call. Their `toModelOutput` is applied, and they wait until their call is stored. */
+  tools?: T;
+  /** What a new turn does to a reply that is still being written. The default is `stop`. */
+  if_replying?: "reject" | "stop";
+  /** Rewinds the stored messages that a page with a new user message lacks, although a stale tab looks the same. */
+  rewind?: boolean;
+  /** How long the reply waits for this process, if it goes silent. */
+  idle_seconds?: number;
+}
+
+type Streamed<C> = ReadableStream<C> | (() => ReadableStream<C> | PromiseLike<ReadableStream<C>>);
+
+export interface Turn<T extends Tools | undefined = undefined> {
+  /** Spread this into `streamText`, or pass it to an agent. Its signal is aborted when the reply is stopped. */
+  request: Prompt & { abortSignal: AbortSignal } & (T extends Tools ? { tools: T } : unknown);
+  /**
+   * Writes the UI message stream to the reply, even if the browser leaves, and returns the stream for it. If you pass
+   * a function, whatever it throws ends the reply.
+   */
+  save<C extends { type: string }>(stream: Streamed<C>): ReadableStream<C>;
+  /** Resolves when the reply and any summary are stored, and never rejects. For `after` or `waitUntil`. */
+  done: Promise<void>;
+}
+
+/**
+ * Stores the browser's message, reads the model's request, and begins the reply. Check first that the user owns
+ * `body.id`. A body that the browser may not send throws `Refused` with a status of 400 or 409.
+ */
+export async function turn<T extends Tools | undefined = undefined>(client: Fastpaca, body: TurnBody, options: TurnOptions<T> = {}): Promise<Turn<T>> {
+  const { instructions, tools, if_replying = "stop", rewind = false, idle_seconds, summarise, ...settings } = options;
+  if (typeof body?.id !== "string") throw invalid("the body has no chat id");
+  const chat = client.conversation(body.id, { format: "ai-sdk", summarise });
+
+  for (let attempt = 1; ; attempt++) {
+    let mayStop = false;
+    try {
+      const conversation = await withSettings(chat, settings);
+      const stored = await new Store(client, body, conversation, { create: settings, if_replying, rewind }).run();
+      const { version: if_version, continues, messageId = randomId() } = stored;
+      mayStop = stored.replaces === true && if_replying === "stop";
+      const prompt = await readPrompt(client, chat.id, continues, instructions, tools);
+      const output = new Output(messageId, continues !== undefined, prompt);
+      // This is the lock: of several equal requests, only one begins its reply and gets to call the model.
+      const reply = await chat.reply((signal) => output.chunks(signal), { if_version, continues, idle_seconds });
+      const done = reply.settled.then(() => chat.summariseOrWarn());
+      client.track(`turn ${reply.id}`, done);
+      const request = { ...prompt, abortSignal: reply.signal, ...(tools && { tools: guarded(tools, (id) => output.isStored(reply, id)) }) };
+      return { request: request as Turn<T>["request"], save: (stream) => output.save(reply, stream), done };
+    } catch (error) {
+      const isInTheWay = mayStop && isRefused(error, "replying");
+      if (attempt === ATTEMPTS_MAX || !(isInTheWay || isRefused(error, "conflict"))) throw error;
+      if (isInTheWay) await chat.stop();
+    }
+  }
+}
+
+/** The conversation, if it exists. Applications often create it before the first turn, to record its owner. */
+async function withSettings(chat: Chat, settings: Settings): Promise<Conversation | undefined> {
+  const conversation = await chat.get().catch((error) => (isRefused(error, "not_found") ? undefined : Promise.reject(error)));
+  if (conversation === undefined) return undefined;
+  const metadata = missingMetadata(settings, conversation);
+  const changes = { ...differences(settings, conversation), ...(metadata.length > 0 && { metadata: Object.fromEntries(metadata) }) };
+  return Object.keys(changes).length > 0 ? chat.update(changes) : conversation;
+}
+
+/** Connects the reply, which has begun already, with the stream that the route saves later. */
+class Output {
+  private provide!: (stream: Streamed<Chunk>) => void;
+  private readonly provided = new Promise<Streamed<Chunk>>((resolve) => (this.provide = resolve));
+  /** The calls that the reply has, and whose tools have not started. */
+  private readonly calls = new Set<string | undefined>();
+
+  constructor(private readonly messageId: string, private readonly continues: boolean, { messages }: Prompt) {
+    for (const part of messages.flatMap(({ content }) => content)) if (part.type === "tool-approval-request") this.calls.add(part.toolCallId);
+  }
+
+  async chunks(signal: AbortSignal): Promise<AsyncIterable<Chunk>> {
+    const timer = setTimeout(() => this.provide(() => Promise.reject(new Error("the route did not call `save`"))), SAVE_MAX_MS);
+    signal.addEventListener("abort", () => clearTimeout(timer));
+    const stream = await this.provided.finally(() => clearTimeout(timer));
+    return framed(typeof stream === "function" ? await stream() : stream, this.messageId, signal, (chunk) => {
+      if (chunk.type === "tool-input-available") this.calls.add(chunk.toolCallId);
+    });
+  }
+
+  save<C extends Chunk>(reply: Reply<Chunk>, stream: Streamed<C>): ReadableStream<C> {
+    this.provide(stream);
+    return readable(withoutAutoSend(written(reply), this.continues ? this.messageId : undefined)) as ReadableStream<C>;
+  }
+
+  async isStored(reply: Reply<Chunk>, toolCallId: string): Promise<void> {
+    for (const deadline = Date.now() + CALL_MAX_MS; !this.calls.delete(toolCallId) && Date.now() < deadline && !reply.signal.aborted; ) await sleep(1);
+    await reply.flush();
+  }
+}

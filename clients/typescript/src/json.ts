@@ -1,0 +1,36 @@
+// JSON as the server takes it: bytes as base64, and no half characters, which `slice` can leave in a string.
+
+const REPLACEMENT = "\ufffd";
+/** `JSON.stringify` escapes a surrogate only if it has no partner. An escaped backslash is matched to pass it. */
+const ESCAPED_SURROGATE = /\\\\|\\ud[89a-f][0-9a-f]{2}/g;
+/** The fields in which providers stream the pieces of a text. A chunk of the format `text` has the name "". */
+const DELTAS = new Set(["", "delta", "text", "content", "thinking", "reasoning_content", "arguments", "partial_json", "inputTextDelta"]);
+
+export function encode(value: unknown, mend = (_name: string, text: string) => text): string {
+  const json = JSON.stringify(value, function (name, converted) {
+    // A Buffer has already been through its `toJSON`.
+    if (this[name] instanceof Uint8Array) return base64(this[name]);
+    return typeof converted === "string" ? mend(name, converted) : converted;
+  });
+  if (json === undefined) throw new TypeError(`${typeof value} is not JSON`);
+  return json.includes("\\ud") ? json.replace(ESCAPED_SURROGATE, (escape) => (escape === "\\\\" ? escape : REPLACEMENT)) : json;
+}
+
+/** Encodes the chunks of one stream. A character that is split between two deltas moves into the second. */
+export function chunkEncoder(): (chunk: unknown) => string {
+  const halves = new Map<string, string>();
+  const mend = (name: string, piece: string) => {
+    if (!DELTAS.has(name) || piece === "") return piece;
+    const text = /^[\udc00-\udfff]/.test(piece) ? (halves.get(name) ?? "") + piece : piece;
+    const isCut = /[\ud800-\udbff]/.test(text.slice(-1));
+    halves.set(name, isCut ? text.slice(-1) : "");
+    return isCut ? text.slice(0, -1) : text;
+  };
+  return (chunk) => encode(chunk, mend);
+}
+
+export function base64(bytes: Uint8Array): string {
+  let binary = "";
+  for (let at = 0; at < bytes.length; at += 8192) binary += String.fromCharCode(...bytes.subarray(at, at + 8192));
+  return btoa(binary);
+}

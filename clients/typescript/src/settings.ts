@@ -1,0 +1,40 @@
+// Compares the settings that the code gives with those of a conversation that exists already.
+
+import type { Fastpaca } from "./client.js";
+import { encode } from "./json.js";
+import type { Conversation, Settings } from "./types.js";
+
+/** Bounds the memory of which conversations were compared. */
+const CHECKED_MAX = 10_000;
+
+/** The settings that the conversation does not have as given. Its metadata and expiry date may have changed since. */
+export function differences({ metadata: _, expires_at, ...settings }: Settings, conversation: Conversation): Settings {
+  const compared = Object.entries({ ...settings, expires_at: conversation.expires_at ? undefined : expires_at });
+  return Object.fromEntries(compared.filter(([name, value]) => !has(Object(conversation)[name], value)));
+}
+
+/** The server fills in defaults, so a stored object may have more fields. */
+function has(stored: unknown, given: unknown): boolean {
+  if (given === undefined) return true;
+  if (typeof given !== "object" || given === null) return given === (stored ?? null);
+  if (Array.isArray(given) && given.length !== Object(stored).length) return false;
+  return Object.entries(given).every(([name, value]) => has(Object(stored)[name], value));
+}
+
+/** The keys of `metadata` that the conversation lacks. */
+export function missingMetadata({ metadata = {} }: Settings, conversation: Conversation): [string, unknown][] {
+  return Object.entries(metadata).filter(([key, value]) => value != null && !Object.hasOwn(conversation.metadata, key));
+}
+
+/** Warns if a handle's settings have no effect. Reads each conversation once, and never rejects. */
+export async function warnOfIgnored(client: Fastpaca, id: string, settings: Settings, isNew = false): Promise<void> {
+  const key = encode([id, settings]);
+  if (Object.keys(settings).length === 0 || client.checked.has(key)) return;
+  const conversation = isNew ? undefined : await client.get(id).catch(() => undefined);
+  if (client.checked.size === CHECKED_MAX) client.checked.clear();
+  if (isNew || conversation) client.checked.add(key);
+  if (conversation === undefined) return;
+  const names = [...Object.keys(differences(settings, conversation)), ...missingMetadata(settings, conversation).map(([key]) => `metadata.${key}`)];
+  if (names.length === 0) return;
+  client.http.warnOnce(`a conversation exists without the given ${names.join(", ")}. Settings apply only when it is created: change them with update().`);
+}

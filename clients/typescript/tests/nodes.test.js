@@ -1,0 +1,112 @@
+// A client and its replies outlast the loss of a node. `SLOW=1` adds a real cluster and a long restart.
+
+import assert from "node:assert/strict";
+import { spawn } from "node:child_process";
+import { once } from "node:events";
+import { mkdtempSync } from "node:fs";
+import { createServer } from "node:net";
+import { test } from "node:test";
+import { setTimeout as sleep } from "node:timers/promises";
+
+import { Fastpaca } from "fastpaca";
+import { resume } from "fastpaca/ai-sdk";
+
+import { collect, fp, KEY, model, proxy, textOf, until, user } from "./support.js";
+
+const slow = { skip: !process.env.SLOW && "set SLOW=1" };
+
+async function freePort() {
+  const server = createServer();
+  await once(server.listen(0, "127.0.0.1"), "listening");
+  const { port } = server.address();
+  await once(server.close(), "close");
+  return port;
+}
+
+/** A server that keeps its address and its data when it is killed and started again. */
+function node(t, port, settings = {}) {
+  const env = {
+    PATH: process.env.PATH, FASTPACA_LISTEN: `127.0.0.1:${port}`, FASTPACA_DATA_DIR: mkdtempSync("node-"), FASTPACA_API_KEY: KEY,
+    FASTPACA_PIN_WORKERS: "false", FASTPACA_SEGMENT_BYTES: "16MiB", ...settings,
+  };
+  const url = `http://127.0.0.1:${port}`;
+  let child;
+  const start = async () => {
+    child = spawn("fastpaca", ["serve", "--stop-on-stdin-close"], { env, stdio: ["pipe", "ignore", "ignore"] });
+    while (!(await fetch(`${url}/health/ready`).then(({ ok }) => ok, () => false))) {
+      assert.equal(child.exitCode, null);
+      await sleep(50);
+    }
+  };
+  t.after(() => child.kill("SIGKILL"));
+  return { url, start, kill: () => (child.kill("SIGKILL"), once(child, "exit")) };
+}
+
+/** Writes a reply, with a page that follows it, and has something happen in the middle. */
+async function assertSurvives(t, urls, happen, options) {
+  const chat = new Fastpaca(urls, KEY).conversation(crypto.randomUUID());
+  await chat.append(user("Count"));
+  const views = collect(t, (signal) => new Fastpaca(urls, KEY).conversation(chat.id).watch({ signal }));
+  const fed = model("one ");
+  const reply = await chat.reply(fed.stream, options);
+  await until(() => views.at(-1)?.replies[0]?.text === "one ");
+  await happen(() => fed.say("two "));
+  fed.end("three");
+  assert.equal((await reply.wait()).status, "completed");
+  await until(() => views.at(-1).events.length === 2);
+  assert.deepEqual(views.at(-1).events.map(textOf), ["Count", "one two three"]);
+}
+
+test("nodes come as a list or with commas, and the client stays with one that works", async (t) => {
+  let requests = 0;
+  const down = await proxy(t, () => (requests++, "down"));
+  const urls = [`http://127.0.0.1:${await freePort()}`, down.url, fp.url];
+  process.env.FASTPACA_URL = urls.join(", ");
+  t.after(() => delete process.env.FASTPACA_URL);
+  for (const client of [new Fastpaca(urls, KEY), new Fastpaca(undefined, KEY)]) {
+    for (const id of ["a", "b"]) assert.equal((await client.put(id)).id, id);
+  }
+  assert.equal(requests, 2);
+  assert.throws(() => new Fastpaca([]), /empty/);
+  assert.throws(() => new Fastpaca(`${fp.url},localhost:4000`), /"localhost:4000" must begin with http/);
+});
+
+test("a writer leaves a silent node before the server gives its reply up", async (t) => {
+  let isSilent = false;
+  const { url } = await proxy(t, () => (isSilent ? "silent" : undefined));
+  await assertSurvives(t, [url, fp.url], (say) => ((isSilent = true), say()), { idle_seconds: 5 });
+});
+
+test("a resumed stream moves to another node without losing or repeating a chunk", async (t) => {
+  const relay = await proxy(t, () => undefined);
+  const chat = fp.conversation("resumed", { format: "ai-sdk" });
+  await chat.append(user("Count"));
+  const chunks = [{ type: "start", messageId: "m" }, { type: "data-a", data: 1 }, { type: "data-b", data: 2 }, { type: "finish" }];
+  const fed = model(...chunks.slice(0, 2));
+  await chat.reply(fed.stream);
+  const response = await resume(new Fastpaca([relay.url, fp.url], KEY), chat.id);
+  relay.cut();
+  fed.end(...chunks.slice(2));
+  assert.equal(await response.text(), [...chunks.map((chunk) => JSON.stringify(chunk)), "[DONE]"].map((data) => `data: ${data}\n\n`).join(""));
+});
+
+for (const [seconds, options] of [[0, {}], [20, slow]]) {
+  test(`a reply survives a restart of its only node after ${seconds} seconds`, options, async (t) => {
+    const only = node(t, await freePort());
+    await only.start();
+    await assertSurvives(t, only.url, async (say) => {
+      await only.kill();
+      say();
+      await sleep(1000 * seconds);
+      await only.start();
+    });
+  });
+}
+
+test("a reply survives the loss of its writer's node in a cluster", slow, async (t) => {
+  const ports = [await freePort(), await freePort(), await freePort()];
+  const cluster = { FASTPACA_CLUSTER_SEED: ports.map((port) => `127.0.0.1:${port}`).join(), FASTPACA_CLUSTER_SECRET: "the-secret-of-the-tests" };
+  const nodes = ports.map((port) => node(t, port, { ...cluster, FASTPACA_NODE_NAME: `node-${port}` }));
+  await Promise.all(nodes.map(({ start }) => start()));
+  await assertSurvives(t, nodes.map(({ url }) => url), (say) => nodes[0].kill().then(say));
+});

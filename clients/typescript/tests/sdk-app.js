@@ -1,0 +1,222 @@
+// An application on the real AI SDK: a scripted model, tools, the guide's routes, and pages that call them.
+// The same application can run without Fastpaca, which tells what is right.
+
+import assert from "node:assert/strict";
+import { test as nodeTest } from "node:test";
+import { setTimeout as sleep } from "node:timers/promises";
+
+import { Fastpaca } from "fastpaca";
+import { history, resume, turn } from "fastpaca/ai-sdk";
+
+export const ai = await import("ai").catch((error) => (error.code === "ERR_MODULE_NOT_FOUND" ? undefined : Promise.reject(error)));
+const { fp, KEY, until } = ai ? await import("./support.js") : {};
+globalThis.AI_SDK_LOG_WARNINGS = false;
+
+/** Without the SDK, each test is reported as skipped. */
+export const test = (name, run) => nodeTest(name, { skip: !ai && "the package `ai` is not installed" }, run);
+export const copy = (value) => JSON.parse(JSON.stringify(value));
+export const texts = (messages) => messages.map(({ parts }) => parts.map((part) => part.text ?? "").join(""));
+
+// A response of the model is a list of stream parts. It may also have pauses, or be an error.
+const finish = (unified) => ({ type: "finish", finishReason: { unified }, usage: { inputTokens: { total: 1 }, outputTokens: { total: 1 } } });
+export const words = (...pieces) => [
+  { type: "text-start", id: "0" },
+  ...pieces.map((delta) => (typeof delta === "string" ? { type: "text-delta", id: "0", delta } : delta)),
+  { type: "text-end", id: "0" },
+];
+export const says = (...pieces) => [...words(...pieces), finish("stop")];
+export const use = (toolName, toolCallId = toolName) => ({ type: "tool-call", toolCallId, toolName, input: "{}" });
+export const calls = (...parts) => [...parts.map((part) => (typeof part === "string" ? use(part) : part)), finish("tool-calls")];
+export const thinks = (delta) => [
+  { type: "reasoning-start", id: "r" }, { type: "reasoning-delta", id: "r", delta },
+  { type: "reasoning-end", id: "r", providerMetadata: { anthropic: { signature: "S" } } },
+];
+
+/** A point at which a model or a tool waits until the test lets it go on, or its call is aborted. */
+export class Pause {
+  reached = new Promise((resolve) => (this.reach = resolve));
+  released = new Promise((resolve) => (this.release = resolve));
+
+  wait(signal) {
+    this.reach();
+    return Promise.race([this.released, new Promise((_, reject) => signal?.addEventListener("abort", () => reject(signal.reason)))]);
+  }
+}
+
+async function* play(parts, signal) {
+  for (const part of parts) {
+    if (part instanceof Pause) await part.wait(signal);
+    else yield part;
+  }
+}
+
+export class App {
+  id = crypto.randomUUID();
+  /** What the model was sent, what the routes were sent, and the tools that ran. */
+  prompts = [];
+  bodies = [];
+  ran = [];
+  #jobs = [];
+
+  /**
+   * @param script The model's responses, or a function that returns the next one.
+   * @param setup.options More options for `turn`.
+   * @param setup.stream Replaces the usual call of `streamText`.
+   * @param setup.during What happens while a tool runs.
+   * @param setup.isPlain Uses only the SDK, with the page's own history.
+   */
+  constructor(script, setup = {}) {
+    this.setup = setup;
+    this.chat = fp.conversation(this.id, { format: "ai-sdk" });
+    const doStream = async ({ prompt, abortSignal }) => {
+      this.prompts.push(copy(prompt));
+      const parts = Array.isArray(script) ? script.shift() ?? says("Fine.") : script();
+      if (parts instanceof Error) throw parts;
+      return { stream: ReadableStream.from(play(parts, abortSignal)) };
+    };
+    this.model = { specificationVersion: "v4", provider: "test", modelId: "test", supportedUrls: { "*/*": [/./] }, doStream };
+
+    const inputSchema = ai.jsonSchema({ type: "object" });
+    const run = async (name, { abortSignal }, result) => (this.ran.push(name), await setup.during?.(abortSignal), result);
+    const image = "iVBORw0KGgo".padEnd(400_000, "aB3x");
+    this.tools = {
+      look: { inputSchema, execute: (_, call) => run("look", call, { left: 7 }) },
+      pay: { inputSchema, needsApproval: true, execute: (_, call) => run("pay", call, "paid") },
+      pick: { inputSchema },
+      crash: { inputSchema, execute: (_, call) => run("crash", call).then(() => Promise.reject(new Error("no"))) },
+      load: { inputSchema, async *execute(_, call) { yield "loading"; yield run("load", call, "loaded"); } },
+      query: {
+        inputSchema,
+        execute: (_, call) => run("query", call, { count: this.ran.length, rows: ["FOR THE PAGE"] }),
+        toModelOutput: ({ output }) => ({ type: "text", value: `${output.count} rows` }),
+      },
+      photo: {
+        inputSchema,
+        execute: () => ({ image }),
+        toModelOutput: ({ output }) => ({ type: "content", value: [{ type: "file", mediaType: "image/png", data: { type: "data", data: output.image } }] }),
+      },
+    };
+  }
+
+  get lastPrompt() {
+    return JSON.stringify(this.prompts.at(-1));
+  }
+
+  #stream(request) {
+    const call = { model: this.model, stopWhen: ai.isStepCount(4), onError() {}, ...request };
+    return this.setup.stream?.(call) ?? ai.toUIMessageStream({ stream: ai.streamText(call).stream });
+  }
+
+  async post(body) {
+    const { tools, setup } = this;
+    if (setup.isPlain) {
+      this.plainCall = new AbortController();
+      const messages = await ai.convertToModelMessages(body.messages, { tools });
+      return ai.createUIMessageStreamResponse({ stream: this.#stream({ instructions: "Be brief.", tools, messages, abortSignal: this.plainCall.signal }) });
+    }
+    // Each request may reach another process.
+    const { request, save, done } = await turn(new Fastpaca(fp.url, KEY), body, { instructions: "Be brief.", token_budget: 50_000, tools, ...setup.options });
+    this.#jobs.push(done);
+    return ai.createUIMessageStreamResponse({ stream: save(() => this.#stream(request)) });
+  }
+
+  async stop() {
+    if (this.setup.isPlain) this.plainCall.abort();
+    else await this.chat.stop({ wait_seconds: 2 });
+  }
+
+  settled() {
+    return Promise.all(this.#jobs);
+  }
+
+  async stored() {
+    return (await history(fp, this.id)).messages;
+  }
+
+  /** Opens a page, as `useChat` would. The plain application takes `messages` from the last page. */
+  async page({ messages: kept = [], sendsAutomatically = true, ...init } = {}) {
+    const { messages, version } = this.setup.isPlain ? { messages: copy(kept) } : await history(fp, this.id);
+    const fetch = async (_, { method, body }) => {
+      if (page.isOffline) throw new TypeError("Failed to fetch");
+      if (method === "GET") return resume(fp, this.id, version, page.lastMessage?.id);
+      this.bodies.push(JSON.parse(body));
+      return this.post(JSON.parse(body));
+    };
+    const isComplete = (chat) => ai.lastAssistantMessageIsCompleteWithToolCalls(chat) || ai.lastAssistantMessageIsCompleteWithApprovalResponses(chat);
+    const page = new Page({
+      id: this.id,
+      state: new PageState(messages),
+      transport: new ai.DefaultChatTransport({ fetch }),
+      sendAutomaticallyWhen: sendsAutomatically ? isComplete : undefined,
+      onError: (error) => page.errors.push(error.code ?? error.message),
+      ...init,
+    });
+    return page;
+  }
+
+  /** A reload would show what the page shows, and the page has seen no error. */
+  async assertShows(page) {
+    await this.settled();
+    const messages = await this.stored();
+    await ai.validateUIMessages({ messages });
+    assert.deepEqual(page.errors, []);
+    assert.deepEqual(visible(messages), visible(page.messages));
+  }
+}
+
+/** Messages without what only tells how their stream ended. */
+export function visible(messages) {
+  return copy(messages).flatMap(({ metadata: { interrupted: _, ...metadata } = {}, ...message }) => {
+    const parts = message.parts.filter(({ type }) => type !== "step-start").map((part) => (part.state === "streaming" ? { ...part, state: "done" } : part));
+    return parts.length > 0 ? [{ ...message, metadata, parts }] : [];
+  });
+}
+
+class PageState {
+  status = "ready";
+  snapshot = (value) => structuredClone(value);
+
+  constructor(messages) {
+    this.messages = messages;
+  }
+
+  pushMessage(message) {
+    this.messages = [...this.messages, structuredClone(message)];
+  }
+
+  replaceMessage(at, message) {
+    this.messages = this.messages.with(at, structuredClone(message));
+  }
+}
+
+class Page extends (ai?.AbstractChat ?? Object) {
+  errors = [];
+  isOffline = false;
+
+  ask(text) {
+    return this.sendMessage({ text });
+  }
+
+  /** The last message's calls in a state. */
+  calls(state) {
+    return this.lastMessage?.parts.filter((part) => part.toolCallId && part.state === state) ?? [];
+  }
+
+  async decide(approved, reason) {
+    await this.addToolApprovalResponse({ id: this.calls("approval-requested")[0].approval.id, approved, reason });
+  }
+
+  async answer(output) {
+    await this.addToolOutput({ tool: "pick", toolCallId: this.calls("input-available")[0].toolCallId, output });
+  }
+
+  shows(text) {
+    return until(() => texts(this.messages).at(-1) === text);
+  }
+
+  /** Waits for the requests that the page sends by itself. */
+  async idle() {
+    await sleep(1);
+    await until(() => ["ready", "error"].includes(this.status));
+  }
+}

@@ -1,0 +1,110 @@
+// Runs random chats twice, with the plain SDK and with Fastpaca. The model's inputs, the tools that ran and the page
+// must be equal, apart from the differences that the guide names. `SEEDS=100` runs more, and `SEED=7` replays one.
+
+import assert from "node:assert/strict";
+
+import { App, calls, Pause, says, test, texts, thinks, use, visible, words } from "./sdk-app.js";
+
+const ACTIONS = 12;
+const seeds = process.env.SEED ? [Number(process.env.SEED)] : Array.from({ length: Number(process.env.SEEDS ?? 4) }, (_, at) => at + 1);
+
+/** Returns a function that picks one of a list. */
+function picker(seed) {
+  let state = seed;
+  return (list) => {
+    state = (state + 0x9e3779b9) | 0;
+    const mixed = Math.imul(state ^ (state >>> 16), 0x21f0aaad);
+    return list[((Math.imul(mixed ^ (mixed >>> 15), 0x735a2d97) >>> 8) % list.length)];
+  };
+}
+
+/** Texts and call IDs collide on purpose. */
+async function run(seed, isPlain) {
+  const pick = picker(seed);
+  const text = () => pick(["Yes", "Yes", "No", " \u{1F600}\n"]);
+  const tool = () => pick(["look", "pay", "pay", "pick", "crash", "load", "query"]);
+  // The plain SDK confuses calls that share an ID if one of them needs an approval or the page's result.
+  let count = 0;
+  const call = (name, at) => use(name, ["pay", "pick"].includes(name) ? `own-${++count}` : `call-${at}`);
+  const responses = [
+    () => says(text()),
+    () => says(text(), text()),
+    () => [...thinks("Hm"), ...says(text())],
+    () => calls(call(tool(), "a")),
+    () => [...words(text()), ...calls(call(tool(), "a"), call(tool(), "b"))],
+    () => [...thinks("Hm"), ...calls(call(tool(), "b"))],
+    () => new Error("overloaded"),
+  ];
+  const forced = [];
+  const app = new App(() => forced.shift() ?? pick(responses)(), { isPlain });
+  let page = await app.page();
+
+  const shown = (role) => visible(page.messages).filter((message) => !role || message.role === role);
+  const ask = () => page.ask(text());
+  const actions = {
+    ask,
+    askAgain: ask,
+    regenerate: () => page.regenerate({ messageId: pick(shown()).id }),
+    edit: () => page.sendMessage({ text: text(), messageId: pick(shown("user")).id }),
+    reload: async () => (page = await app.page({ messages: page.messages })),
+    async stop() {
+      const pause = new Pause();
+      forced.push(says("Once upon", pause));
+      const asked = ask();
+      await pause.reached;
+      await page.shows("Once upon");
+      await Promise.all([app.stop(), asked]);
+    },
+    /** The plain SDK would run everything again, so only Fastpaca gets this request. */
+    async repeat() {
+      const body = app.bodies.at(-1);
+      const isEdit = body.trigger === "regenerate-message" || body.messages.some(({ id, role }) => role === "user" && id === body.messageId);
+      if (!isPlain && !isEdit) await assert.rejects(app.post(body), { status: 409 });
+    },
+  };
+
+  /** Does what the page is waiting for, until the model has had the last word. */
+  async function finishTurn() {
+    for (;;) {
+      await page.idle();
+      await app.settled();
+      if (page.errors.length > 0) {
+        assert.deepEqual(page.errors.splice(0), ["An error occurred."]);
+        await (pick([true, false]) ? page.sendMessage() : page.regenerate());
+      } else if (page.calls("approval-requested").length > 0) {
+        await page.decide(pick([true, true, false]), "Because");
+      } else if (page.calls("input-available").length > 0) {
+        await page.answer(text());
+      } else {
+        return;
+      }
+    }
+  }
+
+  const trace = [];
+  for (let step = 0; step < ACTIONS; step++) {
+    const action = step === 0 ? "ask" : pick(Object.keys(actions));
+    await actions[action]();
+    await finishTurn();
+    if (!isPlain) await app.assertShows(page);
+    trace.push({ step, action, texts: texts(shown()), prompts: app.prompts.splice(0), ran: app.ran.toSorted(), page: shown() });
+  }
+  return trace.map(comparable);
+}
+
+/**
+ * Without random IDs, the numbers that make call IDs unique, the order of one step's results, and the server's words
+ * before the reason of a denial.
+ */
+function comparable(step) {
+  for (const { role, content } of step.prompts.flat()) if (role === "tool") content.sort((a, b) => a.toolCallId.localeCompare(b.toolCallId));
+  const json = JSON.stringify(step, (name, value) => (name === "id" || name === "approvalId" ? undefined : value));
+  return JSON.parse(json.replace(/(call-[ab])_\d+/g, "$1").replaceAll("The user did not allow this call.\\n\\n", ""));
+}
+
+for (const seed of seeds) {
+  test(`a random chat is the same as with the plain SDK: SEED=${seed}`, async () => {
+    const [expected, actual] = [await run(seed, true), await run(seed, false)];
+    for (const [at, step] of expected.entries()) assert.deepEqual(actual[at], step);
+  });
+}
