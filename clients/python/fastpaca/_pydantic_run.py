@@ -48,6 +48,8 @@ class Recorder:
         # The calls of the last response, and its timestamp.
         self._calls: list[m.ToolCallPart] = []
         self._called_at = ""
+        # Results that wait for the end of the round. A cancelled run may end without reporting them.
+        self._held: list[m.ModelMessage] = []
         # While the run answers an earlier run's calls: those whose tools it has started.
         self._resumed: set[str] | None = None
         self._has_prompt = self._has_written = self._has_response = False
@@ -94,8 +96,16 @@ class Recorder:
             self._resumed.add(call.tool_call_id)
         return not self._has_crashed
 
-    async def after_tool(self, result: m.ToolReturnPart) -> None:
-        await self._write(self._events([m.ModelRequest([result], run_id=self._run_id)]))
+    async def after_tool(self, call: m.ToolCallPart, value: Any, holds_result: bool) -> None:
+        returned = value if isinstance(value, m.ToolReturn) else m.ToolReturn(value)
+        parts: list[m.ModelRequestPart] = [result_of(call, returned.return_value, "success")]
+        parts += [m.UserPromptPart(returned.content)] if returned.content else []
+        result = m.ModelRequest(parts, run_id=self._run_id)
+        # Only at the end of the round does the framework say how it presents anything but a plain value.
+        if holds_result or returned is value or call.tool_kind:
+            self._held.append(result)
+        else:
+            await self._write(self._events([result]))
 
     async def before_hooks(self, messages: list[m.ModelMessage], holds_results: bool) -> None:
         """Stores what a request's hooks need not see first, and reads the window."""
@@ -168,6 +178,8 @@ class Recorder:
             elif has_begun and self._failure is None:
                 await self._finish(await self._interrupted(is_failure=isinstance(error, Exception)))
         finally:
+            # The tools of a cancelled run are cancelled only after this.
+            self._failure = RuntimeError("the run has ended")
             await self._release()
 
     async def _interrupted(self, is_failure: bool) -> list[Json]:
@@ -184,9 +196,8 @@ class Recorder:
         events = self._events(self._pending[:end])
         if is_cut and is_failure and events:
             events[-1]["metadata"]["interrupted"] = "failed"
-        # No hook has accepted the rest of the input.
-        del self._pending[:end]
-        events += self._results()
+        # No hook has accepted the user messages among the rest.
+        events += [event for event in self._events([*self._pending[end:], *self._held]) if not is_user(event)]
         if has_reached_tools:
             # A call without a result leaves the window, so the model would not learn that its tool may have run.
             calls = [call for call in self._calls if self._resumed is None or call.tool_call_id in self._resumed]
@@ -220,7 +231,7 @@ class Recorder:
         for message in messages:
             if isinstance(message, m.ModelResponse):
                 self._calls, self._called_at = message.tool_calls, message.timestamp.isoformat()
-                self._resumed, self._has_crashed = None, False
+                self._resumed, self._has_crashed, self._held = None, False, []
                 self._has_response |= message.run_id == self._run_id
                 self.turn.open_calls = {call.tool_call_id for call in self._calls}
                 events += [response_event(message)] if message.parts else []

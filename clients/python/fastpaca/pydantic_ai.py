@@ -49,7 +49,7 @@ from . import AsyncFastpaca, AsyncReply, Fastpaca, Reply, Summarise
 from . import _adapters as shared
 from ._http import log
 from ._pydantic_messages import storable, to_messages
-from ._pydantic_run import Recorder, result_of
+from ._pydantic_run import Recorder
 from ._pydantic_turn import since
 from ._run import Run
 from ._runtime import Work
@@ -178,7 +178,8 @@ class FastpacaHistory(AbstractCapability[Any]):
                     elif isinstance(event, m.ModelResponseRejectedEvent):
                         await self._store.run(reply.discard_text())
                     elif isinstance(event, AgentRunResultEvent) and on_result is not None:
-                        if inspect.isawaitable(handled := on_result(event.result)):
+                        handled = on_result(event.result)
+                        if inspect.isawaitable(handled):
                             await handled
 
         return text
@@ -191,7 +192,7 @@ class RunHistory(AbstractCapability[Any]):
 
     def __init__(self, history: FastpacaHistory, id: str) -> None:
         self._history, self._id, self._busy = history, id, asyncio.Lock()
-        self._is_running = False
+        self._is_running = self._is_nested = False
         self._messages: list[m.ModelMessage] = []
         # Of the current step: its last request and all its parts before the hooks, and its messages after them.
         self._outgoing: tuple[m.ModelMessage, list[object]] | None = None
@@ -204,6 +205,7 @@ class RunHistory(AbstractCapability[Any]):
     async def wrap_run(self, ctx: RunContext[Any], *, handler: WrapRunHandler) -> AgentRunResult[Any]:
         if any(caller._is_running and caller._id == self._id for caller in callers.get()):
             # A sub-agent's messages are the inside of a tool call, even if it has its caller's conversation.
+            self._is_nested = True
             return await handler()
         metadata = self._history._metadata and self._history._metadata(ctx)
         run = Run(self._history._store.conversation(self._id), metadata=metadata or None)
@@ -295,7 +297,7 @@ class RunHistory(AbstractCapability[Any]):
         handler: WrapToolExecuteHandler,
     ) -> Any:
         # A tool may call other tools, whose calls are not the model's.
-        if not self._is_running or any(caller is self for caller in callers.get()):
+        if self._is_nested or any(caller is self for caller in callers.get()):
             return await handler(args)
         self._messages = ctx.messages
         if not await self._do(self._recorder.before_tool(ctx.messages, call)):
@@ -305,9 +307,8 @@ class RunHistory(AbstractCapability[Any]):
             result = await handler(args)
         finally:
             callers.reset(token)
-        # Other results become messages only at the end of the round, and are stored then.
-        if not (isinstance(result, m.ToolReturn | ToolDenied) or tool_def.tool_kind or has_processors(ctx)):
-            await self._do(self._recorder.after_tool(result_of(call, result, "success")))
+        if not isinstance(result, ToolDenied):
+            await self._do(self._recorder.after_tool(call, result, has_processors(ctx)))
         return result
 
     async def _do(self, work: Work[T]) -> T:
