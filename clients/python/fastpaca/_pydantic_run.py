@@ -16,6 +16,7 @@ from ._http import ATTEMPTS_MAX, Refused
 from ._pydantic_messages import FRAMEWORK, request_events, response_event, timestamps, to_messages, with_unstored
 from ._pydantic_turn import (
     ENDS_RUN,
+    FINAL_RESULT,
     Turn,
     after_last_response,
     find_turn,
@@ -50,6 +51,10 @@ class Recorder:
         self._called_at = ""
         # Results that wait for the end of the round. A cancelled run may end without reporting them.
         self._held: list[m.ModelMessage] = []
+        # `run_stream` runs the tools of its last response before it reports that response, and never reports their
+        # results. These calls are stored on their own, and this is the ID of the call that holds the output.
+        self._early: list[m.ToolCallPart] = []
+        self.output_call: str | None = None
         # While the run answers an earlier run's calls: those whose tools it has started.
         self._resumed: set[str] | None = None
         self._has_prompt = self._has_written = self._has_response = False
@@ -75,7 +80,7 @@ class Recorder:
         started = (await self._chat.get())["metadata"].get(STARTED)
         self._is_marked = self._has_crashed = started == self._called_at
 
-    async def before_tool(self, messages: list[m.ModelMessage], call: m.ToolCallPart) -> bool:
+    async def before_tool(self, messages: list[m.ModelMessage], call: m.ToolCallPart, is_early: bool) -> bool:
         """Stores the call. Returns false if its tool may have run before."""
         if self._failure is not None:
             raise self._failure
@@ -84,6 +89,10 @@ class Recorder:
             await self._flush(max(0, after_last_response(self._pending) - 1))
             await self._claim()
             await self._flush(len(self._pending))
+            if is_early and call not in self._early:
+                await self._write([response_event(m.ModelResponse([call], run_id=self._run_id))])
+                self._calls = self._early = [*self._early, call]
+                self.turn.open_calls.add(call.tool_call_id)
         except Exception as error:
             # The calls are not in the log, so neither this tool nor the others of its round may run.
             self._failure = error
@@ -172,6 +181,8 @@ class Recorder:
         try:
             if error is None:
                 events = self._events(self._pending)
+                outputs = [call for call in self._calls if call.tool_call_id == self.output_call]
+                events += self._events([m.ModelRequest([result_of(call, FINAL_RESULT, "success") for call in outputs])])
                 for event in events[-1:]:
                     event["metadata"][FRAMEWORK][ENDS_RUN] = True
                 await self._finish(events)
@@ -230,6 +241,10 @@ class Recorder:
         events: list[Json] = []
         for message in messages:
             if isinstance(message, m.ModelResponse):
+                if self._early:
+                    events += self._events(self._held)
+                    message = replace(message, parts=[part for part in message.parts if part not in self._early])
+                    self._early = []
                 self._calls, self._called_at = message.tool_calls, message.timestamp.isoformat()
                 self._resumed, self._has_crashed, self._held = None, False, []
                 self._has_response |= message.run_id == self._run_id

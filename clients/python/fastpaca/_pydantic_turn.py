@@ -21,6 +21,8 @@ from ._types import Json
 
 # In an event's metadata, next to the original: a run has returned after this event.
 ENDS_RUN = "ends_run"
+# The result that Pydantic AI gives to the call of an output tool.
+FINAL_RESULT = "Final result processed."
 
 
 @dataclass
@@ -200,7 +202,7 @@ def is_finished(last: Json) -> bool:
         return True
     if last["role"] == "tool":
         # Earlier releases did not mark the end of a run with an output tool.
-        return any(part.get("output", {}).get("value") == "Final result processed." for part in last["parts"])
+        return any(part.get("output", {}).get("value") == FINAL_RESULT for part in last["parts"])
     has_calls = any(part["type"] == "tool-call" for part in last["parts"])
     return last["role"] == "assistant" and not has_calls and not has_failed(last)
 

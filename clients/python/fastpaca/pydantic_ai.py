@@ -194,7 +194,7 @@ class RunHistory(AbstractCapability[Any]):
         self._history, self._id, self._busy = history, id, asyncio.Lock()
         self._is_running = self._is_nested = False
         self._messages: list[m.ModelMessage] = []
-        # Of the current step: its last request and all its parts before the hooks, and its messages after them.
+        # Of the request in progress: its last message and all its parts before the hooks, and its messages after.
         self._outgoing: tuple[m.ModelMessage, list[object]] | None = None
         self._expected: list[object] = []
         self._prepared: list[m.ModelMessage] | None = None
@@ -227,6 +227,8 @@ class RunHistory(AbstractCapability[Any]):
         if not (self._is_running and isinstance(node, UserPromptNode)):
             # The first node replaces the list.
             self._messages = ctx.messages
+            if self._is_running and (final := getattr(node, "final_result", None)):
+                self._recorder.output_call = final.tool_call_id
             return node
         answers, has_history = node.deferred_tool_results, bool(ctx.messages)
         await self._do(self._recorder.open(list(ctx.messages), node.user_prompt is not None, answers is not None))
@@ -258,6 +260,7 @@ class RunHistory(AbstractCapability[Any]):
         try:
             return await handler(request_context)
         finally:
+            self._outgoing = None
             # History processors and compactions replace the run's messages.
             requests = (at for at, message in enumerate(ctx.messages, 1) if isinstance(message, m.ModelRequest))
             self._recorder.taken = max(requests, default=0)
@@ -300,7 +303,7 @@ class RunHistory(AbstractCapability[Any]):
         if self._is_nested or any(caller is self for caller in callers.get()):
             return await handler(args)
         self._messages = ctx.messages
-        if not await self._do(self._recorder.before_tool(ctx.messages, call)):
+        if not await self._do(self._recorder.before_tool(ctx.messages, call, self._outgoing is not None)):
             raise ToolFailed(m.INTERRUPTED_TOOL_RETURN_CONTENT)
         token = callers.set((*callers.get(), self))
         try:

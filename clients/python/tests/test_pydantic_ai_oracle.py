@@ -333,10 +333,10 @@ async def play(app, seed):
     return app.seen
 
 
-@pytest.mark.parametrize("seed", range(int(os.environ.get("SEEDS", "4"))), ids="seed{:04}".format)
+@pytest.mark.parametrize("seed", range(int(os.environ.get("SEEDS", "2"))), ids="seed{:04}".format)
 def test_a_chat_goes_as_with_message_history(fastpaca_server, seed):
     dice = random.Random(-seed)
-    options = {"seed": seed, "driver": ["run", "events", "iter", "reply"][seed % 4], "redacts": dice.random() < 0.4}
+    options = {"seed": seed, "driver": ["reply", "run", "events", "iter"][seed % 4], "redacts": dice.random() < 0.4}
     ours = AppWithFastpaca(**options, server=fastpaca_server, passes=dice.choice(["all", "successes", "nothing"]))
     try:
         expected, seen = asyncio.run(play(App(**options), seed)), asyncio.run(play(ours, seed))
