@@ -102,18 +102,21 @@ export class Chat {
   async messages<Message = any>(): Promise<Message[]> {
     const messages: Message[] = [];
     const query = { format: this.format, include_taken_back: false };
+    let [hasForeign, hasUIMessages] = [false, false];
     try {
       for await (const event of this.client.events<any>(this.id, 1, undefined, query)) {
         const message = this.format ? event.message : event;
         if (event.erased || message.erased || isNote(message)) continue;
-        if (event.format === null) return await this.translated();
+        hasForeign ||= event.format === null;
+        hasUIMessages ||= this.format === "ai-sdk" && event.format !== null && "parts" in message;
         messages.push(message);
       }
     } catch (error) {
       if (isRefused(error, "not_found")) return [];
       throw error;
     }
-    return messages;
+    // A translation would turn `UIMessage`s into `ModelMessage`s, which no page can show.
+    return hasForeign && !hasUIMessages ? this.translated() : messages;
   }
 
   private async translated(): Promise<any[]> {

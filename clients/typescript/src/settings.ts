@@ -8,8 +8,8 @@ import type { Conversation, Settings } from "./types.js";
 const CHECKED_MAX = 10_000;
 
 /** The settings that the conversation does not have as given. Its metadata and expiry date may have changed since. */
-export function differences({ metadata: _, expires_at, ...settings }: Settings, conversation: Conversation): Settings {
-  const compared = Object.entries({ ...settings, expires_at: conversation.expires_at ? undefined : expires_at });
+export function differences(settings: Settings, conversation: Conversation): Settings {
+  const compared = Object.entries({ ...settings, metadata: undefined, ...(conversation.expires_at && { expires_at: undefined }) });
   return Object.fromEntries(compared.filter(([name, value]) => !has(Object(conversation)[name], value)));
 }
 

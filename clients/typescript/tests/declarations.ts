@@ -19,7 +19,7 @@ export async function route(request: Request): Promise<ReadableStream<UIMessageC
   for await (const { events, replies } of chat.watch({ last: outcome.version })) console.log(events[0].seq, replies[0].text);
   // @ts-expect-error: there is no such format
   fp.conversation("chat-1", { format: "openai" });
-  await chat.append(...[{ role: "user" }, { role: "user" }]);
+  await chat.append(...await chat.messages<{ role: string }>());
   await chat.append(JSON.parse("{}"), JSON.parse("{}"));
   const { version } = await chat.sync([{ role: "user", content: "Hello" }], { rewind: true });
   await chat.reply(async () => complete(await chat.request()), { if_version: version });

@@ -166,7 +166,8 @@ export class App {
 
 /** Messages without what only tells how their stream ended. */
 export function visible(messages) {
-  return copy(messages).flatMap(({ metadata: { interrupted: _, ...metadata } = {}, ...message }) => {
+  return copy(messages).flatMap(({ metadata = {}, ...message }) => {
+    delete metadata.interrupted;
     const parts = message.parts.filter(({ type }) => type !== "step-start").map((part) => (part.state === "streaming" ? { ...part, state: "done" } : part));
     return parts.length > 0 ? [{ ...message, metadata, parts }] : [];
   });

@@ -71,13 +71,13 @@ test("a stop that overtakes its request still stops the reply", async () => {
 });
 
 test("a tool starts only when its call is stored, and no page undoes a stop", async () => {
-  const pause = new Pause();
-  // The stop comes as early as it can: from the tool itself.
-  const { app, page } = await open([calls("look"), says("Next")], { during: (signal) => app.stop().then(() => pause.wait(signal)).catch(() => {}) });
-  pause.release();
+  const slowly = (call) => ai.toUIMessageStream(ai.streamText({ ...call, experimental_transform: ai.smoothStream({ delayInMs: 20 }) }));
+  // The stop comes as early as it can, from the tool itself, while the text before its call is held back.
+  const during = (signal) => Promise.all([app.stop(), new Pause().wait(signal)]);
+  const { app, page } = await open([[...words("word ".repeat(60)), ...calls("look")]], { stream: slowly, during });
   await page.ask("How many?");
   await app.assertShows(page);
-  assert.deepEqual([app.bodies.length, app.ran, page.lastMessage.parts[1].type], [1, ["look"], "tool-look"]);
+  assert.deepEqual([app.bodies.length, app.ran, page.lastMessage.parts[2].type], [1, ["look"], "tool-look"]);
 });
 
 test("an approved tool that was stopped does not run again", async () => {

@@ -16,8 +16,9 @@ import { guarded, Tools } from "./tools.js";
 const SAVE_MAX_MS = 120_000;
 /** How often a turn starts again because another write came first. */
 const ATTEMPTS_MAX = 8;
-/** How long a tool waits for its call to appear in the stream. That of a sub-agent never does. */
+/** How long a tool waits for its call to appear in a stream that is silent. That of a sub-agent never does. */
 const CALL_MAX_MS = 1_000;
+const CALL_POLL_MS = 2;
 
 /** The settings also apply to a conversation that exists. Of `metadata`, that gets the keys that it lacks. */
 export interface TurnOptions<T extends Tools | undefined = undefined> extends Omit<ChatOptions, "format"> {
@@ -94,6 +95,7 @@ class Output {
   private readonly provided = new Promise<Streamed<Chunk>>((resolve) => (this.provide = resolve));
   /** The calls that the reply has, and whose tools have not started. */
   private readonly calls = new Set<string | undefined>();
+  private readAt = 0;
 
   constructor(private readonly messageId: string, private readonly continues: boolean, { messages }: Prompt) {
     for (const part of messages.flatMap(({ content }) => content)) if (part.type === "tool-approval-request") this.calls.add(part.toolCallId);
@@ -104,6 +106,7 @@ class Output {
     signal.addEventListener("abort", () => clearTimeout(timer));
     const stream = await this.provided.finally(() => clearTimeout(timer));
     return framed(typeof stream === "function" ? await stream() : stream, this.messageId, signal, (chunk) => {
+      this.readAt = Date.now();
       if (chunk.type === "tool-input-available") this.calls.add(chunk.toolCallId);
     });
   }
@@ -114,7 +117,10 @@ class Output {
   }
 
   async isStored(reply: Reply<Chunk>, toolCallId: string): Promise<void> {
-    for (const deadline = Date.now() + CALL_MAX_MS; !this.calls.delete(toolCallId) && Date.now() < deadline && !reply.signal.aborted; ) await sleep(1);
+    const calledAt = Date.now();
+    // A transform such as `smoothStream` may still be passing on the text before the call.
+    const mayCome = () => !reply.signal.aborted && Date.now() < Math.max(calledAt, this.readAt) + CALL_MAX_MS;
+    while (!this.calls.delete(toolCallId) && mayCome()) await sleep(CALL_POLL_MS);
     await reply.flush();
   }
 }
