@@ -238,6 +238,7 @@ class AgentRun(RunHooks[Any]):
             except Exception:
                 # The SDK stores nothing of a failed model call, so that the run can be retried.
                 with suppress(Refused):
+                    await self._call(self._session._flush())
                     await self._call(self._run.discard_text())
                 raise
         for piece in held:
@@ -271,6 +272,7 @@ class AgentRun(RunHooks[Any]):
     ) -> None:
         if not self._input.is_new:
             self._mark_started(True)
+        await self._call(self._session._flush())
         await self._call(self._run.check())
         await self._hooks.on_llm_start(context, agent, system_prompt, input_items)
 

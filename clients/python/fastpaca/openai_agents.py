@@ -158,15 +158,18 @@ class FastpacaSession(SessionABC):
     async def _add(self, items: list[Json]) -> None:
         # A format would deduplicate by ID, but some model providers give all their items the same one.
         run = saving.get() or Run(self._chat, format=None)
-        # These are the last messages of an earlier run in the same reply.
         waiting = run.reply._final if run.reply and not run.reply._has_ended else []
         is_last = bool(items) and items[-1].get("role") == "assistant" and items[-1].get("type") == "message"
         is_last = is_last and not any(convert.call_id(item) or item.get("role") == "user" for item in items)
         if (waiting or items) and not (is_last and run.end_with(waiting + items)):
             await run.append(waiting + list(map(convert.to_event, items)))
 
-    async def _read(self, limit: int | None) -> list[Json]:
+    async def _flush(self) -> None:
+        """Appends the messages that wait for the end of the reply, because they were not its last after all."""
         await self._add([])
+
+    async def _read(self, limit: int | None) -> list[Json]:
+        await self._flush()
         if limit is not None and limit >= 0:
             return (await convert.to_items(self._chat, await convert.newest(self._chat, limit)))[-limit:]
         # `over_budget` is no error here: it is about the previous run, and this one brings a new user message.

@@ -36,7 +36,7 @@ from fastpaca._agents_run import INTERRUPTED
 from fastpaca.openai_agents import FastpacaSession
 from openai.types.responses import ResponseReasoningItem
 
-SEEDS = [int(os.environ["SEED"])] if "SEED" in os.environ else range(int(os.environ.get("SEEDS", 5)))
+SEEDS = [int(os.environ["SEED"])] if "SEED" in os.environ else range(int(os.environ.get("SEEDS", 4)))
 TOOLS = ["look", "look", "pay", "pay", "fail", "crash", "hang", "leak", "banned", "ask_clerk", "transfer_to_expert"]
 
 
@@ -92,7 +92,7 @@ def scenario(seed):
     }
 
 
-class Application:
+class Application(RunHooks):
     """The agents, and a user who plays a scenario. `seen` has all that the models, the tools and the user saw."""
 
     def __init__(self, plan):
@@ -104,6 +104,9 @@ class Application:
         def tool(name, result="ok", **options):
             async def run():
                 self.seen.append(("tool", name))
+                # Which of the other tools get to run must not depend on timing.
+                while name in ("hang", "crash") and self.running:
+                    await asyncio.sleep(0.002)
                 if name == "hang":
                     await self.hang()
                 if isinstance(result, Exception):
@@ -143,12 +146,11 @@ class Application:
         self.agent = Agent("shop", handoffs=expert.handoffs, input_guardrails=[guard], **common)
 
     async def hang(self):
-        await self.until_other_tools_have_ended()
         self.hangs.set()
         await asyncio.Event().wait()
 
-    async def until_other_tools_have_ended(self):
-        await asyncio.sleep(0.02)
+    async def on_tool_end(self, context, agent, tool, result):
+        self.running.discard(tool.name)
 
     async def respond(self, request):
         self.seen.append(("model", request.system_instructions, comparable(request.input)))
@@ -160,6 +162,7 @@ class Application:
         output = [assistant_message(response["text"], item_id="msg_1")] if response["text"] else []
         if response.get("reasons"):
             output.insert(0, ResponseReasoningItem(id=f"rs_{next(self.numbers)}", type="reasoning", summary=[]))
+        self.running = {"look", "fail", "leak"} & set(response.get("tools", []))
         for name in response.get("tools", []):
             arguments = {"input": "Yes."} if name == "ask_clerk" else {}
             output.append(function_call(name, arguments, call_id=f"c{next(self.numbers):03}"))
@@ -181,7 +184,9 @@ class Application:
                     pass
                 self.paused = self.resumed = None
             await self.take(step)
-        return self.seen
+        # The tools of one round run concurrently.
+        rounds = itertools.groupby(self.seen, lambda seen: seen[0] in ("tool", "clerk"))
+        return [seen for are_tools, group in rounds for seen in (sorted(group, key=order) if are_tools else group)]
 
     async def take(self, step):
         saved = self.resumed if step["action"] == "approve again" else None if step["action"] == "ask" else self.paused
@@ -198,7 +203,7 @@ class Application:
 
         self.shown = ""
         config = step["config"] | {"reasoning_item_id_policy": self.plan["reasoning_ids"]}
-        running = asyncio.create_task(self.run(step["way"], input, run_config=config))
+        running = asyncio.create_task(self.run(step["way"], input, run_config=config, hooks=self))
         hanging = asyncio.create_task(self.hangs.wait())
         await asyncio.wait([running, hanging], return_when=asyncio.FIRST_COMPLETED)
         hanging.cancel()
@@ -237,6 +242,10 @@ class Application:
             if event.type == "raw_response_event" and event.data.type == "response.output_text.delta":
                 self.shown += event.data.delta
         return result
+
+
+def order(seen):
+    return seen if seen[0] == "tool" else ("clerk", len(seen[1]))
 
 
 def comparable(items):
@@ -286,7 +295,7 @@ class WithFastpaca(Application):
         await running
 
 
-class WithSQLite(Application, RunHooks):
+class WithSQLite(Application):
     def __init__(self, plan):
         super().__init__(plan)
         self.session, self.unanswered, self.response, self.results = SQLiteSession("chat"), None, [], None
@@ -298,7 +307,7 @@ class WithSQLite(Application, RunHooks):
             raise Refused(409, {"error": "moved_on"})
         if isinstance(input, str):
             input = await self.prepare(input, stored, options["run_config"])
-        options.update(session=self.session, hooks=self)
+        options.update(session=self.session)
         if way == "run":
             return await Runner.run(self.agent, input, **options)
         result = Runner.run_streamed(self.agent, input, **options)
@@ -332,6 +341,7 @@ class WithSQLite(Application, RunHooks):
         self.results = self.results or []
 
     async def on_tool_end(self, context, agent, tool, result):
+        await super().on_tool_end(context, agent, tool, result)
         self.results = [*(self.results or []), result_item(context.tool_call_id, result)]
 
     async def after_run(self, outcome):

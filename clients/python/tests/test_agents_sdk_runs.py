@@ -11,6 +11,7 @@ from agents import (
     Agent,
     GuardrailFunctionOutput,
     InputGuardrailTripwireTriggered,
+    MaxTurnsExceeded,
     OutputGuardrailTripwireTriggered,
     RunConfig,
     RunHooks,
@@ -223,6 +224,15 @@ async def test_a_failed_model_call_leaves_no_text_and_its_retry_no_second_messag
         await Runner.run(shop.agent, "Stock?", session=session, run_config=session.run_config())
     await session.run(shop.agent, "Stock?", run_config=session.run_config())
     assert shop.last_input == ["Stock?"] and await log(session) == ["Stock?", "Seven."]
+
+
+@pytest.mark.parametrize("max_turns", [1, 2])
+async def test_a_message_before_a_filtered_handoff_survives_a_failure(session, max_turns):
+    expert = handoff(Shop(ConnectionError()).agent.clone(name="expert"), input_filter=remove_all_tools)
+    shop = Shop("One moment.|transfer_to_expert()", handoffs=[expert])
+    with pytest.raises(MaxTurnsExceeded if max_turns == 1 else ConnectionError):
+        await (await session.reply(shop.agent, "Help.", max_turns=max_turns)).wait()
+    assert await log(session) == ["Help.", "One moment."]
 
 
 @pytest.mark.parametrize("kind", ["own tool", "tool of an agent that is a tool", "guarded final output"])
