@@ -126,7 +126,7 @@ class Step(Run):
         if mark and not (log and is_marked(log[0], mark)):
             return await self._begin_anew(is_end)
         is_changed = bool(mark) and mark.get("digest") != digest(self.messages[: self._start])
-        if (is_changed or self._first_undone(log)) and await self._go_back():
+        if (is_changed or self._first_edited(log) or self._first_dropped(log)) and await self._go_back():
             version, log = await self._version(), await self.read()
 
         tail = self.messages[self._start :]
@@ -197,16 +197,19 @@ class Step(Run):
             events = []
         await self.sync(events)
 
-    def _first_undone(self, log: list[Json]) -> Json | None:
-        """The first event that the graph has edited, or has dropped by going back to an earlier state."""
-        by_id = {message.id: message for message in self.messages}
-        standing = [event for event in log if not event.get("taken_back")]
-        shared_seqs = [event["seq"] for event in log if event.get("id") in by_id]
-        edited = (event for event in standing if event.get("id") in by_id and is_edited(event, by_id[event["id"]]))
+    def _first_edited(self, log: list[Json]) -> Json | None:
+        by_id = {message.id: message for message in self.messages if message.id}
+        return next((e for e in log if e.get("id") in by_id and is_edited(e, by_id[e["id"]])), None)
+
+    def _first_dropped(self, log: list[Json]) -> Json | None:
+        """The first event that the graph lacks because it has gone back to an earlier state."""
+        ids = {message.id for message in self.messages if message.id}
+        shared_seqs = [event["seq"] for event in log if event.get("id") in ids]
         # What appears later in a run comes from a concurrent run.
-        if (first := next(edited, None)) or not self._is_first or not (shared_seqs or self._mark):
-            return first
-        in_common = [event["seq"] for event in standing if event.get("id") in by_id]
+        if not self._is_first or not log or not (shared_seqs or self._mark):
+            return None
+        standing = [event for event in log if not event.get("taken_back")]
+        in_common = [event["seq"] for event in standing if event.get("id") in ids]
         after = max([*in_common, min(shared_seqs, default=0), self._mark.get("seq", 0) if log[0] in standing else 0])
         later = [event for event in standing if event["seq"] > after]
         own = [event for event in later if FRAMEWORK in event["metadata"]]
@@ -225,12 +228,12 @@ class Step(Run):
         for attempt in range(1, ATTEMPTS_MAX + 1):
             version = await self._version()
             log = [event async for event in self.chat.events()]
-            if not (undone := self._first_undone(log)):
+            dropped = self._first_dropped(log)
+            if not (undone := self._first_edited(log) or dropped):
                 return attempt > 1
             newest = {event.get("id"): event for event in log}
-            is_edit = any(message.id == undone.get("id") for message in self.messages)
             if self.reply is not None and self.reply._writer is not None:
-                if not is_edit and not is_reply_text(undone):
+                if dropped and not is_reply_text(dropped):
                     message = "an open reply keeps the run from going back: start it with FastpacaMiddleware.reply"
                     raise Refused(409, {"error": "replying", "message": message})
                 self.edits = {m.id: m for m in self.messages if m.id in newest and is_edited(newest[m.id], m)}
@@ -240,7 +243,7 @@ class Step(Run):
             start = max((at + 1 for at, message in enumerate(self.messages) if message.id in kept_ids), default=0)
             # Rewound messages return only if the graph has changed to their branch.
             again = [m for m in self.messages[start:] if m.id in newest and m.id not in redacted]
-            again = [message for message in again if not (is_edit and newest[message.id].get("taken_back"))]
+            again = [message for message in again if dropped or not newest[message.id].get("taken_back")]
             to_seq = kept[-1]["seq"] if kept else 0
             try:
                 if again:

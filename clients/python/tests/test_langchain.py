@@ -19,7 +19,14 @@ from langchain.agents.middleware import (
     before_model,
 )
 from langchain.agents.structured_output import ToolStrategy
-from langchain_core.messages import AIMessage, ChatMessage, FunctionMessage, HumanMessage, messages_from_dict
+from langchain_core.messages import (
+    AIMessage,
+    ChatMessage,
+    FunctionMessage,
+    HumanMessage,
+    RemoveMessage,
+    messages_from_dict,
+)
 from langchain_shop import OutageError, Scripted, Shop, calls, fail
 from langgraph.checkpoint.memory import InMemorySaver
 from langgraph.graph import START, MessagesState, StateGraph
@@ -188,6 +195,16 @@ def test_what_the_application_removed_does_not_return_from_a_checkpoint(fastpaca
     last = shop.ask("q7")[-2]
     shop.ask(last.model_copy(update={"content": "Edited."}), "q8")
     assert shop.seen() == ["Edited.", "Done.", "q8"]
+
+
+def test_an_old_checkpoint_undoes_an_edit(fastpaca):
+    shop = Shop(fastpaca, checkpointer=InMemorySaver()).will("a1", "a2")
+    question, answer = shop.ask("q1")
+    before = shop.agent.get_state(shop.config).config
+    shop.ask(question.model_copy(update={"content": "Edited."}), RemoveMessage(answer.id))
+    assert shop.stored() == ["Edited.", "a2"]
+    shop.agent.invoke({"messages": ["q2"]}, before)
+    assert shop.seen() == ["q1", "a1", "q2"]
 
 
 def test_a_history_can_start_another_thread(fastpaca):
