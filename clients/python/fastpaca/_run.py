@@ -104,6 +104,8 @@ class Run:
         if self.reply is not None:
             return await self._begin(if_version)
         reply, released = AsyncReply(self.chat, str(uuid.uuid4()), "text", {"if_version": if_version}), Future[None]()
+        # A stop cancels whatever waits for the future, which must not cancel the future itself.
+        released.set_running_or_notify_cancel()
         await reply._start(released)
         self.reply, self._lock = reply, released
 

@@ -188,10 +188,12 @@ async def test_a_new_message_can_stop_the_reply(session):
     assert await log(session) == ["Stock?", "There are", "Never mind.", "Sure."]
 
 
-async def test_no_tool_starts_after_a_stop(session, chat):
+@pytest.mark.parametrize("seconds", [0, 0.15], ids=["before a heartbeat", "after one"])
+async def test_no_tool_starts_after_a_stop(session, chat, seconds):
     class Stops(RunHooks):
         async def on_llm_end(self, *_):
             chat.stop()
+            await asyncio.sleep(seconds)
 
     shop = Shop("pay()", "pay()")
     reply = await session.reply(shop.agent, "Pay.", hooks=Stops())
