@@ -152,5 +152,6 @@ def to_item(event: Json, calls: dict[str, str]) -> Json:
     if is_opaque(event):
         return dict(parts[0]["data"])
     if event.get("sent_as") == "item":
-        return parts[0]
+        # A window turns a result that came after the next user message into text.
+        return {"role": event["role"], "content": text_of(parts)} if parts[0]["type"] == "text" else parts[0]
     return own_fields(event) | {"content": parts if event.get("sent_as") == "content" else text_of(parts)}

@@ -56,6 +56,8 @@ class Step(Run):
         self.edits: dict[str | None, BaseMessage] = {}
         self._has_checkpointer, self._is_first = has_checkpointer, not state.get("fastpaca_running")
         self._start, self._mark = self._find_mark(state.get("fastpaca_stored"))
+        # Of two simultaneous replies, the one that is rejected must not leave its user message in the log.
+        self._alone_since: int | None = None
 
     async def discard_text(self, text: str = "") -> None:
         # LangGraph streams a node's text before it starts the next node, so none is still to arrive.
@@ -66,12 +68,24 @@ class Step(Run):
         await self.check()
         replied = max((at + 1 for at, message in enumerate(self.messages) if role_of(message) != "user"), default=0)
         has_history = any(role_of(message) == "assistant" for message in self.messages)
-        if self._mark or self._has_checkpointer:
+        if self._needs_turn():
+            self._alone_since = await self._version() or await self._create()
+        if self._mark or self._has_checkpointer or (has_history and await self._has_lost_mark()):
             await self._save_by_ids(is_end)
         elif has_history and not is_end:
             await self._sync_history(replied)
         else:
             await self._save_input(self.messages, is_end)
+
+    def _needs_turn(self) -> bool:
+        return self.reply is not None and self.reply._writer is None and self._if_replying() in (None, "reject")
+
+    async def _has_lost_mark(self) -> bool:
+        """Whether this turn is stored already, but a subclass has replaced the response that had its mark."""
+        asked = [message for message in self.messages if role_of(message) == "user"][-1:]
+        if not asked or asked[0] is self.messages[-1] or not asked[0].id:
+            return False
+        return bool([event async for event in self.chat.events(id=asked[0].id)])
 
     def mark(self, window: list[Json]) -> Mark:
         """The mark for the model call that gets this window."""
@@ -195,7 +209,8 @@ class Step(Run):
             # A sync would take it for instructions.
             await self.append(events)
             events = []
-        await self.sync(events)
+        has_input = any(event["role"] == "user" for event in events)
+        await self.sync(events, alone_since=self._alone_since if has_input else None)
 
     def _first_edited(self, log: list[Json]) -> Json | None:
         by_id = {message.id: message for message in self.messages if message.id}
@@ -231,7 +246,7 @@ class Step(Run):
             dropped = self._first_dropped(log)
             if not (undone := self._first_edited(log) or dropped):
                 return attempt > 1
-            newest = {event.get("id"): event for event in log}
+            newest, self._alone_since = {event.get("id"): event for event in log}, None
             if self.reply is not None and self.reply._writer is not None:
                 if dropped and not is_reply_text(dropped):
                     message = "an open reply keeps the run from going back: start it with FastpacaMiddleware.reply"
@@ -256,6 +271,11 @@ class Step(Run):
                 if rejection.code not in ("conflict", "replying") or attempt == ATTEMPTS_MAX:
                     raise
         return True
+
+    async def _create(self) -> int:
+        """Returns the version of the empty conversation, even if another run has created it and gone on."""
+        synced = await self.chat.sync([], format=self._format, base_version=0, partial=True)
+        return synced["version"] - synced["unseen"]
 
     async def _version(self) -> int:
         try:

@@ -40,18 +40,17 @@ class Run:
         self.reply = reply if reply is not None and reply._chat.id == chat.id else None
         self._lock: Future[None] | None = None
 
-    async def sync(self, events: Sequence[Json], *, rewind: bool = False, alone: bool = False) -> Synced:
+    async def sync(self, events: Sequence[Json], *, rewind: bool = False, alone_since: int | None = None) -> Synced:
         """Saves all the messages that the framework holds. Only those that are new since `base` are sent.
 
-        With `alone`, raises `moved_on` instead if others have appended messages since `base`. That is the lock of a
-        run without a reply: of two equal runs, only one gets to store its tool calls.
+        Raises `moved_on` instead if others have appended messages since the version `alone_since`.
         """
         history = History.of(events)
         await self._settle(history.messages[history.unchanged(self.base) if self.base else 0 :])
         for attempt in range(1, ATTEMPTS_MAX + 1):
             options: SyncOptions = {"format": self._format, "metadata": self._metadata, "rewind": rewind}
-            if alone and self.base and self.reply is None:
-                options["if_version"] = await self._version_if_alone(self.base) if attempt > 1 else self.base["version"]
+            if alone_since is not None:
+                options["if_version"] = await self._version_if_alone(alone_since) if attempt > 1 else alone_since
             try:
                 synced = await self.chat._sync(history, self.base, options | {"if_replying": self._if_replying()})
                 break
@@ -141,13 +140,11 @@ class Run:
         except Refused as rejection:
             if rejection.code != "conflict" or version is None:
                 raise
-            await begin(await self._version_if_alone({"version": version, "digests": ""}))
+            await begin(await self._version_if_alone(version))
 
-    async def _version_if_alone(self, base: Base) -> int:
-        """The current version. Raises if messages were appended since `base`."""
-        since = await self.chat._client.sync(
-            self.chat.id, [], format=self._format, base_version=base["version"], partial=True
-        )
+    async def _version_if_alone(self, version: int) -> int:
+        """The current version. Raises if messages were appended since the given one."""
+        since = await self.chat._client.sync(self.chat.id, [], format=self._format, base_version=version, partial=True)
         if since["unseen"]:
             raise Refused(409, {"error": "moved_on", "message": f"another run has continued {self.chat.id!r}"})
         return since["version"]

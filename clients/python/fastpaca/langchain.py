@@ -31,6 +31,7 @@ from typing_extensions import NotRequired, Unpack
 from . import AsyncFastpaca, AsyncReply, Fastpaca, Json, Refused, Reply, Settings, Summarise
 from . import _adapters as shared
 from ._conversation import is_note
+from ._http import path
 from ._langchain_messages import (
     FRAMEWORK,
     MARK,
@@ -50,6 +51,7 @@ __all__ = ["FastpacaMiddleware"]
 
 T = TypeVar("T")
 ToolResult = ToolMessage | Command[Any]
+RESPONSE_FIELDS = {field.name for field in dataclasses.fields(ModelResponse)}
 
 # The conversation whose tool is running. A subagent inherits its thread, but is no part of that conversation.
 calling: contextvars.ContextVar[str | None] = contextvars.ContextVar("fastpaca_calling", default=None)
@@ -106,6 +108,7 @@ class FastpacaMiddleware(AgentMiddleware[State, Any, Any]):
             finally:
                 self._store.run_blocking(text.discard())
 
+        self._store.run_blocking(self._check_turn(id, options))
         return self._store.reply_blocking(id, stream, options)
 
     async def areply(
@@ -133,6 +136,7 @@ class FastpacaMiddleware(AgentMiddleware[State, Any, Any]):
                 await items.aclose()
                 await self._store.run(text.discard())
 
+        await self._store.run(self._check_turn(id, options))
         return await self._store.reply(id, stream, options)
 
     def messages(self, thread_id: object) -> list[BaseMessage]:
@@ -211,6 +215,21 @@ class FastpacaMiddleware(AgentMiddleware[State, Any, Any]):
         has_checkpointer = bool(given.get(CONFIG_KEY_CHECKPOINTER))
         return Step(self._store.conversation(id), state, given.get("conversation_metadata"), has_checkpointer)
 
+    async def _check_turn(self, id: str, options: ReplyOptions) -> None:
+        """Rejects a run before the graph starts. A checkpointer would keep its input, and pass it to a later run."""
+        if options.get("if_replying") not in (None, "reject"):
+            return
+        try:
+            replies = [
+                reply["id"] for reply in (await self._store.client._http.json("GET", path(id, "replies")))["replies"]
+            ]
+        except Refused as rejection:
+            if rejection.code != "not_found":
+                raise
+            return
+        if replies:
+            raise Refused(409, {"error": "replying", "message": f"{id!r} has an open reply", "replies": replies})
+
     async def _messages(self, thread: object) -> list[BaseMessage]:
         events = self._store.conversation(self._id(thread)).events(include_taken_back=False)
         return from_events([event async for event in events if not is_note(event)], keeps_reasoning=True)
@@ -227,14 +246,24 @@ async def with_window(step: Step, request: ModelRequest[Any]) -> tuple[ModelRequ
     return request.override(system_message=joined(system), messages=messages), step.mark(window)
 
 
-async def marked(step: Step, response: ModelResponse[Any], mark: Mark) -> ExtendedModelResponse[Any]:
+class MarkedResponse(ExtendedModelResponse[Any]):
+    """Also has the fields of a `ModelResponse`, which a subclass expects from `super().wrap_model_call`."""
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self.model_response, name) if name in RESPONSE_FIELDS else super().__getattribute__(name)
+
+    def __setattr__(self, name: str, value: Any) -> None:
+        object.__setattr__(self.model_response if name in RESPONSE_FIELDS else self, name, value)
+
+
+async def marked(step: Step, response: ModelResponse[Any], mark: Mark) -> MarkedResponse:
     # A stopped run must write no checkpoint: that would hide those of the runs since the stop.
     await step.check()
     result = list(response.result)
     if result:
         result[0] = result[0].model_copy(update={"response_metadata": {**result[0].response_metadata, MARK: mark}})
     update = {"fastpaca_stored": mark, "fastpaca_running": True}
-    return ExtendedModelResponse(dataclasses.replace(response, result=result), Command(update=update))
+    return MarkedResponse(dataclasses.replace(response, result=result), Command(update=update))
 
 
 class ToolCall:

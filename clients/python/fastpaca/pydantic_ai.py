@@ -35,6 +35,7 @@ from pydantic_ai.capabilities import (
     AbstractCapability,
     AgentNode,
     CapabilityOrdering,
+    CombinedCapability,
     NodeResult,
     WrapModelRequestHandler,
     WrapRunHandler,
@@ -101,6 +102,7 @@ class FastpacaHistory(AbstractCapability[Any]):
     ) -> None:
         self._store, self._prefix = shared.Store(client, summarise, settings), prefix
         self._metadata = conversation_metadata
+        self._runs: dict[object, RunHistory] = {}
 
     async def messages(self, conversation_id: str) -> list[m.ModelMessage]:
         """The whole transcript, without rewound and redacted messages."""
@@ -147,8 +149,18 @@ class FastpacaHistory(AbstractCapability[Any]):
         """Other capabilities must see the window, and what they return is stored."""
         return CapabilityOrdering(position="outermost")
 
-    async def for_run(self, ctx: RunContext[Any]) -> AbstractCapability[Any]:
-        return RunHistory(self, f"{self._prefix}{ctx.conversation_id}")
+    def for_agent(self, agent: AbstractAgent[Any, Any]) -> AbstractCapability[Any]:
+        """The hooks that store a run are a capability of their own, so that a subclass may override any hook."""
+        return CombinedCapability([RunHistory(self), self])
+
+    async def for_run(self, ctx: RunContext[Any]) -> FastpacaHistory:
+        return copy.copy(self)
+
+    async def after_run(self, ctx: RunContext[Any], *, result: AgentRunResult[Any]) -> AgentRunResult[Any]:
+        """Stores the end of the run, which an override can then read."""
+        if (run := self._runs.get(run_key(ctx))) is not None:
+            await run.close()
+        return result
 
     async def _messages(self, conversation_id: str) -> list[m.ModelMessage]:
         chat = self._store.conversation(self._prefix + conversation_id)
@@ -190,7 +202,7 @@ class RunHistory(AbstractCapability[Any]):
 
     _recorder: Recorder
 
-    def __init__(self, history: FastpacaHistory, id: str) -> None:
+    def __init__(self, history: FastpacaHistory, id: str = "") -> None:
         self._history, self._id, self._busy = history, id, asyncio.Lock()
         self._is_running = self._is_nested = False
         self._messages: list[m.ModelMessage] = []
@@ -202,26 +214,37 @@ class RunHistory(AbstractCapability[Any]):
     def get_ordering(self) -> CapabilityOrdering:
         return self._history.get_ordering()
 
+    async def for_run(self, ctx: RunContext[Any]) -> RunHistory:
+        return RunHistory(self._history, f"{self._history._prefix}{ctx.conversation_id}")
+
     async def wrap_run(self, ctx: RunContext[Any], *, handler: WrapRunHandler) -> AgentRunResult[Any]:
-        if any(caller._is_running and caller._id == self._id for caller in callers.get()):
-            # A sub-agent's messages are the inside of a tool call, even if it has its caller's conversation.
+        # A sub-agent's messages are the inside of a tool call, even if it has its caller's conversation.
+        is_inside_tool = any(caller._is_running and caller._id == self._id for caller in callers.get())
+        # An agent that is built from another's `root_capability` has these hooks twice.
+        if is_inside_tool or run_key(ctx) in self._history._runs:
             self._is_nested = True
             return await handler()
         metadata = self._history._metadata and self._history._metadata(ctx)
         run = Run(self._history._store.conversation(self._id), metadata=metadata or None)
         self._recorder, self._is_running = Recorder(run, ctx.run_id, ctx.conversation_id), True
+        self._history._runs[run_key(ctx)] = self
         try:
             result = await handler()
         except BaseException as error:
-            self._is_running = False
             try:
-                await self._do(self._recorder.close(self._messages, error))
+                await self.close(error)
             except Exception:
                 log.exception("Could not store the end of a failed run in %r.", self._id)
             raise
-        self._is_running = False
-        await self._do(self._recorder.close(self._messages, None))
+        finally:
+            del self._history._runs[run_key(ctx)]
+        await self.close()
         return result
+
+    async def close(self, error: BaseException | None = None) -> None:
+        if self._is_running:
+            self._is_running = False
+            await self._do(self._recorder.close(self._messages, error))
 
     async def before_node_run(self, ctx: RunContext[Any], *, node: AgentNode[Any]) -> AgentNode[Any]:
         if not (self._is_running and isinstance(node, UserPromptNode)):
@@ -328,6 +351,11 @@ class RunHistory(AbstractCapability[Any]):
             with anyio.CancelScope(shield=True):
                 await asyncio.wait([task])
             raise
+
+
+def run_key(ctx: RunContext[Any]) -> object:
+    """Tells concurrent runs apart in `wrap_run` and `after_run`, even if their caller has given them one ID."""
+    return asyncio.current_task(), ctx.run_id
 
 
 def has_processors(ctx: RunContext[Any]) -> bool:

@@ -387,3 +387,16 @@ async def test_a_run_does_not_bring_an_erased_conversation_back(session, chat):
     await session._chat.erase()
     with pytest.raises(Refused, match="erased"):
         await session.reply(shop.agent, "Hi.")
+
+
+async def test_a_result_that_arrives_after_the_next_turn_is_a_valid_item(session):
+    shop = Shop("pay()", "Hello.", "Bye.")
+    shop.may_pay.clear()
+    first = asyncio.create_task(session.run(shop.agent, "Pay."))
+    await shop.paying.wait()
+    await (await session.reply(shop.agent, "Hi.", reply_options={"if_replying": "stop"})).wait()
+    shop.may_pay.set()
+    with pytest.raises(Refused, match="reply_ended"):
+        await first
+    await session.run(shop.agent, "Thanks.")
+    assert shop.model.last_call.input[-2] == {"role": "user", "content": "[result of the tool call: pay] paid"}

@@ -8,8 +8,11 @@ from pathlib import Path
 
 import pytest
 from fastpaca import Refused
+from fastpaca._langchain_step import Step
+from fastpaca.langchain import FastpacaMiddleware
 from langchain.agents.middleware import (
     HumanInTheLoopMiddleware,
+    ModelResponse,
     ModelRetryMiddleware,
     PIIDetectionError,
     PIIMiddleware,
@@ -361,3 +364,50 @@ def test_a_retried_model_call_replaces_its_text_in_the_reply(fastpaca, chat):
     shop = Shop(fastpaca, ModelRetryMiddleware(initial_delay=0)).will(["Lost. ", fail], stop_after_text(chat))
     shop.reply("q1").wait()
     assert shop.stored() == ["q1", "Half a"]
+
+
+@with_and_without_checkpointer
+@pytest.mark.parametrize("rebuilds", [False, True])
+def test_a_subclass_may_change_the_response(fastpaca, monkeypatch, saver, rebuilds):
+    class Shouting(FastpacaMiddleware):
+        def before_model(self, state, runtime):
+            return super().before_model(state, runtime)
+
+        def wrap_model_call(self, request, handler):
+            response = super().wrap_model_call(request, handler)
+            response.result = [AIMessage(said.text.upper(), tool_calls=said.tool_calls) for said in response.result]
+            return ModelResponse(response.result, response.structured_response) if rebuilds else response
+
+    monkeypatch.setattr("langchain_shop.FastpacaMiddleware", Shouting)
+    shop = Shop(fastpaca, checkpointer=saver())
+    shop.will("Hello.").ask("Hi.")
+    shop.will(calls("pay"), "Paid.").ask("Pay.")
+    assert shop.stored() == ["Hi.", "HELLO.", "Pay.", "c0:pay", "c0=paid 1", "PAID."]
+    assert shop.seen() == shop.stored()[:-1]
+
+
+def test_the_input_of_a_rejected_reply_does_not_return_from_the_checkpointer(fastpaca, chat):
+    shop, waits, goes_on = Shop(fastpaca, checkpointer=InMemorySaver()), threading.Event(), threading.Event()
+    first = shop.will([waits.set, goes_on.wait, "Late."]).reply("Hi.")
+    waits.wait()
+    with pytest.raises(Refused, match="replying"):
+        shop.reply("Rejected.")
+    chat.stop()
+    goes_on.set()
+    first.wait()
+    shop.reply("Next.").wait()
+    assert shop.seen() == ["Hi.", "Next."]
+
+
+def test_of_two_simultaneous_replies_only_one_stores_its_input(fastpaca, chat, monkeypatch):
+    shop, add = Shop(fastpaca), Step._add
+
+    async def overtaken(step, *arguments):
+        monkeypatch.undo()
+        Context().run(chat.append, user("First."))
+        await add(step, *arguments)
+
+    monkeypatch.setattr(Step, "_add", overtaken)
+    with pytest.raises(Refused, match="moved_on"):
+        shop.reply("Second.")
+    assert shop.stored() == ["First."]

@@ -457,3 +457,50 @@ def test_the_blocking_client_streams_and_reads(fastpaca):
     assert asyncio.run(again()) == ["Done."]
     expected = ["Pay.", "pay", "pay done", "Onetwo", "Again.", "pay", "pay done", "Done."]
     assert words(shop.history.messages_sync("chat")) == expected
+
+
+@scenario
+async def test_a_subclass_may_override_any_hook(fp):
+    seen = []
+
+    class Audited(FastpacaHistory):
+        async def for_run(self, ctx):
+            run = await super().for_run(ctx)
+            run.prompt = ctx.prompt
+            return run
+
+        def get_instructions(self):
+            return "Be brief."
+
+        async def before_model_request(self, ctx, request_context):
+            request_context = await super().before_model_request(ctx, request_context)
+            seen.append((self.prompt, len(words(request_context.messages)), request_context.messages[-1].instructions))
+            return request_context
+
+        async def wrap_tool_execute(self, ctx, *, call, tool_def, args, handler):
+            seen.append((await shop.log())[-1])
+            return await handler(args)
+
+        async def wrap_run(self, ctx, *, handler):
+            return await handler()
+
+        async def after_run(self, ctx, *, result):
+            result = await super().after_run(ctx, result=result)
+            seen.append((await shop.log())[-1])
+            return result
+
+    shop = Shop(fp, "Hello.", ["pay"], "Paid.")
+    shop.agent = Agent(FunctionModel(shop.respond), capabilities=[Audited(fp)])
+    await shop.run("Hi.")
+    shop.agent = Agent(FunctionModel(shop.respond), capabilities=[shop.agent.root_capability])
+    shop.agent.tool_plain(name="pay")(shop.tool("pay"))
+    await shop.run("Pay.")
+    assert seen == [
+        ("Hi.", 1, "Be brief."),
+        "Hello.",
+        ("Pay.", 3, "Be brief."),
+        "pay",
+        ("Pay.", 5, "Be brief."),
+        "Paid.",
+    ]
+    assert await shop.log() == ["Hi.", "Hello.", "Pay.", "pay", "pay done", "Paid."]
