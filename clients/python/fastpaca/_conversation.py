@@ -115,7 +115,26 @@ class AsyncConversation(Generic[Request]):
         response = await self._client.sync(self.id, [history.messages[at] for at in positions], **options)
         await self._check_settings(response)
         skipped = [offset + positions[at] for at in response["skipped"]]
-        return {**response, "skipped": skipped, "base": history.base_after(base, positions, response)}
+        removed = [positions[at] for at in response["skipped"]]
+        # Each message adds one version, so a surplus may be a rewind or an erasure.
+        if (
+            base
+            and options.get("partial")
+            and response["version"] != base["version"] + len(positions) + response["unseen"]
+        ):
+            removed += await self._removed_since(history, base, options["format"])
+        return {**response, "skipped": skipped, "base": history.base_after(base, removed, response["version"])}
+
+    async def _removed_since(self, history: History, base: Base, format: Format | None) -> list[int]:
+        """The positions of messages that were in step at `base` and are gone. A later edit must not send them."""
+        if positions := history.in_step(base):
+            # The condition keeps this comparison from writing.
+            options: SyncOptions = {"base_version": base["version"], "base_count": len(positions), "if_version": 0}
+            with suppress(Refused):
+                messages = [history.messages[at] for at in positions]
+                compared = await self._client.sync(self.id, messages, **options | {"format": format})
+                return [positions[at] for at in compared["skipped"]]
+        return []
 
     async def _check_settings(self, written: Mapping[str, object]) -> None:
         """Warns if the conversation was created with other settings than this handle's, which then have no effect."""

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from ._formats import encode, plain
-from ._types import Base, Json, SyncOptions, SyncResponse
+from ._types import Base, Json, SyncOptions
 
 # Marks the digest of a message that the server has left out.
 SKIPPED = "-"
@@ -51,10 +51,15 @@ class History:
         in_step = max((count for count, at in enumerate(positions, 1) if self.digests[at] in old), default=0)
         return positions, {"base_version": base["version"], "base_count": in_step}
 
-    def base_after(self, base: Base | None, positions: list[int], response: SyncResponse) -> Base:
-        skipped = {positions[at] for at in response["skipped"]} | (self._skipped(base) if base else set())
+    def in_step(self, base: Base) -> list[int]:
+        """The positions of the unchanged messages that the log had at `base`."""
+        skipped = self._skipped(base)
+        return [at for at in range(self.unchanged(base)) if at not in skipped]
+
+    def base_after(self, base: Base | None, removed: list[int], version: int) -> Base:
+        skipped = set(removed) | (self._skipped(base) if base else set())
         marked = (SKIPPED + digest if at in skipped else digest for at, digest in enumerate(self.digests))
-        return {"version": response["version"], "digests": " ".join(marked)}
+        return {"version": version, "digests": " ".join(marked)}
 
     def _skipped(self, base: Base) -> set[int]:
         """The messages that the server left out before. Without an ID, only the position identifies one."""

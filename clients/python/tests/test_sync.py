@@ -97,3 +97,18 @@ def test_defaults_of_own_models_and_broken_characters_are_stored(fastpaca):
     chat.append(user("\ud83d \U0001f600 \\ud83d \udcff"))
     assert next(chat.events())["parts"][0]["data"] == {"source": "web"}
     assert texts(chat)[1] == "\ufffd \U0001f600 \\ud83d \ufffd"
+
+
+@pytest.mark.parametrize(("erases", "kept"), [(False, ["a"]), (True, [])])
+def test_removed_messages_do_not_return_with_a_later_edit(fastpaca, erases, kept):
+    chat, history = fastpaca.conversation("chat", "openai-chat"), [user("a"), assistant("secret"), user("b")]
+    base = chat.sync(history)["base"]
+    if erases:
+        chat.erase()
+        fastpaca.put("chat")
+    else:
+        chat.rewind(1)
+    history += [user("c"), assistant("d")]
+    base = chat.sync(history, base)["base"]
+    chat.sync([*history[:-1], assistant("edited")], base, rewind=True)
+    assert texts(chat) == [*kept, "c", "edited"]
