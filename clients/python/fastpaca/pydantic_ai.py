@@ -103,6 +103,7 @@ class FastpacaHistory(AbstractCapability[Any]):
         self._store, self._prefix = shared.Store(client, summarise, settings), prefix
         self._metadata = conversation_metadata
         self._runs: dict[object, RunHistory] = {}
+        self._is_bound = False
 
     async def messages(self, conversation_id: str) -> list[m.ModelMessage]:
         """The whole transcript, without rewound and redacted messages."""
@@ -151,10 +152,14 @@ class FastpacaHistory(AbstractCapability[Any]):
 
     def for_agent(self, agent: AbstractAgent[Any, Any]) -> AbstractCapability[Any]:
         """The hooks that store a run are a capability of their own, so that a subclass may override any hook."""
+        self._is_bound = True
         return CombinedCapability([RunHistory(self), self])
 
-    async def for_run(self, ctx: RunContext[Any]) -> FastpacaHistory:
-        return copy.copy(self)
+    async def for_run(self, ctx: RunContext[Any]) -> AbstractCapability[Any]:
+        if self._is_bound:
+            return copy.copy(self)
+        # Another capability's `for_run` has chosen this one, and Pydantic AI does not bind such a result.
+        return CombinedCapability([await RunHistory(self).for_run(ctx), copy.copy(self)])
 
     async def after_run(self, ctx: RunContext[Any], *, result: AgentRunResult[Any]) -> AgentRunResult[Any]:
         """Stores the end of the run, which an override can then read."""

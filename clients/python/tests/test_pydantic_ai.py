@@ -10,7 +10,7 @@ from fastpaca import Refused
 from fastpaca.pydantic_ai import FastpacaHistory
 from pydantic_ai import Agent, DeferredToolRequests, DeferredToolResults, ToolReturn, UsageLimitExceeded, UsageLimits
 from pydantic_ai import messages as m
-from pydantic_ai.capabilities import Hooks, ModelFallback, ProcessHistory
+from pydantic_ai.capabilities import AbstractCapability, Hooks, ModelFallback, ProcessHistory
 from pydantic_ai.models.function import DeltaToolCall, FunctionModel
 from pydantic_ai.ui.vercel_ai import VercelAIAdapter
 
@@ -504,3 +504,15 @@ async def test_a_subclass_may_override_any_hook(fp):
         "Paid.",
     ]
     assert await shop.log() == ["Hi.", "Hello.", "Pay.", "pay", "pay done", "Paid."]
+
+
+@scenario
+async def test_another_capability_may_choose_the_history_for_a_run(fp):
+    class Choosing(AbstractCapability):
+        async def for_run(self, ctx):
+            return await FastpacaHistory(fp).for_run(ctx)
+
+    shop = Shop(fp)
+    shop.agent = Agent(FunctionModel(shop.respond), capabilities=[Choosing()])
+    await shop.run("Hi.")
+    assert await shop.log() == ["Hi.", "Done."]
