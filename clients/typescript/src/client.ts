@@ -174,7 +174,7 @@ export class Fastpaca {
   }
 
   /** Redacts one event, named by its seq or its message ID. */
-  async redact(conversation: string, event: number | string): Promise<{ erasure: number; version: number }> {
+  async redact(conversation: string, event: number | string): Promise<{ erasure: number; version: number; summaries: { from_seq: number; to_seq: number }[] }> {
     return this.http.json("DELETE", path(conversation, `/events/${segment(String(event))}`));
   }
 

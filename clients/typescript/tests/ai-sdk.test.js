@@ -39,7 +39,39 @@ test("turns are stored under the browser's IDs, and the model gets the log rathe
   assert.deepEqual((await messages("plain")).map(({ id }) => id), ["u1", first.id, "u2", second.id]);
   const { messages: shown, details } = await history(fp, "plain");
   const { inserted_at } = (await all(fp.events("plain")))[1];
-  assert.deepEqual([shown[1].metadata, details[first.id]], [undefined, { seq: 2, created_at: inserted_at, finish_reason: "stop" }]);
+  assert.deepEqual(details[shown[1].id], { seq: 2, created_at: inserted_at, finish_reason: "stop" });
+});
+
+test("the server can read a reply's report, and the page gets only the application's metadata", async () => {
+  await post("report", user("u1", "Hello"), says("Hi"));
+  await post("report", user("u2", "A-19?"), [...says("Yes").slice(0, -1), { type: "finish", messageMetadata: { model: "small" } }]);
+  const [, bare, , own] = await messages("report");
+  const sent = (message) => JSON.parse(JSON.stringify(message)).metadata;
+  assert.deepEqual([bare, own].map(({ metadata }) => metadata.reply.finish_reason), ["stop", "stop"]);
+  assert.deepEqual([sent(bare), sent(own)], [undefined, { model: "small" }]);
+
+  bare.metadata.stars = 5;
+  assert.deepEqual(sent(bare), { stars: 5 });
+  bare.metadata = { ...bare.metadata, seen: true };
+  assert.deepEqual(sent(bare), { stars: 5, seen: true });
+});
+
+test("a page can render what other writers have appended, and continue after it", async () => {
+  await fp.append("others", { role: "user", content: "Hello" }, { format: "openai-chat", create: {} });
+  await (await fp.conversation("others").reply(ReadableStream.from(["Hi"]))).wait();
+  const page = await messages("others");
+  assert.deepEqual(page.map(textOf), ["Hello", "Hi"]);
+  await post("others", undefined, says("Yes"), { messages: [...page, user("u2", "A-19?")] });
+  assert.deepEqual(await texts("others"), ["Hello", "Hi", "A-19?", "Yes"]);
+});
+
+test("a page that regenerates or edits at a redacted message must reload, and nothing is rewound", async () => {
+  await post("redacted", user("u1", "PASSPORT"), says("Noted"));
+  await fp.redact("redacted", "u1");
+  for (const body of [{ trigger: "regenerate-message" }, { messageId: "u1" }]) {
+    await assert.rejects(post("redacted", user("u1", "Hello"), says("Hi"), body), { code: "moved_on" });
+  }
+  assert.deepEqual(await texts("redacted"), ["Noted"]);
 });
 
 test("regenerating and editing replace what follows, and a repeated request does not", async () => {

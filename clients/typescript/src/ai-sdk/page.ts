@@ -3,7 +3,7 @@
 import { isNote } from "../chat.js";
 import type { Fastpaca } from "../client.js";
 import { isRefused, path } from "../http.js";
-import type { FormattedEvent } from "../types.js";
+import type { FormattedEvent, Part } from "../types.js";
 import type { UIMessage } from "./message.js";
 import { Chunk, followed, readable, withoutAutoSend } from "./stream.js";
 
@@ -27,11 +27,9 @@ export async function history<Message = any>(client: Fastpaca, id: string): Prom
     const { version } = await client.get(id);
     for await (const event of shown(client, id)) {
       const { seq, message, created_at = event.inserted_at } = event;
-      // The server's report is not the application's metadata, and may have the words of an error.
-      const { reply, ...metadata } = Object(message.metadata);
-      const finish_reason = message.role === "assistant" ? reply?.finish_reason : undefined;
-      if (finish_reason) message.metadata = metadata;
-      if (finish_reason && Object.keys(metadata).length === 0) delete message.metadata;
+      const finish_reason = message.role === "assistant" ? message.metadata?.reply?.finish_reason : undefined;
+      if (finish_reason) hideReport(message);
+      message.parts ??= textParts(Object(message).content);
       messages.push(message as Message);
       if (message.id) details.push([message.id, { seq, created_at, ...(finish_reason && { finish_reason }) }]);
     }
@@ -40,6 +38,22 @@ export async function history<Message = any>(client: Fastpaca, id: string): Prom
     if (isRefused(error, "not_found")) return { messages: [], version: 0, details: {} };
     throw error;
   }
+}
+
+/**
+ * The page never had the server's report, so it stays out of the JSON that a reload gets. Code on the server can still
+ * read `metadata.reply`, without the words of an error.
+ */
+function hideReport(message: UIMessage): void {
+  delete message.metadata.reply.error;
+  Object.defineProperty(message.metadata, "reply", { enumerable: false });
+  // Decided only when it is serialised, because the application may still add metadata of its own.
+  Object.defineProperty(message.metadata, "toJSON", { value() { return Object.keys(this).length > 0 ? this : undefined; } });
+}
+
+/** What another writer has appended is a `ModelMessage`, but a page renders `parts`. */
+function textParts(content: string | Part[] = []): Part[] {
+  return typeof content === "string" ? [{ type: "text", text: content }] : content.filter(({ type }) => type === "text");
 }
 
 /** The transcript without notes and redacted messages. */

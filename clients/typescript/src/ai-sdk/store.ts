@@ -54,6 +54,8 @@ export class Store {
     if (last.role !== "user" && last.role !== "assistant") throw invalid("a new message must have the role user");
     const event = await this.find(last);
     const known = event?.taken_back ? undefined : event;
+    // A sync would rewind to the message, and leave the model nothing to reply to.
+    if (known?.erased) throw movedOn("the message was redacted");
     if (last.role === "user") return known ? this.repeat(known, last) : this.add(sent);
     if (known === undefined) return this.retry(sent, last, event);
     if (trigger !== "regenerate-message") return this.continue(known, last);
