@@ -1,5 +1,5 @@
-//! Syncing a history that the caller holds. `src/formats/sync/tests.rs` has the rules of the comparison; these
-//! tests combine it with keys, races, replies, summaries, redactions and erasure.
+//! Syncing a history that the caller holds. `src/formats/sync/tests.rs` has the rules of the comparison;
+//! these tests combine it with keys, races, replies, summaries, redactions and erasure.
 
 use futures_util::future::join_all;
 use reqwest::Method;
@@ -211,8 +211,8 @@ async fn a_history_may_have_more_messages_than_an_append() {
     chat.sync(&format!("{history} a-last"), json!({})).await.expect(200);
 }
 
-/// Tabs append to their own lists, edit them and reload, while an operator appends and rewinds. There are only
-/// a few different texts, so that they collide.
+/// Tabs append to their own lists, edit them and reload, while an operator appends and rewinds. There are
+/// only a few different texts, so that they collide.
 #[tokio::test]
 async fn tabs_that_race_leave_the_transcript_of_a_plain_list() {
     for seed in 0..24 {

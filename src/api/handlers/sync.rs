@@ -49,7 +49,8 @@ pub(crate) struct Synced {
     /// Present (`true`) if the request created the conversation.
     #[serde(skip_serializing_if = "Option::is_none")]
     created: Option<bool>,
-    /// Present (`true`) if an earlier request with this key was applied. `version` and `appended` are its own.
+    /// Present (`true`) if an earlier request with this key was applied. `version` and `appended` are its
+    /// own.
     #[serde(skip_serializing_if = "Option::is_none")]
     deduped: Option<bool>,
 }

@@ -10,8 +10,10 @@ use fastpaca_conversation::{Age, Compared, MAX_PENDING_CALLS, Speaker};
 
 use super::gist::{Gist, Relation, is_verbatim};
 use super::{History, MovedOn};
-use crate::intake::Message;
+use crate::json::{get_field, items};
 use crate::redacted::is_erased;
+use crate::request::write::INTERRUPTED;
+use crate::request::{self, Shown};
 
 /// How far from its place a redacted message without an ID is looked for.
 const SHIFT_MAX: usize = 32;
@@ -32,6 +34,7 @@ pub(super) struct Pair {
 }
 
 /// How far the history and the log agree.
+#[derive(Default)]
 pub(super) struct Aligned {
     pub(super) pairs: Vec<Pair>,
     /// Messages that were in step although the base lacks them: they were rewound or erased before.
@@ -58,11 +61,8 @@ impl<'a> Lists<'a> {
 
     pub(super) fn sent(&self, position: usize) -> &Gist {
         let History { messages, format, .. } = self.history;
-        let gist = || {
-            let body = Message::read(messages[position], Some(format)).ok()?.body();
-            Gist::of(str::from_utf8(&body).ok()?, format)
-        };
-        self.sent[position].get_or_init(|| Box::new(gist().unwrap_or_default()))
+        let gist = || Gist::of_sent(messages[position], format).unwrap_or_default();
+        self.sent[position].get_or_init(|| Box::new(gist()))
     }
 
     pub(super) fn stored(&self, at: usize) -> &Gist {
@@ -100,8 +100,45 @@ impl<'a> Lists<'a> {
         (0..count).take_while(|position| self.sent(*position).speaker == Some(Speaker::System)).count()
     }
 
-    /// Pairs the history with the base: from the start of both, or else from the first ID that both have.
     pub(super) fn align_with_base(&self) -> Aligned {
+        let aligned = self.align_messages();
+        let is_made_up = |position: usize| self.history.messages[position].contains(INTERRUPTED);
+        let differs = aligned.base_left.iter().any(|at| !self.stored(*at).says_nothing());
+        match (differs || aligned.rest().take(1).any(is_made_up)).then(|| self.translated_length()).flatten()
+        {
+            Some(length) => Aligned { rest: length..self.sent.len(), ..Aligned::default() },
+            None => aligned,
+        }
+    }
+
+    /// If the history begins with a translation of the whole base, the number of those messages. A
+    /// translation joins, splits and repairs messages, so they cannot be paired one by one.
+    fn translated_length(&self) -> Option<usize> {
+        let base = || (0..self.events.len()).filter(|at| self.events[*at].age == Age::Base);
+        base().find(|at| self.stored(*at).is_foreign && !self.stored(*at).is_note)?;
+        let shown = |at: usize| Shown {
+            seq: self.events[at].seq,
+            to_seq: None,
+            body: self.events[at].message.as_bytes(),
+        };
+        let (shown, mut json, format) =
+            (base().map(shown).collect::<Vec<_>>(), Vec::new(), self.history.format);
+        request::history(&shown, format).ok()?.write(&mut json);
+        let json = str::from_utf8(&json).ok()?;
+        let list = ["messages", "input", "contents"].into_iter().find_map(|name| get_field(json, name))?;
+        let gists = items(list).map(|message| Gist::of_sent(message, format).unwrap_or_default());
+        gists.skip_while(|gist| gist.speaker == Some(Speaker::System)).try_fold(
+            self.instructions(),
+            |position, gist| {
+                let is_same =
+                    position < self.sent.len() && self.sent(position).relation_to(&gist) == Relation::Same;
+                is_same.then_some(position + 1)
+            },
+        )
+    }
+
+    /// Pairs the history with the base: from the start of both, or else from the first ID that both have.
+    fn align_messages(&self) -> Aligned {
         let base = (0..self.events.len()).filter(|at| self.events[*at].age == Age::Base);
         let base: Vec<usize> =
             base.skip_while(|at| self.stored(*at).speaker == Some(Speaker::System)).collect();
@@ -184,8 +221,8 @@ impl<'a> Lists<'a> {
         redacted.map(|offset| (offset, Relation::Same))
     }
 
-    /// Pairs the results with which `base` begins, if the history has the same ones in another order. Parallel
-    /// tools are saved as they finish, but listed as they were called.
+    /// Pairs the results with which `base` begins, if the history has the same ones in another order.
+    /// Parallel tools are saved as they finish, but listed as they were called.
     fn reordered_results(&self, position: usize, base: &[usize]) -> Option<Vec<Pair>> {
         let results = base.iter().copied().take_while(|at| self.stored(*at).is_result());
         let mut results: Vec<usize> = results.take(MAX_PENDING_CALLS).collect();
@@ -212,7 +249,8 @@ impl<'a> Lists<'a> {
         (position + 1..in_step).take(surplus).find(|later| self.matches(*later, *next))
     }
 
-    /// Makes a pair. If the event was replaced since the base version, the message stands for its newest save.
+    /// Makes a pair. If the event was replaced since the base version, the message stands for its newest
+    /// save.
     fn pair(&self, sent: usize, event: usize, relation: Relation) -> Pair {
         let is_newer_save =
             |at: &usize| !self.events[*at].is_rewound && self.stored(*at).has_id_of(self.stored(event));
@@ -232,7 +270,8 @@ impl<'a> Lists<'a> {
     pub(super) fn align_with_later(&self, aligned: &mut Aligned) -> Result<(), MovedOn> {
         let mut later: Vec<usize> =
             (0..self.events.len()).filter(|at| self.events[*at].age == Age::Later).collect();
-        // Results may be in any order after their calls. So the search does not pass any, and some may be new.
+        // Results may be in any order after their calls. So the search does not pass any, and some may be
+        // new.
         let (mut start, mut new_results) = (0, 0);
         for position in aligned.rest.clone() {
             let is_taken = |at: usize| !self.events[at].is_rewound && self.has_same_id(position, at);

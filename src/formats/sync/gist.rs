@@ -10,6 +10,7 @@ use fastpaca_conversation::Speaker;
 use crate::Format;
 use crate::event_id::own_id;
 use crate::fields::{content, is_object, with_field};
+use crate::intake::Message;
 use crate::json::{fields_of, get_field, items, string};
 use crate::json_digest::{digest, of_array, of_string};
 use crate::original::Original;
@@ -17,7 +18,7 @@ use crate::request::Shown;
 use crate::request::block::{Block, Input, MessagePart, Output, Served};
 use crate::request::media::Body;
 use crate::request::read::{Content, Reader};
-use crate::stored::{Stored, kind};
+use crate::stored::{Stored, kind, text_alone};
 
 /// What a message says. The default is the gist of an invalid message, which is no other message.
 #[derive(Default, Debug)]
@@ -32,8 +33,10 @@ pub(super) struct Gist {
     pub(super) is_note: bool,
     pub(super) is_redacted: bool,
     is_interrupted: bool,
-    /// The caller's format cannot hold it.
-    is_foreign: bool,
+    /// It has another format than the caller's.
+    pub(super) is_foreign: bool,
+    /// It is only text, and was sent in no particular format. Every format holds that.
+    is_plain: bool,
 }
 
 /// `call` is a digest of the call's ID, or of its tool's name if it has none.
@@ -80,6 +83,12 @@ pub(super) enum Relation {
 }
 
 impl Gist {
+    /// `json` is a message as a caller sends it.
+    pub(super) fn of_sent(json: &str, format: Format) -> Option<Gist> {
+        let body = Message::read(json, Some(format)).ok()?.body();
+        Gist::of(str::from_utf8(&body).ok()?, format)
+    }
+
     /// `body` is a message in the stored form.
     pub(super) fn of(body: &str, format: Format) -> Option<Gist> {
         let stored = Stored::read(body)?;
@@ -102,6 +111,7 @@ impl Gist {
             is_redacted: stored.is_erased,
             is_interrupted: get_field(stored.metadata, "interrupted").is_some(),
             is_foreign: Original::of(body, format).is_none(),
+            is_plain: stored.sent_as.is_none() && stored.parts.iter().all(|part| text_alone(part).is_some()),
         };
         match said {
             Content::Text(text) => gist.add_text(str::from_utf8(text).ok()?),
@@ -187,7 +197,11 @@ impl Gist {
 
     /// Whether a history may lack this stored message and still equal the transcript.
     pub(super) fn is_optional(&self) -> bool {
-        self.is_note || self.is_redacted || self.is_foreign || self.pieces.is_empty()
+        self.says_nothing() || self.is_foreign && !self.is_plain
+    }
+
+    pub(super) fn says_nothing(&self) -> bool {
+        self.is_note || self.is_redacted || self.pieces.is_empty()
     }
 
     pub(super) fn has_id_of(&self, other: &Gist) -> bool {
@@ -205,7 +219,8 @@ impl Gist {
         if stored.is_redacted {
             return Relation::Same;
         }
-        // The caller may have seen more or less of a reply than was kept, and a `UIMessage` grows after calls.
+        // The caller may have seen more or less of a reply than was kept, and a `UIMessage` grows after
+        // calls.
         let may_grow = |shorter: &Gist| match shorter.pieces.as_slice() {
             [] => stored.is_interrupted && self.has_id_of(stored),
             _ => stored.is_interrupted || !shorter.progress.is_empty(),
@@ -243,7 +258,7 @@ impl Gist {
 }
 
 /// The longer of two states of a `UIMessage`, with each call as far as either has it. Each is a JSON object
-/// with its gist. Where they contradict each other, the caller's state wins.
+/// with its gist.
 pub(super) fn merged(sent: (&str, &Gist), stored: (&str, &Gist)) -> String {
     let is_sent_longer = sent.1.length_beside(stored.1) == Some(Ordering::Greater);
     let (longer, shorter) = if is_sent_longer { (sent.0, stored.0) } else { (stored.0, sent.0) };
@@ -254,8 +269,7 @@ pub(super) fn merged(sent: (&str, &Gist), stored: (&str, &Gist)) -> String {
         else {
             return part;
         };
-        let contradicts = own.stage == other.stage && own.digest != other.digest;
-        if other.stage > own.stage || contradicts && !is_sent_longer { other_part } else { part }
+        if other.stage > own.stage { other_part } else { part }
     };
     let parts: Vec<&str> = parts(longer).map(furthest).collect();
     with_field(longer, &["parts"], Some(&format!("[{}]", parts.join(","))))

@@ -1,8 +1,9 @@
-//! Compares a history that a caller holds with the log, and plans the write that makes the transcript end with
-//! it.
+//! Compares a history that a caller holds with the log, and plans the write that makes the transcript end
+//! with it.
 //!
-//! It is a three-way merge. The *base* is the transcript at the version at which the history was last in step,
-//! by default the current one. Here the server has rewound `a2` and an operator has appended `x` since then:
+//! It is a three-way merge. The *base* is the transcript at the version at which the history was last in
+//! step, by default the current one. Here the server has rewound `a2` and an operator has appended `x` since
+//! then:
 //!
 //! ```text
 //! base     q1 a1 q2 a2
@@ -22,6 +23,7 @@ mod gist;
 mod tests;
 
 use std::borrow::Cow;
+use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
@@ -51,8 +53,8 @@ pub struct Plan<'a> {
     /// The first and the last event to rewind.
     pub rewound: Option<(u64, u64)>,
     pub new: Vec<NewEvent<'a>>,
-    /// The positions of the messages that stay out of the transcript, because the server has rewound, redacted
-    /// or erased them.
+    /// The positions of the messages that stay out of the transcript, because the server has rewound,
+    /// redacted or erased them.
     pub skipped: Vec<usize>,
     /// How many messages others have appended since the base version, which the history lacks.
     pub unseen: usize,
@@ -81,12 +83,16 @@ pub enum MovedOn {
     AppendedSince { seq: u64 },
     #[error("The list has a new result or approval for a call that user message {seq} follows: reload it")]
     CallIsClosed { seq: u64 },
+    #[error("The list has another result or approval for a call of message {seq} than the log: reload it")]
+    CallDiffers { seq: u64 },
 }
 
 impl MovedOn {
     pub fn seq(self) -> u64 {
-        let (MovedOn::Differs { seq } | MovedOn::AppendedSince { seq } | MovedOn::CallIsClosed { seq }) =
-            self;
+        let (MovedOn::Differs { seq }
+        | MovedOn::AppendedSince { seq }
+        | MovedOn::CallIsClosed { seq }
+        | MovedOn::CallDiffers { seq }) = self;
         seq
     }
 }
@@ -120,7 +126,15 @@ pub fn plan<'a>(history: History<'a>, events: &'a [Compared<&'a str>]) -> Result
 
     let left: Vec<usize> = aligned.base_left.iter().copied().filter(is_standing).collect();
     let is_edited = |at: &usize| aligned.rest().take(1).any(|next| lists.has_same_id(next, *at));
-    let dropped = left.iter().copied().find(|at| is_required(at) || is_edited(at));
+    // A history that has one translated message would have the others too.
+    let translates = LazyCell::new(|| {
+        aligned
+            .pairs
+            .iter()
+            .any(|pair| lists.stored(pair.event).is_foreign && !lists.stored(pair.event).says_nothing())
+    });
+    let is_held = |at: &usize| is_required(at) || !lists.stored(*at).says_nothing() && *translates;
+    let dropped = left.iter().copied().find(|at| is_held(at) || is_edited(at));
     // Notes after the last common message belong to that message, so they stay.
     let first_dropped = |at: usize| left.iter().copied().find(|it| *it == at || !lists.stored(*it).is_note);
     let end = dropped.and_then(first_dropped).unwrap_or(events.len());
@@ -193,8 +207,8 @@ impl<'a> Planner<'_, 'a> {
             if let Some(turn) = self.last_turn().filter(|turn| *turn > pair.event) {
                 return Err(MovedOn::CallIsClosed { seq: lists.events[turn].seq });
             }
-            if pair.relation == Relation::Contradicts && !lists.history.may_rewind {
-                return Err(MovedOn::Differs { seq: lists.events[pair.event].seq });
+            if pair.relation == Relation::Contradicts {
+                return Err(MovedOn::CallDiffers { seq: lists.events[pair.event].seq });
             }
             let sent = (lists.history.messages[pair.sent], lists.sent(pair.sent));
             advanced.insert(pair.event, merged(sent, (&lists.object(pair.event), lists.stored(pair.event))));

@@ -2,11 +2,13 @@ use serde_json::{Value, json};
 
 use super::*;
 use crate::redacted::stand_in;
+use crate::request::{self, Shown};
 
 /// A log, in which each event has a message and its marks: `r` rewound, `l` later, `x` redacted.
 struct Log(Vec<(String, &'static str)>);
 
-/// A message in short: `q…` is a user's, `a…` a reply, `t…` a result, `s…` a system message and `n…` a note. `#ID` adds an ID.
+/// A message in short: `q…` is a user's, `a…` a reply, `t…` a result, `s…` a system message and `n…` a note.
+/// `#ID` adds an ID.
 fn message(short: &str) -> Value {
     let (text, id) = short.split_once('#').map_or((short, None), |(text, id)| (text, Some(id)));
     let mut message = match &text[..1] {
@@ -164,7 +166,7 @@ fn histories_are_merged_with_the_log() {
             }
             Err(MovedOn::Differs { seq }) => format!("differs {seq}"),
             Err(MovedOn::AppendedSince { seq }) => format!("since {seq}"),
-            Err(MovedOn::CallIsClosed { seq }) => format!("closed {seq}"),
+            Err(other) => other.to_string(),
         };
         assert_eq!(found, expected, "log {log:?}, history {sent:?}, {options:?}");
     }
@@ -288,8 +290,7 @@ fn the_state_of_a_call_only_advances() {
         ("yes", "paid text", "", Ok(Some("paid text"))),
         ("paid asked", "asked no", "", Ok(Some("paid no"))),
         ("paid asked", "yes paid text", "", Ok(Some("paid paid text"))),
-        ("yes", "no", "", Err(MovedOn::Differs { seq: 2 })),
-        ("yes", "no", "rewind", Ok(Some("no"))),
+        ("no", "yes", "rewind", Err(MovedOn::CallDiffers { seq: 2 })),
     ] {
         let log = Log::plain(&[message("q1"), calling(stored), message("n1")]);
         let synced = log.sync(&[message("q1"), calling(sent)], Format::AiSdk, options);
@@ -340,5 +341,44 @@ fn what_a_format_lacks_is_no_difference_but_is_rewound_with_its_turn() {
         let log = Log::plain(&[message("q1"), between, message("a1")]);
         assert_eq!(log.sync(&list("q1 a1"), format, ""), Ok((None, Vec::new())));
         assert_eq!(log.sync(&list("q1"), format, "rewind"), Ok((Some(2), Vec::new())));
+    }
+}
+
+#[test]
+fn messages_of_another_format_can_be_regenerated() {
+    let gemini = |role, text| json!({"role": role, "parts": [{"text": text}]});
+    let rewound = Ok((Some(2), Vec::new()));
+    let with_text_reply = Log::plain(&[gemini("user", "q1"), message("a1")]);
+    assert_eq!(with_text_reply.sync(&[gemini("user", "q1")], Format::Gemini, "rewind"), rewound);
+    let translated = Log::plain(&[gemini("user", "q1"), gemini("model", "a1")]);
+    assert_eq!(translated.sync(&list("q1"), Format::OpenaiChat, "rewind"), rewound);
+}
+
+#[test]
+fn the_translation_of_a_log_is_in_step_with_it() {
+    let call =
+        json!({"role": "assistant", "content": [{"type": "tool_use", "id": "c", "name": "f", "input": {}}]});
+    let result =
+        json!({"role": "user", "content": [{"type": "tool_result", "tool_use_id": "c", "content": "ok"}]});
+    let messages =
+        [&list("s1 q1 q2")[..], &[call.clone(), result.clone()], &list("a1 a2 q3"), &[call, result]].concat();
+    // The shorter log ends with a call that has no result.
+    for log in [Log::plain(&messages), Log::plain(&messages[..messages.len() - 1])] {
+        let shown =
+            (1..).zip(&log.0).map(|(seq, (body, _))| Shown { seq, to_seq: None, body: body.as_bytes() });
+        let shown: Vec<_> = shown.collect();
+        for (format, field) in [
+            (Format::OpenaiChat, "messages"),
+            (Format::OpenaiResponses, "input"),
+            (Format::Gemini, "contents"),
+            (Format::Bedrock, "messages"),
+            (Format::AiSdk, "messages"),
+        ] {
+            let mut json = Vec::new();
+            request::history(&shown, format).unwrap().write(&mut json);
+            let request: Value = serde_json::from_slice(&json).unwrap();
+            let synced = log.sync(request[field].as_array().unwrap(), format, "");
+            assert_eq!(synced, Ok((None, Vec::new())), "{request}");
+        }
     }
 }
