@@ -49,6 +49,8 @@ test("the server can read a reply's report, and the page gets only the applicati
   const sent = (message) => JSON.parse(JSON.stringify(message)).metadata;
   assert.deepEqual([bare, own].map(({ metadata }) => metadata.reply.finish_reason), ["stop", "stop"]);
   assert.deepEqual([sent(bare), sent(own)], [undefined, { model: "small" }]);
+  // `useChat` keeps clones.
+  assert.equal(structuredClone(bare).metadata, undefined);
 
   bare.metadata.stars = 5;
   assert.deepEqual(sent(bare), { stars: 5 });

@@ -47,8 +47,10 @@ export async function history<Message = any>(client: Fastpaca, id: string): Prom
 function hideReport(message: UIMessage): void {
   delete message.metadata.reply.error;
   Object.defineProperty(message.metadata, "reply", { enumerable: false });
-  // Decided only when it is serialised, because the application may still add metadata of its own.
-  Object.defineProperty(message.metadata, "toJSON", { value() { return Object.keys(this).length > 0 ? this : undefined; } });
+  if (Object.keys(message.metadata).length > 0) return;
+  // The application may still add metadata of its own, which the page must get.
+  const toJSON = () => (Object.keys(message.metadata ?? {}).length > 0 ? { ...message, metadata: message.metadata } : message);
+  Object.defineProperties(message, { metadata: { enumerable: false }, toJSON: { value: toJSON } });
 }
 
 /** What another writer has appended is a `ModelMessage`, but a page renders `parts`. */
