@@ -42,20 +42,11 @@ test("turns are stored under the browser's IDs, and the model gets the log rathe
   assert.deepEqual(details[shown[1].id], { seq: 2, created_at: inserted_at, finish_reason: "stop" });
 });
 
-test("the server can read a reply's report, and the page gets only the application's metadata", async () => {
+test("the page gets the application's metadata without the server's report", async () => {
   await post("report", user("u1", "Hello"), says("Hi"));
   await post("report", user("u2", "A-19?"), [...says("Yes").slice(0, -1), { type: "finish", messageMetadata: { model: "small" } }]);
   const [, bare, , own] = await messages("report");
-  const sent = (message) => JSON.parse(JSON.stringify(message)).metadata;
-  assert.deepEqual([bare, own].map(({ metadata }) => metadata.reply.finish_reason), ["stop", "stop"]);
-  assert.deepEqual([sent(bare), sent(own)], [undefined, { model: "small" }]);
-  // `useChat` keeps clones.
-  assert.equal(structuredClone(bare).metadata, undefined);
-
-  bare.metadata.stars = 5;
-  assert.deepEqual(sent(bare), { stars: 5 });
-  bare.metadata = { ...bare.metadata, seen: true };
-  assert.deepEqual(sent(bare), { stars: 5, seen: true });
+  assert.deepEqual([bare.metadata, own.metadata], [undefined, { model: "small" }]);
 });
 
 test("a page can render what other writers have appended, and continue after it", async () => {

@@ -28,7 +28,7 @@ export async function history<Message = any>(client: Fastpaca, id: string): Prom
     for await (const event of shown(client, id)) {
       const { seq, message, created_at = event.inserted_at } = event;
       const finish_reason = message.role === "assistant" ? message.metadata?.reply?.finish_reason : undefined;
-      if (finish_reason) hideReport(message);
+      if (finish_reason) removeReport(message);
       message.parts ??= textParts(Object(message).content);
       messages.push(message as Message);
       if (message.id) details.push([message.id, { seq, created_at, ...(finish_reason && { finish_reason }) }]);
@@ -40,17 +40,10 @@ export async function history<Message = any>(client: Fastpaca, id: string): Prom
   }
 }
 
-/**
- * The page never had the server's report, so it stays out of the JSON that a reload gets. Code on the server can still
- * read `metadata.reply`, without the words of an error.
- */
-function hideReport(message: UIMessage): void {
-  delete message.metadata.reply.error;
-  Object.defineProperty(message.metadata, "reply", { enumerable: false });
-  if (Object.keys(message.metadata).length > 0) return;
-  // The application may still add metadata of its own, which the page must get.
-  const toJSON = () => (Object.keys(message.metadata ?? {}).length > 0 ? { ...message, metadata: message.metadata } : message);
-  Object.defineProperties(message, { metadata: { enumerable: false }, toJSON: { value: toJSON } });
+/** The page never had the server's report, so a reload must not show it. It may also have the words of an error. */
+function removeReport(message: UIMessage): void {
+  delete message.metadata.reply;
+  if (Object.keys(message.metadata).length === 0) delete message.metadata;
 }
 
 /** What another writer has appended is a `ModelMessage`, but a page renders `parts`. */
