@@ -43,8 +43,10 @@ pub(crate) struct Synced {
     #[serde(skip_serializing_if = "Option::is_none")]
     seq: Option<u64>,
     /// The positions in the list of messages that stay out, because they were rewound, redacted or erased.
+    #[schema(value_type = Vec<u64>)]
     skipped: Vec<usize>,
     /// How many messages others have appended since `base_version` that the list lacks.
+    #[schema(value_type = u64)]
     unseen: usize,
     /// Present (`true`) if the request created the conversation.
     #[serde(skip_serializing_if = "Option::is_none")]
