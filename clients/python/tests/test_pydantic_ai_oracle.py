@@ -162,7 +162,7 @@ class App:
         """Returns whether the run has succeeded."""
         self.steps, self.hangs = list(steps), asyncio.Event()
         with capture_run_messages() as messages:
-            options |= {"message_history": history, "conversation_id": f"chat-{self.seed}"}
+            options |= {"message_history": history, "conversation_id": f"pydantic-oracle-{self.seed}"}
             task = asyncio.create_task(self.drive(prompt, **options))
         hang = asyncio.create_task(self.hangs.wait())
         await asyncio.wait([task, hang], return_when="FIRST_COMPLETED")
@@ -239,7 +239,7 @@ class AppWithFastpaca(App):
 
     async def edit(self, turn, prompt, steps):
         [store] = self.capabilities()
-        history = self.history if self.passes == "all" else await store.messages(f"chat-{self.seed}")
+        history = self.history if self.passes == "all" else await store.messages(f"pydantic-oracle-{self.seed}")
         self.kept = cut(history, turn, keep=False)
         return await self.run(prompt, steps, cut(history, turn, keep=prompt is None))
 
@@ -341,10 +341,10 @@ def test_a_chat_goes_as_with_message_history(fastpaca_server, seed):
     try:
         expected, seen = asyncio.run(play(App(**options), seed)), asyncio.run(play(ours, seed))
         assert not (difference := "\n".join(unified_diff(lines(expected), lines(seen), n=12))), f"{ours}\n{difference}"
-        events = list(fastpaca_server.events(f"chat-{seed}"))
+        events = list(fastpaca_server.events(f"pydantic-oracle-{seed}"))
         assert not any(word in str(events) for word in ("blocked", "rude", "Help."))
         asked = str([event for event in events if event["role"] == "user"])
         assert "a page" not in asked and not (ours.redacts and "is 1234" in asked)
     finally:
         with suppress(Refused):
-            fastpaca_server.erase(f"chat-{seed}")
+            fastpaca_server.erase(f"pydantic-oracle-{seed}")
