@@ -26,7 +26,6 @@ from ._types import Json, ReplyOptions, Settings
 T = TypeVar("T")
 JsonPath = list[str | int]
 
-EVENTS_MAX = 1_000
 # Strings of this length are stored only in the parts, and not again in the original.
 SHARED_LENGTH_MIN = 100
 URL_SAFE = str.maketrans("+/", "-_")
@@ -81,20 +80,16 @@ async def start_reply(client: AsyncFastpaca, id: str, run: Callable[[], Any], op
     return reply
 
 
-async def append(chat: AsyncConversation, events: list[Json], rewind_to: int | None = None) -> int:
-    """Appends events once for each ID, and returns the seq of the last one."""
-    for start in range(0, len(events), EVENTS_MAX):
-        appended = await chat.append(events[start : start + EVENTS_MAX], format="ai-sdk", rewind_to=rewind_to)
-        rewind_to = None
-    return int(appended["last_seq"])
+def check_budget(chat: AsyncConversation, over: Json | None) -> None:
+    """Raises if a window is `over` its budget. Without the user message or the last results, a model repeats itself."""
+    if over:
+        message = f"event {over['seq']} of {chat.id!r} does not fit the token budget"
+        raise Refused(409, {"error": "over_budget", "message": message, **over})
 
 
 async def fitting_window(chat: AsyncConversation) -> list[Json]:
-    """The window's messages. Without the user message or the last results, a model would only repeat itself."""
     window = await chat.window()
-    if over := window.get("over_budget"):
-        message = f"event {over['seq']} of {chat.id!r} does not fit the token budget"
-        raise Refused(409, {"error": "over_budget", "message": message, **over})
+    check_budget(chat, window.get("over_budget"))
     messages: list[Json] = window["messages"]
     return messages
 

@@ -16,8 +16,8 @@ from agents import SessionSettings, TResponseInputItem
 from agents.run import CallModelData, ModelInputData
 
 from . import _agents_items as convert
+from ._adapters import check_budget
 from ._agents_items import fingerprint, identity, is_result
-from ._http import Refused
 from ._types import Json
 
 if TYPE_CHECKING:
@@ -88,10 +88,7 @@ class Input:
 
     async def _fit(self, items: list[Json]) -> list[Json]:
         window = await self._chat.window()
-        if over := window.get("over_budget"):
-            # Without the user message or the last results, the model would only repeat itself.
-            message = f"event {over['seq']} of {self._chat.id!r} does not fit the token budget"
-            raise Refused(409, {"error": "over_budget", "message": message, **over})
+        check_budget(self._chat, window.get("over_budget"))
         if not self._has_history:
             await self._recall(items)
         current: defaultdict[str, list[Json]] = defaultdict(list)

@@ -7,9 +7,10 @@ import json
 from collections.abc import Iterator
 from contextlib import aclosing, suppress
 
-from ._adapters import EVENTS_MAX, text_of
+from ._adapters import text_of
 from ._conversation import AsyncConversation, is_note
 from ._http import Refused, path
+from ._run import EVENTS_MAX
 from ._types import Json
 
 # What the server adds to a message.

@@ -157,10 +157,7 @@ class Recorder:
         await self._run.check()
         if is_changed:
             await self._read_window()
-        if self._over_budget:
-            # Without the user message or the last results, a model would only repeat itself.
-            message = f"event {self._over_budget['seq']} of {self._chat.id!r} does not fit the token budget"
-            raise Refused(409, {"error": "over_budget", "message": message, **self._over_budget})
+        shared.check_budget(self._chat, self._over_budget)
         old, added = self._window[: len(seen)], self._window[len(seen) :]
         is_kept = [event["parts"] for event in old] == [event["parts"] for event in seen]
         return is_kept and len(added) == len(events) and all(shared.original(FRAMEWORK, event) for event in added)
