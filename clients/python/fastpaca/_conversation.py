@@ -89,7 +89,7 @@ class AsyncConversation(Generic[Request]):
 
         Raises `moved_on` if the list has dropped or changed a stored message, unless you pass `rewind=True`. If you
         keep the list between requests, keep the result's `base` with it: then only new messages are sent, and what
-        was rewound or erased meanwhile does not return. This handle does that by itself while the list only grows.
+        was rewound or erased meanwhile does not return. This handle keeps it while the list only grows.
         """
         history = History.of(messages)
         is_plain = base is None and not options.get("rewind") and options.get("base_version") is None

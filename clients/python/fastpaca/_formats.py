@@ -59,7 +59,7 @@ def encode_chunk(chunk: Any, format: str) -> bytes | None:
 
 
 class AutomaticCalls(Generic[T]):
-    """Gemini's SDK runs functions by itself. Their results appear only in the history of the next response's chunks."""
+    """Gemini's SDK calls functions automatically. Their results appear only in the history of later chunks."""
 
     def __init__(self) -> None:
         self._held: list[T] = []

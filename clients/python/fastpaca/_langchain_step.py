@@ -177,7 +177,7 @@ class Step(Run):
         await self._add(without_retried(messages, turn), version, is_end)
 
     async def _sync_history(self, replied: int) -> None:
-        """Saves a history that the application keeps. LangGraph invents its IDs anew for each run."""
+        """Saves a history that the application keeps. LangGraph generates new IDs for each run."""
         log = [event async for event in self.chat.events(include_taken_back=False) if not is_note(event)]
         events = [{name: value for name, value in to_event(m).items() if name != "id"} for m in self.messages]
         try:

@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 # A heartbeat keeps the reply open while the model is silent, and its response tells whether the reply was stopped.
 HEARTBEAT_SECONDS = 1
 IDLE_SECONDS = 30
-# A node that has restarted, or a new leader, gives the writer its idle time anew.
+# A node that has restarted, or a new leader, resets the writer's idle timer.
 RESTART_SECONDS = 15
 BATCH_BYTES_MAX = 256 * 1024
 BATCH_CHUNKS_MAX = 1_000

@@ -17,7 +17,7 @@ class OutageError(Exception):
 
 
 def calls(*names, text="", first_id=0):
-    """A response that calls tools. Like some providers, it numbers the calls of each response anew."""
+    """A response that calls tools. Like some providers, it restarts the call numbers in each response."""
     chunks = [{"id": f"c{first_id + at}", "name": name, "args": "{}", "index": at} for at, name in enumerate(names)]
     return [text, AIMessageChunk("", tool_call_chunks=chunks)]
 
@@ -78,7 +78,7 @@ class Shop:
         self.start(fp)
 
     def start(self, fp):
-        """Builds the agent anew, as a restarted process does. Without `fp`, it has only LangGraph's own store."""
+        """Rebuilds the agent, as a restarted process does. Without `fp`, it has only LangGraph's own store."""
 
         def run(name, result):
             self.ran.append(name)
