@@ -154,6 +154,12 @@ impl FromRequestParts<Scope> for ConditionalGet {
     type Rejection = Infallible;
 
     async fn from_request_parts(head: &mut Head, scope: &Scope) -> Result<ConditionalGet, Infallible> {
+        // An ETag names the current version, which a share token must not learn. And links expire.
+        if scope.principal.snapshot().is_some()
+            || head.uri.query().is_some_and(|query| query.contains("media=link"))
+        {
+            return Ok(ConditionalGet::never());
+        }
         let cached = ConditionalGet::of(&head.uri, &head.headers);
         Ok(match scope.principal.visible_metadata() {
             Some(keys) => cached.in_view(scope.principal.view(), keys),

@@ -17,11 +17,13 @@ use super::transport::limits::Limits;
 use super::transport::response_budget::ResponseBudget;
 use super::transport::uploads::Uploads;
 use super::windows::WindowCache;
+use super::wire::file_links::FileLinks;
 use super::wire::template::Template;
+use super::wire::viewed::Viewer;
 use crate::config::Config;
 use crate::conversation::{ConversationId, Revision};
 use crate::metrics::{Counted, Metrics};
-use crate::shards::{ClusterControl, ListOrder, ReadOptions, Shards};
+use crate::shards::{ClusterControl, EventPage, EventsQuery, ListOrder, ReadOptions, Selection, Shards};
 use crate::tokens::Estimator;
 
 /// What a handler gets: the node's state, the caller, and the dialect of the response.
@@ -42,6 +44,38 @@ impl Scope {
     /// What encrypts the cursors of a listing, if they may name ids outside the caller's prefix.
     pub(super) fn cursor_seal(&self, order: ListOrder) -> Option<&CursorSeal> {
         (order == ListOrder::Updated && self.principal.prefix().is_some()).then_some(&self.app.access.cursors)
+    }
+
+    /// How the caller sees the events of a conversation. `links`: it has asked for links instead of files.
+    pub(crate) fn viewer(&self, id: &ConversationId, links: bool) -> Result<Viewer, ApiError> {
+        if links {
+            self.app.shards.check_knows_trees()?;
+        }
+        let links =
+            links.then(|| FileLinks { id: id.clone(), signer: self.app.access.signer(&self.principal) });
+        Ok(Viewer::new(self.principal.view(), self.principal.visible_metadata(), links))
+    }
+
+    /// Limits a read of events to what a share token sees.
+    pub(crate) fn confine(&self, query: &mut EventsQuery, options: &mut ReadOptions) -> Result<(), ApiError> {
+        let Some(version) = self.principal.snapshot() else { return Ok(()) };
+        if query.with_versions || matches!(query.selection, Some(Selection::Branch(_))) {
+            return Err(ApiError::Forbidden("A share token sees no other versions"));
+        }
+        // `min_version` would tell whether the conversation has gone on, and a stale read may miss a redaction.
+        (query.selection, *options) = (Some(Selection::Snapshot(version)), ReadOptions::default());
+        Ok(())
+    }
+
+    /// A page of the events that the caller may read.
+    pub(crate) async fn events(
+        &self,
+        id: &ConversationId,
+        mut query: EventsQuery,
+        mut options: ReadOptions,
+    ) -> Result<EventPage, ApiError> {
+        self.confine(&mut query, &mut options)?;
+        self.app.shards.events(id, query, options).await?.ok_or(ApiError::NotFound)
     }
 
     /// The current revision of a conversation. `None` if it does not exist.

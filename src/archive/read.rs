@@ -12,7 +12,8 @@ use uuid::Uuid;
 use super::rows::AFTER_BODY;
 use super::transaction;
 use crate::conversation::{
-    ChangeKind, ConversationId, EventId, Expiry, IdDigest, Policy, Settings, ToolLinks,
+    ChangeKind, ConversationId, EventId, Expiry, IdDigest, Patches, Policy, Relation, RelationKind, Settings,
+    ToolLinks,
 };
 use crate::shards::{StoredKind, StoredMessage, StoredSummary, StoredVersion};
 
@@ -40,6 +41,7 @@ pub(super) struct Archived {
     pub(super) created_at_ms: u64,
     pub(super) updated_at_ms: u64,
     pub(super) expiry: Option<Expiry>,
+    pub(super) patches: Patches,
 }
 
 /// A version, with the digest stored in its row.
@@ -119,7 +121,7 @@ pub(super) async fn erasing(
 const CONVERSATIONS: &str = "SELECT id, version, archived_version, metadata_text,
         (extract(epoch FROM created_at) * 1000)::bigint, (extract(epoch FROM updated_at) * 1000)::bigint,
         (extract(epoch FROM (every ->> 'expires_at')::timestamptz) * 1000)::bigint,
-        (every ->> 'expires_after_ms')::bigint
+        (every ->> 'expires_after_ms')::bigint, every ->> 'event_metadata'
     FROM fastpaca.conversations AS c CROSS JOIN LATERAL to_jsonb(c) AS every
     WHERE cluster_id = $1 AND id > $2 COLLATE \"C\" ORDER BY id LIMIT $3";
 
@@ -139,11 +141,9 @@ pub(super) async fn conversations(
 fn archived(row: &PgRow) -> Result<Archived, ReadError> {
     let id: String = row.try_get(0)?;
     let version: i64 = row.try_get(1)?;
-    let parsed = ConversationId::parse(&id).map_err(|error| ReadError::Row {
-        id: id.clone(),
-        version,
-        reason: error.to_string(),
-    })?;
+    let bad = |reason: String| ReadError::Row { id: id.clone(), version, reason };
+    let parsed = ConversationId::parse(&id).map_err(|error| bad(error.to_string()))?;
+    let patches = Patches::from_json(row.try_get::<Option<&str>, _>(8)?.unwrap_or("{}"));
     let (due, after): (Option<i64>, Option<i64>) = (row.try_get(6)?, row.try_get(7)?);
     let after_ms = after.map(i64::unsigned_abs);
     Ok(Archived {
@@ -154,6 +154,7 @@ fn archived(row: &PgRow) -> Result<Archived, ReadError> {
         created_at_ms: row.try_get::<i64, _>(4)?.unsigned_abs(),
         updated_at_ms: row.try_get::<i64, _>(5)?.unsigned_abs(),
         expiry: due.map(|due| Expiry { due_ms: due.unsigned_abs(), after_ms }),
+        patches: patches.map_err(|error| bad(format!("event_metadata: {error}")))?,
     })
 }
 
@@ -257,7 +258,14 @@ struct RewoundPayload {
 }
 
 #[derive(serde::Deserialize)]
-struct RedactedPayload {
+struct RelatedPayload {
+    from_seq: u64,
+    to_seq: u64,
+    of_seq: u64,
+}
+
+#[derive(serde::Deserialize)]
+struct SeqPayload {
     seq: u64,
 }
 
@@ -278,7 +286,13 @@ fn change_of(kind: &str, payload: &str) -> Result<ChangeKind<StoredSummary>, Str
         "rewound" => {
             json(payload).map(|RewoundPayload { from_seq, to_seq }| ChangeKind::Rewound { from_seq, to_seq })
         }
-        "event_erased" => json(payload).map(|RedactedPayload { seq }| ChangeKind::Redacted { seq }),
+        "event_erased" => json(payload).map(|SeqPayload { seq }| ChangeKind::Redacted { seq }),
+        "event_metadata" => json(payload).map(|SeqPayload { seq }| ChangeKind::Patched { seq }),
+        "copy" | "alternative" => {
+            let kind = if kind == "copy" { RelationKind::Copy } else { RelationKind::Alternative };
+            let RelatedPayload { from_seq, to_seq, of_seq } = json(payload)?;
+            Ok(ChangeKind::Related(Relation { kind, from_seq, to_seq, of_seq }))
+        }
         "compaction" => {
             let CompactionPayload { from_seq, to_seq, replacement } = json(payload)?;
             let replacement = replacement.into_iter().map(|message| replacement_of(message.get()));

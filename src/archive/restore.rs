@@ -133,12 +133,14 @@ async fn send(
     target: &dyn Target,
     reached: &mut Option<u64>,
 ) -> Result<(), RestoreError> {
-    let Archived { id, created_at_ms, .. } = rows.archived;
+    let Archived { id, created_at_ms, patches, .. } = rows.archived;
     let mut replay = rows.look_ahead(&page).await?.finish().unwrap_or_default();
     loop {
         for Piece { upto, mut restore, links, .. } in page {
             replay.complete(&mut restore, &links);
-            restore.expiry = expiry.filter(|_| restore.end.is_some());
+            if restore.end.is_some() {
+                (restore.expiry, restore.patches) = (expiry, patches.clone());
+            }
             let command = Command::new(id.clone(), *created_at_ms, Action::Restore(restore));
             let version = target.restore(command.encode()).await?;
             if version != upto {

@@ -10,7 +10,7 @@ use jiff::Timestamp;
 use serde_json::value::RawValue;
 
 use super::jsonb::{holdable, holdable_text};
-use crate::conversation::{ChangeKind, ConversationId, Description, Settings};
+use crate::conversation::{ChangeKind, ConversationId, Description, Relation, Settings};
 use crate::formats::date::date;
 use crate::formats::redacted::is_erased;
 use crate::shards::{HistoryPage, StoredKind, StoredMessage, StoredSummary, StoredVersion};
@@ -107,6 +107,16 @@ pub(super) struct Rows {
     pub(super) redacted: EventRows,
     pub(super) changes: ChangeRows,
     pub(super) conversations: ConversationRows,
+    pub(super) patches: PatchRows,
+}
+
+/// The column `event_metadata` of the conversations for which it may have changed.
+#[derive(Debug, Default)]
+pub(super) struct PatchRows {
+    pub(super) id: Vec<String>,
+    /// The version at which it was read.
+    pub(super) version: Vec<i64>,
+    pub(super) json: Vec<Option<String>>,
 }
 
 impl Rows {
@@ -150,6 +160,19 @@ impl Rows {
         for version in &page.redacted {
             let unreadable = |reason| Unreadable { id: id.clone(), version: version.version, reason };
             self.redacted.add(id, version, version.digest().to_be_bytes().to_vec()).map_err(unreadable)?;
+        }
+        // A fork begins with patches, and a redaction removes one.
+        let may_patch = |version: &StoredVersion| match &version.kind {
+            StoredKind::Event { message, .. } => is_erased(&message.body),
+            StoredKind::Change(ChangeKind::Created(_)) => !page.patches.is_empty(),
+            StoredKind::Change(change) => {
+                matches!(change, ChangeKind::Patched { .. } | ChangeKind::Redacted { .. })
+            }
+        };
+        if page.versions.iter().any(may_patch) {
+            self.patches.id.push(id.as_str().to_owned());
+            self.patches.version.push(number(page.description.version));
+            self.patches.json.push(page.patches.to_json());
         }
         Ok(())
     }
@@ -260,6 +283,10 @@ pub(super) fn payload(kind: &ChangeKind<StoredSummary>) -> Result<(&'static str,
             ("rewound", format!(r#"{{"from_seq":{from_seq},"to_seq":{to_seq}}}"#))
         }
         ChangeKind::Redacted { seq } => ("event_erased", format!(r#"{{"seq":{seq}}}"#)),
+        ChangeKind::Related(Relation { kind, from_seq, to_seq, of_seq }) => {
+            (kind.name(), format!(r#"{{"from_seq":{from_seq},"to_seq":{to_seq},"of_seq":{of_seq}}}"#))
+        }
+        ChangeKind::Patched { seq } => ("event_metadata", format!(r#"{{"seq":{seq}}}"#)),
         ChangeKind::Compaction(StoredSummary { from_seq, to_seq, replacement }) => {
             ("compaction", compaction_payload(*from_seq, *to_seq, replacement)?)
         }

@@ -15,7 +15,7 @@ use sqlx::postgres::PgConnection;
 use uuid::Uuid;
 
 use super::postgres::{WriteError, held};
-use super::rows::{ChangeRows, ConversationRows, EventRows, Rows};
+use super::rows::{ChangeRows, ConversationRows, EventRows, PatchRows, Rows};
 use super::{erased, transaction};
 
 /// Number of rows sent, and number of rows that were new.
@@ -64,6 +64,7 @@ pub(super) async fn batch(
         return Err(WriteError::Lost(lost));
     }
     upsert_conversations(&mut transaction, cluster, &rows.conversations).await?;
+    update_patches(&mut transaction, cluster, &rows.patches).await?;
     transaction.commit().await?;
     Ok(Written { attempted: rows.len() as u64, inserted: events + changes })
 }
@@ -182,6 +183,24 @@ async fn upsert_conversations(
     let query = query.bind(&rows.policy).bind(&rows.metadata).bind(&rows.metadata_text);
     let query = query.bind(&rows.created_at_ms).bind(&rows.updated_at_ms);
     query.bind(&rows.expires_at_ms).bind(&rows.expires_after_ms).execute(connection).await?;
+    Ok(())
+}
+
+/// A late batch must not undo what a newer one has written.
+const UPDATE_PATCHES: &str = "UPDATE fastpaca.conversations AS c SET event_metadata = r.json
+    FROM unnest($2::text[], $3::bigint[], $4::text[]) AS r (id, version, json)
+    WHERE c.cluster_id = $1 AND c.id = r.id AND c.archived_version <= r.version
+        AND c.event_metadata IS DISTINCT FROM r.json";
+
+async fn update_patches(
+    connection: &mut PgConnection,
+    cluster: Uuid,
+    rows: &PatchRows,
+) -> Result<(), sqlx::Error> {
+    if !rows.id.is_empty() {
+        let query = sqlx::query(UPDATE_PATCHES).persistent(false).bind(cluster);
+        query.bind(&rows.id).bind(&rows.version).bind(&rows.json).execute(connection).await?;
+    }
     Ok(())
 }
 

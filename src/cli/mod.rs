@@ -30,7 +30,8 @@ use clap::{Parser, Subcommand};
 use self::advise::AdviseArgs;
 use self::client::ClientError;
 use self::conversations::{
-    append, compact, delete, erase, events, export, fork, get, import, list, put, reply, rewind, window,
+    append, compact, delete, erase, events, export, fork, get, import, list, put, reply, rewind, switch,
+    window,
 };
 use self::operator::token::{self, TokenArgs};
 use self::operator::{archive, backup, cluster, health, run_as, welcome};
@@ -94,6 +95,8 @@ enum Command {
     Compact(compact::CompactArgs),
     /// Remove the newest events from the window. The log keeps them.
     Rewind(rewind::RewindArgs),
+    /// Go back to another version of a message, and to what followed it.
+    Switch(switch::SwitchArgs),
     /// Copy a conversation up to an event.
     Fork(fork::ForkArgs),
     /// List conversations: ID, status, version, events, last change.
@@ -167,6 +170,7 @@ fn ask_with(command: Command, settings: &LoadedConfig) -> ExitCode {
         Command::Tail(args) => ask(events::tail(&args, config)),
         Command::Window(args) => ask(window::run(&args, config)),
         Command::Compact(args) => ask(compact::run(&args, config)),
+        Command::Switch(args) => ask(switch::run(&args, config)),
         Command::Rewind(args) => ask(rewind::run(&args, config)),
         Command::Fork(args) => ask(fork::run(&args, config)),
         Command::List(args) => ask(list::run(&args, config)),

@@ -22,6 +22,8 @@ pub use commands::compaction::Counted;
 pub use commands::group_command::GroupCommand;
 pub use commands::guard::{Guard, Revision, Revisions};
 pub use commands::outcome::{Description, Outcome, Rejection, Status, Written};
+pub use commands::patch_event::PatchEvent;
+pub use commands::switch::Switch;
 pub use commands::write::Write;
 pub use encoding::codec::{CodecError, Reader};
 pub use fork::pins::{ForkPin, ForkRef, MAX_PINS};
@@ -40,6 +42,7 @@ pub use policy::{
     Bounds, DEFAULT_LIMIT, DEFAULT_TOKEN_BUDGET, DEFAULT_TRIGGER_RATIO, InvalidPolicy, MAX_POLICY_BYTES,
     Policy, Settings, Strategy, valid_trigger_ratio,
 };
+pub use record::annotations::{MAX_PATCHES_BYTES, Patches};
 pub use record::base::{Age, BaseStart, Compared};
 pub use record::edits::LogEdit;
 pub use record::event_ids::{EventId, EventIds};
@@ -48,8 +51,9 @@ pub use record::log::{
     EventRange, StreamedVersion, Version, VersionKind, changes_after, part_tokens, plan_events,
     plan_events_without, version_after_event, versions_from,
 };
-pub use record::metadata::field_texts;
+pub use record::metadata::{field_texts, patched};
 pub use record::outline::{Outline, STRETCH_RUNS};
+pub use record::relations::{Relation, RelationKind, Relations};
 pub use record::rewound::RewoundSet;
 pub use record::runs::{
     Change, ChangeKind, ChangeRun, EVENT_RUN, EventRun, History, HistoryError, Summary, run_of,
@@ -59,6 +63,7 @@ pub use record::state::{
     PROGRESS_BYTES, unarchived,
 };
 pub use record::times::{Expiry, NewExpiry};
+pub use record::tree::{Branch, Tree};
 pub use replies::apply::ChunksWritten;
 pub use replies::chunks::{ChunkWrite, Chunks, MAX_CHUNK_WRITES};
 pub use replies::read::{CHUNK_PAGE_BYTES, RepliesPage, RepliesPlan, RepliesQuery, ReplyNeed, ReplyOptions};

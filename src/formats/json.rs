@@ -4,6 +4,7 @@
 //! causes a panic.
 
 use std::borrow::Cow;
+use std::ops::Range;
 
 use memchr::memchr;
 
@@ -72,6 +73,48 @@ pub(super) fn string_len(json: &[u8]) -> Option<usize> {
             return Some(at);
         }
     }
+}
+
+/// What [`tokens`] finds.
+pub(super) enum Token {
+    /// An object or an array begins.
+    Open,
+    Close,
+    /// A string that is a value, with its quotes.
+    String(Range<usize>),
+}
+
+/// The brackets and string values of JSON text at any depth, each with the name of its field as it is written.
+/// The name is empty for the items of an array.
+pub(super) fn tokens(json: &str) -> impl Iterator<Item = (&str, Token)> {
+    let (bytes, mut at) = (json.as_bytes(), 0);
+    std::iter::from_fn(move || {
+        let mut name = "";
+        loop {
+            let start = at;
+            at += 1;
+            match bytes.get(start)? {
+                b'{' | b'[' => return Some((name, Token::Open)),
+                b'}' | b']' => return Some(("", Token::Close)),
+                b',' => name = "",
+                b'"' => {
+                    at = start + string_len(&bytes[start..])?;
+                    if !bytes[at..].trim_ascii_start().starts_with(b":") {
+                        return Some((name, Token::String(start..at)));
+                    }
+                    name = &json[start + 1..at - 1];
+                }
+                _ => {}
+            }
+        }
+    })
+}
+
+/// The string values of JSON text at any depth, as JSON, each with the name of its field.
+pub(super) fn strings(json: &str) -> impl Iterator<Item = (&str, &str)> {
+    tokens(json).filter_map(
+        |(name, token)| if let Token::String(at) = token { Some((name, &json[at])) } else { None },
+    )
 }
 
 pub struct Fields<'a>(Walk<'a>);

@@ -31,6 +31,8 @@
 //! - [`reply`] reads the chunks of a streamed reply, and assembles its messages.
 //! - [`sync`] compares a history that a caller holds with the log.
 //! - [`view`] reduces messages and chunks to what a browser may see.
+//! - [`search`] finds words in stored messages.
+//! - [`files`] finds the files in them, so that links can take their place.
 //! - [`tokens`] counts what a message costs in a model's context window.
 //! - `providers` has a folder for each format, with all that is particular to it.
 
@@ -38,6 +40,7 @@ mod bare;
 pub mod date;
 mod event_id;
 mod fields;
+pub mod files;
 pub mod intake;
 pub mod json;
 pub mod json_check;
@@ -48,6 +51,7 @@ pub mod redacted;
 pub mod reduce;
 pub mod reply;
 pub mod request;
+pub mod search;
 mod shape;
 pub mod stored;
 pub mod sync;

@@ -23,7 +23,7 @@ use crate::metrics::REJECTIONS;
 pub(crate) const HANDSHAKE_BYTES_MAX: usize = 4 << 10;
 /// The lowest and the highest protocol version that this build speaks. A build that raises the highest still
 /// speaks the one before, so that nodes can be upgraded one after the other.
-pub const PROTOCOLS: (u16, u16) = (1, 9);
+pub const PROTOCOLS: (u16, u16) = (1, 10);
 /// From this version on, a node understands trimmed conversations, in logs, snapshots and responses.
 pub const KNOWS_TRIMS: u16 = 2;
 /// From this version on, a node understands trims that say what they were planned from.
@@ -45,6 +45,9 @@ pub const KNOWS_CHAT: u16 = 7;
 pub const KNOWS_REPORTS: u16 = 8;
 /// From this version on, a node serves the read with which a sync begins.
 pub const KNOWS_SYNC: u16 = 9;
+/// From this version on, a node understands versions and switches, patched metadata, search, negated filters,
+/// share tokens and links to files.
+pub const KNOWS_TREES: u16 = 10;
 
 const MAGIC: &[u8; 4] = b"FPCP";
 const FORMAT: u8 = 1;

@@ -38,6 +38,8 @@ pub(super) struct ShardsState {
     /// For bodies that are read from the disk for responses in progress.
     pub response_memory: ResponseMemory,
     pub placeholders: PlaceholderCache,
+    /// For searches, which get half of the cores.
+    pub scan_threads: Arc<Semaphore>,
     window_bytes_max: OnceLock<u64>,
     fork_bytes_max: OnceLock<u64>,
     command_bytes_max: OnceLock<usize>,
@@ -75,6 +77,7 @@ impl Shards {
             archive: Archive::new(),
             response_memory: ResponseMemory::new(request_timeout),
             placeholders: PlaceholderCache::new(),
+            scan_threads: Arc::new(Semaphore::new(crate::workers::available_cores().div_ceil(2))),
             window_bytes_max: OnceLock::new(),
             fork_bytes_max: OnceLock::new(),
             command_bytes_max: OnceLock::new(),
@@ -130,7 +133,8 @@ impl Shards {
         self.0.fork_bytes_max.get().copied().unwrap_or(u64::MAX)
     }
 
-    pub(super) fn window_bytes_max(&self) -> u64 {
+    /// The most bytes of messages in one response.
+    pub fn window_bytes_max(&self) -> u64 {
         self.0.window_bytes_max.get().copied().unwrap_or(u64::MAX)
     }
 

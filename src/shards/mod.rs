@@ -32,6 +32,7 @@ mod reads;
 mod remote;
 mod replies;
 mod routing;
+mod switch;
 #[cfg(test)]
 mod tests;
 mod types;
@@ -50,6 +51,7 @@ pub use self::protocol::RequireProtocol;
 pub use self::readiness::Readiness;
 pub use self::reads::compared::{COMPARED_MAX, ComparedLog, ComparedQuery};
 pub use self::reads::edits::{Edits, SummaryMessage};
+pub use self::reads::search::{Hit, Resume, SearchPage, SearchQuery};
 pub use self::reads::watcher::Watcher;
 pub use self::replies::{Assembler, Begun, ClosedReply, Finished, ReplyError, ReplyNews, ReplyReader};
 pub use self::routing::placement::{self, Placement};
@@ -65,6 +67,7 @@ pub use self::types::errors::{ReadError, Unavailable, UnknownOutcome, WriteError
 pub use self::types::lists::{ListOrder, ListPage, ListQuery};
 pub use self::types::reads::{
     ChangePage, CompactionRead, CompactionStep, Consistency, EventPage, EventsQuery, FoundEvent, ReadOptions,
-    StoredEvent, StreamedVersion, Usage, Window, WindowMessage, WindowNote, WindowRead,
+    Scan, Search, Selection, StoredEvent, StreamedVersion, Usage, Window, WindowMessage, WindowNote,
+    WindowRead,
 };
 pub use crate::store::{ListPosition, Trimmable};

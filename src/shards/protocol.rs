@@ -13,9 +13,9 @@ use tokio::sync::Mutex;
 use tokio::time::timeout;
 
 use super::handle::Shards;
-use super::types::errors::{Unavailable, WriteError};
+use super::types::errors::{ReadError, Unavailable, WriteError};
 use crate::conversation::Rules;
-use crate::peer::{KNOWS_CHAT, KNOWS_GENERATIONS, KNOWS_REPORTS};
+use crate::peer::{KNOWS_CHAT, KNOWS_GENERATIONS, KNOWS_REPORTS, KNOWS_TREES};
 
 /// Longest wait until the cluster requires a version.
 const ASK_MAX: Duration = Duration::from_secs(5);
@@ -72,6 +72,11 @@ impl Shards {
     /// Fails while some node would pass the signals of a reply on to its readers.
     pub async fn require_signals(&self) -> Result<(), WriteError> {
         Ok(self.require_protocol(KNOWS_REPORTS).await?)
+    }
+
+    /// Fails, with the name of an older node, unless all nodes can serve versions, search, snapshots and files.
+    pub fn check_knows_trees(&self) -> Result<(), ReadError> {
+        if self.requires_protocol(KNOWS_TREES) { Ok(()) } else { Ok(self.check_protocol(KNOWS_TREES)?) }
     }
 
     /// Whether the cluster is known to require a version already. Never makes it do so.

@@ -9,6 +9,7 @@ mod cursors;
 mod jwt;
 mod keys;
 mod limits;
+mod links;
 mod principal;
 mod rate_limit;
 mod revocation;
@@ -25,6 +26,7 @@ pub(crate) use self::jwt::sign as sign_token;
 use self::keys::{ApiKeys, Digest, NamedKeys, digest};
 use self::limits::Users;
 pub(super) use self::limits::{Slot, Slots, UserStream};
+pub(super) use self::links::{PARAMETER as LINK_PARAMETER, Signer};
 pub(crate) use self::principal::Principal;
 pub(super) use self::rate_limit::RateLimit;
 pub(super) use self::revocation::until_revoked;
@@ -51,8 +53,12 @@ pub(super) enum Right {
     Read,
     /// `Read`, and tokens that see everything.
     Inspect,
-    /// `Read`, and all tokens. The handler must apply the caller's view.
+    /// `Read`, and all tokens but those for sharing. The handler must apply the caller's view.
     View,
+    /// `View`, and share tokens. The handler must read events through [`Scope`](super::scope::Scope).
+    Snapshot,
+    /// `Snapshot`, and a signed link to the file.
+    File,
     /// `View`, and the token may be in the URL or in a websocket's subprotocol.
     Follow,
     /// `Read`, `Backup`, and tokens with a prefix. The handler must apply the caller's prefix and view.
@@ -79,6 +85,7 @@ pub(crate) struct Access {
     verified: Cache<Digest, Arc<Token>>,
     users: Users,
     pub(super) cursors: CursorSeal,
+    link_keys: Vec<Digest>,
 }
 
 impl Access {
@@ -89,6 +96,7 @@ impl Access {
             verified: Cache::new(VERIFIED_MAX),
             users: Users::new(),
             cursors: CursorSeal::new(config),
+            link_keys: links::signing_keys(config),
         }
     }
 

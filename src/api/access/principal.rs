@@ -59,7 +59,7 @@ impl Principal {
             Right::AnyKey => (true, |_| false),
             Right::Read => (key.read, |_| false),
             Right::Inspect => (key.read, |claims| claims.view == View::All),
-            Right::View | Right::Follow => (key.read, |_| true),
+            Right::View | Right::Follow | Right::Snapshot | Right::File => (key.read, |_| true),
             Right::List if token.is_none() => (key.read || key.backup, |_| false),
             Right::List => (key.read, |claims| matches!(claims.reach, Reach::Prefix(_))),
             Right::Write => (key.write, |_| false),
@@ -69,6 +69,8 @@ impl Principal {
             Right::Status => (key.operate || key.backup, |_| false),
             Right::Root => (false, |_| false),
         };
+        let is_for_shares = matches!(right, Right::Public | Right::Snapshot | Right::File);
+        let token_may = |claims: &Claims| token_may(claims) && (claims.at_version.is_none() || is_for_shares);
         match (key_may, token.is_none_or(token_may)) {
             (true, true) => Ok(()),
             (_, false) => Err(ApiError::Forbidden("The token does not allow this request")),
@@ -96,6 +98,15 @@ impl Principal {
     /// What the caller sees of messages and chunks.
     pub(crate) fn view(&self) -> View {
         self.claims().map_or(View::All, |claims| claims.view)
+    }
+
+    /// The version whose transcript is all that a share token sees.
+    pub(crate) fn snapshot(&self) -> Option<u64> {
+        self.claims()?.at_version
+    }
+
+    pub(super) fn follow_until_ms(&self) -> Option<u64> {
+        Some(self.claims()?.follow_until_ms)
     }
 
     /// The keys of a conversation's metadata that the caller sees. `None` if it sees all, and settings too.

@@ -12,6 +12,8 @@ use crate::clock::now_ms;
 use crate::formats::view::View;
 
 const AUDIENCE: &str = "fastpaca";
+/// Older nodes ignore `at_version`, so a token with it has an audience that they reject.
+const SHARE_AUDIENCE: &str = "fastpaca-share";
 const TOKEN_BYTES_MAX: usize = 2 << 10;
 /// How far `exp` and `follow_until` may be ahead.
 const AHEAD_MS_MAX: u64 = 3_600_000;
@@ -35,6 +37,8 @@ pub(super) struct Claims {
     /// The visible keys of a conversation's metadata.
     pub metadata: Vec<String>,
     pub may_stop: bool,
+    /// Set for a share token.
+    pub at_version: Option<u64>,
     not_before_ms: u64,
     expires_ms: u64,
     pub follow_until_ms: u64,
@@ -80,15 +84,26 @@ pub(crate) fn check_claims(claims: &Value, key_prefix: Option<&str>) -> Result<(
 impl Claims {
     /// Unknown claims are ignored, since libraries add their own.
     fn parse(json: &Value, key_prefix: Option<&str>) -> Result<Claims, &'static str> {
+        let at_version = optional(&json["at_version"], Value::as_u64, "at_version must be a version")?;
         let aud = &json["aud"];
-        if aud != AUDIENCE && !aud.as_array().is_some_and(|list| list.iter().any(|aud| aud == AUDIENCE)) {
-            return Err(r#"aud must be "fastpaca""#);
+        let is_for =
+            |name: &str| aud == name || aud.as_array().is_some_and(|all| all.iter().any(|aud| aud == name));
+        match (at_version, is_for(AUDIENCE), is_for(SHARE_AUDIENCE)) {
+            (None, true, _) | (Some(_), false, true) => {}
+            (None, false, true) => return Err(r#"with the aud "fastpaca-share" it must have at_version"#),
+            (None, false, false) => return Err(r#"aud must be "fastpaca""#),
+            (Some(_), ..) => {
+                return Err(r#"with at_version, aud must be "fastpaca-share" and not "fastpaca""#);
+            }
         }
         let text = |claim: &Value| claim.as_str().filter(|text| !text.is_empty()).map(str::to_owned);
         let conversation = optional(&json["conversation"], text, "conversation must be an id")?;
         let prefix = |claim: &Value| text(claim).filter(|prefix| prefix.ends_with('/'));
         let reach = match (conversation, optional(&json["prefix"], prefix, "prefix must end in /")?) {
             (Some(id), None) => Reach::Conversation(id),
+            (None, Some(_)) if at_version.is_some() => {
+                return Err("with at_version it must have a conversation");
+            }
             (None, Some(prefix)) => Reach::Prefix(prefix),
             _ => return Err("it must have exactly one of conversation and prefix"),
         };
@@ -109,6 +124,7 @@ impl Claims {
                 .unwrap_or_default(),
             may_stop: optional(&json["stop"], Value::as_bool, "stop must be true or false")?.unwrap_or(false),
             not_before_ms: optional(&json["nbf"], time, "nbf must be a time, like exp")?.unwrap_or(0),
+            at_version,
             expires_ms,
             follow_until_ms: follow_until.unwrap_or(expires_ms),
         })

@@ -59,7 +59,10 @@ impl AdmissionControl {
         if self.app.access.is_open() {
             return self.origins.admit(request).map(|()| Principal::Root);
         }
-        let principal = self.app.access.authenticate(request, right == Some(Right::Follow))?;
+        let access = &self.app.access;
+        let by_link = (right == Some(Right::File)).then(|| access.authenticate_link(request.uri())).flatten();
+        let principal =
+            by_link.unwrap_or_else(|| access.authenticate(request, right == Some(Right::Follow)))?;
         right.map_or(Ok(()), |right| principal.check(right))?;
         Ok(principal)
     }

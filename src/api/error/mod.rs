@@ -52,6 +52,8 @@ pub(crate) enum ApiError {
     NotFound,
     /// The conversation has no such event.
     NoSuchEvent,
+    /// The event has no such file, or not any more.
+    NoSuchFile,
     /// The conversation has no such reply, or has forgotten it.
     NoSuchReply,
     /// No such erasure is remembered.
@@ -191,6 +193,7 @@ impl ApiError {
             ApiError::ForeignOrigin(_) => (StatusCode::FORBIDDEN, "foreign_origin"),
             ApiError::NotFound
             | ApiError::NoSuchEvent
+            | ApiError::NoSuchFile
             | ApiError::NoSuchReply
             | ApiError::NoSuchErasure
             | ApiError::NoSuchNode(_)
@@ -270,6 +273,7 @@ impl ApiError {
                 )
             }
             ApiError::NotFound => format!("{subject} not found"),
+            ApiError::NoSuchFile => format!("The {} has no such file", dialect.event()),
             ApiError::NoSuchEvent => format!("{subject} has no such {}", dialect.event()),
             ApiError::NoSuchErasure => {
                 "There was no such erasure, or it was done so long ago that it is forgotten".into()

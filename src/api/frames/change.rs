@@ -3,7 +3,7 @@
 use crate::api::dialect::Dialect;
 use crate::api::frames::Frame;
 use crate::api::transport::response_budget::StreamMemory;
-use crate::api::wire::viewed::Viewed;
+use crate::api::wire::viewed::Viewer;
 use crate::formats::view::View;
 use crate::shards::StreamedVersion;
 
@@ -17,7 +17,7 @@ pub(crate) struct FramedChange {
 pub(crate) enum Kind {
     /// The window may show something else. There is no frame if the client does not want or see the change.
     Content(Option<Frame>),
-    /// Settings or metadata. The frame says how full the window is, which needs a lookup.
+    /// Settings, metadata or a relation. The frame says how full the window is, which needs a lookup.
     Settings,
     Tombstoned,
 }
@@ -26,19 +26,21 @@ impl FramedChange {
     pub(crate) fn new(
         change: StreamedVersion,
         dialect: Dialect,
-        view: View,
+        viewer: &Viewer,
         include_events: bool,
     ) -> FramedChange {
         let content =
             |frame: Frame| FramedChange { version: frame.version, kind: Kind::Content(Some(frame)) };
         match change {
             StreamedVersion::Event { version, event } => {
-                let visible = include_events.then(|| Viewed::of(view, &event)).flatten();
+                let visible = include_events.then(|| viewer.event(&event)).flatten();
                 let frame = visible.map(|event| Frame::event(dialect, version, &event));
                 FramedChange { version, kind: Kind::Content(frame) }
             }
-            StreamedVersion::Compaction { version, .. } | StreamedVersion::Settings { version }
-                if view != View::All =>
+            StreamedVersion::Compaction { version, .. }
+            | StreamedVersion::Settings { version }
+            | StreamedVersion::Related { version, .. }
+                if viewer.view != View::All =>
             {
                 FramedChange { version, kind: Kind::Content(None) }
             }
@@ -49,7 +51,17 @@ impl FramedChange {
                 content(Frame::rewind(version, from_seq, to_seq))
             }
             StreamedVersion::Redacted { version, seq } => content(Frame::redacted_event(version, seq)),
-            StreamedVersion::Settings { version } => FramedChange { version, kind: Kind::Settings },
+            StreamedVersion::Patched { version, event } => {
+                let visible =
+                    (include_events && viewer.sees_patches()).then(|| viewer.event(&event)).flatten();
+                FramedChange {
+                    version,
+                    kind: Kind::Content(visible.map(|event| Frame::metadata(version, &event))),
+                }
+            }
+            StreamedVersion::Settings { version } | StreamedVersion::Related { version, .. } => {
+                FramedChange { version, kind: Kind::Settings }
+            }
             StreamedVersion::Tombstoned { version } => FramedChange { version, kind: Kind::Tombstoned },
         }
     }

@@ -56,6 +56,13 @@ impl Frame {
         })
     }
 
+    /// Keys were merged into the metadata of this event. The frame has all of its metadata.
+    pub(crate) fn metadata(version: u64, event: &Viewed<'_>) -> Frame {
+        Frame::new("metadata", version, 256, |json| {
+            json.raw(r#","seq":"#).number(event.seq).raw(r#","metadata":"#).raw_on_one_line(event.metadata());
+        })
+    }
+
     /// Versions from `expected` up to `actual` (exclusive) can no longer be delivered.
     pub(crate) fn gap(expected: u64, actual: u64) -> Frame {
         Frame::new("gap", actual - 1, 96, |json| {

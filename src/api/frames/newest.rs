@@ -17,15 +17,15 @@ use parking_lot::Mutex;
 use crate::api::dialect::Dialect;
 use crate::api::frames::Frame;
 use crate::api::frames::FramedChange;
+use crate::api::wire::viewed::Viewer;
 use crate::conversation::ConversationId;
-use crate::formats::view::View;
 
 /// Most `window` frames that are kept.
 const WINDOWS_MAX: usize = 16;
 
-/// Streams share frames if they follow the same conversation, in the same dialect and view, and all or none
-/// of them include events.
-pub(crate) type Audience = (ConversationId, Dialect, View, bool);
+/// Streams share frames if they follow the same conversation, in the same dialect, see it alike, and all or
+/// none of them include events.
+pub(crate) type Audience = (ConversationId, Dialect, Viewer, bool);
 
 /// What the streams of this node share. Has an entry for each audience, which goes with its last stream.
 #[derive(Clone, Default)]

@@ -10,6 +10,7 @@ use http::StatusCode;
 use serde::Serialize;
 use utoipa::ToSchema;
 
+use super::files::{Purpose, resolve_links};
 use crate::api::body_parser::Counter;
 use crate::api::dialect::Dialect;
 use crate::api::error::ApiError;
@@ -83,8 +84,9 @@ pub(crate) async fn append(
     _: AcceptsJson,
     conditions: Preconditions,
     MessageBytes(one_bytes_max): MessageBytes,
-    PacedBody(mut body): PacedBody,
+    PacedBody(body): PacedBody,
 ) -> Result<Response, ApiError> {
+    let mut body = resolve_links(&scope, body, Purpose::Append).await?;
     let (messages, options) = parse(&scope, &body, one_bytes_max).await?;
     // The messages are copies. They take over the body's share of the memory limit.
     body.bytes = Bytes::new();

@@ -9,13 +9,14 @@ use utoipa::ToSchema;
 
 use crate::api::dialect::Dialect;
 use crate::api::error::ApiError;
-use crate::api::extract::{AcceptsJson, Id, Params};
-use crate::api::openapi::{Kind, Operation, body, describe};
+use crate::api::extract::{AcceptsJson, Id, JsonBody, Params};
+use crate::api::openapi::{Kind, Operation, body, describe, schema};
+use crate::api::precondition::Preconditions;
 use crate::api::scope::Scope;
 use crate::api::wire::json_writer::Json;
 use crate::api::wire::query::{FromQuery, Query};
-use crate::api::wire::response;
-use crate::conversation::{LogEdit, StreamedVersion};
+use crate::api::wire::{request, response};
+use crate::conversation::{Action, LogEdit, Outcome, StreamedVersion};
 use crate::shards::{Edits, ReadOptions, SummaryMessage};
 
 /// What a copy of the log must repeat to give the same window.
@@ -24,14 +25,20 @@ pub(crate) struct EditList {
     version: u64,
     /// Whether messages were appended with ids, which a copy keeps with `keep_ids`.
     has_ids: bool,
-    /// Rewinds, redactions, the summaries in force and the last change of settings, in order.
+    /// Rewinds, redactions, relations, the summaries in force and the last change of settings, in order. The
+    /// patched metadata of messages comes last.
     #[schema(inline)]
     edits: Vec<Edit>,
 }
 
 #[derive(Serialize, ToSchema)]
+struct Related {
+    version: u64,
+}
+
+#[derive(Default, Serialize, ToSchema)]
 struct Edit {
-    /// `rewind`, `compaction`, `redaction` or `settings`.
+    /// `rewind`, `compaction`, `redaction`, `settings`, `copy`, `alternative` or `metadata`.
     r#type: &'static str,
     /// The last message of the log at that time.
     after_seq: u64,
@@ -39,6 +46,13 @@ struct Edit {
     from_seq: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     to_seq: Option<u64>,
+    /// The first original of a copy, or the first message of the reply that an alternative was written beside.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    of_seq: Option<u64>,
+    /// The keys that were merged into the metadata of the message.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<Object>)]
+    metadata: Option<Box<RawValue>>,
     /// The messages of a summary, as they are stored. Absent if the range was compacted without one.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schema(value_type = Option<Vec<Object>>)]
@@ -69,12 +83,20 @@ pub(crate) async fn read(
     Params(EditsRequest { at_version, is_for_copy, options }): Params<EditsRequest>,
 ) -> Result<Response, ApiError> {
     let found = scope.app.shards.edits(&id, at_version, options).await?;
-    let Edits { version, has_ids, edits, mut messages } = found.ok_or(ApiError::NotFound)?;
+    let Edits { version, has_ids, edits, mut messages, patches, last_seq } =
+        found.ok_or(ApiError::NotFound)?;
     if !is_for_copy {
         messages.iter_mut().for_each(|message| message.part_tokens.clear());
     }
-    let edits = edits.into_iter().filter_map(|edit| Edit::of(edit, &messages)).collect::<Result<_, _>>();
-    let edits = edits.map_err(|error| ApiError::Internal(format!("a summary cannot be read: {error}")))?;
+    let patches = patches.into_iter().map(|(seq, patch)| {
+        let (after_seq, seq, metadata) =
+            (last_seq.unwrap_or(seq), Some(seq), Some(serde_json::from_slice(&patch)?));
+        Ok(Edit { r#type: "metadata", after_seq, from_seq: seq, to_seq: seq, metadata, ..Edit::default() })
+    });
+    let edits = edits.into_iter().filter_map(|edit| Edit::of(edit, &messages)).chain(patches);
+    let edits = edits
+        .collect::<Result<_, _>>()
+        .map_err(|error| ApiError::Internal(format!("an edit cannot be read: {error}")))?;
     Ok(response::json(StatusCode::OK, &EditList { version, has_ids, edits }))
 }
 
@@ -88,6 +110,33 @@ pub(crate) fn read_doc(dialect: Dialect) -> Operation {
         .fails(&[400, 404])
 }
 
+/// Repeats an edit that no other request makes without also appending.
+pub(crate) async fn relate(
+    State(scope): State<Scope>,
+    Id(id): Id,
+    _: AcceptsJson,
+    conditions: Preconditions,
+    JsonBody(body): JsonBody,
+) -> Result<Response, ApiError> {
+    let (relation, if_version) = request::relation(&body.bytes)?;
+    match conditions.propose(&scope, &id, if_version, Action::Relate(relation)).await? {
+        Outcome::Written(written) => {
+            Ok(response::json(StatusCode::OK, &Related { version: written.version }))
+        }
+        other => Err(ApiError::unexpected(other)),
+    }
+}
+
+pub(crate) fn relate_doc(dialect: Dialect) -> Operation {
+    let summary = "In a copy of a log, declare messages as copies or alternatives of earlier ones";
+    describe(&format!("repeat_{}_edit", dialect.resource()), summary)
+        .id()
+        .guarded()
+        .takes(body::<schema::Relation>(), true)
+        .responds(200, "Recorded, now or before.", body::<Related>())
+        .fails(&[400, 404, 408, 409, 413, 415])
+}
+
 impl Edit {
     /// `messages` are those of all summaries, by version.
     fn of((after_seq, edit): LogEdit, messages: &[SummaryMessage]) -> Option<serde_json::Result<Edit>> {
@@ -96,8 +145,15 @@ impl Edit {
             StreamedVersion::Compaction { from_seq, to_seq, .. } => ("compaction", Some((from_seq, to_seq))),
             StreamedVersion::Redacted { seq, .. } => ("redaction", Some((seq, seq))),
             StreamedVersion::Settings { .. } => ("settings", None),
-            StreamedVersion::Event { .. } | StreamedVersion::Tombstoned { .. } => return None,
+            StreamedVersion::Related { relation, .. } => {
+                (relation.kind.name(), Some((relation.from_seq, relation.to_seq)))
+            }
+            StreamedVersion::Event { .. }
+            | StreamedVersion::Tombstoned { .. }
+            | StreamedVersion::Patched { .. } => return None,
         };
+        let of_seq =
+            if let StreamedVersion::Related { relation, .. } = edit { Some(relation.of_seq) } else { None };
         let (from_seq, to_seq) = range.unzip();
         let later = &messages[messages.partition_point(|message| message.version < edit.version())..];
         let own = later.iter().take_while(|message| message.version == edit.version()).map(|message| {
@@ -115,6 +171,8 @@ impl Edit {
             after_seq,
             from_seq,
             to_seq,
+            of_seq,
+            metadata: None,
             replacement,
         }))
     }

@@ -19,7 +19,6 @@ use crate::api::scope::Scope;
 use crate::api::wire::etag::ConditionalGet;
 use crate::api::wire::query::{FromQuery, Query};
 use crate::api::wire::response;
-use crate::api::wire::viewed::Viewed;
 use crate::conversation::{Action, ConversationId, Outcome};
 use crate::formats::Format;
 use crate::formats::redacted::{is_erased, stand_in};
@@ -41,14 +40,14 @@ pub(crate) async fn read(
     name: EventName,
     Id(id): Id,
     _: AcceptsJson,
-    Params(EventRequest { format, options }): Params<EventRequest>,
+    Params(EventRequest { format, options, with_versions, links }): Params<EventRequest>,
     cached: ConditionalGet,
 ) -> Result<Response, ApiError> {
     if let Some(unchanged) = unchanged(&scope, &id, options, &cached).await? {
         return Ok(unchanged);
     }
-    let (event, version) = named(&scope, &id, name, options).await?;
-    let event = Viewed::of(scope.principal.view(), &event).ok_or(ApiError::NoSuchEvent)?;
+    let (event, version) = named(&scope, &id, name, options, with_versions).await?;
+    let event = scope.viewer(&id, links)?.event(&event).ok_or(ApiError::NoSuchEvent)?;
     Ok(with_etag(&cached, response::event(format, &event), revision(&scope, &id, version).await))
 }
 
@@ -58,6 +57,7 @@ pub(crate) fn read_doc(dialect: Dialect) -> Operation {
         .id()
         .seq(event)
         .in_format()
+        .for_chats()
         .freshness()
         .conditional()
         .responds(200, "The same as on a page.", body::<schema::Message>())
@@ -75,14 +75,14 @@ pub(crate) async fn redact(
     conditions: Preconditions,
     VersionInBody(if_version): VersionInBody,
 ) -> Result<Response, ApiError> {
-    let (event, version) = named(&scope, &id, name.clone(), ReadOptions::default()).await?;
+    let (event, version) = named(&scope, &id, name.clone(), ReadOptions::default(), false).await?;
     let first = conditions.propose(&scope, &id, if_version, redaction(&event, version)?).await?;
     let Outcome::Redacted { mut index, mut version, mut summaries } = first else {
         return Err(ApiError::unexpected(first));
     };
     // From now on `replace` adds no copy, so this finds all of them.
     for seq in copies(&scope, &id, &name, version).await?.into_iter().filter(|seq| *seq != event.seq) {
-        let (copy, _) = named(&scope, &id, EventName::Seq(seq), at_least(version)).await?;
+        let (copy, _) = named(&scope, &id, EventName::Seq(seq), at_least(version), false).await?;
         if is_erased(&copy.body) {
             continue;
         }
@@ -122,7 +122,7 @@ async fn copies(
 }
 
 /// Reads from any replica that has this version.
-fn at_least(version: u64) -> ReadOptions {
+pub(super) fn at_least(version: u64) -> ReadOptions {
     ReadOptions { consistency: Consistency::Local, min_version: Some(version) }
 }
 
@@ -139,11 +139,12 @@ pub(crate) fn redact_doc(dialect: Dialect) -> Operation {
 }
 
 /// The event with this name, and the version at which it was read.
-async fn named(
+pub(super) async fn named(
     scope: &Scope,
     id: &ConversationId,
     name: EventName,
     options: ReadOptions,
+    with_versions: bool,
 ) -> Result<(StoredEvent, u64), ApiError> {
     let (seq, found_at, options) = match name {
         EventName::Seq(seq) => (Some(seq), None, options),
@@ -152,8 +153,8 @@ async fn named(
             (seq, options.min_version, options)
         }
     };
-    let query = only(seq.ok_or(ApiError::NoSuchEvent)?);
-    let page = scope.app.shards.events(id, query, options).await?.ok_or(ApiError::NotFound)?;
+    let query = EventsQuery { with_versions, ..only(seq.ok_or(ApiError::NoSuchEvent)?) };
+    let page = scope.events(id, query, options).await?;
     check_generation(&page, found_at)?;
     let event = page.events.into_iter().next().ok_or(ApiError::NoSuchEvent)?;
     Ok((event, page.version))
@@ -163,11 +164,19 @@ async fn named(
 pub(crate) struct EventRequest {
     format: Option<Format>,
     options: ReadOptions,
+    with_versions: bool,
+    links: bool,
 }
 
 impl FromQuery for EventRequest {
     fn from_query(params: &Query<'_>) -> Result<EventRequest, ApiError> {
-        Ok(EventRequest { format: params.format()?, options: ReadOptions::from_query(params)? })
+        let (with_versions, links) = (params.flag("versions", false)?, params.wants_links()?);
+        Ok(EventRequest {
+            format: params.format()?,
+            options: ReadOptions::from_query(params)?,
+            with_versions,
+            links,
+        })
     }
 }
 
@@ -179,15 +188,23 @@ pub(super) async fn find(
     event_id: &str,
     options: ReadOptions,
 ) -> Result<(Option<u64>, ReadOptions), ApiError> {
+    let is_shared = scope.principal.snapshot().is_some();
+    let options = if is_shared { ReadOptions::default() } else { options };
     let found = scope.app.shards.find_event(id, event_id, options).await?.ok_or(ApiError::NotFound)?;
     let as_fresh = at_least(found.version);
-    // Otherwise a cursor would confirm a guess at the id of a hidden event.
-    let view = scope.principal.view();
-    if let Some(seq) = found.seq.filter(|_| view != View::All) {
-        let page = scope.app.shards.events(id, only(seq), as_fresh).await?.ok_or(ApiError::NotFound)?;
-        return Ok((page.events.iter().find_map(|event| Some(Viewed::of(view, event)?.seq)), as_fresh));
+    if scope.principal.view() == View::All && !is_shared {
+        return Ok((found.seq, as_fresh));
     }
-    Ok((found.seq, as_fresh))
+    // Otherwise a cursor would confirm a guess at the id of a hidden event.
+    let mut seq = found.seq;
+    if is_shared {
+        // The snapshot may have an older event with this id.
+        let last_seq = scope.events(id, only(0), as_fresh).await?.last_seq;
+        seq = found.earlier.into_iter().chain(seq).rfind(|seq| *seq <= last_seq);
+    }
+    let Some(seq) = seq else { return Ok((None, as_fresh)) };
+    let (page, viewer) = (scope.events(id, only(seq), as_fresh).await?, scope.viewer(id, false)?);
+    Ok((page.events.iter().find_map(|event| Some(viewer.event(event)?.seq)), as_fresh))
 }
 
 /// Fails if the conversation was erased after an event was found in it, at version `found_at`. Its id may

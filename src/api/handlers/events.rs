@@ -20,13 +20,15 @@ use crate::api::wire::query::{FromQuery, Query};
 use crate::api::wire::{media_type, response};
 use crate::conversation::{ConversationId, Revision, Status};
 use crate::formats::Format;
-use crate::shards::{Consistency, EventPage, EventsQuery, ReadOptions, Shards, Watcher};
+use crate::shards::{Consistency, EventPage, EventsQuery, ReadOptions, Selection, Shards, Watcher};
 
 /// Events per page: by default, and at most.
 const PAGE_DEFAULT: usize = 100;
 pub(super) const PAGE_MAX: usize = 1_000;
 /// Bytes of message bodies on a page. A page that reaches this limit ends early, with `has_more`.
 pub(super) const PAGE_BYTES_MAX: u64 = 8 << 20;
+/// The same with `media=link`.
+const LINKED_PAGE_BYTES_MAX: u64 = 32 << 20;
 /// The longest wait of a long poll.
 const WAIT_SECONDS_MAX: u64 = 60;
 const INCLUDE_REWOUND: &str = "`false` leaves out the messages that were rewound, and does not count them.";
@@ -34,11 +36,12 @@ const INCLUDE_REWOUND: &str = "`false` leaves out the messages that were rewound
 pub(crate) async fn read(
     State(scope): State<Scope>,
     Id(id): Id,
-    Params(request): Params<EventsRequest>,
+    request: EventsRequest,
     form: EventsForm,
     cached: ConditionalGet,
 ) -> Result<Response, ApiError> {
-    let request = request.resolve_id(&scope, &id).await?;
+    let mut request = request.resolve_id(&scope, &id).await?;
+    scope.confine(&mut request.query, &mut request.options)?;
     match (form, request.wait) {
         (EventsForm::Lines, _) => export::lines(&scope, id, request).await,
         (EventsForm::Page, Some(wait)) => poll(&scope, &id, request, wait, &cached).await,
@@ -74,7 +77,10 @@ pub(crate) fn read_doc(dialect: Dialect) -> Operation {
         .query("id", Kind::Text, "Only the message with this id, which the client gave it.")
         .query("after", Kind::Text, "Instead of `cursor`: the id that the client gave to the message.")
         .query("copy", Kind::Flag, "In lines of JSON, adds the `part_tokens` that an exact copy needs.")
+        .query("branch", Kind::Number, "Read the branch through this message instead of the log.")
+        .search()
         .in_format()
+        .for_chats()
         .freshness()
         .conditional()
         .responds(200, "A page.", dialect.pick(body::<schema::EventPage>(), body::<schema::MessagePage>()))
@@ -94,7 +100,7 @@ async fn page(
     request: EventsRequest,
     cached: &ConditionalGet,
 ) -> Result<Response, ApiError> {
-    let EventsRequest { mut query, format, options, found_at, .. } = request;
+    let EventsRequest { mut query, format, options, found_at, links, .. } = request;
     if let Some(unchanged) = unchanged(scope, id, options, cached).await? {
         return Ok(unchanged);
     }
@@ -102,7 +108,7 @@ async fn page(
     event::check_generation(&page, found_at)?;
     let response = response::event_page(
         scope.dialect,
-        scope.principal.view(),
+        &scope.viewer(id, links)?,
         format,
         &page,
         next_cursor(&query, &page),
@@ -122,10 +128,11 @@ async fn first_page(
     options: ReadOptions,
 ) -> Result<(EventPage, bool), ApiError> {
     let page = shards.events(id, query.clone(), options).await?.ok_or(ApiError::NotFound)?;
+    check_branch(query, &page)?;
     let is_past_the_end = |page: &EventPage| {
         query.cursor.is_some_and(|cursor| page.first_version > 0 && cursor > page.last_seq)
     };
-    if query.descending || !is_past_the_end(&page) {
+    if query.descending || query.selection.is_some() || !is_past_the_end(&page) {
         return Ok((page, false));
     }
     // A node that lacks the newest events finds the same. So this read is linearizable.
@@ -140,6 +147,14 @@ async fn first_page(
     }
 }
 
+/// Fails if the query is for the branch through an event that does not exist.
+pub(super) fn check_branch(query: &EventsQuery, page: &EventPage) -> Result<(), ApiError> {
+    match query.selection {
+        Some(Selection::Branch(seq)) if !(1..=page.last_seq).contains(&seq) => Err(ApiError::NoSuchEvent),
+        _ => Ok(()),
+    }
+}
+
 /// A page after a cursor. If it is empty, waits until an event comes, none can come any more, or the time is
 /// up.
 async fn poll(
@@ -149,7 +164,7 @@ async fn poll(
     wait: Duration,
     cached: &ConditionalGet,
 ) -> Result<Response, ApiError> {
-    let EventsRequest { mut query, format, options, found_at, .. } = request;
+    let EventsRequest { mut query, format, options, found_at, links, .. } = request;
     let permit = StreamPermit::take(scope)?;
     let shards = &scope.app.shards;
     // Watch before the first read: a replica on this node may get entries late until it reports that somebody
@@ -172,7 +187,7 @@ async fn poll(
     }
     let response = response::event_page(
         scope.dialect,
-        scope.principal.view(),
+        &scope.viewer(id, links)?,
         format,
         &page,
         next_cursor(&query, &page),
@@ -216,23 +231,28 @@ pub(crate) async fn tail(
     Params(request): Params<TailRequest>,
     cached: ConditionalGet,
 ) -> Result<Response, ApiError> {
-    let TailRequest { offset, limit, skip_rewound, format, options } = request;
+    let TailRequest { offset, limit, skip_rewound, with_versions, links, format, options } = request;
     if let Some(unchanged) = unchanged(&scope, &id, options, &cached).await? {
         return Ok(unchanged);
     }
     let query = EventsQuery {
         tail_offset: Some(offset),
         skip_rewound,
+        with_versions,
         limit,
-        limit_bytes: PAGE_BYTES_MAX,
+        limit_bytes: page_bytes(&scope, links),
         ..EventsQuery::default()
     };
-    let page = scope.app.shards.events(&id, query, options).await?.ok_or(ApiError::NotFound)?;
+    let page = scope.events(&id, query, options).await?;
     // Older hosts, which never skip events, only report whether the page was cut short.
-    let is_older_left =
-        if skip_rewound { page.has_more } else { page.events.first().is_some_and(|event| event.seq > 1) };
+    let is_older_left = if skip_rewound || scope.principal.snapshot().is_some() {
+        page.has_more
+    } else {
+        page.events.first().is_some_and(|event| event.seq > 1)
+    };
     let next_offset = is_older_left.then_some(offset.saturating_add(page.events.len() as u64));
-    let response = response::event_tail(scope.dialect, scope.principal.view(), format, &page, next_offset);
+    let response =
+        response::event_tail(scope.dialect, &scope.viewer(&id, links)?, format, &page, next_offset);
     Ok(with_etag(&cached, response, revision(&scope, &id, page.version).await))
 }
 
@@ -243,6 +263,7 @@ pub(crate) fn tail_doc(dialect: Dialect) -> Operation {
         .limit()
         .query("include_taken_back", Kind::Flag, INCLUDE_REWOUND)
         .in_format()
+        .for_chats()
         .freshness()
         .conditional()
         .responds(
@@ -306,22 +327,32 @@ pub(crate) struct EventsRequest {
     /// The version at which that position was looked up.
     pub(super) found_at: Option<u64>,
     pub(super) format: Option<Format>,
+    pub(super) links: bool,
     pub(super) options: ReadOptions,
     wait: Option<Duration>,
 }
 
-impl FromQuery for EventsRequest {
-    fn from_query(params: &Query<'_>) -> Result<EventsRequest, ApiError> {
+impl FromRequestParts<Scope> for EventsRequest {
+    type Rejection = ApiError;
+
+    async fn from_request_parts(head: &mut Head, scope: &Scope) -> Result<EventsRequest, ApiError> {
+        let params = &Query::new(head.uri.query());
+        let (search, links) = (params.search(scope.principal.view())?.map(Box::new), params.wants_links()?);
         let query = EventsQuery {
             from_seq: params.number("from_seq", i64::MIN..=i64::MAX)?,
             to_seq: params.number("to_seq", 0..=u64::MAX)?,
             cursor: params.number("cursor", 0..=u64::MAX)?,
-            descending: params.choice("order", &[("asc", false), ("desc", true)])?.unwrap_or_default(),
+            descending: params
+                .choice("order", &[("asc", false), ("desc", true)])?
+                .unwrap_or(search.is_some()),
             tail_offset: None,
             skip_rewound: skips_rewound(params)?,
             with_part_tokens: params.is_for_copy()?,
             limit: params.number("limit", 1..=PAGE_MAX)?.unwrap_or(PAGE_DEFAULT),
-            limit_bytes: PAGE_BYTES_MAX,
+            limit_bytes: page_bytes(scope, links),
+            selection: params.number("branch", 0..=u64::MAX)?.map(Selection::Branch),
+            with_versions: params.flag("versions", false)?,
+            search,
         };
         let wait = params.number("wait", 0..=WAIT_SECONDS_MAX)?.map(Duration::from_secs);
         let named = Named::from_query(params)?;
@@ -334,11 +365,17 @@ impl FromQuery for EventsRequest {
             let message = format!("{cursor} and from_seq exclude each other with order=asc");
             return Err(ApiError::InvalidRequest(message));
         }
+        if wait.is_some() && scope.principal.snapshot().is_some() {
+            return Err(ApiError::Forbidden("A share token sees no later messages"));
+        }
+        if wait.is_some() && (query.selection.is_some() || query.search.is_some()) {
+            return Err(ApiError::InvalidRequest("wait excludes branch and q".into()));
+        }
         if wait.is_some() && (cursor.is_none() || !ascending) {
             return Err(ApiError::InvalidRequest("wait needs a cursor and order=asc".into()));
         }
         let (format, options) = (params.format()?, ReadOptions::from_query(params)?);
-        Ok(EventsRequest { query, named, found_at: None, format, options, wait })
+        Ok(EventsRequest { query, named, found_at: None, format, links, options, wait })
     }
 }
 
@@ -352,8 +389,8 @@ impl EventsRequest {
         match named {
             // No event has the seq 0, so the page is empty if none was found.
             Named::Only(_) => {
-                let EventsQuery { descending, skip_rewound, .. } = self.query;
-                self.query = EventsQuery { descending, skip_rewound, ..event::only(seq.unwrap_or(0)) };
+                let EventsQuery { from_seq, to_seq, .. } = event::only(seq.unwrap_or(0));
+                (self.query.from_seq, self.query.to_seq) = (from_seq, to_seq);
             }
             Named::Cursor(_) => self.query.cursor = Some(seq.ok_or(ApiError::NoSuchEvent)?),
         }
@@ -366,6 +403,8 @@ pub(crate) struct TailRequest {
     offset: u64,
     limit: usize,
     skip_rewound: bool,
+    with_versions: bool,
+    links: bool,
     format: Option<Format>,
     options: ReadOptions,
 }
@@ -376,9 +415,26 @@ impl FromQuery for TailRequest {
             offset: params.number("offset", 0..=u64::MAX)?.unwrap_or(0),
             limit: params.number("limit", 1..=PAGE_MAX)?.unwrap_or(PAGE_DEFAULT),
             skip_rewound: skips_rewound(params)?,
+            with_versions: params.flag("versions", false)?,
+            links: params.wants_links()?,
             format: params.format()?,
             options: ReadOptions::from_query(params)?,
         })
+    }
+}
+
+/// How many bytes of stored messages a page has. Files that become links make the response no larger.
+fn page_bytes(scope: &Scope, links: bool) -> u64 {
+    // The page may come from another node, which sends the files.
+    if links {
+        scope
+            .app
+            .shards
+            .window_bytes_max()
+            .saturating_sub(1 << 20)
+            .clamp(PAGE_BYTES_MAX, LINKED_PAGE_BYTES_MAX)
+    } else {
+        PAGE_BYTES_MAX
     }
 }
 
@@ -388,7 +444,7 @@ fn skips_rewound(params: &Query<'_>) -> Result<bool, ApiError> {
 
 /// Where to read on: after the last event of the page, or, if it has none, where the page would have begun.
 fn next_cursor(query: &EventsQuery, page: &EventPage) -> Option<u64> {
-    let last_read = page.events.last().map(|event| event.seq).or(query.cursor);
+    let last_read = page.last_read().or(query.cursor);
     last_read.or(match (query.descending, query.from_seq) {
         (true, _) => None,
         (false, Some(back)) if back < 0 => Some(page.last_seq.saturating_sub(back.unsigned_abs())),

@@ -14,14 +14,14 @@ use futures_util::stream;
 use http::{HeaderName, HeaderValue, header};
 
 use super::event::{check_generation, only};
-use super::events::EventsRequest;
+use super::events::{EventsRequest, check_branch};
 use crate::api::access::Principal;
 use crate::api::error::ApiError;
 use crate::api::scope::{Scope, StreamPermit};
 use crate::api::transport::response_budget::StreamMemory;
 use crate::api::wire::json_writer::Json;
 use crate::api::wire::media_type;
-use crate::api::wire::viewed::Viewed;
+use crate::api::wire::viewed::Viewer;
 use crate::conversation::ConversationId;
 use crate::formats::Format;
 use crate::formats::view::View;
@@ -42,11 +42,17 @@ pub(super) async fn lines(
     id: ConversationId,
     request: EventsRequest,
 ) -> Result<Response, ApiError> {
-    let EventsRequest { mut query, format, options, found_at, .. } = request;
+    let EventsRequest { mut query, format, options, found_at, links, .. } = request;
     let permit = StreamPermit::take(scope)?;
-    if let (true, Some(from_seq @ ..0)) = (query.skip_rewound, query.from_seq) {
+    let skips = query.skip_rewound || query.selection.is_some() || query.search.is_some();
+    if let (true, Some(from_seq @ ..0)) = (skips, query.from_seq) {
         // Only a host knows where the newest standing events begin.
-        let oldest = EventsQuery { from_seq: Some(from_seq), skip_rewound: true, ..only(u64::MAX) };
+        let oldest = EventsQuery {
+            from_seq: Some(from_seq),
+            skip_rewound: true,
+            selection: query.selection,
+            ..only(u64::MAX)
+        };
         let page = scope.app.shards.events(&id, oldest, options).await?.ok_or(ApiError::NotFound)?;
         query.from_seq = page.events.first().and_then(|event| i64::try_from(event.seq).ok());
     }
@@ -55,10 +61,12 @@ pub(super) async fn lines(
     // Read before the response begins, so that errors can still be reported.
     let first = scope.app.shards.events(&id, query.clone(), options).await?.ok_or(ApiError::NotFound)?;
     check_generation(&first, found_at)?;
+    check_branch(&query, &first)?;
     fix_range(&mut query, first.last_seq);
     let (shards, version, first_version) = (scope.app.shards.clone(), first.version, first.first_version);
     let mut export = Export {
         shards,
+        viewer: scope.viewer(&id, links)?,
         id,
         query,
         format,
@@ -97,6 +105,7 @@ struct Export {
     /// The provider's format in which the client wants the messages, as they were sent.
     format: Option<Format>,
     caller: Principal,
+    viewer: Viewer,
     /// The version of the conversation when the first page was read.
     version: u64,
     /// The version at which it began. If the id gets a new generation, that has another one.
@@ -111,7 +120,8 @@ struct Export {
 
 impl Export {
     async fn next(&mut self) -> Result<Option<Bytes>, BrokenOff> {
-        while self.chunk.is_none() && self.has_more {
+        // A search may have found nothing in a page.
+        while self.chunk.as_ref().is_none_or(Bytes::is_empty) && self.has_more {
             self.memory.ready().await;
             // The first read was as up to date as the client asked for. If another node serves this one, it
             // must have reached the same version: events that it lacks would look like the end of the range.
@@ -127,16 +137,15 @@ impl Export {
 
     /// Makes the next chunk, and moves the cursor past the page. Does neither if there is no memory for it.
     fn encode(&mut self, page: EventPage) {
-        let Some(last) = page.events.last() else {
+        let Some(last) = page.last_read() else {
             self.has_more = false;
             return;
         };
         let mut lines = Json::with_capacity(CHUNK_BYTES as usize);
-        let view = self.caller.view();
         for stored in &page.events {
-            let Some(mut event) = Viewed::of(view, stored) else { continue };
+            let Some(mut event) = self.viewer.event(stored) else { continue };
             // Other views hide parts, whose sizes the counts would reveal.
-            if !stored.part_tokens.is_empty() && view == View::All && self.format.is_none() {
+            if !stored.part_tokens.is_empty() && self.viewer.view == View::All && self.format.is_none() {
                 let mut body = Json::with_capacity(stored.body.len());
                 body.raw(&stored.body).part_tokens(&stored.part_tokens);
                 event.body = body.finish().into();
@@ -149,7 +158,7 @@ impl Export {
         }
         self.chunk = self.memory.hold(lines.finish());
         if self.chunk.is_some() {
-            (self.query.cursor, self.has_more) = (Some(last.seq), page.has_more);
+            (self.query.cursor, self.has_more) = (Some(last), page.has_more);
         }
     }
 

@@ -1,27 +1,30 @@
-//! Lists conversations. A caller with a prefix gets only its own.
+//! Lists and searches conversations. A caller with a prefix gets only its own.
 
 use axum::extract::State;
 use axum::response::Response;
-use http::Uri;
+use http::{StatusCode, Uri};
 
 use crate::api::dialect::Dialect;
 use crate::api::error::ApiError;
 use crate::api::extract::AcceptsJson;
 use crate::api::openapi::{Kind, Operation, body, describe, schema};
 use crate::api::scope::Scope;
+use crate::api::wire::json_writer::Json;
 use crate::api::wire::query::{FromQuery, Query};
 use crate::api::wire::{cursor, response};
 use crate::conversation::Status;
-use crate::shards::{ListOrder, ListPage, ListQuery, ReadOptions};
+use crate::shards::{ListOrder, ListPage, ListQuery, ReadOptions, Resume, SearchPage, SearchQuery};
 
 /// Conversations per page of a listing: by default, and at most.
 const PAGE_DEFAULT: usize = 100;
 const PAGE_MAX: usize = 1_000;
 
 pub(crate) async fn list(State(scope): State<Scope>, _: AcceptsJson, uri: Uri) -> Result<Response, ApiError> {
-    let mut query = query(&scope, &uri)?;
+    let params = Query::new(uri.query());
+    let search = params.search(scope.principal.view())?;
+    let (mut query, resume) = parse(&scope, &params, search.is_some())?;
     if let Some(visible) = scope.principal.visible_metadata()
-        && !query.metadata.iter().all(|(key, _)| visible.contains(key))
+        && !query.metadata.iter().chain(&query.not_metadata).all(|(key, _)| visible.contains(key))
     {
         return Err(ApiError::Forbidden("The token may filter only by the metadata keys that it sees"));
     }
@@ -33,12 +36,50 @@ pub(crate) async fn list(State(scope): State<Scope>, _: AcceptsJson, uri: Uri) -
             return respond(&scope, &ListPage::default());
         }
     }
-    let page = scope.app.shards.list(query).await?;
-    respond(&scope, &page)
+    let Some(search) = search else { return respond(&scope, &scope.app.shards.list(query).await?) };
+    let (order, metadata_keys) = (query.order, scope.principal.visible_metadata().map(<[String]>::to_vec));
+    let page = scope.app.shards.search(&SearchQuery { list: query, search, metadata_keys, resume }).await?;
+    respond_with_hits(&scope, order, page)
 }
 
 pub(super) fn respond(scope: &Scope, page: &ListPage) -> Result<Response, ApiError> {
-    response::listing(scope.dialect, &scope.principal, scope.cursor_seal(page.order), page)
+    let rows = page.conversations.iter().map(|(id, description)| (id, description, None));
+    let (json, count) = response::listing(scope.dialect, &scope.principal, rows);
+    let cut_after = page.conversations[..count].last().filter(|_| count < page.conversations.len());
+    let next = cut_after.map(|(id, last)| page.order.position_of(id, last)).or(page.next_cursor.clone());
+    finish(scope, json, page.order, next.map(|position| cursor::after(page.order, &position)))
+}
+
+fn respond_with_hits(scope: &Scope, order: ListOrder, page: SearchPage) -> Result<Response, ApiError> {
+    let rows = page.hits.iter().map(|(id, description, hit)| (id, description, Some(hit)));
+    let (mut json, count) = response::listing(scope.dialect, &scope.principal, rows);
+    let cut_after = page.hits[..count].last().filter(|_| count < page.hits.len());
+    let next = cut_after.map(|(id, last, _)| (Some(order.position_of(id, last)), None)).or(page.next);
+    if page.has_skipped_trimmed {
+        json.raw(r#","trimmed":true"#);
+    }
+    finish(
+        scope,
+        json,
+        order,
+        next.map(|(position, resume)| cursor::of_search(order, position.as_ref(), resume)),
+    )
+}
+
+fn finish(
+    scope: &Scope,
+    mut json: Json,
+    order: ListOrder,
+    next_cursor: Option<String>,
+) -> Result<Response, ApiError> {
+    json.raw(r#","next_cursor":"#);
+    match (next_cursor, scope.cursor_seal(order)) {
+        (Some(cursor), Some(seal)) => json.string(&seal.seal(&cursor)?),
+        (Some(cursor), None) => json.string(&cursor),
+        (None, _) => json.raw("null"),
+    };
+    json.raw("}");
+    Ok(response::respond(StatusCode::OK, json))
 }
 
 pub(crate) fn list_doc(dialect: Dialect) -> Operation {
@@ -47,15 +88,17 @@ pub(crate) fn list_doc(dialect: Dialect) -> Operation {
         .query(
             "order",
             Kind::OneOf(&["id", "updated"]),
-            "`id`: in the order of ids (the default). `updated`: the newest change first.",
+            "`id`: in the order of ids (the default). `updated`: the newest change first (the default with `q`).",
         )
         .query("prefix", Kind::Text, "Only conversations whose id begins with this.")
         .query("status", Kind::OneOf(&["active", "tombstoned"]), "Only conversations with this status.")
         .query(
             "metadata.KEY",
             Kind::Text,
-            "Only conversations whose metadata has this value under KEY. May be repeated.",
+            "Only conversations whose metadata has this value under KEY, or an array with it. May be repeated.",
         )
+        .query("not.metadata.KEY", Kind::Text, "Only the conversations that `metadata.KEY` leaves out.")
+        .search()
         .limit()
         .query("cursor", Kind::Text, "The `next_cursor` of the page before, in the same order.")
         .consistency()
@@ -67,27 +110,41 @@ pub(crate) fn list_doc(dialect: Dialect) -> Operation {
         .fails(&[400])
 }
 
-/// The parameters of a listing.
+/// The parameters of a listing without a search.
 pub(super) fn query(scope: &Scope, uri: &Uri) -> Result<ListQuery, ApiError> {
-    let params = Query::new(uri.query());
-    let consistency = ReadOptions::from_query(&params)?.consistency;
+    Ok(parse(scope, &Query::new(uri.query()), false)?.0)
+}
+
+fn parse(
+    scope: &Scope,
+    params: &Query<'_>,
+    is_search: bool,
+) -> Result<(ListQuery, Option<Resume>), ApiError> {
+    let consistency = ReadOptions::from_query(params)?.consistency;
     let statuses = [Status::Active, Status::Tombstoned].map(|status| (status.as_str(), status));
     let orders = [("id", ListOrder::Id), ("updated", ListOrder::Updated)];
-    let order = params.choice("order", &orders)?.unwrap_or_default();
+    let order =
+        params.choice("order", &orders)?.or(is_search.then_some(ListOrder::Updated)).unwrap_or_default();
     let parse_cursor = |text: &str| {
         let opened = scope.cursor_seal(order).map_or(Some(text.into()), |seal| seal.open(text));
+        let parsed = opened.and_then(|text| match is_search {
+            true => cursor::parse_search(order, &text),
+            false => Some((Some(cursor::parse(order, &text)?), None)),
+        });
         let wrong = "cursor must be a next_cursor of an earlier page in the same order";
-        opened
-            .and_then(|text| cursor::parse(order, &text))
-            .ok_or_else(|| ApiError::InvalidRequest(wrong.into()))
+        parsed.ok_or_else(|| ApiError::InvalidRequest(wrong.into()))
     };
-    Ok(ListQuery {
+    let filters = |prefix| params.prefixed(prefix).map(|(key, value)| (key.into(), value.into())).collect();
+    let (cursor, resume) = params.text("cursor")?.map(parse_cursor).transpose()?.unwrap_or_default();
+    let query = ListQuery {
         order,
         prefix: params.text("prefix")?.map(String::from),
         status: params.choice("status", &statuses)?,
-        metadata: params.prefixed("metadata").map(|(key, value)| (key.into(), value.into())).collect(),
+        metadata: filters("metadata"),
+        not_metadata: filters("not.metadata"),
         limit: params.number("limit", 1..=PAGE_MAX)?.unwrap_or(PAGE_DEFAULT),
-        cursor: params.text("cursor")?.map(parse_cursor).transpose()?,
+        cursor,
         consistency,
-    })
+    };
+    Ok((query, resume))
 }

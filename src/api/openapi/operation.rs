@@ -126,6 +126,26 @@ impl OperationDraft {
         self.query("format", Kind::FORMAT, text)
     }
 
+    pub(crate) fn media(self) -> OperationDraft {
+        self.query(
+            "media",
+            Kind::OneOf(&["inline", "link"]),
+            "`link` replaces files by paths that serve them.",
+        )
+    }
+
+    /// What a page of a chat asks for besides its messages.
+    pub(crate) fn for_chats(self) -> OperationDraft {
+        self.query("versions", Kind::Flag, "Adds `versions` and `copy_of` to the messages that have them.")
+            .media()
+    }
+
+    pub(crate) fn search(self) -> OperationDraft {
+        let text = "Only what has all of these words in any case. Double quotes make a phrase.";
+        let text_in = "`all` also searches tool calls and results, reasoning and system messages.";
+        self.query("q", Kind::Text, text).query("q_in", Kind::OneOf(&["text", "all"]), text_in)
+    }
+
     /// The additional error of reads that may need trimmed events.
     pub(crate) fn may_be_trimmed(self) -> OperationDraft {
         let text =

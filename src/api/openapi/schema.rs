@@ -31,6 +31,53 @@ pub(crate) struct Conversation {
     /// Present if the conversation will be erased at this time.
     #[schema(format = DateTime, nullable = false)]
     expires_at: Option<String>,
+    /// In listings: whether a reply is open.
+    #[schema(nullable = false)]
+    replying: Option<bool>,
+    /// With `q`.
+    #[schema(nullable = false)]
+    hit: Option<Hit>,
+}
+
+/// Where a search matches.
+#[derive(ToSchema)]
+pub(crate) struct Hit {
+    /// The message, unless only the metadata of the conversation matches.
+    #[schema(nullable = false)]
+    seq: Option<u64>,
+    /// Otherwise the key of that metadata.
+    #[schema(nullable = false)]
+    key: Option<String>,
+    /// Plain text around the first match.
+    snippet: String,
+    matches: Vec<SnippetRange>,
+}
+
+/// Counted in Unicode code points. `end` is exclusive.
+#[derive(ToSchema)]
+pub(crate) struct SnippetRange {
+    start: u64,
+    end: u64,
+}
+
+/// The branch that is to be the transcript.
+#[derive(ToSchema)]
+pub(crate) struct Switch {
+    /// A message of the branch, which goes on with its most recent descendants.
+    to_seq: u64,
+    if_version: Option<u64>,
+    if_replying: Option<IfReplying>,
+}
+
+/// An edit of the type `copy` or `alternative`, as another log lists it.
+#[derive(ToSchema)]
+pub(crate) struct Relation {
+    #[schema(pattern = "^(copy|alternative)$")]
+    r#type: String,
+    from_seq: u64,
+    to_seq: u64,
+    of_seq: u64,
+    if_version: Option<u64>,
 }
 
 #[derive(ToSchema)]
@@ -125,6 +172,9 @@ pub(crate) struct ConversationList {
     /// The `cursor` of the next page. Null if there is none. An empty page may have one.
     #[schema(required)]
     next_cursor: Option<String>,
+    /// Present (`true`) if a search has left out messages that are only in the archive.
+    #[schema(nullable = false)]
+    trimmed: Option<bool>,
 }
 
 #[derive(ToSchema)]
@@ -133,6 +183,9 @@ pub(crate) struct ContextList {
     /// The `cursor` of the next page. Null if there is none. An empty page may have one.
     #[schema(required)]
     next_cursor: Option<String>,
+    /// Present (`true`) if a search has left out messages that are only in the archive.
+    #[schema(nullable = false)]
+    trimmed: Option<bool>,
 }
 
 /// A part of a message: its `type`, and the fields of that type.
@@ -259,6 +312,15 @@ pub(crate) struct Message {
     /// Present (`true`) if the message was rewound.
     #[schema(nullable = false)]
     taken_back: Option<bool>,
+    /// With `versions=true`: the seqs of this message and its alternatives, oldest first.
+    #[schema(nullable = false)]
+    versions: Option<Vec<u64>>,
+    /// With `versions=true`: the original, if a switch has appended this message again.
+    #[schema(nullable = false)]
+    copy_of: Option<u64>,
+    /// With `q`.
+    #[schema(nullable = false)]
+    hit: Option<Hit>,
     #[schema(maximum = 4_294_967_295_u64)]
     token_count: u64,
     #[schema(format = DateTime)]
@@ -275,6 +337,9 @@ pub(crate) struct EventPage {
     /// Present (`true`) if the cursor belongs to a conversation that was erased. This is then the first page
     /// of the new one.
     reset: Option<bool>,
+    /// Present (`true`) if a search has left out messages that are only in the archive.
+    #[schema(nullable = false)]
+    trimmed: Option<bool>,
 }
 
 #[derive(ToSchema)]
@@ -287,6 +352,9 @@ pub(crate) struct MessagePage {
     /// Present (`true`) if the cursor belongs to a conversation that was erased. This is then the first page
     /// of the new one.
     reset: Option<bool>,
+    /// Present (`true`) if a search has left out messages that are only in the archive.
+    #[schema(nullable = false)]
+    trimmed: Option<bool>,
 }
 
 #[derive(ToSchema)]

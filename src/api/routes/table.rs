@@ -7,11 +7,12 @@ use http::Method;
 use super::Class::{Health, Lasting, LastingIf, Monitoring, Operator, Work};
 use super::{Route, document, route};
 use crate::api::access::Right::{
-    AnyKey, Backup, Follow, Inspect, List, Metrics, Operate, Public, Read, Root, Status, Stop, View, Write,
+    AnyKey, Backup, File, Follow, Inspect, List, Metrics, Operate, Public, Read, Root, Snapshot, Status,
+    Stop, View, Write,
 };
 use crate::api::handlers::{
-    append, cluster, compact, compaction, conversations, edits, erasures, event, events, health, internal,
-    listing, rewind, root, sync, transcript, window,
+    append, cluster, compact, compaction, conversations, edits, erasures, event, event_metadata, events,
+    files, health, internal, listing, rewind, root, switch, sync, transcript, window,
 };
 use crate::api::replies::{read, replay, write};
 use crate::api::{console, stream};
@@ -47,9 +48,9 @@ pub(super) fn api() -> Vec<Route> {
         route(PATCH, "/v1/conversations/{id}/metadata", Write, Work, conversations::patch_metadata)
             .doc(conversations::patch_metadata_doc),
         route(POST, "/v1/conversations/{id}/events", Write, Work, append::append).doc(append::append_doc),
-        route(GET, "/v1/conversations/{id}/events", View, LastingIf(events::waits), events::read)
+        route(GET, "/v1/conversations/{id}/events", Snapshot, LastingIf(events::waits), events::read)
             .doc(events::read_doc),
-        route(GET, "/v1/conversations/{id}/tail", View, Work, events::tail).doc(events::tail_doc),
+        route(GET, "/v1/conversations/{id}/tail", Snapshot, Work, events::tail).doc(events::tail_doc),
         route(POST, "/v1/conversations/{id}/sync", Write, Work, sync::sync).doc(sync::sync_doc),
         route(GET, "/v1/conversations/{id}/transcript", Read, Work, transcript::read).doc(transcript::read_doc),
         route(GET, "/v1/conversations/{id}/window", Inspect, Work, window::read).doc(window::read_doc),
@@ -58,10 +59,16 @@ pub(super) fn api() -> Vec<Route> {
         route(POST, "/v1/conversations/{id}/compact", Write, Work, compact::compact)
             .doc(compact::compact_doc),
         route(POST, "/v1/conversations/{id}/rewind", Write, Work, rewind::rewind).doc(rewind::rewind_doc),
+        route(POST, "/v1/conversations/{id}/switch", Write, Work, switch::switch).doc(switch::switch_doc),
         route(GET, "/v1/conversations/{id}/edits", Read, Work, edits::read).doc(edits::read_doc),
+        route(POST, "/v1/conversations/{id}/edits", Write, Work, edits::relate).doc(edits::relate_doc),
         route(GET, "/v1/conversations/{id}/stream", Follow, Lasting, stream::open).doc(stream::open_doc),
-        route(GET, "/v1/conversations/{id}/events/{seq}", View, Work, event::read).doc(event::read_doc),
+        route(GET, "/v1/conversations/{id}/events/{seq}", Snapshot, Work, event::read).doc(event::read_doc),
         route(DELETE, "/v1/conversations/{id}/events/{seq}", Write, Work, event::redact).doc(event::redact_doc),
+        route(PATCH, "/v1/conversations/{id}/events/{seq}/metadata", Write, Work, event_metadata::patch)
+            .doc(event_metadata::patch_doc),
+        route(GET, "/v1/conversations/{id}/events/{seq}/files/{file}", File, Work, files::read)
+            .doc(files::read_doc),
 
         route(GET, "/v1/conversations/{id}/replies", View, Work, read::list).doc(read::list_doc),
         route(PUT, "/v1/conversations/{id}/replies/{reply}", Write, Work, write::begin).doc(write::begin_doc),

@@ -46,7 +46,8 @@ pub(super) async fn open(
     };
     let permit = StreamPermit::take(&scope)?;
     let replies = lens.map(|lens| Replies::new(&scope, id.clone(), lens)).transpose()?;
-    let source = Source::open(&scope, id, cursor, include_events, replies).await?;
+    let viewer = scope.viewer(&id, params.wants_links()?)?;
+    let source = Source::open(&scope, id, cursor, viewer, include_events, replies).await?;
     match transport {
         // This response makes an `EventSource` stop reconnecting.
         Transport::Sse if source.is_spent() => Ok(StatusCode::NO_CONTENT.into_response()),
@@ -73,6 +74,7 @@ pub(super) fn open_doc(dialect: Dialect) -> Operation {
         Kind::Flag,
         "`false` leaves out the frames of messages. `true` by default.",
     )
+    .media()
     .query("token", Kind::Text, "A short-lived token, for browsers that can send no `Authorization` header.")
     .header("Last-Event-ID", "The same as `cursor`, for server-sent events. Takes precedence.")
     .empty(101, "Websocket frames follow.")

@@ -25,6 +25,7 @@ use crate::api::error::ApiError;
 use crate::api::frames::{Frame, FramedChange, Kind, Newest};
 use crate::api::scope::Scope;
 use crate::api::transport::response_budget::StreamMemory;
+use crate::api::wire::viewed::Viewer;
 use crate::conversation::{ConversationId, Status};
 use crate::formats::view::View;
 use crate::shards::{ChangePage, ReadError, ReadOptions, Shards, Watcher};
@@ -42,7 +43,7 @@ pub(super) struct Source {
     shards: Shards,
     id: ConversationId,
     dialect: Dialect,
-    view: View,
+    viewer: Viewer,
     watcher: Watcher,
     /// The version at which the conversation began. If the id gets a new generation, that has another one.
     first_version: u64,
@@ -85,6 +86,7 @@ impl Source {
         scope: &Scope,
         id: ConversationId,
         cursor: Option<u64>,
+        viewer: Viewer,
         include_events: bool,
         replies: Option<Replies>,
     ) -> Result<Source, ApiError> {
@@ -95,13 +97,12 @@ impl Source {
         let described = shards.describe(&id, ReadOptions::default()).await?.ok_or(ApiError::NotFound)?;
         let (first_version, current) = (described.first_version, described.version);
         let position = cursor.unwrap_or(current).clamp(first_version, current);
-        let view = scope.principal.view();
-        let newest = scope.app.followed.join((id.clone(), scope.dialect, view, include_events));
+        let newest = scope.app.followed.join((id.clone(), scope.dialect, viewer.clone(), include_events));
         let mut source = Source {
             shards,
             id,
             dialect: scope.dialect,
-            view,
+            viewer,
             watcher,
             first_version,
             include_events,
@@ -250,7 +251,7 @@ impl Source {
         let Some(ChangePage { changes, version: current, status, .. }) = self.of_this_generation(page) else {
             return Ok(());
         };
-        let encode = |change| FramedChange::new(change, self.dialect, self.view, self.include_events);
+        let encode = |change| FramedChange::new(change, self.dialect, &self.viewer, self.include_events);
         let changes = changes.into_iter().map(encode).map(|change| change.held(&mut self.memory));
         let Some(changes) = changes.collect::<Option<Vec<_>>>() else { return Ok(()) };
         let Some(last) = changes.last() else {
@@ -295,7 +296,7 @@ impl Source {
                 Kind::Content(frame) => {
                     self.advance(version);
                     self.ready.extend(frame);
-                    self.is_window_pending |= self.is_live && self.view == View::All;
+                    self.is_window_pending |= self.is_live && self.viewer.view == View::All;
                 }
                 Kind::Tombstoned => {
                     self.advance(version);

@@ -64,6 +64,11 @@ impl Bodies {
         reserve(&self.allowance, bytes)
     }
 
+    /// Takes memory for a body that a handler has made of a received one.
+    pub(crate) fn keep(&self, bytes: Bytes) -> Result<Received, ApiError> {
+        Ok(Received { _memory: Some(Arc::new(self.reserve(bytes.len())?)), bytes })
+    }
+
     /// Like [`Bodies::receive`], but for any media type.
     pub(crate) async fn receive_any(
         &self,

@@ -43,6 +43,10 @@ pub(crate) async fn compress(response: Response, accepted: &HeaderValue) -> Resp
     let Some(size) = response.body().size_hint().exact().filter(|size| *size >= SIZE_MIN) else {
         return response;
     };
+    // Files are compressed already, and their ranges count the bytes as they are.
+    if response.headers().contains_key(header::ACCEPT_RANGES) {
+        return response;
+    }
     let status = response.status();
     // The layer needs a request, but looks only at this header.
     let mut request = Request::new(());

@@ -5,13 +5,15 @@
 //!
 //! In update order a cursor is `TIME.ID`. The time is padded with zeros, which tells the two kinds apart and
 //! which older nodes still parse. In the rare id that starts the same way, the dot is escaped.
+//!
+//! The cursor of a search has three numbers before that, which say where it stopped inside the next conversation.
 
 use std::borrow::Cow;
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 
 use crate::conversation::ConversationId;
-use crate::shards::{ListOrder, ListPosition};
+use crate::shards::{ListOrder, ListPosition, Resume};
 
 /// Begins an encoded byte.
 const ESCAPE: char = '*';
@@ -47,6 +49,27 @@ pub(crate) fn parse(order: ListOrder, cursor: &str) -> Option<ListPosition> {
         (ListOrder::Updated, padded) => padded.or_else(|| split_time(cursor, UNPADDED_TIME_DIGITS))?,
     };
     Some(ListPosition::new(time.parse().ok()?, ConversationId::parse(&decoded(id)?).ok()?))
+}
+
+/// The cursor that continues a search after `position`, or at the beginning.
+pub(crate) fn of_search(order: ListOrder, position: Option<&ListPosition>, resume: Option<Resume>) -> String {
+    let Resume { conversation, seq, found } = resume.unwrap_or(Resume { conversation: 0, seq: 0, found: 0 });
+    let position = position.map(|position| after(order, position)).unwrap_or_default();
+    format!("{seq}~{found}~{conversation}~{position}")
+}
+
+/// The opposite of [`of_search`].
+pub(crate) fn parse_search(order: ListOrder, cursor: &str) -> Option<(Option<ListPosition>, Option<Resume>)> {
+    let [seq, found, conversation, position] = cursor.splitn(4, '~').collect::<Vec<_>>()[..] else {
+        return None;
+    };
+    let resume = Resume {
+        conversation: conversation.parse().ok()?,
+        seq: seq.parse().ok()?,
+        found: found.parse().ok()?,
+    };
+    let position = if position.is_empty() { None } else { Some(parse(order, position)?) };
+    Some((position, (resume.seq > 0).then_some(resume)))
 }
 
 fn split_time(text: &str, digits: usize) -> Option<(&str, &str)> {

@@ -47,6 +47,7 @@ pub(crate) struct ConditionalGet {
     /// A hash of path and query: the REQUEST of an ETag.
     request_hash: u64,
     if_none_match: Vec<HeaderValue>,
+    has_etag: bool,
 }
 
 impl ConditionalGet {
@@ -55,7 +56,13 @@ impl ConditionalGet {
         ConditionalGet {
             request_hash: xxh3_64(target.as_bytes()),
             if_none_match: headers.get_all(header::IF_NONE_MATCH).iter().cloned().collect(),
+            has_etag: true,
         }
+    }
+
+    /// A read whose response has no ETag.
+    pub(crate) fn never() -> ConditionalGet {
+        ConditionalGet { request_hash: 0, if_none_match: Vec::new(), has_etag: false }
     }
 
     /// The same read with a token, which sees only `view` and these keys of the metadata.
@@ -91,7 +98,9 @@ impl ConditionalGet {
 
     /// Adds the ETag for `revision` to a response.
     pub(crate) fn with_etag(&self, mut response: Response, revision: Revision) -> Response {
-        if let Ok(etag) = HeaderValue::try_from(self.etag(revision)) {
+        if self.has_etag
+            && let Ok(etag) = HeaderValue::try_from(self.etag(revision))
+        {
             response.headers_mut().insert(header::ETAG, etag);
         }
         response

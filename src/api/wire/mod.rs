@@ -2,6 +2,7 @@
 
 pub(crate) mod cursor;
 pub(crate) mod etag;
+pub(crate) mod file_links;
 pub(crate) mod json_writer;
 pub(crate) mod media_type;
 pub(crate) mod names;

@@ -12,7 +12,11 @@ use percent_encoding::percent_decode_str;
 use super::names::{is_camel_case_of, note_read};
 use crate::api::error::ApiError;
 use crate::formats::Format;
-use crate::shards::{Consistency, ReadOptions};
+use crate::formats::search::{TERMS_MAX, Terms};
+use crate::formats::view::View;
+use crate::shards::{Consistency, ReadOptions, Search};
+
+const SEARCH_BYTES_MAX: usize = 1_024;
 
 /// The parameters of one request.
 pub(crate) struct Query<'a> {
@@ -85,6 +89,22 @@ impl<'a> Query<'a> {
     /// `format`: the provider's format in which the client wants messages.
     pub(crate) fn format(&self) -> Result<Option<Format>, ApiError> {
         self.choice("format", &Format::ALL.map(|format| (format.name(), format)))
+    }
+
+    /// `media=link`: the client wants links instead of files.
+    pub(crate) fn wants_links(&self) -> Result<bool, ApiError> {
+        Ok(self.choice("media", &[("inline", false), ("link", true)])?.unwrap_or_default())
+    }
+
+    /// `q` and `q_in`. An empty search box is no filter.
+    pub(crate) fn search(&self, view: View) -> Result<Option<Search>, ApiError> {
+        let in_all = self.choice("q_in", &[("text", false), ("all", true)])?.unwrap_or_default();
+        let Some(text) = self.text("q")?.filter(|text| !text.trim().is_empty()) else { return Ok(None) };
+        if text.len() > SEARCH_BYTES_MAX || Terms::parse(text).is_none() {
+            let message = format!("q must have 1 to {TERMS_MAX} terms, and at most {SEARCH_BYTES_MAX} bytes");
+            return Err(ApiError::InvalidRequest(message));
+        }
+        Ok(Some(Search { text: text.to_owned(), view, in_all, found: None }))
     }
 
     /// `copy`: the request reads or writes messages in order to copy a conversation.

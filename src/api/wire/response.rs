@@ -1,6 +1,7 @@
 //! Writes responses by copying stored bytes into one buffer. Message bodies are not parsed or serialised
 //! again, unless a provider's format is asked for.
 
+use std::borrow::Cow;
 use std::ops::RangeInclusive;
 
 use axum::body::Body;
@@ -8,19 +9,17 @@ use axum::response::Response;
 use http::{HeaderValue, StatusCode, header};
 use serde::Serialize;
 
-use super::cursor;
 use super::json_writer::Json;
 use super::media_type;
-use super::viewed::Viewed;
-use crate::api::access::{CursorSeal, Principal};
+use super::viewed::{Viewed, Viewer};
+use crate::api::access::Principal;
 use crate::api::dialect::Dialect;
-use crate::api::error::ApiError;
-use crate::conversation::{ConversationId, Cut, Description, LeftOut, OverBudget, Reason, Segment};
+use crate::conversation::{ConversationId, Cut, Description, LeftOut, OverBudget, Reason, Segment, patched};
 use crate::formats::Format;
 use crate::formats::original::Original;
 use crate::formats::request::{Boundary, Gap, Note, Request};
-use crate::formats::view::View;
-use crate::shards::{EventPage, ListPage, StoredEvent, Window, WindowMessage};
+use crate::formats::search::Snippet;
+use crate::shards::{EventPage, Hit, StoredEvent, Window, WindowMessage};
 
 /// Bytes that an event takes in a response besides its body: seq, token count, time and their keys.
 const STAMPS_BYTES: usize = 128;
@@ -31,13 +30,13 @@ const LISTING_BYTES_MAX: usize = 4 << 20;
 impl Json {
     /// One event of the log.
     fn event(&mut self, event: &Viewed<'_>) -> &mut Json {
-        self.raw(r#"{"seq":"#).number(event.seq).raw(",").raw(&event.body);
+        self.raw(r#"{"seq":"#).number(event.seq).raw(",").raw(event.patched_body());
         self.event_stamps(event)
     }
 
     /// Like [`Json::event`], but without line breaks, for formats in which they have a meaning.
     pub(crate) fn event_on_one_line(&mut self, event: &Viewed<'_>) -> &mut Json {
-        self.raw(r#"{"seq":"#).number(event.seq).raw(",").raw_on_one_line(&event.body);
+        self.raw(r#"{"seq":"#).number(event.seq).raw(",").raw_on_one_line(event.patched_body());
         self.event_stamps(event)
     }
 
@@ -49,6 +48,11 @@ impl Json {
         match sent {
             Some(Original { message, metadata, created_at, is_erased }) => {
                 self.raw(r#","message":"#).raw_on_one_line(message);
+                // Patched keys stay out of the message. An SDK sends it back, and it must still be the same.
+                let metadata = match (metadata.map(str::as_bytes), event.patch.as_deref()) {
+                    (appended, Some(patch)) => Some(Cow::Owned(patched(appended.unwrap_or(b"{}"), patch))),
+                    (appended, None) => appended.map(Cow::Borrowed),
+                };
                 if let Some(metadata) = metadata {
                     self.raw(r#","metadata":"#).raw_on_one_line(metadata);
                 }
@@ -60,7 +64,7 @@ impl Json {
                 }
             }
             None => {
-                self.raw(r#","format":null,"message":{"#).raw_on_one_line(&event.body).raw("}");
+                self.raw(r#","format":null,"message":{"#).raw_on_one_line(event.patched_body()).raw("}");
             }
         }
         self.event_stamps(event)
@@ -98,7 +102,29 @@ impl Json {
         if event.rewound {
             self.raw(r#","taken_back":true"#);
         }
+        if let Some(original) = event.copy_of {
+            self.raw(r#","copy_of":"#).number(original);
+        }
+        if !event.versions.is_empty() {
+            self.raw(r#","versions":"#).list(event.versions, |json, seq| _ = json.number(*seq));
+        }
+        if let Some(snippet) = event.hit {
+            self.hit(&format!(r#""seq":{}"#, event.seq), snippet);
+        }
         self.stamps(event.token_count, event.inserted_at_ms)
+    }
+
+    /// Appends one more field: where a search matches. `place` is the field that says in which text.
+    fn hit(&mut self, place: &str, snippet: &Snippet) {
+        self.raw(r#","hit":{"#).raw(place).raw(r#","snippet":"#).string(&snippet.text);
+        self.raw(r#","matches":"#).list(&snippet.matches, |json, found| {
+            json.raw(r#"{"start":"#)
+                .number(found.start as u64)
+                .raw(r#","end":"#)
+                .number(found.end as u64)
+                .raw("}");
+        });
+        self.raw("}");
     }
 
     fn stamps(&mut self, token_count: Option<u32>, inserted_at_ms: u64) -> &mut Json {
@@ -148,7 +174,7 @@ impl Json {
         }
     }
 
-    /// A conversation with its settings and state, as far as the caller sees them.
+    /// A conversation with its settings and state, as far as the caller sees them. The object stays open.
     fn conversation(&mut self, caller: &Principal, id: &ConversationId, of: &Description) -> &mut Json {
         if let Some(keys) = caller.visible_metadata() {
             self.viewed_conversation(id, of, keys);
@@ -169,8 +195,7 @@ impl Json {
             (Some(after_ms), _) => self.raw(r#","expires_in_seconds":"#).number(after_ms / 1_000),
             (None, Some(due_ms)) => self.raw(r#","expires_at":"#).time(due_ms),
             (None, None) => self,
-        };
-        self.raw("}")
+        }
     }
 }
 
@@ -201,38 +226,36 @@ pub(crate) fn conversation(
     description: &Description,
 ) -> Response {
     let mut json = Json::with_capacity(512);
-    json.conversation(caller, id, description);
+    json.conversation(caller, id, description).raw("}");
     respond(status, json)
 }
 
-/// A page of conversations. Its cursor is encrypted if there is a `seal`.
-pub(crate) fn listing(
+/// The rows of a listing, and how many of them fit. The JSON object is left open, for more fields after them.
+pub(crate) fn listing<'a>(
     dialect: Dialect,
     caller: &Principal,
-    seal: Option<&CursorSeal>,
-    page: &ListPage,
-) -> Result<Response, ApiError> {
-    let mut json = Json::with_capacity(page.conversations.len() * 512 + 64);
+    rows: impl ExactSizeIterator<Item = (&'a ConversationId, &'a Description, Option<&'a Hit>)>,
+) -> (Json, usize) {
+    let (mut json, mut count) = (Json::with_capacity(rows.len() * 512 + 64), 0);
     json.raw(r#"{""#).raw(dialect.resources()).raw(r#"":["#);
-    let mut next_cursor = page.next_cursor.as_ref().map(|position| cursor::after(page.order, position));
-    for (index, (id, description)) in page.conversations.iter().enumerate() {
-        if index > 0 {
-            json.raw(",");
-        }
-        json.conversation(caller, id, description);
-        if json.len() > LISTING_BYTES_MAX && index + 1 < page.conversations.len() {
-            next_cursor = Some(cursor::after(page.order, &page.order.position_of(id, description)));
+    for (id, description, hit) in rows {
+        if json.len() > LISTING_BYTES_MAX {
             break;
         }
+        json.raw(if count > 0 { "," } else { "" }).conversation(caller, id, description);
+        json.raw(r#","replying":"#).bool(description.is_replying);
+        match hit {
+            Some(Hit::Event(seq, snippet)) => json.hit(&format!(r#""seq":{seq}"#), snippet),
+            Some(Hit::Metadata(key, snippet)) => {
+                json.hit(&format!(r#""key":{}"#, serde_json::Value::from(&**key)), snippet);
+            }
+            None => {}
+        }
+        json.raw("}");
+        count += 1;
     }
-    json.raw(r#"],"next_cursor":"#);
-    match (next_cursor, seal) {
-        (Some(cursor), Some(seal)) => json.string(&seal.seal(&cursor)?),
-        (Some(cursor), None) => json.string(&cursor),
-        (None, _) => json.raw("null"),
-    };
-    json.raw("}");
-    Ok(respond(StatusCode::OK, json))
+    json.raw("]");
+    (json, count)
 }
 
 /// One event of the log.
@@ -246,15 +269,18 @@ pub(crate) fn event(format: Option<Format>, event: &Viewed<'_>) -> Response {
 /// generation, so the client must discard the events that it has.
 pub(crate) fn event_page(
     dialect: Dialect,
-    view: View,
+    viewer: &Viewer,
     format: Option<Format>,
     page: &EventPage,
     next_cursor: Option<u64>,
     reset: bool,
 ) -> Response {
-    let mut json = events(dialect, view, format, &page.events);
+    let mut json = events(dialect, viewer, format, &page.events);
     json.raw(r#","next_cursor":"#).optional(next_cursor);
     json.raw(r#","has_more":"#).bool(page.has_more);
+    if page.scan.is_some_and(|scan| scan.has_skipped_trimmed) {
+        json.raw(r#","trimmed":true"#);
+    }
     if reset {
         json.raw(r#","reset":true"#);
     }
@@ -265,12 +291,12 @@ pub(crate) fn event_page(
 /// A page counted from the end of the log. `next_offset` is where the page before it begins, if there is one.
 pub(crate) fn event_tail(
     dialect: Dialect,
-    view: View,
+    viewer: &Viewer,
     format: Option<Format>,
     page: &EventPage,
     next_offset: Option<u64>,
 ) -> Response {
-    let mut json = events(dialect, view, format, &page.events);
+    let mut json = events(dialect, viewer, format, &page.events);
     json.raw(r#","next_offset":"#).optional(next_offset);
     json.raw(r#","has_more":"#).bool(next_offset.is_some()).raw("}");
     respond(StatusCode::OK, json)
@@ -285,17 +311,17 @@ pub(crate) fn rewound(
     page: Option<&EventPage>,
 ) -> Response {
     let has_more = page.map_or(!range.is_empty(), |page| page.has_more);
-    let mut json = events(dialect, View::All, format, page.map_or(&[][..], |page| page.events.as_slice()));
+    let mut json = events(dialect, &Viewer::ALL, format, page.map_or(&[][..], |page| page.events.as_slice()));
     json.raw(r#","version":"#).number(version).raw(",").range(range);
     json.raw(r#","has_more":"#).bool(has_more).raw("}");
     respond(StatusCode::OK, json)
 }
 
 /// The visible events under the dialect's key. The JSON object is left open, for more fields after the list.
-fn events(dialect: Dialect, view: View, format: Option<Format>, events: &[StoredEvent]) -> Json {
+fn events(dialect: Dialect, viewer: &Viewer, format: Option<Format>, events: &[StoredEvent]) -> Json {
     let bodies: usize = events.iter().map(|event| event.body.len() + STAMPS_BYTES).sum();
     let mut json = Json::with_capacity(bodies + 128);
-    let visible = events.iter().filter_map(|event| Viewed::of(view, event));
+    let visible = events.iter().filter_map(|event| viewer.event(event));
     json.raw(r#"{""#).raw(dialect.events()).raw(r#"":"#).list(visible, |json, event| {
         json.event_in(format, &event);
     });

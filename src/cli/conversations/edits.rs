@@ -27,6 +27,10 @@ pub(super) struct Edit {
     pub(super) from_seq: u64,
     #[serde(default, skip_serializing_if = "is_zero")]
     pub(super) to_seq: u64,
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub(super) of_seq: u64,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) metadata: Option<Box<RawValue>>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) replacement: Vec<Box<RawValue>>,
 }
@@ -38,6 +42,9 @@ pub(super) enum Kind {
     Compaction,
     Redaction,
     Settings,
+    Copy,
+    Alternative,
+    Metadata,
     /// A range of which an older export only says that it was rewound.
     #[serde(skip)]
     RewoundRange,
@@ -52,7 +59,8 @@ pub(super) struct Range {
 
 impl From<Range> for Edit {
     fn from(Range { from_seq, to_seq }: Range) -> Edit {
-        Edit { kind: Kind::RewoundRange, after_seq: to_seq, from_seq, to_seq, replacement: Vec::new() }
+        let (kind, replacement) = (Kind::RewoundRange, Vec::new());
+        Edit { kind, after_seq: to_seq, from_seq, to_seq, of_seq: 0, metadata: None, replacement }
     }
 }
 

@@ -11,6 +11,7 @@ use crate::cli::client::{Client, ClientError, NodeArgs, encoded, path_of};
 use crate::cli::responses::{Conversation, parse};
 use crate::cli::{Failed, show};
 use crate::config::Config;
+use crate::formats::json::get_field;
 
 pub(crate) const NDJSON: &str = "application/x-ndjson";
 const EVENT_STREAM: &str = "text/event-stream";
@@ -42,6 +43,15 @@ pub(crate) struct EventsArgs {
     /// Leave out rewound events.
     #[arg(long)]
     skip_taken_back: bool,
+    /// List the versions of each event that has others.
+    #[arg(long)]
+    versions: bool,
+    /// Only the branch through this event.
+    #[arg(long, value_name = "SEQ")]
+    branch: Option<u64>,
+    /// Only the messages of the transcript that have all of these words.
+    #[arg(long, value_name = "WORDS")]
+    search: Option<String>,
     /// Print one JSON object per line.
     #[arg(long)]
     json: bool,
@@ -72,7 +82,12 @@ pub(crate) async fn events(args: &EventsArgs, config: &Config) -> Result<String,
     };
     let to = args.to.map(|to| format!("&to_seq={to}")).unwrap_or_default();
     let skip = if args.skip_taken_back { "&include_taken_back=false" } else { "" };
-    print_range(&args.node.client(config)?, &args.id, &format!("{from}{to}{skip}"), args.json).await?;
+    let versions = if args.versions { "&versions=true" } else { "" };
+    let branch = args.branch.map(|seq| format!("&branch={seq}")).unwrap_or_default();
+    let search =
+        args.search.as_ref().map(|words| format!("&order=asc&q={}", encoded(words))).unwrap_or_default();
+    let query = format!("{from}{to}{skip}{versions}{branch}{search}");
+    print_range(&args.node.client(config)?, &args.id, &query, args.json).await?;
     Ok(String::new())
 }
 
@@ -105,7 +120,14 @@ fn print_event(event: &[u8], path: &str, json: bool) -> Result<(), String> {
     if json {
         return show::put_line(event);
     }
-    show::put(show::message(&parse(event, path)?).as_bytes())
+    let mut text = show::message(&parse(event, path)?);
+    // The last field of this name is the server's.
+    let versions = std::str::from_utf8(event).ok().and_then(|event| get_field(event, "versions"));
+    if let Some(seqs) = versions.and_then(|seqs| serde_json::from_str::<Vec<u64>>(seqs).ok()) {
+        let seqs: Vec<String> = seqs.iter().map(|seq| format!("#{seq}")).collect();
+        text.insert_str(text.find('\n').unwrap_or(0), &format!(", versions {}", seqs.join(" ")));
+    }
+    show::put(text.as_bytes())
 }
 
 /// Follows a conversation and prints its events.

@@ -26,6 +26,12 @@ pub(crate) struct ListArgs {
     /// Only conversations with this value in their metadata. May be repeated.
     #[arg(long, value_name = "KEY=VALUE", value_parser = pair)]
     metadata: Vec<(String, String)>,
+    /// Only conversations without this value in their metadata. May be repeated.
+    #[arg(long, value_name = "KEY=VALUE", value_parser = pair)]
+    not_metadata: Vec<(String, String)>,
+    /// Only conversations that have all of these words, the most recently changed first.
+    #[arg(long, value_name = "WORDS")]
+    search: Option<String>,
     /// Print at most this many.
     #[arg(long, value_name = "COUNT", value_parser = |given: &str| number(given).map(|count| count as usize))]
     limit: Option<usize>,
@@ -46,6 +52,12 @@ pub(crate) async fn run(args: &ListArgs, config: &Config) -> Result<String, Fail
     let mut listing = Listing::of(&client).at_most(left).with_metadata(&args.metadata);
     if args.newest {
         listing = listing.with("order", "updated");
+    }
+    for (key, value) in &args.not_metadata {
+        listing = listing.with(&format!("not.metadata.{key}"), value);
+    }
+    if let Some(words) = &args.search {
+        listing = listing.with("q", words);
     }
     if let Some(prefix) = &args.prefix {
         listing = listing.with("prefix", prefix);

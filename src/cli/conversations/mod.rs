@@ -17,4 +17,5 @@ pub(crate) mod recognise;
 pub(crate) mod reply;
 pub(crate) mod rewind;
 mod summarise;
+pub(crate) mod switch;
 pub(crate) mod window;

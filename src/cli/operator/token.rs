@@ -29,6 +29,9 @@ pub(crate) struct TokenArgs {
     /// A visible key of the conversation's metadata. May be repeated.
     #[arg(long, value_name = "KEY")]
     metadata: Vec<String>,
+    /// Make a share token, which sees only the transcript as it stood at this version.
+    #[arg(long, value_name = "VERSION", conflicts_with_all = ["prefix", "stop"])]
+    at_version: Option<u64>,
     /// The token may stop replies.
     #[arg(long)]
     stop: bool,
@@ -44,7 +47,8 @@ pub(crate) fn run(args: &TokenArgs, config: &Config) -> Result<String, String> {
     let (secret, key_prefix) = signing_key(&args.key, config)?;
     let after = |seconds: u64| (now_ms() / 1_000).saturating_add(seconds);
     let mut claims = json!({
-        "aud": "fastpaca", "sub": args.sub, "exp": after(args.expires_in),
+        "aud": if args.at_version.is_some() { "fastpaca-share" } else { "fastpaca" }, "at_version": args.at_version,
+        "sub": args.sub, "exp": after(args.expires_in),
         "conversation": args.conversation, "prefix": args.prefix,
         "see": args.see, "metadata": args.metadata, "stop": args.stop,
         "follow_until": args.follow_for.map(after),

@@ -185,11 +185,13 @@ impl Applying<'_> {
                 if at_version.is_some_and(|version| version < change.conversation.first_version()) {
                     return Err(Rejection::NotFound.into());
                 }
+                let instances =
+                    change.conversation.relations(&self.command.id, self.outside)?.instances(*seq);
                 // The body of this event is not copied yet. It would arrive later and undo the redaction.
-                if (1..change.conversation.uncopied().bodies_before).contains(seq) {
+                if (1..change.conversation.uncopied().bodies_before).contains(&instances[0]) {
                     return Err(Rejection::BeingCopied.into());
                 }
-                change.redact(*seq, stand_in)
+                change.redact(*seq, &instances, stand_in)
             }
             Action::Rewind { to_seq } => {
                 self.change_existing(conversation)?.rewind(*to_seq, None, Counted::AlsoRewinds)
@@ -205,6 +207,9 @@ impl Applying<'_> {
             Action::Fill(fill) => self.change_existing(conversation)?.fill(fill),
             Action::BeginReply(begin) => self.change_existing(conversation)?.begin_reply(begin),
             Action::ChangeReply(change) => self.change_existing(conversation)?.change_reply(change),
+            Action::Switch(switch) => self.change_existing(conversation)?.switch(switch),
+            Action::Relate(relation) => self.change_existing(conversation)?.relate(*relation),
+            Action::PatchEvent(change) => self.change_existing(conversation)?.patch_event(change),
         }
     }
 
@@ -430,7 +435,12 @@ impl ChangeTo<'_> {
         conversation.renew_expiry(self.at_ms);
         let version = conversation.version;
         debug_assert!(conversation.changes.last().is_none_or(|last| last.version < version), "versions rise");
-        conversation.rewound.follow(&kind);
+        if let (Some(known), Some(range)) = (conversation.rewound.get_mut(), kind.rewound()) {
+            known.insert(range);
+        }
+        if let ChangeKind::Related(relation) = kind {
+            conversation.annotations.get_or_insert_default().follow(relation);
+        }
         conversation.changes.push(Change { version, kind });
         let bytes: usize = conversation.changes.iter().map(Change::encoded_len).sum();
         if conversation.changes.len() < MAX_CHANGES_PER_RUN && bytes < CHANGE_RUN_BYTES {

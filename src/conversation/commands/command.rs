@@ -4,12 +4,15 @@
 use bytes::Bytes;
 
 use super::guard::Guard;
+use super::patch_event::PatchEvent;
+use super::switch::Switch;
 use super::write::Write;
 use crate::ConversationId;
 use crate::fork::pins::{ForkPin, ForkRef};
 use crate::fork::{Fill, Fork};
 use crate::messages::message::NewMessage;
 use crate::policy::Policy;
+use crate::record::relations::Relation;
 use crate::record::times::NewExpiry;
 use crate::replies::{BeginReply, ChangeReply};
 use crate::restore::Restore;
@@ -124,6 +127,11 @@ pub enum Action {
     Fill(Fill),
     BeginReply(Box<BeginReply>),
     ChangeReply(Box<ChangeReply>),
+    /// Makes the branch through an event the transcript.
+    Switch(Switch),
+    /// Says how events relate to earlier ones, as a switch or a reply did in the log that is being copied.
+    Relate(Relation),
+    PatchEvent(PatchEvent),
 }
 
 /// The given settings and times; `None` leaves one as it is. The edge has validated `trigger_ratio` and

@@ -123,6 +123,7 @@ impl Guard {
                 0 => IfReplying::Reject,
                 1 => IfReplying::Stop,
                 2 => IfReplying::Proceed,
+                3 => IfReplying::Beside,
                 _ => return Err(CodecError::Invalid("flag")),
             },
             version: (flags & 1 != 0).then(|| input.varint()).transpose()?,

@@ -47,6 +47,9 @@ pub struct Description {
     /// Every write moves that time to this long after its own. `None`: nothing moves it.
     #[serde(default)]
     pub expires_after_ms: Option<u64>,
+    /// Whether a reply is open. Only listings set it, because it changes without a version.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_replying: bool,
 }
 
 /// The result of applying a command. A rejection is an outcome too. Every replica computes the same one.

@@ -19,13 +19,17 @@ use crate::ConversationId;
 use crate::commands::command::{Action, Command, CompactRange, FrameLocation, Idempotency, Put, Rules};
 use crate::commands::compaction::Counted;
 use crate::commands::guard::Guard;
+use crate::commands::patch_event::PatchEvent;
 use crate::commands::rewind;
+use crate::commands::switch::Switch;
 use crate::commands::write::Write;
 use crate::fork::pins::{ForkPin, ForkRef};
 use crate::fork::{Fill, FillPart, Fork};
 use crate::messages::message::{Location, NewMessage, RoleKind, read_kind, write_kind};
 use crate::messages::part::{PartMeta, ToolRef};
 use crate::policy::{read_policy, read_ratio, write_policy};
+use crate::record::annotations::Patches;
+use crate::record::relations::Relation;
 use crate::record::times;
 use crate::replies::turns::IfReplying;
 use crate::replies::{BeginReply, ChangeReply};
@@ -70,6 +74,12 @@ const SUMMARISE: u8 = 40;
 const PATCH_UNTOUCHED: u8 = 41;
 const BEGIN_REPLY: u8 = 48;
 const CHANGE_REPLY: u8 = 49;
+const SWITCH: u8 = 56;
+const RELATE: u8 = 57;
+const PATCH_EVENT: u8 = 58;
+const FORK_WITH_LINEAGE: u8 = 59;
+/// Patches, and then the ordinal and the fields of a restored piece.
+const RESTORE_WITH_PATCHES: u8 = 60;
 
 impl Action {
     fn ordinal(&self) -> u8 {
@@ -98,11 +108,15 @@ impl Action {
             Action::RewindOnce { .. } => REWIND_ONCE,
             Action::Pin { .. } => PIN,
             Action::Unpin(_) => UNPIN,
+            Action::Fork(fork) if fork.has_lineage() => FORK_WITH_LINEAGE,
             Action::Fork(fork) if fork.superseded.is_empty() => FORK,
             Action::Fork(_) => FORK_WITH_SUPERSEDED,
             Action::Fill(_) => FILL,
             Action::BeginReply(_) => BEGIN_REPLY,
             Action::ChangeReply(_) => CHANGE_REPLY,
+            Action::Switch(_) => SWITCH,
+            Action::Relate(_) => RELATE,
+            Action::PatchEvent(_) => PATCH_EVENT,
         }
     }
 
@@ -110,6 +124,8 @@ impl Action {
     fn required_protocol(&self) -> u16 {
         match self {
             Action::Compact { replacement, .. } if replacement.is_empty() => 4,
+            Action::Fork(fork) if fork.has_lineage() => 10,
+            Action::Restore(restore) if restore.has_annotations() => 10,
             Action::Fork(fork) if fork.needs_protocol_6() => 6,
             Action::Write(write) if write.needs_protocol_7() => 7,
             Action::Restore(restore) if restore.has_keys_of_rewinds() => 7,
@@ -118,6 +134,7 @@ impl Action {
                 ..=LAST_OF_FORMAT_1 => 1,
                 PUT_WITH_TIMES..=REDACT_AS_READ => 4,
                 FORK_WITH_SUPERSEDED..=RESTORE_AS_RECORDED => 6,
+                SWITCH.. => 10,
                 _ => 7,
             },
         }
@@ -169,6 +186,9 @@ impl Action {
             Action::Fill(fill) => fill.write_to(out),
             Action::BeginReply(begin) => begin.write_to(out),
             Action::ChangeReply(change) => change.write_to(out),
+            Action::Switch(switch) => switch.write_to(out),
+            Action::Relate(relation) => relation.write_to(out),
+            Action::PatchEvent(change) => change.write_to(out),
             Action::Tombstone | Action::Erase | Action::Expire => {}
         }
     }
@@ -225,12 +245,24 @@ impl Action {
             },
             PIN => Action::Pin { fork: ForkRef::read_from(input)?, at_seq: input.varint()? },
             UNPIN => Action::Unpin(ForkPin::read_from(input)?),
-            FORK | FORK_WITH_SUPERSEDED => {
-                Action::Fork(Box::new(Fork::read_from(input, ordinal != FORK, base, locations)?))
+            FORK | FORK_WITH_SUPERSEDED | FORK_WITH_LINEAGE => {
+                let (has_superseded, has_lineage) = (ordinal != FORK, ordinal == FORK_WITH_LINEAGE);
+                Action::Fork(Box::new(Fork::read_from(input, has_superseded, has_lineage, base, locations)?))
             }
             FILL => Action::Fill(Fill::read_from(input, base, locations)?),
             BEGIN_REPLY => Action::BeginReply(Box::new(BeginReply::read_from(input, base, locations)?)),
             CHANGE_REPLY => Action::ChangeReply(Box::new(ChangeReply::read_from(input, base, locations)?)),
+            SWITCH => Action::Switch(Switch::read_from(input)?),
+            RELATE => Action::Relate(Relation::read_from(input)?),
+            PATCH_EVENT => Action::PatchEvent(PatchEvent::read_from(input)?),
+            RESTORE_WITH_PATCHES => {
+                let (patches, ordinal) = (Patches::read_from(input)?, input.u8()?);
+                let is_piece = ordinal != RESTORE_WITH_PATCHES;
+                match is_piece.then(|| Action::read_from(input, ordinal, base, locations)).transpose()? {
+                    Some(Action::Restore(piece)) => Action::Restore(Restore { patches, ..piece }),
+                    _ => return Err(CodecError::Invalid("piece with patches")),
+                }
+            }
             other => return Err(CodecError::UnknownOrdinal { what: "action", value: other.into() }),
         })
     }
@@ -239,8 +271,11 @@ impl Action {
 impl Command {
     /// See [`GroupCommand::required_protocol`](crate::GroupCommand::required_protocol).
     pub fn required_protocol(&self) -> u16 {
+        if self.guard.if_replying == IfReplying::Beside {
+            return 10;
+        }
         if self.rules == Rules::Current {
-            return 8;
+            return self.action.required_protocol().max(8);
         }
         if self.guard.if_replying != IfReplying::Reject {
             return self.action.required_protocol().max(7);
@@ -262,6 +297,12 @@ impl Command {
         out.varint(self.now_ms);
         if is_guarded {
             self.guard.write_to(&mut out);
+        }
+        if let Action::Restore(Restore { patches, .. }) = &self.action
+            && !patches.is_empty()
+        {
+            out.u8(RESTORE_WITH_PATCHES);
+            patches.write_to(&mut out);
         }
         out.u8(self.action.ordinal());
         self.action.write_to(&mut out);

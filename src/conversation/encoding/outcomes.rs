@@ -313,6 +313,7 @@ fn read_description(input: &mut Reader) -> Result<Description, CodecError> {
         first_version: 0,
         expires_at_ms: None,
         expires_after_ms: None,
+        is_replying: false,
     })
 }
 

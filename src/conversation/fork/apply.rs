@@ -27,7 +27,8 @@ pub(crate) fn begin(
     let mut forked = entry.new_conversation(fork.settings.clone(), metadata)?;
     let at_seq = fork.source.at_seq;
     let Records { first_seq, events, .. } = &fork.newest;
-    (forked.version, forked.last_seq) = (at_seq, at_seq);
+    forked.last_seq = at_seq;
+    forked.inherit_patches(&fork.patches);
     forked.open = events.chunks_exact(EVENT_RUN as usize).remainder().to_vec();
     let leading_system = match *first_seq {
         1 => events.first().filter(|meta| meta.role == RoleKind::System),
@@ -62,8 +63,14 @@ pub(crate) fn begin(
     forked.summaries.clone_from(&summaries);
     // In this order, each one covers those before it that it overlaps.
     let history = fork.rewound.iter().cloned().chain(superseded).chain(summaries);
-    let mut change = entry.change_to(&mut forked);
-    let sealed_changes = history.flat_map(|summary| change.record(ChangeKind::Compaction(summary))).collect();
+    let history = history.filter(|summary| fork.lineage.is_empty() || !summary.is_rewound());
+    let (mut change, mut sealed_changes) = (entry.change_to(&mut forked), Vec::new());
+    for inherited in &fork.lineage {
+        change.conversation.version = inherited.version - 1;
+        sealed_changes.extend(change.record(inherited.kind.clone()));
+    }
+    change.conversation.version = at_seq + fork.lineage.len() as u64;
+    sealed_changes.extend(history.flat_map(|summary| change.record(ChangeKind::Compaction(summary))));
     let sealed_events = fork.newest.runs();
     Ok(Effects { sealed_events, sealed_changes, event_ids, ..Effects::created(forked) })
 }
@@ -101,7 +108,8 @@ impl ChangeTo<'_> {
             FillPart::Erased { version, seq, stand_in }
                 if *version > before.erased_after && before.records_before == 1 =>
             {
-                let effects = self.redact(*seq, stand_in)?;
+                // The source names each of its copies, too.
+                let effects = self.redact(*seq, &[*seq], stand_in)?;
                 (Uncopied { erased_after: *version, ..before }, effects)
             }
             _ => return Ok(unchanged),

@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 
+use super::lineage::is_lineage;
 use super::{Fill, FillPart, Fork, ForkSource, Origin, Records, SourceRef, Uncopied};
 use crate::commands::command::FrameLocation;
 use crate::encoding::codec::{CodecError, Reader, Writer};
@@ -11,8 +12,9 @@ use crate::encoding::commands::{
 use crate::messages::message::{Location, read_metas, write_metas};
 use crate::messages::pairing::RecentCalls;
 use crate::policy::{read_settings, write_settings};
+use crate::record::annotations::Patches;
 use crate::record::event_ids::{read_event_ids, write_event_ids};
-use crate::record::runs::{MAX_COUNT, Summary, run_of};
+use crate::record::runs::{MAX_COUNT, Summary, read_changes, run_of, write_changes};
 use crate::record::state::read_summaries;
 use crate::record::times::Expiry;
 
@@ -20,6 +22,8 @@ use crate::record::times::Expiry;
 const FORMAT: u8 = 1;
 /// The same for a fork with superseded summaries.
 const FORMAT_WITH_SUPERSEDED: u8 = 2;
+/// The same for a fork with a lineage or patches.
+const FORMAT_WITH_LINEAGE: u8 = 3;
 /// Nodes up to protocol 5 stop at a fork with more summaries and rewound ranges than this.
 const SUMMARIES_OF_PROTOCOL_5: usize = 1_000;
 
@@ -61,7 +65,11 @@ impl Fork {
     /// Encodes the fork for the node that was asked for it.
     pub fn encode(&self) -> Bytes {
         let bodies: usize = self.bodies.iter().map(Bytes::len).sum();
-        let format = if self.superseded.is_empty() { FORMAT } else { FORMAT_WITH_SUPERSEDED };
+        let format = match (self.has_lineage(), self.superseded.is_empty()) {
+            (true, _) => FORMAT_WITH_LINEAGE,
+            (false, false) => FORMAT_WITH_SUPERSEDED,
+            (false, true) => FORMAT,
+        };
         let mut out =
             Writer::new(format, 1024 + 40 * self.newest.events.len() + self.metadata.len() + bodies);
         self.write_to(&mut out);
@@ -69,9 +77,10 @@ impl Fork {
     }
 
     pub fn decode(bytes: Bytes) -> Result<Fork, CodecError> {
-        let (mut input, format) = Reader::up_to(bytes, FORMAT_WITH_SUPERSEDED)?;
-        let has_superseded = format == FORMAT_WITH_SUPERSEDED;
-        let fork = Fork::read_from(&mut input, has_superseded, FrameLocation::default(), &mut Vec::new())?;
+        let (mut input, format) = Reader::up_to(bytes, FORMAT_WITH_LINEAGE)?;
+        let (has_superseded, has_lineage) = (format != FORMAT, format == FORMAT_WITH_LINEAGE);
+        let base = FrameLocation::default();
+        let fork = Fork::read_from(&mut input, has_superseded, has_lineage, base, &mut Vec::new())?;
         input.expect_end()?;
         Ok(fork)
     }
@@ -91,12 +100,16 @@ impl Fork {
         write_metas(out, 0, self.leading_system.as_slice());
         out.count(self.rewound.len() + self.summaries.len());
         self.rewound.iter().chain(&self.summaries).for_each(|summary| summary.write(out));
-        if !self.superseded.is_empty() {
+        if !self.superseded.is_empty() || self.has_lineage() {
             out.count(self.superseded.len());
             self.superseded.iter().for_each(|summary| summary.write(out));
         }
         write_bodies(out, &self.bodies);
         self.calls.write(out);
+        if self.has_lineage() {
+            write_changes(out, &self.lineage);
+            self.patches.write_to(out);
+        }
     }
 
     /// Checks what would otherwise make a record that cannot be read, and nothing else. In particular, the
@@ -104,6 +117,7 @@ impl Fork {
     pub(crate) fn read_from(
         input: &mut Reader,
         has_superseded: bool,
+        has_lineage: bool,
         base: FrameLocation,
         locations: &mut Vec<Location>,
     ) -> Result<Fork, CodecError> {
@@ -131,6 +145,11 @@ impl Fork {
         }
         let bodies = read_bodies(input, base, locations)?;
         let calls = RecentCalls::read(input, source.at_seq)?;
+        let (lineage, patches) =
+            if has_lineage { (read_changes(input)?, Patches::read_from(input)?) } else { Default::default() };
+        if !is_lineage(&lineage, source.at_seq) {
+            return Err(CodecError::Invalid("lineage of a fork"));
+        }
         let leading_system = leading.pop();
         let fork = Fork {
             source,
@@ -145,6 +164,8 @@ impl Fork {
             superseded,
             bodies,
             calls,
+            lineage,
+            patches,
         };
         if fork.bodies.len() != fork.summary_messages().count() {
             return Err(CodecError::Invalid("number of bodies"));

@@ -16,11 +16,12 @@
 //! If an event is redacted in the source during that time, it is redacted in the fork too. Its record
 //! names a body that does not exist any more.
 //!
-//! - `plan` makes the command that creates a fork. `summaries` selects the summaries for it.
+//! - `plan` makes the command that creates a fork. `summaries` and `lineage` select what it inherits.
 //! - `apply` creates it and fills it in.
 
 mod apply;
 mod codec;
+mod lineage;
 pub(crate) mod pins;
 mod plan;
 mod summaries;
@@ -36,8 +37,9 @@ pub use self::plan::ForkPlan;
 use super::messages::message::{MessageMeta, NewMessage};
 use super::messages::pairing::RecentCalls;
 use super::policy::Settings;
+use super::record::annotations::Patches;
 use super::record::event_ids::EventId;
-use super::record::runs::{EVENT_RUN, EventRun, Summary};
+use super::record::runs::{Change, ChangeKind, EVENT_RUN, EventRun, Summary};
 use super::record::times::Expiry;
 use super::retention::erasure::IdDigest;
 use super::{Conversation, ConversationId};
@@ -109,6 +111,10 @@ pub struct Fork {
     pub bodies: Vec<Bytes>,
     /// The calls that later results may resolve.
     pub(super) calls: RecentCalls,
+    /// The rewinds, removals and relations of the source, with the versions that they get in the fork. If there
+    /// are none, the fork has the rewound ranges as removals after its last event.
+    pub(super) lineage: Vec<Change>,
+    pub(super) patches: Patches,
 }
 
 impl Fork {
@@ -116,6 +122,25 @@ impl Fork {
     pub fn drop_superseded(&mut self) {
         self.superseded.clear();
         self.bodies.truncate(self.summary_messages().count());
+    }
+
+    /// Whether it has anything that came with peer protocol 10.
+    pub fn has_lineage(&self) -> bool {
+        !self.lineage.is_empty() || !self.patches.is_empty()
+    }
+
+    /// Whether a restore might reject its rewinds, because no summaries cover them yet at that point.
+    pub fn has_too_many_rewinds(&self) -> bool {
+        self.lineage.len() > crate::MAX_RANGES
+    }
+
+    /// Leaves out the rewinds, so that the fork has the same window but no versions. Does nothing if there are
+    /// copies, since a redaction must find them.
+    pub fn drop_versions(&mut self) {
+        let is_copy = |change: &Change| matches!(change.kind, ChangeKind::Related(to) if to.is_copy());
+        if !self.lineage.iter().any(is_copy) {
+            self.lineage.clear();
+        }
     }
 
     /// The messages that `bodies` belong to, each with the seq at which its summary begins.

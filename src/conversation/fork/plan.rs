@@ -4,6 +4,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 
+use super::lineage::Lineage;
 use super::summaries::Inherited;
 use super::{Fork, ForkSource, Records, SourceRef};
 use crate::messages::message::{Location, MessageMeta, NewMessage};
@@ -64,9 +65,16 @@ impl Conversation {
         at_seq: u64,
     ) -> Result<ForkPlan, HistoryError> {
         let first_seq = run_of(at_seq.saturating_sub(INITIAL_EVENTS - 1).max(1));
-        let Inherited { rewound, superseded, summaries } = Inherited::of(self, id, outside, at_seq)?;
+        let is_straight = self.summaries.is_empty() && self.annotations.is_none();
+        let Lineage { rewound_at, changes: lineage } = if is_straight {
+            Lineage::default()
+        } else {
+            Lineage::of(&Changes::new(self, id, outside), at_seq)?
+        };
+        let Inherited { rewound, superseded, summaries } =
+            Inherited::of(self, id, outside, at_seq, rewound_at)?;
         let mut calls = Vec::new();
-        let recent = if at_seq == self.last_seq {
+        let recent = if at_seq == self.last_seq && rewound_at.is_none() {
             self.calls.clone()
         } else {
             let events = self.messages(id, outside, first_seq..=at_seq)?;
@@ -94,6 +102,8 @@ impl Conversation {
             superseded,
             bodies: Vec::new(),
             calls: recent,
+            lineage,
+            patches: self.patches().upto(at_seq).collect(),
         };
         Ok(ForkPlan { fork, calls })
     }

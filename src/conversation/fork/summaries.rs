@@ -24,14 +24,17 @@ pub(super) struct Inherited {
 }
 
 impl Inherited {
-    /// What a fork with the first `at_seq` events of `source` inherits.
+    /// What a fork with the first `at_seq` events of `source` inherits. If the last of them was rewound at a
+    /// version, only the changes before it count.
     pub(super) fn of(
         source: &Conversation,
         id: &ConversationId,
         history: &dyn History,
         at_seq: u64,
+        rewound_at: Option<u64>,
     ) -> Result<Inherited, HistoryError> {
-        if source.summaries.iter().all(|summary| summary.is_rewound() || summary.from_seq > at_seq) {
+        let is_plain = |summary: &Summary| summary.is_rewound() || summary.from_seq > at_seq;
+        if rewound_at.is_none() && source.summaries.iter().all(is_plain) {
             let summaries = cut_off(source.summaries.clone(), at_seq);
             return Ok(Inherited { summaries, ..Inherited::default() });
         }
@@ -41,6 +44,16 @@ impl Inherited {
         for number in (0..=changes.last_chunk()).rev() {
             for change in changes.chunk(number)?.changes().iter().rev() {
                 match &change.kind {
+                    ChangeKind::Redacted { seq } => drop(redacted.insert(*seq)),
+                    _ if rewound_at.is_some_and(|version| change.version >= version) => continue,
+                    // The rewind has lifted it, so no response named it when one of its events was redacted.
+                    ChangeKind::Compaction(summary)
+                        if rewound_at.is_some()
+                            && !summary.is_rewound()
+                            && is_redacted(&redacted, summary) =>
+                    {
+                        continue;
+                    }
                     // A summary inside a rewound range never returns.
                     ChangeKind::Compaction(summary)
                         if !summary.is_rewound()
@@ -52,7 +65,6 @@ impl Inherited {
                             superseded.push(summary.clone());
                         }
                     }
-                    ChangeKind::Redacted { seq } => drop(redacted.insert(*seq)),
                     _ => {}
                 }
                 in_force.read(&change.kind);
@@ -60,12 +72,17 @@ impl Inherited {
             }
         }
         // These may repeat what was redacted, and no response would name them in the fork.
-        superseded.retain(|summary| redacted.range(summary.from_seq..=summary.to_seq).next().is_none());
+        superseded.retain(|summary| !is_redacted(&redacted, summary));
         superseded.reverse();
         let summaries = cut_off(in_force.finish(), at_seq);
         let rewound = covered_parts(&rewound.finish(), &summaries, &superseded);
         Ok(Inherited { rewound, superseded, summaries })
     }
+}
+
+/// Whether a summary covers one of the `redacted` events.
+fn is_redacted(redacted: &BTreeSet<u64>, summary: &Summary) -> bool {
+    redacted.range(summary.from_seq..=summary.to_seq).next().is_some()
 }
 
 fn bytes_of(summary: &Summary) -> usize {

@@ -99,11 +99,10 @@ impl<E> Compared<E> {
 
 fn redacted(changes: &Changes<'_>) -> Result<Vec<u64>, HistoryError> {
     let mut seqs = Vec::new();
-    for number in 0..=changes.last_chunk() {
-        seqs.extend(changes.chunk(number)?.changes().iter().filter_map(|change| match change.kind {
-            ChangeKind::Redacted { seq } => Some(seq),
-            _ => None,
-        }));
-    }
+    changes.each(|_, change| {
+        if let ChangeKind::Redacted { seq } = change.kind {
+            seqs.push(seq);
+        }
+    })?;
     Ok(seqs)
 }

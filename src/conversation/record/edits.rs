@@ -16,8 +16,8 @@ pub type LogEdit = (u64, StreamedVersion<()>);
 type SummaryAt = (u64, Summary);
 
 impl Conversation {
-    /// The rewinds, the redactions, the summaries in force and the last change of settings, up to a version
-    /// and in order. Also returns those summaries, each with its version.
+    /// The rewinds, redactions and relations, the summaries in force and the last change of settings, up to a
+    /// version and in order. Also returns those summaries, each with its version.
     pub fn edits(
         &self,
         id: &ConversationId,
@@ -27,6 +27,7 @@ impl Conversation {
         let changes = Changes::new(self, id, history);
         let at_version = self.inner(at_version).min(self.version);
         let mut events = Events::new(self, id, history);
+        let has_lineage = self.has_inherited_rewinds(&changes, &mut events)?;
         let (mut edits, mut summaries) = (Vec::new(), Vec::new());
         let (mut in_force, mut has_settings) = (InForce::upto(u64::MAX), false);
         for number in (0..=changes.chunk_at(at_version)?).rev() {
@@ -42,14 +43,17 @@ impl Conversation {
                         counts
                     }
                     ChangeKind::Compaction(range @ Summary { from_seq, to_seq, .. }) => {
-                        if self.was_rewound_in_source(range, after_seq, &mut events)? {
+                        if !has_lineage && self.was_rewound_in_source(range, after_seq, &mut events)? {
                             let (from_seq, to_seq) = (*from_seq, *to_seq);
                             edits.push((to_seq, StreamedVersion::Rewound { version, from_seq, to_seq }));
                         }
                         true
                     }
-                    ChangeKind::Rewound { .. } | ChangeKind::Redacted { .. } => true,
-                    ChangeKind::Created(_) | ChangeKind::Metadata | ChangeKind::Tombstoned => false,
+                    ChangeKind::Rewound { .. } | ChangeKind::Redacted { .. } | ChangeKind::Related(_) => true,
+                    ChangeKind::Created(_)
+                    | ChangeKind::Metadata
+                    | ChangeKind::Tombstoned
+                    | ChangeKind::Patched { .. } => false,
                 };
                 let edit = StreamedVersion::of(version, &change.kind).filter(|_| is_needed);
                 edits.extend(edit.map(|edit| (after_seq, edit)));
@@ -61,6 +65,21 @@ impl Conversation {
         });
         summaries.reverse();
         Ok((edits, summaries))
+    }
+
+    /// Whether this is a fork that has the rewinds of its source as such. Inherited events follow them.
+    fn has_inherited_rewinds(
+        &self,
+        changes: &Changes<'_>,
+        events: &mut Events<'_>,
+    ) -> Result<bool, HistoryError> {
+        let mut first = None;
+        changes.each(|after_seq, change| {
+            if matches!(change.kind, ChangeKind::Rewound { .. }) && after_seq < self.last_seq {
+                first.get_or_insert(after_seq + 1);
+            }
+        })?;
+        first.map_or(Ok(false), |seq| Ok(events.get(seq)?.inserted_at_ms < self.created_at_ms))
     }
 
     /// Whether a range without a summary stands for a rewind that a fork has inherited. Only inherited events

@@ -133,6 +133,18 @@ impl<'a> Changes<'a> {
         Ok(Chunk::Sealed(run))
     }
 
+    /// Calls `visit` with every change in order, and the seq of the last event before it.
+    pub(crate) fn each(&self, mut visit: impl FnMut(u64, &Change)) -> Result<(), HistoryError> {
+        let mut before = 0;
+        for number in 0..=self.last_chunk() {
+            for change in self.chunk(number)?.changes() {
+                visit(change.version.saturating_sub(before), change);
+                before += 1;
+            }
+        }
+        Ok(())
+    }
+
     /// Seq of the newest message as of `version`. The conversation must have reached that version.
     pub(crate) fn last_seq_at(&self, version: u64) -> Result<u64, HistoryError> {
         // Of the versions 0 to `version`, all that are not changes are messages. Creation is a change.

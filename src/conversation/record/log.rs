@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::history::{Changes, Events};
+use super::relations::Relation;
 use super::rewound::RewoundSet;
 use super::runs::{ChangeKind, History, HistoryError, Summary};
 use crate::messages::message::{EventRef, MessageMeta};
@@ -102,13 +103,23 @@ pub enum StreamedVersion<E> {
         version: u64,
         seq: u64,
     },
+    Related {
+        version: u64,
+        relation: Relation,
+    },
+    /// Keys were merged into the metadata of this event.
+    Patched {
+        version: u64,
+        event: E,
+    },
 }
 
 impl<E> StreamedVersion<E> {
-    /// `None` for the creation, which streams begin after.
+    /// `None` for the creation, which streams begin after, and for a patch, which needs its event.
     pub(crate) fn of(version: u64, change: &ChangeKind) -> Option<Self> {
         Some(match *change {
-            ChangeKind::Created(_) => return None,
+            ChangeKind::Created(_) | ChangeKind::Patched { .. } => return None,
+            ChangeKind::Related(relation) => Self::Related { version, relation },
             ChangeKind::Settings(_) | ChangeKind::Metadata => Self::Settings { version },
             ChangeKind::Compaction(Summary { from_seq, to_seq, .. }) => {
                 Self::Compaction { version, from_seq, to_seq }
@@ -126,12 +137,14 @@ impl<E> StreamedVersion<E> {
             | Self::Settings { version }
             | Self::Tombstoned { version }
             | Self::Rewound { version, .. }
-            | Self::Redacted { version, .. } => version,
+            | Self::Redacted { version, .. }
+            | Self::Related { version, .. }
+            | Self::Patched { version, .. } => version,
         }
     }
 
     pub fn event(&self) -> Option<&E> {
-        if let Self::Event { event, .. } = self { Some(event) } else { None }
+        if let Self::Event { event, .. } | Self::Patched { event, .. } = self { Some(event) } else { None }
     }
 
     /// The same version with its event in another form.
@@ -144,6 +157,8 @@ impl<E> StreamedVersion<E> {
             Self::Tombstoned { version } => To::Tombstoned { version },
             Self::Rewound { version, from_seq, to_seq } => To::Rewound { version, from_seq, to_seq },
             Self::Redacted { version, seq } => To::Redacted { version, seq },
+            Self::Related { version, relation } => To::Related { version, relation },
+            Self::Patched { version, event } => To::Patched { version, event: convert(event) },
         }
     }
 }
@@ -182,6 +197,10 @@ pub fn changes_after(
                 version,
                 event: meta.event(seq),
             }),
+            Step::Patch(seq, meta) => page.take(meta.location.len.into(), || StreamedVersion::Patched {
+                version,
+                event: meta.event(seq),
+            }),
             Step::Change(change) => {
                 StreamedVersion::of(version, change).is_none_or(|item| page.take(0, || item))
             }
@@ -207,11 +226,12 @@ pub fn versions_from(
             Step::Change(ChangeKind::Compaction(summary)) => {
                 summary.replacement.iter().map(|meta| u64::from(meta.location.len)).sum()
             }
-            Step::Change(_) => 0,
+            Step::Change(_) | Step::Patch(..) => 0,
         };
         page.take(bytes, || {
             let kind = match step {
                 Step::Event(seq, meta) => VersionKind::Event { seq, meta: meta.clone() },
+                Step::Patch(seq, _) => VersionKind::Change(ChangeKind::Patched { seq }),
                 Step::Change(change) => VersionKind::Change(change.clone()),
             };
             Version { version: conversation.outer(version), kind }
@@ -261,6 +281,8 @@ pub(crate) fn version_of_event(
 #[derive(Clone, Copy)]
 enum Step<'a> {
     Event(u64, &'a MessageMeta),
+    /// A change of this event's metadata.
+    Patch(u64, &'a MessageMeta),
     Change(&'a ChangeKind),
 }
 
@@ -294,7 +316,10 @@ fn walk(
         let goes_on = match change.filter(|change| change.version == version) {
             Some(change) => {
                 counted += 1;
-                visit(version, Step::Change(&change.kind))
+                match change.kind {
+                    ChangeKind::Patched { seq } => visit(version, Step::Patch(seq, events.get(seq)?)),
+                    _ => visit(version, Step::Change(&change.kind)),
+                }
             }
             None => {
                 let seq = version + 1 - counted;

@@ -28,26 +28,46 @@ pub(crate) fn equal(a: &[u8], b: &[u8]) -> bool {
     a == b || value(a).is_some_and(|a| Some(a) == value(b))
 }
 
-/// The values of these top-level fields as text: a string without its quotes and escapes, anything else as
-/// it is written. `None` for a field that is not there.
+/// Most elements of an array that filters find. Each may be an entry of an index, which moves at every append.
+const ELEMENTS_MAX: usize = 64;
+
+/// For each of these top-level fields, the texts by which filters find it: its value, and the elements of an
+/// array. A string is without its quotes and escapes, and anything else is as it is written.
 pub fn field_texts<'m, 'k>(
     metadata: &'m [u8],
     keys: impl IntoIterator<Item = &'k str>,
-) -> Vec<Option<Cow<'m, str>>> {
+) -> Vec<Vec<Cow<'m, str>>> {
     let fields = fields(metadata).unwrap_or_default();
     let text =
         |value: &'m str| serde_json::from_str::<String>(value).map_or(Cow::Borrowed(value), Cow::Owned);
-    keys.into_iter().map(|key| fields.get(key).map(|&(_, value)| text(value))).collect()
+    let texts = |&(_, value): &(usize, &'m str)| {
+        let array = Some(value).filter(|value| value.starts_with('['));
+        let elements = array.and_then(|array| serde_json::from_str::<Vec<&RawValue>>(array).ok());
+        let elements = elements.into_iter().flatten().take(ELEMENTS_MAX).map(RawValue::get);
+        [value].into_iter().chain(elements).map(text).collect()
+    };
+    keys.into_iter().map(|key| fields.get(key).map(texts).unwrap_or_default()).collect()
+}
+
+/// The metadata of a message with its [patched keys](crate::Patches). It may have any length.
+pub fn patched(metadata: &[u8], patch: &[u8]) -> Vec<u8> {
+    merge(metadata, patch, false).ok().flatten().unwrap_or_else(|| metadata.to_vec())
 }
 
 /// Merges the fields of `patch` into `metadata`. A field that is `null` in `patch` is removed. Returns
 /// `None` if nothing changes.
 pub(crate) fn merged(metadata: &[u8], patch: &[u8]) -> Result<Option<Bytes>, Rejection> {
+    merge(metadata, patch, false)?.map(sized).transpose()
+}
+
+/// The same at any length. With `keeps_nulls`, `null` is a value like any other.
+pub(crate) fn merge(metadata: &[u8], patch: &[u8], keeps_nulls: bool) -> Result<Option<Vec<u8>>, Rejection> {
     let mut result = fields(metadata)?;
     let (end, mut changed) = (result.len(), false);
     for (key, (position, new)) in fields(patch)? {
+        let removes = new == "null" && !keeps_nulls;
         match result.entry(key) {
-            Entry::Occupied(known) if new == "null" => {
+            Entry::Occupied(known) if removes => {
                 known.remove();
                 changed = true;
             }
@@ -55,14 +75,14 @@ pub(crate) fn merged(metadata: &[u8], patch: &[u8]) -> Result<Option<Bytes>, Rej
                 known.get_mut().1 = new;
                 changed = true;
             }
-            Entry::Vacant(unknown) if new != "null" => {
+            Entry::Vacant(unknown) if !removes => {
                 unknown.insert((end + position, new));
                 changed = true;
             }
             _ => {}
         }
     }
-    if changed { sized(written(&result)).map(Some) } else { Ok(None) }
+    Ok(changed.then(|| written(&result)))
 }
 
 /// Fields by key, each with its position in the object and its value as written.
@@ -161,12 +181,14 @@ mod tests {
 
     #[test]
     fn fields_are_compared_as_text() {
-        let metadata = r#"{"a": "\u0062\"", "n": 1e2, "o": {"x": "1"}, "twice": 1, "twice": 2}"#;
-        let keys = ["a", "n", "o", "twice", "none"];
-        let expected = [Some("b\""), Some("1e2"), Some(r#"{"x": "1"}"#), Some("2"), None];
+        let metadata =
+            r#"{"a": "\u0062\"", "n": 1e2, "o": {"x": "1"}, "twice": 1, "twice": 2, "l": ["\u0062", 1]}"#;
+        let keys = ["a", "n", "o", "twice", "none", "l"];
+        let expected: [&[&str]; 6] =
+            [&["b\""], &["1e2"], &[r#"{"x": "1"}"#], &["2"], &[], &[r#"["\u0062", 1]"#, "b", "1"]];
         let found = field_texts(metadata.as_bytes(), keys);
-        assert_eq!(found.iter().map(Option::as_deref).collect::<Vec<_>>(), expected);
-        assert!(field_texts(b"[]", ["a"])[0].is_none(), "no object");
+        assert_eq!(found, expected);
+        assert!(field_texts(b"[]", ["a"])[0].is_empty(), "no object");
     }
 
     #[test]

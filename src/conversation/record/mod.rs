@@ -1,6 +1,8 @@
 //! The record of a conversation, and its history: what apply changes and what reads look at.
 
+pub(crate) mod annotations;
 pub(crate) mod base;
+pub(crate) mod cached;
 pub(crate) mod edits;
 pub(crate) mod event_ids;
 pub(crate) mod generation;
@@ -10,7 +12,9 @@ pub(crate) mod in_force;
 pub(crate) mod log;
 pub(crate) mod metadata;
 pub(crate) mod outline;
+pub(crate) mod relations;
 pub(crate) mod rewound;
 pub(crate) mod runs;
 pub(crate) mod state;
 pub(crate) mod times;
+pub(crate) mod tree;

@@ -3,8 +3,6 @@
 //! The record lists only the ranges that no summary covers. The others are found in the changes, once, and
 //! then kept in memory. So nothing is stored for this, and it works for the records of every release.
 
-use std::sync::OnceLock;
-
 use super::history::Changes;
 use super::runs::{ChangeKind, History, HistoryError, Summary};
 use crate::{Conversation, ConversationId};
@@ -67,8 +65,12 @@ impl RewoundSet {
 
     /// The range that contains `seq`.
     pub fn around(&self, seq: u64) -> Option<(u64, u64)> {
-        let at = self.ranges.partition_point(|(_, to_seq)| *to_seq < seq);
-        self.ranges.get(at).copied().filter(|(from_seq, _)| *from_seq <= seq)
+        self.since(seq).first().copied().filter(|(from_seq, _)| *from_seq <= seq)
+    }
+
+    /// The ranges that end at `seq` or later.
+    pub(crate) fn since(&self, seq: u64) -> &[(u64, u64)] {
+        &self.ranges[self.ranges.partition_point(|(_, to_seq)| *to_seq < seq)..]
     }
 
     /// Adds a range, and joins it with those that it touches.
@@ -92,7 +94,7 @@ impl FromIterator<(u64, u64)> for RewoundSet {
 
 impl ChangeKind {
     /// The events that this change rewinds. A compaction without messages does that, too.
-    fn rewound(&self) -> Option<(u64, u64)> {
+    pub(crate) fn rewound(&self) -> Option<(u64, u64)> {
         match self {
             ChangeKind::Rewound { from_seq, to_seq } => Some((*from_seq, *to_seq)),
             ChangeKind::Compaction(summary) if summary.is_rewound() => {
@@ -103,44 +105,17 @@ impl ChangeKind {
     }
 }
 
-/// A record's [`RewoundSet`], once it was asked for. It follows from the history, so it never makes two
-/// records differ.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Cached(OnceLock<Box<RewoundSet>>);
-
-impl PartialEq for Cached {
-    fn eq(&self, _: &Cached) -> bool {
-        true
-    }
-}
-
-impl Cached {
-    /// Keeps up with a new change.
-    pub(crate) fn follow(&mut self, change: &ChangeKind) {
-        if let (Some(known), Some(range)) = (self.0.get_mut(), change.rewound()) {
-            known.insert(range);
-        }
-    }
-
-    pub(crate) fn heap_bytes(&self) -> usize {
-        self.0.get().map_or(0, |known| size_of::<RewoundSet>() + size_of_val(known.ranges()))
-    }
-}
-
 impl Conversation {
     /// All rewound events.
     pub fn rewound(&self, id: &ConversationId, history: &dyn History) -> Result<&RewoundSet, HistoryError> {
         if self.summaries.is_empty() {
             return Ok(const { &RewoundSet::NONE });
         }
-        if let Some(known) = self.rewound.0.get() {
-            return Ok(known);
-        }
-        let found = if self.summaries.iter().all(Summary::is_rewound) {
-            self.summaries.iter().map(|range| (range.from_seq, range.to_seq)).collect()
-        } else {
-            RewoundSet::as_of(self.version, &Changes::new(self, id, history))?
-        };
-        Ok(self.rewound.0.get_or_init(|| Box::new(found)))
+        self.rewound.get_or_find(|| {
+            if self.summaries.iter().all(Summary::is_rewound) {
+                return Ok(self.summaries.iter().map(|range| (range.from_seq, range.to_seq)).collect());
+            }
+            RewoundSet::as_of(self.version, &Changes::new(self, id, history))
+        })
     }
 }

@@ -11,6 +11,7 @@ use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::outline::Outline;
+use super::relations::Relation;
 use crate::ConversationId;
 use crate::encoding::codec::{CodecError, Reader, Writer};
 use crate::messages::message::{Location, MessageMeta, metas_encoded_len, read_metas, write_metas};
@@ -177,6 +178,11 @@ pub enum ChangeKind<S = Summary> {
     Redacted {
         seq: u64,
     },
+    Related(Relation),
+    /// Keys were merged into the metadata of this event.
+    Patched {
+        seq: u64,
+    },
 }
 
 impl<S> ChangeKind<S> {
@@ -190,6 +196,8 @@ impl<S> ChangeKind<S> {
             ChangeKind::Tombstoned => ChangeKind::Tombstoned,
             ChangeKind::Rewound { from_seq, to_seq } => ChangeKind::Rewound { from_seq, to_seq },
             ChangeKind::Redacted { seq } => ChangeKind::Redacted { seq },
+            ChangeKind::Related(relation) => ChangeKind::Related(relation),
+            ChangeKind::Patched { seq } => ChangeKind::Patched { seq },
         })
     }
 }
@@ -286,10 +294,7 @@ impl Change {
         let held = match &self.kind {
             ChangeKind::Created(settings) | ChangeKind::Settings(settings) => settings.heap_bytes(),
             ChangeKind::Compaction(summary) => metas_heap_bytes(&summary.replacement),
-            ChangeKind::Metadata
-            | ChangeKind::Tombstoned
-            | ChangeKind::Rewound { .. }
-            | ChangeKind::Redacted { .. } => 0,
+            _ => 0,
         };
         size_of::<Change>() + held
     }
@@ -303,7 +308,8 @@ impl Change {
             }
             ChangeKind::Compaction(summary) => 16 + metas_encoded_len(&summary.replacement),
             ChangeKind::Metadata | ChangeKind::Tombstoned => 4,
-            ChangeKind::Rewound { .. } | ChangeKind::Redacted { .. } => 8,
+            ChangeKind::Rewound { .. } | ChangeKind::Redacted { .. } | ChangeKind::Patched { .. } => 8,
+            ChangeKind::Related(_) => 12,
         }
     }
 }
@@ -352,6 +358,8 @@ const COMPACTION: u8 = 3;
 const TOMBSTONED: u8 = 4;
 const REWOUND: u8 = 5;
 const REDACTED: u8 = 6;
+const RELATED: u8 = 7;
+const PATCHED: u8 = 8;
 
 pub(crate) fn write_changes(out: &mut Writer, changes: &[Change]) {
     out.count(changes.len());
@@ -381,6 +389,14 @@ pub(crate) fn write_changes(out: &mut Writer, changes: &[Change]) {
                 out.u8(REDACTED);
                 out.varint(*seq);
             }
+            ChangeKind::Related(relation) => {
+                out.u8(RELATED);
+                relation.write_to(out);
+            }
+            ChangeKind::Patched { seq } => {
+                out.u8(PATCHED);
+                out.varint(*seq);
+            }
         }
     }
 }
@@ -403,6 +419,8 @@ pub(crate) fn read_changes(input: &mut Reader) -> Result<Vec<Change>, CodecError
                 ChangeKind::Rewound { from_seq, to_seq }
             }
             REDACTED => ChangeKind::Redacted { seq: input.varint()? },
+            RELATED => ChangeKind::Related(Relation::read_from(input)?),
+            PATCHED => ChangeKind::Patched { seq: input.varint()? },
             other => return Err(CodecError::UnknownOrdinal { what: "change", value: other.into() }),
         };
         let creates = matches!(kind, ChangeKind::Created(_));

@@ -30,9 +30,11 @@ use std::sync::Arc;
 use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_64;
 
+use super::annotations::Annotations;
+use super::cached::Cached;
 use super::generation::Generation;
 use super::idempotency::KeyWindow;
-use super::rewound::Cached;
+use super::rewound::RewoundSet;
 use super::runs::{
     Change, ChangeKind, EVENT_RUN, MAX_COUNT, Summary, metas_heap_bytes, read_changes, write_changes,
 };
@@ -72,6 +74,8 @@ const FORMAT_WITH_PIN: u8 = 5;
 const HAS_REPLIES: u8 = 0x80;
 /// The same for what peer protocol 8 has added to replies, which follows them.
 const HAS_REPLY_DETAILS: u8 = 0x40;
+/// The same for annotations, which come last.
+const HAS_ANNOTATIONS: u8 = 0x20;
 
 /// One conversation as of the last applied command.
 #[derive(Clone, PartialEq, Debug)]
@@ -90,7 +94,7 @@ pub struct Conversation {
     pub(crate) trimmed_seq: u64,
     /// Current summaries by position.
     pub(crate) summaries: Vec<Summary>,
-    pub(crate) rewound: Cached,
+    pub(crate) rewound: Cached<RewoundSet>,
     /// The first message, if it is a system message. It stays in the window.
     pub(crate) leading_system: Option<Box<MessageMeta>>,
     /// The newest messages: those that fill no run yet.
@@ -104,6 +108,7 @@ pub struct Conversation {
     pub(crate) calls: RecentCalls,
     pub(crate) generation: Generation,
     pub(crate) replies: Replies,
+    pub(crate) annotations: Option<Box<Annotations>>,
 }
 
 impl Conversation {
@@ -137,6 +142,7 @@ impl Conversation {
             calls: RecentCalls::default(),
             generation: Generation { first_version, ..Generation::default() },
             replies: Replies::default(),
+            annotations: None,
         }
     }
 
@@ -223,7 +229,13 @@ impl Conversation {
             first_version: self.generation.first_version,
             expires_at_ms: self.generation.expiry.map(|expiry| expiry.due_ms),
             expires_after_ms: self.generation.expiry.and_then(|expiry| expiry.after_ms),
+            is_replying: false,
         }
+    }
+
+    /// The description as a row of a listing.
+    pub fn describe_in_list(&self) -> Description {
+        Description { is_replying: self.open_replies() > 0, ..self.describe() }
     }
 
     /// Seq of the first open message. If none is open, the seq of the next message.
@@ -259,7 +271,8 @@ impl Conversation {
             self.leading_system.iter().map(|meta| size_of::<MessageMeta>() + meta.parts.heap_bytes());
         self.metadata.len()
             + summaries.sum::<usize>()
-            + self.rewound.heap_bytes()
+            + self.rewound.get().map_or(0, |known| size_of::<RewoundSet>() + size_of_val(known.ranges()))
+            + self.annotations.as_deref().map_or(0, Annotations::heap_bytes)
             + leading.sum::<usize>()
             + metas_heap_bytes(&self.open)
             + (self.open.capacity() - self.open.len()) * size_of::<MessageMeta>()
@@ -285,6 +298,7 @@ impl Conversation {
             Status::Active => 0,
             Status::Tombstoned => 1,
         };
+        let status = if self.annotations.is_some() { status | HAS_ANNOTATIONS } else { status };
         let details = if self.replies.has_details() { HAS_REPLY_DETAILS } else { 0 };
         out.u8(if self.replies.is_empty() { status } else { status | HAS_REPLIES | details });
         out.varint(self.version);
@@ -316,6 +330,7 @@ impl Conversation {
         if !self.replies.is_empty() {
             self.replies.write_to(&mut out);
         }
+        self.annotations.iter().for_each(|annotations| annotations.write_to(&mut out));
         out.finish()
     }
 
@@ -323,7 +338,7 @@ impl Conversation {
         let (mut input, format) = Reader::up_to(bytes, FORMAT_WITH_PIN)?;
         let input = &mut input;
         let flags = input.u8()?;
-        let status = match flags & !(HAS_REPLIES | HAS_REPLY_DETAILS) {
+        let status = match flags & !(HAS_REPLIES | HAS_REPLY_DETAILS | HAS_ANNOTATIONS) {
             0 => Status::Active,
             1 => Status::Tombstoned,
             other => return Err(CodecError::UnknownOrdinal { what: "status", value: other.into() }),
@@ -362,6 +377,8 @@ impl Conversation {
         if flags & HAS_REPLY_DETAILS != 0 {
             replies.read_details(input)?;
         }
+        let annotations =
+            (flags & HAS_ANNOTATIONS != 0).then(|| Annotations::read_from(input)).transpose()?;
         input.expect_end()?;
         let conversation = Conversation {
             settings,
@@ -385,6 +402,7 @@ impl Conversation {
             calls,
             generation,
             replies,
+            annotations: annotations.map(Box::new),
         };
         conversation.check()?;
         Ok(conversation)

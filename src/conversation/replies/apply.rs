@@ -2,6 +2,7 @@
 
 use super::chunks::{ChunkWrite, Chunks};
 use super::state::{Details, MAX_PIECES, OUTCOME_KEPT_MS, Piece, Reply};
+use super::turns::IfReplying;
 use super::{
     BeginReply, ChangeReply, EndReply, MAX_OPEN_REPLIES, MAX_REPLY_BYTES, MAX_REPLY_BYTES_OF_PROTOCOL_7,
     ReplyInfo, ReplyStatus, ReplyStep,
@@ -67,6 +68,9 @@ impl ChangeTo<'_> {
             details: (entry.command.rules == Rules::Current).then_some(details),
         };
         reply.add(&Chunks::new(&begin.chunks), 0, entry.locations[1]);
+        if entry.command.guard.if_replying == IfReplying::Beside && self.conversation.open_replies() > 0 {
+            self.conversation.annotations.get_or_insert_default().has_replies_side_by_side = true;
+        }
         self.conversation.replies.forget_last();
         self.conversation.replies.list.push(reply);
         Ok(self.replied(self.conversation.replies.list.len() - 1, true))

@@ -7,7 +7,10 @@ use super::{ReplyEnd, ReplyInfo, ReplyStatus};
 use crate::commands::apply::{ChangeTo, Effects, Stopped};
 use crate::commands::plan::Plan;
 use crate::record::history::Changes;
-use crate::{ChangeKind, CompactRange, Counted, Location, Outcome, Rejection, Write};
+use crate::{
+    ChangeKind, CompactRange, Counted, Location, Outcome, Rejection, Relation, RelationKind, RewoundSet,
+    Write,
+};
 
 impl ChangeTo<'_> {
     pub(super) fn finish(
@@ -85,6 +88,7 @@ impl ChangeTo<'_> {
 
         let mut sealed_changes = Vec::new();
         let replaced = continued.filter(|_| plan.new_messages(&events.messages).next().is_some());
+        let beside = self.first_beside(last_before, &transcript.rewound)?.filter(|_| continues.is_none());
         let has_newer_events = transcript.rewound.at_or_before(transcript.last_seq) > last_before;
         // If the continued message cannot be removed, both stay.
         match replaced {
@@ -101,9 +105,34 @@ impl ChangeTo<'_> {
                 rewound => plan.rewound = rewound?,
             },
         }
+        let from_seq = self.conversation.last_seq + 1;
         let mut effects = self.carry_out(plan, &events.messages);
         effects.sealed_changes.extend(sealed_changes);
+        let (kind, to_seq) = (RelationKind::Alternative, self.conversation.last_seq);
+        if let Some(of_seq) = beside.filter(|_| from_seq <= to_seq) {
+            let relation = Relation { kind, from_seq, to_seq, of_seq };
+            effects.sealed_changes.extend(self.record(ChangeKind::Related(relation)));
+        }
         Ok((redacted, effects))
+    }
+
+    /// The first event after `last_before`, if all of those are from other replies that began there, too.
+    fn first_beside(&self, last_before: u64, rewound: &RewoundSet) -> Result<Option<u64>, Stopped> {
+        let conversation = &*self.conversation;
+        if !conversation.annotations.as_ref().is_some_and(|annotations| annotations.has_replies_side_by_side)
+        {
+            return Ok(None);
+        }
+        let changes = Changes::new(conversation, &self.entry.command.id, self.entry.outside);
+        let (first, mut count) = (rewound.at_or_after(last_before + 1), 0);
+        for reply in &conversation.replies.list {
+            if let (Some(end), Some(details)) = (&reply.info.end, &reply.details)
+                && rewound.at_or_before(changes.last_seq_at(details.began_at)?) == last_before
+            {
+                count += end.seqs.iter().filter(|seq| **seq >= first).count() as u64;
+            }
+        }
+        Ok((count > 0 && first + count == conversation.last_seq + 1).then_some(first))
     }
 }
 

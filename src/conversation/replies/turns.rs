@@ -24,6 +24,15 @@ pub enum IfReplying {
     Stop = 1,
     /// Counts as `Reject` for rewinds.
     Proceed = 2,
+    /// As `Proceed`, for a reply that becomes a version of the others. Proposers choose it once all nodes know
+    /// it.
+    Beside = 3,
+}
+
+impl IfReplying {
+    pub fn proceeds(self) -> bool {
+        matches!(self, IfReplying::Proceed | IfReplying::Beside)
+    }
 }
 
 impl ChangeTo<'_> {
@@ -46,11 +55,7 @@ impl ChangeTo<'_> {
 
     /// Rejects a new turn while a reply is open, unless the command is to proceed.
     pub(super) fn check_turn(&self, keeps: Option<u64>) -> Result<(), Rejection> {
-        if self.entry.command.guard.if_replying == IfReplying::Proceed {
-            Ok(())
-        } else {
-            self.check_no_reply(keeps)
-        }
+        if self.entry.command.guard.if_replying.proceeds() { Ok(()) } else { self.check_no_reply(keeps) }
     }
 
     /// The same if one of these new messages begins a turn.

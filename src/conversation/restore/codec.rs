@@ -9,6 +9,7 @@ use crate::messages::message::Location;
 use crate::policy::{read_settings, write_settings};
 use crate::record::event_ids::EventId;
 use crate::record::idempotency::IdempotencyRecord;
+use crate::record::relations::Relation;
 use crate::record::runs::{ChangeKind, MAX_COUNT};
 use crate::record::times::Expiry;
 
@@ -20,6 +21,8 @@ const COMPACTION: u8 = 4;
 const TOMBSTONED: u8 = 5;
 const REWOUND: u8 = 6;
 const REDACTED: u8 = 7;
+const RELATED: u8 = 8;
+const PATCHED: u8 = 9;
 
 impl Restore {
     pub(crate) fn write(&self, out: &mut Writer) {
@@ -66,6 +69,14 @@ impl Restore {
                 }
                 ChangeKind::Redacted { seq } => {
                     out.u8(REDACTED);
+                    out.varint(*seq);
+                }
+                ChangeKind::Related(relation) => {
+                    out.u8(RELATED);
+                    relation.write_to(out);
+                }
+                ChangeKind::Patched { seq } => {
+                    out.u8(PATCHED);
                     out.varint(*seq);
                 }
             }
@@ -156,6 +167,8 @@ impl Restore {
                 TOMBSTONED => ChangeKind::Tombstoned,
                 REWOUND => ChangeKind::Rewound { from_seq: input.varint()?, to_seq: input.varint()? },
                 REDACTED => ChangeKind::Redacted { seq: input.varint()? },
+                RELATED => ChangeKind::Related(Relation::read_from(input)?),
+                PATCHED => ChangeKind::Patched { seq: input.varint()? },
                 other => {
                     return Err(CodecError::UnknownOrdinal { what: "restored version", value: other.into() });
                 }

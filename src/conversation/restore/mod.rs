@@ -24,6 +24,7 @@ use super::commands::command::CompactRange;
 use super::commands::outcome::{Outcome, Rejection};
 use super::commands::rewind::RewindPlan;
 use super::messages::message::{Location, NewMessage};
+use super::record::annotations::{MAX_PATCHES_BYTES, Patches};
 use super::record::event_ids::EventId;
 use super::record::idempotency::{IdempotencyRecord, MAX_KEYS};
 use super::record::metadata;
@@ -47,6 +48,8 @@ pub struct Restore {
     pub event_ids: Vec<(u64, EventId)>,
     /// Only in the last piece.
     pub expiry: Option<Expiry>,
+    /// Only in the last piece.
+    pub patches: Patches,
     /// If set, the versions are written as they were recorded. Otherwise they are judged again like commands
     /// of clients, which fails for some forks. Stored pieces and those in logs up to protocol 5 lack it.
     pub recorded: Option<Recorded>,
@@ -104,6 +107,14 @@ impl Restore {
     /// Whether the piece has keys of requests that appended nothing, which came with protocol 7.
     pub(crate) fn has_keys_of_rewinds(&self) -> bool {
         self.keys.iter().flat_map(|keys| &keys.keys).any(|(_, record)| record.count == 0)
+    }
+
+    /// Whether the piece has relations or patched metadata, which came with protocol 10.
+    pub(crate) fn has_annotations(&self) -> bool {
+        let is_new = |version: &RestoredVersion| {
+            matches!(version, RestoredVersion::Change(ChangeKind::Related(_) | ChangeKind::Patched { .. }))
+        };
+        !self.patches.is_empty() || self.versions.iter().any(is_new)
     }
 
     /// Whether the piece has anything that the first release did not know.
@@ -194,6 +205,10 @@ fn restored(
         conversation.updated_at_ms = end.updated_at_ms;
         conversation.changed_index = index;
         conversation.generation.expiry = restore.expiry;
+        if Patches::bytes(restore.patches.0.values()) > MAX_PATCHES_BYTES {
+            return Err(invalid("more patched metadata is restored than a conversation may have").into());
+        }
+        conversation.inherit_patches(&restore.patches);
     }
     Ok(conversation)
 }
@@ -333,6 +348,14 @@ impl ChangeTo<'_> {
             ChangeKind::Redacted { seq } => {
                 self.has_event(*seq)?;
                 self.record(ChangeKind::Redacted { seq: *seq })
+            }
+            ChangeKind::Related(relation) => {
+                self.has_event(relation.to_seq)?;
+                self.record(ChangeKind::Related(*relation))
+            }
+            ChangeKind::Patched { seq } => {
+                self.has_event(*seq)?;
+                self.record(ChangeKind::Patched { seq: *seq })
             }
         };
         effects.sealed_changes.extend(sealed);

@@ -164,65 +164,89 @@ pub(crate) fn erase(
 }
 
 impl ChangeTo<'_> {
-    /// Replaces the message of an event with a placeholder. The placeholder's token counts are ignored.
+    /// Replaces the message of an event with a placeholder, in each of these `instances`, and removes its
+    /// patched metadata. The placeholder's token counts are ignored.
     ///
-    /// That is always a new version, even if the event is redacted already. A replica cannot tell: a snapshot
-    /// may have brought it a run that is newer than the record.
-    pub(crate) fn redact(&mut self, seq: u64, stand_in: &NewMessage) -> Result<Effects, Stopped> {
+    /// That is always a new version for each, even if the event is redacted already. A replica cannot tell: a
+    /// snapshot may have brought it a run that is newer than the record.
+    pub(crate) fn redact(
+        &mut self,
+        seq: u64,
+        instances: &[u64],
+        stand_in: &NewMessage,
+    ) -> Result<Effects, Stopped> {
         self.has_event(seq)?;
         let entry = self.entry;
         let (id, outside) = (&entry.command.id, entry.outside);
-        let said = Events::new(self.conversation, id, outside).get(seq)?.clone();
-        let Some(redacted) = said.with_body_of(stand_in, entry.locations[0]) else {
-            let message = format!("event {seq} has more or fewer parts than its stand-in");
-            return Err(Rejection::InvalidRange { message, covering: None }.into());
-        };
         let first_open = self.conversation.open_first_seq();
-        let mut replaced_events = Vec::new();
-        if seq < first_open {
-            let mut run = EventRun::clone(&*outside.event_run(id, run_of(seq))?);
-            run.meta_mut(seq).into_iter().for_each(|meta| *meta = redacted.clone());
-            replaced_events.push(run);
+        let mut events = Events::new(self.conversation, id, outside);
+        let (mut placeholders, mut runs) = (Vec::new(), Vec::<EventRun>::new());
+        let (mut idempotency_put, mut event_ids) = (Vec::new(), Vec::new());
+        for &instance in instances {
+            let Some(redacted) = events.get(instance)?.with_body_of(stand_in, entry.locations[0]) else {
+                if instance != seq {
+                    // A client has wrongly declared it a copy.
+                    continue;
+                }
+                let message = format!("event {seq} has more or fewer parts than its stand-in");
+                return Err(Rejection::InvalidRange { message, covering: None }.into());
+            };
+            if instance < first_open && runs.last().is_none_or(|run| run.first_seq() != run_of(instance)) {
+                runs.push(EventRun::clone(&*outside.event_run(id, run_of(instance))?));
+            }
+            if let Some(meta) = runs.last_mut().and_then(|run| run.meta_mut(instance)) {
+                meta.clone_from(&redacted);
+            }
+            idempotency_put.extend(self.request_of(instance)?);
+            if self.conversation.events_with_id() > 0 {
+                event_ids.extend(outside.event_ids(id, instance..instance + 1)?);
+            }
+            placeholders.push((instance, redacted));
         }
-        let idempotency_put = self.request_of(seq)?.into_iter().collect();
-        let mut event_ids = Vec::new();
-        if self.conversation.events_with_id() > 0 {
-            event_ids = outside.event_ids(id, seq..seq + 1)?;
-            event_ids.iter_mut().for_each(|(_, own)| own.content = EventId::ERASED);
-        }
+        event_ids.iter_mut().for_each(|(_, own)| own.content = EventId::ERASED);
+
         // The record changes from here on.
-        let conversation = &mut *self.conversation;
-        if let (1, Some(leading)) = (seq, &mut conversation.leading_system) {
-            **leading = redacted.clone();
+        let mut sealed_changes = Vec::new();
+        for (seq, redacted) in placeholders {
+            let conversation = &mut *self.conversation;
+            if let (1, Some(leading)) = (seq, &mut conversation.leading_system) {
+                **leading = redacted.clone();
+            }
+            if let Some(at) = seq.checked_sub(first_open) {
+                conversation.open[at as usize] = redacted;
+            }
+            if let Some(annotations) = &mut conversation.annotations {
+                annotations.patches.0.remove(&seq);
+            }
+            sealed_changes.extend(self.record(ChangeKind::Redacted { seq }));
+            let version = self.conversation.version();
+            self.conversation.replies.redact(seq, version, entry.command.now_ms);
         }
-        if let Some(at) = seq.checked_sub(first_open) {
-            conversation.open[at as usize] = redacted;
-        }
-        let sealed_changes = self.record(ChangeKind::Redacted { seq });
-        let version = self.conversation.version();
-        self.conversation.replies.redact(seq, version, entry.command.now_ms);
         Ok(Effects {
             changed: true,
-            replaced_events,
+            replaced_events: runs,
             sealed_changes,
             idempotency_put,
             event_ids,
-            ..self.redacted_outcome(seq)
+            ..self.redacted_outcome(instances)
         })
     }
 
-    /// The outcome of a redaction. It names the summaries that may still repeat some of the message.
-    fn redacted_outcome(&self, seq: u64) -> Effects {
+    /// The outcome of a redaction. It names the summaries that may still repeat some of the message. The
+    /// erasure names the original, since every backup that has the message has that instance.
+    fn redacted_outcome(&self, instances: &[u64]) -> Effects {
         let Applying { index, command, .. } = *self.entry;
         let (at_ms, conversation) = (command.now_ms, &*self.conversation);
-        let covers =
-            |summary: &&Summary| !summary.is_rewound() && (summary.from_seq..=summary.to_seq).contains(&seq);
+        let covers = |summary: &&Summary| {
+            !summary.is_rewound()
+                && instances.iter().any(|seq| (summary.from_seq..=summary.to_seq).contains(seq))
+        };
         let summaries = conversation.summaries.iter().filter(covers);
         let summaries = summaries.map(|summary| (summary.from_seq, summary.to_seq)).collect();
         let version = conversation.version();
         let record = ErasureRecord {
             id: command.id.digest(),
-            seq,
+            seq: instances[0],
             erasure: Erasure { next_version: version, index, at_ms, expired: false },
             named_ms: at_ms,
             is_archived: conversation.archived_version.is_some(),

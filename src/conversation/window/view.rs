@@ -99,6 +99,7 @@ impl<'a> View<'a> {
             for change in chunk.changes().iter().rev().filter(|change| change.version <= self.version) {
                 let changes_the_beginning = match &change.kind {
                     ChangeKind::Created(_) | ChangeKind::Metadata | ChangeKind::Tombstoned => continue,
+                    ChangeKind::Related(_) | ChangeKind::Patched { .. } => continue,
                     ChangeKind::Settings(_) | ChangeKind::Redacted { .. } => true,
                     ChangeKind::Compaction(summary) => summary.to_seq <= upto_seq,
                     ChangeKind::Rewound { from_seq, .. } => {

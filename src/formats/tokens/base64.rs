@@ -2,11 +2,11 @@
 
 /// Base64 text of binary content, from a data URL or on its own.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Base64<'a>(pub(super) &'a str);
+pub(crate) struct Base64<'a>(pub(crate) &'a str);
 
 impl<'a> Base64<'a> {
     /// `None` if the text has other characters than the standard and URL-safe alphabets and line breaks.
-    pub(super) fn of(text: &'a str) -> Option<Base64<'a>> {
+    pub(crate) fn of(text: &'a str) -> Option<Base64<'a>> {
         let allowed = |b: u8| {
             b.is_ascii_alphanumeric() || matches!(b, b'+' | b'/' | b'-' | b'_' | b'=' | b'\r' | b'\n')
         };
@@ -14,7 +14,7 @@ impl<'a> Base64<'a> {
     }
 
     /// Media type and content of a `data:` URL. `None` without `;base64`: then the URL contains text.
-    pub(super) fn of_data_url(url: &'a str) -> Option<(&'a str, Base64<'a>)> {
+    pub(crate) fn of_data_url(url: &'a str) -> Option<(&'a str, Base64<'a>)> {
         let scheme = url.get(..5).filter(|scheme| scheme.eq_ignore_ascii_case("data:"))?;
         let (head, content) = url[scheme.len()..].split_once(',')?;
         let media_type = head.strip_suffix(";base64")?;
@@ -23,18 +23,18 @@ impl<'a> Base64<'a> {
 
     /// Whether the text has upper case, lower case and digits. Base64 of binary content soon has all three; a
     /// long hexadecimal number or word does not.
-    pub(super) fn is_mixed(self) -> bool {
+    pub(crate) fn is_mixed(self) -> bool {
         let any = |is: fn(&u8) -> bool| self.0.as_bytes().iter().any(is);
         any(u8::is_ascii_uppercase) && any(u8::is_ascii_lowercase) && any(u8::is_ascii_digit)
     }
 
-    pub(super) fn decoded_len(self) -> u64 {
+    pub(crate) fn decoded_len(self) -> u64 {
         self.0.trim_end_matches('=').len() as u64 * 3 / 4
     }
 
     /// `N` bytes from offset `at` on. `None` beyond the end, and if line breaks or other characters there
     /// make the offset uncertain.
-    pub(super) fn bytes<const N: usize>(self, at: usize) -> Option<[u8; N]> {
+    pub(crate) fn bytes<const N: usize>(self, at: usize) -> Option<[u8; N]> {
         let mut bytes = [0; N];
         for (position, byte) in (at..).zip(&mut bytes) {
             let first = position / 3 * 4 + position % 3;
@@ -47,7 +47,7 @@ impl<'a> Base64<'a> {
 
     /// Decodes up to `max` bytes and passes them to `look` in pieces. Each piece begins with the last
     /// `overlap` bytes of the piece before.
-    pub(super) fn pieces(self, max: usize, overlap: usize, mut look: impl FnMut(&[u8])) {
+    pub(crate) fn pieces(self, max: usize, overlap: usize, mut look: impl FnMut(&[u8])) {
         const PIECE_BYTES: usize = 16 << 10;
         let (mut bits, mut held) = (0u32, 0);
         let mut piece = Vec::with_capacity(PIECE_BYTES + overlap);
@@ -87,7 +87,7 @@ fn digit(char: u8) -> Option<u8> {
 
 /// Encodes with the standard alphabet and padding.
 #[cfg(test)]
-pub(super) fn encode(bytes: &[u8]) -> String {
+pub(crate) fn encode(bytes: &[u8]) -> String {
     const ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
     let mut text = String::new();
     for three in bytes.chunks(3) {

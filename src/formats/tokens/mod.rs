@@ -8,7 +8,7 @@
 //! The counts are not exact for any one provider: delimiters and prices of images differ between models and
 //! change over time. A client that knows better sends its own `token_count`.
 
-mod base64;
+pub(crate) mod base64;
 mod bpe;
 mod chunks;
 mod images;

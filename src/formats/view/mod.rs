@@ -13,8 +13,8 @@ use super::reply::{ReplyFormat, Signal};
 use super::stored::{SentAs, Stored, kind};
 use fastpaca_conversation::{REDACTED_PART, Speaker};
 
-/// How much of a conversation a token may see.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+/// How much of a conversation a token may see. Nodes exchange it, so the names must not change.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, serde::Serialize, serde::Deserialize)]
 pub enum View {
     /// The text, files and sources of user and assistant.
     Text,

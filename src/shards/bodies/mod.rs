@@ -14,7 +14,7 @@ use self::memory::{ResponseMemory, ResponsePermit};
 use self::source::Sources;
 use super::blocking::run_blocking;
 use super::{ReadError, Unavailable};
-use crate::conversation::{ConversationId, Location};
+use crate::conversation::{ConversationId, HistoryError, Location};
 use crate::store::{GroupStore, Reading, StoreError};
 
 /// Reads bodies of one conversation, once they are located.
@@ -52,12 +52,12 @@ impl<'a> BodyReader<'a> {
         self,
         wanted: impl Iterator<Item = (u64, Location)> + Clone,
     ) -> Result<Vec<Bytes>, ReadError> {
-        let elsewhere: Vec<_> = wanted.clone().filter(|(_, at)| !at.is_local()).collect();
+        let mut elsewhere: Vec<_> = wanted.clone().filter(|(_, at)| !at.is_local()).collect();
         let in_journal = wanted.clone().map(|(_, at)| at).filter(Location::is_local);
         if elsewhere.is_empty() {
             return self.read_local(in_journal).await;
         }
-        let mut others = match self.read_source(&elsewhere).await? {
+        let mut others = match self.read_source(&mut elsewhere).await? {
             Some(bodies) => bodies,
             None => self.archive.read(self.store, self.id, &elsewhere).await?,
         }
@@ -75,11 +75,11 @@ impl<'a> BodyReader<'a> {
         self,
         wanted: &[(u64, Location)],
     ) -> Result<Vec<Option<Bytes>>, ReadError> {
-        let (in_journal, elsewhere): (Vec<_>, Vec<_>) =
+        let (in_journal, mut elsewhere): (Vec<_>, Vec<_>) =
             wanted.iter().copied().partition(|(_, at)| at.is_local());
         let others = if elsewhere.is_empty() {
             Vec::new()
-        } else if let Some(bodies) = self.read_source(&elsewhere).await? {
+        } else if let Some(bodies) = self.read_source(&mut elsewhere).await? {
             bodies.into_iter().map(Some).collect()
         } else {
             self.archive.try_read(self.id, &elsewhere).await?
@@ -92,11 +92,18 @@ impl<'a> BodyReader<'a> {
     }
 
     /// Returns bodies that are not in the journal from the source, if the conversation is a fork that is
-    /// being copied.
-    async fn read_source(&self, wanted: &[(u64, Location)]) -> Result<Option<Vec<Bytes>>, ReadError> {
-        let copied =
-            self.store.read_also_hidden(self.id, |c, _| (c.copied_from().cloned(), c.trimmed_seq()))?;
-        let (source, trimmed_seq) = copied.ok_or(Unavailable::BeingCopied)?;
+    /// being copied. Otherwise changes their seqs to those under which the archive has them.
+    async fn read_source(&self, wanted: &mut [(u64, Location)]) -> Result<Option<Vec<Bytes>>, ReadError> {
+        let copied = self.store.read_also_hidden(self.id, |c, history| {
+            if c.copied_from().is_none() {
+                // The copy of a trimmed message has no body here, and may have no row yet.
+                let relations = c.relations(self.id, history)?;
+                let copies = wanted.iter_mut().filter(|(seq, _)| *seq > c.trimmed_seq());
+                copies.for_each(|(seq, _)| *seq = relations.original(*seq));
+            }
+            Ok::<_, HistoryError>((c.copied_from().cloned(), c.trimmed_seq()))
+        })?;
+        let (source, trimmed_seq) = copied.ok_or(Unavailable::BeingCopied)??;
         let Some(source) = source else {
             // A body that was not trimmed has been copied into the journal since its location was looked up.
             let is_trimmed = wanted.iter().all(|(seq, _)| *seq <= trimmed_seq);
@@ -105,7 +112,7 @@ impl<'a> BodyReader<'a> {
         let seqs = wanted.iter().map(|(seq, _)| *seq).collect();
         let bodies = self.sources.bodies(&source, seqs).await?;
         // If the source's message was redacted meanwhile, the fork is about to redact its own copy.
-        let are_same = bodies.iter().zip(wanted).all(|(body, (_, at))| at.is_of(body));
+        let are_same = bodies.iter().zip(&*wanted).all(|(body, (_, at))| at.is_of(body));
         if bodies.len() == wanted.len() && are_same {
             Ok(Some(bodies))
         } else {

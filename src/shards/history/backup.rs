@@ -7,8 +7,8 @@ use super::page::{HistoryLimits, NOT_THERE, Planned, with_bodies};
 use super::restore_pieces::{Piece, Pieces};
 use super::version::{StoredKind, StoredVersion};
 use crate::conversation::{
-    Action, ApplyContext, Command, Conversation, ConversationId, Expiry, HistoryError, MAX_KEYS, RestoreEnd,
-    RestoredKeys,
+    Action, ApplyContext, Command, Conversation, ConversationId, Expiry, HistoryError, MAX_KEYS, Patches,
+    RestoreEnd, RestoredKeys,
 };
 use crate::shards::blocking::run_blocking;
 use crate::shards::bodies::BodyReader;
@@ -63,7 +63,7 @@ fn excerpt(
     }
     let mut pieces = pieces.finish(tail.keys, tail.end);
     if let Some(last) = pieces.last_mut() {
-        last.restore.expiry = tail.expiry;
+        (last.restore.expiry, last.restore.patches) = (tail.expiry, tail.patches);
     }
     let commands = pieces.into_iter().map(|piece| restoring(piece, id, created_at_ms)).collect();
     Ok(Excerpt { id: id.as_str().to_owned(), commands, next: tail.next })
@@ -79,11 +79,13 @@ fn restoring(piece: Piece, id: &ConversationId, created_at_ms: u64) -> Restoring
 }
 
 /// What follows the versions of an excerpt.
+#[derive(Default)]
 struct Tail {
     keys: Option<RestoredKeys>,
     end: Option<RestoreEnd>,
-    /// Set together with `end`.
+    /// These two are set together with `end`.
     expiry: Option<Expiry>,
+    patches: Patches,
     next: Option<Cursor>,
 }
 
@@ -98,7 +100,7 @@ impl Tail {
     ) -> Result<Tail, HistoryError> {
         let next = Cursor { version: from.version + versions, ..from };
         if next.version <= conversation.version() {
-            return Ok(Tail { keys: None, end: None, expiry: None, next: Some(next) });
+            return Ok(Tail { next: Some(next), ..Tail::default() });
         }
         // Skip keys that were removed meanwhile.
         let held = conversation.key_numbers();
@@ -115,12 +117,18 @@ impl Tail {
         let keys = (count > 0).then_some(RestoredKeys { after: from.keys, keys });
         if upto < wanted {
             let next = Cursor { key: upto, keys: from.keys + count, ..next };
-            return Ok(Tail { keys, end: None, expiry: None, next: Some(next) });
+            return Ok(Tail { keys, next: Some(next), ..Tail::default() });
         }
         let end = RestoreEnd {
             metadata: conversation.metadata().clone(),
             updated_at_ms: conversation.updated_at_ms(),
         };
-        Ok(Tail { keys, end: Some(end), expiry: conversation.expiry(), next: None })
+        Ok(Tail {
+            keys,
+            end: Some(end),
+            expiry: conversation.expiry(),
+            patches: conversation.patches().clone(),
+            next: None,
+        })
     }
 }

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use super::version::{StoredKind, StoredMessage, StoredSummary, StoredVersion};
 use crate::conversation::{
     ApplyContext, ChangeKind, Conversation, ConversationId, Description, EventId, HistoryError, Location,
-    MessageMeta, Summary, ToolLinks, Version, VersionKind, version_after_event, versions_from,
+    MessageMeta, Patches, Summary, ToolLinks, Version, VersionKind, version_after_event, versions_from,
 };
 use crate::shards::bodies::BodyReader;
 use crate::shards::{DigestPage, ReadError};
@@ -28,6 +28,7 @@ pub struct HistoryPage {
     /// The log index of the last entry that had changed the conversation.
     pub changed_index: u64,
     pub archived_version: Option<u64>,
+    pub patches: Patches,
     pub versions: Vec<StoredVersion>,
     /// Earlier events that these versions redact, in their redacted form.
     pub redacted: Vec<StoredVersion>,
@@ -55,7 +56,7 @@ pub(super) enum First {
     AfterEvent {
         seq: u64,
     },
-    /// At the version of event `seq`, which must exist.
+    /// At the version of event `seq`, which must exist and be redacted. Its copies are read, too.
     Event {
         seq: u64,
     },
@@ -88,6 +89,10 @@ pub(super) async fn read(
     let planned = bodies.store.read(id, |c, history| {
         let archived = c.archived_version();
         let after = |version: Option<u64>| version.map_or(0, |version| version + 1);
+        let copies = match first {
+            First::Event { seq } => c.relations(id, history)?.instances(seq).split_off(1),
+            _ => Vec::new(),
+        };
         let first = match first {
             First::Version(first) => first,
             First::Unarchived { held } if held < archived => {
@@ -104,13 +109,23 @@ pub(super) async fn read(
         let mut planned = Planned::new(c, id, history, first, limits)?;
         let count = planned.len();
         planned.add_redacted(c, id, history, first)?;
-        Ok::<_, HistoryError>((c.describe(), c.changed_index(), archived, planned, count))
+        for seq in copies {
+            planned.add_event(c, id, history, version_after_event(c, id, history, seq)? - 1)?;
+        }
+        Ok::<_, HistoryError>((
+            c.describe(),
+            c.changed_index(),
+            archived,
+            c.patches().clone(),
+            planned,
+            count,
+        ))
     })?;
     let Some(planned) = planned else { return Ok(None) };
-    let (description, changed_index, archived_version, planned, count) = planned?;
+    let (description, changed_index, archived_version, patches, planned, count) = planned?;
     let mut versions = with_bodies(bodies, planned).await?;
     let redacted = versions.split_off(count);
-    Ok(Some(HistoryPage { description, changed_index, archived_version, versions, redacted }))
+    Ok(Some(HistoryPage { description, changed_index, archived_version, patches, versions, redacted }))
 }
 
 /// Versions without their message bodies.
@@ -159,13 +174,23 @@ impl Planned {
             };
             let version = version_after_event(conversation, id, context, seq)? - 1;
             if version < first {
-                let alone = HistoryLimits { versions: 1, bytes: u64::MAX };
-                let Planned { versions, event_ids } =
-                    Planned::new(conversation, id, context, version, alone)?;
-                self.versions.extend(versions);
-                self.event_ids.extend(event_ids);
+                self.add_event(conversation, id, context, version)?;
             }
         }
+        Ok(())
+    }
+
+    fn add_event(
+        &mut self,
+        conversation: &Conversation,
+        id: &ConversationId,
+        context: &dyn ApplyContext,
+        version: u64,
+    ) -> Result<(), HistoryError> {
+        let alone = HistoryLimits { versions: 1, bytes: u64::MAX };
+        let Planned { versions, event_ids } = Planned::new(conversation, id, context, version, alone)?;
+        self.versions.extend(versions);
+        self.event_ids.extend(event_ids);
         Ok(())
     }
 }

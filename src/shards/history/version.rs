@@ -118,6 +118,13 @@ impl Digest {
                 self.number(*to_seq);
             }
             ChangeKind::Redacted { seq } => self.tag(7).number(*seq),
+            ChangeKind::Related(relation) => {
+                self.tag(8).tag(relation.kind as u8);
+                [relation.from_seq, relation.to_seq, relation.of_seq]
+                    .into_iter()
+                    .for_each(|seq| self.number(seq));
+            }
+            ChangeKind::Patched { seq } => self.tag(9).number(*seq),
         }
     }
 

@@ -19,6 +19,12 @@ pub struct Edits {
     pub edits: Vec<LogEdit>,
     /// The messages of the summaries in force, in order.
     pub messages: Vec<SummaryMessage>,
+    /// The current [patches](crate::conversation::Patches) of the events up to `last_seq`, the last one at that
+    /// version.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub patches: Vec<(u64, Bytes)>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_seq: Option<u64>,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -53,14 +59,22 @@ pub(super) async fn edits(
 ) -> Result<Option<Edits>, ReadError> {
     let planned = bodies.store.read(bodies.id, |c, history| {
         let version = at_version.unwrap_or(c.version());
+        let is_patched = !c.patches().is_empty();
+        let branch =
+            is_patched.then(|| c.branch_at(bodies.id, history, version.min(c.version()))).transpose()?;
+        let last_seq = branch.map(|branch| branch.last_seq);
         Ok::<_, HistoryError>((
+            (last_seq, c.patches().upto(last_seq.unwrap_or(0)).collect()),
             c.edits(bodies.id, history, version)?,
             version,
             c.version(),
             c.events_with_id() > 0,
         ))
     })?;
-    let Some(((edits, summaries), version, current, has_ids)) = planned.transpose()? else { return Ok(None) };
+    let Some(((last_seq, patches), (edits, summaries), version, current, has_ids)) = planned.transpose()?
+    else {
+        return Ok(None);
+    };
     if version > current {
         return Err(ReadError::VersionInFuture { requested: version, current });
     }
@@ -77,5 +91,5 @@ pub(super) async fn edits(
         token_count: meta.token_count,
         part_tokens: meta.parts.token_counts().unwrap_or_default(),
     });
-    Ok(Some(Edits { version, has_ids, edits, messages: messages.collect() }))
+    Ok(Some(Edits { version, has_ids, edits, messages: messages.collect(), patches, last_seq }))
 }

@@ -4,44 +4,97 @@
 use std::sync::Arc;
 
 use crate::conversation::{
-    ConversationId, Description, EventRange, EventRef, HistoryError, RewoundSet, changes_after, part_tokens,
-    plan_events_without,
+    ApplyContext, Branch, Conversation, ConversationId, EventRange, EventRef, HistoryError, Location,
+    Relations, RewoundSet, Status, changes_after, part_tokens, plan_events_without,
 };
 use crate::shards::blocking::run_blocking;
 use crate::shards::bodies::BodyReader;
-use crate::shards::{ChangePage, EventPage, EventsQuery, FoundEvent, ReadError, StoredEvent};
+use crate::shards::{ChangePage, EventPage, EventsQuery, FoundEvent, ReadError, Selection, StoredEvent};
 use crate::store::GroupStore;
 
 /// Most changes in one page of a stream.
 const CHANGES_PER_PAGE: usize = 256;
 
+/// A page whose events lack their bodies, and where these are.
+pub(super) type PlannedPage = (EventPage, Vec<Location>);
+
 pub(super) async fn events(
     bodies: BodyReader<'_>,
     query: &EventsQuery,
 ) -> Result<Option<EventPage>, ReadError> {
-    let planned = bodies.store.read(bodies.id, |c, history| {
-        let rewound = c.rewound(bodies.id, history)?;
-        let skipped = if query.skip_rewound { rewound } else { &RewoundSet::NONE };
-        let range = resolve(query, c.last_seq(), skipped);
-        let metas = plan_events_without(skipped, c, bodies.id, history, &range)?;
-        let has_more = metas.last().is_some_and(|last| match range.newest_first {
-            true => skipped.at_or_before(last.seq - 1) >= range.from_seq,
-            false => skipped.at_or_after(last.seq + 1) <= range.to_seq,
-        });
-        let is_rewound: Vec<bool> = metas.iter().map(|meta| rewound.contains(meta.seq)).collect();
-        let counts = part_tokens(c, bodies.id, history, if query.with_part_tokens { &metas } else { &[] })?;
-        Ok::<_, HistoryError>((metas, is_rewound, counts, has_more, c.describe()))
-    })?;
-    let Some(planned) = planned else { return Ok(None) };
-    let (metas, is_rewound, counts, has_more, Description { version, last_seq, status, first_version, .. }) =
-        planned?;
-    let mut events = stored_events(bodies, metas).await?;
-    events.iter_mut().zip(is_rewound).for_each(|(event, rewound)| event.rewound = rewound);
-    events.iter_mut().zip(counts).for_each(|(event, counts)| event.part_tokens = counts);
+    let planned = bodies.store.read(bodies.id, |c, context| plan(c, bodies.id, context, query))?;
+    let Some((mut page, locations)) = planned.transpose()?.flatten() else { return Ok(None) };
+    let read =
+        bodies.read(page.events.iter().map(|event| event.seq).zip(locations).collect::<Vec<_>>().into_iter());
+    page.events.iter_mut().zip(read.await?).for_each(|(event, body)| event.body = body);
     if query.tail_offset.is_some() {
-        events.reverse();
+        page.events.reverse();
     }
-    Ok(Some(EventPage { events, has_more, version, last_seq, status, first_version }))
+    Ok(Some(page))
+}
+
+/// `None` if the query is for a snapshot that is no longer shared.
+pub(super) fn plan(
+    c: &Conversation,
+    id: &ConversationId,
+    context: &dyn ApplyContext,
+    query: &EventsQuery,
+) -> Result<Option<PlannedPage>, HistoryError> {
+    let (rewound, relations) = (c.rewound(id, context)?, c.relations(id, context)?);
+    let needs_tree = query.with_versions || matches!(query.selection, Some(Selection::Branch(_)));
+    let tree = needs_tree.then(|| c.tree(id, context)).transpose()?;
+    let (mut version, mut last_seq) = (c.version(), c.last_seq());
+    let branch = match (query.selection, &tree) {
+        (Some(Selection::Snapshot(at)), _) if !c.has_version(at) || c.status() != Status::Active => {
+            return Ok(None);
+        }
+        (Some(Selection::Snapshot(at)), _) => {
+            let branch = c.branch_at(id, context, at)?;
+            (version, last_seq) = (at, branch.last_seq);
+            Some(branch)
+        }
+        (Some(Selection::Branch(seq)), Some(tree)) if (1..=last_seq).contains(&seq) => Some(tree.branch(seq)),
+        (Some(Selection::Branch(_)), _) => Some(Branch { skipped: RewoundSet::NONE, last_seq: 0 }),
+        (None, _) => None,
+    };
+    let (skipped, end) = match &branch {
+        Some(branch) => (&branch.skipped, branch.last_seq),
+        None => (if query.skip_rewound { rewound } else { const { &RewoundSet::NONE } }, last_seq),
+    };
+    let range = resolve(query, end, skipped);
+    let metas = plan_events_without(skipped, c, id, context, &range)?;
+    let has_more = metas.last().is_some_and(|last| match range.newest_first {
+        true => skipped.at_or_before(last.seq - 1) >= range.from_seq,
+        false => skipped.at_or_after(last.seq + 1) <= range.to_seq,
+    });
+
+    let mut events: Vec<StoredEvent> = metas.iter().map(|meta| without_body(c, relations, meta)).collect();
+    let is_snapshot = matches!(query.selection, Some(Selection::Snapshot(_)));
+    for event in &mut events {
+        // A snapshot shows nothing that happened later. A copy of the log gets patches with the edits.
+        event.rewound = !is_snapshot && rewound.contains(event.seq);
+        event.patch.take_if(|_| is_snapshot || query.with_part_tokens);
+    }
+    if query.with_part_tokens {
+        let counts = part_tokens(c, id, context, &metas)?;
+        events.iter_mut().zip(counts).for_each(|(event, counts)| event.part_tokens = counts);
+    }
+    if let Some(tree) = tree.filter(|_| query.with_versions) {
+        let versions = tree.versions(id, context, metas.iter().map(|meta| meta.seq))?;
+        for (event, versions) in events.iter_mut().zip(versions) {
+            event.copy_of = Some(relations.original(event.seq)).filter(|original| *original != event.seq);
+            event.versions = versions;
+        }
+    }
+    let (status, first_version) = (c.status(), c.first_version());
+    let page = EventPage { events, has_more, version, last_seq, status, first_version, scan: None };
+    Ok(Some((page, metas.iter().map(|meta| meta.location).collect())))
+}
+
+fn without_body(c: &Conversation, relations: &Relations, meta: &EventRef) -> StoredEvent {
+    let EventRef { seq, token_count, inserted_at_ms, .. } = *meta;
+    let patch = c.patches().get(relations.original(seq)).cloned();
+    StoredEvent { seq, token_count, inserted_at_ms, patch, ..StoredEvent::default() }
 }
 
 pub(super) async fn changes(
@@ -51,13 +104,16 @@ pub(super) async fn changes(
 ) -> Result<Option<ChangePage>, ReadError> {
     let planned = bodies.store.read(bodies.id, |c, history| {
         let items = changes_after(c, bodies.id, history, after_version, CHANGES_PER_PAGE, limit_bytes)?;
-        Ok::<_, HistoryError>((items, c.version(), c.status(), c.first_version()))
+        let wanted: Vec<_> =
+            items.iter().filter_map(|item| item.event()).map(|at| (at.seq, at.location)).collect();
+        let relations = c.relations(bodies.id, history)?;
+        let items = items.into_iter().map(|item| item.map(|meta| without_body(c, relations, &meta)));
+        Ok::<_, HistoryError>((items.collect::<Vec<_>>(), wanted, c.version(), c.status(), c.first_version()))
     })?;
-    let Some(planned) = planned else { return Ok(None) };
-    let (items, version, status, first_version) = planned?;
-    let events = items.iter().filter_map(|item| item.event().copied());
-    let mut events = stored_events(bodies, events.collect()).await?.into_iter();
-    let mut with_body = |_| events.next().expect("one event was read for each planned one");
+    let Some((items, wanted, version, status, first_version)) = planned.transpose()? else { return Ok(None) };
+    let mut bodies = bodies.read(wanted.into_iter()).await?.into_iter();
+    let mut with_body =
+        |event| StoredEvent { body: bodies.next().expect("one body was read for each event"), ..event };
     let changes = items.into_iter().map(|item| item.map(&mut with_body)).collect();
     Ok(Some(ChangePage { changes, version, status, first_version }))
 }
@@ -72,19 +128,6 @@ pub(super) async fn find(
     let (store, id) = (store.clone(), id.clone());
     let found = run_blocking(move || store.find_event(&id, event_id)).await?;
     Ok(found.map(|(mut seqs, version)| FoundEvent { seq: seqs.pop(), earlier: seqs, version }))
-}
-
-async fn stored_events(bodies: BodyReader<'_>, metas: Vec<EventRef>) -> Result<Vec<StoredEvent>, ReadError> {
-    let bodies = bodies.read(metas.iter().map(|meta| (meta.seq, meta.location))).await?;
-    let events = metas.into_iter().zip(bodies).map(|(meta, body)| StoredEvent {
-        seq: meta.seq,
-        body,
-        token_count: meta.token_count,
-        inserted_at_ms: meta.inserted_at_ms,
-        rewound: false,
-        part_tokens: Vec::new(),
-    });
-    Ok(events.collect())
 }
 
 /// The range of seqs that a query means, in a log of `last_seq` events. The `skipped` ones do not count.

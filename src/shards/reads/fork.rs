@@ -4,7 +4,7 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 
 use crate::conversation::{Fork, ForkSource, HistoryError, SourceRef, source_lookup_key};
-use crate::peer::KNOWS_EXACT_COPIES;
+use crate::peer::{KNOWS_EXACT_COPIES, KNOWS_TREES};
 use crate::shards::bodies::BodyReader;
 use crate::shards::bodies::source::Sources;
 use crate::shards::history::restore_pieces::new_message;
@@ -35,9 +35,12 @@ pub(super) async fn fork(
     let calls = calls.collect::<Result<Vec<_>, _>>().map_err(ReadError::Internal)?;
     let mut fork = Box::new(plan.finish(bodies, &calls));
     // Records of messages with very many parts are large, too.
-    let is_too_large = |fork: &Fork| fork.encode().len() as u64 > bytes_max;
+    let is_too_large = |fork: &Fork| fork.has_too_many_rewinds() || fork.encode().len() as u64 > bytes_max;
     if !fork.superseded.is_empty() && is_too_large(&fork) {
         fork.drop_superseded();
+    }
+    if fork.has_lineage() && is_too_large(&fork) {
+        fork.drop_versions();
     }
     if is_too_large(&fork) { Err(ReadError::WindowTooLarge { bytes_max }) } else { Ok(Some(fork)) }
 }
@@ -60,11 +63,14 @@ pub(super) async fn bodies_from_source(
 }
 
 impl Shards {
-    /// Drops the superseded summaries of a fork while the cluster has a node that cannot read them. So forks
-    /// keep working during an upgrade.
+    /// Drops the superseded summaries and the versions of a fork while the cluster has a node that cannot read
+    /// them. So forks keep working during an upgrade.
     pub(in crate::shards) async fn fit_to_cluster(&self, fork: &mut Fork) -> Result<(), Unavailable> {
         if !fork.superseded.is_empty() && is_older(self.require_protocol(KNOWS_EXACT_COPIES).await)? {
             fork.drop_superseded();
+        }
+        if fork.has_lineage() && is_older(self.require_protocol(KNOWS_TREES).await)? {
+            fork.drop_versions();
         }
         Ok(())
     }

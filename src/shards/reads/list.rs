@@ -43,6 +43,9 @@ struct Parts {
 impl Shards {
     /// Returns the conversations after the cursor that match the query, in the order that it names.
     pub async fn list(&self, query: ListQuery) -> Result<ListPage, ReadError> {
+        if !query.not_metadata.is_empty() {
+            self.check_knows_trees()?;
+        }
         Ok(merge(self.shares((0..GROUPS).collect(), &query).await?, &query))
     }
 
@@ -204,7 +207,9 @@ fn share_by_id(local: &dyn Local, groups: &[u16], query: &ListQuery) -> Result<L
             break;
         }
         last = Some(id.clone());
-        let Some(description) = store.read(&id, |conversation, _| conversation.describe())? else { continue };
+        let Some(description) = store.peek(&id, |conversation, _| conversation.describe_in_list())? else {
+            continue;
+        };
         if matches(query, &description) {
             bytes += description.metadata.len() + description.policy.len();
             share.conversations.push((id, description));
@@ -262,7 +267,7 @@ fn ids_after<'a>(
 /// ids of a page. If a group has more, the page just ends earlier.
 fn ids_per_group(query: &ListQuery) -> usize {
     let most = SCANNED_MAX / usize::from(GROUPS) + 16;
-    let is_filtered = query.status.is_some() || !query.metadata.is_empty();
+    let is_filtered = query.status.is_some() || !query.metadata.is_empty() || !query.not_metadata.is_empty();
     if is_filtered { most } else { most.min(query.limit / 32 + 5) }
 }
 
@@ -291,11 +296,13 @@ pub(super) fn matches(query: &ListQuery, description: &Description) -> bool {
     if query.status.is_some_and(|status| status != description.status) {
         return false;
     }
-    if query.metadata.is_empty() {
+    let filters = || query.metadata.iter().chain(&query.not_metadata);
+    if filters().next().is_none() {
         return true;
     }
-    let found = field_texts(&description.metadata, query.metadata.iter().map(|(key, _)| key.as_str()));
-    found.iter().zip(&query.metadata).all(|(found, (_, wanted))| found.as_deref() == Some(wanted.as_str()))
+    let found = field_texts(&description.metadata, filters().map(|(key, _)| key.as_str()));
+    let has = found.iter().zip(filters()).map(|(texts, (_, value))| texts.iter().any(|text| text == value));
+    has.enumerate().all(|(at, has)| has == (at < query.metadata.len()))
 }
 
 #[cfg(test)]

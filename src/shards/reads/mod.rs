@@ -11,6 +11,8 @@ mod list;
 mod newest;
 pub(super) mod read;
 pub(super) mod reduced;
+mod scan;
+pub(super) mod search;
 mod sections;
 mod serve;
 pub(super) mod watcher;

@@ -111,6 +111,9 @@ impl Shards {
         query: EventsQuery,
         options: ReadOptions,
     ) -> Result<Option<EventPage>, ReadError> {
+        if query.needs_protocol_10() {
+            self.check_knows_trees()?;
+        }
         match self.ask(id, options, ReadRequest::Events(query)).await? {
             Some(ReadResponse::Events(page)) => Ok(Some(page)),
             other => none(other),

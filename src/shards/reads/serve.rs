@@ -7,13 +7,14 @@ use super::compared::compared;
 use super::edits::edits;
 use super::events::{changes, events, find};
 use super::fork::{bodies_from_source, fork};
+use super::scan::scan;
 use super::window::{usage, window};
 use crate::conversation::ConversationId;
 use crate::shards::bodies::BodyReader;
 use crate::shards::history::{backup, page};
 use crate::shards::routing::copy_wait::CopyWait;
 use crate::shards::types::request::{ReadRequest, ReadResponse};
-use crate::shards::{ReadError, Shards, replies};
+use crate::shards::{EventsQuery, ReadError, Shards, replies};
 use crate::store::GroupStore;
 
 impl Shards {
@@ -54,6 +55,9 @@ impl Shards {
             ReadRequest::Usage { at_version } => usage(store, id, at_version).await?.map(ReadResponse::Usage),
             ReadRequest::Compaction(ref asked) => compaction(bodies().within(memory), asked).await?,
             ReadRequest::Harm(ref draft) => harm(bodies(), draft).await?,
+            ReadRequest::Events(ref query @ EventsQuery { search: Some(ref search), .. }) => {
+                scan(&self.0.scan_threads, store, id, query, search).await?.map(ReadResponse::Events)
+            }
             ReadRequest::Events(ref query) => {
                 events(bodies().within(memory), query).await?.map(ReadResponse::Events)
             }

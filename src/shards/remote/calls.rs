@@ -86,6 +86,7 @@ impl ListCall {
             prefix: query.prefix.clone(),
             status: query.status,
             metadata: query.metadata.clone(),
+            not_metadata: query.not_metadata.clone(),
             cursor: query.cursor.as_ref().map(|position| query.order.cursor(position)),
             limit: query.limit as u64,
         }
@@ -98,6 +99,7 @@ impl ListCall {
             prefix: self.prefix,
             status: self.status,
             metadata: self.metadata,
+            not_metadata: self.not_metadata,
             limit: usize::try_from(self.limit).unwrap_or(usize::MAX),
             cursor: self.cursor.map(|text| parse_position(order, &text)).transpose()?,
             consistency: consistency(self.linearizable),

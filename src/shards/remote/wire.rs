@@ -78,6 +78,8 @@ pub(in crate::shards) struct ListCall {
     pub prefix: Option<String>,
     pub status: Option<Status>,
     pub metadata: Vec<(String, String)>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub not_metadata: Vec<(String, String)>,
     pub cursor: Option<String>,
     /// Most conversations to return.
     pub limit: u64,

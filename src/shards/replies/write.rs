@@ -6,8 +6,9 @@ use super::ReplyError;
 use crate::clock::now_ms;
 use crate::conversation::{
     Action, BeginReply, CHUNK_PAGE_BYTES, ChangeReply, ChunkWrite, Chunks, Command, ConversationId, EndReply,
-    Guard, Outcome, ReplyId, ReplyInfo, ReplyStep, Rules,
+    Guard, IfReplying, Outcome, ReplyId, ReplyInfo, ReplyStep, Rules,
 };
+use crate::peer::KNOWS_TREES;
 use crate::shards::routing::placement::group_of;
 use crate::shards::{ReadError, Shards, WriteError};
 
@@ -25,9 +26,12 @@ impl Shards {
     pub async fn begin_reply(
         &self,
         id: &ConversationId,
-        guard: Guard,
+        mut guard: Guard,
         begin: BeginReply,
     ) -> Result<Begun, ReplyError> {
+        if guard.if_replying == IfReplying::Proceed && self.require_protocol(KNOWS_TREES).await.is_ok() {
+            guard.if_replying = IfReplying::Beside;
+        }
         Ok(match replied(self.propose_if(id, guard, Action::BeginReply(Box::new(begin))).await?)? {
             (reply, false) => Begun::Repeated(reply),
             (reply, true) if reply.writer == reply.begun => Begun::New(reply),

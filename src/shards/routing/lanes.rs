@@ -18,8 +18,7 @@ use super::attached::Attached;
 use super::local::LocalReplica;
 use super::placement::META_GROUP;
 use crate::conversation::{
-    Action, CHUNK_PAGE_BYTES, ChunkWrite, Command, FrameLocation, IfReplying, MAX_CHUNK_WRITES, Outcome,
-    Rejection,
+    Action, CHUNK_PAGE_BYTES, ChunkWrite, Command, FrameLocation, MAX_CHUNK_WRITES, Outcome, Rejection,
 };
 use crate::peer::Beats;
 use crate::raft::WriteFailure;
@@ -119,7 +118,7 @@ impl Attached {
             let (Command { id, guard, action, .. }, _) =
                 Command::decode(command.clone(), FrameLocation::default()).ok()?;
             let Action::BeginReply(begin) = action else { return None };
-            let must_wait = |open| open > 0 && guard.if_replying != IfReplying::Proceed;
+            let must_wait = |open| open > 0 && !guard.if_replying.proceeds();
             store.read(&id, |c, _| !c.has_reply(&begin.reply) && !must_wait(c.open_replies())).ok()?
         };
         if store.open_replies().is_ok_and(|open| open >= OPEN_PER_GROUP_MAX) && adds_one() == Some(true) {

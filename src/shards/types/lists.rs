@@ -48,9 +48,11 @@ pub struct ListQuery {
     pub order: ListOrder,
     pub prefix: Option<String>,
     pub status: Option<Status>,
-    /// Top-level metadata keys that must have these values. Strings are compared as text, others as JSON
-    /// text.
+    /// Top-level metadata keys that must have these values, or arrays with them. Strings are compared as
+    /// text, others as JSON text.
     pub metadata: Vec<(String, String)>,
+    /// The same for values that they must not have.
+    pub not_metadata: Vec<(String, String)>,
     pub limit: usize,
     /// Continue after this position.
     pub cursor: Option<ListPosition>,

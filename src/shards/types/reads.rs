@@ -10,6 +10,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::conversation::{CompactionQuery, Cut, LeftOut, OverBudget, Segment, Status, WindowQuery};
 use crate::formats::request::{Gap, Section};
+use crate::formats::search::{Snippet, TermSet};
+use crate::formats::view::View;
 
 /// How long a read waits for `min_version`.
 pub(in crate::shards) const MIN_VERSION_WAIT: Duration = Duration::from_secs(5);
@@ -125,7 +127,7 @@ pub struct WindowMessage {
 }
 
 /// One event of the log. `body` is a JSON object without its braces.
-#[derive(Debug, Clone, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct StoredEvent {
     pub seq: u64,
     pub body: Bytes,
@@ -137,6 +139,17 @@ pub struct StoredEvent {
     /// The token counts of its parts, if the query asked for them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub part_tokens: Vec<(u32, u32)>,
+    /// The keys that were merged into its metadata, see [`Patches`](crate::conversation::Patches).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub patch: Option<Bytes>,
+    /// If the query asked for versions: its original if it is a copy, and its versions if it has others.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub copy_of: Option<u64>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub versions: Vec<u64>,
+    /// Where it matches the query's search.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub hit: Option<Snippet>,
 }
 
 /// The newest event with an id that a client gave.
@@ -173,6 +186,55 @@ pub struct EventsQuery {
     pub limit: usize,
     /// About how many bytes of bodies to return. At least one event is returned.
     pub limit_bytes: u64,
+    /// Read this instead of the log.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub selection: Option<Selection>,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub with_versions: bool,
+    /// Return only the events that match. Without a selection, only the transcript is searched.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub search: Option<Box<Search>>,
+}
+
+impl EventsQuery {
+    /// Whether a host up to protocol 9 would ignore a part of it.
+    pub(in crate::shards) fn needs_protocol_10(&self) -> bool {
+        self.selection.is_some() || self.with_versions || self.search.is_some()
+    }
+}
+
+/// One path through the log.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Selection {
+    /// The branch through this event. It is empty if there is no such event.
+    Branch(u64),
+    /// The transcript as it stood at this version, with nothing that happened later but redactions. The
+    /// conversation counts as absent if it never had this version, or is deleted.
+    Snapshot(u64),
+}
+
+/// What to search for.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct Search {
+    /// See [`Terms::parse`](crate::formats::search::Terms::parse).
+    pub text: String,
+    pub view: View,
+    /// Also search tool traffic, reasoning and system messages.
+    pub in_all: bool,
+    /// If set, the terms may occur in different messages, and these have been found already. The scan ends when
+    /// all are found, and its page has only the best match, without its body.
+    pub found: Option<TermSet>,
+}
+
+/// How far a search has come in a conversation.
+#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
+pub struct Scan {
+    /// The last event that it looked at.
+    pub last_seq: Option<u64>,
+    pub bytes: u64,
+    pub found: TermSet,
+    /// Some messages are only in the archive, and were not searched.
+    pub has_skipped_trimmed: bool,
 }
 
 /// A page of the log.
@@ -186,9 +248,17 @@ pub struct EventPage {
     /// The version of the conversation's creation. It is not 0 if the id had an earlier generation.
     #[serde(default)]
     pub first_version: u64,
+    /// Set for a search.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub scan: Option<Scan>,
 }
 
 impl EventPage {
+    /// The seq after which the next page begins. A search may have read more events than it returns.
+    pub fn last_read(&self) -> Option<u64> {
+        self.scan.map_or(self.events.last().map(|event| event.seq), |scan| scan.last_seq)
+    }
+
     /// Whether `version` belongs to this generation of the conversation, and not to an earlier one.
     pub fn was_at(&self, version: u64) -> bool {
         self.first_version <= version

@@ -48,6 +48,16 @@ impl GroupStore {
         self.shared.bodies.read_uncached(locations)
     }
 
+    /// The same for a reader that others may overtake. `_reading` must be older than the lookup of the
+    /// locations.
+    pub(crate) fn scanned_bodies(
+        &self,
+        _reading: &Reading,
+        at: &[Location],
+    ) -> Result<Vec<Bytes>, StoreError> {
+        self.bodies_uncached(at)
+    }
+
     /// Caches new chunks, if anything is read here.
     pub(super) fn cache_new_body(&self, at: Location, body: &[u8]) {
         if !body.is_empty() && self.is_read.load(Ordering::Relaxed) {

@@ -23,17 +23,15 @@ impl GroupStore {
         label: Label,
         position: &ListPosition,
     ) -> Result<Option<Description>, StoreError> {
-        let mut state = self.lock_verified_for([position.id()])?;
-        self.load(&mut state, position.id())?;
-        let conversation = state.records.touch(position.id());
+        let state = self.lock_verified_for([position.id()])?;
+        let conversation = self.record_uncached(&state, position.id())?;
         let there = conversation.filter(|conversation| {
             conversation.updated_at_ms() == position.updated_at_ms() && !conversation.is_hidden()
         });
-        let description = there.map(|conversation| conversation.describe());
+        let description = there.map(|conversation| conversation.describe_in_list());
         if description.is_none() {
             self.shared.lists.forget(label, position);
         }
-        state.records.sweep_after_loads(&self.shared.record_memory);
         Ok(description)
     }
 
@@ -45,12 +43,8 @@ impl GroupStore {
             Ok(()) | Err(StoreError::Retired { .. }) => {}
             Err(error) => return Err(error),
         }
-        let updated_at_ms = match state.records.get(position.id()) {
-            Some(conversation) => Some(conversation.updated_at_ms()),
-            None if state.unsaved.is_erased(position.id()) => None,
-            None => self.index.conversation(position.id())?.map(|conversation| conversation.updated_at_ms()),
-        };
-        if updated_at_ms != Some(position.updated_at_ms()) {
+        let conversation = self.record_uncached(&state, position.id())?;
+        if conversation.is_none_or(|conversation| conversation.updated_at_ms() != position.updated_at_ms()) {
             self.shared.lists.forget(label, position);
         }
         Ok(())
@@ -75,14 +69,7 @@ impl GroupStore {
             let heads = self.index.heads_after(last.as_ref()).take(RECORDS_AT_A_TIME);
             let ids = heads.map(|head| Ok(head?.id)).collect::<Result<Vec<_>, IndexError>>()?;
             for id in &ids {
-                // A record in memory may be newer than the one in the index.
-                match state.records.get(id) {
-                    Some(conversation) => add(id, conversation),
-                    None if state.unsaved.is_erased(id) => {}
-                    None => {
-                        self.index.conversation(id)?.iter().for_each(|conversation| add(id, conversation))
-                    }
-                }
+                self.record_uncached(&state, id)?.iter().for_each(|conversation| add(id, conversation));
             }
             drop(state);
             self.shared.lists.save_if_large()?;
@@ -162,7 +149,7 @@ mod tests {
             for id in self.store.ids_after("", None, 1_000).unwrap() {
                 let look = |c: &Conversation| (c.updated_at_ms(), c.metadata().clone());
                 let (at, metadata) = self.store.read(&id, |c, _| look(c)).unwrap().unwrap();
-                if user.is_none() || field_texts(&metadata, ["user"])[0].as_deref() == user {
+                if user.is_none() || field_texts(&metadata, ["user"])[0].first().map(|text| &**text) == user {
                     positions.push(ListPosition::new(at, id));
                 }
             }

@@ -1,5 +1,6 @@
 //! Reading a group's conversations under its lock.
 
+use std::borrow::Cow;
 use std::iter;
 use std::sync::Arc;
 
@@ -51,6 +52,32 @@ impl GroupStore {
         let result = look(conversation, &self.view(unsaved, erasures));
         records.sweep_after_loads(&self.shared.record_memory);
         Ok(Some(result))
+    }
+
+    /// As [`Self::read`], but caches nothing. For reads of many conversations, which must not evict those that
+    /// are in use.
+    pub(crate) fn peek<T>(
+        &self,
+        id: &ConversationId,
+        look: impl FnOnce(&Conversation, &dyn ApplyContext) -> T,
+    ) -> Result<Option<T>, StoreError> {
+        let state = self.lock_verified_for([id])?;
+        let view = self.view(&state.unsaved, &state.erasures).without_filling_cache();
+        let conversation = self.record_uncached(&state, id)?;
+        Ok(conversation.filter(|conversation| !conversation.is_hidden()).map(|c| look(&c, &view)))
+    }
+
+    /// A conversation's newest record, from memory or else from the index.
+    pub(super) fn record_uncached<'s>(
+        &self,
+        state: &'s GroupState,
+        id: &ConversationId,
+    ) -> Result<Option<Cow<'s, Conversation>>, StoreError> {
+        Ok(match state.records.get(id) {
+            Some(conversation) => Some(Cow::Borrowed(conversation)),
+            None if state.unsaved.is_erased(id) => None,
+            None => self.index.conversation(id)?.map(Cow::Owned),
+        })
     }
 
     /// Finds the events with this id. Returns their seqs, oldest first, and the conversation's version.

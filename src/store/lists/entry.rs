@@ -12,7 +12,7 @@ use crate::store::index::IndexError;
 pub(super) type ListEntry = Box<[u8]>;
 
 /// Names one list.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Label(u64);
 
 /// Where a conversation stands in a list: the newest change first, then by id.

@@ -1,5 +1,6 @@
 //! Which lists a conversation belongs to, and where it stands in them.
 
+use std::collections::BTreeSet;
 use std::iter;
 use std::sync::Arc;
 
@@ -57,8 +58,8 @@ impl Lists {
     fn labels(&self, metadata: &[u8]) -> Option<Arc<[Label]>> {
         let texts = field_texts(metadata, self.keys().iter().map(String::as_str));
         let texts = self.keys().iter().zip(&texts);
-        let labels: Arc<[Label]> =
-            texts.filter_map(|(key, text)| Some(Label::of_value(key, text.as_deref()?))).collect();
-        Some(labels).filter(|labels| !labels.is_empty())
+        let labels = texts.flat_map(|(key, texts)| texts.iter().map(|text| Label::of_value(key, text)));
+        let labels: BTreeSet<Label> = labels.collect();
+        (!labels.is_empty()).then(|| labels.into_iter().collect())
     }
 }

@@ -270,7 +270,8 @@ impl State {
         }
         for key in keys {
             hasher.update(key.as_bytes());
-            hasher.update(&[0]);
+            // Lists that were made with 0 here lack the elements of arrays.
+            hasher.update(&[1]);
         }
         hasher.digest().max(1)
     }

@@ -14,7 +14,7 @@ use bytes::Bytes;
 
 use super::block::{Block, VisitLocations, by_block, keys_and_ids};
 use super::erasures::ToldErasures;
-use crate::conversation::{ChangeRun, ConversationId, EventRun, FrameLocation, Location};
+use crate::conversation::{ChangeRun, ConversationId, EVENT_RUN, EventRun, FrameLocation, Location};
 use crate::store::group::Contents;
 use crate::store::index::runs::SealedRun;
 use crate::store::{GroupStore, StoreError};
@@ -68,14 +68,42 @@ impl LocalSnapshotWriter<'_> {
             let Some(run) = self.relocated_run::<ChangeRun>(id, generation, number)? else { return Ok(()) };
             self.write(&Block::ChangeRun { id: id.clone(), run })?;
         }
-        if state.sealed_change_runs() > 0 {
-            // If a summary was rewound meanwhile, an older one may be in the record again, from a run
-            // whose messages were not moved yet.
-            self.relocate_record(id)?;
+        if state.sealed_change_runs() + state.sealed_event_runs() > 0 {
+            self.relocate_returned(id, generation, state.sealed_event_runs())?;
         }
         keys_and_ids(id, &keys, &event_ids).try_for_each(|block| self.write(&block))?;
         self.check_above_floor(&mut |visit| state.visit_locations(visit))?;
         self.write(&Block::Conversation { id: id.clone(), record: state.encode() })
+    }
+
+    /// Moves what has come out of sealed runs before their messages were moved: a summary that a rewind has
+    /// brought back, or the copies of a switch. Those may have filled more runs than the `moved` ones.
+    fn relocate_returned(
+        &mut self,
+        id: &ConversationId,
+        generation: u64,
+        mut moved: u64,
+    ) -> Result<(), StoreError> {
+        for _ in 0..ATTEMPTS_MAX {
+            self.relocate_record(id)?;
+            let Some(mut state) = self.store.read_also_hidden(id, |c, _| c.clone())? else { return Ok(()) };
+            let mut is_clean = self.check_above_floor(&mut |visit| state.visit_locations(visit)).is_ok();
+            for first_seq in state.event_runs().filter(|first_seq| *first_seq > moved * EVENT_RUN) {
+                let Some(run) = self.store.run_in_generation::<EventRun>(id, generation, first_seq)? else {
+                    return Ok(());
+                };
+                if run.metas().iter().any(|meta| is_below(&meta.location, self.floor)) {
+                    // Until it is moved, another switch may copy from it.
+                    is_clean = false;
+                    self.relocated_run::<EventRun>(id, generation, first_seq)?;
+                }
+            }
+            if is_clean {
+                return Ok(());
+            }
+            moved = state.sealed_event_runs();
+        }
+        Err(self.below_floor())
     }
 
     fn write(&mut self, block: &Block) -> Result<(), StoreError> {

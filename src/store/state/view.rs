@@ -32,6 +32,8 @@ pub(in crate::store) struct GroupView<'a> {
     known: Option<&'a KnownKeys>,
     /// The ids of that conversation's events, if they are known.
     known_ids: Option<&'a KnownIds>,
+    /// Whether runs that are read from the index go into the cache.
+    fills_cache: bool,
 }
 
 impl<'a> GroupView<'a> {
@@ -41,7 +43,11 @@ impl<'a> GroupView<'a> {
         caches: &'a RunCaches,
         index: &'a GroupIndex,
     ) -> Self {
-        Self { unsaved, erasures, caches, index, known: None, known_ids: None }
+        Self { unsaved, erasures, caches, index, known: None, known_ids: None, fills_cache: true }
+    }
+
+    pub(in crate::store) fn without_filling_cache(self) -> Self {
+        Self { fills_cache: false, ..self }
     }
 
     /// Adds the known keys of the one conversation that will be looked at.
@@ -107,7 +113,9 @@ impl<'a> GroupView<'a> {
             return Ok(run);
         }
         let run = self.index.run::<R>(&at)?;
-        self.caches.insert(at, run.clone());
+        if self.fills_cache {
+            self.caches.insert(at, run.clone());
+        }
         Ok(run)
     }
 

@@ -11,6 +11,7 @@
 mod compact;
 mod replies;
 mod sync;
+mod tree;
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -26,6 +27,7 @@ pub(crate) use self::compact::{Compact, CompactOptions};
 use self::replies::if_replying;
 pub(crate) use self::replies::{Begin, End, IF_REPLYING, chunk_too_large, chunks};
 pub(crate) use self::sync::{SyncRequest, batches, check_history};
+pub(crate) use self::tree::{Switch, relation};
 use super::names::in_snake_case;
 use super::shape::{Items, List, Object, is_object, must_be, string, whole_number};
 use crate::api::dialect::Dialect;

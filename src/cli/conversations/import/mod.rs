@@ -20,7 +20,7 @@ use self::beginning::{Beginning, ConversationFields, written};
 use self::event::{dated, is_logged_as, is_result};
 use self::repeat::Target;
 use super::batches::{Appended, Batches, Generation, Run};
-use super::edits::{Edit, Edits};
+use super::edits::{Edit, Edits, Kind};
 use super::events::{NDJSON, RANGE_PATIENCE};
 use super::export::FailedAt;
 use super::recognise;
@@ -202,6 +202,11 @@ impl<'a> Begun<'a> {
             if edits.iter().any(Edit::is_summary) {
                 remark(&format!("{id}: it has other events, so the file's summaries are left out"));
             }
+            if edits.iter().any(|edit| edit.kind == Kind::Metadata) {
+                remark(&format!(
+                    "{id}: it has other events, so the patched metadata of messages is left out"
+                ));
+            }
             edits = &[];
         }
         let unfinished = |error: ClientError| {
@@ -296,7 +301,7 @@ impl<'a> Begun<'a> {
     /// Rejects a file that has most events of the log at the same positions, but not all. It is a corrected
     /// copy, and would double the conversation. A few equal events are chance: "hello", or a system prompt.
     async fn compare(&self, input: &mut Input) -> Result<u64, FailedAt> {
-        let range = format!("{}/events?from_seq=1&to_seq={}", path_of(&self.id), self.last_seq);
+        let range = format!("{}/events?copy=true&from_seq=1&to_seq={}", path_of(&self.id), self.last_seq);
         let mut log = self.client.lines(&range, NDJSON).await.map_err(FailedAt::Node)?;
         let (mut compared, mut equal, mut first_different) = (0, 0, None);
         while let Some(event) = next_event(input).map_err(FailedAt::Here)? {

@@ -1,6 +1,8 @@
 //! Repeats the edits of an export in the new log, each after the same event as in the old one. That keeps
 //! tool results paired with the same calls, and windows cut at the same positions.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 use http::Method;
 use serde::Deserialize;
@@ -20,6 +22,8 @@ pub(super) struct Target<'a> {
     /// Number of events that it had before the import.
     had_events: u64,
     had: Edits,
+    /// The events whose metadata had been patched before the import.
+    patched: BTreeSet<u64>,
     rewound: RewoundSet,
     /// Somebody has rewound it here. A summary from the file could bring back what they have removed.
     has_own_rewinds: bool,
@@ -40,6 +44,12 @@ impl<'a> Target<'a> {
             token_budget: *token_budget,
             version: generation.version,
             had_events: *last_seq,
+            patched: had
+                .edits
+                .iter()
+                .filter(|edit| edit.kind == Kind::Metadata)
+                .map(|edit| edit.from_seq)
+                .collect(),
             had,
             rewound,
             has_own_rewinds,
@@ -59,7 +69,21 @@ impl<'a> Target<'a> {
                 let path = format!("/events/{from_seq}?if_version={}", self.version);
                 self.send(Method::DELETE, &path, Bytes::new()).await?;
             }
-            Kind::Settings | Kind::Redaction => {}
+            // A repetition changes nothing.
+            Kind::Copy | Kind::Alternative if is_at_end => {
+                let (name, of_seq) =
+                    (if edit.kind == Kind::Copy { "copy" } else { "alternative" }, edit.of_seq);
+                let fields =
+                    format!(r#""type":"{name}","from_seq":{from_seq},"to_seq":{to_seq},"of_seq":{of_seq}"#);
+                self.post(Method::POST, "/edits", &fields).await?;
+            }
+            // Keys that were patched here may be newer.
+            Kind::Metadata if is_at_end && !self.patched.contains(&from_seq) => {
+                let fields =
+                    format!(r#""metadata":{}"#, edit.metadata.as_ref().map_or("{}", |keys| keys.get()));
+                self.post(Method::PATCH, &format!("/events/{from_seq}/metadata"), &fields).await?;
+            }
+            Kind::Settings | Kind::Redaction | Kind::Copy | Kind::Alternative | Kind::Metadata => {}
             Kind::Compaction if edit.is_summary() => {
                 let covers = |had: &Edit| {
                     had.is_summary()

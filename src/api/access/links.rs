@@ -1,0 +1,94 @@
+//! Links to files. `<img>` sends no header, so a link carries its own permission: a signature over its path and
+//! the time at which it expires.
+//!
+//! The signature also covers the secret of the named key whose caller got the link, so revoking that key ends
+//! the link. Like the keys of [`cursors`](super::cursors), the signing keys derive from the cluster's secrets.
+
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use percent_encoding::percent_decode_str;
+use ring::hmac;
+
+use super::keys::{Digest, Key, digest};
+use super::{Access, Principal};
+use crate::api::error::ApiError;
+use crate::clock::now_ms;
+use crate::config::Config;
+
+/// The query parameter with the signature: `EXPIRY.KEY.TAG`.
+pub(crate) const PARAMETER: &str = "link";
+/// A link for a key lasts one to two of these. Within one, it stays the same, so that browsers can cache it.
+const PERIOD_SECONDS: u64 = 3_600;
+
+/// The preferred key comes first.
+pub(super) fn signing_keys(config: &Config) -> Vec<Digest> {
+    let secrets = if config.cluster_secrets.is_empty() { &config.api_keys } else { &config.cluster_secrets };
+    secrets.iter().map(|secret| digest(format!("fastpaca link {}", secret.expose()))).collect()
+}
+
+/// Signs links for one caller.
+#[derive(Clone, PartialEq, Eq, Hash)]
+pub(crate) struct Signer {
+    signing_key: Digest,
+    /// The name and the digest of the secret of the named key, if the caller has one.
+    key: Option<(String, Digest)>,
+    /// When the caller's token ends, in seconds since 1970.
+    until: Option<u64>,
+}
+
+impl Signer {
+    fn new(signing_key: Digest, key: Option<&Key>, until: Option<u64>) -> Signer {
+        let key = key.map(|key| (key.entry.name.clone(), digest(key.entry.secret.expose())));
+        Signer { signing_key, key, until }
+    }
+
+    /// The query of the link with this path.
+    pub(crate) fn query(&self, path: &str) -> String {
+        let until = self.until.unwrap_or_else(|| (now_ms() / 1_000 / PERIOD_SECONDS + 2) * PERIOD_SECONDS);
+        let name = URL_SAFE_NO_PAD.encode(self.key.as_ref().map_or("", |(name, _)| name));
+        let (key, message) = self.signed(path, until);
+        format!("?{PARAMETER}={until}.{name}.{}", URL_SAFE_NO_PAD.encode(hmac::sign(&key, &message)))
+    }
+
+    /// The path is decoded, because proxies may encode it in another way.
+    fn signed(&self, path: &str, until: u64) -> (hmac::Key, Vec<u8>) {
+        let secret = self.key.as_ref().map_or([0; 32], |(_, secret)| *secret);
+        let message = secret.into_iter().chain(until.to_be_bytes()).chain(percent_decode_str(path));
+        (hmac::Key::new(hmac::HMAC_SHA256, &self.signing_key), message.collect())
+    }
+}
+
+impl Access {
+    /// `None` if the node requires no key, so that links need no signature.
+    pub(crate) fn signer(&self, caller: &Principal) -> Option<Signer> {
+        let signing_key = self.link_keys.first().filter(|_| !self.is_open())?;
+        Some(Signer::new(*signing_key, caller.key(), caller.follow_until_ms().map(|ms| ms / 1_000)))
+    }
+
+    /// The key on whose behalf a link reads its file. `None` if the query has no signature.
+    pub(in crate::api) fn authenticate_link(&self, uri: &http::Uri) -> Option<Result<Principal, ApiError>> {
+        let link =
+            uri.query()?.split('&').find_map(|pair| pair.strip_prefix(PARAMETER)?.strip_prefix('='))?;
+        Some(match self.verify_link(uri.path(), link) {
+            Some((_, until)) if now_ms() / 1_000 > until => Err(ApiError::TokenExpired),
+            Some((principal, _)) => Ok(principal),
+            None => Err(ApiError::Unauthorized),
+        })
+    }
+
+    fn verify_link(&self, path: &str, link: &str) -> Option<(Principal, u64)> {
+        let (until, rest) = link.split_once('.')?;
+        let (name, tag) = rest.split_once('.')?;
+        let (until, name, tag) =
+            (until.parse().ok()?, URL_SAFE_NO_PAD.decode(name).ok()?, URL_SAFE_NO_PAD.decode(tag).ok()?);
+        let principal = match std::str::from_utf8(&name).ok()? {
+            "" => Principal::Root,
+            name => Principal::Key(self.named.as_ref()?.by_name(name)?),
+        };
+        let has_signed = |signing_key: &Digest| {
+            let (key, message) = Signer::new(*signing_key, principal.key(), None).signed(path, until);
+            hmac::verify(&key, &message, &tag).is_ok()
+        };
+        self.link_keys.iter().any(has_signed).then_some((principal, until))
+    }
+}

@@ -1,0 +1,59 @@
+//! Makes another version of the chat the transcript.
+
+use axum::extract::State;
+use axum::response::Response;
+use http::StatusCode;
+use serde::Serialize;
+use utoipa::ToSchema;
+
+use crate::api::dialect::Dialect;
+use crate::api::error::ApiError;
+use crate::api::extract::{AcceptsJson, Id, JsonBody};
+use crate::api::openapi::{Operation, body, describe, schema};
+use crate::api::precondition::Preconditions;
+use crate::api::scope::Scope;
+use crate::api::wire::request::Switch;
+use crate::api::wire::response;
+use crate::conversation::{Action, Outcome, Written};
+
+/// The state after a switch.
+#[derive(Serialize, ToSchema)]
+struct Switched {
+    version: u64,
+    /// The seq that the message has in the transcript. It differs from `to_seq` if it is a copy.
+    seq: u64,
+    /// False if the branch was the transcript already.
+    changed: bool,
+}
+
+pub(crate) async fn switch(
+    State(scope): State<Scope>,
+    Id(id): Id,
+    _: AcceptsJson,
+    conditions: Preconditions,
+    JsonBody(body): JsonBody,
+) -> Result<Response, ApiError> {
+    let Switch { to_seq, if_version, if_replying } = Switch::parse(&body.bytes)?;
+    let conditions = conditions.with_if_replying(if_replying)?;
+    if conditions.if_replying().proceeds() {
+        return Err(ApiError::InvalidRequest("if_replying of a switch must be reject or stop".into()));
+    }
+    let switch = scope.app.shards.plan_switch(&id, to_seq).await?.ok_or(ApiError::NotFound)?;
+    match conditions.propose(&scope, &id, if_version, Action::Switch(switch)).await? {
+        Outcome::Written(Written { seqs, version, deduped, .. }) => {
+            let seq = seqs.first().copied().unwrap_or(to_seq);
+            Ok(response::json(StatusCode::OK, &Switched { version, seq, changed: !deduped }))
+        }
+        other => Err(ApiError::unexpected(other)),
+    }
+}
+
+pub(crate) fn switch_doc(dialect: Dialect) -> Operation {
+    describe(&format!("switch_{}", dialect.resource()), "Make the branch through a message the transcript")
+        .id()
+        .guarded()
+        .takes(body::<schema::Switch>(), true)
+        .responds(200, "The branch is the transcript.", body::<Switched>())
+        .may_be_trimmed()
+        .fails(&[400, 404, 408, 409, 413, 415])
+}

@@ -1,0 +1,62 @@
+//! The paths that stand for the files of messages: `/v1/conversations/ID/events/SEQ/files/DIGEST`.
+//!
+//! The digest is that of the file's content. So a link never leads to another file, even after the ID of its
+//! conversation was reused.
+
+use std::borrow::Cow;
+
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
+
+use crate::api::access::Signer;
+use crate::conversation::ConversationId;
+use crate::formats::files::{Slot, files, replaced};
+use crate::formats::json::string;
+
+const CONVERSATIONS: &str = "/v1/conversations/";
+const ENCODED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
+/// No link is longer, even with the longest ID and a server's address before it.
+const LINK_BYTES_MAX: usize = 4 << 10;
+
+/// Makes links to the files of one conversation.
+#[derive(Clone, PartialEq, Eq, Hash)]
+pub(crate) struct FileLinks {
+    pub id: ConversationId,
+    pub signer: Option<Signer>,
+}
+
+impl FileLinks {
+    /// A stored message with links instead of its files.
+    pub(crate) fn put_into<'a>(&self, seq: u64, body: &'a str) -> Cow<'a, str> {
+        let link = |file: Slot<'_>| {
+            let id = utf8_percent_encode(self.id.as_str(), ENCODED);
+            let path = format!("{CONVERSATIONS}{id}/events/{seq}/files/{:032x}", file.digest());
+            let query = self.signer.as_ref().map(|signer| signer.query(&path)).unwrap_or_default();
+            (file.at, format!(r#""{path}{query}""#))
+        };
+        replaced(body, files(body).map(link))
+    }
+}
+
+/// The file that a link stands for.
+pub(crate) struct LinkedFile {
+    pub id: ConversationId,
+    pub seq: u64,
+    pub digest: u128,
+}
+
+impl LinkedFile {
+    /// `None` unless the slot has a link. A page may have put the server's address before the path.
+    pub(crate) fn of(slot: &Slot<'_>) -> Option<LinkedFile> {
+        let link = string(Some(slot.json).filter(|json| json.len() <= LINK_BYTES_MAX)?)?;
+        let (_, path) = link.split('?').next()?.rsplit_once(CONVERSATIONS)?;
+        let [id, "events", seq, "files", digest] = path.split('/').collect::<Vec<_>>()[..] else {
+            return None;
+        };
+        let id = ConversationId::parse(&percent_decode_str(id).decode_utf8().ok()?).ok()?;
+        Some(LinkedFile { id, seq: seq.parse().ok()?, digest: parse_digest(digest)? })
+    }
+}
+
+pub(crate) fn parse_digest(text: &str) -> Option<u128> {
+    u128::from_str_radix(text, 16).ok().filter(|_| text.len() == 32)
+}

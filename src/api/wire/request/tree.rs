@@ -1,0 +1,64 @@
+//! The bodies of requests about the versions of messages.
+
+use serde::Deserialize;
+use serde_json::value::RawValue;
+
+use super::{ALONE, if_replying, optional_number, parse_fields};
+use crate::api::error::ApiError;
+use crate::api::wire::shape::{must_be, string};
+use crate::conversation::{IfReplying, Relation, RelationKind};
+
+/// `POST .../switch`.
+pub(crate) struct Switch {
+    pub to_seq: u64,
+    pub if_version: Option<u64>,
+    pub if_replying: Option<IfReplying>,
+}
+
+impl Switch {
+    pub(crate) fn parse(bytes: &[u8]) -> Result<Switch, ApiError> {
+        #[derive(Deserialize)]
+        struct Fields<'a> {
+            #[serde(borrow)]
+            to_seq: Option<&'a RawValue>,
+            if_version: Option<&'a RawValue>,
+            if_replying: Option<&'a RawValue>,
+        }
+        let (fields, _): (Fields<'_>, _) = parse_fields(bytes, ALONE)?;
+        Ok(Switch {
+            to_seq: seq(fields.to_seq, "to_seq")?,
+            if_version: optional_number(fields.if_version, "if_version")?,
+            if_replying: if_replying(fields.if_replying)?,
+        })
+    }
+}
+
+/// `POST .../edits`: a relation, and `if_version`.
+pub(crate) fn relation(bytes: &[u8]) -> Result<(Relation, Option<u64>), ApiError> {
+    #[derive(Deserialize)]
+    struct Fields<'a> {
+        #[serde(borrow)]
+        r#type: Option<&'a RawValue>,
+        from_seq: Option<&'a RawValue>,
+        to_seq: Option<&'a RawValue>,
+        of_seq: Option<&'a RawValue>,
+        if_version: Option<&'a RawValue>,
+    }
+    let (fields, _): (Fields<'_>, _) = parse_fields(bytes, ALONE)?;
+    let name = fields.r#type.and_then(string).unwrap_or_default();
+    let kind = [RelationKind::Copy, RelationKind::Alternative].into_iter().find(|kind| kind.name() == name);
+    let relation = Relation {
+        kind: kind.ok_or_else(|| must_be("type", "copy or alternative"))?,
+        from_seq: seq(fields.from_seq, "from_seq")?,
+        to_seq: seq(fields.to_seq, "to_seq")?,
+        of_seq: seq(fields.of_seq, "of_seq")?,
+    };
+    if !relation.is_valid() {
+        return Err(must_be("from_seq to to_seq", "a range after the events that of_seq begins"));
+    }
+    Ok((relation, optional_number(fields.if_version, "if_version")?))
+}
+
+fn seq(raw: Option<&RawValue>, field: &'static str) -> Result<u64, ApiError> {
+    optional_number(raw, field)?.ok_or_else(|| must_be(field, "a seq"))
+}

@@ -1,0 +1,120 @@
+//! Searches the messages of one conversation, on a node that hosts it.
+//!
+//! A scan puts nothing into the caches, which belong to the chats that are in use. Only some of the cores scan
+//! at a time, and each call reads a limited amount, so searches take turns and appends go on.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use tokio::sync::Semaphore;
+
+use super::events::{PlannedPage, plan};
+use crate::conversation::{ConversationId, Location};
+use crate::formats::search::{TermSet, Terms};
+use crate::shards::blocking::run_blocking;
+use crate::shards::{EventPage, EventsQuery, ReadError, Scan, Search, StoredEvent, Unavailable};
+use crate::store::{GroupStore, Reading};
+
+/// Most events and about the most bytes that one call reads.
+const EVENTS_MAX: usize = 4_096;
+const BYTES_MAX: u64 = 8 << 20;
+/// How many bytes are read at a time: at first, since a common word is found at once, and at most.
+const FIRST_READ_BYTES: u32 = 4 << 10;
+const READ_BYTES_MAX: u32 = 1 << 20;
+
+/// A page with the events that match.
+pub(super) async fn scan(
+    threads: &Arc<Semaphore>,
+    store: &Arc<GroupStore>,
+    id: &ConversationId,
+    query: &EventsQuery,
+    search: &Search,
+) -> Result<Option<EventPage>, ReadError> {
+    let thread = threads.clone().acquire_owned().await.map_err(|_| Unavailable::Stopping)?;
+    let (store, id, limit, search) = (store.clone(), id.clone(), query.limit, search.clone());
+    let query =
+        EventsQuery { skip_rewound: true, limit: EVENTS_MAX, limit_bytes: BYTES_MAX, ..query.clone() };
+    run_blocking(move || {
+        let (_thread, reading) = (thread, store.reading());
+        let planned = store.peek(&id, |c, context| match c.copied_from() {
+            Some(_) => Err(ReadError::from(Unavailable::BeingCopied)),
+            None => Ok(plan(c, &id, context, &query)?),
+        })?;
+        let planned = planned.transpose()?.flatten();
+        planned.map(|planned| keep_matches(&store, &reading, planned, &search, limit)).transpose()
+    })
+    .await
+}
+
+fn keep_matches(
+    store: &GroupStore,
+    reading: &Reading,
+    (mut page, locations): PlannedPage,
+    search: &Search,
+    limit: usize,
+) -> Result<EventPage, ReadError> {
+    let terms =
+        Terms::parse(&search.text).ok_or_else(|| ReadError::Internal("a search has no terms".into()))?;
+    let mut scan = Scan { found: search.found.unwrap_or_default(), ..Scan::default() };
+    let mut bodies =
+        Bodies { store, reading, locations: &locations, read: Vec::new(), bytes: FIRST_READ_BYTES };
+    let (mut events, mut most_terms) = (std::mem::take(&mut page.events).into_iter(), 0);
+    while let (Some(event), Some(body)) = (events.next(), bodies.next()?) {
+        scan.last_seq = Some(event.seq);
+        scan.bytes += body.len() as u64;
+        scan.has_skipped_trimmed |= body.is_empty();
+        let is_wanted = |has: TermSet| match search.found {
+            Some(_) => has & !scan.found != 0 || has.count_ones() > most_terms,
+            None => has == terms.all(),
+        };
+        let text = std::str::from_utf8(&body).unwrap_or_default();
+        let Some(found) = terms.in_message(text, search.view, search.in_all, is_wanted) else { continue };
+        scan.found |= found.terms;
+        let event = StoredEvent { hit: Some(found.snippet), ..event };
+        if search.found.is_none() {
+            // A slice would keep all that was read with it.
+            page.events.push(StoredEvent { body: Bytes::copy_from_slice(&body), ..event });
+        } else if found.terms.count_ones() > most_terms {
+            (page.events, most_terms) = (vec![event], found.terms.count_ones());
+        }
+        if search.found.map_or(page.events.len() == limit, |_| scan.found == terms.all()) {
+            break;
+        }
+    }
+    Ok(EventPage { has_more: page.has_more || events.len() > 0, scan: Some(scan), ..page })
+}
+
+/// Reads the bodies of a page in turn, in batches that grow.
+struct Bodies<'a> {
+    store: &'a GroupStore,
+    reading: &'a Reading,
+    /// Of those that are not read yet.
+    locations: &'a [Location],
+    /// The next one is last.
+    read: Vec<Bytes>,
+    bytes: u32,
+}
+
+impl Bodies<'_> {
+    /// The body of a trimmed message is empty.
+    fn next(&mut self) -> Result<Option<Bytes>, ReadError> {
+        if let (true, Some(first)) = (self.read.is_empty(), self.locations.first()) {
+            let mut bytes = 0;
+            let fits = |at: &&Location| {
+                bytes += u64::from(at.len);
+                at.is_local() == first.is_local() && bytes <= self.bytes.into()
+            };
+            let batch;
+            (batch, self.locations) =
+                self.locations.split_at(self.locations.iter().take_while(fits).count().max(1));
+            self.bytes = READ_BYTES_MAX.min(self.bytes * 8);
+            // In this order, the neighbours of a scan from the newest message are read with one call.
+            let batch: Vec<Location> = batch.iter().rev().copied().collect();
+            self.read = match first.is_local() {
+                true => self.store.scanned_bodies(self.reading, &batch)?,
+                false => vec![Bytes::new(); batch.len()],
+            };
+        }
+        Ok(self.read.pop())
+    }
+}

@@ -1,0 +1,164 @@
+//! Searches a list of conversations: lists them, and has each [scanned](super::scan) where it is hosted.
+//!
+//! A conversation matches if each term occurs in its transcript or its metadata. A page ends when it is full
+//! or has used up its budget, which may be inside a conversation.
+
+use futures_util::{StreamExt, stream};
+
+use crate::conversation::{ConversationId, Description};
+use crate::formats::search::{Snippet, TermSet, Terms};
+use crate::shards::{
+    Consistency, EventPage, EventsQuery, ListPage, ListPosition, ListQuery, ReadError, ReadOptions, Search,
+    Shards,
+};
+
+/// About how many bytes one page scans. Looking at a conversation and listing more of them count as the next
+/// two amounts.
+const PAGE_BYTES: u64 = 128 << 20;
+const CONVERSATION_BYTES: u64 = 16 << 10;
+const LISTING_BYTES: u64 = 1 << 20;
+/// Most scans of one conversation for one page.
+const SCANS_MAX: usize = 4;
+/// How many conversations are listed at a time: at first, since a common word is in all of them, and later.
+const FIRST_LISTED_MIN: usize = 32;
+const LISTED: usize = 1_000;
+/// How many conversations are scanned at a time, so that waits for other nodes overlap.
+const CONCURRENT: usize = 4;
+
+/// Asks for the conversations of a listing that match.
+#[derive(Debug, Clone)]
+pub struct SearchQuery {
+    pub list: ListQuery,
+    pub search: Search,
+    /// The keys of the metadata to search. `None` for all.
+    pub metadata_keys: Option<Vec<String>>,
+    pub resume: Option<Resume>,
+}
+
+/// Where the page before stopped inside a conversation.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Resume {
+    /// Identifies the conversation, since another one may have taken its position.
+    pub conversation: u64,
+    /// The events from this one on were scanned.
+    pub seq: u64,
+    pub found: TermSet,
+}
+
+#[derive(Debug, Default)]
+pub struct SearchPage {
+    pub hits: Vec<(ConversationId, Description, Hit)>,
+    /// Where the next page begins: after this position, or at the beginning. `None` if there is no more.
+    pub next: Option<(Option<ListPosition>, Option<Resume>)>,
+    pub has_skipped_trimmed: bool,
+}
+
+/// The best match of a conversation.
+#[derive(Debug)]
+pub enum Hit {
+    Event(u64, Snippet),
+    /// In the value of this key.
+    Metadata(String, Snippet),
+}
+
+#[derive(Default)]
+struct Searched {
+    hit: Option<Hit>,
+    /// Set if it is not decided yet.
+    resume: Option<Resume>,
+    bytes: u64,
+    has_skipped_trimmed: bool,
+}
+
+impl Shards {
+    pub async fn search(&self, query: &SearchQuery) -> Result<SearchPage, ReadError> {
+        self.check_knows_trees()?;
+        let terms = Terms::parse(&query.search.text);
+        let terms = terms.ok_or_else(|| ReadError::Internal("a search has no terms".into()))?;
+        let mut list = ListQuery { limit: query.list.limit.max(FIRST_LISTED_MIN), ..query.list.clone() };
+        let (mut page, mut bytes) = (SearchPage::default(), 0);
+        while bytes < PAGE_BYTES {
+            let ListPage { conversations, next_cursor, order } = self.list(list.clone()).await?;
+            (list.limit, bytes) = (LISTED, bytes + LISTING_BYTES);
+            let mut left = conversations.len();
+            let search = |(id, description)| self.search_one(query, &terms, id, description);
+            let mut results = stream::iter(conversations).map(search).buffered(CONCURRENT);
+            while let Some(result) = results.next().await {
+                let (id, description, searched) = result?;
+                page.has_skipped_trimmed |= searched.has_skipped_trimmed;
+                if searched.resume.is_some() {
+                    return Ok(SearchPage { next: Some((list.cursor, searched.resume)), ..page });
+                }
+                list.cursor = Some(order.position_of(&id, &description));
+                page.hits.extend(searched.hit.map(|hit| (id, description, hit)));
+                (left, bytes) = (left - 1, bytes + searched.bytes + CONVERSATION_BYTES);
+                if page.hits.len() == query.list.limit || bytes >= PAGE_BYTES {
+                    let next = (left > 0 || next_cursor.is_some()).then_some((list.cursor, None));
+                    return Ok(SearchPage { next, ..page });
+                }
+            }
+            let Some(cursor) = next_cursor else { return Ok(page) };
+            list.cursor = Some(cursor);
+        }
+        Ok(SearchPage { next: Some((list.cursor, None)), ..page })
+    }
+
+    async fn search_one(
+        &self,
+        query: &SearchQuery,
+        terms: &Terms,
+        id: ConversationId,
+        description: Description,
+    ) -> Result<(ConversationId, Description, Searched), ReadError> {
+        let conversation =
+            xxhash_rust::xxh3::xxh3_64_with_seed(id.as_str().as_bytes(), description.updated_at_ms);
+        let resume = query.resume.filter(|resume| resume.conversation == conversation);
+        let mut at = resume.unwrap_or(Resume { conversation, seq: u64::MAX, found: 0 });
+        let mut searched = Searched::default();
+        for scans in 0.. {
+            if scans == SCANS_MAX {
+                return Ok((id, description, Searched { resume: Some(at), ..searched }));
+            }
+            let search = Some(Box::new(Search { found: Some(at.found), ..query.search.clone() }));
+            let events =
+                EventsQuery { cursor: Some(at.seq), descending: true, search, ..EventsQuery::default() };
+            let Some(EventPage { mut events, has_more, scan: Some(scan), .. }) =
+                self.scan_as_listed(&id, &description, events).await?
+            else {
+                return Ok((id, description, Searched::default()));
+            };
+            searched.bytes += scan.bytes;
+            searched.has_skipped_trimmed |= scan.has_skipped_trimmed;
+            searched.hit =
+                events.pop().and_then(|event| Some(Hit::Event(event.seq, event.hit?))).or(searched.hit);
+            at = Resume { seq: scan.last_seq.unwrap_or(0), found: scan.found, ..at };
+            if !has_more || at.found == terms.all() {
+                break;
+            }
+        }
+        let metadata = std::str::from_utf8(&description.metadata).unwrap_or_default();
+        if let Some((key, found)) = terms.in_metadata(metadata, query.metadata_keys.as_deref()) {
+            at.found |= found.terms;
+            searched.hit.get_or_insert(Hit::Metadata(key, found.snippet));
+        }
+        searched.hit.take_if(|_| at.found != terms.all());
+        Ok((id, description, searched))
+    }
+
+    /// Reads a state that is at least as new as the listing. Nearly always the first one is, and waiting for a
+    /// version would cache the record.
+    async fn scan_as_listed(
+        &self,
+        id: &ConversationId,
+        listed: &Description,
+        query: EventsQuery,
+    ) -> Result<Option<EventPage>, ReadError> {
+        let mut options = ReadOptions { consistency: Consistency::Local, min_version: None };
+        let mut page = self.events(id, query.clone(), options).await?;
+        if page.as_ref().is_none_or(|page| page.version < listed.version) {
+            options.min_version = Some(listed.version);
+            page = self.events(id, query, options).await?;
+        }
+        Ok(page.filter(|page| page.first_version == listed.first_version))
+    }
+}
