@@ -13,7 +13,7 @@ from ._client import AsyncFastpaca
 from ._conversation import AsyncConversation, Summarise
 from ._http import ATTEMPTS_MAX, SILENCE_MAX, Refused, Unreachable, pause
 from ._reply import AsyncReply
-from ._types import Appended, Base, Format, Json, Outcome, Settings, Synced
+from ._types import Appended, Base, Format, FoundConversations, FoundEvents, Json, Outcome, Settings, Synced
 
 __all__ = [
     "ATTEMPTS_MAX",
@@ -26,6 +26,8 @@ __all__ = [
     "Conversation",
     "Fastpaca",
     "Format",
+    "FoundConversations",
+    "FoundEvents",
     "Json",
     "Outcome",
     "Refused",

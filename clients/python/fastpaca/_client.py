@@ -4,17 +4,20 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import time
 import uuid
-from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping, Sequence
+from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
 from contextlib import aclosing
 from typing import TYPE_CHECKING, Any, Literal, TypeVar, cast, overload
+from urllib.parse import parse_qsl
 
 import httpx2
 
 from . import _server, _tokens
 from ._conversation import AsyncConversation, Summarise
 from ._http import ATTEMPTS_MAX, Http, Refused, node_urls, path, pause, present
+from ._pages import full_page, list_query
 from ._runtime import Runtime, Tasks
 from ._types import (
     AnthropicRequest,
@@ -24,6 +27,7 @@ from ._types import (
     EventsQuery,
     FollowQuery,
     Format,
+    FoundConversations,
     Json,
     ListQuery,
     PutOptions,
@@ -39,6 +43,8 @@ if TYPE_CHECKING:
     from typing_extensions import Unpack
 
 Self = TypeVar("Self", bound="Client")
+
+LINK = re.compile(r"[^?]*(?P<path>/v1/conversations/[^/?]+/events/\d+/files/[\w-]+)(\?(?P<query>.*))?")
 
 
 class Client:
@@ -133,15 +139,21 @@ class Client:
         stop: bool = False,
         seconds: int = 600,
         follow_seconds: int | None = None,
+        at_version: int | None = None,
     ) -> str:
-        """Signs a token that lets a browser read one conversation, or all with a prefix. Sends nothing."""
+        """Signs a token that lets a browser read one conversation, or all with a prefix. Sends nothing.
+
+        With `at_version`, it is a share token, which reads only the transcript as it stood at that version.
+        """
         if not (self.key and self.key_name):
             raise ValueError("tokens are signed with a named key: pass its secret as `key`, and its `key_name`")
         if (conversation is None) == (prefix is None):
             raise ValueError("a token needs either `conversation` or `prefix`")
+        if at_version is not None and conversation is None:
+            raise ValueError("a share token needs `conversation`")
         now = int(time.time())
         claims = present(
-            aud="fastpaca",
+            aud="fastpaca" if at_version is None else "fastpaca-share",
             sub=str(user),
             exp=now + seconds,
             conversation=conversation,
@@ -150,8 +162,13 @@ class Client:
             metadata=[metadata] if isinstance(metadata, str) else list(metadata),
             stop=stop,
             follow_until=None if follow_seconds is None else now + follow_seconds,
+            at_version=at_version,
         )
         return _tokens.sign(claims, self.key_name, self.key)
+
+    def file_url(self, link: str) -> str:
+        """The absolute URL of a link from `media="link"`. Any other URL, such as a `data:` URL, stays as it is."""
+        return self.url + link if link.startswith("/v1/") else link
 
 
 class AsyncFastpaca(Client):
@@ -189,19 +206,24 @@ class AsyncFastpaca(Client):
         return AsyncConversation(self, id, format, summarise, settings)
 
     async def conversations(
-        self, /, *, metadata: Mapping[str, Any] | None = None, **options: Unpack[ListQuery]
+        self, /, *, q: str | None = None, **options: Unpack[ListQuery]
     ) -> AsyncGenerator[Json, None]:
-        """All conversations that match `metadata`, `prefix` and `status`. `order="updated"` starts with the newest."""
-        query: Json = dict(options)
-        for name, value in (metadata or {}).items():
-            query[f"metadata.{name}"] = value if isinstance(value, str) else json.dumps(value, separators=(",", ":"))
+        """All conversations that match the filters, such as `metadata`. `order="updated"` starts with the newest."""
+        query = list_query(options)
         while True:
-            page = await self._http.json("GET", "/v1/conversations", **query)
+            page = await self._http.json("GET", "/v1/conversations", q=q, **query)
+            if page.get("trimmed"):
+                self._http.warn_once("trimmed", "Some archived messages were not searched. search() reports this.")
             for conversation in page["conversations"]:
                 yield conversation
             if page["next_cursor"] is None:
                 return
             query["cursor"] = page["next_cursor"]
+
+    async def search(self, /, q: str, **options: Unpack[ListQuery]) -> FoundConversations:
+        """The newest `limit` conversations, or 20, that match `q` and the filters. Each has a `hit`."""
+        query = list_query(options) | {"q": q}
+        return cast(FoundConversations, await full_page(self._http, "/v1/conversations", "conversations", query))
 
     async def put(self, /, conversation: str, **settings: Unpack[PutOptions]) -> Json:
         """Creates a conversation, or changes its settings."""
@@ -251,6 +273,16 @@ class AsyncFastpaca(Client):
             # The cursor replaces the bound at which the reading began.
             start = "to_seq" if query.get("order") == "desc" else "from_seq"
             query |= {"cursor": page["next_cursor"], start: None, "after": None}
+
+    async def download(self, link: str) -> bytes:
+        """The file of a link from `media="link"`, or of its `file_url`."""
+        # Messages may contain any URL, and the key must not follow one.
+        if not (found := LINK.fullmatch(link)):
+            raise ValueError(f"{link!r:.80} is not a link to a file in Fastpaca")
+        # A key outlasts the link's signature.
+        query = {} if self.key else dict(parse_qsl(found["query"] or ""))
+        content: bytes = (await self._http.exchange("GET", found["path"], None, query, is_file=True))[0]
+        return content
 
     async def window(self, /, conversation: str, **query: Unpack[WindowQuery]) -> Json:
         """The messages that fit the budget. With `format`, its `request` is the next request for that provider."""

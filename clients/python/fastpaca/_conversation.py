@@ -10,7 +10,8 @@ from typing import TYPE_CHECKING, Any, Generic, Literal, cast
 
 from ._formats import encode, sdk_arguments
 from ._history import History
-from ._http import ATTEMPTS_MAX, Refused, Unreachable, log, path
+from ._http import ATTEMPTS_MAX, Refused, Unreachable, log, path, present
+from ._pages import full_page
 from ._reply import AsyncReply
 from ._types import (
     Appended,
@@ -19,12 +20,16 @@ from ._types import (
     EventsQuery,
     FollowQuery,
     Format,
+    FoundEvents,
     Json,
     Limits,
+    Media,
     Outcome,
     ReplyOptions,
     RewindOptions,
+    SearchQuery,
     Settings,
+    SwitchOptions,
     Synced,
     SyncOptions,
     TokenOptions,
@@ -152,7 +157,7 @@ class AsyncConversation(Generic[Request]):
                 self._http.warn_once(names, f"{self.id!r} exists with another {names} than was given. {advice}")
 
     async def note(self, /, name: str, data: Any, **options: Unpack[AppendOptions]) -> Appended:
-        """Appends data that no model sees, such as a rating, as a part of type `data-NAME`."""
+        """Appends data that no model sees, such as a handover, as a part of type `data-NAME`."""
         event = {"role": "assistant", "parts": [{"type": f"data-{name}", "data": data}]}
         options["format"] = None
         return await self.append(event, **options)
@@ -178,16 +183,16 @@ class AsyncConversation(Generic[Request]):
                 contextvars.Context().run(self._http.runtime.spawn, self._summarise_in_background())
         return window
 
-    async def messages(self) -> list[Json]:
+    async def messages(self, *, media: Media | None = None) -> list[Json]:
         """The whole transcript in the conversation's format, without notes and rewound or redacted messages."""
-        return await self._messages(1, None)
+        return await self._messages(1, None, media)
 
-    async def _messages(self, from_seq: int, to_seq: int | None) -> list[Json]:
-        events = [event async for event in self.events(from_seq, to_seq, format=self.format, include_taken_back=False)]
-        events = [event for event in events if not is_note(event.get("message", event))]
+    async def _messages(self, from_seq: int, to_seq: int | None, media: Media | None = None) -> list[Json]:
+        read = self.events(from_seq, to_seq, format=self.format, include_taken_back=False, media=media)
+        events = [event async for event in read if not is_note(event.get("message", event))]
         if self.format is None or not any("format" in event for event in events):
             return [event.get("message", event) if self.format else event for event in events]
-        # Some were appended in another format.
+        # Some were appended in another format. A translation has its files inline.
         query = {"format": self.format, "from_seq": from_seq, "to_seq": events[-1]["seq"]}
         request = (await self._http.json("GET", path(self.id, "transcript"), **query))["request"]
         return cast(list[Json], next(request[name] for name in ("messages", "input", "contents") if name in request))
@@ -204,6 +209,10 @@ class AsyncConversation(Generic[Request]):
         except Refused as rejection:
             if rejection.code != "not_found" or not is_empty or "after" in query:
                 raise
+
+    async def search(self, /, q: str, **query: Unpack[SearchQuery]) -> FoundEvents:
+        """The newest `limit` messages, or 20, that have every term of `q`. Each has a `hit`."""
+        return cast(FoundEvents, await full_page(self._http, path(self.id, "events"), "events", {**query, "q": q}))
 
     async def follow(
         self, /, cursor: int | None = None, *, pings: bool = True, **query: Unpack[FollowQuery]
@@ -274,6 +283,10 @@ class AsyncConversation(Generic[Request]):
         options.setdefault("format", self.format)
         return await self._client.rewind(self.id, to_seq, **options)
 
+    async def switch(self, /, to_seq: int, **options: Unpack[SwitchOptions]) -> Json:
+        """Makes the branch through this event the transcript. `events(versions=True)` lists the alternatives."""
+        return await self._http.json("POST", path(self.id, "switch"), present(to_seq=to_seq, **options))
+
     async def fork(self, id: str, at_seq: int | None = None) -> AsyncConversation[Request]:
         """Creates the conversation `id` from the first `at_seq` events of this one, or from all."""
         at_seq = (await self.get())["last_seq"] if at_seq is None else at_seq
@@ -296,6 +309,10 @@ class AsyncConversation(Generic[Request]):
             await self._http.exchange("PUT", path(self.id), dict(settings), {}, {"if-match": "*"})
         if metadata:
             await self._http.json("PATCH", path(self.id, "metadata"), {"metadata": metadata}, touch=touch and None)
+
+    async def patch_event(self, event: int | str, keys: Mapping[str, Any]) -> Json:
+        """Merges keys into the metadata of one message, given its seq or its ID. `None` removes a key."""
+        return await self._http.json("PATCH", path(self.id, "events", event, "metadata"), {"metadata": keys})
 
     async def redact(self, event: int | str) -> Json:
         """Redacts one message, given its seq or its ID."""

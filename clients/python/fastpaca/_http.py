@@ -81,7 +81,8 @@ class Http:
 
     async def json(self, method: str, path: str, body: Json | bytes | None = None, **query: Any) -> Json:
         """The response's body, which is empty for `204`."""
-        return (await self.exchange(method, path, body, query))[0]
+        response: Json = (await self.exchange(method, path, body, query))[0]
+        return response
 
     async def exchange(
         self,
@@ -93,7 +94,8 @@ class Http:
         *,
         timeout: float | None = None,
         patience: float = 0,
-    ) -> tuple[Json, int]:
+        is_file: bool = False,
+    ) -> tuple[Any, int]:
         """The response's body, and the number of attempts that it took. Retries for at least `patience` seconds."""
         content = encode(body) if isinstance(body, dict) else body
         headers = {"content-type": "application/json", **(headers or {})}
@@ -105,7 +107,7 @@ class Http:
             rounds, tried = divmod(attempt, len(self.urls))
             try:
                 response = await self._open(method, url + path, query, headers, timeout, content)
-                return await self._read(response), attempt
+                return await (self._content if is_file else self._read)(response), attempt
             except (Refused, httpx2.TransportError) as error:
                 if isinstance(error, Refused) and not error.may_pass():
                     raise
@@ -175,8 +177,11 @@ class Http:
             raise Refused(response.status_code, await self._read(response), float(wait) if wait.isdecimal() else 0)
         return response
 
+    async def _content(self, response: httpx2.Response) -> bytes:
+        return b"".join([piece async for piece in self.runtime.body(response)])
+
     async def _read(self, response: httpx2.Response) -> Json:
-        content = b"".join([piece async for piece in self.runtime.body(response)])
+        content = await self._content(response)
         try:
             body = json.loads(content or b"{}")
         except ValueError:

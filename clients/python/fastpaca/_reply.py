@@ -256,7 +256,7 @@ class AsyncReply:
         idle = self._options.get("idle_seconds") or IDLE_SECONDS
         url, timeout = self._path(action) if action else self._path(), min(self._http.timeout, idle / 3)
         sent = self._http.exchange(method, url, body, query, timeout=timeout, patience=idle + RESTART_SECONDS)
-        return (await sent)[0]
+        return cast(Json, (await sent)[0])
 
     async def _begin(self, **options: Any) -> None:
         body = present(format=self._format, **{**self._options, **options})

@@ -9,6 +9,7 @@ from typing import Any, Literal, TypedDict
 Json = dict[str, Any]
 Format = Literal["openai-chat", "openai-responses", "anthropic", "gemini", "bedrock", "ai-sdk"]
 IfReplying = Literal["reject", "stop", "proceed"]
+Media = Literal["inline", "link"]
 
 
 class Limits(TypedDict, total=False):
@@ -70,6 +71,11 @@ class RewindOptions(CommonWriteOptions, Conditions, total=False):
     pass
 
 
+class SwitchOptions(TypedDict, total=False):
+    if_version: int | None
+    if_replying: Literal["reject", "stop"] | None
+
+
 class ReplyOptions(TypedDict, total=False):
     metadata: Mapping[str, Any] | None
     estimator: str | None
@@ -96,21 +102,32 @@ class WindowQuery(Freshness, total=False):
     names: bool
 
 
-class EventsQuery(Freshness, total=False):
+class PageQuery(Freshness, total=False):
     format: Format | None
     order: Literal["asc", "desc"]
     cursor: int | None
+    limit: int | None
+    versions: bool
+    branch: int | None
+    media: Media | None
+
+
+class EventsQuery(PageQuery, total=False):
     after: str | None
     id: str | None
     include_taken_back: bool
-    limit: int | None
     wait: int | None
+
+
+class SearchQuery(PageQuery, total=False):
+    q_in: Literal["text", "all"]
 
 
 class FollowQuery(TypedDict, total=False):
     replies: bool
     includeEvents: bool
     format: Format | None
+    media: Media | None
 
 
 class ListQuery(Freshness, total=False):
@@ -119,6 +136,9 @@ class ListQuery(Freshness, total=False):
     status: Literal["active", "tombstoned"] | None
     limit: int | None
     cursor: str | None
+    metadata: Mapping[str, Any] | None
+    not_metadata: Mapping[str, Any] | None
+    q_in: Literal["text", "all"]
 
 
 class TokenOptions(TypedDict, total=False):
@@ -127,6 +147,23 @@ class TokenOptions(TypedDict, total=False):
     stop: bool
     seconds: int
     follow_seconds: int | None
+    at_version: int | None
+
+
+class FoundConversations(TypedDict):
+    """`next_cursor` is `None` if there are no more. `trimmed` says that archived messages were not searched."""
+
+    conversations: list[Json]
+    next_cursor: str | None
+    trimmed: bool
+
+
+class FoundEvents(TypedDict):
+    """Like `FoundConversations`, for the messages of one."""
+
+    events: list[Json]
+    next_cursor: int | None
+    trimmed: bool
 
 
 class Appended(TypedDict, total=False):

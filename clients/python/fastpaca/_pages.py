@@ -1,0 +1,36 @@
+"""Reads the pages of a listing or a log. Any page may be short or empty, although more follow."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Mapping
+from typing import Any
+
+from ._http import Http
+from ._types import Json
+
+RESULTS_DEFAULT = 20
+PAGE_MAX = 1_000
+
+
+def list_query(options: Mapping[str, Any]) -> Json:
+    """The parameters of a listing, with one for each key of a metadata filter."""
+    query = dict(options)
+    for option, prefix in (("metadata", "metadata"), ("not_metadata", "not.metadata")):
+        for name, value in (query.pop(option, None) or {}).items():
+            query[f"{prefix}.{name}"] = value if isinstance(value, str) else json.dumps(value, separators=(",", ":"))
+    return query
+
+
+async def full_page(http: Http, path: str, field: str, query: Json) -> Json:
+    """Joins pages until their `field` has `limit` results, or there are no more."""
+    limit, cursor = query.get("limit") or RESULTS_DEFAULT, query.get("cursor")
+    results: list[Json] = []
+    trimmed = False
+    while True:
+        page = await http.json("GET", path, **query | {"limit": min(limit - len(results), PAGE_MAX), "cursor": cursor})
+        results += page[field]
+        trimmed |= page.get("trimmed", False)
+        cursor = page["next_cursor"] if page.get("has_more", True) else None
+        if cursor is None or len(results) >= limit:
+            return {field: results, "next_cursor": cursor, "trimmed": trimmed}
