@@ -18,6 +18,7 @@ from agents.run import CallModelData, ModelInputData
 from . import _agents_items as convert
 from ._adapters import check_budget
 from ._agents_items import fingerprint, identity, is_result
+from ._links import inline_files
 from ._types import Json
 
 if TYPE_CHECKING:
@@ -54,6 +55,7 @@ class Input:
         """The input of a run. The SDK stores those of its items that are not from `history`."""
         self._has_history, self._identities = True, {}
         stored = list(history)
+        await self._session._store.run(inline_files(self._chat._http, new))
         if self._combine is not None:
             combined: list[Json] = await resolved(self._combine(history, new))
         else:
@@ -74,7 +76,7 @@ class Input:
     async def _awaits_model(self, last: Json) -> bool:
         # An agent that is a tool inherits this callback, and may have another session.
         return any(
-            event["metadata"] == AWAITS_MODEL and convert.to_item(event, {}) == last
+            AWAITS_MODEL.items() <= event["metadata"].items() and convert.to_item(event, {}) == last
             for event in await convert.newest(self._chat, 1)
         )
 

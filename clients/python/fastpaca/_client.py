@@ -4,17 +4,15 @@ from __future__ import annotations
 
 import json
 import os
-import re
 import time
 import uuid
 from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
 from contextlib import aclosing
 from typing import TYPE_CHECKING, Any, Literal, TypeVar, cast, overload
-from urllib.parse import parse_qsl
 
 import httpx2
 
-from . import _server, _tokens
+from . import _links, _server, _tokens
 from ._conversation import AsyncConversation, Summarise
 from ._http import ATTEMPTS_MAX, Http, Refused, node_urls, path, pause, present
 from ._pages import full_page, list_query
@@ -43,8 +41,6 @@ if TYPE_CHECKING:
     from typing_extensions import Unpack
 
 Self = TypeVar("Self", bound="Client")
-
-LINK = re.compile(r"[^?]*(?P<path>/v1/conversations/[^/?]+/events/\d+/files/[\w-]+)(\?(?P<query>.*))?")
 
 
 class Client:
@@ -276,13 +272,7 @@ class AsyncFastpaca(Client):
 
     async def download(self, link: str) -> bytes:
         """The file of a link from `media="link"`, or of its `file_url`."""
-        # Messages may contain any URL, and the key must not follow one.
-        if not (found := LINK.fullmatch(link)):
-            raise ValueError(f"{link!r:.80} is not a link to a file in Fastpaca")
-        # A key outlasts the link's signature.
-        query = {} if self.key else dict(parse_qsl(found["query"] or ""))
-        content: bytes = (await self._http.exchange("GET", found["path"], None, query, is_file=True))[0]
-        return content
+        return (await _links.download(self._http, link))[0]
 
     async def window(self, /, conversation: str, **query: Unpack[WindowQuery]) -> Json:
         """The messages that fit the budget. With `format`, its `request` is the next request for that provider."""

@@ -107,7 +107,7 @@ class Http:
             rounds, tried = divmod(attempt, len(self.urls))
             try:
                 response = await self._open(method, url + path, query, headers, timeout, content)
-                return await (self._content if is_file else self._read)(response), attempt
+                return await (self._file if is_file else self._read)(response), attempt
             except (Refused, httpx2.TransportError) as error:
                 if isinstance(error, Refused) and not error.may_pass():
                     raise
@@ -177,11 +177,13 @@ class Http:
             raise Refused(response.status_code, await self._read(response), float(wait) if wait.isdecimal() else 0)
         return response
 
-    async def _content(self, response: httpx2.Response) -> bytes:
-        return b"".join([piece async for piece in self.runtime.body(response)])
+    async def _file(self, response: httpx2.Response) -> tuple[bytes, str]:
+        """The body and its media type."""
+        content = b"".join([piece async for piece in self.runtime.body(response)])
+        return content, response.headers.get("content-type", "").partition(";")[0]
 
     async def _read(self, response: httpx2.Response) -> Json:
-        content = await self._content(response)
+        content, _ = await self._file(response)
         try:
             body = json.loads(content or b"{}")
         except ValueError:

@@ -19,6 +19,7 @@ from . import _adapters as shared
 from ._conversation import AsyncConversation, is_note
 from ._http import ATTEMPTS_MAX, Refused
 from ._langchain_messages import FRAMEWORK, MARK, is_instruction, jsonable, role_of, to_event, to_parts
+from ._links import inline_files
 from ._reply import AsyncReply
 from ._run import Run
 from ._types import Json
@@ -66,6 +67,7 @@ class Step(Run):
     async def save(self, *, is_end: bool = False) -> None:
         """Makes the log end like the graph's messages. Repeating it does nothing."""
         await self.check()
+        await inline_files(self.chat._http, [m.content for m in self.messages if role_of(m) == "user"])
         replied = max((at + 1 for at, message in enumerate(self.messages) if role_of(message) != "user"), default=0)
         has_history = any(role_of(message) == "assistant" for message in self.messages)
         if self._needs_turn():
@@ -214,7 +216,8 @@ class Step(Run):
 
     def _first_edited(self, log: list[Json]) -> Json | None:
         by_id = {message.id: message for message in self.messages if message.id}
-        return next((e for e in log if e.get("id") in by_id and is_edited(e, by_id[e["id"]])), None)
+        edited = (e for e in log if e.get("id") in by_id and is_edited(e, by_id[e["id"]]))
+        return next((event for event in edited if not is_switched_from(by_id[event["id"]], event, log)), None)
 
     def _first_dropped(self, log: list[Json]) -> Json | None:
         """The first event that the graph lacks because it has gone back to an earlier state."""
@@ -227,6 +230,8 @@ class Step(Run):
         in_common = [event["seq"] for event in standing if event.get("id") in ids]
         after = max([*in_common, min(shared_seqs, default=0), self._mark.get("seq", 0) if log[0] in standing else 0])
         later = [event for event in standing if event["seq"] > after]
+        if later and not self._replaces(later[0], log):
+            later = list(itertools.dropwhile(is_copy, later))
         own = [event for event in later if FRAMEWORK in event["metadata"]]
         if any(map(ends_turn, own)) or (own and not any(map(is_tool_use, own))):
             return own[0]
@@ -238,11 +243,21 @@ class Step(Run):
         is_resumed = "interrupted" in texts[0]["metadata"] if last.id in self.known else role_of(last) != "user"
         return texts[0] if is_resumed else None
 
+    def _replaces(self, event: Json, log: list[Json]) -> bool:
+        """Whether the graph regenerates or edits the first event that it lacks, as opposed to missing a switch."""
+        earlier = {e.get("id") for e in log if e["seq"] < event["seq"] and not e.get("taken_back")}
+        rest = self._after(earlier)
+        return not rest or (event["role"] == "user" and all(e.get("id") != rest[0].id for e in log))
+
+    def _after(self, ids: set[str | None]) -> list[BaseMessage]:
+        """The graph's messages after the last that has one of these IDs."""
+        return self.messages[max((at + 1 for at, m in enumerate(self.messages) if m.id in ids), default=0) :]
+
     async def _go_back(self) -> bool:
         """Rewinds what the graph has undone, and appends its own version. Returns whether the log may have changed."""
         for attempt in range(1, ATTEMPTS_MAX + 1):
             version = await self._version()
-            log = [event async for event in self.chat.events()]
+            log = [event async for event in self.chat.events(versions=True)]
             dropped = self._first_dropped(log)
             if not (undone := self._first_edited(log) or dropped):
                 return attempt > 1
@@ -255,10 +270,10 @@ class Step(Run):
                 return False
             kept = [event for event in log if event["seq"] < undone["seq"] and not event.get("taken_back")]
             kept_ids, redacted = {event.get("id") for event in kept}, {e.get("id") for e in log if e.get("erased")}
-            start = max((at + 1 for at, message in enumerate(self.messages) if message.id in kept_ids), default=0)
-            # Rewound messages return only if the graph has changed to their branch.
-            again = [m for m in self.messages[start:] if m.id in newest and m.id not in redacted]
-            again = [message for message in again if dropped or not newest[message.id].get("taken_back")]
+            # Rewound messages return only if the graph has changed to their branch, and no switch has replaced them.
+            is_switched = kept and is_copy(kept[-1]) and all(m.id != kept[-1].get("id") for m in self.messages)
+            again = [m for m in self._after(kept_ids) if m.id in newest and m.id not in redacted]
+            again = [m for m in again if (dropped and not is_switched) or not newest[m.id].get("taken_back")]
             to_seq = kept[-1]["seq"] if kept else 0
             try:
                 if again:
@@ -298,6 +313,17 @@ def digest(messages: Sequence[BaseMessage]) -> str:
 def is_edited(event: Json, message: BaseMessage) -> bool:
     kept = event["metadata"].get(FRAMEWORK)
     return bool(kept) and not event.get("taken_back") and kept["digest"] != shared.digest(to_parts(message))
+
+
+def is_copy(event: Json) -> bool:
+    """Whether a switch has appended it. Only a read with `versions` tells."""
+    return "copy_of" in event
+
+
+def is_switched_from(message: BaseMessage, event: Json, log: list[Json]) -> bool:
+    """Whether the message is an earlier edit, which a switch has replaced by this event."""
+    saves = (e["metadata"].get(FRAMEWORK, {}) for e in log if e.get("id") == message.id)
+    return is_copy(event) and any(save.get("digest") == shared.digest(to_parts(message)) for save in saves)
 
 
 def is_marked(event: Json, mark: Mark) -> bool:

@@ -49,6 +49,7 @@ from typing_extensions import Unpack
 from . import AsyncFastpaca, AsyncReply, Fastpaca, Reply, Summarise
 from . import _adapters as shared
 from ._http import log
+from ._links import linked_file
 from ._pydantic_messages import storable, to_messages
 from ._pydantic_run import Recorder
 from ._pydantic_turn import since
@@ -262,6 +263,10 @@ class RunHistory(AbstractCapability[Any]):
         await self._do(self._recorder.open(list(ctx.messages), node.user_prompt is not None, answers is not None))
         turn = self._recorder.turn
         ctx.messages[:] = turn.history
+        for part in (part for message in turn.history for part in message.parts if isinstance(part, m.UserPromptPart)):
+            part.content = await self._with_files(part.content)
+        if node.user_prompt is not None:
+            node.user_prompt = await self._with_files(node.user_prompt)
         if turn.history and not has_history and ctx.agent is not None:
             # Pydantic AI adds system prompts only to an empty history.
             ctx.messages.insert(0, m.ModelRequest(await ctx.agent.system_prompt_parts(deps=ctx.deps, usage=ctx.usage)))
@@ -341,6 +346,15 @@ class RunHistory(AbstractCapability[Any]):
         if not isinstance(result, ToolDenied):
             await self._do(self._recorder.after_tool(call, result, has_processors(ctx)))
         return result
+
+    async def _with_files(self, prompt: str | Sequence[m.UserContent]) -> str | Sequence[m.UserContent]:
+        """Replaces Fastpaca's links by their files, which a model can read and a retry can compare with the log."""
+        store, content = self._history._store, [] if isinstance(prompt, str) else list(prompt)
+        for at, item in enumerate(content):
+            if isinstance(item, m.FileUrl) and (file := await store.run(linked_file(store.client._http, item.url))):
+                content[at] = m.BinaryContent(file[0], media_type=item._media_type or file[1])
+                prompt = content
+        return prompt
 
     async def _do(self, work: Work[T]) -> T:
         """Runs one step of the recorder at a time, and to its end even if the run is cancelled."""

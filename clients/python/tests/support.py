@@ -14,6 +14,10 @@ def assistant(text):
     return {"role": "assistant", "content": text}
 
 
+GIF = "R0lGODlhAQABAAAAACw="
+PHOTO = user([{"type": "image_url", "image_url": {"url": f"data:image/gif;base64,{GIF}"}}])
+
+
 def until(condition):
     deadline = time.monotonic() + 30
     while not (result := condition()):

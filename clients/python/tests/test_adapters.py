@@ -10,7 +10,8 @@ import pytest
 from agents_under_test import INSTRUCTIONS, LangChain, OpenAIAgents, PydanticAI
 from fastpaca import Refused
 from langgraph.checkpoint.memory import InMemorySaver
-from support import until
+from pydantic_ai import ImageUrl
+from support import GIF, PHOTO, until, user
 
 SYSTEM = ("system", INSTRUCTIONS)
 AGENTS = {
@@ -129,6 +130,22 @@ def test_redacted_words_never_reach_the_model(create, chat):
     chat.erase()
     with pytest.raises(Refused, match="409 erased"):
         agent.ask("Still there?")
+
+
+@pytest.mark.parametrize("framework", [LangChain, OpenAIAgents, PydanticAI])
+def test_the_model_gets_the_file_of_a_link(fastpaca, framework):
+    album, agent = fastpaca.conversation("album", "openai-chat"), framework(fastpaca)
+    album.append(PHOTO)
+    image = album.messages(media="link")[0]["content"][0]
+    link = fastpaca.file_url(image["image_url"]["url"])
+    prompts = {
+        LangChain: [image],
+        OpenAIAgents: [user([{"type": "input_text", "text": "Look."}, {"type": "input_image", "image_url": link}])],
+        PydanticAI: [ImageUrl(link)],
+    }
+    for prompt in (prompts[framework], "And now?"):
+        agent.ask(prompt)
+        assert "/files/" not in str(agent.raw) and (GIF in str(agent.raw) or "GIF89a" in str(agent.raw))
 
 
 def test_policies_that_change_messages_are_rejected(create):

@@ -218,6 +218,15 @@ async def test_a_cancelled_run_keeps_its_calls_and_its_retry_continues(session):
     assert shop.last_input == ["Pay.", "look()", "pay()", "Page 1:", INTERRUPTED]
 
 
+async def test_a_retry_continues_after_a_result_was_rated(session, fastpaca):
+    shop = Shop("look()", ConnectionError(), "Seven.")
+    with pytest.raises(ConnectionError):
+        await session.run(shop.agent, "Stock?")
+    fastpaca.conversation(session.session_id).patch_event(3, {"rating": 1})
+    await session.run(shop.agent, "Stock?")
+    assert shop.last_input == ["Stock?", "look()", "Page 1:"]
+
+
 async def test_a_failed_model_call_leaves_no_text_and_its_retry_no_second_message(session):
     shop = Shop(says("There", then=ConnectionError()), ConnectionError(), "Seven.")
     with pytest.raises(ConnectionError):

@@ -5,10 +5,7 @@ from itertools import islice
 
 import pytest
 from fastpaca import Fastpaca, Refused
-from support import assistant, user
-
-GIF = "R0lGODlhAQABAAAAACw="
-PHOTO = user([{"type": "image_url", "image_url": {"url": f"data:image/gif;base64,{GIF}"}}])
+from support import GIF, PHOTO, assistant, user
 
 
 def regenerated(fp):

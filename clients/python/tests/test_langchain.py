@@ -3,6 +3,7 @@
 import asyncio
 import json
 import threading
+from contextlib import suppress
 from contextvars import Context
 from pathlib import Path
 
@@ -208,6 +209,30 @@ def test_an_old_checkpoint_undoes_an_edit(fastpaca):
     assert shop.stored() == ["Edited.", "a2"]
     shop.agent.invoke({"messages": ["q2"]}, before)
     assert shop.seen() == ["q1", "a1", "q2"]
+
+
+@pytest.mark.parametrize("change", ["regenerate", "failed regenerate", "edit", "edit under the same ID"])
+def test_a_checkpoint_does_not_undo_a_switch(fastpaca, chat, change):
+    shop = Shop(fastpaca, checkpointer=InMemorySaver()).will("a1", [fail] if "failed" in change else "other", "a2")
+    question, answer = shop.ask("q1")
+    edit = HumanMessage("Edited.", id=question.id if "same ID" in change else None)
+    if change == "edit":
+        chat.rewind(0)
+    with suppress(OutageError):
+        shop.ask(RemoveMessage(answer.id), *[RemoveMessage(question.id), edit] * ("edit" in change))
+    chat.switch(2)
+    question, answer = shop.ask("q2")[-2:]
+    assert shop.stored() == ["q1", "a1", "q2", "a2"]
+    shop.ask(RemoveMessage(question.id), RemoveMessage(answer.id), "q3")
+    assert shop.seen() == ["q1", "a1", "q3"]
+
+
+def test_a_regenerate_follows_a_switch(fastpaca, chat):
+    shop = Shop(fastpaca, checkpointer=InMemorySaver()).will("a1", "a2", "a3")
+    shop.ask(RemoveMessage(shop.ask("q1")[-1].id))
+    chat.switch(2)
+    shop.ask(RemoveMessage(shop.agent.get_state(shop.config).values["messages"][-1].id))
+    assert shop.stored() == ["q1", "a3"]
 
 
 def test_a_history_can_start_another_thread(fastpaca):
