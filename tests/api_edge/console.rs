@@ -224,6 +224,34 @@ async fn a_rewind_shows_in_the_open_log_and_in_the_list() {
 }
 
 #[tokio::test]
+async fn an_operator_finds_a_message_and_switches_to_its_other_version() {
+    let Some(mut page) = Browser::open().await else { return };
+    let client = Client::shared(CONVERSATIONS);
+    let id = fresh("versions");
+    client.create(&id).await;
+    client.say_all(&id, ["Rome?", "The Forum"].map(String::from)).await;
+    client.send(Method::POST, &format!("{id}/rewind"), json!({"to_seq": 1})).await.expect(200);
+    client.say(&id, "🏛 <b>The Pantheon</b>", 1).await;
+    page.go(&format!("http://{}/console", client.address)).await;
+    page.until("document.querySelector('[name=q]')").await;
+    page.eval(&format!("document.querySelector('[name=prefix]').value = {id:?}")).await;
+    page.eval("document.querySelector('[name=q]').value = 'pantheon'").await;
+    page.click("form button", "Filter").await;
+    page.until("document.querySelector('.hit')?.textContent === '#3: 🏛 <b>The Pantheon</b>'").await;
+    assert_eq!(page.eval("document.querySelector('.hit mark').textContent").await, "Pantheon");
+
+    page.click(".conversations a", "").await;
+    page.click(".message[aria-current] .versions button", "‹").await;
+    page.until("document.querySelectorAll('.message').length === 2").await;
+    page.click(".branch button", "Switch").await;
+    let last = "document.querySelector('.message:nth-child(4)')?.textContent";
+    page.until(&format!("{last}.includes('The Forum') && {last}.includes('copy of #2')")).await;
+    client.send(Method::PATCH, &format!("{id}/events/2/metadata"), json!({"rating": 5})).await.expect(200);
+    page.until(&format!("{last}.includes('rating=5')")).await;
+    assert_eq!(page.complaints, [""; 0]);
+}
+
+#[tokio::test]
 async fn an_operator_erases_a_conversation_by_its_id() {
     let Some(mut page) = Browser::open().await else { return };
     let client = Client::shared(CONVERSATIONS);

@@ -3,15 +3,15 @@
 import { conversationPath, getLocal } from "./client.js";
 import { field, h, problem } from "./dom.js";
 import { count, plural, time } from "./format.js";
+import { chips } from "./message.js";
 import { gist } from "./parts.js";
 
 const PAGE = 50;
 const TITLE_CHARS_MAX = 200;
 const PREVIEW_READS_MAX = 5;
-const CHIPS_MAX = 6;
-const CHIP_CHARS_MAX = 60;
 
 export function showBrowser(root, signal) {
+  const q = h("input", { type: "search", name: "q", autocomplete: "off", placeholder: 'words or "a phrase"' });
   const prefix = h("input", { type: "search", name: "prefix", autocomplete: "off", spellcheck: "false", placeholder: "any" });
   const status = h("select", { name: "status" },
     [["", "any"], ["active", "active"], ["tombstoned", "deleted"]].map(([value, text]) => h("option", { value }, text)));
@@ -25,7 +25,7 @@ export function showBrowser(root, signal) {
   root.append(
     h("div", { class: "row spread" }, h("h1", {}, "Conversations"),
       h("form", { class: "row filters", role: "search", onsubmit: (event) => (event.preventDefault(), list()) },
-        field("ID or prefix", prefix), field("Metadata", metadata), field("Status", status),
+        field("Text", q), field("ID or prefix", prefix), field("Metadata", metadata), field("Status", status),
         h("button", { type: "submit", class: "primary" }, "Filter"),
         h("button", { type: "button", onclick: () => prefix.value && (location.hash = linkTo(prefix.value)) }, "Open ID"))),
     rows, said, more,
@@ -41,22 +41,24 @@ export function showBrowser(root, signal) {
   });
   signal.addEventListener("abort", () => visible.disconnect());
   function row(conversation) {
-    const preview = h("p", { class: "preview muted" });
+    const { id, hit } = conversation;
+    const preview = hit ? snippet(hit) : h("p", { class: "preview muted" });
     previews.set(preview, conversation);
-    visible.observe(preview);
+    if (!hit) visible.observe(preview);
     return h("li", {},
-      h("a", { href: linkTo(conversation.id), dir: "auto" }, titleOf(conversation)),
+      h("a", { href: linkTo(id, hit?.seq), dir: "auto" }, titleOf(conversation)),
       h("time", { class: "muted", datetime: conversation.updated_at }, time(conversation.updated_at)),
       preview, about(conversation));
   }
 
   let cursor = null;
+  let isTrimmed = false;
   let asked = 0;
   async function load() {
     const mine = ++asked;
     more.disabled = true;
     try {
-      const params = { order: "updated", prefix: prefix.value, status: status.value, limit: PAGE, cursor };
+      const params = { order: "updated", q: q.value, prefix: prefix.value, status: status.value, limit: PAGE, cursor };
       const [, key, value] = metadata.value.match(/^([^=]+)=(.+)$/) ?? [];
       if (key !== undefined) params[`metadata.${key}`] = value;
       const page = await getLocal("v1/conversations", signal, params);
@@ -65,6 +67,8 @@ export function showBrowser(root, signal) {
       rows.append(...page.conversations.map(row));
       const shown = rows.children.length;
       said.textContent = cursor !== null ? `${count(shown)} so far` : shown === 0 ? "No conversations found." : plural(shown, "conversation");
+      isTrimmed ||= page.trimmed;
+      if (isTrimmed) said.append(" (archived messages were not searched)");
       more.hidden = cursor === null;
     } catch (error) {
       if (!signal.aborted) said.replaceChildren(problem(error), h("a", { href: "#/cluster" }, "Check the cluster"));
@@ -74,6 +78,7 @@ export function showBrowser(root, signal) {
   }
   function list() {
     cursor = null;
+    isTrimmed = false;
     visible.disconnect();
     rows.replaceChildren();
     load();
@@ -83,8 +88,16 @@ export function showBrowser(root, signal) {
   list();
 }
 
-function linkTo(id) {
-  return `#/conversations/${encodeURIComponent(id)}`;
+function linkTo(id, seq) {
+  return `#/conversations/${encodeURIComponent(id)}${seq ? `/${seq}` : ""}`;
+}
+
+/** The text that a search has found, with its matches marked. Their offsets count code points. */
+function snippet({ seq, key, snippet: text, matches }) {
+  const points = [...text];
+  const piece = (from, to) => points.slice(from, to).join("");
+  const marked = matches.flatMap(({ start, end }, at) => [h("mark", {}, piece(start, end)), piece(end, matches[at + 1]?.start)]);
+  return h("p", { class: "hit muted" }, h("b", {}, `${key ?? `#${count(seq)}`}: `), h("bdi", {}, piece(0, matches[0]?.start), marked));
 }
 
 /** The role and gist of the newest message that was not rewound. Notes, such as ratings, have no gist. */
@@ -107,15 +120,11 @@ export function titleOf({ id, metadata: { title } }) {
 
 /** One line with what the title does not say: ID, size, status and metadata. */
 export function about(conversation) {
-  const { id, metadata, last_seq, status } = conversation;
+  const { id, metadata, last_seq, status, replying } = conversation;
   const hasTitle = titleOf(conversation) !== id;
   const entries = Object.entries(metadata).filter(([key]) => key !== "title" || !hasTitle);
-  const chip = ([key, value]) => {
-    const text = `${key}=${typeof value === "string" ? value : JSON.stringify(value)}`;
-    return h("bdi", { class: "chip" }, text.length > CHIP_CHARS_MAX ? `${text.slice(0, CHIP_CHARS_MAX)}…` : text);
-  };
   return h("p", { class: "about muted" },
     hasTitle && h("bdi", { class: "id" }, id), h("span", {}, plural(last_seq, "message")),
     status !== "active" && h("span", { class: "chip", "data-level": "warn" }, "deleted"),
-    entries.slice(0, CHIPS_MAX).map(chip), entries.length > CHIPS_MAX && h("span", {}, `and ${entries.length - CHIPS_MAX} more`));
+    replying && h("span", { class: "chip", "data-level": "ok" }, "replying"), chips(entries));
 }

@@ -53,6 +53,11 @@ export async function fork(id, seq, name) {
   if ((await response.json()).last_seq < seq) throw new RequestError(response.status, "", "It has no events, since this node is of an older version.");
 }
 
+/** Makes the branch through `seq` the transcript. */
+export function switchTo(id, seq) {
+  return ask("POST", conversationPath(id, "/switch"), null, {}, "application/json", JSON.stringify({ to_seq: seq }));
+}
+
 /** Stops a reply. Its text so far is appended. */
 export function stopReply(id, reply) {
   return ask("POST", conversationPath(id, `/replies/${encodeURIComponent(reply)}/stop`), null, {}, "application/json");

@@ -11,7 +11,7 @@ import { windowView } from "./window.js";
 
 const TABS = [["Log", log], ["Window", windowView], ["Live", live], ["Settings", settings]];
 
-export async function showConversation(root, signal, id) {
+export async function showConversation(root, signal, id, seq) {
   const heading = h("div", { class: "heading" }, h("h1", { dir: "auto" }, id));
   root.append(heading);
   let drawn = null;
@@ -24,7 +24,7 @@ export async function showConversation(root, signal, id) {
   };
   try {
     await load();
-    root.append(tabs((panel, leaving, show) => show({ root: panel, id, signal: leaving, load }), signal));
+    root.append(tabs((panel, leaving, show) => show({ root: panel, id, seq, signal: leaving, load }), signal));
   } catch (error) {
     if (!signal.aborted) root.append(problem(error));
   }

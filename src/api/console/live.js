@@ -8,6 +8,7 @@ import { openReplies } from "./replies.js";
 
 /** Most frames that are kept on the page. */
 const SHOWN_MAX = 300;
+const METADATA_CHARS_MAX = 200;
 const AGAIN_MS = 1_000;
 
 export function live({ root, id, signal, load }) {
@@ -81,6 +82,7 @@ function shown(frame) {
     window: () => `window: ${plural(frame.used_tokens, "token")}${frame.needs_compaction ? ", needs compaction" : ""}`,
     compaction: () => `compaction of ${range(frame.range.from_seq, frame.range.to_seq)}`,
     rewind: () => `rewind of ${range(frame.range.from_seq, frame.range.to_seq)}`,
+    metadata: () => `metadata of ${count(frame.seq)}: ${JSON.stringify(frame.metadata).slice(0, METADATA_CHARS_MAX)}`,
     tombstoned: () => "deleted",
     erased: () => (frame.seq === undefined ? "erased" : `redaction of ${count(frame.seq)}`),
     reset: () => "reset: the cursor predates an erasure or a restore",

@@ -8,6 +8,10 @@ import { blocksOf, json } from "./parts.js";
 const LINES_MAX = 12;
 const TOOL_LINES_MAX = 6;
 const LINE_CHARS = 80;
+const CHIPS_MAX = 6;
+const CHIP_CHARS_MAX = 60;
+/** Keys of a message's metadata that belong to the server or an adapter. */
+const RESERVED = ["reply", "interrupted", "langchain", "openai_agents", "pydantic_ai"];
 const ROLES = ["system", "user", "assistant", "tool"];
 /** Why a reply was cut short, by its `metadata.interrupted`. */
 const INTERRUPTIONS = new Map([["stopped", "stopped"], ["failed", "failed"], ["abandoned", "abandoned"], ["too_large", "too large"]]);
@@ -17,8 +21,20 @@ export function roleClass(role) {
   return ROLES.includes(role) ? role : role === "model" ? "assistant" : "other";
 }
 
-/** `actions` returns more elements for the message's details, which are built when they are first opened. */
-export function message(event, actions = () => []) {
+/** The first of some keys of metadata, each with its value. */
+export function chips(entries) {
+  const chip = ([key, value]) => {
+    const text = `${key}=${typeof value === "string" ? value : JSON.stringify(value)}`;
+    return h("bdi", { class: "chip" }, text.length > CHIP_CHARS_MAX ? `${text.slice(0, CHIP_CHARS_MAX)}…` : text);
+  };
+  return [...entries.slice(0, CHIPS_MAX).map(chip), entries.length > CHIPS_MAX && h("span", {}, `and ${entries.length - CHIPS_MAX} more`)];
+}
+
+/**
+ * `actions` returns more elements for the message's details, which are built when they are first opened.
+ * `footer` follows the content.
+ */
+export function message(event, actions = () => [], footer = null) {
   const isSummary = event.to_seq !== undefined;
   const blocks = blocksOf(event);
   // Anthropic, Gemini and Bedrock send tool results in the user's role.
@@ -27,6 +43,7 @@ export function message(event, actions = () => []) {
   const seq = range(event.seq, event.to_seq ?? event.seq);
   const date = dateOf(event);
   const tokens = plural(event.token_count, "token");
+  const metadata = Object.entries(event.metadata ?? {}).filter(([key]) => !RESERVED.includes(key));
   const details = h("div", { class: "details", hidden: true });
   const toggle = h("button", { type: "button", class: "more", "aria-label": `Details of message ${seq}`, "aria-expanded": "false" }, "⋯");
   toggle.addEventListener("click", () => {
@@ -45,7 +62,8 @@ export function message(event, actions = () => []) {
       h("span", { class: "chip if-rewound" }, "rewound"),
       event.erased === true ? h("span", { class: "chip" }, "redacted") : blocks.map(draw),
       event.erased !== true && blocks.length === 0 && h("p", { class: "muted" }, "No content"),
-      INTERRUPTIONS.has(event.metadata?.interrupted) && h("span", { class: "chip", "data-level": "warn" }, INTERRUPTIONS.get(event.metadata.interrupted))),
+      INTERRUPTIONS.has(event.metadata?.interrupted) && h("span", { class: "chip", "data-level": "warn" }, INTERRUPTIONS.get(event.metadata.interrupted)),
+      metadata.length > 0 && h("p", { class: "about muted" }, chips(metadata)), footer),
     h("time", { class: "muted", datetime: date }, time(date)), toggle, details);
 }
 

@@ -56,6 +56,7 @@ static ASSETS: &[Asset] = assets![
     "/console/rates.js" JS "rates.js",
     "/console/replies.js" JS "replies.js",
     "/console/theme.js" JS "theme.js",
+    "/console/versions.js" JS "versions.js",
     "/console/window.js" JS "window.js",
 ];
 
