@@ -28,7 +28,8 @@ async def full_page(http: Http, path: str, field: str, query: Json) -> Json:
     results: list[Json] = []
     trimmed = False
     while True:
-        page = await http.json("GET", path, **query | {"limit": min(limit - len(results), PAGE_MAX), "cursor": cursor})
+        query = query | {"limit": min(limit - len(results), PAGE_MAX), "cursor": cursor}
+        page = await http.json("GET", path, **query)
         results += page[field]
         trimmed |= page.get("trimmed", False)
         cursor = page["next_cursor"] if page.get("has_more", True) else None
