@@ -10,8 +10,9 @@ import { SyncBase } from "./sync.js";
 import type { TokenOptions } from "./token.js";
 import { Transcript, watch, WatchOptions } from "./transcript.js";
 import type {
-  Appended, AppendOptions, Conversation, EventsOptions, FollowOptions, Format, FormattedEvent, Frame, LogEvent, Outcome, Part,
-  RequestOptions, RewindOptions, Rewound, Settings, Synced, SyncOptions, Window, WindowOptions,
+  Appended, AppendOptions, Conversation, EventPage, EventsOptions, FollowOptions, Format, FormattedEvent, Frame, LogEvent,
+  Metadata, Outcome, Part, Patched, RequestOptions, RewindOptions, Rewound, Settings, Switched, SwitchOptions, Synced,
+  SyncOptions, Window, WindowOptions,
 } from "./types.js";
 
 /** How often `stop` looks for a reply that has not begun yet. */
@@ -38,7 +39,7 @@ export class Chat {
   private readonly format?: Format;
   private readonly summariser?: Summarise;
   private readonly settings: Settings;
-  private readonly base = new SyncBase();
+  private base = new SyncBase();
 
   /** @internal */
   constructor(private readonly client: Fastpaca, readonly id: string, private readonly options: ChatOptions) {
@@ -71,9 +72,14 @@ export class Chat {
     return written;
   }
 
-  /** Appends data that no model sees, such as a rating, as an event with one part of the type `data-KIND`. */
+  /** Appends data that no model sees, such as a handover, as an event with one part of the type `data-KIND`. */
   note(kind: string, data: unknown): Promise<Appended> {
     return this.client.append(this.id, { role: "assistant", parts: [{ type: `data-${kind}`, data }] }, { create: this.settings });
+  }
+
+  /** Merges keys, such as a rating, into the metadata of a message, named by its seq or its ID; `null` removes one. */
+  patchEvent(event: number | string, metadata: Metadata): Promise<Patched> {
+    return this.client.patchEvent(this.id, event, metadata);
   }
 
   /**
@@ -130,6 +136,15 @@ export class Chat {
   events(query: EventsOptions & { from_seq?: number; to_seq?: number } = {}): AsyncGenerator<LogEvent> {
     const { from_seq, to_seq, ...rest } = query;
     return this.client.events(this.id, from_seq, to_seq, rest);
+  }
+
+  /** The `limit` newest messages that have every term, 20 by default, in their stored form, and the `cursor` for more. */
+  async search(q: string, { limit = 20, ...query }: Omit<EventsOptions, "q" | "format"> = {}): Promise<Required<EventPage>> {
+    let found: Required<EventPage> = { events: [], next_cursor: null, has_more: false, trimmed: false };
+    for await (const { events, trimmed = false, ...rest } of this.client.eventPages<LogEvent>(this.id, 1, undefined, { ...query, q, limit })) {
+      found = { ...rest, events: found.events.concat(events), trimmed: found.trimmed || trimmed };
+    }
+    return found;
   }
 
   /** Begins a reply, and writes the model's stream to it in the background. */
@@ -190,6 +205,13 @@ export class Chat {
 
   rewind(toSeq: number, options?: RewindOptions): Promise<Rewound> {
     return this.client.rewind(this.id, toSeq, options);
+  }
+
+  /** Makes the branch through an event the transcript. A history that you hold must then be read again. */
+  switch(toSeq: number, options?: SwitchOptions): Promise<Switched> {
+    // Otherwise a list of the old branch would be continued on the new one.
+    this.base = new SyncBase();
+    return this.client.switch(this.id, toSeq, options);
   }
 
   /** Copies the first `atSeq` events, or all, to a new conversation. */

@@ -2,12 +2,14 @@
 
 import { Chat, ChatOptions } from "./chat.js";
 import { follow } from "./follow.js";
-import { Credential, Http, isRefused, path, randomId, search, segment } from "./http.js";
+import { Credential, Http, isRefused, path, queryString, randomId, segment } from "./http.js";
+import { withUrls } from "./links.js";
 import { STALE_MAX } from "./summaries.js";
 import { Scope, sign, TOKEN_OPTIONS, TokenOptions } from "./token.js";
 import type {
-  Appended, AppendOptions, Conversation, ConversationPage, EventsOptions, FollowOptions, Format, Frame, ListOptions, LogEvent,
-  Metadata, NewEvent, NextRequest, PutOptions, RequestOptions, RewindOptions, Rewound, Synced, SyncOptions, Window, WindowOptions,
+  Appended, AppendOptions, Conversation, ConversationPage, EventPage, EventsOptions, FollowOptions, Format, Frame,
+  ListedConversation, ListOptions, LogEvent, Metadata, NewEvent, NextRequest, Patched, PutOptions, RequestOptions,
+  RewindOptions, Rewound, Switched, SwitchOptions, Synced, SyncOptions, Window, WindowOptions,
 } from "./types.js";
 
 const PAGE_MAX = 1_000;
@@ -43,14 +45,15 @@ export class Fastpaca {
    * @param url One node, or several as a list or with commas. `FASTPACA_URL` by default, or else `http://localhost:4000`.
    * @param key `FASTPACA_API_KEY` by default. In a browser, pass a function that fetches a token.
    * @param options.keyName The key's name in the server's keys file. Only `token` needs it.
+   * @param options.publicUrl The server's address in links to files, if browsers cannot reach `url`.
    */
-  constructor(url?: string | readonly string[], key?: Credential, { keyName, ...unknown }: { keyName?: string } = {}) {
+  constructor(url?: string | readonly string[], key?: Credential, { keyName, publicUrl, ...unknown }: { keyName?: string; publicUrl?: string } = {}) {
     const urls = nodeUrls(url ?? variable("FASTPACA_URL") ?? "http://localhost:4000");
     [this.url, this.urls] = [urls[0], urls];
     // The server reads the same variable, as a list.
     this.#key = key ?? variable("FASTPACA_API_KEY")?.split(",")[0].trim();
     this.#keyName = keyName;
-    this.http = new Http(urls, this.#key);
+    this.http = new Http(urls, this.#key, publicUrl && nodeUrls(publicUrl)[0]);
     this.http.warnOfUnknown("new Fastpaca", unknown);
   }
 
@@ -69,10 +72,23 @@ export class Fastpaca {
   }
 
   /** All conversations that match, page by page. */
-  async *conversations({ limit = Infinity, cursor, ...filters }: ListOptions = {}): AsyncGenerator<Conversation> {
+  async *conversations(options: ListOptions = {}): AsyncGenerator<ListedConversation> {
+    for await (const page of this.conversationPages(options)) for (const conversation of page.conversations) yield conversation;
+  }
+
+  /** The `limit` most recently changed conversations that have every term, 20 by default, and the `cursor` for more. */
+  async search(q: string, { limit = 20, ...filters }: Omit<ListOptions, "q"> = {}): Promise<Required<ConversationPage>> {
+    let found: Required<ConversationPage> = { conversations: [], next_cursor: null, trimmed: false };
+    for await (const { conversations, next_cursor, trimmed = false } of this.conversationPages({ order: "updated", ...filters, q, limit })) {
+      found = { conversations: found.conversations.concat(conversations), next_cursor, trimmed: found.trimmed || trimmed };
+    }
+    return found;
+  }
+
+  private async *conversationPages({ limit = Infinity, cursor, ...filters }: ListOptions): AsyncGenerator<ConversationPage> {
     while (limit > 0) {
       const page = await this.conversationPage({ ...filters, cursor, limit: Math.min(limit, PAGE_MAX) });
-      for (const conversation of page.conversations) yield conversation;
+      yield page;
       if (page.next_cursor === null) return;
       cursor = page.next_cursor;
       limit -= page.conversations.length;
@@ -80,14 +96,19 @@ export class Fastpaca {
   }
 
   /** One page of at most `limit` conversations, 100 by default, and the `cursor` for the next. */
-  async conversationPage({ metadata = {}, ...query }: ListOptions = {}): Promise<ConversationPage> {
-    const filters = Object.entries(metadata).map(([key, value]) => [`metadata.${key}`, value]);
-    return this.http.json("GET", `/v1/conversations${search({ ...query, ...Object.fromEntries(filters) })}`);
+  async conversationPage({ metadata = {}, not_metadata = {}, ...query }: ListOptions = {}): Promise<ConversationPage> {
+    const named = (prefix: string, filter: object) => Object.fromEntries(Object.entries(filter).map(([key, value]) => [prefix + key, value]));
+    return this.http.json("GET", `/v1/conversations${queryString({ ...query, ...named("metadata.", metadata), ...named("not.metadata.", not_metadata) })}`);
   }
 
   /** Merges keys into the metadata; `null` removes one. `touch: false` keeps the conversation's position in lists. */
   async patchMetadata(conversation: string, metadata: Metadata, options: { touch?: boolean } = {}): Promise<{ version: number; metadata: Metadata }> {
     return this.http.json("PATCH", path(conversation, "/metadata", options), { metadata });
+  }
+
+  /** Merges keys into the metadata of a message, named by its seq or its ID; `null` removes one. */
+  async patchEvent(conversation: string, event: number | string, metadata: Metadata): Promise<Patched> {
+    return this.http.json("PATCH", path(conversation, `/events/${segment(String(event))}/metadata`), { metadata });
   }
 
   /** Appends a message as an SDK has it, or a list of them, exactly once. A string as `options` is the idempotency key. */
@@ -105,17 +126,23 @@ export class Fastpaca {
 
   /** The log from one seq to another, page by page. `limit` in the query bounds the total. */
   async *events<Event = LogEvent>(conversation: string, fromSeq = 1, toSeq?: number, query: EventsOptions = {}): AsyncGenerator<Event> {
+    for await (const page of this.eventPages<Event>(conversation, fromSeq, toSeq, query)) for (const event of page.events) yield event;
+  }
+
+  /** @internal */
+  async *eventPages<Event>(conversation: string, fromSeq: number, toSeq: number | undefined, query: EventsOptions): AsyncGenerator<EventPage<Event>> {
+    const order = query.order ?? (query.q ? "desc" : undefined);
     let left = query.limit ?? Infinity;
     // The queries `id` and `after` exclude `from_seq`.
     const from_seq = fromSeq === 1 ? undefined : fromSeq;
     let range: object = { from_seq, to_seq: toSeq };
     while (left > 0 && fromSeq <= (toSeq ?? Infinity)) {
-      const url = path(conversation, "/events", { ...query, ...range, limit: Math.min(left, PAGE_MAX) });
-      const page = await this.http.json<{ events: Event[]; next_cursor: number | null; has_more: boolean }>("GET", url);
-      for (const event of page.events) yield event;
+      const url = path(conversation, "/events", { ...query, ...range, order, limit: Math.min(left, PAGE_MAX) });
+      const page = await this.http.json<EventPage<Event>>("GET", url);
+      yield query.media === "link" ? { ...page, events: page.events.map((event) => withUrls(event, this.http.filesUrl)) } : page;
       if (!page.has_more || page.next_cursor === null) return;
       // The cursor replaces the bound from which the reading began.
-      range = { after: undefined, cursor: page.next_cursor, ...(query.order === "desc" ? { from_seq } : { to_seq: toSeq }) };
+      range = { after: undefined, cursor: page.next_cursor, ...(order === "desc" ? { from_seq } : { to_seq: toSeq }) };
       left -= page.events.length;
     }
   }
@@ -158,6 +185,11 @@ export class Fastpaca {
   async rewind(conversation: string, toSeq: number, options: RewindOptions = {}): Promise<Rewound> {
     const { idempotency_key = randomId(), ...rest } = options;
     return this.http.json("POST", path(conversation, "/rewind"), { ...rest, to_seq: toSeq, idempotency_key });
+  }
+
+  /** Makes the branch through an event the transcript. */
+  async switch(conversation: string, toSeq: number, options: SwitchOptions = {}): Promise<Switched> {
+    return this.http.json("POST", path(conversation, "/switch"), { ...options, to_seq: toSeq });
   }
 
   /** Creates the conversation `id` from the first `atSeq` events of another, or from all. */

@@ -1,25 +1,30 @@
 // Follows a conversation's stream across lost connections and expired tokens, delivering each frame once.
 
 import { Http, isFinal, path, sleep } from "./http.js";
+import { withUrls } from "./links.js";
 import { serverSentEvents } from "./sse.js";
 import type { FollowOptions, Frame } from "./types.js";
 
-export async function* follow(http: Http, id: string, cursor: number | undefined, options: FollowOptions): AsyncGenerator<Frame> {
-  const { replies, signal, ...unknown } = options;
+/** If `isStale` says so when a token expires, the reader gets a `reset`, so that it reads the log again. */
+export async function* follow(http: Http, id: string, cursor: number | undefined, options: FollowOptions, isStale = () => false): AsyncGenerator<Frame> {
+  const { replies, media, signal, ...unknown } = options;
   http.warnOfUnknown("follow", unknown);
   const seen = new SeenChunks();
   for (let failures = 1; !signal?.aborted; failures++) {
     const { node } = http;
     let failure: unknown;
     try {
-      for await (const event of serverSentEvents(http, path(id, "/stream", { cursor, replies }), signal)) {
+      for await (const event of serverSentEvents(http, path(id, "/stream", { cursor, replies, media }), signal)) {
         if (event === "over" || signal?.aborted) return;
         failures = 0;
         // The first event has only an ID: the version from which a stream without a cursor starts.
         if (event.id) cursor = Number(event.id);
         if (!event.data) continue;
         const frame: Frame | { type: "expired" } = JSON.parse(event.data);
-        if (frame.type === "expired") http.forgetToken();
+        if (frame.type === "expired") {
+          http.forgetToken();
+          if (isStale()) yield { type: "reset", version: cursor ?? 0 };
+        } else if (frame.type === "event" && media === "link") yield withUrls(frame, http.filesUrl);
         else if (frame.type !== "ping" && seen.keepsNew(frame)) yield frame;
         // An `erased` frame with a `seq` redacts one message.
         if (frame.type === "tombstoned" || (frame.type === "erased" && frame.seq === undefined)) return;

@@ -53,7 +53,12 @@ export class Http {
   private token?: Promise<string>;
   private readonly warned = new Set<string>();
 
-  constructor(private readonly urls: string[], private readonly credential?: Credential) {}
+  constructor(private readonly urls: string[], private readonly credential?: Credential, private readonly publicUrl?: string) {}
+
+  /** Where a page finds the files that links name. */
+  get filesUrl(): string {
+    return this.publicUrl ?? this.urls[this.node];
+  }
 
   /** The parsed response, or `undefined` for a 204. A string as `body` is JSON already. */
   async json<T>(method: string, path: string, body?: object | string, patience?: Patience): Promise<T> {
@@ -164,7 +169,7 @@ export function sleep(ms: number, signal?: AbortSignal): Promise<void> {
 }
 
 export function path(conversation: string, rest = "", query: object = {}): string {
-  return `/v1/conversations/${segment(conversation)}${rest}${search(query)}`;
+  return `/v1/conversations/${segment(conversation)}${rest}${queryString(query)}`;
 }
 
 export function segment(id: string): string {
@@ -173,9 +178,10 @@ export function segment(id: string): string {
   return encodeURIComponent(id);
 }
 
-export function search(query: object): string {
-  const given = Object.entries(query).filter(([, value]) => value !== undefined);
-  return given.length === 0 ? "" : `?${new URLSearchParams(given.map(([name, value]) => [name, String(value)]))}`;
+/** A list repeats its parameter. */
+export function queryString(query: object): string {
+  const given = Object.entries(query).flatMap(([name, values]) => (values === undefined ? [] : [values].flat()).map((value) => [name, String(value)]));
+  return given.length === 0 ? "" : `?${new URLSearchParams(given)}`;
 }
 
 /** Unlike `crypto.randomUUID`, this also works on pages without HTTPS. */

@@ -1,5 +1,6 @@
 export { Chat } from "./chat.js";
 export { Fastpaca } from "./client.js";
+export { highlight } from "./highlight.js";
 export { Refused } from "./http.js";
 export { Reply } from "./reply.js";
 

@@ -1,6 +1,6 @@
 // Writes a model's stream to a reply. Writing runs in the background, whether or not anybody reads along.
 
-import { Http, isFinal, isRefused, path, Patience, randomId, Refused, search, segment, sleep } from "./http.js";
+import { Http, isFinal, isRefused, path, Patience, queryString, randomId, Refused, segment, sleep } from "./http.js";
 import { chunkEncoder } from "./json.js";
 import type { IfReplying, Metadata, Outcome, ReplyFormat } from "./types.js";
 
@@ -210,7 +210,7 @@ export class Reply<T> implements AsyncIterable<T> {
   }
 
   private post<R>(route: string, query: object, body: object | string): Promise<R> {
-    return this.http.json<R>("POST", `${this.url}/${route}${search({ writer: this.writer, ...query })}`, body, this.patience);
+    return this.http.json<R>("POST", `${this.url}/${route}${queryString({ writer: this.writer, ...query })}`, body, this.patience);
   }
 }
 

@@ -5,7 +5,7 @@ import { base64 } from "./json.js";
 export interface TokenOptions {
   /** `text` by default. */
   see?: "text" | "messages" | "all";
-  /** The keys of the conversation's metadata that the browser may read. */
+  /** The keys of the conversation's metadata that the browser may read. With `text`, also the patched keys of messages. */
   metadata?: string[];
   /** Whether the browser may stop replies. */
   stop?: boolean;
@@ -13,11 +13,13 @@ export interface TokenOptions {
   seconds?: number;
   /** How long a stream may stay open, if that is longer than `seconds`. */
   follow_seconds?: number;
+  /** Makes a share token, which can only read and search the events of the transcript at this version. */
+  at_version?: number;
 }
 
 export type Scope = { conversation: string } | { prefix: string };
 
-export const TOKEN_OPTIONS = ["conversation", "prefix", "see", "metadata", "stop", "seconds", "follow_seconds"];
+export const TOKEN_OPTIONS = ["conversation", "prefix", "see", "metadata", "stop", "seconds", "follow_seconds", "at_version"];
 
 const utf8 = (text: string) => new TextEncoder().encode(text);
 const base64url = (bytes: Uint8Array) => base64(bytes).replace(/=/g, "").replace(/\+/g, "-").replace(/\//g, "_");
@@ -26,7 +28,8 @@ export async function sign(keyName: string, secret: string, sub: string, options
   const { seconds = 600, follow_seconds, ...claims } = options;
   const after = (seconds: number) => Math.floor(Date.now() / 1000 + seconds);
   const header = { alg: "HS256", typ: "JWT", kid: keyName };
-  const payload = { ...claims, aud: "fastpaca", sub, exp: after(seconds), follow_until: follow_seconds && after(follow_seconds) };
+  const aud = claims.at_version === undefined ? "fastpaca" : "fastpaca-share";
+  const payload = { ...claims, aud, sub, exp: after(seconds), follow_until: follow_seconds && after(follow_seconds) };
   const signed = [header, payload].map((part) => base64url(utf8(JSON.stringify(part)))).join(".");
   const key = await crypto.subtle.importKey("raw", utf8(secret), { name: "HMAC", hash: "SHA-256" }, false, ["sign"]);
   return `${signed}.${base64url(new Uint8Array(await crypto.subtle.sign("HMAC", key, utf8(signed))))}`;

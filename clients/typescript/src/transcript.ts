@@ -1,8 +1,10 @@
 // Keeps what a chat page shows up to date: the events that are not rewound, and the replies that are being written.
 
 import type { Fastpaca } from "./client.js";
-import { isFinal, isRefused, sleep } from "./http.js";
-import type { Frame, LogEvent } from "./types.js";
+import { follow } from "./follow.js";
+import { isFinal, isRefused, path, sleep } from "./http.js";
+import { hasSignedLinks } from "./links.js";
+import type { Frame, LogEvent, Outcome, ShowOptions } from "./types.js";
 
 export interface OpenReply {
   id: string;
@@ -15,12 +17,14 @@ export interface OpenReply {
 /** A snapshot. Whatever has not changed is the same object as in the last one. */
 export interface Transcript {
   status: "active" | "tombstoned" | "erased";
-  /** Oldest first, without rewound events. */
+  /** Oldest first, without rewound events unless they belong to the `branch`. */
   events: LogEvent[];
   replies: OpenReply[];
+  /** How the last reply ended if it left no message, as when the model fails before its first token. */
+  outcome?: Outcome;
 }
 
-export interface WatchOptions {
+export interface WatchOptions extends ShowOptions {
   /** Begins with at most this many of the newest events. By default, all. */
   last?: number;
   /** If the conversation does not exist, yields an empty transcript and waits for it, instead of throwing `not_found`. */
@@ -29,44 +33,83 @@ export interface WatchOptions {
   signal?: AbortSignal;
 }
 
-/** How often `wait` looks for the conversation. */
+/** How often `wait` looks for the conversation, and a failed read is repeated. */
 const POLL_MS = 500;
 const ERASED: Transcript = { status: "erased", events: [], replies: [] };
 
-export async function* watch(client: Fastpaca, id: string, { last, wait, signal, ...unknown }: WatchOptions): AsyncGenerator<Transcript> {
+export async function* watch(client: Fastpaca, id: string, options: WatchOptions): AsyncGenerator<Transcript> {
+  const { last, wait, signal, versions, branch, media, ...unknown } = options;
   client.http.warnOfUnknown("watch", unknown);
   if (wait && !(await exists(client, id))) {
     yield { status: "active", events: [], replies: [] };
     do await sleep(POLL_MS, signal);
     while (!signal?.aborted && !(await exists(client, id)));
   }
-  let transcript: Transcript | undefined;
-  try {
-    reload: while (!signal?.aborted) {
-      const { version, last_seq, status } = await client.get(id);
-      const events: LogEvent[] = [];
-      const query = { order: "desc", include_taken_back: false, limit: last } as const;
-      if (last_seq > 0) for await (const event of client.events(id, 1, last_seq, query)) events.push(event);
-      if (signal?.aborted) return;
-      yield (transcript = { status: status as Transcript["status"], events: events.reverse(), replies: [] });
-
-      for await (const frame of client.follow(id, version, { replies: true, signal })) {
-        // After these frames only the log tells what the events are.
-        if (frame.type === "gap" || frame.type === "reset" || (frame.type === "erased" && frame.seq)) continue reload;
-        const next = apply(transcript, frame);
-        // The event that replaces a reply's text comes next. Waiting for it avoids a flicker.
-        const isBetween = frame.type === "reply_ended" && frame.seqs.length > 0
-          && transcript.replies.some((reply) => reply.id === frame.reply && reply.text.trim() !== "");
-        if (next !== transcript && !isBetween) yield next;
-        transcript = next;
+  for (let hasBegun = false, isOver = false; !isOver && !signal?.aborted; ) {
+    try {
+      for await (const transcript of fromLog(client, id, { last, signal, versions, branch, media })) {
+        if (signal?.aborted) return;
+        hasBegun = true;
+        isOver = transcript.status !== "active";
+        // Replies continue the transcript, not another branch.
+        yield transcript.events.at(-1)?.taken_back ? { status: transcript.status, events: transcript.events, replies: [] } : transcript;
       }
-      return;
+    } catch (error) {
+      // The conversation was erased while there was no connection.
+      if (hasBegun && isRefused(error, "not_found")) return yield ERASED;
+      if (!hasBegun || isFinal(error)) throw error;
+      await sleep(POLL_MS, signal);
     }
-  } catch (error) {
-    // The conversation was erased while there was no connection.
-    if (transcript === undefined || !isRefused(error, "not_found")) throw error;
-    yield ERASED;
   }
+}
+
+/** Reads the log and applies frames. Ends with the conversation, or if only the log can tell what the events are. */
+async function* fromLog(client: Fastpaca, id: string, { last, signal, ...show }: Omit<WatchOptions, "wait">): AsyncGenerator<Transcript> {
+  const { version, last_seq, status } = await client.get(id);
+  const query = { ...show, order: "desc", include_taken_back: false, limit: last } as const;
+  const events: LogEvent[] = [];
+  for await (const event of client.events(id, 1, last_seq, query)) events.push(event);
+  let transcript: Transcript = { status: status as Transcript["status"], events: events.reverse(), replies: [] };
+  yield transcript;
+
+  const addVersions = versionReader(client, id);
+  const hasExpiredLinks = () => show.media === "link" && hasSignedLinks(transcript.events);
+  for await (const frame of follow(client.http, id, version, { replies: true, media: show.media, signal }, hasExpiredLinks)) {
+    if (frame.type === "gap" || frame.type === "reset" || (frame.type === "erased" && frame.seq)) return;
+    if (show.branch !== undefined && ["event", "rewind", "metadata"].includes(frame.type)) return;
+    let next = apply(transcript, frame);
+    if (frame.type === "event" && show.versions) next = { ...next, events: await addVersions(next.events) };
+    // A reply may also have ended before the stream connected.
+    const mayHaveOutcome = frame.type === "replies" ? frame.open.length === 0 : frame.type === "reply_ended" && frame.seqs.length === 0;
+    if (mayHaveOutcome) next = await withOutcome(client, id, next);
+    // The event that replaces a reply's text comes next. Waiting for it avoids a flicker.
+    const isBetween = frame.type === "reply_ended" && frame.seqs.length > 0
+      && transcript.replies.some((reply) => reply.id === frame.reply && reply.text.trim() !== "");
+    if (next !== transcript && !isBetween) yield next;
+    transcript = next;
+  }
+}
+
+async function withOutcome(client: Fastpaca, id: string, transcript: Transcript): Promise<Transcript> {
+  const { last } = await client.http.json<{ last?: Outcome }>("GET", path(id, "/replies"));
+  return last ? { ...transcript, outcome: last } : transcript;
+}
+
+/** Frames have no versions, so these are read for each new event. One read covers all that a switch has copied. */
+function versionReader(client: Fastpaca, id: string): (events: LogEvent[]) => Promise<LogEvent[]> {
+  const ahead = new Map<number, Pick<LogEvent, "versions" | "copy_of">>();
+  return async (events) => {
+    const newest = events[events.length - 1];
+    if (!ahead.has(newest.seq)) {
+      ahead.clear();
+      for await (const { seq, versions, copy_of } of client.events(id, newest.seq, undefined, { versions: true, media: "link" })) {
+        ahead.set(seq, { ...(versions && { versions }), ...(copy_of && { copy_of }) });
+      }
+    }
+    const { versions } = Object.assign(newest, ahead.get(newest.seq));
+    // Replies that were written side by side are all in the transcript.
+    return events.map((event) => (versions?.includes(event.seq) ? { ...event, versions } : event));
+  };
 }
 
 /** Like a stream, the wait outlasts an outage. */
@@ -81,6 +124,8 @@ function apply(transcript: Transcript, frame: Frame): Transcript {
       return { status, replies, events: [...events, { ...frame.event, seq: frame.seq }] };
     case "rewind":
       return { status, replies, events: events.filter(({ seq }) => seq < frame.range.from_seq || seq > frame.range.to_seq) };
+    case "metadata":
+      return { ...transcript, events: events.map((event) => (event.seq === frame.seq ? { ...event, metadata: frame.metadata } : event)) };
     case "replies": {
       if (replies.length === 0 && frame.open.length === 0) return transcript;
       const open = frame.open.map(({ id }) => replies.find((reply) => reply.id === id) ?? { id, text: "", chunks: [] });

@@ -30,6 +30,30 @@ export interface LogEvent {
   taken_back?: boolean;
   /** The event was redacted. */
   erased?: boolean;
+  /** With `versions`, if it has alternatives: their seqs and its own, oldest first. */
+  versions?: number[];
+  /** With `versions`: the event that a switch has copied. */
+  copy_of?: number;
+  /** In the results of a search. */
+  hit?: Hit;
+}
+
+/** Where a search has matched. `highlight` splits it for a page. */
+export interface Hit {
+  /** The message, or else the `key` of the conversation's metadata. */
+  seq?: number;
+  key?: string;
+  /** Plain text. */
+  snippet: string;
+  /** In code points of the snippet. */
+  matches: { start: number; end: number }[];
+}
+
+export interface SearchOptions {
+  /** Terms that must all occur. Double quotes make a phrase. */
+  q?: string;
+  /** `all` adds tool calls and results, reasoning, system messages and the names of files. */
+  q_in?: "text" | "all";
 }
 
 /** A message of a window. A summary has the last seq that it covers. */
@@ -91,11 +115,23 @@ export interface Conversation extends Settings {
   updated_at: string;
 }
 
-export interface ListOptions {
+export interface ListedConversation extends Conversation {
+  /** A reply is open. */
+  replying: boolean;
+  /** In the results of a search. */
+  hit?: Hit;
+}
+
+/** Every value must match, also of a list. A stored array matches if one of its elements does. */
+export type MetadataFilter = Record<string, string | number | boolean | (string | number | boolean)[]>;
+
+export interface ListOptions extends SearchOptions {
   order?: "id" | "updated";
   prefix?: string;
   status?: string;
-  metadata?: Record<string, string | number | boolean>;
+  metadata?: MetadataFilter;
+  /** Leaves out the conversations that match any of these values. */
+  not_metadata?: MetadataFilter;
   /** The most conversations to return. By default, all. */
   limit?: number;
   /** The `next_cursor` of a page. */
@@ -103,9 +139,17 @@ export interface ListOptions {
 }
 
 export interface ConversationPage {
-  conversations: Conversation[];
+  conversations: ListedConversation[];
   /** `null` on the last page. */
   next_cursor: string | null;
+  /** Some messages were not searched, because only the archive has them. */
+  trimmed?: boolean;
+}
+
+export interface EventPage<Event = LogEvent> extends Pick<ConversationPage, "trimmed"> {
+  events: Event[];
+  next_cursor: number | null;
+  has_more: boolean;
 }
 
 export interface ReadOptions {
@@ -126,7 +170,17 @@ export interface RequestOptions extends WindowOptions {
   names?: boolean;
 }
 
-export interface EventsOptions extends ReadOptions {
+/** How a chat page reads messages. */
+export interface ShowOptions {
+  /** Adds `versions` to the events that have alternatives. */
+  versions?: boolean;
+  /** Reads the branch through this seq. Its events that are not in the transcript have `taken_back`. */
+  branch?: number;
+  /** `link` replaces files by URLs that need no header, and expire. */
+  media?: "inline" | "link";
+}
+
+export interface EventsOptions extends ReadOptions, ShowOptions, SearchOptions {
   order?: "asc" | "desc";
   /** The most events to return. By default, all. */
   limit?: number;
@@ -143,8 +197,10 @@ export interface EventsOptions extends ReadOptions {
 }
 
 /** An event that was read with `format`. */
-export interface FormattedEvent<Message = any> extends Pick<LogEvent, "seq" | "inserted_at" | "created_at" | "taken_back" | "erased"> {
+export interface FormattedEvent<Message = any> extends Omit<LogEvent, "id" | "role" | "parts" | "metadata" | "token_count"> {
   message: Message;
+  /** The patched keys, and metadata that the format has no field for. */
+  metadata?: Metadata;
   /** `null` if the message is not valid in that format, and keeps its stored form. */
   format?: Format | null;
 }
@@ -214,6 +270,19 @@ export interface RewindOptions {
 
 export interface Rewound { version: number; events: LogEvent[] }
 
+export type SwitchOptions = Omit<RewindOptions, "idempotency_key">;
+
+export interface Switched {
+  version: number;
+  /** Where the named event is in the transcript now. */
+  seq: number;
+  /** `false` if the branch was the transcript already. */
+  changed: boolean;
+}
+
+/** A message's metadata after a patch. */
+export interface Patched { version: number; seq: number; metadata: Metadata }
+
 /** The server's plan for the next summary. */
 export interface Plan {
   from_seq: number;
@@ -237,7 +306,7 @@ export interface Outcome {
   error?: { message: string; type?: string; code?: string | number };
 }
 
-export interface FollowOptions {
+export interface FollowOptions extends Pick<ShowOptions, "media"> {
   /** Adds the frames `replies`, `chunks` and `reply_ended`. */
   replies?: boolean;
   /** Ends the iteration. */
@@ -248,6 +317,7 @@ export type Frame =
   | { type: "event"; version: number; seq: number; event: LogEvent }
   | { type: "window"; version: number; used_tokens: number; needs_compaction: boolean }
   | { type: "compaction" | "rewind"; version: number; range: { from_seq: number; to_seq: number } }
+  | { type: "metadata"; version: number; seq: number; metadata: Metadata }
   | { type: "gap"; version: number; expected: number; actual: number }
   | { type: "erased"; version: number; seq?: number }
   | { type: "reset" | "tombstoned" | "ping"; version: number }

@@ -253,3 +253,40 @@ test("a tool waits for its call to be stored, and the model later gets its `toMo
   assert.equal((await messages("guarded"))[3].parts[1].toolCallId, "c2");
   await assert.rejects(request.tools.order.execute({}, { toolCallId: "c3" }), { name: "AbortError" });
 });
+
+test("a page continues after a rating and a switch, and the messages keep their IDs", async () => {
+  const forum = await post("switch", user("u1", "Rome?"), says("Forum"));
+  await fp.patchEvent("switch", forum.id, { rating: 5 });
+  const { messages: first, version } = await history(fp, "switch");
+  await post("switch", first[0], says("Pantheon"), { trigger: "regenerate-message" });
+  const second = await messages("switch");
+  assert.deepEqual((await history(fp, "switch", { branch: 2 })).messages, first);
+
+  await fp.switch("switch", 2);
+  const { messages: shown, details: { [forum.id]: { seq, versions, metadata } } } = await history(fp, "switch", { versions: true });
+  assert.deepEqual([shown, shown[1].metadata, seq, versions, metadata], [first, undefined, 4, [4, 3], { rating: 5 }]);
+  assert.equal((await resume(fp, "switch", version, forum.id)).status, 204);
+  await assert.rejects(post("switch", undefined, says("No"), { messages: [...second, user("u2", "Then?")] }), { code: "moved_on" });
+  assert.doesNotMatch((await post("switch", undefined, says("Dinner"), { messages: [...first, user("u2", "Then?")] })).input, /Pantheon/);
+
+  // A page that changes branches by itself.
+  for (const [at, page] of [second, first].entries()) {
+    await post("switch", undefined, says("Yes"), { messages: [...page, user(`b${at}`, "Open?")] }, { rewind: true });
+    assert.deepEqual(await texts("switch"), [...page.map(textOf), "Open?", "Yes"]);
+  }
+  assert.deepEqual((await history(fp, "switch")).details[forum.id].metadata, { rating: 5 });
+});
+
+test("a link that comes back from the page stands for its file", async () => {
+  const file = { type: "file", mediaType: "image/gif", url: "data:image/gif;base64,R0lGODlhAQABAAAAACw=" };
+  await post("links", { id: "u1", role: "user", parts: [file] }, says("A dot"));
+  const backend = new Fastpaca(fp.url, KEY, { publicUrl: "https://chat.example.org/" });
+  const [linked, reply] = (await history(backend, "links", { media: "link" })).messages;
+  assert.match(linked.parts[0].url, /^https:\/\/chat\.example\.org\/v1\/conversations\/links\//);
+  const requests = [
+    { messages: [linked, reply, user("u2", "Sure?")] },
+    { messages: [linked], trigger: "regenerate-message" },
+    { messages: [{ ...linked, parts: [...linked.parts, { type: "text", text: "Edited" }] }], messageId: "u1" },
+  ];
+  for (const body of requests) assert.match((await post("links", undefined, says("Yes"), body)).input, /R0lGODlhAQABAAAAACw=/);
+});

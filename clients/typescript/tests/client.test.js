@@ -92,7 +92,7 @@ test("messages leave out notes and what was rewound or redacted", async (t) => {
   await chat.append(user("secret"), user("Hello"), assistant("Goodbye"));
   await chat.rewind(-1);
   await chat.append(assistant("Hi"));
-  await chat.note("rating", { seq: 4, stars: 5 });
+  await chat.note("handover", { to: "support" });
   await fp.redact("shown", 1);
   assert.deepEqual(await chat.messages(), [user("Hello"), assistant("Hi")]);
   assert.equal((await all(chat.events())).length, 5);

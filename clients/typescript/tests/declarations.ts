@@ -1,6 +1,6 @@
 // Compiled but not run: the declarations of all three entry points fit the way the manual uses them.
 
-import { Fastpaca, Refused, type Outcome } from "fastpaca";
+import { Fastpaca, highlight, Refused, type Outcome } from "fastpaca";
 import { history, resume, turn } from "fastpaca/ai-sdk";
 import { embedded } from "fastpaca/embedded";
 
@@ -25,6 +25,9 @@ export async function route(request: Request): Promise<ReadableStream<UIMessageC
   await chat.reply(async () => complete(await chat.request()), { if_version: version });
   const { request: withTools } = await turn(fp, { id: "chat-1" }, { tools: { look: { description: "Looks." } } });
   console.log(withTools.tools.look.description, new Fastpaca(["http://a", "http://b"]).urls);
+  for await (const { events } of chat.watch({ versions: true, branch: 2, media: "link" })) await chat.switch(events[0].versions?.[0] ?? 1);
+  const { conversations, trimmed } = await fp.search("refund", { metadata: { tags: ["a", "b"] }, not_metadata: { archived: true } });
+  for (const { hit, replying } of conversations) console.log(hit && highlight(hit)[0].isMatch, replying, trimmed);
 
   // @ts-expect-error: each of these options or results is misspelled
   await chat.append([{ role: "user" }], { rewindto: 0 });

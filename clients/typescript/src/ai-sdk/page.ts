@@ -3,7 +3,7 @@
 import { isNote } from "../chat.js";
 import type { Fastpaca } from "../client.js";
 import { isRefused, path } from "../http.js";
-import type { FormattedEvent, Part } from "../types.js";
+import type { EventsOptions, FormattedEvent, Metadata, Part, ShowOptions } from "../types.js";
 import type { UIMessage } from "./message.js";
 import { Chunk, followed, readable, withoutAutoSend } from "./stream.js";
 
@@ -15,23 +15,24 @@ export interface History<Message> {
   messages: Message[];
   /** For `resume`. */
   version: number;
-  /** What the server knows about each message, by its ID. */
-  details: Record<string, { seq: number; created_at: string; finish_reason?: string }>;
+  /** What the server knows about each message, by its ID. `metadata` has the patched keys. */
+  details: Record<string, { seq: number; created_at: string; finish_reason?: string; versions?: number[]; metadata?: Metadata }>;
 }
 
 /** The messages of a page, as they were when it showed them. */
-export async function history<Message = any>(client: Fastpaca, id: string): Promise<History<Message>> {
+export async function history<Message = any>(client: Fastpaca, id: string, options: ShowOptions = {}): Promise<History<Message>> {
   const [messages, details]: [Message[], [string, History<Message>["details"][string]][]] = [[], []];
   try {
     // In this order, a reply that ends in between is replayed rather than missed.
     const { version } = await client.get(id);
-    for await (const event of shown(client, id)) {
-      const { seq, message, created_at = event.inserted_at } = event;
+    for await (const event of shown(client, id, options)) {
+      const { seq, message, versions, metadata, created_at = event.inserted_at } = event;
       const finish_reason = message.role === "assistant" ? message.metadata?.reply?.finish_reason : undefined;
       if (finish_reason) removeReport(message);
       message.parts ??= textParts(Object(message).content);
       messages.push(message as Message);
-      if (message.id) details.push([message.id, { seq, created_at, ...(finish_reason && { finish_reason }) }]);
+      const known = { ...(finish_reason && { finish_reason }), ...(versions && { versions }), ...(metadata && { metadata }) };
+      if (message.id) details.push([message.id, { seq, created_at, ...known }]);
     }
     return { messages, version, details: Object.fromEntries(details) };
   } catch (error) {
@@ -52,7 +53,7 @@ function textParts(content: string | Part[] = []): Part[] {
 }
 
 /** The transcript without notes and redacted messages. */
-async function* shown(client: Fastpaca, id: string, query: { order?: "desc"; limit?: number } = {}): AsyncGenerator<FormattedEvent<UIMessage>> {
+async function* shown(client: Fastpaca, id: string, query: EventsOptions): AsyncGenerator<FormattedEvent<UIMessage>> {
   for await (const event of client.events<FormattedEvent>(id, 1, undefined, { ...query, format: "ai-sdk", include_taken_back: false })) {
     if (!event.erased && !event.message.erased && !isNote(event.message)) yield event;
   }

@@ -91,7 +91,7 @@ export class Store {
         return this.sync([withResponses(event.message, message), ...later, ...rest], { rewind });
       } else if (event) {
         if (!rewind) throw movedOn("the page has a message that was rewound");
-        // The page has returned to an earlier branch.
+        await this.returnTo(event);
         rest.unshift(event.message);
       } else if (message.role === "user" && isNew) {
         // Its own request was lost.
@@ -103,6 +103,16 @@ export class Store {
     }
     const base_version = this.conversation?.version;
     return this.sync(rest, base_version === undefined || (rewind && sent.length <= LOOKUPS_MAX) ? { rewind } : { base_version, partial: true });
+  }
+
+  /**
+   * The page has returned to an earlier branch. Unlike a new append, a switch keeps its messages' dates and patched
+   * metadata. Returns only if a compaction has removed the event from all branches.
+   */
+  private async returnTo({ seq }: Event): Promise<void> {
+    const options = { if_version: this.conversation?.version, if_replying: this.options.if_replying };
+    const switched = await this.client.switch(this.body.id, seq, options).catch((error) => (isRefused(error, "invalid_range") ? undefined : Promise.reject(error)));
+    if (switched?.changed) throw changed();
   }
 
   /** A reply that failed before its first token is on the page, but not in the log. */
@@ -164,13 +174,17 @@ export class Store {
     const if_version = this.conversation?.version;
     const { version, appended, rewound } = await this.client.sync(this.body.id, list, { create, if_replying, if_version, ...options, format: "ai-sdk" });
     // The server checks `if_version` only if there is something to write, but the checks here relied on it.
-    if (appended.length === 0 && !rewound && version !== if_version) throw new Refused(409, "conflict", "the conversation has changed");
+    if (appended.length === 0 && !rewound && version !== if_version) throw changed();
     return { version, appended };
   }
 }
 
 function isMessage(message: UIMessage | undefined): message is UIMessage {
   return typeof message?.id === "string" && message.id !== "" && Array.isArray(message.parts);
+}
+
+function changed(): Refused {
+  return new Refused(409, "conflict", "the conversation has changed");
 }
 
 function movedOn(why: string): Refused {
