@@ -4,22 +4,27 @@ It keeps no state and relays nothing: the page reads chats and replies from Fast
 """
 
 import argparse
+import hashlib
 import os
 import secrets
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from pathlib import Path
-from typing import Annotated, Any
+from typing import Annotated, Any, Literal
 
 import uvicorn
-from fastapi import Body, Cookie, Depends, FastAPI, Request, Response
+from fastapi import Body, Cookie, Depends, FastAPI, HTTPException, Request, Response
 from fastapi.responses import JSONResponse
 from fastapi.staticfiles import StaticFiles
-from fastpaca import AsyncConversation, AsyncFastpaca, Refused
-from openai import AsyncOpenAI
+from fastpaca import AsyncConversation, AsyncFastpaca, AsyncReply, Refused
+from openai import AsyncOpenAI, OpenAIError
+from pydantic import BaseModel, Field
 
 HERE = Path(__file__).resolve().parent
 INSTRUCTIONS = "You are a helpful assistant."
+TITLE_PROMPT = 'A chat begins with this message: "{}"\n\nWrite a title of at most five words for it, and nothing else.'
+# Where npm, or else Debian, has installed the page's libraries.
+LIBRARIES = HERE / "node_modules" if (HERE / "node_modules").exists() else Path("/usr/share/nodejs")
 
 parser = argparse.ArgumentParser(description="A chat with the model at OPENAI_BASE_URL, stored in Fastpaca.")
 parser.add_argument("--model", required=True, help="the model's name")
@@ -35,7 +40,7 @@ if os.environ.get("FASTPACA_URL"):
     fp = AsyncFastpaca(key_name=options.key_name)
 else:
     origins = f"http://localhost:{options.port},http://127.0.0.1:{options.port}"
-    fp = AsyncFastpaca.embedded(options.data, cors_origins=origins, indexed_metadata="user")
+    fp = AsyncFastpaca.embedded(options.data, cors_origins=origins, indexed_metadata="user,share")
 
 
 @asynccontextmanager
@@ -49,75 +54,148 @@ app = FastAPI(lifespan=lifespan)
 
 def sign_in(response: Response, chat_user: Annotated[str | None, Cookie(pattern="^[0-9a-f]{32}$")] = None) -> str:
     """Stands in for your login: each browser is a user."""
-    user = chat_user or secrets.token_hex(16)
-    response.set_cookie("chat_user", user, max_age=365 * 86400, httponly=True, samesite="strict")
-    return user
+    cookie = chat_user or secrets.token_hex(16)
+    response.set_cookie("chat_user", cookie, max_age=365 * 86400, httponly=True, samesite="strict")
+    # Guests see the user in a shared chat's ID, so it must not be the cookie.
+    return hashlib.sha256(cookie.encode()).hexdigest()[:32]
 
 
 User = Annotated[str, Depends(sign_in)]
+Rating = Literal["good", "bad"]
 
 
-async def summarise(prompt: str) -> str:
-    response = await model.chat.completions.create(model=options.model, messages=[{"role": "user", "content": prompt}])
+async def complete(prompt: str, **limits: Any) -> str:
+    messages: Any = [{"role": "user", "content": prompt}]
+    response = await model.chat.completions.create(model=options.model, messages=messages, **limits)
     return response.choices[0].message.content or ""
 
 
 def open_chat(user: User, name: str) -> AsyncConversation:
     """The ID begins with the user, so nobody can name another user's chat."""
     settings = {"token_budget": options.token_budget, "metadata": {"user": user}}
-    return fp.conversation(f"{user}/{name}", "openai-chat", summarise, **settings)
+    return fp.conversation(f"{user}/{name}", "openai-chat", summarise=complete, **settings)
 
 
 Chat = Annotated[AsyncConversation, Depends(open_chat)]
 
 
-async def begin_reply(chat: AsyncConversation) -> None:
+async def begin_reply(chat: AsyncConversation) -> AsyncReply:
     """Returns once the reply has begun. The package writes it in the background."""
 
     async def call_model() -> Any:
         request = await chat.request(instructions=INSTRUCTIONS, strict=True)
         return await model.chat.completions.create(model=options.model, stream=True, **request)
 
-    await chat.reply(call_model)
+    return await chat.reply(call_model)
 
 
 @app.post("/session")
 async def session(user: User) -> dict[str, str]:
-    token = fp.token(user, prefix=f"{user}/", see="messages", metadata=["title", "user"], stop=True)
+    keys = ["user", "title", "pinned", "archived", "share"]
+    token = fp.token(user, prefix=f"{user}/", see="messages", metadata=keys, stop=True, follow_seconds=3000)
     return {"url": fp.url, "user": user, "token": token}
 
 
-@app.post("/chats/{name}/messages", status_code=204)
+@app.post("/chats/{name}/switch")
+async def switch(chat: Chat, seq: Annotated[int, Body(embed=True, ge=1)]) -> int:
+    """Continues with the branch through a message, and returns the seq that it has there."""
+    return int((await chat.switch(seq, if_replying="stop"))["seq"])
+
+
+@app.post("/chats/{name}/messages")
 async def send(
     chat: Chat,
     text: Annotated[str, Body()],
-    photo: Annotated[str | None, Body(pattern="^data:image/")] = None,
+    photo: Annotated[str | None, Body()] = None,
     replaces: Annotated[int | None, Body(ge=1)] = None,
     title: Annotated[str | None, Body(max_length=200)] = None,
 ) -> None:
+    # An edit sends its photo's link back. Any other URL would be fetched by the model's server.
+    if photo and not photo.startswith(("data:image/", f"{fp.url}/v1/conversations/")):
+        raise HTTPException(400, "The photo must be a data URL or a link to a stored file.")
     content: list[dict[str, Any]] = [{"type": "image_url", "image_url": {"url": photo}}] if photo else []
     content += [{"type": "text", "text": text}] if text else []
     await chat.append(
         {"role": "user", "content": content},
-        rewind_to=replaces and replaces - 1,
+        rewind_to=replaces and await switch(chat, replaces) - 1,
         metadata={"title": title} if title else None,
         if_replying="stop",
     )
     await begin_reply(chat)
 
 
-@app.post("/chats/{name}/regenerate", status_code=204)
-async def regenerate(chat: Chat, question: Annotated[int, Body(embed=True, ge=1)]) -> None:
-    await chat.rewind(question, if_replying="stop")
-    await begin_reply(chat)
+@app.post("/chats/{name}/regenerate")
+async def regenerate(
+    chat: Chat, prompt: Annotated[int, Body(ge=1)], old: Annotated[int | None, Body(ge=1)] = None
+) -> dict[str, Any] | None:
+    """Replies to a user message again. If that fails, brings the old reply back and returns the reason."""
+    await chat.rewind(await switch(chat, prompt), if_replying="stop")
+    reply = await begin_reply(chat)
+    with suppress(Exception):
+        await reply.wait()
+    # Unlike `wait`, this also returns the outcome of a reply that has failed.
+    outcome = await reply.stop()
+    if old is None or (outcome["seqs"] and outcome["status"] != "failed"):
+        return None
+    # Rejected if the user has continued meanwhile.
+    with suppress(Refused):
+        await chat.switch(old, if_version=outcome["version"])
+    return {"status": outcome["status"], "error": {"type": outcome.get("error", {}).get("type")}}
 
 
-@app.post("/chats/{name}/ratings", status_code=204)
-async def rate(chat: Chat, seq: Annotated[int, Body()], good: Annotated[bool, Body()]) -> None:
-    await chat.note("rating", {"seq": seq, "good": good})
+@app.post("/chats/{name}/rating")
+async def rate(chat: Chat, seq: Annotated[int, Body()], rating: Annotated[Rating | None, Body()] = None) -> None:
+    await chat.patch_event(seq, {"rating": rating})
 
 
-@app.delete("/chats/{name}", status_code=204)
+@app.post("/chats/{name}/title")
+async def generate_title(chat: Chat, text: Annotated[str, Body(embed=True)]) -> None:
+    before = (await chat.get())["metadata"].get("title")
+    with suppress(OpenAIError):
+        written = await complete(TITLE_PROMPT.format(text[:1000]), max_completion_tokens=200)
+        title = written.strip('"*#. \n')
+        # A small model may reply to the message instead, and the user may have renamed the chat meanwhile.
+        if 0 < len(title) <= 60 and "\n" not in title and (await chat.get())["metadata"].get("title") == before:
+            await chat.update(metadata={"title": title}, touch=False)
+
+
+class Labels(BaseModel):
+    """The metadata that a user may change."""
+
+    title: str = Field("", max_length=200)
+    pinned: bool = False
+    archived: bool = False
+
+
+@app.post("/chats/{name}/labels")
+async def label(chat: Chat, labels: Labels) -> None:
+    await chat.update(metadata=labels.model_dump(exclude_unset=True), touch=False)
+
+
+@app.post("/chats/{name}/share")
+async def share(chat: Chat) -> str:
+    """Returns the secret of a link to the chat as it is now, which replaces any earlier link."""
+    now, secret = await chat.get(), secrets.token_hex(16)
+    snapshot = {"version": now["version"], "title": now["metadata"].get("title")}
+    await chat.update(metadata={"share": secret, "snapshot": snapshot}, touch=False)
+    return secret
+
+
+@app.post("/chats/{name}/unshare")
+async def unshare(chat: Chat) -> None:
+    await chat.update(metadata={"share": None, "snapshot": None}, touch=False)
+
+
+@app.post("/shared")
+async def open_shared(secret: Annotated[str, Body(embed=True, min_length=1)]) -> dict[str, str]:
+    async for found in fp.conversations(metadata={"share": secret}):
+        snapshot = found["metadata"]["snapshot"]
+        token = fp.token(f"guest-{secret[:8]}", conversation=found["id"], at_version=snapshot["version"])
+        return {"url": fp.url, "id": found["id"], "title": snapshot["title"] or "Chat", "token": token}
+    raise HTTPException(404, "This chat is no longer shared.")
+
+
+@app.delete("/chats/{name}")
 async def erase(chat: Chat) -> None:
     await chat.erase()
 
@@ -128,6 +206,8 @@ async def pass_on(_: Request, rejection: Refused) -> Response:
 
 
 app.mount("/fastpaca", StaticFiles(directory=HERE / "../../clients/typescript/dist"))
+app.mount("/marked", StaticFiles(directory=LIBRARIES / "marked/lib"))
+app.mount("/dompurify", StaticFiles(directory=LIBRARIES / "dompurify/dist"))
 app.mount("/", StaticFiles(directory=HERE / "page", html=True))
 
 if __name__ == "__main__":

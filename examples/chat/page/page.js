@@ -3,81 +3,120 @@
 
 import { Fastpaca } from "fastpaca";
 
-import { element, message, shrink } from "./view.js";
+import { backend } from "./backend.js";
+import { listChats } from "./list.js";
+import { reason } from "./reasons.js";
+import { $, button, content, copy, message, shrink } from "./view.js";
 
-const $ = (id) => document.getElementById(id);
-const session = async () => (await backend("POST", "/session")).json();
-const { url, user } = await session();
-const prefix = `${user}/`;
-const fp = new Fastpaca(url, async () => (await session()).token);
+const { url, user } = await backend("/session");
+const fp = new Fastpaca(url, async () => (await backend("/session")).token);
 
 const EMPTY = { events: [], replies: [] };
 let transcript = EMPTY;
 let watching = new AbortController();
+/** The seq that the arrows have stepped to, if any. */
+let branch;
 /** The photo in the composer, and the seq of the message that it replaces. */
 let draft = {};
 
-const name = () => location.hash.slice(1);
-const chat = () => fp.conversation(prefix + name());
+/** The address is `#NAME`, or `#NAME/SEQ` for a message that a search has found. */
+const name = () => location.hash.slice(1).split("/")[0];
+const chat = () => fp.conversation(`${user}/${name()}`);
+const post = (action, body, to = name()) => backend(`/chats/${to}/${action}`, body);
 
-async function backend(method, path, body) {
-  const response = await fetch(path, { method, headers: { "content-type": "application/json" }, ...(body && { body: JSON.stringify(body) }) });
-  if (!response.ok) throw new Error((await response.json().catch(() => ({}))).message ?? response.statusText);
-  return response;
-}
-
-const post = (action, body) => backend("POST", `/chats/${name()}/${action}`, body);
-
-async function listChats() {
-  const links = [];
-  for await (const { id, metadata } of fp.conversations({ order: "updated", metadata: { user }, limit: 50 })) {
-    const hash = `#${id.slice(prefix.length)}`;
-    links.push(element("a", { href: hash, ariaCurrent: hash === location.hash ? "page" : null }, metadata.title));
-  }
-  $("chats").replaceChildren(...links);
-  $("title").textContent = links.find((link) => link.ariaCurrent)?.textContent ?? "New chat";
-}
-
-async function openChat() {
-  watching.abort();
-  watching = new AbortController();
+function openChat() {
+  const found = location.hash.split("/")[1];
   compose();
   show(EMPTY);
-  if (!name()) return listChats();
-  for await (const next of chat().watch({ signal: watching.signal })) {
+  void showLabels();
+  void watch(undefined, found);
+}
+
+/** Follows the transcript, or looks at another branch, which changes nothing. */
+async function watch(seq, found) {
+  branch = seq;
+  watching.abort();
+  watching = new AbortController();
+  if (!name()) return;
+  for await (const next of chat().watch({ branch, versions: true, media: "link", signal: watching.signal })) {
     if (next.status === "erased") return void (location.hash = "");
-    if (next.events !== transcript.events) void listChats();
+    if (next.events !== transcript.events) void listChats(fp, user);
     show(next);
+    $(`message-${found}`)?.scrollIntoView({ block: "center" });
+    found = undefined;
   }
+}
+
+/** The last message on the page, if that is not the transcript. */
+const otherBranch = () => transcript.events.findLast((event) => event.taken_back)?.seq;
+
+async function keepBranch() {
+  if (otherBranch()) await post("switch", { seq: otherBranch() });
+  if (branch) void watch();
+}
+
+async function regenerate(prompt, old) {
+  if (branch) void watch();
+  const failure = await post("regenerate", { prompt, old });
+  if (failure) $("problem").textContent = `The previous reply is back. ${reason(failure)}`;
+}
+
+function arrows({ seq, versions }) {
+  if (!versions) return [];
+  const at = versions.indexOf(seq);
+  const step = (label, name, to) => ({ label, name, act: to && (() => watch(to)) });
+  return [step("‹", "Previous version", versions[at - 1]), `${at + 1}/${versions.length}`, step("›", "Next version", versions[at + 1])];
 }
 
 function show(next) {
-  const { events, replies } = (transcript = next);
-  const isRating = ({ parts }) => parts[0]?.type === "data-rating";
-  const ratings = new Map(events.filter(isRating).map(({ parts: [{ data }] }) => [data.seq, data.good]));
-  const said = events.filter((event) => !isRating(event));
-  const lastUser = said.findLast(({ role }) => role === "user");
-
-  const nodes = said.map((event) => {
-    const { seq, role, parts, metadata } = event;
-    const text = parts.map((part) => (part.type === "text" ? part.text : "")).join("");
-    const photo = parts.find((part) => part.type === "image_url")?.image_url.url;
-    const isLast = event === said.at(-1) && replies.length === 0;
-    // A rating is an event, so only one that directly follows its reply is safe from a later rewind.
-    const rate = (good) => ({ label: good ? "Good" : "Bad", pressed: ratings.get(seq) === good, act: isLast && (() => post("ratings", { seq, good })) });
-    const actions = role === "user" ? [{ label: "Edit", act: () => compose({ text, photo, replaces: seq }) }] : [rate(true), rate(false)];
-    if (isLast && lastUser) actions.push({ label: "Regenerate", act: () => post("regenerate", { question: lastUser.seq }) });
-    const status = isLast && event === lastUser ? "no_reply" : metadata?.interrupted;
-    return message(seq, { role, text, photo, actions, status });
+  const { events, replies, outcome } = (transcript = next);
+  const isIdle = replies.length === 0;
+  const nodes = events.map((event, at) => {
+    const { seq, role, metadata } = event;
+    const shown = content(event);
+    const actions = role === "user"
+      ? [{ label: "Edit", act: () => compose({ ...shown, replaces: seq }) }]
+      : [["Good", "good"], ["Bad", "bad"]].map(([label, rating]) => {
+        const pressed = metadata.rating === rating;
+        return { label, pressed, act: () => post("rating", { seq, rating: pressed ? null : rating }) };
+      });
+    if (role !== "user" && isIdle) actions.push({ label: "Regenerate", act: () => regenerate(events[at - 1].seq, seq) });
+    return message(seq, { ...shown, actions: [...actions, ...arrows(event)] });
   });
   nodes.push(...replies.map(({ id, text }) => message(id, { role: "assistant", text, isOpen: true })));
+  const last = events.at(-1);
+  if (isIdle && last?.role === "user") {
+    const actions = [{ label: "Try again", act: () => regenerate(last.seq) }];
+    nodes.push(message(`after-${last.seq}`, { role: "missing", problem: (outcome && reason(outcome)) ?? "No reply.", actions }));
+  }
 
   // Messages that have not changed stay in place, with their selection and focus.
   const list = $("messages");
   for (const old of [...list.children].filter((child) => !nodes.includes(child))) old.remove();
   nodes.forEach((node, at) => list.children[at] === node || list.insertBefore(node, list.children[at]));
-  $("stop").hidden = replies.length === 0;
-  $("erase").hidden = !name();
+  $("stop").hidden = isIdle;
+  $("looking").hidden = !otherBranch();
+}
+
+/** Shows the open chat's metadata, and the list. */
+async function showLabels() {
+  const opened = name();
+  void listChats(fp, user);
+  const { title = "New chat", pinned, archived, share } = opened ? (await chat().get()).metadata : {};
+  if (name() !== opened) return;
+  const change = (action, body) => post(action, body).then(showLabels);
+  const rename = (title) => title && change("labels", { title });
+  const actions = [
+    { label: "Rename", act: () => rename(prompt("Title", title)?.trim()) },
+    { label: pinned ? "Unpin" : "Pin", act: () => change("labels", { pinned: !pinned }) },
+    { label: archived ? "Unarchive" : "Archive", act: () => change("labels", { archived: !archived }) },
+    { label: "Share", act: () => keepBranch().then(() => change("share")) },
+    { label: "Erase", act: () => confirm("Erase this chat for good?") && backend(`/chats/${opened}`, undefined, "DELETE") },
+  ];
+  $("title").textContent = title;
+  $("actions").replaceChildren(...(opened ? actions.map(button) : []));
+  $("shared").hidden = !share;
+  $("link").href = `share.html#${share}`;
 }
 
 function compose({ text = "", photo, replaces } = {}) {
@@ -99,8 +138,10 @@ $("composer").onsubmit = async (event) => {
   $("send").disabled = true;
   compose();
   try {
-    await backend("POST", `/chats/${target}/messages`, { ...sent, title });
-    if (name() === from) location.hash = target;
+    await keepBranch();
+    await post("messages", { ...sent, title }, target);
+    if (!from && !name()) location.hash = target;
+    if (!from && text) void post("title", { text }, target).then(showLabels);
   } catch (error) {
     compose(sent);
     throw error;
@@ -122,14 +163,17 @@ $("attach").onclick = () => $("file").click();
 $("preview").onclick = () => compose({ ...draft, photo: undefined, text: $("text").value });
 $("editing").onclick = () => compose();
 $("stop").onclick = () => chat().stop();
-$("erase").onclick = () => confirm("Erase this chat for good?") && backend("DELETE", `/chats/${name()}`);
+$("choose").onclick = keepBranch;
+$("copy-link").onclick = (click) => copy($("link").href, click);
+$("unshare").onclick = () => post("unshare").then(showLabels);
+$("search").oninput = $("archived").onchange = () => listChats(fp, user);
 
 addEventListener("hashchange", openChat);
-addEventListener("focus", listChats);
+addEventListener("focus", showLabels);
 addEventListener("click", () => ($("problem").textContent = ""));
 addEventListener("unhandledrejection", ({ reason }) => {
   // The address names a chat that was erased, or another user's.
   if (reason.code === "not_found") location.hash = "";
   else $("problem").textContent = reason.message;
 });
-void openChat();
+openChat();

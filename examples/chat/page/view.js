@@ -1,13 +1,11 @@
-// Builds the page's elements. Nothing here knows Fastpaca, and no text is ever parsed as HTML.
+// Builds the page's elements.
+
+import { markdown } from "./markdown.js";
+import { reason } from "./reasons.js";
 
 const PHOTO_PIXELS_MAX = 1024;
-const STATUS = {
-  no_reply: "No reply. If the model failed, the backend's log says why.",
-  stopped: "Stopped",
-  failed: "The model failed. The backend's log says why.",
-  abandoned: "Interrupted: the backend went away.",
-  too_large: "Cut off: the reply was too long.",
-};
+
+export const $ = (id) => document.getElementById(id);
 
 export function element(tag, properties, ...children) {
   const node = Object.assign(document.createElement(tag), properties);
@@ -15,28 +13,37 @@ export function element(tag, properties, ...children) {
   return node;
 }
 
-/** The element for a message: the one on the page, if the message looks the same. */
-export function message(key, shown) {
-  const { role, text, photo, status, isOpen, actions = [] } = shown;
-  const look = JSON.stringify({ ...shown, photo: Boolean(photo) });
-  const old = document.getElementById(`message-${key}`);
-  if (old?.look === look) return old;
-
-  const buttons = actions.filter(({ act, pressed }) => act || pressed).map(({ label, act, pressed }) =>
-    element("button", { onclick: act || null, disabled: !act, ariaPressed: pressed }, label));
-  return element("article", { id: `message-${key}`, className: role, ariaBusy: Boolean(isOpen), look },
-    photo && element("img", { src: photo, alt: "A photo" }),
-    (text || isOpen) && element("div", { className: "text", dir: "auto" }, ...(role === "user" ? [text] : markdown(text))),
-    element("footer", {}, status && element("em", { className: status }, STATUS[status]), ...buttons));
+/** Without `act`, it is disabled. */
+export function button({ label, name, act, pressed }) {
+  return element("button", { onclick: act || null, disabled: !act, ariaLabel: name, ariaPressed: pressed }, label);
 }
 
-/** Code blocks, inline code and bold text. */
-function markdown(text) {
-  const inline = (prose) => prose.split(/(`[^`\n]+`|\*\*[^*\n]+\*\*)/).map((piece, at) => {
-    if (at % 2 === 0) return piece;
-    return piece[0] === "`" ? element("code", {}, piece.slice(1, -1)) : element("strong", {}, piece.slice(2, -2));
-  });
-  return text.split(/\n*^```.*\n*/m).flatMap((block, at) => (at % 2 ? element("pre", {}, block) : inline(block)));
+export async function copy(text, { target }) {
+  await navigator.clipboard.writeText(text);
+  target.animate({ opacity: [0.2, 1] }, 600);
+}
+
+/** What a page shows of an event. */
+export function content({ role, parts, metadata }) {
+  const text = parts.map((part) => (part.type === "text" ? part.text : "")).join("");
+  const photo = parts.find((part) => part.type === "image_url")?.image_url.url;
+  return { role, text, photo, problem: reason({ status: metadata?.interrupted, ...metadata?.reply }) };
+}
+
+/** The element for a message: the one on the page, if the message looks the same. An action is a button or a text. */
+export function message(key, shown) {
+  const { role, text, photo, problem, isOpen, actions = [] } = shown;
+  // A photo's link changes with the token, which is no reason to load it again.
+  const look = JSON.stringify({ ...shown, photo: Boolean(photo) });
+  const old = $(`message-${key}`);
+  if (old?.look === look) return old;
+
+  const copying = text && !isOpen && button({ label: "Copy", act: (click) => copy(text, click) });
+  const buttons = actions.map((action) => (typeof action === "string" ? element("span", {}, action) : button(action)));
+  return element("article", { id: `message-${key}`, className: role, ariaBusy: Boolean(isOpen), look },
+    photo && element("img", { src: photo, alt: "A photo" }),
+    (text || isOpen) && element("div", { className: "text", dir: "auto" }, role === "user" ? text : markdown(text)),
+    element("footer", {}, problem && element("em", {}, problem), copying, ...buttons));
 }
 
 /** A photo as a data URL, no larger than models look at it. */

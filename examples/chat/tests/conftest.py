@@ -36,21 +36,24 @@ class Call:
     def say(self, text):
         self.deltas.put(({"role": "assistant", "content": text}, None))
 
-    def end(self, text):
+    def end(self, text, finish="stop"):
         self.say(text)
-        self.deltas.put(({}, "stop"))
+        self.deltas.put(({}, finish))
 
 
 class Model(BaseHTTPRequestHandler):
     def do_POST(self):
         request = json.loads(self.rfile.read(int(self.headers["content-length"])))
-        fails = "Fail, please" in json.dumps(request["messages"][-1])
-        self.send_response(400 if fails else 200)
+        fails = request.get("stream") and self.server.is_failing
+        self.send_response(401 if fails else 200)
         self.send_header("content-type", "text/event-stream" if request.get("stream") else "application/json")
         self.end_headers()
         if not request.get("stream"):
-            self.server.summarised.append(request["messages"][0]["content"])
-            self.wfile.write(b'{"choices": [{"message": {"role": "assistant", "content": "THE GIST"}}]}')
+            prompt = request["messages"][0]["content"]
+            is_title = prompt.startswith("A chat begins")
+            self.server.summarised += [] if is_title else [prompt]
+            message = {"role": "assistant", "content": '"A fine title"' if is_title else "THE GIST"}
+            self.wfile.write(json.dumps({"choices": [{"message": message}]}).encode())
         elif not fails:
             call = Call(request["messages"])
             self.server.calls.put(call)
@@ -78,7 +81,7 @@ class Model(BaseHTTPRequestHandler):
 @pytest.fixture(scope="session")
 def model():
     server = ThreadingHTTPServer(("127.0.0.1", 0), Model)
-    server.calls, server.summarised = Queue(), []
+    server.calls, server.summarised, server.is_failing = Queue(), [], False
     server.next_call = lambda: server.calls.get(timeout=PATIENCE)
     threading.Thread(target=server.serve_forever, daemon=True).start()
     return server
@@ -116,7 +119,7 @@ def browser():
 def page(browser, backend):
     """The page of a new user. An exception in it fails the test."""
     errors = []
-    with browser.new_context(base_url=backend) as context:
+    with browser.new_context(base_url=backend, permissions=["clipboard-read", "clipboard-write"]) as context:
         context.on("weberror", lambda error: errors.append(error.error))
         page = context.new_page()
         page.goto("/")

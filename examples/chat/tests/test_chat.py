@@ -1,6 +1,7 @@
 """What a user does on the page, and what the model gets."""
 
 import json
+import re
 
 from conftest import PATIENCE, until
 from playwright.sync_api import expect
@@ -26,13 +27,14 @@ def test_a_reply_survives_a_reload_and_is_stopped_from_a_second_tab(page, model)
     call = model.next_call()
     call.say("Once ")
     shows(page, "Tell a story", "Once", replying=True)
+    expect(page.locator("h1")).to_have_text("A fine title")
     page.reload()
     call.say("upon")
     shows(page, "Tell a story", "Once upon", replying=True)
 
     second = page.context.new_page()
     second.goto("/")
-    second.get_by_role("link", name="Tell a story").click()
+    second.get_by_role("link", name="A fine title").click()
     shows(second, "Tell a story", "Once upon", replying=True)
     click(second, "Stop")
     shows(page, "Tell a story", "Once upon")
@@ -46,34 +48,81 @@ def test_a_reply_survives_a_reload_and_is_stopped_from_a_second_tab(page, model)
         expect(tab.locator("#chats a")).to_have_count(0)
 
 
-def test_regenerate_rate_and_edit_with_a_photo(page, model):
+def test_versions_ratings_and_an_edit_with_a_photo(page, model):
     photo = {"name": "photo.png", "mimeType": "image/png", "buffer": page.screenshot()}
     page.locator("#file").set_input_files(photo)
     expect(page.locator("#preview")).to_be_visible()
     send(page, "What is this?")
     model.next_call().end("A cat")
-    shows(page, "What is this?", "A cat")
+    click(page, "Good")
 
     click(page, "Regenerate")
     call = model.next_call()
     assert "A cat" not in json.dumps(call.messages)
-    call.end("A **page** with <b>text</b>")
-    shows(page, "What is this?", "A page with <b>text</b>")
-    click(page, "Good")
-    expect(page.get_by_role("button", name="Good", pressed=True)).to_be_visible()
+    call.end("A page")
+    expect(page.get_by_text("2/2")).to_be_visible()
+    click(page, "Previous version")
+    shows(page, "What is this?", "A cat")
+    # Looking has changed nothing.
     page.reload()
-    expect(page.get_by_role("button", name="Good", pressed=True)).to_be_visible()
-    shows(page, "What is this?", "A page with <b>text</b>")
+    shows(page, "What is this?", "A page")
 
-    for prompt in ("What colour is it?", "How large is it?"):
-        click(page, "Edit")
-        send(page, prompt)
-        call = model.next_call()
-        _, asked = call.messages
-        assert asked["content"][0]["image_url"]["url"].startswith("data:image/jpeg")
-        call.end("Hard to say")
-        shows(page, prompt, "Hard to say")
-    assert page.get_by_alt_text("A photo").evaluate("image => image.naturalWidth") == 1024
+    click(page, "Previous version")
+    shows(page, "What is this?", "A cat")
+    send(page, "Which colour?")
+    call = model.next_call()
+    assert call.messages[2]["content"] == "A cat"
+    call.end("Grey")
+    shows(page, "What is this?", "A cat", "Which colour?", "Grey")
+    expect(page.locator("article", has_text="A cat").get_by_role("button", pressed=True)).to_have_text("Good")
+
+    page.get_by_role("button", name="Edit").first.click()
+    send(page, "How large is it?")
+    call = model.next_call()
+    _, asked = call.messages
+    assert asked["content"][0]["image_url"]["url"].startswith("data:image/jpeg")
+    call.end("Hard to say")
+    shows(page, "How large is it?", "Hard to say")
+    expect(page.get_by_alt_text("A photo")).to_have_attribute("src", re.compile("/files/"))
+    expect(page.get_by_alt_text("A photo")).to_have_js_property("naturalWidth", 1024)
+
+
+def test_markdown_is_harmless_and_a_chat_is_labelled_found_and_shared(page, model, browser):
+    requests = []
+    page.on("request", lambda request: requests.append(request.url))
+    reply = "| Day |\n| - |\n| Lisbon |\n\n```\n<b>\n```\n<img src=/leak> ![map](/leak) [go](javascript:alert(1))"
+    send(page, "Plan a 🙂 trip")
+    model.next_call().end(reply)
+    expect(page.locator("td, pre")).to_have_text(["Lisbon", "<b>"])
+    expect(page.locator(".text p")).to_have_text("<img src=/leak> map go")
+    expect(page.locator(".text [href]")).to_have_text(["map"])
+    expect(page.locator("#stop")).to_be_hidden()
+    click(page, "Copy")
+    assert page.evaluate("navigator.clipboard.readText()") == reply
+
+    expect(page.locator("h1")).to_have_text("A fine title")
+    page.once("dialog", lambda dialog: dialog.accept("Holiday"))
+    click(page, "Rename")
+    click(page, "Pin")
+    expect(page.locator("#chats > *")).to_have_text(["Pinned", "Holiday", "Recent"])
+    click(page, "Archive")
+    expect(page.locator("#chats > *")).to_have_count(0)
+    page.get_by_label("Search").fill("TRIP")
+    expect(page.locator("#chats mark")).to_have_text("trip")
+    assert not any("leak" in url for url in requests)
+
+    click(page, "Share")
+    link = page.get_by_role("link", name="this link").evaluate("link => link.href")
+    send(page, "A later secret")
+    model.next_call().end("Noted")
+    with browser.new_context() as context:
+        guest = context.new_page()
+        guest.goto(link)
+        expect(guest.locator("h1, .user .text, td")).to_have_text(["Holiday", "Plan a 🙂 trip", "Lisbon"])
+        click(page, "Stop sharing")
+        expect(page.locator("#shared")).to_be_hidden()
+        guest.reload()
+        expect(guest.locator("h1")).to_have_text("This chat is no longer shared.")
 
 
 def test_a_long_chat_is_summarised_and_still_shown_whole(page, model):
@@ -96,13 +145,22 @@ def test_a_long_chat_is_summarised_and_still_shown_whole(page, model):
     until(summary_reaches_the_model)
 
 
-def test_a_failure_is_shown_and_other_users_see_nothing(page, model, browser):
+def test_a_failure_is_shown_and_other_users_see_nothing(page, model, browser, monkeypatch):
     send(page, "Hello")
     model.next_call().say("Hi")
     shows(page, "Hello", "Hi", replying=True)
-    send(page, "Fail, please")
-    shows(page, "Hello", "Hi", "Fail, please")
-    expect(page.get_by_text("No reply.")).to_be_visible()
+    monkeypatch.setattr(model, "is_failing", True)
+    send(page, "Go on")
+    shows(page, "Hello", "Hi", "Go on")
+    expect(page.get_by_text("rejected the API key")).to_be_visible()
+    model.is_failing = False
+    click(page, "Try again")
+    model.next_call().end("Well", "length")
+    expect(page.get_by_text("limit of tokens")).to_be_visible()
+    model.is_failing = True
+    click(page, "Regenerate")
+    expect(page.locator("#problem")).to_contain_text("rejected the API key")
+    shows(page, "Hello", "Hi", "Go on", "Well")
 
     with browser.new_context() as context:
         stranger = context.new_page()
