@@ -263,7 +263,7 @@ fn get(address: SocketAddr, path: &str) -> Result<String, Error> {
     }
 }
 
-fn get_json(address: SocketAddr, path: &str) -> Result<Value, Error> {
+pub(crate) fn get_json(address: SocketAddr, path: &str) -> Result<Value, Error> {
     Ok(serde_json::from_str(&get(address, path)?)?)
 }
 

@@ -22,6 +22,7 @@ mod openapi;
 mod origin;
 mod precondition;
 mod replies;
+mod returned;
 mod routes;
 mod scope;
 mod serve;

@@ -161,15 +161,14 @@ impl Rows {
             let unreadable = |reason| Unreadable { id: id.clone(), version: version.version, reason };
             self.redacted.add(id, version, version.digest().to_be_bytes().to_vec()).map_err(unreadable)?;
         }
-        // A fork begins with patches, and a redaction removes one.
-        let may_patch = |version: &StoredVersion| match &version.kind {
+        // A conversation that has none now may have lost its last one.
+        let may_remove = |version: &StoredVersion| match &version.kind {
             StoredKind::Event { message, .. } => is_erased(&message.body),
-            StoredKind::Change(ChangeKind::Created(_)) => !page.patches.is_empty(),
             StoredKind::Change(change) => {
                 matches!(change, ChangeKind::Patched { .. } | ChangeKind::Redacted { .. })
             }
         };
-        if page.versions.iter().any(may_patch) {
+        if !page.patches.is_empty() || page.versions.iter().any(may_remove) {
             self.patches.id.push(id.as_str().to_owned());
             self.patches.version.push(number(page.description.version));
             self.patches.json.push(page.patches.to_json());

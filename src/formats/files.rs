@@ -6,7 +6,7 @@
 use std::borrow::Cow;
 use std::ops::Range;
 
-use xxhash_rust::xxh3::xxh3_128;
+use xxhash_rust::xxh3::{xxh3_64, xxh3_128_with_seed};
 
 use super::json::{Token, string, tokens};
 use super::request::media::type_of_extension;
@@ -130,7 +130,8 @@ impl Slot<'_> {
 
     /// Names the file within its message. Nobody can guess it without knowing the content.
     pub fn digest(&self) -> u128 {
-        xxh3_128(self.json.as_bytes())
+        let media_type = self.media_type.as_deref().unwrap_or_default();
+        xxh3_128_with_seed(self.json.as_bytes(), xxh3_64(media_type.as_bytes()))
     }
 
     /// The media type, if it is known, and the bytes of a file.

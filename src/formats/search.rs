@@ -19,6 +19,8 @@ pub const TERMS_MAX: usize = 16;
 const LEAD_CHARS: usize = 40;
 const SNIPPET_CHARS: usize = 160;
 
+/// Phones replace the quotes that people type.
+const QUOTES: [char; 4] = ['"', '“', '”', '„'];
 /// Parts that are what the user or the assistant said.
 const TEXT_PARTS: [&str; 6] =
     ["text", "input_text", "output_text", "refusal", "guardContent", "citationsContent"];
@@ -62,8 +64,7 @@ pub struct Match {
 impl Terms {
     /// Splits at whitespace, except between double quotes. `None` without a term, or with too many.
     pub fn parse(search: &str) -> Option<Terms> {
-        // Phones replace the quotes that people type.
-        let pieces = search.split(['"', '“', '”', '„']).enumerate();
+        let pieces = search.split(QUOTES).enumerate();
         let terms = pieces.flat_map(|(at, piece)| {
             let words = piece.split_whitespace();
             if at % 2 == 0 {
@@ -75,6 +76,11 @@ impl Terms {
         let terms = terms.map(|term| folded(&term)).filter(|term| !term.is_empty());
         let terms: Vec<_> = terms.map(|term| Finder::new(&term).into_owned()).collect();
         (1..=TERMS_MAX).contains(&terms.len()).then_some(Terms(terms))
+    }
+
+    /// Whether nothing was typed yet but spaces and quotes.
+    pub fn is_blank(search: &str) -> bool {
+        search.split(QUOTES).all(|piece| piece.trim().is_empty())
     }
 
     pub fn all(&self) -> TermSet {

@@ -297,6 +297,39 @@ async fn trimmed_events_are_those_of_the_new_conversation() {
     }
 }
 
+/// The copies of trimmed messages have no bodies but the archive's.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_redaction_reaches_the_copies_and_the_patched_metadata_of_a_trimmed_message() {
+    let Some(postgres) = Postgres::start() else { return };
+    let url = postgres.url();
+    let world = World::over(postgres, url, |node| node.with_env("FASTPACA_TAIL_KEEP", "20"));
+    let (client, said, chat) = (&world.client, word(), "/v1/conversations/chat");
+    let texts: Vec<String> =
+        (0..300).map(|n| if n == 1 { said.clone() } else { format!("text {n}") }).collect();
+    let narrow = json!({"policy": {"strategy": "last_n", "config": {"limit": 20}}});
+    let events: Vec<Value> = texts.iter().map(|text| message(text)).collect();
+    client.post(&format!("{chat}/events"), &json!({"events": events, "create": narrow})).await.expect(201);
+    world
+        .until("it is trimmed", async || client.metric("fastpaca_trimmed_events_total").await == 256.0)
+        .await;
+    for listing in [format!("{chat}/events?q={said}"), format!("/v1/conversations?q={said}")] {
+        assert_eq!(client.get(&listing).await.expect(200).json["trimmed"], true);
+    }
+    let (comment, patch) = (json!({"comment": said}), format!("{chat}/events/2/metadata"));
+    client.request(Method::PATCH, &patch, Some(&comment)).await.unwrap().expect(200);
+    client.post(&format!("{chat}/rewind"), &json!({"to_seq": 1})).await.expect(200);
+    client.post(&format!("{chat}/switch"), &json!({"to_seq": 2})).await.expect(200);
+    assert_eq!(client.log("chat").await[300..].iter().map(text_of).collect::<Vec<_>>(), texts[1..]);
+    world.archive_is_the_log().await;
+    assert_eq!(rows_with(&world, &said), 3);
+
+    // Otherwise the next batch may be faster than the eraser.
+    world.postgres.sql(&format!("REVOKE INSERT ON fastpaca.changes FROM {ROLE}"));
+    let erased = client.request(Method::DELETE, &format!("{chat}/events/301"), None).await.unwrap();
+    archive_has_erased(&world, erased.expect(202).json["erasure"].as_u64().unwrap()).await;
+    assert_eq!(rows_with(&world, &said), 0);
+}
+
 /// Like a database that is restored from a dump of before the erasure.
 #[tokio::test(flavor = "multi_thread")]
 async fn rows_that_come_back_with_the_database_go_again() {

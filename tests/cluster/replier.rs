@@ -1,6 +1,7 @@
 //! A client that streams one reply after another into a conversation of its own, at any node. It writes,
 //! takes over, ends and stops them, while a reader follows each. It checks that the reader saw every chunk
 //! once and in order, and that the log has each reply once, with all text that was acknowledged or read.
+//! Between replies, it sometimes rates a message and switches between its versions.
 
 use crate::worker::Run;
 use reqwest::Method;
@@ -52,6 +53,11 @@ impl Replier {
         while !self.run.stop.load(Ordering::Relaxed) {
             let name = format!("r{turns}");
             self.turn(&name).await.map_err(|finding| format!("{}/replies/{name}: {finding}", self.path))?;
+            if self.seq > 0 && self.rng.below(4) == 0 {
+                self.try_another(&name)
+                    .await
+                    .map_err(|finding| format!("{} after {name}: {finding}", self.path))?;
+            }
             turns += 1;
         }
         let late = self.new_events().await?;
@@ -122,6 +128,23 @@ impl Replier {
         text.send_replace(Some(chunks.len()));
         let read = timeout(GIVE_UP, reader).await.map_err(|_| "the reader does not end")?.unwrap()?;
         ensure!(read.len() <= chunks.len() && read == chunks[..read.len()], "read {read:?} of {said:?}");
+        Ok(())
+    }
+
+    /// Replaces the last event, rates the old one, and switches back to it.
+    async fn try_another(&mut self, name: &str) -> Result<(), String> {
+        let old = self.seq;
+        let other = json!({"event": message("another"), "rewind_to": -1, "idempotency_key": name});
+        self.send(Method::POST, "/events", other).await?;
+        let rated = self.send(Method::PATCH, &format!("/events/{old}/metadata"), json!({name: 1})).await?;
+        let switched = self.send(Method::POST, "/switch", json!({"to_seq": old})).await?;
+        ensure!(switched.json["seq"] == old + 2, "the switch: {switched:?}");
+        let events = self.new_events().await?;
+        let is_back =
+            |copy: &Value| copy["metadata"][name] == 1 && copy["metadata"] == rated.json["metadata"];
+        let is_done_once =
+            matches!(&events[..], [other, copy] if other["taken_back"] == true && is_back(copy));
+        ensure!(is_done_once, "the log has {events:?}");
         Ok(())
     }
 

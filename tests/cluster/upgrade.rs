@@ -126,6 +126,21 @@ async fn what_older_nodes_cannot_read_waits_until_they_are_upgraded() {
     for rejected in [client.get(&plan).await, client.post(&compact, &as_read).await, untouched] {
         assert!(rejected.expect(503).json["message"].as_str().unwrap().contains("node-3 speaks protocol"));
     }
+    let rated =
+        client.request(Method::PATCH, &format!("{events}/1/metadata"), Some(&json!({"a": 1}))).await.unwrap();
+    let mut of_trees = vec![rated, client.post(&format!("{path}/switch"), &json!({"to_seq": 1})).await];
+    for read in [
+        "?q=a",
+        "?not.metadata.a=1",
+        "/kept/events?versions=true",
+        "/kept/events?branch=1",
+        "/kept/tail?media=link",
+    ] {
+        of_trees.push(client.get(&format!("/v1/conversations{read}")).await);
+    }
+    for rejected in of_trees {
+        assert!(rejected.expect(503).json["message"].as_str().unwrap().contains("node-3 speaks protocol"));
+    }
     client.create("summarised").await;
     client.append("summarised", "Hello.").await.expect(201);
     client.post("/v1/conversations/summarised/compact", &json!({"summary": "So far."})).await.expect(200);

@@ -7,6 +7,7 @@ mod fanout;
 mod forks;
 mod listing;
 mod scale;
+mod search;
 mod serving;
 mod summaries;
 mod sync;
@@ -39,6 +40,8 @@ pub(crate) enum Scenario {
     Access,
     /// The newest of 1,000,000 conversations, of all and of one user, compared with a single read
     Newest,
+    /// A search of one user's 2,000 chats among 100,000 others, compared with ILIKE in Postgres
+    Search,
     /// Forks of 10 events and of 100,000
     Forks,
     /// A page before 100,000 rewound events, compared with an ordinary page
@@ -98,6 +101,7 @@ pub(crate) fn run(
             Scenario::Fanout => bench.fanout()?,
             Scenario::Access => bench.access()?,
             Scenario::Newest => bench.newest()?,
+            Scenario::Search => bench.search()?,
             Scenario::Forks => bench.forks()?,
             Scenario::Transcript => bench.transcript()?,
             Scenario::Sync => bench.sync()?,

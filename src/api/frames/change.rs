@@ -10,6 +10,8 @@ use crate::shards::StreamedVersion;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct FramedChange {
     pub version: u64,
+    /// Set if the change appends an event.
+    pub seq: Option<u64>,
     pub kind: Kind,
 }
 
@@ -29,20 +31,20 @@ impl FramedChange {
         viewer: &Viewer,
         include_events: bool,
     ) -> FramedChange {
-        let content =
-            |frame: Frame| FramedChange { version: frame.version, kind: Kind::Content(Some(frame)) };
-        match change {
+        let content = |frame: Frame| (frame.version, Kind::Content(Some(frame)));
+        let mut seq = None;
+        let (version, kind) = match change {
             StreamedVersion::Event { version, event } => {
+                seq = Some(event.seq);
                 let visible = include_events.then(|| viewer.event(&event)).flatten();
-                let frame = visible.map(|event| Frame::event(dialect, version, &event));
-                FramedChange { version, kind: Kind::Content(frame) }
+                (version, Kind::Content(visible.map(|event| Frame::event(dialect, version, &event))))
             }
             StreamedVersion::Compaction { version, .. }
             | StreamedVersion::Settings { version }
             | StreamedVersion::Related { version, .. }
                 if viewer.view != View::All =>
             {
-                FramedChange { version, kind: Kind::Content(None) }
+                (version, Kind::Content(None))
             }
             StreamedVersion::Compaction { version, from_seq, to_seq } => {
                 content(Frame::compaction(version, from_seq, to_seq))
@@ -54,16 +56,14 @@ impl FramedChange {
             StreamedVersion::Patched { version, event } => {
                 let visible =
                     (include_events && viewer.sees_patches()).then(|| viewer.event(&event)).flatten();
-                FramedChange {
-                    version,
-                    kind: Kind::Content(visible.map(|event| Frame::metadata(version, &event))),
-                }
+                (version, Kind::Content(visible.map(|event| Frame::metadata(version, &event))))
             }
             StreamedVersion::Settings { version } | StreamedVersion::Related { version, .. } => {
-                FramedChange { version, kind: Kind::Settings }
+                (version, Kind::Settings)
             }
-            StreamedVersion::Tombstoned { version } => FramedChange { version, kind: Kind::Tombstoned },
-        }
+            StreamedVersion::Tombstoned { version } => (version, Kind::Tombstoned),
+        };
+        FramedChange { version, seq, kind }
     }
 
     pub(crate) fn is_large(&self) -> bool {

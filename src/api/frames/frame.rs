@@ -162,11 +162,14 @@ impl Frame {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::api::wire::viewed::Viewer;
+    use crate::shards::StoredEvent;
 
     #[test]
     fn each_dialect_has_its_words() {
-        let body = "\"role\":\"user\",\n\"parts\":[],\"metadata\":{}".as_bytes().into();
-        let event = Viewed { seq: 7, body, token_count: Some(3), inserted_at_ms: 0, rewound: false };
+        let body = "\"role\":\"user\",\n\"parts\":[],\"metadata\":{}".into();
+        let stored = StoredEvent { seq: 7, body, token_count: 3, ..StoredEvent::default() };
+        let event = Viewer::ALL.event(&stored).unwrap();
         assert_eq!(
             Frame::event(Dialect::Conversations, 9, &event).text,
             r#"{"type":"event","version":9,"seq":7,"event":{"seq":7,"role":"user", "parts":[],"metadata":{},"token_count":3,"inserted_at":"1970-01-01T00:00:00.000Z"}}"#

@@ -115,11 +115,11 @@ mod tests {
     use crate::shards::Usage;
 
     fn audience(id: &str) -> Audience {
-        (ConversationId::parse(id).unwrap(), Dialect::Conversations, View::All, true)
+        (ConversationId::parse(id).unwrap(), Dialect::Conversations, Viewer::ALL, true)
     }
 
     fn change(version: u64) -> FramedChange {
-        FramedChange { version, kind: Kind::Content(Some(Frame::redacted_event(version, 1))) }
+        FramedChange { version, seq: None, kind: Kind::Content(Some(Frame::redacted_event(version, 1))) }
     }
 
     #[test]

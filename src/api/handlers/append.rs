@@ -10,7 +10,6 @@ use http::StatusCode;
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use super::files::{Purpose, resolve_links};
 use crate::api::body_parser::Counter;
 use crate::api::dialect::Dialect;
 use crate::api::error::ApiError;
@@ -18,6 +17,7 @@ use crate::api::extract::{AcceptsJson, Id, MessageBytes, PacedBody};
 use crate::api::mixed_cluster;
 use crate::api::openapi::{Operation, body, describe, schema};
 use crate::api::precondition::{self, Preconditions};
+use crate::api::returned::{self, Purpose};
 use crate::api::scope::Scope;
 use crate::api::transport::body::Received;
 use crate::api::wire::request::{self, AppendOptions, Extras};
@@ -86,7 +86,8 @@ pub(crate) async fn append(
     MessageBytes(one_bytes_max): MessageBytes,
     PacedBody(body): PacedBody,
 ) -> Result<Response, ApiError> {
-    let mut body = resolve_links(&scope, body, Purpose::Append).await?;
+    let body = returned::with_files(&scope, body, Purpose::Store).await?;
+    let mut body = returned::without_patches(&scope, &id, body).await?;
     let (messages, options) = parse(&scope, &body, one_bytes_max).await?;
     // The messages are copies. They take over the body's share of the memory limit.
     body.bytes = Bytes::new();

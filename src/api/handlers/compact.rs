@@ -6,13 +6,13 @@ use http::StatusCode;
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use super::event::only;
 use crate::api::body_parser::Counter;
 use crate::api::dialect::Dialect;
 use crate::api::error::ApiError;
 use crate::api::extract::{AcceptsJson, BatchBody, Id, MessageBytes};
 use crate::api::openapi::{Operation, body, describe, schema};
 use crate::api::precondition::{self, Preconditions};
+use crate::api::returned::{self, Purpose};
 use crate::api::scope::Scope;
 use crate::api::transport::body::Received;
 use crate::api::wire::request::{Compact, CompactOptions};
@@ -21,7 +21,7 @@ use crate::conversation::{
     Action, CompactRange, ConversationId, Harm, NewMessage, Outcome, Rejection, RoleKind, SummaryDraft,
 };
 use crate::formats::json::{get_field, string};
-use crate::shards::{ReadError, ReadOptions};
+use crate::shards::{EventsQuery, ReadError, ReadOptions};
 
 #[derive(Serialize, ToSchema)]
 struct Compacted {
@@ -36,6 +36,7 @@ pub(crate) async fn compact(
     MessageBytes(one_bytes_max): MessageBytes,
     BatchBody(body): BatchBody,
 ) -> Result<Response, ApiError> {
+    let body = returned::with_files(&scope, body, Purpose::Store).await?;
     let expected = conditions.expected_version(&scope, &id).await?;
     match parse(&scope, &body, one_bytes_max, conditions, expected).await?.propose(&scope, &id).await? {
         Outcome::Compacted { version } => {
@@ -164,7 +165,7 @@ impl Compaction {
 
 /// Whether the log begins with a system message and has more events. Its first event never changes.
 async fn begins_with_system(scope: &Scope, id: &ConversationId) -> Result<bool, ApiError> {
-    let page = match scope.app.shards.events(id, only(1), ReadOptions::default()).await {
+    let page = match scope.app.shards.events(id, EventsQuery::only(1), ReadOptions::default()).await {
         // The first event was trimmed. A system message at the beginning of a log never is.
         Err(ReadError::ArchiveUnavailable(_)) => return Ok(false),
         page => page?,

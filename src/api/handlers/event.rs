@@ -153,7 +153,7 @@ pub(super) async fn named(
             (seq, options.min_version, options)
         }
     };
-    let query = EventsQuery { with_versions, ..only(seq.ok_or(ApiError::NoSuchEvent)?) };
+    let query = EventsQuery { with_versions, ..EventsQuery::only(seq.ok_or(ApiError::NoSuchEvent)?) };
     let page = scope.events(id, query, options).await?;
     check_generation(&page, found_at)?;
     let event = page.events.into_iter().next().ok_or(ApiError::NoSuchEvent)?;
@@ -199,11 +199,12 @@ pub(super) async fn find(
     let mut seq = found.seq;
     if is_shared {
         // The snapshot may have an older event with this id.
-        let last_seq = scope.events(id, only(0), as_fresh).await?.last_seq;
+        let last_seq = scope.events(id, EventsQuery::only(0), as_fresh).await?.last_seq;
         seq = found.earlier.into_iter().chain(seq).rfind(|seq| *seq <= last_seq);
     }
     let Some(seq) = seq else { return Ok((None, as_fresh)) };
-    let (page, viewer) = (scope.events(id, only(seq), as_fresh).await?, scope.viewer(id, false)?);
+    let (page, viewer) =
+        (scope.events(id, EventsQuery::only(seq), as_fresh).await?, scope.viewer(id, false)?);
     Ok((page.events.iter().find_map(|event| Some(viewer.event(event)?.seq)), as_fresh))
 }
 
@@ -213,16 +214,5 @@ pub(super) fn check_generation(page: &EventPage, found_at: Option<u64>) -> Resul
     match found_at {
         Some(version) if !page.was_at(version) => Err(ApiError::NoSuchEvent),
         _ => Ok(()),
-    }
-}
-
-/// A page with only the event that has this seq, if there is one.
-pub(super) fn only(seq: u64) -> EventsQuery {
-    EventsQuery {
-        from_seq: Some(i64::try_from(seq).unwrap_or(i64::MAX)),
-        to_seq: Some(seq),
-        limit: 1,
-        limit_bytes: u64::MAX,
-        ..EventsQuery::default()
     }
 }

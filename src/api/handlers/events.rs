@@ -389,7 +389,7 @@ impl EventsRequest {
         match named {
             // No event has the seq 0, so the page is empty if none was found.
             Named::Only(_) => {
-                let EventsQuery { from_seq, to_seq, .. } = event::only(seq.unwrap_or(0));
+                let EventsQuery { from_seq, to_seq, .. } = EventsQuery::only(seq.unwrap_or(0));
                 (self.query.from_seq, self.query.to_seq) = (from_seq, to_seq);
             }
             Named::Cursor(_) => self.query.cursor = Some(seq.ok_or(ApiError::NoSuchEvent)?),

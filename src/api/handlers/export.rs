@@ -13,7 +13,7 @@ use bytes::Bytes;
 use futures_util::stream;
 use http::{HeaderName, HeaderValue, header};
 
-use super::event::{check_generation, only};
+use super::event::check_generation;
 use super::events::{EventsRequest, check_branch};
 use crate::api::access::Principal;
 use crate::api::error::ApiError;
@@ -51,7 +51,7 @@ pub(super) async fn lines(
             from_seq: Some(from_seq),
             skip_rewound: true,
             selection: query.selection,
-            ..only(u64::MAX)
+            ..EventsQuery::only(u64::MAX)
         };
         let page = scope.app.shards.events(&id, oldest, options).await?.ok_or(ApiError::NotFound)?;
         query.from_seq = page.events.first().and_then(|event| i64::try_from(event.seq).ok());

@@ -1,5 +1,4 @@
-//! Serves the files that [links](crate::api::wire::file_links) stand for, and puts them back into messages that
-//! return with links.
+//! Serves the files that [links](crate::api::wire::file_links) stand for.
 
 use axum::body::Body;
 use axum::extract::State;
@@ -7,21 +6,20 @@ use axum::response::Response;
 use http::{HeaderMap, HeaderValue, StatusCode, Uri, header};
 
 use super::event::named;
-use crate::api::access::{LINK_PARAMETER, Right};
+use crate::api::access::LINK_PARAMETER;
 use crate::api::dialect::Dialect;
-use crate::api::error::{ApiError, BATCH_SETTING};
+use crate::api::error::ApiError;
 use crate::api::extract::{EventName, Id};
 use crate::api::openapi::{Kind, Operation, describe};
 use crate::api::scope::Scope;
-use crate::api::transport::body::Received;
-use crate::api::wire::file_links::{LinkedFile, parse_digest};
+use crate::api::wire::file_links::parse_digest;
 use crate::api::wire::query::Query;
-use crate::formats::files::{files, replaced, slots};
-use crate::formats::redacted::is_erased;
+use crate::formats::files::files;
 use crate::formats::view::View;
 use crate::shards::ReadOptions;
 
 const BYTES: &str = "application/octet-stream";
+const PDF: &str = "application/pdf";
 /// Even a browser that opens the file as a page must run nothing of it, and give it no origin.
 const POLICY: &str = "sandbox; default-src 'none'; img-src 'self'; media-src 'self'";
 
@@ -83,7 +81,8 @@ fn response(
     let response = response
         .header(header::CONTENT_TYPE, media_type)
         .header(header::CONTENT_DISPOSITION, disposition)
-        .header(header::CONTENT_SECURITY_POLICY, POLICY)
+        // Chrome shows no PDF in a sandbox. Its viewer has one of its own.
+        .header(header::CONTENT_SECURITY_POLICY, if media_type == PDF { "script-src 'none'" } else { POLICY })
         .header(header::X_CONTENT_TYPE_OPTIONS, "nosniff")
         .header(header::ACCEPT_RANGES, "bytes");
     let bytes = bytes::Bytes::from(bytes);
@@ -106,7 +105,7 @@ fn presentation(declared: &str) -> (&str, &'static str) {
         Some((kind @ ("image" | "audio" | "video"), name)) if is_name(name) => {
             (&declared[..kind.len() + 1 + name.len()], "inline")
         }
-        Some(("application", "pdf")) => ("application/pdf", "inline"),
+        Some(("application", "pdf")) => (PDF, "inline"),
         Some(("text", "plain")) => ("text/plain; charset=utf-8", "inline"),
         _ => (BYTES, "attachment"),
     }
@@ -122,67 +121,4 @@ fn byte_range(header: &str, len: usize) -> Option<(usize, usize)> {
         (first, last) => (first.parse().ok()?, end.min(last.parse().ok()?)),
     };
     (first <= last).then_some((first, last))
-}
-
-/// What a body with links is for.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Purpose {
-    Append,
-    /// It may repeat messages that were redacted or erased since. Those are not stored, so their links stay.
-    Sync,
-}
-
-/// Replaces the links in a request's body by their files.
-pub(super) async fn resolve_links(
-    scope: &Scope,
-    body: Received,
-    purpose: Purpose,
-) -> Result<Received, ApiError> {
-    let may_have_links = memchr::memmem::find(&body.bytes, b"/files").is_some();
-    let Some(text) = may_have_links.then(|| std::str::from_utf8(&body.bytes).ok()).flatten() else {
-        return Ok(body);
-    };
-    let links: Vec<_> =
-        slots(text).into_iter().filter_map(|slot| Some((LinkedFile::of(&slot)?, slot.at))).collect();
-    let (limit_bytes, setting) = match purpose {
-        Purpose::Append => (scope.app.limits.batch_bytes, Some(BATCH_SETTING)),
-        Purpose::Sync => (usize::try_from(scope.app.shards.window_bytes_max()).unwrap_or(usize::MAX), None),
-    };
-    let (mut found, mut memory, mut bytes) = (Vec::new(), Vec::new(), text.len());
-    for (link, at) in links {
-        // Boxed, since nearly all requests do without it and should not take memory for it.
-        let Some(file) = Box::pin(linked(scope, &link, purpose)).await? else { continue };
-        bytes += file.len();
-        if bytes > limit_bytes {
-            let what = "The request body, with the files that its links stand for,".into();
-            return Err(ApiError::TooLarge { what, limit_bytes, setting });
-        }
-        memory.push(scope.app.bodies.reserve(file.len())?);
-        found.push((at, file));
-    }
-    if found.is_empty() {
-        return Ok(body);
-    }
-    let resolved = replaced(text, found.into_iter()).into_owned();
-    drop(memory);
-    scope.app.bodies.keep(resolved.into())
-}
-
-/// The JSON string that a link has replaced. `None` if the link is to stay.
-async fn linked(scope: &Scope, link: &LinkedFile, purpose: Purpose) -> Result<Option<String>, ApiError> {
-    scope.principal.check(Right::Read)?;
-    scope.principal.check_id(link.id.as_str())?;
-    let body = match named(scope, &link.id, EventName::Seq(link.seq), ReadOptions::default(), false).await {
-        Err(ApiError::NotFound | ApiError::NoSuchEvent) => None,
-        read => Some(read?.0.body).filter(|body| !is_erased(body)),
-    };
-    let stored = body.as_deref().and_then(|body| std::str::from_utf8(body).ok());
-    match stored.into_iter().flat_map(files).find(|file| file.digest() == link.digest) {
-        None if purpose == Purpose::Sync && body.is_none() => Ok(None),
-        None => Err(ApiError::InvalidRequest(format!(
-            "a link names a file that event {} does not have",
-            link.seq
-        ))),
-        Some(file) => Ok(Some(file.json.to_owned())),
-    }
 }

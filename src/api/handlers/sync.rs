@@ -11,7 +11,6 @@ use http::StatusCode;
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use super::files::{Purpose, resolve_links};
 use crate::api::body_parser::{Counter, NotParsed};
 use crate::api::dialect::Dialect;
 use crate::api::error::body::Range;
@@ -19,6 +18,7 @@ use crate::api::error::{ApiError, MovedOn};
 use crate::api::extract::{AcceptsJson, BatchBody, Id};
 use crate::api::openapi::{Operation, body, describe, schema};
 use crate::api::precondition::Preconditions;
+use crate::api::returned::{self, Purpose};
 use crate::api::scope::Scope;
 use crate::api::transport::body::Received;
 use crate::api::wire::request::{self, SyncRequest};
@@ -84,7 +84,7 @@ pub(crate) async fn sync(
     conditions: Preconditions,
     BatchBody(body): BatchBody,
 ) -> Result<Response, ApiError> {
-    let body = resolve_links(&scope, body, Purpose::Sync).await?;
+    let body = returned::with_files(&scope, body, Purpose::Sync).await?;
     let request = scope.app.body_parser.parse(&body, |bytes, _| Ok(SyncRequest::parse(bytes)?)).await?;
     let mut conditions = conditions.with_if_replying(request.if_replying)?;
     let (if_version, query) = (conditions.take_version(request.if_version)?, request.query);

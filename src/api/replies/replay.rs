@@ -30,7 +30,7 @@ use crate::api::wire::query::Query;
 use crate::conversation::{ConversationId, ReplyId, ReplyInfo, ReplyStatus};
 use crate::formats::Format;
 use crate::formats::reply::{Attempts, ReplyFormat};
-use crate::shards::{ReadError, ReadOptions, ReplyNews, ReplyReader};
+use crate::shards::{EventsQuery, ReadError, ReadOptions, ReplyNews, ReplyReader};
 
 /// A comment. No blank line follows, which OpenAI's SDK would take for an event without data.
 const PING: Bytes = Bytes::from_static(b": ping\n");
@@ -120,7 +120,16 @@ async fn current(
         (None, Some(end)) => after_version.is_some_and(|version| end.version > version),
         (None, None) => true,
     };
-    Ok(page.replies.into_iter().rfind(|reply| reply.has_chunks && is_meant(reply)))
+    let reply = page.replies.into_iter().rfind(|reply| reply.has_chunks && is_meant(reply));
+    // A page would show a reply that was rewound since after the messages that replaced it.
+    let ended = reply.as_ref().and_then(|reply| reply.end.as_ref()).filter(|end| end.version < page.version);
+    if let (None, Some(seq)) = (resumed, ended.and_then(|end| end.seqs.last())) {
+        let read = scope.app.shards.events(id, EventsQuery::only(*seq), ReadOptions::default()).await?;
+        if read.is_none_or(|page| page.events.iter().all(|event| event.rewound)) {
+            return Ok(None);
+        }
+    }
+    Ok(reply)
 }
 
 /// The reply and the number of the last chunk that the client has.

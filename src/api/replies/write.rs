@@ -18,6 +18,7 @@ use crate::api::error::ApiError;
 use crate::api::extract::{AcceptsJson, BatchBody, Id, JsonBody, Params};
 use crate::api::openapi::{Kind, Operation, body, describe, schema};
 use crate::api::precondition::Preconditions;
+use crate::api::returned::{self, Purpose};
 use crate::api::scope::{Scope, StreamPermit};
 use crate::api::wire::query::Query;
 use crate::api::wire::request::{self, Begin, End};
@@ -223,6 +224,7 @@ pub(crate) async fn end(
     Params(writer): Params<Writer>,
     BatchBody(body): BatchBody,
 ) -> Result<Response, ApiError> {
+    let body = returned::with_files(&scope, body, Purpose::Store).await?;
     let bytes_max = scope.app.limits.body_bytes;
     let parse = move |bytes: &[u8], counter: &Counter<'_>| {
         let End { next, failed, error, messages, event_ids, estimator } =

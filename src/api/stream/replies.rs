@@ -43,12 +43,16 @@ struct Followed {
     /// The number of the next chunk to send. `None` until the reply is announced.
     next: Option<u64>,
     attempts: Attempts,
+    /// The stream has reached the reply's first event.
+    is_reached: bool,
 }
 
 impl Followed {
     /// Whether the reply's events come next, for a stream at `position`.
     fn ends_at(&self, position: u64) -> bool {
-        self.reply.end.as_ref().is_some_and(|end| position + end.seqs.len() as u64 >= end.version)
+        let Some(end) = &self.reply.end else { return false };
+        // A reply that was written side by side with another ends with one more change, its relation.
+        position + end.seqs.len() as u64 + u64::from(self.is_reached) >= end.version
     }
 }
 
@@ -83,8 +87,12 @@ impl Replies {
         }
     }
 
-    /// Whether the change after `position` must wait for frames from here.
-    pub(super) fn come_first(&self, position: u64) -> bool {
+    /// Whether the change after `position`, which may append the event `seq`, must wait for frames from here.
+    pub(super) fn come_first(&mut self, position: u64, seq: Option<u64>) -> bool {
+        for followed in &mut self.followed {
+            let first = followed.reply.end.as_ref().and_then(|end| end.seqs.first().copied());
+            followed.is_reached |= seq.is_some() && seq == first;
+        }
         self.followed.iter().any(|followed| followed.ends_at(position))
     }
 
@@ -135,7 +143,7 @@ impl Replies {
                 // A reply that begins while the client is connected is announced, however soon it ends.
                 if self.seen.is_some() || reply.end.as_ref().is_none_or(|end| end.version > position) {
                     let attempts = self.lens.on(&reply).attempts();
-                    self.followed.push(Followed { reply, next: None, attempts });
+                    self.followed.push(Followed { reply, next: None, attempts, is_reached: false });
                     self.is_list_pending = true;
                 }
             }
@@ -162,7 +170,7 @@ impl Replies {
         version: u64,
         memory: &mut StreamMemory,
     ) -> Result<Option<Frame>, ReadError> {
-        let Followed { reply, next, attempts } = &mut self.followed[at];
+        let Followed { reply, next, attempts, .. } = &mut self.followed[at];
         let Some(from) = next.filter(|next| reply.has_chunks && *next < reply.next) else { return Ok(None) };
         // If this replica is behind the one that showed them, the leader has them.
         for consistency in [Consistency::Local, Consistency::Linearizable] {

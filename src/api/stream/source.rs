@@ -287,7 +287,8 @@ impl Source {
 
     /// Turns the page into frames, up to the first change that needs a lookup or follows a reply's end.
     fn on_changes(&mut self) {
-        while !self.replies.as_ref().is_some_and(|replies| replies.come_first(self.position))
+        while let Some(next) = self.page.front()
+            && !self.replies.as_mut().is_some_and(|replies| replies.come_first(self.position, next.seq))
             && let Some(change) = self.page.pop_front()
         {
             let version = change.version;

@@ -99,7 +99,7 @@ impl<'a> Query<'a> {
     /// `q` and `q_in`. An empty search box is no filter.
     pub(crate) fn search(&self, view: View) -> Result<Option<Search>, ApiError> {
         let in_all = self.choice("q_in", &[("text", false), ("all", true)])?.unwrap_or_default();
-        let Some(text) = self.text("q")?.filter(|text| !text.trim().is_empty()) else { return Ok(None) };
+        let Some(text) = self.text("q")?.filter(|text| !Terms::is_blank(text)) else { return Ok(None) };
         if text.len() > SEARCH_BYTES_MAX || Terms::parse(text).is_none() {
             let message = format!("q must have 1 to {TERMS_MAX} terms, and at most {SEARCH_BYTES_MAX} bytes");
             return Err(ApiError::InvalidRequest(message));

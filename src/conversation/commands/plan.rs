@@ -39,6 +39,8 @@ pub(crate) struct Plan {
     new_ids: Vec<(u64, EventId)>,
     /// The seq of the last event, once the new ones are appended.
     last_seq: u64,
+    /// The originals whose patched metadata goes to a new save, each with the seq of that.
+    moved_patches: Vec<(u64, u64)>,
 }
 
 impl Plan {
@@ -94,6 +96,17 @@ impl Plan {
             self.token_counts.push(if is_new { message.token_count } else { events.get(*seq)?.token_count });
         }
         Ok(self)
+    }
+
+    /// Has each new save take over the patched metadata of the one before it. For writes that replace messages.
+    pub(crate) fn keep_patches(&mut self, change: &ChangeTo<'_>) -> Result<(), Stopped> {
+        let (id, outside) = (&change.entry.command.id, change.entry.outside);
+        for (seq, own) in self.new_ids.iter().filter(|_| !change.conversation.patches().is_empty()) {
+            if let Some((before, _)) = outside.events_with(id, own.id)?.pop() {
+                self.moved_patches.push((change.conversation.relations(id, outside)?.original(before), *seq));
+            }
+        }
+        Ok(())
     }
 
     pub(crate) fn new_messages<'m>(&self, all: &'m [NewMessage]) -> impl Iterator<Item = &'m NewMessage> {
@@ -268,11 +281,16 @@ impl ChangeTo<'_> {
         let changed = plan.rewound.is_some() || !plan.new.is_empty();
         let sizes = plan.new_messages(all).map(|message| message.body.len() as u64);
         let appended = sizes.fold((0, 0), |(count, bytes), size| (count + 1, bytes + size));
-        let Plan { rewound, seqs, token_counts, new, new_ids, .. } = plan;
+        let Plan { rewound, seqs, token_counts, new, new_ids, moved_patches, .. } = plan;
         let sealed_changes = rewound.map(|rewound| self.apply_rewind(rewound)).unwrap_or_default();
         let mut sealed_events = Vec::new();
         for range in new {
             sealed_events.extend(self.append_messages(&all[range.clone()], &self.entry.locations[range]));
+        }
+        for (from, to) in moved_patches {
+            let patches = &mut self.conversation.annotations.get_or_insert_default().patches.0;
+            let patch = patches.remove(&from);
+            patches.extend(patch.map(|patch| (to, patch)));
         }
         self.conversation.generation.events_with_id += new_ids.len() as u64;
         let version = self.conversation.version();

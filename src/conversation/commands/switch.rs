@@ -15,7 +15,7 @@ use crate::messages::kinds::is_whole_exchange;
 use crate::messages::message::{CallRef, MessageMeta, NewMessage, ToolLink};
 use crate::messages::pairing::PAIR_REACH;
 use crate::messages::part::{PartKind, PartMeta, ToolRef};
-use crate::record::history::Events;
+use crate::record::history::{Changes, Events};
 use crate::record::relations::{Relation, RelationKind, Relations};
 use crate::record::rewound::RewoundSet;
 use crate::record::runs::ChangeKind;
@@ -124,7 +124,11 @@ impl ChangeTo<'_> {
         let keeps = common.checked_sub(1).and_then(|last| current.span_from(last)).map_or(0, |last| last.seq);
         let rewound = self.rewound_after(Some(keeps))?;
         let changed = rewound.is_some() || !copies.is_empty();
-        if changed {
+        // A reply that began before this event would end in the branch, although another one was chosen.
+        let changes = Changes::new(conversation, id, outside);
+        let rival =
+            conversation.replies.oldest_open_version().map(|began| changes.last_seq_at(began)).transpose()?;
+        if changed || rival.is_some_and(|after_seq| after_seq < seq) {
             self.check_no_reply(Some(keeps))?;
         }
 

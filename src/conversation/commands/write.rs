@@ -93,7 +93,10 @@ impl ChangeTo<'_> {
             let written = Written { seqs, token_counts, version, created: first.created, deduped: true };
             return Ok(self.repeat_outcome(&first, Outcome::Written(written)));
         }
-        let plan = self.plan(write, created)?.counted(write, self)?;
+        let mut plan = self.plan(write, created)?.counted(write, self)?;
+        if write.replace {
+            plan.keep_patches(self)?;
+        }
         let (appended, rewinds) = (plan.new_messages(&write.messages).count(), plan.rewound.is_some());
         let patch = write.metadata.as_ref();
         let metadata = patch.map_or(Ok(None), |patch| merged(&self.conversation.metadata, patch));

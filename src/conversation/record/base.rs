@@ -2,6 +2,8 @@
 //!
 //! The *base* is the transcript at the version at which that history was last in step with the log.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
 use super::history::{Changes, Events};
@@ -46,7 +48,8 @@ impl Conversation {
     }
 
     /// The events of the base from `start` on, and all later ones, in order. `None` if there are more than
-    /// `limit`. The base of an erased conversation is empty.
+    /// `limit`. The base of an erased conversation is empty. If a switch has brought an event of the base back,
+    /// its copy is listed in its place.
     pub fn compared_events(
         &self,
         id: &ConversationId,
@@ -58,8 +61,10 @@ impl Conversation {
         let (changes, rewound) = (Changes::new(self, id, history), self.rewound(id, history)?);
         let version = if self.has_version(base_version) { self.inner(base_version) } else { 0 };
         let base_end = changes.last_seq_at(version)?;
+        let relations = self.relations(id, history)?;
+        let needs_no_base = matches!(start, BaseStart::End) && relations.since(base_end + 1).is_empty();
         let earlier_set;
-        let rewound_then = if version == self.version || matches!(start, BaseStart::End) {
+        let rewound_then = if version == self.version || needs_no_base {
             rewound
         } else {
             earlier_set = RewoundSet::as_of(version, &changes)?;
@@ -72,10 +77,21 @@ impl Conversation {
         let standing = |seq: u64| Some(rewound_then.at_or_after(seq));
         let base = std::iter::successors(standing(first.unwrap_or(1)), |seq| standing(seq + 1));
         let base = base.take_while(|seq| *seq <= base_end).map(|seq| (seq, Age::Base));
-        let later = (base_end + 1..=self.last_seq).map(|seq| (seq, Age::Later));
+        let in_base = |seq: u64| {
+            relations.at(seq)?;
+            relations.instances(seq).into_iter().find(|it| *it <= base_end && !rewound_then.contains(*it))
+        };
+        let stands = |seq: &u64| !rewound.contains(*seq);
+        let copies =
+            (base_end + 1..=self.last_seq).filter(stands).map_while(|seq| Some((in_base(seq)?, seq)));
+        let copies: BTreeMap<u64, u64> = copies.collect();
+        let last_copy = copies.values().copied().max().unwrap_or(0);
+        let is_new = |seq: &u64| *seq > last_copy && stands(seq) || in_base(*seq).is_none();
+        let later = (base_end + 1..=self.last_seq).filter(is_new).map(|seq| (seq, Age::Later));
         let mut seqs: Vec<_> = base.chain(later).take(limit + 1).collect();
         if self.events_with_id() > 0 {
-            seqs.extend(redacted(&changes)?.into_iter().map(|seq| (seq, Age::Earlier)));
+            let earlier = redacted(&changes)?.into_iter().filter(|seq| *seq <= base_end);
+            seqs.extend(earlier.map(|seq| (seq, Age::Earlier)));
             seqs.sort_by_key(|(seq, _)| *seq);
             seqs.dedup_by_key(|(seq, _)| *seq);
         }
@@ -84,6 +100,7 @@ impl Conversation {
         }
         let mut events = Events::new(self, id, history);
         let compared = |(seq, age)| {
+            let seq = copies.get(&seq).copied().filter(|_| age == Age::Base).unwrap_or(seq);
             Ok(Compared { seq, age, is_rewound: rewound.contains(seq), message: events.get(seq)?.event(seq) })
         };
         seqs.into_iter().map(compared).collect::<Result<_, _>>().map(Some)

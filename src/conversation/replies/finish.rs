@@ -86,6 +86,9 @@ impl ChangeTo<'_> {
         })?;
         let mut plan = plan.counted(events, self)?;
 
+        if continued.is_some() {
+            plan.keep_patches(self)?;
+        }
         let mut sealed_changes = Vec::new();
         let replaced = continued.filter(|_| plan.new_messages(&events.messages).next().is_some());
         let beside = self.first_beside(last_before, &transcript.rewound)?.filter(|_| continues.is_none());

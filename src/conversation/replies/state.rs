@@ -137,6 +137,11 @@ impl Replies {
         self.list.iter().filter(|reply| reply.is_unfinished())
     }
 
+    /// The version of the record at which the oldest unfinished reply began.
+    pub(crate) fn oldest_open_version(&self) -> Option<u64> {
+        self.unfinished().find_map(|reply| Some(reply.details.as_ref()?.began_at))
+    }
+
     /// When a leader has to look at the replies next.
     pub(crate) fn due_ms(&self) -> Option<u64> {
         self.list.iter().map(Reply::due_ms).min()

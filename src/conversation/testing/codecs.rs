@@ -197,6 +197,52 @@ fn commands_that_rewind_need_protocol_7() {
     }
 }
 
+fn commands_of_trees() -> Vec<(&'static str, Command)> {
+    let patch = Bytes::from_static(br#"{"a":null}"#);
+    let patches: Patches = [(2, patch.clone())].into_iter().collect();
+    let copy = Relation { kind: RelationKind::Copy, from_seq: 3, to_seq: 3, of_seq: 1 };
+    let rewind = ChangeKind::Rewound { from_seq: 1, to_seq: 2 };
+    let lineage =
+        vec![Change { version: 3, kind: rewind }, Change { version: 5, kind: ChangeKind::Related(copy) }];
+    let changes = [ChangeKind::Related(copy), ChangeKind::Patched { seq: 3 }];
+    let versions = changes.into_iter().map(RestoredVersion::Change).collect();
+    let guard = Guard { if_replying: IfReplying::Beside, ..Guard::default() };
+    vec![
+        ("switch", command(Action::Switch(Switch { to_seq: 300, call_ids: [((2, 1), 7)].into() }))),
+        ("relate", command(Action::Relate(Relation { kind: RelationKind::Alternative, ..copy }))),
+        (
+            "patch_event",
+            command(Action::PatchEvent(PatchEvent { seq: 2, at_version: 300, patch, keeps_nulls: true })),
+        ),
+        (
+            "fork_with_lineage",
+            command(Action::Fork(Box::new(Fork { lineage, patches: patches.clone(), ..fork() }))),
+        ),
+        ("restore_with_patches", command(Action::Restore(Restore { versions, patches, ..restored() }))),
+        ("guard_beside", Command { guard, ..command(Action::Tombstone) }),
+    ]
+}
+
+#[test]
+fn commands_of_trees_need_protocol_10() {
+    for (name, command) in commands_of_trees() {
+        assert_eq!(command.required_protocol(), 10, "{name}");
+        assert_eq!(Command { rules: Rules::Current, ..command }.required_protocol(), 10, "{name}");
+    }
+}
+
+/// A record with a copy and a patch.
+fn annotated() -> Conversation {
+    let mut real = Harness::new();
+    real.apply(put());
+    real.apply(append(vec![text(1), text(2)]));
+    real.apply(Action::Rewind { to_seq: 0 });
+    real.apply(Action::Switch(Switch { to_seq: 1, ..Switch::default() }));
+    let patch = Bytes::from_static(br#"{"a":1}"#);
+    real.apply(Action::PatchEvent(PatchEvent { seq: 4, at_version: 0, patch, keeps_nulls: false }));
+    real.current().clone()
+}
+
 fn all_commands() -> Vec<(&'static str, Command)> {
     commands()
         .into_iter()
@@ -204,6 +250,7 @@ fn all_commands() -> Vec<(&'static str, Command)> {
         .chain(commands_of_protocol_6())
         .chain(commands_that_rewind())
         .chain(commands_that_summarise())
+        .chain(commands_of_trees())
         .collect()
 }
 
@@ -266,6 +313,8 @@ fn fork() -> Fork {
         superseded: Vec::new(),
         bodies: vec![tool_message().body],
         calls: RecentCalls::default(),
+        lineage: Vec::new(),
+        patches: Patches::default(),
     }
 }
 
@@ -412,6 +461,7 @@ fn encodings_have_not_changed() {
     encodings.push(("changes_of_life", changes_of_generation().encode()));
     let creating = IdempotencyRecord { created: true, ..record };
     encodings.push(("idempotency_created", creating.encode()));
+    encodings.push(("annotated_conversation", annotated().encode()));
     let found: String = encodings.iter().map(|(name, bytes)| format!("{name} {}\n", hex(bytes))).collect();
     if std::env::var_os("BLESS").is_some() {
         std::fs::write(&path, &found).unwrap();
@@ -426,6 +476,7 @@ fn encodings_have_not_changed() {
         assert_eq!(Command::decode(read(name), FrameLocation::default()).unwrap().0, command);
     }
     assert_eq!(Conversation::decode(read("conversation")), Ok(archived()));
+    assert_eq!(Conversation::decode(read("annotated_conversation")), Ok(annotated()));
     assert_eq!(
         EventRun::decode(read("event_run")).map(Arc::new),
         Ok(real.store.event_run(&real.id, 1).unwrap())

@@ -349,8 +349,10 @@ proptest! {
         changes in vec((0..9u8, 0..3u64, prop_oneof![0..4u64, 0..60u64]), 1..60), at in 0..=100u64,
     ) {
         let (source, messages) = amended(&changes);
-        let at_seq = messages.len() as u64 * at / 100;
-        let fork = forked(&source, &messages, messages.len() as u64);
+        // A fork at a rewound event gets another branch.
+        let rewound = source.current().rewound(&source.id, &source.store).unwrap();
+        let [at_seq, last_seq] = [at, 100].map(|at| rewound.at_or_before(messages.len() as u64 * at / 100));
+        let fork = forked(&source, &messages, last_seq);
         let of_fork = forked(&fork, &messages, at_seq);
         for upto_seq in 0..=at_seq {
             let expected = in_force(&source, upto_seq);

@@ -212,6 +212,7 @@ fn a_plain_description_keeps_its_first_encoding() {
         first_version: 0,
         expires_at_ms: None,
         expires_after_ms: None,
+        is_replying: false,
     };
     let of_generation = Description { first_version: 1, expires_at_ms: Some(6), ..plain.clone() };
     let outcome = |description: Description| Outcome::Settled { created: true, changed: true, description };
@@ -261,14 +262,7 @@ fn a_page_of_erasures_survives_a_round_trip() {
 
 #[test]
 fn bodies_travel_as_bytes() {
-    let event = StoredEvent {
-        seq: 1,
-        body: Bytes::from(vec![0xff; 100]),
-        token_count: 2,
-        inserted_at_ms: 3,
-        rewound: false,
-        part_tokens: Vec::new(),
-    };
+    let event = StoredEvent { seq: 1, body: Bytes::from(vec![0xff; 100]), ..StoredEvent::default() };
     assert!(encode(&event).len() < 160);
 }
 
@@ -294,7 +288,7 @@ prop_compose! {
         let [token_budget, version, last_seq, created_at_ms, updated_at_ms] = numbers;
         Description {
             token_budget, trigger_ratio, policy, metadata, status, version, last_seq, created_at_ms,
-            updated_at_ms, first_version, expires_at_ms, expires_after_ms,
+            updated_at_ms, first_version, expires_at_ms, expires_after_ms, is_replying: false,
         }
     }
 }

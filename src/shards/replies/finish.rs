@@ -119,9 +119,7 @@ impl Shards {
     /// `None` if the body is unreadable. The reply's first chunks have the parts of that message, so it can
     /// end all the same.
     async fn continued_body(&self, id: &ConversationId, seq: u64) -> Result<Option<Bytes>, ReadError> {
-        let from_seq = i64::try_from(seq).ok();
-        let query = EventsQuery { from_seq, to_seq: Some(seq), limit: 1, ..EventsQuery::default() };
-        match self.events(id, query, ReadOptions::default()).await {
+        match self.events(id, EventsQuery::only(seq), ReadOptions::default()).await {
             Err(error @ ReadError::Unavailable(_)) => Err(error),
             page => Ok(page.ok().flatten().and_then(|mut page| page.events.pop()).map(|event| event.body)),
         }

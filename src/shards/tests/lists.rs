@@ -124,7 +124,7 @@ async fn check(cluster: &Cluster, names: &[String], metadata: &[(&str, &str)]) {
     for name in names {
         let found = cluster.node(1).describe(&id(name), FRESH).await.unwrap().unwrap();
         let texts = field_texts(&found.metadata, metadata.iter().map(|(key, _)| key.as_str()));
-        if texts.iter().zip(&metadata).all(|(text, (_, wanted))| text.as_deref() == Some(wanted.as_str())) {
+        if texts.iter().zip(&metadata).all(|(texts, (_, wanted))| texts.iter().any(|text| text == wanted)) {
             positions.push(ListOrder::Updated.position_of(&id(name), &found));
         }
     }

@@ -197,6 +197,12 @@ pub struct EventsQuery {
 }
 
 impl EventsQuery {
+    /// A page with only the event that has this seq, if there is one.
+    pub fn only(seq: u64) -> EventsQuery {
+        let from_seq = Some(i64::try_from(seq).unwrap_or(i64::MAX));
+        EventsQuery { from_seq, to_seq: Some(seq), limit: 1, limit_bytes: u64::MAX, ..EventsQuery::default() }
+    }
+
     /// Whether a host up to protocol 9 would ignore a part of it.
     pub(in crate::shards) fn needs_protocol_10(&self) -> bool {
         self.selection.is_some() || self.with_versions || self.search.is_some()

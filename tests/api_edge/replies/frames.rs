@@ -51,6 +51,26 @@ async fn a_stream_catches_up_and_then_has_the_open_reply_from_its_beginning() {
     assert_eq!(released.frame().await["seq"], 2);
 }
 
+#[tokio::test]
+async fn replies_side_by_side_each_end_before_their_event() {
+    let first = Reply::fresh("text").await;
+    let (client, path) = (&first.client, format!("{}/replies/other", first.id));
+    let begun = client.put(&path, json!({"format": "text", "if_replying": "proceed"})).await.expect(201).json;
+    let mut stream = first.frames("replies=true").await;
+    assert_eq!(stream.frame().await["type"], "replies");
+    first.write(0, json!(["one"])).await.expect(200);
+    first.end(json!({})).await.expect(200);
+    let chunks = format!("{path}/chunks?from=0&writer={}", begun["writer"].as_str().unwrap());
+    client.send(Method::POST, &chunks, json!({"chunks": ["two"]})).await.expect(200);
+    client.send(Method::POST, &format!("{path}/stop"), json!({})).await.expect(200);
+    let mut story = Vec::new();
+    while story.len() < 4 {
+        let frame = stream.frame().await;
+        story.extend(frame.get("seqs").or(frame.get("seq")).cloned());
+    }
+    assert_eq!(Value::from(story), json!([[2], 2, [3], 3]));
+}
+
 /// Whatever the stream's pace, each turn reads: user message, announcement, all chunks, end, message.
 #[tokio::test]
 async fn quick_turns_keep_their_order_on_a_websocket() {

@@ -134,7 +134,11 @@ async fn responses(client: &Client, options: &str) -> Responses {
             [version / 2, version.saturating_sub(2)].map(|at| format!("explain=true&at_version={at}"));
         let windows = windows.map(str::to_owned).into_iter().chain(earlier);
         let reads = windows.map(|query| ("/window", query, "application/json"));
-        let others = [("", "", "application/json"), ("/events", "from_seq=1", "application/x-ndjson")];
+        let others = [
+            ("", "", "application/json"),
+            ("/events", "versions=true", "application/x-ndjson"),
+            ("/events", "branch=2&order=desc&limit=20", "application/json"),
+        ];
         for (read, query, accept) in
             reads.chain(others.map(|(read, query, accept)| (read, query.into(), accept)))
         {
@@ -158,7 +162,9 @@ async fn continue_all(client: &Client) -> Responses {
         let events = json!({"events": [call(0), result(0)]});
         let saved = json!({"id": "m1", "role": "user", "parts": [{"type": "text", "text": "save 1"}]});
         let replace = json!({"event": saved, "format": "ai-sdk", "replace": true});
-        for (step, body) in [("events", events), ("rewind", json!({"to_seq": -6})), ("events?again", replace)]
+        let (rewind, switch) = (json!({"to_seq": -6}), json!({"to_seq": 2}));
+        for (step, body) in
+            [("events", events), ("rewind", rewind), ("events?again", replace), ("switch", switch)]
         {
             let (write, window) = (format!("{path}/{step}"), format!("{path}/window?format=openai-chat"));
             let status = client.post(&write, &body).await.status;

@@ -2,7 +2,8 @@
 //! limits, so that rare combinations occur often.
 
 use fastpaca::conversation::{
-    Action, EVENT_RUN, GroupCommand, MAX_METADATA_BYTES, MAX_PARTS, MAX_PENDING_CALLS, MAX_SUMMARIES,
+    Action, EVENT_RUN, GroupCommand, MAX_METADATA_BYTES, MAX_PARTS, MAX_PATCHES_BYTES, MAX_PENDING_CALLS,
+    MAX_SUMMARIES,
 };
 use futures_util::{StreamExt, stream};
 use reqwest::Method;
@@ -30,10 +31,16 @@ enum Step {
     Expire,
     /// A whole reply, so that its events are in the log before anything is compared.
     Reply,
+    /// Two whole replies, written at the same time.
+    SideBySide,
+    Switch,
+    /// A relation as an import declares it, whether it is true or not.
+    Relate,
+    PatchEvent,
 }
 
 /// Each step, and how often it is picked.
-const WEIGHTS: [(Step, usize); 14] = [
+const WEIGHTS: [(Step, usize); 18] = [
     (Step::Put, 4),
     (Step::Patch, 3),
     (Step::Append, 24),
@@ -48,6 +55,10 @@ const WEIGHTS: [(Step, usize); 14] = [
     (Step::Erase, 1),
     (Step::Expire, 1),
     (Step::Reply, 5),
+    (Step::SideBySide, 2),
+    (Step::Switch, 12),
+    (Step::Relate, 2),
+    (Step::PatchEvent, 5),
 ];
 
 /// The step that leads to each command. A new command does not compile here until it has one. `None` is for
@@ -66,6 +77,9 @@ const _: fn(&GroupCommand) -> Option<Step> = |entry| match entry {
         Action::Erase => Some(Step::Erase),
         Action::Expire => Some(Step::Expire),
         Action::BeginReply(_) | Action::ChangeReply(_) => Some(Step::Reply),
+        Action::Switch(_) => Some(Step::Switch),
+        Action::Relate(_) => Some(Step::Relate),
+        Action::PatchEvent(_) => Some(Step::PatchEvent),
         Action::Restore(_) => None,
     },
     GroupCommand::Chunks(_) => Some(Step::Reply),
@@ -169,6 +183,30 @@ impl<'a> Family<'a> {
             Step::Delete => (Method::DELETE, id.clone(), Value::Null),
             Step::Erase => (Method::DELETE, format!("{id}?erase=true"), Value::Null),
             Step::Expire => (Method::PUT, id.clone(), json!({"expires_at": "2001-01-01T00:00:00Z"})),
+            Step::Switch => (Method::POST, format!("{id}/switch"), json!({"to_seq": self.seq(last_seq)})),
+            Step::Relate => {
+                let (from_seq, kind) = (self.seq(last_seq), self.rng.pick(&["copy", "alternative"]));
+                let body = json!({"type": kind, "from_seq": from_seq, "to_seq": from_seq + self.rng.below(2) as u64,
+                                  "of_seq": self.seq(from_seq)});
+                (Method::POST, format!("{id}/edits"), body)
+            }
+            Step::PatchEvent => {
+                let values = [json!(1), Value::Null, json!("\0"), json!("x".repeat(MAX_PATCHES_BYTES - 16))];
+                let path = format!("{id}/events/{}/metadata", self.seq(last_seq));
+                (Method::PATCH, path, json!({"a": self.rng.pick(&values)}))
+            }
+            Step::SideBySide => {
+                let paths = ["a", "b"].map(|name| format!("{id}/replies/{name}{}", self.rng.below(1_000)));
+                let mut ends = Vec::new();
+                for path in &paths {
+                    let begun =
+                        send(client, Method::PUT, path, json!({"format": "text", "if_replying": "proceed"}))
+                            .await;
+                    ends.push(format!("{path}/end?writer={}", begun.json["writer"].as_str().unwrap_or("0")));
+                }
+                send(client, Method::POST, &ends[1], json!({"events": self.events(2)})).await;
+                (Method::POST, ends.remove(0), json!({"events": self.events(2)}))
+            }
             Step::Reply => {
                 let path = format!("{id}/replies/r{}", self.rng.below(1_000));
                 let continues = (self.rng.below(2) == 0).then(|| self.seq(last_seq));

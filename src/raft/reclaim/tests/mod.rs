@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::*;
-use crate::conversation::{Action, Command, CompactRange, Location, Outcome};
+use crate::conversation::{Action, Command, CompactRange, Location, Outcome, Switch};
 use crate::journal::segment_file;
 use crate::raft::node::Node;
 use crate::raft::testing::{
@@ -350,5 +350,36 @@ async fn a_summary_that_stands_again_during_a_turn_is_kept() {
         least
     });
     assert!(least.unwrap() >= Some(floor));
+    node.shutdown().await;
+}
+
+/// A switch copies locations out of sealed runs, which a local snapshot may not have moved yet.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_copies_of_a_switch_during_a_turn_are_kept() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = start(dir.path()).await;
+    write(&node, 2, put()).await;
+    write(&node, 2, append(&numbered("message", 400), None)).await;
+    write(&node, 2, Action::Rewind { to_seq: 1 }).await;
+
+    let floor = node.journal.roll().await.unwrap();
+    let group = group_of(&node, 2);
+    let guard = LocalSnapshotGuard::begin(&group.log).unwrap();
+    let switch = Action::Switch(Switch { to_seq: 2, ..Switch::default() });
+    let mut switch = Some(Command::new(id(2), 1_000, switch).encode());
+    let snapshotted = tokio::task::spawn_blocking(move || {
+        let handle = Handle::current();
+        let written = group.store.write_local_snapshot(floor, &mut |block: Bytes| {
+            let is_event_run = block[1] == 3;
+            if let Some(switch) = switch.take_if(|_| is_event_run) {
+                handle.block_on(group.write(switch)).unwrap();
+            }
+            Ok(handle.block_on(guard.write(FrameKind::Import, &block))?.into())
+        });
+        written.unwrap();
+    });
+    snapshotted.await.unwrap();
+    let events = group_of(&node, 2).store.read(&id(2), |c, history| c.messages(&id(2), history, 1..=799));
+    assert!(events.unwrap().unwrap().unwrap().iter().all(|event| event.location.segment >= floor));
     node.shutdown().await;
 }

@@ -1,0 +1,147 @@
+//! A search of one user's chats among those of many, compared with `ILIKE` over the same text in Postgres.
+
+use super::{Bench, PREPARING_CONNECTIONS};
+use crate::Error;
+use crate::load::{APPEND, CONNECTIONS, Conversations, Endpoints, LISTED, Request};
+use crate::nodes::get_json;
+use crate::run::{Measured, median_by};
+use crate::text::{Random, prose};
+use std::fs::File;
+use std::io::{BufWriter, Write};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Instant;
+use support::postgres::Postgres;
+
+/// They take turns to create conversations. The first one searches.
+const USERS: u64 = 51;
+/// In each chat of that user. The chats of the others have one.
+const MESSAGES: usize = 50;
+const TEXT_BYTES: usize = 640;
+/// The JSON around a message's text.
+const FRAME_BYTES: usize = 52;
+const ABSENT: &str = "reorder";
+const COMMON: &str = "refund";
+
+/// What a search that finds nothing may take, × `ILIKE`.
+const ABSENT_MAX: f64 = 0.5;
+/// What the first page for a common word may take, × that search.
+const COMMON_MAX: f64 = 0.1;
+/// What searches may do to the p99 of appends.
+const P99_MAX: f64 = 1.5;
+
+impl Bench {
+    pub(super) fn search(&mut self) -> Result<(), Error> {
+        let chats = self.common.size(2_000, 40);
+        let mut server = self.server_with(|node| node.with_env("FASTPACA_INDEXED_METADATA", "user"))?;
+        let (at, all) = (server.at(), chats * USERS);
+        let own = Conversations::These((0..all).step_by(USERS as usize).collect());
+        let append = |events| Request::append(events, TEXT_BYTES + FRAME_BYTES);
+        at.load(Request::CreateFor { users: USERS }, 0..all, PREPARING_CONNECTIONS).send()?;
+        at.load(append(1), 0..all, PREPARING_CONNECTIONS).send()?;
+        at.load(append(MESSAGES - 1), own.clone(), CONNECTIONS).send()?;
+
+        let megabytes = chats as usize * MESSAGES * TEXT_BYTES / 1_000_000;
+        self.report.title(&format!("A search of {chats} chats with {megabytes} MB of text, among {all}"));
+        let absent = median_ms(|| search_ms(&at, ABSENT, 0))?;
+        let common = median_ms(|| search_ms(&at, COMMON, LISTED))?;
+        self.report.value("finds nothing", format_args!("{absent:.1} ms"));
+        self.report.value("first page for a common word", format_args!("{common:.1} ms"));
+        self.report.at_most("a common word, × a search that finds nothing", common / absent, COMMON_MAX);
+        if let Some(postgres) = Postgres::start() {
+            fill(&postgres, all)?;
+            let [unicode, ascii] = ["C.utf8", "C"].map(|it| median_ms(|| ilike_ms(&postgres, it)));
+            let (unicode, ascii) = (unicode?, ascii?);
+            self.report.value("ILIKE", format_args!("{unicode:.1} ms"));
+            self.report.value("ILIKE that folds only ASCII", format_args!("{ascii:.1} ms"));
+            self.report.at_most("a search that finds nothing, × ILIKE", absent / unicode, ABSENT_MAX);
+        }
+        self.appends_during_searches(&at, all)?;
+
+        self.report.title("A search that finds nothing");
+        server.restart(&[])?;
+        for path in support::files::files(server.dir.path()) {
+            rustix::fs::fadvise(File::open(path)?, 0, None, rustix::fs::Advice::DontNeed)?;
+        }
+        let at = server.at();
+        self.report.value("with a cold page cache", format_args!("{:.1} ms", search_ms(&at, ABSENT, 0)?));
+        at.load(append(MESSAGES), own, CONNECTIONS).requests(9 * chats).send()?;
+        let tenfold = median_ms(|| search_ms(&at, ABSENT, 0))?;
+        self.report.value("with ten times the text", format_args!("{tenfold:.1} ms"));
+        Ok(())
+    }
+
+    /// One client searches without a pause, while others append to the new conversations from `first` on.
+    fn appends_during_searches(&mut self, at: &Endpoints, first: u64) -> Result<(), Error> {
+        let written = first..first + self.conversations;
+        at.create(written.clone(), PREPARING_CONNECTIONS)?;
+        let appends = at.load(APPEND, written, CONNECTIONS).timed(self.common.longest());
+        let round = |_| {
+            let (alone, is_over) = (appends.measure()?, AtomicBool::new(false));
+            std::thread::scope(|scope| {
+                let searches = scope.spawn(|| {
+                    while !is_over.load(Ordering::Relaxed) {
+                        search_ms(at, ABSENT, 0)?;
+                    }
+                    Ok::<_, Error>(())
+                });
+                let during = appends.measure();
+                is_over.store(true, Ordering::Relaxed);
+                searches.join().map_err(|_| "the searching thread panicked")??;
+                Ok([alone, during?])
+            })
+        };
+        let ratio = |[alone, during]: &[Measured; 2]| during.p99_us() / alone.p99_us();
+        let median = median_by((0..self.common.rounds()).map(round).collect::<Result<_, Error>>()?, ratio);
+        self.report.title("Durable single appends during searches");
+        self.report.rows(["without", "during"], &median);
+        self.report.at_most("p99 of appends during searches, × without", ratio(&median), P99_MAX);
+        Ok(())
+    }
+}
+
+fn median_ms(measure: impl Fn() -> Result<f64, Error>) -> Result<f64, Error> {
+    Ok(median_by((0..7).map(|_| measure()).collect::<Result<_, _>>()?, |ms| *ms))
+}
+
+/// Follows the cursor until a page has conversations, which must be as many as `expected`.
+fn search_ms(at: &Endpoints, word: &str, expected: u64) -> Result<f64, Error> {
+    let (begin, mut cursor) = (Instant::now(), String::new());
+    loop {
+        let path = format!("/v1/conversations?metadata.user=u0&limit={LISTED}&q={word}{cursor}");
+        let page = get_json(at.addresses[0], &path)?;
+        match (page["conversations"].as_array().map_or(0, Vec::len) as u64, page["next_cursor"].as_str()) {
+            (0, Some(next)) => cursor = format!("&cursor={next}"),
+            (found, _) if found == expected => return Ok(begin.elapsed().as_secs_f64() * 1e3),
+            (found, _) => return Err(format!("{word:?} was found in {found} conversations").into()),
+        }
+    }
+}
+
+/// Gives Postgres as much text, with each user's rows side by side, which suits it best.
+fn fill(postgres: &Postgres, conversations: u64) -> Result<(), Error> {
+    let (file, mut random) = (tempfile::NamedTempFile::new()?, Random::new(0));
+    let mut rows = BufWriter::new(file.as_file());
+    for user in 0..USERS {
+        for chat in (user..conversations).step_by(USERS as usize) {
+            for _ in 0..if user == 0 { MESSAGES } else { 1 } {
+                writeln!(rows, "{user}\t{chat}\t{}", prose(&mut random, TEXT_BYTES))?;
+            }
+        }
+    }
+    rows.flush()?;
+    postgres.sql("CREATE TABLE messages (owner int, chat int, text text)");
+    postgres.sql(&format!("\\copy messages FROM '{}'", file.path().display()));
+    postgres.sql("CREATE INDEX ON messages (owner)");
+    postgres.sql("VACUUM ANALYZE messages");
+    Ok(())
+}
+
+/// The time inside the server, without connecting and planning.
+fn ilike_ms(postgres: &Postgres, collation: &str) -> Result<f64, Error> {
+    let plan = postgres.sql(&format!(
+        "EXPLAIN (ANALYZE, TIMING OFF, FORMAT JSON) SELECT DISTINCT chat FROM messages
+         WHERE owner = 0 AND text COLLATE \"{collation}\" ILIKE '%{ABSENT}%'"
+    ));
+    let plan: serde_json::Value = serde_json::from_str(&plan)?;
+    Ok(plan[0]["Execution Time"].as_f64().ok_or("Postgres reports no time")?)
+}

@@ -1,0 +1,130 @@
+//! Undoes what a read has done to messages that a client sends back: links become files again, and patched keys
+//! leave the metadata. So they are the same messages as those in the log.
+
+use std::ops::Range;
+
+use memchr::memmem::find;
+
+use super::access::Right;
+use super::error::{ApiError, BATCH_SETTING};
+use super::scope::Scope;
+use super::transport::body::Received;
+use super::wire::file_links::LinkedFile;
+use super::wire::request::BATCH_MAX;
+use crate::conversation::ConversationId;
+use crate::formats::files::{files, replaced, slots};
+use crate::formats::json::{fields_of, get_field, integer, items};
+use crate::formats::redacted::is_erased;
+use crate::shards::{EventsQuery, ReadOptions, StoredEvent};
+
+/// What a body with links is for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Purpose {
+    /// All of its messages are stored.
+    Store,
+    /// It may repeat messages that were redacted or erased since. Those are not stored, so their links stay.
+    Sync,
+}
+
+/// Replaces the links in a request's body by their files.
+pub(super) async fn with_files(
+    scope: &Scope,
+    body: Received,
+    purpose: Purpose,
+) -> Result<Received, ApiError> {
+    let Some(text) = text_with(&body, b"/files") else { return Ok(body) };
+    let links = slots(text).into_iter().filter_map(|slot| Some((LinkedFile::of(&slot)?, slot.at)));
+    let (limit_bytes, setting) = match purpose {
+        Purpose::Store => (scope.app.limits.batch_bytes, Some(BATCH_SETTING)),
+        Purpose::Sync => (usize::try_from(scope.app.shards.window_bytes_max()).unwrap_or(usize::MAX), None),
+    };
+    let (mut found, mut memory, mut bytes) = (Vec::new(), Vec::new(), text.len());
+    for (link, at) in links.collect::<Vec<_>>() {
+        // Boxed, since nearly all requests do without it and should not take memory for it.
+        let Some(file) = Box::pin(linked(scope, &link, purpose)).await? else { continue };
+        bytes += file.len();
+        if bytes > limit_bytes {
+            let what = "The request body, with the files that its links stand for,".into();
+            return Err(ApiError::TooLarge { what, limit_bytes, setting });
+        }
+        memory.push(scope.app.bodies.reserve(file.len())?);
+        found.push((at, file));
+    }
+    drop(memory);
+    changed(scope, &body, text, found)
+}
+
+/// The JSON string that a link has replaced. `None` if the link is to stay.
+async fn linked(scope: &Scope, link: &LinkedFile, purpose: Purpose) -> Result<Option<String>, ApiError> {
+    scope.principal.check(Right::Read)?;
+    scope.principal.check_id(link.id.as_str())?;
+    let body = read(scope, &link.id, link.seq).await?.map(|event| event.body).filter(|body| !is_erased(body));
+    let stored = body.as_deref().and_then(|body| std::str::from_utf8(body).ok());
+    match stored.into_iter().flat_map(files).find(|file| file.digest() == link.digest) {
+        Some(file) => Ok(Some(file.json.to_owned())),
+        None if purpose == Purpose::Sync && body.is_none() => Ok(None),
+        None => Err(ApiError::InvalidRequest(format!(
+            "a link names a file that event {} does not have",
+            link.seq
+        ))),
+    }
+}
+
+/// In an append that deduplicates, gives events of this conversation the values that their patched keys had
+/// when they were appended. Only the stored form has those keys, and it is recognised by its stamps.
+pub(super) async fn without_patches(
+    scope: &Scope,
+    id: &ConversationId,
+    body: Received,
+) -> Result<Received, ApiError> {
+    let Some(text) = text_with(&body, br#""inserted_at""#).filter(|text| get_field(text, "format").is_some())
+    else {
+        return Ok(body);
+    };
+    let batch = get_field(text, scope.dialect.events()).into_iter().flat_map(items).take(BATCH_MAX);
+    let messages: Vec<&str> = get_field(text, scope.dialect.event()).into_iter().chain(batch).collect();
+    let mut found = Vec::new();
+    for message in messages {
+        let [seq, own_id, Some(sent)] = ["seq", "id", "metadata"].map(|name| get_field(message, name)) else {
+            continue;
+        };
+        let Some(seq) = own_id.and(seq).and_then(integer) else { continue };
+        let Some(StoredEvent { body, patch: Some(patch), .. }) = Box::pin(read(scope, id, seq)).await? else {
+            continue;
+        };
+        let [stored, patch] = [&body, &patch].map(|json| std::str::from_utf8(json).unwrap_or_default());
+        if get_field(stored, "id") == own_id {
+            let is_patched = |name: &str| get_field(patch, name).is_some();
+            let appended = fields_of(get_field(stored, "metadata").unwrap_or_default());
+            let kept = fields_of(sent).filter(|key| !is_patched(&key.name));
+            let keys: Vec<_> =
+                kept.chain(appended.filter(|key| is_patched(&key.name))).map(|key| key.text).collect();
+            let start = sent.as_ptr().addr() - text.as_ptr().addr();
+            found.push((start..start + sent.len(), format!("{{{}}}", keys.join(","))));
+        }
+    }
+    found.sort_unstable_by_key(|(at, _)| at.start);
+    changed(scope, &body, text, found)
+}
+
+/// The body as text, if it has these bytes. Nearly no body has, and this is all that it costs then.
+fn text_with<'b>(body: &'b Received, marker: &[u8]) -> Option<&'b str> {
+    find(&body.bytes, marker).and_then(|_| std::str::from_utf8(&body.bytes).ok())
+}
+
+fn changed(
+    scope: &Scope,
+    body: &Received,
+    text: &str,
+    with: Vec<(Range<usize>, String)>,
+) -> Result<Received, ApiError> {
+    if with.is_empty() {
+        return Ok(body.clone());
+    }
+    scope.app.bodies.keep(replaced(text, with.into_iter()).into_owned().into())
+}
+
+async fn read(scope: &Scope, id: &ConversationId, seq: u64) -> Result<Option<StoredEvent>, ApiError> {
+    let page = scope.app.shards.events(id, EventsQuery::only(seq), ReadOptions::default()).await?;
+    Ok(page.and_then(|mut page| page.events.pop()))
+}
