@@ -354,13 +354,11 @@ impl User<'_> {
         )
     }
 
-    /// Goes on in a fork of the whole conversation.
+    /// Goes on in a fork of the whole transcript.
     async fn fork(&mut self) -> Checked {
         let fork = format!("chat-{}-{}", self.seed, self.history.len());
-        let fork_of = json!({"id": self.chat, "at_seq": self.after.log.len()});
-        if self.after.log.is_empty() || fork == self.chat {
-            return Ok(());
-        }
+        let Some(last) = self.after.transcript.last().filter(|_| fork != self.chat) else { return Ok(()) };
+        let fork_of = json!({"id": self.chat, "at_seq": last.seq});
         self.client.put(&fork, json!({"fork_of": fork_of})).await.expect(201);
         self.history.push(format!("fork {fork_of}"));
         (self.chat, self.open, self.keyed) = (fork, Vec::new(), Vec::new());

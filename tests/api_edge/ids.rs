@@ -48,7 +48,9 @@ async fn every_route_takes_any_text_as_an_id() {
                 client.get(&format!("{path}/{read}")).await.expect(200);
             }
             let found = list(&client, &format!("?prefix={path}")).await;
-            assert_eq!(found[words.resources][0], client.get(&path).await.expect(200).json);
+            let mut row = client.get(&path).await.expect(200).json;
+            row["replying"] = json!(false);
+            assert_eq!(found[words.resources][0], row);
 
             let stream = format!("{}/{path}/stream?cursor=0", words.resources);
             let socket = connect_async(format!("ws://{}/v1/{stream}", client.address)).await;

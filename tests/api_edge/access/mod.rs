@@ -3,9 +3,11 @@
 mod browser;
 mod chunks;
 mod keys;
+mod links;
 mod replies;
 mod revocation;
 mod routes;
+mod shares;
 mod tokens;
 mod views;
 

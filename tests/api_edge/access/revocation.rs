@@ -16,7 +16,7 @@ use crate::replies::pipes::last_words;
 const WRITER: (&str, &str) = ("writer", r#"rights = ["write"]"#);
 
 impl Guarded {
-    fn set_keys(&self, keys: &[(&str, &str)]) {
+    pub(super) fn set_keys(&self, keys: &[(&str, &str)]) {
         fastpaca::files::replace(&self.file, keys_file(keys).as_bytes()).unwrap();
     }
 }

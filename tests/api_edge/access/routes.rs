@@ -35,18 +35,22 @@ const ROWS: &[(&str, &[&str])] = &[
     ("PUT /v1/conversations/{id}", &[WRITERS]),
     ("DELETE /v1/conversations/{id}", &[WRITERS]),
     ("PATCH /v1/conversations/{id}/metadata", &[WRITERS]),
-    ("GET /v1/conversations/{id}/events", &[READERS, TOKENS]),
+    ("GET /v1/conversations/{id}/events", &[READERS, TOKENS, "share"]),
     ("POST /v1/conversations/{id}/events", &[WRITERS]),
-    ("GET /v1/conversations/{id}/events/{seq}", &[READERS, TOKENS]),
+    ("GET /v1/conversations/{id}/events/{seq}", &[READERS, TOKENS, "share"]),
+    ("GET /v1/conversations/{id}/events/{seq}/files/{file}", &[READERS, TOKENS, "share"]),
+    ("PATCH /v1/conversations/{id}/events/{seq}/metadata", &[WRITERS]),
     ("DELETE /v1/conversations/{id}/events/{seq}", &[WRITERS]),
-    ("GET /v1/conversations/{id}/tail", &[READERS, TOKENS]),
+    ("GET /v1/conversations/{id}/tail", &[READERS, TOKENS, "share"]),
     ("GET /v1/conversations/{id}/window", &[READERS, "all"]),
     ("GET /v1/conversations/{id}/compaction", &[READERS, "all"]),
     ("POST /v1/conversations/{id}/compact", &[WRITERS]),
     ("POST /v1/conversations/{id}/rewind", &[WRITERS]),
+    ("POST /v1/conversations/{id}/switch", &[WRITERS]),
     ("POST /v1/conversations/{id}/sync", &[WRITERS]),
     ("GET /v1/conversations/{id}/transcript", &[READERS]),
     ("GET /v1/conversations/{id}/edits", &[READERS]),
+    ("POST /v1/conversations/{id}/edits", &[WRITERS]),
     ("GET /v1/conversations/{id}/stream", &[READERS, TOKENS, STREAMS]),
     ("GET /v1/conversations/{id}/replies", &[READERS, TOKENS]),
     ("PUT /v1/conversations/{id}/replies/{reply}", &[WRITERS]),
@@ -65,7 +69,7 @@ const ROWS: &[(&str, &[&str])] = &[
 
 /// Callers that the node knows. Where they are not admitted, they get `403`.
 const KNOWN: &str = "reader writer acme other operator backup text all prefix stop reader-stop \
-                     for-another-id of-operator";
+                     share for-another-id of-operator";
 /// Where these are not admitted, they get `401`.
 const UNKNOWN: &str = "nobody wrong expired signed-by-api-key in-url in-subprotocol key-in-url \
                        key-in-subprotocol cookie two";
@@ -128,6 +132,9 @@ fn request(client: &Client, route: &str, id: &str, caller: &str) -> RequestBuild
         "text" => plain(),
         "all" => of_chat("acme", json!({"see": "all"})),
         "stop" => of_chat("acme", json!({"stop": true})),
+        "share" => {
+            of_chat("acme", json!({"aud": "fastpaca-share", "at_version": 1, "see": "all", "stop": true}))
+        }
         "reader-stop" => of_chat("reader", json!({"stop": true})),
         "of-operator" => of_chat("operator", json!({"see": "all"})),
         "expired" => of_chat("acme", json!({"exp": after(-11.0)})),

@@ -2,11 +2,14 @@
 //!
 //! `§text` is for every view, `§messages` for the views `messages` and `all`, and `§all` for `all` alone.
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use reqwest::Method;
 use serde_json::{Value, json};
 use support::client::Response;
 use support::rng::Rng;
 
+use super::links::{anybody, links_in};
 use super::{ROOT, address, client, get, in_path, socket, token};
 use crate::harness::{Client, fresh};
 use crate::streams::Events;
@@ -143,7 +146,9 @@ async fn everything(id: &str, format: &str, view: &str) -> String {
     let mut seen = whole(&get(&page, "/v1/contexts?order=updated").await.expect(200));
     let reads =
         ["", "/events", "/messages?order=desc", "/events?cursor=0&wait=0", "/tail", "/window", "/compaction"];
-    let reads = reads.map(str::to_owned).into_iter().chain((1..8).map(|seq| format!("/events/{seq}")));
+    let more = ["/events?versions=true&branch=2", "/tail?versions=true&media=link", "/events?q=§&q_in=all"];
+    let reads =
+        reads.into_iter().chain(more).map(str::to_owned).chain((1..8).map(|seq| format!("/events/{seq}")));
     for read in reads {
         let as_sent = format!("{}format={format}", if read.contains('?') { '&' } else { '?' });
         seen += &whole(&page.get(&format!("{path}{read}")).await);
@@ -157,6 +162,70 @@ async fn everything(id: &str, format: &str, view: &str) -> String {
         seen += &frame.to_string();
     }
     seen
+}
+
+/// Whether a search finds a marker tells as much as its snippet, so both must agree with the view.
+async fn check_search_and_shares(id: &str, what: &str) {
+    let path = in_path(id);
+    let version = client(ROOT).get(&path).await.json["version"].take();
+    for view in VIEWS {
+        let claims = json!({"prefix": id.trim_end_matches("chat"), "see": view, "metadata": ["title"]});
+        let page = client(token("acme", claims));
+        let claims = json!({"aud": "fastpaca-share", "conversation": id, "at_version": version, "see": view});
+        let guest = client(token("acme", claims));
+        for marker in VIEWS {
+            let query = format!("q=§{marker}&q_in=all");
+            for found in [
+                get(&page, &format!("/v1/conversations?{query}")).await,
+                page.get(&format!("{path}/events?{query}")).await,
+                guest.get(&format!("{path}/events?{query}")).await,
+            ] {
+                let (found, is_visible) = (found.expect(200).text, markers(view).0.contains(&marker));
+                check_hidden(&found, view, what);
+                assert_eq!(found.contains("\"hit\""), is_visible, "§{marker} in {what} as {view}: {found}");
+            }
+        }
+        check(&guest.get(&format!("{path}/events")).await.text, view, &format!("a share of {what}"));
+    }
+}
+
+#[tokio::test]
+async fn links_and_patched_keys_have_only_what_the_view_shows() {
+    let (id, backend) = (fresh("linked"), client(ROOT));
+    let image = |marker: &str| json!({"type": "image", "source": {"type": "base64", "media_type": "image/png", "data": STANDARD.encode(marker)}});
+    let result = json!({"type": "tool_result", "tool_use_id": "c", "content": [image("§messages")]});
+    let events = json!([{"role": "system", "content": [image("§all")]},
+        {"role": "user", "content": [result, image("§text")]}]);
+    backend.post(&id, json!({"create": {}, "events": events})).await.expect(201);
+    for (seq, keys) in [(1, json!({"rating": "§all"})), (2, json!({"rating": "§text", "note": "§messages"}))]
+    {
+        backend.send(Method::PATCH, &format!("{id}/events/{seq}/metadata"), keys).await.expect(200);
+    }
+    backend.request(Method::DELETE, &id).send().await.unwrap();
+    let all = backend.get(&format!("{id}/events?media=link")).await.text;
+
+    for view in VIEWS {
+        let page = client(token("reader", json!({"conversation": id, "see": view, "metadata": ["rating"]})));
+        let mut stream = Events::open(&page, &id, "?cursor=0&media=link", None).await;
+        let mut frames = [String::new(), String::new()];
+        while let Some((_, frame)) = stream.next().await {
+            frames[usize::from(frame["type"] == "metadata")] += &frame.to_string();
+        }
+        check(&frames[1], view, "metadata frames");
+        for seen in [&page.get(&format!("{id}/events?media=link")).await.text, &frames[0]] {
+            check(seen, view, "patched keys");
+            let mut files = String::new();
+            for link in links_in(seen) {
+                files += &get(&anybody(), link).await.text;
+            }
+            check(&files, view, "files by link");
+        }
+        let mut files = String::new();
+        for link in links_in(&all) {
+            files += &get(&page, link.split_once('?').unwrap().0).await.text;
+        }
+        check(&files, view, "files by path");
+    }
 }
 
 #[tokio::test]
@@ -176,6 +245,14 @@ async fn no_response_or_frame_has_what_the_view_hides() {
         add_new_fields(&mut events, &mut rng);
         backend.post(&path, json!({"events": events, "format": format})).await.expect(201);
         backend.post(&path, json!({"event": {"role": "critic", "content": "§all"}})).await.expect(201);
+        // Views must hide the same in patched metadata and in the copies of a switch.
+        for (seq, keys) in [(1, json!({"title": "§all"})), (2, json!({"note": "§messages"}))] {
+            backend.send(Method::PATCH, &format!("{path}/events/{seq}/metadata"), keys).await.expect(200);
+        }
+        for route in ["rewind", "switch"] {
+            backend.send(Method::POST, &format!("{path}/{route}"), json!({"to_seq": 1})).await.expect(200);
+        }
+        check_search_and_shares(&id, &format!("{format} (FASTPACA_SEED={seed})")).await;
         let summary = json!({"to_seq": 1, "replacement": [{"role": "user", "content": "§all"}]});
         backend.send(Method::POST, &format!("{path}/compact"), summary).await.expect(200);
         backend.send(Method::PATCH, &format!("{path}/metadata"), json!({"notes": "§all"})).await.expect(200);

@@ -1,0 +1,161 @@
+//! Links to the files of messages.
+
+use base64::Engine;
+use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD};
+use reqwest::Method;
+use serde_json::{Value, json};
+use support::client::Response;
+use support::until;
+
+use super::{Guarded, KEYS, ROOT, address, after, client, get, in_path, secret, token};
+use crate::harness::{CONVERSATIONS, Client, fresh};
+
+/// The links in a response or a frame.
+pub(super) fn links_in(json: &str) -> Vec<&str> {
+    json.split('"').filter(|text| text.starts_with("/v1/") && text.contains("/files/")).collect()
+}
+
+/// A client without a credential, as an `<img>` is.
+pub(super) fn anybody() -> Client {
+    Client::new(CONVERSATIONS, address())
+}
+
+/// Creates a conversation with a message that has a file of each type. A file's content is its type.
+async fn upload(backend: &Client, types: &[&str]) -> String {
+    let id = format!("acme/{}", fresh("files"));
+    let parts = types.iter().map(|kind| {
+        json!({"type": "file", "mediaType": kind, "url": format!("data:{kind};base64,{}", STANDARD.encode(kind))})
+    });
+    let event = json!({"role": "user", "parts": Vec::from_iter(parts)});
+    backend.post(&in_path(&id), json!({"create": {}, "event": event})).await.expect(201);
+    id
+}
+
+async fn links(reader: &Client, id: &str) -> Vec<String> {
+    let page = reader.get(&format!("{}/events?media=link", in_path(id))).await.expect(200);
+    links_in(&page.text).into_iter().map(str::to_owned).collect()
+}
+
+#[tokio::test]
+async fn a_file_is_served_as_data() {
+    let (backend, img) = (client(ROOT), anybody());
+    let files = [
+        ("image/png", "image/png", "inline"),
+        ("text/plain", "text/plain; charset=utf-8", "inline"),
+        ("IMAGE/SVG+XML", "image/svg+xml", "attachment"),
+        ("text/html", "application/octet-stream", "attachment"),
+        ("image/x+xml", "application/octet-stream", "attachment"),
+    ];
+    let links = links(&backend, &upload(&backend, &files.map(|(kind, ..)| kind)).await).await;
+    for (at, (kind, served_as, disposition)) in files.into_iter().enumerate() {
+        let file = get(&img, &links[at]).await.expect(200);
+        let headers = ["content-type", "content-disposition", "x-content-type-options"];
+        assert_eq!(headers.map(|name| file.header(name)), [served_as, disposition, "nosniff"]);
+        assert!(file.header("content-security-policy").contains("sandbox"));
+        assert_eq!(file.text, kind);
+    }
+
+    let with =
+        async |name, value: &str| Response::of(img.raw(Method::GET, &links[0]).header(name, value)).await;
+    with("if-none-match", get(&img, &links[0]).await.header("etag")).await.expect(304);
+    for (range, text, served) in [("0-4", "image", "0-4"), ("-3", "png", "6-8"), ("5-99", "/png", "5-8")] {
+        let part = with("range", &format!("bytes={range}")).await.expect(206);
+        assert_eq!((&*part.text, part.header("content-range")), (text, &*format!("bytes {served}/9")));
+    }
+}
+
+#[tokio::test]
+async fn a_link_opens_its_one_file_until_that_is_redacted() {
+    let (backend, img) = (client(secret("acme")), anybody());
+    let types = ["image/png", "image/gif"];
+    let (id, twin) = (upload(&backend, &types).await, upload(&backend, &types).await);
+    let (own, twins) = (links(&backend, &id).await, links(&backend, &twin).await);
+    let path_of = |link: &str| link.split_once('?').unwrap().0.to_owned();
+    let (link, path) = (&own[0], path_of(&own[0]));
+    let query = &link[path.len()..];
+    for other in [
+        path.clone(),
+        path_of(&own[1]) + query,
+        path_of(&twins[0]) + query,
+        link.replace("/events/1/", "/events/2/"),
+        link.replace("link=1", "link=2"),
+        link.replace(&STANDARD_NO_PAD.encode("acme"), &STANDARD_NO_PAD.encode("writer")),
+        format!("/v1/conversations/{}/events/1{query}", in_path(&id)),
+    ] {
+        get(&img, &other).await.expect(401);
+    }
+    get(&img, link).await.expect(200);
+    get(&backend, &path).await.expect(200);
+
+    // The link is that of the original, which the redaction of its copy must reach.
+    for (route, to_seq) in [("rewind", 0), ("switch", 1)] {
+        backend
+            .send(Method::POST, &format!("{}/{route}", in_path(&id)), json!({"to_seq": to_seq}))
+            .await
+            .expect(200);
+    }
+    backend.send(Method::DELETE, &format!("{}/events/2", in_path(&id)), json!({})).await.expect(202);
+    get(&img, link).await.fails(404, "not_found");
+}
+
+#[tokio::test]
+async fn a_link_ends_with_its_token_or_key_but_may_still_come_back() {
+    let node = Guarded::start(&KEYS, |_| {});
+    let (backend, img) = (node.client(ROOT), Client::new(CONVERSATIONS, node.server.address));
+    let id = upload(&backend, &["image/png"]).await;
+    let link_for = async |credential: String| links(&node.client(credential), &id).await.remove(0);
+    let brief = link_for(token("writer", json!({"conversation": id, "follow_until": after(1.0)}))).await;
+    until("the link expires", async || get(&img, &brief).await.status == 401).await;
+    let event = json!({"role": "user", "parts": [{"type": "file", "mediaType": "image/png", "url": brief}]});
+    backend.post(&in_path(&id), json!({"event": event})).await.expect(201);
+    let log = backend.get(&format!("{}/events", in_path(&id))).await.json;
+    assert_eq!(log["events"][1]["parts"], log["events"][0]["parts"]);
+
+    let revoked =
+        [link_for(secret("reader")).await, link_for(token("reader", json!({"conversation": id}))).await];
+    let kept = link_for(secret("writer")).await;
+    for link in &revoked {
+        get(&img, link).await.expect(200);
+    }
+    node.set_keys(&KEYS[1..]);
+    for link in &revoked {
+        until("the key is revoked", async || get(&img, link).await.status == 401).await;
+    }
+    get(&img, &kept).await.expect(200);
+}
+
+#[tokio::test]
+async fn a_link_in_a_history_stands_for_its_file_in_every_format() {
+    let (backend, data) = (client(secret("acme")), STANDARD.encode("the bytes of a photo"));
+    let url = format!("data:image/png;base64,{data}");
+    let source = json!({"type": "base64", "media_type": "image/png", "data": data});
+    for (format, field, part) in [
+        ("openai-chat", "content", json!({"type": "image_url", "image_url": {"url": url}})),
+        ("openai-responses", "content", json!({"type": "input_image", "image_url": url})),
+        ("anthropic", "content", json!({"type": "image", "source": source})),
+        ("gemini", "parts", json!({"inlineData": {"mimeType": "image/png", "data": data}})),
+        ("bedrock", "content", json!({"image": {"format": "png", "source": {"bytes": data}}})),
+        ("ai-sdk", "parts", json!({"type": "file", "mediaType": "image/png", "url": url})),
+    ] {
+        let [id, copy] = ["files", "copy"].map(|name| format!("acme%2F{}", fresh(name)));
+        let mut message = json!({"role": "user", field: [part]});
+        if format == "ai-sdk" {
+            message["id"] = json!("m");
+        }
+        let append = |event: &Value| json!({"create": {}, "format": format, "event": event});
+        let read =
+            async |path: String| backend.get(&format!("{path}format={format}")).await.json["message"].take();
+        backend.post(&id, append(&message)).await.expect(201);
+        let linked = read(format!("{id}/events/1?media=link&")).await;
+        assert_eq!(get(&anybody(), links_in(&linked.to_string())[0]).await.text, "the bytes of a photo");
+
+        let history = json!({"format": format, "messages": [linked]});
+        backend.send(Method::POST, &format!("{id}/sync"), history).await.expect(200);
+        backend.post(&copy, append(&linked)).await.expect(201);
+        assert_eq!(read(format!("{copy}/events/1?")).await, message);
+        client(secret("other")).post("other%2Fcopy", append(&linked)).await.fails(403, "forbidden");
+        // A model must never get the link in place of the file.
+        backend.send(Method::POST, &format!("{copy}/compact"), json!({"replacement": [linked]})).await;
+        assert!(backend.get(&format!("{copy}/window")).await.text.contains(&data), "{format}");
+    }
+}

@@ -1,0 +1,121 @@
+//! Share tokens, which see the transcript at one version. `views.rs` has the markers for their views.
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use reqwest::Method;
+use serde_json::{Value, json};
+use support::client::Response;
+
+use super::links::{anybody, links_in};
+use super::views::whole;
+use super::{ROOT, client, get, token};
+use crate::harness::{Client, fresh};
+
+fn guest(id: &str, at_version: u64) -> Client {
+    let claims = json!({"aud": "fastpaca-share", "conversation": id, "at_version": at_version, "see": "all"});
+    client(token("reader", claims))
+}
+
+/// A message with a text and a file, both of which are the marker.
+fn message(id: &str, marker: &str) -> Value {
+    let url = format!("data:text/plain;base64,{}", STANDARD.encode(marker));
+    let parts =
+        json!([{"type": "text", "text": marker}, {"type": "file", "mediaType": "text/plain", "url": url}]);
+    json!({"id": id, "role": "user", "parts": parts})
+}
+
+#[tokio::test]
+async fn a_guest_sees_nothing_rewound_redacted_rated_or_later() {
+    let (owner, id) = (client(ROOT), fresh("shared"));
+    let change = async |method, rest: &str, body| {
+        let response = owner.send(method, &format!("{id}{rest}"), body).await;
+        assert!(response.is_success(), "{rest}: {response:?}");
+        response.json["version"].as_u64().unwrap()
+    };
+    let append = async |rewind_to: u64, events: &[Value]| {
+        let body = json!({"format": "ai-sdk", "rewind_to": rewind_to, "events": events, "idempotency_key": fresh("k")});
+        change(Method::POST, "/events", body).await
+    };
+    change(Method::PUT, "", json!({"metadata": {"title": "§hidden"}})).await;
+    append(0, &[message("a", "§shared"), message("b", "§hidden"), message("old", "§hidden")]).await;
+    append(1, &[message("b", "§shared"), message("c", "§hidden")]).await;
+    let guest = guest(&id, change(Method::PATCH, "/events/4/metadata", json!({"note": "§hidden"})).await);
+    append(5, &[message("later", "§hidden")]).await;
+    change(Method::POST, "/switch", json!({"to_seq": 2})).await;
+    change(Method::POST, "/compact", json!({"summary": "§hidden"})).await;
+    let owners_page = owner.get(&format!("{id}/events?media=link")).await.text;
+    change(Method::DELETE, "/events/5", json!({})).await;
+
+    for (read, seqs) in [
+        ("events", &[1, 4, 5][..]),
+        ("events?include_taken_back=true&copy=true&format=ai-sdk", &[1, 4, 5]),
+        ("events?order=desc&limit=2", &[5, 4]),
+        ("events?from_seq=-2", &[4, 5]),
+        ("events?cursor=5", &[]),
+        ("events?id=b", &[4]),
+        ("events?id=old", &[]),
+        ("events?after=b", &[5]),
+        ("events?q=§&q_in=all", &[4, 1]),
+        ("tail?limit=2", &[4, 5]),
+    ] {
+        let page = guest.get(&format!("{id}/{read}")).await.expect(200);
+        assert_eq!(guest.seqs(&page.json), seqs, "{read}");
+        assert!(!page.text.contains("§hidden") && !page.text.contains("taken_back"), "{read}: {page:?}");
+    }
+    for read in ["2", "3", "6", "7", "old", "later"] {
+        guest.get(&format!("{id}/events/{read}")).await.fails(404, "not_found");
+    }
+    for read in ["events?versions=true", "events?branch=2", "tail?versions=true", "events?cursor=5&wait=1"] {
+        guest.get(&format!("{id}/{read}")).await.fails(403, "forbidden");
+    }
+
+    let export = guest.request(Method::GET, &format!("{id}/events?media=link"));
+    let mut seen = whole(&Response::of(export.header("accept", "application/x-ndjson")).await.expect(200));
+    for link in links_in(&seen.clone()) {
+        seen += &get(&anybody(), link).await.text;
+    }
+    for link in links_in(&owners_page) {
+        seen += &get(&guest, link.split_once('?').unwrap().0).await.text;
+    }
+    // Two messages, each as a text, by its link and by its path.
+    assert_eq!((seen.matches("§shared").count(), seen.contains("§hidden")), (6, false), "{seen}");
+}
+
+#[tokio::test]
+async fn a_share_token_ends_with_its_conversation() {
+    let (owner, id) = (client(ROOT), fresh("shared"));
+    let fill = async || {
+        owner.create(&id).await;
+        let events = [message("a", "same"), message("b", "same")];
+        owner.post(&id, json!({"events": events})).await.expect(201).json["version"].as_u64().unwrap()
+    };
+    let old = guest(&id, fill().await);
+    let page = old.get(&format!("{id}/events?media=link")).await.expect(200).text;
+    let check_gone = async || {
+        for read in ["events", "tail", "events/1", "events?q=same"] {
+            old.get(&format!("{id}/{read}")).await.fails(404, "not_found");
+        }
+    };
+    guest(&id, 3).get(&format!("{id}/events")).await.fails(404, "not_found");
+
+    Response::of(owner.request(Method::DELETE, &id)).await.expect(204);
+    check_gone().await;
+    Response::of(owner.request(Method::DELETE, &format!("{id}?erase=true"))).await.expect(202);
+    get(&anybody(), links_in(&page)[0]).await.fails(404, "not_found");
+    let new = guest(&id, fill().await);
+    check_gone().await;
+    assert_eq!(new.seqs(&new.get(&format!("{id}/events")).await.json), [1, 2]);
+}
+
+/// Older nodes ignore `at_version`, so no token that they would accept may have it.
+#[tokio::test]
+async fn a_share_token_needs_its_audience_a_version_and_one_conversation() {
+    for claims in [
+        json!({"aud": "fastpaca", "conversation": "a", "at_version": 1}),
+        json!({"aud": ["fastpaca", "fastpaca-share"], "conversation": "a", "at_version": 1}),
+        json!({"aud": "fastpaca-share", "conversation": "a"}),
+        json!({"aud": "fastpaca-share", "prefix": "a/", "at_version": 1}),
+    ] {
+        client(token("reader", claims)).get("a/events").await.fails(401, "unauthorized");
+    }
+}
