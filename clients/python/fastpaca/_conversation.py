@@ -285,6 +285,8 @@ class AsyncConversation(Generic[Request]):
 
     async def switch(self, /, to_seq: int, **options: Unpack[SwitchOptions]) -> Json:
         """Makes the branch through this event the transcript. `events(versions=True)` lists the alternatives."""
+        # Otherwise a list of the old branch would be continued on the new one.
+        self._base = None
         return await self._http.json("POST", path(self.id, "switch"), present(to_seq=to_seq, **options))
 
     async def fork(self, id: str, at_seq: int | None = None) -> AsyncConversation[Request]:

@@ -14,12 +14,17 @@ PAGE_MAX = 1_000
 
 
 def list_query(options: Mapping[str, Any]) -> Json:
-    """The parameters of a listing, with one for each key of a metadata filter."""
+    """The parameters of a listing, with one for each key of a metadata filter, or for each element of a set."""
     query = dict(options)
     for option, prefix in (("metadata", "metadata"), ("not_metadata", "not.metadata")):
         for name, value in (query.pop(option, None) or {}).items():
-            query[f"{prefix}.{name}"] = value if isinstance(value, str) else json.dumps(value, separators=(",", ":"))
+            values = value if isinstance(value, set | frozenset) else [value]
+            query[f"{prefix}.{name}"] = sorted(map(filter_text, values))
     return query
+
+
+def filter_text(value: object) -> str:
+    return value if isinstance(value, str) else json.dumps(value, separators=(",", ":"))
 
 
 async def full_page(http: Http, path: str, field: str, query: Json) -> Json:

@@ -30,6 +30,28 @@ def test_a_switch_and_a_patch_reach_readers_but_not_guests(fp):
         assert [event["seq"] for event in guest.events(chat.id)] == [1, 4]
 
 
+def test_a_list_of_the_old_branch_is_not_continued_after_a_switch(fp):
+    chat = regenerated(fp)
+    held = chat.messages()
+    chat.sync(held)
+    chat.switch(2)
+    with pytest.raises(Refused, match="moved_on"):
+        chat.sync([*held, user("Why?")])
+    assert chat.sync([*chat.messages(), user("Why?")])["appended"] == [7]
+
+
+def test_a_set_filters_by_each_element(fastpaca):
+    for id, tags in {"a": ["work", "urgent", 1], "b": ["work"], "c": []}.items():
+        fastpaca.put(id, metadata={"tags": tags})
+
+    def listed(**filters):
+        return [found["id"] for found in fastpaca.conversations(**filters)]
+
+    assert listed(metadata={"tags": {"urgent", "work", 1}}) == ["a"]
+    assert listed(not_metadata={"tags": {"urgent", "spam"}}) == ["b", "c"]
+    assert listed(metadata={"tags": ["work"]}) == ["b"]
+
+
 def test_a_search_goes_on_after_empty_pages(fastpaca):
     chat = fastpaca.conversation("long", metadata={"tags": ["a", "b"]})
     chat.append(user("A parcel"), user("Two parcels"), user("Three parcels"))
