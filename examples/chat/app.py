@@ -137,9 +137,11 @@ async def regenerate(
     outcome = await reply.stop()
     if old is None or (outcome["seqs"] and outcome["status"] != "failed"):
         return None
-    # Rejected if the user has continued meanwhile.
-    with suppress(Refused):
+    try:
         await chat.switch(old, if_version=outcome["version"])
+    except Refused:
+        # The user has continued meanwhile.
+        return None
     return {"status": outcome["status"], "error": {"type": outcome.get("error", {}).get("type")}}
 
 

@@ -87,6 +87,24 @@ def test_versions_ratings_and_an_edit_with_a_photo(page, model):
     expect(page.get_by_alt_text("A photo")).to_have_js_property("naturalWidth", 1024)
 
 
+def test_a_regenerate_without_text_is_undone_unless_the_user_continues(page, model):
+    send(page, "Hello")
+    model.next_call().end("Hi")
+    click(page, "Regenerate")
+    model.next_call()
+    click(page, "Stop")
+    expect(page.locator("#problem")).to_contain_text("The previous reply is back")
+    shows(page, "Hello", "Hi")
+
+    with page.expect_response("**/regenerate") as regenerated:
+        click(page, "Regenerate")
+        model.next_call()
+        send(page, "Never mind")
+    assert regenerated.value.json() is None
+    model.next_call().end("Fine")
+    shows(page, "Hello", "Never mind", "Fine")
+
+
 def test_markdown_is_harmless_and_a_chat_is_labelled_found_and_shared(page, model, browser):
     requests = []
     page.on("request", lambda request: requests.append(request.url))
@@ -113,6 +131,8 @@ def test_markdown_is_harmless_and_a_chat_is_labelled_found_and_shared(page, mode
 
     click(page, "Share")
     link = page.get_by_role("link", name="this link").evaluate("link => link.href")
+    page.get_by_label("Search").fill(link[-8:])
+    expect(page.locator("#chats > *")).to_have_text(["Nothing found"])
     send(page, "A later secret")
     model.next_call().end("Noted")
     with browser.new_context() as context:
