@@ -189,6 +189,7 @@ mod tests {
             "1 erasure e2cd762b2d029cce",
             "2 tool_links f54bc956ec2b8564",
             "3 taken_back c753c9d1291c067d",
+            "4 event_metadata df46afb8e447cb60",
         ];
         assert_eq!(sums, released);
     }

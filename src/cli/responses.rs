@@ -29,6 +29,13 @@ pub(super) struct Conversation {
     pub(super) policy: Policy,
     pub(super) created_at: String,
     pub(super) updated_at: String,
+    /// Set in the results of a search.
+    pub(super) hit: Option<Hit>,
+}
+
+#[derive(Debug, Deserialize)]
+pub(super) struct Hit {
+    pub(super) snippet: String,
 }
 
 #[derive(Debug, Deserialize)]

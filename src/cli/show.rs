@@ -73,7 +73,8 @@ pub(super) fn details(described: &Described) -> String {
 pub(super) fn table(page: &[Described], for_people: bool) -> String {
     let mut rows = Vec::new();
     if for_people {
-        rows.push(["ID", "STATUS", "VERSION", "EVENTS", "CHANGED"].map(str::to_owned));
+        let found = if page.iter().any(|one| one.conversation.hit.is_some()) { "FOUND" } else { "" };
+        rows.push(["ID", "STATUS", "VERSION", "EVENTS", "CHANGED", found].map(str::to_owned));
     }
     for Described { conversation, .. } in page {
         rows.push([
@@ -82,9 +83,10 @@ pub(super) fn table(page: &[Described], for_people: bool) -> String {
             conversation.version.to_string(),
             conversation.last_seq.to_string(),
             conversation.updated_at.clone(),
+            conversation.hit.as_ref().map(|hit| on_one_line(&hit.snippet)).unwrap_or_default(),
         ]);
     }
-    let widths: [usize; 5] =
+    let widths: [usize; 6] =
         std::array::from_fn(|at| rows.iter().map(|row| row[at].chars().count()).max().unwrap_or(0));
     let mut out = String::new();
     for row in rows {

@@ -115,13 +115,16 @@ impl Terms {
         found.filter(|found| is_wanted(found.terms))
     }
 
-    /// What the string values of a conversation's metadata have of the terms, and the key of the snippet. With
-    /// `keys`, only these count.
-    pub fn in_metadata(&self, metadata: &str, keys: Option<&[String]>) -> Option<(String, Match)> {
-        let visible = fields_of(metadata)
-            .filter(|field| keys.is_none_or(|keys| keys.iter().any(|key| *key == field.name)));
-        let found = visible.filter_map(|field| {
-            let found = self.in_texts(strings(field.value).filter_map(|(_, value)| string(value)))?;
+    /// What the string values of a conversation's metadata have of the terms, and the key of the snippet.
+    /// `is_searched` gets each key and value.
+    pub fn in_metadata(
+        &self,
+        metadata: &str,
+        is_searched: impl Fn(&str, &str) -> bool,
+    ) -> Option<(String, Match)> {
+        let found = fields_of(metadata).filter_map(|field| {
+            let values = strings(field.value).filter_map(|(_, value)| string(value));
+            let found = self.in_texts(values.filter(|value| is_searched(&field.name, value)))?;
             Some((field.name.into_owned(), found))
         });
         found.reduce(|(key, first), (_, next)| (key, Match { terms: first.terms | next.terms, ..first }))

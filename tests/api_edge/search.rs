@@ -114,6 +114,7 @@ async fn terms_may_be_anywhere_in_the_transcript_and_the_title() {
         ("ferry+bus", ""),
         ("%22tram+ferry%22", ""),
         ("title", ""),
+        (&user.name, ""),
         ("secret&q_in=all", ""),
         ("edited&q_in=all", ""),
         ("summarised&q_in=all", ""),

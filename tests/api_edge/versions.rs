@@ -160,6 +160,23 @@ async fn a_rating_changes_only_the_version_and_the_page() {
 }
 
 #[tokio::test]
+async fn a_rating_follows_a_message_that_a_sync_advances() {
+    let chat = Chat { client: Client::shared(CONVERSATIONS), id: fresh("versions") };
+    let history = |call: Value| {
+        let question = json!({"id": "q", "role": "user", "parts": [{"type": "text", "text": "q"}]});
+        let messages = json!([question, {"id": "a", "role": "assistant", "parts": [call]}]);
+        json!({"create": {}, "format": "ai-sdk", "messages": messages})
+    };
+    let mut call = json!({"type": "tool-f", "toolCallId": "c", "state": "input-available", "input": {}});
+    chat.post("sync", history(call.clone())).await.expect(201);
+    chat.patch("a", json!({"rating": 5})).await.expect(200);
+    (call["state"], call["output"]) = (json!("output-available"), json!(1));
+    chat.post("sync", history(call)).await.expect(201);
+    let saved = chat.get("/events/a").await;
+    assert_eq!((&saved["seq"], &saved["metadata"]["rating"]), (&json!(3), &json!(5)));
+}
+
+#[tokio::test]
 async fn patched_metadata_has_reserved_keys_and_a_limit() {
     let chat = Chat::new().await;
     for key in ["reply", "interrupted", "langchain", "openai_agents", "pydantic_ai"] {

@@ -504,3 +504,24 @@ fn the_documentation_has_every_command() {
         format!("{before}{BEGIN}{}", fastpaca::cli::reference())
     });
 }
+
+#[test]
+fn versions_are_listed_switched_and_searched() {
+    let dir = test_dir();
+    let server = small_node(&dir).start().unwrap();
+    let run = |arguments: &[&str]| succeeds(&mut asking(&server, arguments));
+    run(&["put", "trip"]);
+    run(&["append", "trip", "Plan a day."]);
+    run(&["append", "trip", "--role", "assistant", "The Forum."]);
+    run(&["rewind", "trip", "1"]);
+    run(&["append", "trip", "--role", "assistant", "The Pantheon."]);
+    assert!(
+        run(&["events", "trip", "--versions", "--from", "3"]).contains(", versions #2 #3\nThe Pantheon.")
+    );
+    assert_eq!(run(&["list", "--search", "forum"]), "");
+    assert!(run(&["events", "trip", "--search", "forum", "--branch", "2"]).starts_with("#2 "));
+
+    run(&["switch", "trip", "2"]);
+    assert!(run(&["list", "--search", "forum"]).ends_with("  The Forum.\n"));
+    assert_eq!(run(&["events", "trip", "--search", "pantheon"]), "");
+}

@@ -26,7 +26,7 @@ async function recent(fp, user) {
 
 async function results(fp, user, q) {
   const { conversations, trimmed } = await fp.search(q, { metadata: { user } });
-  // All visible metadata is searched, so a few digits also match the user's ID or a share link's secret.
+  // All visible metadata is searched, so a few digits also match a share link's secret.
   const found = conversations.filter(({ hit }) => hit?.seq || hit?.key === "title");
   const summary = found.length > 0 ? "Results" : "Nothing found";
   return [note(trimmed ? `${summary}. Old messages were not searched.` : summary), ...found.map(link)];

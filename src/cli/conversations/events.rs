@@ -81,7 +81,7 @@ pub(crate) async fn events(args: &EventsArgs, config: &Config) -> Result<String,
         (None, None) => format!("from_seq={}", args.from.unwrap_or(1)),
     };
     let to = args.to.map(|to| format!("&to_seq={to}")).unwrap_or_default();
-    let skip = if args.skip_taken_back { "&include_taken_back=false" } else { "" };
+    let skip = if args.skip_taken_back || args.search.is_some() { "&include_taken_back=false" } else { "" };
     let versions = if args.versions { "&versions=true" } else { "" };
     let branch = args.branch.map(|seq| format!("&branch={seq}")).unwrap_or_default();
     let search =

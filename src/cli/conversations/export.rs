@@ -197,6 +197,11 @@ async fn one(
 fn beginning(described: &Described, edits: &Edits) -> Result<String, String> {
     let more = edits.fields().map_err(|error| error.to_string())?;
     let fields = described.text.get().strip_suffix('}').ok_or("the conversation is no object")?;
+    // Only listings have this field, and it is about the moment.
+    let fields = [r#","replying":false"#, r#","replying":true"#]
+        .iter()
+        .find_map(|it| fields.strip_suffix(it))
+        .unwrap_or(fields);
     Ok(format!(r#"{{"conversation":{fields}{more}}}}}"#))
 }
 

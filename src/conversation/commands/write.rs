@@ -94,7 +94,8 @@ impl ChangeTo<'_> {
             return Ok(self.repeat_outcome(&first, Outcome::Written(written)));
         }
         let mut plan = self.plan(write, created)?.counted(write, self)?;
-        if write.replace {
+        // A sync replaces a message by rewinding it.
+        if write.replace || write.keep_ids && plan.rewound.is_some() {
             plan.keep_patches(self)?;
         }
         let (appended, rewinds) = (plan.new_messages(&write.messages).count(), plan.rewound.is_some());

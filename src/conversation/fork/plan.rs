@@ -78,8 +78,14 @@ impl Conversation {
             self.calls.clone()
         } else {
             let events = self.messages(id, outside, first_seq..=at_seq)?;
-            let rewound = [&rewound[..], &summaries[..]].concat();
-            let recent = RecentCalls::of_links(first_seq, &events, &rewound);
+            // A compaction leaves calls open. But in a fork, inherited rewinds may look like compactions.
+            let is_fork = self.generation.origin.is_some();
+            let inherited =
+                rewound.iter().chain(&summaries).filter(|summary| is_fork && summary.is_rewound());
+            let rewinds = lineage.iter().filter(|change| matches!(change.kind, ChangeKind::Rewound { .. }));
+            let ranges = rewinds.filter_map(|change| change.kind.rewound());
+            let ranges = ranges.chain(inherited.map(|summary| (summary.from_seq, summary.to_seq)));
+            let recent = RecentCalls::of_links(first_seq, &events, &ranges.collect());
             let message = |seq: u64| (seq, events[(seq - first_seq) as usize].clone());
             calls.extend(recent.messages().into_iter().map(message));
             recent

@@ -236,8 +236,10 @@ impl Tree<'_> {
                 ids = context.event_ids(id, run..run + EVENT_RUN)?.into_iter().collect();
             }
             let is_replaced = ids.get(&seq).is_some_and(|own| !later_ids.insert(own.id));
-            let was_followed = self.parents.get(&(seq + 1)).is_none_or(|parent| *parent == seq);
-            if !is_replaced || is_question && was_followed {
+            let was_followed = |seq: u64| {
+                seq < self.conversation.last_seq && self.parents.get(&(seq + 1)).is_none_or(|it| *it == seq)
+            };
+            if !is_replaced || is_question && self.relations.instances(seq).into_iter().any(was_followed) {
                 kept.push(seq);
             }
         }

@@ -137,7 +137,12 @@ impl Shards {
             }
         }
         let metadata = std::str::from_utf8(&description.metadata).unwrap_or_default();
-        if let Some((key, found)) = terms.in_metadata(metadata, query.metadata_keys.as_deref()) {
+        // All conversations have the values of the filters, such as the ID of their user.
+        let is_searched = |key: &str, value: &str| {
+            query.metadata_keys.as_ref().is_none_or(|keys| keys.iter().any(|it| it == key))
+                && !query.list.metadata.iter().any(|filter| filter.0 == key && filter.1 == value)
+        };
+        if let Some((key, found)) = terms.in_metadata(metadata, is_searched) {
             at.found |= found.terms;
             searched.hit.get_or_insert(Hit::Metadata(key, found.snippet));
         }
