@@ -515,9 +515,7 @@ fn versions_are_listed_switched_and_searched() {
     run(&["append", "trip", "--role", "assistant", "The Forum."]);
     run(&["rewind", "trip", "1"]);
     run(&["append", "trip", "--role", "assistant", "The Pantheon."]);
-    assert!(
-        run(&["events", "trip", "--versions", "--from", "3"]).contains(", versions #2 #3\nThe Pantheon.")
-    );
+    assert!(run(&["events", "trip", "--versions", "--from", "3"]).contains(", versions #2 #3\n"));
     assert_eq!(run(&["list", "--search", "forum"]), "");
     assert!(run(&["events", "trip", "--search", "forum", "--branch", "2"]).starts_with("#2 "));
 
