@@ -55,7 +55,12 @@ async fn the_log_is_the_tree_of_the_model_also_after_a_restore_and_an_import() {
         run(&copy, load);
         std::fs::remove_file(&file).unwrap();
         let mut users = users.clone();
-        users.iter_mut().for_each(|user| user.history.push(name.into()));
+        for user in &mut users {
+            user.history.push(name.into());
+            if name == "imported" && !user.chat.may_lack_summaries {
+                user.chat.drop_superseded_summaries();
+            }
+        }
         walk(&copy, users, 10).await;
     }
 }
@@ -194,6 +199,14 @@ impl Chat {
     /// Whether the transcript ends with replies that were written side by side.
     fn awaits_choice(&self) -> bool {
         matches!(self.now.path[..], [.., (a, _), (b, _)] if self.messages[b].parent != Some(a))
+    }
+
+    /// An export has only the active summary.
+    fn drop_superseded_summaries(&mut self) {
+        let active = self.now.summaries.last().cloned();
+        for position in self.past.iter_mut().chain([&mut self.now]) {
+            position.summaries.retain(|summary| Some(summary) == active.as_ref());
+        }
     }
 
     fn was_redacted(&self, id: &str) -> bool {
