@@ -1,0 +1,83 @@
+{{- /*
+The chart has no manifests of its own. It reads the plain ones, which `fastpaca advise` generates, names the objects
+after the release, and applies the values. Dictionaries are references, so `set` changes the object that is printed.
+*/}}
+{{- $name := .Release.Name }}
+{{- if not (regexMatch "^[a-z][a-z0-9-]*$" $name) }}
+  {{- fail "The release names the Services: begin with a letter, and use only letters, digits and hyphens." }}
+{{- end }}
+{{- $plain := .Files.Get "files/fastpaca.yaml" }}
+{{- $objects := dict }}
+{{- range regexReplaceAll "(?m)^( *(?:name|serviceName|app)): fastpaca(.*)$" $plain (printf "${1}: \"%s${2}\"" $name) | splitList "\n---\n" }}
+  {{- $object := fromYaml . }}
+  {{- $_ := required "files/fastpaca.yaml must link to the plain manifests. Did Git check out symbolic links?" $object.kind }}
+  {{- $_ = set $objects (printf "%s/%s" $object.kind $object.metadata.name) $object }}
+{{- end }}
+{{- $nodes := (get $objects (print "StatefulSet/" $name)).spec }}
+{{- $pod := $nodes.template.spec }}
+{{- $container := first $pod.containers }}
+{{- $replicas := int .Values.replicas }}
+{{- $annotations := deepCopy .Values.podAnnotations }}
+
+{{- /* Size and placement */}}
+{{- $_ := set $nodes "replicas" $replicas }}
+{{- $_ = set $container "image" .Values.image }}
+{{- $_ = mergeOverwrite $container.resources .Values.resources }}
+{{- $claim := (first $nodes.volumeClaimTemplates).spec }}
+{{- with .Values.storage.size }}{{ $_ = set $claim.resources.requests "storage" . }}{{ end }}
+{{- with .Values.storage.className }}{{ $_ = set $claim "storageClassName" . }}{{ end }}
+{{- if eq .Values.antiAffinity "preferred" }}
+  {{- $term := first $pod.affinity.podAntiAffinity.requiredDuringSchedulingIgnoredDuringExecution }}
+  {{- $terms := list (dict "weight" 100 "podAffinityTerm" $term) }}
+  {{- $_ = set $pod.affinity "podAntiAffinity" (dict "preferredDuringSchedulingIgnoredDuringExecution" $terms) }}
+{{- end }}
+{{- if or (eq $replicas 1) (not .Values.disruptionBudget) }}
+  {{- $_ = unset $objects (print "PodDisruptionBudget/" $name) }}
+{{- end }}
+
+{{- /* Secrets. A single node gets the cluster secret too, so that others can join it later. */}}
+{{- if .Values.existingSecret }}
+  {{- if .Values.secrets }}{{ fail "Set either existingSecret or secrets, not both." }}{{ end }}
+  {{- $_ = unset $objects (print "Secret/" $name) }}
+  {{- $_ = set (first $container.envFrom).secretRef "name" .Values.existingSecret }}
+{{- else }}
+  {{- $secret := get $objects (print "Secret/" $name) }}
+  {{- range keys $secret.stringData | sortAlpha }}
+    {{- $_ = required (printf "Set existingSecret, or secrets.%s." .) (get $.Values.secrets .) }}
+  {{- end }}
+  {{- /* Unlike with stringData, an upgrade removes a key that is no longer in the values. */}}
+  {{- $_ = set (unset $secret "stringData") "data" dict }}
+  {{- range $key, $value := .Values.secrets }}{{ $_ = set $secret.data $key (b64enc $value) }}{{ end }}
+  {{- $_ = set $annotations "checksum/secrets" (toJson .Values.secrets | sha256sum) }}
+{{- end }}
+{{- with .Values.filesSecret }}
+  {{- $volume := dict "name" "files" "secret" (dict "secretName" . "defaultMode" 0440) }}
+  {{- $_ = set $pod "volumes" (list $volume) }}
+  {{- $mount := dict "name" "files" "mountPath" "/etc/fastpaca" "readOnly" true }}
+  {{- $_ = set $container "volumeMounts" (append $container.volumeMounts $mount) }}
+{{- end }}
+
+{{- /* Settings. More than half of the nodes must bootstrap together, or two halves could each form a cluster. */}}
+{{- $env := dict }}
+{{- range $container.env }}{{ $_ = set $env .name . }}{{ end }}
+{{- $_ = set $env.FASTPACA_CLUSTER_SEED "value" (replace "fastpaca" $name $env.FASTPACA_CLUSTER_SEED.value) }}
+{{- if eq $replicas 1 }}{{ $_ = unset $env "FASTPACA_CLUSTER_SEED" }}{{ end }}
+{{- $majority := ternary (dict "FASTPACA_CLUSTER_SIZE" (div $replicas 2 | add1)) dict (gt $replicas 5) }}
+{{- range $key, $value := mergeOverwrite $majority .Values.settings }}
+  {{- /* toString would write 86400000 as 8.64e+07. */}}
+  {{- $_ = set $env $key (dict "name" $key "value" (ternary $value (toJson $value) (kindIs "string" $value))) }}
+{{- end }}
+{{- $_ = set $container "env" list }}
+{{- range $env }}{{ $_ = set $container "env" (append $container.env .) }}{{ end }}
+{{- if .Values.settings.FASTPACA_TLS_CERT }}
+  {{- range list $container.readinessProbe $container.livenessProbe }}{{ $_ = set .httpGet "scheme" "HTTPS" }}{{ end }}
+{{- end }}
+
+{{- /* A PodMonitor selects a port by its name. */}}
+{{- $_ = set (first $container.ports) "name" "http" }}
+{{- $_ = mergeOverwrite $pod .Values.podSpec }}
+{{- with $annotations }}{{ $_ = set $nodes.template.metadata "annotations" . }}{{ end }}
+{{- range $objects }}
+---
+{{ toYaml . }}
+{{- end }}

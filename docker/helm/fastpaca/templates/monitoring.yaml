@@ -1,0 +1,42 @@
+{{- $monitoring := .Values.monitoring }}
+{{- if $monitoring.podMonitor }}
+{{- /* The alerts expect this job, and tell clusters apart by their label. */}}
+{{- $job := dict "targetLabel" "job" "replacement" "fastpaca" }}
+{{- $cluster := dict "targetLabel" "cluster" "replacement" .Release.Name }}
+{{- $instance := dict "targetLabel" "instance" "sourceLabels" (list "__meta_kubernetes_pod_name") }}
+{{- $scheme := ternary "http" "https" (empty .Values.settings.FASTPACA_TLS_CERT) }}
+{{- $endpoint := dict "port" "http" "scheme" $scheme "relabelings" (list $job $cluster $instance) }}
+---
+apiVersion: monitoring.coreos.com/v1
+kind: PodMonitor
+metadata:
+  name: {{ quote .Release.Name }}
+  labels: {{ toJson $monitoring.labels }}
+spec:
+  selector:
+    matchLabels:
+      app: {{ quote .Release.Name }}
+  podMetricsEndpoints:
+    {{- list (mergeOverwrite $endpoint $monitoring.endpoint) | toYaml | nindent 4 }}
+{{- end }}
+{{- if $monitoring.alerts }}
+---
+apiVersion: monitoring.coreos.com/v1
+kind: PrometheusRule
+metadata:
+  name: {{ quote .Release.Name }}
+  labels: {{ toJson $monitoring.labels }}
+spec:
+  {{- .Files.Get "files/alerts.yml" | nindent 2 }}
+{{- end }}
+{{- if $monitoring.dashboard }}
+---
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: {{ .Release.Name }}-dashboard
+  labels:
+    grafana_dashboard: "1"
+data:
+  fastpaca.json: {{ .Files.Get "files/dashboard.json" | toJson }}
+{{- end }}
