@@ -1,6 +1,6 @@
 # `make check` changes no files here; `make fix` does.
 .DEFAULT_GOAL := help
-.PHONY: help run check lint fix test soak tools sbom bench bench-cluster bench-archive bench-peers bench-replies advise-proof test-container drill fuzz-api
+.PHONY: help run check lint fix test soak tools sbom bench bench-cluster bench-archive bench-peers bench-replies advise-proof test-container test-chart site drill fuzz-api
 
 help: ## List the targets.
 	@grep -E '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 15
@@ -59,6 +59,13 @@ advise-proof: ## Hold what `fastpaca advise plan` predicts beside what the serve
 test-container: ## Build the image on bases made here, and run it as docs/deployment.md says. Needs root, Docker, debootstrap, dnsmasq.
 	docker/test/container
 	FASTPACA_IMAGE=$${FASTPACA_IMAGE:-fastpaca-test} docker/test/hosts
+
+test-chart: ## Lint and render the Helm chart, and start three nodes with its settings. Needs helm. SERVER=PATH skips the build.
+	$(if $(SERVER),,cargo build --locked)
+	"$$(.ci/python)" docker/test/chart.py $(or $(SERVER),target/debug/fastpaca)
+
+site: ## Build the documentation site in target/site/html. SITE_URL=URL says where it will be served.
+	"$$(.ci/python docs/site/requirements.txt site-python)" docs/site/build.py $(or $(SITE_URL),http://localhost:8000/)
 
 drill: ## Three containers under load: kill, cut off, replace, restart. Nothing may be lost. Needs root, Docker, debootstrap, python3.
 	docker/test/drill

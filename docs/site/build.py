@@ -1,0 +1,90 @@
+"""Builds the documentation site in target/site/html with Zensical: `build.py URL`, where the site will be served.
+
+The site has the README and every file that links lead to from there, at the same paths as in the repository. Its
+navigation is docs/README.md. A broken link or anchor fails the build.
+"""
+
+import re
+import shutil
+import subprocess
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+
+import yaml  # type: ignore[import-untyped, unused-ignore]
+
+ROOT = Path(__file__).resolve().parents[2]
+BUILD = ROOT / "target/site"
+PAGES = BUILD / "pages"
+
+
+def links(page: Path, text: str) -> Iterator[Path]:
+    """The files that a text links to. A directory stands for its README."""
+    for target in re.findall(r"\]\(([^():#\s]+)[#)]", text):
+        path = (page.parent / target).resolve()
+        path = path / "README.md" if path.is_dir() else path
+        if path.is_file():
+            yield path
+
+
+def convert(text: str) -> str:
+    """Adapts GitHub's Markdown to Python-Markdown: indentation in lists, pipes in tables, and links to directories."""
+    lines: list[str] = []
+    padding, in_block, fenced = "", False, False
+    for line in text.splitlines():
+        fenced ^= line.startswith("```")
+        if fenced:
+            padding, in_block = "", False
+        elif marker := re.match(r"(-|\d+\.) ", line):
+            # After an item's second block, the next item needs an empty line.
+            if in_block:
+                lines.append("")
+            padding, in_block = " " * (4 - marker.end()), False
+        elif line.startswith(" "):
+            line = padding + line
+        elif line:
+            padding, in_block = "", False
+            if line.startswith("|"):
+                line = re.sub(r"`[^`]*`", lambda code: code[0].replace("\\|", "|"), line)
+        else:
+            in_block = bool(padding)
+        lines.append(line)
+    return re.sub(r"(\]\([^():#\s]+/)\)", r"\1README.md)", "\n".join(lines) + "\n")
+
+
+def stage(source: Path) -> None:
+    copy = PAGES / source.relative_to(ROOT)
+    if copy.exists():
+        return
+    copy.parent.mkdir(parents=True, exist_ok=True)
+    shutil.copyfile(source, copy)
+    if source.suffix == ".md":
+        text = source.read_text()
+        copy.write_text(convert(text))
+        for target in links(source, text):
+            stage(target)
+
+
+def sections() -> dict[str, list[str]]:
+    index = ROOT / "docs/README.md"
+    parts = (part.partition("\n") for part in index.read_text().split("\n## ")[1:])
+    return {title: [str(page.relative_to(ROOT)) for page in links(index, text)] for title, _, text in parts}
+
+
+def build(url: str) -> int:
+    shutil.rmtree(BUILD, ignore_errors=True)
+    stage(ROOT / "README.md")
+    config = yaml.safe_load(Path(__file__).with_name("zensical.yml").read_text())
+    config["site_url"] = url
+    home = {"Home": ["README.md", "docs/README.md", "CHANGELOG.md"]}
+    config["nav"] = [{title: pages} for title, pages in (home | sections()).items()]
+    # Only listed pages get a Markdown copy, and the copies link to each other, so list them all.
+    listed = {"Overview": ["README.md"]} | sections()
+    others = {str(page.relative_to(PAGES)) for page in PAGES.rglob("*.md")}.difference(*listed.values())
+    config["plugins"]["llmstxt"]["sections"] = listed | {"Optional": sorted(others)}
+    (BUILD / "zensical.yml").write_text(yaml.safe_dump(config, sort_keys=False))
+    return subprocess.call([sys.executable, "-m", "zensical", "build", "--strict", "-f", "zensical.yml"], cwd=BUILD)
+
+
+if __name__ == "__main__":
+    sys.exit(build(sys.argv[1]))
