@@ -1,5 +1,5 @@
-//! Undoes what a read has done to messages that a client sends back: links become files again, and patched keys
-//! leave the metadata. So they are the same messages as those in the log.
+//! Undoes what a read has done to messages that a client sends back: links become files again, and patched
+//! keys leave the metadata. So they are the same messages as those in the log.
 
 use std::ops::Range;
 

@@ -62,7 +62,8 @@ impl Scope {
         if query.with_versions || matches!(query.selection, Some(Selection::Branch(_))) {
             return Err(ApiError::Forbidden("A share token sees no other versions"));
         }
-        // `min_version` would tell whether the conversation has gone on, and a stale read may miss a redaction.
+        // `min_version` would tell whether the conversation has gone on, and a stale read may miss a
+        // redaction.
         (query.selection, *options) = (Some(Selection::Snapshot(version)), ReadOptions::default());
         Ok(())
     }

@@ -1,7 +1,8 @@
-//! Finds the files that messages carry inline, as `data:` URLs or as base64, so that links can take their place.
+//! Finds the files that messages carry inline, as `data:` URLs or as base64, so that links can take their
+//! place.
 //!
-//! Only the JSON string with the content is replaced. So a message keeps its shape in every format, and putting
-//! the string back restores it byte for byte.
+//! Only the JSON string with the content is replaced. So a message keeps its shape in every format, and
+//! putting the string back restores it byte for byte.
 
 use std::borrow::Cow;
 use std::ops::Range;

@@ -1,5 +1,5 @@
-//! Finds the words of a search in stored messages, as case-folded substrings. So it needs no index and no word
-//! boundaries, which Chinese and Japanese do not have.
+//! Finds the words of a search in stored messages, as case-folded substrings. So it needs no index and no
+//! word boundaries, which Chinese and Japanese do not have.
 
 use std::borrow::Cow;
 use std::ops::Range;
@@ -87,8 +87,8 @@ impl Terms {
         TermSet::MAX >> (TermSet::BITS as usize - self.0.len())
     }
 
-    /// What a stored message has of the terms, as far as `view` shows it. Only what the user and the assistant
-    /// said counts, unless `in_all`. `None` unless `is_wanted` accepts the terms that it has.
+    /// What a stored message has of the terms, as far as `view` shows it. Only what the user and the
+    /// assistant said counts, unless `in_all`. `None` unless `is_wanted` accepts the terms that it has.
     pub fn in_message(
         &self,
         body: &str,

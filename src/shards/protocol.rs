@@ -74,7 +74,8 @@ impl Shards {
         Ok(self.require_protocol(KNOWS_REPORTS).await?)
     }
 
-    /// Fails, with the name of an older node, unless all nodes can serve versions, search, snapshots and files.
+    /// Fails, with the name of an older node, unless all nodes can serve versions, search, snapshots and
+    /// files.
     pub fn check_knows_trees(&self) -> Result<(), ReadError> {
         if self.requires_protocol(KNOWS_TREES) { Ok(()) } else { Ok(self.check_protocol(KNOWS_TREES)?) }
     }

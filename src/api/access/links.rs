@@ -1,8 +1,9 @@
-//! Links to files. `<img>` sends no header, so a link carries its own permission: a signature over its path and
-//! the time at which it expires.
+//! Links to files. `<img>` sends no header, so a link carries its own permission: a signature over its path
+//! and the time at which it expires.
 //!
 //! The signature also covers the secret of the named key whose caller got the link, so revoking that key ends
-//! the link. Like the keys of [`cursors`](super::cursors), the signing keys derive from the cluster's secrets.
+//! the link. Like the keys of [`cursors`](super::cursors), the signing keys derive from the cluster's
+//! secrets.
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;

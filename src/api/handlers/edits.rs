@@ -46,7 +46,8 @@ struct Edit {
     from_seq: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     to_seq: Option<u64>,
-    /// The first original of a copy, or the first message of the reply that an alternative was written beside.
+    /// The first original of a copy, or the first message of the reply that an alternative was written
+    /// beside.
     #[serde(skip_serializing_if = "Option::is_none")]
     of_seq: Option<u64>,
     /// The keys that were merged into the metadata of the message.

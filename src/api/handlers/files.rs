@@ -111,8 +111,8 @@ fn presentation(declared: &str) -> (&str, &'static str) {
     }
 }
 
-/// The first and the last byte of a `Range`. Safari plays no video without one. `None` for several ranges or an
-/// empty one, which get the whole file.
+/// The first and the last byte of a `Range`. Safari plays no video without one. `None` for several ranges or
+/// an empty one, which get the whole file.
 fn byte_range(header: &str, len: usize) -> Option<(usize, usize)> {
     let end = len.checked_sub(1)?;
     let (first, last) = match header.strip_prefix("bytes=")?.split_once('-')? {

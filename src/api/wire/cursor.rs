@@ -6,7 +6,8 @@
 //! In update order a cursor is `TIME.ID`. The time is padded with zeros, which tells the two kinds apart and
 //! which older nodes still parse. In the rare id that starts the same way, the dot is escaped.
 //!
-//! The cursor of a search has three numbers before that, which say where it stopped inside the next conversation.
+//! The cursor of a search has three numbers before that, which say where it stopped inside the next
+//! conversation.
 
 use std::borrow::Cow;
 

@@ -98,7 +98,8 @@ impl Plan {
         Ok(self)
     }
 
-    /// Has each new save take over the patched metadata of the one before it. For writes that replace messages.
+    /// Has each new save take over the patched metadata of the one before it. For writes that replace
+    /// messages.
     pub(crate) fn keep_patches(&mut self, change: &ChangeTo<'_>) -> Result<(), Stopped> {
         let (id, outside) = (&change.entry.command.id, change.entry.outside);
         for (seq, own) in self.new_ids.iter().filter(|_| !change.conversation.patches().is_empty()) {

@@ -111,8 +111,8 @@ pub struct Fork {
     pub bodies: Vec<Bytes>,
     /// The calls that later results may resolve.
     pub(super) calls: RecentCalls,
-    /// The rewinds, removals and relations of the source, with the versions that they get in the fork. If there
-    /// are none, the fork has the rewound ranges as removals after its last event.
+    /// The rewinds, removals and relations of the source, with the versions that they get in the fork. If
+    /// there are none, the fork has the rewound ranges as removals after its last event.
     pub(super) lineage: Vec<Change>,
     pub(super) patches: Patches,
 }
@@ -134,8 +134,8 @@ impl Fork {
         self.lineage.len() > crate::MAX_RANGES
     }
 
-    /// Leaves out the rewinds, so that the fork has the same window but no versions. Does nothing if there are
-    /// copies, since a redaction must find them.
+    /// Leaves out the rewinds, so that the fork has the same window but no versions. Does nothing if there
+    /// are copies, since a redaction must find them.
     pub fn drop_versions(&mut self) {
         let is_copy = |change: &Change| matches!(change.kind, ChangeKind::Related(to) if to.is_copy());
         if !self.lineage.iter().any(is_copy) {

@@ -1,7 +1,7 @@
 //! What a record says about its events besides their messages. Most records have nothing of it.
 //!
-//! Patched metadata is kept here and not in the changes, which are never rewritten. So, as with the metadata of
-//! a conversation, only the newest values exist, and a redaction can remove them.
+//! Patched metadata is kept here and not in the changes, which are never rewritten. So, as with the metadata
+//! of a conversation, only the newest values exist, and a redaction can remove them.
 
 use std::collections::BTreeMap;
 
@@ -28,8 +28,8 @@ pub(crate) struct Annotations {
     pub(crate) relations: Cached<Relations>,
 }
 
-/// The keys that were merged into the metadata of messages: a JSON object for each, by the seq of its original.
-/// `null` hides a key that the message was appended with.
+/// The keys that were merged into the metadata of messages: a JSON object for each, by the seq of its
+/// original. `null` hides a key that the message was appended with.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Patches(pub(crate) BTreeMap<u64, Bytes>);
 

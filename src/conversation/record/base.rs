@@ -48,8 +48,8 @@ impl Conversation {
     }
 
     /// The events of the base from `start` on, and all later ones, in order. `None` if there are more than
-    /// `limit`. The base of an erased conversation is empty. If a switch has brought an event of the base back,
-    /// its copy is listed in its place.
+    /// `limit`. The base of an erased conversation is empty. If a switch has brought an event of the base
+    /// back, its copy is listed in its place.
     pub fn compared_events(
         &self,
         id: &ConversationId,

@@ -28,7 +28,8 @@ pub(crate) fn equal(a: &[u8], b: &[u8]) -> bool {
     a == b || value(a).is_some_and(|a| Some(a) == value(b))
 }
 
-/// Most elements of an array that filters find. Each may be an entry of an index, which moves at every append.
+/// Most elements of an array that filters find. Each may be an entry of an index, which moves at every
+/// append.
 const ELEMENTS_MAX: usize = 64;
 
 /// For each of these top-level fields, the texts by which filters find it: its value, and the elements of an

@@ -11,8 +11,8 @@ use super::runs::{ChangeKind, History, HistoryError, MAX_COUNT};
 use crate::encoding::codec::{CodecError, Reader, Writer};
 use crate::{Conversation, ConversationId};
 
-/// How the events from `from_seq` to `to_seq` relate to earlier ones. Nodes exchange it, so the names must not
-/// change.
+/// How the events from `from_seq` to `to_seq` relate to earlier ones. Nodes exchange it, so the names must
+/// not change.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Relation {
     pub kind: RelationKind,

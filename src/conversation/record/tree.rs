@@ -135,8 +135,8 @@ impl Tree<'_> {
         Branch { skipped: ranges.into_iter().collect(), last_seq }
     }
 
-    /// For each of these events, the seqs of its versions: the oldest first, itself included. Empty if there is
-    /// no other.
+    /// For each of these events, the seqs of its versions: the oldest first, itself included. Empty if there
+    /// is no other.
     pub fn versions(
         &self,
         id: &ConversationId,

@@ -19,8 +19,8 @@ pub struct Edits {
     pub edits: Vec<LogEdit>,
     /// The messages of the summaries in force, in order.
     pub messages: Vec<SummaryMessage>,
-    /// The current [patches](crate::conversation::Patches) of the events up to `last_seq`, the last one at that
-    /// version.
+    /// The current [patches](crate::conversation::Patches) of the events up to `last_seq`, the last one at
+    /// that version.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub patches: Vec<(u64, Bytes)>,
     #[serde(default, skip_serializing_if = "Option::is_none")]

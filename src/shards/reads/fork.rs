@@ -63,8 +63,8 @@ pub(super) async fn bodies_from_source(
 }
 
 impl Shards {
-    /// Drops the superseded summaries and the versions of a fork while the cluster has a node that cannot read
-    /// them. So forks keep working during an upgrade.
+    /// Drops the superseded summaries and the versions of a fork while the cluster has a node that cannot
+    /// read them. So forks keep working during an upgrade.
     pub(in crate::shards) async fn fit_to_cluster(&self, fork: &mut Fork) -> Result<(), Unavailable> {
         if !fork.superseded.is_empty() && is_older(self.require_protocol(KNOWS_EXACT_COPIES).await)? {
             fork.drop_superseded();

@@ -1,7 +1,7 @@
 //! Searches the messages of one conversation, on a node that hosts it.
 //!
-//! A scan puts nothing into the caches, which belong to the chats that are in use. Only some of the cores scan
-//! at a time, and each call reads a limited amount, so searches take turns and appends go on.
+//! A scan puts nothing into the caches, which belong to the chats that are in use. Only some of the cores
+//! scan at a time, and each call reads a limited amount, so searches take turns and appends go on.
 
 use std::sync::Arc;
 

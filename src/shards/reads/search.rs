@@ -150,8 +150,8 @@ impl Shards {
         Ok((id, description, searched))
     }
 
-    /// Reads a state that is at least as new as the listing. Nearly always the first one is, and waiting for a
-    /// version would cache the record.
+    /// Reads a state that is at least as new as the listing. Nearly always the first one is, and waiting for
+    /// a version would cache the record.
     async fn scan_as_listed(
         &self,
         id: &ConversationId,

@@ -227,8 +227,8 @@ pub struct Search {
     pub view: View,
     /// Also search tool traffic, reasoning and system messages.
     pub in_all: bool,
-    /// If set, the terms may occur in different messages, and these have been found already. The scan ends when
-    /// all are found, and its page has only the best match, without its body.
+    /// If set, the terms may occur in different messages, and these have been found already. The scan ends
+    /// when all are found, and its page has only the best match, without its body.
     pub found: Option<TermSet>,
 }
 

@@ -54,8 +54,8 @@ impl GroupStore {
         Ok(Some(result))
     }
 
-    /// As [`Self::read`], but caches nothing. For reads of many conversations, which must not evict those that
-    /// are in use.
+    /// As [`Self::read`], but caches nothing. For reads of many conversations, which must not evict those
+    /// that are in use.
     pub(crate) fn peek<T>(
         &self,
         id: &ConversationId,
