@@ -76,12 +76,16 @@ async fn an_unsent_response_counts_as_a_request_in_flight() {
         }
         client.get("a").await.expect(200);
     }
-    let windows = [(); 2].map(|()| ask_and_ignore(server.address, "GET", "a/window", ""));
-    let windows = futures_util::future::join_all(windows).await;
-    for socket in &windows {
-        let mut begun = [0; 12];
+    let (mut windows, begin) = (Vec::new(), Instant::now());
+    // The request before may count for a moment after its response has arrived.
+    while windows.len() < 2 {
+        assert!(begin.elapsed() < PATIENCE, "only {} windows were admitted", windows.len());
+        let (socket, mut begun) = (ask_and_ignore(server.address, "GET", "a/window", "").await, [0; 12]);
         let peeked = timeout(PATIENCE, socket.peek(&mut begun)).await.unwrap().unwrap();
-        assert_eq!(&begun[..peeked], b"HTTP/1.1 200");
+        if &begun[..peeked] != b"HTTP/1.1 503" {
+            assert_eq!(&begun[..peeked], b"HTTP/1.1 200");
+            windows.push(socket);
+        }
     }
     client.get("a").await.fails(503, "unavailable");
     for path in ["/metrics", "/v1/cluster", "/health/live"] {
