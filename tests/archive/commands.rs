@@ -21,7 +21,8 @@ async fn the_schema_may_be_left_to_a_command() {
     let migrated = fastpaca(&["migrate"], &world.url);
     assert_eq!(
         text(&migrated.stdout),
-        "applied: archive, summarize, dates, erased, event_ids, expiry, erasure, tool_links, taken_back\n",
+        "applied: archive, summarize, dates, erased, event_ids, expiry, erasure, tool_links, taken_back, \
+         event_metadata\n",
         "{migrated:?}"
     );
     world.archive_is_the_log().await;
