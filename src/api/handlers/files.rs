@@ -96,7 +96,7 @@ fn response(
     response.unwrap_or_default()
 }
 
-/// The media type to send, and whether browsers may show the file. Whoever uploaded it has declared the type.
+/// The media type to send, and whether browsers may show the file. The declared type is untrusted input.
 fn presentation(declared: &str) -> (&str, &'static str) {
     let is_name = |name: &str| name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".-".contains(&byte));
     match declared.split(';').next().unwrap_or_default().split_once('/') {
