@@ -25,6 +25,7 @@ use super::event_id::event_id;
 use super::json::{self, string};
 use super::shape::{self, Shape};
 use super::stored::{EMPTY_METADATA, NO_METADATA, NULL_METADATA, SentAs, Stored, text_alone};
+use super::tokens::Bill;
 use fastpaca_conversation::{EventId, PartFacts};
 
 /// Extra fields that hold a model's text. The names are JSON, with their quotes.
@@ -195,6 +196,16 @@ impl<'a> Message<'a> {
             let is_shown = EXTRA_TEXT_FIELDS.contains(&name.trim_ascii_end());
             if is_shown { string(value.trim_ascii_start()) } else { None }
         })
+    }
+
+    /// The input tokens of the request that produced this reply, by its [`Bill`]. 0 if it has none.
+    pub fn billed_tokens(&self) -> u32 {
+        if self.metadata == NO_METADATA && self.extra_fields.is_empty() {
+            return 0;
+        }
+        let extra_fields = self.extra_fields.iter().flat_map(|field| json::fields_of(field));
+        let parts = self.parts.iter().map(|part| &*part.json);
+        Bill::read(&self.role, self.metadata, extra_fields, parts).map_or(0, |bill| bill.input_tokens)
     }
 
     /// Size of the texts whose tokens must be counted. If the client gave a token count, these are only the

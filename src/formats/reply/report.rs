@@ -6,7 +6,7 @@
 use serde::Serialize;
 use serde_json::value::RawValue;
 
-use super::draft::{field, given};
+use super::draft::{field, given, kind};
 use super::sources::Sources;
 use crate::fields::{content, inner, is_object, is_spelling, scalar};
 use crate::json::{Field, integer, items};
@@ -22,6 +22,26 @@ const ERROR_BYTES_MAX: usize = 1 << 10;
 const USAGE_BYTES_MAX: usize = 4 << 10;
 /// How many objects an error may be wrapped in.
 const WRAPPERS_MAX: usize = 4;
+
+/// Where usage objects have these counts.
+const CACHE_READS: [&str; 6] = [
+    "prompt_tokens_details.cached_tokens",
+    "input_tokens_details.cached_tokens",
+    "prompt_cache_hit_tokens",
+    "cache_read_input_tokens",
+    "cached_tokens",
+    "cachedContentTokenCount",
+];
+const CACHE_WRITES: [&str; 2] =
+    ["prompt_tokens_details.cache_write_tokens", "input_tokens_details.cache_write_tokens"];
+const REASONING: [&str; 6] = [
+    "completion_tokens_details.reasoning_tokens",
+    "output_tokens_details.reasoning_tokens",
+    "output_tokens_details.thinking_tokens",
+    "output_token_details.reasoning",
+    "details.reasoning_tokens",
+    "reasoning_tokens",
+];
 
 /// Whether a field of a message's metadata is a report, and not an application's own field of that name.
 pub(crate) fn is_report(metadata: &Field<'_>) -> bool {
@@ -172,13 +192,37 @@ pub(crate) struct Usage {
 }
 
 impl Usage {
-    /// A usage that has only the provider's object so far.
-    pub(crate) fn verbatim(json: &str) -> Usage {
+    /// Reads the usage object of a provider, and keeps it.
+    pub(crate) fn read(json: &str) -> Usage {
         let fits =
             json.len() <= USAGE_BYTES_MAX && is_object(json) && json_check::check(json.as_bytes(), 0).is_ok();
         // An outcome is sent on one line.
         let provider = fits.then(|| RawValue::from_string(json.replace(['\r', '\n'], " ")).ok()).flatten();
-        Usage { provider, ..Usage::default() }
+        // Claude's compaction is billed, but is not in the totals.
+        let iterations = items(field(json, &["iterations"]).unwrap_or_default());
+        let compactions = iterations.filter(|it| kind(it) == "compaction").map(Usage::counts);
+        Usage { provider, ..compactions.fold(Usage::counts(json), |sum, more| sum.plus(&more)) }
+    }
+
+    /// Reads the counts of any provider or framework. Gateways mix their names, so there is one reader.
+    pub(crate) fn counts(json: &str) -> Usage {
+        let first = |paths: &[&str]| paths.iter().find_map(|path| count(json, path));
+        let (prompt, thoughts) = (first(&["prompt_tokens"]), first(&["thoughtsTokenCount"]));
+        // Anthropic and Bedrock report the cache apart from the other input, under these names.
+        let read = first(&["cache_read_input_tokens"]);
+        let written = first(&["cache_creation_input_tokens", "cacheWriteInputTokens"]);
+        let input = first(&["input_tokens", "inputTokens.total", "request_tokens", "promptTokenCount"]);
+        let output = first(&["output_tokens", "completion_tokens", "outputTokens.total", "response_tokens"]);
+        // xAI and Google count reasoning only in the total.
+        let rest = prompt.and_then(|prompt| first(&["total_tokens"])?.checked_sub(prompt));
+        Usage {
+            input_tokens: prompt.or_else(|| sum([input, read, written, first(&["toolUsePromptTokenCount"])])),
+            output_tokens: output.max(rest).or_else(|| sum([first(&["candidatesTokenCount"]), thoughts])),
+            cache_read_tokens: first(&CACHE_READS),
+            cache_write_tokens: first(&CACHE_WRITES).or(written),
+            reasoning_tokens: first(&REASONING).or(thoughts),
+            provider: None,
+        }
     }
 
     fn plus(&self, other: &Usage) -> Usage {
@@ -200,7 +244,7 @@ pub(crate) fn count(json: &str, path: &str) -> Option<u64> {
 }
 
 /// The sum of the counts that are known. `None` if none is.
-pub(crate) fn sum(counts: impl IntoIterator<Item = Option<u64>>) -> Option<u64> {
+fn sum(counts: impl IntoIterator<Item = Option<u64>>) -> Option<u64> {
     counts.into_iter().flatten().reduce(u64::saturating_add)
 }
 

@@ -9,13 +9,18 @@
 //! change over time. A client that knows better sends its own `token_count`.
 
 pub(crate) mod base64;
+mod bill;
 mod bpe;
 mod chunks;
+mod framing;
 mod images;
 mod media;
 mod models;
 mod mp4;
 mod pdf;
+mod preamble;
+mod recount;
+mod schema;
 mod sealed;
 mod spec;
 mod visible;
@@ -25,8 +30,10 @@ use std::panic::catch_unwind;
 use tiktoken_rs::tokenizer::Tokenizer;
 use tiktoken_rs::{CoreBPE, bpe_for_tokenizer};
 
+pub use bill::Bill;
 pub(crate) use media::type_of_content;
 use models::Model;
+pub use preamble::Preamble;
 use spec::Method;
 pub use spec::{EstimatorError, EstimatorSpec};
 use visible::Visible;
@@ -50,7 +57,7 @@ const CITATIONS_TOKENS: u32 = 590;
 const BYTES_PER_TOKEN: usize = 4;
 
 /// Counts tokens. Clones share the vocabulary, which is loaded once for the process.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, PartialEq)]
 pub struct Estimator {
     method: Loaded,
     model: Model,
@@ -61,6 +68,17 @@ enum Loaded {
     Bpe(&'static bpe::Encoding),
     Tiktoken(&'static CoreBPE),
     Chars(u32),
+}
+
+impl PartialEq for Loaded {
+    fn eq(&self, other: &Loaded) -> bool {
+        match (*self, *other) {
+            (Loaded::Bpe(one), Loaded::Bpe(other)) => std::ptr::eq(one, other),
+            (Loaded::Tiktoken(one), Loaded::Tiktoken(other)) => std::ptr::eq(one, other),
+            (Loaded::Chars(one), Loaded::Chars(other)) => one == other,
+            _ => false,
+        }
+    }
 }
 
 /// The token counts of a message.

@@ -1,6 +1,7 @@
 //! What models charge for text, images and files, by the providers' published formulas. `docs/tokens.md`
 //! lists them with their sources.
 
+use super::framing::Framing;
 use super::images::Size;
 use super::spec::Method;
 
@@ -15,10 +16,11 @@ const PAGE_TEXT_TOKENS: u32 = 750;
 const NEWEST_GPT: &str = "gpt-6";
 
 /// What one model charges.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) struct Model {
     /// The model's tokens for every 100 tokens counted with the vocabulary.
     pub(super) text_percent: u32,
+    pub(super) framing: Framing,
     image_cost: ImageCost,
     /// One page of a PDF: its text and its image.
     page_tokens: u32,
@@ -27,7 +29,7 @@ pub(super) struct Model {
     pub(super) video_tokens_per_second: u64,
 }
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq)]
 enum ImageCost {
     /// OpenAI: scaled down to fit into 2048 x 2048, then until the short side is at most 768, and covered
     /// with tiles of 512 pixels.
@@ -44,7 +46,7 @@ enum ImageCost {
 }
 
 /// Larger images are scaled down to these limits.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq)]
 struct Limits {
     patches: u32,
     side: u32,
@@ -73,29 +75,35 @@ impl Model {
     /// The model that `method` counts for. `name` is the name of an OpenAI model. Any other name counts as
     /// GPT-4o.
     pub(super) fn of(method: Method, name: &str) -> Model {
+        let name = if method == Method::NewestGpt { NEWEST_GPT } else { name };
+        let framing = Framing::of(method, name);
         match method {
-            Method::Tiktoken(_) | Method::Chars(_) => Model::openai(name),
-            Method::NewestGpt => Model::openai(NEWEST_GPT),
-            Method::Claude(version) if version >= (4, 7) => Model::claude(150, CLAUDE_SINCE_4_7),
-            Method::Claude(_) => Model::claude(115, CLAUDE),
-            Method::Gemini((..=2, _)) => Model::gemini(ImageCost::Gemini2, 258, 263 + 32),
-            Method::Gemini(_) => Model::gemini(ImageCost::Fixed(1_120), 560, 70 + 32),
+            Method::Tiktoken(_) | Method::Chars(_) | Method::NewestGpt => Model::openai(framing, name),
+            Method::Claude(version) if version >= (4, 7) => Model::claude(framing, 150, CLAUDE_SINCE_4_7),
+            Method::Claude(_) => Model::claude(framing, 115, CLAUDE),
+            Method::Gemini((..=2, _)) => Model::gemini(framing, ImageCost::Gemini2, 258, 263 + 32),
+            Method::Gemini(_) => Model::gemini(framing, ImageCost::Fixed(1_120), 560, 70 + 32),
         }
     }
 
-    fn openai(name: &str) -> Model {
+    fn openai(framing: Framing, name: &str) -> Model {
         let image_cost = openai_image_cost(name);
+        // GPT-4o mini multiplies the tokens of images, but not those of pages.
+        let page_cost =
+            if name.starts_with("gpt-4o-mini") { openai_image_cost("gpt-4o") } else { image_cost };
         Model {
+            framing,
             text_percent: 100,
             image_cost,
-            page_tokens: image_cost.tokens(PAGE_SIZE, Detail::High) + PAGE_TEXT_TOKENS,
+            page_tokens: page_cost.tokens(PAGE_SIZE, Detail::High) + PAGE_TEXT_TOKENS,
             audio_tokens_per_second: 10,
             video_tokens_per_second: 70,
         }
     }
 
-    fn claude(text_percent: u32, limits: Limits) -> Model {
+    fn claude(framing: Framing, text_percent: u32, limits: Limits) -> Model {
         Model {
+            framing,
             text_percent,
             image_cost: ImageCost::Claude(limits),
             // Every Claude model charges a page like the older models charge an image.
@@ -105,8 +113,14 @@ impl Model {
         }
     }
 
-    fn gemini(image_cost: ImageCost, page_tokens: u32, video_tokens_per_second: u64) -> Model {
+    fn gemini(
+        framing: Framing,
+        image_cost: ImageCost,
+        page_tokens: u32,
+        video_tokens_per_second: u64,
+    ) -> Model {
         Model {
+            framing,
             text_percent: 105,
             image_cost,
             page_tokens,

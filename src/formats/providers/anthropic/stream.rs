@@ -3,12 +3,12 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-use crate::json::{fields_of, items};
+use crate::json::fields_of;
 use crate::providers::{Response, Stream};
 use crate::reply::Progress;
 use crate::reply::attempts::{Cue, Effect};
 use crate::reply::draft::{PartialJson, field, given, index, is_full, kind};
-use crate::reply::report::{Finish, Report, Usage, count, sum};
+use crate::reply::report::{Finish, Report, Usage};
 
 pub(super) const STREAM: Stream =
     Stream { cue, text_delta, assemble, names_events: true, ends_with_done: false };
@@ -75,7 +75,7 @@ fn assemble(response: &Response<'_>, report: &mut Report) -> Vec<PartialJson> {
     }
     report.set_reason(message.get("stop_reason"));
     report.set_model(message.get("model"));
-    report.usage = message.has("usage").then(|| usage(&message.at("usage").to_string()));
+    report.usage = message.has("usage").then(|| Usage::read(&message.at("usage").to_string()));
 
     let (ending, last) = (report.finish_reason, blocks.keys().next_back().copied());
     let finished = blocks
@@ -88,22 +88,6 @@ fn assemble(response: &Response<'_>, report: &mut Report) -> Vec<PartialJson> {
     content.extend(finished);
     content.retain(|block| !(has_invalid_calls && block.kind() == "tool_use"));
     vec![message]
-}
-
-fn usage(json: &str) -> Usage {
-    // A compaction is billed, but is not in the totals.
-    let iterations = items(field(json, &["iterations"]).unwrap_or_default());
-    let billed: Vec<&str> = iterations.filter(|it| kind(it) == "compaction").chain([json]).collect();
-    let total = |path| sum(billed.iter().map(|json| count(json, path)));
-    let (read, written) = (total("cache_read_input_tokens"), total("cache_creation_input_tokens"));
-    Usage {
-        input_tokens: sum([total("input_tokens"), read, written]),
-        output_tokens: total("output_tokens"),
-        cache_read_tokens: read,
-        cache_write_tokens: written,
-        reasoning_tokens: total("output_tokens_details.thinking_tokens"),
-        ..Usage::verbatim(json)
-    }
 }
 
 impl Block {

@@ -8,7 +8,7 @@ use crate::providers::{Response, Stream};
 use crate::reply::Progress;
 use crate::reply::attempts::{Cue, Effect};
 use crate::reply::draft::{PartialJson, field, given, index, is_full};
-use crate::reply::report::{Finish, Report, Usage, count, sum};
+use crate::reply::report::{Finish, Report, Usage};
 
 pub(super) const STREAM: Stream =
     Stream { cue, text_delta, assemble, names_events: false, ends_with_done: false };
@@ -46,7 +46,7 @@ fn assemble(response: &Response<'_>, report: &mut Report) -> Vec<PartialJson> {
         match &*event {
             "messageStop" => report.set_reason(field(body, &["stopReason"])),
             "metadata" => {
-                report.usage = field(body, &["usage"]).map(usage);
+                report.usage = field(body, &["usage"]).map(Usage::read);
                 report.set_model(field(body, &["trace", "promptRouter", "invokedModelId"]));
             }
             _ if !blocks.contains_key(&at)
@@ -65,17 +65,6 @@ fn assemble(response: &Response<'_>, report: &mut Report) -> Vec<PartialJson> {
         block.finish(response.is_interrupted, report.finish_reason, Some(at) == last)
     });
     vec![PartialJson::of(r#"{"role":"assistant"}"#).with("content", PartialJson::List(content.collect()))]
-}
-
-fn usage(json: &str) -> Usage {
-    let (read, written) = (count(json, "cacheReadInputTokens"), count(json, "cacheWriteInputTokens"));
-    Usage {
-        input_tokens: sum([count(json, "inputTokens"), read, written]),
-        output_tokens: count(json, "outputTokens"),
-        cache_read_tokens: read,
-        cache_write_tokens: written,
-        ..Usage::verbatim(json)
-    }
 }
 
 impl Block {

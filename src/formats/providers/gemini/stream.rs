@@ -12,7 +12,7 @@ use crate::providers::{Response, Stream};
 use crate::reply::Progress;
 use crate::reply::attempts::{Cue, Effect};
 use crate::reply::draft::{PARTS_MAX, PartialJson, concatenated, given, index, is_full};
-use crate::reply::report::{Failure, Finish, Report, Usage, count, sum};
+use crate::reply::report::{Failure, Finish, Report, Usage, count};
 use crate::reply::sources::{Passage, Source, Sources};
 
 pub(super) const STREAM: Stream =
@@ -129,19 +129,8 @@ fn describe(chunks: &[&str], report: &mut Report) {
     }
     report.set_model(newest_first().find_map(|chunk| get(chunk, "modelVersion")));
     let mut usages = newest_first().filter_map(|chunk| get(chunk, "usageMetadata"));
-    report.usage = usages.find(|usage| count(usage, "promptTokenCount").is_some()).map(usage);
+    report.usage = usages.find(|usage| count(usage, "promptTokenCount").is_some()).map(Usage::read);
     add_sources(chunks, &mut report.sources);
-}
-
-fn usage(json: &str) -> Usage {
-    let thoughts = count(json, "thoughtsTokenCount");
-    Usage {
-        input_tokens: sum([count(json, "promptTokenCount"), count(json, "toolUsePromptTokenCount")]),
-        output_tokens: sum([count(json, "candidatesTokenCount"), thoughts]),
-        cache_read_tokens: count(json, "cachedContentTokenCount"),
-        reasoning_tokens: thoughts,
-        ..Usage::verbatim(json)
-    }
 }
 
 /// Adds the sources of grounding, and those of recited passages.

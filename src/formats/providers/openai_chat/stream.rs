@@ -132,34 +132,10 @@ fn describe(chunks: &[&str], report: &mut Report) {
         }
     }
     report.set_model(model);
-    report.usage = counts.map(usage);
+    report.usage = counts.map(Usage::read);
     items(results.or(urls).unwrap_or_default())
         .filter_map(Source::read)
         .for_each(|it| report.sources.list(it));
-}
-
-fn usage(json: &str) -> Usage {
-    let first = |paths: &[&str]| paths.iter().find_map(|path| count(json, path));
-    let input_tokens = count(json, "prompt_tokens");
-    // xAI and Google count reasoning only in the total.
-    let rest =
-        count(json, "total_tokens").zip(input_tokens).and_then(|(total, input)| total.checked_sub(input));
-    Usage {
-        input_tokens,
-        output_tokens: count(json, "completion_tokens").max(rest),
-        cache_read_tokens: first(&[
-            "prompt_tokens_details.cached_tokens",
-            "prompt_cache_hit_tokens",
-            "cache_read_input_tokens",
-            "cached_tokens",
-        ]),
-        cache_write_tokens: first(&[
-            "prompt_tokens_details.cache_write_tokens",
-            "cache_creation_input_tokens",
-        ]),
-        reasoning_tokens: first(&["completion_tokens_details.reasoning_tokens", "reasoning_tokens"]),
-        ..Usage::verbatim(json)
-    }
 }
 
 #[derive(Default)]

@@ -11,7 +11,7 @@ use crate::providers::{Response, Stream};
 use crate::reply::Progress;
 use crate::reply::attempts::{Cue, Effect};
 use crate::reply::draft::{PartialJson, field, index, is_full, kind};
-use crate::reply::report::{Finish, Report, Usage, count};
+use crate::reply::report::{Finish, Report, Usage};
 
 pub(super) const STREAM: Stream =
     Stream { cue, text_delta, assemble, names_events: true, ends_with_done: false };
@@ -85,14 +85,7 @@ fn assemble(response: &Response<'_>, report: &mut Report) -> Vec<PartialJson> {
 /// Notes what an event says about the whole response.
 fn describe(event: &str, response: &str, report: &mut Report) {
     report.set_model(field(response, &["model"]));
-    report.usage = field(response, &["usage"]).map(|json| Usage {
-        input_tokens: count(json, "input_tokens"),
-        output_tokens: count(json, "output_tokens"),
-        cache_read_tokens: count(json, "input_tokens_details.cached_tokens"),
-        cache_write_tokens: count(json, "input_tokens_details.cache_write_tokens"),
-        reasoning_tokens: count(json, "output_tokens_details.reasoning_tokens"),
-        ..Usage::verbatim(json)
-    });
+    report.usage = field(response, &["usage"]).map(Usage::read);
     // Gateways send `response.completed` for an incomplete response too.
     let reason = field(response, &["incomplete_details", "reason"]).filter(|reason| *reason != r#""""#);
     match event {
