@@ -31,6 +31,7 @@ use tiktoken_rs::tokenizer::Tokenizer;
 use tiktoken_rs::{CoreBPE, bpe_for_tokenizer};
 
 pub use bill::Bill;
+use framing::Family;
 pub(crate) use media::type_of_content;
 use models::Model;
 pub use preamble::Preamble;
@@ -122,13 +123,22 @@ impl Estimator {
 
     /// Tokens of a text.
     pub fn count(&self, text: &str) -> u32 {
+        u32::try_from(self.hundredths(text).div_ceil(100)).unwrap_or(u32::MAX)
+    }
+
+    /// Tokens of a text, closer to the bill than [`Self::count`], whose results are stored and so must stay.
+    fn count_closely(&self, text: &str) -> u64 {
+        let is_gemini = matches!(self.model.framing.family, Family::Gemini { .. });
+        self.hundredths(text) / 100 + if is_gemini { split_by_gemini(text) } else { 0 }
+    }
+
+    fn hundredths(&self, text: &str) -> u64 {
         let tokens = match self.method {
             Loaded::Bpe(encoding) => encoding.count(text),
             Loaded::Tiktoken(bpe) => chunks::count(bpe, text),
             Loaded::Chars(per_token) => text.chars().count().div_ceil(per_token as usize),
         };
-        let tokens = (tokens as u64 * u64::from(self.model.text_percent)).div_ceil(100);
-        u32::try_from(tokens).unwrap_or(u32::MAX)
+        tokens as u64 * u64::from(self.model.text_percent)
     }
 
     /// Counts the tokens of a message. Each part is the JSON of an object. If the client gave the total
@@ -175,6 +185,15 @@ impl Estimator {
         let Visible { text, other_tokens, .. } = Visible::of(json, &self.model);
         1 + (text.len() / BYTES_PER_TOKEN) as u64 + u64::from(other_tokens)
     }
+}
+
+/// How many more tokens Gemini makes than GPT-4o, because it has one for each digit and underscore. GPT-4o joins
+/// up to three digits, and an underscore with the next word.
+fn split_by_gemini(text: &str) -> u64 {
+    let numbers = text.as_bytes().split(|byte| !byte.is_ascii_digit());
+    let digits: usize = numbers.map(|number| number.len() - number.len().div_ceil(3)).sum();
+    let joined = text.as_bytes().windows(2).filter(|pair| pair[0] == b'_' && pair[1].is_ascii_alphabetic());
+    (digits + joined.count()) as u64
 }
 
 #[cfg(test)]

@@ -88,9 +88,9 @@ impl Model {
 
     fn openai(framing: Framing, name: &str) -> Model {
         let image_cost = openai_image_cost(name);
-        // GPT-4o mini multiplies the tokens of images, but not those of pages.
-        let page_cost =
-            if name.starts_with("gpt-4o-mini") { openai_image_cost("gpt-4o") } else { image_cost };
+        // Small models multiply the tokens of images, but not those of pages.
+        let is_small = name.contains("-mini") || name.contains("-nano");
+        let page_cost = if is_small { openai_image_cost("gpt-4o") } else { image_cost };
         Model {
             framing,
             text_percent: 100,
@@ -158,7 +158,11 @@ fn openai_image_cost(name: &str) -> ImageCost {
     };
     let large = |original, auto| ImageCost::Patches { high: HIGH, original, auto, percent: 100 };
     let is_patched = is("gpt-5") || is("gpt-4.1");
-    if is_patched && name.contains("-nano") {
+    if is("gpt-5-nano") {
+        small(150)
+    } else if is("gpt-5-mini") {
+        small(120)
+    } else if is_patched && name.contains("-nano") {
         small(246)
     } else if is_patched && name.contains("-mini") {
         small(162)
@@ -255,8 +259,10 @@ mod tests {
             ("tiktoken:o3", (1024, 1024), 675),
             ("tiktoken:gpt-5.2", (1024, 1024), 1_024),
             ("tiktoken:gpt-5.2", (1800, 2400), 1_452),
-            ("tiktoken:gpt-5-mini", (1800, 2400), 2_353),
-            ("tiktoken:gpt-5-nano", (1024, 1024), 2_520),
+            ("tiktoken:gpt-5-mini", (1800, 2400), 1_743),
+            ("tiktoken:gpt-4.1-mini", (1800, 2400), 2_353),
+            ("tiktoken:gpt-5-nano", (1024, 1024), 1_536),
+            ("tiktoken:gpt-4.1-nano", (1024, 1024), 2_520),
             ("tiktoken:o4-mini", (1024, 1024), 1_762),
             ("tiktoken:gpt-5.6", (4032, 3024), 11_970),
             ("tiktoken:gpt-6-astra", (4032, 3024), 11_970),

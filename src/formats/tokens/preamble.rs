@@ -1,12 +1,25 @@
-//! What a request costs besides its messages: instructions, tools and the schema of the output.
+//! What a request costs besides its messages: instructions, tools and the schema of the output. They are read in
+//! the shape of any format, and counted as the model's provider shows them.
 
-use serde_json::Value;
+use serde_json::{Value, json};
 
-use super::framing::Style;
-use super::{Estimator, schema};
+use super::Estimator;
+use super::framing::Family;
+use super::schema::{self, text};
 use crate::Format;
+use crate::fields::is_spelling;
 
-/// The fields of a request other than its messages. Each is JSON, in the shape of any provider.
+/// Fields that hold the schema of a tool's input.
+const PARAMETERS: [&str; 3] = ["parameters", "input_schema", "parameters_json_schema"];
+/// Fields that hold a tool or a list of tools.
+const TOOL_WRAPPERS: [&str; 5] = ["function", "toolSpec", "functionDeclarations", "tools", "toolConfig"];
+/// Fields in which providers wrap a schema.
+const SCHEMA_WRAPPERS: [&str; 5] = ["format", "structure", "json_schema", "schema", "json"];
+/// The prompts that introduce the schema of the output.
+const GPT_SCHEMA_PROMPT: u64 = 3;
+const CLAUDE_SCHEMA_PROMPT: u64 = 118;
+
+/// The fields of a request other than its messages. Each is JSON, in the shape of any format.
 #[derive(Clone, Copy, Default, Debug)]
 pub struct Preamble<'a> {
     pub instructions: Option<&'a str>,
@@ -17,22 +30,120 @@ pub struct Preamble<'a> {
 
 impl Estimator {
     /// All that a request costs besides its messages, including what the provider adds.
-    pub fn preamble(&self, preamble: &Preamble<'_>, _format: Option<Format>) -> u64 {
+    pub fn preamble(&self, preamble: &Preamble<'_>, format: Option<Format>) -> u64 {
+        let Preamble { instructions, tools, tool_choice, output_schema } = *preamble;
+        // JSON that is nested too deeply to parse counts as text.
+        let read = |json: Option<&str>| {
+            json.map_or(Value::Null, |json| serde_json::from_str(json).unwrap_or_else(|_| json.into()))
+        };
         let framing = &self.model.framing;
-        let read = |json: &str| serde_json::from_str(json).unwrap_or_else(|_| Value::from(json));
-        let tool = |tool: &Value| match (framing.style, tool.get("function").unwrap_or(tool)) {
-            (Style::Gpt, tool) if tool["name"].is_string() => {
-                let text = |key: &str| tool[key].as_str().unwrap_or_default();
-                schema::typescript_function(text("name"), text("description"), &tool["parameters"])
-            }
-            (_, tool) => tool.to_string(),
-        };
-        let tools = match preamble.tools.map(read) {
-            Some(Value::Array(tools)) => tools.iter().map(tool).collect(),
-            other => other.map(|tools| tools.to_string()).unwrap_or_default(),
-        };
-        let texts = [preamble.instructions, preamble.output_schema, Some(&tools)].into_iter().flatten();
-        let hidden = if tools.is_empty() { 0 } else { framing.tools };
-        framing.request + hidden + texts.map(|text| u64::from(self.count(text))).sum::<u64>()
+        let instructions = self.instructions(&read(instructions)).map_or(0, |tokens| match framing.family {
+            Family::Claude { .. } => tokens,
+            _ => tokens + framing.message,
+        });
+        let tools = self.tools("", &read(tools)).map_or(0, |tokens| match framing.family {
+            Family::Gpt { chat_prompt, .. } if format == Some(Format::OpenaiChat) => tokens + chat_prompt,
+            Family::Gpt { responses_prompt, .. } => tokens + responses_prompt,
+            Family::Claude { forced_prompt, .. } if is_forced(&read(tool_choice)) => tokens + forced_prompt,
+            Family::Claude { prompt, .. } => tokens + prompt,
+            Family::Gemini { .. } => tokens,
+        });
+        framing.request + instructions + tools + self.output_schema(&read(output_schema))
     }
+
+    /// `None` if there is no text.
+    fn instructions(&self, value: &Value) -> Option<u64> {
+        match value {
+            Value::String(text) if !text.is_empty() => Some(self.count_closely(text)),
+            Value::Array(blocks) => sum(blocks.iter().map(|block| self.instructions(block))),
+            _ => self.instructions(field(value, &["text", "parts", "content", "guardContent"])?),
+        }
+    }
+
+    /// A tool, or any collection of tools. `key` is the name of its field. `None` if there are no tools.
+    fn tools(&self, key: &str, value: &Value) -> Option<u64> {
+        let fields = match value {
+            Value::Object(fields) => fields,
+            Value::Array(tools) => return sum(tools.iter().map(|tool| self.tools("", tool))),
+            Value::String(text) => return Some(self.count_closely(text)),
+            _ => return None,
+        };
+        let is_tool = !key.is_empty() || value["type"].is_string() || value["name"].is_string();
+        // The AI SDK names its tools by their fields, and so may have one that is named like a wrapper.
+        let is_wrapper = |inner: &&Value| inner.is_array() || field(inner, &["name", "tools"]).is_some();
+        match field(value, &TOOL_WRAPPERS).filter(is_wrapper) {
+            // The model is shown it only after a search.
+            _ if value["defer_loading"] == true => Some(0),
+            _ if key == "cachePoint" => None,
+            Some(inner) => self.tools("", inner),
+            None if is_tool => Some(self.tool(key, value)),
+            None => sum(fields.iter().map(|(name, tool)| self.tools(name, tool))),
+        }
+    }
+
+    fn tool(&self, key: &str, tool: &Value) -> u64 {
+        let family = self.model.framing.family;
+        let (name, description) = (tool["name"].as_str().unwrap_or(key), text(tool, "description"));
+        // The AI SDK names a provider's tool in `id`, as in `anthropic.web_search_20250305`.
+        let id = tool["id"].as_str().filter(|_| text(tool, "type").starts_with("provider"));
+        let parameters = match (id, field(tool, &PARAMETERS), text(tool, "type")) {
+            (Some(id), ..) => return family.builtin_tool(id.rsplit('.').next().unwrap_or(id)),
+            (_, Some(parameters), _) => unwrapped(parameters),
+            (.., "function") => &Value::Null,
+            (.., "") if tool["name"].is_string() || !description.is_empty() => &Value::Null,
+            // It has a grammar instead of a schema.
+            (.., "custom") => return self.count_closely(&tool.to_string()),
+            (.., kind) => return family.builtin_tool(kind),
+        };
+        let declaration = || json!({"description": description, "name": name, "parameters": parameters});
+        match family {
+            Family::Gpt { .. } => self.count_closely(&schema::typescript(name, description, parameters)),
+            Family::Claude { .. } => self.count_closely(&schema::spaced(&declaration())),
+            Family::Gemini { syntax, .. } => {
+                syntax.tool + schema::gemini(&declaration(), &syntax, &|text| self.count_closely(text))
+            }
+        }
+    }
+
+    fn output_schema(&self, value: &Value) -> u64 {
+        let schema = unwrapped(value);
+        match self.model.framing.family {
+            _ if schema.is_null() || matches!(text(schema, "type"), "text" | "json_object") => 0,
+            Family::Gpt { .. } => {
+                let shown = schema.to_string().replace(r#""additionalProperties":false"#, "");
+                GPT_SCHEMA_PROMPT + self.count_closely(&shown)
+            }
+            Family::Claude { .. } => CLAUDE_SCHEMA_PROMPT + self.count_closely(&schema::spaced(schema)),
+            // It constrains the output, and is not billed.
+            Family::Gemini { .. } => 0,
+        }
+    }
+}
+
+/// Whether the model must call a tool.
+fn is_forced(choice: &Value) -> bool {
+    let is_free =
+        |word: &str| ["auto", "none", "validated"].iter().any(|free| word.eq_ignore_ascii_case(free));
+    match (choice, field(choice, &["type", "mode", "functionCallingConfig", "toolChoice"])) {
+        (_, Some(inner)) => is_forced(inner),
+        (Value::String(word), _) => !is_free(word),
+        (Value::Object(fields), _) => fields.keys().any(|word| !is_free(word)),
+        _ => false,
+    }
+}
+
+/// A schema without the wrappers of a provider.
+fn unwrapped(value: &Value) -> &Value {
+    let is_schema = value.get("properties").is_some() || value.get("format").is_some_and(Value::is_string);
+    field(value, &SCHEMA_WRAPPERS).filter(|_| !is_schema).map_or(value, unwrapped)
+}
+
+/// The first field that has one of these names in any spelling, and is not `null`.
+fn field<'a>(object: &'a Value, names: &[&str]) -> Option<&'a Value> {
+    let is_named = |key: &str| names.iter().any(|name| is_spelling(key, name));
+    object.as_object()?.iter().find(|(key, value)| !value.is_null() && is_named(key)).map(|(_, value)| value)
+}
+
+fn sum(tokens: impl Iterator<Item = Option<u64>>) -> Option<u64> {
+    tokens.flatten().reduce(u64::saturating_add)
 }

@@ -4,35 +4,128 @@ use std::fmt::Write;
 
 use serde_json::Value;
 
+use super::framing::Syntax;
+
+/// References are replaced by their targets up to this depth, and until the text is this many times as long as
+/// the schema. Otherwise a small schema could take exponential time.
+const EXPANSION_MAX: usize = 4;
+const REFERENCE_BYTES_MAX: usize = 256;
+
 /// A function as OpenAI declares it.
-pub(super) fn typescript_function(name: &str, description: &str, parameters: &Value) -> String {
-    let mut out = String::new();
-    comment(&mut out, description);
-    _ = write!(out, "type {name} = (");
-    if parameters["properties"].as_object().is_some_and(|properties| !properties.is_empty()) {
-        out.push_str("_: ");
-        typescript(&mut out, parameters);
+pub(super) fn typescript(name: &str, description: &str, parameters: &Value) -> String {
+    let bytes_max = EXPANSION_MAX * parameters.to_string().len();
+    let mut writer = TypeScript { out: String::new(), root: parameters, references: Vec::new(), bytes_max };
+    writer.comment(description);
+    _ = write!(writer.out, "type {name} = (");
+    if properties(parameters).next().is_some() {
+        writer.out.push_str("_: ");
+        writer.comment(text(parameters, "description"));
+        writer.schema(parameters);
     }
-    out + ") => any;\n\n"
+    writer.out + ") => any"
 }
 
-fn comment(out: &mut String, text: &str) {
-    text.lines().for_each(|line| _ = writeln!(out, "// {line}"));
+struct TypeScript<'a> {
+    out: String,
+    root: &'a Value,
+    /// Those that are being replaced.
+    references: Vec<&'a str>,
+    bytes_max: usize,
 }
 
-fn typescript(out: &mut String, schema: &Value) {
-    if let Some(properties) = schema["properties"].as_object() {
-        out.push_str("{\n");
-        for (name, property) in properties {
-            comment(out, property["description"].as_str().unwrap_or_default());
-            _ = write!(out, "{name}: ");
-            typescript(out, property);
-            out.push_str(",\n");
+impl<'a> TypeScript<'a> {
+    fn comment(&mut self, text: &str) {
+        text.lines().for_each(|line| _ = writeln!(self.out, "// {line}"));
+    }
+
+    fn schema(&mut self, schema: &'a Value) {
+        let list = |key: &str| schema[key].as_array().filter(|list| !list.is_empty());
+        if let Some(reference) = schema["$ref"].as_str() {
+            self.reference(reference);
+        } else if let Some(values) = list("enum") {
+            self.union(values, |this, value| _ = write!(this.out, "{value}"));
+        } else if let Some(schemas) = ["anyOf", "oneOf", "allOf"].into_iter().find_map(list) {
+            self.union(schemas, Self::schema);
+        } else if properties(schema).next().is_some() {
+            self.out.push_str("{\n");
+            properties(schema).for_each(|(name, property)| self.property(name, property));
+            self.out.push('}');
+        } else if let Some(items) = schema.get("items") {
+            self.schema(items);
+            self.out.push_str("[]");
+        } else if let Some(types) = list("type") {
+            self.union(types, |this, name| this.out.push_str(name.as_str().unwrap_or("any")));
+        } else {
+            self.out.push_str(schema["type"].as_str().unwrap_or("any"));
         }
-        out.push('}');
-    } else if let Some(kind) = schema["type"].as_str().filter(|kind| *kind != "array") {
-        out.push_str(kind);
-    } else {
-        _ = write!(out, "{schema}");
     }
+
+    /// The `?` of an optional property is left out: it is one token with the colon.
+    fn property(&mut self, name: &str, schema: &'a Value) {
+        self.comment(text(schema, "title"));
+        self.comment(text(schema, "description"));
+        _ = write!(self.out, "{name}: ");
+        self.schema(schema);
+        _ = match schema.get("default") {
+            Some(default) => writeln!(self.out, ", // default: {default}"),
+            None => writeln!(self.out, ","),
+        };
+    }
+
+    fn union(&mut self, members: &'a [Value], write: fn(&mut Self, &'a Value)) {
+        for (index, member) in members.iter().enumerate() {
+            self.out.push_str(if index > 0 { " | " } else { "" });
+            write(self, member);
+        }
+    }
+
+    fn reference(&mut self, reference: &'a str) {
+        let may_expand = self.references.len() < EXPANSION_MAX
+            && self.out.len() < self.bytes_max
+            && reference.len() <= REFERENCE_BYTES_MAX
+            && !self.references.contains(&reference);
+        match reference.strip_prefix('#').filter(|_| may_expand).and_then(|path| self.root.pointer(path)) {
+            Some(target) => {
+                self.references.push(reference);
+                self.schema(target);
+                self.references.pop();
+            }
+            None => self.out.push_str(reference),
+        }
+    }
+}
+
+/// JSON with a space after each colon and comma, as Claude is shown it.
+pub(super) fn spaced(value: &Value) -> String {
+    let lines = format!("{value:#}");
+    let pieces = lines.lines().map(str::trim_start);
+    pieces.flat_map(|line| [line, if line.ends_with(',') { " " } else { "" }]).collect()
+}
+
+/// What a schema costs with Gemini: its names and strings, by `count`, and the syntax around them.
+pub(super) fn gemini(schema: &Value, syntax: &Syntax, count: &dyn Fn(&str) -> u64) -> u64 {
+    let nested = |value: &Value| gemini(value, syntax, count);
+    let inner = |value: &Value| nested(value) + properties(value).next().map_or(0, |_| syntax.object);
+    let field = |(key, value): (&String, &Value)| match (key.as_str(), value) {
+        ("properties" | "$defs", Value::Object(named)) => {
+            named.iter().map(|(name, value)| syntax.property + count(name) + inner(value)).sum()
+        }
+        ("description", _) if value != "" => syntax.description + nested(value),
+        ("items", _) => syntax.description + inner(value),
+        _ => nested(value),
+    };
+    match schema {
+        Value::String(text) => count(text),
+        Value::Array(items) => items.iter().map(nested).sum(),
+        Value::Object(fields) => fields.iter().map(field).sum(),
+        _ => 0,
+    }
+}
+
+fn properties(schema: &Value) -> impl Iterator<Item = (&String, &Value)> {
+    schema["properties"].as_object().into_iter().flatten()
+}
+
+pub(super) fn text<'a>(object: &'a Value, key: &str) -> &'a str {
+    object[key].as_str().unwrap_or_default()
 }

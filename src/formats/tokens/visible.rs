@@ -179,7 +179,7 @@ fn fields_text(part: &Map<String, Value>) -> String {
 
 /// Replaces binary content in `value` by null and returns its cost. The JSON parser has limited the depth of
 /// the recursion.
-fn take_binaries(value: &mut Value, model: &Model) -> u32 {
+pub(super) fn take_binaries(value: &mut Value, model: &Model) -> u32 {
     let tokens = match value {
         Value::String(text) => media::string_tokens(text, model),
         Value::Object(object) => media::nested_tokens(object, model),
