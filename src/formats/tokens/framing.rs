@@ -1,5 +1,5 @@
-//! The tokens that each family of models puts around instructions, tools and messages. The values are published
-//! or fitted to recorded bills: see `docs/tokens.md`.
+//! The tokens that each family of models puts around instructions, tools and messages. The values are
+//! published, or fitted to recorded bills: see `docs/tokens.md`.
 
 use super::spec::{Method, Version};
 
@@ -21,6 +21,8 @@ pub(super) struct Framing {
     pub(super) result: u64,
     /// More for each result, if the model made several calls at once.
     pub(super) parallel: u64,
+    /// Whether such results are shown as JSON strings, with escapes.
+    pub(super) quotes_parallel: bool,
     pub(super) reasoning: Reasoning,
     /// Whether only the names and values in calls and results are billed, without JSON's punctuation.
     pub(super) bills_words: bool,
@@ -75,12 +77,22 @@ impl Framing {
             call: 7,
             argument: 0,
             result: 6,
-            parallel: 6,
+            parallel: 5,
+            quotes_parallel: true,
             reasoning: Reasoning::OfTurn,
             bills_words: false,
         };
         let family = Family::Gpt { chat_prompt: 98, responses_prompt: 16, web_search: 4_380 };
-        let gpt_5 = Framing { family, request: 2, reply: 6, call: 10, result: 9, parallel: 4, ..gpt_4 };
+        let gpt_5 = Framing {
+            family,
+            request: 2,
+            reply: 6,
+            call: 10,
+            result: 9,
+            parallel: 4,
+            quotes_parallel: false,
+            ..gpt_4
+        };
         let minor = name.strip_prefix("gpt-5.").and_then(|rest| rest.bytes().next());
         if name.starts_with("gpt-6") || minor >= Some(b'6') {
             Framing { reasoning: Reasoning::All, ..gpt_5 }
@@ -110,6 +122,7 @@ impl Framing {
             argument: 13,
             result: 12,
             parallel: 17,
+            quotes_parallel: false,
             reasoning: if keeps_all { Reasoning::All } else { Reasoning::OfTurn },
             bills_words: false,
         }
@@ -132,6 +145,7 @@ impl Framing {
             argument: 0,
             result: 5,
             parallel: 0,
+            quotes_parallel: false,
             reasoning,
             bills_words: false,
         };

@@ -5,6 +5,9 @@
 //! model's formula; the rules are in `docs/tokens.md`. Counting takes bounded memory and time linear in the
 //! text.
 //!
+//! A window also estimates its whole request: `preamble` counts instructions, tools and schemas, `bill` reads
+//! what the provider charged for an earlier request, and `recount` counts what has come since.
+//!
 //! The counts are not exact for any one provider: delimiters and prices of images differ between models and
 //! change over time. A client that knows better sends its own `token_count`.
 
@@ -187,8 +190,8 @@ impl Estimator {
     }
 }
 
-/// How many more tokens Gemini makes than GPT-4o, because it has one for each digit and underscore. GPT-4o joins
-/// up to three digits, and an underscore with the next word.
+/// How many more tokens Gemini makes than GPT-4o, because it has one for each digit and underscore. GPT-4o
+/// joins up to three digits, and an underscore with the next word.
 fn split_by_gemini(text: &str) -> u64 {
     let numbers = text.as_bytes().split(|byte| !byte.is_ascii_digit());
     let digits: usize = numbers.map(|number| number.len() - number.len().div_ceil(3)).sum();

@@ -1,5 +1,5 @@
-//! What a request costs besides its messages: instructions, tools and the schema of the output. They are read in
-//! the shape of any format, and counted as the model's provider shows them.
+//! What a request costs besides its messages: instructions, tools and the schema of the output. They are read
+//! in the shape of any format, and counted as the model's provider shows them.
 
 use serde_json::{Value, json};
 
@@ -107,6 +107,9 @@ impl Estimator {
 
     fn output_schema(&self, value: &Value) -> u64 {
         let schema = unwrapped(value);
+        // Bedrock has it in a string.
+        let decoded = schema.as_str().and_then(|json| serde_json::from_str(json).ok());
+        let schema = decoded.as_ref().unwrap_or(schema);
         match self.model.framing.family {
             _ if schema.is_null() || matches!(text(schema, "type"), "text" | "json_object") => 0,
             Family::Gpt { .. } => {

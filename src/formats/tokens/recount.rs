@@ -10,8 +10,7 @@ use serde_json::Value;
 use super::framing::{Family, Reasoning};
 use super::visible::{Visible, take_binaries};
 use super::{CITATIONS_TOKENS, Estimator, bill};
-use crate::Format;
-use crate::fields::{content, inner};
+use crate::fields::{content, inner, literal};
 use crate::json::{fields_of, strings};
 use crate::reply::draft::field;
 use crate::reply::report::Usage;
@@ -19,11 +18,12 @@ use crate::request::Shown;
 use crate::request::block::{Block, Call, Input, MessagePart, Output, Thought};
 use crate::request::read::{Content, Reader, Speaker};
 use crate::shape::Shape;
-use crate::stored::Stored;
+use crate::stored::{Stored, kind};
+use crate::{Format, bare};
 
 /// Types of parts that load a deferred tool.
-const LOADERS: [&str; 4] = ["tool_reference", "tool_addition", "tool_search_output", "additional_tools"];
-/// Assumed for each of them: OpenAI introduces the tool, and Claude adds its definition, which is unknown here.
+const LOADERS: [&str; 3] = ["tool_reference", "tool_search_output", "additional_tools"];
+/// Assumed for each: OpenAI introduces the tool, and Claude adds its definition, which is unknown here.
 const LOADED_TOOL_TOKENS: u64 = 60;
 
 /// The tokens of one or more messages.
@@ -35,6 +35,8 @@ struct Tally {
     reasoning: Option<u64>,
     other: u64,
     calls: u64,
+    /// Whether its results are shown as JSON strings.
+    quotes_results: bool,
 }
 
 /// What a request has of a stored message.
@@ -84,7 +86,7 @@ impl Estimator {
     fn request(&self, messages: &[Message<'_>], mut usage: Usage, reply_bytes: usize) -> u64 {
         let framing = &self.model.framing;
         let is_gpt = matches!(framing.family, Family::Gpt { .. });
-        // A reply may be several items. Except with OpenAI, what the user adds to results does not end the turn.
+        // A reply may be several items. Only with OpenAI do words added to results end the turn.
         let runs = messages.chunk_by(|one, next| match (one.speaker, next.speaker) {
             (Speaker::Assistant, other) | (other, Speaker::Assistant) => other == Speaker::Assistant,
             _ => !is_gpt,
@@ -93,9 +95,13 @@ impl Estimator {
             run.iter().any(|it| it.speaker == Speaker::User) && !run.iter().any(Message::has_result)
         };
         let turn = runs.clone().enumerate().filter(|(_, run)| begins_turn(run)).last().map(|(at, _)| at);
+        let mut quotes_results = false;
         let tokens = |(at, run): (usize, &[Message<'_>])| {
-            let mut tally = Tally::default();
+            let mut tally = Tally { quotes_results, ..Tally::default() };
             run.iter().for_each(|message| self.add(message, &mut tally));
+            if run[0].speaker == Speaker::Assistant {
+                quotes_results = framing.quotes_parallel && tally.calls > 1;
+            }
             let is_shown = match framing.reasoning {
                 Reasoning::None => false,
                 Reasoning::OfTurn => Some(at) > turn,
@@ -135,7 +141,9 @@ impl Estimator {
         for part in parts {
             match &part.block {
                 Block::Call(call) => self.add_call(call, &part.raw, tally),
-                Block::ToolResult(result) => tally.other += framing.result + self.result(&result.output),
+                Block::ToolResult(result) => {
+                    tally.other += framing.result + self.result(&result.output, tally.quotes_results)
+                }
                 Block::Thought(Thought::Lost) | Block::Step | Block::Removed => {}
                 // Gemini reads the summary of its thoughts like any text.
                 Block::Thought(_) if matches!(framing.family, Family::Gemini { .. }) => {
@@ -191,8 +199,11 @@ impl Estimator {
         }
     }
 
-    fn result(&self, output: &Output<'_>) -> u64 {
+    fn result(&self, output: &Output<'_>, is_quoted: bool) -> u64 {
         match output {
+            Output::Text(text) if is_quoted => {
+                self.count_closely(inner(&literal(&content(text).unwrap_or_default())))
+            }
             Output::Text(text) => self.literal(text),
             Output::Json(json) => self.json(json),
             Output::Pieces(parts) => parts.iter().map(|part| self.part(part)).sum(),
@@ -203,7 +214,10 @@ impl Estimator {
         if let Block::Text(text) = &part.block {
             return self.literal(text);
         }
-        let Visible { text, other_tokens, .. } = Visible::of(&part.raw, &self.model);
+        // Inside a result, the parts of Gemini and Bedrock have no type.
+        let typed = kind(&part.raw).is_empty().then(|| bare::with_type(&part.raw, &bare::bedrock(&part.raw)));
+        let Visible { text, other_tokens, .. } =
+            Visible::of(typed.as_deref().unwrap_or(&part.raw), &self.model);
         self.count_closely(&text) + u64::from(other_tokens)
     }
 

@@ -1,13 +1,16 @@
 //! Writes JSON schemas as models are shown them. The JSON parser has limited the depth of the recursion.
 
 use std::fmt::Write;
+use std::io;
 
+use serde::Serialize;
 use serde_json::Value;
+use serde_json::ser::{Formatter, Serializer};
 
 use super::framing::Syntax;
 
-/// References are replaced by their targets up to this depth, and until the text is this many times as long as
-/// the schema. Otherwise a small schema could take exponential time.
+/// References are replaced by their targets up to this depth, and until the text is this many times as long
+/// as the schema. Otherwise a small schema could take exponential time.
 const EXPANSION_MAX: usize = 4;
 const REFERENCE_BYTES_MAX: usize = 256;
 
@@ -97,9 +100,25 @@ impl<'a> TypeScript<'a> {
 
 /// JSON with a space after each colon and comma, as Claude is shown it.
 pub(super) fn spaced(value: &Value) -> String {
-    let lines = format!("{value:#}");
-    let pieces = lines.lines().map(str::trim_start);
-    pieces.flat_map(|line| [line, if line.ends_with(',') { " " } else { "" }]).collect()
+    struct Spaced;
+    impl Formatter for Spaced {
+        fn begin_array_value<W: ?Sized + io::Write>(
+            &mut self,
+            out: &mut W,
+            is_first: bool,
+        ) -> io::Result<()> {
+            out.write_all(if is_first { b"" } else { b", " })
+        }
+        fn begin_object_key<W: ?Sized + io::Write>(&mut self, out: &mut W, is_first: bool) -> io::Result<()> {
+            self.begin_array_value(out, is_first)
+        }
+        fn begin_object_value<W: ?Sized + io::Write>(&mut self, out: &mut W) -> io::Result<()> {
+            out.write_all(b": ")
+        }
+    }
+    let mut out = Vec::new();
+    _ = value.serialize(&mut Serializer::with_formatter(&mut out, Spaced));
+    String::from_utf8(out).unwrap_or_default()
 }
 
 /// What a schema costs with Gemini: its names and strings, by `count`, and the syntax around them.

@@ -1,3 +1,6 @@
+mod bills;
+mod requests;
+
 use proptest::prelude::*;
 use serde_json::json;
 
