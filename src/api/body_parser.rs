@@ -117,11 +117,17 @@ impl Counter<'_> {
         messages: Vec<Message<'_>>,
         named: Option<Estimator>,
     ) -> Result<Vec<NewMessage>, NotParsed> {
-        let text_bytes: usize = messages.iter().map(Message::countable_bytes).sum();
-        if text_bytes > LARGE_TEXT_BYTES && !self.may_block {
-            return Err(NotParsed::TooLong);
-        }
+        self.may_count(messages.iter().map(Message::countable_bytes).sum())?;
         Ok(self.parser.count_blocking(messages, named))
+    }
+
+    /// Fails if counting this much text would hold up other requests. Otherwise returns the node's estimator.
+    pub(crate) fn may_count(&self, text_bytes: usize) -> Result<Estimator, NotParsed> {
+        if text_bytes > LARGE_TEXT_BYTES && !self.may_block {
+            Err(NotParsed::TooLong)
+        } else {
+            Ok(self.parser.estimator)
+        }
     }
 
     fn count_one(message: Message<'_>, estimator: &Estimator) -> NewMessage {
@@ -132,7 +138,7 @@ impl Counter<'_> {
             measured.total = other_text.fold(measured.total, u32::saturating_add);
         }
         let body = message.body();
-        let role = RoleKind::of(&message.role);
+        let (role, hints) = (RoleKind::of(&message.role), message.hints());
         let mut parts = Vec::with_capacity(message.parts.len());
         parts.extend(message.parts.into_iter().zip(measured.parts).map(|(part, tokens)| PartMeta {
             marker_tokens: part.facts.marker.map_or(0, |marker| estimator.count(&marker)),
@@ -147,7 +153,7 @@ impl Counter<'_> {
                 part.marker_tokens = marker_tokens;
             }
         }
-        NewMessage { body, token_count: measured.total, role, parts }
+        NewMessage { body, token_count: measured.total, role, parts, hints }
     }
 }
 

@@ -106,6 +106,7 @@ pub(super) async fn save(
         token_count: 0,
         role: RoleKind::Other,
         parts: Vec::new(),
+        hints: Default::default(),
     };
     let append = Action::Append {
         messages: vec![message],

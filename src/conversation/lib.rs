@@ -29,6 +29,7 @@ pub use encoding::codec::{CodecError, Reader};
 pub use fork::pins::{ForkPin, ForkRef, MAX_PINS};
 pub use fork::{Fill, FillPart, Fork, ForkPlan, ForkSource, Origin, Records, SourceRef, Uncopied};
 pub use id::{ConversationId, InvalidId, MAX_ID_BYTES};
+pub use messages::hints::Hints;
 pub use messages::message::{
     CallRef, EventRef, Location, MessageMeta, NewMessage, Parts, RoleKind, Speaker, StoredPart, ToolLink,
 };
@@ -39,8 +40,8 @@ pub use messages::part::{
 };
 pub use new_id::NewIdFault;
 pub use policy::{
-    Bounds, DEFAULT_LIMIT, DEFAULT_TOKEN_BUDGET, DEFAULT_TRIGGER_RATIO, InvalidPolicy, MAX_POLICY_BYTES,
-    Policy, Settings, Strategy, valid_trigger_ratio,
+    Auto, Bounds, DEFAULT_LIMIT, DEFAULT_TOKEN_BUDGET, DEFAULT_TRIGGER_RATIO, InvalidPolicy,
+    MAX_POLICY_BYTES, Policy, Settings, Strategy, valid_trigger_ratio,
 };
 pub use record::annotations::{MAX_PATCHES_BYTES, Patches};
 pub use record::base::{Age, BaseStart, Compared};
@@ -86,7 +87,7 @@ pub use retention::trims::{ArchiveProgress, MAX_TRIMS, Trim, Trims};
 pub use retention::watermarks::{MAX_WATERMARKS, Watermark, Watermarks};
 pub use window::render::render_edited;
 pub use window::{
-    CallPosition, CompactionPlan, CompactionQuery, Cut, Edit, Harm, LeftOut, MADE_UP_TOKENS,
+    CallPosition, CompactionPlan, CompactionQuery, Cut, Edit, Harm, Learned, LeftOut, MADE_UP_TOKENS,
     MAX_INPUT_TOKENS, MIN_INPUT_TOKENS, OverBudget, PartEdit, PlanError, PlannedMessage, Reason, Segment,
     Shortened, Source, SourceKind, SummaryDraft, SummaryStatus, TranscriptLimits, WindowPlan, WindowQuery,
     check_summary, plan_compaction, plan_served_window, plan_usage, plan_window,

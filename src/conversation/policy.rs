@@ -16,6 +16,9 @@ pub const DEFAULT_LIMIT: u64 = 400;
 /// Longest policy in bytes of JSON. Every change of settings is kept, so that past windows can be planned.
 pub const MAX_POLICY_BYTES: usize = 4 * 1024;
 
+/// The `cut_to` of the `auto` policy. `docs/benchmarks.md` has the costs that it was chosen by.
+const AUTO_CUT_TO: f64 = 0.3;
+
 const DEFAULT_SKIP_KINDS: [&str; 2] = ["tool", "reasoning"];
 const DEFAULT_POLICY: &str = r#"{"strategy":"last_n","config":{"limit":400}}"#;
 
@@ -44,10 +47,10 @@ impl Settings {
         DEFAULT.clone()
     }
 
-    /// A window needs compaction if it has more tokens than this.
-    pub(super) fn trigger_tokens(&self) -> u64 {
+    /// A window needs compaction if it has more tokens than this share of a budget.
+    pub(super) fn trigger_tokens(&self, budget: u64) -> u64 {
         // In floating point, 0.7 × 90 is a little less than 63. The small addition corrects that.
-        (self.trigger_ratio * self.token_budget as f64 + 1e-6).floor() as u64
+        (self.trigger_ratio * budget as f64 + 1e-6).floor() as u64
     }
 
     pub(super) fn heap_bytes(&self) -> usize {
@@ -66,6 +69,19 @@ pub enum Strategy {
     StripToolResults(Bounds),
     /// Everything since the last compaction. If that exceeds the budget, the newest part that fits.
     Manual,
+    /// A stable prefix that begins with the task, and learns from the provider's bills.
+    Auto(Auto),
+}
+
+/// The options of [`Strategy::Auto`].
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Auto {
+    /// As in [`Bounds`].
+    pub max_tokens: Option<u64>,
+    /// Whether the user messages that begin the conversation are pinned.
+    pub pins_task: bool,
+    /// Whether requests get cache breakpoints.
+    pub adds_breakpoints: bool,
 }
 
 /// Bounds of a window by policy.
@@ -135,16 +151,15 @@ impl Policy {
             Some(config) => config.as_object().ok_or(invalid("policy.config", "an object"))?,
         };
         let strategy = strategy(policy, config)?;
-        let pairing = match config.get("pairing") {
-            None | Some(Value::Null) => true,
-            Some(Value::String(pairing)) if pairing == "on" => true,
-            Some(Value::String(pairing)) if pairing == "off" => false,
-            Some(_) => return Err(invalid("policy.config.pairing", "\"on\" or \"off\"")),
-        };
+        let is_auto = matches!(strategy, Strategy::Auto(_));
+        let pairing = is_on(config, "pairing", "policy.config.pairing")?;
+        if is_auto && !pairing {
+            return Err(invalid("policy.config.pairing", "\"on\" with the strategy \"auto\""));
+        }
         let within_config = trigger_ratio(config, "policy.config.trigger_ratio")?;
         let outside_config = trigger_ratio(policy, "policy.trigger_ratio")?;
         // Stored policies may contain anything here, so an invalid value is ignored.
-        let cut_to = cut_to(config).unwrap_or(None);
+        let cut_to = cut_to(config).unwrap_or(None).or(is_auto.then_some(AUTO_CUT_TO));
         let shortens_results = shortens_results(policy).unwrap_or(true);
         let trigger_ratio = within_config.or(outside_config);
         Ok(Policy { json, strategy, pairing, trigger_ratio, cut_to, shortens_results })
@@ -173,6 +188,10 @@ impl Policy {
         &self.strategy
     }
 
+    pub fn auto(&self) -> Option<Auto> {
+        if let Strategy::Auto(auto) = self.strategy { Some(auto) } else { None }
+    }
+
     /// Whether windows keep tool calls and their results together.
     pub fn pairing(&self) -> bool {
         self.pairing
@@ -190,7 +209,7 @@ impl Policy {
         self.cut_to
     }
 
-    /// Whether tool results that cannot fit the budget are shortened.
+    /// Whether parts that cannot fit the budget are shortened.
     pub(super) fn shortens_results(&self) -> bool {
         self.shortens_results
     }
@@ -212,7 +231,7 @@ impl Policy {
                 config.insert("skip_kinds".into(), json!(kinds));
                 bounds
             }
-            Strategy::Manual => return Some(value),
+            Strategy::Manual | Strategy::Auto(_) => return Some(value),
         };
         config.insert("limit".into(), json!(bounds.limit));
         config.insert("max_tokens".into(), json!(bounds.max_tokens));
@@ -227,6 +246,7 @@ impl Strategy {
             Strategy::SkipParts { .. } => "skip_parts",
             Strategy::StripToolResults(_) => "strip_tool_results",
             Strategy::Manual => "manual",
+            Strategy::Auto(_) => "auto",
         }
     }
 
@@ -236,6 +256,7 @@ impl Strategy {
             | Strategy::SkipParts { bounds, .. }
             | Strategy::StripToolResults(bounds) => *bounds,
             Strategy::Manual => Bounds { limit: u64::MAX, max_tokens: None },
+            Strategy::Auto(auto) => Bounds { limit: u64::MAX, max_tokens: auto.max_tokens },
         }
     }
 
@@ -243,16 +264,13 @@ impl Strategy {
     pub(super) fn skip_kinds(&self) -> &[String] {
         match self {
             Strategy::SkipParts { kinds, .. } => kinds,
-            Strategy::LastN(_) | Strategy::StripToolResults(_) | Strategy::Manual => &[],
+            _ => &[],
         }
     }
 
     /// Whether tool results are left out, and calls become text markers.
     pub(super) fn strips_tool_results(&self) -> bool {
-        match self {
-            Strategy::StripToolResults(_) => true,
-            Strategy::LastN(_) | Strategy::SkipParts { .. } | Strategy::Manual => false,
-        }
+        matches!(self, Strategy::StripToolResults(_))
     }
 }
 
@@ -266,8 +284,10 @@ const fn invalid(field: &'static str, expected: &'static str) -> InvalidPolicy {
 }
 
 fn strategy(policy: &Map<String, Value>, config: &Map<String, Value>) -> Result<Strategy, InvalidPolicy> {
-    const EXPECTED: InvalidPolicy =
-        invalid("policy.strategy", "one of \"last_n\", \"skip_parts\", \"strip_tool_results\", \"manual\"");
+    const EXPECTED: InvalidPolicy = invalid(
+        "policy.strategy",
+        "one of \"auto\", \"last_n\", \"skip_parts\", \"strip_tool_results\", \"manual\"",
+    );
     let name = match policy.get("strategy") {
         None | Some(Value::Null) => "last_n",
         Some(name) => name.as_str().ok_or(EXPECTED)?,
@@ -282,7 +302,22 @@ fn strategy(policy: &Map<String, Value>, config: &Map<String, Value>) -> Result<
         "skip_parts" => Ok(Strategy::SkipParts { kinds: skip_kinds(config)?, bounds }),
         "strip_tool_results" => Ok(Strategy::StripToolResults(bounds)),
         "manual" | "budget" => Ok(Strategy::Manual),
+        "auto" => Ok(Strategy::Auto(Auto {
+            max_tokens: bounds.max_tokens,
+            pins_task: is_on(config, "pin_task", "policy.config.pin_task")?,
+            adds_breakpoints: is_on(config, "cache_breakpoints", "policy.config.cache_breakpoints")?,
+        })),
         _ => Err(EXPECTED),
+    }
+}
+
+/// Reads a switch that is on by default.
+fn is_on(config: &Map<String, Value>, key: &str, field: &'static str) -> Result<bool, InvalidPolicy> {
+    match config.get(key) {
+        None | Some(Value::Null) => Ok(true),
+        Some(value) if value == "on" => Ok(true),
+        Some(value) if value == "off" => Ok(false),
+        Some(_) => Err(invalid(field, "\"on\" or \"off\"")),
     }
 }
 

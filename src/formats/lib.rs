@@ -41,6 +41,7 @@ pub mod date;
 mod event_id;
 mod fields;
 pub mod files;
+pub mod hints;
 pub mod intake;
 pub mod json;
 pub mod json_check;

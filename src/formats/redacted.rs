@@ -13,7 +13,8 @@ use bytes::Bytes;
 use super::json::get_field;
 use super::stored::{Stored, kind};
 use fastpaca_conversation::{
-    NewMessage, PartFacts, PartMeta, REDACTED_PART, RoleKind, Speaker, ToolRef, inspect_part, names_of_call,
+    Hints, NewMessage, PartFacts, PartMeta, REDACTED_PART, RoleKind, Speaker, ToolRef, inspect_part,
+    names_of_call,
 };
 
 /// The last field of a placeholder, as it is stored.
@@ -72,6 +73,7 @@ pub fn stand_in(body: &str) -> Option<NewMessage> {
         token_count: 0,
         role: RoleKind::of(&stored.role),
         parts: facts.into_iter().map(uncounted).collect(),
+        hints: Hints::NONE,
     })
 }
 

@@ -14,8 +14,8 @@ use tokio::time::timeout;
 
 use super::handle::Shards;
 use super::types::errors::{ReadError, Unavailable, WriteError};
-use crate::conversation::Rules;
-use crate::peer::{KNOWS_CHAT, KNOWS_GENERATIONS, KNOWS_REPORTS, KNOWS_TREES};
+use crate::conversation::{Action, Rules};
+use crate::peer::{KNOWS_AUTO, KNOWS_CHAT, KNOWS_GENERATIONS, KNOWS_REPORTS, KNOWS_TREES};
 
 /// Longest wait until the cluster requires a version.
 const ASK_MAX: Duration = Duration::from_secs(5);
@@ -77,7 +77,24 @@ impl Shards {
     /// Fails, with the name of an older node, unless all nodes can serve versions, search, snapshots and
     /// files.
     pub fn check_knows_trees(&self) -> Result<(), ReadError> {
-        if self.requires_protocol(KNOWS_TREES) { Ok(()) } else { Ok(self.check_protocol(KNOWS_TREES)?) }
+        self.check_known(KNOWS_TREES)
+    }
+
+    /// The same for the budget of a whole request.
+    pub fn check_knows_auto(&self) -> Result<(), ReadError> {
+        self.check_known(KNOWS_AUTO)
+    }
+
+    fn check_known(&self, protocol: u16) -> Result<(), ReadError> {
+        if self.requires_protocol(protocol) { Ok(()) } else { Ok(self.check_protocol(protocol)?) }
+    }
+
+    /// Drops the bills of an action's messages until something else makes the cluster require a version that
+    /// knows them. Most replies have one, and they must not make an upgrade final.
+    pub(super) fn fit_hints(&self, action: &mut Action) {
+        if !self.requires_protocol(KNOWS_AUTO) && !action.asks_for_protocol_11() {
+            action.drop_hints();
+        }
     }
 
     /// Whether the cluster is known to require a version already. Never makes it do so.

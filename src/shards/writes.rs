@@ -33,7 +33,7 @@ impl Shards {
         &self,
         id: &ConversationId,
         mut guard: Guard,
-        action: Action,
+        mut action: Action,
     ) -> Result<Outcome, WriteError> {
         if self.rejects_writes() {
             return Err(WriteError::Draining);
@@ -42,6 +42,7 @@ impl Shards {
         if guard.if_replying != IfReplying::Reject {
             Box::pin(self.fit_guard(&mut guard)).await;
         }
+        self.fit_hints(&mut action);
         let command = {
             let mut command = Command { guard, ..Command::new(id.clone(), now_ms(), action) };
             if command.depends_on_rules() {

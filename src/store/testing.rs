@@ -110,5 +110,11 @@ impl Fixture {
 
 fn message() -> NewMessage {
     let body = r#""role":"user","parts":[],"metadata":{}"#;
-    NewMessage { body: body.into(), token_count: 1, role: RoleKind::User, parts: Vec::new() }
+    NewMessage {
+        body: body.into(),
+        token_count: 1,
+        role: RoleKind::User,
+        parts: Vec::new(),
+        hints: Default::default(),
+    }
 }

@@ -8,13 +8,14 @@ use utoipa::ToSchema;
 
 use crate::api::dialect::Dialect;
 use crate::api::error::ApiError;
-use crate::api::extract::{AcceptsJson, Id, Params};
-use crate::api::openapi::{Kind, Operation, body, describe};
+use crate::api::extract::{AcceptsJson, BatchBody, Id, Params};
+use crate::api::openapi::{Kind, Operation, OperationDraft, body, describe, schema};
 use crate::api::scope::Scope;
+use crate::api::windows::WholeRequest;
 use crate::api::wire::query::{FromQuery, Query};
 use crate::api::wire::response;
 use crate::api::wire::shape::must_be;
-use crate::conversation::{CompactionQuery, MAX_INPUT_TOKENS, MIN_INPUT_TOKENS};
+use crate::conversation::{CompactionQuery, ConversationId, MAX_INPUT_TOKENS, MIN_INPUT_TOKENS};
 use crate::shards::{CompactionRead, CompactionStep, ReadOptions};
 use crate::tokens::EstimatorSpec;
 
@@ -34,10 +35,31 @@ pub(crate) async fn plan(
     State(scope): State<Scope>,
     Id(id): Id,
     _: AcceptsJson,
-    Params(PlanRequest { query, estimator, options }): Params<PlanRequest>,
+    Params(request): Params<PlanRequest>,
 ) -> Result<Response, ApiError> {
+    respond(&scope, &id, request).await
+}
+
+/// Plans for the windows that are read with the same call in the body.
+pub(crate) async fn plan_to_fit(
+    State(scope): State<Scope>,
+    Id(id): Id,
+    _: AcceptsJson,
+    Params(mut request): Params<PlanRequest>,
+    BatchBody(call): BatchBody,
+) -> Result<Response, ApiError> {
+    let described = scope.app.shards.describe(&id, request.options).await?.ok_or(ApiError::NotFound)?;
+    let budget = request.query.budget_tokens.unwrap_or(described.token_budget);
+    let whole = WholeRequest::read(&scope, &call, None, budget).await?;
+    (request.query.budget_tokens, request.query.reserved_tokens) =
+        (Some(whole.budget_tokens), Some(whole.reserved_tokens));
+    respond(&scope, &id, request).await
+}
+
+async fn respond(scope: &Scope, id: &ConversationId, request: PlanRequest) -> Result<Response, ApiError> {
+    let PlanRequest { query, estimator, options } = request;
     let estimator = estimator.as_ref().unwrap_or(&scope.app.config.token_estimator).to_string();
-    let step = scope.app.shards.compaction(&id, CompactionRead { query, estimator }, options).await?;
+    let step = scope.app.shards.compaction(id, CompactionRead { query, estimator }, options).await?;
     let Some(step) = step.ok_or(ApiError::NotFound)? else {
         return Ok(StatusCode::NO_CONTENT.into_response());
     };
@@ -47,8 +69,20 @@ pub(crate) async fn plan(
 }
 
 pub(crate) fn plan_doc(dialect: Dialect) -> Operation {
+    let plan = describe(&format!("plan_{}_compaction", dialect.resource()), "Plan the next summary");
+    compaction_doc(plan).fails(&[400, 404])
+}
+
+pub(crate) fn plan_to_fit_doc(dialect: Dialect) -> Operation {
+    let summary = "Plan the next summary for a model's context, instructions, tools and output";
+    compaction_doc(describe(&format!("plan_{}_compaction_to_fit", dialect.resource()), summary))
+        .takes(body::<schema::ModelCall>(), false)
+        .fails(&[400, 404, 408, 413, 415])
+}
+
+fn compaction_doc(operation: OperationDraft) -> OperationDraft {
     let input = Kind::Within(MIN_INPUT_TOKENS as u32, MAX_INPUT_TOKENS as u32);
-    describe(&format!("plan_{}_compaction", dialect.resource()), "Plan the next summary")
+    operation
         .id()
         .query("keep_tokens", Kind::Number, "Most tokens that stay live. A third of the budget by default.")
         .query("input_tokens", input, "Most tokens of the transcript. The budget by default.")
@@ -57,7 +91,6 @@ pub(crate) fn plan_doc(dialect: Dialect) -> Operation {
         .freshness()
         .responds(200, "A summary is due.", body::<CompactionPlan>())
         .empty(204, "No summary is due.")
-        .fails(&[400, 404])
 }
 
 /// The parameters of a request for a plan.
@@ -73,6 +106,7 @@ impl FromQuery for PlanRequest {
             budget_tokens: params.number("budget_tokens", 0..=u64::MAX)?,
             keep_tokens: params.number("keep_tokens", 0..=u64::MAX)?,
             input_tokens: params.number("input_tokens", MIN_INPUT_TOKENS..=MAX_INPUT_TOKENS)?,
+            reserved_tokens: None,
         };
         let estimator = params.text("estimator")?.map(str::parse).transpose();
         let estimator = estimator.map_err(|_| must_be("estimator", &EstimatorSpec::accepted()))?;

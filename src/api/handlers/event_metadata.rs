@@ -17,6 +17,7 @@ use crate::api::scope::Scope;
 use crate::api::wire::viewed::Viewer;
 use crate::api::wire::{request, response};
 use crate::conversation::{Action, MAX_PATCHES_BYTES, Outcome, PatchEvent, Rejection, Written};
+use crate::formats::hints::is_pinned;
 use crate::formats::json::{fields_of, get_field};
 use crate::shards::ReadOptions;
 
@@ -46,6 +47,9 @@ pub(crate) async fn patch(
     if let Some(reserved) = keys().find(|key| RESERVED.contains(&&*key.name)) {
         let message = format!("metadata.{} belongs to the server or an adapter", reserved.name);
         return Err(ApiError::InvalidRequest(message));
+    }
+    if is_pinned(std::str::from_utf8(&patch).unwrap_or_default()) {
+        return Err(ApiError::InvalidRequest("A message can only be pinned when it is appended".into()));
     }
     let (event, at_version) = named(&scope, &id, name, ReadOptions::default(), false).await?;
     let appended = std::str::from_utf8(&event.body).ok().and_then(|body| get_field(body, "metadata"));

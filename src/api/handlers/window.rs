@@ -8,14 +8,15 @@ use http::StatusCode;
 
 use crate::api::dialect::Dialect;
 use crate::api::error::ApiError;
-use crate::api::extract::{AcceptsJson, Id, Params};
-use crate::api::openapi::{Kind, Operation, body, describe, schema};
+use crate::api::extract::{AcceptsJson, BatchBody, Id, Params};
+use crate::api::openapi::{Kind, Operation, OperationDraft, body, describe, schema};
 use crate::api::scope::Scope;
-use crate::api::windows::{self, WindowParams};
+use crate::api::transport::body::Received;
+use crate::api::windows::{self, WholeRequest, WindowParams};
 use crate::api::wire::etag::ConditionalGet;
 use crate::api::wire::query::{FromQuery, Query};
 use crate::api::wire::response;
-use crate::conversation::{Revision, WindowQuery};
+use crate::conversation::{ConversationId, Revision, WindowQuery};
 use crate::formats::Format;
 use crate::formats::request::Target;
 use crate::shards::ReadOptions;
@@ -27,18 +28,45 @@ pub(crate) async fn read(
     Params(request): Params<WindowRequest>,
     cached: ConditionalGet,
 ) -> Result<Response, ApiError> {
-    let started = Instant::now();
+    respond(&scope, &id, request, cached, None).await
+}
+
+/// Reads the window that fits into a model's context alongside the rest of the call in the body.
+pub(crate) async fn fit(
+    State(scope): State<Scope>,
+    Id(id): Id,
+    _: AcceptsJson,
+    Params(request): Params<WindowRequest>,
+    BatchBody(call): BatchBody,
+) -> Result<Response, ApiError> {
+    respond(&scope, &id, request, ConditionalGet::never(), Some(&call)).await
+}
+
+async fn respond(
+    scope: &Scope,
+    id: &ConversationId,
+    request: WindowRequest,
+    cached: ConditionalGet,
+    call: Option<&Received>,
+) -> Result<Response, ApiError> {
+    let (started, mut window) = (Instant::now(), request.window);
     // The guard and the condition refer to the current version. The window itself may be of an older one.
-    let described =
-        scope.app.shards.describe(&id, request.window.options).await?.ok_or(ApiError::NotFound)?;
+    let described = scope.app.shards.describe(id, window.options).await?.ok_or(ApiError::NotFound)?;
     let (current, revision) = (described.version, Revision::from(&described));
     request.check_version(current)?;
     if cached.has(revision) {
         return Ok(cached.not_modified(revision));
     }
-    let is_current = request.window.query.at_version.is_none();
-    let rendered =
-        windows::render(&scope.app.shards, &scope.app.windows, &id, request.window, current).await?;
+    if let Some(call) = call {
+        let budget = window.query.budget_tokens.unwrap_or(described.token_budget);
+        let whole =
+            WholeRequest::read(scope, call, window.target.map(|target| target.format), budget).await?;
+        (window.query.budget_tokens, window.query.reserved_tokens) =
+            (Some(whole.budget_tokens), Some(whole.reserved_tokens));
+        window.whole = Some(whole);
+    }
+    let is_current = window.query.at_version.is_none();
+    let rendered = windows::render(&scope.app.shards, &scope.app.windows, id, window, current).await?;
     if is_current {
         // The conversation may have changed since the guard was checked.
         request.check_version(rendered.version)?;
@@ -52,7 +80,19 @@ pub(crate) async fn read(
 }
 
 pub(crate) fn read_doc(dialect: Dialect) -> Operation {
-    describe(&format!("read_{}_to_send", dialect.window()), "Read what to send to a model")
+    let read = describe(&format!("read_{}_to_send", dialect.window()), "Read what to send to a model");
+    window_doc(read).conditional().fails(&[400, 404, 408, 409, 413])
+}
+
+pub(crate) fn fit_doc(dialect: Dialect) -> Operation {
+    let summary = "Read what fits into a model's context alongside its instructions, tools and output";
+    window_doc(describe(&format!("fit_{}_to_send", dialect.window()), summary))
+        .takes(body::<schema::ModelCall>(), false)
+        .fails(&[400, 404, 408, 409, 413, 415])
+}
+
+fn window_doc(operation: OperationDraft) -> OperationDraft {
+    operation
         .id()
         .query("budget_tokens", Kind::Number, "A larger or smaller budget than the conversation's.")
         .query("at_version", Kind::Number, "The window as it was at this version.")
@@ -62,10 +102,8 @@ pub(crate) fn read_doc(dialect: Dialect) -> Operation {
         .query("strict", Kind::Flag, "With `openai-chat`: also obey strict chat templates.")
         .query("names", Kind::Flag, "With `format`: put each speaker's `name` before the text.")
         .freshness()
-        .conditional()
         .responds(200, "The messages, or the request made of them.", body::<schema::Window>())
         .may_be_trimmed()
-        .fails(&[400, 404, 408, 409, 413])
 }
 
 /// The parameters of a request for a window.
@@ -93,10 +131,11 @@ impl FromQuery for WindowRequest {
             at_version: params.number("at_version", 0..=u64::MAX)?,
             explain: params.flag("explain", false)?,
             for_request: format.is_some(),
+            reserved_tokens: None,
         };
         let if_version = params.number("if_version", 0..=u64::MAX)?;
         Ok(WindowRequest {
-            window: WindowParams { query, options: ReadOptions::from_query(params)?, target },
+            window: WindowParams { query, options: ReadOptions::from_query(params)?, target, whole: None },
             if_version,
         })
     }

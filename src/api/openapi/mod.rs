@@ -4,4 +4,4 @@
 mod operation;
 pub(crate) mod schema;
 
-pub(crate) use self::operation::{Kind, Operation, body, describe};
+pub(crate) use self::operation::{Kind, Operation, OperationDraft, body, describe};

@@ -130,7 +130,7 @@ pub(crate) struct ForkOf {
 /// How windows are built.
 #[derive(ToSchema)]
 pub(crate) struct Policy {
-    #[schema(pattern = "^(last_n|skip_parts|strip_tool_results|manual|budget)$")]
+    #[schema(pattern = "^(auto|last_n|skip_parts|strip_tool_results|manual|budget)$")]
     strategy: Option<String>,
     config: Option<PolicyConfig>,
 }
@@ -151,10 +151,16 @@ pub(crate) struct PolicyConfig {
     #[schema(pattern = "^(on|off)$")]
     pairing: Option<String>,
     /// A full window is cut down to this share of its bounds, so that windows keep their beginning for many
-    /// turns. By default, only what does not fit is left out.
+    /// turns. 0.3 for `auto`. The others by default leave out only what does not fit.
     #[schema(exclusive_minimum = 0, exclusive_maximum = 1)]
     cut_to: Option<f64>,
-    /// What happens to a tool result that cannot fit the budget. `shorten` by default.
+    /// For `auto`: whether the first user message is pinned. `on` by default.
+    #[schema(pattern = "^(on|off)$")]
+    pin_task: Option<String>,
+    /// For `auto`: whether requests to Claude get cache breakpoints. `on` by default.
+    #[schema(pattern = "^(on|off)$")]
+    cache_breakpoints: Option<String>,
+    /// What happens to a tool round that cannot fit the budget. `shorten` by default.
     #[schema(pattern = "^(shorten|reject)$")]
     oversized_results: Option<String>,
     #[schema(exclusive_minimum = 0, maximum = 1)]
@@ -375,6 +381,25 @@ pub(crate) struct MessageTail {
     has_more: bool,
 }
 
+/// The call of a model without its messages. It is only counted.
+#[derive(ToSchema)]
+pub(crate) struct ModelCall {
+    /// Selects the estimator. An unknown name selects the node's.
+    model: Option<String>,
+    /// The size of the model's context. The conversation's budget by default.
+    #[schema(minimum = 1, maximum = 9_007_199_254_740_991_u64)]
+    context_tokens: Option<u64>,
+    /// Room for the output. By default a quarter of the context, and at most 4,096.
+    output_tokens: Option<u64>,
+    /// A system prompt that is not in the log: a text, or a provider's blocks.
+    instructions: Option<Value>,
+    /// Tool definitions in the shape of any format.
+    tools: Option<Value>,
+    tool_choice: Option<Value>,
+    /// The JSON schema of structured output.
+    output_schema: Option<Value>,
+}
+
 /// What to send to a model: `messages`, or with `format` a `request`.
 #[derive(ToSchema)]
 pub(crate) struct Window {
@@ -383,6 +408,12 @@ pub(crate) struct Window {
     messages: Option<Vec<WindowMessage>>,
     /// Tokens of the whole window. Never more than its budget.
     used_tokens: u64,
+    /// For `POST`: the tokens that the rest of the call leaves for the window.
+    budget_tokens: Option<u64>,
+    /// For `POST`: the tokens of the instructions, tools and output schema.
+    reserved_tokens: Option<u64>,
+    /// For `POST`: an estimate of all input that the provider will bill.
+    input_tokens: Option<u64>,
     needs_compaction: bool,
     /// Whether `compaction` has a summary to write.
     compaction_due: bool,

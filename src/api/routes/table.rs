@@ -54,8 +54,11 @@ pub(super) fn api() -> Vec<Route> {
         route(POST, "/v1/conversations/{id}/sync", Write, Work, sync::sync).doc(sync::sync_doc),
         route(GET, "/v1/conversations/{id}/transcript", Read, Work, transcript::read).doc(transcript::read_doc),
         route(GET, "/v1/conversations/{id}/window", Inspect, Work, window::read).doc(window::read_doc),
+        route(POST, "/v1/conversations/{id}/window", Inspect, Work, window::fit).doc(window::fit_doc),
         route(GET, "/v1/conversations/{id}/compaction", Inspect, Work, compaction::plan)
             .doc(compaction::plan_doc),
+        route(POST, "/v1/conversations/{id}/compaction", Inspect, Work, compaction::plan_to_fit)
+            .doc(compaction::plan_to_fit_doc),
         route(POST, "/v1/conversations/{id}/compact", Write, Work, compact::compact)
             .doc(compact::compact_doc),
         route(POST, "/v1/conversations/{id}/rewind", Write, Work, rewind::rewind).doc(rewind::rewind_doc),

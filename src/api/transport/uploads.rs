@@ -100,7 +100,13 @@ mod tests {
         assert!(matches!(waits, [Some(0), Some(0), Some(0..=1_000), Some(1_000..=2_000), None]), "{waits:?}");
         assert!(uploads.check_room(UPLOAD_BYTES_MIN).is_ok() && uploads.check_room(8 << 20).is_err());
         let body = vec![0; UPLOAD_BYTES_MIN].into();
-        let small = NewMessage { body, token_count: 0, role: RoleKind::User, parts: Vec::new() };
+        let small = NewMessage {
+            body,
+            token_count: 0,
+            role: RoleKind::User,
+            parts: Vec::new(),
+            hints: Default::default(),
+        };
         assert_eq!(uploads.admit(&vec![small; 8]).now_or_never(), Some(Ok(())));
         tokio::time::sleep(Duration::from_secs(3)).await;
         assert_eq!(uploads.reserve(8 << 20), Ok(Instant::now()), "a rejected upload costs nothing");

@@ -1,8 +1,8 @@
 //! Keeps the last response for each window. Reading an unchanged window then costs only a lookup, and reading
 //! a changed one costs only its new messages.
 //!
-//! A window depends only on conversation, version, budget and format, so an entry of the current version is
-//! never stale.
+//! A window depends only on conversation, version, budget and format, so an entry of the current version and
+//! budget is never stale.
 
 use prometheus::IntCounter;
 use quick_cache::sync::Cache;
@@ -13,8 +13,16 @@ use crate::conversation::ConversationId;
 use crate::formats::request::Target;
 use crate::metrics::Metrics;
 
-/// The conversation, the `budget_tokens` parameter, and the format with its options.
-type Key = (ConversationId, Option<u64>, Option<Target>);
+/// The conversation, the budget, and the format with its options.
+type Key = (ConversationId, Budget, Option<Target>);
+
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+pub(super) enum Budget {
+    /// The `budget_tokens` parameter.
+    OfWindow(Option<u64>),
+    /// Instructions may change with every call. Such calls share one entry, and so its sections.
+    OfWholeRequest,
+}
 
 /// Bytes that an entry takes besides the response.
 const ENTRY_OVERHEAD_BYTES: u64 = 256;

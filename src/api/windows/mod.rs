@@ -47,14 +47,18 @@
 
 mod cache;
 mod response;
+mod whole_request;
 
 use std::mem;
 
+use self::cache::Budget;
 pub(crate) use self::cache::WindowCache;
 use self::response::WindowResponse;
+pub(crate) use self::whole_request::WholeRequest;
 use super::error::ApiError;
-use super::wire;
+use super::wire::{self, response::RequestSizes};
 use crate::conversation::{ConversationId, OverBudget, WindowQuery};
+use crate::formats::Format;
 use crate::formats::request::{self, Boundary, Request, RequestInput, Shown, Target};
 use crate::shards::{Consistency, ReadOptions, Shards, Window, WindowRead};
 
@@ -65,6 +69,8 @@ pub(crate) struct WindowParams {
     pub options: ReadOptions,
     /// If set, the response is a request to this provider's model instead of the window.
     pub target: Option<Target>,
+    /// If set, the `query` has its budget.
+    pub whole: Option<WholeRequest>,
 }
 
 /// Returns the response with a conversation's window. `version` is the conversation's version, which the
@@ -76,11 +82,12 @@ pub(crate) async fn render(
     params: WindowParams,
     version: u64,
 ) -> Result<WindowResponse, ApiError> {
-    let WindowParams { query, options, target } = params;
+    let WindowParams { query, options, target, whole } = params;
     let is_cached = query.at_version.is_none() && !query.explain;
-    let key = is_cached.then(|| (id.clone(), query.budget_tokens, target));
+    let budget = if whole.is_some() { Budget::OfWholeRequest } else { Budget::OfWindow(query.budget_tokens) };
+    let key = is_cached.then(|| (id.clone(), budget, target));
     let mut sections = match key.as_ref().and_then(|key| cache.get(key)) {
-        Some(cached) if cached.version == version => return Ok(cached),
+        Some(cached) if cached.version == version && cached.whole == whole => return Ok(cached),
         Some(cached) => cached.sections,
         None => Default::default(),
     };
@@ -114,10 +121,16 @@ fn write(
     let assemble = |request: Option<&Request<'_>>, (json, boundaries): (Vec<u8>, Vec<Boundary>), gaps| {
         // Only a cached response needs sections.
         let boundaries = if is_cached { &boundaries[..] } else { &[] };
-        WindowResponse::assemble(&window, request, json, boundaries, gaps)
+        WindowResponse::assemble(&window, request, json, boundaries, gaps, params.whole)
     };
+    let format = params.target.map(|target| target.format);
+    let sizes = params.whole.map(|whole| RequestSizes {
+        budget_tokens: whole.budget_tokens,
+        reserved_tokens: whole.reserved_tokens,
+        input_tokens: whole.input_tokens(&window, format),
+    });
     let Some(target) = params.target else {
-        return Ok(assemble(None, wire::response::window(&window, explain), gaps));
+        return Ok(assemble(None, wire::response::window(&window, sizes, explain), gaps));
     };
     if let Some(OverBudget { seq, token_count, budget_tokens }) = window.over_budget {
         return Err(ApiError::OverBudget { seq, token_count, budget_tokens });
@@ -126,13 +139,19 @@ fn write(
     let messages: Vec<_> = shown.collect();
     let rebound = window.cut.map_or(u64::MAX, |cut| cut.rebound);
     let input = RequestInput { messages: &messages, rebound, cut_to: window.cut_to };
-    let request = if gaps.is_empty() {
+    let mut request = if gaps.is_empty() {
         request::request(input, target).map_err(unready)?
     } else {
         let Some(request) = request::request_with_gaps(input, &gaps, target) else { return Ok(None) };
         request
     };
-    let written = wire::response::request(&window, &request, &gaps, explain);
+    // Bedrock rejects breakpoints for most other models.
+    if window.adds_breakpoints
+        && (target.format != Format::Bedrock || params.whole.is_some_and(|of| of.is_claude))
+    {
+        request.add_breakpoints();
+    }
+    let written = wire::response::request(&window, sizes, &request, &gaps, explain);
     Ok(assemble(Some(&request), written, gaps))
 }
 

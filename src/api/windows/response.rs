@@ -9,6 +9,7 @@ use axum::body::Body;
 use bytes::Bytes;
 use http_body::{Frame, SizeHint};
 
+use super::WholeRequest;
 use crate::formats::request::{Boundary, Gap, Request, Section};
 use crate::shards::Window;
 
@@ -17,6 +18,8 @@ use crate::shards::Window;
 pub(crate) struct WindowResponse {
     pub version: u64,
     pub used_tokens: u64,
+    /// What it was made for, if the budget was that of a whole request.
+    pub(super) whole: Option<WholeRequest>,
     /// The whole JSON, in order: that of the sections, and the bytes between them.
     buffers: Arc<[Bytes]>,
     /// What the next response may reuse, in order.
@@ -32,6 +35,7 @@ impl WindowResponse {
         json: Vec<u8>,
         boundaries: &[Boundary],
         gaps: Vec<Gap>,
+        whole: Option<WholeRequest>,
     ) -> Option<WindowResponse> {
         let reused_bytes: usize = gaps.iter().map(|gap| gap.section.json.len()).sum();
         let section_bytes = section_bytes(reused_bytes + json.len());
@@ -69,7 +73,13 @@ impl WindowResponse {
         }
         buffers.push(if done == 0 { json.into() } else { Bytes::copy_from_slice(&json[done..]) });
         let Window { version, used_tokens, .. } = *window;
-        Some(WindowResponse { version, used_tokens, buffers: buffers.into(), sections: sections.into() })
+        Some(WindowResponse {
+            version,
+            used_tokens,
+            whole,
+            buffers: buffers.into(),
+            sections: sections.into(),
+        })
     }
 
     /// Roughly the memory that the response takes.

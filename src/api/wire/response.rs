@@ -26,6 +26,14 @@ const STAMPS_BYTES: usize = 128;
 /// A page of a listing ends early once its JSON is longer than this, because metadata may be large.
 const LISTING_BYTES_MAX: usize = 4 << 20;
 
+/// How the context of a model is used, for the budget of a whole request.
+#[derive(Clone, Copy)]
+pub(crate) struct RequestSizes {
+    pub budget_tokens: u64,
+    pub reserved_tokens: u64,
+    pub input_tokens: u64,
+}
+
 /// The building blocks of responses. Each writes an object, or a part of one.
 impl Json {
     /// One event of the log.
@@ -132,6 +140,18 @@ impl Json {
             self.raw(r#","token_count":"#).number(token_count.into());
         }
         self.raw(r#","inserted_at":"#).time(inserted_at_ms).raw("}")
+    }
+
+    /// Appends the fields that say how full a window is.
+    fn sizes(&mut self, window: &Window, of_request: Option<RequestSizes>) {
+        self.raw(r#","used_tokens":"#).number(window.used_tokens);
+        if let Some(sizes) = of_request {
+            self.raw(r#","budget_tokens":"#).number(sizes.budget_tokens);
+            self.raw(r#","reserved_tokens":"#).number(sizes.reserved_tokens);
+            self.raw(r#","input_tokens":"#).number(sizes.input_tokens);
+        }
+        self.raw(r#","needs_compaction":"#).bool(window.needs_compaction);
+        self.raw(r#","compaction_due":"#).bool(window.compaction_due);
     }
 
     /// Appends one more field: what a window leaves out. Each range names the `summaries` that it contains.
@@ -330,7 +350,11 @@ fn events(dialect: Dialect, viewer: &Viewer, format: Option<Format>, events: &[S
 
 /// The window of a conversation, and the boundaries between its messages. With `explain`, also what was left
 /// out.
-pub(crate) fn window(window: &Window, explain: bool) -> (Vec<u8>, Vec<Boundary>) {
+pub(crate) fn window(
+    window: &Window,
+    sizes: Option<RequestSizes>,
+    explain: bool,
+) -> (Vec<u8>, Vec<Boundary>) {
     let bodies: usize = window.messages.iter().map(|message| message.body.len() + STAMPS_BYTES).sum();
     let mut json = Json::with_capacity(bodies + 256);
     json.raw(r#"{"version":"#).number(window.version);
@@ -339,9 +363,7 @@ pub(crate) fn window(window: &Window, explain: bool) -> (Vec<u8>, Vec<Boundary>)
         boundaries.extend((before > 0).then(|| Boundary { before, offset: json.len() - ",".len() }));
         json.message(message);
     });
-    json.raw(r#","used_tokens":"#).number(window.used_tokens);
-    json.raw(r#","needs_compaction":"#).bool(window.needs_compaction);
-    json.raw(r#","compaction_due":"#).bool(window.compaction_due);
+    json.sizes(window, sizes);
     json.raw(r#","segments":"#).list(&window.segments, |json, segment| {
         let (kind, from, to) = match segment {
             Segment::Summary { from_seq, to_seq } => ("summary", *from_seq, *to_seq),
@@ -369,6 +391,7 @@ pub(crate) fn window(window: &Window, explain: bool) -> (Vec<u8>, Vec<Boundary>)
 /// A request to a provider's model, and its boundaries. With `explain`, also what happened to each message.
 pub(crate) fn request(
     window: &Window,
+    sizes: Option<RequestSizes>,
     request: &Request<'_>,
     gaps: &[Gap],
     explain: bool,
@@ -376,9 +399,7 @@ pub(crate) fn request(
     let mut boundaries = Vec::new();
     let mut json = Json::with_capacity(request.bytes() + 256);
     json.raw(r#"{"version":"#).number(window.version);
-    json.raw(r#","used_tokens":"#).number(window.used_tokens);
-    json.raw(r#","needs_compaction":"#).bool(window.needs_compaction);
-    json.raw(r#","compaction_due":"#).bool(window.compaction_due);
+    json.sizes(window, sizes);
     let cut = window.cut.unwrap_or(Cut { seq: 1, version: window.version, rebound: u64::MAX });
     json.raw(r#","cut_seq":"#)
         .number(cut.seq)

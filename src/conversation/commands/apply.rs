@@ -399,7 +399,11 @@ impl ChangeTo<'_> {
         for (message, location) in messages.iter().zip(locations) {
             conversation.last_seq += 1;
             let parts = link(&mut conversation.calls, conversation.last_seq, message);
-            let meta = MessageMeta::new(message.role, parts, message.token_count, *location, self.at_ms);
+            let meta = MessageMeta::new(message.role, parts, message.token_count, *location, self.at_ms)
+                .with_hints(message.hints);
+            if meta.hints.is_pinned {
+                conversation.annotations.get_or_insert_default().has_pinned = true;
+            }
             if conversation.last_seq == 1 && meta.role == RoleKind::System {
                 conversation.leading_system = Some(Box::new(meta.clone()));
             }

@@ -8,6 +8,7 @@ pub(crate) mod guard;
 pub(crate) mod outcome;
 pub(crate) mod patch_event;
 pub(crate) mod plan;
+mod protocol_11;
 mod protocol_7;
 pub(crate) mod rewind;
 pub(crate) mod switch;

@@ -206,7 +206,8 @@ fn copy_of(
         )
     });
     let (parts, links) = listed.chain(meta.parts.listed().is_none().then_some(text)).unzip();
-    (NewMessage { body: Bytes::new(), token_count: meta.token_count, role: meta.role, parts }, links)
+    let MessageMeta { token_count, role, hints, .. } = *meta;
+    (NewMessage { body: Bytes::new(), token_count, role, parts, hints }, links)
 }
 
 impl Switch {

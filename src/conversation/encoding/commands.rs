@@ -25,7 +25,8 @@ use crate::commands::switch::Switch;
 use crate::commands::write::Write;
 use crate::fork::pins::{ForkPin, ForkRef};
 use crate::fork::{Fill, FillPart, Fork};
-use crate::messages::message::{Location, NewMessage, RoleKind, read_kind, write_kind};
+use crate::messages::hints::{read_head, write_head};
+use crate::messages::message::{Location, NewMessage, read_kind, write_kind};
 use crate::messages::part::{PartMeta, ToolRef};
 use crate::policy::{read_policy, read_ratio, write_policy};
 use crate::record::annotations::Patches;
@@ -80,6 +81,8 @@ const PATCH_EVENT: u8 = 58;
 const FORK_WITH_LINEAGE: u8 = 59;
 /// Patches, and then the ordinal and the fields of a restored piece.
 const RESTORE_WITH_PATCHES: u8 = 60;
+/// The layout of `FORK_WITH_LINEAGE`, for a source with pinned messages.
+const FORK_WITH_PINNED: u8 = 61;
 
 impl Action {
     fn ordinal(&self) -> u8 {
@@ -108,6 +111,7 @@ impl Action {
             Action::RewindOnce { .. } => REWIND_ONCE,
             Action::Pin { .. } => PIN,
             Action::Unpin(_) => UNPIN,
+            Action::Fork(fork) if fork.has_pinned => FORK_WITH_PINNED,
             Action::Fork(fork) if fork.has_lineage() => FORK_WITH_LINEAGE,
             Action::Fork(fork) if fork.superseded.is_empty() => FORK,
             Action::Fork(_) => FORK_WITH_SUPERSEDED,
@@ -245,9 +249,10 @@ impl Action {
             },
             PIN => Action::Pin { fork: ForkRef::read_from(input)?, at_seq: input.varint()? },
             UNPIN => Action::Unpin(ForkPin::read_from(input)?),
-            FORK | FORK_WITH_SUPERSEDED | FORK_WITH_LINEAGE => {
-                let (has_superseded, has_lineage) = (ordinal != FORK, ordinal == FORK_WITH_LINEAGE);
-                Action::Fork(Box::new(Fork::read_from(input, has_superseded, has_lineage, base, locations)?))
+            FORK | FORK_WITH_SUPERSEDED | FORK_WITH_LINEAGE | FORK_WITH_PINNED => {
+                let (has_superseded, has_lineage) = (ordinal != FORK, ordinal >= FORK_WITH_LINEAGE);
+                let fork = Fork::read_from(input, has_superseded, has_lineage, base, locations)?;
+                Action::Fork(Box::new(Fork { has_pinned: ordinal == FORK_WITH_PINNED, ..fork }))
             }
             FILL => Action::Fill(Fill::read_from(input, base, locations)?),
             BEGIN_REPLY => Action::BeginReply(Box::new(BeginReply::read_from(input, base, locations)?)),
@@ -271,6 +276,9 @@ impl Action {
 impl Command {
     /// See [`GroupCommand::required_protocol`](crate::GroupCommand::required_protocol).
     pub fn required_protocol(&self) -> u16 {
+        if self.action.needs_protocol_11() {
+            return 11;
+        }
         if self.guard.if_replying == IfReplying::Beside {
             return 10;
         }
@@ -419,7 +427,7 @@ const TOOL_HAS_ID: u8 = 0x80;
 pub(crate) fn write_messages(out: &mut Writer, messages: &[NewMessage]) {
     out.count(messages.len());
     for message in messages {
-        out.u8(message.role.ordinal());
+        write_head(out, message.role, message.hints, 0);
         out.varint(message.token_count.into());
         write_body(out, &message.body);
         out.count(message.parts.len());
@@ -457,12 +465,12 @@ pub(crate) fn read_messages(
     let mut messages = Vec::with_capacity(input.plausible(count, MIN_MESSAGE_BYTES));
     locations.reserve(messages.capacity());
     for _ in 0..count {
-        let role = RoleKind::from_ordinal(input.u8()?)?;
+        let (role, hints, 0) = read_head(input)? else { return Err(CodecError::Invalid("role")) };
         let token_count = input.varint_u32()?;
         let (body, location) = read_body(input, base)?;
         let parts = read_parts(input)?;
         locations.push(location);
-        messages.push(NewMessage { body, token_count, role, parts });
+        messages.push(NewMessage { body, token_count, role, parts, hints });
     }
     Ok(messages)
 }

@@ -29,6 +29,9 @@ pub(crate) fn begin(
     let Records { first_seq, events, .. } = &fork.newest;
     forked.last_seq = at_seq;
     forked.inherit_patches(&fork.patches);
+    if fork.has_pinned {
+        forked.annotations.get_or_insert_default().has_pinned = true;
+    }
     forked.open = events.chunks_exact(EVENT_RUN as usize).remainder().to_vec();
     let leading_system = match *first_seq {
         1 => events.first().filter(|meta| meta.role == RoleKind::System),

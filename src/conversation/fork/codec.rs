@@ -24,6 +24,8 @@ const FORMAT: u8 = 1;
 const FORMAT_WITH_SUPERSEDED: u8 = 2;
 /// The same for a fork with a lineage or patches.
 const FORMAT_WITH_LINEAGE: u8 = 3;
+/// The same layout, for a source with pinned messages.
+const FORMAT_WITH_PINNED: u8 = 4;
 /// Nodes up to protocol 5 stop at a fork with more summaries and rewound ranges than this.
 const SUMMARIES_OF_PROTOCOL_5: usize = 1_000;
 
@@ -66,6 +68,7 @@ impl Fork {
     pub fn encode(&self) -> Bytes {
         let bodies: usize = self.bodies.iter().map(Bytes::len).sum();
         let format = match (self.has_lineage(), self.superseded.is_empty()) {
+            _ if self.has_pinned => FORMAT_WITH_PINNED,
             (true, _) => FORMAT_WITH_LINEAGE,
             (false, false) => FORMAT_WITH_SUPERSEDED,
             (false, true) => FORMAT,
@@ -77,12 +80,12 @@ impl Fork {
     }
 
     pub fn decode(bytes: Bytes) -> Result<Fork, CodecError> {
-        let (mut input, format) = Reader::up_to(bytes, FORMAT_WITH_LINEAGE)?;
-        let (has_superseded, has_lineage) = (format != FORMAT, format == FORMAT_WITH_LINEAGE);
+        let (mut input, format) = Reader::up_to(bytes, FORMAT_WITH_PINNED)?;
+        let (has_superseded, has_lineage) = (format != FORMAT, format >= FORMAT_WITH_LINEAGE);
         let base = FrameLocation::default();
         let fork = Fork::read_from(&mut input, has_superseded, has_lineage, base, &mut Vec::new())?;
         input.expect_end()?;
-        Ok(fork)
+        Ok(Fork { has_pinned: format == FORMAT_WITH_PINNED, ..fork })
     }
 
     /// Whether nodes up to protocol 5 cannot read the fork.
@@ -166,6 +169,7 @@ impl Fork {
             calls,
             lineage,
             patches,
+            has_pinned: false,
         };
         if fork.bodies.len() != fork.summary_messages().count() {
             return Err(CodecError::Invalid("number of bodies"));

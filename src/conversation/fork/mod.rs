@@ -115,6 +115,8 @@ pub struct Fork {
     /// there are none, the fork has the rewound ranges as removals after its last event.
     pub(super) lineage: Vec<Change>,
     pub(super) patches: Patches,
+    /// Whether the source has pinned messages. They may be among the records that come later.
+    pub(super) has_pinned: bool,
 }
 
 impl Fork {
@@ -124,9 +126,9 @@ impl Fork {
         self.bodies.truncate(self.summary_messages().count());
     }
 
-    /// Whether it has anything that came with peer protocol 10.
+    /// Whether it has anything that came with peer protocol 10 or later.
     pub fn has_lineage(&self) -> bool {
-        !self.lineage.is_empty() || !self.patches.is_empty()
+        !self.lineage.is_empty() || !self.patches.is_empty() || self.has_pinned
     }
 
     /// Whether a restore might reject its rewinds, because no summaries cover them yet at that point.

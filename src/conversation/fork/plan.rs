@@ -110,6 +110,7 @@ impl Conversation {
             calls: recent,
             lineage,
             patches: self.patches().upto(at_seq).collect(),
+            has_pinned: self.has_pinned(),
         };
         Ok(ForkPlan { fork, calls })
     }

@@ -52,6 +52,19 @@ pub(crate) fn is_indivisible(kind: &str) -> bool {
         || matches!(kind, "computer_call_output" | "tool_search_output" | "mcp_approval_response")
 }
 
+/// Whether this call has arguments of any shape, which may be shortened. Providers check those of their own
+/// tools.
+pub(crate) fn has_free_arguments(kind: &str) -> bool {
+    let of_providers = ["function", "custom", "function_call", "custom_tool_call", "functionCall", "toolUse"];
+    matches!(kind, "tool_call" | "tool_use" | "tool-call")
+        || of_providers.contains(&kind)
+        || is_of_interface(kind)
+}
+
+pub(crate) fn is_text(kind: &str) -> bool {
+    matches!(kind, "text" | "input_text" | "output_text")
+}
+
 /// Last character of the kind of a user interface's call that has no result yet.
 pub(crate) const UNRESOLVED: char = '?';
 

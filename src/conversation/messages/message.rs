@@ -3,6 +3,7 @@
 
 use bytes::Bytes;
 
+use super::hints::{Hints, read_head, write_head};
 use super::part::{PartKind, PartMeta};
 use super::side::Side;
 use super::tool_use::{PackedToolUse, ToolUse};
@@ -112,6 +113,7 @@ pub struct NewMessage {
     pub token_count: u32,
     pub role: RoleKind,
     pub parts: Vec<PartMeta>,
+    pub hints: Hints,
 }
 
 /// The call that a result belongs to. Decided once, when the message is appended.
@@ -181,7 +183,7 @@ impl Parts {
     }
 }
 
-/// A message as the log keeps it. A plain text takes 48 bytes.
+/// A message as the log keeps it. A plain text takes 56 bytes.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct MessageMeta {
     pub location: Location,
@@ -189,12 +191,13 @@ pub struct MessageMeta {
     pub parts: Parts,
     pub token_count: u32,
     pub role: RoleKind,
+    pub(crate) hints: Hints,
     // Derived from `role` and `parts`. Planning asks for both of every message in a window, in every turn.
     side: Option<Side>,
     tool_use: PackedToolUse,
 }
 
-const _: () = assert!(size_of::<MessageMeta>() <= 48);
+const _: () = assert!(size_of::<MessageMeta>() <= 56);
 
 /// What is needed to read a message: its location and what the server stamped on it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -214,7 +217,12 @@ impl MessageMeta {
         at_ms: u64,
     ) -> Self {
         let (side, tool_use) = (Side::of(role, &parts), PackedToolUse::of(role, &parts));
-        MessageMeta { location, inserted_at_ms: at_ms, parts, token_count, role, side, tool_use }
+        let hints = Hints::NONE;
+        MessageMeta { location, inserted_at_ms: at_ms, parts, token_count, role, hints, side, tool_use }
+    }
+
+    pub(crate) fn with_hints(self, hints: Hints) -> MessageMeta {
+        MessageMeta { hints, ..self }
     }
 
     /// `None` if the message has nothing that a model is shown.
@@ -228,6 +236,7 @@ impl MessageMeta {
 
     pub(crate) fn with_parts(&self, parts: Parts) -> MessageMeta {
         MessageMeta::new(self.role, parts, self.token_count, self.location, self.inserted_at_ms)
+            .with_hints(self.hints)
     }
 
     /// This message with the body of another one, which lies at `location`. Counts of tokens and links stay,
@@ -244,7 +253,7 @@ impl MessageMeta {
         };
         let parts = self.parts.listed().unwrap_or(std::slice::from_ref(&text)).iter().zip(&other.parts);
         let parts = parts.map(|(own, other)| StoredPart { kind: other.kind.clone(), ..own.clone() });
-        Some(MessageMeta { location, ..self.with_parts(Parts::new(parts.collect())) })
+        Some(MessageMeta { location, hints: other.hints, ..self.with_parts(Parts::new(parts.collect())) })
     }
 
     pub(crate) fn event(&self, seq: u64) -> EventRef {
@@ -257,8 +266,7 @@ impl MessageMeta {
     }
 }
 
-/// How [`Parts`] are encoded. The shape is in the high 4 bits of a message's first byte, the role in the low
-/// 4 bits.
+/// How [`Parts`] are encoded. The shape is in the high 4 bits of a message's first byte.
 const SHAPE_TEXT: u8 = 0;
 const SHAPE_LISTED: u8 = 1;
 
@@ -272,7 +280,7 @@ pub(crate) fn write_metas(out: &mut Writer, base_ms: u64, metas: &[MessageMeta])
     let mut before_ms = base_ms;
     for meta in metas {
         let shape = if meta.parts.listed().is_some() { SHAPE_LISTED } else { SHAPE_TEXT };
-        out.u8(meta.role.ordinal() | shape << 4);
+        write_head(out, meta.role, meta.hints, shape);
         out.varint(meta.location.segment.into());
         out.varint(meta.location.offset.into());
         out.varint(meta.location.len.into());
@@ -291,8 +299,7 @@ pub(crate) fn read_metas(input: &mut Reader, base_ms: u64) -> Result<Vec<Message
     let mut metas = Vec::with_capacity(input.plausible(count, MIN_META_BYTES));
     let mut before_ms = base_ms;
     for _ in 0..count {
-        let head = input.u8()?;
-        let role = RoleKind::from_ordinal(head & 0x0f)?;
+        let (role, hints, shape) = read_head(input)?;
         let location = Location {
             segment: input.varint_u32()?,
             offset: input.varint_u32()?,
@@ -301,12 +308,12 @@ pub(crate) fn read_metas(input: &mut Reader, base_ms: u64) -> Result<Vec<Message
         };
         let token_count = input.varint_u32()?;
         before_ms = before_ms.wrapping_add(input.varint()?);
-        let parts = match head >> 4 {
+        let parts = match shape {
             SHAPE_TEXT => Parts::TEXT,
             SHAPE_LISTED => Parts::new(read_parts(input)?),
             shape => return Err(CodecError::UnknownOrdinal { what: "message shape", value: shape.into() }),
         };
-        metas.push(MessageMeta::new(role, parts, token_count, location, before_ms));
+        metas.push(MessageMeta::new(role, parts, token_count, location, before_ms).with_hints(hints));
     }
     Ok(metas)
 }

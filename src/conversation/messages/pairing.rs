@@ -382,7 +382,13 @@ mod tests {
     fn message(tools: &[ToolRef]) -> NewMessage {
         let part = |&tool| PartMeta { kind: PartKind::Known(1), tokens: 1, marker_tokens: 1, tool };
         let parts = tools.iter().map(part).collect();
-        NewMessage { body: bytes::Bytes::new(), token_count: 1, role: RoleKind::Other, parts }
+        NewMessage {
+            body: bytes::Bytes::new(),
+            token_count: 1,
+            role: RoleKind::Other,
+            parts,
+            hints: Default::default(),
+        }
     }
 
     /// The call of the result at `seq`: how many messages back it is, and which part.

@@ -25,6 +25,8 @@ pub(crate) struct Annotations {
     pub(crate) has_replies_side_by_side: bool,
     /// Whether any change is a relation.
     pub(crate) has_relations: bool,
+    /// Whether any message was ever pinned. If not, windows need not look for such messages.
+    pub(crate) has_pinned: bool,
     pub(crate) relations: Cached<Relations>,
 }
 
@@ -100,14 +102,17 @@ impl Annotations {
     pub(crate) fn write_to(&self, out: &mut Writer) {
         self.patches.write_to(out);
         out.flag(self.has_replies_side_by_side);
-        out.flag(self.has_relations);
+        out.u8(u8::from(self.has_relations) | u8::from(self.has_pinned) << 1);
     }
 
     pub(crate) fn read_from(input: &mut Reader) -> Result<Annotations, CodecError> {
+        let (patches, has_replies_side_by_side) = (Patches::read_from(input)?, input.flag()?);
+        let flags @ ..4 = input.u8()? else { return Err(CodecError::Invalid("flag")) };
         Ok(Annotations {
-            patches: Patches::read_from(input)?,
-            has_replies_side_by_side: input.flag()?,
-            has_relations: input.flag()?,
+            patches,
+            has_replies_side_by_side,
+            has_relations: flags & 1 != 0,
+            has_pinned: flags & 2 != 0,
             relations: Cached::default(),
         })
     }
@@ -117,6 +122,10 @@ impl Conversation {
     pub fn patches(&self) -> &Patches {
         static NONE: Patches = Patches(BTreeMap::new());
         self.annotations.as_ref().map_or(&NONE, |annotations| &annotations.patches)
+    }
+
+    pub(crate) fn has_pinned(&self) -> bool {
+        self.annotations.as_ref().is_some_and(|annotations| annotations.has_pinned)
     }
 
     /// Takes the patches of a source or a backup, as far as this conversation has their events.

@@ -1,10 +1,11 @@
 //! Reads the whole history of a conversation: the open messages and changes in its record, and the sealed
 //! runs in the store.
 
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-use super::outline::Outline;
-use super::runs::{Change, ChangeRun, EventRun, History, HistoryError, run_of};
+use super::outline::{Outline, STRETCH_RUNS};
+use super::runs::{Change, ChangeRun, EVENT_RUN, EventRun, History, HistoryError, run_of};
 use crate::messages::message::MessageMeta;
 use crate::{Conversation, ConversationId};
 
@@ -46,6 +47,33 @@ impl<'a> Events<'a> {
     pub(crate) fn outline(&self, first_seq: u64, runs: u64) -> Result<Arc<Outline>, HistoryError> {
         self.check_copied(first_seq)?;
         self.history.outline(self.id, first_seq, runs)
+    }
+
+    /// Walks forwards over the messages with these seqs. Whole runs are offered to `skips` by their outline.
+    /// `visit` gets the messages of those that it declines, and all others.
+    pub(crate) fn walk(
+        &mut self,
+        seqs: RangeInclusive<u64>,
+        mut skips: impl FnMut(&Outline) -> bool,
+        mut visit: impl FnMut(u64, &MessageMeta),
+    ) -> Result<(), HistoryError> {
+        let (mut seq, to) = seqs.into_inner();
+        'next: while seq <= to {
+            for runs in [STRETCH_RUNS, 1] {
+                let last = seq + runs * EVENT_RUN - 1;
+                let is_whole =
+                    (seq - 1).is_multiple_of(runs * EVENT_RUN) && last <= to.min(self.sealed_seq());
+                if is_whole && skips(&*self.outline(seq, runs)?) {
+                    seq = last + 1;
+                    continue 'next;
+                }
+            }
+            let (first, last) = (run_of(seq), (run_of(seq) + EVENT_RUN - 1).min(to));
+            let metas = &self.run_up_to(last)?[(seq - first) as usize..];
+            (seq..).zip(metas).for_each(|(seq, meta)| visit(seq, meta));
+            seq = last + 1;
+        }
+        Ok(())
     }
 
     fn check_copied(&self, seq: u64) -> Result<(), HistoryError> {

@@ -121,9 +121,14 @@ impl EventRun {
         self.metas.get_mut(seq.checked_sub(self.first_seq)? as usize)
     }
 
-    /// The run without the positions of its messages in the journal. Everything that planning needs stays.
-    pub(crate) fn trimmed(mut self) -> EventRun {
-        self.visit_locations(&mut Location::forget_position);
+    /// The run without the positions of its messages in the journal. Everything that planning needs stays,
+    /// and so do pinned messages and those of the `task`.
+    pub(crate) fn trimmed(mut self, task: &[u64]) -> EventRun {
+        for (seq, meta) in (self.first_seq..).zip(&mut self.metas) {
+            if !meta.hints.is_pinned && !task.contains(&seq) {
+                meta.location.forget_position();
+            }
+        }
         self
     }
 

@@ -16,7 +16,7 @@
 //! - Only messages up to the archive watermark are trimmed.
 //! - The newest `keep` messages stay.
 //! - Messages that the window shows stay.
-//! - A system message that begins the log stays, and so do the messages of summaries.
+//! - A system message that begins the log stays, and so do pinned messages and those of summaries.
 //!
 //! The proposing node looks up which messages the window shows. The result stays valid while only messages
 //! are appended. So the entry carries the number of other changes at that time, and apply trims nothing if
@@ -29,7 +29,7 @@ use crate::encoding::codec::{CodecError, Reader, Writer};
 use crate::record::history::Changes;
 use crate::record::runs::{EVENT_RUN, EventRun, History, HistoryError};
 use crate::record::state::unarchived;
-use crate::window::first_shown;
+use crate::window::{first_shown, pinned_task};
 use crate::{Conversation, ConversationId};
 
 /// Most conversations in one entry.
@@ -227,9 +227,10 @@ impl Conversation {
                 Some(_) => {}
             }
         }
+        let task = if upto > self.trimmed_seq { pinned_task(self, id, history)? } else { Vec::new() };
         let mut runs = Vec::new();
         for first_seq in (self.trimmed_seq + 1..=upto).step_by(EVENT_RUN as usize) {
-            let run = EventRun::clone(&*history.event_run(id, first_seq)?).trimmed();
+            let run = EventRun::clone(&*history.event_run(id, first_seq)?).trimmed(&task);
             runs.push(match (first_seq, &self.leading_system) {
                 (1, Some(leading)) => run.beginning_with(leading),
                 _ => run,

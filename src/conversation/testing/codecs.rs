@@ -45,6 +45,7 @@ fn tool_message() -> NewMessage {
             part("x-thing", ToolRef::Result(None)),
             part("tool-a", ToolRef::Exchange(Some(2))),
         ],
+        hints: Default::default(),
     }
 }
 

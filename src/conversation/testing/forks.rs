@@ -47,7 +47,13 @@ fn message(seq: u64, which: u8, back: u64) -> NewMessage {
         4..8 => (RoleKind::Other, part("tool_call", ToolRef::Call(Some(seq)))),
         _ => (RoleKind::Other, part("text", ToolRef::None)),
     };
-    NewMessage { body: Bytes::from(format!("message {seq}")), token_count: 9, role, parts: vec![part] }
+    NewMessage {
+        body: Bytes::from(format!("message {seq}")),
+        token_count: 9,
+        role,
+        parts: vec![part],
+        hints: Default::default(),
+    }
 }
 
 fn summary(from_seq: u64) -> NewMessage {

@@ -192,6 +192,7 @@ fn message(json: &Value) -> NewMessage {
         token_count: given.unwrap_or(counted),
         role: RoleKind::of(json["role"].as_str().unwrap()),
         parts,
+        hints: Default::default(),
     }
 }
 

@@ -276,6 +276,7 @@ pub(super) fn text(tokens: u32) -> NewMessage {
         token_count: tokens,
         role: RoleKind::Other,
         parts: vec![part],
+        hints: Default::default(),
     }
 }
 

@@ -1,5 +1,8 @@
 //! Puts a window together from a selection: messages and segments in order, and what is left out.
 
+use std::iter::{Peekable, Zip};
+use std::{slice, vec};
+
 use super::edits::{Edited, Editor};
 use super::selection::{Choice, Selection};
 use super::summaries::PlannedSummary;
@@ -7,10 +10,11 @@ use super::turns::{Line, Turns};
 use super::view::View;
 use super::{Edit, LeftOut, PlannedMessage, Reason, Segment, Shortened, WindowPlan};
 use crate::messages::message::MessageMeta;
+use crate::record::runs::HistoryError;
 
 /// The parts that a window is put together from.
-pub(super) struct WindowParts<'p, 'a> {
-    pub(super) view: &'p View<'a>,
+pub(super) struct WindowParts<'p> {
+    pub(super) view: &'p View<'p>,
     pub(super) turns: Turns<'p>,
     pub(super) editor: Editor<'p>,
     pub(super) summaries: Vec<PlannedSummary>,
@@ -29,9 +33,9 @@ pub(super) struct Assembly {
     pub(super) interrupted: bool,
 }
 
-/// Puts the window together. The caller fills in `needs_compaction` and `cut`.
-pub(super) fn assemble(parts: WindowParts<'_, '_>, explain: bool) -> WindowPlan {
-    let WindowParts { view, turns, mut editor, summaries, selection, system, shortened } = parts;
+/// Puts the window together. The caller fills in `needs_compaction`, `cut` and `learned`.
+pub(super) fn assemble(parts: WindowParts<'_>, explain: bool) -> Result<WindowPlan, HistoryError> {
+    let WindowParts { view, mut turns, mut editor, summaries, selection, system, shortened } = parts;
     let mut out = Assembly::new(selection.taken.messages, explain);
     if let Some(meta) = system {
         out.system(meta, selection.system);
@@ -44,38 +48,107 @@ pub(super) fn assemble(parts: WindowParts<'_, '_>, explain: bool) -> WindowPlan 
     };
     let mut choices = selection.lines;
     choices.resize(turns.lines.len(), Choice::Open);
-    let mut summaries = summaries.into_iter().zip(selection.summaries).peekable();
+    let discounts = turns.discounts;
+    let mut between = Between {
+        summaries: summaries.into_iter().zip(selection.summaries).peekable(),
+        pinned: discounts.pinned.messages.iter().peekable(),
+        alone: Vec::new(),
+    };
+    let (mut next_between, mut cleared) = (0, Vec::new());
     for (line, choice) in turns.lines.iter().zip(&choices).rev() {
-        while summaries.peek().is_some_and(|(summary, _)| summary.from_seq < line.seq)
-            && let Some((summary, choice)) = summaries.next()
-        {
-            out.summary(summary, choice);
+        if line.seq >= next_between {
+            let is_shown = *choice == Choice::In && !editor.is_emptied(line);
+            between.add_before(&mut out, view, line.seq + u64::from(!is_shown));
+            let pinned = between.pinned.next_if(|pinned| pinned.seq == line.seq);
+            next_between = between.next_seq();
+            if let Some(pinned) = pinned {
+                let line = Line { tokens: line.tokens.saturating_add(pinned.token_count), ..*line };
+                out.live(&line, editor.edits.get_mut(line.edit as usize), None);
+                continue;
+            } else if between.alone.last() == Some(&line.seq) {
+                continue;
+            }
         }
         if *choice == Choice::In && line.edit == Line::WHOLE {
             out.show(line, Edit::Whole);
         } else {
             out.live(line, editor.edits.get_mut(line.edit as usize), reason_of(*choice));
         }
+        if line.seq < discounts.cleared_before && line.is_listed && *choice == Choice::In {
+            cleared.extend(discounts.cleared(line.seq, turns.events.get(line.seq)?));
+        }
     }
-    summaries.for_each(|(summary, choice)| out.summary(summary, choice));
+    between.add_before(&mut out, view, u64::MAX);
     let mut left_out = out.left_out.unwrap_or_default();
     if explain {
         let reason_at = |position: usize| reason_of(choices[position]).unwrap_or(beyond_cut);
         left_out.extend(unread(view, &turns, beyond_cut, &reason_at, system.is_some()));
+        left_out = left_out.into_iter().flat_map(|range| without(range, &between.alone)).collect();
         left_out.extend(rewound(view));
+        let seqs = cleared.chunk_by(|one, next| one.seq == next.seq).map(|results| results[0].seq);
+        left_out.extend(seqs.map(|seq| LeftOut {
+            from_seq: seq,
+            to_seq: seq,
+            reason: Reason::ResultsCleared,
+        }));
     }
-    WindowPlan {
+    Ok(WindowPlan {
         version: view.version,
         used_tokens: selection.taken.tokens,
-        needs_compaction: false,
         over_budget: selection.over_budget,
-        cut: None,
         segments: out.segments,
         messages: out.messages,
         left_out: merged(left_out),
         shortened,
+        cleared,
+        pinned: discounts.pinned.messages.iter().map(|message| message.seq).collect(),
         cut_to: view.settings.policy.cut_to(),
+        adds_breakpoints: view.settings.policy.auto().is_some_and(|auto| auto.adds_breakpoints),
+        ..WindowPlan::default()
+    })
+}
+
+/// What a window shows between its lines.
+struct Between<'p> {
+    summaries: Peekable<Zip<vec::IntoIter<PlannedSummary>, vec::IntoIter<Choice>>>,
+    pinned: Peekable<slice::Iter<'p, PlannedMessage>>,
+    /// The seqs of the pinned messages that were added here, and not as lines.
+    alone: Vec<u64>,
+}
+
+impl Between<'_> {
+    /// Where the next summary or pinned message begins.
+    fn next_seq(&mut self) -> u64 {
+        let summary = self.summaries.peek().map_or(u64::MAX, |(summary, _)| summary.from_seq);
+        summary.min(self.pinned.peek().map_or(u64::MAX, |pinned| pinned.seq))
     }
+
+    /// Adds everything that begins before `seq`.
+    fn add_before(&mut self, out: &mut Assembly, view: &View<'_>, seq: u64) {
+        while let next = self.next_seq()
+            && next < seq
+        {
+            if let Some((summary, choice)) = self.summaries.next_if(|(summary, _)| summary.from_seq == next) {
+                out.summary(summary, choice);
+            } else if let Some(pinned) = self.pinned.next() {
+                out.interrupted |= out.messages.last().is_some_and(|last| last.seq + 1 != pinned.seq);
+                out.show_live(pinned.seq);
+                out.messages.push(pinned.clone());
+                out.interrupted = view.covering(pinned.seq).is_some();
+                self.alone.push(pinned.seq);
+            }
+        }
+    }
+}
+
+/// The pieces of a range that are left without these seqs, which are sorted.
+fn without(range: LeftOut, seqs: &[u64]) -> impl Iterator<Item = LeftOut> {
+    let seqs = &seqs[seqs.partition_point(|seq| *seq < range.from_seq)..];
+    let seqs = &seqs[..seqs.partition_point(|seq| *seq <= range.to_seq)];
+    let starts = [range.from_seq].into_iter().chain(seqs.iter().map(|seq| seq + 1));
+    let ends = seqs.iter().map(|seq| seq - 1).chain([range.to_seq]);
+    let pieces = starts.zip(ends).filter(|(from_seq, to_seq)| from_seq <= to_seq);
+    pieces.map(move |(from_seq, to_seq)| LeftOut { from_seq, to_seq, ..range })
 }
 
 impl Assembly {

@@ -20,7 +20,7 @@ use super::{CallPosition, Edit, PartEdit, Reason};
 use crate::messages::kinds::{
     is_reasoning, is_served_result, is_signed, is_silent, is_whole_exchange, needs_result,
 };
-use crate::messages::message::{MessageMeta, StoredPart, ToolLink};
+use crate::messages::message::{CallRef, MessageMeta, StoredPart, ToolLink};
 use crate::messages::side::{Side, user_speaks};
 use crate::record::runs::HistoryError;
 
@@ -215,7 +215,13 @@ impl<'a> Editor<'a> {
         if is_left && kept(parts, &edited.parts).any(|part| is_signed(&part.kind)) {
             self.signed.push(position);
         }
-        line.tokens = tokens_after(&meta, &edited.parts).saturating_add(made_up + for_interrupted);
+        line.tokens = if turns.discounts.pinned.contains(line.seq) {
+            for_interrupted
+        } else {
+            let saved = kept(parts, &edited.parts).map(|part| turns.discounts.saved(line.seq, part));
+            let tokens = saved.fold(tokens_after(&meta, &edited.parts), u32::saturating_sub);
+            tokens.saturating_add(made_up + for_interrupted)
+        };
         if edited.emptied || edited.parts.iter().any(|edit| *edit != PartEdit::Keep) {
             self.keep_edit(line, edited);
         }
@@ -379,12 +385,13 @@ fn kept<'p>(parts: &'p [StoredPart], edits: &'p [PartEdit]) -> impl Iterator<Ite
 /// Whether a message calls a tool and does not hold the result itself. Some models go on talking after a
 /// call.
 fn has_open_call(parts: &[StoredPart]) -> bool {
-    let is_result_of = |part: &StoredPart, index: usize| match part.tool {
-        ToolLink::Result(Some(call)) => call.back == 0 && call.part == index as u32,
-        _ => false,
-    };
-    let is_open = |(index, part)| needs_result(part) && !parts.iter().any(|other| is_result_of(other, index));
-    parts.iter().enumerate().any(is_open)
+    parts.iter().enumerate().any(|(index, part)| needs_result(part) && !has_result_within(parts, index))
+}
+
+/// Whether the call at `index` has its result in the same message.
+pub(super) fn has_result_within(parts: &[StoredPart], index: usize) -> bool {
+    let own = ToolLink::Result(Some(CallRef { back: 0, part: index as u32 }));
+    parts.iter().any(|part| part.tool == own)
 }
 
 /// Tokens of a message after its edits. Tokens that belong to no part stay.

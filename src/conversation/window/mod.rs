@@ -5,19 +5,24 @@
 //! is cut between rounds. See `turns` for what these are, `select` for what is taken first when there is
 //! little room, and `edits` for what is shown of a message.
 //!
-//! - The system message that begins the log stays, whatever the policy.
+//! - The system message that begins the log stays, whatever the policy. So do [`pinned`] messages.
 //! - Everything counts towards the budget. Summaries do not count towards a policy's `limit`, but the leading
 //!   system message does.
 //! - A summary is shown whole or not at all.
-//! - Tool results that cannot fit the budget are shortened, see `oversized`.
+//! - Rounds that cannot fit the budget are shortened, see [`oversized`].
+//! - [`auto`] and [`stable_prefix`] find cuts that keep the beginning of a window for many turns.
 //! - `max_tokens` is a wish of the policy. What it leaves out does not call for compaction.
 //! - With `"pairing": "off"`, a window is the newest messages that fit, by `first_rules`.
 
 mod assemble;
+mod auto;
 mod compaction;
+mod discounts;
 mod edits;
 mod first_rules;
 mod oversized;
+mod pinned;
+mod planner;
 mod regular;
 pub(crate) mod render;
 mod rules;
@@ -30,27 +35,18 @@ mod view;
 
 use serde::{Deserialize, Serialize};
 
-use self::assemble::{WindowParts, assemble};
+pub use self::auto::Learned;
 pub use self::compaction::{
     CompactionPlan, CompactionQuery, Harm, MAX_INPUT_TOKENS, MIN_INPUT_TOKENS, Source, SourceKind,
     SummaryDraft, SummaryStatus, TranscriptLimits, check_summary, plan_compaction,
 };
-use self::edits::Editor;
 pub use self::edits::MADE_UP_TOKENS;
-use self::oversized::{Room, Shortener};
-use self::rules::Rules;
-use self::select::Selector;
+pub(super) use self::pinned::pinned_task;
+use self::planner::Planner;
 #[cfg(test)]
 pub(super) use self::selection::SKIPPED_MAX;
-use self::selection::{Caps, Choice, Selection, Size};
-use self::stable_prefix::{StableBounds, StableCut};
-use self::summaries::{PlannedSummary, plan_summaries};
-use self::turns::Turns;
 use self::view::View;
-use super::messages::message::{Location, MessageMeta, StoredPart, ToolLink};
-use super::messages::side::Side;
-use super::record::history::Events;
-use super::record::log::version_of_event;
+use super::messages::message::Location;
 use super::record::runs::{History, HistoryError};
 use super::{Conversation, ConversationId};
 
@@ -67,6 +63,10 @@ pub struct WindowQuery {
     /// plan has a `cut`.
     #[serde(default)]
     pub for_request: bool,
+    /// For the budget of a whole request: the tokens of its instructions and tools. `budget_tokens` is what
+    /// they leave.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reserved_tokens: Option<u64>,
 }
 
 /// Why a window cannot be planned.
@@ -81,7 +81,7 @@ pub enum PlanError {
 }
 
 /// A window. Its messages are in the order in which a model reads them.
-#[derive(Clone, PartialEq, Debug)]
+#[derive(Clone, PartialEq, Debug, Default)]
 pub struct WindowPlan {
     /// The version as of which the window is planned.
     pub version: u64,
@@ -90,8 +90,8 @@ pub struct WindowPlan {
     /// Whether the window has more than `trigger_ratio` × `token_budget` tokens, or the budget keeps
     /// something out.
     pub needs_compaction: bool,
-    /// A message that must be in the window, but does not fit the budget: the newest user message, the
-    /// leading system message, or the largest one of a round that the model has to continue. In a request
+    /// A message that must be in the window, but does not fit the budget: a pinned one, the newest user
+    /// message, the leading system message, or the largest one of a round that the model has to continue. In a request
     /// also the reply that ends the log, since the model would be asked the same again.
     pub over_budget: Option<OverBudget>,
     /// Only for requests, and for windows with signed reasoning.
@@ -103,11 +103,18 @@ pub struct WindowPlan {
     pub left_out: Vec<LeftOut>,
     /// Sorted by seq.
     pub shortened: Vec<Shortened>,
+    /// The old results that a cut has shortened to a few words, sorted by seq.
+    pub cleared: Vec<Shortened>,
+    /// The seqs of the pinned messages, sorted.
+    pub pinned: Vec<u64>,
+    pub learned: Learned,
     /// The policy's `cut_to`, for limits that are applied after planning.
     pub cut_to: Option<f64>,
+    /// Whether the policy asks for cache breakpoints in requests.
+    pub adds_breakpoints: bool,
 }
 
-/// A tool result of which a window shows only the beginning and the end.
+/// A part of which a window shows only the beginning and the end.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Shortened {
     pub seq: u64,
@@ -119,17 +126,20 @@ pub struct Shortened {
     pub whole: u32,
 }
 
-impl WindowPlan {
-    /// The shortened results in one of its messages.
-    pub fn shortened_in(&self, message: &PlannedMessage) -> &[Shortened] {
-        let from = self.shortened.partition_point(|result| result.seq < message.seq);
-        let rest = &self.shortened[from..];
-        &rest[..rest.partition_point(|result| result.seq == message.seq)]
+impl Shortened {
+    /// The parts of one message, out of a list that is sorted by seq.
+    pub fn of_message(all: &[Shortened], seq: u64) -> &[Shortened] {
+        let rest = &all[all.partition_point(|part| part.seq < seq)..];
+        &rest[..rest.partition_point(|part| part.seq == seq)]
     }
+}
 
+impl WindowPlan {
     /// See [`first_shown`]. If there is no such message, the seq after the last one.
     fn first_shown(&self, conversation: &Conversation) -> u64 {
-        let kept_apart = |seq: u64| seq == 1 && conversation.leading_system.is_some();
+        let kept_apart = |seq: u64| {
+            seq == 1 && conversation.leading_system.is_some() || self.pinned.binary_search(&seq).is_ok()
+        };
         let own = self.messages.iter().filter(|message| message.to_seq.is_none() && !kept_apart(message.seq));
         own.map(|message| message.seq).min().unwrap_or(conversation.last_seq + 1)
     }
@@ -276,10 +286,12 @@ pub enum Reason {
     /// Rewound by a client, or compacted into nothing.
     #[serde(rename = "TakenBack")]
     Rewound,
+    /// The messages are in the window, but a cut has cleared their tool results.
+    ResultsCleared,
 }
 
 impl Reason {
-    pub const ALL: [Reason; 8] = [
+    pub const ALL: [Reason; 9] = [
         Reason::OverLimit,
         Reason::OverMaxTokens,
         Reason::OverBudget,
@@ -288,6 +300,7 @@ impl Reason {
         Reason::PartsSkipped,
         Reason::ResultCompacted,
         Reason::Rewound,
+        Reason::ResultsCleared,
     ];
 
     pub fn as_str(self) -> &'static str {
@@ -300,12 +313,10 @@ impl Reason {
             Reason::PartsSkipped => "parts_skipped",
             Reason::ResultCompacted => "result_compacted",
             Reason::Rewound => "taken_back",
+            Reason::ResultsCleared => "results_cleared",
         }
     }
 }
-
-/// Most messages for which memory is reserved in advance.
-const EXPECTED_MAX: u64 = 512;
 
 /// Plans the window of a conversation. Rejects it once it has more than `messages_max` live messages, without
 /// reading further.
@@ -317,8 +328,7 @@ pub fn plan_window(
     messages_max: u64,
 ) -> Result<WindowPlan, PlanError> {
     let view = View::at(query.at_version, conversation, id, history)?;
-    let planner = Planner { view: &view, conversation, id, history, changed_by: 0 };
-    Ok(planner.window(query, messages_max, false)?.0)
+    Ok(Planner::new(&view, conversation, id, history, *query, messages_max)?.window(false)?.0)
 }
 
 /// As [`plan_window`], with what a client is told about summaries. If the caller changes the bodies of older
@@ -332,8 +342,9 @@ pub fn plan_served_window(
     changed_by: u64,
 ) -> Result<(WindowPlan, SummaryStatus), PlanError> {
     let view = View::at(query.at_version, conversation, id, history)?;
-    let planner = Planner { view: &view, conversation, id, history, changed_by };
-    let (plan, is_due) = planner.window(query, messages_max, true)?;
+    let mut planner = Planner::new(&view, conversation, id, history, *query, messages_max)?;
+    planner.changed_by = changed_by;
+    let (plan, is_due) = planner.window(true)?;
     let explained = if query.explain { &view.summaries[..] } else { &[] };
     let left_out = explained.iter().filter(|summary| !summary.is_rewound());
     let left_out = left_out.map(|summary| (summary.from_seq, summary.to_seq));
@@ -353,7 +364,7 @@ fn cut_seq(segments: &[Segment], last_seq: u64) -> u64 {
 }
 
 /// Seq of the oldest message that the current window shows itself, not by a summary. The leading system
-/// message does not count. `by_first_rules`: in the window as the first release planned it.
+/// message and pinned messages do not count. `by_first_rules`: in the window as the first release planned it.
 pub(super) fn first_shown(
     conversation: &Conversation,
     id: &ConversationId,
@@ -388,208 +399,7 @@ pub fn plan_usage(
     if !view.settings.policy.pairing() {
         return first_rules::usage(&view, conversation, id, history);
     }
-    let rules = Rules::of(&view.settings.policy);
-    let planner = Planner { view: &view, conversation, id, history, changed_by: 0 };
-    let planned = planner.plan(&rules, &WindowQuery::default(), u64::MAX)?;
+    let planner = Planner::new(&view, conversation, id, history, WindowQuery::default(), u64::MAX)?;
+    let planned = planner.plan()?;
     Ok((planned.parts.selection.taken.tokens, planned.needs_compaction))
-}
-
-/// Everything that a window is planned from.
-struct Planner<'p, 'a> {
-    view: &'p View<'a>,
-    conversation: &'p Conversation,
-    id: &'p ConversationId,
-    history: &'p dyn History,
-    /// See [`plan_served_window`].
-    changed_by: u64,
-}
-
-/// A planned window before it is put together.
-struct Planned<'p, 'a> {
-    parts: WindowParts<'p, 'a>,
-    needs_compaction: bool,
-    /// Only known for requests, and for windows with signed reasoning.
-    dropped: Option<Dropped>,
-}
-
-/// When something that was shown was last removed or changed. See [`Cut`].
-struct Dropped {
-    version: u64,
-    rebound: u64,
-}
-
-impl Planner<'_, '_> {
-    /// The window, and whether a summary is due if `tell_due` asks for that.
-    fn window(
-        &self,
-        query: &WindowQuery,
-        messages_max: u64,
-        tell_due: bool,
-    ) -> Result<(WindowPlan, bool), PlanError> {
-        let planner @ Planner { view, conversation, id, history, .. } = self;
-        let rules = Rules::of(&view.settings.policy);
-        let (mut plan, is_due) = if view.settings.policy.pairing() {
-            let planned = planner.plan(&rules, query, messages_max)?;
-            let is_due = tell_due && compaction::is_due(planner, &planned)?;
-            let Planned { parts, needs_compaction, dropped } = planned;
-            let mut plan = assemble(parts, query.explain);
-            plan.needs_compaction = needs_compaction;
-            plan.cut = dropped.map(|Dropped { version, rebound }| Cut {
-                seq: cut_seq(&plan.segments, view.last_seq),
-                version,
-                rebound,
-            });
-            (plan, is_due)
-        } else {
-            let plan = first_rules::plan(view, conversation, id, *history, query, messages_max)?;
-            // Summaries are planned by turns, whatever the policy.
-            (plan, tell_due && compaction::is_due(planner, &planner.plan(&rules, query, u64::MAX)?)?)
-        };
-        // Until here, versions were those of the record.
-        plan.version = conversation.outer(plan.version);
-        plan.cut = plan.cut.map(|cut| Cut { version: conversation.outer(cut.version), ..cut });
-        Ok((plan, is_due))
-    }
-}
-
-impl<'p, 'a> Planner<'p, 'a> {
-    fn plan(
-        &self,
-        rules: &'p Rules<'p>,
-        query: &WindowQuery,
-        messages_max: u64,
-    ) -> Result<Planned<'p, 'a>, PlanError> {
-        let Planner { view, conversation, id, history, .. } = *self;
-        let bounds = view.settings.policy.strategy().bounds();
-        let caps = Caps {
-            budget: query.budget_tokens.unwrap_or(view.settings.token_budget),
-            max_tokens: bounds.max_tokens.unwrap_or(u64::MAX),
-            limit: bounds.limit,
-            messages_max,
-        };
-        let summaries = plan_summaries(view, |meta| meta.side().is_some())?;
-        let system = self.leading_system();
-        let first_seq = 1 + u64::from(system.is_some());
-        let room = Room {
-            tokens: if view.settings.policy.shortens_results() { caps.budget } else { u64::MAX },
-            max_tokens: caps.max_tokens,
-        };
-        let room = room.minus(system.map_or(0, |meta| meta.token_count.into()));
-        let stable_cut = match view.settings.policy.cut_to() {
-            Some(share) => Some(self.stable_cut(share, caps, room, &summaries, system, query.for_request)?),
-            None => None,
-        };
-        let read_max = caps.limit.saturating_add(turns::BATCH as u64);
-        let expected = read_max.min(view.last_seq).min(EXPECTED_MAX) as usize;
-        let events = Events::new(conversation, id, history);
-        let mut turns = Turns::new(view, events, first_seq, expected);
-        let mut editor = Editor::new(rules, query.for_request);
-        let mut shortener = Shortener::default();
-        let mut selection = Selector {
-            turns: &mut turns,
-            editor: &mut editor,
-            shortener: &mut shortener,
-            room,
-            summaries: &summaries,
-            system: system.map(|meta| meta.token_count),
-            stable_cut,
-            rules,
-            selection: Selection::new(caps, summaries.len(), expected),
-        }
-        .select()?;
-        let shown = shortener.0.into_iter().rev().filter(|((position, _), _)| selection.has(*position));
-        let shortened: Vec<Shortened> = shown.map(|(_, result)| result).collect();
-        selection.forced |= !shortened.is_empty();
-        let mut parts = WindowParts { view, turns, editor, summaries, selection, system, shortened };
-        parts.editor.signed.retain(|position| parts.selection.has(*position));
-        let dropped = if query.for_request || !parts.editor.signed.is_empty() {
-            let dropped = self.unbind(&mut parts, stable_cut)?;
-            parts.selection.taken.tokens = parts.used_tokens();
-            Some(dropped)
-        } else {
-            None
-        };
-        let is_full = parts.selection.taken.tokens > caps.budget.min(view.settings.trigger_tokens());
-        Ok(Planned { needs_compaction: parts.selection.forced || is_full, parts, dropped })
-    }
-
-    /// The system message that begins the log, unless a summary replaces it.
-    fn leading_system(&self) -> Option<&'p MessageMeta> {
-        let meta = self.conversation.leading_system.as_deref()?;
-        let stands = self.view.last_seq > 0 && self.view.covering(1).is_none();
-        let uses_tools = |part: &StoredPart| part.tool != ToolLink::None;
-        let stands_alone = !meta.parts.listed().unwrap_or_default().iter().any(uses_tools);
-        (stands && stands_alone && meta.side() == Some(Side::System)).then_some(meta)
-    }
-
-    fn stable_cut(
-        &self,
-        share: f64,
-        caps: Caps,
-        round_room: Room,
-        summaries: &[PlannedSummary],
-        system: Option<&MessageMeta>,
-        for_request: bool,
-    ) -> Result<StableCut, PlanError> {
-        let first_seq = 1 + u64::from(system.is_some());
-        let pinned = summaries.iter().map(|summary| summary.tokens).sum::<u64>()
-            + system.map_or(0, |meta| u64::from(meta.token_count));
-        let tokens = caps.budget.min(caps.max_tokens);
-        let step = |whole: u64| ((1.0 - share) * whole as f64) as u64;
-        let bounds = StableBounds {
-            room: Size {
-                tokens: tokens.saturating_sub(pinned),
-                messages: caps.limit.saturating_sub(first_seq - 1),
-            },
-            step: Size { tokens: step(tokens), messages: step(caps.limit) },
-            tokens_reason: if tokens == caps.budget { Reason::OverBudget } else { Reason::OverMaxTokens },
-            for_request,
-            round_room,
-        };
-        let events = Events::new(self.conversation, self.id, self.history);
-        let mut turns = Turns::new(self.view, events, first_seq, 0);
-        let origin = summaries.last().map_or(0, |summary| summary.to_seq).max(first_seq - 1);
-        Ok(stable_prefix::cut(&mut turns, origin, &bounds)?)
-    }
-
-    /// Removes signed reasoning that is older than the last change of what is shown before it.
-    fn unbind(
-        &self,
-        parts: &mut WindowParts<'p, 'a>,
-        stable_cut: Option<StableCut>,
-    ) -> Result<Dropped, PlanError> {
-        let view = self.view;
-        let WindowParts { turns, editor, selection, .. } = parts;
-        let dropped_by =
-            selection.dropped_by(turns, editor, stable_cut).max(self.changed_by).min(view.last_seq);
-        let changed = view.last_change(self.conversation, self.id, self.history)?;
-        // These change only what comes after the reasoning of their round.
-        let within_rounds = selection.resolved_by(editor).max(selection.shortened_by.min(view.last_seq));
-        let appended = match dropped_by.max(within_rounds) {
-            0 => 0,
-            seq => version_of_event(self.conversation, self.id, self.history, seq)?,
-        };
-        let seq = dropped_by.max(changed.last_seq);
-        let rebound = editor.unbind(turns, seq, &selection.open)?;
-        Ok(Dropped { version: appended.max(changed.version), rebound })
-    }
-}
-
-impl WindowParts<'_, '_> {
-    /// Whether the summary that begins at `from_seq` does not fit the window.
-    fn is_left_out(&self, from_seq: u64) -> bool {
-        let position = self.summaries.binary_search_by_key(&from_seq, |summary| summary.from_seq);
-        position.is_ok_and(|position| self.selection.summaries[position] != Choice::In)
-    }
-
-    fn used_tokens(&self) -> u64 {
-        let system = self.system.filter(|_| self.selection.system == Choice::In);
-        let summaries = self.summaries.iter().zip(&self.selection.summaries);
-        let summaries = summaries.filter(|(_, choice)| **choice == Choice::In);
-        let lines = self.turns.lines.iter().zip(&self.selection.lines);
-        let lines = lines.filter(|(line, choice)| **choice == Choice::In && !self.editor.is_emptied(line));
-        system.map_or(0, |meta| u64::from(meta.token_count))
-            + summaries.map(|(summary, _)| summary.tokens).sum::<u64>()
-            + lines.map(|(line, _)| u64::from(line.tokens)).sum::<u64>()
-    }
 }

@@ -1,7 +1,8 @@
-//! Decides how far tool results are shortened when their round cannot fit the budget.
+//! Decides how far the parts of a round are shortened when it cannot fit the budget.
 //!
 //! Such a round would block its conversation: the model has to continue it, but cannot be shown it. So its
-//! largest results are cut to a common size. That size depends only on the round and on what must be shown
+//! largest results are cut to a common size. If that cannot be enough, the arguments of its calls are cut
+//! first, and under the `auto` policy its texts. That size depends only on the round and on what must be shown
 //! with it, so later windows show the same text and prompt caches stay valid.
 //!
 //! This only plans token counts. `formats::reduce` rewrites the bodies.
@@ -11,15 +12,17 @@ use std::collections::BTreeMap;
 use super::edits::Editor;
 use super::turns::{Round, Turns};
 use super::{PartEdit, Shortened};
-use crate::messages::kinds::{is_indivisible, is_silent, is_whole_exchange};
+use crate::messages::kinds::{
+    has_free_arguments, is_indivisible, is_silent, is_text, is_whole_exchange, needs_result,
+};
 use crate::messages::message::{StoredPart, ToolLink};
 use crate::record::runs::HistoryError;
 
 /// The results of a shortened round get one part in this many of the room. The rest is for the task, the next
 /// rounds and the next turns.
 const SHARE: u64 = 4;
-/// No result is shortened to fewer tokens. It needs them for its id, the marker and a few words.
-const RESULT_TOKENS_MIN: u32 = 64;
+/// No part is shortened to fewer tokens. It needs them for its id, the marker and a few words.
+pub(super) const PART_TOKENS_MIN: u32 = 64;
 
 /// How many tokens a round may have.
 #[derive(Clone, Copy)]
@@ -28,6 +31,8 @@ pub(super) struct Room {
     pub(super) tokens: u64,
     /// The policy's `max_tokens`, which a shortened round should fit too.
     pub(super) max_tokens: u64,
+    /// Whether texts may be shortened, including those of user messages.
+    pub(super) shortens_texts: bool,
 }
 
 impl Room {
@@ -41,49 +46,91 @@ impl Room {
     }
 
     pub(super) fn is_exceeded_by(self, round: &Round) -> bool {
-        round.size.tokens > self.tokens && !round.is_user_message
+        round.size.tokens > self.tokens && (self.shortens_texts || !round.is_user_message)
     }
 
-    /// The most tokens that each result keeps, if the rest of the round has `others`. `None` if the round
-    /// would still not fit.
-    fn cap(self, results: &[ToolResult], others: u64) -> Option<u32> {
+    /// The most tokens that each of these parts keeps, if the rest of the round has `others`. `None` if the
+    /// round would still not fit.
+    fn cap(self, parts: &[LongPart], others: u64) -> Option<u32> {
         let left = self.tokens.checked_sub(others)?;
         let target = left.min(self.tokens.min(self.max_tokens) / SHARE);
-        let total = |cap: u32| results.iter().map(|result| u64::from(result.tokens.min(cap))).sum::<u64>();
-        let (mut fits, mut exceeds) = (RESULT_TOKENS_MIN, u32::MAX);
+        let (mut fits, mut exceeds) = (PART_TOKENS_MIN, u32::MAX);
         while exceeds - fits > 1 {
             let middle = fits.midpoint(exceeds);
-            if total(middle) <= target { fits = middle } else { exceeds = middle }
+            if total(parts, middle) <= target { fits = middle } else { exceeds = middle }
         }
-        (total(fits) <= left).then_some(fits)
+        (total(parts, fits) <= left).then_some(fits)
     }
 
-    /// How many tokens shortening takes from a round that was not edited.
+    /// How many tokens shortening takes from the results of a round that was not edited.
     pub(super) fn saved_of(self, turns: &mut Turns<'_>, round: &Round) -> Result<u64, HistoryError> {
         if !self.is_exceeded_by(round) {
             return Ok(0);
         }
-        let results = results_of(turns, round, |_, _| true)?;
-        let whole: u64 = results.iter().map(|result| u64::from(result.tokens)).sum();
+        let (results, _) = self.parts_of(turns, round, |_, _| true)?;
+        let whole = total(&results, u32::MAX);
         let cap = self.cap(&results, round.size.tokens.saturating_sub(whole)).unwrap_or(u32::MAX);
-        Ok(results.iter().map(|result| u64::from(result.tokens.saturating_sub(cap))).sum())
+        Ok(whole - total(&results, cap))
+    }
+
+    /// The results in a round that may be shortened, and the other parts that may be, newest line first.
+    /// `is_shown` gets the edit of a line and the index of a part.
+    fn parts_of(
+        self,
+        turns: &mut Turns<'_>,
+        round: &Round,
+        is_shown: impl Fn(u32, usize) -> bool,
+    ) -> Result<(Vec<LongPart>, Vec<LongPart>), HistoryError> {
+        let (mut results, mut others) = (Vec::new(), Vec::new());
+        for position in round.lines.clone() {
+            let line = turns.lines[position];
+            if turns.discounts.pinned.contains(line.seq) {
+                continue;
+            }
+            let meta = turns.events.get(line.seq)?;
+            let Some(parts) = meta.parts.listed() else {
+                others.extend(
+                    self.shortens_texts.then_some(LongPart { at: (position, 0), tokens: meta.token_count }),
+                );
+                continue;
+            };
+            for (index, part) in parts.iter().enumerate() {
+                let (kind, long) =
+                    (part.kind.as_str(), LongPart { at: (position, index as u32), tokens: part.tokens });
+                if !is_shown(line.edit, index) || turns.discounts.saved(line.seq, part) > 0 {
+                    continue;
+                } else if is_result(part) {
+                    results.push(long);
+                } else if needs_result(part) && has_free_arguments(kind)
+                    || self.shortens_texts && is_text(kind)
+                {
+                    others.push(long);
+                }
+            }
+        }
+        Ok((results, others))
     }
 }
 
 /// A part that may be shortened.
-struct ToolResult {
+struct LongPart {
     /// Position of its line, and its index among the parts.
     at: (usize, u32),
     tokens: u32,
 }
 
-/// The results that were shortened, by the position of their line and their index among its parts.
+/// Tokens of these parts, if none keeps more than `cap`.
+fn total(parts: &[LongPart], cap: u32) -> u64 {
+    parts.iter().map(|part| u64::from(part.tokens.min(cap))).sum()
+}
+
+/// The parts that were shortened, by the position of their line and their index among its parts.
 #[derive(Default)]
 pub(super) struct Shortener(pub(super) BTreeMap<(usize, u32), Shortened>);
 
 impl Shortener {
-    /// Shortens the results of an edited round that exceeds `room`, if it fits then. A round may be shortened
-    /// again for a smaller room. Returns the position of the oldest line that has changed.
+    /// Shortens an edited round that exceeds `room`, if it fits then. A round may be shortened again for a
+    /// smaller room. Returns the position of the oldest line that has changed.
     pub(super) fn shorten(
         &mut self,
         turns: &mut Turns<'_>,
@@ -95,50 +142,62 @@ impl Shortener {
             let edit = editor.edits.get(edit as usize).and_then(|edited| edited.parts.get(part));
             matches!(edit, None | Some(PartEdit::Keep | PartEdit::Text))
         };
-        let results = results_of(turns, round, is_shown)?;
-        let shown: u64 = results.iter().map(|result| u64::from(self.tokens_of(result))).sum();
-        let Some(cap) = room.cap(&results, round.size.tokens.saturating_sub(shown)) else { return Ok(None) };
+        let (results, others) = room.parts_of(turns, round, is_shown)?;
         let mut oldest = None;
-        for result in &results {
-            let (position, part) = result.at;
-            let line = &mut turns.lines[position];
-            let saved = self.tokens_of(result).saturating_sub(cap).min(line.tokens);
-            if saved > 0 {
-                line.tokens -= saved;
-                round.size.tokens -= u64::from(saved);
-                self.0
-                    .insert(result.at, Shortened { seq: line.seq, part, tokens: cap, whole: result.tokens });
-                oldest = Some(position);
-            }
+        if room.cap(&results, self.besides(&results, round)).is_none() {
+            let rest = self.besides(&results, round).saturating_sub(self.shown(&others));
+            let Some(cap) = room.cap(&others, rest + total(&results, PART_TOKENS_MIN)) else {
+                return Ok(None);
+            };
+            oldest = self.cut(turns, round, &others, cap);
+        }
+        if room.is_exceeded_by(round)
+            && let Some(cap) = room.cap(&results, self.besides(&results, round))
+        {
+            oldest = oldest.max(self.cut(turns, round, &results, cap));
         }
         Ok(oldest)
     }
 
-    fn tokens_of(&self, result: &ToolResult) -> u32 {
-        self.0.get(&result.at).map_or(result.tokens, |shortened| shortened.tokens)
+    /// Cuts these parts to `cap`. Returns the position of the oldest line that has changed.
+    fn cut(
+        &mut self,
+        turns: &mut Turns<'_>,
+        round: &mut Round,
+        parts: &[LongPart],
+        cap: u32,
+    ) -> Option<usize> {
+        let mut oldest = None;
+        for long in parts {
+            let (position, part) = long.at;
+            let line = &mut turns.lines[position];
+            let saved = self.tokens_of(long).saturating_sub(cap).min(line.tokens);
+            if saved > 0 {
+                line.tokens -= saved;
+                round.size.tokens -= u64::from(saved);
+                self.0.insert(long.at, Shortened { seq: line.seq, part, tokens: cap, whole: long.tokens });
+                oldest = Some(position);
+            }
+        }
+        oldest
+    }
+
+    /// Tokens of a round without these parts.
+    fn besides(&self, parts: &[LongPart], round: &Round) -> u64 {
+        round.size.tokens.saturating_sub(self.shown(parts))
+    }
+
+    fn shown(&self, parts: &[LongPart]) -> u64 {
+        parts.iter().map(|part| u64::from(self.tokens_of(part))).sum()
+    }
+
+    fn tokens_of(&self, part: &LongPart) -> u32 {
+        self.0.get(&part.at).map_or(part.tokens, |shortened| shortened.tokens)
     }
 }
 
-/// The results in a round that may be shortened, newest line first. `is_shown` gets the edit of a line and
-/// the index of a part.
-fn results_of(
-    turns: &mut Turns<'_>,
-    round: &Round,
-    is_shown: impl Fn(u32, usize) -> bool,
-) -> Result<Vec<ToolResult>, HistoryError> {
-    let mut results = Vec::new();
-    for position in round.lines.clone() {
-        let line = turns.lines[position];
-        let parts = turns.events.get(line.seq)?.parts.listed().unwrap_or_default().iter().enumerate();
-        let found = parts.filter(|(index, part)| can_be_shortened(part) && is_shown(line.edit, *index));
-        results.extend(
-            found.map(|(index, part)| ToolResult { at: (position, index as u32), tokens: part.tokens }),
-        );
-    }
-    Ok(results)
-}
-
-fn can_be_shortened(part: &StoredPart) -> bool {
+/// Whether a part is a tool result that may be shortened.
+pub(super) fn is_result(part: &StoredPart) -> bool {
     let kind = &part.kind;
     let is_result = matches!(part.tool, ToolLink::Result(_)) || is_whole_exchange(kind);
     is_result && !is_indivisible(kind.as_str()) && !is_silent(kind)

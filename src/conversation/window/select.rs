@@ -2,8 +2,8 @@
 //!
 //! It takes, in this order, whatever fits:
 //!
-//! 1. the newest user message, and the system message that begins the log. Only the budget can keep them out,
-//!    not the policy.
+//! 1. pinned messages, the newest user message, and the system message that begins the log. Only the budget
+//!    can keep them out, not the policy.
 //! 2. the newest round: the reply, or what the model has to continue. Again, only the budget can keep it
 //!    out.
 //! 3. the summaries, newest first. One that begins the log with a system message comes before the others.
@@ -15,8 +15,8 @@
 //! calls. So if need be, the first round of the turn comes before the summaries. Other windows have no signed
 //! reasoning of finished rounds, so it would not help there.
 //!
-//! A round that cannot fit alongside the system message has its tool results shortened (`oversized`). The
-//! last round of a turn must also fit alongside its user message.
+//! A round that cannot fit alongside the system message and the pinned messages is shortened (`oversized`).
+//! The last round of a turn must also fit alongside its user message.
 //!
 //! Anything else that would not even fit into an empty window is skipped. If it is an older turn, its
 //! user message and its final reply are tried without the rounds between them. After [`SKIPPED_MAX`] the
@@ -38,12 +38,12 @@ pub(super) struct Selector<'s, 'a> {
     pub(super) turns: &'s mut Turns<'a>,
     pub(super) editor: &'s mut Editor<'a>,
     pub(super) shortener: &'s mut Shortener,
-    /// The room that the system message leaves for a round.
+    /// The room that the system message and the pinned messages leave for a round.
     pub(super) room: Room,
     pub(super) summaries: &'s [PlannedSummary],
     /// Tokens of the system message that begins the log.
     pub(super) system: Option<u32>,
-    /// Where the window is cut, if it keeps its beginning (`cut_to`).
+    /// Where the window is cut, if it keeps its beginning (`cut_to`, `auto`).
     pub(super) stable_cut: Option<StableCut>,
     pub(super) rules: &'a Rules<'a>,
     pub(super) selection: Selection,
@@ -57,6 +57,11 @@ impl Selector<'_, '_> {
     }
 
     fn choose_all(&mut self) -> Result<(), PlanError> {
+        let pinned = self.turns.discounts.pinned;
+        self.selection.take(Size { tokens: pinned.tokens, messages: 0 });
+        self.selection.over_budget = pinned.over_budget;
+        // A new pinned message takes room from everything before it.
+        self.selection.dropped_by = pinned.newest_seq;
         let Some(mut newest) = self.turns.next_round()? else {
             self.choose_system();
             self.choose_summaries();
@@ -67,9 +72,9 @@ impl Selector<'_, '_> {
         if self.stable_cut.is_none() {
             self.turns.skip_by(self.rules);
         }
-        let (finished, user_message) = self.read_turn(&newest)?;
-        if let Some(user_message) = &user_message {
-            self.shorten(&mut newest, self.room.minus(user_message.size.tokens))?;
+        let (finished, mut user_message) = self.read_turn(&newest)?;
+        if let Some(user_message) = user_message.as_mut().filter(|_| !newest.is_user_message) {
+            self.shorten_pair(&mut newest, user_message)?;
         }
         // Claude's tool rounds since the user message are one turn, and older models want back what they
         // thought in it. Newer ones reject that if anything before it has changed. Only a request can tell
@@ -107,7 +112,7 @@ impl Selector<'_, '_> {
                 self.join_first_rounds(&mut finished);
                 return Ok((finished, Some(round)));
             }
-            let is_first = round.is_first;
+            let (is_first, is_cut_off) = (round.is_first, self.is_cut_from_turn(&round));
             match self.selection.room(round.size) {
                 Fit::Never(_) => too_large += 1,
                 Fit::Enough | Fit::TooLittle(_) => read = read.plus(round.size),
@@ -116,7 +121,7 @@ impl Selector<'_, '_> {
             if is_first {
                 break;
             }
-            if !has_skipped && (self.is_beyond_caps(read) || too_large >= SKIPPED_MAX) {
+            if !has_skipped && (is_cut_off || self.is_beyond_caps(read) || too_large >= SKIPPED_MAX) {
                 has_skipped = self.turns.skip_to_first_round()?;
                 if !has_skipped {
                     break;
@@ -151,12 +156,24 @@ impl Selector<'_, '_> {
             let lines = self.turns.lines[round.lines.clone()].iter();
             let left = lines.filter(|line| !self.editor.is_emptied(line));
             round.size = left.map(Line::size).fold(Size::default(), Size::plus);
-            self.shorten(round, self.room)?;
+        }
+        self.shorten(round, self.room)
+    }
+
+    /// Shortens the last round of a turn so that it fits alongside its user message. If that cannot be
+    /// enough, shortens the user message.
+    fn shorten_pair(&mut self, last: &mut Round, user_message: &mut Round) -> Result<(), HistoryError> {
+        self.shorten(last, self.room.minus(user_message.size.tokens))?;
+        if self.room.minus(last.size.tokens).is_exceeded_by(user_message) {
+            self.shorten(user_message, self.room.minus(last.size.tokens.min(self.room.tokens / 2)))?;
+            self.shorten(last, self.room.minus(user_message.size.tokens))?;
+            self.selection.dropped_by = u64::MAX;
         }
         Ok(())
     }
 
-    /// Shortens the results of a round if it exceeds `room`.
+    /// Shortens a round if it exceeds `room`.
+    #[inline]
     fn shorten(&mut self, round: &mut Round, room: Room) -> Result<(), HistoryError> {
         if !room.is_exceeded_by(round) {
             return Ok(());
@@ -209,7 +226,7 @@ impl Selector<'_, '_> {
     fn choose_user_message(&mut self, user_message: Option<&Round>) -> bool {
         let Some(user_message) = user_message else { return true };
         let size = user_message.size;
-        let is_in = size.tokens <= self.selection.caps.budget;
+        let is_in = self.selection.taken.tokens + size.tokens <= self.selection.caps.budget;
         if is_in {
             self.selection.take(size);
             self.selection.mark(user_message, Choice::In);
@@ -377,6 +394,46 @@ impl Selector<'_, '_> {
         true
     }
 
+    /// Whether a round lies before a cut that may divide its turn.
+    fn is_cut_from_turn(&self, round: &Round) -> bool {
+        self.stable_cut
+            .is_some_and(|cut| cut.divides_turns && self.turns.lines[round.lines.end - 1].seq < cut.seq)
+    }
+
+    /// Ends the window with the turn that the cut divides: its user message, and the rounds after the cut.
+    /// `before` is the round before those.
+    fn choose_divided(&mut self, rounds: &[Round], before: Round) -> Result<(), HistoryError> {
+        self.is_before_stable_cut(&before);
+        let (Some(newest), Some(oldest)) = (rounds.first(), rounds.last()) else { return Ok(()) };
+        let mut user_message = match before {
+            _ if before.is_user_message => Some(before),
+            _ if before.is_first => None,
+            _ => self.turns.find_user_message()?,
+        };
+        if let Some(user_message) = &mut user_message {
+            self.edit(user_message, false, false)?;
+            let line = self.turns.lines[user_message.lines.start];
+            let first = self.turns.first_round_after(&line)?;
+            if first.is_signed
+                && first.last_seq < self.turns.lines[oldest.lines.start].seq
+                && !self.has_signed(oldest)
+            {
+                // While the turn was open, requests had its first round too.
+                self.drop_after(newest);
+            }
+        }
+        let all = || rounds.iter().chain(&user_message);
+        let size = all().map(|round| round.size).fold(Size::default(), Size::plus);
+        match self.selection.room(size) {
+            Fit::Enough => {
+                self.selection.take(size);
+                all().for_each(|round| self.selection.mark(round, Choice::In));
+            }
+            Fit::TooLittle(reason) | Fit::Never(reason) => self.end(reason, size, newest),
+        }
+        Ok(())
+    }
+
     /// Ends the window before something that does not fit. `newest` is its newest round.
     fn end(&mut self, reason: Reason, beyond: Size, newest: &Round) {
         self.selection.leave(reason);
@@ -402,6 +459,9 @@ impl Selector<'_, '_> {
             turn.clear();
             let (mut size, mut is_whole) = (Size::default(), true);
             while let Some(mut round) = self.turns.next_round()? {
+                if self.is_cut_from_turn(&round) {
+                    return Ok(self.choose_divided(&turn, round)?);
+                }
                 self.edit(&mut round, false, false)?;
                 size = size.plus(round.size);
                 let begins = round.begins_turn();

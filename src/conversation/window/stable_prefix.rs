@@ -16,7 +16,7 @@
 //! ```
 //!
 //! Cut points count tokens as they were appended. What is cut from oversized tool results makes room for
-//! more.
+//! more. Pinned messages have room of their own, and do not count.
 
 use super::Reason;
 use super::oversized::Room;
@@ -24,8 +24,8 @@ use super::selection::Size;
 use super::turns::{Line, Round, Turns};
 use super::view::View;
 use crate::record::history::Events;
-use crate::record::outline::STRETCH_RUNS;
-use crate::record::runs::{EVENT_RUN, HistoryError};
+use crate::record::outline::Outline;
+use crate::record::runs::HistoryError;
 
 /// Where a window is cut, and why.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -35,6 +35,8 @@ pub(super) struct StableCut {
     /// The message whose arrival moved the cut here. 0 if nothing was cut.
     pub(super) moved_by: u64,
     pub(super) reason: Option<Reason>,
+    /// Whether an older turn that the cut divides keeps its user message and its later rounds.
+    pub(super) divides_turns: bool,
 }
 
 /// The bounds of a window with a stable prefix.
@@ -71,7 +73,8 @@ pub(super) fn cut(
     let Some(mut round) = turns.next_round()? else { return Ok(StableCut::default()) };
     let (view, newest) = (turns.view, turns.lines[0].seq);
     let total = Size {
-        tokens: standing_tokens(view, &mut turns.events, origin + 1, newest)?,
+        tokens: standing_tokens(view, &mut turns.events, origin + 1, newest)?
+            .saturating_sub(turns.discounts.pinned.stored_tokens(origin + 1..=newest)),
         messages: view.standing_between(origin + 1, newest),
     };
     let cut_points = CutPoints { view, total, bounds: *bounds, origin };
@@ -193,20 +196,13 @@ fn standing_tokens(
 
 /// Tokens of the messages from `from` to `to`, as counted when they were appended.
 fn tokens_between(events: &mut Events<'_>, from: u64, to: u64) -> Result<u64, HistoryError> {
-    let (mut tokens, mut seq) = (0, from);
-    'next: while seq <= to {
-        for runs in [STRETCH_RUNS, 1] {
-            let last = seq + runs * EVENT_RUN - 1;
-            if (seq - 1).is_multiple_of(runs * EVENT_RUN) && last <= to && last <= events.sealed_seq() {
-                tokens += events.outline(seq, runs)?.tokens;
-                seq = last + 1;
-                continue 'next;
-            }
-        }
-        tokens += u64::from(events.get(seq)?.token_count);
-        seq += 1;
-    }
-    Ok(tokens)
+    let (mut in_runs, mut others) = (0, 0);
+    let add_run = |outline: &Outline| {
+        in_runs += outline.tokens;
+        true
+    };
+    events.walk(from..=to, add_run, |_, meta| others += u64::from(meta.token_count))?;
+    Ok(in_runs + others)
 }
 
 /// The cut points of a log, both those in tokens and those in messages.
@@ -252,7 +248,12 @@ impl CutPoints<'_> {
         });
         let sooner = by_tokens.into_iter().chain(by_messages).min_by_key(|(seq, _)| *seq);
         let (moved_by, reason) = sooner.unzip();
-        StableCut { seq: first.seq, moved_by: moved_by.unwrap_or(0).max(first.seq), reason }
+        StableCut {
+            seq: first.seq,
+            moved_by: moved_by.unwrap_or(0).max(first.seq),
+            reason,
+            divides_turns: false,
+        }
     }
 }
 

@@ -19,6 +19,7 @@
 
 use std::ops::Range;
 
+use super::discounts::Discounts;
 use super::regular::Regular;
 use super::rules::Rules;
 use super::selection::Size;
@@ -46,12 +47,14 @@ pub(super) struct Line {
     pub(super) tool_use: ToolUse,
     /// Number of summaries after this line. Lines with the same number have no summary between them.
     pub(super) stretch: u32,
-    /// Tokens of all messages from this one to the newest, as counted when they were appended.
+    /// Tokens of all messages from this one to the newest, before their edits.
     pub(super) read_tokens: u64,
     /// Tokens after its edit.
     pub(super) tokens: u32,
     /// Position of its edit. [`Line::WHOLE`] if it is not edited.
     pub(super) edit: u32,
+    /// See [`Hints`](crate::Hints).
+    pub(super) billed_tokens: u32,
 }
 
 impl Line {
@@ -66,7 +69,7 @@ impl Line {
     }
 
     /// `None` if a model is not shown anything of the message.
-    fn of(seq: u64, meta: &MessageMeta, position: &ReadPosition) -> Option<Line> {
+    fn of(seq: u64, meta: &MessageMeta, tokens: u32, position: &ReadPosition) -> Option<Line> {
         Some(Line {
             seq,
             location: meta.location,
@@ -76,8 +79,9 @@ impl Line {
             tool_use: meta.tool_use(),
             stretch: position.stretch,
             read_tokens: position.read_tokens,
-            tokens: meta.token_count,
+            tokens,
             edit: Line::WHOLE,
+            billed_tokens: meta.hints.billed_tokens,
         })
     }
 }
@@ -105,8 +109,8 @@ impl Round {
 
 /// What is known of the first round of a turn before it is read.
 pub(super) struct FirstRound {
-    last_seq: u64,
-    /// As counted when its messages were appended.
+    pub(super) last_seq: u64,
+    /// Before its edits.
     pub(super) size: Size,
     /// Whether it has signed reasoning.
     pub(super) is_signed: bool,
@@ -122,13 +126,14 @@ struct ReadPosition {
     live_since: u64,
     /// Number of summaries after `next_seq`.
     stretch: u32,
-    /// Tokens of all messages after `next_seq`, as counted when they were appended.
+    /// Tokens of all messages after `next_seq`, before their edits.
     read_tokens: u64,
 }
 
 pub(super) struct Turns<'a> {
     pub(super) view: &'a View<'a>,
     pub(super) events: Events<'a>,
+    pub(super) discounts: Discounts<'a>,
     /// All lines that were read, the newest first. So their seqs fall.
     pub(super) lines: Vec<Line>,
     /// The lowest seq that may be read.
@@ -143,13 +148,20 @@ pub(super) struct Turns<'a> {
 }
 
 impl<'a> Turns<'a> {
-    pub(super) fn new(view: &'a View<'a>, events: Events<'a>, first_seq: u64, expected: usize) -> Turns<'a> {
+    pub(super) fn new(
+        view: &'a View<'a>,
+        events: Events<'a>,
+        discounts: Discounts<'a>,
+        first_seq: u64,
+        expected: usize,
+    ) -> Turns<'a> {
         let (next_seq, crossed_summary) = view.next_live(view.last_seq);
         let live_since = if next_seq > 0 { view.live_since(next_seq) } else { 1 };
         let lines = Vec::with_capacity(expected);
         Turns {
             view,
             events,
+            discounts,
             lines,
             first_seq,
             position: ReadPosition {
@@ -316,7 +328,7 @@ impl<'a> Turns<'a> {
         let (mut seq, mut size, mut before) = (user_message.seq, first.size, None);
         while let Some(newer) = self.view.next_newer(seq) {
             let meta = self.events.get(newer)?;
-            size = size.plus(Size { tokens: meta.token_count.into(), messages: 1 });
+            size = size.plus(Size { tokens: self.discounts.tokens(newer, meta).into(), messages: 1 });
             seq = newer;
             let Some(side) = meta.side() else { continue };
             let is_plain = meta.tool_use() == ToolUse::None;
@@ -436,8 +448,9 @@ impl<'a> Turns<'a> {
         let oldest = position.live_since.max(self.first_seq);
         let metas = self.events.run_up_to(position.next_seq)?;
         for meta in metas.iter().rev().take(most) {
-            position.read_tokens += u64::from(meta.token_count);
-            if let Some(line) = Line::of(position.next_seq, meta, &position) {
+            let tokens = self.discounts.tokens(position.next_seq, meta);
+            position.read_tokens += u64::from(tokens);
+            if let Some(line) = Line::of(position.next_seq, meta, tokens, &position) {
                 self.lines.push(line);
             }
             position.next_seq -= 1;
@@ -474,7 +487,7 @@ impl<'a> Turns<'a> {
                 continue;
             }
             let outline = self.events.outline(next - events + 1, runs)?;
-            if can_skip(&outline) {
+            if can_skip(&outline) && !outline.has_pinned {
                 self.position.read_tokens += outline.tokens;
                 return Ok(Some(next - events));
             }

@@ -43,12 +43,16 @@ impl<'a> View<'a> {
                 current: conversation.version(),
             }),
             Some(requested) if requested < current => Ok(View::past(requested, conversation, id, history)?),
-            _ => Ok(View {
-                version: current,
-                last_seq: conversation.last_seq,
-                settings: conversation.settings.clone(),
-                summaries: Cow::Borrowed(&conversation.summaries),
-            }),
+            _ => Ok(View::current(conversation)),
+        }
+    }
+
+    pub(super) fn current(conversation: &'a Conversation) -> View<'a> {
+        View {
+            version: conversation.version,
+            last_seq: conversation.last_seq,
+            settings: conversation.settings.clone(),
+            summaries: Cow::Borrowed(&conversation.summaries),
         }
     }
 
@@ -155,6 +159,19 @@ impl<'a> View<'a> {
             next = range.to_seq + 1;
         }
         (next <= self.last_seq).then_some(next)
+    }
+
+    /// Number of messages that are neither rewound nor summarised.
+    pub(super) fn live_count(&self) -> u64 {
+        self.last_seq - self.summaries.iter().map(|range| range.to_seq + 1 - range.from_seq).sum::<u64>()
+    }
+
+    /// The seq of the `n`th of these messages.
+    pub(super) fn nth_live(&self, n: u64) -> u64 {
+        let passed = |seq, range: &Summary| {
+            seq + u64::from(range.from_seq <= seq) * (range.to_seq + 1 - range.from_seq)
+        };
+        self.summaries.iter().fold(n, passed)
     }
 
     /// The ranges that were rewound, by position.

@@ -22,11 +22,12 @@ use self::sent::Sent;
 use super::Format;
 use super::date::is_date;
 use super::event_id::event_id;
+use super::hints::is_pinned;
 use super::json::{self, string};
 use super::shape::{self, Shape};
 use super::stored::{EMPTY_METADATA, NO_METADATA, NULL_METADATA, SentAs, Stored, text_alone};
 use super::tokens::Bill;
-use fastpaca_conversation::{EventId, PartFacts};
+use fastpaca_conversation::{EventId, Hints, PartFacts};
 
 /// Extra fields that hold a model's text. The names are JSON, with their quotes.
 const EXTRA_TEXT_FIELDS: [&str; 3] = [r#""refusal""#, r#""reasoning_content""#, r#""reasoning""#];
@@ -196,6 +197,11 @@ impl<'a> Message<'a> {
             let is_shown = EXTRA_TEXT_FIELDS.contains(&name.trim_ascii_end());
             if is_shown { string(value.trim_ascii_start()) } else { None }
         })
+    }
+
+    /// The same as [`hints_of`](crate::hints::hints_of) its body.
+    pub fn hints(&self) -> Hints {
+        Hints { billed_tokens: self.billed_tokens(), is_pinned: is_pinned(self.metadata) }
     }
 
     /// The input tokens of the request that produced this reply, by its [`Bill`]. 0 if it has none.

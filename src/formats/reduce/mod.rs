@@ -1,7 +1,7 @@
 //! Makes a stored message smaller for a window. The log keeps the original.
 //!
 //! - [`without_media`] replaces inline images and files with placeholders.
-//! - [`with_shortened`] cuts the middle out of tool results.
+//! - [`with_shortened`] cuts the middle out of tool results, arguments and texts.
 //!
 //! The result is again a stored message, with as many parts, in the shape of the same provider. Everything
 //! else in it stays byte for byte.

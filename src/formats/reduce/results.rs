@@ -1,4 +1,4 @@
-//! Shortens tool results to their beginning and end, with a marker that says how much is missing.
+//! Shortens tool results, arguments and texts to their beginning and end, with a marker that says how much is missing.
 //!
 //! The size is proportional to the token counts: the estimator that counted the message is not known here.
 //! If one string makes up most of a result, only that string is cut, and the structure stays. Otherwise the
@@ -8,21 +8,31 @@ use std::borrow::Cow;
 
 use super::media::part_without_media;
 use super::{DEPTH_MAX, Patch};
-use crate::fields::literal;
+use crate::fields::{is_object, literal};
 use crate::json::{fields_of, get_field, items, string};
 use crate::stored::kind;
 use fastpaca_conversation::Shortened;
 
 /// Tokens of a shortened result that are not its text: the id of the call, and the marker.
 const OVERHEAD_TOKENS: u32 = 40;
-/// Fields that wrap a result.
-const ENVELOPES: [&str; 4] = ["toolResult", "functionResponse", "function_response", "toolInvocation"];
+/// Fields that wrap a result or a call.
+const ENVELOPES: [&str; 9] = [
+    "toolResult",
+    "functionResponse",
+    "function_response",
+    "toolInvocation",
+    "toolUse",
+    "functionCall",
+    "function_call",
+    "function",
+    "custom",
+];
 /// Fields that hold the output of a tool.
 const OUTPUTS: [&str; 7] = ["content", "payload", "output", "result", "response", "errorText", "text"];
-/// Fields that hold the arguments, in a part that has both a call and its result.
-const INPUTS: [&str; 2] = ["input", "args"];
+/// Fields that hold the arguments of a call.
+const INPUTS: [&str; 4] = ["input", "args", "arguments", "parameters"];
 
-/// A stored message with these of its results shortened.
+/// A stored message with these of its parts shortened.
 pub fn with_shortened(body: &str, results: &[Shortened]) -> String {
     let mut patch = Patch::new(body);
     for (part, index) in items(get_field(body, "parts").unwrap_or_default()).zip(0..) {
@@ -49,13 +59,24 @@ fn shortened(part: &str, result: &Shortened) -> String {
     let mut patch = Patch::new(part);
     if let Some(input) = input {
         let own = input.len().min(bytes - output.map_or(0, str::len).min(bytes / 2));
-        shorten(&mut patch, input, own, |text| format!(r#"{{"input":{text}}}"#));
+        shorten_input(&mut patch, input, own);
         bytes -= own;
     }
     if let Some(output) = output {
         shorten(&mut patch, output, bytes, |text| as_output(&kind(part), output, text));
     }
     patch.apply()
+}
+
+/// Shortens arguments so that they are still an object, also where a string holds their JSON.
+fn shorten_input<'a>(patch: &mut Patch<'a>, input: &'a str, bytes: usize) {
+    let wrap = |text: &str| format!(r#"{{"input":{text}}}"#);
+    let Some(decoded) = string(input).filter(|text| input.len() > bytes && is_object(text)) else {
+        return shorten(patch, input, bytes, wrap);
+    };
+    let mut inner = Patch::new(decoded.trim_ascii());
+    shorten(&mut inner, decoded.trim_ascii(), bytes * decoded.len() / input.len(), wrap);
+    patch.replace(input, literal(&inner.apply()));
 }
 
 /// Shortens a value to about `bytes`. `wrap` makes a replacement for it from a JSON string.

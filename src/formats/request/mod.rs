@@ -20,6 +20,7 @@
 
 pub(super) mod arrange;
 pub(super) mod block;
+mod breakpoints;
 pub(super) mod media;
 pub(super) mod note;
 pub(super) mod out;
@@ -35,6 +36,7 @@ use std::str::Utf8Error;
 
 use arrange::{Arranged, Arranger, Said, Turn};
 use block::{Block, MessagePart, Served};
+use breakpoints::Breakpoints;
 pub use note::{Change, Note};
 use out::Out;
 use read::{Message, Reader, Speaker};
@@ -94,6 +96,7 @@ pub struct Request<'a> {
     arranged: Arranged<'a>,
     rebound: u64,
     dependencies: Dependencies,
+    breakpoints: Breakpoints,
 }
 
 impl Request<'_> {
@@ -109,9 +112,18 @@ impl Request<'_> {
         let mut json = Out::appending_to(mem::take(out));
         write::write(&mut json, self.target, &self.messages, &self.arranged);
         json.replace_lone_surrogates(start);
-        let starts = json.take_starts();
+        let mut starts = json.take_starts();
         *out = json.finish();
+        self.breakpoints.add(self.target.format, out, start, &mut starts);
         self.boundaries(starts, out)
+    }
+
+    /// Has cache breakpoints added, if the format has them and the messages bring none.
+    pub fn add_breakpoints(&mut self) {
+        if matches!(self.target.format, Format::Anthropic | Format::Bedrock | Format::AiSdk) {
+            let own = self.dependencies.own_breakpoints;
+            self.breakpoints = Breakpoints { in_system: !own.in_system, in_messages: !own.in_messages };
+        }
     }
 }
 
@@ -200,7 +212,8 @@ fn make<'a>(
         Some(_) => {}
     }
     let (notes, dependencies) = notes.finish();
-    Ok(Request { notes, displaced_by, target, messages, arranged, rebound: window.rebound, dependencies })
+    let (rebound, breakpoints) = (window.rebound, Breakpoints::default());
+    Ok(Request { notes, displaced_by, target, messages, arranged, rebound, dependencies, breakpoints })
 }
 
 /// Whether the provider accepts a request that ends with this turn of the assistant. All providers do if the

@@ -22,6 +22,7 @@ fn message(text: &str) -> NewMessage {
         token_count: 7,
         role: RoleKind::Other,
         parts: vec![part],
+        hints: Default::default(),
     }
 }
 

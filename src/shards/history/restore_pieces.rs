@@ -9,9 +9,10 @@ use xxhash_rust::xxh3::Xxh3;
 
 use super::version::{StoredKind, StoredMessage, StoredSummary, StoredVersion};
 use crate::conversation::{
-    ChangeKind, EventId, NewMessage, PartFacts, PartKind, PartMeta, Restore, RestoreEnd, RestoredKeys,
+    ChangeKind, EventId, Hints, NewMessage, PartFacts, PartKind, PartMeta, Restore, RestoreEnd, RestoredKeys,
     RestoredSummary, RestoredVersion, RoleKind, ToolLinks, ToolRef, inspect_part,
 };
+use crate::formats::hints::hints_of;
 
 /// About how many bytes one piece has, unless a single version is larger. With keys and metadata, its
 /// encoding must fit into the smallest segment that a journal can have (1 MiB).
@@ -209,6 +210,7 @@ pub(in crate::shards) fn new_message(message: StoredMessage) -> Result<NewMessag
         role: RoleKind::of(&body.role),
         parts: parts.collect(),
         token_count: message.token_count,
+        hints: str::from_utf8(&message.body).map_or(Hints::NONE, hints_of),
         body: message.body,
     })
 }

@@ -1,4 +1,4 @@
-//! Reduces the messages of a planned window: shortens oversized tool results, and replaces the oldest media
+//! Reduces the messages of a planned window: shortens oversized parts, and replaces the oldest media
 //! with placeholders until the window fits its size limit.
 //!
 //! Bodies are read one at a time and only their reduced form is kept. So memory is bounded by what the window
@@ -91,14 +91,13 @@ impl Reduced {
     ) -> Result<Reduced, ReadError> {
         let mut reduced = Reduced::default();
         for message in &plan.messages {
-            let results = plan.shortened_in(message);
+            let results = Shortened::of_message(&plan.shortened, message.seq);
             if results.is_empty() {
                 continue;
             }
             reduced.keep(message, read(reader, message).await?, results).await?;
             for Shortened { whole, tokens, .. } in results {
-                let text =
-                    format!("a tool result of {whole} tokens is shortened to {tokens} to fit the budget");
+                let text = format!("a part of {whole} tokens is shortened to {tokens} to fit the budget");
                 reduced.notes.push(WindowNote { seq: message.seq, text });
             }
         }
@@ -140,7 +139,7 @@ impl Reduced {
                 oldest += 1;
                 let Some((body, files)) = read_without_media(reader, cache, message).await? else { continue };
                 bytes -= self.bytes(message);
-                self.keep(message, body, plan.shortened_in(message)).await?;
+                self.keep(message, body, Shortened::of_message(&plan.shortened, message.seq)).await?;
                 bytes += self.bytes(message);
                 self.displaced_by = newest.seq;
                 let what = if files == 1 { "a file is".to_owned() } else { format!("{files} files are") };

@@ -6,13 +6,14 @@ use std::sync::Arc;
 use super::reduced::{PlaceholderCache, Reduced, SizeLimits};
 use super::sections::{fingerprint, leave_gaps};
 use crate::conversation::{
-    self, Conversation, ConversationId, Edit, History, PlanError, SummaryStatus, WindowPlan, WindowQuery,
-    plan_served_window, plan_usage,
+    self, Conversation, ConversationId, Edit, History, Learned, PlanError, Shortened, SummaryStatus,
+    WindowPlan, WindowQuery, plan_served_window, plan_usage,
 };
+use crate::formats::reduce::with_shortened;
 use crate::formats::request::Section;
 use crate::shards::blocking::run_blocking;
 use crate::shards::bodies::BodyReader;
-use crate::shards::{ReadError, Usage, Window, WindowMessage, WindowRead};
+use crate::shards::{Forecast, ReadError, Usage, Window, WindowMessage, WindowRead};
 use crate::store::{GroupStore, UnlockedRead};
 
 /// Upper bound of what one entry of a window takes besides its body, both between nodes and in JSON. An entry
@@ -24,6 +25,8 @@ pub(super) const WINDOW_FRAME_BYTES: u64 = 256;
 const REQUEST_BYTES_MAX: u64 = 20_000_000;
 /// The most sealed runs to read on the thread of a request. This many take well under a millisecond.
 const RUNS_READ_MAX: usize = 8;
+/// Most messages that a [`Forecast`] has counted again. An older bill is only used for its surplus.
+const RECOUNTED_MESSAGES: usize = 32;
 
 /// Returns the window, unless it takes more than `bytes_max` in a response between nodes even without media.
 pub(super) async fn window(
@@ -52,7 +55,21 @@ pub(super) async fn window(
         };
         plan = again.0;
     }
-    fetch(bodies, plan, summaries, reduced, sections, bytes_max).await.map(Some)
+    let forecast = query.reserved_tokens.map(|_| forecast(&plan));
+    let is_recounted =
+        |section: &Arc<Section>| forecast.is_some_and(|of| section.last_seq >= of.recount_from);
+    let sections = &sections[..sections.partition_point(|section| !is_recounted(section))];
+    Ok(Some(Window { forecast, ..fetch(bodies, plan, summaries, reduced, sections, bytes_max).await? }))
+}
+
+fn forecast(plan: &WindowPlan) -> Forecast {
+    let newest = plan.messages.len().saturating_sub(RECOUNTED_MESSAGES);
+    let recount_from = plan.messages.get(newest).map_or(0, |message| message.seq);
+    let bill = plan.learned.bill.filter(|(seq, _)| *seq >= recount_from);
+    Forecast {
+        learned: Learned { bill, ..plan.learned },
+        recount_from: bill.map_or(recount_from, |(seq, _)| seq),
+    }
 }
 
 /// Plans the window from records alone. See [`plan_served_window`] for `changed_by`.
@@ -103,6 +120,10 @@ async fn fetch(
     let mut messages = Vec::with_capacity(plan.messages.len());
     for message in plan.messages {
         let Some(body) = reduced.body(&message).cloned().or_else(|| stored.next()) else { break };
+        let body = match Shortened::of_message(&plan.cleared, message.seq) {
+            [] => body,
+            cleared => with_shortened(&String::from_utf8_lossy(&body), cleared).into(),
+        };
         let body = match message.edit {
             Edit::Whole => body,
             Edit::Parts { parts, calls: of } => {
@@ -130,6 +151,8 @@ async fn fetch(
         over_budget: plan.over_budget,
         cut: plan.cut,
         cut_to: plan.cut_to,
+        adds_breakpoints: plan.adds_breakpoints,
+        forecast: None,
         segments: plan.segments,
         messages,
         left_out: plan.left_out,

@@ -8,7 +8,7 @@ use crate::conversation::{
     Action, BeginReply, CHUNK_PAGE_BYTES, ChangeReply, ChunkWrite, Chunks, Command, ConversationId, EndReply,
     Guard, IfReplying, Outcome, ReplyId, ReplyInfo, ReplyStep, Rules,
 };
-use crate::peer::KNOWS_TREES;
+use crate::peer::{KNOWS_AUTO, KNOWS_TREES};
 use crate::shards::routing::placement::group_of;
 use crate::shards::{ReadError, Shards, WriteError};
 
@@ -112,7 +112,13 @@ impl Shards {
             // The reply must end, even if some node could not read why.
             *note = None;
         }
-        let command = Command::new(id.clone(), now_ms(), Action::ChangeReply(Box::new(change))).encode();
+        let mut action = Action::ChangeReply(Box::new(change));
+        self.fit_hints(&mut action);
+        if action.asks_for_protocol_11() && self.require_protocol(KNOWS_AUTO).await.is_err() {
+            // It must also end if some node could not pin its messages.
+            action.drop_hints();
+        }
+        let command = Command::new(id.clone(), now_ms(), action).encode();
         replied(self.replicate(group_of(id), command).await?)
     }
 

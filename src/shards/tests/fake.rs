@@ -41,7 +41,13 @@ pub(super) fn put() -> Action {
 pub(super) fn say(text: &str) -> Action {
     let part = PartMeta { kind: PartKind::TEXT, tokens: 3, marker_tokens: 0, tool: ToolRef::None };
     let body = format!(r#""role":"user","parts":[{{"type":"text","text":"{text}"}}],"metadata":{{}}"#);
-    let message = NewMessage { body: body.into(), token_count: 7, role: RoleKind::User, parts: vec![part] };
+    let message = NewMessage {
+        body: body.into(),
+        token_count: 7,
+        role: RoleKind::User,
+        parts: vec![part],
+        hints: Default::default(),
+    };
     Action::Append { messages: vec![message], idempotency: None, if_version: None }
 }
 

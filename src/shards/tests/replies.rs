@@ -22,7 +22,13 @@ impl Assembler for Counting {
     fn assemble(&self, reply: &ClosedReply) -> Finished {
         assert_ne!(reply.chunks, ["panic"]);
         let (body, token_count) = (reply.chunks.concat().into(), reply.chunks.len() as u32);
-        let message = NewMessage { body, token_count, role: RoleKind::Other, parts: Vec::new() };
+        let message = NewMessage {
+            body,
+            token_count,
+            role: RoleKind::Other,
+            parts: Vec::new(),
+            hints: Default::default(),
+        };
         Finished {
             status: reply.status,
             events: Write { messages: vec![message], ..Write::default() },

@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::conversation::{CompactionQuery, Cut, LeftOut, OverBudget, Segment, Status, WindowQuery};
+use crate::conversation::{CompactionQuery, Cut, Learned, LeftOut, OverBudget, Segment, Status, WindowQuery};
 use crate::formats::request::{Gap, Section};
 use crate::formats::search::{Snippet, TermSet};
 use crate::formats::view::View;
@@ -65,6 +65,12 @@ pub struct Window {
     pub cut: Option<Cut>,
     /// The policy's `cut_to` at this version.
     pub cut_to: Option<f64>,
+    /// Whether the policy asks for cache breakpoints.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub adds_breakpoints: bool,
+    /// Only for the budget of a whole request.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub forecast: Option<Forecast>,
     pub segments: Vec<Segment>,
     pub messages: Vec<WindowMessage>,
     /// Only if the query asked for an explanation.
@@ -81,6 +87,15 @@ pub struct Window {
     /// One for each of `messages`, to make new sections from. Empty if another node planned the window.
     #[serde(skip)]
     pub(in crate::shards) fingerprints: Vec<Option<u64>>,
+}
+
+/// What the billed input of a window's request is estimated from.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub struct Forecast {
+    pub learned: Learned,
+    /// The messages from this seq on are to be counted again, so no gap hides them. If there is a bill, they
+    /// begin with its reply.
+    pub recount_from: u64,
 }
 
 /// Says how a message was reduced to fit the window.

@@ -8,6 +8,7 @@
 //! - `null` for an optional field means that it is absent. Only for the end of a conversation it means
 //!   never.
 
+mod call;
 mod compact;
 mod replies;
 mod sync;
@@ -23,6 +24,7 @@ use serde_json::Value;
 use serde_json::value::RawValue;
 use sha2::{Digest, Sha256};
 
+pub(crate) use self::call::ModelCall;
 pub(crate) use self::compact::{Compact, CompactOptions};
 use self::replies::if_replying;
 pub(crate) use self::replies::{Begin, End, IF_REPLYING, chunk_too_large, chunks};
@@ -558,9 +560,21 @@ fn any_date_ms(raw: &RawValue) -> Option<u64> {
     date_ms(raw).or_else(|| Some(date(raw.get())?.as_millisecond().max(0).unsigned_abs()))
 }
 
-/// A policy is stored as it is received, and every node must read it alike. So its names are corrected here.
+/// A policy is stored as it is received, and every node must read it alike. So its names are corrected here,
+/// and the name of a strategy becomes an object.
 fn policy_in_snake_case(json: &str) -> Bytes {
-    let names = ["max_tokens", "skip_kinds", "cut_to", "trigger_ratio", "oversized_results"];
+    if json.starts_with('"') {
+        return format!(r#"{{"strategy":{json}}}"#).into();
+    }
+    let names = [
+        "max_tokens",
+        "skip_kinds",
+        "cut_to",
+        "trigger_ratio",
+        "oversized_results",
+        "pin_task",
+        "cache_breakpoints",
+    ];
     let corrected = || {
         let mut policy: Value = serde_json::from_str(json).ok()?;
         let in_config = policy.get_mut("config").is_some_and(|config| in_snake_case(config, &names));

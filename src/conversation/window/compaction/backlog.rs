@@ -98,7 +98,7 @@ pub(super) struct Backlog {
 
 impl Backlog {
     /// With `any_gain`, it ends with the first turn before which a summary gains something.
-    pub(super) fn read(compactor: &Compactor<'_, '_, '_>, any_gain: bool) -> Result<Backlog, HistoryError> {
+    pub(super) fn read(compactor: &Compactor<'_>, any_gain: bool) -> Result<Backlog, HistoryError> {
         let planner = compactor.planner;
         let (view, limits) = (planner.view, compactor.limits);
         let mut events = Events::new(planner.conversation, planner.id, planner.history);
@@ -139,7 +139,7 @@ impl Backlog {
     }
 
     /// Whether a step can be taken without reading beyond the last entry, which is this boundary.
-    fn has_step(&self, compactor: &Compactor<'_, '_, '_>, boundary: Boundary) -> bool {
+    fn has_step(&self, compactor: &Compactor<'_>, boundary: Boundary) -> bool {
         let (last, limits) = (self.entries.len() - 1, compactor.limits);
         if boundary == Boundary::Turn {
             return compactor.gains(self.of(0, last), true);

@@ -9,7 +9,6 @@ use crate::messages::kinds::{is_reasoning, is_silent};
 use crate::messages::message::NewMessage;
 use crate::messages::part::PartKind;
 use crate::record::runs::{History, Summary};
-use crate::window::rules::Rules;
 use crate::window::view::View;
 use crate::window::{PlanError, Planner, Segment, WindowQuery, plan_window};
 use crate::{CompactRange, Conversation, ConversationId};
@@ -81,9 +80,8 @@ pub fn check_summary(
     }
     let segment = Segment::Summary { from_seq: old.from_seq, to_seq: old.to_seq };
     let query = WindowQuery::default();
-    let planner = Planner { view: &view, conversation, id, history, changed_by: 0 };
-    let rules = Rules::of(&view.settings.policy);
-    let by_turns = planner.plan(&rules, &query, u64::MAX)?.parts;
+    let planner = Planner::new(&view, conversation, id, history, query, u64::MAX)?;
+    let by_turns = planner.plan()?.parts;
     // With `"pairing": "off"`, the window that clients see is not the one that plans are made from.
     let is_left_out = by_turns.is_left_out(old.from_seq)
         || !plan_window(conversation, id, history, &query, u64::MAX)?.segments.contains(&segment);

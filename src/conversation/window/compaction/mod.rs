@@ -19,9 +19,9 @@ use serde::{Deserialize, Serialize};
 
 use self::backlog::{Backlog, Boundary, End, Totals};
 pub use self::check::{Harm, SummaryDraft, check_summary};
-use super::rules::Rules;
+use super::planner::{Planned, Planner};
 use super::view::View;
-use super::{PlanError, Planned, Planner, WindowQuery};
+use super::{PlanError, WindowQuery};
 use crate::messages::message::Location;
 use crate::record::runs::{History, HistoryError};
 use crate::{Conversation, ConversationId, Status};
@@ -46,6 +46,9 @@ pub struct CompactionQuery {
     pub keep_tokens: Option<u64>,
     /// Most tokens of the transcript. By default the budget.
     pub input_tokens: Option<u64>,
+    /// As for a window.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reserved_tokens: Option<u64>,
 }
 
 /// The next summary to write.
@@ -104,17 +107,17 @@ pub fn plan_compaction(
     query: &CompactionQuery,
 ) -> Result<Option<CompactionPlan>, PlanError> {
     let view = View::at(None, conversation, id, history)?;
-    let planner = Planner { view: &view, conversation, id, history, changed_by: 0 };
-    let rules = Rules::of(&view.settings.policy);
-    let window = WindowQuery { budget_tokens: query.budget_tokens, ..WindowQuery::default() };
-    let window = planner.plan(&rules, &window, u64::MAX)?;
+    let CompactionQuery { budget_tokens, reserved_tokens, .. } = *query;
+    let window = WindowQuery { budget_tokens, reserved_tokens, ..WindowQuery::default() };
+    let planner = Planner::new(&view, conversation, id, history, window, u64::MAX)?;
+    let window = planner.plan()?;
     let Some(compactor) = Compactor::new(&planner, &window, query) else { return Ok(None) };
     let backlog = Backlog::read(&compactor, false)?;
     Ok(compactor.step(&backlog).map(|step| compactor.plan(&backlog, &step)))
 }
 
 /// Whether a plan with the default sizes has a step. Reads only until that is certain.
-pub(super) fn is_due(planner: &Planner<'_, '_>, window: &Planned<'_, '_>) -> Result<bool, HistoryError> {
+pub(super) fn is_due(planner: &Planner<'_>, window: &Planned<'_>) -> Result<bool, HistoryError> {
     let Some(compactor) = Compactor::new(planner, window, &CompactionQuery::default()) else {
         return Ok(false);
     };
@@ -127,12 +130,12 @@ pub(super) fn is_due(planner: &Planner<'_, '_>, window: &Planned<'_, '_>) -> Res
 }
 
 /// The sizes of a step, for a window that calls for a summary.
-struct Compactor<'c, 'p, 'a> {
-    planner: &'c Planner<'p, 'a>,
-    window: &'c Planned<'p, 'a>,
+struct Compactor<'c> {
+    planner: &'c Planner<'c>,
+    window: &'c Planned<'c>,
     /// Whether the window has lost messages or summaries. Then even a small step is worth a model call.
     is_losing: bool,
-    /// Tokens that the system message leaves for the rest of a window.
+    /// Tokens that the system message and pinned messages leave for the rest of a window.
     room: u64,
     /// Tokens that a summary should have.
     summary_tokens: u64,
@@ -149,13 +152,9 @@ struct Step {
     summary_tokens: u64,
 }
 
-impl<'c, 'p, 'a> Compactor<'c, 'p, 'a> {
+impl<'c> Compactor<'c> {
     /// `None` if the window needs no summary, or has no room for one.
-    fn new(
-        planner: &'c Planner<'p, 'a>,
-        window: &'c Planned<'p, 'a>,
-        query: &CompactionQuery,
-    ) -> Option<Self> {
+    fn new(planner: &'c Planner<'c>, window: &'c Planned<'c>, query: &CompactionQuery) -> Option<Self> {
         let selection = &window.parts.selection;
         let is_losing = selection.forced || selection.is_over_limit;
         let conversation = planner.conversation;
@@ -165,7 +164,7 @@ impl<'c, 'p, 'a> Compactor<'c, 'p, 'a> {
             return None;
         }
         let whole = selection.caps.tokens();
-        let room = whole.saturating_sub(window.parts.system.map_or(0, |meta| meta.token_count.into()));
+        let room = whole.saturating_sub(planner.pinned_tokens());
         if room < whole / 3 || room < 3 * SUMMARY_TOKENS_MIN {
             return None;
         }

@@ -50,11 +50,11 @@ pub(super) fn assemble(
             version: view.version,
             rebound: u64::MAX,
         }),
-        shortened: Vec::new(),
         cut_to: view.settings.policy.cut_to(),
         segments: out.segments,
         messages: out.messages,
         left_out: merged(left_out),
+        ..WindowPlan::default()
     })
 }
 

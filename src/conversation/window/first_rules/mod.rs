@@ -78,7 +78,8 @@ impl<'a> Planned<'a> {
         // If the policy wants more than the budget, the window needs compaction, and is selected again within
         // the budget.
         let wanted = Selection::make(&mut candidates, &summaries, unbudgeted, budget)?;
-        let needs_compaction = wanted.tokens > budget.min(view.settings.trigger_tokens());
+        let needs_compaction =
+            wanted.tokens > budget.min(view.settings.trigger_tokens(view.settings.token_budget));
         let selection = if wanted.tokens <= budget {
             wanted
         } else {

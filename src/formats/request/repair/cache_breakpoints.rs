@@ -5,6 +5,7 @@
 
 use super::super::arrange::{Arranged, Said, Turn};
 use super::super::block::{Block, MessagePart, Output, ToolResult};
+use super::super::breakpoints::Breakpoints;
 use super::super::note::{Change, Notes};
 use super::super::read::Message;
 use crate::Format;
@@ -21,7 +22,9 @@ pub(super) fn drop_old<'a>(
     notes: &mut Notes<'a>,
 ) {
     let Some((name, in_messages)) = format.provider().cache_breakpoints else { return };
-    for (turns, most) in [(&mut arranged.system, IN_SYSTEM), (&mut arranged.turns, in_messages)] {
+    let mut own = Breakpoints::default();
+    let system = (&mut arranged.system, IN_SYSTEM, &mut own.in_system);
+    for (turns, most, has_own) in [system, (&mut arranged.turns, in_messages, &mut own.in_messages)] {
         let mut breakpoints = Vec::new();
         let has_breakpoint = |piece: &MessagePart<'_>| {
             let may_have_one =
@@ -41,6 +44,7 @@ pub(super) fn drop_old<'a>(
                     .extend(pieces.iter_mut().filter(|piece| has_breakpoint(piece)).map(|piece| (at, piece)));
             }
         }
+        *has_own = !breakpoints.is_empty();
         for (at, _) in &breakpoints {
             notes.dependencies.add_limited(messages[*at].seq);
         }
@@ -59,4 +63,5 @@ pub(super) fn drop_old<'a>(
             }
         }
     }
+    notes.dependencies.own_breakpoints = own;
 }

@@ -136,7 +136,13 @@ impl Generations {
 
     fn message(&self) -> NewMessage {
         let body = r#""role":"user","parts":[],"metadata":{}"#.into();
-        NewMessage { body, token_count: self.generation, role: RoleKind::User, parts: Vec::new() }
+        NewMessage {
+            body,
+            token_count: self.generation,
+            role: RoleKind::User,
+            parts: Vec::new(),
+            hints: Default::default(),
+        }
     }
 
     fn append(&mut self, count: usize, key: Option<u8>) -> Outcome {

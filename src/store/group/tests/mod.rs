@@ -71,8 +71,13 @@ fn new_messages_are_cached_only_where_they_are_read() {
 #[test]
 fn appends_are_counted_as_memory_now_and_then() {
     let part = PartMeta { kind: PartKind::TEXT, tokens: 1, marker_tokens: 0, tool: ToolRef::None };
-    let message =
-        NewMessage { body: "said".into(), token_count: 1, role: RoleKind::User, parts: vec![part; 2] };
+    let message = NewMessage {
+        body: "said".into(),
+        token_count: 1,
+        role: RoleKind::User,
+        parts: vec![part; 2],
+        hints: Default::default(),
+    };
     let append = |messages| Action::Append { messages, idempotency: None, if_version: None };
     let write = |messages| Action::Write(Box::new(Write { messages, ..Write::default() }));
     for say in [&append as &dyn Fn(Vec<NewMessage>) -> Action, &write] {
@@ -139,6 +144,7 @@ fn what_is_cached_of_a_message_changes_when_it_is_redacted() {
             marker_tokens: 0,
             tool: ToolRef::None,
         }],
+        hints: Default::default(),
     };
     let append = |body| Action::Append {
         messages: vec![said("image"); EVENT_RUN as usize],
@@ -175,7 +181,13 @@ fn a_rejected_write_may_bring_back_redacted_content() {
     let mut fixture = Fixture::new(0);
     fixture.put(0);
     fixture.append_with_id(0, 7);
-    let message = NewMessage { body: "said".into(), token_count: 1, role: RoleKind::User, parts: Vec::new() };
+    let message = NewMessage {
+        body: "said".into(),
+        token_count: 1,
+        role: RoleKind::User,
+        parts: Vec::new(),
+        hints: Default::default(),
+    };
     fixture.command("c0", Action::Redact { seq: 1, stand_in: message.clone(), at_version: None });
     fixture.command("c0", Action::Tombstone);
     let event_ids = vec![Some(EventId { id: 7, content: 1 }), None];
@@ -191,7 +203,13 @@ fn a_write_that_changes_nothing_may_bring_back_redacted_content() {
     let mut fixture = Fixture::new(0);
     fixture.put(0);
     fixture.append_with_id(0, 7);
-    let message = NewMessage { body: "said".into(), token_count: 1, role: RoleKind::User, parts: Vec::new() };
+    let message = NewMessage {
+        body: "said".into(),
+        token_count: 1,
+        role: RoleKind::User,
+        parts: Vec::new(),
+        hints: Default::default(),
+    };
     let request = |content, key| {
         let event_ids = vec![Some(EventId { id: 7, content: 1 }), Some(EventId { id: 8, content })];
         let idempotency = Some(Idempotency { key: [key; 16], body: [key; 16] });

@@ -1,0 +1,83 @@
+//! The budget of a whole request: what the instructions, tools and output leave for the window, and an
+//! estimate of what the provider will bill.
+
+use crate::api::body_parser::Counter;
+use crate::api::error::ApiError;
+use crate::api::scope::Scope;
+use crate::api::transport::body::Received;
+use crate::api::wire::request::ModelCall;
+use crate::formats::Format;
+use crate::shards::{Forecast, Window, WindowMessage};
+use crate::tokens::{Bill, Estimator};
+
+/// One part in this many of the context stays free, for the error of the newest messages' counts.
+const MARGIN_SHARE: u64 = 20;
+/// Unless the caller says otherwise, the output gets a quarter of the context, and at most this.
+const OUTPUT_TOKENS_DEFAULT_MAX: u64 = 4_096;
+/// Most bytes of messages that are counted again, on the thread of the request.
+const RECOUNTED_BYTES_MAX: usize = 64 << 10;
+
+/// How the context of a model is divided.
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) struct WholeRequest {
+    pub estimator: Estimator,
+    pub is_claude: bool,
+    /// Tokens of the instructions, tools and output schema.
+    pub reserved_tokens: u64,
+    /// Tokens that are left for the window.
+    pub budget_tokens: u64,
+}
+
+impl WholeRequest {
+    /// Reads and counts the call in a `body`. `budget` is the context if it states none.
+    pub(crate) async fn read(
+        scope: &Scope,
+        body: &Received,
+        format: Option<Format>,
+        budget: u64,
+    ) -> Result<WholeRequest, ApiError> {
+        scope.app.shards.check_knows_auto()?;
+        let read = move |bytes: &[u8], counter: &Counter<'_>| {
+            let of_node = counter.may_count(bytes.len())?;
+            let call = ModelCall::parse(bytes)?;
+            let estimator = call.estimator.unwrap_or(of_node);
+            let reserved_tokens = estimator.preamble(&call.preamble, format);
+            let context = call.context_tokens.unwrap_or(budget);
+            let output = call.output_tokens.unwrap_or((context / 4).min(OUTPUT_TOKENS_DEFAULT_MAX));
+            let margin = context / MARGIN_SHARE;
+            let budget_tokens =
+                [output, reserved_tokens, margin].into_iter().fold(context, u64::saturating_sub);
+            if budget_tokens == 0 {
+                let message = format!(
+                    "A context of {context} tokens leaves no room for messages: the output takes {output}, \
+                     instructions and tools take {reserved_tokens}, and {margin} stay free"
+                );
+                return Err(ApiError::InvalidRequest(message).into());
+            }
+            Ok(WholeRequest { estimator, is_claude: call.is_claude, reserved_tokens, budget_tokens })
+        };
+        scope.app.body_parser.parse(body, read).await
+    }
+
+    /// Estimates the input tokens that the provider will bill for a request with this window.
+    pub(crate) fn input_tokens(&self, window: &Window, format: Option<Format>) -> u64 {
+        let Some(Forecast { learned, recount_from }) = window.forecast else {
+            return self.reserved_tokens + window.used_tokens;
+        };
+        let newest =
+            &window.messages[window.messages.partition_point(|message| message.seq < recount_from)..];
+        let bodies: Vec<&str> =
+            newest.iter().filter_map(|message| str::from_utf8(&message.body).ok()).collect();
+        let stored = |message: &WindowMessage| u64::from(message.token_count);
+        let stored: u64 = newest.iter().map(stored).sum();
+        let is_small = bodies.iter().map(|body| body.len()).sum::<usize>() <= RECOUNTED_BYTES_MAX;
+        let counted =
+            if is_small { self.estimator.recount(&bodies, learned.bill.is_some(), format) } else { stored };
+        let Some((_, billed)) = learned.bill else {
+            return self.reserved_tokens + learned.surplus + window.used_tokens - stored + counted;
+        };
+        let reserved_then = bodies.iter().find_map(|body| Bill::of(body)?.reserved_tokens);
+        (u64::from(billed) + self.reserved_tokens + counted)
+            .saturating_sub(reserved_then.unwrap_or(self.reserved_tokens))
+    }
+}

@@ -1,0 +1,350 @@
+//! Finds the cut of the `auto` policy.
+//!
+//! No cut is stored, and every replica must find the same one. So this replays how the window grew, round by
+//! round. When a round makes it overflow, it is cut: the newest round stays, and older ones stay within a
+//! share of the room that is left. The newer ones among them stay whole, and the others have their tool
+//! results cleared. Until the next overflow, each window begins with the one before it.
+//!
+//! ```text
+//! before a cut   task  call RESULT  reply   user  call RESULT  call RESULT  call RESULT  call RESULT
+//! after it       task                       user               call result  call RESULT  call RESULT
+//! ```
+//!
+//! **Bills.** The replay knows what the window was before each reply. If the provider billed more than that,
+//! the *surplus* counts towards the round before the reply, such as the user message with a file. So it leaves
+//! the window with that round. A lower bill takes surplus back, but never lowers the stored counts. The first
+//! bill's surplus is the *base*: it stands for what every request has, and never leaves. Bills only cause
+//! cuts, so a wrong one cannot block a conversation.
+//!
+//! **Checkpoints.** After a fixed number of messages, a log that exceeds the budget is cut whether or not its
+//! window is full. The replay begins at the last such cut, so its cost does not depend on the log's length.
+
+use std::ops::Range;
+
+use serde::{Deserialize, Serialize};
+
+use super::Reason;
+use super::discounts::saved_by_clearing;
+use super::edits::Editor;
+use super::oversized::{Room, Shortener};
+use super::pinned::FirstBill;
+use super::selection::Size;
+use super::stable_prefix::StableCut;
+use super::turns::{Round, Turns};
+use crate::record::runs::HistoryError;
+
+/// Checkpoints are a message apart for every this many tokens of the budget, within these bounds. So they are
+/// rarer than other cuts, unless the messages are very short.
+const TOKENS_PER_CHECKPOINT_MESSAGE: u64 = 64;
+const CHECKPOINT_MESSAGES: Range<u64> = 256..32_768;
+/// Of what a cut keeps, at most this share has its results whole.
+const WHOLE_SHARE: f64 = 2.0 / 3.0;
+
+/// What the provider's bills say about a window.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct Learned {
+    /// Tokens that its request has beyond the counts of its messages and what is reserved.
+    pub surplus: u64,
+    /// The seq at which the newest billed reply begins, and its bill. `None` if the window before that reply
+    /// has changed since.
+    pub bill: Option<(u64, u32)>,
+}
+
+/// The bounds of the replay.
+pub(super) struct AutoBounds {
+    /// Tokens of the whole window.
+    pub(super) budget: u64,
+    /// Tokens of the system message and the pinned messages.
+    pub(super) pinned: u64,
+    /// Requests before this seq had fewer pinned messages.
+    pub(super) newest_pinned: u64,
+    pub(super) summaries: u64,
+    /// Tokens of the instructions and tools, which are billed but are not part of the window.
+    pub(super) reserved: u64,
+    pub(super) cut_to: f64,
+    pub(super) reason: Reason,
+    /// Larger rounds are shortened.
+    pub(super) round_room: Room,
+    pub(super) first_bill: Option<FirstBill>,
+    /// Bills up to this seq are for windows that a summary or other change has replaced.
+    pub(super) stale_upto: u64,
+}
+
+#[derive(Default)]
+pub(super) struct AutoCut {
+    pub(super) cut: StableCut,
+    pub(super) cleared_before: u64,
+    pub(super) learned: Learned,
+    /// The part of the budget that the base takes.
+    pub(super) base: u64,
+    /// The reply whose bill last changed the base. 0 if none did.
+    pub(super) base_changed_by: u64,
+    /// The part of the budget that the base and all other surplus take.
+    pub(super) in_budget: u64,
+}
+
+/// A round or a user message, as the replay needs it.
+struct Step {
+    lines: Range<usize>,
+    /// Its tokens as they are shown, including its surplus.
+    tokens: u64,
+    surplus: u64,
+    /// Position of the user message of its turn, which stays as long as any round of the turn does.
+    user_message: Option<usize>,
+    is_user_message: bool,
+    is_first: bool,
+}
+
+/// The window so far, by the positions of its steps.
+#[derive(Default)]
+struct Window {
+    first: usize,
+    /// Steps before this one have their results cleared.
+    first_whole: usize,
+    /// Tokens of its steps, and of the user message before the first one.
+    tokens: u64,
+    /// The step that caused the last cut.
+    cut_by: Option<usize>,
+    /// The steps with a surplus, oldest first.
+    with_surplus: Vec<usize>,
+    base: u64,
+    base_changed_by: u64,
+    bill: Option<(u64, u32)>,
+    /// Whether the last bill had a surplus that exceeds all room.
+    was_excessive: bool,
+}
+
+struct Replay<'r, 'a> {
+    turns: &'r mut Turns<'a>,
+    bounds: &'r AutoBounds,
+    /// Oldest first.
+    steps: Vec<Step>,
+    window: Window,
+    /// The message whose arrival made the checkpoint. 0 if there is none.
+    checkpoint_seq: u64,
+}
+
+/// The cut of the window that ends with the newest message. Nothing may have been read from `turns` before.
+pub(super) fn cut(
+    turns: &mut Turns<'_>,
+    editor: &Editor<'_>,
+    bounds: &AutoBounds,
+) -> Result<AutoCut, HistoryError> {
+    let mut replay =
+        Replay { turns, bounds, steps: Vec::new(), window: Window::default(), checkpoint_seq: 0 };
+    let checkpoint = replay.read(editor)?;
+    for at in checkpoint.unwrap_or(0)..replay.steps.len() {
+        let is_checkpoint = checkpoint == Some(at);
+        replay.learn(at, is_checkpoint);
+        replay.window.tokens += replay.steps[at].tokens;
+        if is_checkpoint || replay.window.tokens > replay.room() {
+            replay.cut_at(at)?;
+        }
+    }
+    Ok(replay.finish())
+}
+
+impl Replay<'_, '_> {
+    /// Reads the steps since the last checkpoint, and a budget's worth before it. Returns the position of
+    /// the checkpoint, or `None` if that was the whole log.
+    fn read(&mut self, editor: &Editor<'_>) -> Result<Option<usize>, HistoryError> {
+        let (view, budget) = (self.turns.view, self.bounds.budget);
+        let apart = (budget / TOKENS_PER_CHECKPOINT_MESSAGE)
+            .clamp(CHECKPOINT_MESSAGES.start, CHECKPOINT_MESSAGES.end);
+        let apart = apart.next_power_of_two();
+        let checkpoint_seq = view.nth_live(view.live_count() / apart * apart);
+        // Steps after the checkpoint, and the tokens and messages before it.
+        let (mut after, mut tokens, mut messages) = (0, 0, 0);
+        while let Some(round) = self.turns.next_round()? {
+            let (is_after, begins_turn) =
+                (self.first_seq(&round.lines) > checkpoint_seq, round.begins_turn());
+            let size = self.push(round, editor)?;
+            if is_after {
+                after += 1;
+                continue;
+            }
+            // The checkpoint's own round may still grow, which must not change what is read.
+            if self.steps.len() > after + 1 {
+                (tokens, messages) = (tokens + size.tokens, messages + size.messages);
+            }
+            if tokens > budget || messages > 4 * apart {
+                self.checkpoint_seq = checkpoint_seq;
+                if !begins_turn && let Some(user_message) = self.turns.find_user_message()? {
+                    self.push(user_message, editor)?;
+                    self.window.first = 1;
+                }
+                break;
+            }
+        }
+        self.steps.reverse();
+        let mut user_message = None;
+        for (at, step) in self.steps.iter_mut().enumerate() {
+            step.user_message = user_message.filter(|_| !step.is_user_message && !step.is_first);
+            user_message = if step.is_user_message { Some(at) } else { step.user_message };
+        }
+        Ok((self.checkpoint_seq > 0).then(|| self.steps.len() - after - 1))
+    }
+
+    fn push(&mut self, mut round: Round, editor: &Editor<'_>) -> Result<Size, HistoryError> {
+        if self.bounds.round_room.is_exceeded_by(&round) {
+            Shortener::default().shorten(self.turns, editor, &mut round, self.bounds.round_room)?;
+        }
+        let Round { lines, size, is_user_message, is_first, .. } = round;
+        self.steps.push(Step {
+            lines,
+            tokens: size.tokens,
+            surplus: 0,
+            user_message: None,
+            is_user_message,
+            is_first,
+        });
+        Ok(size)
+    }
+
+    fn first_seq(&self, lines: &Range<usize>) -> u64 {
+        self.turns.lines[lines.end - 1].seq
+    }
+
+    /// Tokens that the steps of a window may have.
+    fn room(&self) -> u64 {
+        self.room_with_base() - self.base_in_budget()
+    }
+
+    fn room_with_base(&self) -> u64 {
+        self.bounds.budget.saturating_sub(self.bounds.pinned + self.bounds.summaries)
+    }
+
+    /// No cut could make room for a larger base. The budget cannot have been meant to cover it.
+    fn base_in_budget(&self) -> u64 {
+        if self.window.base < self.room_with_base() { self.window.base } else { 0 }
+    }
+
+    /// Compares the bill of the reply at this position with the window before it.
+    fn learn(&mut self, at: usize, is_checkpoint: bool) {
+        let (bounds, lines) = (self.bounds, &self.turns.lines[self.steps[at].lines.clone()]);
+        if let Some(first) = bounds.first_bill
+            && self.window.base_changed_by == 0
+            && first.seq <= lines[0].seq
+        {
+            self.window.base = first.beyond_messages.saturating_sub(bounds.reserved);
+            self.window.base_changed_by = first.seq;
+        }
+        let Some(billed) = lines.iter().rfind(|line| line.billed_tokens > 0) else { return };
+        let (seq, billed) = (lines[lines.len() - 1].seq, billed.billed_tokens);
+        if seq <= bounds.stale_upto {
+            return;
+        }
+        // The bill includes the base, so it cannot be larger than what the bill leaves for it.
+        let beyond_pinned =
+            u64::from(billed).saturating_sub(bounds.reserved + bounds.pinned + bounds.summaries);
+        if beyond_pinned < self.window.base && seq > bounds.newest_pinned {
+            (self.window.base, self.window.base_changed_by) = (beyond_pinned, seq);
+        }
+        if is_checkpoint || at == 0 {
+            return;
+        }
+        let (in_steps, expected) = (beyond_pinned.saturating_sub(self.window.base), self.window.tokens);
+        let is_excessive = in_steps.saturating_sub(expected) > self.room();
+        if is_excessive && self.window.was_excessive {
+            // One file may be that large. If every reply says so, its usage is not that of one request.
+            self.window.bill = None;
+            return self.take_back(u64::MAX);
+        }
+        (self.window.bill, self.window.was_excessive) = (Some((seq, billed)), is_excessive);
+        if in_steps <= expected {
+            return self.take_back(expected - in_steps);
+        }
+        let (before, surplus) = (&mut self.steps[at - 1], in_steps - expected);
+        before.surplus += surplus;
+        before.tokens += surplus;
+        self.window.tokens += surplus;
+        self.window.with_surplus.push(at - 1);
+    }
+
+    /// Removes up to this much surplus from the window, the newest first.
+    fn take_back(&mut self, mut tokens: u64) {
+        while tokens > 0
+            && let Some(&at) = self.window.with_surplus.last()
+        {
+            let step = &mut self.steps[at];
+            let taken = step.surplus.min(tokens);
+            (step.surplus, step.tokens, tokens) = (step.surplus - taken, step.tokens - taken, tokens - taken);
+            self.window.tokens -= taken;
+            if step.surplus == 0 {
+                self.window.with_surplus.pop();
+            }
+        }
+    }
+
+    /// Cuts the window that ends with the step at this position.
+    fn cut_at(&mut self, newest: usize) -> Result<(), HistoryError> {
+        let user_tokens =
+            |steps: &[Step], at: usize| steps[at].user_message.map_or(0, |user| steps[user].tokens);
+        let required = self.steps[newest].tokens + user_tokens(&self.steps, newest);
+        let older = self.room().saturating_sub(required) as f64 * self.bounds.cut_to;
+        let (most, most_whole) = (required + older as u64, required + (older * WHOLE_SHARE) as u64);
+        let (mut first, mut first_whole, mut tokens) = (newest, newest, self.steps[newest].tokens);
+        for at in (self.window.first..newest).rev() {
+            let with = |step_tokens: u64, steps: &[Step]| tokens + step_tokens + user_tokens(steps, at);
+            if at >= self.window.first_whole {
+                if first_whole == at + 1 && with(self.steps[at].tokens, &self.steps) <= most_whole {
+                    first_whole = at;
+                } else {
+                    self.clear(at)?;
+                }
+            }
+            if with(self.steps[at].tokens, &self.steps) > most {
+                break;
+            }
+            (first, tokens) = (at, tokens + self.steps[at].tokens);
+        }
+        let (steps, user_message) = (&self.steps, self.steps[first].user_message);
+        let window = &mut self.window;
+        window
+            .with_surplus
+            .retain(|at| (*at >= first || Some(*at) == user_message) && steps[*at].surplus > 0);
+        (window.first, window.first_whole) = (first, first_whole);
+        (window.tokens, window.cut_by) = (tokens + user_tokens(steps, first), Some(newest));
+        Ok(())
+    }
+
+    /// Clears the results of a step. Its surplus goes with them.
+    fn clear(&mut self, at: usize) -> Result<(), HistoryError> {
+        let (mut tokens, mut saved) = (0, 0);
+        for position in self.steps[at].lines.clone() {
+            let line = self.turns.lines[position];
+            if line.is_listed && !self.turns.discounts.pinned.contains(line.seq) {
+                let meta = self.turns.events.get(line.seq)?;
+                let of_line = saved_by_clearing(meta);
+                saved += u64::from(of_line);
+                tokens += u64::from(meta.token_count.saturating_sub(of_line));
+            } else {
+                tokens += u64::from(line.tokens);
+            }
+        }
+        if saved > 0 {
+            (self.steps[at].tokens, self.steps[at].surplus) = (tokens, 0);
+        }
+        Ok(())
+    }
+
+    fn finish(self) -> AutoCut {
+        let Window { first, first_whole, cut_by, base, base_changed_by, bill, .. } = self.window;
+        let seq_of = |at: usize| self.first_seq(&self.steps[at].lines);
+        let cut = cut_by.map_or_else(StableCut::default, |newest| StableCut {
+            seq: seq_of(first),
+            moved_by: self.turns.lines[self.steps[newest].lines.start].seq.max(self.checkpoint_seq),
+            reason: Some(self.bounds.reason),
+            divides_turns: true,
+        });
+        let surplus: u64 = self.window.with_surplus.iter().map(|at| self.steps[*at].surplus).sum();
+        AutoCut {
+            cut,
+            cleared_before: cut_by.map_or(0, |_| seq_of(first_whole)),
+            learned: Learned { surplus: base + surplus, bill },
+            base: self.base_in_budget(),
+            base_changed_by,
+            in_budget: self.base_in_budget() + surplus,
+        }
+    }
+}

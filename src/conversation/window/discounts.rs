@@ -1,0 +1,53 @@
+//! The messages that cost a selection less than their stored counts: pinned ones, which are paid for already,
+//! and those whose tool results a cut has cleared.
+
+use super::Shortened;
+use super::oversized::{PART_TOKENS_MIN, is_result};
+use super::pinned::Pinned;
+use crate::messages::message::{MessageMeta, StoredPart};
+
+#[derive(Clone, Copy)]
+pub(super) struct Discounts<'a> {
+    pub(super) pinned: &'a Pinned,
+    /// Before this seq, large results keep only their first and last words.
+    pub(super) cleared_before: u64,
+}
+
+impl Discounts<'_> {
+    #[inline]
+    pub(super) fn tokens(&self, seq: u64, meta: &MessageMeta) -> u32 {
+        if self.pinned.contains(seq) {
+            0
+        } else if seq < self.cleared_before {
+            meta.token_count.saturating_sub(saved_by_clearing(meta))
+        } else {
+            meta.token_count
+        }
+    }
+
+    /// What is cleared from a part of the message at `seq`.
+    pub(super) fn saved(&self, seq: u64, part: &StoredPart) -> u32 {
+        if seq < self.cleared_before && !self.pinned.contains(seq) { saved_of(part) } else { 0 }
+    }
+
+    /// The cleared results of the message at `seq`.
+    pub(super) fn cleared(&self, seq: u64, meta: &MessageMeta) -> impl Iterator<Item = Shortened> {
+        let parts = (0..).zip(meta.parts.listed().unwrap_or_default());
+        let cleared = parts.filter(move |(_, stored)| self.saved(seq, stored) > 0);
+        cleared.map(move |(part, stored)| Shortened {
+            seq,
+            part,
+            tokens: PART_TOKENS_MIN,
+            whole: stored.tokens,
+        })
+    }
+}
+
+pub(super) fn saved_by_clearing(meta: &MessageMeta) -> u32 {
+    meta.parts.listed().unwrap_or_default().iter().map(saved_of).fold(0, u32::saturating_add)
+}
+
+/// A small result stays whole, since clearing it would save too little.
+fn saved_of(part: &StoredPart) -> u32 {
+    if part.tokens > 2 * PART_TOKENS_MIN && is_result(part) { part.tokens - PART_TOKENS_MIN } else { 0 }
+}

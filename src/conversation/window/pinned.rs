@@ -1,0 +1,218 @@
+//! Finds the pinned messages: those that were appended as such, and under the `auto` policy the task.
+//!
+//! Their tokens are taken from the budget before anything else. So where the selection meets one, it costs
+//! nothing. Where the selection leaves one out, the window shows it alone at its position, or after the
+//! summary that covers it.
+
+use std::borrow::Cow;
+use std::ops::RangeInclusive;
+
+use super::edits::{MADE_UP_TOKENS, has_result_within};
+use super::view::View;
+use super::{CallPosition, Edit, OverBudget, PartEdit, PlanError, PlannedMessage};
+use crate::messages::kinds::{is_reasoning, is_silent, is_whole_exchange, needs_result};
+use crate::messages::message::{MessageMeta, RoleKind, ToolLink};
+use crate::messages::side::Side;
+use crate::record::history::{Changes, Events};
+use crate::record::rewound::RewoundSet;
+use crate::record::runs::{History, HistoryError};
+use crate::{Conversation, ConversationId};
+
+/// How many messages at the beginning of a log are searched for its task and its first bill.
+const OPENING_MESSAGES_MAX: usize = 16;
+/// The task is pinned only if it leaves this many tokens. So it cannot block its conversation.
+const ROOM_AFTER_TASK_MIN: u64 = 128;
+
+/// How a log begins.
+#[derive(Default)]
+pub(super) struct Opening {
+    /// The first user message, and those that directly follow it.
+    task: Vec<u64>,
+    pub(super) first_bill: Option<FirstBill>,
+}
+
+#[derive(Clone, Copy)]
+pub(super) struct FirstBill {
+    pub(super) seq: u64,
+    /// What was billed beyond the counts of the messages before that reply.
+    pub(super) beyond_messages: u64,
+}
+
+/// The pinned messages of a window.
+#[derive(Default)]
+pub(super) struct Pinned {
+    /// By seq, as they are shown alone.
+    pub(super) messages: Vec<PlannedMessage>,
+    /// The stored count of each.
+    stored: Vec<u32>,
+    pub(super) tokens: u64,
+    /// The newest one that was appended as pinned. 0 if there is none.
+    pub(super) newest_seq: u64,
+    /// Set if they do not fit the budget. The window then treats none as pinned.
+    pub(super) over_budget: Option<OverBudget>,
+}
+
+/// Reads the events that stand at a version, including those that a summary covers.
+pub(super) struct Standing<'a> {
+    events: Events<'a>,
+    rewound: Cow<'a, RewoundSet>,
+    last_seq: u64,
+}
+
+impl<'a> Standing<'a> {
+    pub(super) fn of(
+        view: &View<'_>,
+        conversation: &'a Conversation,
+        id: &'a ConversationId,
+        history: &'a dyn History,
+    ) -> Result<Standing<'a>, HistoryError> {
+        let rewound = if view.version == conversation.version {
+            Cow::Borrowed(conversation.rewound(id, history)?)
+        } else {
+            Cow::Owned(RewoundSet::as_of(view.version, &Changes::new(conversation, id, history))?)
+        };
+        Ok(Standing { events: Events::new(conversation, id, history), rewound, last_seq: view.last_seq })
+    }
+
+    pub(super) fn opening(&mut self) -> Result<Opening, HistoryError> {
+        let (mut opening, mut seq) = (Opening::default(), 0);
+        // Tokens before the current message, and before the assistant's current output.
+        let (mut tokens, mut before_reply) = (0, 0);
+        let (mut has_user_spoken, mut is_task_complete) = (false, false);
+        for _ in 0..OPENING_MESSAGES_MAX {
+            seq = self.rewound.at_or_after(seq + 1);
+            if seq > self.last_seq || is_task_complete && opening.first_bill.is_some() {
+                break;
+            }
+            let meta = self.events.get(seq)?;
+            // By role, so that no later message becomes the task if this one is redacted.
+            has_user_spoken |= meta.role == RoleKind::User;
+            is_task_complete |= has_user_spoken && meta.role == RoleKind::Other;
+            if !is_task_complete && meta.side() == Some(Side::User) {
+                opening.task.push(seq);
+            }
+            if meta.hints.billed_tokens > 0 && opening.first_bill.is_none() {
+                let beyond_messages = u64::from(meta.hints.billed_tokens).saturating_sub(before_reply);
+                opening.first_bill = Some(FirstBill { seq, beyond_messages });
+            }
+            tokens += u64::from(meta.token_count);
+            if meta.side() != Some(Side::Assistant) {
+                before_reply = tokens;
+            }
+        }
+        Ok(opening)
+    }
+
+    /// The seqs of the messages that were appended as pinned, from `first_seq` on.
+    pub(super) fn pinned(&mut self, first_seq: u64, messages_max: u64) -> Result<Vec<u64>, PlanError> {
+        let (mut seqs, rewound) = (Vec::new(), &self.rewound);
+        let add = |seq, meta: &MessageMeta| {
+            if meta.hints.is_pinned && !rewound.contains(seq) {
+                seqs.push(seq);
+            }
+        };
+        self.events.walk(first_seq..=self.last_seq, |outline| !outline.has_pinned, add)?;
+        if seqs.len() as u64 > messages_max {
+            return Err(PlanError::TooManyMessages { max: messages_max });
+        }
+        Ok(seqs)
+    }
+
+    /// A message as it is shown without its round: calls and results become text, and reasoning is left out.
+    /// `None` if nothing is left of it.
+    fn alone(&mut self, seq: u64) -> Result<Option<(PlannedMessage, u32)>, HistoryError> {
+        let meta = self.events.get(seq)?.clone();
+        let listed = meta.parts.listed().unwrap_or_default();
+        let (mut parts, mut calls) = (Vec::new(), Vec::new());
+        let (mut token_count, mut is_left) = (meta.token_count, meta.parts.listed().is_none());
+        for (index, part) in listed.iter().enumerate() {
+            let edit = match part.tool {
+                _ if is_silent(&part.kind) || is_whole_exchange(&part.kind) => PartEdit::Keep,
+                _ if is_reasoning(&part.kind) => PartEdit::Drop,
+                ToolLink::Call if needs_result(part) && !has_result_within(listed, index) => PartEdit::Marker,
+                ToolLink::Result(Some(call)) if call.back > 0 => {
+                    let call_seq = seq.saturating_sub(call.back.into()).max(1);
+                    let is_redacted = self.events.get(call_seq)?.side().is_none();
+                    if is_redacted { PartEdit::Drop } else { PartEdit::Text }
+                }
+                _ => PartEdit::Keep,
+            };
+            if edit == PartEdit::Text {
+                // The result stands in for its call, whose body may have been trimmed.
+                calls.push(CallPosition { seq, part: index as u32, location: meta.location });
+            }
+            if matches!(edit, PartEdit::Marker | PartEdit::Text) {
+                token_count = token_count.saturating_add(MADE_UP_TOKENS);
+            }
+            is_left |= edit != PartEdit::Drop && !is_silent(&part.kind);
+            parts.push(edit);
+        }
+        let is_whole = parts.iter().all(|edit| *edit == PartEdit::Keep);
+        let edit =
+            if is_whole { Edit::Whole } else { Edit::Parts { parts: parts.into(), calls: calls.into() } };
+        let MessageMeta { location, inserted_at_ms, .. } = meta;
+        let message = PlannedMessage { seq, to_seq: None, location, token_count, inserted_at_ms, edit };
+        Ok(is_left.then_some((message, meta.token_count)))
+    }
+}
+
+impl Pinned {
+    /// The messages at `seqs`, and as much of the task as fits with them into `room`.
+    pub(super) fn of(
+        standing: &mut Standing<'_>,
+        seqs: &[u64],
+        task: Option<&Opening>,
+        room: u64,
+        budget_tokens: u64,
+    ) -> Result<Pinned, HistoryError> {
+        let mut found = Vec::new();
+        for seq in seqs {
+            found.extend(standing.alone(*seq)?);
+        }
+        let mut tokens: u64 = found.iter().map(|(message, _)| u64::from(message.token_count)).sum();
+        let newest_seq = found.last().map_or(0, |(message, _)| message.seq);
+        if tokens > room {
+            let largest = found.iter().map(|(message, _)| message).max_by_key(|message| message.token_count);
+            let over_budget =
+                largest.map(|of| OverBudget { seq: of.seq, token_count: of.token_count, budget_tokens });
+            return Ok(Pinned { newest_seq, over_budget, ..Pinned::default() });
+        }
+        for seq in
+            task.iter().flat_map(|opening| &opening.task).filter(|seq| seqs.binary_search(seq).is_err())
+        {
+            if let Some((message, stored)) = standing.alone(*seq)?
+                && tokens + u64::from(message.token_count) + ROOM_AFTER_TASK_MIN <= room
+            {
+                tokens += u64::from(message.token_count);
+                found.push((message, stored));
+            }
+        }
+        found.sort_by_key(|(message, _)| message.seq);
+        let (messages, stored) = found.into_iter().unzip();
+        Ok(Pinned { messages, stored, tokens, newest_seq, over_budget: None })
+    }
+
+    #[inline]
+    pub(super) fn contains(&self, seq: u64) -> bool {
+        self.messages.last().is_some_and(|newest| seq <= newest.seq)
+            && self.messages.binary_search_by_key(&seq, |message| message.seq).is_ok()
+    }
+
+    /// The stored tokens of those within a range.
+    pub(super) fn stored_tokens(&self, seqs: RangeInclusive<u64>) -> u64 {
+        let all = self.messages.iter().zip(&self.stored);
+        all.filter(|(message, _)| seqs.contains(&message.seq)).map(|(_, tokens)| u64::from(*tokens)).sum()
+    }
+}
+
+/// The seqs of the task, if the conversation's policy pins it.
+pub(crate) fn pinned_task(
+    conversation: &Conversation,
+    id: &ConversationId,
+    history: &dyn History,
+) -> Result<Vec<u64>, HistoryError> {
+    if !conversation.settings.policy.auto().is_some_and(|auto| auto.pins_task) {
+        return Ok(Vec::new());
+    }
+    Ok(Standing::of(&View::current(conversation), conversation, id, history)?.opening()?.task)
+}

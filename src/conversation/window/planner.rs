@@ -1,0 +1,313 @@
+//! Plans one window: finds its pinned messages and its cut, has the rest selected, and works out since when
+//! it has been stable.
+
+use super::assemble::{WindowParts, assemble};
+use super::auto::{self, AutoBounds, AutoCut, Learned};
+use super::discounts::Discounts;
+use super::edits::Editor;
+use super::oversized::{Room, Shortener};
+use super::pinned::{Opening, Pinned, Standing};
+use super::rules::Rules;
+use super::select::Selector;
+use super::selection::{Caps, Choice, Selection, Size};
+use super::stable_prefix::{self, StableBounds, StableCut};
+use super::summaries::{PlannedSummary, plan_summaries};
+use super::turns::{BATCH, Turns};
+use super::view::View;
+use super::{Cut, PlanError, Reason, Shortened, WindowPlan, WindowQuery, compaction, cut_seq, first_rules};
+use crate::messages::message::{MessageMeta, StoredPart, ToolLink};
+use crate::messages::side::Side;
+use crate::record::history::Events;
+use crate::record::log::version_of_event;
+use crate::record::runs::History;
+use crate::{Conversation, ConversationId};
+
+/// Most messages for which memory is reserved in advance.
+const EXPECTED_MAX: u64 = 512;
+
+/// Everything that a window is planned from.
+pub(super) struct Planner<'p> {
+    pub(super) view: &'p View<'p>,
+    pub(super) conversation: &'p Conversation,
+    pub(super) id: &'p ConversationId,
+    pub(super) history: &'p dyn History,
+    /// See [`plan_served_window`](super::plan_served_window).
+    pub(super) changed_by: u64,
+    query: WindowQuery,
+    caps: Caps,
+    rules: Rules<'p>,
+    /// The system message that begins the log, unless a summary replaces it.
+    system: Option<&'p MessageMeta>,
+    pinned: Pinned,
+    opening: Opening,
+}
+
+/// A planned window before it is put together.
+pub(super) struct Planned<'p> {
+    pub(super) parts: WindowParts<'p>,
+    pub(super) needs_compaction: bool,
+    /// Only known for requests, and for windows with signed reasoning.
+    dropped: Option<Dropped>,
+    learned: Learned,
+}
+
+/// When something that was shown was last removed or changed. See [`Cut`].
+struct Dropped {
+    version: u64,
+    rebound: u64,
+}
+
+impl<'p> Planner<'p> {
+    pub(super) fn new(
+        view: &'p View<'p>,
+        conversation: &'p Conversation,
+        id: &'p ConversationId,
+        history: &'p dyn History,
+        query: WindowQuery,
+        messages_max: u64,
+    ) -> Result<Planner<'p>, PlanError> {
+        let policy = &view.settings.policy;
+        let bounds = policy.strategy().bounds();
+        let caps = Caps {
+            budget: query.budget_tokens.unwrap_or(view.settings.token_budget),
+            max_tokens: bounds.max_tokens.unwrap_or(u64::MAX),
+            limit: bounds.limit,
+            messages_max,
+        };
+        let (rules, system) = (Rules::of(policy), leading_system(view, conversation));
+        let (pinned, opening) = Default::default();
+        let mut planner = Planner {
+            view,
+            conversation,
+            id,
+            history,
+            changed_by: 0,
+            query,
+            caps,
+            rules,
+            system,
+            pinned,
+            opening,
+        };
+        let has_pinned = conversation.has_pinned() && policy.pairing();
+        if has_pinned || policy.auto().is_some() {
+            let mut standing = Standing::of(view, conversation, id, history)?;
+            let seqs =
+                if has_pinned { standing.pinned(planner.first_seq(), messages_max)? } else { Vec::new() };
+            if policy.auto().is_some() {
+                planner.opening = standing.opening()?;
+            }
+            let task = policy.auto().is_some_and(|auto| auto.pins_task).then_some(&planner.opening);
+            let room = caps.budget.saturating_sub(planner.pinned_tokens());
+            planner.pinned = Pinned::of(&mut standing, &seqs, task, room, caps.budget)?;
+        }
+        Ok(planner)
+    }
+
+    /// The window, and whether a summary is due if `tell_due` asks for that.
+    pub(super) fn window(&self, tell_due: bool) -> Result<(WindowPlan, bool), PlanError> {
+        let Planner { view, conversation, id, history, query, caps, .. } = *self;
+        let (mut plan, is_due) = if view.settings.policy.pairing() {
+            let planned = self.plan()?;
+            let is_due = tell_due && compaction::is_due(self, &planned)?;
+            let Planned { parts, needs_compaction, dropped, learned } = planned;
+            let plan = assemble(parts, query.explain)?;
+            let seq = cut_seq(&plan.segments, view.last_seq);
+            let cut = dropped.map(|Dropped { version, rebound }| Cut { seq, version, rebound });
+            (WindowPlan { needs_compaction, cut, learned, ..plan }, is_due)
+        } else {
+            let plan = first_rules::plan(view, conversation, id, history, &query, caps.messages_max)?;
+            // Summaries are planned by turns, whatever the policy.
+            let by_turns = || self.plan_within(Caps { messages_max: u64::MAX, ..caps });
+            (plan, tell_due && compaction::is_due(self, &by_turns()?)?)
+        };
+        // Until here, versions were those of the record.
+        plan.version = conversation.outer(plan.version);
+        plan.cut = plan.cut.map(|cut| Cut { version: conversation.outer(cut.version), ..cut });
+        Ok((plan, is_due))
+    }
+
+    pub(super) fn plan(&self) -> Result<Planned<'_>, PlanError> {
+        self.plan_within(self.caps)
+    }
+
+    fn plan_within(&self, caps: Caps) -> Result<Planned<'_>, PlanError> {
+        let Planner { view, query, system, .. } = *self;
+        let policy = &view.settings.policy;
+        let summaries = plan_summaries(view, |meta| meta.side().is_some())?;
+        let room = Room {
+            tokens: if policy.shortens_results() { caps.budget } else { u64::MAX },
+            max_tokens: caps.max_tokens,
+            shortens_texts: policy.auto().is_some(),
+        };
+        let room = room.minus(self.pinned_tokens());
+        let mut editor = Editor::new(&self.rules, query.for_request);
+        let (stable_cut, auto) = match policy.cut_to() {
+            Some(share) if policy.auto().is_some() => {
+                let auto = self.auto_cut(share, room, &summaries, &editor)?;
+                (Some(auto.cut), auto)
+            }
+            Some(share) => (Some(self.stable_cut(share, room, &summaries)?), AutoCut::default()),
+            None => (None, AutoCut::default()),
+        };
+        let read_max = caps.limit.saturating_add(BATCH as u64);
+        let expected = read_max.min(view.last_seq).min(EXPECTED_MAX) as usize;
+        let mut turns = self.turns(auto.cleared_before, expected);
+        let mut shortener = Shortener::default();
+        let mut selection = Selector {
+            turns: &mut turns,
+            editor: &mut editor,
+            shortener: &mut shortener,
+            room: room.minus(auto.base),
+            summaries: &summaries,
+            system: system.map(|meta| meta.token_count),
+            stable_cut,
+            rules: &self.rules,
+            selection: Selection::new(caps, summaries.len(), expected),
+        }
+        .select()?;
+        let shown = shortener.0.into_iter().rev().filter(|((position, _), _)| selection.has(*position));
+        let shortened: Vec<Shortened> = shown.map(|(_, part)| part).collect();
+        if !shortened.is_empty() {
+            selection.dropped_by = selection.dropped_by.max(auto.base_changed_by);
+        }
+        selection.forced |= !shortened.is_empty() || auto.cut.reason == Some(Reason::OverBudget);
+        let changed_by = selection.dropped_by.max(selection.shortened_by).max(auto.cut.moved_by);
+        let bill = auto.learned.bill.filter(|(seq, _)| changed_by.max(self.changed_by) < *seq);
+        let mut parts = WindowParts { view, turns, editor, summaries, selection, system, shortened };
+        parts.editor.signed.retain(|position| parts.selection.has(*position));
+        let dropped = if query.for_request || !parts.editor.signed.is_empty() {
+            let dropped = self.unbind(&mut parts, stable_cut)?;
+            parts.selection.taken.tokens = parts.used_tokens();
+            Some(dropped)
+        } else {
+            None
+        };
+        // The caller of a whole request has stated the model's context, so the conversation's budget is moot.
+        let budget = if query.reserved_tokens.is_some() { caps.budget } else { view.settings.token_budget };
+        let is_full = parts.selection.taken.tokens + auto.in_budget
+            > caps.budget.min(view.settings.trigger_tokens(budget));
+        let learned = Learned { bill, ..auto.learned };
+        Ok(Planned { needs_compaction: parts.selection.forced || is_full, parts, dropped, learned })
+    }
+
+    /// Tokens of the system message and the pinned messages.
+    pub(super) fn pinned_tokens(&self) -> u64 {
+        self.system.map_or(0, |meta| u64::from(meta.token_count)) + self.pinned.tokens
+    }
+
+    /// The first seq after the system message.
+    fn first_seq(&self) -> u64 {
+        1 + u64::from(self.system.is_some())
+    }
+
+    fn turns(&self, cleared_before: u64, expected: usize) -> Turns<'_> {
+        let events = Events::new(self.conversation, self.id, self.history);
+        let discounts = Discounts { pinned: &self.pinned, cleared_before };
+        Turns::new(self.view, events, discounts, self.first_seq(), expected)
+    }
+
+    /// Why a window that has too many tokens is cut.
+    fn tokens_reason(&self) -> Reason {
+        if self.caps.tokens() == self.caps.budget { Reason::OverBudget } else { Reason::OverMaxTokens }
+    }
+
+    fn stable_cut(
+        &self,
+        share: f64,
+        round_room: Room,
+        summaries: &[PlannedSummary],
+    ) -> Result<StableCut, PlanError> {
+        let (caps, first_seq) = (self.caps, self.first_seq());
+        let taken = summaries.iter().map(|summary| summary.tokens).sum::<u64>() + self.pinned_tokens();
+        let step = |whole: u64| ((1.0 - share) * whole as f64) as u64;
+        let bounds = StableBounds {
+            room: Size {
+                tokens: caps.tokens().saturating_sub(taken),
+                messages: caps.limit.saturating_sub(first_seq - 1),
+            },
+            step: Size { tokens: step(caps.tokens()), messages: step(caps.limit) },
+            tokens_reason: self.tokens_reason(),
+            for_request: self.query.for_request,
+            round_room,
+        };
+        let origin = summaries.last().map_or(0, |summary| summary.to_seq).max(first_seq - 1);
+        Ok(stable_prefix::cut(&mut self.turns(0, 0), origin, &bounds)?)
+    }
+
+    fn auto_cut(
+        &self,
+        cut_to: f64,
+        round_room: Room,
+        summaries: &[PlannedSummary],
+        editor: &Editor<'_>,
+    ) -> Result<AutoCut, PlanError> {
+        let (budget, pinned) = (self.caps.tokens(), self.pinned_tokens());
+        // A summary that cannot fit takes no room.
+        let add = |sum: u64, tokens: u64| if pinned + sum + tokens < budget { sum + tokens } else { sum };
+        let bounds = AutoBounds {
+            budget,
+            pinned,
+            newest_pinned: self.pinned.newest_seq,
+            summaries: summaries.iter().rev().map(|summary| summary.tokens).fold(0, add),
+            reserved: self.query.reserved_tokens.unwrap_or(0),
+            cut_to,
+            reason: self.tokens_reason(),
+            round_room,
+            first_bill: self.opening.first_bill,
+            stale_upto: self.view.last_change(self.conversation, self.id, self.history)?.last_seq,
+        };
+        let expected = self.view.last_seq.min(EXPECTED_MAX) as usize;
+        Ok(auto::cut(&mut self.turns(0, expected), editor, &bounds)?)
+    }
+
+    /// Removes signed reasoning that is older than the last change of what is shown before it.
+    fn unbind(
+        &self,
+        parts: &mut WindowParts<'_>,
+        stable_cut: Option<StableCut>,
+    ) -> Result<Dropped, PlanError> {
+        let view = self.view;
+        let WindowParts { turns, editor, selection, .. } = parts;
+        let dropped_by =
+            selection.dropped_by(turns, editor, stable_cut).max(self.changed_by).min(view.last_seq);
+        let changed = view.last_change(self.conversation, self.id, self.history)?;
+        // These change only what comes after the reasoning of their round.
+        let within_rounds = selection.resolved_by(editor).max(selection.shortened_by.min(view.last_seq));
+        let appended = match dropped_by.max(within_rounds) {
+            0 => 0,
+            seq => version_of_event(self.conversation, self.id, self.history, seq)?,
+        };
+        let seq = dropped_by.max(changed.last_seq);
+        let rebound = editor.unbind(turns, seq, &selection.open)?;
+        Ok(Dropped { version: appended.max(changed.version), rebound })
+    }
+}
+
+fn leading_system<'c>(view: &View<'_>, conversation: &'c Conversation) -> Option<&'c MessageMeta> {
+    let meta = conversation.leading_system.as_deref()?;
+    let stands = view.last_seq > 0 && view.covering(1).is_none();
+    let uses_tools = |part: &StoredPart| part.tool != ToolLink::None;
+    let stands_alone = !meta.parts.listed().unwrap_or_default().iter().any(uses_tools);
+    (stands && stands_alone && meta.side() == Some(Side::System)).then_some(meta)
+}
+
+impl WindowParts<'_> {
+    /// Whether the summary that begins at `from_seq` does not fit the window.
+    pub(super) fn is_left_out(&self, from_seq: u64) -> bool {
+        let position = self.summaries.binary_search_by_key(&from_seq, |summary| summary.from_seq);
+        position.is_ok_and(|position| self.selection.summaries[position] != Choice::In)
+    }
+
+    fn used_tokens(&self) -> u64 {
+        let system = self.system.filter(|_| self.selection.system == Choice::In);
+        let summaries = self.summaries.iter().zip(&self.selection.summaries);
+        let summaries = summaries.filter(|(_, choice)| **choice == Choice::In);
+        let lines = self.turns.lines.iter().zip(&self.selection.lines);
+        let lines = lines.filter(|(line, choice)| **choice == Choice::In && !self.editor.is_emptied(line));
+        system.map_or(0, |meta| u64::from(meta.token_count))
+            + self.turns.discounts.pinned.tokens
+            + summaries.map(|(summary, _)| summary.tokens).sum::<u64>()
+            + lines.map(|(line, _)| u64::from(line.tokens)).sum::<u64>()
+    }
+}
