@@ -510,11 +510,11 @@ mod tests {
 
     #[test]
     fn the_trigger_is_exceeded_by_the_first_token_above() {
-        let settings =
-            |token_budget, trigger_ratio| Settings { token_budget, trigger_ratio, ..Settings::default() };
-        assert_eq!(settings(8_000, 0.7).trigger_tokens(), 5_600);
-        assert_eq!(settings(90, 0.7).trigger_tokens(), 63);
-        assert_eq!(settings(10, 0.75).trigger_tokens(), 7);
-        assert_eq!(settings(u64::MAX, 1.0).trigger_tokens(), u64::MAX);
+        let trigger =
+            |budget, trigger_ratio| Settings { trigger_ratio, ..Settings::default() }.trigger_tokens(budget);
+        assert_eq!(trigger(8_000, 0.7), 5_600);
+        assert_eq!(trigger(90, 0.7), 63);
+        assert_eq!(trigger(10, 0.75), 7);
+        assert_eq!(trigger(u64::MAX, 1.0), u64::MAX);
     }
 }

@@ -77,7 +77,7 @@ impl WholeRequest {
             return self.reserved_tokens + learned.surplus + window.used_tokens - stored + counted;
         };
         let reserved_then = bodies.iter().find_map(|body| Bill::of(body)?.reserved_tokens);
-        (u64::from(billed) + self.reserved_tokens + counted)
-            .saturating_sub(reserved_then.unwrap_or(self.reserved_tokens))
+        let billed_now = u64::from(billed) + self.reserved_tokens;
+        billed_now.saturating_sub(reserved_then.unwrap_or(self.reserved_tokens)) + counted
     }
 }

@@ -302,6 +302,7 @@ fn filled(part: FillPart) -> Command {
 fn fork() -> Fork {
     let summary = Summary { from_seq: 1, to_seq: 2, replacement: vec![meta(RoleKind::User)].into() };
     Fork {
+        has_pinned: false,
         source: source(),
         version: 305,
         settings: Arc::default(),

@@ -70,7 +70,7 @@ pub(super) enum Op {
     Erase,
 }
 
-const POLICIES: [&str; 11] = [
+const POLICIES: [&str; 14] = [
     r#"{"strategy":"last_n","config":{"limit":400}}"#,
     r#"{"strategy":"last_n","config":{"limit":7}}"#,
     r#"{"strategy":"last_n","config":{"limit":30,"max_tokens":200}}"#,
@@ -82,6 +82,9 @@ const POLICIES: [&str; 11] = [
     r#"{"strategy":"last_n","config":{"oversized_results":"reject"}}"#,
     r#"{"strategy":"manual"}"#,
     r#"{"strategy":"budget","config":{"x":1}}"#,
+    r#"{"strategy":"auto"}"#,
+    r#"{"strategy":"auto","config":{"cut_to":0.8,"pin_task":"off"}}"#,
+    r#"{"strategy":"auto","config":{"max_tokens":500}}"#,
 ];
 
 const METADATA: [&str; 3] = ["{}", r#"{"a":1,"b":[1, 2]}"#, r#"{"b":[1,2],"a":1}"#];
@@ -118,8 +121,10 @@ pub(super) fn message() -> impl Strategy<Value = NewMessage> {
         },
     );
     let message = prop_oneof![5 => (0..60u32).prop_map(text), 4 => listed];
-    (role, message, "[a-z]{0,9}").prop_map(|(role, message, body)| NewMessage {
+    let billed = prop_oneof![5 => Just(0), 2 => 1..3_000u32, 1 => proptest::num::u32::ANY];
+    (role, message, billed, "[a-z]{0,9}").prop_map(|(role, message, billed_tokens, body)| NewMessage {
         role,
+        hints: Hints { billed_tokens, is_pinned: false },
         body: Bytes::from(body),
         ..message
     })
@@ -141,6 +146,10 @@ fn op() -> impl Strategy<Value = Op> {
         1 => select(&PATCHES[..]).prop_map(Op::PatchUntouched),
         12 => (prop_oneof![4 => vec(message(), 1..8), 1 => vec(message(), 1..150)], key(), version_off_by())
             .prop_map(|(messages, key, version_off_by)| Op::Append { messages, key, version_off_by }),
+        1 => message().prop_map(|message| {
+            let pinned = NewMessage { hints: Hints { is_pinned: true, ..message.hints }, ..message };
+            Op::Append { messages: vec![pinned], key: None, version_off_by: None }
+        }),
         4 => (bound(), bound(), vec(message(), 0..3))
             .prop_map(|(from, to, replacement)| Op::Compact { from, to, replacement }),
         2 => (bound(), bound(), vec(message(), 0..3), prop_oneof![0..4u64, 0..300u64])

@@ -265,6 +265,7 @@ fn printed(outcome: Outcome) -> String {
 fn window(real: &Harness, bodies: &[Bytes], options: &Options) -> String {
     let explain = options.text("explain").is_some();
     let query = WindowQuery {
+        reserved_tokens: None,
         budget_tokens: options.number("budget"),
         at_version: options.number("at_version"),
         explain,

@@ -1,6 +1,7 @@
 //! Shared by the tests of the conversation core: a store in memory, and a harness that applies commands like
 //! a replica. It encodes and decodes every command and every record.
 
+mod auto;
 mod bounds;
 mod codecs;
 mod event_ids;

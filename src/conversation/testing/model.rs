@@ -284,7 +284,7 @@ impl Model {
             Strategy::LastN(bounds)
             | Strategy::StripToolResults(bounds)
             | Strategy::SkipParts { bounds, .. } => (bounds.limit, bounds.max_tokens.unwrap_or(u64::MAX)),
-            Strategy::Manual => (u64::MAX, u64::MAX),
+            Strategy::Manual | Strategy::Auto(_) => (u64::MAX, u64::MAX),
         };
         let budget = budget.unwrap_or(settings.token_budget);
         let tokens = |shown: &[Shown]| shown.iter().map(|shown| shown.tokens).sum::<u64>();
@@ -329,7 +329,7 @@ fn edited(log: &[NewMessage], policy: &Policy, covered: &dyn Fn(u64) -> bool) ->
         {
             PartEdit::Drop
         }
-        Strategy::LastN(_) | Strategy::SkipParts { .. } | Strategy::Manual => PartEdit::Keep,
+        _ => PartEdit::Keep,
     };
     let mut edits: Vec<Vec<PartEdit>> = log
         .iter()

@@ -32,12 +32,12 @@ impl Requests {
     }
 }
 
-fn spoken(role: RoleKind, kind: &str, tool: ToolRef, tokens: u32) -> NewMessage {
+pub(super) fn spoken(role: RoleKind, kind: &str, tool: ToolRef, tokens: u32) -> NewMessage {
     let part = PartMeta { kind: PartKind::new(kind).unwrap(), tokens, marker_tokens: 3, tool };
     NewMessage { role, parts: vec![part], ..text(tokens) }
 }
 
-fn begun(policy: &'static str) -> Harness {
+pub(super) fn begun(policy: &'static str) -> Harness {
     let mut chat = Harness::new();
     chat.apply(put());
     let policy = Some(Policy::parse_new(Bytes::from_static(policy.as_bytes())).unwrap());
@@ -72,6 +72,7 @@ fn nine_of_ten_requests_begin_with_the_whole_of_the_one_before() {
     for policy in [
         r#"{"strategy":"last_n","config":{"cut_to":0.6}}"#,
         r#"{"strategy":"manual","config":{"cut_to":0.6}}"#,
+        r#"{"strategy":"auto"}"#,
         r#"{"strategy":"strip_tool_results","config":{"cut_to":0.6}}"#,
         r#"{"strategy":"last_n","config":{"cut_to":0.5,"limit":60}}"#,
     ] {
@@ -209,6 +210,7 @@ fn a_request_begins_an_open_turn_with_reasoning() {
             r#"{"strategy":"last_n","config":{"cut_to":0.6}}"#,
             r#"{"strategy":"last_n","config":{"cut_to":0.5,"limit":60}}"#,
             r#"{"strategy":"strip_tool_results","config":{"cut_to":0.6}}"#,
+            r#"{"strategy":"auto"}"#,
         ] {
             let Requests { count, stable, .. } = agent(policy, thinks_again, &mut rng);
             assert!(stable * 10 >= count * 8, "{policy}, {thinks_again}: {stable} of {count}");
@@ -236,6 +238,7 @@ fn what_was_rewound_leaves_no_trace() {
         r#"{"strategy":"last_n","config":{"cut_to":0.5,"limit":30}}"#,
         r#"{"strategy":"strip_tool_results","config":{"cut_to":0.6}}"#,
         r#"{"strategy":"skip_parts"}"#,
+        r#"{"strategy":"auto"}"#,
     ] {
         let mut rng = Rng::new(5);
         let (mut plain, mut corrected) = (begun(policy), begun(policy));

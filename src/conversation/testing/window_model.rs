@@ -26,6 +26,8 @@ struct Said {
     tokens: u64,
     /// Tokens of its results that may be shortened.
     results: Vec<u64>,
+    /// The same for its calls.
+    arguments: Vec<u64>,
     is_shortened: bool,
     gone: bool,
 }
@@ -170,6 +172,7 @@ impl Log<'_> {
             edits: vec![PartEdit::Keep; self.parts(seq).len()],
             tokens: self.messages[seq as usize - 1].token_count.into(),
             results: Vec::new(),
+            arguments: Vec::new(),
             is_shortened: false,
             gone: false,
         })
@@ -277,7 +280,7 @@ impl Log<'_> {
                     .any(|kind| names[0].starts_with(kind.as_str()) || names[1..].contains(&kind.as_str()));
                 if skipped { PartEdit::Drop } else { PartEdit::Keep }
             }
-            Strategy::LastN(_) | Strategy::StripToolResults(_) | Strategy::Manual => PartEdit::Keep,
+            _ => PartEdit::Keep,
         }
     }
 
@@ -356,6 +359,10 @@ impl Log<'_> {
                 if is_result && matches!(edit, PartEdit::Keep | PartEdit::Text) && !is_silent(&part.kind) {
                     said.results.push(part.tokens.into());
                 }
+                if matches!(part.tool, ToolRef::Call(_)) && *edit == PartEdit::Keep && !is_silent(&part.kind)
+                {
+                    said.arguments.push(part.tokens.into());
+                }
                 if *edit == PartEdit::Marker {
                     said.tokens += u64::from(part.marker_tokens);
                 }
@@ -411,7 +418,7 @@ impl Choice {
             Strategy::LastN(bounds)
             | Strategy::StripToolResults(bounds)
             | Strategy::SkipParts { bounds, .. } => (bounds.limit, bounds.max_tokens.unwrap_or(u64::MAX)),
-            Strategy::Manual => (u64::MAX, u64::MAX),
+            Strategy::Manual | Strategy::Auto(_) => (u64::MAX, u64::MAX),
         };
         let (live, blocks) = (Vec::new(), Vec::new());
         Choice { budget, max_tokens, limit, used: 0, count: 0, forced: false, skipped: 0, live, blocks }
@@ -597,7 +604,7 @@ fn size(pieces: &[&Piece]) -> (u64, u64) {
     left.fold((0, 0), |(tokens, count), said| (tokens + said.tokens, count + 1))
 }
 
-/// Shortens the results of rounds that exceed `room`, alone or as the last of a turn with its user message.
+/// Shortens the rounds that exceed `room`, alone or as the last of a turn with its user message.
 fn shorten(pieces: &mut [Piece], room: u64, max_tokens: u64) {
     let mut user_message = None;
     for at in 0..pieces.len() {
@@ -614,25 +621,38 @@ fn shorten(pieces: &mut [Piece], room: u64, max_tokens: u64) {
     }
 }
 
+/// Shortens the results. If even their shortest form would not fit, shortens the arguments first.
 fn shorten_round(piece: &mut Piece, room: u64, max_tokens: u64) {
-    let tokens = size(&[piece]).0;
-    if piece.is_user_message || tokens <= room {
-        return;
-    }
-    let shown = piece.said.iter().filter(|said| !said.gone);
-    let results: Vec<u64> = shown.flat_map(|said| said.results.clone()).collect();
-    let capped = |cap: u64| results.iter().map(|tokens| cap.min(*tokens)).sum::<u64>();
-    let others = tokens - capped(u64::MAX);
-    let is_small = |cap: &u64| capped(*cap) <= room.min(max_tokens) / 4 && others + capped(*cap) <= room;
-    let cap = (64..=room).take_while(is_small).last().unwrap_or(64);
-    if others + capped(cap) > room {
-        return;
-    }
-    for said in piece.said.iter_mut().filter(|said| !said.gone) {
-        for result in said.results.iter_mut().filter(|tokens| **tokens > cap) {
-            said.tokens -= std::mem::replace(result, cap) - cap;
-            said.is_shortened = true;
+    type Parts = fn(&mut Said) -> &mut Vec<u64>;
+    let (results, arguments): (Parts, Parts) = (|said| &mut said.results, |said| &mut said.arguments);
+    let capped = |piece: &mut Piece, parts: Parts, cap: u64| -> u64 {
+        let shown = piece.said.iter_mut().filter(|said| !said.gone);
+        shown.flat_map(|said| parts(said).clone()).map(|tokens| tokens.min(cap)).sum()
+    };
+    // `spared` is what later shortening can still take from other parts.
+    let shorten = |piece: &mut Piece, parts: Parts, spared: u64| {
+        if piece.is_user_message || size(&[piece]).0 <= room {
+            return true;
         }
+        let others = size(&[piece]).0 - capped(piece, parts, u64::MAX) - spared;
+        let most = (room.min(max_tokens) / 4).min(room.saturating_sub(others));
+        let cap = (64..=room).take_while(|cap| capped(piece, parts, *cap) <= most).last().unwrap_or(64);
+        if others + capped(piece, parts, cap) > room {
+            return false;
+        }
+        for said in piece.said.iter_mut().filter(|said| !said.gone) {
+            let saved: u64 = parts(said)
+                .iter_mut()
+                .map(|of| std::mem::replace(of, cap.min(*of)).saturating_sub(cap))
+                .sum();
+            said.tokens -= saved;
+            said.is_shortened |= saved > 0;
+        }
+        true
+    };
+    let spared = capped(piece, results, u64::MAX) - capped(piece, results, 64);
+    if !shorten(piece, results, 0) && shorten(piece, arguments, spared) {
+        shorten(piece, results, 0);
     }
 }
 

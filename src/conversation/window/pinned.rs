@@ -20,8 +20,8 @@ use crate::{Conversation, ConversationId};
 
 /// How many messages at the beginning of a log are searched for its task and its first bill.
 const OPENING_MESSAGES_MAX: usize = 16;
-/// The task is pinned only if it leaves this many tokens. So it cannot block its conversation.
-const ROOM_AFTER_TASK_MIN: u64 = 128;
+/// The task is pinned only if it leaves this many tokens: enough for a shortened user message and round.
+const ROOM_AFTER_TASK_MIN: u64 = 256;
 
 /// How a log begins.
 #[derive(Default)]

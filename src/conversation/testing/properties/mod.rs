@@ -130,7 +130,7 @@ impl Pair {
             let is_result = matches!(part.tool, ToolRef::Result(_));
             part.kind = PartKind::new(if is_result { "tool_result" } else { REDACTED_PART }).unwrap();
         }
-        message.body = Bytes::from_static(b"(erased)");
+        (message.body, message.hints) = (Bytes::from_static(b"(erased)"), Hints::NONE);
         let stand_in = NewMessage { token_count: 0, ..message.clone() };
         let outcome = self.real.apply(Action::Redact { seq, stand_in, at_version: None });
         self.model.items.push(ModelItem::Redacted(seq));

@@ -10,8 +10,12 @@ impl Pair {
     /// Checks the window as of a version against the model.
     pub(super) fn check_window(&self, version: u64, budget_tokens: Option<u64>) -> WindowPlan {
         let at_version = self.outer(version);
-        let query =
-            WindowQuery { budget_tokens, at_version: Some(at_version), explain: true, for_request: false };
+        let query = WindowQuery {
+            budget_tokens,
+            at_version: Some(at_version),
+            explain: true,
+            ..WindowQuery::default()
+        };
         let plan = self.real.window(&query).unwrap();
         assert_eq!(plan.version, at_version);
         self.check_invariants(&plan, budget_tokens);
@@ -22,7 +26,7 @@ impl Pair {
         // Other policies edit a finished round, which a late result may open again.
         let edits_none = matches!(
             self.model.settings_at(version).policy.strategy(),
-            Strategy::LastN(_) | Strategy::Manual
+            Strategy::LastN(_) | Strategy::Manual | Strategy::Auto(_)
         );
         if let Some(before) = version.checked_sub(1).filter(|_| edits_none) {
             let request = WindowQuery { at_version: Some(self.outer(before)), ..request };
@@ -32,9 +36,11 @@ impl Pair {
         let unexplained = WindowPlan { left_out: Vec::new(), ..plan.clone() };
         assert_eq!(self.real.window(&query).as_ref(), Ok(&unexplained));
         let live = plan.messages.iter().filter(|message| message.to_seq.is_none()).count() as u64;
-        assert_eq!(self.real.window_of(&query, live).as_ref(), Ok(&unexplained));
-        if let Some(max) = live.checked_sub(1) {
-            assert_eq!(self.real.window_of(&query, max), Err(PlanError::TooManyMessages { max }));
+        if self.is_modelled(version) {
+            assert_eq!(self.real.window_of(&query, live).as_ref(), Ok(&unexplained));
+            if let Some(max) = live.checked_sub(1) {
+                assert_eq!(self.real.window_of(&query, max), Err(PlanError::TooManyMessages { max }));
+            }
         }
         if budget_tokens.is_none() {
             let usage = plan_usage(self.real.current(), &self.real.id, &self.real.store, at_version);
@@ -43,7 +49,21 @@ impl Pair {
         plan
     }
 
+    /// The model knows neither pinned messages nor `auto`. Such windows only have their invariants checked.
+    fn is_modelled(&self, version: u64) -> bool {
+        self.pinned_at(version).is_empty() && self.model.settings_at(version).policy.auto().is_none()
+    }
+
+    /// The events that were appended as pinned, and stand at a version.
+    fn pinned_at(&self, version: u64) -> Vec<u64> {
+        let is_pinned = |seq: &u64| self.model.events[*seq as usize - 1].message.hints.is_pinned;
+        self.model.standing_at(version).into_iter().filter(is_pinned).collect()
+    }
+
     fn compare(&self, plan: &WindowPlan, version: u64, budget_tokens: Option<u64>, for_request: bool) {
+        if !self.is_modelled(version) {
+            return;
+        }
         let shown = plan.messages.iter().map(shown).collect();
         let found = ModelWindow { used: plan.used_tokens, needs_compaction: plan.needs_compaction, shown };
         let expected = self.model.window(version, budget_tokens, for_request);
@@ -58,13 +78,14 @@ impl Pair {
         if before.messages.iter().any(|message| self.is_signed(message)) {
             return;
         }
-        let shortened = (before, request);
+        let reduced = |plan: &WindowPlan, seq| {
+            [&plan.shortened, &plan.cleared].map(|all| Shortened::of_message(all, seq).to_vec())
+        };
+        let plans = (before, request);
         let stays = |(before, now): (&PlannedMessage, &PlannedMessage)| {
             // A call that was waiting for its result may be shown as interrupted, which takes more tokens.
             let is_same = before.edit == now.edit && before.token_count <= now.token_count;
-            before.seq == now.seq
-                && is_same
-                && shortened.0.shortened_in(before) == shortened.1.shortened_in(now)
+            before.seq == now.seq && is_same && reduced(plans.0, before.seq) == reduced(plans.1, now.seq)
         };
         let is_longer = before.messages.len() <= request.messages.len();
         let stay = before.messages.iter().zip(&request.messages).all(stays);
@@ -104,6 +125,12 @@ impl Pair {
         self.check_coverage(plan, last_seq);
         if settings.policy.pairing() {
             self.check_pairs(plan, last_seq);
+            for seq in self.pinned_at(version) {
+                let parts = &self.model.events[seq as usize - 1].message.parts;
+                let has_text = parts.iter().any(|part| part.kind == PartKind::TEXT);
+                let is_shown = plan.messages.iter().any(|shown| shown.seq == seq && shown.to_seq.is_none());
+                assert!(is_shown || !has_text || plan.over_budget.is_some(), "{seq} in {plan:#?}");
+            }
         }
     }
 
@@ -122,7 +149,10 @@ impl Pair {
             .filter(|message| message.to_seq.is_none())
             .map(|message| message.seq)
             .collect();
-        live.iter().for_each(|seq| times[*seq as usize] += 1);
+        // A summary may cover a pinned message.
+        live.iter().for_each(|seq| {
+            times[*seq as usize] += i32::from(!plan.pinned.contains(seq) || times[*seq as usize] == 0)
+        });
         for left_out in &plan.left_out {
             for seq in left_out.from_seq..=left_out.to_seq {
                 // A message that is left out in part is also shown.
@@ -133,8 +163,8 @@ impl Pair {
         let mut end = 0;
         for segment in &plan.segments {
             let (Segment::Summary { from_seq, to_seq } | Segment::Live { from_seq, to_seq }) = segment;
-            assert!(end < *from_seq && from_seq <= to_seq);
-            end = *to_seq;
+            assert!((end < *from_seq || plan.pinned.contains(from_seq)) && from_seq <= to_seq);
+            end = end.max(*to_seq);
         }
         for seq in live {
             let holds = |segment: &Segment| matches!(segment, Segment::Live { from_seq, to_seq } if (*from_seq..=*to_seq).contains(&seq));

@@ -1,0 +1,270 @@
+//! Tests the `auto` policy and pinned messages, with an agent whose provider bills more than was counted.
+
+use std::collections::BTreeMap;
+
+use super::super::*;
+use super::stable_prefix::{begun, spoken};
+use super::{Harness, append, text};
+use crate::shared_testing::Rng;
+
+const AUTO: &str = r#"{"strategy":"auto"}"#;
+const BUDGET: u64 = 8_000;
+const RESERVED: u64 = 700;
+
+fn said(tokens: u32) -> NewMessage {
+    spoken(RoleKind::User, "text", ToolRef::None, tokens)
+}
+
+fn call(id: u64, tokens: u32) -> NewMessage {
+    spoken(RoleKind::Other, "tool_use", ToolRef::Call(Some(id)), tokens)
+}
+
+fn result(id: u64, tokens: u32) -> NewMessage {
+    spoken(RoleKind::User, "tool_result", ToolRef::Result(Some(id)), tokens)
+}
+
+fn pinned(message: NewMessage) -> NewMessage {
+    NewMessage { hints: Hints { billed_tokens: 0, is_pinned: true }, ..message }
+}
+
+fn request(chat: &Harness) -> WindowPlan {
+    let query = WindowQuery { for_request: true, reserved_tokens: Some(RESERVED), ..WindowQuery::default() };
+    chat.window(&query).unwrap()
+}
+
+fn seqs(plan: &WindowPlan) -> Vec<u64> {
+    plan.messages.iter().map(|message| message.seq).collect()
+}
+
+/// A conversation and its provider.
+struct Agent {
+    chat: Harness,
+    /// What the provider bills for every request, and for messages by their seq, beyond their counts.
+    base: u64,
+    hidden: BTreeMap<u64, u64>,
+    /// What it reports instead of the true bill.
+    reports: fn(u64, u64) -> u64,
+    /// Each request, and its true size without what is reserved.
+    requests: Vec<(WindowPlan, u64)>,
+}
+
+impl Agent {
+    fn new(base: u64, reports: fn(u64, u64) -> u64) -> Agent {
+        Agent { chat: begun(AUTO), base, hidden: BTreeMap::new(), reports, requests: Vec::new() }
+    }
+
+    fn add(&mut self, message: NewMessage, hidden: u64) {
+        self.chat.apply(append(vec![message]));
+        self.hidden.insert(self.chat.current().last_seq(), hidden);
+    }
+
+    /// Calls the model, and appends its reply with the bill.
+    fn reply(&mut self, reply: NewMessage) {
+        let plan = request(&self.chat);
+        assert_eq!(plan.over_budget, None);
+        let whole = plan.messages.iter().filter(|of| Shortened::of_message(&plan.cleared, of.seq).is_empty());
+        let hidden: u64 = whole.filter_map(|message| self.hidden.get(&message.seq)).sum();
+        let size = self.base + plan.used_tokens + hidden;
+        let billed_tokens = (self.reports)(RESERVED + size, self.requests.len() as u64) as u32;
+        self.add(NewMessage { hints: Hints { billed_tokens, is_pinned: false }, ..reply }, 0);
+        self.requests.push((plan, size));
+    }
+
+    /// Turns with up to five rounds. Results are billed this many percent above their counts.
+    fn work(&mut self, turns: u64, percent: u64, rng: &mut Rng) {
+        for _ in 0..turns {
+            self.add(said(10 + rng.below(60) as u32), 0);
+            for _ in 0..rng.below(6) {
+                let (id, tokens) = (self.requests.len() as u64, 30 + rng.below(600));
+                self.reply(call(id, 30));
+                self.add(result(id, tokens as u32), tokens * percent / 100);
+            }
+            self.reply(text(50 + rng.below(200) as u32));
+        }
+    }
+
+    /// How many requests do not begin with the one before. Checks that their cuts say so.
+    fn cuts(&self) -> usize {
+        let is_cut = |pair: &&[(WindowPlan, u64)]| {
+            let (before, plan) = (&pair[0].0, &pair[1].0);
+            let begins = plan.messages.starts_with(&before.messages);
+            assert!(begins || plan.cut.unwrap().version > before.version, "{before:#?}\n{plan:#?}");
+            !begins
+        };
+        self.requests.windows(2).filter(is_cut).count()
+    }
+
+    fn mean_size(&self) -> u64 {
+        self.requests.iter().map(|(plan, _)| plan.used_tokens).sum::<u64>() / self.requests.len() as u64
+    }
+}
+
+#[test]
+fn windows_keep_the_task_and_their_beginning_and_clear_only_results_that_were_read() {
+    let mut agent = Agent::new(0, |bill, _| bill);
+    agent.work(150, 0, &mut Rng::new(1));
+    assert!(agent.chat.current().last_seq() > 3 * 256, "it passes several checkpoints");
+    for (plan, _) in &agent.requests {
+        assert_eq!(seqs(plan)[..2], [1, 2]);
+        let newest = plan.messages.last().unwrap().seq;
+        assert!(plan.shortened.is_empty() && plan.cleared.iter().all(|cleared| cleared.seq < newest));
+        assert_eq!(plan.learned.surplus, 0);
+    }
+    assert!(agent.requests.iter().any(|(plan, _)| !plan.cleared.is_empty()));
+    assert!(agent.cuts() * 12 < agent.requests.len(), "{} of {}", agent.cuts(), agent.requests.len());
+    assert!(agent.mean_size() > BUDGET / 2, "{}", agent.mean_size());
+}
+
+#[test]
+fn bills_keep_requests_within_the_budget_when_counts_are_too_low() {
+    for (base, percent) in [(0, 60), (3_000, 0), (5_000, 30)] {
+        let mut agent = Agent::new(base, |bill, _| bill);
+        agent.work(100, percent, &mut Rng::new(2));
+        // Only the newest result has not been billed yet.
+        let largest = agent.requests.iter().map(|(_, size)| *size).max().unwrap();
+        assert!(
+            (BUDGET * 9 / 10..=BUDGET + 630 * percent / 100).contains(&largest),
+            "{base}, {percent}: {largest}"
+        );
+        assert!(agent.cuts() * 3 < agent.requests.len());
+    }
+}
+
+#[test]
+fn a_file_counts_as_it_was_billed_until_it_leaves_the_window() {
+    let mut agent = Agent::new(0, |bill, _| bill);
+    let rng = &mut Rng::new(3);
+    agent.work(1, 0, rng);
+    agent.add(said(20), 5_000);
+    let file = agent.chat.current().last_seq();
+    agent.reply(text(50));
+    agent.add(said(10), 0);
+    let plan = request(&agent.chat);
+    let billed = agent.requests.last().unwrap().1 + RESERVED;
+    assert_eq!(plan.learned, Learned { surplus: 5_000, bill: Some((file + 1, billed as u32)) });
+    agent.work(30, 0, rng);
+    assert!(agent.requests.iter().all(|(_, size)| *size <= BUDGET));
+    let mut later =
+        agent.requests.iter().skip_while(|(plan, _)| plan.version < file + 2 || seqs(plan).contains(&file));
+    assert!(later.clone().all(|(plan, _)| !seqs(plan).contains(&file) && plan.learned.surplus == 0));
+    assert!(later.any(|(plan, _)| plan.used_tokens > BUDGET * 9 / 10), "the room is used again");
+}
+
+#[test]
+fn wrong_bills_neither_block_nor_empty_the_window() {
+    let wrong: [fn(u64, u64) -> u64; 6] = [
+        |_, _| 0,
+        |_, _| 1,
+        |_, _| u32::MAX.into(),
+        |bill, _| bill * 1_000,
+        |bill, call| if call % 7 == 3 { 12 } else { bill },
+        |bill, call| if call % 40 == 5 { bill * 20 } else { bill },
+    ];
+    for (case, reports) in wrong.into_iter().enumerate() {
+        let mut agent = Agent::new(0, reports);
+        agent.work(60, 0, &mut Rng::new(4));
+        assert!(agent.requests.iter().all(|(_, size)| *size <= BUDGET));
+        assert!(agent.mean_size() > BUDGET * 2 / 5, "case {case}: {}", agent.mean_size());
+        assert!(agent.cuts() * 8 < agent.requests.len(), "case {case}: {}", agent.cuts());
+    }
+}
+
+#[test]
+fn bills_from_before_a_summary_cause_no_cut_after_it() {
+    let mut agent = Agent::new(0, |bill, _| bill);
+    for _ in 0..7 {
+        agent.add(said(500), 0);
+        agent.reply(text(500));
+    }
+    let range = CompactRange { from: Some(2), to: Some(9) };
+    agent.chat.apply(Action::Compact { range, replacement: vec![text(100)], if_version: None });
+    let plan = request(&agent.chat);
+    // The summary, and then the task that it covers.
+    assert_eq!(seqs(&plan), [1, 2, 2, 10, 11, 12, 13, 14, 15]);
+    assert_eq!((plan.messages[1].to_seq, plan.learned), (Some(9), Learned::default()));
+}
+
+#[test]
+fn nothing_but_pinned_messages_can_be_too_large() {
+    let mut chat = begun(AUTO);
+    let steps = [
+        vec![said(3_000)],
+        vec![call(1, 90_000), result(1, 1_500)],
+        vec![text(50_000)],
+        vec![said(70_000)],
+        vec![text(10), said(4_890)],
+        vec![call(2, 500), result(2, 500)],
+    ];
+    let shortened: [&[u64]; 6] = [&[], &[3], &[3, 5], &[3, 5, 6], &[], &[8]];
+    for (step, shortened) in steps.into_iter().zip(shortened) {
+        chat.apply(append(step));
+        let plan = request(&chat);
+        assert_eq!((plan.over_budget, plan.messages.last().unwrap().seq), (None, chat.current().last_seq()));
+        let found: Vec<u64> = plan.shortened.iter().map(|part| part.seq).collect();
+        assert!(shortened.ends_with(&found) && found.last() == shortened.last(), "{plan:#?}");
+        assert_eq!(plan.messages[1].token_count, 3_000);
+    }
+    chat.apply(append(vec![pinned(said(7_901))]));
+    assert_eq!(request(&chat).over_budget.map(|over| over.seq), Some(11));
+    chat.apply(Action::Rewind { to_seq: -1 });
+    assert_eq!(request(&chat).over_budget, None);
+}
+
+#[test]
+fn pinned_messages_outlast_cuts_summaries_and_trims_until_they_are_rewound_or_redacted() {
+    for policy in [AUTO, "{}", r#"{"config":{"cut_to":0.5}}"#, r#"{"strategy":"skip_parts"}"#] {
+        let mut chat = begun(policy);
+        let begin =
+            vec![said(10), call(1, 10), pinned(result(1, 300)), text(10), pinned(said(200)), text(10)];
+        chat.apply(append(begin));
+        for _ in 0..200 {
+            chat.apply(append(vec![said(100), text(100)]));
+        }
+        let of_pinned = |chat: &Harness| -> Vec<(u64, u32)> {
+            let plan = request(chat);
+            assert!(plan.used_tokens <= BUDGET);
+            let own = plan
+                .messages
+                .iter()
+                .filter(|message| message.to_seq.is_none() && (3..100).contains(&message.seq));
+            own.inspect(|message| assert!(message.location.is_local()))
+                .map(|of| (of.seq, of.token_count))
+                .collect()
+        };
+        let both = [(4, 300 + MADE_UP_TOKENS), (6, 200)];
+        assert_eq!(of_pinned(&chat), both, "{policy}");
+        let range = CompactRange { from: Some(2), to: Some(301) };
+        chat.apply(Action::Compact { range, replacement: vec![text(100)], if_version: None });
+        let version = chat.current().version();
+        chat.conversation.as_mut().unwrap().mark_archived(chat.index, version);
+        assert_eq!(chat.trim(0, 256), 256, "{policy}");
+        assert_eq!(of_pinned(&chat), both, "{policy}");
+
+        let stand_in = spoken(RoleKind::User, REDACTED_PART, ToolRef::None, 0);
+        chat.apply(Action::Redact { seq: 6, stand_in, at_version: None });
+        assert_eq!(of_pinned(&chat), both[..1], "{policy}");
+        chat.apply(Action::Rewind { to_seq: 1 });
+        chat.apply(append(vec![said(10), text(10)]));
+        chat.apply(Action::Compact {
+            range: CompactRange { from: Some(2), to: Some(408) },
+            replacement: vec![text(9)],
+            if_version: None,
+        });
+        assert_eq!(of_pinned(&chat), [], "{policy}");
+    }
+}
+
+#[test]
+fn hints_and_the_policy_need_protocol_11() {
+    let billed = NewMessage { hints: Hints { billed_tokens: 9, is_pinned: false }, ..text(1) };
+    let policy = Some(Policy::parse_new(AUTO.into()).unwrap());
+    let actions =
+        [append(vec![billed]), append(vec![pinned(text(1))]), Action::Put(Put { policy, ..Put::default() })];
+    for (mut action, (asks, without_hints)) in actions.into_iter().zip([(false, 1), (true, 1), (true, 11)]) {
+        let required =
+            |action: &Action| Harness::new().command(Guard::default(), action.clone()).required_protocol();
+        assert_eq!((required(&action), action.asks_for_protocol_11()), (11, asks));
+        action.drop_hints();
+        assert_eq!(required(&action), without_hints);
+    }
+}
