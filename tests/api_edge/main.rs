@@ -5,6 +5,7 @@
 #![allow(clippy::unwrap_used, reason = "a test fails where it fails")]
 
 mod access;
+mod auto;
 mod browser;
 mod collisions;
 mod command;

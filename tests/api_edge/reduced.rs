@@ -5,7 +5,8 @@ use serde_json::{Value, json};
 
 use crate::harness::{CONVERSATIONS, Client, TestServer, fresh};
 
-const FORMATS: [&str; 6] = ["openai-chat", "openai-responses", "anthropic", "gemini", "bedrock", "ai-sdk"];
+pub(crate) const FORMATS: [&str; 6] =
+    ["openai-chat", "openai-responses", "anthropic", "gemini", "bedrock", "ai-sdk"];
 
 async fn window(client: &Client, id: &str, query: &str) -> Value {
     client.get(&format!("{id}/window?{query}")).await.expect(200).json
@@ -13,37 +14,41 @@ async fn window(client: &Client, id: &str, query: &str) -> Value {
 
 /// A call and its result in the shape of each provider.
 fn rounds(log: &str) -> [Value; 7] {
-    let function = json!({"name": "read_log", "arguments": "{}"});
+    rounds_with(&json!({}), log)
+}
+
+fn rounds_with(input: &Value, log: &str) -> [Value; 7] {
+    let function = json!({"name": "read_log", "arguments": input.to_string()});
     let of_sdk = |kind: &str| json!({"type": kind, "toolCallId": "c1", "toolName": "read_log"});
     let with = |mut part: Value, name: &str, value: Value| {
         part[name] = value;
         part
     };
     let exchange =
-        json!({"type": "tool-read_log", "toolCallId": "c1", "state": "output-available", "input": {}});
+        json!({"type": "tool-read_log", "toolCallId": "c1", "state": "output-available", "input": input});
     [
         json!([
             {"role": "assistant", "tool_calls": [{"id": "c1", "type": "function", "function": function}]},
             {"role": "tool", "tool_call_id": "c1", "content": log},
         ]),
         json!([
-            {"type": "function_call", "call_id": "c1", "name": "read_log", "arguments": "{}"},
+            {"type": "function_call", "call_id": "c1", "name": "read_log", "arguments": input.to_string()},
             {"type": "function_call_output", "call_id": "c1", "output": log},
         ]),
         json!([
-            {"role": "assistant", "content": [{"type": "tool_use", "id": "c1", "name": "read_log", "input": {}}]},
+            {"role": "assistant", "content": [{"type": "tool_use", "id": "c1", "name": "read_log", "input": input}]},
             {"role": "user", "content": [{"type": "tool_result", "tool_use_id": "c1", "content": log}]},
         ]),
         json!([
-            {"role": "model", "parts": [{"functionCall": {"name": "read_log", "args": {}}}]},
+            {"role": "model", "parts": [{"functionCall": {"name": "read_log", "args": input}}]},
             {"role": "user", "parts": [{"functionResponse": {"name": "read_log", "response": {"log": log}}}]},
         ]),
         json!([
-            {"role": "assistant", "content": [{"toolUse": {"toolUseId": "c1", "name": "read_log", "input": {}}}]},
+            {"role": "assistant", "content": [{"toolUse": {"toolUseId": "c1", "name": "read_log", "input": input}}]},
             {"role": "user", "content": [{"toolResult": {"toolUseId": "c1", "content": [{"text": log}]}}]},
         ]),
         json!([
-            {"role": "assistant", "content": [with(of_sdk("tool-call"), "input", json!({}))]},
+            {"role": "assistant", "content": [with(of_sdk("tool-call"), "input", input.clone())]},
             {"role": "tool", "content": [with(of_sdk("tool-result"), "output", json!({"type": "text", "value": log}))]},
         ]),
         json!([{"id": "m1", "role": "assistant", "parts": [with(exchange, "output", json!(log))]}]),
@@ -74,6 +79,34 @@ async fn an_oversized_result_is_shortened_in_every_format_and_the_task_stays() {
         }
         let stored = client.get(&format!("{id}/events")).await.expect(200).json;
         assert!(stored.to_string().len() > log.len(), "the log keeps all of it");
+    }
+}
+
+#[tokio::test]
+async fn oversized_arguments_are_shortened_in_every_format_and_stay_an_object() {
+    let client = Client::shared(CONVERSATIONS);
+    let input = json!({"path": "build.log", "text": format!("first line\n{}last line", "a \"line\"\n".repeat(9_000))});
+    let result = "written ".repeat(2_500);
+    for round in rounds_with(&input, &result).into_iter().take(6) {
+        let id = fresh("arguments");
+        client
+            .post(&id, json!({"create": {}, "event": {"role": "user", "content": "Write it."}}))
+            .await
+            .expect(201);
+        client.post(&id, json!({"events": round})).await.expect(201);
+        let shown = window(&client, &id, "format=anthropic").await;
+        let input = &shown["request"]["messages"][1]["content"][0]["input"];
+        let text = input["text"].as_str().unwrap_or_else(|| panic!("{input:.500}"));
+        assert!(
+            text.starts_with("first line")
+                && text.contains("characters omitted")
+                && text.ends_with("last line")
+        );
+        assert!(input["path"] == "build.log" && text.len() < 9_000, "{}", text.len());
+        assert!(
+            shown["request"]["messages"][2].to_string().contains(&result),
+            "the result fits, so it is whole"
+        );
     }
 }
 

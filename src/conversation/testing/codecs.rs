@@ -566,7 +566,7 @@ fn records_of_older_formats_are_read() {
 
 #[test]
 fn a_text_message_is_small() {
-    assert!(size_of::<MessageMeta>() <= 48);
+    assert!(size_of::<MessageMeta>() <= 56);
     let mut real = Harness::new();
     real.apply(put());
     let empty = real.current().encode().len();

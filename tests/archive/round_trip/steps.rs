@@ -262,6 +262,7 @@ impl<'a> Family<'a> {
             json!({"strategy": "skip_parts"}),
             json!({"strategy": "strip_tool_results"}),
             json!({"strategy": "manual"}),
+            json!({"strategy": "auto"}),
         ];
         let budget = *self.rng.pick(&[300, 8_000, (1_u64 << 53) - 1, 1 << 53]);
         let expires = *self.rng.pick(&[None, Some(86_400)]);
@@ -269,7 +270,13 @@ impl<'a> Family<'a> {
     }
 
     fn events(&mut self, most: usize) -> Vec<Value> {
-        (0..=self.rng.below(most)).map(|_| self.event()).collect()
+        let mut events: Vec<Value> = (0..=self.rng.below(most)).map(|_| self.event()).collect();
+        match self.rng.below(8) {
+            0 => events[0]["metadata"] = json!({"window": {"pinned": true}}),
+            1 | 2 => events[0]["metadata"] = json!({"usage": {"input_tokens": self.rng.below(400)}}),
+            _ => {}
+        }
+        events
     }
 
     fn event(&mut self) -> Value {
