@@ -25,7 +25,7 @@
 //! formats, tokens
 //! conversation
 //! files, guarded_bytes, testing, tls, workers
-//! clock, text, version
+//! clock, platform, text, version
 //! ```
 
 pub use fastpaca_conversation as conversation;
@@ -44,6 +44,7 @@ pub mod journal;
 mod logging;
 pub mod metrics;
 pub mod peer;
+mod platform;
 pub mod raft;
 pub mod server;
 pub mod shards;

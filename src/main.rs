@@ -6,7 +6,8 @@ use clap::Parser;
 
 /// A node allocates and frees many small buffers on several threads. jemalloc does this with less CPU than
 /// the C library's allocator, and gives freed memory back to the system
-/// (`docs/decisions/007-fewer-calls-and-flushes-for-a-quorum-append.md`).
+/// (`docs/decisions/007-fewer-calls-and-flushes-for-a-quorum-append.md`). macOS keeps its own allocator.
+#[cfg(target_os = "linux")]
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
@@ -15,7 +16,7 @@ static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 /// - By default it returns buffers of 8 MiB and more to the system immediately, so that each copy of an
 ///   uploaded photo would fault in all its pages again. Like smaller ones, they now stay for ten seconds.
 /// - Without a background thread, it returns memory only while it allocates. A node that falls idle would
-///   keep what its last burst took. Only Linux has that thread.
+///   keep what its last burst took.
 #[cfg(target_os = "linux")]
 #[expect(unsafe_code, reason = "jemalloc reads this symbol as a pointer to a C string, which it is")]
 #[unsafe(export_name = "_rjem_malloc_conf")]

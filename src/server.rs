@@ -8,7 +8,7 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
-use rustix::process::{Resource, getrlimit, setrlimit};
+use rustix::process::{Resource, getrlimit};
 use tokio::net::TcpListener;
 use tokio::runtime::{Handle, Runtime};
 use tokio::signal::unix::{SignalKind, signal};
@@ -26,6 +26,7 @@ use crate::files;
 use crate::journal::{self, OnBatch, Options, RealDisk};
 use crate::metrics::Metrics;
 use crate::peer::{self, KNOWS_PLANNED_TRIMS, KNOWS_TRIMS, PeerSettings, Peers};
+use crate::platform;
 use crate::raft::{Node, NodeSettings, ReclaimSettings, RecoverySettings, request_rebuild};
 use crate::shards::placement::{GROUPS, META_GROUP, group_of};
 use crate::shards::{Placement, Shards};
@@ -119,12 +120,9 @@ pub fn run(mut config: Config, stop_on_stdin_close: bool) -> ExitCode {
     code
 }
 
-/// Raises the soft limit of open files to the hard limit. The usual 1,024 are too few for connections and
-/// segments.
+/// The usual soft limits of 1,024 open files, or 256 on macOS, are too low for connections and segments.
 pub(crate) fn raise_file_limit() {
-    let mut limit = getrlimit(Resource::Nofile);
-    limit.current = limit.maximum;
-    if let Err(error) = setrlimit(Resource::Nofile, limit) {
+    if let Err(error) = platform::raise_file_limit() {
         warn!(event = "file_limit_kept", %error);
     }
 }
@@ -464,9 +462,7 @@ fn node_id(data_dir: &Path) -> io::Result<u128> {
 /// An id that changes with every boot of the machine. If it cannot be read, every start of the server counts
 /// as a boot.
 fn boot_id() -> String {
-    std::fs::read_to_string("/proc/sys/kernel/random/boot_id")
-        .map(|id| id.trim().to_owned())
-        .unwrap_or_else(|_| Uuid::new_v4().to_string())
+    platform::boot_id().unwrap_or_else(|| Uuid::new_v4().to_string())
 }
 
 /// Empties the cache of windows each time that erased data was removed from the files.

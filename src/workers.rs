@@ -5,9 +5,10 @@ use std::num::NonZero;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::thread;
 
-use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
 use tokio::runtime::{Builder, Runtime};
 use tracing::{info, warn};
+
+use crate::platform::{set_thread_cores, thread_cores};
 
 /// How many cores the process may use: the quota of its control group, or else all of the machine.
 pub(crate) fn available_cores() -> usize {
@@ -15,7 +16,7 @@ pub(crate) fn available_cores() -> usize {
 }
 
 /// Starts a runtime with `threads` workers (0 = one per core). Threads are named `name` and a number. With
-/// `pin`, each worker is pinned to one core, if there are as many cores as workers.
+/// `pin`, each worker is pinned to one core, if there are as many cores as workers and the system can.
 pub(crate) fn runtime(name: &'static str, threads: usize, pin: bool) -> io::Result<Runtime> {
     let threads = if threads == 0 { available_cores() } else { threads };
     let mut builder = Builder::new_multi_thread();
@@ -39,13 +40,9 @@ pub(crate) fn runtime(name: &'static str, threads: usize, pin: bool) -> io::Resu
 /// have a share of the CPU time of all cores, as a container with a quota has. If workers were pinned then,
 /// all such processes would choose the same cores. A single worker is not pinned either: it has no other
 /// workers to be kept apart from.
-fn cores_for(workers: usize) -> Option<CpuSet> {
-    // Fails on a machine with more cores than a `CpuSet` holds.
-    let cores = sched_getaffinity(None).ok()?;
-    if workers < 2 || cores.count() as usize != workers {
-        return None;
-    }
-    match sched_setaffinity(None, &cores) {
+fn cores_for(workers: usize) -> Option<Vec<usize>> {
+    let cores = thread_cores().filter(|cores| workers >= 2 && cores.len() == workers)?;
+    match set_thread_cores(&cores) {
         Ok(()) => Some(cores),
         Err(error) => {
             warn!(event = "workers_not_pinned", %error);
@@ -56,20 +53,12 @@ fn cores_for(workers: usize) -> Option<CpuSet> {
 
 /// Pins a worker to the core with the worker's number. A thread without a number does blocking work and may
 /// use all cores; without this call it would inherit the core of the thread that created it.
-fn pin_thread(cores: &CpuSet) {
+fn pin_thread(cores: &[usize]) {
     let thread = thread::current();
-    let number = thread.name().and_then(|name| name.rsplit('-').next()?.parse().ok());
-    let own = number.and_then(|number| numbers(cores).nth(number)).map(|core| {
-        let mut own = CpuSet::new();
-        own.set(core);
-        own
-    });
+    let number = thread.name().and_then(|name| name.rsplit('-').next()?.parse::<usize>().ok());
+    let own = number.and_then(|number| cores.get(number..=number));
     // If the core has gone offline since, the thread stays where the system puts it.
-    let _ = sched_setaffinity(None, own.as_ref().unwrap_or(cores));
-}
-
-fn numbers(cores: &CpuSet) -> impl Iterator<Item = usize> {
-    (0..CpuSet::MAX_CPU).filter(|&number| cores.is_set(number))
+    let _ = set_thread_cores(own.unwrap_or(cores));
 }
 
 #[cfg(test)]
@@ -79,7 +68,7 @@ mod tests {
     use super::*;
 
     fn cores() -> Vec<usize> {
-        numbers(&sched_getaffinity(None).unwrap()).collect()
+        thread_cores().unwrap_or_default()
     }
 
     /// The cores of each worker, and those of a blocking thread that the worker created. All workers are
@@ -118,7 +107,7 @@ mod tests {
 
     #[test]
     fn workers_are_not_pinned_if_their_number_differs_from_the_cores_or_pinning_is_off() {
-        let all = cores();
+        let Some(all) = thread_cores() else { return };
         let roaming = |threads| vec![(all.clone(), all.clone()); threads];
         assert_eq!(cores_of_threads(all.len() + 1, true), roaming(all.len() + 1));
         assert_eq!(cores_of_threads(1, true), roaming(1));

@@ -25,7 +25,7 @@ const LAYERS: &[&[&str]] = &[
     &["conversation"],
     // `testing` is for unit tests.
     &["files", "guarded_bytes", "testing", "tls", "workers"],
-    &["clock", "text", "version"],
+    &["clock", "platform", "text", "version"],
 ];
 
 /// Modules that are crates of their own, so that their manifests say what they may use.
@@ -52,6 +52,7 @@ const LIBRARIES: &[(&str, &[&str])] = &[
     // The API has gauges for its own state, such as open streams.
     ("prometheus", &["metrics", "api"]),
     ("tracing_subscriber", &["logging"]),
+    ("libc", &["platform"]),
 ];
 
 /// Code whose result depends only on its arguments, by directory and by the end of the file's path.
@@ -167,6 +168,21 @@ fn the_environment_is_read_in_the_configuration_only() {
     };
     let readers: BTreeSet<String> = sources().into_iter().filter(reads).map(|s| s.module).collect();
     assert_eq!(readers, BTreeSet::from(["config".to_owned()]));
+}
+
+#[test]
+fn only_the_platform_module_knows_the_operating_system() {
+    // `fsync` and `fdatasync` are not durable on macOS.
+    const MARKS: [&str; 5] = ["target_os", "\"/proc/", "\"/sys/", "fs::fsync", "fs::fdatasync"];
+    let knows = |source: &Source| {
+        // A condition for the unit tests stands before `#[cfg(test)]`, in the same paragraph.
+        let mut code =
+            source.text.split("\n\n").take_while(|part| !part.contains("#[cfg(test)]\nmod tests {"));
+        code.any(|part| MARKS.iter().any(|mark| part.contains(mark)))
+    };
+    let modules: BTreeSet<String> = sources().into_iter().filter(knows).map(|s| s.module).collect();
+    // `main` chooses the allocator.
+    assert_eq!(modules, BTreeSet::from(["main", "platform"].map(str::to_owned)));
 }
 
 #[test]

@@ -20,7 +20,6 @@ use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
-use rustix::net::sockopt::set_tcp_user_timeout;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::timeout;
@@ -36,6 +35,7 @@ use super::transport::repoll::repoll;
 use super::transport::watchdog::Watched;
 use crate::config::PEER_PATH;
 use crate::logging::Retried;
+use crate::platform;
 
 /// Read and write buffer of an HTTP/1 connection. A request head must fit into it.
 const HTTP1_BUFFER_BYTES: usize = 32 << 10;
@@ -54,7 +54,7 @@ const HTTP2_PING_EVERY: Duration = Duration::from_secs(30);
 const HTTP2_PING_TIMEOUT: Duration = Duration::from_secs(20);
 /// A peer that acknowledges none of the bytes sent to it for this long is gone. Without this limit, a stream
 /// would go on writing into the system's send buffer, and the system retransmits for a quarter of an hour.
-const UNACKNOWLEDGED_MAX_MS: u32 = 60_000;
+const UNACKNOWLEDGED_MAX: Duration = Duration::from_secs(60);
 /// Pause after a failed accept. The most likely cause is a lack of file descriptors, which does not end
 /// immediately.
 const ACCEPT_RETRY: Duration = Duration::from_millis(100);
@@ -255,7 +255,7 @@ impl Connection {
 fn set_options(stream: &TcpStream) {
     // Responses are written whole, so waiting for more data would only delay them.
     let _ = stream.set_nodelay(true);
-    let _ = set_tcp_user_timeout(stream, UNACKNOWLEDGED_MAX_MS);
+    let _ = platform::set_unacknowledged_max(stream, UNACKNOWLEDGED_MAX);
 }
 
 /// Returns when a shutdown no longer waits for one more request.
@@ -321,6 +321,7 @@ async fn handle_request(
     })
 }
 
+#[cfg(target_os = "linux")]
 #[cfg(test)]
 mod tests {
     use super::*;

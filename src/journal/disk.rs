@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::error::{IoContext, OpenError};
-use crate::files;
+use crate::{files, platform};
 
 const LOCK_FILE: &str = "LOCK";
 
@@ -146,12 +146,8 @@ struct RealFile(File);
 
 impl DiskFile for RealFile {
     fn allocate(&self, len: u64) -> io::Result<()> {
-        let mode = rustix::fs::FallocateFlags::empty();
-        match rustix::fs::fallocate(&self.0, mode, 0, len) {
-            // Some file systems do not support this. There, writing the zeros reserves the space.
-            Ok(()) | Err(rustix::io::Errno::OPNOTSUPP) => Ok(()),
-            Err(error) => Err(error.into()),
-        }
+        // On a file system that cannot do this, writing the zeros reserves the space.
+        platform::allocate(&self.0, len)
     }
 
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {

@@ -1,7 +1,6 @@
 //! The resources that the process may use: cores, memory and disk. Together with the metrics of usage, they
 //! show how much is left.
 
-use std::fs;
 use std::path::{Path, PathBuf};
 
 use prometheus::core::{Collector, Desc};
@@ -9,6 +8,7 @@ use prometheus::proto::MetricFamily;
 use prometheus::{Gauge, Registry};
 
 use super::gauge;
+use crate::platform;
 use crate::workers::available_cores;
 
 /// Cores and memory are read once. The disk's size can change, so it is read with each collection.
@@ -61,32 +61,10 @@ impl Collector for Capacity {
     }
 }
 
-/// The kernel's file with memory statistics.
-pub(super) const MEMINFO: &str = "/proc/meminfo";
-
 /// The smallest of the machine's memory and the limits of the control groups; 0 if none can be read.
 fn available_memory_bytes() -> f64 {
-    let limits = [
-        format!("/sys/fs/cgroup/{}/memory.max", own_group()),
-        "/sys/fs/cgroup/memory.max".to_owned(),
-        "/sys/fs/cgroup/memory/memory.limit_in_bytes".to_owned(),
-    ];
-    let limits = limits.iter().filter_map(|file| fs::read_to_string(file).ok()?.trim().parse::<f64>().ok());
-    let machine = fs::read_to_string(MEMINFO).ok().and_then(|text| meminfo_bytes(&text, "MemTotal"));
-    limits.chain(machine).reduce(f64::min).unwrap_or(0.0)
-}
-
-/// The path of this process's control group below the root group. Empty if there is none, or if it is the
-/// root group.
-pub(super) fn own_group() -> String {
-    let groups = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
-    groups.lines().find_map(|line| line.strip_prefix("0::/")).unwrap_or_default().to_owned()
-}
-
-/// Returns a value from [`MEMINFO`], in bytes.
-pub(super) fn meminfo_bytes(meminfo: &str, name: &str) -> Option<f64> {
-    let value = meminfo.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))?;
-    Some(value.trim().strip_suffix(" kB")?.parse::<f64>().ok()? * 1_024.0)
+    let machine = platform::memory().map(|memory| memory.total_bytes);
+    machine.into_iter().chain(platform::memory_limit()).reduce(f64::min).unwrap_or(0.0)
 }
 
 #[cfg(test)]
@@ -103,6 +81,5 @@ mod tests {
             let value = family.get_metric()[0].get_gauge().get_value();
             assert!(value >= 1.0, "{} {value}", family.name());
         }
-        assert_eq!(meminfo_bytes("MemTotal:       1024 kB\nMemFree: 1 kB\n", "MemTotal"), Some(1_048_576.0));
     }
 }

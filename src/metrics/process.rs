@@ -1,13 +1,11 @@
-//! Metrics of the process, read from `/proc` with each collection; 0 without `/proc`.
+//! Metrics of the process, read with each collection. What the system does not report stays 0.
 
 use prometheus::core::{Collector, Desc};
 use prometheus::proto::MetricFamily;
 use prometheus::{Counter, Gauge, Registry};
 
 use super::{advance, counter, gauge};
-
-/// On every supported architecture, Linux reports CPU time in ticks of 10 ms.
-pub(super) const TICKS_PER_SECOND: f64 = 100.0;
+use crate::platform;
 
 struct Process {
     cpu_seconds: Counter,
@@ -25,7 +23,7 @@ pub(super) fn register(registry: &Registry) {
         threads: gauge("process_threads", "Threads."),
         start_time: gauge("process_start_time_seconds", "Start of the process, Unix time."),
     };
-    process.start_time.set(start_time().unwrap_or(0.0));
+    process.start_time.set(platform::start_time().unwrap_or(0.0));
     super::register(registry, process);
 }
 
@@ -41,29 +39,14 @@ impl Collector for Process {
     }
 
     fn collect(&self) -> Vec<MetricFamily> {
-        if let Some(fields) = stat_fields("/proc/self/stat") {
-            let field = |n: usize| fields.get(n - 3).and_then(|f| f.parse::<f64>().ok()).unwrap_or(0.0);
-            advance(&self.cpu_seconds, (field(14) + field(15)) / TICKS_PER_SECOND);
-            self.threads.set(field(20));
-            self.resident_bytes.set(field(24) * rustix::param::page_size() as f64);
+        advance(&self.cpu_seconds, platform::process_cpu_time().as_secs_f64());
+        if let Some(usage) = platform::usage() {
+            self.threads.set(usage.threads);
+            self.resident_bytes.set(usage.resident_bytes);
         }
-        if let Ok(files) = std::fs::read_dir("/proc/self/fd") {
-            self.open_files.set(files.count() as f64);
+        if let Some(files) = platform::open_files() {
+            self.open_files.set(files as f64);
         }
         self.parts().into_iter().flat_map(|part| part.collect()).collect()
     }
-}
-
-/// Fields of a stat file from the third one on. These follow the command's name, which may contain spaces.
-fn stat_fields(path: &str) -> Option<Vec<String>> {
-    let text = std::fs::read_to_string(path).ok()?;
-    let (_, rest) = text.rsplit_once(')')?;
-    Some(rest.split_whitespace().map(str::to_owned).collect())
-}
-
-fn start_time() -> Option<f64> {
-    let ticks: f64 = stat_fields("/proc/self/stat")?.get(19)?.parse().ok()?;
-    let stat = std::fs::read_to_string("/proc/stat").ok()?;
-    let boot: f64 = stat.lines().find_map(|line| line.strip_prefix("btime "))?.trim().parse().ok()?;
-    Some(boot + ticks / TICKS_PER_SECOND)
 }

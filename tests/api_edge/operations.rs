@@ -13,6 +13,7 @@ use fastpaca::tokens::Estimator;
 use reqwest::Method;
 use serde_json::{Value, json};
 use support::client::Response;
+use support::faults::{can_change_boot, under_mounts};
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
@@ -184,6 +185,27 @@ async fn metrics_count_what_was_done() {
         assert!(response.text.lines().any(|found| found == line), "{line} is not in\n{}", response.text);
     }
     assert!(!response.text.contains("\"a\""), "no id is a label");
+}
+
+/// macOS has neither, so its server lacks some of the same values.
+#[tokio::test]
+async fn a_node_works_without_proc_and_sys() {
+    if !can_change_boot() {
+        return;
+    }
+    let dir = tempfile::tempdir().unwrap();
+    let hidden = under_mounts("mount -t tmpfs none /proc && mount -t tmpfs none /sys");
+    let node = support::small_node(&dir).with_program(hidden);
+    let mut server = node.start().unwrap();
+    let client = support::client::Client::of(&server);
+    client.create("kept").await;
+    client.append("kept", "Hello").await.expect(201);
+    assert!(client.metric("process_cpu_seconds_total").await > 0.0);
+    assert_eq!(client.metric("fastpaca_host_cores").await, 0.0);
+    server.kill();
+
+    let server = node.start().unwrap();
+    assert_eq!(support::client::Client::of(&server).log("kept").await.len(), 1);
 }
 
 #[tokio::test]

@@ -104,10 +104,13 @@ impl Drop for Injected {
 pub fn under_new_boot(dir: &Path) -> Vec<String> {
     let boot_id = dir.join("boot-id");
     std::fs::write(&boot_id, "another-boot").expect("a test writes to its own directory");
-    let mount =
-        format!("mount --bind '{}' /proc/sys/kernel/random/boot_id && exec \"$@\"", boot_id.display());
+    under_mounts(&format!("mount --bind '{}' /proc/sys/kernel/random/boot_id", boot_id.display()))
+}
+
+/// Like [`under_new_boot`], but the server sees what this shell command mounts.
+pub fn under_mounts(mount: &str) -> Vec<String> {
     let unshare = if rustix::process::geteuid().is_root() { "-m" } else { "-rm" };
-    ["unshare", unshare, "sh", "-c", &mount, "sh"].map(String::from).into()
+    ["unshare", unshare, "sh", "-c", &format!("{mount} && exec \"$@\""), "sh"].map(String::from).into()
 }
 
 /// Whether [`under_new_boot`] works on this machine.

@@ -26,6 +26,7 @@ use crate::advise::workload::BadInput;
 use crate::cli::arguments::measuring_seconds;
 use crate::config::Config;
 use crate::journal::{FrameKind, Journal, NewFrame, OnBatch, Options, RealDisk, ScanFrom};
+use crate::platform;
 use crate::server::Server;
 use crate::tokens::Estimator;
 use crate::workers::available_cores;
@@ -38,8 +39,6 @@ const WINDOW_MESSAGES: usize = 50;
 /// Number of clients in a measurement with many.
 const CLIENTS: usize = 64;
 const START_MAX: Duration = Duration::from_secs(30);
-/// Linux reports CPU time in ticks of 10 ms.
-const TICKS_PER_SECOND: f64 = 100.0;
 /// Ordinary English for the tokenizer, repeated to any length.
 const PROSE: &str = "The order arrived late because the warehouse moved and nobody updated the tracking page. Could you please check \
                      whether a refund was already issued for invoice seventeen? ";
@@ -106,10 +105,8 @@ fn measure(home: &Path, config: &Config, whole: Duration) -> Result<Calibration,
 }
 
 fn machine() -> String {
-    let cpuinfo = fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
-    let model = cpuinfo.lines().find_map(|line| line.strip_prefix("model name")?.split_once(": "));
-    let cores = available_cores();
-    format!("{cores} cores of {}", model.map_or("an unnamed CPU", |(_, model)| model.trim()))
+    let model = platform::cpu_model();
+    format!("{} cores of {}", available_cores(), model.as_deref().unwrap_or("an unnamed CPU"))
 }
 
 /// Median and 99th percentile of the journal's fsyncs, one message each, in milliseconds.
@@ -250,7 +247,7 @@ impl Rig {
     ) -> Result<Cost, Error> {
         self.asking.block_on(async {
             let (stored, next, begin) = (self.stored_bytes().await?, std::cell::Cell::new(0), Instant::now());
-            let cpu = server_cpu_seconds()?;
+            let cpu = server_cpu_seconds();
             let client = async |_| {
                 let (mut client, mut bytes) = (self.connect().await?, 0);
                 while begin.elapsed() < length && count_max.is_none_or(|most| next.get() < most) {
@@ -261,11 +258,11 @@ impl Rig {
                 Ok::<_, Error>(bytes)
             };
             let bytes = try_join_all((0..clients).map(client)).await?;
-            let (seconds, cpu_seconds) = (begin.elapsed().as_secs_f64(), server_cpu_seconds()? - cpu);
+            let (seconds, cpu_seconds) = (begin.elapsed().as_secs_f64(), server_cpu_seconds() - cpu);
             Ok(Cost {
                 count: next.get() as f64,
                 seconds,
-                cpu_seconds: cpu_seconds.max(1.0 / TICKS_PER_SECOND),
+                cpu_seconds,
                 stored_bytes: self.stored_bytes().await? - stored,
                 response_bytes: bytes.into_iter().max().unwrap_or(0) as f64,
             })
@@ -321,13 +318,6 @@ async fn send(
 }
 
 /// CPU time of this process without the current thread, which plays the clients.
-fn server_cpu_seconds() -> Result<f64, Error> {
-    let seconds = |file: String| -> Result<f64, Error> {
-        let text = fs::read_to_string(&file)?;
-        let fields: Vec<&str> = text.rsplit(')').next().unwrap_or_default().split_whitespace().collect();
-        let ticks = |at: usize| fields.get(at).and_then(|field| field.parse::<f64>().ok()).unwrap_or(0.0);
-        Ok((ticks(11) + ticks(12)) / TICKS_PER_SECOND)
-    };
-    let thread = rustix::thread::gettid().as_raw_nonzero();
-    Ok(seconds("/proc/self/stat".to_owned())? - seconds(format!("/proc/self/task/{thread}/stat"))?)
+fn server_cpu_seconds() -> f64 {
+    platform::process_cpu_time().saturating_sub(platform::thread_cpu_time()).as_secs_f64()
 }

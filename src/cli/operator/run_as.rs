@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use crate::config::{Config, RunAs};
-use crate::files;
+use crate::{files, platform};
 
 /// Why the server cannot continue as the configured user, as one line for people.
 #[derive(Debug, thiserror::Error)]
@@ -60,9 +60,9 @@ fn give(path: &Path, user: RunAs) -> io::Result<()> {
 }
 
 /// Replaces the program but keeps the process, so signals and supervisors still reach it. Also drops root's
-/// supplementary groups, and privileges cannot be regained.
+/// supplementary groups, and on Linux privileges cannot be regained.
 fn start_again(user: RunAs) -> io::Result<Infallible> {
-    rustix::thread::set_no_new_privs(true)?;
+    platform::forbid_new_privileges()?;
     let program = std::env::current_exe()?;
     Err(Command::new(program).args(std::env::args_os().skip(1)).uid(user.uid).gid(user.gid).exec())
 }

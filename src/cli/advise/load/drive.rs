@@ -12,13 +12,12 @@ use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
-use crate::advise::check::Look;
 use crate::advise::factors::Factors;
 use crate::advise::trial::text::{Random, append_body};
 use crate::advise::trial::{Arrival, Arrivals, BODIES, Latencies, Reached, Requests, Traffic};
 use crate::cli::advise::nodes::Nodes;
 use crate::cli::client::{Client, ClientError, Lines, path_of};
-use crate::metrics::Metrics;
+use crate::platform::process_cpu_time;
 
 /// Most concurrent requests. Further ones wait, and the wait counts as part of their latency.
 const UNDER_WAY_MAX: usize = 512;
@@ -82,7 +81,7 @@ impl Drive {
     pub(super) async fn run(self, warmup: Duration, measure: Duration) -> Reached {
         let begin = Instant::now();
         let (counting, end) = (begin + warmup, begin + warmup + measure);
-        let cpu_before = own_cpu_seconds();
+        let cpu_before = process_cpu_time();
         // Requests that are still in progress end when this is dropped.
         let mut requests = JoinSet::new();
         let room = Arc::new(Semaphore::new(UNDER_WAY_MAX));
@@ -112,7 +111,7 @@ impl Drive {
             while requests.try_join_next().is_some() {}
         }
         sleep_until(end).await;
-        let own_cores = (own_cpu_seconds() - cpu_before) / begin.elapsed().as_secs_f64();
+        let own_cores = (process_cpu_time() - cpu_before).div_duration_f64(begin.elapsed());
         let tally = std::mem::take(&mut *self.shared.tally.lock());
         Reached {
             seconds: measure.as_secs_f64(),
@@ -217,8 +216,4 @@ impl RequestTally {
         let [p50_ms, p95_ms, p99_ms] = [0.5, 0.95, 0.99].map(|quantile| self.latencies.quantile_ms(quantile));
         Requests { p50_ms, p95_ms, p99_ms, ..self.requests }
     }
-}
-
-fn own_cpu_seconds() -> f64 {
-    Look::parse(&Metrics::new().render()).get("process_cpu_seconds_total").unwrap_or(0.0)
 }
