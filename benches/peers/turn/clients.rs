@@ -27,10 +27,15 @@ pub(super) struct Fastpaca {
 
 impl Fastpaca {
     /// Creates the conversation. Only its budget limits the window.
-    pub(super) async fn open(address: SocketAddr, id: Id, tokens: u64) -> Result<Fastpaca, Error> {
+    pub(super) async fn open(
+        address: SocketAddr,
+        id: Id,
+        tokens: u64,
+        strategy: &str,
+    ) -> Result<Fastpaca, Error> {
         let connection = Connection::open(address).await?;
         let mut client = Fastpaca { connection, path: format!("/v1/conversations/{id}") };
-        let policy = format!(r#"{{"strategy":"last_n","config":{{"limit":{tokens}}}}}"#);
+        let policy = format!(r#"{{"strategy":"{strategy}","config":{{"limit":{tokens}}}}}"#);
         client.send("PUT", "", "", &format!(r#"{{"token_budget":{tokens},"policy":{policy}}}"#)).await?;
         Ok(client)
     }
@@ -65,7 +70,7 @@ impl Client for Fastpaca {
             Variant::Gzip => ("/window", "accept-encoding: gzip\r\n"),
             Variant::Distant => ("/window", "accept-encoding: gzip\r\nx-forwarded-for: 203.0.113.7\r\n"),
             Variant::SameFormat => ("/window?format=openai-chat", ""),
-            Variant::Translated => ("/window?format=anthropic", ""),
+            Variant::Translated | Variant::Auto => ("/window?format=anthropic", ""),
             _ => ("/window", ""),
         };
         Ok(self.send("GET", rest, headers, "").await?.len())

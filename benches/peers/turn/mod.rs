@@ -56,6 +56,8 @@ enum Variant {
     SameFormat,
     /// A request for another provider
     Translated,
+    /// The same with the policy `auto`, on a server of its own
+    Auto,
     /// Like gzip, through a proxy, so that the response is compressed
     Distant,
 }
@@ -69,6 +71,7 @@ impl Variant {
             Variant::Gzip => "gzip accepted",
             Variant::SameFormat => "format=openai-chat",
             Variant::Translated => "format=anthropic",
+            Variant::Auto => "format=anthropic, auto",
             Variant::Distant => "gzip to a distant host",
         }
     }
@@ -120,9 +123,17 @@ impl Case {
         let dir = common.temp_dir()?;
         let turns = history.turns_beyond(tokens);
 
-        let node = Node::in_dir(dir.path()).start()?;
-        let open = async |number| clients::Fastpaca::open(node.address(), Id(number), tokens).await;
-        let mut ours = Load { pids: vec![node.pid()], ..Load::fill(history, clients, turns, open).await? };
+        let start = async |strategy| {
+            let dir = common.temp_dir()?;
+            let node = Node::in_dir(dir.path()).start()?;
+            let open =
+                async |number| clients::Fastpaca::open(node.address(), Id(number), tokens, strategy).await;
+            let load = Load { pids: vec![node.pid()], ..Load::fill(history, clients, turns, open).await? };
+            Ok::<_, Error>((load, node, dir))
+        };
+        let mut ours = start("last_n").await?;
+        let (ours, node, _) = &mut ours;
+        let mut auto = if variants.contains(&Variant::Auto) { Some(start("auto").await?) } else { None };
         let window = ours.clients[0].0.messages_in_window().await?;
         if window as u64 >= 2 * turns {
             return Err("the conversations do not fill their windows".into());
@@ -155,9 +166,10 @@ impl Case {
         let mut runs = vec![Vec::new(); variants.len()];
         for _ in 0..common.rounds() {
             for (&variant, runs) in variants.iter().zip(&mut runs) {
-                runs.push(match (variant, &mut redis, &mut postgres) {
-                    (Variant::Redis, Some((load, _)), _) => load.measure(variant, length).await?,
-                    (Variant::Postgres, _, Some((load, _))) => load.measure(variant, length).await?,
+                runs.push(match (variant, &mut redis, &mut postgres, &mut auto) {
+                    (Variant::Redis, Some((load, _)), ..) => load.measure(variant, length).await?,
+                    (Variant::Postgres, _, Some((load, _)), _) => load.measure(variant, length).await?,
+                    (Variant::Auto, .., Some((load, ..))) => load.measure(variant, length).await?,
                     _ => ours.measure(variant, length).await?,
                 });
             }
@@ -175,6 +187,10 @@ impl Case {
         for (variant, one) in measured {
             let kilobytes = grouped(one.outcome.response_bytes as f64 / 1e3);
             report.row(&format!("{}, {kilobytes} kB", variant.label()), one, 1, &measured[0].1);
+        }
+        let cpu = |of| measured.iter().find(|(variant, _)| *variant == of).map(|(_, one)| one.cpu_us());
+        if let Some((auto, last_n)) = cpu(Variant::Auto).zip(cpu(Variant::Translated)) {
+            report.at_most(&format!("CPU of auto × last_n: {name}"), auto / last_n, 1.1);
         }
         let [(Variant::Redis, redis), others @ ..] = measured else { return };
         let goal = GOALS.iter().find(|(tokens, _)| *tokens == self.tokens && self.clients == 1);
