@@ -21,7 +21,7 @@ pub(crate) struct PutArgs {
     /// How full the window gets before it asks for compaction, from 0 to 1.
     #[arg(long, value_name = "RATIO")]
     trigger_ratio: Option<f64>,
-    /// What the window keeps: a strategy such as last_n, or {"strategy": ..., "config": {...}}.
+    /// What the window keeps: a strategy such as auto, or {"strategy": ..., "config": {...}}.
     #[arg(long, value_name = "NAME|JSON", value_parser = policy)]
     policy: Option<String>,
     #[command(flatten)]
