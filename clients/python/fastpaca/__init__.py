@@ -1,7 +1,7 @@
 """The client of Fastpaca, a server that stores conversations and builds the next request for the model.
 
     fp = Fastpaca.embedded("./chats")  # in production: Fastpaca(url, key)
-    chat = fp.conversation("chat-1", format="anthropic", token_budget=50_000)
+    chat = fp.conversation("chat-1", format="anthropic", context_tokens=200_000)
     chat.append({"role": "user", "content": "Is A-19 in stock?"})
     chat.append(model.messages.create(model=MODEL, max_tokens=1_000, **chat.request()))
 

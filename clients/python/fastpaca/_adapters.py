@@ -16,12 +16,14 @@ from collections.abc import Callable, Iterator
 from typing import Any, TypeVar
 
 from ._blocking import Fastpaca, Reply
+from ._budget import policy_of, split
 from ._client import AsyncFastpaca
 from ._conversation import AsyncConversation, Summarise
 from ._http import Refused
+from ._receipts import outdated_reasoning
 from ._reply import AsyncReply
 from ._runtime import Tasks, Work, finish
-from ._types import Json, ReplyOptions, Settings
+from ._types import ConversationOptions, Json, ModelCall, ReplyOptions
 
 T = TypeVar("T")
 JsonPath = list[str | int]
@@ -34,15 +36,21 @@ URL_SAFE = str.maketrans("+/", "-_")
 class Store:
     """The conversations of one adapter."""
 
-    def __init__(self, client: Fastpaca | AsyncFastpaca, summarise: Summarise | None, settings: Settings) -> None:
-        strategy = (settings.get("policy") or {}).get("strategy")
+    def __init__(
+        self, client: Fastpaca | AsyncFastpaca, summarise: Summarise | None, options: ConversationOptions
+    ) -> None:
+        strategy = policy_of(options).get("strategy")
         if strategy in ("skip_parts", "strip_tool_results"):
             raise ValueError(f"adapters keep the framework's messages whole, so they cannot use the policy {strategy}")
         self.client = client._inner if isinstance(client, Fastpaca) else client
-        self.settings, self._summarise, self._blocks = settings, summarise, isinstance(client, Fastpaca)
+        self._options, self._summarise, self._blocks = options, summarise, isinstance(client, Fastpaca)
+        # Without it, the budget covers only the messages, and no call is described or billed.
+        self.context_tokens = options.get("context_tokens")
+        if split(options)[0] and not self.context_tokens:
+            raise ValueError("`model` and `output_tokens` need `context_tokens`")
 
     def conversation(self, id: str) -> AsyncConversation:
-        return self.client.conversation(id, None, self._summarise, **self.settings)
+        return self.client.conversation(id, None, self._summarise, **self._options)
 
     async def run(self, work: Work[T]) -> T:
         return await (asyncio.to_thread(finish, work) if self._blocks else work)
@@ -87,11 +95,9 @@ def check_budget(chat: AsyncConversation, over: Json | None) -> None:
         raise Refused(409, {"error": "over_budget", "message": message, **over})
 
 
-async def fitting_window(chat: AsyncConversation) -> list[Json]:
-    window = await chat.window()
-    check_budget(chat, window.get("over_budget"))
-    messages: list[Json] = window["messages"]
-    return messages
+async def read_window(chat: AsyncConversation, call: ModelCall) -> Json:
+    """The window for a framework's call. What the application has stated about its model takes precedence."""
+    return await chat.window(**(call | chat._limits))
 
 
 def digest(value: Any) -> str:
@@ -116,22 +122,37 @@ def event(framework: str, id: str, role: str, parts: list[Json], original: Any) 
 
 def original(framework: str, message: Json) -> Any:
     """The framework's own message, or `None` if there is none or the window has changed it."""
+    return filled(message["metadata"][framework], message["parts"])[0] if is_whole(framework, message) else None
+
+
+def is_whole(framework: str, message: Json) -> bool:
     kept = message["metadata"].get(framework)
-    if not kept or kept["digest"] != digest(message["parts"]):
+    return bool(kept and kept["digest"] == digest(message["parts"]))
+
+
+def shortened(framework: str, message: Json) -> Any:
+    """The original of a message that the window has changed, with the window's long strings, or `None`.
+
+    For a user message, that is all of it, including its files. Of a reply, use only the reasoning and signatures,
+    which no window changes: it may have tool arguments a second time, in a form that was not shortened.
+    """
+    kept = message["metadata"].get(framework)
+    if not kept or message.get("erased") or message["role"] not in ("user", "assistant"):
         return None
+    value, is_complete = filled(kept, message["parts"])
+    return value if message["role"] == "assistant" or (is_complete and kept["shared"]) else None
+
+
+def filled(kept: Json, parts: list[Json]) -> tuple[Any, bool]:
+    """The original with the strings that it shares with the parts, and whether they still have them all."""
+    is_complete = True
     for path, source in kept["shared"]:
-        at(kept["original"], path[:-1])[path[-1]] = at(message["parts"], source)
-    return kept["original"]
-
-
-def forget_outdated_reasoning(window: list[Json]) -> None:
-    """Claude rejects reasoning whose earlier messages have changed. Finished turns do without it from then on."""
-    last_user = max((index for index, message in enumerate(window) if message["role"] == "user"), default=0)
-    changed = (m["seq"] != seq or "to_seq" in m or m.get("erased") for seq, m in enumerate(window[: last_user + 1], 1))
-    if any(changed):
-        for message in window[:last_user]:
-            if any(part["type"] == "reasoning" for part in message["parts"]):
-                message["metadata"] = {}
+        try:
+            string = at(parts, source)
+        except (LookupError, TypeError):
+            string, is_complete = "", False
+        at(kept["original"], path[:-1])[path[-1]] = string
+    return kept["original"], is_complete
 
 
 def long_strings(value: Any, path: JsonPath) -> Iterator[tuple[JsonPath, str]]:
@@ -180,15 +201,18 @@ def text_of(parts: list[Json]) -> str:
     return "\n".join(part["text"] for part in parts if part["type"] in ("text", "input_text", "output_text"))
 
 
-def readable(window: list[Json]) -> Iterator[tuple[Json, str, list[Json]]]:
+def readable(framework: str, window: list[Json]) -> Iterator[tuple[Json, str, list[Json]]]:
     """Each message with the role and parts to rebuild it from: text, tool calls, and their results as text.
 
-    That serves summaries, shortened and redacted results, and messages that others have appended.
+    That serves summaries, shortened and redacted results, and messages that others have appended. A message whose
+    reasoning is outdated comes without its original.
     """
-    forget_outdated_reasoning(window)
+    outdated = outdated_reasoning(framework, window)
     tools: dict[str, str] = {}
     has_begun = False
-    for message in window:
+    for position, message in enumerate(window):
+        if position in outdated:
+            message = message | {"metadata": {}}
         role: str = {"developer": "system", "model": "assistant"}.get(message["role"]) or message["role"]
         has_begun = has_begun or role != "system"
         parts = [text(words)] if (words := text_of(message["parts"])) else []
@@ -202,6 +226,9 @@ def readable(window: list[Json]) -> Iterator[tuple[Json, str, list[Json]]]:
                 if part.get("output", {}).get("type") == "content":
                     result = text_of(result)
                 words = result if isinstance(result, str) else json.dumps(result)
-                parts.append({"type": "tool-result", "toolCallId": call, "toolName": tools[call], "text": words})
+                failed = part.get("output", {}).get("type") == "error-text"
+                parts.append(
+                    text(words, "tool-result") | {"toolCallId": call, "toolName": tools[call], "failed": failed}
+                )
         # Most providers accept system messages only at the start.
         yield message, role if role == "assistant" or not has_begun else "user", parts

@@ -2,24 +2,30 @@
 
 The SDK decides on a model's input, with its limits, callbacks and the filters of handoffs. This module only takes away
 from that: a user message that is sent again, and whatever the window has lost since the run began.
+
+With `context_tokens`, the window depends on the call, so the history that the SDK read before the run is only an
+approximation. If nothing has filtered that history, the window replaces it.
 """
 
 from __future__ import annotations
 
 import inspect
-from collections import defaultdict
-from collections.abc import Awaitable
+from collections import Counter, defaultdict
+from collections.abc import Awaitable, Callable
 from contextlib import aclosing
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, TypeVar, cast
 
-from agents import SessionSettings, TResponseInputItem
+from agents import SessionSettings
 from agents.run import CallModelData, ModelInputData
+from agents.run_internal.items import apply_reasoning_item_id_policy, normalize_input_items_for_api
 
 from . import _agents_items as convert
-from ._adapters import check_budget
+from ._adapters import check_budget, read_window
+from ._agents_call import describe
 from ._agents_items import fingerprint, identity, is_result
 from ._links import inline_files
-from ._types import Json
+from ._types import Json, ModelCall
 
 if TYPE_CHECKING:
     from .openai_agents import FastpacaSession
@@ -34,26 +40,47 @@ async def resolved(value: T | Awaitable[T]) -> T:
     return cast(T, await value if inspect.isawaitable(value) else value)
 
 
-class Input:
-    """Wraps the two callbacks among `config`, the fields of a `RunConfig`."""
+@dataclass
+class View:
+    """One read of a session."""
 
-    def __init__(self, session: FastpacaSession, config: Json) -> None:
-        self._session, self._chat = session, session._chat
+    fingerprints: list[str] = field(default_factory=list)
+    # How many items the session had saved by then.
+    saved_count: int = 0
+    # What each event was when a window first had it, since later ones may shorten it or replace its files.
+    identities: dict[int, str] = field(default_factory=dict)
+
+
+class Input:
+    """Wraps the two callbacks among `config`, the fields of a `RunConfig`. `save` stores the run's input early."""
+
+    def __init__(
+        self, session: FastpacaSession, config: Json, save: Callable[[list[Json]], Awaitable[None]] | None = None
+    ) -> None:
+        self._session, self._chat, self._config, self._save = session, session._chat, config, save
         self.wrapped = {name: unwrapped(config, name) for name in self.callbacks()}
         self._combine, self._filter = self.wrapped["session_input_callback"], self.wrapped["call_model_input_filter"]
         self._limit = (session.session_settings or SessionSettings()).resolve(config.get("session_settings")).limit
         self._has_history = False
         # Whether the SDK has an input to save.
         self.is_new = False
-        # What each event was when a window first had it, since later ones may replace its files.
-        self._identities: dict[int, str] = {}
+        # The run's history and input.
+        self._view, self._new = View(), list[Json]()
+        session._has_filter = True
+        # Whether the next model call is the first of one of the run's own agents.
+        self.agent_starts = False
+        # Of the last window that was read for a described call.
+        self.reserved_tokens: int | None = None
 
     def callbacks(self) -> Json:
         return {"session_input_callback": self.combine, "call_model_input_filter": self.filter}
 
     async def combine(self, history: list[Json], new: list[Json]) -> list[Json]:
         """The input of a run. The SDK stores those of its items that are not from `history`."""
-        self._has_history, self._identities = True, {}
+        # An agent that is a tool inherits this callback, but has read another session.
+        view, self._session._view = self._session._view, None
+        is_own = not (self._save and self._has_history)
+        self._has_history = True
         stored = list(history)
         await self._session._store.run(inline_files(self._chat._http, new))
         if self._combine is not None:
@@ -71,6 +98,8 @@ class Input:
         if is_repeated and (end == len(stored) or await self._session._store.run(self._awaits_model(stored[-1]))):
             combined, added = kept, []
         self.is_new = bool(added)
+        if view is not None and is_own:
+            self._view, self._new, self.agent_starts = view, added, True
         return combined
 
     async def _awaits_model(self, last: Json) -> bool:
@@ -84,39 +113,79 @@ class Input:
         """The input of one model call."""
         items = cast(list[Json], call.model_data.input)
         # Only a tool round makes the input grow. One that is not in the log is that of an agent that is a tool.
-        if items and is_result(items[-1]) and fingerprint(items[-1]) in self._session._stored:
-            call.model_data.input = cast(list[TResponseInputItem], await self._session._store.run(self._fit(items)))
+        is_due = bool(items) and is_result(items[-1]) and fingerprint(items[-1]) in self._session._stored
+        described: ModelCall = {}
+        if self._session._store.context_tokens and (is_due or self.agent_starts):
+            is_due, self.agent_starts, described = True, False, await describe(call, self._config)
+            # A streamed run saves its input only after this filter.
+            if self._save is not None and self._unsaved():
+                await self._save(self._new)
+        if is_due:
+            call.model_data.input = cast(Any, await self._session._store.run(self._fit(items, described)))
         return call.model_data if self._filter is None else await resolved(self._filter(call))
 
-    async def _fit(self, items: list[Json]) -> list[Json]:
-        window = await self._chat.window()
-        check_budget(self._chat, window.get("over_budget"))
+    def _unsaved(self) -> list[Json]:
+        return self._new if len(self._session._saved) == self._view.saved_count else []
+
+    async def _fit(self, items: list[Json], call: ModelCall) -> list[Json]:
+        unsaved = self._unsaved() if call else []
+        if unsaved and not self._view.fingerprints:
+            return items  # The conversation may not exist yet.
+        window = await read_window(self._chat, call)
+        # Until the input is saved, this is about the previous run.
+        check_budget(self._chat, None if unsaved else window.get("over_budget"))
+        self.reserved_tokens = window.get("reserved_tokens")
+        shown = await convert.window_items(self._chat, window)
+        new = list(map(fingerprint, unsaved))
+        known = Counter(self._view.fingerprints + self._session._saved[self._view.saved_count :] + new)
+        if call and self._combine is None and self._limit is None and Counter(map(fingerprint, items)) == known:
+            return self._replayed([item for _, item in shown]) + unsaved
         if not self._has_history:
             await self._recall(items)
+        return await self._still_shown(items, shown, new)
+
+    def _replayed(self, items: list[Json]) -> list[Json]:
+        """What the SDK does to stored items before a model gets them."""
+        policy = self._config.get("reasoning_item_id_policy")
+        return cast(list[Json], apply_reasoning_item_id_policy(normalize_input_items_for_api(cast(Any, items)), policy))
+
+    async def _still_shown(
+        self, items: list[Json], shown: list[tuple[Json | None, Json]], unsaved: list[str]
+    ) -> list[Json]:
+        """The window's version of the stored items, with its summaries in place of those that it lacks."""
         current: defaultdict[str, list[Json]] = defaultdict(list)
         summaries: list[Json] = []
-        for event, item in await convert.window_items(self._chat, window):
+        for event, item in shown:
             name = identity(item)
             if event and "to_seq" in event:
                 summaries.append(item)
             elif event:
-                name = self._identities.setdefault(event["seq"], name)
+                name = await self._identity(event["seq"], item)
             current[name].append(item)
 
         kept: list[Json] = []
         for item in reversed(items):
-            if fingerprint(item) not in self._session._stored:
+            if fingerprint(item) in unsaved:
+                unsaved.remove(fingerprint(item))
+                kept.append(item)
+            elif fingerprint(item) not in self._session._stored:
                 kept.append(item)  # A callback or a handoff has written it.
             elif versions := current[identity(item)]:
                 version = versions.pop()
-                is_changed = fingerprint(version) != fingerprint(item) and (is_result(item) or "role" in item)
-                kept.append(version if is_changed else item)
+                is_changed = fingerprint(version) != fingerprint(item) and item.get("type") != "reasoning"
+                kept += self._replayed([version]) if is_changed else [item]
         kept.reverse()
         if len(kept) == len(items):
             return kept
         start = next((at for at, item in enumerate(kept) if item.get("role") not in ("system", "developer")), 0)
         kept[start:start] = [summary for summary in summaries if summary not in kept]
         return convert.without_orphans(kept)
+
+    async def _identity(self, seq: int, item: Json) -> str:
+        if seq not in self._view.identities and convert.is_shortened(item) and not convert.call_id(item):
+            # The SDK has the whole message, which only the log can identify.
+            [item] = [convert.to_item(event, {}) async for event in self._chat.events(seq, seq)]
+        return self._view.identities.setdefault(seq, identity(item))
 
     async def _recall(self, items: list[Json]) -> None:
         """Finds out which items of a resumed run are from the log. Its state may be from another process."""
@@ -130,6 +199,7 @@ class Input:
         is_redacted = any(event.get("erased") for event in events)
         stored = await convert.to_items(self._chat, list(filter(convert.is_item, reversed(events))))
         stored += [item for item in items if is_redacted or item.get("role") == "system"]
+        stored += [item for item in items if convert.call_id(item) and convert.is_shortened(item)]
         self._session._stored.update(map(fingerprint, stored))
         self._has_history = True
 

@@ -43,6 +43,10 @@ def identity(item: Json) -> str:
     return f"{item.get('type')}:{call_id(item)}" if call_id(item) else fingerprint(item)
 
 
+def is_shortened(item: Json) -> bool:
+    return " characters omitted ...]" in str(item)
+
+
 def without_orphans(items: list[Json]) -> list[Json]:
     """Providers reject a result whose call is missing."""
     calls = {item.get("call_id") for item in items if not is_result(item)}
@@ -102,11 +106,12 @@ async def with_events(chat: AsyncConversation, events: list[Json]) -> list[tuple
 async def window_items(chat: AsyncConversation, window: Json) -> list[tuple[Json | None, Json]]:
     found = await with_events(chat, window["messages"])
     if window.get("omitted") and any(event is None for event, _ in found):
-        # The transcript has whole results where the window has shortened them.
+        # The transcript has whole calls and results where the window has shortened them.
         with suppress(Refused):
-            request = (await chat.window(format="openai-responses", at_version=window["version"]))["request"]
-            results = {identity(item): item for item in request["input"] if is_result(item)}
-            return [(event, item if event else results.get(identity(item), item)) for event, item in found]
+            read = chat._client.window
+            translated = await read(chat.id, format="openai-responses", at_version=window["version"], **chat._call)
+            shown = {identity(item): item for item in translated["request"]["input"] if call_id(item)}
+            return [(event, item if event else shown.get(identity(item), item)) for event, item in found]
     return found
 
 

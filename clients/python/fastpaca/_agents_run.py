@@ -35,9 +35,12 @@ from agents.memory.session import await_session_mutation
 from agents.tool_context import ToolContext
 
 from ._adapters import digest
+from ._agents_call import cache_settings, model_name
 from ._agents_input import AWAITS_MODEL, Input, resolved
 from ._agents_items import call_id, identity, is_item, is_result, to_item
+from ._budget import is_models
 from ._http import Refused
+from ._receipts import billed
 from ._run import Run
 from ._types import Json
 
@@ -70,7 +73,7 @@ class Round:
 class AgentRun(RunHooks[Any]):
     """The hooks and the session that the SDK gets for one run. `options` are the application's, for `Runner`."""
 
-    def __init__(self, session: FastpacaSession, options: Mapping[str, Any]) -> None:
+    def __init__(self, session: FastpacaSession, agent: Agent[Any], options: Mapping[str, Any]) -> None:
         options = dict(options)
         metadata = options.pop("metadata", None)
         self.session_id, self.session_settings = session.session_id, session.session_settings
@@ -78,9 +81,12 @@ class AgentRun(RunHooks[Any]):
         self._hooks: RunHooks[Any] = options.get("hooks") or RunHooks()
         config = options.get("run_config") or {}
         self._config: Json = vars(config) if isinstance(config, RunConfig) else config
-        self._input = Input(session, self._config)
-        callbacks = self._input.callbacks()
-        config = replace(config, **callbacks) if isinstance(config, RunConfig) else config | callbacks
+        self._input = Input(session, self._config, self._save)
+        changes = self._input.callbacks()
+        if session._store.context_tokens:
+            changes |= cache_settings(agent, self._config)
+            self._chat._count_for(model_name(agent, self._config))
+        config = replace(config, **changes) if isinstance(config, RunConfig) else config | changes
         self.options: Json = {**options, "session": self, "hooks": self, "run_config": config}
         # True once the run's input is in the log, and false if the run ends before that.
         self.started = Future[bool]()
@@ -89,6 +95,8 @@ class AgentRun(RunHooks[Any]):
         self._before_tools: list[Json] = []
         self._saved: set[str] = set()
         self._awaits_model = False
+        # The reserved and billed tokens of the last response, until its first item is saved.
+        self._bill: tuple[int, int] | None = None
         self._reasoning_ids = self._config.get("reasoning_item_id_policy")
 
     @asynccontextmanager
@@ -197,6 +205,8 @@ class AgentRun(RunHooks[Any]):
 
     async def _store(self, items: list[Json], *, awaits_model: bool) -> None:
         items = [item | {"metadata": AWAITS_MODEL} if awaits_model and is_result(item) else item for item in items]
+        if self._bill and items and is_models(items[0]):
+            items[0], self._bill = billed(items[0], *self._bill), None
         if items:
             # Every caller is a task of its own, so the variable needs no reset.
             saving.set(self._run)
@@ -280,6 +290,9 @@ class AgentRun(RunHooks[Any]):
         await self._hooks.on_llm_end(context, agent, response)
         self._before_tools, self._saved = cast(list[Json], response.to_input_items()), set()
         self._awaits_model = agent.tool_use_behavior == "run_llm_again"
+        reserved = self._input.reserved_tokens
+        is_sum = any(str(item.get("type")).endswith("_call") and not call_id(item) for item in self._before_tools)
+        self._bill = None if reserved is None else (reserved, 0 if is_sum else response.usage.input_tokens)
         for item in self._before_tools:
             if item.get("type") == "reasoning" and self._reasoning_ids == "omit":
                 item.pop("id", None)
@@ -307,6 +320,7 @@ class AgentRun(RunHooks[Any]):
         await self._hooks.on_tool_end(context, agent, tool, result)
 
     async def on_agent_start(self, context: AgentHookContext[Any], agent: Agent[Any]) -> None:
+        self._input.agent_starts = True
         await self._hooks.on_agent_start(context, agent)
 
     async def on_agent_end(self, context: AgentHookContext[Any], agent: Agent[Any], output: Any) -> None:

@@ -10,7 +10,7 @@ from ._client import AsyncFastpaca, Client
 from ._conversation import AsyncConversation, Request, Summarise
 from ._reply import AsyncReply
 from ._runtime import Threads, Work, finish
-from ._types import AnthropicRequest, ChatRequest, Format, ResponsesRequest, Settings, WindowQuery
+from ._types import AnthropicRequest, ChatRequest, ConversationOptions, Format, RequestOptions, ResponsesRequest
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
@@ -89,9 +89,12 @@ class Conversation(Generic[Request]):
     delete = blocking(AsyncConversation.delete)
     erase = blocking(AsyncConversation.erase)
 
-    def request(self, /, instructions: str | None = None, **query: Unpack[WindowQuery]) -> Request:
-        """The keyword arguments for the next model call. Pass your system prompt as `instructions`."""
-        return finish(self._inner.request(instructions, **query))
+    def request(self, /, instructions: str | None = None, **options: Unpack[RequestOptions]) -> Request:
+        """The keyword arguments for the next model call. Pass your system prompt as `instructions`.
+
+        `tools`, `tool_choice` and `output_schema` are only counted, so pass them to the model too.
+        """
+        return finish(self._inner.request(instructions, **options))
 
     def fork(self, id: str, at_seq: int | None = None) -> Conversation[Request]:
         """Creates the conversation `id` from the first `at_seq` events of this one, or from all."""
@@ -112,11 +115,19 @@ class Fastpaca(Client):
 
     @overload
     def conversation(
-        self, id: str, format: Literal["openai-chat"], summarise: Summarise | None = None, **settings: Unpack[Settings]
+        self,
+        id: str,
+        format: Literal["openai-chat"],
+        summarise: Summarise | None = None,
+        **options: Unpack[ConversationOptions],
     ) -> Conversation[ChatRequest]: ...
     @overload
     def conversation(
-        self, id: str, format: Literal["anthropic"], summarise: Summarise | None = None, **settings: Unpack[Settings]
+        self,
+        id: str,
+        format: Literal["anthropic"],
+        summarise: Summarise | None = None,
+        **options: Unpack[ConversationOptions],
     ) -> Conversation[AnthropicRequest]: ...
     @overload
     def conversation(
@@ -124,20 +135,29 @@ class Fastpaca(Client):
         id: str,
         format: Literal["openai-responses"],
         summarise: Summarise | None = None,
-        **settings: Unpack[Settings],
+        **options: Unpack[ConversationOptions],
     ) -> Conversation[ResponsesRequest]: ...
     @overload
     def conversation(
-        self, id: str, format: Format | None = None, summarise: Summarise | None = None, **settings: Unpack[Settings]
+        self,
+        id: str,
+        format: Format | None = None,
+        summarise: Summarise | None = None,
+        **options: Unpack[ConversationOptions],
     ) -> Conversation[Any]: ...
     def conversation(
-        self, id: str, format: Format | None = None, summarise: Summarise | None = None, **settings: Unpack[Settings]
+        self,
+        id: str,
+        format: Format | None = None,
+        summarise: Summarise | None = None,
+        **options: Unpack[ConversationOptions],
     ) -> Conversation[Any]:
-        """A handle for one conversation. Sends nothing: the first append creates it, with these settings.
+        """A handle for one conversation. Sends nothing: the first append creates it, with the given settings.
 
+        With `context_tokens`, the whole request fits that size, and the policy defaults to `auto`.
         `summarise` passes a prompt to your model and returns the text. It runs in the background when needed.
         """
-        return Conversation(self._inner.conversation(id, format, summarise, **settings))
+        return Conversation(self._inner.conversation(id, format, summarise, **options))
 
     conversations = iterating(AsyncFastpaca.conversations)
     search = blocking(AsyncFastpaca.search)

@@ -6,13 +6,13 @@ import json
 import os
 import time
 import uuid
-from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
+from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping, Sequence
 from contextlib import aclosing
 from typing import TYPE_CHECKING, Any, Literal, TypeVar, cast, overload
 
 import httpx2
 
-from . import _links, _server, _tokens
+from . import _budget, _links, _server, _tokens
 from ._conversation import AsyncConversation, Summarise
 from ._http import ATTEMPTS_MAX, Http, Refused, node_urls, path, pause, present
 from ._pages import full_page, list_query
@@ -22,6 +22,7 @@ from ._types import (
     Appended,
     BatchOptions,
     ChatRequest,
+    ConversationOptions,
     EventsQuery,
     FollowQuery,
     Format,
@@ -31,10 +32,9 @@ from ._types import (
     PutOptions,
     ResponsesRequest,
     RewindOptions,
-    Settings,
     SyncOptions,
     SyncResponse,
-    WindowQuery,
+    WindowOptions,
 )
 
 if TYPE_CHECKING:
@@ -174,11 +174,19 @@ class AsyncFastpaca(Client):
 
     @overload
     def conversation(
-        self, id: str, format: Literal["openai-chat"], summarise: Summarise | None = None, **settings: Unpack[Settings]
+        self,
+        id: str,
+        format: Literal["openai-chat"],
+        summarise: Summarise | None = None,
+        **options: Unpack[ConversationOptions],
     ) -> AsyncConversation[ChatRequest]: ...
     @overload
     def conversation(
-        self, id: str, format: Literal["anthropic"], summarise: Summarise | None = None, **settings: Unpack[Settings]
+        self,
+        id: str,
+        format: Literal["anthropic"],
+        summarise: Summarise | None = None,
+        **options: Unpack[ConversationOptions],
     ) -> AsyncConversation[AnthropicRequest]: ...
     @overload
     def conversation(
@@ -186,20 +194,29 @@ class AsyncFastpaca(Client):
         id: str,
         format: Literal["openai-responses"],
         summarise: Summarise | None = None,
-        **settings: Unpack[Settings],
+        **options: Unpack[ConversationOptions],
     ) -> AsyncConversation[ResponsesRequest]: ...
     @overload
     def conversation(
-        self, id: str, format: Format | None = None, summarise: Summarise | None = None, **settings: Unpack[Settings]
+        self,
+        id: str,
+        format: Format | None = None,
+        summarise: Summarise | None = None,
+        **options: Unpack[ConversationOptions],
     ) -> AsyncConversation[Any]: ...
     def conversation(
-        self, id: str, format: Format | None = None, summarise: Summarise | None = None, **settings: Unpack[Settings]
+        self,
+        id: str,
+        format: Format | None = None,
+        summarise: Summarise | None = None,
+        **options: Unpack[ConversationOptions],
     ) -> AsyncConversation[Any]:
-        """A handle for one conversation. Sends nothing: the first append creates it, with these settings.
+        """A handle for one conversation. Sends nothing: the first append creates it, with the given settings.
 
+        With `context_tokens`, the whole request fits that size, and the policy defaults to `auto`.
         `summarise` passes a prompt to your model and returns the text. It runs in the background when needed.
         """
-        return AsyncConversation(self, id, format, summarise, settings)
+        return AsyncConversation(self, id, format, summarise, options)
 
     async def conversations(
         self, /, *, q: str | None = None, **options: Unpack[ListQuery]
@@ -240,8 +257,10 @@ class AsyncFastpaca(Client):
     ) -> Appended:
         """Appends a message, or a list of them, exactly once. `options` are the request's other fields.
 
-        If your job can run again after a crash, pass its ID as `idempotency_key`.
+        If your job can run again after a crash, pass its ID as `idempotency_key`. `pin=True` keeps the messages in
+        every window. `usage` is the provider's usage object for the model call that produced them.
         """
+        event = _budget.annotated(event, options.pop("pin", False), options.pop("usage", None))
         body = present(idempotency_key=idempotency_key or str(uuid.uuid4()), if_version=if_version, **options)
         body["events" if isinstance(event, list) else "event"] = event
         return cast(Appended, await self._write(conversation, "events", body))
@@ -274,9 +293,16 @@ class AsyncFastpaca(Client):
         """The file of a link from `media="link"`, or of its `file_url`."""
         return (await _links.download(self._http, link))[0]
 
-    async def window(self, /, conversation: str, **query: Unpack[WindowQuery]) -> Json:
-        """The messages that fit the budget. With `format`, its `request` is the next request for that provider."""
-        return await self._http.json("GET", path(conversation, "window"), **query)
+    async def window(self, /, conversation: str, **options: Unpack[WindowOptions]) -> Json:
+        """The messages that fit the budget. With `format`, its `request` is the next request for that provider.
+
+        Options that describe the model call, such as `context_tokens` and `tools`, make the whole call fit.
+        """
+        return await self._read_for_call(conversation, "window", options)
+
+    async def _read_for_call(self, conversation: str, resource: str, options: Mapping[str, Any]) -> Json:
+        call, query = _budget.split(options)
+        return await self._http.json("POST" if call else "GET", path(conversation, resource), {**call} or None, **query)
 
     async def compact(
         self, conversation: str, summarise: Callable[[list[Json]], str | Awaitable[str]], keep: int = 20

@@ -8,6 +8,7 @@ from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping, Sequen
 from contextlib import aclosing, suppress
 from typing import TYPE_CHECKING, Any, Generic, Literal, cast
 
+from . import _budget
 from ._formats import encode, sdk_arguments
 from ._history import History
 from ._http import ATTEMPTS_MAX, Refused, Unreachable, log, path, present
@@ -17,6 +18,7 @@ from ._types import (
     Appended,
     AppendOptions,
     Base,
+    ConversationOptions,
     EventsQuery,
     FollowQuery,
     Format,
@@ -24,8 +26,10 @@ from ._types import (
     Json,
     Limits,
     Media,
+    ModelCall,
     Outcome,
     ReplyOptions,
+    RequestOptions,
     RewindOptions,
     SearchQuery,
     Settings,
@@ -33,7 +37,7 @@ from ._types import (
     Synced,
     SyncOptions,
     TokenOptions,
-    WindowQuery,
+    WindowOptions,
 )
 
 if TYPE_CHECKING:
@@ -68,21 +72,39 @@ class AsyncConversation(Generic[Request]):
     """Create one with `AsyncFastpaca.conversation`. It holds no messages, so it is cheap to create for each request."""
 
     def __init__(
-        self, client: AsyncFastpaca, id: str, format: Format | None, summarise: Summarise | None, settings: Settings
+        self,
+        client: AsyncFastpaca,
+        id: str,
+        format: Format | None,
+        summarise: Summarise | None,
+        options: ConversationOptions,
     ) -> None:
         self.id, self.format = id, format
-        self._client, self._http, self._summarise, self._settings = client, client._http, summarise, settings
+        self._client, self._http, self._summarise, self._options = client, client._http, summarise, options
+        self._limits, given = _budget.split(options)
+        self._settings = cast(Settings, {**_budget.default_settings(self._limits), **given})
+        # The model call of the last window, for which summaries are planned.
+        self._call = self._limits
+        self._count_for(None)
+        # What the last `request` reserved. With it, the server reads the bill correctly even after tools change.
+        self._reserved: int | None = None
         # Of the last `sync`.
         self._base: Base | None = None
         self._instructions = ""
 
+    def _count_for(self, model: str | None) -> None:
+        """Has new messages counted for this model, unless the handle was given one."""
+        self._estimator = _budget.estimator_for(self._limits.get("model") or model)
+
     async def append(self, *messages: Any, **options: Unpack[AppendOptions]) -> Appended:
         """Appends dictionaries or SDK objects, atomically and exactly once. Creates the conversation if necessary.
 
-        `options` are the request's other fields, such as `idempotency_key`, `rewind_to` or `if_replying`.
+        `pin=True` keeps the messages in every window. `usage` is the provider's usage object for the model call that
+        produced them. Other `options` are the request's fields, such as `idempotency_key` or `rewind_to`.
         """
         events = messages[0] if len(messages) == 1 else list(messages)
-        options = {"format": self.format, "create": self._settings, **options}
+        events = _budget.annotated(events, options.pop("pin", False), options.pop("usage", None), self._reserved)
+        options = {"format": self.format, "create": self._settings, "estimator": self._estimator, **options}
         appended = await self._client.append(self.id, events, **options)
         await self._check_settings(appended)
         return appended
@@ -105,7 +127,7 @@ class AsyncConversation(Generic[Request]):
         return synced
 
     async def _sync(self, history: History, base: Base | None, options: SyncOptions) -> Synced:
-        options = {"format": self.format, "create": self._settings, **options}
+        options = {"format": self.format, "create": self._settings, "estimator": self._estimator, **options}
         if options.get("format") is None:
             raise ValueError("a sync needs a format, as in conversation(id, format='openai-chat')")
         positions, offset = list(range(len(history.messages))), len(history.instructions)
@@ -152,7 +174,9 @@ class AsyncConversation(Generic[Request]):
         if written.get("created"):
             return
         with suppress(Refused, Unreachable):
-            if names := differences(self._settings, await self.get()):
+            # Each read states the context size, so a budget that only defaults to it may differ.
+            given = {n: value for n, value in self._settings.items() if n != "token_budget" or n in self._options}
+            if names := differences(given, await self.get()):
                 advice = "Settings apply only when a conversation is created. Change them with update()."
                 self._http.warn_once(names, f"{self.id!r} exists with another {names} than was given. {advice}")
 
@@ -162,17 +186,27 @@ class AsyncConversation(Generic[Request]):
         options["format"] = None
         return await self.append(event, **options)
 
-    async def request(self, /, instructions: str | None = None, **query: Unpack[WindowQuery]) -> Request:
-        """The keyword arguments for the next model call. Pass your system prompt as `instructions`."""
-        format = query.setdefault("format", self.format)
+    async def request(self, /, instructions: str | None = None, **options: Unpack[RequestOptions]) -> Request:
+        """The keyword arguments for the next model call. Pass your system prompt as `instructions`.
+
+        `tools`, `tool_choice` and `output_schema` are only counted, so pass them to the model too.
+        """
+        format = options.setdefault("format", self.format)
         if format is None:
             raise ValueError("a request needs a format, as in conversation(id, format='anthropic')")
-        request = (await self.window(**query))["request"]
-        return cast(Request, sdk_arguments(request, format, instructions or self._instructions))
+        instructions = instructions or self._instructions
+        # Instructions alone describe no call: `token_budget` then covers only the messages.
+        is_described = self._limits or _budget.split(options)[0]
+        window = await self.window(**options, instructions=(instructions or None) if is_described else None)
+        self._reserved = window.get("reserved_tokens")
+        return cast(Request, sdk_arguments(window["request"], format, instructions))
 
-    async def window(self, /, **query: Unpack[WindowQuery]) -> Json:
+    async def window(self, /, **options: Unpack[WindowOptions]) -> Json:
         """The stored messages that fit the budget. Starts a summary in the background if one is due."""
-        window = await self._client.window(self.id, **query)
+        call, query = _budget.split(options)
+        self._call = call = self._limits | call
+        self._count_for(call.get("model"))
+        window = await self._client._read_for_call(self.id, "window", {**query, **call})
         if window.get("omitted") and not query.get("explain"):
             message = f"The window of {self.id!r} omits or changes content. Read it with explain=True to see what."
             self._http.warn_once("omitted", message)
@@ -180,7 +214,7 @@ class AsyncConversation(Generic[Request]):
             job = object()
             if self._client._summarising.setdefault(self.id, job) is job:
                 # In the caller's context, a framework would take the summary for output of the current run.
-                contextvars.Context().run(self._http.runtime.spawn, self._summarise_in_background())
+                contextvars.Context().run(self._http.runtime.spawn, self._summarise_in_background(call))
         return window
 
     async def messages(self, *, media: Media | None = None) -> list[Json]:
@@ -236,6 +270,7 @@ class AsyncConversation(Generic[Request]):
         `stream` may be a function that opens the stream. It is called once the reply has begun, so no user message
         can slip in after it has read the window. `options` are fields such as `metadata` or `if_replying`.
         """
+        options.setdefault("estimator", self._estimator)
         reply = AsyncReply(self, id or str(uuid.uuid4()), format or self.format or "text", options)
         await reply._start(stream)
         return reply
@@ -246,12 +281,18 @@ class AsyncConversation(Generic[Request]):
         stops = [path(self.id, "replies", each["id"], "stop") for each in replies]
         return [cast(Outcome, await self._http.json("POST", stop)) for stop in stops]
 
-    async def summarise(self) -> int:
-        """Writes the summaries that are due, and returns their number. Call it if background work is impossible."""
+    async def summarise(self, /, **call: Unpack[ModelCall]) -> int:
+        """Writes the summaries that are due, and returns their number. Call it if background work is impossible.
+
+        They are planned for the model call that you describe, or else for that of this handle's last window.
+        """
+        return await self._write_summaries(self._limits | call if call else self._call)
+
+    async def _write_summaries(self, call: ModelCall) -> int:
         if self._summarise is None:
             raise ValueError("pass a function that calls your model, as in conversation(id, summarise=...)")
         written, stale, done = 0, 0, None
-        while plan := await self._http.json("GET", path(self.id, "compaction")):
+        while plan := await self._client._read_for_call(self.id, "compaction", call):
             if (plan["from_seq"], plan["to_seq"]) == done:
                 raise ValueError(f"the summary is too long: it may have {plan['max_tokens']} tokens")
             # Half a word for each token leaves room for other languages, and for models that count badly.
@@ -260,6 +301,7 @@ class AsyncConversation(Generic[Request]):
             if not isinstance(summary, str) or not summary.strip():
                 raise ValueError(f"`summarise` must return text, but returned {summary!r:.80}")
             body = {name: plan[name] for name in ("from_seq", "to_seq", "read_version")} | {"summary": summary}
+            body |= present(estimator=_budget.estimator_for(call.get("model")))
             try:
                 await self._http.json("POST", path(self.id, "compact"), body)
                 written, done = written + 1, (plan["from_seq"], plan["to_seq"])
@@ -269,9 +311,9 @@ class AsyncConversation(Generic[Request]):
                     raise
         return written
 
-    async def _summarise_in_background(self) -> None:
+    async def _summarise_in_background(self, call: ModelCall) -> None:
         try:
-            await self.summarise()
+            await self._write_summaries(call)
         except Exception as error:
             if not (isinstance(error, Refused) and error.code in ("not_found", "tombstoned")):
                 log.exception("Could not summarise %r. The next window tries again.", self.id)
@@ -293,7 +335,7 @@ class AsyncConversation(Generic[Request]):
         """Creates the conversation `id` from the first `at_seq` events of this one, or from all."""
         at_seq = (await self.get())["last_seq"] if at_seq is None else at_seq
         await self._client.put(id, fork_of={"id": self.id, "at_seq": at_seq})
-        return AsyncConversation(self._client, id, self.format, self._summarise, self._settings)
+        return AsyncConversation(self._client, id, self.format, self._summarise, self._options)
 
     async def get(self) -> Json:
         """The conversation's settings, metadata and state."""
@@ -336,6 +378,7 @@ class AsyncConversation(Generic[Request]):
 def differences(given: Mapping[str, Any], actual: Json) -> str:
     """The names of the settings that a conversation does not have as given. Its metadata may have changed since."""
     compared = [name for name in ("token_budget", "trigger_ratio", "policy", "expires_in_seconds") if name in given]
+    given = {**given, "policy": _budget.policy_of(given)}
     names = [name for name in compared if not includes(actual.get(name), given[name])]
     if not set(given.get("metadata") or ()) <= set(actual["metadata"]):
         names.append("metadata")

@@ -17,11 +17,15 @@ from langchain_core.messages import (
 from pydantic_core import to_jsonable_python
 
 from . import _adapters as shared
+from ._receipts import with_receipt
 from ._types import Json
 
 FRAMEWORK = "langchain"
 # The key in a reply's `response_metadata` that has its `Mark`.
 MARK = "fastpaca"
+# Where models keep what they must get back during a tool round: Claude directly and on Bedrock, and Gemini.
+REASONING_BLOCKS = ("thinking", "redacted_thinking", "reasoning_content")
+SIGNATURES = "__gemini_function_call_thought_signatures__"
 INTERRUPTED = "Interrupted. The tool may or may not have run."
 
 
@@ -41,9 +45,14 @@ def role_of(message: BaseMessage) -> str:
 
 def to_event(message: BaseMessage) -> Json:
     data = jsonable(message.model_dump(exclude_defaults=True))
-    data.get("response_metadata", {}).pop(MARK, None)
+    mark = data.get("response_metadata", {}).pop(MARK, None) or {}
     original = {"type": message.type, "data": data}
-    return shared.event(FRAMEWORK, str(message.id), role_of(message), to_parts(message), original)
+    event = shared.event(FRAMEWORK, str(message.id), role_of(message), to_parts(message), original)
+    if "receipt" not in mark:
+        return event
+    is_sum = any(block["type"] == "server_tool_call" for block in message.content_blocks)
+    input_tokens = 0 if is_sum else data.get("usage_metadata", {}).get("input_tokens")
+    return with_receipt(FRAMEWORK, event, mark["receipt"], input_tokens)
 
 
 def to_parts(message: BaseMessage) -> list[Json]:
@@ -78,23 +87,36 @@ def original(event: Json) -> BaseMessage | None:
 
 def from_events(events: list[Json], *, keeps_reasoning: bool = False) -> list[BaseMessage]:
     """The original messages. Those that the window has changed, or others have appended, are rebuilt."""
-    originals = [original(event) if keeps_reasoning else None for event in events]
     messages: list[BaseMessage] = []
-    for kept, (event, role, parts) in zip(originals, shared.readable(events), strict=True):
+    for stored, (event, role, parts) in zip(events, shared.readable(FRAMEWORK, events), strict=True):
         words, id = shared.text_of(parts), event.get("id")
-        if message := kept or original(event):
+        if message := original(stored if keeps_reasoning else event):
             messages.append(message)
+        elif (kept := shared.shortened(FRAMEWORK, event)) and role == "user":
+            messages += messages_from_dict([kept])
         elif role == "assistant" and parts:
             calls = [part for part in parts if part["type"] == "tool-call" and isinstance(part["input"], dict)]
             tool_calls = [{"id": call["toolCallId"], "name": call["toolName"], "args": call["input"]} for call in calls]
-            messages.append(AIMessage(words, id=id, tool_calls=tool_calls))
+            messages.append(rebuilt_reply(words, kept["data"] if kept else {}, id=id, tool_calls=tool_calls))
         else:
             for part in parts:
                 if part["type"] == "tool-result":
-                    messages.append(ToolMessage(part["text"], tool_call_id=part["toolCallId"], name=part["toolName"]))
+                    call, status = part["toolCallId"], "error" if part["failed"] else "success"
+                    # Its ID keeps a shortened result at its position among those of its round.
+                    own = id if FRAMEWORK in event["metadata"] else None
+                    messages.append(
+                        ToolMessage(part["text"], id=own, tool_call_id=call, name=part["toolName"], status=status)
+                    )
             if words:
                 messages.append(SystemMessage(words) if role == "system" else HumanMessage(words, id=id))
     return messages
+
+
+def rebuilt_reply(words: str, original: Json, **fields: Any) -> AIMessage:
+    blocks = [b for b in original.get("content", []) if isinstance(b, dict) and b.get("type") in REASONING_BLOCKS]
+    signatures = {name: value for name, value in original.get("additional_kwargs", {}).items() if name == SIGNATURES}
+    content: Any = blocks + [shared.text(words)] * bool(words) if blocks else words
+    return AIMessage(content, additional_kwargs=signatures, **fields)
 
 
 def paired(messages: list[BaseMessage], state: Sequence[BaseMessage]) -> list[BaseMessage]:

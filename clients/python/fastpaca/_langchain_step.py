@@ -20,6 +20,7 @@ from ._conversation import AsyncConversation, is_note
 from ._http import ATTEMPTS_MAX, Refused
 from ._langchain_messages import FRAMEWORK, MARK, is_instruction, jsonable, role_of, to_event, to_parts
 from ._links import inline_files
+from ._receipts import Receipt
 from ._reply import AsyncReply
 from ._run import Run
 from ._types import Json
@@ -39,6 +40,7 @@ class Mark(TypedDict, total=False):
     # The graph's last message, and a digest of all messages up to it.
     id: str | None
     digest: str
+    receipt: Receipt
 
 
 class Step(Run):
@@ -57,6 +59,8 @@ class Step(Run):
         self.edits: dict[str | None, BaseMessage] = {}
         self._has_checkpointer, self._is_first = has_checkpointer, not state.get("fastpaca_running")
         self._start, self._mark = self._find_mark(state.get("fastpaca_stored"))
+        if issued := self._mark.get("receipt"):
+            chat._count_for(issued["model"])
         # Of two simultaneous replies, the one that is rejected must not leave its user message in the log.
         self._alone_since: int | None = None
 

@@ -11,6 +11,7 @@ from datetime import datetime, timezone
 from pydantic_ai import messages as m
 
 from . import _adapters as shared
+from ._receipts import Receipt, with_receipt
 from ._types import Json
 
 FRAMEWORK = "pydantic_ai"
@@ -20,7 +21,7 @@ STORED_PARTS = (m.UserPromptPart, m.ToolReturnPart, m.RetryFeedbackPart)
 FROM_LOG = datetime.fromtimestamp(0, timezone.utc)
 
 
-def response_event(response: m.ModelResponse) -> Json:
+def response_event(response: m.ModelResponse, receipt: Receipt | None = None) -> Json:
     parts: list[Json] = []
     for part in response.parts:
         if isinstance(part, m.ToolCallPart):
@@ -32,7 +33,8 @@ def response_event(response: m.ModelResponse) -> Json:
     event = to_event("assistant", parts, response)
     if response.state == "interrupted":
         event["metadata"]["interrupted"] = "stopped"
-    return event
+    is_sum = any(isinstance(part, m.NativeToolCallPart) for part in response.parts)
+    return with_receipt(FRAMEWORK, event, receipt, 0 if is_sum else response.usage.input_tokens)
 
 
 def request_events(
@@ -86,11 +88,11 @@ def to_messages(events: list[Json], conversation_id: str | None, *, is_window: b
     # For each call's ID: the request that follows the call, and the call's position in its response.
     rounds: dict[str, tuple[m.ModelRequest, int]] = {}
     results: list[tuple[int, m.ModelRequest, m.ModelRequest]] = []
-    # In a window, reading removes the originals whose reasoning is outdated.
-    readable = shared.readable([dict(event) for event in events])
-    for event, (read, role, parts) in zip(events, readable, strict=True):
+    for event, (read, role, parts) in zip(events, shared.readable(FRAMEWORK, events), strict=True):
         if original := shared.original(FRAMEWORK, read if is_window else event):
-            message = m.ModelMessagesTypeAdapter.validate_json(json.dumps([original]))[0]
+            message = parsed(original)
+        elif original := shared.shortened(FRAMEWORK, read):
+            message = parsed(original) if role == "user" else with_reasoning(rebuilt(role, parts, event), original)
         elif not (message := rebuilt(role, parts, event)).parts:
             continue
         if isinstance(message, m.ModelResponse):
@@ -112,6 +114,22 @@ def to_messages(events: list[Json], conversation_id: str | None, *, is_window: b
     return merged(messages) if is_window else messages
 
 
+def parsed(original: Json) -> m.ModelMessage:
+    return m.ModelMessagesTypeAdapter.validate_json(json.dumps([original]))[0]
+
+
+def with_reasoning(response: m.ModelMessage, original: Json) -> m.ModelMessage:
+    """Gives a rebuilt response the reasoning and the signatures that its model needs during a tool round."""
+    assert isinstance(response, m.ModelResponse)
+    signed = {part["tool_call_id"]: part for part in original["parts"] if part["part_kind"] == "tool-call"}
+    for call in response.tool_calls:
+        call.provider_name = signed.get(call.tool_call_id, {}).get("provider_name")
+        call.provider_details = signed.get(call.tool_call_id, {}).get("provider_details")
+    thoughts = parsed(original | {"parts": [part for part in original["parts"] if part["part_kind"] == "thinking"]})
+    assert isinstance(thoughts, m.ModelResponse)
+    return replace(thoughts, parts=[*thoughts.parts, *response.parts])
+
+
 def rebuilt(role: str, parts: list[Json], event: Json) -> m.ModelMessage:
     time = FROM_LOG if role == "system" else time_of(event)
     if role == "assistant":
@@ -128,15 +146,22 @@ def rebuilt(role: str, parts: list[Json], event: Json) -> m.ModelMessage:
         [
             prompt(part["text"], timestamp=time)
             if part["type"] == "text"
-            else m.ToolReturnPart(part["toolName"], part["text"], part["toolCallId"], timestamp=time)
+            else m.ToolReturnPart(
+                part["toolName"],
+                part["text"],
+                part["toolCallId"],
+                timestamp=time,
+                outcome="failed" if part["failed"] else "success",
+            )
             for part in parts
         ]
     )
 
 
 def time_of(event: Json) -> datetime:
-    """The timestamp of an event's response. It identifies one in a history, even if a processor has changed it."""
+    """The timestamp of an event's response or part. It identifies one, even if a processor or the window changes it."""
     original = event["metadata"].get(FRAMEWORK, {}).get("original", {})
+    original = original["parts"][0] if original.get("kind") == "request" else original
     written = original.get("timestamp") or event.get("inserted_at")
     return datetime.fromisoformat(written.replace("Z", "+00:00")) if written else FROM_LOG
 

@@ -25,8 +25,9 @@ from ._pydantic_turn import (
     is_user,
     moved_on,
 )
+from ._receipts import Receipt, receipt
 from ._run import Run
-from ._types import Json
+from ._types import Json, ModelCall
 
 # In the conversation's metadata while approved tools run. If their process dies, nothing else shows that they began.
 STARTED = "pydantic_ai_started"
@@ -46,6 +47,9 @@ class Recorder:
         self._window: list[Json] = []
         self._over_budget: Json | None = None
         self._version: int | None = None
+        # The model call that the last window was read for.
+        self._call: ModelCall = {}
+        self._receipt: Receipt | None = None
         # The calls of the last response, and its timestamp.
         self._calls: list[m.ToolCallPart] = []
         self._called_at = ""
@@ -116,7 +120,7 @@ class Recorder:
         else:
             await self._write(self._events([result]))
 
-    async def before_hooks(self, messages: list[m.ModelMessage], holds_results: bool) -> None:
+    async def before_hooks(self, messages: list[m.ModelMessage], holds_results: bool, call: ModelCall) -> None:
         """Stores what a request's hooks need not see first, and reads the window."""
         if self.taken is None:
             # The first request may be the history's last message.
@@ -126,12 +130,13 @@ class Recorder:
             await self._flush(after_last_response(self._pending))
         if not (holds_results or after_last_response(self._pending)):
             await self._write(self._results())
+        self._call = call
         await self._read_window()
         if not after_last_response(self._pending):
             known = timestamps(self._kept()) if self.turn.is_repeated or self._has_written else set()
             self._pending = [rest for request in self._pending if (rest := self._unstored(request, known)).parts]
 
-    async def after_hooks(self, messages: list[m.ModelMessage]) -> bool:
+    async def after_hooks(self, messages: list[m.ModelMessage], call: ModelCall) -> bool:
         """Stores the input as the hooks have left it. Returns whether the window is what they have seen."""
         seen = self._kept_events()
         known = timestamps(self._kept()) - timestamps(self._pending)
@@ -150,8 +155,8 @@ class Recorder:
         if not (adopts or after_last_response(new)):
             # A result that a processor has dropped is stored all the same, since its tool has run.
             events[:0] = self._results()
-        is_changed = bool(events) or not self._has_written
-        self._pending = []
+        is_changed = bool(events) or not self._has_written or call != self._call
+        self._pending, self._call = [], call
         await (self._write(events) if self._has_written else self._begin_turn(events))
         await self._release()
         await self._run.check()
@@ -160,7 +165,7 @@ class Recorder:
         shared.check_budget(self._chat, self._over_budget)
         old, added = self._window[: len(seen)], self._window[len(seen) :]
         is_kept = [event["parts"] for event in old] == [event["parts"] for event in seen]
-        return is_kept and len(added) == len(events) and all(shared.original(FRAMEWORK, event) for event in added)
+        return is_kept and len(added) == len(events) and all(shared.is_whole(FRAMEWORK, event) for event in added)
 
     def request(self, messages: list[m.ModelMessage]) -> list[m.ModelMessage]:
         """The window, followed by the input that is not stored yet."""
@@ -246,7 +251,8 @@ class Recorder:
                 self._resumed, self._has_crashed, self._held = None, False, []
                 self._has_response |= message.run_id == self._run_id
                 self.turn.open_calls = {call.tool_call_id for call in self._calls}
-                events += [response_event(message)] if message.parts else []
+                issued = self._receipt if message.run_id == self._run_id else None
+                events += [response_event(message, issued)] if message.parts else []
             else:
                 events += request_events(message, self.turn.open_calls, self._tool_content(message))
                 self.turn.open_calls -= {p.tool_call_id for p in message.parts if isinstance(p, m.ToolReturnPart)}
@@ -321,7 +327,7 @@ class Recorder:
         question, replaces = asked[-1], self.turn.replaces
         if replaces and replaces["seq"] != question["seq"]:
             return False
-        if events and (len(events) > 1 or question["parts"] != events[0]["content"]):
+        if events and (len(events) > 1 or not says_the_same(question, events[0])):
             return False
         if self.turn.message_id not in (None, question.get("id")):
             return False
@@ -374,12 +380,13 @@ class Recorder:
 
     async def _read_window(self) -> None:
         try:
-            window = await self._chat.window()
+            window = await shared.read_window(self._chat, self._call)
         except Refused as rejection:
             if rejection.code != "not_found" or self._has_written:
                 raise
             return
         self._window, self._over_budget = window["messages"], window.get("over_budget")
+        self._receipt = receipt(window, self._chat._call.get("model"))
         if self._has_written or self._version is None:
             self._version = window["version"]
 
@@ -389,6 +396,12 @@ class Recorder:
 
     def _kept(self) -> list[m.ModelMessage]:
         return to_messages(self._kept_events(), self._id, is_window=True)
+
+
+def says_the_same(shown: Json, new: Json) -> bool:
+    """Compares a message of the window, which may be shortened, with an event to store."""
+    whole = shown["metadata"].get(FRAMEWORK, {}).get("digest")
+    return bool(shown["parts"] == new["content"] or whole == shared.digest(new["content"]))
 
 
 def without_prompts(message: m.ModelMessage, known: set[datetime]) -> m.ModelMessage:

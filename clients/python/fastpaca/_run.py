@@ -13,6 +13,7 @@ from contextlib import suppress
 from typing import Any
 
 from . import _reply
+from ._budget import is_models
 from ._conversation import AsyncConversation
 from ._history import History
 from ._http import ATTEMPTS_MAX, Refused, present
@@ -155,11 +156,6 @@ class Run:
         said = [event for event in new[turn + 1 :] if is_models(event)]
         if said or (self.reply is not None and self.reply._final):
             await self.discard_text("".join(map(text_of, said)))
-
-
-def is_models(event: Json) -> bool:
-    # Items of OpenAI Responses have no role.
-    return event.get("role") == "assistant" or ("role" not in event and not str(event.get("type")).endswith("_output"))
 
 
 def text_of(event: Json) -> str:

@@ -17,7 +17,7 @@ class Limits(TypedDict, total=False):
 
     token_budget: int
     trigger_ratio: float
-    policy: Mapping[str, Any]
+    policy: Literal["auto"] | Mapping[str, Any]
     expires_in_seconds: int | None
     expires_at: str | datetime | None
     created_at: str | float | datetime
@@ -26,6 +26,30 @@ class Limits(TypedDict, total=False):
 
 class Settings(Limits, total=False):
     metadata: Mapping[str, Any]
+
+
+class ModelLimits(TypedDict, total=False):
+    """The model's context size, the room to leave for its output, and its name, which selects the estimator."""
+
+    context_tokens: int | None
+    output_tokens: int | None
+    model: str | None
+
+
+class ModelTools(ModelLimits, total=False):
+    tools: Any
+    tool_choice: Any
+    output_schema: Any
+
+
+class ModelCall(ModelTools, total=False):
+    """Everything of a model call that takes room from its messages."""
+
+    instructions: str | Sequence[Any] | None
+
+
+class ConversationOptions(Settings, ModelLimits, total=False):
+    pass
 
 
 class PutOptions(Settings, total=False):
@@ -49,6 +73,8 @@ class BatchOptions(EventOptions, total=False):
     replace: bool
     keep_ids: bool
     close: bool
+    pin: bool
+    usage: Any
 
 
 class Conditions(TypedDict, total=False):
@@ -100,6 +126,14 @@ class WindowQuery(Freshness, total=False):
     explain: bool
     strict: bool
     names: bool
+
+
+class RequestOptions(WindowQuery, ModelTools, total=False):
+    pass
+
+
+class WindowOptions(WindowQuery, ModelCall, total=False):
+    pass
 
 
 class PageQuery(Freshness, total=False):

@@ -1,6 +1,6 @@
 """Keeps the history of a LangChain agent in Fastpaca, and gives its model the window.
 
-agent = create_agent(model, tools, middleware=[FastpacaMiddleware(fp, token_budget=50_000)])
+agent = create_agent(model, tools, middleware=[FastpacaMiddleware(fp, context_tokens=200_000)])
 agent.invoke({"messages": ["Hello"]}, {"configurable": {"thread_id": "chat-1"}})
 """
 
@@ -28,10 +28,11 @@ from langgraph.runtime import Runtime
 from langgraph.types import Command
 from typing_extensions import NotRequired, Unpack
 
-from . import AsyncFastpaca, AsyncReply, Fastpaca, Json, Refused, Reply, Settings, Summarise
+from . import AsyncFastpaca, AsyncReply, Fastpaca, Json, Refused, Reply, Summarise
 from . import _adapters as shared
 from ._conversation import is_note
 from ._http import path
+from ._langchain_call import describe, with_cache
 from ._langchain_messages import (
     FRAMEWORK,
     MARK,
@@ -44,8 +45,9 @@ from ._langchain_messages import (
     to_event,
 )
 from ._langchain_step import Mark, Step
+from ._receipts import receipt
 from ._run import Run
-from ._types import ReplyOptions
+from ._types import ConversationOptions, ReplyOptions
 
 __all__ = ["FastpacaMiddleware"]
 
@@ -66,6 +68,8 @@ class State(AgentState[Any]):
 class FastpacaMiddleware(AgentMiddleware[State, Any, Any]):
     """Stores each thread as the conversation `prefix + thread_id`, which is created with `settings`.
 
+    With `context_tokens`, each model call fits that size, including its instructions, tools and output.
+
     List it first: it then stores messages after other middleware has guarded them, and that middleware gets the window.
     A run's `conversation_metadata`, next to its `thread_id`, is merged into the conversation's metadata.
     """
@@ -78,7 +82,7 @@ class FastpacaMiddleware(AgentMiddleware[State, Any, Any]):
         *,
         summarise: Summarise | None = None,
         prefix: str = "",
-        **settings: Unpack[Settings],
+        **settings: Unpack[ConversationOptions],
     ) -> None:
         self._store, self._prefix = shared.Store(client, summarise, settings), prefix
 
@@ -151,7 +155,7 @@ class FastpacaMiddleware(AgentMiddleware[State, Any, Any]):
     ) -> ModelResponse[Any] | ExtendedModelResponse[Any]:
         if not (step := self._step(request.state, request.runtime)):
             return handler(request)
-        request, mark = self._store.run_blocking(with_window(step, request))
+        request, mark = self._store.run_blocking(with_window(step, request, self._store.context_tokens))
         return self._store.run_blocking(marked(step, handler(request), mark))
 
     async def awrap_model_call(
@@ -159,7 +163,7 @@ class FastpacaMiddleware(AgentMiddleware[State, Any, Any]):
     ) -> ModelResponse[Any] | ExtendedModelResponse[Any]:
         if not (step := self._step(request.state, request.runtime)):
             return await handler(request)
-        request, mark = await self._store.run(with_window(step, request))
+        request, mark = await self._store.run(with_window(step, request, self._store.context_tokens))
         return await self._store.run(marked(step, await handler(request), mark))
 
     def wrap_tool_call(self, request: ToolCallRequest, handler: Callable[[ToolCallRequest], ToolResult]) -> ToolResult:
@@ -235,15 +239,23 @@ class FastpacaMiddleware(AgentMiddleware[State, Any, Any]):
         return from_events([event async for event in events if not is_note(event)], keeps_reasoning=True)
 
 
-async def with_window(step: Step, request: ModelRequest[Any]) -> tuple[ModelRequest[Any], Mark]:
-    await step.save()
-    window = await shared.fitting_window(step.chat)
-    stored = [step.edits.get(message.id, message) for message in from_events(window)]
+async def with_window(
+    step: Step, request: ModelRequest[Any], context_tokens: int | None
+) -> tuple[ModelRequest[Any], Mark]:
     system: list[BaseMessage] = [request.system_message] if request.system_message else []
     system += [message for message in request.messages if is_instruction(message)]
+    call = describe(request, system, context_tokens) if context_tokens else {}
+    step.chat._count_for(call.get("model"))
+    await step.save()
+    window = await shared.read_window(step.chat, call)
+    shared.check_budget(step.chat, window.get("over_budget"))
+    stored = [step.edits.get(message.id, message) for message in from_events(window["messages"])]
     system += [message for message in stored if isinstance(message, SystemMessage)]
     messages: list[Any] = paired([m for m in stored if not isinstance(m, SystemMessage)], step.messages)
-    return request.override(system_message=joined(system), messages=messages), step.mark(window)
+    request, mark = request.override(system_message=joined(system), messages=messages), step.mark(window["messages"])
+    if issued := receipt(window, step.chat._call.get("model")):
+        return with_cache(request), mark | {"receipt": issued}
+    return request, mark
 
 
 class MarkedResponse(ExtendedModelResponse[Any]):

@@ -1,6 +1,6 @@
 """Keeps a session of the OpenAI Agents SDK in Fastpaca, and gives its model the window.
 
-session = FastpacaSession("chat-1", fp, token_budget=50_000)
+session = FastpacaSession("chat-1", fp, context_tokens=200_000)
 result = await session.run(agent, "Hello")
 """
 
@@ -27,7 +27,7 @@ from agents.memory import SessionABC
 
 from . import _adapters as shared
 from . import _agents_items as convert
-from ._agents_input import Input
+from ._agents_input import Input, View
 from ._agents_run import AgentRun, OnResult, RunInput, saving
 from ._blocking import Fastpaca, Reply
 from ._client import AsyncFastpaca
@@ -35,7 +35,7 @@ from ._conversation import Summarise
 from ._http import Refused
 from ._reply import AsyncReply
 from ._run import Run
-from ._types import Json, ReplyOptions, Settings
+from ._types import ConversationOptions, Json, ReplyOptions
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
@@ -57,6 +57,8 @@ class RunOptions(TypedDict, total=False):
 class FastpacaSession(SessionABC):
     """Stores each item as an event of the conversation `session_id`, which is created with `settings`.
 
+    With `context_tokens`, each model call fits that size, including its instructions, tools and output.
+
     Do not wrap it in `OpenAIResponsesCompactionSession`, which would erase the log. Pass `summarise` instead.
     """
 
@@ -69,7 +71,7 @@ class FastpacaSession(SessionABC):
         *,
         summarise: Summarise | None = None,
         session_settings: SessionSettings | Json | None = None,
-        **settings: Unpack[Settings],
+        **settings: Unpack[ConversationOptions],
     ) -> None:
         self.session_id = session_id
         self.session_settings = SessionSettings().resolve(session_settings)
@@ -77,10 +79,14 @@ class FastpacaSession(SessionABC):
         self._chat = self._store.conversation(session_id)
         # The fingerprints of what was read or saved, as opposed to what a filter has written.
         self._stored: set[str] = set()
+        # For `Input`: the fingerprints of what was saved, in order, and the last read, until a run begins with it.
+        self._saved: list[str] = []
+        self._view: View | None = None
+        self._has_filter = False
 
     async def run(self, agent: Agent[Any], input: RunInput, **options: Unpack[RunOptions]) -> RunResult:
         """Like `Runner.run`, but one run at a time, with each tool call in the log before its tool starts."""
-        run = AgentRun(self, options)
+        run = AgentRun(self, agent, options)
         async with run.holding_the_turn(input):
             return await Runner.run(agent, input, **run.options)
 
@@ -88,7 +94,7 @@ class FastpacaSession(SessionABC):
         self, agent: Agent[Any], input: RunInput, **options: Unpack[RunOptions]
     ) -> AbstractAsyncContextManager[RunResultStreaming]:
         """The same for `Runner.run_streamed`. Leaving the `async with` block cancels an unfinished run."""
-        return AgentRun(self, options).streamed(agent, input)
+        return AgentRun(self, agent, options).streamed(agent, input)
 
     async def reply(
         self,
@@ -103,7 +109,7 @@ class FastpacaSession(SessionABC):
 
         `on_result` gets the SDK's result, such as its approval requests, before the reply ends. It may be asynchronous.
         """
-        run = AgentRun(self, options)
+        run = AgentRun(self, agent, options)
         reply = await self._store.reply(self.session_id, lambda: run.text(agent, input, on_result), reply_options or {})
         if not await asyncio.wrap_future(run.started):
             await reply.wait()
@@ -119,7 +125,7 @@ class FastpacaSession(SessionABC):
         **options: Unpack[RunOptions],
     ) -> Reply:
         """The same on a thread, for a `Fastpaca` client."""
-        run = AgentRun(self, options)
+        run = AgentRun(self, agent, options)
         start = self._store.reply_blocking
         reply = start(self.session_id, lambda: run.text(agent, input, on_result), reply_options or {})
         if not run.started.result():
@@ -138,14 +144,18 @@ class FastpacaSession(SessionABC):
         """The window's items. With a limit, the newest items that were not popped."""
         if limit is None and self.session_settings:
             limit = self.session_settings.limit
-        items = await self._store.run(self._read(limit))
-        self._stored.update(map(convert.fingerprint, items))
+        view = View()
+        items = await self._store.run(self._read(limit, view))
+        view.fingerprints, view.saved_count = list(map(convert.fingerprint, items)), len(self._saved)
+        self._stored.update(view.fingerprints)
+        self._view = view
         return cast(list[TResponseInputItem], items)
 
     async def add_items(self, items: list[TResponseInputItem]) -> None:
         """Appends the items. In a reply, its end stores the model's last message."""
         await self._store.run(self._add(cast(list[Json], items)))
-        self._stored.update(map(convert.fingerprint, cast(list[Json], items)))
+        self._stored.update(fingerprints := list(map(convert.fingerprint, cast(list[Json], items))))
+        self._saved += fingerprints
 
     async def pop_item(self) -> TResponseInputItem | None:
         """Rewinds the newest item, which stays in the log."""
@@ -168,13 +178,17 @@ class FastpacaSession(SessionABC):
         """Appends the messages that wait for the end of the reply, because they were not its last after all."""
         await self._add([])
 
-    async def _read(self, limit: int | None) -> list[Json]:
+    async def _read(self, limit: int | None, view: View) -> list[Json]:
         await self._flush()
         if limit is not None and limit >= 0:
             return (await convert.to_items(self._chat, await convert.newest(self._chat, limit)))[-limit:]
         # `over_budget` is no error here: it is about the previous run, and this one brings a new user message.
         try:
-            window = await self._chat.window()
+            if self._has_filter and self._store.context_tokens:
+                # This starts no summary, because only the filter knows the room to plan it for.
+                window = await self._store.client.window(self.session_id, **self._chat._call)
+            else:
+                window = await self._chat.window()
         except Refused as rejection:
             if rejection.code != "not_found":
                 raise
@@ -182,8 +196,10 @@ class FastpacaSession(SessionABC):
         # The server cannot tell which encrypted items belong together, so they are in no window.
         is_current = window["messages"] and window["messages"][-1]["seq"] == window["version"]
         if not is_current and any(map(convert.is_opaque, await convert.newest(self._chat, 1))):
-            return await self._read(sys.maxsize)
-        return [item for _, item in await convert.window_items(self._chat, window)]
+            return await self._read(sys.maxsize, view)
+        found = await convert.window_items(self._chat, window)
+        view.identities = {e["seq"]: convert.identity(item) for e, item in found if e and "to_seq" not in e}
+        return [item for _, item in found]
 
     async def _pop(self) -> Json | None:
         for event in await convert.newest(self._chat, 1):
@@ -201,4 +217,4 @@ class FastpacaSession(SessionABC):
         except Refused as rejection:
             if rejection.code != "not_found":
                 raise
-        await self._store.client.put(self.session_id, **self._store.settings)
+        await self._store.client.put(self.session_id, **self._chat._settings)

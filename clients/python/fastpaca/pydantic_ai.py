@@ -1,6 +1,6 @@
 """Keeps the history of a Pydantic AI agent in Fastpaca, and gives its model the window.
 
-agent = Agent(model, capabilities=[FastpacaHistory(fp, token_budget=50_000)])
+agent = Agent(model, capabilities=[FastpacaHistory(fp, context_tokens=200_000)])
 await agent.run("Hello", conversation_id="chat-1")
 """
 
@@ -50,12 +50,13 @@ from . import AsyncFastpaca, AsyncReply, Fastpaca, Reply, Summarise
 from . import _adapters as shared
 from ._http import log
 from ._links import linked_file
+from ._pydantic_call import describe, enable_cache
 from ._pydantic_messages import storable, to_messages
 from ._pydantic_run import Recorder
 from ._pydantic_turn import since
 from ._run import Run
 from ._runtime import Work
-from ._types import ReplyOptions, Settings
+from ._types import ConversationOptions, ModelCall, ReplyOptions
 
 __all__ = ["FastpacaHistory", "RunOptions"]
 
@@ -89,6 +90,7 @@ class RunOptions(TypedDict, total=False):
 class FastpacaHistory(AbstractCapability[Any]):
     """Stores each run in the conversation `prefix + conversation_id`, which is created with `settings`.
 
+    With `context_tokens`, each model request fits that size, including its instructions, tools and output.
     What `conversation_metadata` returns for a run is merged into its conversation's metadata.
     """
 
@@ -99,7 +101,7 @@ class FastpacaHistory(AbstractCapability[Any]):
         summarise: Summarise | None = None,
         prefix: str = "",
         conversation_metadata: Callable[[RunContext[Any]], Mapping[str, Any] | None] | None = None,
-        **settings: Unpack[Settings],
+        **settings: Unpack[ConversationOptions],
     ) -> None:
         self._store, self._prefix = shared.Store(client, summarise, settings), prefix
         self._metadata = conversation_metadata
@@ -286,7 +288,8 @@ class RunHistory(AbstractCapability[Any]):
         if not self._is_running:
             return await handler(request_context)
         self._messages, self._prepared = ctx.messages, None
-        await self._do(self._recorder.before_hooks(ctx.messages, has_processors(ctx)))
+        call = self._describe(request_context, ctx.messages)
+        await self._do(self._recorder.before_hooks(ctx.messages, has_processors(ctx), call))
         request_context.messages = request = self._recorder.request(ctx.messages)
         self._outgoing = request[-1], storable(request[-1:])
         self._expected = [copy.copy(part) for part in storable(request)]
@@ -309,7 +312,8 @@ class RunHistory(AbstractCapability[Any]):
             if storable([outgoing]) != parts and not has_processors(ctx):
                 # A hook has changed our copy of the request in place, and means the run's history.
                 messages = [*messages[:-1], outgoing]
-            is_as_seen = await self._do(self._recorder.after_hooks(messages))
+            call = self._describe(request_context, request_context.messages)
+            is_as_seen = await self._do(self._recorder.after_hooks(messages, call))
             if storable(request_context.messages) == self._expected:
                 request_context.messages = self._recorder.request(request_context.messages)
             elif not is_as_seen and ctx.root_capability is not None:
@@ -321,7 +325,12 @@ class RunHistory(AbstractCapability[Any]):
                 ctx.messages[:] = processed
             self._prepared = request_context.messages
         request_context.messages = list(self._prepared)
+        if self._history._store.context_tokens:
+            enable_cache(request_context)
         return request_context
+
+    def _describe(self, request: ModelRequestContext, messages: Sequence[m.ModelMessage]) -> ModelCall:
+        return describe(request, messages) if self._history._store.context_tokens else {}
 
     async def wrap_tool_execute(
         self,

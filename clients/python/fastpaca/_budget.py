@@ -1,0 +1,79 @@
+"""What the server needs to fit a whole model call: a description of the call, and the bills of earlier ones."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping, Sequence
+from typing import Any, cast
+
+from ._formats import plain
+from ._http import present
+from ._types import Json, ModelCall, Settings
+
+# The models that the default estimator counts too low, also in the names that gateways and clouds give them.
+FAMILY = re.compile(r"(claude|gemini)-[a-z0-9.-]+")
+
+
+def split(options: Mapping[str, Any]) -> tuple[ModelCall, Json]:
+    """Separates the options that describe a model call from the others."""
+    call = present(**{name: value for name, value in options.items() if name in ModelCall.__optional_keys__})
+    if hasattr(schema := call.get("output_schema"), "model_json_schema"):
+        call["output_schema"] = cast(Any, schema).model_json_schema()
+    rest = {name: value for name, value in options.items() if name not in ModelCall.__optional_keys__}
+    return cast(ModelCall, call), rest
+
+
+def default_settings(call: ModelCall) -> Settings:
+    """Those of a new conversation. Without a context size, the server's apply."""
+    context = call.get("context_tokens")
+    return {"policy": {"strategy": "auto"}, "token_budget": context} if context else {}
+
+
+def estimator_for(model: str | None) -> str | None:
+    """`None` leaves it to the node, since an append with an unknown name is rejected."""
+    found = FAMILY.search((model or "").lower())
+    return found and f"{'anthropic' if found[1] == 'claude' else 'gemini'}:{found[0]}"
+
+
+def policy_of(settings: Mapping[str, Any]) -> Mapping[str, Any]:
+    policy = settings.get("policy") or {}
+    return {"strategy": policy} if isinstance(policy, str) else policy
+
+
+def annotated(given: Any, pin: bool, usage: Any, reserved_tokens: int | None = None) -> Any:
+    """A message or a list, with the pin on each, and the usage on the first message of the last response."""
+    if not pin and usage is None and reserved_tokens is None:
+        return given
+    messages = [m if isinstance(m, dict) else plain(m) for m in (given if isinstance(given, list) else [given])]
+    if pin:
+        messages = [with_window(message, pinned=True) for message in messages]
+    if usage is not None:
+        at = start_of_last_response(messages)
+        messages[at] = with_metadata(messages[at], usage=usage)
+    for at, message in enumerate(messages if reserved_tokens is not None else []):
+        # Anthropic's responses have their own usage.
+        if "usage" in message or "usage" in (message.get("metadata") or {}):
+            messages[at] = with_window(message, reserved_tokens=reserved_tokens)
+    return messages if isinstance(given, list) else messages[0]
+
+
+def start_of_last_response(messages: Sequence[Json]) -> int:
+    starts = [at for at, m in enumerate(messages) if is_models(m) and not (at and is_models(messages[at - 1]))]
+    if not starts:
+        raise ValueError("`usage` belongs to a message of the model, but there is none")
+    return starts[-1]
+
+
+def with_metadata(message: Json, **keys: Any) -> Json:
+    return message | {"metadata": {**(message.get("metadata") or {}), **keys}}
+
+
+def with_window(message: Json, **keys: Any) -> Json:
+    return with_metadata(message, window={**(message.get("metadata") or {}).get("window", {}), **keys})
+
+
+def is_models(message: Json) -> bool:
+    if "role" in message:
+        return message["role"] in ("assistant", "model")
+    # Items of OpenAI Responses have no role.
+    return not str(message.get("type")).endswith("_output")
