@@ -94,7 +94,9 @@ class Input:
         kept = [item for item in combined if id(item) in old]
         end = max((at + 1 for at, item in enumerate(stored) if item.get("role") == "user"), default=0)
         asked = stored[max(0, end - len(added)) : end]
-        is_repeated = added and asked == added and set(map(id, asked)) <= set(map(id, kept))
+        seqs = {name: seq for seq, name in view.identities.items()} if view else {}
+        said = [await self._session._store.run(self._whole(seqs.get(identity(item)), item)) for item in asked]
+        is_repeated = added and said == added and set(map(id, asked)) <= set(map(id, kept))
         if is_repeated and (end == len(stored) or await self._session._store.run(self._awaits_model(stored[-1]))):
             combined, added = kept, []
         self.is_new = bool(added)
@@ -172,7 +174,8 @@ class Input:
                 kept.append(item)  # A callback or a handoff has written it.
             elif versions := current[identity(item)]:
                 version = versions.pop()
-                is_changed = fingerprint(version) != fingerprint(item) and item.get("type") != "reasoning"
+                may_change = is_result(item) or "role" in item or any(map(convert.is_shortened, (item, version)))
+                is_changed = may_change and fingerprint(version) != fingerprint(item)
                 kept += self._replayed([version]) if is_changed else [item]
         kept.reverse()
         if len(kept) == len(items):
@@ -182,10 +185,17 @@ class Input:
         return convert.without_orphans(kept)
 
     async def _identity(self, seq: int, item: Json) -> str:
-        if seq not in self._view.identities and convert.is_shortened(item) and not convert.call_id(item):
-            # The SDK has the whole message, which only the log can identify.
-            [item] = [convert.to_item(event, {}) async for event in self._chat.events(seq, seq)]
-        return self._view.identities.setdefault(seq, identity(item))
+        if seq not in self._view.identities:
+            # The SDK has saved it since, so it has the whole item.
+            self._view.identities[seq] = identity(await self._whole(seq, item))
+        return self._view.identities[seq]
+
+    async def _whole(self, seq: int | None, item: Json) -> Json:
+        """The log's version of a message that a window may have shortened."""
+        if seq is None or convert.call_id(item) or not convert.is_shortened(item):
+            return item
+        events = [event async for event in self._chat.events(seq, seq)]
+        return convert.to_item(events[0], {}) if events else item
 
     async def _recall(self, items: list[Json]) -> None:
         """Finds out which items of a resumed run are from the log. Its state may be from another process."""

@@ -105,7 +105,10 @@ async def with_events(chat: AsyncConversation, events: list[Json]) -> list[tuple
 
 async def window_items(chat: AsyncConversation, window: Json) -> list[tuple[Json | None, Json]]:
     found = await with_events(chat, window["messages"])
-    if window.get("omitted") and any(event is None for event, _ in found):
+    # `omitted` does not count the old results that the policy `auto` cuts.
+    if any(event is None for event, _ in found) and (
+        window.get("omitted") or any(map(is_shortened, window["messages"]))
+    ):
         # The transcript has whole calls and results where the window has shortened them.
         with suppress(Refused):
             read = chat._client.window
