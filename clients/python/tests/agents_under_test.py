@@ -99,7 +99,14 @@ class OpenAIAgents(Script):
                     seen.append(("result", f"{item['call_id']} {item['output']}"))
                 else:
                     content = item["content"]
-                    seen.append((item["role"], content if isinstance(content, str) else content[0]["text"]))
+                    seen.append(
+                        (
+                            item["role"],
+                            content
+                            if isinstance(content, str)
+                            else "\n".join(part.get("text", "") for part in content),
+                        )
+                    )
             call = self.step(request.input, seen)
             return [function_call("look_up", call[1], call_id=call[0]) if call else assistant_message("Done.")]
 

@@ -71,10 +71,11 @@ class Scripted(BaseChatModel):
 
 
 class Shop:
-    def __init__(self, fp, *guards, checkpointer=None, thread="chat", **options):
+    def __init__(self, fp, *guards, checkpointer=None, thread="chat", padding="", limits=None, **options):
         self.model, self.ran, self.during = Scripted(script=[], inputs=[]), [], {}
         self.config = {"configurable": {"thread_id": thread}}
         self.guards, self.checkpointer, self.options = guards, checkpointer, options
+        self.padding, self.limits = padding, limits or {"token_budget": 100_000}
         self.start(fp)
 
     def start(self, fp):
@@ -83,7 +84,7 @@ class Shop:
         def run(name, result):
             self.ran.append(name)
             self.during.get(name, lambda: None)()
-            return result
+            return result + self.padding
 
         def pay(amount: int = 1) -> str:
             """Pays."""
@@ -102,7 +103,7 @@ class Shop:
             subagent = create_agent(Scripted(script=["Internal notes."], inputs=[]), middleware=history)
             return run("delegate", subagent.invoke({"messages": ["Internal task."]})["messages"][-1].text)
 
-        self.history = fp and FastpacaMiddleware(fp, token_budget=100_000)
+        self.history = fp and FastpacaMiddleware(fp, **self.limits)
         history, tools = [self.history] if fp else [], [pay, look_up, notify, delegate]
         self.agent = create_agent(
             self.model, tools, middleware=[*history, *self.guards], checkpointer=self.checkpointer, **self.options

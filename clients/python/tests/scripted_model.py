@@ -67,21 +67,25 @@ class Handler(BaseHTTPRequestHandler):
     def do_POST(self):
         request = json.loads(self.rfile.read(int(self.headers["content-length"])))
         if request.get("stream") and "input" in request:
-            kind, body = "text/event-stream", server_sent_events(openai_chunks(request))
+            self.respond(200, server_sent_events(openai_chunks(request)))
         elif request.get("stream"):
-            kind, body = "text/event-stream", server_sent_events(anthropic_chunks(re.findall(r"\S+ ?", text(request))))
+            self.respond(200, server_sent_events(anthropic_chunks(re.findall(r"\S+ ?", text(request)))))
         else:
-            respond = openai_response if "input" in request else anthropic_message
-            kind, body = "application/json", json.dumps(respond(request))
-        self.send_response(200)
-        self.send_header("content-type", kind)
+            self.respond(200, (openai_response if "input" in request else anthropic_message)(request))
+
+    def respond(self, status, body):
+        """A text is a stream of events."""
+        self.send_response(status)
+        self.send_header("content-type", "text/event-stream" if isinstance(body, str) else "application/json")
         self.end_headers()
-        self.wfile.write(body.encode())
+        self.wfile.write((body if isinstance(body, str) else json.dumps(body)).encode())
 
 
 class ScriptedModel(ThreadingHTTPServer):
+    handler = Handler
+
     def __init__(self):
-        super().__init__(("127.0.0.1", 0), Handler)
+        super().__init__(("127.0.0.1", 0), self.handler)
         self.url = f"http://127.0.0.1:{self.server_port}"
         threading.Thread(target=self.serve_forever, args=[0.01], daemon=True).start()
 

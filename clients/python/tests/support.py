@@ -1,3 +1,4 @@
+import re
 import socket
 import socketserver
 import threading
@@ -86,3 +87,20 @@ def once(pattern, fault):
     """A fault for the first request that contains `pattern`."""
     faults = [fault]
     return lambda request: faults.pop() if faults and pattern in request else None
+
+
+# Makes a tool result large enough for the policy `auto` to shorten it.
+PADDING = " stock" * 200
+
+
+def unpadded(value):
+    """A value as text, which is the same whether or not its padding was shortened."""
+    return re.sub(r" stock[^'\"]*", "", str(value))
+
+
+def assert_window_of(whole, seen, required):
+    """`seen` has the `required` entries of `whole`, and others at most once and in their order."""
+    whole, seen = list(map(unpadded, whole)), list(map(unpadded, seen))
+    rest = iter(whole)
+    assert all(entry in rest for entry in seen), f"{seen}\nis not part of\n{whole}"
+    assert seen[-1:] == whole[-1:] and all(unpadded(entry) in seen for entry in required), f"{seen}\nof\n{whole}"

@@ -11,7 +11,7 @@ from agents_under_test import INSTRUCTIONS, LangChain, OpenAIAgents, PydanticAI
 from fastpaca import Refused
 from langgraph.checkpoint.memory import InMemorySaver
 from pydantic_ai import ImageUrl
-from support import GIF, PHOTO, until, user
+from support import GIF, PHOTO, assistant, until, user
 
 SYSTEM = ("system", INSTRUCTIONS)
 AGENTS = {
@@ -151,3 +151,32 @@ def test_the_model_gets_the_file_of_a_link(fastpaca, framework):
 def test_policies_that_change_messages_are_rejected(create):
     with pytest.raises(ValueError, match="strip_tool_results"):
         create(policy={"strategy": "strip_tool_results"})
+
+
+def test_pinned_and_shortened_messages_of_another_writer_reach_the_model_once(create, fastpaca):
+    chat = fastpaca.conversation("chat", "anthropic", policy="auto")
+    chat.append(user("Count the stock."))
+    for page in range(24):
+        call = {"type": "tool_use", "id": f"c{page}", "name": "look_up", "input": {}}
+        result = {"type": "tool_result", "tool_use_id": f"c{page}", "content": f"page-{page}:" + " stock" * 200}
+        chat.append(assistant([call]))
+        chat.append(user([result]), pin=page == 0)
+    chat.append(assistant("Counted."))
+    agent = create(context_tokens=3_000)
+    agent.ask("And now?", pages=1)
+    for seen in agent.inputs:
+        assert seen[:2] == [SYSTEM, ("user", "Count the stock.")] and texts(seen, "user").count("And now?") == 1
+        assert "page-0: stock" in seen[2][1] and "page-1:" not in str(seen) and str(seen).count("stock") < 2_100
+        assert_paired(seen)
+
+
+@pytest.mark.parametrize("framework", [LangChain, OpenAIAgents, PydanticAI])
+def test_a_retry_of_a_shortened_user_message_does_not_store_it_again(fastpaca, chat, framework, monkeypatch):
+    agent, prompt = framework(fastpaca, context_tokens=1_000), "Read" + " this" * 2_000
+    agent.ask("Hello.")
+    with monkeypatch.context() as failing, pytest.raises(ZeroDivisionError):
+        failing.setattr(agent, "step", lambda *_: 1 / 0)
+        agent.ask(prompt)
+    agent.ask(prompt)
+    assert str(agent.inputs[-1]).count("Read this") == 1 and "characters omitted" in agent.inputs[-1][-1][1]
+    assert [event["role"] for event in chat.events()] == ["user", "assistant"] * 2

@@ -35,6 +35,7 @@ from fastpaca import AsyncFastpaca, Refused
 from fastpaca._agents_run import INTERRUPTED
 from fastpaca.openai_agents import FastpacaSession
 from openai.types.responses import ResponseReasoningItem
+from support import PADDING, assert_window_of, unpadded
 
 SEEDS = [int(os.environ["SEED"])] if "SEED" in os.environ else range(int(os.environ.get("SEEDS", 4)))
 TOOLS = ["look", "look", "pay", "pay", "fail", "crash", "hang", "leak", "banned", "ask_clerk", "transfer_to_expert"]
@@ -111,7 +112,7 @@ class Application(RunHooks):
                     await self.hang()
                 if isinstance(result, Exception):
                     raise result
-                return result
+                return result + self.plan.get("padding", "")
 
             return function_tool(run, name_override=name, **options)
 
@@ -267,7 +268,7 @@ class WithFastpaca(Application):
     def restart(self):
         super().restart()
         self.clients.append(AsyncFastpaca(self.server.url, self.server.key, trust_env=False))
-        self.session = FastpacaSession(self.plan["id"], self.clients[-1], token_budget=1_000_000)
+        self.session = FastpacaSession(self.plan["id"], self.clients[-1], **self.plan["limits"])
 
     async def play(self):
         try:
@@ -369,7 +370,7 @@ def brief(seen):
 @pytest.mark.parametrize("seed", SEEDS)
 def test_a_scenario_is_the_same_as_with_sqlite(fastpaca_server, monkeypatch, seed):
     monkeypatch.setattr("fastpaca._reply.HEARTBEAT_SECONDS", 0.05)
-    plan = scenario(seed) | {"id": f"agents-oracle-{seed}"}
+    plan = scenario(seed) | {"id": f"agents-oracle-{seed}", "limits": {"token_budget": 1_000_000}}
     expected = asyncio.run(WithSQLite(plan).play())
     actual = asyncio.run(WithFastpaca(plan, fastpaca_server).play())
     fastpaca_server.erase(plan["id"])
@@ -378,3 +379,23 @@ def test_a_scenario_is_the_same_as_with_sqlite(fastpaca_server, monkeypatch, see
         assert seen == right, (
             f"SEED={seed} differs in step {step}:\n{brief(seen)}\n{brief(right)}\n{plan['steps'][step]}"
         )
+
+
+@pytest.mark.parametrize("seed", SEEDS if {"SEED", "SEEDS"} & set(os.environ) else [2])
+def test_a_small_context_only_takes_old_items_from_the_model(fastpaca_server, monkeypatch, seed):
+    monkeypatch.setattr("fastpaca._reply.HEARTBEAT_SECONDS", 0.05)
+    limits = {"context_tokens": 600, "output_tokens": 50}
+    plan = scenario(seed) | {"id": f"agents-small-{seed}", "limits": limits, "padding": PADDING}
+    # A nested history is one new message, which has whatever the window had.
+    for step in plan["steps"]:
+        step["config"] = {} if "nest_handoff_history" in step["config"] else step["config"]
+    expected = asyncio.run(WithSQLite(plan).play())
+    actual = asyncio.run(WithFastpaca(plan, fastpaca_server).play())
+    fastpaca_server.erase(plan["id"])
+    for seen, whole in zip(actual, expected, strict=True):
+        if whole[0] == "model":
+            items, shown = ([sorted(item.items()) for item in call[2]] for call in (whole, seen))
+            assert_window_of(items, shown, [item for item in items if ("role", "user") in item][-1:])
+        else:
+            assert unpadded(seen) == unpadded(whole)
+    assert seed != 2 or actual != expected

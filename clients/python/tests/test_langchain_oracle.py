@@ -21,6 +21,7 @@ from langchain_shop import OutageError, Shop, brief, calls, fail
 from langgraph.checkpoint.memory import InMemorySaver
 from langgraph.graph import START, MessagesState, StateGraph
 from langgraph.types import Command
+from support import PADDING, assert_window_of
 
 TEXTS = ["Yes.", "Yes.", "Yes. Go on.", "Write to ada@example.com"]
 DECISIONS = [
@@ -35,7 +36,7 @@ KEEPERS = ["checkpointer", "objects", "checkpointer", "nobody", "parent graph", 
 class Scenario:
     """One user's visit. Its choices depend only on the seed and on what the agent has done."""
 
-    def __init__(self, seed, connect):
+    def __init__(self, seed, connect, **shop):
         self.random, self.connect, self.keeper = random.Random(seed), connect, KEEPERS[seed % len(KEEPERS)]
         self.can_resume = self.keeper in ("checkpointer", "parent graph")
         self.driver = self.random.choice(["stream", "astream", "reply"])
@@ -51,7 +52,7 @@ class Scenario:
         guards = [guard for guard in guards if self.random.random() < 0.5]
         self.saver = InMemorySaver() if self.can_resume or (self.keeper == "nobody" and not connect) else None
         own = self.saver if self.keeper != "parent graph" else None
-        self.shop = Shop(None, *guards, checkpointer=own, thread=f"seed-{seed}", system_prompt="Be brief.")
+        self.shop = Shop(None, *guards, checkpointer=own, thread=f"seed-{seed}", system_prompt="Be brief.", **shop)
         self.config, self.held, self.turn_ends, self.trace = self.shop.config, [], [], []
         self.restart()
 
@@ -215,3 +216,17 @@ def test_fastpaca_behaves_like_langgraphs_own_store(fastpaca, seed):
 
         expected = Scenario(seed, None).play()
         assert Scenario(seed, connect).play() == expected
+
+
+@pytest.mark.parametrize("seed", range(int(os.environ.get("SEEDS", "1"))), ids="seed-{}".format)
+def test_a_small_context_only_takes_old_messages_from_the_model(fastpaca, seed):
+    expected = Scenario(seed, None, padding=PADDING).play()
+    limits = {"context_tokens": 1_000, "output_tokens": 50}
+    actual = Scenario(seed, lambda: fastpaca, padding=PADDING, limits=limits).play()
+    for seen, whole in zip(actual, expected, strict=True):
+        if whole[0] == "model":
+            asked = [line for line in whole[1] if line.startswith("human:")]
+            assert_window_of(whole[1], seen[1], [whole[1][0], asked[0], asked[-1]])
+        else:
+            assert seen == whole
+    assert seed or actual != expected

@@ -6,6 +6,7 @@ SEEDS=500 runs more of them. A failure names its seed, which `-k` selects.
 import asyncio
 import os
 import random
+import re
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from difflib import unified_diff
@@ -27,6 +28,7 @@ from pydantic_ai import (
 from pydantic_ai import messages as m
 from pydantic_ai.capabilities import Hooks, ProcessHistory, ReinjectSystemPrompt
 from pydantic_ai.models.function import DeltaToolCall, FunctionModel
+from support import PADDING, assert_window_of
 
 QUESTIONS = ["Yes.", "Yes.", "Go on.", "My PIN is 1234."]
 # The model's possible responses. Each call's ID is its position, so IDs repeat all the time.
@@ -46,9 +48,10 @@ class App:
     seed: int
     driver: str
     redacts: bool
+    padding: str = ""
 
     def __post_init__(self):
-        self.history, self.seen = [], []
+        self.history, self.seen, self.id = [], [], f"pydantic-oracle-{self.seed}-{len(self.padding)}"
 
     def capabilities(self):
         return []
@@ -81,7 +84,7 @@ class App:
 
         def ran(name):
             self.seen.append(("ran", name))
-            return f"{name} 1234"
+            return f"{name} 1234{self.padding}"
 
         @agent.tool_plain
         async def pay():
@@ -162,7 +165,7 @@ class App:
         """Returns whether the run has succeeded."""
         self.steps, self.hangs = list(steps), asyncio.Event()
         with capture_run_messages() as messages:
-            options |= {"message_history": history, "conversation_id": f"pydantic-oracle-{self.seed}"}
+            options |= {"message_history": history, "conversation_id": self.id}
             task = asyncio.create_task(self.drive(prompt, **options))
         hang = asyncio.create_task(self.hangs.wait())
         await asyncio.wait([task, hang], return_when="FIRST_COMPLETED")
@@ -196,6 +199,7 @@ class AppWithFastpaca(App):
     server: object = field(default=None, repr=False)
     # What it passes as `message_history`: the last run's messages, those of its last successful run, or nothing.
     passes: str = "nothing"
+    limits: dict = field(default_factory=lambda: {"token_budget": 1_000_000})
 
     def __post_init__(self):
         super().__post_init__()
@@ -203,7 +207,7 @@ class AppWithFastpaca(App):
 
     def capabilities(self):
         self.clients.append(AsyncFastpaca(self.server.url, self.server.key, trust_env=False))
-        self.store = FastpacaHistory(self.clients[-1], token_budget=1_000_000)
+        self.store = FastpacaHistory(self.clients[-1], **self.limits)
         return [self.store]
 
     def given(self):
@@ -239,7 +243,9 @@ class AppWithFastpaca(App):
 
     async def edit(self, turn, prompt, steps):
         [store] = self.capabilities()
-        history = self.history if self.passes == "all" else await store.messages(f"pydantic-oracle-{self.seed}")
+        # A processor replaces the run's messages with the window, which may lack turns.
+        is_whole = self.passes == "all" and not (self.redacts and self.padding)
+        history = self.history if is_whole else await store.messages(self.id)
         self.kept = cut(history, turn, keep=False)
         return await self.run(prompt, steps, cut(history, turn, keep=prompt is None))
 
@@ -333,18 +339,44 @@ async def play(app, seed):
     return app.seen
 
 
+def applications(server, seed, padding=""):
+    dice, driver = random.Random(-seed), ["reply", "run", "events", "iter"][seed % 4]
+    options = {"seed": seed, "driver": driver, "redacts": dice.random() < 0.4, "padding": padding}
+    return App(**options), AppWithFastpaca(
+        **options, server=server, passes=dice.choice(["all", "successes", "nothing"])
+    )
+
+
 @pytest.mark.parametrize("seed", range(int(os.environ.get("SEEDS", "2"))), ids="seed{:04}".format)
 def test_a_chat_goes_as_with_message_history(fastpaca_server, seed):
-    dice = random.Random(-seed)
-    options = {"seed": seed, "driver": ["reply", "run", "events", "iter"][seed % 4], "redacts": dice.random() < 0.4}
-    ours = AppWithFastpaca(**options, server=fastpaca_server, passes=dice.choice(["all", "successes", "nothing"]))
+    theirs, ours = applications(fastpaca_server, seed)
     try:
-        expected, seen = asyncio.run(play(App(**options), seed)), asyncio.run(play(ours, seed))
+        expected, seen = asyncio.run(play(theirs, seed)), asyncio.run(play(ours, seed))
         assert not (difference := "\n".join(unified_diff(lines(expected), lines(seen), n=12))), f"{ours}\n{difference}"
-        events = list(fastpaca_server.events(f"pydantic-oracle-{seed}"))
+        events = list(fastpaca_server.events(ours.id))
         assert not any(word in str(events) for word in ("blocked", "rude", "Help."))
         asked = str([event for event in events if event["role"] == "user"])
         assert "a page" not in asked and not (ours.redacts and "is 1234" in asked)
     finally:
         with suppress(Refused):
-            fastpaca_server.erase(f"pydantic-oracle-{seed}")
+            fastpaca_server.erase(ours.id)
+
+
+@pytest.mark.parametrize("seed", range(int(os.environ.get("SEEDS", "1"))), ids="seed{:04}".format)
+def test_a_small_context_only_takes_old_messages_from_the_model(fastpaca_server, seed):
+    theirs, ours = applications(fastpaca_server, seed, PADDING)
+    ours.limits = {"context_tokens": 1_000, "output_tokens": 50}
+    try:
+        expected, actual = asyncio.run(play(theirs, seed)), asyncio.run(play(ours, seed))
+        for (kind, whole), seen in zip(expected, actual, strict=True):
+            if kind == "input":
+                asked = [
+                    part for part in whole if part[0] == "user-prompt" and not re.search("a page|feedback", part[2])
+                ]
+                assert_window_of(whole, seen[1], [whole[0], asked[0], asked[-1]])
+            else:
+                assert seen == (kind, whole)
+        assert (seed or actual != expected) and "omitted" not in str(list(fastpaca_server.events(ours.id)))
+    finally:
+        with suppress(Refused):
+            fastpaca_server.erase(ours.id)

@@ -12,6 +12,7 @@ def misspelled(fp: Fastpaca) -> None:
     chat = fp.conversation("chat", token_budget=1)
     chat.append({}, if_replaying="stop")  # type: ignore[call-arg]
     chat.sync([], rewind=True)["apended"]  # type: ignore[misc]
+    chat.request(tool=[], context_tokens=1)  # type: ignore[call-arg]
     chat.window(budget=1)  # type: ignore[call-arg]
     chat.reply([], idle=5).wait()  # type: ignore[call-arg]
 
