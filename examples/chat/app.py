@@ -29,7 +29,7 @@ LIBRARIES = HERE / "node_modules" if (HERE / "node_modules").exists() else Path(
 parser = argparse.ArgumentParser(description="A chat with the model at OPENAI_BASE_URL, stored in Fastpaca.")
 parser.add_argument("--model", required=True, help="the model's name")
 parser.add_argument("--port", type=int, default=8000)
-parser.add_argument("--token-budget", type=int, default=8000, help="how much of a chat the model gets")
+parser.add_argument("--context-tokens", type=int, default=8000, help="the model's context size, or less to spend less")
 parser.add_argument("--data", default=HERE / "chats", help="where the embedded server keeps the chats")
 parser.add_argument("--key-name", default="chat", help="with FASTPACA_URL: the name of FASTPACA_API_KEY")
 options = parser.parse_args()
@@ -72,7 +72,7 @@ async def complete(prompt: str, **limits: Any) -> str:
 
 def open_chat(user: User, name: str) -> AsyncConversation:
     """The ID begins with the user, so nobody can name another user's chat."""
-    settings = {"token_budget": options.token_budget, "metadata": {"user": user}}
+    settings = {"context_tokens": options.context_tokens, "model": options.model, "metadata": {"user": user}}
     return fp.conversation(f"{user}/{name}", "openai-chat", summarise=complete, **settings)
 
 
@@ -84,7 +84,9 @@ async def begin_reply(chat: AsyncConversation) -> AsyncReply:
 
     async def call_model() -> Any:
         request = await chat.request(instructions=INSTRUCTIONS, strict=True)
-        return await model.chat.completions.create(model=options.model, stream=True, **request)
+        # Fastpaca corrects its next estimate with the usage.
+        usage: Any = {"include_usage": True}
+        return await model.chat.completions.create(model=options.model, stream=True, stream_options=usage, **request)
 
     return await chat.reply(call_model)
 

@@ -93,7 +93,12 @@ def backend(model, tmp_path_factory):
         port = free.getsockname()[1]
     env = {name: value for name, value in os.environ.items() if not name.startswith(("FASTPACA_", "OPENAI_"))}
     env |= {"OPENAI_BASE_URL": f"http://127.0.0.1:{model.server_port}/v1", "no_proxy": "127.0.0.1"}
-    options = ["--model=scripted", f"--port={port}", "--token-budget=2000", f"--data={tmp_path_factory.mktemp('data')}"]
+    options = [
+        "--model=scripted",
+        f"--port={port}",
+        "--context-tokens=2900",
+        f"--data={tmp_path_factory.mktemp('data')}",
+    ]
     process = subprocess.Popen([sys.executable, "-B", Path(__file__).parents[1] / "app.py", *options], env=env)
 
     def is_listening():

@@ -160,7 +160,7 @@ def test_a_long_chat_is_summarised_and_still_shown_whole(page, model):
         call = model.next_call()
         call.end("Short")
         shows(page, *texts[:-1], "Short")
-        return "THE GIST" in call.messages[0]["content"] and "Question 0" not in json.dumps(call.messages)
+        return "THE GIST" in call.messages[0]["content"] and "Answer 0" not in json.dumps(call.messages)
 
     until(summary_reaches_the_model)
 
