@@ -22,6 +22,7 @@ const REASONS = {
   message_skipped: "nothing of it is for a model: empty, of skipped kinds, or an interrupted call",
   parts_skipped: "some of its parts are not for a model, the rest is in",
   result_compacted: "a tool call whose result was compacted away",
+  results_cleared: "in the window, with its tool results cut to a few words",
   taken_back: "rewound; the log keeps it",
 };
 

@@ -49,8 +49,8 @@ pub(crate) async fn plan_to_fit(
     BatchBody(call): BatchBody,
 ) -> Result<Response, ApiError> {
     let described = scope.app.shards.describe(&id, request.options).await?.ok_or(ApiError::NotFound)?;
-    let budget = request.query.budget_tokens.unwrap_or(described.token_budget);
-    let whole = WholeRequest::read(&scope, &call, None, budget).await?;
+    let whole =
+        WholeRequest::read(&scope, &call, None, described.token_budget, request.query.budget_tokens).await?;
     (request.query.budget_tokens, request.query.reserved_tokens) =
         (Some(whole.budget_tokens), Some(whole.reserved_tokens));
     respond(&scope, &id, request).await

@@ -58,9 +58,8 @@ async fn respond(
         return Ok(cached.not_modified(revision));
     }
     if let Some(call) = call {
-        let budget = window.query.budget_tokens.unwrap_or(described.token_budget);
-        let whole =
-            WholeRequest::read(scope, call, window.target.map(|target| target.format), budget).await?;
+        let (format, asked) = (window.target.map(|target| target.format), window.query.budget_tokens);
+        let whole = WholeRequest::read(scope, call, format, described.token_budget, asked).await?;
         (window.query.budget_tokens, window.query.reserved_tokens) =
             (Some(whole.budget_tokens), Some(whole.reserved_tokens));
         window.whole = Some(whole);

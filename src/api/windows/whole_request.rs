@@ -29,12 +29,14 @@ pub(crate) struct WholeRequest {
 }
 
 impl WholeRequest {
-    /// Reads and counts the call in a `body`. `budget` is the context if it states none.
+    /// Reads and counts the call in a `body`. The `budget` of the conversation is the context if the call
+    /// states none. The window gets no more than the client has `asked` for.
     pub(crate) async fn read(
         scope: &Scope,
         body: &Received,
         format: Option<Format>,
         budget: u64,
+        asked: Option<u64>,
     ) -> Result<WholeRequest, ApiError> {
         scope.app.shards.check_knows_auto()?;
         let read = move |bytes: &[u8], counter: &Counter<'_>| {
@@ -42,7 +44,7 @@ impl WholeRequest {
             let call = ModelCall::parse(bytes)?;
             let estimator = call.estimator.unwrap_or(of_node);
             let reserved_tokens = estimator.preamble(&call.preamble, format);
-            let context = call.context_tokens.unwrap_or(budget);
+            let context = call.context_tokens.or(asked).unwrap_or(budget);
             let output = call.output_tokens.unwrap_or((context / 4).min(OUTPUT_TOKENS_DEFAULT_MAX));
             let margin = context / MARGIN_SHARE;
             let budget_tokens =
@@ -54,6 +56,7 @@ impl WholeRequest {
                 );
                 return Err(ApiError::InvalidRequest(message).into());
             }
+            let budget_tokens = budget_tokens.min(asked.unwrap_or(u64::MAX));
             Ok(WholeRequest { estimator, is_claude: call.is_claude, reserved_tokens, budget_tokens })
         };
         scope.app.body_parser.parse(body, read).await

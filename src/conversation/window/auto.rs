@@ -331,11 +331,11 @@ impl Replay<'_, '_> {
     fn finish(self) -> AutoCut {
         let Window { first, first_whole, cut_by, base, base_changed_by, bill, .. } = self.window;
         let seq_of = |at: usize| self.first_seq(&self.steps[at].lines);
-        let cut = cut_by.map_or_else(StableCut::default, |newest| StableCut {
+        let cut = cut_by.map_or(StableCut { is_auto: true, ..StableCut::default() }, |newest| StableCut {
             seq: seq_of(first),
             moved_by: self.turns.lines[self.steps[newest].lines.start].seq.max(self.checkpoint_seq),
             reason: Some(self.bounds.reason),
-            divides_turns: true,
+            is_auto: true,
         });
         let surplus: u64 = self.window.with_surplus.iter().map(|at| self.steps[*at].surplus).sum();
         AutoCut {

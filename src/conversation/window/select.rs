@@ -396,8 +396,7 @@ impl Selector<'_, '_> {
 
     /// Whether a round lies before a cut that may divide its turn.
     fn is_cut_from_turn(&self, round: &Round) -> bool {
-        self.stable_cut
-            .is_some_and(|cut| cut.divides_turns && self.turns.lines[round.lines.end - 1].seq < cut.seq)
+        self.stable_cut.is_some_and(|cut| cut.is_auto && self.turns.lines[round.lines.end - 1].seq < cut.seq)
     }
 
     /// Ends the window with the turn that the cut divides: its user message, and the rounds after the cut.

@@ -135,6 +135,8 @@ impl Selection {
         stable_cut: Option<StableCut>,
     ) -> u64 {
         match stable_cut {
+            Some(cut) if cut.is_auto => self.dropped_by.max(cut.moved_by).max(self.edited_by(turns, editor)),
+            // Here the policy edits rounds when the cut moves, and not when the next round begins.
             Some(cut) => self.dropped_by.max(cut.moved_by),
             None => self.dropped_by.max(self.edited_by(turns, editor)).max(self.cut_by(turns, editor)),
         }

@@ -35,8 +35,9 @@ pub(super) struct StableCut {
     /// The message whose arrival moved the cut here. 0 if nothing was cut.
     pub(super) moved_by: u64,
     pub(super) reason: Option<Reason>,
-    /// Whether an older turn that the cut divides keeps its user message and its later rounds.
-    pub(super) divides_turns: bool,
+    /// Whether it is a cut of the `auto` policy. Then an older turn that it divides keeps its user message and
+    /// its later rounds.
+    pub(super) is_auto: bool,
 }
 
 /// The bounds of a window with a stable prefix.
@@ -248,12 +249,7 @@ impl CutPoints<'_> {
         });
         let sooner = by_tokens.into_iter().chain(by_messages).min_by_key(|(seq, _)| *seq);
         let (moved_by, reason) = sooner.unzip();
-        StableCut {
-            seq: first.seq,
-            moved_by: moved_by.unwrap_or(0).max(first.seq),
-            reason,
-            divides_turns: false,
-        }
+        StableCut { seq: first.seq, moved_by: moved_by.unwrap_or(0).max(first.seq), reason, is_auto: false }
     }
 }
 
