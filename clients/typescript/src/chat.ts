@@ -4,15 +4,16 @@ import type { Fastpaca } from "./client.js";
 import { isRefused, path, randomId, segment, sleep } from "./http.js";
 import { withInstructions } from "./instructions.js";
 import { Reply, ReplyOptions, Source } from "./reply.js";
-import { warnOfIgnored } from "./settings.js";
+import { splitRoom } from "./room.js";
+import { warnOfIgnored, withDefaults } from "./settings.js";
 import { Summarise, summariseByPlan } from "./summaries.js";
 import { SyncBase } from "./sync.js";
 import type { TokenOptions } from "./token.js";
 import { Transcript, watch, WatchOptions } from "./transcript.js";
 import type {
   Appended, AppendOptions, Conversation, EventPage, EventsOptions, FollowOptions, Format, FormattedEvent, Frame, LogEvent,
-  Metadata, Outcome, Part, Patched, RequestOptions, RewindOptions, Rewound, Settings, Switched, SwitchOptions, Synced,
-  SyncOptions, Window, WindowOptions,
+  Metadata, Outcome, Part, Patched, RequestOptions, RewindOptions, Rewound, Room, Settings, Switched, SwitchOptions,
+  Synced, SyncOptions, Window, WindowOptions,
 } from "./types.js";
 
 /** How often `stop` looks for a reply that has not begun yet. */
@@ -27,8 +28,12 @@ export interface StopOptions {
   wait_seconds?: number;
 }
 
-/** The settings apply when the conversation is created. If it has others, a warning is logged: `update` changes them. */
-export interface ChatOptions extends Settings {
+/**
+ * The settings apply when the conversation is created. If it has others, a warning is logged: `update` changes them.
+ * The room applies to every read. With `context_tokens`, the default policy is `auto`, and the default budget is that size.
+ */
+export interface ChatOptions extends Settings, Room {
+  instructions?: string;
   /** The format of the messages that you append, and of the requests that you get. */
   format?: Format;
   /** Called in the background whenever a window says that a summary is due. */
@@ -39,11 +44,17 @@ export class Chat {
   private readonly format?: Format;
   private readonly summariser?: Summarise;
   private readonly settings: Settings;
+  private readonly create: Settings;
+  /** @internal That of the last read, so that summaries are planned for the window that needs them. */
+  room: Room;
   private base = new SyncBase();
 
   /** @internal */
   constructor(private readonly client: Fastpaca, readonly id: string, private readonly options: ChatOptions) {
-    ({ format: this.format, summarise: this.summariser, ...this.settings } = options);
+    const [room, rest] = splitRoom(options);
+    ({ format: this.format, summarise: this.summariser, ...this.settings } = rest);
+    this.create = withDefaults(this.settings, room.context_tokens);
+    this.room = this.roomWith({});
   }
 
   /** Appends messages as your SDK has them, atomically and exactly once. To add options, pass a list. */
@@ -51,7 +62,7 @@ export class Chat {
   append<Messages extends object[]>(...messages: Spread<Messages>): Promise<Appended>;
   append(...given: (object | undefined)[]): Promise<Appended> {
     const [messages, options] = Array.isArray(given[0]) ? [given[0], given[1]] : [given];
-    const defaults = { format: this.format, create: this.settings };
+    const defaults = { format: this.format, create: this.create };
     return this.checked(this.client.append(this.id, messages.length === 1 ? messages[0] : messages, { ...defaults, ...options }));
   }
 
@@ -62,7 +73,7 @@ export class Chat {
   async sync(messages: readonly object[], { format = this.format, ...options }: SyncOptions = {}): Promise<Synced> {
     if (format === undefined) throw new TypeError("a sync needs a format: conversation(id, { format })");
     const send = (list: readonly object[], base: SyncOptions) =>
-      this.client.sync(this.id, list, { create: this.settings, ...options, ...base, format });
+      this.client.sync(this.id, list, { create: this.create, ...options, ...base, format });
     return this.checked(this.base.sync(messages, options, send));
   }
 
@@ -74,7 +85,7 @@ export class Chat {
 
   /** Appends data that no model sees, such as a handover, as an event with one part of the type `data-KIND`. */
   note(kind: string, data: unknown): Promise<Appended> {
-    return this.client.append(this.id, { role: "assistant", parts: [{ type: `data-${kind}`, data }] }, { create: this.settings });
+    return this.client.append(this.id, { role: "assistant", parts: [{ type: `data-${kind}`, data }] }, { create: this.create });
   }
 
   /** Merges keys, such as a rating, into the metadata of a message, named by its seq or its ID; `null` removes one. */
@@ -84,21 +95,35 @@ export class Chat {
 
   /**
    * The next request for the model, to spread into the call of its SDK. Pass `instructions` here: given to the
-   * SDK, they would replace the summaries. Other options go to the window's query.
+   * SDK, they would replace the summaries. `tools` are only counted, so pass them to the SDK too.
    */
-  async request({ instructions, format = this.format, ...query }: RequestOptions & { instructions?: string } = {}): Promise<any> {
+  async request({ format = this.format, ...options }: RequestOptions & { instructions?: string } = {}): Promise<any> {
     if (format === undefined) throw new TypeError("a request needs a format: conversation(id, { format })");
-    await warnOfIgnored(this.client, this.id, this.settings);
-    const { request } = this.summariseIfDue(await this.client.window(this.id, { ...query, format }));
+    const { request } = await this.read(options, (query) => this.client.window(this.id, { ...query, format }));
+    const instructions = options.instructions ?? this.options.instructions;
     const { systemInstruction, ...rest } = instructions ? withInstructions(format, request, instructions) : request;
     // Gemini's SDK ignores the field anywhere else.
     return systemInstruction ? { ...rest, config: { systemInstruction } } : rest;
   }
 
   /** The window's messages in their stored form. */
-  async window(query: WindowOptions = {}): Promise<Window> {
+  window(options: WindowOptions = {}): Promise<Window> {
+    return this.read(options, (query) => this.client.window(this.id, query));
+  }
+
+  private async read<W extends { compaction_due?: boolean }>(options: WindowOptions, send: (query: WindowOptions) => Promise<W>): Promise<W> {
     await warnOfIgnored(this.client, this.id, this.settings);
-    return this.summariseIfDue(await this.client.window(this.id, query));
+    const [given, query] = splitRoom(options);
+    this.room = this.roomWith(given);
+    const window = await send({ ...query, ...this.room });
+    if (window.compaction_due && !this.client.jobs.has(`summary ${this.id}`)) void this.summariseOrWarn();
+    return window;
+  }
+
+  /** With instructions alone, the budget is for the messages only, as programs without a context size expect. */
+  private roomWith(given: Room): Room {
+    const room = { ...splitRoom(this.options)[0], ...given };
+    return Object.keys(room).some((name) => name !== "instructions") ? room : {};
   }
 
   /**
@@ -177,16 +202,9 @@ export class Chat {
     if (summarise === undefined) throw new TypeError("summaries need a model: conversation(id, { summarise })");
     const name = `summary ${this.id}`;
     while (this.client.jobs.has(name)) await this.client.jobs.get(name);
-    const job = summariseByPlan(this.client.http, this.id, summarise);
+    const job = summariseByPlan(this.client.http, this.id, summarise, this.room);
     this.client.track(name, job);
     return job;
-  }
-
-  private summariseIfDue<W extends { compaction_due?: boolean }>(window: W): W {
-    if (window.compaction_due && this.summariser && !this.client.jobs.has(`summary ${this.id}`)) {
-      void this.summariseOrWarn();
-    }
-    return window;
   }
 
   /** @internal */

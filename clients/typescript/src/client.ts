@@ -4,6 +4,8 @@ import { Chat, ChatOptions } from "./chat.js";
 import { follow } from "./follow.js";
 import { Credential, Http, isRefused, path, queryString, randomId, segment } from "./http.js";
 import { withUrls } from "./links.js";
+import { withMetadata } from "./metadata.js";
+import { readFor } from "./room.js";
 import { STALE_MAX } from "./summaries.js";
 import { Scope, sign, TOKEN_OPTIONS, TokenOptions } from "./token.js";
 import type {
@@ -113,8 +115,9 @@ export class Fastpaca {
 
   /** Appends a message as an SDK has it, or a list of them, exactly once. A string as `options` is the idempotency key. */
   async append(conversation: string, event: NewEvent | object | object[], options: string | AppendOptions = {}): Promise<Appended> {
-    const { idempotency_key = randomId(), ...rest } = typeof options === "string" ? { idempotency_key: options } : options;
-    const body = Array.isArray(event) ? { events: event } : { event };
+    const { idempotency_key = randomId(), pin, usage, ...rest }: AppendOptions = typeof options === "string" ? { idempotency_key: options } : options;
+    const events = withMetadata(Array.isArray(event) ? event : [event], { pin, usage });
+    const body = Array.isArray(event) ? { events } : { event: events[0] };
     return this.http.json("POST", path(conversation, "/events"), { ...rest, ...body, idempotency_key });
   }
 
@@ -150,7 +153,7 @@ export class Fastpaca {
   window(conversation: string, query: RequestOptions & { format: Format }): Promise<NextRequest>;
   window(conversation: string, query?: WindowOptions): Promise<Window>;
   async window(conversation: string, query: RequestOptions = {}): Promise<Window | NextRequest> {
-    const window = await this.http.json<Window | NextRequest>("GET", path(conversation, "/window", query));
+    const window = await readFor<Window | NextRequest>(this.http, conversation, "/window", query);
     if (window.omitted && !query.explain) {
       this.http.warnOnce("a window left out or changed parts of messages. Read it with explain=true to see which.");
     }

@@ -1,4 +1,4 @@
-// Compares the settings that the code gives with those of a conversation that exists already.
+// The settings that the code gives: completed for a new conversation, and compared with those of one that exists.
 
 import type { Fastpaca } from "./client.js";
 import { encode } from "./json.js";
@@ -7,9 +7,16 @@ import type { Conversation, Settings } from "./types.js";
 /** Bounds the memory of which conversations were compared. */
 const CHECKED_MAX = 10_000;
 
+/** For a new conversation. A context size chooses the budget and the policy, unless they are given. */
+export function withDefaults(settings: Settings, context_tokens?: number): Settings {
+  if (context_tokens === undefined) return settings;
+  return { ...settings, token_budget: settings.token_budget ?? context_tokens, policy: settings.policy ?? "auto" };
+}
+
 /** The settings that the conversation does not have as given. Its metadata and expiry date may have changed since. */
 export function differences(settings: Settings, conversation: Conversation): Settings {
-  const compared = Object.entries({ ...settings, metadata: undefined, ...(conversation.expires_at && { expires_at: undefined }) });
+  const policy = typeof settings.policy === "string" ? { strategy: settings.policy } : settings.policy;
+  const compared = Object.entries({ ...settings, policy, metadata: undefined, ...(conversation.expires_at && { expires_at: undefined }) });
   return Object.fromEntries(compared.filter(([name, value]) => !has(Object(conversation)[name], value)));
 }
 

@@ -1,7 +1,8 @@
 // Summarises by the server's plan, with the application's model.
 
 import { Http, isRefused, path } from "./http.js";
-import type { Plan } from "./types.js";
+import { readFor } from "./room.js";
+import type { Plan, Room } from "./types.js";
 
 /** How often a summary is written again because the conversation changed under it. */
 export const STALE_MAX = 3;
@@ -10,10 +11,10 @@ export const STALE_MAX = 3;
 export type Summarise = (prompt: string, plan: Plan) => string | Promise<string>;
 
 /** Takes steps until nothing is due, and returns how many summaries were stored. */
-export async function summariseByPlan(http: Http, id: string, summarise: Summarise): Promise<number> {
+export async function summariseByPlan(http: Http, id: string, summarise: Summarise, room: Room): Promise<number> {
   let last: Plan | undefined;
   for (let stored = 0, stale = 0; ; ) {
-    const plan = await http.json<Plan | undefined>("GET", path(id, "/compaction"));
+    const plan = await readFor<Plan | undefined>(http, id, "/compaction", room);
     if (plan === undefined) return stored;
     const { from_seq, to_seq, read_version } = plan;
     if (from_seq === last?.from_seq && to_seq === last.to_seq) {

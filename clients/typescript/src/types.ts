@@ -67,6 +67,12 @@ interface WindowSize {
   compaction_due?: boolean;
   /** The number of things that were left out of messages or changed in them. `explain` lists them. */
   omitted?: number;
+  /** With a `Room`: what it leaves for the messages. */
+  budget_tokens?: number;
+  /** With a `Room`: the tokens of its instructions, tools and output schema. */
+  reserved_tokens?: number;
+  /** With a `Room`: the estimate of the input that the provider will bill. */
+  input_tokens?: number;
 }
 
 export interface Window extends WindowSize {
@@ -87,10 +93,12 @@ export interface NextRequest extends WindowSize {
   request: any;
 }
 
+export interface Policy { strategy: string; config?: Record<string, unknown> }
+
 export interface Settings {
   token_budget?: number;
   trigger_ratio?: number;
-  policy?: { strategy: string; config?: Record<string, unknown> };
+  policy?: "auto" | Policy;
   metadata?: Metadata;
   expires_in_seconds?: number | null;
   expires_at?: string | null;
@@ -110,6 +118,7 @@ export interface Conversation extends Settings {
   version: number;
   last_seq: number;
   token_budget: number;
+  policy?: Policy;
   metadata: Metadata;
   created_at: string;
   updated_at: string;
@@ -157,7 +166,22 @@ export interface ReadOptions {
   min_version?: number;
 }
 
-export interface WindowOptions extends ReadOptions {
+/** A model's context, and what shares it with the messages. The window takes what is left. */
+export interface Room {
+  /** The model's context size. By default, the conversation's budget. */
+  context_tokens?: number;
+  /** What to leave for the output. By default a quarter of the context, at most 4,096. */
+  output_tokens?: number;
+  /** Selects the estimator for the following fields. */
+  model?: string;
+  instructions?: string | readonly object[];
+  /** As your provider's SDK takes them, with JSON schemas. They are only counted, as are the following fields. */
+  tools?: object;
+  tool_choice?: string | object;
+  output_schema?: object;
+}
+
+export interface WindowOptions extends ReadOptions, Room {
   budget_tokens?: number;
   at_version?: number;
   if_version?: number;
@@ -221,6 +245,10 @@ export interface AppendOptions {
   estimator?: string;
   keep_ids?: boolean;
   close?: boolean;
+  /** Keeps the messages in the window until they are rewound or redacted. */
+  pin?: boolean;
+  /** The provider's usage for the model call that wrote the messages. The policy `auto` corrects its estimates with it. */
+  usage?: object | null;
 }
 
 export interface SyncOptions extends Pick<AppendOptions, "idempotency_key" | "format" | "create" | "metadata" | "if_version" | "if_replying" | "estimator"> {
