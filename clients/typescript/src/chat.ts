@@ -45,8 +45,8 @@ export class Chat {
   private readonly summariser?: Summarise;
   private readonly settings: Settings;
   private readonly create: Settings;
-  /** @internal That of the last read, so that summaries are planned for the window that needs them. */
-  room: Room;
+  /** That of the last read, so that summaries are planned for the window that needs them. */
+  private room: Room;
   private base = new SyncBase();
 
   /** @internal */
@@ -208,7 +208,8 @@ export class Chat {
   }
 
   /** @internal */
-  async summariseOrWarn(): Promise<void> {
+  async summariseOrWarn(room = this.room): Promise<void> {
+    this.room = room;
     if (this.summariser) await this.summarise().catch((error) => console.warn(`fastpaca: could not summarise ${this.id}:`, error));
   }
 

@@ -3,6 +3,7 @@
 
 import { Refused } from "../http.js";
 import type { Part } from "../types.js";
+import { withoutWindow } from "./metadata.js";
 
 export interface UIMessage { id: string; role: string; parts: Part[]; metadata?: any }
 
@@ -11,7 +12,7 @@ export function invalid(message: string): Refused {
 }
 
 export function userMessage({ id, role, parts, metadata }: UIMessage): UIMessage {
-  return { id, role, metadata, parts: parts.map((part) => userPart(Object(part))) };
+  return { id, role, metadata: withoutWindow(metadata), parts: parts.map((part) => userPart(Object(part))) };
 }
 
 function userPart({ type, text, url, mediaType, filename, providerReference, providerMetadata, id, data }: Part): Part {

@@ -5,6 +5,7 @@ import type { Fastpaca } from "../client.js";
 import { isRefused, path } from "../http.js";
 import type { EventsOptions, FormattedEvent, Metadata, Part, ShowOptions } from "../types.js";
 import type { UIMessage } from "./message.js";
+import { forPage, withoutWindow } from "./metadata.js";
 import { Chunk, followed, readable, withoutAutoSend } from "./stream.js";
 
 /** How many of the newest events `resume` searches for the page's last message. Notes may follow that. */
@@ -28,7 +29,7 @@ export async function history<Message = any>(client: Fastpaca, id: string, optio
     for await (const event of shown(client, id, options)) {
       const { seq, message, versions, metadata, created_at = event.inserted_at } = event;
       const finish_reason = message.role === "assistant" ? message.metadata?.reply?.finish_reason : undefined;
-      if (finish_reason) removeReport(message);
+      removeServerFields(message, Boolean(finish_reason));
       message.parts ??= textParts(Object(message).content);
       messages.push(message as Message);
       const known = { ...(finish_reason && { finish_reason }), ...(versions && { versions }), ...(metadata && { metadata }) };
@@ -41,10 +42,11 @@ export async function history<Message = any>(client: Fastpaca, id: string, optio
   }
 }
 
-/** The page never had the server's report, so a reload must not show it. It may also have the words of an error. */
-function removeReport(message: UIMessage): void {
-  delete message.metadata.reply;
-  if (Object.keys(message.metadata).length === 0) delete message.metadata;
+/** The page never had these, so a reload must not show them. The server's report may also have the words of an error. */
+function removeServerFields(message: UIMessage, hasReport: boolean): void {
+  if (hasReport) delete message.metadata.reply;
+  message.metadata = withoutWindow(message.metadata);
+  if (message.metadata === undefined || (hasReport && Object.keys(message.metadata).length === 0)) delete message.metadata;
 }
 
 /** What another writer has appended is a `ModelMessage`, but a page renders `parts`. */
@@ -66,7 +68,7 @@ async function* shown(client: Fastpaca, id: string, query: EventsOptions): Async
  */
 export async function resume(client: Fastpaca, id: string, afterVersion?: number | string | null, lastMessageId?: string | null): Promise<Response> {
   const connection = new AbortController();
-  const chunks = withoutAutoSend(followed(client.http, id, afterVersion ?? undefined, connection.signal));
+  const chunks = withoutAutoSend(forPage(followed(client.http, id, afterVersion ?? undefined, connection.signal)));
   // Until there is a response, the page stays ready. So a reply whose route has failed does not block it.
   const first = await chunks.next();
   const fits = !first.done && await belongsOnPage(client, id, first.value.messageId, afterVersion, lastMessageId).catch((error) => {

@@ -2,7 +2,7 @@
 
 import type { Fastpaca } from "../client.js";
 import { withInstructions } from "../instructions.js";
-import type { FormattedEvent, Part } from "../types.js";
+import type { FormattedEvent, NextRequest, Part, WindowOptions } from "../types.js";
 import { callsOf, UIMessage } from "./message.js";
 import type { Tools } from "./tools.js";
 
@@ -15,13 +15,18 @@ export interface Prompt {
   allowSystemInMessages?: boolean;
 }
 
-export async function readPrompt(client: Fastpaca, id: string, continues?: number, instructions?: string, tools?: Tools): Promise<Prompt> {
-  const { request } = await client.window(id, { format: "ai-sdk" });
+/** A window whose `request` is as the model must get it. */
+export async function readWindow(client: Fastpaca, id: string, query: WindowOptions, continues?: number, tools?: Tools): Promise<NextRequest> {
+  const window = await client.window(id, { ...query, format: "ai-sdk" });
+  const { request } = window;
   const parts: any[] = request.messages.flatMap(({ content }: any) => (Array.isArray(content) ? content : []));
   if (tools) await applyToModelOutput(parts, tools, storedCalls(client, id));
   if (continues) await restoreApprovedIds(parts, storedCalls(client, id, continues));
   explainDenials(parts);
+  return window;
+}
 
+export function promptOf({ request }: NextRequest, instructions?: string): Prompt {
   if (instructions) return withInstructions("ai-sdk", request, instructions);
   if (!request.system) return request;
   // As `system`, summaries would replace the instructions of the call, or be replaced by those of an agent.

@@ -7,7 +7,7 @@ import { serverSentEvents } from "../sse.js";
 /** How often in a row a page's stream is opened again. The reply's writer waits about as long. */
 const RECONNECTS_MAX = 20;
 
-export interface Chunk { type: string; messageId?: string; toolCallId?: string }
+export interface Chunk { type: string; messageId?: string; toolCallId?: string; messageMetadata?: unknown }
 
 /**
  * The model's chunks with the message's ID, on which the page and the log must agree, and with the `start` and

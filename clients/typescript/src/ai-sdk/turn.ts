@@ -4,10 +4,12 @@ import type { Chat, ChatOptions } from "../chat.js";
 import type { Fastpaca } from "../client.js";
 import { isRefused, randomId, sleep } from "../http.js";
 import type { Reply } from "../reply.js";
-import { differences, missingMetadata } from "../settings.js";
-import type { Conversation, Settings } from "../types.js";
+import { differences, missingMetadata, withDefaults } from "../settings.js";
+import type { Conversation, Room, Settings, WindowOptions } from "../types.js";
 import { invalid } from "./message.js";
-import { Prompt, readPrompt } from "./request.js";
+import { Bill, forPage, withBill } from "./metadata.js";
+import { Prompt, promptOf, readWindow } from "./request.js";
+import { Callbacks, Steps } from "./steps.js";
 import { Store, TurnBody } from "./store.js";
 import { Chunk, framed, readable, withoutAutoSend, written } from "./stream.js";
 import { guarded, Tools } from "./tools.js";
@@ -21,7 +23,15 @@ const CALL_MAX_MS = 1_000;
 const CALL_POLL_MS = 2;
 
 /** The settings also apply to a conversation that exists. Of `metadata`, that gets the keys that it lacks. */
-export interface TurnOptions<T extends Tools | undefined = undefined> extends Omit<ChatOptions, "format"> {
+export interface TurnOptions<T extends Tools | undefined = undefined> extends Omit<ChatOptions, "format" | keyof Room> {
+  /** The model's context size. Each step is fitted to it, and a new conversation gets it as its budget, with the policy `auto`. */
+  context_tokens?: number;
+  /** What to leave of the context for the output. By default, the call's `maxOutputTokens`. */
+  output_tokens?: number;
+  /** The call's model. If `turn` knows all of the call, the window is not read again when that begins. */
+  model?: string | { modelId: string };
+  /** Your own `prepareStep`. Give it here, because with `context_tokens` the request has one too. */
+  prepareStep?: Callbacks["prepareStep"];
   /** The system prompt. Give it either here, or to `streamText` or the agent. */
   instructions?: string;
   /** All tools of the call. Their `toModelOutput` is applied, and they wait until their call is stored. */
@@ -38,7 +48,7 @@ type Streamed<C> = ReadableStream<C> | (() => ReadableStream<C> | PromiseLike<Re
 
 export interface Turn<T extends Tools | undefined = undefined> {
   /** Spread this into `streamText`, or pass it to an agent. Its signal is aborted when the reply is stopped. */
-  request: Prompt & { abortSignal: AbortSignal } & (T extends Tools ? { tools: T } : unknown);
+  request: Prompt & Callbacks & { abortSignal: AbortSignal } & (T extends Tools ? { tools: T } : unknown);
   /**
    * Writes the UI message stream to the reply, even if the browser leaves, and returns the stream for it. If you pass
    * a function, whatever it throws ends the reply.
@@ -53,7 +63,9 @@ export interface Turn<T extends Tools | undefined = undefined> {
  * `body.id`. A body that the browser may not send throws `Refused` with a status of 400 or 409.
  */
 export async function turn<T extends Tools | undefined = undefined>(client: Fastpaca, body: TurnBody, options: TurnOptions<T> = {}): Promise<Turn<T>> {
-  const { instructions, tools, if_replying = "stop", rewind = false, idle_seconds, summarise, ...settings } = options;
+  const { context_tokens, output_tokens, model, prepareStep, instructions, tools, ...rest } = options;
+  const { if_replying = "stop", rewind = false, idle_seconds, summarise, ...settings } = rest;
+  const create = withDefaults(settings, context_tokens);
   if (typeof body?.id !== "string") throw invalid("the body has no chat id");
   const chat = client.conversation(body.id, { format: "ai-sdk", summarise });
 
@@ -61,14 +73,17 @@ export async function turn<T extends Tools | undefined = undefined>(client: Fast
     let mayStop = false;
     try {
       const conversation = await withSettings(chat, settings);
-      const stored = await new Store(client, body, conversation, { create: settings, if_replying, rewind }).run();
+      const stored = await new Store(client, body, conversation, { create, if_replying, rewind }).run();
       const { version: if_version, continues, messageId = randomId() } = stored;
       mayStop = stored.replaces === true && if_replying === "stop";
-      const prompt = await readPrompt(client, chat.id, continues, instructions, tools);
-      const output = new Output(messageId, continues !== undefined, prompt);
+      const read = (query: WindowOptions) => readWindow(client, chat.id, query, continues, tools);
+      const steps = context_tokens === undefined ? undefined : new Steps(client, chat.id, { ...options, context_tokens }, read);
+      const prompt = await steps?.request() ?? { ...promptOf(await read({}), instructions), ...(prepareStep && { prepareStep }) };
+      // A continued message has the bill of its own first step.
+      const output = new Output(messageId, continues !== undefined, prompt, () => (continues ? undefined : steps?.bill));
       // This is the lock: of several equal requests, only one begins its reply and gets to call the model.
       const reply = await chat.reply((signal) => output.chunks(signal), { if_version, continues, idle_seconds });
-      const done = reply.settled.then(() => chat.summariseOrWarn());
+      const done = reply.settled.then(() => chat.summariseOrWarn(steps?.room));
       client.track(`turn ${reply.id}`, done);
       const request = { ...prompt, abortSignal: reply.signal, ...(tools && { tools: guarded(tools, (id) => output.isStored(reply, id)) }) };
       return { request: request as Turn<T>["request"], save: (stream) => output.save(reply, stream), done };
@@ -97,7 +112,7 @@ class Output {
   private readonly calls = new Set<string | undefined>();
   private readAt = 0;
 
-  constructor(private readonly messageId: string, private readonly continues: boolean, { messages }: Prompt) {
+  constructor(private readonly messageId: string, private readonly continues: boolean, { messages }: Prompt, private readonly bill: () => Bill | undefined) {
     for (const part of messages.flatMap(({ content }) => content)) if (part.type === "tool-approval-request") this.calls.add(part.toolCallId);
   }
 
@@ -105,15 +120,16 @@ class Output {
     const timer = setTimeout(() => this.provide(() => Promise.reject(new Error("the route did not call `save`"))), SAVE_MAX_MS);
     signal.addEventListener("abort", () => clearTimeout(timer));
     const stream = await this.provided.finally(() => clearTimeout(timer));
-    return framed(typeof stream === "function" ? await stream() : stream, this.messageId, signal, (chunk) => {
+    const chunks = framed(typeof stream === "function" ? await stream() : stream, this.messageId, signal, (chunk) => {
       this.readAt = Date.now();
       if (chunk.type === "tool-input-available") this.calls.add(chunk.toolCallId);
     });
+    return withBill(chunks, this.bill);
   }
 
   save<C extends Chunk>(reply: Reply<Chunk>, stream: Streamed<C>): ReadableStream<C> {
     this.provide(stream);
-    return readable(withoutAutoSend(written(reply), this.continues ? this.messageId : undefined)) as ReadableStream<C>;
+    return readable(withoutAutoSend(forPage(written(reply)), this.continues ? this.messageId : undefined)) as ReadableStream<C>;
   }
 
   async isStored(reply: Reply<Chunk>, toolCallId: string): Promise<void> {

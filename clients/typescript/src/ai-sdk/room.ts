@@ -1,0 +1,79 @@
+// Describes a call of the AI SDK to the server, which counts it: instructions, tools and schemas become plain JSON.
+
+import type { Room } from "../types.js";
+import type { Tools } from "./tools.js";
+
+/** The settings of `streamText` that take room in the context. */
+export interface Call {
+  model?: any;
+  instructions?: any;
+  tools?: Tools;
+  activeTools?: readonly string[];
+  toolChoice?: any;
+  toolsContext?: any;
+  output?: any;
+  maxOutputTokens?: number;
+}
+
+/** `added` are the application's own messages, which the log does not have. */
+export async function roomOf(call: Call, added: any[] = []): Promise<Room> {
+  const { model, instructions = [], activeTools, toolsContext } = call;
+  const active = Object.entries(call.tools ?? {}).filter(([name]) => activeTools?.includes(name) ?? true);
+  const tools = await Promise.all(active.map(async ([name, tool]) => [name, await describe(tool, toolsContext?.[name])]));
+  return {
+    model: model?.modelId ?? model,
+    instructions: contentOf([instructions, added].flat()).text || undefined,
+    tools: tools.length > 0 ? Object.fromEntries(tools) : undefined,
+    tool_choice: call.toolChoice,
+    output_schema: (await call.output?.responseFormat)?.schema,
+  };
+}
+
+/** What a model reads of messages, and the number of their files. */
+export function contentOf(messages: any[]): { text: string; files: number } {
+  const pieces = messages.flatMap((message) => message.content ?? message).flatMap(piecesOf);
+  const texts = pieces.filter((piece) => piece !== undefined);
+  return { text: texts.join("\n"), files: pieces.length - texts.length };
+}
+
+/** `undefined` stands for a file. */
+function piecesOf(part: any): (string | undefined)[] {
+  if (typeof part === "string") return [part];
+  const { type, text, toolName = "", toolCallId = "", input, output } = part;
+  if (/file|image/.test(type)) return [undefined];
+  if (output?.type === "content") return [toolCallId, ...output.value.flatMap(piecesOf)];
+  const value = text ?? input ?? output?.value ?? output?.reason ?? "";
+  return [toolName + toolCallId + (typeof value === "string" ? value : JSON.stringify(value))];
+}
+
+async function describe({ type, id, args, description, inputSchema, inputExamples }: any, context: unknown): Promise<object> {
+  if (type === "provider") return { type, id, args };
+  return {
+    description: typeof description === "function" ? description({ context }) : description,
+    inputSchema: await jsonSchemaOf(inputSchema),
+    inputExamples,
+  };
+}
+
+function jsonSchemaOf(schema: any): unknown {
+  const standard = schema?.["~standard"];
+  if (standard) return standard.jsonSchema?.input({ target: "draft-07" }) ?? outline(schema, []);
+  return (typeof schema === "function" ? schema() : schema)?.jsonSchema;
+}
+
+/** Zod Mini and Zod before 4.2 cannot convert themselves. Their names, descriptions and values are most of the tokens. */
+function outline(schema: any, parents: unknown[]): object | undefined {
+  const definition = schema?._zod?.def ?? schema?._def;
+  if (definition === undefined || parents.includes(schema)) return undefined;
+  const child = (each: unknown) => outline(each, [...parents, schema]);
+  const { description } = schema;
+  const { innerType, schema: refined, in: piped, shape, element, type, valueType, values, entries, options } = definition;
+  const wrapped = child(innerType ?? refined ?? piped);
+  if (wrapped) return { ...wrapped, ...(description && { description }) };
+  if (shape === undefined) {
+    return { type: "string", description, enum: values ?? (entries && Object.values(entries)), items: child(element ?? valueType ?? type), anyOf: options?.map(child) };
+  }
+  const fields = Object.entries(typeof shape === "function" ? shape() : shape);
+  const properties = Object.fromEntries(fields.map(([name, field]) => [name, child(field)]));
+  return { type: "object", description, properties, required: Object.keys(properties), additionalProperties: false };
+}

@@ -1,0 +1,69 @@
+// Shortens the steps of a reply that is still open, as the policy `auto` does with those in the log.
+
+/** What stays of a result that the model has read: about 64 tokens. */
+const CUT_CHARACTERS = 256;
+
+/**
+ * Cuts old results, then drops old rounds, and shortens the newest round only if it still does not fit. That frees
+ * more than is needed, so that the next steps extend a cached prefix.
+ */
+export async function shortenTo(max: number, messages: any[], count: (messages: any[]) => Promise<number>): Promise<any[]> {
+  const rounds: any[][] = [];
+  for (const message of messages) {
+    if (message.role === "assistant" || rounds.length === 0) rounds.push([]);
+    rounds[rounds.length - 1].push(message);
+  }
+  const whole = rounds.pop() ?? [];
+  const old = rounds.map((round) => shortened(round, CUT_CHARACTERS));
+  let used = await count(old.flat());
+  // The first round stays: it may have the result of a stored call, or the reasoning that Claude requires.
+  while (used > max / 4 && old.length > 1) {
+    old.splice(1, Math.floor(old.length / 2));
+    used = await count(old.flat());
+  }
+
+  let newest = whole;
+  for (let length = JSON.stringify(whole).length; length > CUT_CHARACTERS; ) {
+    const share = (max - used) / await count(newest);
+    if (share >= 1) break;
+    length = Math.max(CUT_CHARACTERS, Math.floor(0.8 * share * length));
+    newest = shortened(whole, length);
+  }
+  return [...old.flat(), ...newest];
+}
+
+/** Claude's newer models, whose reasoning has no text, reject it once the messages before it have changed. */
+export function withoutBoundReasoning(messages: any[]): any[] {
+  const isBound = ({ type, text, providerOptions }: any) => type === "reasoning" && text === "" && providerOptions?.anthropic?.signature;
+  return messages.map((message) => ({ ...message, content: message.content.filter((part: any) => !isBound(part)) }));
+}
+
+/** What a provider has run is in the assistant's message, and is accepted only whole. */
+function shortened(round: any[], length: number): any[] {
+  return round.map((message) => ({
+    ...message,
+    content: message.content.map((part: any) => {
+      if (part.type === "tool-result" && message.role === "tool") return { ...part, output: shortOutput(part.output, length) };
+      if (part.type !== "tool-call" || part.providerExecuted || JSON.stringify(part.input ?? {}).length <= length) return part;
+      return { ...part, input: Object.fromEntries(Object.entries(part.input).map(([name, value]) => [name, ends(value, length)])) };
+    }),
+  }));
+}
+
+function shortOutput(output: any, length: number): any {
+  if (output.type !== "content") {
+    const value = ends(output.value, length);
+    return value === output.value ? output : { ...output, type: output.type.replace("json", "text"), value };
+  }
+  const file = (part: any) => (length > CUT_CHARACTERS ? part : { type: "text", text: "[file omitted]" });
+  return { ...output, value: output.value.map((part: any) => (part.type === "text" ? { ...part, text: ends(part.text, length) } : file(part))) };
+}
+
+/** The value, or the beginning and end of its text. The marker counts, so that a second cut changes nothing. */
+function ends(value: unknown, length: number): unknown {
+  const text = typeof value === "string" ? value : JSON.stringify(value ?? null);
+  if (text.length <= length) return value;
+  const half = Math.floor(length / 2) - 20;
+  const [head, tail] = [text.slice(0, half).replace(/[\ud800-\udbff]$/, ""), text.slice(-half).replace(/^[\udc00-\udfff]/, "")];
+  return `${head}\n[... ${text.length - head.length - tail.length} characters omitted ...]\n${tail}`;
+}
