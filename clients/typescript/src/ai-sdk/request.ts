@@ -6,7 +6,7 @@ import type { FormattedEvent, NextRequest, Part, WindowOptions } from "../types.
 import { callsOf, UIMessage } from "./message.js";
 import type { Tools } from "./tools.js";
 
-/** How the server marks a tool result that it has shortened. */
+/** How the server marks a text that it has shortened. */
 const SHORTENED = /\[\.\.\. \d+ characters omitted \.\.\.\]/;
 
 export interface Prompt {
@@ -32,6 +32,10 @@ export function promptOf({ request }: NextRequest, instructions?: string): Promp
   // As `system`, summaries would replace the instructions of the call, or be replaced by those of an agent.
   const system = typeof request.system === "string" ? { role: "system", content: request.system } : request.system;
   return { messages: [system, ...request.messages].flat(), allowSystemInMessages: true };
+}
+
+export function shortenedUserMessages({ request }: NextRequest): number {
+  return request.messages.filter(({ role, content }: any) => role === "user" && SHORTENED.test(JSON.stringify(content))).length;
 }
 
 /** The tool calls of the transcript, or of one event, newest first. */

@@ -5,7 +5,7 @@ import type { Fastpaca } from "../client.js";
 import { isRefused } from "../http.js";
 import type { NextRequest, Room, WindowOptions } from "../types.js";
 import type { Bill } from "./metadata.js";
-import { Prompt, promptOf } from "./request.js";
+import { Prompt, promptOf, shortenedUserMessages } from "./request.js";
 import { Call, contentOf, roomOf } from "./room.js";
 import { shortenTo, withoutBoundReasoning } from "./shorten.js";
 
@@ -16,6 +16,8 @@ const OUTPUT_TOKENS_MAX = 4_096;
 const RATIO_MAX = 2;
 /** A context in which anything fits, to have it counted. */
 const COUNT_TOKENS_MAX = 1e9;
+/** A longer text could exceed the server's limit for a body, so its count is extrapolated. */
+const COUNT_CHARACTERS_MAX = 1_000_000;
 /** Until a bill tells more, a file counts as a large image, and a message's delimiters as those of a tool call. */
 const FILE_TOKENS = 1_600;
 const MESSAGE_TOKENS = 10;
@@ -107,7 +109,7 @@ export class Steps {
       this.window = await this.read({ ...room, at_version: responses.length > 0 ? this.window.version : undefined });
       this.room = room;
     }
-    if (isFirst) this.learn(0);
+    if (isFirst) this.learn(this.window.input_tokens);
     if (responses.length === 0) {
       this.firstReserved = this.window.reserved_tokens;
       return;
@@ -117,13 +119,13 @@ export class Steps {
     if (this.window.used_tokens + this.run.tokens > this.available()) await this.cut();
   }
 
-  /** A bill below the server's estimate may lack the cached tokens, so it is not believed. */
+  /** A bill above the context cannot be that of one request, and one below our count may lack the cached tokens. */
   private learn(bill?: number): void {
-    if (bill === undefined) return;
-    const { used_tokens, reserved_tokens = 0, input_tokens = 0 } = this.window;
-    const [counted, size] = [used_tokens + reserved_tokens + this.run.tokens, Math.max(bill, input_tokens + this.run.tokens)];
-    const ratio = Math.min(RATIO_MAX, Math.max(1, size / counted));
-    this.scale = { ratio, unseen: Math.max(0, size - ratio * counted) };
+    if (bill === undefined || bill > this.options.context_tokens) return;
+    const { used_tokens, reserved_tokens = 0 } = this.window;
+    const counted = used_tokens + reserved_tokens + this.run.tokens;
+    const ratio = Math.min(RATIO_MAX, Math.max(1, bill / counted));
+    this.scale = { ratio, unseen: Math.max(0, bill - ratio * counted) };
   }
 
   /** For the window and the run together, as we count. */
@@ -134,30 +136,37 @@ export class Steps {
     return (input - this.scale.unseen) / this.scale.ratio - (this.window.reserved_tokens ?? 0);
   }
 
-  /** Older turns give way first, down to between a half and a quarter of the room. */
+  /** Older turns give way first, and are left a half to a quarter of the room. */
   private async cut(): Promise<void> {
     const available = this.available();
-    const { used_tokens, reserved_tokens = 0, version } = this.window;
-    const share = Math.max(1, Math.min(available / 2, Math.max(available / 4, available - this.run.tokens)));
-    if (used_tokens > share) {
-      const context_tokens = Math.ceil((share + reserved_tokens) / CONTEXT_SHARE);
-      // Pinned messages may need more.
-      this.window = await this.read({ ...this.room, context_tokens, output_tokens: 0, at_version: version })
-        .catch((error) => (isRefused(error, "over_budget") ? this.window : Promise.reject(error)));
-    }
+    await this.shrinkWindow(Math.min(available / 2, Math.max(available / 4, available - this.run.tokens)));
     const left = available - this.window.used_tokens;
     const kept = withoutBoundReasoning(this.run.messages);
     const messages = this.run.tokens > left ? await shortenTo(left, kept, (part) => this.count(part)) : kept;
     this.run = { ...this.run, messages, tokens: await this.count(messages) };
   }
 
+  /** The window gets more than these tokens if its task or its pinned messages need that to stay whole. */
+  private async shrinkWindow(tokens: number): Promise<void> {
+    const { used_tokens, reserved_tokens = 0, version } = this.window;
+    for (let budget = Math.max(tokens, used_tokens / 8); budget < used_tokens; budget *= 1.25) {
+      const context_tokens = Math.ceil((budget + reserved_tokens) / CONTEXT_SHARE);
+      const window = await this.read({ ...this.room, context_tokens, output_tokens: 0, at_version: version })
+        .catch((error) => (isRefused(error, "over_budget") ? undefined : Promise.reject(error)));
+      if (window && shortenedUserMessages(window) <= shortenedUserMessages(this.window)) {
+        this.window = window;
+        return;
+      }
+    }
+  }
+
   /** Counted as instructions, with the empty window of version 0. */
   private async count(messages: any[]): Promise<number> {
     if (messages.length === 0) return 0;
     const { text, files } = contentOf(messages);
-    const query = { model: this.room.model, instructions: text, context_tokens: COUNT_TOKENS_MAX, at_version: 0 };
+    const query = { model: this.room.model, instructions: text.slice(0, COUNT_CHARACTERS_MAX), context_tokens: COUNT_TOKENS_MAX, at_version: 0 };
     const { reserved_tokens = 0 } = await this.client.window(this.id, query);
-    return reserved_tokens + files * FILE_TOKENS + messages.length * MESSAGE_TOKENS;
+    return reserved_tokens * Math.max(1, text.length / COUNT_CHARACTERS_MAX) + files * FILE_TOKENS + messages.length * MESSAGE_TOKENS;
   }
 }
 
