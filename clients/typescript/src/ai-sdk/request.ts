@@ -4,10 +4,13 @@ import type { Fastpaca } from "../client.js";
 import { withInstructions } from "../instructions.js";
 import type { FormattedEvent, NextRequest, Part, WindowOptions } from "../types.js";
 import { callsOf, UIMessage } from "./message.js";
+import { cutOutput } from "./shorten.js";
 import type { Tools } from "./tools.js";
 
 /** How the server marks a text that it has shortened. */
 const SHORTENED = /\[\.\.\. \d+ characters omitted \.\.\.\]/;
+/** The window has no room for the files of a result that it has cut to this length. */
+const CUT_CHARACTERS_MAX = 512;
 
 export interface Prompt {
   system?: any;
@@ -20,7 +23,7 @@ export async function readWindow(client: Fastpaca, id: string, query: WindowOpti
   const window = await client.window(id, { ...query, format: "ai-sdk" });
   const { request } = window;
   const parts: any[] = request.messages.flatMap(({ content }: any) => (Array.isArray(content) ? content : []));
-  if (tools) await applyToModelOutput(parts, tools, storedCalls(client, id));
+  if (tools) await applyToModelOutput(parts, tools, storedCalls(client, id), query.context_tokens !== undefined);
   if (continues) await restoreApprovedIds(parts, storedCalls(client, id, continues));
   explainDenials(parts);
   return window;
@@ -59,7 +62,7 @@ function isResultOf({ toolName, toolCallId }: any, call: Part): boolean {
 }
 
 /** The window may have only a part of an output, so the whole comes from the log, which is read as far as necessary. */
-async function applyToModelOutput(parts: any[], tools: Tools, calls: AsyncGenerator<Part>): Promise<void> {
+async function applyToModelOutput(parts: any[], tools: Tools, calls: AsyncGenerator<Part>, isFitted: boolean): Promise<void> {
   const pending = parts.filter(({ type, toolName, output }) =>
     type === "tool-result" && ["text", "json"].includes(output.type) && Object(tools[toolName]).toModelOutput).reverse();
   if (pending.length === 0) return;
@@ -72,7 +75,8 @@ async function applyToModelOutput(parts: any[], tools: Tools, calls: AsyncGenera
     if (at < 0) continue;
     const [result] = pending.splice(at, 1);
     const converted = await Object(tools[result.toolName]).toModelOutput({ toolCallId, input, output });
-    result.output = isWhole(result) ? converted : cutTo(result.output.value.length, converted);
+    const length = result.output.value?.length;
+    result.output = isWhole(result) ? converted : isFitted && length <= CUT_CHARACTERS_MAX ? cutOutput(converted) : cutTo(length, converted);
     if (pending.length === 0) return;
   }
 }

@@ -10,16 +10,19 @@ export interface Call {
   tools?: Tools;
   activeTools?: readonly string[];
   toolChoice?: any;
+  /** Absent until the call has begun. */
   toolsContext?: any;
+  experimental_sandbox?: unknown;
   output?: any;
   maxOutputTokens?: number;
 }
 
 /** `added` are the application's own messages, which the log does not have. */
 export async function roomOf(call: Call, added: any[] = []): Promise<Room> {
-  const { model, instructions = [], activeTools, toolsContext } = call;
+  const { model, instructions = [], activeTools, toolsContext, experimental_sandbox } = call;
   const active = Object.entries(call.tools ?? {}).filter(([name]) => activeTools?.includes(name) ?? true);
-  const tools = await Promise.all(active.map(async ([name, tool]) => [name, await describe(tool, toolsContext?.[name])]));
+  const settingOf = (name: string) => toolsContext && { context: toolsContext[name], experimental_sandbox };
+  const tools = await Promise.all(active.map(async ([name, tool]) => [name, await describe(tool, settingOf(name))]));
   return {
     model: model?.modelId ?? model,
     instructions: contentOf([instructions, added].flat()).text || undefined,
@@ -46,10 +49,10 @@ function piecesOf(part: any): (string | undefined)[] {
   return [toolName + toolCallId + (typeof value === "string" ? value : JSON.stringify(value))];
 }
 
-async function describe({ type, id, args, description, inputSchema, inputExamples }: any, context: unknown): Promise<object> {
+async function describe({ type, id, args, description, inputSchema, inputExamples }: any, setting?: object): Promise<object> {
   if (type === "provider") return { type, id, args };
   return {
-    description: typeof description === "function" ? description({ context }) : description,
+    description: typeof description === "function" ? setting && description(setting) : description,
     inputSchema: await jsonSchemaOf(inputSchema),
     inputExamples,
   };

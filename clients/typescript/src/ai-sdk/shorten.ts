@@ -43,14 +43,15 @@ function shortened(round: any[], length: number): any[] {
   return round.map((message) => ({
     ...message,
     content: message.content.map((part: any) => {
-      if (part.type === "tool-result" && message.role === "tool") return { ...part, output: shortOutput(part.output, length) };
+      if (part.type === "tool-result" && message.role === "tool") return { ...part, output: cutOutput(part.output, length) };
       if (part.type !== "tool-call" || part.providerExecuted || JSON.stringify(part.input ?? {}).length <= length) return part;
       return { ...part, input: Object.fromEntries(Object.entries(part.input).map(([name, value]) => [name, ends(value, length)])) };
     }),
   }));
 }
 
-function shortOutput(output: any, length: number): any {
+/** Files stay, unless the output is cut as an old one. */
+export function cutOutput(output: any, length = CUT_CHARACTERS): any {
   if (output.type !== "content") {
     const value = ends(output.value, length);
     return value === output.value ? output : { ...output, type: output.type.replace("json", "text"), value };

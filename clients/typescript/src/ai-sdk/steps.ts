@@ -66,7 +66,7 @@ export class Steps {
     this.given = messages.map((message) => JSON.stringify(message));
     const { instructions: system } = this.options;
     const callbacks: Callbacks = { onStart: (call) => void (this.call = call), prepareStep: (step) => this.prepare(step) };
-    return { ...(system && { system }), messages, allowSystemInMessages: true, ...callbacks };
+    return { ...(system && { system }), messages: [...messages], allowSystemInMessages: true, ...callbacks };
   }
 
   /** That of the first step, once it has ended. Only its request was made from the log alone. */
@@ -82,7 +82,7 @@ export class Steps {
     if (this.added === undefined) return own;
     const [before, after] = this.added;
     const overrides = Object.fromEntries(Object.entries(own ?? {}).filter(([, value]) => value != null));
-    const call = { ...this.call, model: step.model, instructions: own?.system ?? step.instructions, ...overrides };
+    const call = { ...this.call, ...step, instructions: own?.system ?? step.instructions, ...overrides };
     await this.fit(await this.roomOf(call), step.responseMessages);
     return { ...own, messages: [...before, ...withBreakpoint(promptOf(this.window), after, this.run.messages)] };
   }
