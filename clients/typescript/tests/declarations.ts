@@ -23,7 +23,10 @@ export async function route(request: Request): Promise<ReadableStream<UIMessageC
   await chat.append(JSON.parse("{}"), JSON.parse("{}"));
   const { version } = await chat.sync([{ role: "user", content: "Hello" }], { rewind: true });
   await chat.reply(async () => complete(await chat.request()), { if_version: version });
-  const { request: withTools } = await turn(fp, { id: "chat-1" }, { tools: { look: { description: "Looks." } } });
+  const sized = fp.conversation("chat-2", { format: "anthropic", policy: "auto", context_tokens: 200_000, model: "claude-sonnet-4-5" });
+  await sized.append([{ role: "assistant", content: "Yes" }], { pin: true, usage: { input_tokens: 9 } });
+  console.log(await sized.request({ tools: [{ name: "look" }] }), (await sized.window()).input_tokens, (await sized.get()).policy?.strategy);
+  const { request: withTools } = await turn(fp, { id: "chat-1" }, { context_tokens: 200_000, tools: { look: { description: "Looks." } } });
   console.log(withTools.tools.look.description, new Fastpaca(["http://a", "http://b"]).urls);
   for await (const { events } of chat.watch({ versions: true, branch: 2, media: "link" })) await chat.switch(events[0].versions?.[0] ?? 1);
   const { conversations, trimmed } = await fp.search("refund", { metadata: { tags: ["a", "b"] }, not_metadata: { archived: true } });

@@ -43,17 +43,29 @@ export class Pause {
   }
 }
 
-async function* play(parts, signal) {
+async function* play(parts, signal, bill) {
   for (const part of parts) {
     if (part instanceof Pause) await part.wait(signal);
-    else yield part;
+    else yield part.usage ? { ...part, usage: { ...part.usage, inputTokens: { total: bill } } } : part;
   }
+}
+
+/** How many more tokens the model's tokenizer needs than the server's, which takes four characters for one. */
+export const SURCHARGE = 1.25;
+const IMAGE_TOKENS = 1_000;
+
+function billOf({ prompt, tools = [], responseFormat }) {
+  const parts = prompt.flatMap(({ content }) => content).map((part) => part.text ?? part.input ?? part.output?.value ?? part);
+  const text = [...parts, ...tools, responseFormat ?? ""].map((each) => (typeof each === "string" ? each : JSON.stringify(each))).join("");
+  const rest = text.split(/iVBOR\w+/);
+  return Math.ceil(SURCHARGE * (rest.join("").length / 4 + 4 * prompt.length)) + IMAGE_TOKENS * (rest.length - 1);
 }
 
 export class App {
   id = crypto.randomUUID();
-  /** What the model was sent, what the routes were sent, and the tools that ran. */
+  /** What the model was sent, what it billed, what the routes were sent, and the tools that ran. */
   prompts = [];
+  bills = [];
   bodies = [];
   ran = [];
   #jobs = [];
@@ -61,6 +73,7 @@ export class App {
   /**
    * @param script The model's responses, or a function that returns the next one.
    * @param setup.options More options for `turn`.
+   * @param setup.context The model's context size, which `turn` is told.
    * @param setup.stream Replaces the usual call of `streamText`.
    * @param setup.during What happens while a tool runs.
    * @param setup.isPlain Uses only the SDK, with the page's own history.
@@ -68,11 +81,15 @@ export class App {
   constructor(script, setup = {}) {
     this.setup = setup;
     this.chat = fp.conversation(this.id, { format: "ai-sdk" });
-    const doStream = async ({ prompt, abortSignal }) => {
+    const doStream = async (call) => {
+      const { prompt, abortSignal, maxOutputTokens = 0 } = call;
+      const bill = billOf(call);
       this.prompts.push(copy(prompt));
+      this.bills.push(bill);
+      if (bill + maxOutputTokens > setup.context) throw new Error(`${bill} tokens exceed the context`);
       const parts = Array.isArray(script) ? script.shift() ?? says("Fine.") : script();
       if (parts instanceof Error) throw parts;
-      return { stream: ReadableStream.from(play(parts, abortSignal)) };
+      return { stream: ReadableStream.from(play(parts, abortSignal, bill)) };
     };
     this.model = { specificationVersion: "v4", provider: "test", modelId: "test", supportedUrls: { "*/*": [/./] }, doStream };
 
@@ -114,8 +131,9 @@ export class App {
       const messages = await ai.convertToModelMessages(body.messages, { tools });
       return ai.createUIMessageStreamResponse({ stream: this.#stream({ instructions: "Be brief.", tools, messages, abortSignal: this.plainCall.signal }) });
     }
+    const size = setup.context ? { context_tokens: setup.context } : { token_budget: 50_000 };
     // Each request may reach another process.
-    const { request, save, done } = await turn(new Fastpaca(fp.url, KEY), body, { instructions: "Be brief.", token_budget: 50_000, tools, ...setup.options });
+    const { request, save, done } = await turn(new Fastpaca(fp.url, KEY), body, { instructions: "Be brief.", ...size, tools, ...setup.options });
     this.#jobs.push(done);
     return ai.createUIMessageStreamResponse({ stream: save(() => this.#stream(request)) });
   }

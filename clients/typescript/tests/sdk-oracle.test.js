@@ -1,11 +1,15 @@
 // Runs random chats twice, with the plain SDK and with Fastpaca. The model's inputs, the tools that ran and the page
-// must be equal, apart from the differences that the guide names. `SEEDS=100` runs more, and `SEED=7` replays one.
+// must be equal, apart from the differences that the guide names. In a small context, the model gets a part of that
+// input, and rejects what is too large. `SEEDS=100` runs more, and `SEED=7` replays one.
 
 import assert from "node:assert/strict";
 
 import { App, calls, Pause, says, test, texts, thinks, use, visible, words } from "./sdk-app.js";
 
-const ACTIONS = 12;
+const ACTIONS = 17;
+/** A chat begins with enough turns to fill the small context. */
+const FIRST_TURNS = 7;
+const SMALL_CONTEXT = 2_000;
 const seeds = process.env.SEED ? [Number(process.env.SEED)] : Array.from({ length: Number(process.env.SEEDS ?? 4) }, (_, at) => at + 1);
 
 /** Returns a function that picks one of a list. */
@@ -19,9 +23,10 @@ function picker(seed) {
 }
 
 /** Texts and call IDs collide on purpose. */
-async function run(seed, isPlain) {
+async function run(seed, setup) {
+  const { isPlain } = setup;
   const pick = picker(seed);
-  const text = () => pick(["Yes", "Yes", "No", " \u{1F600}\n"]);
+  const text = () => pick(["Yes", "Yes", "No", " \u{1F600}\n"]) + " well".repeat(80);
   const tool = () => pick(["look", "pay", "pay", "pick", "crash", "load", "query"]);
   // The plain SDK confuses calls that share an ID if one of them needs an approval or the page's result.
   let count = 0;
@@ -36,7 +41,7 @@ async function run(seed, isPlain) {
     () => new Error("overloaded"),
   ];
   const forced = [];
-  const app = new App(() => forced.shift() ?? pick(responses)(), { isPlain });
+  const app = new App(() => forced.shift() ?? pick(responses)(), setup);
   let page = await app.page();
 
   const shown = (role) => visible(page.messages).filter((message) => !role || message.role === role);
@@ -83,7 +88,7 @@ async function run(seed, isPlain) {
 
   const trace = [];
   for (let step = 0; step < ACTIONS; step++) {
-    const action = step === 0 ? "ask" : pick(Object.keys(actions));
+    const action = step < FIRST_TURNS ? "ask" : pick(Object.keys(actions));
     await actions[action]();
     await finishTurn();
     if (!isPlain) await app.assertShows(page);
@@ -93,18 +98,39 @@ async function run(seed, isPlain) {
 }
 
 /**
- * Without random IDs, the numbers that make call IDs unique, the order of one step's results, and the server's words
- * before the reason of a denial.
+ * Without random IDs, cache breakpoints, the numbers that make call IDs unique, the order of one step's results, and
+ * the server's words before the reason of a denial.
  */
 function comparable(step) {
+  const isBreakpoint = (value) => value?.anthropic && !value.anthropic.signature;
   for (const { role, content } of step.prompts.flat()) if (role === "tool") content.sort((a, b) => a.toolCallId.localeCompare(b.toolCallId));
-  const json = JSON.stringify(step, (name, value) => (name === "id" || name === "approvalId" ? undefined : value));
+  const json = JSON.stringify(step, (name, value) => (name === "id" || name === "approvalId" || isBreakpoint(value) ? undefined : value));
   return JSON.parse(json.replace(/(call-[ab])_\d+/g, "$1").replaceAll("The user did not allow this call.\\n\\n", ""));
+}
+
+/** What a cut leaves of the parts that it keeps. It may shorten a long message of the assistant. */
+function partsOf(prompt) {
+  const describe = (role, { type, text, toolName }) => JSON.stringify([role, type, role === "user" ? text : text?.slice(0, 8), toolName]);
+  return prompt.flatMap(({ role, content }) => [content].flat().map((part) => describe(role, part)));
+}
+
+function assertIsCutFrom(prompt, whole) {
+  const [parts, all] = [partsOf(prompt), partsOf(whole)];
+  const users = (list) => list.filter((part) => part.startsWith('["user"'));
+  assert.deepEqual([users(parts)[0], users(parts).at(-1), prompt[0], prompt.at(-1)], [users(all)[0], users(all).at(-1), whole[0], whole.at(-1)]);
+  let from = 0;
+  for (const part of parts) assert.ok((from = all.indexOf(part, from) + 1) > 0, part);
 }
 
 for (const seed of seeds) {
   test(`a random chat is the same as with the plain SDK: SEED=${seed}`, async () => {
-    const [expected, actual] = [await run(seed, true), await run(seed, false)];
-    for (const [at, step] of expected.entries()) assert.deepEqual(actual[at], step);
+    const expected = await run(seed, { isPlain: true });
+    for (const [at, step] of (await run(seed, seed % 2 ? {} : { context: 50_000 })).entries()) assert.deepEqual(step, expected[at]);
+    const small = await run(seed, { context: SMALL_CONTEXT });
+    assert.notDeepEqual(small, expected);
+    for (const [at, step] of small.entries()) {
+      assert.deepEqual({ ...step, prompts: step.prompts.length }, { ...expected[at], prompts: expected[at].prompts.length });
+      step.prompts.forEach((prompt, number) => assertIsCutFrom(prompt, expected[at].prompts[number]));
+    }
   });
 }

@@ -1,0 +1,98 @@
+// Requests that are fitted to a model's context. `sdk-context.test.js` has the same under the real AI SDK.
+
+import assert from "node:assert/strict";
+import { test } from "node:test";
+
+import { history, resume, turn } from "fastpaca/ai-sdk";
+
+import { all, assistant, fp, user } from "./support.js";
+
+/** As the server of these tests counts a text. */
+const tokensOf = (value) => JSON.stringify(value).length / 4;
+const tools = [{ type: "function", function: { name: "look", description: "Looks. ".repeat(400), parameters: { type: "object" } } }];
+const turns = (count) => Array.from({ length: count }, (_, at) => [user(`Question ${at}. `.repeat(20)), assistant("Yes. ".repeat(40))]).flat();
+
+test("a context size chooses the settings of a new conversation, unless they are given", async (t) => {
+  const warn = t.mock.method(console, "warn", () => {});
+  for (const [id, given, expected] of [
+    ["sized", {}, [9_000, "auto"]],
+    ["sized", { policy: "auto" }, [9_000, "auto"]],
+    ["own", { token_budget: 500, policy: { strategy: "manual" } }, [500, "manual"]],
+    ["own", {}, [500, "manual"]],
+  ]) {
+    const chat = fp.conversation(id, { context_tokens: 9_000, ...given });
+    await chat.append(user("Hello"));
+    const { token_budget, policy } = await chat.get();
+    assert.deepEqual([token_budget, policy.strategy], expected);
+  }
+  assert.equal(warn.mock.callCount(), 0);
+});
+
+test("the whole request fits the context, and keeps the task and what is pinned", async () => {
+  const instructions = "Be brief. ".repeat(200);
+  const chat = fp.conversation("fitted", { format: "openai-chat", context_tokens: 3_000, output_tokens: 500, instructions });
+  await chat.append(user("TASK"), ...turns(2));
+  await chat.append([user("RULE")], { pin: true });
+  await chat.append(...turns(40), user("And now?"));
+  const request = await chat.request({ tools });
+  assert.match(JSON.stringify(request), /Be brief.*TASK.*RULE.*Question 39.*And now/);
+  assert.ok(tokensOf([request.messages.map(({ content }) => content), tools]) <= 2_500);
+  await assert.rejects(chat.request({ tools, context_tokens: 1_500 }), { status: 400 });
+});
+
+test("without a context size, instructions take nothing from the budget", async () => {
+  const chat = fp.conversation("unsized", { format: "anthropic", token_budget: 300 });
+  await chat.append(...turns(2), user("And now?"));
+  assert.equal((await chat.request({ instructions: "Be brief. ".repeat(200) })).messages.length, 5);
+});
+
+test("summaries are planned for the room of the request", async () => {
+  const chat = fp.conversation("planned", { format: "openai-chat", context_tokens: 2_000, summarise: () => "GIST" });
+  await chat.append(...turns(7), user("And now?"));
+  assert.equal(await chat.summarise(), 0);
+  await chat.request({ tools });
+  await chat.summarise();
+  assert.match(JSON.stringify(await chat.request({ tools })), /GIST/);
+  assert.equal((await chat.window({ tools })).compaction_due, false);
+});
+
+for (const [format, output, usage] of [
+  ["openai-chat", [assistant("Yes")], { prompt_tokens: 1_500, completion_tokens: 1 }],
+  ["openai-responses", [{ type: "reasoning", summary: [], encrypted_content: "x" }, assistant("Yes")], { input_tokens: 1_500, output_tokens: 1 }],
+]) {
+  test(`the usage of an append corrects the next estimate: ${format}`, async () => {
+    const chat = fp.conversation(`billed ${format}`, { format, context_tokens: 9_000 });
+    await chat.append(user("word ".repeat(800)));
+    assert.ok((await chat.window()).input_tokens < 1_200);
+    await assert.rejects(chat.append([user("Hello")], { usage }), TypeError);
+    await chat.append([...output, user("More")], { usage });
+    assert.ok((await chat.window()).input_tokens >= 1_500);
+    assert.doesNotMatch(JSON.stringify(await chat.request()), /1500/);
+  });
+}
+
+test("a turn fits the steps of its run, and stores a bill that no page sees or sets", async () => {
+  const message = { id: "u1", role: "user", parts: [{ type: "text", text: "TASK" }], metadata: { window: { pinned: true, width: 80 } } };
+  const { request, save, done } = await turn(fp, { id: "run", message }, { context_tokens: 2_000 });
+  const { version } = await history(fp, "run");
+  request.onStart({ maxOutputTokens: 500 });
+  const step = { model: { modelId: "test" }, steps: [], initialMessages: request.messages, responseMessages: [] };
+  for (let stepNumber = 0; stepNumber < 8; stepNumber++) {
+    const { messages } = await request.prepareStep({ ...step, stepNumber });
+    assert.ok(tokensOf(messages.flatMap(({ content }) => content).map((part) => part.output ?? "")) < 1_500);
+    assert.match(JSON.stringify(messages), stepNumber === 0 ? /TASK/ : new RegExp(`TASK.*${stepNumber - 1}{2000}`));
+    const call = { toolCallId: `c${stepNumber}`, toolName: "look" };
+    step.steps.push({ content: [], usage: { inputTokens: 11 } });
+    step.responseMessages.push(
+      { role: "assistant", content: [{ type: "tool-call", ...call, input: {} }] },
+      { role: "tool", content: [{ type: "tool-result", ...call, output: { type: "text", value: String(stepNumber).repeat(2_000) } }] },
+    );
+  }
+  const chunks = [{ type: "text-start", id: "0" }, { type: "text-delta", id: "0", delta: "Hi" }, { type: "text-end", id: "0" }];
+  const shown = await all(save(ReadableStream.from(chunks)));
+  await done;
+  assert.equal((await all(fp.events("run")))[1].metadata.window.billed_tokens, 11);
+  assert.deepEqual(shown.slice(1, -1), chunks);
+  assert.doesNotMatch(await (await resume(fp, "run", version)).text(), /metadata/i);
+  assert.deepEqual((await history(fp, "run")).messages.map(({ metadata }) => metadata), [{ window: { width: 80 } }, undefined]);
+});

@@ -1,0 +1,181 @@
+// The adapter with a context size, under the real AI SDK. The model rejects a request above its context, and bills
+// more than the server counts.
+
+import assert from "node:assert/strict";
+import { createRequire } from "node:module";
+
+import { ai, App, calls, Pause, says, SURCHARGE, test, texts, thinks, use } from "./sdk-app.js";
+
+const CONTEXT = 6_000;
+const lines = (name, count) => Array.from({ length: count }, (_, at) => `${name} line ${at}`).join("\n");
+const results = (prompt) => prompt.filter(({ role }) => role === "tool").flatMap(({ content }) => content).map(({ output }) => output.value);
+const breakpoints = (prompt) => prompt.flatMap((message, at) => (JSON.stringify(message).includes("cacheControl") ? [at] : []));
+const unmarked = (prompt) => JSON.stringify(prompt, (name, value) => (name === "providerOptions" ? undefined : value));
+
+/** The tool `read` returns `size()` lines. */
+async function open(script, { size = () => 100, call = {}, ...setup } = {}) {
+  const stream = (given) => ai.toUIMessageStream(ai.streamText({ ...given, stopWhen: ai.isStepCount(80), ...call }));
+  const app = new App(script, { context: CONTEXT, stream, ...setup });
+  app.read = [];
+  const execute = () => app.read[app.read.push(lines(`File ${app.read.length}`, size())) - 1];
+  app.tools.read = { inputSchema: ai.jsonSchema({ type: "object" }), execute };
+  return { app, page: await app.page() };
+}
+
+async function chatter(page, count) {
+  for (let number = 0; number < count; number++) await page.ask(lines(`Question ${number}`, 60));
+}
+
+test("a run that outgrows the context keeps its task, reads each result whole, and mostly extends its last request", async () => {
+  const script = [];
+  const { app, page } = await open(script);
+  await page.ask("FIRST");
+  await chatter(page, 8);
+  app.prompts.length = 0;
+  script.push(...Array.from({ length: 30 }, (_, at) => calls(use("read", `c${at}`))));
+  await page.ask("TASK");
+  await app.assertShows(page);
+  const [prompts, whole] = [app.prompts.slice(), app.read];
+  assert.deepEqual(page.lastMessage.parts.flatMap((part) => part.output ?? []), whole);
+  assert.deepEqual(prompts.slice(1).map((prompt) => results(prompt).at(-1)), whole);
+  for (const prompt of prompts) {
+    assert.match(JSON.stringify(prompt), /FIRST.*TASK/);
+    assert.deepEqual(breakpoints(prompt), [1, prompt.length - 1]);
+  }
+  const extending = prompts.slice(1).filter((prompt, at) => unmarked(prompt).startsWith(unmarked(prompts[at]).slice(0, -1)));
+  assert.ok(extending.length >= 20, `${extending.length} of 30`);
+
+  await page.ask("Thanks");
+  await app.assertShows(page);
+  assert.match(app.lastPrompt, /FIRST.*Thanks/);
+});
+
+test("a result that exceeds the context reaches the model as its beginning and end, also after an approval", async () => {
+  for (const needsApproval of [false, true]) {
+    const { app, page } = await open([calls("read")], { size: () => 20_000 });
+    Object.assign(app.tools.read, { needsApproval });
+    await page.ask("Read it");
+    if (needsApproval) await page.decide(true).then(() => page.idle());
+    assert.match(results(app.prompts[1])[0], /^File 0 line 0\n.{2000,}characters omitted.*line 19999$/s);
+    await page.ask("Thanks");
+    await app.assertShows(page);
+  }
+});
+
+test("a long task and a pinned message stay whole when the run needs room", async () => {
+  const { app, page } = await open([calls("read")], { size: () => 1_000 });
+  await app.chat.append([{ role: "user", content: lines("Rule", 200) }], { pin: true, create: { policy: "auto" } });
+  await page.ask(lines("Task", 400));
+  await app.settled();
+  assert.deepEqual([page.errors, app.prompts[1].slice(1, -2).map(({ content }) => content)], [[], app.prompts[0].slice(1).map(({ content }) => content)]);
+  assert.match(app.lastPrompt, /Rule line 100.*Task line 200.*File 0 line 0.*omitted/);
+});
+
+test("a cut leaves out the reasoning that is bound to the changed messages", async () => {
+  const { app, page } = await open(Array.from({ length: 4 }, (_, at) => [...thinks(""), ...calls(use("read", `c${at}`))]), { size: () => 300 });
+  await page.ask("Read them");
+  await app.assertShows(page);
+  const has = (text) => app.prompts.map((prompt) => JSON.stringify(prompt).includes(text));
+  const cut = has("omitted").indexOf(true);
+  assert.deepEqual(has("reasoning").slice(cut - 1, cut + 1), [true, false]);
+});
+
+const description = "A long description. ".repeat(300);
+const zod = (version) => createRequire(import.meta.resolve("ai"))(`zod/${version}`);
+const tool = (inputSchema) => ({ tools: { large: { inputSchema } } });
+const names = Array.from({ length: 400 }, (_, at) => `the-value-${at}`);
+for (const [what, settings] of Object.entries({
+  instructions: () => ({ instructions: description }),
+  "a JSON schema": () => tool(ai.jsonSchema({ type: "object", description })),
+  "a schema of Zod 3": (z = zod("v3")) => tool(z.object({ list: z.array(z.object({ text: z.string().describe(description).optional() })) })),
+  "a schema of Zod 4": (z = zod("v4")) => tool(z.object({ text: z.string().describe(description) })),
+  "a schema of Zod Mini": (z = zod("mini")) => tool(z.object({ name: z.optional(z.enum(names)) })),
+  "an output schema": () => ({ output: ai.Output.object({ schema: ai.jsonSchema({ type: "object", description }) }) }),
+})) {
+  test(`what only the call knows is counted: ${what}`, async () => {
+    const { app, page } = await open([], { call: settings() });
+    await page.ask("Hello");
+    await app.assertShows(page);
+    const { billed_tokens, reserved_tokens } = (await app.chat.messages())[1].metadata.window;
+    assert.ok(Math.abs(SURCHARGE * reserved_tokens / billed_tokens - 1) < 0.15, `${reserved_tokens} for ${billed_tokens}`);
+  });
+}
+
+test("a tool's description may depend on its context, which `turn` does not know", async () => {
+  const { app, page } = await open([], { call: { toolsContext: { read: { description } } } });
+  app.tools.read.description = ({ context }) => context.description;
+  await page.ask("Hello");
+  assert.ok((await app.chat.messages())[1].metadata.window.reserved_tokens > description.length / 4);
+});
+
+test("the call's `maxOutputTokens` stay free", async () => {
+  const { app, page } = await open([], { call: { maxOutputTokens: 4_500 } });
+  await chatter(page, 6);
+  await app.assertShows(page);
+  assert.doesNotMatch(app.lastPrompt, /Question 1 /);
+});
+
+test("an agent's own instructions and tools are left room for, and summaries are planned for that room", async () => {
+  const stream = ({ model, ...request }) => new ai.ToolLoopAgent({ model, instructions: description, ...tool(ai.jsonSchema({ description })) }).stream(request);
+  const options = { instructions: undefined, tools: undefined, output_tokens: 500, summarise: () => "GIST" };
+  const { app, page } = await open([], { options, stream: (call) => stream(call).then(ai.toUIMessageStream) });
+  for (let number = 0; number < 6; number++) await chatter(page, 1).then(() => app.settled());
+  await app.assertShows(page);
+  assert.match(app.lastPrompt, /A long description.*GIST/);
+});
+
+test("the application's own messages and `prepareStep` stay in force", async () => {
+  const added = { role: "user", content: lines("Retrieved", 300) };
+  const prepareStep = ({ stepNumber }) => (stepNumber === 1 ? { instructions: "Sum up.", activeTools: [] } : undefined);
+  const stream = (call) => (call.messages.push(added), ai.toUIMessageStream(ai.streamText(call)));
+  const script = [];
+  const { app, page } = await open(script, { options: { prepareStep, model: "test" }, stream });
+  await chatter(page, 12);
+  script.push(calls("read"));
+  await page.ask("Read it");
+  await app.assertShows(page);
+  assert.match(app.lastPrompt, /^[^U]*Sum up.*Read it.*Retrieved line 299.*File 0/);
+  for (const prompt of app.prompts) assert.equal(JSON.stringify(prompt).split("Retrieved line 299").length, 2);
+});
+
+test("messages that the application has rewritten are sent as they are", async (t) => {
+  const warn = t.mock.method(console, "warn", () => {});
+  const masked = (messages) => JSON.parse(JSON.stringify(messages).replaceAll("SECRET", "***"));
+  const { app, page } = await open([calls("read")], { stream: (call) => ai.toUIMessageStream(ai.streamText({ ...call, messages: masked(call.messages) })) });
+  await page.ask("SECRET");
+  assert.deepEqual([app.prompts.length, JSON.stringify(app.prompts).includes("SECRET")], [2, false]);
+  assert.match(warn.mock.calls[0].arguments[0], /not fitted/);
+});
+
+test("the first step's bill survives an approval and a stop, and no page sees it", async () => {
+  const pause = new Pause();
+  const stream = (call) => ai.toUIMessageStream({ stream: ai.streamText(call).stream, messageMetadata: ({ part }) => ({ [part.type]: true }) });
+  const { app, page } = await open([calls("look"), calls("pay"), says("Paid", pause)], { stream });
+  await page.ask("Pay");
+  await page.decide(true);
+  await page.shows("Paid");
+  const other = await app.page();
+  const resumed = other.resumeStream();
+  await other.shows("Paid");
+  await Promise.all([app.stop(), resumed, page.idle()]);
+  for (const each of [page, other]) await app.assertShows(each);
+  assert.deepEqual([texts(page.messages), page.lastMessage.metadata.window], [["Pay", "Paid"], undefined]);
+  assert.equal((await app.chat.messages())[1].metadata.window.billed_tokens, app.bills[0]);
+});
+
+test("the images of old results give way, in a run and in later turns", async () => {
+  const { app, page } = await open(Array.from({ length: 7 }, (_, at) => calls(use("photo", `c${at}`))));
+  await page.ask("Look");
+  for (const prompt of app.prompts.slice(1)) assert.equal(results(prompt).at(-1)[0].type, "file");
+  await page.ask("Thanks");
+  await app.assertShows(page);
+});
+
+test("an old result that is cut is still the tool's `toModelOutput`", async () => {
+  const { app, page } = await open([calls("read")]);
+  Object.assign(app.tools.read, { execute: () => ({ rows: lines("FOR THE PAGE", 100) }), toModelOutput: () => ({ type: "text", value: "BRIEF" }) });
+  await page.ask("Read it");
+  await chatter(page, 14);
+  await app.assertShows(page);
+  assert.doesNotMatch(JSON.stringify(app.prompts), /FOR THE PAGE/);
+});
