@@ -65,6 +65,7 @@ export interface Turn<T extends Tools | undefined = undefined> {
 export async function turn<T extends Tools | undefined = undefined>(client: Fastpaca, body: TurnBody, options: TurnOptions<T> = {}): Promise<Turn<T>> {
   const { context_tokens, output_tokens, model, prepareStep, instructions, tools, ...rest } = options;
   const { if_replying = "stop", rewind = false, idle_seconds, summarise, ...settings } = rest;
+  const call = { output_tokens, model, prepareStep, instructions, tools };
   const create = withDefaults(settings, context_tokens);
   if (typeof body?.id !== "string") throw invalid("the body has no chat id");
   const chat = client.conversation(body.id, { format: "ai-sdk", summarise });
@@ -77,7 +78,7 @@ export async function turn<T extends Tools | undefined = undefined>(client: Fast
       const { version: if_version, continues, messageId = randomId() } = stored;
       mayStop = stored.replaces === true && if_replying === "stop";
       const read = (query: WindowOptions) => readWindow(client, chat.id, query, continues, tools);
-      const steps = context_tokens === undefined ? undefined : new Steps(client, chat.id, { ...options, context_tokens }, read);
+      const steps = context_tokens === undefined ? undefined : new Steps(client, chat.id, { ...call, context_tokens }, read);
       const prompt = await steps?.request() ?? { ...promptOf(await read({}), instructions), ...(prepareStep && { prepareStep }) };
       // A continued message has the bill of its own first step.
       const output = new Output(messageId, continues !== undefined, prompt, () => (continues ? undefined : steps?.bill));
