@@ -9,10 +9,16 @@ use crate::tokens::Bill;
 /// The hints of a stored message.
 pub fn hints_of(body: &str) -> Hints {
     let Some(stored) = Stored::read(body) else { return Hints::NONE };
-    let is_pinned = is_pinned(stored.metadata);
     let bill =
         Bill::read(&stored.role, stored.metadata, stored.extra_fields.into_iter(), stored.parts.into_iter());
-    Hints { billed_tokens: bill.map_or(0, |bill| bill.input_tokens), is_pinned }
+    hints(bill, stored.metadata)
+}
+
+pub(crate) fn hints(bill: Option<Bill>, metadata: &str) -> Hints {
+    let reserved = bill.and_then(|bill| bill.reserved_tokens);
+    // At least 1, since 0 stands for no bill.
+    let net = |bill: Bill| u64::from(bill.input_tokens).saturating_sub(reserved.unwrap_or(0)).max(1) as u32;
+    Hints { billed_tokens: bill.map_or(0, net), is_net: reserved.is_some(), is_pinned: is_pinned(metadata) }
 }
 
 /// Whether metadata has `"window": {"pinned": true}`.

@@ -16,6 +16,7 @@ use crate::api::wire::query::{FromQuery, Query};
 use crate::api::wire::response;
 use crate::api::wire::shape::must_be;
 use crate::conversation::{CompactionQuery, ConversationId, MAX_INPUT_TOKENS, MIN_INPUT_TOKENS};
+use crate::formats::Format;
 use crate::shards::{CompactionRead, CompactionStep, ReadOptions};
 use crate::tokens::EstimatorSpec;
 
@@ -49,15 +50,21 @@ pub(crate) async fn plan_to_fit(
     BatchBody(call): BatchBody,
 ) -> Result<Response, ApiError> {
     let described = scope.app.shards.describe(&id, request.options).await?.ok_or(ApiError::NotFound)?;
-    let whole =
-        WholeRequest::read(&scope, &call, None, described.token_budget, request.query.budget_tokens).await?;
+    let whole = WholeRequest::read(
+        &scope,
+        &call,
+        request.format,
+        described.token_budget,
+        request.query.budget_tokens,
+    )
+    .await?;
     (request.query.budget_tokens, request.query.reserved_tokens) =
         (Some(whole.budget_tokens), Some(whole.reserved_tokens));
     respond(&scope, &id, request).await
 }
 
 async fn respond(scope: &Scope, id: &ConversationId, request: PlanRequest) -> Result<Response, ApiError> {
-    let PlanRequest { query, estimator, options } = request;
+    let PlanRequest { query, estimator, options, .. } = request;
     let estimator = estimator.as_ref().unwrap_or(&scope.app.config.token_estimator).to_string();
     let step = scope.app.shards.compaction(id, CompactionRead { query, estimator }, options).await?;
     let Some(step) = step.ok_or(ApiError::NotFound)? else {
@@ -76,6 +83,7 @@ pub(crate) fn plan_doc(dialect: Dialect) -> Operation {
 pub(crate) fn plan_to_fit_doc(dialect: Dialect) -> Operation {
     let summary = "Plan the next summary for a model's context, instructions, tools and output";
     compaction_doc(describe(&format!("plan_{}_compaction_to_fit", dialect.resource()), summary))
+        .query("format", Kind::FORMAT, "The format in which windows are read.")
         .takes(body::<schema::ModelCall>(), false)
         .fails(&[400, 404, 408, 413, 415])
 }
@@ -98,6 +106,8 @@ pub(crate) struct PlanRequest {
     query: CompactionQuery,
     estimator: Option<EstimatorSpec>,
     options: ReadOptions,
+    /// The format of the windows, on which the count of the tools depends.
+    format: Option<Format>,
 }
 
 impl FromQuery for PlanRequest {
@@ -110,6 +120,11 @@ impl FromQuery for PlanRequest {
         };
         let estimator = params.text("estimator")?.map(str::parse).transpose();
         let estimator = estimator.map_err(|_| must_be("estimator", &EstimatorSpec::accepted()))?;
-        Ok(PlanRequest { query, estimator, options: ReadOptions::from_query(params)? })
+        Ok(PlanRequest {
+            query,
+            estimator,
+            options: ReadOptions::from_query(params)?,
+            format: params.format().unwrap_or(None),
+        })
     }
 }

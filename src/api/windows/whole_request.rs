@@ -74,13 +74,12 @@ impl WholeRequest {
         let stored = |message: &WindowMessage| u64::from(message.token_count);
         let stored: u64 = newest.iter().map(stored).sum();
         let is_small = bodies.iter().map(|body| body.len()).sum::<usize>() <= RECOUNTED_BYTES_MAX;
-        let counted =
-            if is_small { self.estimator.recount(&bodies, learned.bill.is_some(), format) } else { stored };
-        let Some((_, billed)) = learned.bill else {
+        let bill = learned.billed_seq.and_then(|_| bodies.iter().find_map(|body| Bill::of(body)));
+        let counted = if is_small { self.estimator.recount(&bodies, bill.is_some(), format) } else { stored };
+        let Some(Bill { input_tokens, reserved_tokens: reserved_then }) = bill else {
             return self.reserved_tokens + learned.surplus + window.used_tokens - stored + counted;
         };
-        let reserved_then = bodies.iter().find_map(|body| Bill::of(body)?.reserved_tokens);
-        let billed_now = u64::from(billed) + self.reserved_tokens;
+        let billed_now = u64::from(input_tokens) + self.reserved_tokens;
         billed_now.saturating_sub(reserved_then.unwrap_or(self.reserved_tokens)) + counted
     }
 }

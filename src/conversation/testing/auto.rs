@@ -24,7 +24,7 @@ fn result(id: u64, tokens: u32) -> NewMessage {
 }
 
 fn pinned(message: NewMessage) -> NewMessage {
-    NewMessage { hints: Hints { billed_tokens: 0, is_pinned: true }, ..message }
+    NewMessage { hints: Hints { is_pinned: true, ..Hints::NONE }, ..message }
 }
 
 fn request(chat: &Harness) -> WindowPlan {
@@ -58,15 +58,18 @@ impl Agent {
         self.hidden.insert(self.chat.current().last_seq(), hidden);
     }
 
+    fn size_of(&self, plan: &WindowPlan) -> u64 {
+        let whole = plan.messages.iter().filter(|of| Shortened::of_message(&plan.cleared, of.seq).is_empty());
+        self.base + plan.used_tokens + whole.filter_map(|message| self.hidden.get(&message.seq)).sum::<u64>()
+    }
+
     /// Calls the model, and appends its reply with the bill.
     fn reply(&mut self, reply: NewMessage) {
         let plan = request(&self.chat);
         assert_eq!(plan.over_budget, None);
-        let whole = plan.messages.iter().filter(|of| Shortened::of_message(&plan.cleared, of.seq).is_empty());
-        let hidden: u64 = whole.filter_map(|message| self.hidden.get(&message.seq)).sum();
-        let size = self.base + plan.used_tokens + hidden;
-        let billed_tokens = (self.reports)(RESERVED + size, self.requests.len() as u64) as u32;
-        self.add(NewMessage { hints: Hints { billed_tokens, is_pinned: false }, ..reply }, 0);
+        let size = self.size_of(&plan);
+        let billed_tokens = (self.reports)(size, self.requests.len() as u64) as u32;
+        self.add(NewMessage { hints: Hints { billed_tokens, is_net: true, ..Hints::NONE }, ..reply }, 0);
         self.requests.push((plan, size));
     }
 
@@ -140,8 +143,7 @@ fn a_file_counts_as_it_was_billed_until_it_leaves_the_window() {
     agent.reply(text(50));
     agent.add(said(10), 0);
     let plan = request(&agent.chat);
-    let billed = agent.requests.last().unwrap().1 + RESERVED;
-    assert_eq!(plan.learned, Learned { surplus: 5_000, bill: Some((file + 1, billed as u32)) });
+    assert_eq!(plan.learned, Learned { surplus: 5_000, billed_seq: Some(file + 1) });
     agent.work(30, 0, rng);
     assert!(agent.requests.iter().all(|(_, size)| *size <= BUDGET));
     let mut later =
@@ -167,6 +169,38 @@ fn wrong_bills_neither_block_nor_empty_the_window() {
         assert!(agent.mean_size() > BUDGET * 2 / 5, "case {case}: {}", agent.mean_size());
         assert!(agent.cuts() * 8 < agent.requests.len(), "case {case}: {}", agent.cuts());
     }
+}
+
+/// The bills are for windows that were cut at other times than those for the new budget are.
+#[test]
+fn another_budget_and_other_tools_use_what_was_learned() {
+    let mut agent = Agent::new(0, |bill, _| bill);
+    let (rng, mut sizes) = (&mut Rng::new(6), Vec::new());
+    for _ in 0..40 {
+        agent.work(1, 40, rng);
+        for budget in [BUDGET - 2_500, BUDGET + 2_500] {
+            let reserved_tokens = Some(RESERVED + BUDGET.saturating_sub(budget));
+            let query =
+                WindowQuery { budget_tokens: Some(budget), reserved_tokens, ..WindowQuery::default() };
+            let plan = agent.chat.window(&query).unwrap();
+            let size = agent.size_of(&plan);
+            assert!(size <= budget + budget / 20, "{size} of {budget}");
+            sizes.push(100 * size / budget);
+        }
+    }
+    assert!(sizes.iter().sum::<u64>() > 50 * sizes.len() as u64, "{sizes:?}");
+}
+
+#[test]
+fn a_message_of_many_steps_keeps_its_last_result_whole() {
+    let mut chat = begun(AUTO);
+    let step = |id| [("step-start", ToolRef::None, 0), ("tool-read", ToolRef::Exchange(Some(id)), 1_000)];
+    let parts = (0..20)
+        .flat_map(step)
+        .flat_map(|(kind, tool, tokens)| spoken(RoleKind::Other, kind, tool, tokens).parts);
+    chat.apply(append(vec![said(10), NewMessage { parts: parts.collect(), ..text(20_000) }]));
+    let shortened: Vec<u32> = request(&chat).shortened.iter().rev().map(|result| result.part).collect();
+    assert_eq!(shortened, (1..39).step_by(2).collect::<Vec<_>>());
 }
 
 #[test]
@@ -256,7 +290,7 @@ fn pinned_messages_outlast_cuts_summaries_and_trims_until_they_are_rewound_or_re
 
 #[test]
 fn hints_and_the_policy_need_protocol_11() {
-    let billed = NewMessage { hints: Hints { billed_tokens: 9, is_pinned: false }, ..text(1) };
+    let billed = NewMessage { hints: Hints { billed_tokens: 9, ..Hints::NONE }, ..text(1) };
     let policy = Some(Policy::parse_new(AUTO.into()).unwrap());
     let actions =
         [append(vec![billed]), append(vec![pinned(text(1))]), Action::Put(Put { policy, ..Put::default() })];

@@ -124,7 +124,7 @@ pub(super) fn message() -> impl Strategy<Value = NewMessage> {
     let billed = prop_oneof![5 => Just(0), 2 => 1..3_000u32, 1 => proptest::num::u32::ANY];
     (role, message, billed, "[a-z]{0,9}").prop_map(|(role, message, billed_tokens, body)| NewMessage {
         role,
-        hints: Hints { billed_tokens, is_pinned: false },
+        hints: Hints { billed_tokens, ..Hints::NONE },
         body: Bytes::from(body),
         ..message
     })

@@ -10,7 +10,7 @@
 //! after it       task                       user               call result  call RESULT  call RESULT
 //! ```
 //!
-//! **Bills.** The replay knows what the window was before each reply. If the provider billed more than that,
+//! **[Bills](super::bills).** The replay knows what the window was before each reply. If the provider billed more than that,
 //! the *surplus* counts towards the round before the reply, such as the user message with a file. So it leaves
 //! the window with that round. A lower bill takes surplus back, but never lowers the stored counts. The first
 //! bill's surplus is the *base*: it stands for what every request has, and never leaves. Bills only cause
@@ -24,6 +24,7 @@ use std::ops::Range;
 use serde::{Deserialize, Serialize};
 
 use super::Reason;
+use super::bills::{Bills, Expected, Verdict};
 use super::discounts::saved_by_clearing;
 use super::edits::Editor;
 use super::oversized::{Room, Shortener};
@@ -45,9 +46,9 @@ const WHOLE_SHARE: f64 = 2.0 / 3.0;
 pub struct Learned {
     /// Tokens that its request has beyond the counts of its messages and what is reserved.
     pub surplus: u64,
-    /// The seq at which the newest billed reply begins, and its bill. `None` if the window before that reply
-    /// has changed since.
-    pub bill: Option<(u64, u32)>,
+    /// The seq at which the newest billed reply begins. `None` unless its request had this window's messages
+    /// before it.
+    pub billed_seq: Option<u64>,
 }
 
 /// The bounds of the replay.
@@ -103,15 +104,14 @@ struct Window {
     first_whole: usize,
     /// Tokens of its steps, and of the user message before the first one.
     tokens: u64,
+    /// How many of them are surplus.
+    surplus: u64,
     /// The step that caused the last cut.
     cut_by: Option<usize>,
     /// The steps with a surplus, oldest first.
     with_surplus: Vec<usize>,
     base: u64,
     base_changed_by: u64,
-    bill: Option<(u64, u32)>,
-    /// Whether the last bill had a surplus that exceeds all room.
-    was_excessive: bool,
 }
 
 struct Replay<'r, 'a> {
@@ -120,6 +120,7 @@ struct Replay<'r, 'a> {
     /// Oldest first.
     steps: Vec<Step>,
     window: Window,
+    bills: Bills,
     /// The message whose arrival made the checkpoint. 0 if there is none.
     checkpoint_seq: u64,
 }
@@ -130,12 +131,18 @@ pub(super) fn cut(
     editor: &Editor<'_>,
     bounds: &AutoBounds,
 ) -> Result<AutoCut, HistoryError> {
-    let mut replay =
-        Replay { turns, bounds, steps: Vec::new(), window: Window::default(), checkpoint_seq: 0 };
+    let mut replay = Replay {
+        turns,
+        bounds,
+        steps: Vec::new(),
+        window: Window::default(),
+        bills: Bills::default(),
+        checkpoint_seq: 0,
+    };
     let checkpoint = replay.read(editor)?;
     for at in checkpoint.unwrap_or(0)..replay.steps.len() {
         let is_checkpoint = checkpoint == Some(at);
-        replay.learn(at, is_checkpoint);
+        replay.learn(at, is_checkpoint)?;
         replay.window.tokens += replay.steps[at].tokens;
         if is_checkpoint || replay.window.tokens > replay.room() {
             replay.cut_at(at)?;
@@ -219,46 +226,41 @@ impl Replay<'_, '_> {
         if self.window.base < self.room_with_base() { self.window.base } else { 0 }
     }
 
-    /// Compares the bill of the reply at this position with the window before it.
-    fn learn(&mut self, at: usize, is_checkpoint: bool) {
+    /// Learns from the bill of the reply at this position, if it has one. At a checkpoint, the window before
+    /// it is unknown.
+    fn learn(&mut self, at: usize, is_checkpoint: bool) -> Result<(), HistoryError> {
         let (bounds, lines) = (self.bounds, &self.turns.lines[self.steps[at].lines.clone()]);
-        if let Some(first) = bounds.first_bill
-            && self.window.base_changed_by == 0
-            && first.seq <= lines[0].seq
+        if let Some(first) =
+            bounds.first_bill.filter(|first| self.window.base_changed_by == 0 && first.seq <= lines[0].seq)
         {
-            self.window.base = first.beyond_messages.saturating_sub(bounds.reserved);
-            self.window.base_changed_by = first.seq;
+            (self.window.base, self.window.base_changed_by) = (first.surplus, first.seq);
         }
-        let Some(billed) = lines.iter().rfind(|line| line.billed_tokens > 0) else { return };
-        let (seq, billed) = (lines[lines.len() - 1].seq, billed.billed_tokens);
-        if seq <= bounds.stale_upto {
-            return;
-        }
-        // The bill includes the base, so it cannot be larger than what the bill leaves for it.
-        let beyond_pinned =
-            u64::from(billed).saturating_sub(bounds.reserved + bounds.pinned + bounds.summaries);
-        if beyond_pinned < self.window.base && seq > bounds.newest_pinned {
-            (self.window.base, self.window.base_changed_by) = (beyond_pinned, seq);
+        let seq = lines[lines.len() - 1].seq;
+        let Some(reply) = lines.iter().rfind(|line| line.is_billed && seq > bounds.stale_upto) else {
+            return Ok(());
+        };
+        let billed = self.turns.events.get(reply.seq)?.hints.billed_for_messages(bounds.reserved);
+        let billed = billed.unwrap_or(0).saturating_sub(bounds.pinned + bounds.summaries);
+        // Every bill includes the base.
+        if billed < self.window.base && seq > bounds.newest_pinned {
+            (self.window.base, self.window.base_changed_by) = (billed, seq);
         }
         if is_checkpoint || at == 0 {
-            return;
+            return Ok(());
         }
-        let (in_steps, expected) = (beyond_pinned.saturating_sub(self.window.base), self.window.tokens);
-        let is_excessive = in_steps.saturating_sub(expected) > self.room();
-        if is_excessive && self.window.was_excessive {
-            // One file may be that large. If every reply says so, its usage is not that of one request.
-            self.window.bill = None;
-            return self.take_back(u64::MAX);
+        let Window { tokens, surplus, base, .. } = self.window;
+        let expected = Expected { counted: tokens - surplus, surplus, room: self.room() };
+        match self.bills.judge(seq, billed.saturating_sub(base), expected) {
+            Verdict::TakeBack(tokens) => self.take_back(tokens),
+            Verdict::Add(surplus) => {
+                self.steps[at - 1].surplus += surplus;
+                self.steps[at - 1].tokens += surplus;
+                self.window.surplus += surplus;
+                self.window.tokens += surplus;
+                self.window.with_surplus.push(at - 1);
+            }
         }
-        (self.window.bill, self.window.was_excessive) = (Some((seq, billed)), is_excessive);
-        if in_steps <= expected {
-            return self.take_back(expected - in_steps);
-        }
-        let (before, surplus) = (&mut self.steps[at - 1], in_steps - expected);
-        before.surplus += surplus;
-        before.tokens += surplus;
-        self.window.tokens += surplus;
-        self.window.with_surplus.push(at - 1);
+        Ok(())
     }
 
     /// Removes up to this much surplus from the window, the newest first.
@@ -270,6 +272,7 @@ impl Replay<'_, '_> {
             let taken = step.surplus.min(tokens);
             (step.surplus, step.tokens, tokens) = (step.surplus - taken, step.tokens - taken, tokens - taken);
             self.window.tokens -= taken;
+            self.window.surplus -= taken;
             if step.surplus == 0 {
                 self.window.with_surplus.pop();
             }
@@ -304,7 +307,10 @@ impl Replay<'_, '_> {
             .with_surplus
             .retain(|at| (*at >= first || Some(*at) == user_message) && steps[*at].surplus > 0);
         (window.first, window.first_whole) = (first, first_whole);
-        (window.tokens, window.cut_by) = (tokens + user_tokens(steps, first), Some(newest));
+        let tokens = tokens + user_tokens(steps, first);
+        self.bills.cut_tokens += window.tokens.saturating_sub(tokens);
+        window.surplus = window.with_surplus.iter().map(|at| steps[*at].surplus).sum();
+        (window.tokens, window.cut_by) = (tokens, Some(newest));
         Ok(())
     }
 
@@ -329,7 +335,7 @@ impl Replay<'_, '_> {
     }
 
     fn finish(self) -> AutoCut {
-        let Window { first, first_whole, cut_by, base, base_changed_by, bill, .. } = self.window;
+        let Window { first, first_whole, cut_by, base, base_changed_by, surplus, .. } = self.window;
         let seq_of = |at: usize| self.first_seq(&self.steps[at].lines);
         let cut = cut_by.map_or(StableCut { is_auto: true, ..StableCut::default() }, |newest| StableCut {
             seq: seq_of(first),
@@ -337,11 +343,10 @@ impl Replay<'_, '_> {
             reason: Some(self.bounds.reason),
             is_auto: true,
         });
-        let surplus: u64 = self.window.with_surplus.iter().map(|at| self.steps[*at].surplus).sum();
         AutoCut {
             cut,
             cleared_before: cut_by.map_or(0, |_| seq_of(first_whole)),
-            learned: Learned { surplus: base + surplus, bill },
+            learned: Learned { surplus: base + surplus, billed_seq: self.bills.matching_seq },
             base: self.base_in_budget(),
             base_changed_by,
             in_budget: self.base_in_budget() + surplus,

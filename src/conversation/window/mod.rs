@@ -16,6 +16,7 @@
 
 mod assemble;
 mod auto;
+mod bills;
 mod compaction;
 mod discounts;
 mod edits;

@@ -31,8 +31,9 @@ pub(super) struct Room {
     pub(super) tokens: u64,
     /// The policy's `max_tokens`, which a shortened round should fit too.
     pub(super) max_tokens: u64,
-    /// Whether texts may be shortened, including those of user messages.
-    pub(super) shortens_texts: bool,
+    /// The `auto` policy also shortens texts, including those of user messages. And it shortens the results
+    /// that the model has read before the others.
+    pub(super) is_auto: bool,
 }
 
 impl Room {
@@ -46,7 +47,7 @@ impl Room {
     }
 
     pub(super) fn is_exceeded_by(self, round: &Round) -> bool {
-        round.size.tokens > self.tokens && (self.shortens_texts || !round.is_user_message)
+        round.size.tokens > self.tokens && (self.is_auto || !round.is_user_message)
     }
 
     /// The most tokens that each of these parts keeps, if the rest of the round has `others`. `None` if the
@@ -89,21 +90,26 @@ impl Room {
             }
             let meta = turns.events.get(line.seq)?;
             let Some(parts) = meta.parts.listed() else {
-                others.extend(
-                    self.shortens_texts.then_some(LongPart { at: (position, 0), tokens: meta.token_count }),
-                );
+                others.extend(self.is_auto.then_some(LongPart {
+                    at: (position, 0),
+                    tokens: meta.token_count,
+                    is_read: false,
+                }));
                 continue;
             };
+            let last_step = parts.iter().rposition(|part| part.kind.as_str() == "step-start").unwrap_or(0);
             for (index, part) in parts.iter().enumerate() {
-                let (kind, long) =
-                    (part.kind.as_str(), LongPart { at: (position, index as u32), tokens: part.tokens });
+                let long = LongPart {
+                    at: (position, index as u32),
+                    tokens: part.tokens,
+                    is_read: index < last_step,
+                };
+                let kind = part.kind.as_str();
                 if !is_shown(line.edit, index) || turns.discounts.saved(line.seq, part) > 0 {
                     continue;
                 } else if is_result(part) {
                     results.push(long);
-                } else if needs_result(part) && has_free_arguments(kind)
-                    || self.shortens_texts && is_text(kind)
-                {
+                } else if needs_result(part) && has_free_arguments(kind) || self.is_auto && is_text(kind) {
                     others.push(long);
                 }
             }
@@ -113,10 +119,13 @@ impl Room {
 }
 
 /// A part that may be shortened.
+#[derive(Clone, Copy)]
 struct LongPart {
     /// Position of its line, and its index among the parts.
     at: (usize, u32),
     tokens: u32,
+    /// Whether a later step of the same message follows it, as in a `UIMessage`.
+    is_read: bool,
 }
 
 /// Tokens of these parts, if none keeps more than `cap`.
@@ -144,12 +153,17 @@ impl Shortener {
         };
         let (results, others) = room.parts_of(turns, round, is_shown)?;
         let mut oldest = None;
+        let read: Vec<LongPart> = results.iter().filter(|result| result.is_read).copied().collect();
+        if room.is_auto && !read.is_empty() {
+            let cap = room.cap(&read, self.besides(&read, round)).unwrap_or(PART_TOKENS_MIN);
+            oldest = self.cut(turns, round, &read, cap);
+        }
         if room.cap(&results, self.besides(&results, round)).is_none() {
             let rest = self.besides(&results, round).saturating_sub(self.shown(&others));
             let Some(cap) = room.cap(&others, rest + total(&results, PART_TOKENS_MIN)) else {
-                return Ok(None);
+                return Ok(oldest);
             };
-            oldest = self.cut(turns, round, &others, cap);
+            oldest = oldest.max(self.cut(turns, round, &others, cap));
         }
         if room.is_exceeded_by(round)
             && let Some(cap) = room.cap(&results, self.besides(&results, round))

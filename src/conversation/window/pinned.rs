@@ -34,8 +34,8 @@ pub(super) struct Opening {
 #[derive(Clone, Copy)]
 pub(super) struct FirstBill {
     pub(super) seq: u64,
-    /// What was billed beyond the counts of the messages before that reply.
-    pub(super) beyond_messages: u64,
+    /// What was billed beyond the reserved tokens and the counts of the messages before that reply.
+    pub(super) surplus: u64,
 }
 
 /// The pinned messages of a window.
@@ -74,7 +74,7 @@ impl<'a> Standing<'a> {
         Ok(Standing { events: Events::new(conversation, id, history), rewound, last_seq: view.last_seq })
     }
 
-    pub(super) fn opening(&mut self) -> Result<Opening, HistoryError> {
+    pub(super) fn opening(&mut self, reserved: u64) -> Result<Opening, HistoryError> {
         let (mut opening, mut seq) = (Opening::default(), 0);
         // Tokens before the current message, and before the assistant's current output.
         let (mut tokens, mut before_reply) = (0, 0);
@@ -91,9 +91,8 @@ impl<'a> Standing<'a> {
             if !is_task_complete && meta.side() == Some(Side::User) {
                 opening.task.push(seq);
             }
-            if meta.hints.billed_tokens > 0 && opening.first_bill.is_none() {
-                let beyond_messages = u64::from(meta.hints.billed_tokens).saturating_sub(before_reply);
-                opening.first_bill = Some(FirstBill { seq, beyond_messages });
+            if let (None, Some(billed)) = (opening.first_bill, meta.hints.billed_for_messages(reserved)) {
+                opening.first_bill = Some(FirstBill { seq, surplus: billed.saturating_sub(before_reply) });
             }
             tokens += u64::from(meta.token_count);
             if meta.side() != Some(Side::Assistant) {
@@ -214,5 +213,5 @@ pub(crate) fn pinned_task(
     if !conversation.settings.policy.auto().is_some_and(|auto| auto.pins_task) {
         return Ok(Vec::new());
     }
-    Ok(Standing::of(&View::current(conversation), conversation, id, history)?.opening()?.task)
+    Ok(Standing::of(&View::current(conversation), conversation, id, history)?.opening(0)?.task)
 }

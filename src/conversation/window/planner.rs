@@ -95,7 +95,7 @@ impl<'p> Planner<'p> {
             let seqs =
                 if has_pinned { standing.pinned(planner.first_seq(), messages_max)? } else { Vec::new() };
             if policy.auto().is_some() {
-                planner.opening = standing.opening()?;
+                planner.opening = standing.opening(query.reserved_tokens.unwrap_or(0))?;
             }
             let task = policy.auto().is_some_and(|auto| auto.pins_task).then_some(&planner.opening);
             let room = caps.budget.saturating_sub(planner.pinned_tokens());
@@ -138,7 +138,7 @@ impl<'p> Planner<'p> {
         let room = Room {
             tokens: if policy.shortens_results() { caps.budget } else { u64::MAX },
             max_tokens: caps.max_tokens,
-            shortens_texts: policy.auto().is_some(),
+            is_auto: policy.auto().is_some(),
         };
         let room = room.minus(self.pinned_tokens());
         let mut editor = Editor::new(&self.rules, query.for_request);
@@ -173,7 +173,7 @@ impl<'p> Planner<'p> {
         }
         selection.forced |= !shortened.is_empty() || auto.cut.reason == Some(Reason::OverBudget);
         let changed_by = selection.dropped_by.max(selection.shortened_by).max(auto.cut.moved_by);
-        let bill = auto.learned.bill.filter(|(seq, _)| changed_by.max(self.changed_by) < *seq);
+        let billed_seq = auto.learned.billed_seq.filter(|seq| changed_by.max(self.changed_by) < *seq);
         let mut parts = WindowParts { view, turns, editor, summaries, selection, system, shortened };
         parts.editor.signed.retain(|position| parts.selection.has(*position));
         let dropped = if query.for_request || !parts.editor.signed.is_empty() {
@@ -187,7 +187,7 @@ impl<'p> Planner<'p> {
         let budget = if query.reserved_tokens.is_some() { caps.budget } else { view.settings.token_budget };
         let is_full = parts.selection.taken.tokens + auto.in_budget
             > caps.budget.min(view.settings.trigger_tokens(budget));
-        let learned = Learned { bill, ..auto.learned };
+        let learned = Learned { billed_seq, ..auto.learned };
         Ok(Planned { needs_compaction: parts.selection.forced || is_full, parts, dropped, learned })
     }
 

@@ -53,8 +53,8 @@ pub(super) struct Line {
     pub(super) tokens: u32,
     /// Position of its edit. [`Line::WHOLE`] if it is not edited.
     pub(super) edit: u32,
-    /// See [`Hints`](crate::Hints).
-    pub(super) billed_tokens: u32,
+    /// Whether it has a bill among its [`Hints`](crate::Hints).
+    pub(super) is_billed: bool,
 }
 
 impl Line {
@@ -81,7 +81,7 @@ impl Line {
             read_tokens: position.read_tokens,
             tokens,
             edit: Line::WHOLE,
-            billed_tokens: meta.hints.billed_tokens,
+            is_billed: meta.hints.billed_tokens > 0,
         })
     }
 }

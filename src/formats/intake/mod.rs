@@ -22,7 +22,7 @@ use self::sent::Sent;
 use super::Format;
 use super::date::is_date;
 use super::event_id::event_id;
-use super::hints::is_pinned;
+use super::hints::hints;
 use super::json::{self, string};
 use super::shape::{self, Shape};
 use super::stored::{EMPTY_METADATA, NO_METADATA, NULL_METADATA, SentAs, Stored, text_alone};
@@ -201,17 +201,12 @@ impl<'a> Message<'a> {
 
     /// The same as [`hints_of`](crate::hints::hints_of) its body.
     pub fn hints(&self) -> Hints {
-        Hints { billed_tokens: self.billed_tokens(), is_pinned: is_pinned(self.metadata) }
-    }
-
-    /// The input tokens of the request that produced this reply, by its [`Bill`]. 0 if it has none.
-    pub fn billed_tokens(&self) -> u32 {
         if self.metadata == NO_METADATA && self.extra_fields.is_empty() {
-            return 0;
+            return Hints::NONE;
         }
         let extra_fields = self.extra_fields.iter().flat_map(|field| json::fields_of(field));
         let parts = self.parts.iter().map(|part| &*part.json);
-        Bill::read(&self.role, self.metadata, extra_fields, parts).map_or(0, |bill| bill.input_tokens)
+        hints(Bill::read(&self.role, self.metadata, extra_fields, parts), self.metadata)
     }
 
     /// Size of the texts whose tokens must be counted. If the client gave a token count, these are only the

@@ -65,10 +65,10 @@ pub(super) async fn window(
 fn forecast(plan: &WindowPlan) -> Forecast {
     let newest = plan.messages.len().saturating_sub(RECOUNTED_MESSAGES);
     let recount_from = plan.messages.get(newest).map_or(0, |message| message.seq);
-    let bill = plan.learned.bill.filter(|(seq, _)| *seq >= recount_from);
+    let billed_seq = plan.learned.billed_seq.filter(|seq| *seq >= recount_from);
     Forecast {
-        learned: Learned { bill, ..plan.learned },
-        recount_from: bill.map_or(recount_from, |(seq, _)| seq),
+        learned: Learned { billed_seq, ..plan.learned },
+        recount_from: billed_seq.unwrap_or(recount_from),
     }
 }
 

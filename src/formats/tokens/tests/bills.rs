@@ -10,7 +10,8 @@ fn bill(message: Value) -> Option<Bill> {
     let json = message.to_string();
     let message = Message::read(&json, None).unwrap();
     let bill = Bill::of(std::str::from_utf8(&message.body()).unwrap());
-    assert_eq!(message.billed_tokens(), bill.map_or(0, |bill| bill.input_tokens), "{json}");
+    assert_eq!(message.hints(), crate::hints::hints_of(str::from_utf8(&message.body()).unwrap()), "{json}");
+    assert_eq!(message.hints().billed_tokens > 0, bill.is_some(), "{json}");
     bill
 }
 
