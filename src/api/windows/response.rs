@@ -152,18 +152,21 @@ impl http_body::Body for BufferBody {
 #[cfg(test)]
 mod tests {
     use super::super::WindowCache;
+    use super::super::cache::Budget;
     use super::*;
     use crate::conversation::ConversationId;
     use crate::metrics::Metrics;
 
     #[test]
     fn one_window_may_take_most_of_the_cache() {
-        let (cache, key) =
-            (WindowCache::new(16 << 20, &Metrics::new()), (ConversationId::parse("a").unwrap(), None, None));
+        let (cache, key) = (
+            WindowCache::new(16 << 20, &Metrics::new()),
+            (ConversationId::parse("a").unwrap(), Budget::OfWindow(None), None),
+        );
         let buffers = [Bytes::from(vec![b' '; 12 << 20])].into();
         cache.put(
             key.clone(),
-            WindowResponse { version: 1, used_tokens: 0, buffers, sections: Arc::default() },
+            WindowResponse { version: 1, used_tokens: 0, whole: None, buffers, sections: Arc::default() },
         );
         assert!(cache.get(&key).is_some());
     }
