@@ -1,6 +1,6 @@
 # `make check` changes no files here; `make fix` does.
 .DEFAULT_GOAL := help
-.PHONY: help run check lint fix test soak tools sbom bench bench-cluster bench-archive bench-peers bench-replies advise-proof test-container test-chart site drill fuzz-api
+.PHONY: help run check lint fix test soak tools sbom dist test-dist bench bench-cluster bench-archive bench-peers bench-replies advise-proof test-container test-chart site drill fuzz-api
 
 help: ## List the targets.
 	@grep -E '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 15
@@ -31,6 +31,15 @@ test: tools ## All tests. Installs the tools they need.
 sbom: ## Write target/fastpaca.cdx.json: what a release is made of, with licences and checksums (CycloneDX). Needs jq.
 	@mkdir -p target
 	.ci/sbom >target/fastpaca.cdx.json
+
+dist: ## Build a release in target/artifacts: archives, wheels, npm packages, SBOMs. Takes TARGETS and PROFILE.
+	@git diff --quiet HEAD || { echo 'A release names its commit: commit your changes first.' >&2; exit 1; }
+	rm -rf target/servers
+	.ci/release/server $(TARGETS)
+	.ci/release/package
+
+test-dist: ## Install what `make dist` built for this platform, and run the README's examples with it.
+	python3 .ci/release/install.py
 
 soak: tools ## The long fault suite: 30 kill cycles, as many of every other fault, and an upgrade of the last release and back.
 	.ci/soak

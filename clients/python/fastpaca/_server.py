@@ -146,8 +146,8 @@ def program() -> str:
     if found := shutil.which("fastpaca"):
         return found
     raise FileNotFoundError(
-        "This installation has only the client. Install a wheel with the server (Linux), put the program `fastpaca` "
-        "on PATH, or connect to a server with Fastpaca(url)."
+        "This installation has only the client. Install a wheel with the server (Linux or macOS), put the program "
+        "`fastpaca` on PATH, or connect to a server with Fastpaca(url)."
     )
 
 

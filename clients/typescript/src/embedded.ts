@@ -2,6 +2,7 @@
 
 import { ChildProcess, spawn } from "node:child_process";
 import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
+import { createRequire } from "node:module";
 import { tmpdir } from "node:os";
 import { resolve } from "node:path";
 import { createInterface } from "node:readline";
@@ -15,7 +16,7 @@ const LOG_LINES_MAX = 10;
 const KEY_NAME = "embedded";
 
 export interface EmbeddedOptions {
-  /** The program. By default, `fastpaca` from `PATH`. */
+  /** The program. By default, the one that was installed with this package, or else `fastpaca` from `PATH`. */
   binary?: string;
   /** Settings of the server, by their names in a configuration file, such as `cors_origins`. */
   settings?: Record<string, string | number | boolean>;
@@ -70,7 +71,7 @@ class Server {
   private url?: string;
   private hasExited = false;
 
-  constructor(private readonly dataDir: string | undefined, { binary = "fastpaca", settings, ...unknown }: EmbeddedOptions) {
+  constructor(private readonly dataDir: string | undefined, { binary = program(), settings, ...unknown }: EmbeddedOptions) {
     if (Object.keys(unknown).length > 0) console.warn(`fastpaca: embedded ignored these unknown options: ${Object.keys(unknown).join(", ")}`);
     const scratch = mkdtempSync(resolve(tmpdir(), "fastpaca-"));
     const keys_file = resolve(scratch, "keys.toml");
@@ -123,6 +124,15 @@ class Server {
   private read(line: string): void {
     this.log = [...this.log, line].slice(-LOG_LINES_MAX);
     if (line.includes('"event":"listening"')) this.url = `http://${JSON.parse(line).address}`;
+  }
+}
+
+/** A release depends optionally on one package with the server for each platform. */
+function program(): string {
+  try {
+    return createRequire(import.meta.url).resolve(`@fastpaca/server-${process.platform}-${process.arch}/fastpaca`);
+  } catch {
+    return "fastpaca";
   }
 }
 

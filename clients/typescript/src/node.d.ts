@@ -1,6 +1,8 @@
 // The few parts of Node that `embedded` uses, so that the package builds with nothing but `tsc`.
 
 declare const process: {
+  arch: string;
+  platform: string;
   env: Record<string, string | undefined>;
   once(event: "exit", listener: () => void): void;
   off(event: "exit", listener: () => void): void;
@@ -25,6 +27,10 @@ declare module "node:fs" {
   export function mkdtempSync(prefix: string): string;
   export function rmSync(path: string, options: { recursive: true; force: true; maxRetries: number }): void;
   export function writeFileSync(path: string, text: string, options: { mode: number }): void;
+}
+
+declare module "node:module" {
+  export function createRequire(from: string): { resolve(name: string): string };
 }
 
 declare module "node:os" {
