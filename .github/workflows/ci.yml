@@ -1,0 +1,60 @@
+name: CI
+on:
+  push:
+    branches: [main]
+  pull_request:
+  workflow_call:
+permissions:
+  contents: read
+env:
+  # Without this package, the tests of the AI SDK would be skipped.
+  AI_SDK_PACKAGE: ai@7
+
+jobs:
+  all:
+    name: All tests
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
+    container:
+      image: rust:1-bookworm
+      # The tests trace processes, mount file systems and create network namespaces.
+      options: --privileged --init
+    steps:
+      - uses: actions/checkout@v6
+        with: { persist-credentials: false }
+      - uses: ./.github/actions/setup
+      - run: npm install --prefix clients/typescript --no-save "$AI_SDK_PACKAGE"
+      - run: .ci/run
+
+  portable:
+    name: Portable tests
+    strategy:
+      fail-fast: false
+      matrix:
+        runner: [ubuntu-24.04-arm, macos-15, macos-15-intel]
+    runs-on: ${{ matrix.runner }}
+    timeout-minutes: 90
+    steps:
+      - uses: actions/checkout@v6
+        with: { persist-credentials: false }
+      - uses: ./.github/actions/setup
+      - uses: actions/setup-python@v6
+        with: { python-version: "3.11" }
+      - if: runner.os == 'macOS'
+        run: |
+          brew install coreutils flock gnu-tar
+          printf '%s/libexec/gnubin\n' "$(brew --prefix coreutils)" "$(brew --prefix gnu-tar)" >>"$GITHUB_PATH"
+      - run: npm install --prefix clients/typescript --no-save "$AI_SDK_PACKAGE"
+      - run: .ci/portable
+
+  chart-and-site:
+    name: Chart and site
+    runs-on: ubuntu-24.04
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@v6
+        with: { persist-credentials: false }
+      - uses: ./.github/actions/setup
+      - uses: azure/setup-helm@v4
+        with: { version: v4.2.0 }
+      - run: make test-chart site

@@ -1,0 +1,24 @@
+# Finds out early if a new version of a framework or an SDK breaks an adapter.
+name: Newest frameworks
+on:
+  schedule:
+    - cron: 17 4 * * 1
+  workflow_dispatch:
+permissions:
+  contents: read
+
+jobs:
+  packages:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 45
+    container:
+      image: rust:1-bookworm
+      options: --init
+    steps:
+      - uses: actions/checkout@v6
+        with: { persist-credentials: false }
+      - uses: ./.github/actions/setup
+      - run: make tools
+      - run: npm install --prefix clients/typescript --no-save ai@latest
+      - run: .ci/tests --no-run
+      - run: NEWEST=1 .ci/packages target/debug/fastpaca
