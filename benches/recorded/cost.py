@@ -53,7 +53,7 @@ def from_swe_agent(message: Json) -> Json:
 
 
 def from_pi(message: Json) -> Json:
-    content = message.get("content", message.get("output", ""))
+    content = message.get("content") or message.get("output", "")
     if message["role"] == "toolResult":
         return {"role": "tool", "tool_call_id": message["toolCallId"], "content": text_of(content)}
     if message["role"] != "assistant":
@@ -81,7 +81,8 @@ class Trajectory:
         self.budget = sum(self.tokens) // 3
 
     def send(self, path: str, body: Json | None = None) -> Any:
-        request = Request(self.url + path, body and json.dumps(body).encode(), {"content-type": "application/json"})
+        data = json.dumps(body).encode() if body else None
+        request = Request(self.url + path, data, {"content-type": "application/json"})
         with urlopen(request) as response:
             return json.load(response)
 
