@@ -29,7 +29,7 @@ LIBRARIES = HERE / "node_modules" if (HERE / "node_modules").exists() else Path(
 parser = argparse.ArgumentParser(description="A chat with the model at OPENAI_BASE_URL, stored in Fastpaca.")
 parser.add_argument("--model", required=True, help="the model's name")
 parser.add_argument("--port", type=int, default=8000)
-parser.add_argument("--context-tokens", "--token-budget", type=int, default=8000, help="the model's context size, or less to spend less")
+parser.add_argument("--context-tokens", "--token-budget", type=int, default=8000, help="the model's context size")
 parser.add_argument("--data", default=HERE / "chats", help="where the embedded server keeps the chats")
 parser.add_argument("--key-name", default="chat", help="with FASTPACA_URL: the name of FASTPACA_API_KEY")
 options = parser.parse_args()

@@ -17,8 +17,9 @@ pub fn hints_of(body: &str) -> Hints {
 pub(crate) fn hints(bill: Option<Bill>, metadata: &str) -> Hints {
     let reserved = bill.and_then(|bill| bill.reserved_tokens);
     // At least 1, since 0 stands for no bill.
-    let net = |bill: Bill| u64::from(bill.input_tokens).saturating_sub(reserved.unwrap_or(0)).max(1) as u32;
-    Hints { billed_tokens: bill.map_or(0, net), is_net: reserved.is_some(), is_pinned: is_pinned(metadata) }
+    let without_reserved = |bill: Bill| u64::from(bill.input_tokens).saturating_sub(reserved.unwrap_or(0));
+    let billed_tokens = bill.map_or(0, |bill| without_reserved(bill).max(1) as u32);
+    Hints { billed_tokens, is_net: reserved.is_some(), is_pinned: is_pinned(metadata) }
 }
 
 /// Whether metadata has `"window": {"pinned": true}`.

@@ -63,7 +63,7 @@ async fn the_window_and_its_summary_take_what_the_rest_of_the_call_leaves() {
     let large =
         fit(&client, &format!("{id}/window?format=anthropic"), json!({"context_tokens": 200_000})).await;
     assert_eq!((&large["cut_seq"], &large["compaction_due"]), (&json!(1), &json!(false)));
-    let tiny = json!({"context_tokens": 1_000, "tools": model_call()["tools"]});
+    let tiny = json!({"context_tokens": 400, "tools": model_call()["tools"]});
     client.send(Method::POST, &format!("{id}/window"), tiny).await.fails(400, "invalid_request");
 }
 

@@ -20,7 +20,7 @@ async fn unknown_paths_and_methods_are_json_errors() {
         for (method, path, allowed) in [
             (Method::POST, "a".to_owned(), ["GET", "PUT", "DELETE"].as_slice()),
             (Method::DELETE, client.log("a"), &["GET", "POST"]),
-            (Method::POST, format!("a/{}", words.window), &["GET"]),
+            (Method::PUT, format!("a/{}", words.window), &["GET", "POST"]),
             (Method::GET, "a/compact".to_owned(), &["POST"]),
             (Method::PUT, "a/stream".to_owned(), &["GET"]),
             (Method::OPTIONS, "a".to_owned(), &["GET"]),

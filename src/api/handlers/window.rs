@@ -59,7 +59,9 @@ async fn respond(
     }
     if let Some(call) = call {
         let (format, asked) = (window.target.map(|target| target.format), window.query.budget_tokens);
-        let whole = WholeRequest::read(scope, call, format, described.token_budget, asked).await?;
+        scope.app.shards.check_knows_auto()?;
+        let whole =
+            WholeRequest::read(&scope.app.body_parser, call, format, described.token_budget, asked).await?;
         (window.query.budget_tokens, window.query.reserved_tokens) =
             (Some(whole.budget_tokens), Some(whole.reserved_tokens));
         window.whole = Some(whole);

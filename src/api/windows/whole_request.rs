@@ -1,9 +1,8 @@
 //! The budget of a whole request: what the instructions, tools and output leave for the window, and an
 //! estimate of what the provider will bill.
 
-use crate::api::body_parser::Counter;
+use crate::api::body_parser::{BodyParser, Counter};
 use crate::api::error::ApiError;
-use crate::api::scope::Scope;
 use crate::api::transport::body::Received;
 use crate::api::wire::request::ModelCall;
 use crate::formats::Format;
@@ -32,13 +31,12 @@ impl WholeRequest {
     /// Reads and counts the call in a `body`. The `budget` of the conversation is the context if the call
     /// states none. The window gets no more than the client has `asked` for.
     pub(crate) async fn read(
-        scope: &Scope,
+        parser: &BodyParser,
         body: &Received,
         format: Option<Format>,
         budget: u64,
         asked: Option<u64>,
     ) -> Result<WholeRequest, ApiError> {
-        scope.app.shards.check_knows_auto()?;
         let read = move |bytes: &[u8], counter: &Counter<'_>| {
             let of_node = counter.may_count(bytes.len())?;
             let call = ModelCall::parse(bytes)?;
@@ -59,7 +57,7 @@ impl WholeRequest {
             let budget_tokens = budget_tokens.min(asked.unwrap_or(u64::MAX));
             Ok(WholeRequest { estimator, is_claude: call.is_claude, reserved_tokens, budget_tokens })
         };
-        scope.app.body_parser.parse(body, read).await
+        parser.parse(body, read).await
     }
 
     /// Estimates the input tokens that the provider will bill for a request with this window.

@@ -10,11 +10,11 @@
 //! after it       task                       user               call result  call RESULT  call RESULT
 //! ```
 //!
-//! **[Bills](super::bills).** The replay knows what the window was before each reply. If the provider billed more than that,
-//! the *surplus* counts towards the round before the reply, such as the user message with a file. So it leaves
-//! the window with that round. A lower bill takes surplus back, but never lowers the stored counts. The first
-//! bill's surplus is the *base*: it stands for what every request has, and never leaves. Bills only cause
-//! cuts, so a wrong one cannot block a conversation.
+//! **[Bills](super::bills).** The replay knows what the window was before each reply. If the provider billed
+//! more than that, the *surplus* counts towards the round before the reply, such as the user message with a
+//! file. So it leaves the window with that round. A lower bill takes surplus back, but never lowers the
+//! stored counts. The first bill's surplus is the *base*: it stands for what every request has, and never
+//! leaves. Bills only cause cuts, so a wrong one cannot block a conversation.
 //!
 //! **Checkpoints.** After a fixed number of messages, a log that exceeds the budget is cut whether or not its
 //! window is full. The replay begins at the last such cut, so its cost does not depend on the log's length.

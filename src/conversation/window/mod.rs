@@ -92,8 +92,8 @@ pub struct WindowPlan {
     /// something out.
     pub needs_compaction: bool,
     /// A message that must be in the window, but does not fit the budget: a pinned one, the newest user
-    /// message, the leading system message, or the largest one of a round that the model has to continue. In a request
-    /// also the reply that ends the log, since the model would be asked the same again.
+    /// message, the leading system message, or the largest one of a round that the model has to continue.
+    /// In a request also the reply that ends the log, since the model would be asked the same again.
     pub over_budget: Option<OverBudget>,
     /// Only for requests, and for windows with signed reasoning.
     pub cut: Option<Cut>,

@@ -2,8 +2,8 @@
 //!
 //! Such a round would block its conversation: the model has to continue it, but cannot be shown it. So its
 //! largest results are cut to a common size. If that cannot be enough, the arguments of its calls are cut
-//! first, and under the `auto` policy its texts. That size depends only on the round and on what must be shown
-//! with it, so later windows show the same text and prompt caches stay valid.
+//! first, and under the `auto` policy its texts. That size depends only on the round and on what must be
+//! shown with it, so later windows show the same text and prompt caches stay valid.
 //!
 //! This only plans token counts. `formats::reduce` rewrites the bodies.
 

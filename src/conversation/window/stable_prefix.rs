@@ -35,8 +35,8 @@ pub(super) struct StableCut {
     /// The message whose arrival moved the cut here. 0 if nothing was cut.
     pub(super) moved_by: u64,
     pub(super) reason: Option<Reason>,
-    /// Whether it is a cut of the `auto` policy. Then an older turn that it divides keeps its user message and
-    /// its later rounds.
+    /// Whether it is a cut of the `auto` policy. Then an older turn that it divides keeps its user message
+    /// and its later rounds.
     pub(super) is_auto: bool,
 }
 

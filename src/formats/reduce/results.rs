@@ -1,4 +1,4 @@
-//! Shortens tool results, arguments and texts to their beginning and end, with a marker that says how much is missing.
+//! Shortens tool results, arguments and texts to their beginning and end, with a marker for what is missing.
 //!
 //! The size is proportional to the token counts: the estimator that counted the message is not known here.
 //! If one string makes up most of a result, only that string is cut, and the structure stays. Otherwise the

@@ -121,7 +121,7 @@ impl Request<'_> {
     /// Has cache breakpoints added, if the format has them and the messages bring none.
     pub fn add_breakpoints(&mut self) {
         if matches!(self.target.format, Format::Anthropic | Format::Bedrock | Format::AiSdk) {
-            // Claude rejects a breakpoint that expires sooner than a later one, so none precedes the client's.
+            // Claude rejects a breakpoint that expires before a later one, so none precedes the client's.
             let own = self.dependencies.own_breakpoints;
             self.breakpoints =
                 Breakpoints { in_system: !own.in_system && !own.in_messages, in_messages: !own.in_messages };

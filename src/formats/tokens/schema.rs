@@ -1,11 +1,10 @@
 //! Writes JSON schemas as models are shown them. The JSON parser has limited the depth of the recursion.
 
 use std::fmt::Write;
-use std::io;
 
 use serde::Serialize;
 use serde_json::Value;
-use serde_json::ser::{Formatter, Serializer};
+use serde_json::ser::{PrettyFormatter, Serializer};
 
 use super::framing::Syntax;
 
@@ -100,25 +99,10 @@ impl<'a> TypeScript<'a> {
 
 /// JSON with a space after each colon and comma, as Claude is shown it.
 pub(super) fn spaced(value: &Value) -> String {
-    struct Spaced;
-    impl Formatter for Spaced {
-        fn begin_array_value<W: ?Sized + io::Write>(
-            &mut self,
-            out: &mut W,
-            is_first: bool,
-        ) -> io::Result<()> {
-            out.write_all(if is_first { b"" } else { b", " })
-        }
-        fn begin_object_key<W: ?Sized + io::Write>(&mut self, out: &mut W, is_first: bool) -> io::Result<()> {
-            self.begin_array_value(out, is_first)
-        }
-        fn begin_object_value<W: ?Sized + io::Write>(&mut self, out: &mut W) -> io::Result<()> {
-            out.write_all(b": ")
-        }
-    }
-    let mut out = Vec::new();
-    _ = value.serialize(&mut Serializer::with_formatter(&mut out, Spaced));
-    String::from_utf8(out).unwrap_or_default()
+    let mut lines = Vec::new();
+    _ = value.serialize(&mut Serializer::with_formatter(&mut lines, PrettyFormatter::with_indent(b"")));
+    // Line breaks within strings are escaped, so these are all the formatter's.
+    String::from_utf8_lossy(&lines).replace(",\n", ", ").replace('\n', "")
 }
 
 /// What a schema costs with Gemini: its names and strings, by `count`, and the syntax around them.
