@@ -24,5 +24,6 @@ pub(crate) fn hints(bill: Option<Bill>, metadata: &str) -> Hints {
 
 /// Whether metadata has `"window": {"pinned": true}`.
 pub fn is_pinned(metadata: &str) -> bool {
-    get_field(metadata, "window").and_then(|window| get_field(window, "pinned")) == Some("true")
+    let pinned = get_field(metadata, "window").and_then(|window| get_field(window, "pinned"));
+    matches!(pinned, Some("true" | r#""true""#))
 }

@@ -52,11 +52,12 @@ pub(crate) fn is_indivisible(kind: &str) -> bool {
         || matches!(kind, "computer_call_output" | "tool_search_output" | "mcp_approval_response")
 }
 
-/// Whether this call has arguments of any shape, which may be shortened. Providers check those of their own
-/// tools.
+/// Whether this call has arguments that may be shortened: those of any shape, a patch or a command. Providers
+/// check those of their other tools.
 pub(crate) fn has_free_arguments(kind: &str) -> bool {
     let of_providers = ["function", "custom", "function_call", "custom_tool_call", "functionCall", "toolUse"];
     matches!(kind, "tool_call" | "tool_use" | "tool-call")
+        || matches!(kind, "apply_patch_call" | "shell_call" | "local_shell_call")
         || of_providers.contains(&kind)
         || is_of_interface(kind)
 }

@@ -59,7 +59,7 @@ impl Agent {
     }
 
     fn size_of(&self, plan: &WindowPlan) -> u64 {
-        let whole = plan.messages.iter().filter(|of| Shortened::of_message(&plan.cleared, of.seq).is_empty());
+        let whole = plan.messages.iter().filter(|of| Shortened::of_message(&plan.cleared, of).is_empty());
         self.base + plan.used_tokens + whole.filter_map(|message| self.hidden.get(&message.seq)).sum::<u64>()
     }
 
@@ -150,6 +150,48 @@ fn a_file_counts_as_it_was_billed_until_it_leaves_the_window() {
         agent.requests.iter().skip_while(|(plan, _)| plan.version < file + 2 || seqs(plan).contains(&file));
     assert!(later.clone().all(|(plan, _)| !seqs(plan).contains(&file) && plan.learned.surplus == 0));
     assert!(later.any(|(plan, _)| plan.used_tokens > BUDGET * 9 / 10), "the room is used again");
+}
+
+#[test]
+fn a_new_result_is_shortened_if_it_would_not_fit_as_it_will_be_billed() {
+    // Either the results before it were billed above their counts, or the user message has a file.
+    for (percent, file, tokens, is_shortened) in
+        [(30, 0, 5_000, false), (30, 0, 6_800, true), (0, 5_000, 1_500, false), (0, 5_000, 3_500, true)]
+    {
+        let mut agent = Agent::new(0, |bill, _| bill);
+        let rng = &mut Rng::new(5);
+        agent.work(3, percent, rng);
+        agent.add(said(20), file);
+        agent.reply(call(1_000, 10));
+        agent.add(result(1_000, tokens), 0);
+        let plan = request(&agent.chat);
+        let shown = u64::from(plan.messages.last().unwrap().token_count);
+        assert_eq!(shown < tokens.into(), is_shortened, "{percent}, {file}, {tokens}");
+        assert!(agent.size_of(&plan) + shown * percent / 100 <= BUDGET, "{percent}, {file}, {tokens}");
+        agent.reply(call(1_001, 10));
+        agent.add(result(1_001, 10), 0);
+        assert!(request(&agent.chat).messages.starts_with(&plan.messages));
+    }
+}
+
+#[test]
+fn a_task_that_fills_the_budget_is_read_whole_and_then_keeps_half_of_it() {
+    let mut agent = Agent::new(0, |bill, _| bill);
+    agent.add(said(7_800), 0);
+    agent.reply(text(10));
+    agent.work(40, 0, &mut Rng::new(7));
+    let mut of_task =
+        agent.requests.iter().map(|(plan, _)| (plan.messages[1].seq, plan.messages[1].token_count));
+    assert_eq!(of_task.next(), Some((2, 7_800)));
+    assert!(of_task.all(|task| task == (2, 3_950)));
+    assert!(agent.cuts() * 4 < agent.requests.len());
+
+    let range = CompactRange { from: Some(2), to: Some(3) };
+    agent.chat.apply(Action::Compact { range, replacement: vec![text(100)], if_version: None });
+    let plan = request(&agent.chat);
+    let parts =
+        |at: usize| (plan.messages[at].seq, Shortened::of_message(&plan.shortened, &plan.messages[at]).len());
+    assert_eq!([parts(1), parts(2)], [(2, 0), (2, 1)], "the summary, and then the task");
 }
 
 #[test]

@@ -95,6 +95,10 @@ fn repeat(
                     let range = CompactRange { from: Some(from_seq), to: Some(to_seq) };
                     Action::Compact { range, replacement: vec![summary(from_seq)], if_version: None }
                 }
+                // A fork at a rewound event gets the conversation as it was before that rewind.
+                Amendment::Rewound { upto_seq } if upto_seq < at_seq && last_seq == at_seq => {
+                    return accepted;
+                }
                 Amendment::Rewound { upto_seq }
                     if upto_seq < at_seq && last_seq <= upto_seq + REWOUND_MAX =>
                 {

@@ -14,7 +14,8 @@
 //! more than that, the *surplus* counts towards the round before the reply, such as the user message with a
 //! file. So it leaves the window with that round. A lower bill takes surplus back, but never lowers the
 //! stored counts. The first bill's surplus is the *base*: it stands for what every request has, and never
-//! leaves. Bills only cause cuts, so a wrong one cannot block a conversation.
+//! leaves. A round that cannot fit alongside the surplus that stays with it is shortened, as far as it can be.
+//! So a wrong bill cannot block a conversation.
 //!
 //! **Checkpoints.** After a fixed number of messages, a log that exceeds the budget is cut whether or not its
 //! window is full. The replay begins at the last such cut, so its cost does not depend on the log's length.
@@ -24,7 +25,7 @@ use std::ops::Range;
 use serde::{Deserialize, Serialize};
 
 use super::Reason;
-use super::bills::{Bills, Expected, Verdict};
+use super::bills::{Bills, Expected, Rate, Verdict};
 use super::discounts::saved_by_clearing;
 use super::edits::Editor;
 use super::oversized::{Room, Shortener};
@@ -76,24 +77,21 @@ pub(super) struct AutoCut {
     pub(super) cut: StableCut,
     pub(super) cleared_before: u64,
     pub(super) learned: Learned,
-    /// The part of the budget that the base takes.
-    pub(super) base: u64,
-    /// The reply whose bill last changed the base. 0 if none did.
-    pub(super) base_changed_by: u64,
+    /// The rounds that were shortened to less than `round_room`: their first seq, and the room that they had
+    /// when they arrived. Sorted.
+    pub(super) smaller_rooms: Vec<(u64, u64)>,
     /// The part of the budget that the base and all other surplus take.
     pub(super) in_budget: u64,
 }
 
 /// A round or a user message, as the replay needs it.
 struct Step {
-    lines: Range<usize>,
+    round: Round,
     /// Its tokens as they are shown, including its surplus.
     tokens: u64,
     surplus: u64,
     /// Position of the user message of its turn, which stays as long as any round of the turn does.
     user_message: Option<usize>,
-    is_user_message: bool,
-    is_first: bool,
 }
 
 /// The window so far, by the positions of its steps.
@@ -111,16 +109,20 @@ struct Window {
     /// The steps with a surplus, oldest first.
     with_surplus: Vec<usize>,
     base: u64,
-    base_changed_by: u64,
+    has_base: bool,
 }
 
 struct Replay<'r, 'a> {
     turns: &'r mut Turns<'a>,
+    editor: &'r Editor<'r>,
     bounds: &'r AutoBounds,
+    shortener: Shortener,
+    smaller_rooms: Vec<(u64, u64)>,
     /// Oldest first.
     steps: Vec<Step>,
     window: Window,
     bills: Bills,
+    rate: Rate,
     /// The message whose arrival made the checkpoint. 0 if there is none.
     checkpoint_seq: u64,
 }
@@ -133,19 +135,28 @@ pub(super) fn cut(
 ) -> Result<AutoCut, HistoryError> {
     let mut replay = Replay {
         turns,
+        editor,
         bounds,
+        shortener: Shortener::default(),
+        smaller_rooms: Vec::new(),
         steps: Vec::new(),
         window: Window::default(),
         bills: Bills::default(),
+        rate: Rate::default(),
         checkpoint_seq: 0,
     };
-    let checkpoint = replay.read(editor)?;
-    for at in checkpoint.unwrap_or(0)..replay.steps.len() {
-        let is_checkpoint = checkpoint == Some(at);
-        replay.learn(at, is_checkpoint)?;
-        replay.window.tokens += replay.steps[at].tokens;
-        if is_checkpoint || replay.window.tokens > replay.room() {
-            replay.cut_at(at)?;
+    let checkpoint = replay.read()?;
+    let start = checkpoint.unwrap_or(0);
+    for at in 0..replay.steps.len() {
+        replay.learn(at, at > start)?;
+        replay.shorten(at)?;
+        let tokens = replay.steps[at].tokens;
+        replay.rate.unbilled += tokens;
+        if at >= start {
+            replay.window.tokens += tokens;
+            if checkpoint == Some(at) || replay.predicted() > replay.room() {
+                replay.cut_at(at)?;
+            }
         }
     }
     Ok(replay.finish())
@@ -154,7 +165,7 @@ pub(super) fn cut(
 impl Replay<'_, '_> {
     /// Reads the steps since the last checkpoint, and a budget's worth before it. Returns the position of
     /// the checkpoint, or `None` if that was the whole log.
-    fn read(&mut self, editor: &Editor<'_>) -> Result<Option<usize>, HistoryError> {
+    fn read(&mut self) -> Result<Option<usize>, HistoryError> {
         let (view, budget) = (self.turns.view, self.bounds.budget);
         let apart = (budget / TOKENS_PER_CHECKPOINT_MESSAGE)
             .clamp(CHECKPOINT_MESSAGES.start, CHECKPOINT_MESSAGES.end);
@@ -165,7 +176,7 @@ impl Replay<'_, '_> {
         while let Some(round) = self.turns.next_round()? {
             let (is_after, begins_turn) =
                 (self.first_seq(&round.lines) > checkpoint_seq, round.begins_turn());
-            let size = self.push(round, editor)?;
+            let size = self.push(round)?;
             if is_after {
                 after += 1;
                 continue;
@@ -177,7 +188,7 @@ impl Replay<'_, '_> {
             if tokens > budget || messages > 4 * apart {
                 self.checkpoint_seq = checkpoint_seq;
                 if !begins_turn && let Some(user_message) = self.turns.find_user_message()? {
-                    self.push(user_message, editor)?;
+                    self.push(user_message)?;
                     self.window.first = 1;
                 }
                 break;
@@ -186,26 +197,50 @@ impl Replay<'_, '_> {
         self.steps.reverse();
         let mut user_message = None;
         for (at, step) in self.steps.iter_mut().enumerate() {
-            step.user_message = user_message.filter(|_| !step.is_user_message && !step.is_first);
-            user_message = if step.is_user_message { Some(at) } else { step.user_message };
+            step.user_message = user_message.filter(|_| !step.round.begins_turn());
+            user_message = if step.round.is_user_message { Some(at) } else { step.user_message };
         }
         Ok((self.checkpoint_seq > 0).then(|| self.steps.len() - after - 1))
     }
 
-    fn push(&mut self, mut round: Round, editor: &Editor<'_>) -> Result<Size, HistoryError> {
+    fn push(&mut self, mut round: Round) -> Result<Size, HistoryError> {
         if self.bounds.round_room.is_exceeded_by(&round) {
-            Shortener::default().shorten(self.turns, editor, &mut round, self.bounds.round_room)?;
+            self.shortener.shorten(self.turns, self.editor, &mut round, self.bounds.round_room)?;
         }
-        let Round { lines, size, is_user_message, is_first, .. } = round;
-        self.steps.push(Step {
-            lines,
-            tokens: size.tokens,
-            surplus: 0,
-            user_message: None,
-            is_user_message,
-            is_first,
-        });
+        let size = round.size;
+        self.steps.push(Step { round, tokens: size.tokens, surplus: 0, user_message: None });
         Ok(size)
+    }
+
+    /// Shortens an arriving step that no cut could make room for.
+    fn shorten(&mut self, at: usize) -> Result<(), HistoryError> {
+        let staying = self.bounds.summaries + self.base_in_budget() + self.user_tokens(at);
+        let mut room = self.bounds.round_room.minus(staying);
+        if room.tokens == u64::MAX {
+            return Ok(());
+        }
+        room.tokens = self.rate.fitting(room.tokens);
+        let step = &mut self.steps[at];
+        if room.is_exceeded_by(&step.round)
+            && self.shortener.shorten(self.turns, self.editor, &mut step.round, room)?.is_some()
+        {
+            step.tokens = step.round.size.tokens;
+            self.smaller_rooms.push((self.turns.lines[step.round.lines.end - 1].seq, room.tokens));
+        }
+        Ok(())
+    }
+
+    /// Tokens of the user message that stays with the step at this position.
+    fn user_tokens(&self, at: usize) -> u64 {
+        self.steps[at].user_message.map_or(0, |user_message| self.steps[user_message].tokens)
+    }
+
+    /// Tokens of the window, with the surplus that its next bill is likely to add. The rate also stands in for
+    /// bills that were stale, or for other windows.
+    fn predicted(&self) -> u64 {
+        let (rate, counted) = (&self.rate, self.window.tokens - self.window.surplus);
+        let billed = self.window.surplus + rate.surplus_of(rate.unbilled.min(counted));
+        counted + billed.max(rate.surplus_of(counted))
     }
 
     fn first_seq(&self, lines: &Range<usize>) -> u64 {
@@ -226,30 +261,34 @@ impl Replay<'_, '_> {
         if self.window.base < self.room_with_base() { self.window.base } else { 0 }
     }
 
-    /// Learns from the bill of the reply at this position, if it has one. At a checkpoint, the window before
-    /// it is unknown.
-    fn learn(&mut self, at: usize, is_checkpoint: bool) -> Result<(), HistoryError> {
-        let (bounds, lines) = (self.bounds, &self.turns.lines[self.steps[at].lines.clone()]);
+    /// Learns from the bill of the reply at this position, if it has one. Up to a checkpoint, the window
+    /// before it is unknown.
+    fn learn(&mut self, at: usize, knows_window: bool) -> Result<(), HistoryError> {
+        let (bounds, lines) = (self.bounds, &self.turns.lines[self.steps[at].round.lines.clone()]);
         if let Some(first) =
-            bounds.first_bill.filter(|first| self.window.base_changed_by == 0 && first.seq <= lines[0].seq)
+            bounds.first_bill.filter(|first| !self.window.has_base && first.seq <= lines[0].seq)
         {
-            (self.window.base, self.window.base_changed_by) = (first.surplus, first.seq);
+            (self.window.base, self.window.has_base) = (first.surplus, true);
         }
         let seq = lines[lines.len() - 1].seq;
-        let Some(reply) = lines.iter().rfind(|line| line.is_billed && seq > bounds.stale_upto) else {
+        let Some(reply) = lines.iter().rfind(|line| line.is_billed) else { return Ok(()) };
+        let billed =
+            self.turns.events.get(reply.seq)?.hints.billed_for_messages(bounds.reserved).unwrap_or(0);
+        self.rate.observe(billed, bounds.budget);
+        if seq <= bounds.stale_upto {
             return Ok(());
-        };
-        let billed = self.turns.events.get(reply.seq)?.hints.billed_for_messages(bounds.reserved);
-        let billed = billed.unwrap_or(0).saturating_sub(bounds.pinned + bounds.summaries);
-        // Every bill includes the base.
-        if billed < self.window.base && seq > bounds.newest_pinned {
-            (self.window.base, self.window.base_changed_by) = (billed, seq);
         }
-        if is_checkpoint || at == 0 {
+        let billed = billed.saturating_sub(bounds.pinned + bounds.summaries);
+        // Every bill includes the base.
+        if seq > bounds.newest_pinned {
+            self.window.base = self.window.base.min(billed);
+        }
+        if !knows_window {
             return Ok(());
         }
         let Window { tokens, surplus, base, .. } = self.window;
-        let expected = Expected { counted: tokens - surplus, surplus, room: self.room() };
+        let ends_with_text = !self.steps[at - 1].round.is_listed;
+        let expected = Expected { counted: tokens - surplus, surplus, room: self.room(), ends_with_text };
         match self.bills.judge(seq, billed.saturating_sub(base), expected) {
             Verdict::TakeBack(tokens) => self.take_back(tokens),
             Verdict::Add(surplus) => {
@@ -281,33 +320,32 @@ impl Replay<'_, '_> {
 
     /// Cuts the window that ends with the step at this position.
     fn cut_at(&mut self, newest: usize) -> Result<(), HistoryError> {
-        let user_tokens =
-            |steps: &[Step], at: usize| steps[at].user_message.map_or(0, |user| steps[user].tokens);
-        let required = self.steps[newest].tokens + user_tokens(&self.steps, newest);
-        let older = self.room().saturating_sub(required) as f64 * self.bounds.cut_to;
+        let required = self.steps[newest].tokens + self.user_tokens(newest);
+        let left = self.room().saturating_sub(required + self.rate.surplus_of(self.steps[newest].tokens));
+        let older = left as f64 * self.bounds.cut_to;
         let (most, most_whole) = (required + older as u64, required + (older * WHOLE_SHARE) as u64);
         let (mut first, mut first_whole, mut tokens) = (newest, newest, self.steps[newest].tokens);
         for at in (self.window.first..newest).rev() {
-            let with = |step_tokens: u64, steps: &[Step]| tokens + step_tokens + user_tokens(steps, at);
+            let others = tokens + self.user_tokens(at);
             if at >= self.window.first_whole {
-                if first_whole == at + 1 && with(self.steps[at].tokens, &self.steps) <= most_whole {
+                if first_whole == at + 1 && others + self.steps[at].tokens <= most_whole {
                     first_whole = at;
                 } else {
                     self.clear(at)?;
                 }
             }
-            if with(self.steps[at].tokens, &self.steps) > most {
+            if others + self.steps[at].tokens > most {
                 break;
             }
             (first, tokens) = (at, tokens + self.steps[at].tokens);
         }
+        let tokens = tokens + self.user_tokens(first);
         let (steps, user_message) = (&self.steps, self.steps[first].user_message);
         let window = &mut self.window;
         window
             .with_surplus
             .retain(|at| (*at >= first || Some(*at) == user_message) && steps[*at].surplus > 0);
         (window.first, window.first_whole) = (first, first_whole);
-        let tokens = tokens + user_tokens(steps, first);
         self.bills.cut_tokens += window.tokens.saturating_sub(tokens);
         window.surplus = window.with_surplus.iter().map(|at| steps[*at].surplus).sum();
         (window.tokens, window.cut_by) = (tokens, Some(newest));
@@ -317,7 +355,7 @@ impl Replay<'_, '_> {
     /// Clears the results of a step. Its surplus goes with them.
     fn clear(&mut self, at: usize) -> Result<(), HistoryError> {
         let (mut tokens, mut saved) = (0, 0);
-        for position in self.steps[at].lines.clone() {
+        for position in self.steps[at].round.lines.clone() {
             let line = self.turns.lines[position];
             if line.is_listed && !self.turns.discounts.pinned.contains(line.seq) {
                 let meta = self.turns.events.get(line.seq)?;
@@ -335,11 +373,11 @@ impl Replay<'_, '_> {
     }
 
     fn finish(self) -> AutoCut {
-        let Window { first, first_whole, cut_by, base, base_changed_by, surplus, .. } = self.window;
-        let seq_of = |at: usize| self.first_seq(&self.steps[at].lines);
+        let Window { first, first_whole, cut_by, base, surplus, .. } = self.window;
+        let seq_of = |at: usize| self.first_seq(&self.steps[at].round.lines);
         let cut = cut_by.map_or(StableCut { is_auto: true, ..StableCut::default() }, |newest| StableCut {
             seq: seq_of(first),
-            moved_by: self.turns.lines[self.steps[newest].lines.start].seq.max(self.checkpoint_seq),
+            moved_by: self.turns.lines[self.steps[newest].round.lines.start].seq.max(self.checkpoint_seq),
             reason: Some(self.bounds.reason),
             is_auto: true,
         });
@@ -347,9 +385,8 @@ impl Replay<'_, '_> {
             cut,
             cleared_before: cut_by.map_or(0, |_| seq_of(first_whole)),
             learned: Learned { surplus: base + surplus, billed_seq: self.bills.matching_seq },
-            base: self.base_in_budget(),
-            base_changed_by,
             in_budget: self.base_in_budget() + surplus,
+            smaller_rooms: self.smaller_rooms,
         }
     }
 }

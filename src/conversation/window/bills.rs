@@ -6,6 +6,12 @@
 //! - The request was read with another budget, and so was cut at other times than the replay is. Then the
 //!   bills differ from the replay by an *offset*, and only their growth tells anything.
 //! - The usage is not that of one request.
+//!
+//! The newest messages have no bill yet. Their surplus is predicted by the [`Rate`].
+
+/// No tokenizer exceeds our counts by more than this share. A larger surplus is a file's, and says nothing
+/// about the next text.
+const TEXT_SURPLUS_MAX: f64 = 0.6;
 
 /// What a bill does to the surplus of a window.
 pub(super) enum Verdict {
@@ -20,6 +26,8 @@ pub(super) struct Expected {
     pub(super) surplus: u64,
     /// The most that they may have together.
     pub(super) room: u64,
+    /// Whether the newest of them is only text, and so hides no file.
+    pub(super) ends_with_text: bool,
 }
 
 #[derive(Default)]
@@ -52,7 +60,7 @@ impl Bills {
         let surplus = difference - self.offset;
         let is_excessive = u64::try_from(surplus).is_ok_and(|surplus| surplus > expected.room);
         // One file may be that large. If the next reply says so again, these are sums of many requests.
-        let is_void = is_excessive && self.was_excessive;
+        let is_void = is_excessive && (self.was_excessive || expected.ends_with_text);
         self.was_excessive = is_excessive;
         self.matching_seq = (self.offset == 0 && !is_void).then_some(seq);
         match surplus {
@@ -60,5 +68,41 @@ impl Bills {
             ..=0 => Verdict::TakeBack(surplus.unsigned_abs()),
             _ => Verdict::Add(surplus.unsigned_abs()),
         }
+    }
+}
+
+/// By how much recent bills have grown faster than the counts, as they do with another tokenizer.
+#[derive(Default)]
+pub(super) struct Rate {
+    /// Tokens of the messages since the last bill.
+    pub(super) unbilled: u64,
+    last_bill: u64,
+    counted: f64,
+    surplus: f64,
+}
+
+impl Rate {
+    /// Compares a bill with the one before. Older ones fade once they cover more than `memory` tokens.
+    pub(super) fn observe(&mut self, billed: u64, memory: u64) {
+        let counted = std::mem::take(&mut self.unbilled) as f64;
+        let last = std::mem::replace(&mut self.last_bill, billed);
+        let growth = billed as f64 - last as f64;
+        // If the bill has hardly grown, the request was cut.
+        if last == 0 || growth < counted / 2.0 {
+            return;
+        }
+        let kept = if self.counted > memory as f64 { 0.5 } else { 1.0 };
+        self.counted = kept * self.counted + counted;
+        self.surplus = kept * self.surplus + (growth - counted).clamp(0.0, counted * TEXT_SURPLUS_MAX);
+    }
+
+    /// The surplus to expect for this many tokens.
+    pub(super) fn surplus_of(&self, tokens: u64) -> u64 {
+        (tokens as f64 * self.surplus / self.counted.max(1.0)) as u64
+    }
+
+    /// How many tokens fit into `room` together with their surplus.
+    pub(super) fn fitting(&self, room: u64) -> u64 {
+        room.saturating_sub((room as f64 * self.surplus / (self.counted + self.surplus).max(1.0)) as u64)
     }
 }

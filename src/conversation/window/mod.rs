@@ -128,8 +128,10 @@ pub struct Shortened {
 }
 
 impl Shortened {
-    /// The parts of one message, out of a list that is sorted by seq.
-    pub fn of_message(all: &[Shortened], seq: u64) -> &[Shortened] {
+    /// The parts of one message, out of a list that is sorted by seq. A summary has none, although it may
+    /// have the seq of the task.
+    pub fn of_message<'a>(all: &'a [Shortened], message: &PlannedMessage) -> &'a [Shortened] {
+        let seq = if message.to_seq.is_none() { message.seq } else { 0 };
         let rest = &all[all.partition_point(|part| part.seq < seq)..];
         &rest[..rest.partition_point(|part| part.seq == seq)]
     }

@@ -8,9 +8,10 @@ use std::borrow::Cow;
 use std::ops::RangeInclusive;
 
 use super::edits::{MADE_UP_TOKENS, has_result_within};
+use super::oversized::PART_TOKENS_MIN;
 use super::view::View;
-use super::{CallPosition, Edit, OverBudget, PartEdit, PlanError, PlannedMessage};
-use crate::messages::kinds::{is_reasoning, is_silent, is_whole_exchange, needs_result};
+use super::{CallPosition, Edit, OverBudget, PartEdit, PlanError, PlannedMessage, Shortened};
+use crate::messages::kinds::{is_reasoning, is_silent, is_text, is_whole_exchange, needs_result};
 use crate::messages::message::{MessageMeta, RoleKind, ToolLink};
 use crate::messages::side::Side;
 use crate::record::history::{Changes, Events};
@@ -20,7 +21,7 @@ use crate::{Conversation, ConversationId};
 
 /// How many messages at the beginning of a log are searched for its task and its first bill.
 const OPENING_MESSAGES_MAX: usize = 16;
-/// The task is pinned only if it leaves this many tokens: enough for a shortened user message and round.
+/// The task must leave this many tokens: enough for a shortened user message and round.
 const ROOM_AFTER_TASK_MIN: u64 = 256;
 
 /// How a log begins.
@@ -46,7 +47,11 @@ pub(super) struct Pinned {
     /// The stored count of each.
     stored: Vec<u32>,
     pub(super) tokens: u64,
-    /// The newest one that was appended as pinned. 0 if there is none.
+    /// The texts of a task that is too large.
+    pub(super) shortened: Vec<Shortened>,
+    /// The message after that task, before which it was whole. 0 if it is not shortened.
+    pub(super) shortened_by: u64,
+    /// The newest message whose arrival changed them. 0 if none did.
     pub(super) newest_seq: u64,
     /// Set if they do not fit the budget. The window then treats none as pinned.
     pub(super) over_budget: Option<OverBudget>,
@@ -153,6 +158,25 @@ impl<'a> Standing<'a> {
         let message = PlannedMessage { seq, to_seq: None, location, token_count, inserted_at_ms, edit };
         Ok(is_left.then_some((message, meta.token_count)))
     }
+
+    /// Cuts the longest text of a message, so that the message has `tokens`. `None` if that cannot be enough.
+    fn shorten(
+        &mut self,
+        message: &mut PlannedMessage,
+        tokens: u64,
+    ) -> Result<Option<Shortened>, HistoryError> {
+        let meta = self.events.get(message.seq)?;
+        let longest = meta.parts.listed().map_or(Some((0, meta.token_count)), |parts| {
+            let texts = (0..).zip(parts).filter(|(_, part)| is_text(part.kind.as_str()));
+            texts.map(|(index, part)| (index, part.tokens)).max_by_key(|(_, tokens)| *tokens)
+        });
+        let saved = u64::from(message.token_count).saturating_sub(tokens) as u32;
+        let enough = longest.filter(|(_, whole)| whole.saturating_sub(saved) >= PART_TOKENS_MIN);
+        Ok(enough.map(|(part, whole)| {
+            message.token_count -= saved;
+            Shortened { seq: message.seq, part, tokens: whole - saved, whole }
+        }))
+    }
 }
 
 impl Pinned {
@@ -176,19 +200,29 @@ impl Pinned {
                 largest.map(|of| OverBudget { seq: of.seq, token_count: of.token_count, budget_tokens });
             return Ok(Pinned { newest_seq, over_budget, ..Pinned::default() });
         }
+        let (mut shortened, mut shortened_by) = (Vec::new(), 0);
         for seq in
             task.iter().flat_map(|opening| &opening.task).filter(|seq| seqs.binary_search(seq).is_err())
         {
-            if let Some((message, stored)) = standing.alone(*seq)?
-                && tokens + u64::from(message.token_count) + ROOM_AFTER_TASK_MIN <= room
-            {
-                tokens += u64::from(message.token_count);
-                found.push((message, stored));
+            let Some((mut message, stored)) = standing.alone(*seq)? else { continue };
+            let left = room - tokens;
+            if u64::from(message.token_count) + ROOM_AFTER_TASK_MIN > left {
+                let next_seq = standing.rewound.at_or_after(seq + 1);
+                // The model has yet to read it, so the selection takes it whole if it can.
+                if next_seq > standing.last_seq || left / 2 < ROOM_AFTER_TASK_MIN {
+                    continue;
+                }
+                let Some(text) = standing.shorten(&mut message, left / 2)? else { continue };
+                shortened.push(text);
+                shortened_by = next_seq;
             }
+            tokens += u64::from(message.token_count);
+            found.push((message, stored));
         }
         found.sort_by_key(|(message, _)| message.seq);
         let (messages, stored) = found.into_iter().unzip();
-        Ok(Pinned { messages, stored, tokens, newest_seq, over_budget: None })
+        let newest_seq = newest_seq.max(shortened_by);
+        Ok(Pinned { messages, stored, tokens, shortened, shortened_by, newest_seq, over_budget: None })
     }
 
     #[inline]

@@ -158,7 +158,8 @@ impl<'p> Planner<'p> {
             turns: &mut turns,
             editor: &mut editor,
             shortener: &mut shortener,
-            room: room.minus(auto.base),
+            room,
+            smaller_rooms: &auto.smaller_rooms,
             summaries: &summaries,
             system: system.map(|meta| meta.token_count),
             stable_cut,
@@ -167,11 +168,10 @@ impl<'p> Planner<'p> {
         }
         .select()?;
         let shown = shortener.0.into_iter().rev().filter(|((position, _), _)| selection.has(*position));
-        let shortened: Vec<Shortened> = shown.map(|(_, part)| part).collect();
-        if !shortened.is_empty() {
-            selection.dropped_by = selection.dropped_by.max(auto.base_changed_by);
-        }
+        let mut shortened: Vec<Shortened> = shown.map(|(_, part)| part).collect();
         selection.forced |= !shortened.is_empty() || auto.cut.reason == Some(Reason::OverBudget);
+        shortened.extend(&self.pinned.shortened);
+        shortened.sort_by_key(|part| part.seq);
         let changed_by = selection.dropped_by.max(selection.shortened_by).max(auto.cut.moved_by);
         let billed_seq = auto.learned.billed_seq.filter(|seq| changed_by.max(self.changed_by) < *seq);
         let mut parts = WindowParts { view, turns, editor, summaries, selection, system, shortened };
@@ -245,6 +245,7 @@ impl<'p> Planner<'p> {
         let (budget, pinned) = (self.caps.tokens(), self.pinned_tokens());
         // A summary that cannot fit takes no room.
         let add = |sum: u64, tokens: u64| if pinned + sum + tokens < budget { sum + tokens } else { sum };
+        let changed = self.view.last_change(self.conversation, self.id, self.history)?;
         let bounds = AutoBounds {
             budget,
             pinned,
@@ -255,7 +256,7 @@ impl<'p> Planner<'p> {
             reason: self.tokens_reason(),
             round_room,
             first_bill: self.opening.first_bill,
-            stale_upto: self.view.last_change(self.conversation, self.id, self.history)?.last_seq,
+            stale_upto: changed.last_seq.max(self.pinned.shortened_by),
         };
         let expected = self.view.last_seq.min(EXPECTED_MAX) as usize;
         Ok(auto::cut(&mut self.turns(0, expected), editor, &bounds)?)

@@ -40,6 +40,8 @@ pub(super) struct Selector<'s, 'a> {
     pub(super) shortener: &'s mut Shortener,
     /// The room that the system message and the pinned messages leave for a round.
     pub(super) room: Room,
+    /// See [`AutoCut::smaller_rooms`](super::auto::AutoCut::smaller_rooms).
+    pub(super) smaller_rooms: &'s [(u64, u64)],
     pub(super) summaries: &'s [PlannedSummary],
     /// Tokens of the system message that begins the log.
     pub(super) system: Option<u32>,
@@ -157,7 +159,11 @@ impl Selector<'_, '_> {
             let left = lines.filter(|line| !self.editor.is_emptied(line));
             round.size = left.map(Line::size).fold(Size::default(), Size::plus);
         }
-        self.shorten(round, self.room)
+        self.shorten(round, self.room)?;
+        match smaller_room(self.smaller_rooms, &self.turns.lines[round.lines.end - 1]) {
+            Some(tokens) => self.shorten(round, Room { tokens, ..self.room }),
+            None => Ok(()),
+        }
     }
 
     /// Shortens the last round of a turn so that it fits alongside its user message. If that cannot be
@@ -526,8 +532,9 @@ impl Selector<'_, '_> {
             return Ok(());
         }
         let (cut, keeps_parts) = (self.stable_cut.map_or(0, |cut| cut.seq), self.rules.keep_all());
-        let (lines, size) =
-            self.turns.pass_regular(room, |line| line.seq >= cut && (keeps_parts || !line.is_listed))?;
+        let is_whole = |line: &Line| smaller_room(self.smaller_rooms, line).is_none();
+        let wanted = |line: &Line| line.seq >= cut && (keeps_parts || !line.is_listed) && is_whole(line);
+        let (lines, size) = self.turns.pass_regular(room, wanted)?;
         self.selection.take(size);
         self.selection.mark_lines(lines, Choice::In);
         Ok(())
@@ -558,4 +565,10 @@ impl Selector<'_, '_> {
             }
         }
     }
+}
+
+/// The room of the round that begins with this line, if it is among `rooms`.
+#[inline]
+fn smaller_room(rooms: &[(u64, u64)], first: &Line) -> Option<u64> {
+    rooms.binary_search_by_key(&first.seq, |(seq, _)| *seq).ok().map(|at| rooms[at].1)
 }

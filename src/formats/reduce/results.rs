@@ -31,6 +31,8 @@ const ENVELOPES: [&str; 9] = [
 const OUTPUTS: [&str; 7] = ["content", "payload", "output", "result", "response", "errorText", "text"];
 /// Fields that hold the arguments of a call.
 const INPUTS: [&str; 4] = ["input", "args", "arguments", "parameters"];
+/// Fields that hold the arguments of OpenAI's tools for patches and shells, whose shape is fixed.
+const FIXED_INPUTS: [&str; 2] = ["operation", "action"];
 
 /// A stored message with these of its parts shortened.
 pub fn with_shortened(body: &str, results: &[Shortened]) -> String {
@@ -52,11 +54,15 @@ fn shortened(part: &str, result: &Shortened) -> String {
     };
     let output = largest(&OUTPUTS);
     let input = largest(&INPUTS);
-    let whole_bytes = output.map_or(0, str::len) + input.map_or(0, str::len);
+    let fixed = largest(&FIXED_INPUTS).filter(|_| input.is_none() && output.is_none());
+    let whole_bytes: usize = [output, input, fixed].into_iter().flatten().map(str::len).sum();
     let tokens = u64::from(result.tokens.saturating_sub(OVERHEAD_TOKENS));
     // A token has at least one byte. That bound is the better one if the tokens were those of images.
     let mut bytes = (whole_bytes as u64 * tokens / u64::from(result.whole.max(1))).max(tokens) as usize;
     let mut patch = Patch::new(part);
+    if let Some(fixed) = fixed {
+        shorten_longest(&mut patch, fixed, bytes);
+    }
     if let Some(input) = input {
         let own = input.len().min(bytes - output.map_or(0, str::len).min(bytes / 2));
         shorten_input(&mut patch, input, own);
@@ -84,15 +90,22 @@ fn shorten<'a>(patch: &mut Patch<'a>, value: &'a str, bytes: usize, wrap: impl F
     if value.len() <= bytes {
         return;
     }
-    let longest = longest_string(value, 0);
-    let others = value.len() - longest.len();
-    if others <= bytes / 2 {
-        // A string with half a surrogate pair cannot be decoded. Its JSON serves as the text.
-        let text = string(longest).unwrap_or(Cow::Borrowed(longest));
-        let kept = (bytes - others) as u64 * text.len() as u64 / longest.len() as u64;
-        patch.replace(longest, literal(&ends(&text, kept as usize)));
+    if value.len() - longest_string(value, 0).len() <= bytes / 2 {
+        shorten_longest(patch, value, bytes);
     } else {
         patch.replace(value, wrap(&literal(&ends(value, bytes))));
+    }
+}
+
+/// Shortens the longest string in a value, so that the value has about `bytes`.
+fn shorten_longest<'a>(patch: &mut Patch<'a>, value: &'a str, bytes: usize) {
+    let longest = longest_string(value, 0);
+    let room = bytes.saturating_sub(value.len() - longest.len());
+    if room < longest.len() {
+        // A string with half a surrogate pair cannot be decoded. Its JSON serves as the text.
+        let text = string(longest).unwrap_or(Cow::Borrowed(longest));
+        let kept = room as u64 * text.len() as u64 / longest.len() as u64;
+        patch.replace(longest, literal(&ends(&text, kept as usize)));
     }
 }
 

@@ -181,6 +181,22 @@ fn many_small_values_become_a_text_in_the_shape_of_the_provider() {
 }
 
 #[test]
+fn a_patch_and_a_command_keep_their_shape() {
+    let long = "line\n".repeat(5_000);
+    let operation = json!({"type": "create_file", "path": "a.txt", "diff": long});
+    for (mut part, at) in [
+        (json!({"type": "apply_patch_call", "operation": operation}), "/operation/diff"),
+        (json!({"type": "shell_call", "action": {"commands": ["ls", long]}}), "/action/commands/1"),
+    ] {
+        let short = shorten(&part, 140, 10_000);
+        let text = short.pointer(at).and_then(Value::as_str).unwrap();
+        assert!(text.len() < 350 && text.contains("characters omitted"), "{short}");
+        *part.pointer_mut(at).unwrap() = text.into();
+        assert_eq!(short, part);
+    }
+}
+
+#[test]
 fn a_result_that_is_large_because_of_images_keeps_its_text() {
     let image = json!({"type": "image", "source": {"type": "url", "url": "https://example.org/a.png"}});
     let text = |text: &str| json!({"type": "text", "text": text});

@@ -91,7 +91,7 @@ impl Reduced {
     ) -> Result<Reduced, ReadError> {
         let mut reduced = Reduced::default();
         for message in &plan.messages {
-            let results = Shortened::of_message(&plan.shortened, message.seq);
+            let results = Shortened::of_message(&plan.shortened, message);
             if results.is_empty() {
                 continue;
             }
@@ -139,7 +139,7 @@ impl Reduced {
                 oldest += 1;
                 let Some((body, files)) = read_without_media(reader, cache, message).await? else { continue };
                 bytes -= self.bytes(message);
-                self.keep(message, body, Shortened::of_message(&plan.shortened, message.seq)).await?;
+                self.keep(message, body, Shortened::of_message(&plan.shortened, message)).await?;
                 bytes += self.bytes(message);
                 self.displaced_by = newest.seq;
                 let what = if files == 1 { "a file is".to_owned() } else { format!("{files} files are") };

@@ -120,7 +120,7 @@ async fn fetch(
     let mut messages = Vec::with_capacity(plan.messages.len());
     for message in plan.messages {
         let Some(body) = reduced.body(&message).cloned().or_else(|| stored.next()) else { break };
-        let body = match Shortened::of_message(&plan.cleared, message.seq) {
+        let body = match Shortened::of_message(&plan.cleared, &message) {
             [] => body,
             cleared => with_shortened(&String::from_utf8_lossy(&body), cleared).into(),
         };

@@ -78,14 +78,14 @@ impl Pair {
         if before.messages.iter().any(|message| self.is_signed(message)) {
             return;
         }
-        let reduced = |plan: &WindowPlan, seq| {
-            [&plan.shortened, &plan.cleared].map(|all| Shortened::of_message(all, seq).to_vec())
+        let reduced = |plan: &WindowPlan, message: &PlannedMessage| {
+            [&plan.shortened, &plan.cleared].map(|all| Shortened::of_message(all, message).to_vec())
         };
         let plans = (before, request);
         let stays = |(before, now): (&PlannedMessage, &PlannedMessage)| {
             // A call that was waiting for its result may be shown as interrupted, which takes more tokens.
             let is_same = before.edit == now.edit && before.token_count <= now.token_count;
-            before.seq == now.seq && is_same && reduced(plans.0, before.seq) == reduced(plans.1, now.seq)
+            before.seq == now.seq && is_same && reduced(plans.0, before) == reduced(plans.1, now)
         };
         let is_longer = before.messages.len() <= request.messages.len();
         let stay = before.messages.iter().zip(&request.messages).all(stays);
