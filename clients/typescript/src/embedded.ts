@@ -90,7 +90,8 @@ class Server {
       rmSync(scratch, { recursive: true, force: true, maxRetries: 3 });
     };
     process.once("exit", cleanUp);
-    this.child.once("error", (error) => this.log.push(`${error}. Put fastpaca on PATH, or pass { binary }.`));
+    const advice = "Put fastpaca on PATH, pass { binary }, or install the @fastpaca/server package for this platform.";
+    this.child.once("error", (error) => this.log.push(`${error}. ${advice}`));
     this.exited = new Promise((exited) => this.child.once("close", () => {
       this.hasExited = true;
       process.off("exit", cleanUp);
