@@ -48,7 +48,7 @@ impl Replier {
 
     /// Works until the run stops. Returns the number of replies, or what is wrong.
     pub(crate) async fn work(mut self) -> Result<usize, String> {
-        self.send(Method::PUT, "", json!({})).await?;
+        self.send(Method::PUT, "", json!({"policy": "auto"})).await?;
         let mut turns = 0;
         while !self.run.stop.load(Ordering::Relaxed) {
             let name = format!("r{turns}");
@@ -67,7 +67,10 @@ impl Replier {
 
     async fn turn(&mut self, name: &str) -> Result<(), String> {
         let path = format!("/replies/{name}");
-        let begin = |take_over| json!({"format": "text", "metadata": {"job": name}, "take_over": take_over});
+        // The replicas must also agree on the hints that are stored for these.
+        let metadata =
+            json!({"job": name, "window": {"billed_tokens": 40 + self.seq, "pinned": name.ends_with('3')}});
+        let begin = |take_over| json!({"format": "text", "metadata": metadata, "take_over": take_over});
         let mut begun = self.send(Method::PUT, &path, begin(false)).await?;
         let (text, total) = watch::channel(None);
         let stream = format!("{}{path}/stream", self.path);

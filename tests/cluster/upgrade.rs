@@ -2,7 +2,7 @@
 
 use crate::ONE_AT_A_TIME;
 use crate::fault::{NEXT_PROTOCOLS, protocol_of, speak};
-use fastpaca::peer::{KNOWS_GENERATIONS, KNOWS_REPORTS, PROTOCOLS};
+use fastpaca::peer::{KNOWS_AUTO, KNOWS_GENERATIONS, KNOWS_REPORTS, PROTOCOLS};
 use reqwest::Method;
 use serde_json::{Value, json};
 use std::fs;
@@ -19,7 +19,7 @@ use tokio::task::block_in_place;
 
 const NODES: usize = 3;
 /// The commit of the last release.
-const LAST_RELEASE: &str = "34919eec";
+const LAST_RELEASE: &str = "ceda333e";
 
 #[tokio::test(flavor = "multi_thread")]
 async fn links_speak_the_newest_version_that_both_ends_know() {
@@ -200,6 +200,39 @@ async fn replies_go_on_without_reports_until_all_nodes_know_them() {
     cluster.wait_ready();
     cluster.wait_view("upgraded", |view| protocol_of(view, "node-3") == Some(PROTOCOLS)).await;
     assert_eq!(fail("upgraded").await, "overloaded");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn usage_is_accepted_while_pins_and_auto_wait_for_all_nodes() {
+    let _alone = ONE_AT_A_TIME.lock().await;
+    let mut cluster = prepared();
+    let older = (PROTOCOLS.0, KNOWS_AUTO - 1);
+    speak(&mut cluster, 2, older);
+    cluster.start_all();
+    cluster.wait_ready();
+    cluster.wait_view("known", |view| protocol_of(view, "node-3") == Some(older)).await;
+    let (client, path) = (cluster.client(0), "/v1/conversations/chat");
+    let reply =
+        |metadata: Value| json!({"event": {"role": "assistant", "content": "Hi.", "metadata": metadata}});
+    client.create("chat").await;
+    client.post(&format!("{path}/events"), &reply(json!({"usage": {"prompt_tokens": 9}}))).await.expect(201);
+    let new_requests = async || {
+        [
+            client.put(path, &json!({"policy": "auto"})).await,
+            client.post(&format!("{path}/events"), &reply(json!({"window": {"pinned": true}}))).await,
+            client.post(&format!("{path}/window"), &json!({"context_tokens": 9_000})).await,
+        ]
+    };
+    for rejected in new_requests().await {
+        assert!(rejected.status == 503 && rejected.json.to_string().contains("node-3"), "{rejected:?}");
+    }
+
+    cluster.terminate(2);
+    speak(&mut cluster, 2, PROTOCOLS);
+    cluster.spawn(2);
+    cluster.wait_ready();
+    cluster.wait_view("upgraded", |view| protocol_of(view, "node-3") == Some(PROTOCOLS)).await;
+    assert_eq!(new_requests().await.map(|response| response.status), [200, 201, 200]);
 }
 
 /// Clients of the other nodes do not notice it. The way back stays open, since they ask for nothing that the
