@@ -6,6 +6,7 @@
 //!
 //! `-- turn` measures what applications do: append, read the window, append. `--help` lists its filters.
 //! `-- replies` measures streaming replies instead; with `--quick` it runs one round in place of three.
+//! `-- capacity` measures only how many replies three nodes carry.
 //! `-- retention` measures what finished replies leave behind.
 
 #![allow(clippy::print_stdout, clippy::print_stderr)] // A bench reports on its standard output.
@@ -38,6 +39,7 @@ enum Scenario {
     Turn,
     Appends,
     Replies,
+    Capacity,
     Retention,
 }
 
@@ -50,6 +52,7 @@ fn main() -> ExitCode {
             Scenario::Turn => turn::run(&common, &filters),
             Scenario::Appends => systems::run(&common),
             Scenario::Replies => replies::run(&common),
+            Scenario::Capacity => replies::capacity(&common),
             Scenario::Retention => replies::retention(&common),
         },
     )

@@ -125,13 +125,13 @@ impl Cpu {
                 / f64::max(nodes - lost, 1.0) * (factors.window_repeat_us + confirm);
             "cpu_peak_one_lost." window_cores = first * first_us / 1e6 + again / 1e6;
         }
-        // At 50 chunks a second, a batch has from 2 to 12 chunks. In between, a leader stretches its interval
-        // so that a node stores 500 batches a second.
+        // At 50 chunks a second, a batch has from 1 to 12 chunks. In between, a leader stretches its interval
+        // so that a node with two cores stores 4,000 batches a second.
         formula! { STREAMS, lost:
             serving = f64::max(nodes - lost, 1.0);
             all_chunks = appends_per_second_peak * workload.chunks_per_message;
-            all_batches = f64::min(all_chunks / 2.0,
-                f64::max(500.0 * serving / f64::min(nodes, 3.0), all_chunks / 12.0));
+            all_batches = f64::min(all_chunks,
+                f64::max(4000.0 * serving / f64::min(nodes, 3.0), all_chunks / 12.0));
             frames = stream_frames_per_second_peak / serving;
             chunks = all_chunks / serving;
             batches = all_batches / serving;

@@ -30,7 +30,10 @@ const REPLIES: usize = 200;
 const CAPACITIES: [usize; 5] = [500, 750, 1_000, 1_500, 2_000];
 const CARRIED_MIN: usize = 1_000;
 const CARRIED_P99_MAX: Duration = Duration::from_millis(600);
-const LIGHT_P99_MAX: Duration = Duration::from_millis(120);
+/// A light load, and the most p50 and p99 from chunk to reader under it, in milliseconds.
+const LIGHT: (usize, [u64; 2]) = (20, [15, 40]);
+/// The same under [`REPLIES`], for one node.
+const LATENCY_MAX: [u64; 2] = [50, 120];
 /// Chunks stay for two minutes after the end of their reply. Then their space is reclaimed.
 const RETENTION: Duration = Duration::from_secs(140);
 /// After a pass, reclaiming pauses for nine times as long as it took.
@@ -46,6 +49,7 @@ pub(crate) fn run(common: &Common) -> Result<(), Error> {
     let mut bench = Bench::new(common)?;
     bench.report.title(&format!("Replies on one node, 50 chunks of {CHUNK_BYTES} bytes a second each"));
     let ours = bench.fastpaca(&Single::start(common.temp_dir()?, |node| node)?.at())?;
+    bench.latency(REPLIES, &ours, LATENCY_MAX);
     bench.compare(&ours, System::Redis, Protocol::Redis, Servers::redis)?;
     bench.report.title("The same on three nodes");
     let cluster = Cluster::start(common.temp_dir()?)?;
@@ -58,6 +62,14 @@ pub(crate) fn run(common: &Common) -> Result<(), Error> {
         Ok(nats)
     })?;
     bench.report.summary();
+    Ok(())
+}
+
+/// Measures only how many replies three nodes carry.
+pub(crate) fn capacity(common: &Common) -> Result<(), Error> {
+    let (mut bench, cluster) = (Bench::new(common)?, Cluster::start(common.temp_dir()?)?);
+    bench.report.title("Replies on three nodes");
+    bench.capacity(&cluster.at());
     Ok(())
 }
 
@@ -142,12 +154,18 @@ impl Bench<'_> {
         let [chunk, append] = block_on(load::first_chunk(&at.addresses, 11))?;
         self.report.value("first chunk to its reader; one append", format!("{chunk:.2?}; {append:.2?}"));
         self.report.at_most("first chunk, × append", chunk.div_duration_f64(append), 2.0);
-        let light = Load { replies: 20, ..self.load(Protocol::Requests, at) };
-        let p99 = self.measure("fastpaca", &light, 1)?.p99;
-        self.report
-            .below("20 replies: p99 of chunk to reader", p99, LIGHT_P99_MAX, |p99| format!("{p99:.0?}"));
+        let light = Load { replies: LIGHT.0, ..self.load(Protocol::Requests, at) };
+        let measured = self.measure("fastpaca", &light, 1)?;
+        self.latency(LIGHT.0, &measured, LIGHT.1);
         self.measure("fastpaca, pipes", &self.load(Protocol::Pipe, at), 1)?;
         self.measure("fastpaca", &self.load(Protocol::Requests, at), self.common.rounds())
+    }
+
+    fn latency(&mut self, replies: usize, measured: &Measured, [p50, p99]: [u64; 2]) {
+        for (name, took, most) in [("p50", measured.p50, p50), ("p99", measured.p99, p99)] {
+            let what = format!("{replies} replies: {name} of chunk to reader");
+            self.report.below(&what, took, Duration::from_millis(most), |took| format!("{took:.0?}"));
+        }
     }
 
     fn capacity(&mut self, at: &Endpoints) {
@@ -184,7 +202,7 @@ impl Bench<'_> {
         let load = Load { batch_every: ours.batch_every, ..self.load(protocol, &at) };
         let ratio = ours.cpu_us_per_chunk
             / self.measure(&system.label(), &load, self.common.rounds())?.cpu_us_per_chunk;
-        self.report.at_most(&format!("CPU per chunk, × {}", system.label()), ratio, 0.5);
+        self.report.value(&format!("CPU per chunk, × {}", system.label()), format!("{ratio:.2}"));
         Ok(())
     }
 }

@@ -47,7 +47,7 @@ impl Attached {
         }
         Self {
             call_limits: CallLimits::new(),
-            reply_lanes: ReplyLanes::new(),
+            reply_lanes: ReplyLanes::new(local.metrics()),
             local,
             indexes: Indexes::new(links.clone()),
             links,

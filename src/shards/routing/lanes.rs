@@ -1,9 +1,12 @@
 //! What the leader of a group does with the writes of replies before it proposes them.
 //!
 //! An entry costs far more than a chunk. So the writers of a group get their responses together, once per
-//! interval, and the interval grows with the load. Each keeps one write in flight, so their next writes
-//! arrive together too, and share an entry. Delaying the responses instead of the entry halves a chunk's time
-//! to its readers. After a pause, and for the first chunk of a reply, nothing waits.
+//! interval. Each keeps one write in flight, so their next writes arrive together too, and share an entry.
+//! Delaying the responses instead of the entry halves a chunk's time to its readers. After a pause, and for
+//! the first chunk of a reply, nothing waits.
+//!
+//! With CPU to spare, the interval is shorter than the time between two chunks of a model, so each is written
+//! immediately. It grows with the writers for each core, and with the time that commits take.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -11,6 +14,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
+use prometheus::IntCounter;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep_until, timeout};
 
@@ -20,24 +24,31 @@ use super::placement::META_GROUP;
 use crate::conversation::{
     Action, CHUNK_PAGE_BYTES, ChunkWrite, Command, FrameLocation, MAX_CHUNK_WRITES, Outcome, Rejection,
 };
+use crate::metrics::Metrics;
 use crate::peer::Beats;
 use crate::raft::WriteFailure;
+use crate::workers::available_cores;
 
 /// Most open replies of one group.
 const OPEN_PER_GROUP_MAX: usize = 256;
 
 /// Bounds of the time between two responses to a writer.
-const INTERVAL_MIN: Duration = Duration::from_millis(40);
+const INTERVAL_MIN: Duration = Duration::from_millis(10);
 const INTERVAL_MAX: Duration = Duration::from_millis(240);
-/// What a write in progress adds to the interval, for each replica of its group. Between the bounds, a node
-/// thus stores about 500 writes a second.
-const INTERVAL_PER_REPLICA: Duration = Duration::from_millis(2);
-/// An entry waits for more writes for up to one of this many parts of the interval.
+/// What a write in progress adds to the interval of a node with one core, for each replica of its group.
+/// Between the bounds, a core thus stores about 2,000 writes a second.
+const INTERVAL_PER_REPLICA: Duration = Duration::from_micros(500);
+/// The interval lasts at least as long as this many commits. They slow down with whatever is short: the CPU,
+/// the disk or another node.
+const INTERVAL_COMMITS: u32 = 3;
+/// About how many commits their usual time is averaged over.
+const AVERAGED_COMMITS: u32 = 64;
+/// An entry waits for the other writers of its group for up to one of this many parts of the interval.
 const GATHER_PARTS: u32 = 4;
 /// A writer that sends this much in one write has more waiting. Pacing would only slow it down.
 const BULK_BYTES: usize = CHUNK_PAGE_BYTES / 2;
 /// Waits end at common times, so that the entries of many groups share a sync and a packet.
-const GRID: Duration = Duration::from_millis(20);
+const GRID: Duration = Duration::from_millis(10);
 /// How long to wait for an entry's outcome before it counts as unknown.
 const COMMIT_MAX: Duration = Duration::from_secs(10);
 
@@ -48,6 +59,15 @@ pub(super) struct ReplyLanes {
     lanes: Vec<Arc<Lane>>,
     /// The writes in progress, each counted once for every replica of its group.
     load: AtomicU32,
+    cores: u32,
+    commits: Arc<Commits>,
+}
+
+/// What the entries of all lanes have in common.
+struct Commits {
+    /// How long they take from proposal to outcome: a moving average.
+    usual: Mutex<Duration>,
+    total: IntCounter,
 }
 
 #[derive(Default)]
@@ -61,8 +81,14 @@ struct Lane {
 struct Gathered {
     /// A task will propose these. Proposals are limited in bytes, which bounds this queue.
     waiting: Vec<Waiting>,
+    /// How often the waiting writes were taken. A task that comes too late leaves the next ones alone.
+    taken: u64,
     /// The end of the newest interval.
     respond_at: Option<Instant>,
+    /// How many writes that interval has.
+    writes: usize,
+    /// How many the one before it had. Once as many have arrived, no more are waited for.
+    expected: usize,
 }
 
 struct Waiting {
@@ -72,8 +98,35 @@ struct Waiting {
 }
 
 impl ReplyLanes {
-    pub(super) fn new() -> Self {
-        Self { lanes: (0..=META_GROUP).map(|_| Arc::default()).collect(), load: AtomicU32::new(0) }
+    pub(super) fn new(metrics: &Metrics) -> Self {
+        Self {
+            lanes: (0..=META_GROUP).map(|_| Arc::default()).collect(),
+            load: AtomicU32::new(0),
+            cores: available_cores() as u32,
+            commits: Arc::new(Commits {
+                usual: Mutex::default(),
+                total: metrics.reply_entries_total.clone(),
+            }),
+        }
+    }
+
+    fn interval(&self) -> Duration {
+        let by_load = INTERVAL_PER_REPLICA * self.load.load(Ordering::Relaxed) / self.cores;
+        let by_commits = *self.commits.usual.lock() * INTERVAL_COMMITS;
+        by_load.max(by_commits).clamp(INTERVAL_MIN, INTERVAL_MAX)
+    }
+}
+
+impl Commits {
+    async fn write(&self, replica: &dyn LocalReplica, entry: Bytes) -> Option<Written> {
+        self.total.inc();
+        let begun = Instant::now();
+        let written = timeout(COMMIT_MAX, replica.write(entry)).await.ok();
+        // Capped, so that one group's election does not slow the writers of all others.
+        let took = begun.elapsed().min(INTERVAL_MAX);
+        let mut usual = self.usual.lock();
+        *usual = (*usual * (AVERAGED_COMMITS - 1) + took) / AVERAGED_COMMITS;
+        written
     }
 }
 
@@ -84,18 +137,16 @@ impl Attached {
             self.metrics().reply_entries_total.inc();
             return replica.write(entry).await;
         }
-        let ReplyLanes { lanes, load } = &self.reply_lanes;
+        let ReplyLanes { lanes, load, commits, .. } = &self.reply_lanes;
         let lane = &lanes[usize::from(replica.group())];
-        let counted = Counted::new(load, self.placement().hosts(replica.group()).len().max(1) as u32);
+        let _counted = Counted::new(load, self.placement().hosts(replica.group()).len().max(1) as u32);
         let ((outcome, written), now) = (oneshot::channel(), Instant::now());
+        let (interval, beats) = (self.reply_lanes.interval(), self.local.beats());
         let respond_at = {
             let mut gathered = lane.gathered.lock();
-            if gathered.waiting.is_empty() {
-                let propose_at = gathered.schedule(now, counted.interval(), self.local.beats());
-                let entries_total = self.metrics().reply_entries_total.clone();
-                tokio::spawn(propose(lane.clone(), replica.clone(), propose_at, move || entries_total.inc()));
+            if let Some(at) = gathered.add(Waiting { entry, outcome }, now, interval, beats) {
+                tokio::spawn(propose(lane.clone(), replica.clone(), gathered.taken, at, commits.clone()));
             }
-            gathered.waiting.push(Waiting { entry, outcome });
             gathered.respond_at.unwrap_or(now)
         };
         let outcome = written
@@ -129,17 +180,35 @@ impl Attached {
 }
 
 impl Gathered {
-    /// Begins an interval, unless one is running. Returns when the next entry is to be proposed.
-    fn schedule(&mut self, now: Instant, interval: Duration, beats: Beats) -> Instant {
+    /// Adds a write, and begins an interval unless one is running. Returns when to propose the waiting
+    /// writes, unless a task will do so in time.
+    fn add(&mut self, write: Waiting, now: Instant, interval: Duration, beats: Beats) -> Option<Instant> {
         let within = |wait: Duration| beats.after(now + wait.saturating_sub(GRID), GRID);
-        let Some(last) = self.respond_at.filter(|last| now < *last + interval) else {
-            self.respond_at = Some(now);
-            return now;
-        };
-        if last <= now {
-            self.respond_at = Some(within(interval));
+        let is_first = self.waiting.is_empty();
+        self.waiting.push(write);
+        if is_first {
+            match self.respond_at.filter(|last| now < *last + interval) {
+                None => (self.respond_at, self.expected, self.writes) = (Some(now), 0, 0),
+                Some(last) if last <= now => {
+                    (self.respond_at, self.expected, self.writes) = (Some(within(interval)), self.writes, 0);
+                }
+                Some(_) => {}
+            }
         }
-        within(interval / GATHER_PARTS)
+        self.writes += 1;
+        if is_first {
+            Some(if self.writes < self.expected { within(interval / GATHER_PARTS) } else { now })
+        } else {
+            (self.writes == self.expected).then_some(now)
+        }
+    }
+
+    fn take(&mut self, taken: u64) -> Vec<Waiting> {
+        if self.taken != taken {
+            return Vec::new();
+        }
+        self.taken += 1;
+        std::mem::take(&mut self.waiting)
     }
 }
 
@@ -154,10 +223,6 @@ impl Counted<'_> {
         load.fetch_add(replicas, Ordering::Relaxed);
         Counted { load, replicas }
     }
-
-    fn interval(&self) -> Duration {
-        (INTERVAL_PER_REPLICA * self.load.load(Ordering::Relaxed)).clamp(INTERVAL_MIN, INTERVAL_MAX)
-    }
 }
 
 impl Drop for Counted<'_> {
@@ -167,9 +232,15 @@ impl Drop for Counted<'_> {
 }
 
 /// Proposes the writes that a lane has gathered by `at`, and gives each its part of the outcome.
-async fn propose(lane: Arc<Lane>, replica: Arc<dyn LocalReplica>, at: Instant, count_entry: impl Fn()) {
+async fn propose(
+    lane: Arc<Lane>,
+    replica: Arc<dyn LocalReplica>,
+    taken: u64,
+    at: Instant,
+    commits: Arc<Commits>,
+) {
     wait_until(at).await;
-    let mut waiting = std::mem::take(&mut lane.gathered.lock().waiting);
+    let mut waiting = lane.gathered.lock().take(taken);
     while !waiting.is_empty() {
         let mut bytes = 0;
         let fitting = waiting.iter().take(MAX_CHUNK_WRITES).take_while(|write| {
@@ -178,16 +249,15 @@ async fn propose(lane: Arc<Lane>, replica: Arc<dyn LocalReplica>, at: Instant, c
         });
         let count = fitting.count();
         let entry = ChunkWrite::join(waiting[..count].iter().map(|write| &write.entry));
-        count_entry();
-        let written = timeout(COMMIT_MAX, replica.write(entry)).await;
+        let written = commits.write(&*replica, entry).await;
         let senders = waiting.drain(..count).map(|write| write.outcome);
         match written {
-            Ok(Ok(Outcome::Chunks(results))) => senders
+            Some(Ok(Outcome::Chunks(results))) => senders
                 .zip(results)
                 .for_each(|(sender, result)| drop(sender.send(Ok(Outcome::Chunks(vec![result]))))),
-            Ok(Err(failure)) => senders.for_each(|sender| drop(sender.send(Err(failure.clone())))),
+            Some(Err(failure)) => senders.for_each(|sender| drop(sender.send(Err(failure.clone())))),
             // Dropping the senders tells that the outcome is unknown.
-            Ok(Ok(_)) | Err(_) => {}
+            Some(Ok(_)) | None => {}
         }
     }
 }
@@ -196,5 +266,22 @@ async fn propose(lane: Arc<Lane>, replica: Arc<dyn LocalReplica>, at: Instant, c
 async fn wait_until(time: Instant) {
     if Instant::now() < time {
         sleep_until(time).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_interval_grows_with_the_writers_of_a_core_and_with_slow_commits() {
+        let interval_ms = |cores, load, commit_ms| {
+            let lanes = ReplyLanes { cores, load: AtomicU32::new(load), ..ReplyLanes::new(&Metrics::new()) };
+            *lanes.commits.usual.lock() = Duration::from_millis(commit_ms);
+            lanes.interval().as_millis()
+        };
+        assert_eq!([20, 200, 2_000].map(|load| interval_ms(2, load, 1)), [10, 50, 240]);
+        assert_eq!(interval_ms(8, 2_000, 1), 125);
+        assert_eq!([20, 200].map(|commit_ms| interval_ms(2, 20, commit_ms)), [60, 240]);
     }
 }

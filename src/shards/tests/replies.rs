@@ -153,7 +153,8 @@ async fn the_chunks_of_a_group_share_one_entry_per_interval() {
     let writing = async {
         join_all((1..).zip(&replies).map(write)).await;
         assert_eq!(cluster.group(&id).commands() - before, 10);
-        assert!((340..=380).contains(&started.elapsed().as_millis()), "{:?}", started.elapsed());
+        // Nine of the shortest intervals, since the node has little to do.
+        assert!((80..=100).contains(&started.elapsed().as_millis()), "{:?}", started.elapsed());
         cluster.node(2).stop_reply(&id, &replies[0].id).await.unwrap();
     };
     let ((chunks, _), ()) = tokio::join!(follow(cluster.node(4), &id, &replies[0]), writing);
