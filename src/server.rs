@@ -325,7 +325,7 @@ async fn start_node(
             index_cache_bytes: config.index_cache_bytes,
             caches: CacheSizes {
                 records: config.record_cache_bytes as usize,
-                messages: config.message_cache_bytes as usize,
+                messages: config.read_caches().message_bytes as usize,
             },
             lists: ListSettings { metadata_keys: config.indexed_metadata.clone(), groups: GROUPS },
             groups: GROUPS + 1,

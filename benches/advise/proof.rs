@@ -96,7 +96,8 @@ async fn prove(
 ) -> Result<Vec<Row>, Error> {
     let load = Load::of(workload);
     let limits = NodeLimits::of(workload, &load, 1);
-    let advised = settings(workload, 1, &limits, &Known::this_build());
+    let advised =
+        settings(workload, 1, &limits, fastpaca::config::ReadCaches::default(), &Known::this_build());
     let advised: Vec<(&str, &str)> =
         advised.iter().filter(|s| s.value != PER_SITE).map(|s| (s.name, s.value.as_str())).collect();
     let mut server = Server::start(dir, &advised)?;

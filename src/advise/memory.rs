@@ -50,7 +50,8 @@ pub const CACHES: Rule = Rule {
     words: None,
     inputs: "settings.*_cache, load.*, disk.index, figures",
     source: "each cache fills up to its setting, or until it has all there is. heap_factor is what the allocator adds: `cargo bench --bench advise -- points`",
-    departs: "while a node removes what was erased from its files it has a second index: up to FASTPACA_INDEX_CACHE_BYTES more for a time, which is not included.",
+    departs: "where the plan leaves them unset, the caches of messages and windows may grow to 3/32 of the node's memory, for which it has room. \
+              While a node removes what was erased from its files it has a second index: up to FASTPACA_INDEX_CACHE_BYTES more for a time, which is not included.",
 };
 
 pub const STREAMS: Rule = Rule {

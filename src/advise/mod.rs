@@ -189,6 +189,8 @@ impl Plan {
         let offers = offers::offers(&workload, &factors, &catalogue, nodes, &tiers[1]);
         let costs = topology::costs(&workload, &catalogue, &tiers[1], (nodes, workload.postgres));
         let bought = bought(&offers, cost::preferred(&costs), &tiers[1]);
+        let container = Container::of(&tiers[1], &node.needs);
+        let unset = settings::unset_caches(&factors, &node.needs, &tiers[1], &container);
         let mut plan = Plan {
             schema_version: SCHEMA_VERSION,
             summary: Summary::default(),
@@ -196,9 +198,9 @@ impl Plan {
             clusters,
             offers,
             topologies: topology::options(&workload, &factors, &catalogue, nodes, &bought),
-            settings: settings::settings(&workload, nodes, &limits, known),
+            settings: settings::settings(&workload, nodes, &limits, unset, known),
             kernel: Kernel::of(&workload, &load, nodes, &limits),
-            container: Container::of(&tiers[1], &node.needs),
+            container,
             growth: timeline::timeline(&workload, &factors, nodes, &bought, &limits),
             checklist: Vec::new(),
             providers: catalogue.providers,

@@ -6,11 +6,15 @@
 use serde::Serialize;
 
 use super::disk::trimmed;
+use super::factors::Factors;
 use super::formula::formula;
+use super::kernel::Container;
 use super::load::Load;
 use super::rule::Rule;
+use super::tiers::{MEMORY_SHARE_MAX, Needs, Tier};
 use super::units::{MIB, doubling, setting_size};
 use super::workload::Workload;
+use crate::config::ReadCaches;
 
 /// The value of what every installation says for itself.
 pub const PER_SITE: &str = "(your own)";
@@ -78,7 +82,7 @@ pub const MESSAGE_CACHE: Rule = Rule {
     words: None,
     inputs: "load.active_users, --window-messages, --messages-per-conversation, --message-bytes",
     source: "a window whose messages are cached is served without reading the disk, for a fraction of the CPU (docs/benchmarks.md). 160 bytes are what the cache keeps in addition to a body",
-    departs: "beyond 4 GiB the page cache serves as well.",
+    departs: "beyond 4 GiB the page cache serves as well. The plan leaves it unset if the default for the node's memory is as large, and fits.",
 };
 
 pub const WINDOW_CACHE: Rule = Rule {
@@ -87,7 +91,7 @@ pub const WINDOW_CACHE: Rule = Rule {
     words: None,
     inputs: "load.active_users, --windows-per-message, --window-messages, --message-bytes",
     source: "a turn reuses most of the last response of its conversation, if that is still cached (docs/decisions/022)",
-    departs: "",
+    departs: "the plan leaves it unset if the default for the node's memory is as large, and fits.",
 };
 
 pub const RECORD_CACHE: Rule = Rule {
@@ -149,8 +153,27 @@ pub(super) fn window_bytes(rule: &Rule, workload: &Workload) -> f64 {
     window
 }
 
-/// All that differ from their defaults.
-pub fn settings(workload: &Workload, nodes: u64, limits: &NodeLimits, known: &Known) -> Vec<Setting> {
+/// The caches that a node of this size has without settings. Zero if they would leave too little memory once
+/// they are full, so that the plan sets them.
+pub(super) fn unset_caches(
+    factors: &Factors,
+    needs: &Needs,
+    size: &Tier,
+    container: &Container,
+) -> ReadCaches {
+    let unset = ReadCaches::for_memory(container.memory_limit_bytes);
+    let full = needs.memory_bytes + factors.heap_factor * (unset.message_bytes + unset.window_bytes) as f64;
+    if full <= MEMORY_SHARE_MAX * size.memory_bytes() { unset } else { ReadCaches::default() }
+}
+
+/// All that differ from their defaults. A cache is set only if it must be larger than `unset`.
+pub fn settings(
+    workload: &Workload,
+    nodes: u64,
+    limits: &NodeLimits,
+    unset: ReadCaches,
+    known: &Known,
+) -> Vec<Setting> {
     let mut all = Advised { known, settings: Vec::new() };
     all.own("FASTPACA_API_KEY", "without it everybody who reaches the port can read and write everything");
     all.own(
@@ -170,7 +193,7 @@ pub fn settings(workload: &Workload, nodes: u64, limits: &NodeLimits, known: &Kn
             format!("more than half of {nodes} nodes must meet to bootstrap the cluster"),
         );
     }
-    limit_settings(&mut all, workload, nodes, limits);
+    limit_settings(&mut all, workload, nodes, limits, unset);
     if workload.postgres {
         all.own("FASTPACA_POSTGRES_URL", "the archive's database, or PgBouncer in front of it");
     }
@@ -185,7 +208,13 @@ pub fn settings(workload: &Workload, nodes: u64, limits: &NodeLimits, known: &Kn
     all.settings
 }
 
-fn limit_settings(all: &mut Advised<'_>, workload: &Workload, nodes: u64, limits: &NodeLimits) {
+fn limit_settings(
+    all: &mut Advised<'_>,
+    workload: &Workload,
+    nodes: u64,
+    limits: &NodeLimits,
+    unset: ReadCaches,
+) {
     let lost = if nodes > 1 { ", one of the nodes being lost" } else { "" };
     all.add(
         "FASTPACA_STREAM_MAX_CONNECTIONS",
@@ -205,10 +234,14 @@ fn limit_settings(all: &mut Advised<'_>, workload: &Workload, nodes: u64, limits
     all.add("FASTPACA_MAX_CONNECTIONS_PER_ADDRESS", from_one_address, why);
     let why = "records of all active conversations stay in memory";
     all.add("FASTPACA_RECORD_CACHE_BYTES", setting_size(limits.record_cache_bytes), why);
-    let why = "messages of all active windows stay in memory";
-    all.add("FASTPACA_MESSAGE_CACHE_BYTES", setting_size(limits.message_cache_bytes), why);
-    let why = "the last response of each active conversation stays in memory, for its next turn to reuse";
-    all.add("FASTPACA_WINDOW_CACHE_BYTES", setting_size(limits.window_cache_bytes), why);
+    if limits.message_cache_bytes > unset.message_bytes {
+        let why = "messages of all active windows stay in memory";
+        all.add("FASTPACA_MESSAGE_CACHE_BYTES", setting_size(limits.message_cache_bytes), why);
+    }
+    if limits.window_cache_bytes > unset.window_bytes {
+        let why = "the last response of each active conversation stays in memory, for its next turn to reuse";
+        all.add("FASTPACA_WINDOW_CACHE_BYTES", setting_size(limits.window_cache_bytes), why);
+    }
     // A request is a little more than its message.
     let body = doubling(1.25 * workload.message_bytes as f64 + 1_024.0, (8u64 << 20) as f64) as u64;
     let body = body.min(64 << 20);

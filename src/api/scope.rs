@@ -123,7 +123,7 @@ impl AppState {
             shards,
             access: Access::new(&config),
             control: OnceLock::new(),
-            windows: WindowCache::new(config.window_cache_bytes, &metrics),
+            windows: WindowCache::new(config.read_caches().window_bytes, &metrics),
             followed: Followed::default(),
             body_parser: BodyParser::new(estimator, metrics.clone()),
             uploads: Uploads::new(config.upload_bytes_per_second, config.request_timeout, &metrics),

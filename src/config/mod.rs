@@ -7,6 +7,7 @@
 //!
 //! Settings cannot be reloaded: a node reads them when it starts. Only the file of named keys is read again.
 
+mod caches;
 mod field;
 mod keys;
 mod render;
@@ -24,6 +25,7 @@ use std::time::Duration;
 use tokio_rustls::TlsAcceptor;
 
 use crate::tokens::EstimatorSpec;
+pub use caches::ReadCaches;
 pub use field::{GIB, KIB, MIB};
 pub use keys::{KeysFile, NamedKey, Rights, read_keys};
 pub use render::{markdown_tables, sample};
@@ -178,8 +180,9 @@ pub struct Config {
     pub reclaim_bytes_per_second: u64,
     pub erase_within: Duration,
     pub record_cache_bytes: u64,
-    pub message_cache_bytes: u64,
-    pub window_cache_bytes: u64,
+    /// `None` for these two: see [`Config::read_caches`].
+    pub message_cache_bytes: Option<u64>,
+    pub window_cache_bytes: Option<u64>,
     pub index_cache_bytes: u64,
     /// Metadata keys whose values are indexed for listings.
     pub indexed_metadata: Vec<String>,
@@ -254,8 +257,8 @@ impl Config {
             reclaim_bytes_per_second: 0,
             erase_within: Duration::ZERO,
             record_cache_bytes: 0,
-            message_cache_bytes: 0,
-            window_cache_bytes: 0,
+            message_cache_bytes: None,
+            window_cache_bytes: None,
             index_cache_bytes: 0,
             indexed_metadata: Vec::new(),
             postgres_url: None,
@@ -280,8 +283,8 @@ impl Config {
         config.segment_bytes = 16 << 20;
         config.disk_reserve_bytes = 1 << 20;
         config.record_cache_bytes = 8 << 20;
-        config.message_cache_bytes = 8 << 20;
-        config.window_cache_bytes = 8 << 20;
+        config.message_cache_bytes = Some(8 << 20);
+        config.window_cache_bytes = Some(8 << 20);
         config.index_cache_bytes = 8 << 20;
         config
     }

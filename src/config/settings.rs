@@ -517,18 +517,19 @@ pub(super) static SETTINGS: &[Setting] = &[
     Setting {
         section: STORAGE,
         key: "message_cache_bytes",
-        default: Some("48MiB"),
-        example: "",
-        doc: "Memory for message bodies.",
-        field: |c| Field::Size(&mut c.message_cache_bytes, CACHE),
+        default: None,
+        example: "256MiB",
+        doc: "Memory for message bodies. Unset: 1/32 of the memory that the node may use, from 48 MiB to 1 GiB.",
+        field: |c| Field::SizeBound(&mut c.message_cache_bytes, CACHE),
     },
     Setting {
         section: STORAGE,
         key: "window_cache_bytes",
-        default: Some("48MiB"),
-        example: "",
-        doc: "Memory for windows as they were last sent. The next turn reuses most of such a window.",
-        field: |c| Field::Size(&mut c.window_cache_bytes, CACHE),
+        default: None,
+        example: "512MiB",
+        doc: "Memory for windows as they were last sent. The next turn reuses most of such a window. Unset: \
+              1/16 of the memory that the node may use, from 48 MiB to 4 GiB.",
+        field: |c| Field::SizeBound(&mut c.window_cache_bytes, CACHE),
     },
     Setting {
         section: STORAGE,

@@ -36,7 +36,7 @@ pub(super) fn register(registry: &Registry, data_dir: &Path) {
         data_dir: data_dir.to_owned(),
     };
     room.cores.set(available_cores() as f64);
-    room.memory_bytes.set(available_memory_bytes());
+    room.memory_bytes.set(platform::usable_memory_bytes().unwrap_or(0.0));
     super::register(registry, room);
 }
 
@@ -59,12 +59,6 @@ impl Collector for Capacity {
         }
         self.gauges().into_iter().flat_map(|gauge| gauge.collect()).collect()
     }
-}
-
-/// The smallest of the machine's memory and the limits of the control groups; 0 if none can be read.
-fn available_memory_bytes() -> f64 {
-    let machine = platform::memory().map(|memory| memory.total_bytes);
-    machine.into_iter().chain(platform::memory_limit()).reduce(f64::min).unwrap_or(0.0)
 }
 
 #[cfg(test)]

@@ -58,6 +58,11 @@ pub(crate) fn thread_cpu_time() -> Duration {
     clock_gettime(ClockId::ThreadCPUTime).try_into().unwrap_or_default()
 }
 
+/// The smallest of the machine's memory and the limits of the control groups.
+pub(crate) fn usable_memory_bytes() -> Option<f64> {
+    memory().map(|memory| memory.total_bytes).into_iter().chain(memory_limit()).reduce(f64::min)
+}
+
 pub(crate) fn open_files() -> Option<usize> {
     Some(fs::read_dir("/dev/fd").ok()?.count())
 }

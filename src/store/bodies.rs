@@ -38,35 +38,57 @@ impl Bodies {
         self.journal.get()
     }
 
-    /// Returns the body of one message, verified against the checksum in its location.
-    pub(super) fn read(&self, at: Location) -> Result<Bytes, StoreError> {
-        if let Some(body) = self.cache.get(&(at.segment, at.offset)) {
-            self.metrics.body_cache_hits.inc();
-            return Ok(body);
-        }
-        self.metrics.body_cache_misses.inc();
-        let body = verified(self.open_journal()?.read(at.segment, at.offset, at.len)?, at)?;
-        self.cache.insert((at.segment, at.offset), body.clone());
-        Ok(body)
+    /// Returns the bodies of messages in the given order, from the cache or else from the journal.
+    pub(super) fn read(&self, locations: &[Location]) -> Result<Vec<Bytes>, StoreError> {
+        let cached: Vec<_> = locations.iter().map(|at| self.cache.get(&(at.segment, at.offset))).collect();
+        let missing: Vec<_> =
+            locations.iter().zip(&cached).filter_map(|(at, body)| body.is_none().then_some(*at)).collect();
+        self.metrics.body_cache_hits.inc_by((locations.len() - missing.len()) as u64);
+        self.metrics.body_cache_misses.inc_by(missing.len() as u64);
+        // In a full cache, the bodies of large windows would evict each other before they are read again.
+        let is_kept = missing.len() <= DISPLACING_MAX || self.cache.weight() < self.cache.capacity() / 8 * 7;
+        let mut read = Vec::with_capacity(missing.len());
+        self.read_each(&missing, |at, body, is_alone| {
+            // A slice would keep the bytes between the bodies in memory, which no limit counts.
+            let body = if is_alone { body } else { Bytes::copy_from_slice(&body) };
+            if is_kept {
+                self.cache.insert((at.segment, at.offset), body.clone());
+            }
+            read.push(body);
+        })?;
+        let mut read = read.into_iter();
+        Ok(cached.into_iter().map_while(|body| body.or_else(|| read.next())).collect())
     }
 
-    /// Returns the bodies of messages in the given order, each verified. Does not use the cache. Bodies that
-    /// lie close together in the journal are read in one call.
+    /// Returns the bodies of messages in the given order. Does not use the cache.
     pub(super) fn read_uncached(&self, locations: &[Location]) -> Result<Vec<Bytes>, StoreError> {
-        let journal = self.open_journal()?;
-        let synced = journal.synced();
         let mut bodies = Vec::with_capacity(locations.len());
-        let mut rest = locations;
+        self.read_each(locations, |_, body, _| bodies.push(body))?;
+        Ok(bodies)
+    }
+
+    /// Reads bodies from the journal, those that lie close together in one call, and verifies each against
+    /// its location. `take` also learns whether the body has its buffer to itself.
+    fn read_each(
+        &self,
+        mut rest: &[Location],
+        mut take: impl FnMut(Location, Bytes, bool),
+    ) -> Result<(), StoreError> {
         while let Some(Location { segment, offset, .. }) = rest.first().copied() {
-            let (near, len) = neighbours(rest, synced);
+            let journal = self.open_journal()?;
+            let (near, len) = neighbours(rest, journal.synced());
             let bytes = journal.read(segment, offset, len)?;
-            for at in &rest[..near] {
-                let begin = (at.offset - offset) as usize;
-                bodies.push(verified(bytes.slice(begin..begin + at.len as usize), *at)?);
+            if near == 1 {
+                take(rest[0], verified(bytes, rest[0])?, true);
+            } else {
+                for at in &rest[..near] {
+                    let begin = (at.offset - offset) as usize;
+                    take(*at, verified(bytes.slice(begin..begin + at.len as usize), *at)?, false);
+                }
             }
             rest = &rest[near..];
         }
-        Ok(bodies)
+        Ok(())
     }
 
     /// Returns bodies from the cache only, or `None` if one is not cached.
@@ -127,6 +149,8 @@ fn neighbours(locations: &[Location], synced: Position) -> (usize, u32) {
     (near, end - first.offset)
 }
 
+/// A read of more bodies than this from the journal does not evict others from the cache.
+const DISPLACING_MAX: usize = 256;
 /// Largest gap between two messages that are read in one call. Reading the gap costs less than another call.
 const GAP_BYTES_MAX: u32 = 1 << 10;
 /// Most bytes to read in one call, unless a single message has more.

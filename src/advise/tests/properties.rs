@@ -155,6 +155,19 @@ fn every_rule_of_a_report_can_be_explained_and_every_setting_exists() {
     assert!(rule::explain(RULES, Some("nothing"), &any).is_none());
 }
 
+#[test]
+fn a_cache_is_set_only_where_the_default_for_the_memory_will_not_do() {
+    let is_set = |preset| {
+        let plan = plan(Workload::preset(preset).unwrap()).unwrap();
+        let unset = crate::config::ReadCaches::for_memory(plan.container.memory_limit_bytes);
+        let is_set = plan.settings.iter().any(|setting| setting.name == "FASTPACA_WINDOW_CACHE_BYTES");
+        assert!(is_set || unset.window_bytes >= plan.limits.window_cache_bytes, "{preset}");
+        is_set
+    };
+    let all = PRESETS.map(is_set);
+    assert!(all.contains(&true) && all.contains(&false), "{all:?}");
+}
+
 /// Every `FASTPACA_*` that any text of this module names is a setting of this build.
 #[test]
 fn every_variable_that_is_named_exists() {

@@ -14,7 +14,7 @@ use crate::formats::request::{Boundary, Gap, Request, Section};
 use crate::shards::Window;
 
 /// A response with a window, as it is sent and cached.
-#[derive(Clone)]
+#[derive(Clone, Default)]
 pub(crate) struct WindowResponse {
     pub version: u64,
     pub used_tokens: u64,
@@ -159,15 +159,10 @@ mod tests {
 
     #[test]
     fn one_window_may_take_most_of_the_cache() {
-        let (cache, key) = (
-            WindowCache::new(16 << 20, &Metrics::new()),
-            (ConversationId::parse("a").unwrap(), Budget::OfWindow(None), None),
-        );
+        let cache = WindowCache::new(16 << 20, &Metrics::new());
+        let key = (ConversationId::parse("a").unwrap(), Budget::OfWindow(None), None);
         let buffers = [Bytes::from(vec![b' '; 12 << 20])].into();
-        cache.put(
-            key.clone(),
-            WindowResponse { version: 1, used_tokens: 0, whole: None, buffers, sections: Arc::default() },
-        );
+        cache.put(key.clone(), WindowResponse { buffers, ..WindowResponse::default() });
         assert!(cache.get(&key).is_some());
     }
 }

@@ -40,7 +40,7 @@ impl GroupStore {
         _reading: &Reading,
         locations: &[Location],
     ) -> Result<Vec<Bytes>, StoreError> {
-        locations.iter().map(|at| self.shared.bodies.read(*at)).collect()
+        self.shared.bodies.read(locations)
     }
 
     /// Returns message bodies from the journal, verified, for callers that read everything once. Does IO.

@@ -105,7 +105,7 @@ async fn unread_responses_share_a_limit_in_bytes() {
     let server = TestServer::start(|config| {
         config.segment_bytes = 64 << 20;
         // The cache holds the window once for all requests.
-        config.window_cache_bytes = 1 << 30;
+        config.window_cache_bytes = Some(1 << 30);
     });
     let client = Client::new(CONVERSATIONS, server.address);
     client.create("a").await;
