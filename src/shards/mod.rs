@@ -67,7 +67,7 @@ pub use self::types::errors::{ReadError, Unavailable, UnknownOutcome, WriteError
 pub use self::types::lists::{ListOrder, ListPage, ListQuery};
 pub use self::types::reads::{
     ChangePage, CompactionRead, CompactionStep, Consistency, EventPage, EventsQuery, Forecast, FoundEvent,
-    ReadOptions, Scan, Search, Selection, StoredEvent, StreamedVersion, Usage, Window, WindowMessage,
-    WindowNote, WindowRead,
+    ReadOptions, Reused, Scan, Search, SectionKey, Selection, StoredEvent, StreamedVersion, Usage, Window,
+    WindowMessage, WindowNote, WindowRead,
 };
 pub use crate::store::{ListPosition, Trimmable};

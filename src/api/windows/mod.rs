@@ -38,7 +38,7 @@
 //!
 //! 1. [`render`] passes the sections of the cached response to the read.
 //! 2. `shards/reads/sections.rs` finds them among the messages that the new window selects, and leaves gaps
-//!    for them.
+//!    for them. That may happen on another node, which gets only what the sections are recognised by.
 //! 3. [`write()`] writes the JSON of the other messages.
 //! 4. [`WindowResponse::assemble`] fills the gaps, and cuts new sections.
 //!
@@ -59,7 +59,7 @@ use super::error::ApiError;
 use super::wire::{self, response::RequestSizes};
 use crate::conversation::{ConversationId, OverBudget, WindowQuery};
 use crate::formats::Format;
-use crate::formats::request::{self, Boundary, Request, RequestInput, Shown, Target};
+use crate::formats::request::{self, Boundary, Gap, Request, RequestInput, Shown, Target};
 use crate::shards::{Consistency, ReadOptions, Shards, Window, WindowRead};
 
 /// Which window is asked for, and in which form.
@@ -93,7 +93,9 @@ pub(crate) async fn render(
     };
     // At most two attempts: the second has no sections to reuse, so it leaves no gaps.
     let response = loop {
-        let read = WindowRead { query, sections: mem::take(&mut sections) };
+        let sections = mem::take(&mut sections);
+        let read =
+            WindowRead { query, sections: sections.iter().map(|section| (&**section).into()).collect() };
         let window = match options.consistency {
             // The leader has just confirmed `version`. A state with that version has every write that was
             // acknowledged before this request, whichever replica it is on, so one confirmation is enough.
@@ -101,7 +103,9 @@ pub(crate) async fn render(
             Consistency::Local => shards.window(id, read, options).await?,
         };
         let window = window.ok_or(ApiError::NotFound)?;
-        if let Some(response) = write(window, params, is_cached)? {
+        let unknown = || ApiError::Internal("the window reuses an unknown section".into());
+        let gaps = window.gaps(&sections).ok_or_else(unknown)?;
+        if let Some(response) = write(window, gaps, params, is_cached)? {
             break response;
         }
     };
@@ -113,11 +117,12 @@ pub(crate) async fn render(
 
 /// Writes the response. Returns `None` if one of the window's gaps cannot be filled with its section.
 fn write(
-    mut window: Window,
+    window: Window,
+    gaps: Vec<Gap>,
     params: WindowParams,
     is_cached: bool,
 ) -> Result<Option<WindowResponse>, ApiError> {
-    let (explain, gaps) = (params.query.explain, mem::take(&mut window.gaps));
+    let explain = params.query.explain;
     let assemble = |request: Option<&Request<'_>>, (json, boundaries): (Vec<u8>, Vec<Boundary>), gaps| {
         // Only a cached response needs sections.
         let boundaries = if is_cached { &boundaries[..] } else { &[] };

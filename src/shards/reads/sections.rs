@@ -2,7 +2,8 @@
 //! not read again. `api/windows/mod.rs` has a worked example.
 //!
 //! A section is recognised by a fingerprint of what the plan says about its messages, not by a version. So
-//! redactions, rewinds and edits by the policy need no code to invalidate it.
+//! redactions, rewinds and edits by the policy need no code to invalidate it. It includes where the bodies
+//! are in the journal, so a section is only reused while the same replica serves the reads.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -11,7 +12,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::conversation::{Edit, Location, PlannedMessage};
 use crate::formats::request::{Gap, Section};
-use crate::shards::Window;
+use crate::shards::{Reused, SectionKey, Window};
 
 /// A digest of everything that a message of a window is made from. `None` for the messages of a summary,
 /// which share one seq.
@@ -44,9 +45,9 @@ fn sum(mut fingerprints: impl Iterator<Item = Option<u64>>) -> Option<u64> {
 /// leaves. The first and the last message always stay, because a gap must lie between two messages.
 pub(super) fn leave_gaps(
     messages: &mut Vec<PlannedMessage>,
-    sections: &[Arc<Section>],
+    sections: &[SectionKey],
     fingerprint: impl Fn(&PlannedMessage) -> Option<u64>,
-) -> Vec<Gap> {
+) -> Vec<Reused> {
     let mut gaps = Vec::with_capacity(sections.len());
     // Compacts the list in place: `..kept` holds the messages that stay, and `next..` is not yet visited.
     let (mut kept, mut next) = (0, 0);
@@ -57,13 +58,13 @@ pub(super) fn leave_gaps(
         }
         kept
     };
-    for section in sections {
+    for (position, section) in sections.iter().enumerate() {
         let start = next + messages[next..].partition_point(|message| message.seq < section.first_seq);
-        let end = start + section.message_count;
+        let end = start.saturating_add(section.message_count);
         let is_inside = 0 < start && end < messages.len();
         if is_inside && sum(messages[start..end].iter().map(&fingerprint)) == Some(section.fingerprint) {
             let before = keep(messages, next..start);
-            gaps.push(Gap { before, section: section.clone() });
+            gaps.push(Reused { before, section: position });
             next = end;
         }
     }
@@ -76,6 +77,14 @@ pub(super) fn leave_gaps(
 }
 
 impl Window {
+    /// The gaps for those of the caller's `sections` that the window reuses. `None` if it names another one.
+    pub fn gaps(&self, sections: &[Arc<Section>]) -> Option<Vec<Gap>> {
+        let gap = |reused: &Reused| {
+            Some(Gap { before: reused.before, section: sections.get(reused.section)?.clone() })
+        };
+        self.reused.iter().map(gap).collect()
+    }
+
     /// The section of the messages at these positions, still without its JSON. `None` if there are no such
     /// messages, or a later read could not recognise them.
     pub fn section(&self, positions: Range<usize>) -> Option<Section> {

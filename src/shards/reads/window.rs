@@ -10,10 +10,9 @@ use crate::conversation::{
     WindowPlan, WindowQuery, plan_served_window, plan_usage,
 };
 use crate::formats::reduce::with_shortened;
-use crate::formats::request::Section;
 use crate::shards::blocking::run_blocking;
 use crate::shards::bodies::BodyReader;
-use crate::shards::{Forecast, ReadError, Usage, Window, WindowMessage, WindowRead};
+use crate::shards::{Forecast, ReadError, SectionKey, Usage, Window, WindowMessage, WindowRead};
 use crate::store::{GroupStore, UnlockedRead};
 
 /// Upper bound of what one entry of a window takes besides its body, both between nodes and in JSON. An entry
@@ -56,8 +55,7 @@ pub(super) async fn window(
         plan = again.0;
     }
     let forecast = query.reserved_tokens.map(|_| forecast(&plan));
-    let is_recounted =
-        |section: &Arc<Section>| forecast.is_some_and(|of| section.last_seq >= of.recount_from);
+    let is_recounted = |section: &SectionKey| forecast.is_some_and(|of| section.last_seq >= of.recount_from);
     let sections = &sections[..sections.partition_point(|section| !is_recounted(section))];
     Ok(Some(Window { forecast, ..fetch(bodies, plan, summaries, reduced, sections, bytes_max).await? }))
 }
@@ -95,7 +93,7 @@ async fn fetch(
     mut plan: WindowPlan,
     summaries: SummaryStatus,
     reduced: Reduced,
-    sections: &[Arc<Section>],
+    sections: &[SectionKey],
     bytes_max: u64,
 ) -> Result<Window, ReadError> {
     let entries = (plan.messages.len()
@@ -109,7 +107,7 @@ async fn fetch(
     };
     check(plan.messages.iter().map(|message| reduced.bytes(message)).sum())?;
     let fingerprint = |message: &_| fingerprint(message).filter(|_| reduced.body(message).is_none());
-    let gaps = leave_gaps(&mut plan.messages, sections, fingerprint);
+    let reused = leave_gaps(&mut plan.messages, sections, fingerprint);
     let fingerprints = plan.messages.iter().map(fingerprint).collect();
     let stored = plan.messages.iter().filter(|m| reduced.body(m).is_none()).map(|m| (m.seq, m.location));
     let calls = plan.messages.iter().flat_map(|m| m.edit.calls()).map(|call| (call.seq, call.location));
@@ -141,7 +139,7 @@ async fn fetch(
         });
     }
     // A marker may be longer than the call that it replaces, so check again.
-    let reused_bytes: u64 = gaps.iter().map(|gap| gap.section.body_bytes).sum();
+    let reused_bytes: u64 = reused.iter().map(|reused| sections[reused.section].body_bytes).sum();
     check(reused_bytes + messages.iter().map(|message| message.body.len() as u64).sum::<u64>())?;
     Ok(Window {
         version: plan.version,
@@ -158,7 +156,7 @@ async fn fetch(
         left_out: plan.left_out,
         summaries_left_out: summaries.left_out,
         notes: reduced.notes,
-        gaps,
+        reused,
         fingerprints,
     })
 }

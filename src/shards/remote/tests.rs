@@ -14,13 +14,14 @@ use super::codec;
 use super::transport::Method;
 use super::wire::*;
 use crate::conversation::{
-    ConversationId, Description, Outcome, Reason, Rejection, Status, Uncopied, Written,
+    ConversationId, Description, Outcome, Reason, Rejection, Status, Uncopied, WindowQuery, Written,
 };
 use crate::shards::message_pack::{Wide, decode, encode};
 use crate::shards::routing::links::{ErasureOutcome, ReadIndex, WriteOutcome};
 use crate::shards::types::request::{ReadRequest, ReadResponse};
 use crate::shards::{
-    Erased, ErasurePage, ErasureStatus, ErasuresQuery, Obstacle, StoredEvent, Unavailable, UnknownOutcome,
+    Erased, ErasurePage, ErasureStatus, ErasuresQuery, Obstacle, SectionKey, StoredEvent, Unavailable,
+    UnknownOutcome, WindowRead,
 };
 use crate::testing::hex;
 use crate::trace::Context;
@@ -189,6 +190,15 @@ fn unknown_fields_are_ignored_and_unknown_requests_rejected() {
     assert!(matches!(known.request, ReadRequest::Usage { at_version: 3 }));
     assert_eq!((known.id.as_str(), known.min_version), ("chat", Some(3)));
     assert!(decode::<ReadCall>(&encode(&newer(NewerRequest::Summary))).is_err());
+}
+
+#[test]
+fn an_older_host_reads_a_window_without_its_sections() {
+    let query = WindowQuery { budget_tokens: Some(7), for_request: true, ..WindowQuery::default() };
+    let key =
+        SectionKey { first_seq: 1, last_seq: 2, message_count: 2, body_bytes: 9, fingerprint: u64::MAX };
+    assert_eq!(decode::<WindowQuery>(&encode(&WindowRead { query, sections: vec![key] })).unwrap(), query);
+    assert_eq!(encode(&WindowRead::from(query)), encode(&query));
 }
 
 #[test]

@@ -10,13 +10,12 @@ use tokio::time::{Instant, sleep, timeout};
 use super::fake::{CallFault, Cluster, FRESH, LOCAL, id, say};
 use crate::conversation::{Action, EventId, MAX_METADATA_BYTES, Put, Status, WindowQuery, Write};
 use crate::peer::KNOWS_REPORTS;
-use crate::shards::Window;
 use crate::shards::remote::transport::Method;
 use crate::shards::remote::wire::ReadCall;
 use crate::shards::routing::placement::{Placement, group_of};
 use crate::shards::types::reads::MIN_VERSION_WAIT;
 use crate::shards::types::request::ReadRequest;
-use crate::shards::{EventsQuery, FoundEvent, ReadError, ReadOptions, Readiness, message_pack};
+use crate::shards::{EventsQuery, FoundEvent, ReadError, ReadOptions, Readiness, WindowRead, message_pack};
 
 fn page() -> EventsQuery {
     EventsQuery { limit: 100, limit_bytes: 1 << 20, ..EventsQuery::default() }
@@ -151,14 +150,33 @@ async fn a_node_that_hosts_nothing_returns_the_same_results() {
     let text = |value: &dyn std::fmt::Debug| format!("{value:?}");
     let query = WindowQuery { explain: true, budget_tokens: Some(15), ..WindowQuery::default() };
     let windows = (far.window(&id, query, FRESH).await, near.window(&id, query, FRESH).await);
-    // Fingerprints stay on the node that has planned the window.
-    let planned_here = Window { fingerprints: Vec::new(), ..windows.1.unwrap().unwrap() };
-    assert_eq!(text(&windows.0.unwrap().unwrap()), text(&planned_here));
+    assert_eq!(text(&windows.0.unwrap().unwrap()), text(&windows.1.unwrap().unwrap()));
     let pages = (far.events(&id, page(), FRESH).await, near.events(&id, page(), FRESH).await);
     assert_eq!(text(&pages.0.unwrap().unwrap()), text(&pages.1.unwrap().unwrap()));
     let changes = (far.changes(&id, 1, 1 << 20).await, near.changes(&id, 1, 1 << 20).await);
     assert_eq!(text(&changes.0.unwrap().unwrap()), text(&changes.1.unwrap().unwrap()));
     assert_eq!(far.usage(&id, 2).await.unwrap(), near.usage(&id, 2).await.unwrap());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_host_does_not_send_the_sections_that_the_caller_has() {
+    let (cluster, id) = (Cluster::new(4, |_| vec![1, 2, 3]), id("chat"));
+    cluster.create(&id).await;
+    for text in ["one", "two", "three", "four"] {
+        cluster.say(4, &id, text).await.unwrap();
+    }
+    let (far, query) = (cluster.node(4), WindowQuery::default());
+    let first = far.window(&id, query, FRESH).await.unwrap().unwrap();
+    let sections = [1..2, 2..3].map(|positions| Arc::new(first.section(positions).unwrap()));
+    let mut read =
+        WindowRead { query, sections: sections.iter().map(|section| (&**section).into()).collect() };
+    // As after a redaction of its message.
+    read.sections[0].fingerprint ^= 1;
+    cluster.say(4, &id, "five").await.unwrap();
+    let next = far.window(&id, read, FRESH).await.unwrap().unwrap();
+    assert_eq!(next.messages.iter().map(|message| message.seq).collect::<Vec<_>>(), [1, 2, 4, 5]);
+    let gaps = next.gaps(&sections).unwrap();
+    assert!(matches!(&gaps[..], [gap] if gap.before == 2 && Arc::ptr_eq(&gap.section, &sections[1])));
 }
 
 #[tokio::test(start_paused = true)]

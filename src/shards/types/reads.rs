@@ -2,14 +2,13 @@
 //!
 //! Nodes exchange the types that derive `Serialize`. [`super::request`] says how they may change.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::conversation::{CompactionQuery, Cut, Learned, LeftOut, OverBudget, Segment, Status, WindowQuery};
-use crate::formats::request::{Gap, Section};
+use crate::formats::request::Section;
 use crate::formats::search::{Snippet, TermSet};
 use crate::formats::view::View;
 
@@ -36,18 +35,43 @@ pub struct ReadOptions {
 
 /// Asks for a window.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
-#[serde(transparent)]
 pub struct WindowRead {
+    #[serde(flatten)]
     pub query: WindowQuery,
-    /// The sections of the caller's last response, in order. If this node serves the read, it leaves
-    /// [gaps](Window::gaps) for those that are still in the window.
-    #[serde(skip)]
-    pub sections: Arc<[Arc<Section>]>,
+    /// The sections of the caller's last response, in order. Those that are still in the window are
+    /// [reused](Window::reused), unless an older node serves the read.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub sections: Vec<SectionKey>,
+}
+
+/// What a [`Section`] is recognised by.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub struct SectionKey {
+    pub first_seq: u64,
+    pub last_seq: u64,
+    pub message_count: usize,
+    pub body_bytes: u64,
+    pub fingerprint: u64,
+}
+
+impl From<&Section> for SectionKey {
+    fn from(&Section { first_seq, last_seq, message_count, body_bytes, fingerprint, .. }: &Section) -> Self {
+        SectionKey { first_seq, last_seq, message_count, body_bytes, fingerprint }
+    }
+}
+
+/// A section that a window contains, and whose messages were not read.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub struct Reused {
+    /// The position of the message after it, among the messages that were read.
+    pub before: usize,
+    /// Its position in [`WindowRead::sections`].
+    pub section: usize,
 }
 
 impl From<WindowQuery> for WindowRead {
     fn from(query: WindowQuery) -> WindowRead {
-        WindowRead { query, sections: Arc::default() }
+        WindowRead { query, sections: Vec::new() }
     }
 }
 
@@ -82,10 +106,10 @@ pub struct Window {
     pub notes: Vec<WindowNote>,
     /// The [sections](WindowRead::sections) that belong to the window, in order. `messages` lacks their
     /// messages.
-    #[serde(skip)]
-    pub gaps: Vec<Gap>,
-    /// One for each of `messages`, to make new sections from. Empty if another node planned the window.
-    #[serde(skip)]
+    #[serde(default)]
+    pub reused: Vec<Reused>,
+    /// One for each of `messages`, to make new sections from. Empty if an older node planned the window.
+    #[serde(default)]
     pub(in crate::shards) fingerprints: Vec<Option<u64>>,
 }
 
