@@ -6,6 +6,7 @@
 use crate::Error;
 use crate::driver::{Extent, Outcome, Response, closed_loop};
 use crate::http::{self, Connection};
+use crate::nodes::group_of_number;
 use crate::run::{Assistant, Measured, Role, assist};
 use crate::text::{Random, append_body, prose};
 use fastpaca::formats::Format;
@@ -39,7 +40,16 @@ impl Endpoints {
     pub(crate) fn load(&self, request: Request, to: impl Into<Conversations>, connections: usize) -> Load {
         let conversations = to.into();
         let (at, extent, keys) = (self.clone(), Extent::Requests(conversations.len()), Keys::default());
-        Load { at, connections, extent, request, conversations, is_scattered: false, keys }
+        Load {
+            at,
+            connections,
+            extent,
+            request,
+            conversations,
+            is_scattered: false,
+            keys,
+            leaders: Vec::new(),
+        }
     }
 
     /// Creates conversations whose window is their newest 50 messages.
@@ -79,6 +89,8 @@ pub(crate) struct Load {
     pub(crate) conversations: Conversations,
     /// Requests address the conversations in random order instead of in turn.
     pub(crate) is_scattered: bool,
+    /// The node that gets the requests of each conversation. If empty, each client stays with one node.
+    pub(crate) leaders: Vec<usize>,
     pub(crate) keys: Keys,
 }
 
@@ -99,6 +111,12 @@ impl Load {
         let is_long = matches!(self.request, Request::Append { events: 1, .. }) && self.connections > 1;
         let measure = if is_long { longest } else { longest / 3 };
         Load { extent: Extent::Time { warmup: longest / 6, measure }, ..self.scattered() }
+    }
+
+    /// Sends each request to the leader of its conversation, as the packages do. `of_group` has the leaders.
+    pub(crate) fn at_leaders(self, of_group: &[usize]) -> Load {
+        let numbers = (0..self.conversations.len()).map(|index| self.conversations.at(index).0);
+        Load { leaders: numbers.map(|number| of_group[group_of_number(number)]).collect(), ..self }
     }
 
     /// Runs the load only for its effect on the server.
@@ -139,11 +157,17 @@ impl Load {
     ) -> Result<Outcome, Error> {
         let (bodies, count, mut clients) = (self.request.bodies(), self.conversations.len(), Vec::new());
         for address in self.at.addresses.iter().cycle().take(self.connections) {
-            clients.push(open(*address).await?);
+            let mut connections = Vec::new();
+            let alone = [*address];
+            for address in if self.leaders.is_empty() { &alone[..] } else { &self.at.addresses[..] } {
+                connections.push(open(*address).await?);
+            }
+            clients.push(connections);
         }
-        let operation = async |client: &mut C, number: u64| {
+        let operation = async |connections: &mut Vec<C>, number: u64| {
             let index = if self.is_scattered { Random::new(number).below(count) } else { number % count };
             let body = &bodies[number as usize % bodies.len()];
+            let client = &mut connections[self.leaders.get(index as usize).copied().unwrap_or(0)];
             exchange(client, number, self.conversations.at(index), body).await
         };
         let running = closed_loop(self.extent, &mut clients, operation);

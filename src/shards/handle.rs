@@ -16,8 +16,10 @@ use super::reads::reduced::PlaceholderCache;
 use super::replies::Assembly;
 use super::routing::attached::Attached;
 use super::routing::limits::ServedLimits;
+use super::routing::placement::group_of;
 use super::types::errors::Unavailable;
 use super::upkeep::erasures::ErasureUpkeep;
+use crate::conversation::ConversationId;
 use crate::store::Failure;
 
 /// Most bytes of commands that are proposed here and have no outcome yet. More proposals wait.
@@ -171,6 +173,13 @@ impl Shards {
     /// Whether the node is about to stop.
     pub fn is_leaving(&self) -> bool {
         self.0.leaving.load(Ordering::Relaxed)
+    }
+
+    /// This node, and the one that serves a conversation without forwarding. `None` on a single node, and
+    /// during an election.
+    pub fn node_and_leader(&self, id: &ConversationId) -> Option<[u128; 2]> {
+        let attached = self.attached().ok()?;
+        Some([attached.local.node_id(), attached.likely_leader(group_of(id))?])
     }
 
     pub(super) fn attached(&self) -> Result<&Attached, Unavailable> {

@@ -23,6 +23,7 @@ mod links;
 mod replier;
 mod replies;
 mod restored;
+mod routing;
 mod run;
 mod scenarios;
 mod settings;

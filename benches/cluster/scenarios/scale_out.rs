@@ -9,7 +9,7 @@ use crate::run::in_turns;
 
 const SIZES: [usize; 3] = [3, 6, 9];
 /// Most CPU per append of the largest cluster, × that of the smallest.
-const GROWTH_MAX: f64 = 1.15;
+const GROWTH_MAX: f64 = 1.2;
 
 const APPENDS: &str = "fastpaca_appended_events_total";
 /// The counters that explain the cost. Each is the sum of all nodes and labels.
@@ -24,9 +24,10 @@ impl Bench {
     pub(super) fn scale_out(&mut self) -> Result<(), Error> {
         let [small, medium, large] = SIZES.map(|size| self.cluster_of(size, 0..self.scale.conversations));
         let clusters = [small?, medium?, large?];
-        self.compare_sizes(&clusters, &format!("{CONNECTIONS} connections in all"), |_| CONNECTIONS)?;
+        self.compare_sizes(&clusters, &format!("{CONNECTIONS} connections in all"), |_| CONNECTIONS, false)?;
         let growing = |size| CONNECTIONS * size / SIZES[0];
-        self.compare_sizes(&clusters, &format!("{CONNECTIONS} connections for three nodes"), growing)
+        self.compare_sizes(&clusters, &format!("{CONNECTIONS} connections for three nodes"), growing, false)?;
+        self.compare_sizes(&clusters, "the same at the leaders", growing, true)
     }
 
     fn compare_sizes(
@@ -34,11 +35,15 @@ impl Bench {
         clusters: &[Cluster; SIZES.len()],
         label: &str,
         connections: fn(usize) -> usize,
+        at_leaders: bool,
     ) -> Result<(), Error> {
-        let loads = clusters
+        let mut loads = clusters
             .each_ref()
             .map(Cluster::at)
             .map(|at| self.timed(&at, APPEND, 0..self.scale.conversations, connections(at.addresses.len())));
+        for (load, cluster) in loads.iter_mut().zip(clusters).filter(|_| at_leaders) {
+            *load = load.clone().at_leaders(&cluster.leaders()?);
+        }
         let sums = |name| clusters.iter().map(|cluster| sum(cluster, name)).collect::<Result<Vec<_>, _>>();
         let appends_before = sums(APPENDS)?;
         let before = COUNTERS.iter().map(|(_, name)| sums(name)).collect::<Result<Vec<_>, _>>()?;

@@ -13,13 +13,15 @@ use self::history::History;
 use self::load::Load;
 use crate::arguments::Common;
 use crate::driver::block_on;
-use crate::load::Id;
+use crate::load::{Endpoints, Id};
+use crate::nodes::{Cluster, Single, group_of_number};
 use crate::report::{Report, grouped};
 use crate::run::{Measured, median_by};
 use crate::servers::Servers;
 use crate::systems::{System, start_postgres};
 use crate::{Error, machine};
 use clap::ValueEnum;
+use std::any::Any;
 use std::time::Duration;
 use support::process::Node;
 
@@ -42,6 +44,15 @@ pub(crate) struct Filters {
     /// What to measure, each for a tenth of --seconds in a round [default: all]
     #[arg(long, value_delimiter = ',')]
     variants: Vec<Variant>,
+    /// Sizes of Fastpaca's cluster; the clients are spread over its nodes, whatever these host
+    #[arg(long, value_delimiter = ',', default_value = "1")]
+    nodes: Vec<usize>,
+    /// Connect each client to the leader of its conversation instead, as the packages do
+    #[arg(long)]
+    at_leaders: bool,
+    /// The size of Fastpaca's caches of messages and of windows, such as 1MiB [default: that of the server]
+    #[arg(long)]
+    caches: Option<String>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -91,7 +102,9 @@ impl Variant {
 
 /// One table of the report.
 #[derive(Clone, Copy)]
-struct Case {
+struct Case<'a> {
+    nodes: usize,
+    filters: &'a Filters,
     tokens: u64,
     history: History,
     clients: usize,
@@ -107,8 +120,10 @@ pub(crate) fn run(common: &Common, filters: &Filters) -> Result<(), Error> {
         for &tokens in &filters.tokens {
             for &clients in &filters.clients {
                 let clients = clients.min(TOKENS_MAX / tokens.max(1)).max(1) as usize;
-                let case = Case { tokens, history, clients };
-                case.report(&mut report, &block_on(case.measure(common, &variants))?);
+                for &nodes in &filters.nodes {
+                    let case = Case { nodes, filters, tokens, history, clients };
+                    case.report(&mut report, &block_on(case.measure(common, &variants))?);
+                }
             }
         }
     }
@@ -116,23 +131,42 @@ pub(crate) fn run(common: &Common, filters: &Filters) -> Result<(), Error> {
     Ok(())
 }
 
-impl Case {
+impl Case<'_> {
+    /// Starts Fastpaca, which runs until the last value is dropped. The second has the leader of each group, if
+    /// clients go there.
+    fn start(self, common: &Common) -> Result<(Endpoints, Vec<usize>, Box<dyn Any>), Error> {
+        let sized = |node: Node| match &self.filters.caches {
+            Some(size) => node
+                .with_env("FASTPACA_MESSAGE_CACHE_BYTES", size)
+                .with_env("FASTPACA_WINDOW_CACHE_BYTES", size),
+            None => node,
+        };
+        if self.nodes == 1 {
+            let single = Single::start(common.temp_dir()?, sized)?;
+            return Ok((single.at(), Vec::new(), Box::new(single)));
+        }
+        let cluster = Cluster::start_of(self.nodes, common.temp_dir()?, sized)?;
+        let leaders = if self.filters.at_leaders { cluster.leaders()? } else { Vec::new() };
+        Ok((cluster.at(), leaders, Box::new(cluster)))
+    }
+
     /// Starts and fills the servers, and returns the round with the median CPU of each variant.
     async fn measure(self, common: &Common, variants: &[Variant]) -> Result<Vec<(Variant, Measured)>, Error> {
-        let Case { tokens, history, clients } = self;
+        let Case { tokens, history, clients, .. } = self;
         let dir = common.temp_dir()?;
         let turns = history.turns_beyond(tokens);
 
         let start = async |strategy| {
-            let dir = common.temp_dir()?;
-            let node = Node::in_dir(dir.path()).start()?;
+            let (at, leaders, servers) = self.start(common)?;
+            let address = |number: u64| {
+                at.addresses[*leaders.get(group_of_number(number)).unwrap_or(&(number as usize % self.nodes))]
+            };
             let open =
-                async |number| clients::Fastpaca::open(node.address(), Id(number), tokens, strategy).await;
-            let load = Load { pids: vec![node.pid()], ..Load::fill(history, clients, turns, open).await? };
-            Ok::<_, Error>((load, node, dir))
+                async |number| clients::Fastpaca::open(address(number), Id(number), tokens, strategy).await;
+            let load = Load { pids: at.pids.clone(), ..Load::fill(history, clients, turns, open).await? };
+            Ok::<_, Error>((load, servers))
         };
-        let mut ours = start("last_n").await?;
-        let (ours, node, _) = &mut ours;
+        let (mut ours, _servers) = start("last_n").await?;
         let mut auto = if variants.contains(&Variant::Auto) { Some(start("auto").await?) } else { None };
         let window = ours.clients[0].0.messages_in_window().await?;
         if window as u64 >= 2 * turns {
@@ -160,7 +194,7 @@ impl Case {
                 .collect::<Result<_, _>>()?;
             postgres = Some((Load { pids, ..load }, server));
         }
-        eprintln!("\nwindows of {window} messages; Fastpaca is process {}", node.pid());
+        eprintln!("\nwindows of {window} messages; Fastpaca is process {:?}", ours.pids);
 
         let length = Duration::from_secs_f64(common.size(common.seconds / 10.0, 0.1));
         let mut runs = vec![Vec::new(); variants.len()];
@@ -183,7 +217,7 @@ impl Case {
 
     fn report(self, report: &mut Report, measured: &[(Variant, Measured)]) {
         let name = format!("{}, {} tokens", self.history.name(), grouped(self.tokens as f64));
-        report.title(&format!("Turns: {name}, clients: {}", self.clients));
+        report.title(&format!("Turns: {name}, clients: {}, nodes: {}", self.clients, self.nodes));
         for (variant, one) in measured {
             let kilobytes = grouped(one.outcome.response_bytes as f64 / 1e3);
             report.row(&format!("{}, {kilobytes} kB", variant.label()), one, 1, &measured[0].1);
@@ -193,7 +227,8 @@ impl Case {
             report.at_most(&format!("CPU of auto × last_n: {name}"), auto / last_n, 1.1);
         }
         let [(Variant::Redis, redis), others @ ..] = measured else { return };
-        let goal = GOALS.iter().find(|(tokens, _)| *tokens == self.tokens && self.clients == 1);
+        let goal =
+            GOALS.iter().find(|(tokens, _)| *tokens == self.tokens && self.clients == 1 && self.nodes == 1);
         for (variant, one) in others {
             let (what, ratio) =
                 (format!("CPU × Redis: {name}, {}", variant.label()), one.cpu_us() / redis.cpu_us());

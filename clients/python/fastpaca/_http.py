@@ -14,6 +14,7 @@ from urllib.parse import quote
 import httpx2
 
 from ._formats import encode
+from ._leaders import Leaders
 from ._runtime import Runtime
 from ._types import Json
 
@@ -74,8 +75,9 @@ def node_urls(given: str | Sequence[str]) -> list[str]:
 class Http:
     def __init__(self, runtime: Runtime, url: str | Sequence[str], key: str | None, timeout: float) -> None:
         self.runtime, self.timeout = runtime, timeout
-        # Requests go to the first one, until it fails.
+        # Requests go to the first one until it fails, unless another one leads their conversation.
         self.urls = node_urls(url)
+        self._leaders = Leaders()
         self.headers = {"authorization": f"Bearer {key}"} if key else {}
         self._warned: set[str] = set()
 
@@ -101,12 +103,15 @@ class Http:
         headers = {"content-type": "application/json", **(headers or {})}
         timeout = (timeout or self.timeout) + float(query.get("wait") or 0)
         attempt, deadline = 1, time.monotonic() + patience
+        conversation = path.split("/")[3] if path.startswith("/v1/conversations/") else ""
         while True:
-            url, wait = self.urls[0], 0.0
+            url, wait = self._leaders.choose(self.urls, conversation), 0.0
             # Each round tries every node once.
             rounds, tried = divmod(attempt, len(self.urls))
             try:
                 response = await self._open(method, url + path, query, headers, timeout, content)
+                if conversation and len(self.urls) > 1:
+                    self._leaders.learn(url, conversation, response.headers)
                 return await (self._file if is_file else self._read)(response), attempt
             except (Refused, httpx2.TransportError) as error:
                 if isinstance(error, Refused) and not error.may_pass():
@@ -118,15 +123,18 @@ class Http:
                     raise Unreachable(f"no response from Fastpaca at {', '.join(self.urls)}: {error!r}") from error
                 if isinstance(error, Refused):
                     wait = error.retry_after
-            if tried == 0 or self.urls[0] == url:
+            if tried == 0 or self._leaders.choose(self.urls, conversation) == url:
                 # A writer must notice soon that its node is back.
                 await self.runtime.sleep(max(wait, min(pause(rounds), 1) if patience else pause(rounds)))
             attempt += 1
 
     def leave(self, url: str, error: Exception) -> None:
         """Goes on to the next node, unless another request has done so, or the error is a rate limit."""
+        if isinstance(error, Refused) and error.status == 429:
+            return
+        self._leaders.avoid(url)
         urls = self.urls
-        if urls[0] == url and not (isinstance(error, Refused) and error.status == 429):
+        if urls[0] == url:
             self.urls = [*urls[1:], url]
 
     async def server_sent_events(self, url: str, **query: Any) -> AsyncGenerator[dict[bytes, bytes], None]:

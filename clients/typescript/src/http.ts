@@ -1,6 +1,7 @@
 // Requests with credentials, timeouts, retries and failover. Every request of this package is safe to send twice.
 
 import { encode } from "./json.js";
+import { Leaders } from "./leaders.js";
 
 /** A round is one attempt at each node. */
 const ROUNDS_MAX = 6;
@@ -48,12 +49,15 @@ export function isRefused(error: unknown, ...codes: string[]): error is Refused 
 }
 
 export class Http {
-  /** The index of the URL in use. It changes only when that node fails. */
+  /** The index of the URL in use, unless another one leads the conversation. It changes only when that node fails. */
   node = 0;
   private token?: Promise<string>;
   private readonly warned = new Set<string>();
+  private readonly leaders: Leaders;
 
-  constructor(private readonly urls: string[], private readonly credential?: Credential, private readonly publicUrl?: string) {}
+  constructor(private readonly urls: string[], private readonly credential?: Credential, private readonly publicUrl?: string) {
+    this.leaders = new Leaders(urls.length);
+  }
 
   /** Where a page finds the files that links name. */
   get filesUrl(): string {
@@ -66,14 +70,16 @@ export class Http {
     const headers: Record<string, string> = text === undefined ? {} : { "content-type": "application/json" };
     const attemptMs = patience?.attemptMs ?? (this.urls.length > 1 ? FAILOVER_MS : RESPONSE_MAX_MS);
     const deadline = patience && Date.now() + patience.totalMs;
+    const conversation = this.urls.length > 1 && /^\/v1\/conversations\/([^/?]+)/.exec(path)?.[1];
     for (let failures = 0; ; ) {
-      const { node } = this;
+      const node = (conversation ? this.leaders.choose(conversation) : undefined) ?? this.node;
       const round = 1 + Math.floor(failures / this.urls.length);
       const limit = new AbortController();
       const limitMs = Math.min(RESPONSE_MAX_MS, round * attemptMs) + (text?.length ?? 0) / CHARACTERS_PER_MS;
       const timer = setTimeout(() => limit.abort(new Error(`${this.urls[node]} did not respond in time`)), limitMs);
       try {
-        const response = await this.open(path, { method, headers, body: text, signal: limit.signal });
+        const response = await this.open(path, { method, headers, body: text, signal: limit.signal }, node);
+        if (conversation) this.leaders.learn(node, conversation, response.headers);
         return response.status === 204 ? (undefined as T) : await response.json();
       } catch (error) {
         if (isFinal(error)) throw error;
@@ -90,16 +96,17 @@ export class Http {
   failOver(node: number, failures: number, error?: unknown): number {
     // Another node would not lift a rate limit.
     if (error instanceof Refused && error.status === 429) return backoff(failures, error);
+    this.leaders.avoid(node);
     // Requests that fail together move on by only one node.
     if (node === this.node) this.node = (node + 1) % this.urls.length;
     return failures % this.urls.length === 0 ? backoff(failures / this.urls.length, error) : 0;
   }
 
   /** A successful response with its body unread. Retries only to renew an expired token. */
-  async open(path: string, init: RequestInit, mayRenew = true): Promise<Response> {
+  async open(path: string, init: RequestInit, node = this.node, mayRenew = true): Promise<Response> {
     const token = this.authenticate();
     const authorization = token && { authorization: `Bearer ${await token}` };
-    const response = await fetch(this.urls[this.node] + path, { ...init, headers: { ...init.headers, ...authorization } });
+    const response = await fetch(this.urls[node] + path, { ...init, headers: { ...init.headers, ...authorization } });
     const ignored = response.headers.get("fastpaca-ignored");
     if (ignored) this.warnOnce(`the server ignored these unknown names: ${ignored}`);
     if (response.ok) return response;
@@ -108,7 +115,7 @@ export class Http {
     if (response.status !== 401 || !mayRenew || typeof this.credential !== "function") throw rejection;
     // Requests that fail together share one new token.
     if (this.token === token) this.forgetToken();
-    return this.open(path, init, false);
+    return this.open(path, init, node, false);
   }
 
   forgetToken(): void {

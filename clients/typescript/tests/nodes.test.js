@@ -4,7 +4,7 @@ import assert from "node:assert/strict";
 import { spawn } from "node:child_process";
 import { once } from "node:events";
 import { mkdtempSync } from "node:fs";
-import { createServer } from "node:net";
+import { createServer } from "node:http";
 import { test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 
@@ -69,6 +69,32 @@ test("nodes come as a list or with commas, and the client stays with one that wo
   assert.equal(requests, 2);
   assert.throws(() => new Fastpaca([]), /empty/);
   assert.throws(() => new Fastpaca(`${fp.url},localhost:4000`), /"localhost:4000" must begin with http/);
+});
+
+test("requests follow the leader that responses name, but only among the given URLs", async (t) => {
+  let [leader, down, asked] = ["c", "", ""];
+  const urls = [];
+  for (const label of "abcx") {
+    const server = createServer((_, response) => {
+      asked += label;
+      response.writeHead(label === down ? 503 : 200, { "fastpaca-node": label, "fastpaca-leader": leader }).end("{}");
+    });
+    await once(server.listen(0, "127.0.0.1"), "listening");
+    t.after(() => (server.close(), server.closeAllConnections()));
+    urls.push(`http://127.0.0.1:${server.address().port}`);
+  }
+  const client = new Fastpaca(urls.slice(0, 3), KEY);
+  const ask = async (id, times) => {
+    for (asked = ""; times > 0; times--) await client.put(id);
+    return asked;
+  };
+  assert.deepEqual([await ask("chat", 4), await ask("other", 2)], ["abcc", "ac"]);
+  leader = "b";
+  assert.equal(await ask("chat", 2), "cb");
+  down = "b";
+  assert.equal(await ask("chat", 2), "baa");
+  leader = urls[3];
+  assert.equal(await ask("third", 2), "aa");
 });
 
 test("a writer leaves a silent node before the server gives its reply up", async (t) => {

@@ -14,8 +14,8 @@ use futures_util::FutureExt;
 use http::{HeaderValue, Method, StatusCode, header};
 use tower::{Layer, ServiceExt, service_fn};
 
-use super::App;
 use super::request_ids::REQUEST_ID;
+use super::{App, leader_hint};
 use crate::api::access::until_revoked;
 use crate::api::error::{ApiError, render};
 use crate::api::routes::Class;
@@ -78,6 +78,11 @@ impl App {
         let error = render(&mut response, found.dialect(), &request_id);
         if let Some(error) = &error {
             log_error(error, named_id().as_deref(), &request_id);
+        }
+        if admission.is_some()
+            && let Some(id) = named_id()
+        {
+            leader_hint::add(response.headers_mut(), &inner.state.shards, &id);
         }
         if is_private {
             // What a token sees depends on the token, so no shared cache may keep it.

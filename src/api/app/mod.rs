@@ -3,6 +3,7 @@
 //! `middleware` has what happens around every handler.
 
 mod admission_control;
+mod leader_hint;
 mod middleware;
 mod request_ids;
 

@@ -78,6 +78,18 @@ impl Attached {
         self.remembered.lock().get(&group).copied()
     }
 
+    /// The node that leads a group, as far as this one knows. `None` if the group has no other host.
+    pub(in crate::shards) fn likely_leader(&self, group: u16) -> Option<u128> {
+        let preferred = match self.placement.borrow().hosts(group) {
+            [preferred, _, ..] => *preferred,
+            _ => return None,
+        };
+        match self.local.replica(group) {
+            Some(replica) => replica.leader(),
+            None => self.remembered_node(group).or(Some(preferred)),
+        }
+    }
+
     /// Sets that node. `None` forgets it.
     pub(super) fn remember_node(&self, group: u16, node: Option<u128>) {
         let mut remembered = self.remembered.lock();

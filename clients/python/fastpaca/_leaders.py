@@ -1,0 +1,40 @@
+"""Learns from responses which of the given URLs serves a conversation without forwarding."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Mapping, Sequence
+
+CONVERSATIONS_MAX = 10_000
+# A node that has failed gets no requests for the conversations that it leads for this long.
+AVOID_SECONDS = 60
+
+
+class Leaders:
+    def __init__(self) -> None:
+        # Nodes are known by opaque labels, so a response cannot name an address.
+        self._leader_of: dict[str, str] = {}
+        self._node_at: dict[str, str] = {}
+        self._avoid_until: dict[str, float] = {}
+
+    def choose(self, urls: Sequence[str], conversation: str) -> str:
+        """The URL of the leader. If none is known to be, one that has not responded yet, or else the first."""
+        leader = self._leader_of.get(conversation)
+        if leader is None:
+            return urls[0]
+        now = time.monotonic()
+        usable = [url for url in urls if self._avoid_until.get(url, now) <= now]
+        return next((url for node in (leader, None) for url in usable if self._node_at.get(url) == node), urls[0])
+
+    def learn(self, url: str, conversation: str, headers: Mapping[str, str]) -> None:
+        # An older node sends no label, but no longer counts as unexplored.
+        self._node_at[url] = headers.get("fastpaca-node") or self._node_at.get(url, "")
+        if leader := headers.get("fastpaca-leader"):
+            if len(self._leader_of) >= CONVERSATIONS_MAX:
+                self._leader_of = {}
+            self._leader_of[conversation] = leader
+
+    def avoid(self, url: str) -> None:
+        self._avoid_until[url] = time.monotonic() + AVOID_SECONDS
+        # Another node may have its address by then.
+        self._node_at.pop(url, None)

@@ -1,0 +1,58 @@
+"""The client follows the leader that responses name, among the URLs that it was given."""
+
+import json
+import threading
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from types import SimpleNamespace
+
+import pytest
+
+
+@pytest.fixture
+def nodes(fp):
+    """Three servers with the labels a, b and c, which name `leader`. Those that are `down` respond with 503."""
+    state = SimpleNamespace(leader="c", down="", asked="")
+
+    class Node(BaseHTTPRequestHandler):
+        def do_GET(self):
+            state.asked += self.server.label
+            self.send_response(503 if self.server.label in state.down else 200)
+            self.send_header("fastpaca-node", self.server.label)
+            self.send_header("fastpaca-leader", state.leader)
+            self.end_headers()
+            self.wfile.write(json.dumps({"id": "chat"}).encode())
+
+        def log_message(self, *arguments):
+            pass
+
+    def ask(*conversations):
+        state.asked = ""
+        for conversation in conversations:
+            fp.get(conversation)
+        return state.asked
+
+    servers = [ThreadingHTTPServer(("127.0.0.1", 0), Node) for _ in range(4)]
+    for server, label in zip(servers, "abcx", strict=True):
+        server.label = label
+        threading.Thread(target=server.serve_forever, args=[0.01], daemon=True).start()
+    *given, state.stranger = (f"http://127.0.0.1:{server.server_port}" for server in servers)
+    getattr(fp, "inner", fp).url = given
+    state.ask = ask
+    yield state
+    for server in servers:
+        server.shutdown()
+        server.server_close()
+
+
+def test_requests_find_the_leader_and_leave_it_when_it_fails(nodes):
+    assert nodes.ask(*["chat"] * 4) == "abcc"
+    assert nodes.ask("other", "other") == "ac"
+    nodes.leader = "b"
+    assert nodes.ask("chat", "chat") == "cb"
+    nodes.down = "b"
+    assert nodes.ask("chat", "chat") == "baa"
+
+
+def test_a_response_cannot_name_another_address(nodes):
+    nodes.leader = nodes.stranger
+    assert nodes.ask(*["chat"] * 5) == "abcaa"
