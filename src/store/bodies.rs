@@ -168,3 +168,43 @@ impl Weighter<(u32, u32), Bytes> for BodyWeight {
         body.len() as u64 + BODY_OVERHEAD_BYTES
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::*;
+    use crate::journal::sim::SimDisk;
+    use crate::journal::{FrameKind, NewFrame, Options, ScanFrom};
+
+    #[test]
+    fn a_large_read_takes_what_is_cached_and_evicts_nothing_from_a_full_cache() {
+        let options = Options { segment_bytes: 1 << 20, reserve_bytes: 0, ..Options::new(7) };
+        let opened = Journal::open(options, Arc::new(SimDisk::new()), ScanFrom::Beginning, &mut |_| Ok(()));
+        let (journal, _) = opened.unwrap();
+        let texts: Vec<String> = (0..5_000).map(|number| format!("{number:04}")).collect();
+        let payload = texts.concat();
+        let frame = NewFrame { kind: FrameKind::Entry, group: 0, payload: &[payload.as_bytes()] };
+        let Position { segment, offset } = journal.try_append(&[frame], Some(Box::new(drop))).unwrap()[0];
+        journal.block_until_synced(journal.end()).unwrap();
+        let locate = |(text, offset): (&String, u32)| Location {
+            segment,
+            offset,
+            len: 4,
+            crc: crc32c::crc32c(text.as_bytes()),
+        };
+        let locations: Vec<_> = texts.iter().zip((offset..).step_by(4)).map(locate).collect();
+
+        let bodies = Bodies::new(64 << 10, Metrics::new());
+        bodies.attach(journal);
+        for small in locations[1_000..4_000].chunks(DISPLACING_MAX) {
+            bodies.read(small).unwrap();
+        }
+        let cached = || locations.iter().filter(|at| bodies.cache.contains_key(&(at.segment, at.offset)));
+        let before: Vec<_> = cached().collect();
+        assert!(!before.is_empty());
+        assert_eq!(bodies.read(&locations).unwrap(), texts);
+        assert_eq!(bodies.metrics.body_cache_hits.get(), before.len() as u64);
+        assert_eq!(cached().collect::<Vec<_>>(), before);
+    }
+}
