@@ -14,7 +14,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use prometheus::IntCounter;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep_until, timeout};
 
@@ -47,8 +46,9 @@ const AVERAGED_COMMITS: u32 = 64;
 const GATHER_PARTS: u32 = 4;
 /// A writer that sends this much in one write has more waiting. Pacing would only slow it down.
 const BULK_BYTES: usize = CHUNK_PAGE_BYTES / 2;
-/// Waits end at common times, so that the entries of many groups share a sync and a packet.
-const GRID: Duration = Duration::from_millis(10);
+/// Waits end at common times, so that the entries of many groups share a sync and a packet. Short
+/// intervals have twice as many of these times.
+const GRID: Duration = Duration::from_millis(20);
 /// How long to wait for an entry's outcome before it counts as unknown.
 const COMMIT_MAX: Duration = Duration::from_secs(10);
 
@@ -67,7 +67,7 @@ pub(super) struct ReplyLanes {
 struct Commits {
     /// How long they take from proposal to outcome: a moving average.
     usual: Mutex<Duration>,
-    total: IntCounter,
+    metrics: Metrics,
 }
 
 #[derive(Default)]
@@ -103,10 +103,7 @@ impl ReplyLanes {
             lanes: (0..=META_GROUP).map(|_| Arc::default()).collect(),
             load: AtomicU32::new(0),
             cores: available_cores() as u32,
-            commits: Arc::new(Commits {
-                usual: Mutex::default(),
-                total: metrics.reply_entries_total.clone(),
-            }),
+            commits: Arc::new(Commits { usual: Mutex::default(), metrics: metrics.clone() }),
         }
     }
 
@@ -119,7 +116,7 @@ impl ReplyLanes {
 
 impl Commits {
     async fn write(&self, replica: &dyn LocalReplica, entry: Bytes) -> Option<Written> {
-        self.total.inc();
+        self.metrics.reply_entries_total.inc();
         let begun = Instant::now();
         let written = timeout(COMMIT_MAX, replica.write(entry)).await.ok();
         // Capped, so that one group's election does not slow the writers of all others.
@@ -183,7 +180,8 @@ impl Gathered {
     /// Adds a write, and begins an interval unless one is running. Returns when to propose the waiting
     /// writes, unless a task will do so in time.
     fn add(&mut self, write: Waiting, now: Instant, interval: Duration, beats: Beats) -> Option<Instant> {
-        let within = |wait: Duration| beats.after(now + wait.saturating_sub(GRID), GRID);
+        let grid = if interval < GRID * GATHER_PARTS { GRID / 2 } else { GRID };
+        let within = |wait: Duration| beats.after(now + wait.saturating_sub(grid), grid);
         let is_first = self.waiting.is_empty();
         self.waiting.push(write);
         if is_first {
