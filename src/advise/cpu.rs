@@ -54,9 +54,8 @@ pub const STREAMS: Rule = Rule {
     words: None,
     inputs: "load.streams, --chunks-per-message, nodes, figures",
     source: "the same appends with a stream on half of their conversations: `cargo bench --bench advise -- points`. \
-              A reply of 50 chunks a second is written in batches of 2, or of up to 12 under load, each counted as a small append and a frame to one reader. \
-              For 20 and for 200 replies, that is a fifth to a third above `cargo bench --bench peers -- replies`",
-    departs: "beyond some hundred replies, batches share entries: 1,000 replies on three nodes cost less than half of this. The disk, network and connections of replies are not counted.",
+              A reply of 50 chunks a second is written chunk by chunk, or in batches of up to 12 under load, each counted as a small append and a frame to one reader",
+    departs: "beyond some hundred replies, batches share entries and cost less. A node with more than two cores writes smaller batches, and so uses more. The disk, network and connections of replies are not counted.",
 };
 
 pub const IDLE: Rule = Rule {
