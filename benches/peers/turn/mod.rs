@@ -100,6 +100,9 @@ impl Variant {
     }
 }
 
+/// Servers that end when this is dropped.
+type Running = Box<dyn Any>;
+
 /// One table of the report.
 #[derive(Clone, Copy)]
 struct Case<'a> {
@@ -134,7 +137,7 @@ pub(crate) fn run(common: &Common, filters: &Filters) -> Result<(), Error> {
 impl Case<'_> {
     /// Starts Fastpaca, which runs until the last value is dropped. The second has the leader of each group, if
     /// clients go there.
-    fn start(self, common: &Common) -> Result<(Endpoints, Vec<usize>, Box<dyn Any>), Error> {
+    fn start(self, common: &Common) -> Result<(Endpoints, Vec<usize>, Running), Error> {
         let sized = |node: Node| match &self.filters.caches {
             Some(size) => node
                 .with_env("FASTPACA_MESSAGE_CACHE_BYTES", size)
