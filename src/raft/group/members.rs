@@ -47,7 +47,9 @@ impl Group {
 
     /// The learners of the newest configuration.
     pub fn learners(&self) -> Members {
-        self.members(|membership, replica| membership.learner_ids().any(|learner| learner == *replica))
+        self.members(|membership, replica| {
+            membership.non_write_voter_ids().any(|learner| learner == *replica)
+        })
     }
 
     /// Whether no change of the members is in progress: the newest configuration is committed and has one set

@@ -10,9 +10,10 @@
 //! commit nothing: a commit needs an entry of the leader's own that was sent to a majority, and that the
 //! majority has.
 
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
+use openraft::raft::AppendEntriesRequest;
 use parking_lot::Mutex;
 
+use super::rpc::AppendResponse;
 use crate::raft::types::{ReplicaId, TypeConfig};
 
 /// Where the other logs of a group ended, in the newest term in which this replica was a candidate.
@@ -54,7 +55,7 @@ impl LogEnds {
         &self,
         follower: ReplicaId,
         request: &AppendEntriesRequest<TypeConfig>,
-    ) -> Option<AppendEntriesResponse<TypeConfig>> {
+    ) -> Option<AppendResponse> {
         let sent = request.entries.last()?.log_id.index;
         let mut known = self.0.lock();
         let ends = known.in_term(request.vote.leader_id.term)?;
@@ -64,10 +65,10 @@ impl LogEnds {
         };
         let last = (*end)?;
         if sent <= last {
-            return Some(AppendEntriesResponse::Success);
+            return Some(AppendResponse::Success);
         }
         if request.prev_log_id.is_some_and(|prev| prev.index > last) {
-            return Some(AppendEntriesResponse::Conflict);
+            return Some(AppendResponse::Conflict);
         }
         *end = None;
         None
@@ -102,8 +103,8 @@ mod tests {
         };
         let ends = LogEnds::default();
         ends.voted(3, 5, 20);
-        assert_eq!(ends.known_response(3, &request(5, 12, 20)), Some(AppendEntriesResponse::Success));
-        assert_eq!(ends.known_response(3, &request(5, 21, 24)), Some(AppendEntriesResponse::Conflict));
+        assert_eq!(ends.known_response(3, &request(5, 12, 20)), Some(AppendResponse::Success));
+        assert_eq!(ends.known_response(3, &request(5, 21, 24)), Some(AppendResponse::Conflict));
         assert_eq!(ends.known_response(3, &request(5, 20, 20)), None, "a heartbeat");
         assert_eq!(ends.known_response(3, &request(5, 20, 21)), None);
         assert_eq!(ends.known_response(3, &request(5, 21, 22)), None, "it has more by now");
@@ -116,7 +117,7 @@ mod tests {
         assert_eq!(ends.known_response(3, &request(5, 12, 20)), None, "that term is over");
         ends.voted(1, 5, 20);
         assert_eq!(ends.known_response(1, &request(6, 12, 20)), None, "it voted in another term");
-        assert_eq!(ends.known_response(3, &request(6, 12, 20)), Some(AppendEntriesResponse::Success));
+        assert_eq!(ends.known_response(3, &request(6, 12, 20)), Some(AppendResponse::Success));
         ends.forget(3, 6);
         assert_eq!(ends.known_response(3, &request(6, 23, 24)), None, "it was sent a snapshot");
     }

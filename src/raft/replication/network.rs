@@ -17,8 +17,8 @@ use futures_util::{Stream, StreamExt};
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{Backoff, RPCOption, RaftNetworkFactory, v2::RaftNetworkV2};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult, TransferLeaderRequest,
-    TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse,
+    VoteRequest, VoteResponse,
 };
 use openraft::{EntryPayload, OptionalSend};
 use parking_lot::Mutex;
@@ -29,7 +29,7 @@ use tracing::{info, warn};
 use super::commits::{Commit, Commits, Told};
 use super::log_ends::LogEnds;
 use super::losses::{Acknowledged, Rejections};
-use super::rpc::{self, Address, Appended, method};
+use super::rpc::{self, Address, AppendResponse, Appended, method};
 use super::send_snapshot;
 use super::snapshot_pace::SnapshotPace;
 use crate::metrics::{Metrics, Retried};
@@ -270,15 +270,11 @@ impl Client {
         let asked = Instant::now();
         if let Some(known) = self.ends.known_response(self.to.replica, &rpc) {
             let response =
-                self.acknowledged(rpc.vote, known.into_stream_result(rpc.prev_log_id, last), asked);
+                result_of(known, &rpc).and_then(|result| self.acknowledged(rpc.vote, result, asked));
             let is_success = matches!(response, Ok(Ok(_)));
             return (response, if is_success { ControlFlow::Continue(()) } else { ControlFlow::Break(()) });
         }
         let response = match self.append(&rpc, lane).await {
-            Ok(Appended { response: AppendEntriesResponse::Conflict, .. }) if rpc.prev_log_id.is_none() => {
-                let reason = "a conflict without a log id to conflict with";
-                Err(RPCError::Network(NetworkError::from_string(reason)))
-            }
             Ok(Appended { response, has_listeners, next }) => {
                 self.log.send_delays.responded(self.to.replica, asked.elapsed());
                 let had_listeners = self.has_listeners.swap(has_listeners, Ordering::Relaxed);
@@ -286,10 +282,10 @@ impl Client {
                     // The delay after this request may have begun before the response came.
                     self.log.send_delays.end_all();
                 }
-                if let (AppendEntriesResponse::Conflict, Some(lacking)) = (&response, rpc.prev_log_id) {
+                if let (AppendResponse::Conflict, Some(lacking)) = (&response, rpc.prev_log_id) {
                     self.lacks(lacking, next, &rpc).await;
                 }
-                self.acknowledged(rpc.vote, response.into_stream_result(rpc.prev_log_id, last), asked)
+                result_of(response, &rpc).and_then(|result| self.acknowledged(rpc.vote, result, asked))
             }
             Err(error) => {
                 self.count_retry(Retried::Entries);
@@ -310,12 +306,7 @@ impl Client {
     }
 
     /// Notes what a response acknowledges. One that is stale becomes an error, so that openraft asks again.
-    fn acknowledged(
-        &self,
-        leader: Vote,
-        response: StreamAppendResult<TypeConfig>,
-        asked: Instant,
-    ) -> StreamItem {
+    fn acknowledged(&self, leader: Vote, response: AppendResult<TypeConfig>, asked: Instant) -> StreamItem {
         if let Ok(Some(upto)) = response {
             let noted = self.acknowledged.has(leader, self.to.replica, upto, asked);
             noted.map_err(|stale| NetworkError::new(&stale))?;
@@ -350,7 +341,7 @@ impl Client {
         self.network.metrics.retries_of(what).inc();
     }
 
-    /// openraft gives up on a vote after its hard limit. A voter syncs its vote before it responds.
+    /// Waits for the longer of the two limits, since a voter syncs its vote before it responds.
     async fn ask_for_vote(
         &self,
         method: u16,
@@ -372,8 +363,13 @@ impl Client {
     }
 }
 
-type StreamItem = Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>;
+type StreamItem = Result<AppendResult<TypeConfig>, RPCError<TypeConfig>>;
 type Streamed = (StreamItem, ControlFlow<()>);
+
+fn result_of(response: AppendResponse, rpc: &AppendEntriesRequest<TypeConfig>) -> StreamItem {
+    let invalid = || NetworkError::from_string("a conflict without a log id to conflict with").into();
+    response.result(rpc).ok_or_else(invalid)
+}
 
 fn lane_of(rpc: &AppendEntriesRequest<TypeConfig>) -> Lane {
     let sizes = rpc.entries.iter().map(|entry| match &entry.payload {
@@ -401,8 +397,8 @@ impl RaftNetworkV2<TypeConfig> for Client {
         &mut self,
         rpc: AppendEntriesRequest<TypeConfig>,
         _option: RPCOption,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
-        self.append(&rpc, lane_of(&rpc)).await.map(|appended| appended.response)
+    ) -> StreamItem {
+        result_of(self.append(&rpc, lane_of(&rpc)).await?.response, &rpc)
     }
 
     /// The pipeline of requests to one follower:

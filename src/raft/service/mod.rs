@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::FutureExt;
-use openraft::raft::{AppendEntriesResponse, VoteRequest, VoteResponse};
+use openraft::raft::{VoteRequest, VoteResponse};
 use tokio::task::coop::unconstrained;
 use tokio_util::sync::CancellationToken;
 
@@ -22,7 +22,7 @@ use super::leaders::elections::Elections;
 use super::log::codec::{Reader, RecordError};
 use super::log::group_log::GroupLog;
 use super::replication::commits;
-use super::replication::rpc::{self, Address, Appended, method};
+use super::replication::rpc::{self, Address, AppendResponse, Appended, method};
 use super::slots::Slots;
 use super::types::{TypeConfig, Vote};
 use crate::peer::{Rejected, Remote, ResponseFuture, Service};
@@ -92,15 +92,13 @@ impl RaftService {
     async fn append(&self, body: Bytes) -> Result<Bytes, Rejected> {
         let (_, group, reader) = self.addressed(&body)?;
         let request = rpc::decode_append(&body, reader)?;
-        let response = group.raft.append_entries(request).await.map_err(rejected)?;
-        if response == AppendEntriesResponse::Success {
+        let response = AppendResponse::of(&group.raft.append_entries(request).await.map_err(rejected)?);
+        if response == AppendResponse::Success {
             group.leader_made_contact();
-        }
-        if matches!(response, AppendEntriesResponse::Success | AppendEntriesResponse::PartialSuccess(_)) {
             group.log.synced().await.map_err(rejected)?;
         }
         let next = || group.log.with(|log| log.last().map_or(0, |last| last.index + 1));
-        let next = (response == AppendEntriesResponse::Conflict).then(next);
+        let next = (response == AppendResponse::Conflict).then(next);
         Ok(rpc::encode_append_response(&Appended { response, has_listeners: group.has_listeners(), next }))
     }
 
@@ -108,7 +106,7 @@ impl RaftService {
         let (to, group, reader) = self.addressed(&body)?;
         match method {
             method::VOTE => {
-                let request = rpc::decode_vote(reader)?;
+                let request = rpc::decode_vote(reader, group.log.with(|log| log.vote))?;
                 let response = if supports(&group, &request).await {
                     group.raft.vote(request).await.map_err(rejected)?
                 } else {
@@ -172,7 +170,7 @@ impl RaftService {
     }
 
     async fn pre_vote(&self, group: &Group, reader: Reader<'_>) -> Result<Bytes, Rejected> {
-        let request = rpc::decode_vote(reader)?;
+        let request = rpc::decode_vote(reader, None)?;
         let response = if self.hosted.may_grant_pre_vote(group.number()) && supports(group, &request).await {
             group.raft.pre_vote(request).await.map_err(rejected)?
         } else {

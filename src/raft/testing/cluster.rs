@@ -436,7 +436,7 @@ impl Cluster {
         let (vote, last) = self.node(candidate).group.log.with(|log| (log.vote.unwrap(), log.last()));
         let leader_id = LeaderId { term: vote.leader_id.term + 1, node_id: from };
         let mut request = VoteRequest::new(Vote { leader_id, committed: false }, last);
-        request.leadership_transfer = true;
+        request.leadership_transfer_from = self.node(voter as usize - 1).group.log.with(|log| log.vote);
         let body = rpc::encode_vote(Address { group: GROUP, replica: voter }, &request);
         let call = Call { from: from.into(), to: voter.into(), method: method::VOTE, body };
         let response = self.net.call(call, PATIENCE).await.unwrap();

@@ -19,8 +19,8 @@
 //!   candidate (`group/doubt.rs`).
 //! - **An acknowledgement counts once.** The leader knows how far each voter has come. When it finds a loss,
 //!   it resets that progress. Entries that the voter acknowledges again count for that voter only. A response
-//!   to a request from before the loss was found does not count: openraft 0.10.0-alpha.37 would accept it,
-//!   and take the lost entries for replicated again.
+//!   to a request from before the loss was found does not count, or the lost entries would be taken for
+//!   replicated again.
 //!
 //! Why no acknowledged write is lost when one replica loses data:
 //!

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use openraft::EntryPayload;
 use openraft::entry::RaftEntry;
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, TransferLeaderError, TransferLeaderRequest,
+    AppendEntriesRequest, AppendError, AppendResult, TransferLeaderError, TransferLeaderRequest,
     TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 
@@ -114,10 +114,38 @@ pub(crate) fn decode_append(
     Ok(AppendEntriesRequest { vote, prev_log_id, entries, leader_commit })
 }
 
+/// What a follower did with an append request.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum AppendResponse {
+    Success,
+    /// It lacks the entry before those of the request.
+    Conflict,
+    HigherVote(Vote),
+}
+
+impl AppendResponse {
+    pub(crate) fn of(result: &AppendResult<TypeConfig>) -> Self {
+        match result {
+            Ok(_) => Self::Success,
+            Err(AppendError::Conflict { .. }) => Self::Conflict,
+            Err(AppendError::HigherVote(vote)) => Self::HigherVote(*vote),
+        }
+    }
+
+    /// What it means for the leader that sent `rpc`. `None` for a conflict with no entry.
+    pub(crate) fn result(self, rpc: &AppendEntriesRequest<TypeConfig>) -> Option<AppendResult<TypeConfig>> {
+        Some(match self {
+            Self::Success => Ok(rpc.entries.last().map(|entry| entry.log_id).or(rpc.prev_log_id)),
+            Self::Conflict => Err(AppendError::Conflict { log_id: rpc.prev_log_id?, hint: None }),
+            Self::HigherVote(vote) => Err(AppendError::HigherVote(vote)),
+        })
+    }
+}
+
 /// A follower's response to an append request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Appended {
-    pub(crate) response: AppendEntriesResponse<TypeConfig>,
+    pub(crate) response: AppendResponse,
     /// Whether a client follows a conversation of the group on the follower's node.
     pub(crate) has_listeners: bool,
     /// The index after the last entry of its log. Only sent with a conflict, and not by older versions.
@@ -127,13 +155,9 @@ pub(crate) struct Appended {
 pub(crate) fn encode_append_response(appended: &Appended) -> Bytes {
     let mut out = vec![VERSION];
     match &appended.response {
-        AppendEntriesResponse::Success => out.push(0),
-        AppendEntriesResponse::PartialSuccess(upto) => {
-            out.push(1);
-            codec::put_option_log_id(&mut out, upto.as_ref());
-        }
-        AppendEntriesResponse::Conflict => out.push(2),
-        AppendEntriesResponse::HigherVote(vote) => {
+        AppendResponse::Success => out.push(0),
+        AppendResponse::Conflict => out.push(2),
+        AppendResponse::HigherVote(vote) => {
             out.push(3);
             codec::put_vote(&mut out, vote);
         }
@@ -149,10 +173,9 @@ pub(crate) fn decode_append_response(body: &[u8]) -> Result<Appended, RecordErro
     let mut reader = Reader::new("append response", body);
     reader.version()?;
     let response = match reader.u8()? {
-        0 => AppendEntriesResponse::Success,
-        1 => AppendEntriesResponse::PartialSuccess(reader.option_log_id()?),
-        2 => AppendEntriesResponse::Conflict,
-        3 => AppendEntriesResponse::HigherVote(reader.vote()?),
+        0 => AppendResponse::Success,
+        2 => AppendResponse::Conflict,
+        3 => AppendResponse::HigherVote(reader.vote()?),
         _ => return Err(reader.error("unknown response")),
     };
     // Nodes of older versions send neither of these fields. They may have clients that follow a conversation.
@@ -239,13 +262,21 @@ pub(crate) fn encode_vote(to: Address, rpc: &VoteRequest<TypeConfig>) -> Bytes {
     let mut out = to.begin();
     codec::put_vote(&mut out, &rpc.vote);
     codec::put_option_log_id(&mut out, rpc.last_log_id.as_ref());
-    out.push(u8::from(rpc.leadership_transfer));
+    out.push(u8::from(rpc.leadership_transfer_from.is_some()));
+    rpc.leadership_transfer_from.iter().for_each(|leader| codec::put_vote(&mut out, leader));
     out.into()
 }
 
-pub(crate) fn decode_vote(mut reader: Reader<'_>) -> Result<VoteRequest<TypeConfig>, RecordError> {
+/// After a transfer, older versions do not say which leader asked for it. It is taken to be the `followed` one.
+pub(crate) fn decode_vote(
+    mut reader: Reader<'_>,
+    followed: Option<Vote>,
+) -> Result<VoteRequest<TypeConfig>, RecordError> {
     let mut request = VoteRequest::new(reader.vote()?, reader.option_log_id()?);
-    request.leadership_transfer = reader.u8()? != 0;
+    if reader.u8()? != 0 {
+        request.leadership_transfer_from =
+            if reader.rest().is_empty() { followed } else { Some(reader.vote()?) };
+    }
     Ok(request)
 }
 

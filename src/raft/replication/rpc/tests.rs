@@ -68,7 +68,7 @@ proptest! {
         let open = || Address::split("test", &body).map(|(_, reader)| reader);
         if open().is_ok() {
             let _ = decode_append(&body, open().unwrap());
-            let _ = decode_vote(open().unwrap());
+            let _ = decode_vote(open().unwrap(), None);
             let _ = decode_transfer(open().unwrap());
             let _ = decode_begin(open().unwrap());
             let _ = decode_blocks(&body, open().unwrap());
@@ -86,24 +86,24 @@ proptest! {
 
 #[test]
 fn small_messages_survive() {
-    for response in [
-        AppendEntriesResponse::Success,
-        AppendEntriesResponse::PartialSuccess(None),
-        AppendEntriesResponse::PartialSuccess(Some(log_id(1, 2))),
-        AppendEntriesResponse::Conflict,
-        AppendEntriesResponse::HigherVote(vote(5)),
-    ] {
+    for response in [AppendResponse::Success, AppendResponse::Conflict, AppendResponse::HigherVote(vote(5))] {
         for has_listeners in [false, true] {
-            let next = (response == AppendEntriesResponse::Conflict).then_some(7);
-            let appended = Appended { response: response.clone(), has_listeners, next };
+            let next = (response == AppendResponse::Conflict).then_some(7);
+            let appended = Appended { response, has_listeners, next };
             assert_eq!(decode_append_response(&encode_append_response(&appended)).unwrap(), appended);
         }
     }
     for leadership_transfer in [false, true] {
         let mut request = VoteRequest::new(vote(7), Some(log_id(6, 5)));
-        request.leadership_transfer = leadership_transfer;
-        let body = encode_vote(TO, &request);
-        assert_eq!(decode_vote(Address::split("test", &body).unwrap().1).unwrap(), request);
+        let older =
+            [&encode_vote(TO, &request).split_last().unwrap().1[..], &[leadership_transfer.into()]].concat();
+        request.leadership_transfer_from = leadership_transfer.then(|| vote(6));
+        for (body, followed) in [(&encode_vote(TO, &request)[..], vote(5)), (&older, vote(6))] {
+            assert_eq!(
+                decode_vote(Address::split("test", body).unwrap().1, Some(followed)).unwrap(),
+                request
+            );
+        }
         let response = VoteResponse::new(vote(7), None, leadership_transfer);
         assert_eq!(decode_vote_response(&encode_vote_response(&response)).unwrap(), response);
     }
@@ -168,7 +168,7 @@ fn golden_bytes() {
         hex(&encode_vote(TO, &VoteRequest::new(vote(1), None))),
         "0102010300000000000000010000000000000009000000000000000000 00".replace(' ', "")
     );
-    let response = AppendEntriesResponse::Conflict;
+    let response = AppendResponse::Conflict;
     let conflict = Appended { response, has_listeners: false, next: Some(3) };
     assert_eq!(hex(&encode_append_response(&conflict)), "0102000300000000000000");
     for (of_older_version, has_listeners) in [(&[1, 2][..], true), (&[1, 2, 0], false)] {
