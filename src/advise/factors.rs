@@ -136,8 +136,8 @@ impl Factors {
             fsync_p99_ms: 0.5,
             base_bytes: 37.6e6,
             vocabulary_bytes: 10.6e6,
-            ring_bytes_max: 300e6,
-            ring_bytes_per_append: 1_200.0,
+            ring_bytes_max: 75e6,
+            ring_bytes_per_append: 250.0,
             record_bytes_per_conversation: 600.0,
             heap_factor: 1.1,
             // Estimates, these four.

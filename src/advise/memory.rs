@@ -37,10 +37,10 @@ pub const BASE: Rule = Rule {
 
 pub const RAFT: Rule = Rule {
     id: "memory.raft",
-    title: "Raft's rings",
+    title: "Raft's rings, which locate the entries of its logs",
     words: None,
     inputs: "load.kept, nodes, figures",
-    source: "every group keeps its newest 4,096 commands and 8,192 responders, which fill by use and never beyond (docs/decisions/002)",
+    source: "the groups know where the entries in the newest 128 MiB of the journal are. Measured as the growth of a node over 1.2 million tiny appends",
     departs: "",
 };
 
@@ -94,7 +94,7 @@ impl Memory {
         formula! { RAFT:
             share = f64::min(3.0 / nodes, 1.0);
             "memory." rafts_rings = f64::min(load.messages_kept * share * factors.ring_bytes_per_append,
-                factors.ring_bytes_max * share);
+                factors.ring_bytes_max);
         }
         formula! { CACHES, BODY_OVERHEAD_BYTES:
             share = f64::min(3.0 / nodes, 1.0);

@@ -26,7 +26,7 @@ pub enum MembershipStep {
     Wait,
     /// Add these replicas as learners.
     Learn(BTreeMap<ReplicaId, NodeId>),
-    /// Make the placement's voters the voters, in one joint change. Its learners stay or become learners. All
+    /// Make the placement's voters the voters, in one change. Its learners stay or become learners. All
     /// other replicas are removed.
     Replace,
 }

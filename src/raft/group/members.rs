@@ -108,8 +108,8 @@ impl Group {
         Ok(())
     }
 
-    /// On the leader: changes the members to these, with a joint configuration in between. The new voters
-    /// must already be members.
+    /// On the leader: changes the members to these, with a joint configuration in between unless only one
+    /// voter comes or goes. The new voters must already be members.
     pub async fn replace_members(&self, voters: &Members, learners: &Members) -> Result<(), MembershipError> {
         if self.voters() != *voters {
             // A voter that becomes a learner must stay a member.
@@ -187,14 +187,13 @@ mod tests {
             async move { leader.replace_members(&remaining, &Members::new()).await }
         });
         for i in [1, 2] {
-            // These are the joint configuration and the final one.
-            cluster.node(i).has(before + 2).await;
+            cluster.node(i).has(before + 1).await;
         }
         cluster.depose().await;
         cluster.net.judge(|_, _| Fate::Served);
         let wait = leader.group.raft.wait(Some(PATIENCE));
         wait.metrics(|m| !m.state.is_leader(), "hear of it").await.unwrap();
-        cluster.node(1).reaches(before + 3).await;
+        cluster.node(1).reaches(before + 2).await;
         assert_eq!(cluster.node(1).group.voters(), remaining);
 
         // With the clock paused, the timeout of the change passes immediately.

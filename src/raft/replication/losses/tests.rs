@@ -107,21 +107,23 @@ async fn an_acknowledgement_from_before_a_loss_does_not_count() {
 
     let vote = cluster.node(1).group.log.with(|log| log.vote).unwrap();
     cluster.kill(1).await;
+    // No other snapshot may bring the entries back.
+    let is_snapshot = |method| (method::SNAPSHOT_BEGIN..=method::SNAPSHOT_END).contains(&method);
+    cluster.net.judge(move |_, call| if is_snapshot(call.method) { Fate::Rejected } else { Fate::Served });
     cluster.lose_all_but_vote(1, vote).await;
     cluster.launch(1).await;
     while leader.lag_of(2).is_some() {
         leader.contact(2).await;
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
-    cluster.cut(1);
     let retries = cluster.leader().shared.metrics.retries_of(Retried::Snapshot).clone();
     let before = retries.get();
     cluster.net.deliver();
-    while retries.get() == before {
+    while retries.get() < before + 3 {
         assert_eq!(leader.lag_of(2), None, "the leader counts entries that the follower has lost");
         tokio::task::yield_now().await;
     }
-    cluster.heal(1);
+    cluster.net.judge(|_, _| Fate::Served);
     cluster.agree(2).await;
     drop(leader);
     cluster.stop().await;
