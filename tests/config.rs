@@ -137,6 +137,8 @@ fn the_sample_uncommented_changes_nothing_but_what_has_no_default() {
     expected.tls_ca.clone_from(&settings.config().tls_ca);
     expected.postgres_url.clone_from(&settings.config().postgres_url);
     expected.url.clone_from(&settings.config().url);
+    expected.message_cache_bytes = settings.config().message_cache_bytes;
+    expected.window_cache_bytes = settings.config().window_cache_bytes;
     expected.tail_keep = settings.config().tail_keep;
     expected.snapshot_bytes_per_second = settings.config().snapshot_bytes_per_second;
     expected.upload_bytes_per_second = settings.config().upload_bytes_per_second;

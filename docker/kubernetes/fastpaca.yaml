@@ -122,7 +122,7 @@ spec:
               memory: 3584Mi
             requests:
               cpu: "0.5"
-              memory: 449Mi
+              memory: 234Mi
           volumeMounts:
             - name: data
               mountPath: /data
