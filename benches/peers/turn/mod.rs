@@ -135,8 +135,8 @@ pub(crate) fn run(common: &Common, filters: &Filters) -> Result<(), Error> {
 }
 
 impl Case<'_> {
-    /// Starts Fastpaca, which runs until the last value is dropped. The second has the leader of each group, if
-    /// clients go there.
+    /// Starts Fastpaca, which runs until the last value is dropped. The second has the leader of each group,
+    /// if clients go there.
     fn start(self, common: &Common) -> Result<(Endpoints, Vec<usize>, Running), Error> {
         let sized = |node: Node| match &self.filters.caches {
             Some(size) => node

@@ -14,8 +14,8 @@
 //! more than that, the *surplus* counts towards the round before the reply, such as the user message with a
 //! file. So it leaves the window with that round. A lower bill takes surplus back, but never lowers the
 //! stored counts. The first bill's surplus is the *base*: it stands for what every request has, and never
-//! leaves. A round that cannot fit alongside the surplus that stays with it is shortened, as far as it can be.
-//! So a wrong bill cannot block a conversation.
+//! leaves. A round that cannot fit alongside the surplus that stays with it is shortened, as far as it can
+//! be. So a wrong bill cannot block a conversation.
 //!
 //! **Checkpoints.** After a fixed number of messages, a log that exceeds the budget is cut whether or not its
 //! window is full. The replay begins at the last such cut, so its cost does not depend on the log's length.
@@ -235,8 +235,8 @@ impl Replay<'_, '_> {
         self.steps[at].user_message.map_or(0, |user_message| self.steps[user_message].tokens)
     }
 
-    /// Tokens of the window, with the surplus that its next bill is likely to add. The rate also stands in for
-    /// bills that were stale, or for other windows.
+    /// Tokens of the window, with the surplus that its next bill is likely to add. The rate also stands in
+    /// for bills that were stale, or for other windows.
     fn predicted(&self) -> u64 {
         let (rate, counted) = (&self.rate, self.window.tokens - self.window.surplus);
         let billed = self.window.surplus + rate.surplus_of(rate.unbilled.min(counted));

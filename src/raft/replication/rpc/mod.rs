@@ -267,7 +267,7 @@ pub(crate) fn encode_vote(to: Address, rpc: &VoteRequest<TypeConfig>) -> Bytes {
     out.into()
 }
 
-/// After a transfer, older versions do not say which leader asked for it. It is taken to be the `followed` one.
+/// After a transfer, older versions do not say which leader asked for it. Then it is the `followed` one.
 pub(crate) fn decode_vote(
     mut reader: Reader<'_>,
     followed: Option<Vote>,

@@ -96,7 +96,7 @@ fn small_messages_survive() {
     for leadership_transfer in [false, true] {
         let mut request = VoteRequest::new(vote(7), Some(log_id(6, 5)));
         let older =
-            [&encode_vote(TO, &request).split_last().unwrap().1[..], &[leadership_transfer.into()]].concat();
+            [encode_vote(TO, &request).split_last().unwrap().1, &[leadership_transfer.into()]].concat();
         request.leadership_transfer_from = leadership_transfer.then(|| vote(6));
         for (body, followed) in [(&encode_vote(TO, &request)[..], vote(5)), (&older, vote(6))] {
             assert_eq!(
