@@ -60,7 +60,7 @@ class Client:
     ) -> None:
         """`url` and `key` default to `FASTPACA_URL` and `FASTPACA_API_KEY`.
 
-        `url` may be several nodes, as a list or with commas. The client uses one, and goes on to the next if it fails.
+        `url` may be several nodes, as a list or with commas. The client goes on to the next if one fails.
 
         To sign tokens, pass a named key's secret as `key` and its name as `key_name`. With `trust_env=False`, the
         environment's proxies are ignored.

@@ -23,6 +23,9 @@ ATTEMPTS_MAX = 6
 SILENCE_MAX = 75
 # With several nodes, one that accepts no connection within this time is skipped.
 CONNECT_SECONDS = 3
+# So is one that does not respond within this time, unless all others have failed. A large body gets more time.
+FAILOVER_SECONDS = 10
+BYTES_PER_SECOND = 1_000_000
 # Bounds the memory that remembers which warnings were logged.
 WARNINGS_MAX = 100
 
@@ -101,15 +104,17 @@ class Http:
         """The response's body, and the number of attempts that it took. Retries for at least `patience` seconds."""
         content = encode(body) if isinstance(body, dict) else body
         headers = {"content-type": "application/json", **(headers or {})}
-        timeout = (timeout or self.timeout) + float(query.get("wait") or 0)
+        timeout, long_poll = timeout or self.timeout, float(query.get("wait") or 0)
+        failover = min(timeout, FAILOVER_SECONDS + len(content or b"") / BYTES_PER_SECOND)
         attempt, deadline = 1, time.monotonic() + patience
         conversation = path.split("/")[3] if path.startswith("/v1/conversations/") else ""
         while True:
             url, wait = self._leaders.choose(self.urls, conversation), 0.0
             # Each round tries every node once.
             rounds, tried = divmod(attempt, len(self.urls))
+            limit = (failover if attempt < len(self.urls) else timeout) + long_poll
             try:
-                response = await self._open(method, url + path, query, headers, timeout, content)
+                response = await self._open(method, url + path, query, headers, limit, content)
                 if conversation and len(self.urls) > 1:
                     self._leaders.learn(url, conversation, response.headers)
                 return await (self._file if is_file else self._read)(response), attempt

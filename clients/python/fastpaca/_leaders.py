@@ -27,8 +27,11 @@ class Leaders:
         return next((url for node in (leader, None) for url in usable if self._node_at.get(url) == node), urls[0])
 
     def learn(self, url: str, conversation: str, headers: Mapping[str, str]) -> None:
-        # An older node sends no label, but no longer counts as unexplored.
-        self._node_at[url] = headers.get("fastpaca-node") or self._node_at.get(url, "")
+        if node := headers.get("fastpaca-node"):
+            self._node_at[url] = node
+        elif url not in self._node_at:
+            # An older node sends no label. It is tried again later, since it may have been upgraded.
+            self.avoid(url)
         if leader := headers.get("fastpaca-leader"):
             if len(self._leader_of) >= CONVERSATIONS_MAX:
                 self._leader_of = {}

@@ -2,6 +2,7 @@
 
 import json
 import threading
+import time
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from types import SimpleNamespace
 
@@ -10,15 +11,22 @@ import pytest
 
 @pytest.fixture
 def nodes(fp):
-    """Three servers with the labels a, b and c, which name `leader`. Those that are `down` respond with 503."""
-    state = SimpleNamespace(leader="c", down="", asked="")
+    """Three servers with the labels a, b and c, which name `leader`.
+
+    Those that are `down` respond with 503, those that are `hung` never, and those that are `old` without labels.
+    """
+    state, over = SimpleNamespace(leader="c", down="", hung="", old="", asked=""), threading.Event()
 
     class Node(BaseHTTPRequestHandler):
         def do_GET(self):
             state.asked += self.server.label
+            if self.server.label in state.hung:
+                over.wait()
+                return
             self.send_response(503 if self.server.label in state.down else 200)
-            self.send_header("fastpaca-node", self.server.label)
-            self.send_header("fastpaca-leader", state.leader)
+            if self.server.label not in state.old:
+                self.send_header("fastpaca-node", self.server.label)
+                self.send_header("fastpaca-leader", state.leader)
             self.end_headers()
             self.wfile.write(json.dumps({"id": "chat"}).encode())
 
@@ -39,6 +47,7 @@ def nodes(fp):
     getattr(fp, "inner", fp).url = given
     state.ask = ask
     yield state
+    over.set()
     for server in servers:
         server.shutdown()
         server.server_close()
@@ -51,6 +60,23 @@ def test_requests_find_the_leader_and_leave_it_when_it_fails(nodes):
     assert nodes.ask("chat", "chat") == "cb"
     nodes.down = "b"
     assert nodes.ask("chat", "chat") == "baa"
+
+
+def test_a_leader_is_found_after_its_upgrade(nodes, monkeypatch):
+    nodes.old = "c"
+    assert nodes.ask(*["chat"] * 4) == "abca"
+    nodes.old = ""
+    monkeypatch.setattr("fastpaca._leaders.time", SimpleNamespace(monotonic=lambda: time.monotonic() + 61))
+    assert nodes.ask("chat", "chat") == "cc"
+
+
+def test_a_hung_node_is_left_before_the_timeout(nodes, fp, monkeypatch):
+    monkeypatch.setattr("fastpaca._http.FAILOVER_SECONDS", 1)
+    getattr(fp, "inner", fp).timeout = 600
+    nodes.hung, nodes.leader = "a", "b"
+    began = time.monotonic()
+    assert nodes.ask("chat", "chat") == "abb"
+    assert time.monotonic() - began < 60
 
 
 def test_a_response_cannot_name_another_address(nodes):

@@ -22,8 +22,10 @@ export class Leaders {
   }
 
   learn(node: number, conversation: string, headers: Headers): void {
-    // An older node sends no label, but no longer counts as unexplored.
-    this.nodes[node].label = headers.get("fastpaca-node") ?? this.nodes[node].label ?? "";
+    const label = headers.get("fastpaca-node") ?? this.nodes[node].label;
+    if (label) this.nodes[node].label = label;
+    // An older node sends no label. It is tried again later, since it may have been upgraded.
+    else this.avoid(node);
     const leader = headers.get("fastpaca-leader");
     if (!leader) return;
     if (this.leaderOf.size >= CONVERSATIONS_MAX) this.leaderOf.clear();

@@ -72,12 +72,12 @@ test("nodes come as a list or with commas, and the client stays with one that wo
 });
 
 test("requests follow the leader that responses name, but only among the given URLs", async (t) => {
-  let [leader, down, asked] = ["c", "", ""];
+  let [leader, down, old, asked] = ["c", "", "", ""];
   const urls = [];
   for (const label of "abcx") {
     const server = createServer((_, response) => {
       asked += label;
-      response.writeHead(label === down ? 503 : 200, { "fastpaca-node": label, "fastpaca-leader": leader }).end("{}");
+      response.writeHead(label === down ? 503 : 200, label === old ? {} : { "fastpaca-node": label, "fastpaca-leader": leader }).end("{}");
     });
     await once(server.listen(0, "127.0.0.1"), "listening");
     t.after(() => (server.close(), server.closeAllConnections()));
@@ -95,6 +95,15 @@ test("requests follow the leader that responses name, but only among the given U
   assert.equal(await ask("chat", 2), "baa");
   leader = urls[3];
   assert.equal(await ask("third", 2), "aa");
+
+  // A node without labels is tried again a minute later, since it may have been upgraded.
+  const { now } = Date;
+  let skipped = 60_000;
+  t.mock.method(Date, "now", () => now() + skipped);
+  [leader, down, old] = ["b", "", "b"];
+  assert.equal(await ask("fourth", 3), "aba");
+  [old, skipped] = ["", 120_000];
+  assert.equal(await ask("fourth", 2), "bb");
 });
 
 test("a writer leaves a silent node before the server gives its reply up", async (t) => {
