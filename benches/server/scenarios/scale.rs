@@ -44,7 +44,8 @@ impl Bench {
 
     /// Fills a server with data and returns it, still running.
     pub(super) fn memory(&mut self) -> Result<Single, Error> {
-        let server = self.server_with(|node| node)?;
+        // By default, this cache grows with the machine's memory.
+        let server = self.server_with(|node| node.with_env("FASTPACA_MESSAGE_CACHE_BYTES", "48MiB"))?;
         let (at, count) = (server.at(), self.many_conversations);
         self.report.title(&format!(
             "Memory and disk of {count} conversations of {FEW} messages of {SHORT_MESSAGE_BYTES} bytes"

@@ -171,6 +171,10 @@ impl Replay<'_, '_> {
             .clamp(CHECKPOINT_MESSAGES.start, CHECKPOINT_MESSAGES.end);
         let apart = apart.next_power_of_two();
         let checkpoint_seq = view.nth_live(view.live_count() / apart * apart);
+        // Growing these would copy them several times in each turn.
+        let expected = view.live_count().min(view.live_count() % apart + apart) as usize;
+        self.turns.lines.reserve(expected);
+        self.steps.reserve(expected);
         // Steps after the checkpoint, and the tokens and messages before it.
         let (mut after, mut tokens, mut messages) = (0, 0, 0);
         while let Some(round) = self.turns.next_round()? {

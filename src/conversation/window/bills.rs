@@ -79,6 +79,9 @@ pub(super) struct Rate {
     last_bill: u64,
     counted: f64,
     surplus: f64,
+    /// The surplus as a share of the counts, and of their sum with it.
+    of_counts: Share,
+    of_sum: Share,
 }
 
 impl Rate {
@@ -94,15 +97,32 @@ impl Rate {
         let kept = if self.counted > memory as f64 { 0.5 } else { 1.0 };
         self.counted = kept * self.counted + counted;
         self.surplus = kept * self.surplus + (growth - counted).clamp(0.0, counted * TEXT_SURPLUS_MAX);
+        self.of_counts = Share::new(self.surplus, self.counted);
+        self.of_sum = Share::new(self.surplus, self.counted + self.surplus);
     }
 
     /// The surplus to expect for this many tokens.
     pub(super) fn surplus_of(&self, tokens: u64) -> u64 {
-        (tokens as f64 * self.surplus / self.counted.max(1.0)) as u64
+        self.of_counts.of(tokens)
     }
 
     /// How many tokens fit into `room` together with their surplus.
     pub(super) fn fitting(&self, room: u64) -> u64 {
-        room.saturating_sub((room as f64 * self.surplus / (self.counted + self.surplus).max(1.0)) as u64)
+        room - self.of_sum.of(room)
+    }
+}
+
+/// A fraction below 1, in fixed point. The replay applies three to every round, where dividing floats took
+/// much of its time.
+#[derive(Clone, Copy, Default)]
+struct Share(u32);
+
+impl Share {
+    fn new(part: f64, whole: f64) -> Share {
+        Share((part / whole.max(1.0) * (1u64 << 32) as f64).ceil() as u32)
+    }
+
+    fn of(self, tokens: u64) -> u64 {
+        ((u128::from(tokens) * u128::from(self.0)) >> 32) as u64
     }
 }

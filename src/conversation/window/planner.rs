@@ -258,8 +258,7 @@ impl<'p> Planner<'p> {
             first_bill: self.opening.first_bill,
             stale_upto: changed.last_seq.max(self.pinned.shortened_by),
         };
-        let expected = self.view.last_seq.min(EXPECTED_MAX) as usize;
-        Ok(auto::cut(&mut self.turns(0, expected), editor, &bounds)?)
+        Ok(auto::cut(&mut self.turns(0, 0), editor, &bounds)?)
     }
 
     /// Removes signed reasoning that is older than the last change of what is shown before it.
