@@ -112,8 +112,8 @@ impl Rate {
     }
 }
 
-/// A fraction below 1, in fixed point. The replay applies three to every round, where dividing floats took
-/// much of its time.
+/// A fraction below 1, in fixed point. The replay applies three to every round, so applying one must not
+/// divide.
 #[derive(Clone, Copy, Default)]
 struct Share(u32);
 
