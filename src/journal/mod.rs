@@ -42,6 +42,7 @@ mod tests;
 use std::io;
 use std::sync::Arc;
 use std::thread::{self, JoinHandle};
+use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -261,6 +262,11 @@ impl Journal {
     /// Whether the disk has been busy with one batch for so long that callers should not wait for it.
     pub fn hangs(&self) -> bool {
         self.inner.shared.writing_for() > self.inner.shared.options.hangs_after
+    }
+
+    /// How long the disk currently takes to write and sync a batch. A single slow batch does not count.
+    pub(crate) fn sync_time(&self) -> Duration {
+        self.inner.shared.sync_time()
     }
 
     /// Whether there is free disk space outside the reserve. If not, nothing should be proposed that can be

@@ -45,6 +45,8 @@ pub(super) struct JournalState {
     opened: Instant,
     /// When the writer gave the disk the current batch, in milliseconds since `opened`. 0 between batches.
     writing_since: AtomicU64,
+    /// How long the disk took for the last two batches, in milliseconds.
+    batches_ms: [AtomicU64; 2],
     pub(super) checkpoint: Mutex<Option<Checkpoint>>,
     poison: OnceLock<String>,
     /// Whether the queue's `space` is ample. Each write of a client asks, and need not wait for the queue.
@@ -67,6 +69,7 @@ impl JournalState {
             synced: AtomicU64::new(start.end.pack()),
             opened: Instant::now(),
             writing_since: AtomicU64::new(0),
+            batches_ms: Default::default(),
             checkpoint: Mutex::new(start.checkpoint),
             poison: OnceLock::new(),
             has_space: AtomicBool::new(true),
@@ -317,7 +320,15 @@ impl JournalState {
 
     /// The disk has taken the batch, or has failed.
     pub(super) fn ends_writing(&self) {
+        let [last, before] = &self.batches_ms;
+        let took = self.writing_for().as_millis() as u64;
+        before.store(last.swap(took, Ordering::Relaxed), Ordering::Relaxed);
         self.writing_since.store(0, Ordering::Relaxed);
+    }
+
+    pub(super) fn sync_time(&self) -> Duration {
+        let [last, before] = self.batches_ms.each_ref().map(|ms| ms.load(Ordering::Relaxed));
+        Duration::from_millis(last.min(before))
     }
 
     /// How long the disk has been busy with the current batch.

@@ -190,6 +190,21 @@ async fn a_disk_that_does_not_finish_a_write_counts_as_hanging() {
 }
 
 #[tokio::test]
+async fn the_time_of_a_sync_is_known_once_the_disk_is_slow_twice() {
+    let (sim, disk) = sim();
+    let (journal, _, _) = open(&options(), &disk, ScanFrom::Checkpoint).unwrap();
+    for is_known in [false, true] {
+        let held = sim.hold_syncs();
+        let (done, synced) = completion();
+        journal.append(&[entry(&[b"held"])], done).await.unwrap();
+        eventually("the disk hangs", || journal.hangs());
+        drop(held);
+        synced.await.unwrap().unwrap();
+        assert_eq!(journal.sync_time() >= options().hangs_after, is_known);
+    }
+}
+
+#[tokio::test]
 async fn lazy_frames_at_the_end_of_a_segment_do_not_hold_up_the_first_append_of_the_next() {
     let (sim, disk) = sim();
     let (journal, _, _) = open(&options(), &disk, ScanFrom::Checkpoint).unwrap();

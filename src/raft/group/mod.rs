@@ -45,9 +45,8 @@ use crate::trace::{self, Kind, Span};
 
 /// The lease: a voter that has heard from a leader votes for no other one within this time.
 pub(super) const LEASE_MS: u64 = 600;
-/// How long a vote may take, including a sync at each voter. openraft requires this to be shorter than the
-/// lease.
-const VOTE_MS: u64 = LEASE_MS - 10;
+/// How long a pre-vote may take. openraft requires this to be shorter than the lease.
+const PRE_VOTE_MS: u64 = LEASE_MS - 10;
 /// How often a write is tried, with a renewed lease before each new attempt. On an overloaded machine the
 /// lease may expire again right after a quorum has responded.
 const LEASE_RENEWALS_MAX: usize = 4;
@@ -278,12 +277,12 @@ impl Group {
 }
 
 /// The configuration of openraft. It has no timers for single groups, since the node drives heartbeats and
-/// elections. `election_timeout_min` limits how long a vote takes, and `election_timeout_max` is the lease.
+/// elections. `election_timeout_min` limits a pre-vote, and `election_timeout_max` is the lease.
 pub(crate) fn config() -> Arc<Config> {
     let config = Config {
         cluster_name: "fastpaca".to_owned(),
-        heartbeat_interval: VOTE_MS / 4,
-        election_timeout_min: VOTE_MS,
+        heartbeat_interval: PRE_VOTE_MS / 4,
+        election_timeout_min: PRE_VOTE_MS,
         election_timeout_max: LEASE_MS,
         enable_tick: false,
         enable_heartbeat: false,

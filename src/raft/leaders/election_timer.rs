@@ -5,6 +5,9 @@
 //! once if the link to the leader's node breaks, and after [`SETTLE`] if the node sends heartbeats without
 //! the claim, as it does after a restart. It then calls elections, at times that differ by rank, so that the
 //! replicas of a group do not compete. Safety does not depend on any of this.
+//!
+//! Votes are synced, so on a slow disk each wait for another replica's election is longer by [`SYNCS`].
+//! Otherwise replicas would end each other's elections, and no transfer of the lead would succeed.
 
 use std::time::{Duration, Instant};
 
@@ -22,10 +25,14 @@ const RETRY_DOUBLINGS_MAX: u32 = 3;
 /// this time, and before that openraft does nothing.
 const EAGER: Duration = Duration::from_millis(LEASE_MS + 200);
 /// After a vote a group gets this long to have a leader. The time doubles with each vote that brings none, up
-/// to `SETTLE_DOUBLINGS_MAX` times. Votes are synced, and on a slow disk the next attempt must not come
-/// before the last one has ended.
+/// to `SETTLE_DOUBLINGS_MAX` times, since the disks of other nodes may be slower than this one.
 const SETTLE: Duration = Duration::from_millis(300);
 const SETTLE_DOUBLINGS_MAX: u32 = 3;
+/// How many syncs may pass until a replica sees the next step of an election: one at the candidate and one
+/// here, each after a sync that was in progress.
+const SYNCS: u32 = 4;
+/// A disk that takes longer for a sync is unlikely to be like those of the other nodes.
+const SYNC_MAX: Duration = Duration::from_secs(1);
 
 /// What one replica knows of its group's leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -51,6 +58,8 @@ pub(crate) struct ElectionTimer {
     retries: u32,
     /// How many votes there were since the group last had a leader.
     votes: u32,
+    /// The time of [`SYNCS`] on this node's disk.
+    syncs: Duration,
 }
 
 impl ElectionTimer {
@@ -63,7 +72,13 @@ impl ElectionTimer {
             attempt: None,
             retries: 0,
             votes: 0,
+            syncs: Duration::ZERO,
         }
+    }
+
+    /// Sets how long a sync takes.
+    pub(crate) fn allow_for(&mut self, sync: Duration) {
+        self.syncs = SYNCS * sync.min(SYNC_MAX);
     }
 
     pub(crate) fn is_suspicious(&self) -> bool {
@@ -109,12 +124,12 @@ impl ElectionTimer {
         // Without a known leader there is no lease to wait for.
         let may_be_leased = leadership.leader.is_some() && now < since + EAGER;
         let doublings = self.retries.saturating_sub(1).min(RETRY_DOUBLINGS_MAX);
-        let retry = if may_be_leased { Duration::ZERO } else { RETRY * 2_u32.pow(doublings) };
+        let retry = if may_be_leased { Duration::ZERO } else { RETRY * 2_u32.pow(doublings) + self.syncs };
         // The first replica in the order may have to wait until the lease ends. If the next one tried
         // meanwhile, they would only split the votes.
         let may_have_lease = leadership.leader.is_some_and(|leader| !liveness.is_linked(leader));
         let turn = if may_have_lease { EAGER } else { STAGGER };
-        let first = since + turn * rank;
+        let first = since + (turn + self.syncs) * rank;
         let is_due = now >= self.attempt.map_or(first, |attempt| attempt + retry + STAGGER * rank);
         if is_due {
             self.attempt = Some(now);
@@ -130,19 +145,20 @@ impl ElectionTimer {
         }
         let Some(leader) = leadership.leader else {
             let doublings = self.votes.saturating_sub(1).min(SETTLE_DOUBLINGS_MAX);
-            return now.saturating_duration_since(self.alive) > SETTLE * 2_u32.pow(doublings);
+            return now.saturating_duration_since(self.alive) > SETTLE * 2_u32.pow(doublings) + self.syncs;
         };
         let claim = liveness.heard_claim(leader, group, leadership.term);
         self.is_claimed = claim.is_some_and(|(_, is_claimed)| is_claimed);
+        let transfer = if self.is_claimed { Duration::ZERO } else { self.syncs };
         match claim {
             Some((heard, true)) => self.alive = self.alive.max(heard),
             // The leader is alive, but has stopped claiming the lead in more than one heartbeat. It has asked
             // another replica to take over, which should lead by now.
-            Some((heard, false)) if heard > self.alive + SETTLE => return true,
+            Some((heard, false)) if heard > self.alive + SETTLE + transfer => return true,
             _ => {}
         }
         !liveness.is_linked(leader) && now >= self.alive
-            || now.saturating_duration_since(self.alive) > ELECTION_TIMEOUT
+            || now.saturating_duration_since(self.alive) > ELECTION_TIMEOUT + transfer
     }
 }
 
@@ -265,17 +281,36 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_that_claims_no_more_is_suspected_sooner() {
-        let mut rig = Rig::new(0);
-        assert!(!rig.due_at(0));
-        rig.claim_at(5_000);
-        assert!(!rig.due_at(5_000));
-        let due = (5_250..9_000).step_by(250).find(|ms| {
-            let at = rig.start + Duration::from_millis(*ms);
-            rig.liveness.heard(LEADER, 1, Condition::default(), Claims::new(), at);
-            rig.due_at(*ms)
-        });
-        assert_eq!(due, Some(5_500));
+    fn a_leader_that_claims_no_more_is_suspected_once_a_transfer_would_have_ended() {
+        for (sync_ms, expected) in [(0, 5_500), (400, 7_000), (60_000, 9_500)] {
+            let mut rig = Rig::new(0);
+            rig.timer.allow_for(Duration::from_millis(sync_ms));
+            assert!(!rig.due_at(0));
+            rig.claim_at(5_000);
+            assert!(!rig.due_at(5_000));
+            let due = (5_250..).step_by(250).find(|ms| {
+                let at = rig.start + Duration::from_millis(*ms);
+                rig.liveness.heard(LEADER, 1, Condition::default(), Claims::new(), at);
+                rig.due_at(*ms)
+            });
+            assert_eq!(due, Some(expected));
+        }
+    }
+
+    #[test]
+    fn a_slow_disk_delays_only_attempts_that_could_end_another_election() {
+        let rig = |rank| {
+            let mut rig = Rig::new(rank);
+            rig.timer.allow_for(Duration::from_millis(200));
+            assert!(!rig.due_at(0));
+            rig.claim_at(5_000);
+            assert!(!rig.due_at(5_000));
+            rig
+        };
+        let first = |mut rig: Rig| (5_000..).step_by(10).find(|ms| rig.due_at(*ms)).unwrap();
+        assert_eq!((first(rig(0)), first(rig(1))), (6_210, 6_210 + 400 + 800), "the leader is silent");
+        let leadership = Leadership { term: 2, leader: None, here: false };
+        assert_eq!(first(Rig { leadership, ..rig(0) }), 5_310 + 800, "it has voted");
     }
 
     #[test]

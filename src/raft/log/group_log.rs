@@ -41,6 +41,8 @@ pub(crate) struct GroupLog {
     /// The replica that this log belongs to. 0 while the node hosts no replica of the group.
     pub(crate) replica: ReplicaId,
     pub(crate) vote: Option<Vote>,
+    /// Whether a newer vote is being synced. openraft handles nothing else meanwhile, and shows the old term.
+    pub(crate) is_saving_vote: bool,
     pub(crate) committed: Option<LogId>,
     /// Whether `committed` has changed since the journal was last told.
     pub(super) has_unnoted_commit: bool,

@@ -41,8 +41,8 @@ use crate::raft::types::{Host, LogId, ReplicaId, TypeConfig, Vote};
 
 /// How many append requests to one replica may be in flight.
 const APPENDS_IN_FLIGHT: usize = 8;
-/// How long a replica may take to write entries to its disk. After that the link counts as broken.
-const APPEND_LIMIT: Duration = Duration::from_secs(5);
+/// How long a replica may take to write entries or its vote to disk. After that the link counts as broken.
+const WRITE_LIMIT: Duration = Duration::from_secs(5);
 /// How long a replica may take to say whether it has voted for a later leader.
 const CONFIRM_LIMIT: Duration = Duration::from_secs(2);
 /// How long a replica may take to say where its log ends. A candidate waits for its vote meanwhile.
@@ -255,7 +255,7 @@ impl Client {
     ) -> Result<Appended, RPCError<TypeConfig>> {
         self.log.send_delays.will_tell(rpc.leader_commit);
         let body = rpc::encode_append(self.to, rpc);
-        let response = self.call(lane, method::APPEND, body, APPEND_LIMIT).await?;
+        let response = self.call(lane, method::APPEND, body, WRITE_LIMIT).await?;
         rpc::decode_append_response(&response).map_err(undecodable)
     }
 
@@ -341,15 +341,14 @@ impl Client {
         self.network.metrics.retries_of(what).inc();
     }
 
-    /// Waits for the longer of the two limits, since a voter syncs its vote before it responds.
     async fn ask_for_vote(
         &self,
         method: u16,
         rpc: &VoteRequest<TypeConfig>,
-        option: &RPCOption,
+        limit: Duration,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
         let body = vec![rpc::encode_vote(self.to, rpc)];
-        let response = self.call(Lane::Control, method, body, option.hard_ttl()).await?;
+        let response = self.call(Lane::Control, method, body, limit).await?;
         rpc::decode_vote_response(&response).map_err(undecodable)
     }
 
@@ -458,9 +457,10 @@ impl RaftNetworkV2<TypeConfig> for Client {
     async fn vote(
         &mut self,
         rpc: VoteRequest<TypeConfig>,
-        option: RPCOption,
+        _option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        let response = self.ask_for_vote(method::VOTE, &rpc, &option).await?;
+        // openraft counts a vote that comes after its own limit, if the election is still running.
+        let response = self.ask_for_vote(method::VOTE, &rpc, WRITE_LIMIT).await?;
         if let Some(last) = response.last_log_id.filter(|_| response.vote_granted)
             && self.log.with(|log| log.has(&last))
         {
@@ -474,7 +474,7 @@ impl RaftNetworkV2<TypeConfig> for Client {
         rpc: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        self.ask_for_vote(method::PRE_VOTE, &rpc, &option).await
+        self.ask_for_vote(method::PRE_VOTE, &rpc, option.hard_ttl()).await
     }
 
     async fn full_snapshot(

@@ -52,9 +52,12 @@ impl Elections {
     }
 
     /// Whether this node may support a candidate. It does not while the group's leader is alive, nor while it
-    /// leads the group itself and has a quorum in reach.
+    /// leads the group itself and has a quorum in reach, nor while it votes in another election.
     pub(crate) fn may_grant_pre_vote(&self, group: u16) -> bool {
         let Some(replica) = self.slots.get(group).and_then(|slot| slot.group()) else { return false };
+        if replica.log.with(|log| log.is_saving_vote) {
+            return false;
+        }
         if replica.is_leader() {
             return !replica.claims_lead() || !replica.has_quorum_in_reach();
         }
@@ -102,6 +105,12 @@ impl Elections {
     /// Checks whether a replica's leader is alive, and notes whether it is suspected.
     fn check(&self, group: &Group, timer: &mut ElectionTimer, now: Instant) -> Election {
         let number = group.number();
+        // An election that is called now would begin after that vote, and end the election that it is for.
+        if group.log.with(|log| log.is_saving_vote) {
+            self.suspicious[usize::from(number)].store(false, Ordering::Relaxed);
+            return Election::Near;
+        }
+        timer.allow_for(group.log.journal().sync_time());
         let (leadership, may_stand) = {
             let metrics = group.metrics().borrow_watched();
             let (leader, here) = (leader_node(&metrics), metrics.state.is_leader());

@@ -275,8 +275,10 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
     async fn save_vote(&mut self, vote: &Vote) -> Result<(), io::Error> {
         let _writing = self.writing();
+        self.state.lock().is_saving_vote = true;
         self.write_synced(FrameKind::Vote, &codec::encode_vote(vote)).await?;
-        self.state.lock().vote = Some(*vote);
+        let mut state = self.state.lock();
+        (state.vote, state.is_saving_vote) = (Some(*vote), false);
         Ok(())
     }
 
