@@ -14,6 +14,7 @@ use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
 
+use super::waves::Waves;
 use crate::api::dialect::Dialect;
 use crate::api::frames::Frame;
 use crate::api::frames::FramedChange;
@@ -37,8 +38,8 @@ impl Followed {
         if let Some(newest) = followed.get(&audience).and_then(Weak::upgrade) {
             return newest;
         }
-        let (page, windows) = (Mutex::default(), Mutex::default());
-        let newest = Newest { page, windows, audience: audience.clone(), followed: self.clone() };
+        let (page, windows, waves) = Default::default();
+        let newest = Newest { page, windows, waves, audience: audience.clone(), followed: self.clone() };
         let newest = Arc::new(newest);
         followed.insert(audience, Arc::downgrade(&newest));
         newest
@@ -50,6 +51,7 @@ pub(crate) struct Newest {
     page: Mutex<Page>,
     /// By version.
     windows: Mutex<BTreeMap<u64, Frame>>,
+    waves: Waves,
     audience: Audience,
     followed: Followed,
 }
@@ -74,6 +76,11 @@ struct Page {
 }
 
 impl Newest {
+    /// Called by a stream that has woken. If the audience is large, waits for the stream's wave.
+    pub(crate) async fn turn(self: &Arc<Self>) {
+        self.waves.turn(Arc::strong_count(self)).await;
+    }
+
     /// Adds the changes after `position` up to `version` to a stream's own page, if all of them are here.
     /// Returns whether they are.
     pub(crate) fn copy_changes(&self, position: u64, version: u64, to: &mut VecDeque<FramedChange>) -> bool {

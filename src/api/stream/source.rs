@@ -346,6 +346,7 @@ impl Source {
             Some(()) = replies => {}
             () = self.window_timer.as_mut(), if self.is_window_pending => {}
         }
+        self.newest.turn().await;
     }
 
     fn may_send_window(&self) -> bool {
