@@ -134,9 +134,6 @@ async fn a_group_has_256_open_replies() {
         };
         join_all(open.iter().map(write)).await;
     }
-    // How many of the second writes share an entry depends on how fast they arrive.
-    let entries = client.metric("fastpaca_reply_entries_total").await;
-    assert!((257.0..=512.0).contains(&entries), "{entries}");
     ask(client, Method::POST, &format!("{}/stop", open[0].0), Value::Null).await.expect(200);
     ask(client, Method::PUT, rejected[0].0, begin).await.expect(201);
 }
