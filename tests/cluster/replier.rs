@@ -38,12 +38,15 @@ pub(crate) struct Replier {
     clients: HashMap<SocketAddr, Client>,
     /// The last event that was checked.
     seq: u64,
+    /// Whether an attempt of the last request got no response. That attempt may still be applied, later than
+    /// the requests after it.
+    was_repeated: bool,
 }
 
 impl Replier {
     pub(crate) fn new(run: Arc<Run>, number: usize, rng: Rng) -> Replier {
         let path = format!("/v1/conversations/replies-{number}");
-        Replier { run, path, rng, clients: HashMap::new(), seq: 0 }
+        Replier { run, path, rng, clients: HashMap::new(), seq: 0, was_repeated: false }
     }
 
     /// Works until the run stops. Returns the number of replies, or what is wrong.
@@ -78,11 +81,12 @@ impl Replier {
         let reader = tokio::spawn(read(self.run.addresses.clone(), stream, rng, total));
 
         let mut acknowledged = BTreeMap::new();
-        let mut writer = None;
+        let (mut writer, mut may_be_fenced) = (None, false);
         // A repeated beginning names no writer, so that is a reason to take over, too.
         for round in 0..1 + self.rng.below(2) {
             if round > 0 || begun.json["writer"].is_null() {
                 begun = self.send(Method::PUT, &path, begin(true)).await?;
+                may_be_fenced |= self.was_repeated;
             }
             let (Some(new), Some(mut next)) = (begun.json["writer"].as_str(), begun.json["next"].as_u64())
             else {
@@ -100,7 +104,7 @@ impl Replier {
                 let chunks: Vec<String> = numbers.clone().map(|number| format!("{new}.{number} ")).collect();
                 let to = format!("{path}/chunks?writer={new}&from={next}");
                 let written = self.send(Method::POST, &to, json!({"chunks": chunks})).await?;
-                if has_ended(&written) {
+                if has_ended(&written) || may_be_fenced && written.error() == "taken_over" {
                     break;
                 }
                 next = numbers.end;
@@ -108,7 +112,7 @@ impl Replier {
                 acknowledged.extend(numbers.zip(chunks));
             }
         }
-        let asks = self.end(&path, writer.as_deref().unwrap_or("0")).await?;
+        let asks = self.end(&path, writer.filter(|_| !may_be_fenced)).await?;
 
         let mut events = self.new_events().await?;
         if asks {
@@ -140,8 +144,12 @@ impl Replier {
         let other = json!({"event": message("another"), "rewind_to": -1, "idempotency_key": name});
         self.send(Method::POST, "/events", other).await?;
         let rated = self.send(Method::PATCH, &format!("/events/{old}/metadata"), json!({name: 1})).await?;
-        let switched = self.send(Method::POST, "/switch", json!({"to_seq": old})).await?;
-        ensure!(switched.json["seq"] == old + 2, "the switch: {switched:?}");
+        // Without a version, a late attempt would rewind the next reply.
+        let version = self.send(Method::GET, "", Value::Null).await?.json["version"].take();
+        let switched =
+            self.send(Method::POST, "/switch", json!({"to_seq": old, "if_version": version})).await?;
+        let was_done = self.was_repeated && switched.error() == "conflict";
+        ensure!(switched.json["seq"] == old + 2 || was_done, "the switch: {switched:?}");
         let events = self.new_events().await?;
         let is_back =
             |copy: &Value| copy["metadata"][name] == 1 && copy["metadata"] == rated.json["metadata"];
@@ -152,7 +160,7 @@ impl Replier {
     }
 
     /// Ends the reply in one of the possible ways. Returns whether a user message was appended after it.
-    async fn end(&mut self, path: &str, writer: &str) -> Result<bool, String> {
+    async fn end(&mut self, path: &str, writer: Option<String>) -> Result<bool, String> {
         let way = self.rng.below(4);
         if way == 0 {
             let user_message =
@@ -162,8 +170,10 @@ impl Replier {
             return Ok(true);
         }
         let stop = format!("{path}/stop");
-        let first =
-            if way == 1 || writer == "0" { stop.clone() } else { format!("{path}/end?writer={writer}") };
+        let first = match writer {
+            Some(writer) if way != 1 => format!("{path}/end?writer={writer}"),
+            _ => stop.clone(),
+        };
         let ended = self.send(Method::POST, &first, json!({"error": (way == 2).then_some(path)})).await?;
         let again = self.send(Method::POST, &stop, json!({})).await?;
         ensure!(again.status == 200 || has_ended(&again), "the stop: {again:?}");
@@ -183,6 +193,7 @@ impl Replier {
     async fn send(&mut self, method: Method, path: &str, body: Value) -> Result<Response, String> {
         let (path, body) = (format!("{}{path}", self.path), Some(&body).filter(|body| !body.is_null()));
         let deadline = Instant::now() + GIVE_UP;
+        self.was_repeated = false;
         loop {
             let address = *self.rng.pick(&self.run.addresses.all());
             let client = self.clients.entry(address).or_insert_with(|| Client::at(address, SILENCE_MAX));
@@ -190,6 +201,7 @@ impl Replier {
                 Ok(response) if response.status <= 500 => return Ok(response),
                 failed => ensure!(Instant::now() < deadline, "{method} {path}: {failed:?}"),
             }
+            self.was_repeated = true;
             sleep(RETRY).await;
         }
     }

@@ -205,7 +205,7 @@ impl Load {
         let mut ends = Vec::new();
         for id in &self.run.ids {
             let read_at = self.run.history.now();
-            let described = client.get(&format!("/v1/conversations/{id}")).await;
+            let described = client.get_served(&format!("/v1/conversations/{id}")).await;
             assert_eq!(described.status, 200, "{id} is missing; found so far: {:?}", self.run.findings);
             let described = described.json;
             let number = |key: &str| described[key].as_u64().expect("a conversation has versions");
@@ -284,13 +284,17 @@ async fn compare_replicas(cluster: &Cluster, ids: &[String], ends: &[Final]) -> 
 async fn everything_local(client: &Client, id: &str, end: &Final) -> Value {
     let path = format!("/v1/conversations/{id}");
     let fresh = format!("consistency=local&min_version={}", end.version);
-    let described = client.get(&format!("{path}?{fresh}")).await.expect(200).json;
-    let window = client.get(&format!("{path}/window?explain=true&{fresh}")).await.expect(200).json;
+    let described = client.get_served(&format!("{path}?{fresh}")).await.expect(200).json;
+    let window = client.get_served(&format!("{path}/window?explain=true&{fresh}")).await.expect(200).json;
     let mut pages = Vec::new();
     for page in 0..=end.last_seq / 1000 {
         let after = page * 1000;
         pages.push(
-            client.get(&format!("{path}/events?cursor={after}&limit=1000&{fresh}")).await.expect(200).json,
+            client
+                .get_served(&format!("{path}/events?cursor={after}&limit=1000&{fresh}"))
+                .await
+                .expect(200)
+                .json,
         );
     }
     serde_json::json!([described, window, pages])

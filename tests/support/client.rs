@@ -141,6 +141,11 @@ impl Client {
         }
     }
 
+    /// Repeats a read that gets `503`, as it may for a while after a fault, even if all nodes are ready.
+    pub async fn get_served(&self, path: &str) -> Response {
+        self.ask_until(Method::GET, path, None, |response| response.status != 503).await
+    }
+
     /// Waits until `/health/ready` has this status and says this.
     pub async fn readiness_becomes(&self, status: u16, said: &str) {
         let wanted = |response: &Response| response.status == status && response.json["status"] == said;
@@ -196,7 +201,7 @@ impl Client {
         let mut cursor = 0;
         loop {
             let page = self
-                .get(&format!("/v1/conversations/{id}/events?cursor={cursor}&limit=1000"))
+                .get_served(&format!("/v1/conversations/{id}/events?cursor={cursor}&limit=1000"))
                 .await
                 .expect(200)
                 .json;
