@@ -132,7 +132,11 @@ impl Browser {
                 self.complaints.push(params["args"].to_string())
             }
             "Log.entryAdded" if params["entry"]["level"] == "error" => {
-                self.complaints.push(params["entry"].to_string())
+                let entry = params["entry"].to_string();
+                // Other tests may erase a listed conversation before the page has read its last message.
+                if !(entry.contains("status of 404") && entry.contains("/events?order=desc&limit=1&")) {
+                    self.complaints.push(entry);
+                }
             }
             "Network.requestWillBeSent" => {
                 self.requested.extend(params["request"]["url"].as_str().map(str::to_owned));
