@@ -19,7 +19,8 @@ pub(in crate::raft) fn voters(metrics: &RaftMetrics<TypeConfig>) -> impl Iterato
 }
 
 /// The position of a replica in the election order, and how many replicas are in that order. The leader is
-/// not in it. Each group has another order, so that the groups of a lost node spread over the other nodes.
+/// not in it. The order rotates with the group's number. On three nodes that bootstrapped together, this
+/// cancels the swap in `initial_placement`, so one node takes all the leaderships of a lost one.
 pub(in crate::raft) fn rank(
     metrics: &RaftMetrics<TypeConfig>,
     group: u16,
