@@ -174,18 +174,23 @@ async fn lazy_frames_wait_for_another_append_a_waiting_thread_or_idleness() {
     eventually("idleness writes lazy frames", || journal.synced() > lazy);
 }
 
-#[tokio::test]
-async fn a_disk_that_does_not_finish_a_write_counts_as_hanging() {
-    let (sim, disk) = sim();
-    let (journal, _, _) = open(&options(), &disk, ScanFrom::Checkpoint).unwrap();
-    append_synced(&journal, 0, b"taken").await;
-    assert!(!journal.hangs());
+/// Appends a frame whose sync returns only once the journal has reported that the disk hangs.
+async fn append_hanging(sim: &SimDisk, journal: &Journal) {
     let held = sim.hold_syncs();
     let (done, synced) = completion();
     journal.append(&[entry(&[b"held"])], done).await.unwrap();
     eventually("the disk hangs", || journal.hangs());
     drop(held);
     synced.await.unwrap().unwrap();
+}
+
+#[tokio::test]
+async fn a_disk_that_does_not_finish_a_write_counts_as_hanging() {
+    let (sim, disk) = sim();
+    let (journal, _, _) = open(&options(), &disk, ScanFrom::Checkpoint).unwrap();
+    append_synced(&journal, 0, b"taken").await;
+    assert!(!journal.hangs());
+    append_hanging(&sim, &journal).await;
     eventually("the disk responds", || !journal.hangs());
 }
 
@@ -194,12 +199,7 @@ async fn the_time_of_a_sync_is_known_once_the_disk_is_slow_twice() {
     let (sim, disk) = sim();
     let (journal, _, _) = open(&options(), &disk, ScanFrom::Checkpoint).unwrap();
     for is_known in [false, true] {
-        let held = sim.hold_syncs();
-        let (done, synced) = completion();
-        journal.append(&[entry(&[b"held"])], done).await.unwrap();
-        eventually("the disk hangs", || journal.hangs());
-        drop(held);
-        synced.await.unwrap().unwrap();
+        append_hanging(&sim, &journal).await;
         assert_eq!(journal.sync_time() >= options().hangs_after, is_known);
     }
 }

@@ -187,6 +187,16 @@ mod tests {
             Rig { start, liveness, timer: ElectionTimer::new(start), leadership, rank }
         }
 
+        /// A replica that has just heard its leader's claim, at 5 s.
+        fn following(rank: u32, sync_ms: u64) -> Rig {
+            let mut rig = Rig::new(rank);
+            rig.timer.allow_for(Duration::from_millis(sync_ms));
+            assert!(!rig.due_at(0));
+            rig.claim_at(5_000);
+            assert!(!rig.due_at(5_000));
+            rig
+        }
+
         fn claim_at(&self, ms: u64) {
             let at = self.start + Duration::from_millis(ms);
             self.liveness.heard(LEADER, 1, Condition::default(), Claims::from([(GROUP, 1)]), at);
@@ -258,10 +268,7 @@ mod tests {
     #[test]
     fn a_broken_link_is_suspicious_immediately_and_ranks_take_turns() {
         let first = |rank| {
-            let mut rig = Rig::new(rank);
-            assert!(!rig.due_at(0));
-            rig.claim_at(5_000);
-            assert!(!rig.due_at(5_000));
+            let mut rig = Rig::following(rank, 0);
             rig.liveness.set_linked(LEADER, false);
             (5_001..9_000).find(|ms| rig.due_at(*ms)).unwrap()
         };
@@ -283,11 +290,7 @@ mod tests {
     #[test]
     fn a_leader_that_claims_no_more_is_suspected_once_a_transfer_would_have_ended() {
         for (sync_ms, expected) in [(0, 5_500), (400, 7_000), (60_000, 9_500)] {
-            let mut rig = Rig::new(0);
-            rig.timer.allow_for(Duration::from_millis(sync_ms));
-            assert!(!rig.due_at(0));
-            rig.claim_at(5_000);
-            assert!(!rig.due_at(5_000));
+            let mut rig = Rig::following(0, sync_ms);
             let due = (5_250..).step_by(250).find(|ms| {
                 let at = rig.start + Duration::from_millis(*ms);
                 rig.liveness.heard(LEADER, 1, Condition::default(), Claims::new(), at);
@@ -299,14 +302,7 @@ mod tests {
 
     #[test]
     fn a_slow_disk_delays_only_attempts_that_could_end_another_election() {
-        let rig = |rank| {
-            let mut rig = Rig::new(rank);
-            rig.timer.allow_for(Duration::from_millis(200));
-            assert!(!rig.due_at(0));
-            rig.claim_at(5_000);
-            assert!(!rig.due_at(5_000));
-            rig
-        };
+        let rig = |rank| Rig::following(rank, 200);
         let first = |mut rig: Rig| (5_000..).step_by(10).find(|ms| rig.due_at(*ms)).unwrap();
         assert_eq!((first(rig(0)), first(rig(1))), (6_210, 6_210 + 400 + 800), "the leader is silent");
         let leadership = Leadership { term: 2, leader: None, here: false };
@@ -324,10 +320,7 @@ mod tests {
 
     #[test]
     fn a_new_leadership_gets_time_to_settle() {
-        let mut rig = Rig::new(0);
-        assert!(!rig.due_at(0));
-        rig.claim_at(5_000);
-        assert!(!rig.due_at(5_000));
+        let mut rig = Rig::following(0, 0);
         rig.leadership = Leadership { term: 2, leader: None, here: false };
         assert_eq!((5_000..9_000).step_by(10).find(|ms| rig.due_at(*ms)), Some(5_310));
         rig.leadership = Leadership { term: 3, leader: None, here: true };
