@@ -56,6 +56,8 @@ async fn the_window_and_its_summary_take_what_the_rest_of_the_call_leaves() {
     assert_eq!(window["compaction_due"], true);
     let plan = fit(&client, &format!("{id}/compaction"), model_call()).await;
     assert!(number(&plan, "max_tokens") <= budget / 8);
+    let misspelled = format!("{id}/compaction?format=antropic");
+    client.send(Method::POST, &misspelled, model_call()).await.fails(400, "invalid_request");
 
     // The cached response is for another call, and a large context ignores the conversation's small budget.
     client.post(&id, json!({"events": round(9, 3_000)})).await.expect(201);
@@ -101,7 +103,8 @@ async fn an_agent_keeps_its_task_and_its_prefix_in_every_format() {
             let expected = match format {
                 "anthropic" => [3, 0, 0],
                 "bedrock" => [0, 3, 0],
-                "ai-sdk" => [0, 0, 2],
+                "ai-sdk" => [0, 0, 3],
+                "openai-chat" => [3, 0, 0],
                 _ => [0; 3],
             };
             assert_eq!(breakpoints, expected, "{format}");
@@ -127,7 +130,7 @@ async fn an_agent_keeps_its_task_and_its_prefix_in_every_format() {
     let request =
         fit(&client, &format!("{fork}/window?format=openai-chat"), model_call()).await["request"].take();
     assert_eq!(
-        (&request["messages"][1]["content"], &request["messages"][2]["content"]),
+        (&request["messages"][1]["content"][0]["text"], &request["messages"][2]["content"]),
         (&json!(TASK), &json!("Never push."))
     );
     let patch = json!({"window": {"pinned": true}});
@@ -148,6 +151,31 @@ async fn breakpoints_of_the_client_and_other_models_on_bedrock_get_no_more() {
     let request =
         client.get(&format!("{id}/window?format=anthropic")).await.expect(200).json["request"].take();
     assert_eq!(request.to_string().matches("cache_control").count(), 1, "{request}");
+}
+
+#[tokio::test]
+async fn breakpoints_follow_the_lifetime_and_the_marks_of_each_call() {
+    let client = Client::shared(CONVERSATIONS);
+    let id = fresh("cached");
+    let events = json!([{"role": "user", "content": TASK}, round(0, 9)[0], round(0, 9)[1]]);
+    client.post(&id, json!({"create": {"policy": "last_n"}, "events": events})).await.expect(201);
+    let hour = json!({"cache_control": {"type": "ephemeral", "ttl": "1h"}});
+    let hours = |window: &Value| window["request"].to_string().matches(r#""ttl":"1h""#).count();
+    let path = format!("{id}/window?format=anthropic&cache_ttl=1h");
+    let window = client.get(&path).await.expect(200).json;
+    assert_eq!((hours(&window), &window["instructions_breakpoint"]), (2, &hour));
+    // These calls differ only in a lifetime, so the cached response of one must not serve the other.
+    for (ttl, expected) in [("1h", 2), ("5m", 0)] {
+        let mut call = model_call();
+        call["tools"][0]["cache_control"] = json!({"type": "ephemeral", "ttl": ttl});
+        let window = fit(&client, &path, call).await;
+        assert_eq!((hours(&window), window["instructions_breakpoint"] == hour), (expected, ttl == "1h"));
+    }
+    let plain = client.get(&format!("{id}/window?format=anthropic")).await.expect(200).json;
+    assert!(!plain.to_string().contains("cache_control"), "{plain}");
+    for query in ["cache_ttl=1h", "format=anthropic&cache_ttl=2h"] {
+        client.get(&format!("{id}/window?{query}")).await.fails(400, "invalid_request");
+    }
 }
 
 #[tokio::test]

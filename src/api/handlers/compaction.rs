@@ -46,7 +46,7 @@ pub(crate) async fn plan_to_fit(
     State(scope): State<Scope>,
     Id(id): Id,
     _: AcceptsJson,
-    Params(mut request): Params<PlanRequest>,
+    Params(FitRequest { plan: mut request, format }): Params<FitRequest>,
     BatchBody(call): BatchBody,
 ) -> Result<Response, ApiError> {
     let described = scope.app.shards.describe(&id, request.options).await?.ok_or(ApiError::NotFound)?;
@@ -54,7 +54,7 @@ pub(crate) async fn plan_to_fit(
     let whole = WholeRequest::read(
         &scope.app.body_parser,
         &call,
-        request.format,
+        format,
         described.token_budget,
         request.query.budget_tokens,
     )
@@ -65,7 +65,7 @@ pub(crate) async fn plan_to_fit(
 }
 
 async fn respond(scope: &Scope, id: &ConversationId, request: PlanRequest) -> Result<Response, ApiError> {
-    let PlanRequest { query, estimator, options, .. } = request;
+    let PlanRequest { query, estimator, options } = request;
     let estimator = estimator.as_ref().unwrap_or(&scope.app.config.token_estimator).to_string();
     let step = scope.app.shards.compaction(id, CompactionRead { query, estimator }, options).await?;
     let Some(step) = step.ok_or(ApiError::NotFound)? else {
@@ -107,6 +107,11 @@ pub(crate) struct PlanRequest {
     query: CompactionQuery,
     estimator: Option<EstimatorSpec>,
     options: ReadOptions,
+}
+
+/// The parameters of a request for a plan that fits a call.
+pub(crate) struct FitRequest {
+    plan: PlanRequest,
     /// The format of the windows, on which the count of the tools depends.
     format: Option<Format>,
 }
@@ -121,11 +126,12 @@ impl FromQuery for PlanRequest {
         };
         let estimator = params.text("estimator")?.map(str::parse).transpose();
         let estimator = estimator.map_err(|_| must_be("estimator", &EstimatorSpec::accepted()))?;
-        Ok(PlanRequest {
-            query,
-            estimator,
-            options: ReadOptions::from_query(params)?,
-            format: params.format().unwrap_or(None),
-        })
+        Ok(PlanRequest { query, estimator, options: ReadOptions::from_query(params)? })
+    }
+}
+
+impl FromQuery for FitRequest {
+    fn from_query(params: &Query<'_>) -> Result<FitRequest, ApiError> {
+        Ok(FitRequest { plan: PlanRequest::from_query(params)?, format: params.format()? })
     }
 }

@@ -58,7 +58,8 @@ pub(crate) fn read_doc(dialect: Dialect) -> Operation {
 fn translated(page: &EventPage, format: Format) -> Result<Vec<u8>, ApiError> {
     let shown = page.events.iter().map(|event| Shown { seq: event.seq, to_seq: None, body: &event.body });
     let shown: Vec<_> = shown.collect();
-    let request = request::history(&shown, format).map_err(|error| ApiError::Internal(error.to_string()))?;
+    let mut request =
+        request::history(&shown, format).map_err(|error| ApiError::Internal(error.to_string()))?;
     let mut json = format!(r#"{{"version":{},"request":"#, page.version).into_bytes();
     request.write(&mut json);
     json.push(b'}');

@@ -18,7 +18,7 @@ use crate::api::wire::query::{FromQuery, Query};
 use crate::api::wire::response;
 use crate::conversation::{ConversationId, Revision, WindowQuery};
 use crate::formats::Format;
-use crate::formats::request::Target;
+use crate::formats::request::{CacheTtl, Target};
 use crate::shards::ReadOptions;
 
 pub(crate) async fn read(
@@ -102,6 +102,11 @@ fn window_doc(operation: OperationDraft) -> OperationDraft {
         .query("format", Kind::FORMAT, "Respond with the next request to this provider's model.")
         .query("strict", Kind::Flag, "With `openai-chat`: also obey strict chat templates.")
         .query("names", Kind::Flag, "With `format`: put each speaker's `name` before the text.")
+        .query(
+            "cache_ttl",
+            Kind::OneOf(&["5m", "1h"]),
+            "With `format`: add cache breakpoints that last this long.",
+        )
         .freshness()
         .responds(200, "The messages, or the request made of them.", body::<schema::Window>())
         .may_be_trimmed()
@@ -126,7 +131,12 @@ impl FromQuery for WindowRequest {
         if names && format.is_none() {
             return Err(ApiError::InvalidRequest("names=true requires a format".into()));
         }
-        let target = format.map(|format| Target { format, strict, names });
+        let cache_ttl =
+            params.choice("cache_ttl", &[("5m", CacheTtl::FiveMinutes), ("1h", CacheTtl::Hour)])?;
+        if cache_ttl.is_some() && format.is_none() {
+            return Err(ApiError::InvalidRequest("cache_ttl requires a format".into()));
+        }
+        let target = format.map(|format| Target { format, strict, names, cache_ttl });
         let query = WindowQuery {
             budget_tokens: params.number("budget_tokens", 0..=u64::MAX)?,
             at_version: params.number("at_version", 0..=u64::MAX)?,

@@ -381,7 +381,7 @@ pub(crate) struct MessageTail {
     has_more: bool,
 }
 
-/// The call of a model without its messages. It is only counted.
+/// The call of a model without its messages. Its tokens and cache breakpoints are only counted.
 #[derive(ToSchema)]
 pub(crate) struct ModelCall {
     /// Selects the estimator. An unknown name selects the node's.
@@ -423,6 +423,8 @@ pub(crate) struct Window {
     over_budget: Option<OverBudget>,
     /// With `format`: the request, which the provider's SDK takes as it is.
     request: Option<Map<String, Value>>,
+    /// With `format`: a cache breakpoint for the end of your instructions, if the request leaves one for them.
+    instructions_breakpoint: Option<Map<String, Value>>,
     /// With `format`: the first message after everything that was left out.
     cut_seq: Option<u64>,
     /// With `format`: since this version, nothing that was shown has been removed or changed.

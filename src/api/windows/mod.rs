@@ -58,8 +58,7 @@ pub(crate) use self::whole_request::WholeRequest;
 use super::error::ApiError;
 use super::wire::{self, response::RequestSizes};
 use crate::conversation::{ConversationId, OverBudget, WindowQuery};
-use crate::formats::Format;
-use crate::formats::request::{self, Boundary, Gap, Request, RequestInput, Shown, Target};
+use crate::formats::request::{self, Boundary, Caching, Gap, Request, RequestInput, Shown, Target};
 use crate::shards::{Consistency, ReadOptions, Shards, Window, WindowRead};
 
 /// Which window is asked for, and in which form.
@@ -150,13 +149,12 @@ fn write(
         let Some(request) = request::request_with_gaps(input, &gaps, target) else { return Ok(None) };
         request
     };
-    // Bedrock rejects breakpoints for most other models.
-    if window.adds_breakpoints
-        && (target.format != Format::Bedrock || params.whole.is_some_and(|of| of.is_claude))
-    {
-        request.add_breakpoints();
-    }
-    let written = wire::response::request(&window, sizes, &request, &gaps, explain);
+    request.caching = Caching {
+        is_policy: window.adds_breakpoints,
+        recipient: params.whole.map(|whole| whole.recipient).unwrap_or_default(),
+        posted: params.whole.map(|whole| whole.posted),
+    };
+    let written = wire::response::request(&window, sizes, &mut request, &gaps, explain);
     Ok(assemble(Some(&request), written, gaps))
 }
 

@@ -6,6 +6,7 @@ use crate::api::error::ApiError;
 use crate::api::transport::body::Received;
 use crate::api::wire::request::ModelCall;
 use crate::formats::Format;
+use crate::formats::request::{Posted, Recipient};
 use crate::shards::{Forecast, Window, WindowMessage};
 use crate::tokens::{Bill, Estimator};
 
@@ -20,7 +21,8 @@ const RECOUNTED_BYTES_MAX: usize = 64 << 10;
 #[derive(Clone, Copy, PartialEq)]
 pub(crate) struct WholeRequest {
     pub estimator: Estimator,
-    pub is_claude: bool,
+    pub recipient: Recipient,
+    pub posted: Posted,
     /// Tokens of the instructions, tools and output schema.
     pub reserved_tokens: u64,
     /// Tokens that are left for the window.
@@ -42,6 +44,7 @@ impl WholeRequest {
             let call = ModelCall::parse(bytes)?;
             let estimator = call.estimator.unwrap_or(of_node);
             let reserved_tokens = estimator.preamble(&call.preamble, format);
+            let posted = Posted::of(&call.preamble);
             let context = call.context_tokens.or(asked).unwrap_or(budget);
             let output = call.output_tokens.unwrap_or((context / 4).min(OUTPUT_TOKENS_DEFAULT_MAX));
             let margin = context / MARGIN_SHARE;
@@ -55,7 +58,7 @@ impl WholeRequest {
                 return Err(ApiError::InvalidRequest(message).into());
             }
             let budget_tokens = budget_tokens.min(asked.unwrap_or(u64::MAX));
-            Ok(WholeRequest { estimator, is_claude: call.is_claude, reserved_tokens, budget_tokens })
+            Ok(WholeRequest { estimator, recipient: call.recipient, posted, reserved_tokens, budget_tokens })
         };
         parser.parse(body, read).await
     }

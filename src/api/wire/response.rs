@@ -392,7 +392,7 @@ pub(crate) fn window(
 pub(crate) fn request(
     window: &Window,
     sizes: Option<RequestSizes>,
-    request: &Request<'_>,
+    request: &mut Request<'_>,
     gaps: &[Gap],
     explain: bool,
 ) -> (Vec<u8>, Vec<Boundary>) {
@@ -406,6 +406,9 @@ pub(crate) fn request(
         .raw(r#","cut_version":"#)
         .number(cut.version.max(version_of(window, request.displaced_by)));
     json.raw(r#","request":"#).written(|out| boundaries = request.write(out));
+    if let Some(breakpoint) = &request.instructions_breakpoint {
+        json.raw(r#","instructions_breakpoint":"#).raw(breakpoint);
+    }
     if explain {
         json.left_out(&window.left_out, &window.summaries_left_out);
     }

@@ -35,9 +35,8 @@ use super::request::read::Message;
 
 /// Most images in a request to Bedrock, and in one to Claude that has a large image.
 pub(super) const FEW_IMAGES: usize = 20;
-/// Cache breakpoints that stay in the messages. The older one finds what the last request has cached. Of the
-/// four that providers accept, one more is for the system prompt and one for the client's tools.
-const BREAKPOINTS: usize = 2;
+/// In the messages, the older breakpoint finds what the last request has cached. The fourth is for tools.
+const BREAKPOINTS: BreakpointLimits = BreakpointLimits { in_system: 1, in_messages: 2 };
 
 /// The names of nested fields, from the outside in. Empty if the format has no such field.
 pub(super) type Path = &'static [&'static str];
@@ -46,8 +45,8 @@ pub(super) type Path = &'static [&'static str];
 pub(super) struct Provider {
     pub(super) media: MediaLimits,
     pub(super) calls: CallShape,
-    /// The name of a cache breakpoint, and how many stay in the messages of a request.
-    pub(super) cache_breakpoints: Option<(&'static str, usize)>,
+    /// `None` if the format has no cache breakpoints.
+    pub(super) stored_breakpoints: Option<BreakpointLimits>,
     /// Appends the fields of a request. The flag is [`Target::strict`](super::request::Target::strict).
     pub(super) write: fn(&mut Out, &[Message<'_>], &Arranged<'_>, bool),
     pub(super) stream: Stream,
@@ -69,6 +68,13 @@ const UNLIMITED: MediaLimits = MediaLimits {
     image_bytes: usize::MAX,
     document_bytes: usize::MAX,
 };
+
+/// How many of the cache breakpoints that were stored with messages stay in a request.
+#[derive(Clone, Copy)]
+pub(super) struct BreakpointLimits {
+    pub(super) in_system: usize,
+    pub(super) in_messages: usize,
+}
 
 /// What a provider requires of tool calls.
 pub(super) struct CallShape {

@@ -7,6 +7,7 @@
 //! 2. [`arrange`] brings them into the order that models expect.
 //! 3. [`repair`] changes what the provider would reject.
 //! 4. [`write`] writes them in the provider's shape. Parts that came in that shape are copied.
+//! 5. [`breakpoints`] plans where Claude caches the request.
 //!
 //! This is a pure function of linear cost. If messages are added to a window, the old request is a prefix of
 //! the new one, so providers' prompt caches stay valid. The exceptions are a late result for a call that was
@@ -15,8 +16,8 @@
 //!
 //! A request can leave gaps for JSON that an earlier request has written: see [`section`].
 //!
-//! Nothing is fetched: links are passed on unchanged. This module knows only the format, not which model will
-//! get the request.
+//! Nothing is fetched: links are passed on unchanged. Only the breakpoints depend on which model will get the
+//! request.
 
 pub(super) mod arrange;
 pub(super) mod block;
@@ -36,7 +37,7 @@ use std::str::Utf8Error;
 
 use arrange::{Arranged, Arranger, Said, Turn};
 use block::{Block, MessagePart, Served};
-use breakpoints::Breakpoints;
+pub use breakpoints::{CacheTtl, Caching, Posted, Recipient};
 pub use note::{Change, Note};
 use out::Out;
 use read::{Message, Reader, Speaker};
@@ -77,18 +78,25 @@ pub struct Target {
     pub strict: bool,
     /// Put the `name` of a speaker before the text, where the request has no field for it.
     pub names: bool,
+    /// Add cache breakpoints with this lifetime, whatever the policy is.
+    pub cache_ttl: Option<CacheTtl>,
 }
 
 impl From<Format> for Target {
     fn from(format: Format) -> Target {
-        Target { format, strict: false, names: false }
+        Target { format, strict: false, names: false, cache_ttl: None }
     }
 }
 
 /// A request, ready to be written.
 #[derive(Debug)]
 pub struct Request<'a> {
+    /// Complete once the request is written.
     pub notes: Vec<Note<'a>>,
+    /// Set this before the request is written.
+    pub caching: Caching,
+    /// Once the request is written: the JSON of a breakpoint that the client may add to its instructions.
+    pub instructions_breakpoint: Option<String>,
     /// The seq of the newest message whose media displaced older media. 0 if none were displaced.
     pub displaced_by: u64,
     target: Target,
@@ -96,7 +104,6 @@ pub struct Request<'a> {
     arranged: Arranged<'a>,
     rebound: u64,
     dependencies: Dependencies,
-    breakpoints: Breakpoints,
 }
 
 impl Request<'_> {
@@ -107,25 +114,15 @@ impl Request<'_> {
 
     /// Appends the request: a JSON object that can be sent to the provider once its gaps are filled. Returns
     /// its boundaries in order. A gap can only be filled if it is at one of them.
-    pub fn write(&self, out: &mut Vec<u8>) -> Vec<Boundary> {
+    pub fn write(&mut self, out: &mut Vec<u8>) -> Vec<Boundary> {
         let start = out.len();
         let mut json = Out::appending_to(mem::take(out));
         write::write(&mut json, self.target, &self.messages, &self.arranged);
         json.replace_lone_surrogates(start);
         let mut starts = json.take_starts();
         *out = json.finish();
-        self.breakpoints.add(self.target.format, out, start, &mut starts);
+        self.plan_breakpoints(out, start, &mut starts);
         self.boundaries(starts, out)
-    }
-
-    /// Has cache breakpoints added, if the format has them and the messages bring none.
-    pub fn add_breakpoints(&mut self) {
-        if matches!(self.target.format, Format::Anthropic | Format::Bedrock | Format::AiSdk) {
-            // Claude rejects a breakpoint that expires before a later one, so none precedes the client's.
-            let own = self.dependencies.own_breakpoints;
-            self.breakpoints =
-                Breakpoints { in_system: !own.in_system && !own.in_messages, in_messages: !own.in_messages };
-        }
     }
 }
 
@@ -214,8 +211,17 @@ fn make<'a>(
         Some(_) => {}
     }
     let (notes, dependencies) = notes.finish();
-    let (rebound, breakpoints) = (window.rebound, Breakpoints::default());
-    Ok(Request { notes, displaced_by, target, messages, arranged, rebound, dependencies, breakpoints })
+    Ok(Request {
+        notes,
+        caching: Caching::default(),
+        instructions_breakpoint: None,
+        displaced_by,
+        target,
+        messages,
+        arranged,
+        rebound: window.rebound,
+        dependencies,
+    })
 }
 
 /// Whether the provider accepts a request that ends with this turn of the assistant. All providers do if the

@@ -43,6 +43,9 @@ pub enum Change {
     RepeatedResult,
     StrayResult,
     CacheBreakpoint,
+    CacheBreakpointMoved,
+    CacheTtlRaised,
+    CacheTtlLowered,
 }
 
 impl Change {
@@ -79,11 +82,20 @@ impl Change {
             Change::RepeatedResult => "A tool result that was appended twice is sent once.",
             Change::StrayResult => "A tool result without a waiting call is sent as text.",
             Change::CacheBreakpoint => "An old cache breakpoint is left out: providers accept only four.",
+            Change::CacheBreakpointMoved => "A cache breakpoint moves from the message to its last result.",
+            Change::CacheTtlRaised => "A cache breakpoint lasts an hour, as a later one or `cache_ttl` does.",
+            Change::CacheTtlLowered => {
+                "A cache breakpoint lasts five minutes, because one in the tools or instructions does."
+            }
         }
     }
 }
 
 impl Note<'_> {
+    pub(super) fn new(seq: u64, change: Change) -> Note<'static> {
+        Note { seq, change, subject: Cow::Borrowed("") }
+    }
+
     pub fn text(&self) -> String {
         self.change.text().replacen("{}", &self.subject, 1)
     }

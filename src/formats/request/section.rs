@@ -16,7 +16,6 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::Request;
 use super::arrange::Turn;
-use super::breakpoints::Breakpoints;
 use super::read::Speaker;
 
 /// A point between two messages at which the JSON of a response may be cut.
@@ -77,21 +76,12 @@ pub(crate) struct Dependencies {
     /// Set for dependencies that are too rare to track by message, such as a late result or a repeated id.
     /// The request then neither keeps nor reuses any section.
     pub(crate) forbids_reuse: bool,
-    /// Where the messages bring cache breakpoints. The request adds none there.
-    pub(crate) own_breakpoints: Breakpoints,
 }
 
 impl Default for Dependencies {
     fn default() -> Dependencies {
-        let (limited, signed_reasoning, ids, forbids_reuse, own_breakpoints) = Default::default();
-        Dependencies {
-            limited,
-            signed_reasoning,
-            ids,
-            item_ids_end: u64::MAX,
-            forbids_reuse,
-            own_breakpoints,
-        }
+        let (limited, signed_reasoning, ids, forbids_reuse) = Default::default();
+        Dependencies { limited, signed_reasoning, ids, item_ids_end: u64::MAX, forbids_reuse }
     }
 }
 

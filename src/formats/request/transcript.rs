@@ -32,7 +32,7 @@ use fastpaca_conversation::{Source, SourceKind, TranscriptLimits};
 
 /// The target that messages are read for. With it, the reader interprets the most parts instead of copying
 /// them, and keeps speakers' names.
-const PLAINEST: Target = Target { format: Format::OpenaiChat, strict: true, names: true };
+const PLAINEST: Target = Target { format: Format::OpenaiChat, strict: true, names: true, cache_ttl: None };
 /// Longest name of a tool or a file, in characters.
 const NAME_CHARS_MAX: usize = 100;
 /// Tokens of the marker in a shortened text.

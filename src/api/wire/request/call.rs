@@ -6,13 +6,14 @@ use serde_json::value::RawValue;
 use super::{ALONE, EXACT_MAX, optional, parse_fields, positive};
 use crate::api::error::ApiError;
 use crate::api::wire::shape::{string, whole_number};
+use crate::formats::request::Recipient;
 use crate::tokens::{Estimator, Preamble};
 
 #[derive(Default)]
 pub(crate) struct ModelCall<'a> {
     /// `None` if no model is named, or one without an estimator.
     pub estimator: Option<Estimator>,
-    pub is_claude: bool,
+    pub recipient: Recipient,
     pub context_tokens: Option<u64>,
     pub output_tokens: Option<u64>,
     pub preamble: Preamble<'a>,
@@ -40,7 +41,7 @@ impl<'a> ModelCall<'a> {
         let context = |raw: &RawValue| positive(raw).filter(|tokens| *tokens <= EXACT_MAX);
         Ok(ModelCall {
             estimator: Estimator::parse(&model).ok(),
-            is_claude: model.to_ascii_lowercase().contains("claude"),
+            recipient: Recipient::named(&model),
             context_tokens: optional(
                 fields.context_tokens,
                 "context_tokens",

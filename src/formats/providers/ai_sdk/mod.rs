@@ -8,7 +8,7 @@ pub(super) mod steps;
 mod stream;
 mod write;
 
-use super::{CallShape, Provider, UNLIMITED};
+use super::{BreakpointLimits, CallShape, Provider, UNLIMITED};
 
 pub(super) static PROVIDER: Provider = Provider {
     media: UNLIMITED,
@@ -20,7 +20,8 @@ pub(super) static PROVIDER: Provider = Provider {
         has_plain_names: false,
         has_encoded_input: false,
     },
-    cache_breakpoints: None,
+    // Anthropic's provider leaves out a fifth breakpoint by itself, so none is kept free for tools.
+    stored_breakpoints: Some(BreakpointLimits { in_system: 4, in_messages: 4 }),
     write: |out, messages, arranged, _| write::write(out, messages, arranged),
     stream: stream::STREAM,
     #[cfg(test)]

@@ -17,7 +17,7 @@ pub(super) static PROVIDER: Provider = Provider {
         has_plain_names: true,
         has_encoded_input: false,
     },
-    cache_breakpoints: Some(("cachePoint", BREAKPOINTS)),
+    stored_breakpoints: Some(BREAKPOINTS),
     write: |out, messages, arranged, _| write::write(out, messages, arranged),
     stream: stream::STREAM,
     #[cfg(test)]

@@ -17,7 +17,7 @@ pub(super) static PROVIDER: Provider = Provider {
         has_plain_names: false,
         has_encoded_input: false,
     },
-    cache_breakpoints: None,
+    stored_breakpoints: None,
     write: |out, messages, arranged, _| write::write(out, messages, arranged),
     stream: stream::STREAM,
     #[cfg(test)]

@@ -6,7 +6,7 @@ mod rules;
 mod stream;
 mod write;
 
-use super::{BREAKPOINTS, CallShape, MediaLimits, Provider, UNLIMITED};
+use super::{BREAKPOINTS, BreakpointLimits, CallShape, MediaLimits, Provider, UNLIMITED};
 
 pub(super) static PROVIDER: Provider = Provider {
     media: MediaLimits { images: 500, ..UNLIMITED },
@@ -18,8 +18,8 @@ pub(super) static PROVIDER: Provider = Provider {
         has_plain_names: true,
         has_encoded_input: true,
     },
-    // Tools have no breakpoint here.
-    cache_breakpoints: Some(("cache_control", BREAKPOINTS + 1)),
+    // Few gateways take a breakpoint in a tool.
+    stored_breakpoints: Some(BreakpointLimits { in_messages: 3, ..BREAKPOINTS }),
     write: write::write,
     stream: stream::STREAM,
     #[cfg(test)]

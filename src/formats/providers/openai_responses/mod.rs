@@ -17,7 +17,7 @@ pub(super) static PROVIDER: Provider = Provider {
         has_plain_names: true,
         has_encoded_input: true,
     },
-    cache_breakpoints: None,
+    stored_breakpoints: None,
     write: |out, messages, arranged, _| write::write(out, messages, &arranged.turns),
     stream: stream::STREAM,
     #[cfg(test)]

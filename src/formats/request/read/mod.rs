@@ -15,12 +15,12 @@ use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::mem;
 
-use self::prose::Prose;
+use self::prose::{Prose, append_text, last_text};
 use super::block::{Block, MessagePart};
 use super::note::{Change, Notes};
 use super::{Section, Shown, Target, Unready};
 use crate::Format;
-use crate::fields::{Object, inner, is_blank, scalar};
+use crate::fields::{Object, is_blank, scalar};
 use crate::json::{Walk, get_field, string_len};
 use crate::shape::Shape;
 use crate::stored::{SentAs, Stored};
@@ -224,8 +224,8 @@ impl<'a> Reader<'a> {
     }
 
     /// Removes texts that are empty or only whitespace, which providers reject. Returns whether there were
-    /// any. Whitespace between two texts is kept: Claude writes it between citations, and accepts it in a
-    /// request.
+    /// any. Whitespace between two texts is kept: Claude writes it between citations. Only Bedrock rejects it
+    /// as a part of its own.
     fn drop_whitespace(&mut self, pieces: &mut Vec<MessagePart<'a>>) -> bool {
         fn text<'p>(piece: Option<&'p MessagePart<'_>>) -> Option<&'p str> {
             if let Block::Text(text) = &piece?.block { Some(text) } else { None }
@@ -242,17 +242,17 @@ impl<'a> Reader<'a> {
             if let Some(next) = rest.peek_mut().filter(|_| whitespace != "\"\"") {
                 next.continues &= piece.continues;
             }
-            let Some(before) = text(pieces.last())
-                .filter(|_| whitespace != "\"\"" && text(rest.peek()).is_some_and(|next| !is_blank(next)))
-            else {
-                continue;
+            let has_words = |piece: Option<&MessagePart<'_>>| {
+                piece.and_then(last_text).is_some_and(|text| !is_blank(text))
             };
-            let joined = format!("\"{}{}\"", inner(before), inner(whitespace));
-            if self.source.only_format() == Some(self.target.format) {
+            if whitespace == "\"\"" || !has_words(pieces.last()) || !has_words(rest.peek()) {
+                continue;
+            }
+            let format = self.target.format;
+            if format != Format::Bedrock && self.source.only_format() == Some(format) {
                 pieces.push(piece);
             } else if let Some(last) = pieces.last_mut() {
-                last.set(&["text"], Some(&joined));
-                last.block = Block::Text(Cow::Owned(joined));
+                append_text(last, whitespace);
             }
         }
         true

@@ -4,9 +4,11 @@
 //! applications also store one paragraph in each part, and a model starts a new one after it has reasoned or
 //! used a tool. Where a request needs one string, only such paragraphs get an empty line between them.
 
+use std::borrow::Cow;
+
 use super::super::block::{Block, MessagePart};
-use crate::fields::{content, is_empty, is_spelling};
-use crate::json::fields_of;
+use crate::fields::{content, inner, is_empty, is_spelling};
+use crate::json::{fields_of, get_field, items};
 use crate::stored::kind;
 
 /// Tracks the texts of one message of the assistant.
@@ -45,6 +47,27 @@ impl<'a> Prose<'a> {
 
 fn text<'p>(piece: &'p MessagePart<'_>) -> Option<&'p str> {
     if let Block::Text(text) = &piece.block { Some(text) } else { None }
+}
+
+/// The text of a part, or the last one in a copied block of Bedrock's citations.
+pub(super) fn last_text<'p>(piece: &'p MessagePart<'_>) -> Option<&'p str> {
+    text(piece).or_else(|| {
+        let cited = get_field(get_field(piece.native()?, "citationsContent")?, "content")?;
+        get_field(items(cited).last()?, "text").filter(|text| text.starts_with('"'))
+    })
+}
+
+/// Extends the [`last_text`] of a part by a JSON string.
+pub(super) fn append_text(piece: &mut MessagePart<'_>, more: &str) {
+    let Some(last) = last_text(piece) else { return };
+    if text(piece).is_some() {
+        let joined = format!("\"{}{}\"", inner(last), inner(more));
+        piece.set(&["text"], Some(&joined));
+        piece.block = Block::Text(Cow::Owned(joined));
+    } else {
+        let quote = last.as_ptr().addr() - piece.raw.as_ptr().addr() + last.len() - 1;
+        piece.raw.to_mut().insert_str(quote, inner(more));
+    }
 }
 
 /// Whether a part that the request leaves out can stand in the middle of a sentence.

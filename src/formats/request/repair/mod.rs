@@ -3,7 +3,6 @@
 //! Repairs apply in a message's own format too. Each changes as little as it can, and has a note:
 //! [`Change`] lists them.
 
-mod cache_breakpoints;
 mod calls;
 mod media;
 mod reasoning;
@@ -53,8 +52,10 @@ pub(super) fn all<'a>(
         }
     }
     let displaced_by = media::fit(arranged, messages, format, cut_to, notes);
-    cache_breakpoints::drop_old(arranged, messages, format, notes);
     arranged.turns.retain(|turn| !turn.is_empty());
+    if format == Format::Bedrock {
+        drop_lone_breakpoints(&mut arranged.turns, messages, notes);
+    }
     displaced_by
 }
 
@@ -75,6 +76,22 @@ fn move_directives<'a>(turns: &mut Vec<Turn<'a>>, messages: &[Message<'a>], note
         }
     }
     turns.retain(|turn| !is(turn, Speaker::System) || !turn.is_empty());
+}
+
+/// In Bedrock, a cache breakpoint is a block. So this leaves out a message that would have no other.
+fn drop_lone_breakpoints<'a>(turns: &mut Vec<Turn<'a>>, messages: &[Message<'a>], notes: &mut Notes<'a>) {
+    let mut previous = None;
+    turns.retain(|turn| {
+        let role = if turn.speaker == Speaker::Tool { Speaker::User } else { turn.speaker };
+        let is_lone = previous != Some(role)
+            && matches!(&turn.said, Said::Pieces(pieces) if pieces.iter().all(|piece| kind(&piece.raw) == "cachePoint"));
+        if is_lone {
+            notes.add(messages[turn.at].seq, Change::EmptyMessage);
+        } else {
+            previous = Some(role);
+        }
+        !is_lone
+    });
 }
 
 /// OpenAI accepts a `compaction_trigger` only as the last item.

@@ -1,5 +1,6 @@
 //! Requests from generated conversations break no rule of any provider.
 
+mod breakpoints;
 mod odd;
 mod open;
 mod rare;
@@ -396,29 +397,6 @@ fn only_the_newest_documents_go_to_bedrock() {
     assert!(!text.contains("saw-all") && text.contains("saw-five"), "{text}");
     let noted = changes(&shown, Format::Bedrock);
     assert_eq!(noted[..2], [(1, Change::DisplacedMedia), (3, Change::DisplacedMedia)]);
-}
-
-#[test]
-fn only_the_newest_cache_breakpoints_stay() {
-    let anthropic = r#"[{"type":"text","text":"Well?","cache_control":{"type":"ephemeral"}}]"#;
-    let bedrock = r#"[{"text":"Well?"},{"cachePoint":{"type":"default"}}]"#;
-    for (format, breakpoint, content) in
-        [(Format::Anthropic, "cache_control", anthropic), (Format::Bedrock, "cachePoint", bedrock)]
-    {
-        let said = |role| format!(r#"{{"role":"{role}","content":{content}}}"#);
-        let sent = ["system", "user", "user", "user", "user"].map(said);
-        let bodies = sent.map(|message| stored(&serde_json::from_str(&message).unwrap(), Some(format)));
-        let request = made(&shown(&bodies), format, false).unwrap();
-        let is_marked = |json: &Value| json.to_string().contains(breakpoint);
-        assert!(is_marked(&request["system"]), "{request:#}");
-        let blocks = messages(&request).iter().flat_map(|message| message["content"].as_array().unwrap());
-        let marked: Vec<bool> = blocks.map(is_marked).collect();
-        let expected: &[bool] = match format {
-            Format::Bedrock => &[false, false, false, true, false, true],
-            _ => &[false, false, true, true],
-        };
-        assert_eq!(marked, expected, "{request:#}");
-    }
 }
 
 #[test]

@@ -71,7 +71,7 @@ fn image(width: u32, padding: usize) -> Value {
 fn attached(images: &[Value], format: Format, cut_to: Option<f64>) -> (usize, u64) {
     let bodies = bodies(&images.iter().map(|image| said("user", json!([image]))).collect::<Vec<_>>());
     let shown = shown(&bodies);
-    let (request, mut json) =
+    let (mut request, mut json) =
         (request(RequestInput { cut_to, ..window(&shown) }, format.into()).unwrap(), Vec::new());
     request.write(&mut json);
     let count = String::from_utf8(json).unwrap().matches("iVBOR").count();

@@ -7,14 +7,15 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::sample::Index;
 
-use super::super::{Gap, RequestInput, Section, Shown, Target, request, request_with_gaps};
+use super::super::{CacheTtl, Gap, RequestInput, Section, Shown, Target, request, request_with_gaps};
+use super::breakpoints::CACHING;
 use super::sdk::{EVENTS, Event};
 use super::{ODD, ROUNDS, STEPS, bodies, shown, window};
 use crate::Format;
 
 /// Every section of a request that reaches from one boundary to the next, with the seqs that it covers.
 fn sections(window: RequestInput<'_>, target: Target) -> Vec<(Range<u64>, Arc<Section>)> {
-    let Ok(request) = request(window, target) else { return Vec::new() };
+    let Ok(mut request) = request(window, target) else { return Vec::new() };
     let mut json = Vec::new();
     let boundaries = request.write(&mut json);
     let seq = |position: usize| window.messages[position].seq;
@@ -53,7 +54,7 @@ fn check(
     let gaps: Vec<_> =
         reused.iter().map(|(seqs, section)| Gap { before: before(seqs), section: section.clone() }).collect();
 
-    let Some(made) = request_with_gaps(RequestInput { messages: &read, ..later }, &gaps, target) else {
+    let Some(mut made) = request_with_gaps(RequestInput { messages: &read, ..later }, &gaps, target) else {
         return 0;
     };
     let mut json = Vec::new();
@@ -64,7 +65,7 @@ fn check(
         };
         json.splice(boundary.offset..boundary.offset, gap.section.json.iter().copied());
     }
-    let (whole, mut expected) = (request(later, target).unwrap(), Vec::new());
+    let (mut whole, mut expected) = (request(later, target).unwrap(), Vec::new());
     whole.write(&mut expected);
     assert_eq!(String::from_utf8(json), String::from_utf8(expected), "{target:?}");
     let notes = made.notes.len() + gaps.iter().map(|gap| gap.section.note_count).sum::<usize>();
@@ -73,8 +74,9 @@ fn check(
 }
 
 fn targets() -> impl Iterator<Item = Target> {
-    let strict = Target { format: Format::OpenaiChat, strict: true, names: true };
-    Format::ALL.into_iter().map(Target::from).chain([strict])
+    let strict = Target { strict: true, names: true, ..Format::OpenaiChat.into() };
+    let cached = CACHING.map(|format| Target { cache_ttl: Some(CacheTtl::Hour), ..format.into() });
+    Format::ALL.into_iter().map(Target::from).chain([strict]).chain(cached)
 }
 
 /// Mostly orderly rounds, since a single stray result leaves a request without sections.
@@ -82,6 +84,7 @@ fn events() -> impl Strategy<Value = Vec<(Event, Format)>> {
     let step = prop_oneof![
         12 => (0..3_usize).prop_map(|round| ROUNDS[round].to_vec()),
         4 => Just(vec![Event::Call(1), Event::ToolResult { count: 1, reversed: false }]),
+        1 => Just(vec![Event::Call(8), Event::ToolResult { count: 8, reversed: false }]),
         4 => (0..STEPS.len()).prop_map(|step| STEPS[step].to_vec()),
         2 => (0..EVENTS.len()).prop_map(|event| vec![EVENTS[event]]),
     ];

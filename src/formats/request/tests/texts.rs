@@ -37,6 +37,18 @@ fn a_split_sentence_is_one_sentence() {
 }
 
 #[test]
+fn bedrock_gets_the_blank_between_sentences_in_the_one_before() {
+    let cited = |text: &str| json!({"citationsContent": {"content": [{"text": text}], "citations": [{"title": "t"}]}});
+    let plain = |text: &str| json!({"text": text});
+    let kinds: [&dyn Fn(&str) -> Value; 2] = [&cited, &plain];
+    for (first, second) in kinds.into_iter().flat_map(|first| kinds.map(|second| (first, second))) {
+        let reply = said("assistant", json!([first("At 7."), plain(" "), second("It is free.")]));
+        let request = asked(&[user_message(), reply, user_message()], Format::Bedrock).unwrap();
+        assert_eq!(request[1]["content"], json!([first("At 7. "), second("It is free.")]));
+    }
+}
+
+#[test]
 fn paragraphs_stay_apart() {
     let cited = json!({"type": "text", "text": "Found.", "citations": [{"type": "char_location"}]});
     let search = json!({"type": "server_tool_use", "id": "s", "name": "web_search", "input": {}});
