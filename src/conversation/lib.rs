@@ -87,10 +87,10 @@ pub use retention::trims::{ArchiveProgress, MAX_TRIMS, Trim, Trims};
 pub use retention::watermarks::{MAX_WATERMARKS, Watermark, Watermarks};
 pub use window::render::render_edited;
 pub use window::{
-    CallPosition, CompactionPlan, CompactionQuery, Cut, Edit, Harm, Learned, LeftOut, MADE_UP_TOKENS,
-    MAX_INPUT_TOKENS, MIN_INPUT_TOKENS, OverBudget, PartEdit, PlanError, PlannedMessage, Reason, Segment,
-    Shortened, Source, SourceKind, SummaryDraft, SummaryStatus, TranscriptLimits, WindowPlan, WindowQuery,
-    check_summary, plan_compaction, plan_served_window, plan_usage, plan_window,
+    CallPosition, ChangedBy, CompactionPlan, CompactionQuery, Cut, Edit, Harm, Learned, LeftOut,
+    MADE_UP_TOKENS, MAX_INPUT_TOKENS, MIN_INPUT_TOKENS, OverBudget, PartEdit, PlanError, PlannedMessage,
+    Reason, Segment, Shortened, Source, SourceKind, SummaryDraft, SummaryStatus, TranscriptLimits,
+    WindowPlan, WindowQuery, check_summary, plan_compaction, plan_served_window, plan_usage, plan_window,
 };
 
 #[cfg(test)]

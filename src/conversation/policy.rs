@@ -84,6 +84,33 @@ pub struct Auto {
     pub adds_breakpoints: bool,
 }
 
+/// What a policy asks of the window planner, other than its bounds and the parts that it leaves out.
+#[derive(Clone, Copy, PartialEq, Debug)]
+pub(crate) struct Behaviour {
+    pub(crate) cuts: Cuts,
+    /// Whether an older turn that a cut divides keeps its user message and its later rounds.
+    pub(crate) divides_turns: bool,
+    /// Whether parts are only skipped or stripped when the cut moves, and not when the next round begins.
+    pub(crate) edits_at_cuts: bool,
+    /// Whether tool results and arguments that cannot fit the budget are shortened.
+    pub(crate) shortens_results: bool,
+    /// Whether texts are shortened too, and results that the model has read before the others.
+    pub(crate) shortens_texts: bool,
+    pub(crate) pins_task: bool,
+    pub(crate) adds_breakpoints: bool,
+}
+
+/// Where a full window is cut.
+#[derive(Clone, Copy, PartialEq, Debug)]
+pub(crate) enum Cuts {
+    /// Each window leaves out only what does not fit.
+    AsNeeded,
+    /// At fixed points of the log, down to this share of the bounds.
+    AtFixedPoints(f64),
+    /// Where a replay of the window's growth and bills finds it full, down to this share of the room.
+    ByReplay(f64),
+}
+
 /// Bounds of a window by policy.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Bounds {
@@ -209,9 +236,26 @@ impl Policy {
         self.cut_to
     }
 
-    /// Whether parts that cannot fit the budget are shortened.
-    pub(super) fn shortens_results(&self) -> bool {
-        self.shortens_results
+    pub(crate) fn behaviour(&self) -> Behaviour {
+        let plain = Behaviour {
+            cuts: self.cut_to.map_or(Cuts::AsNeeded, Cuts::AtFixedPoints),
+            divides_turns: false,
+            edits_at_cuts: self.cut_to.is_some(),
+            shortens_results: self.shortens_results,
+            shortens_texts: false,
+            pins_task: false,
+            adds_breakpoints: false,
+        };
+        let Some(Auto { pins_task, adds_breakpoints, .. }) = self.auto() else { return plain };
+        Behaviour {
+            cuts: Cuts::ByReplay(self.cut_to.unwrap_or(AUTO_CUT_TO)),
+            divides_turns: true,
+            edits_at_cuts: false,
+            shortens_texts: true,
+            pins_task,
+            adds_breakpoints,
+            ..plain
+        }
     }
 
     /// The policy with its defaults written out. Never `None` for a parsed policy.
@@ -453,7 +497,7 @@ mod tests {
 
     #[test]
     fn oversized_results_are_shortened_unless_the_policy_rejects_them() {
-        let shortens = |json| parse(json).unwrap().shortens_results();
+        let shortens = |json| parse(json).unwrap().behaviour().shortens_results;
         assert!(shortens("{}") && shortens(r#"{"config":{"oversized_results":"shorten"}}"#));
         assert!(!shortens(r#"{"config":{"oversized_results":"reject"}}"#));
         assert!(!shortens(r#"{"oversized_results":"reject"}"#));

@@ -160,7 +160,15 @@ impl Chat {
 
     fn window(&self) -> (WindowPlan, SummaryStatus) {
         let query = WindowQuery { explain: true, ..WindowQuery::default() };
-        plan_served_window(self.real.current(), &self.real.id, &self.real.store, &query, u64::MAX, 0).unwrap()
+        plan_served_window(
+            self.real.current(),
+            &self.real.id,
+            &self.real.store,
+            &query,
+            u64::MAX,
+            ChangedBy::Nothing,
+        )
+        .unwrap()
     }
 
     fn is_summarised(&self, seq: u64) -> bool {

@@ -93,7 +93,7 @@ impl Model {
         let system = system.map(|message| u64::from(message.token_count));
         let budget = budget.unwrap_or(settings.token_budget);
         let mut choice = Choice::new(&settings.policy, budget);
-        if settings.policy.shortens_results() {
+        if settings.policy.behaviour().shortens_results {
             shorten(&mut pieces, budget.saturating_sub(system.unwrap_or(0)), choice.max_tokens);
         } else {
             pieces.iter_mut().for_each(|piece| piece.tokens_alone = size(&[piece]).0);

@@ -103,7 +103,7 @@ pub(super) fn assemble(parts: WindowParts<'_>, explain: bool) -> Result<WindowPl
         cleared,
         pinned: discounts.pinned.messages.iter().map(|message| message.seq).collect(),
         cut_to: view.settings.policy.cut_to(),
-        adds_breakpoints: view.settings.policy.auto().is_some_and(|auto| auto.adds_breakpoints),
+        adds_breakpoints: view.settings.policy.behaviour().adds_breakpoints,
         ..WindowPlan::default()
     })
 }

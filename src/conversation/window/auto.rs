@@ -24,7 +24,6 @@ use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
 
-use super::Reason;
 use super::bills::{Bills, Expected, Rate, Verdict};
 use super::discounts::saved_by_clearing;
 use super::edits::Editor;
@@ -33,6 +32,7 @@ use super::pinned::FirstBill;
 use super::selection::Size;
 use super::stable_prefix::StableCut;
 use super::turns::{Round, Turns};
+use super::{ChangedBy, Reason};
 use crate::record::runs::HistoryError;
 
 /// Checkpoints are a message apart for every this many tokens of the budget, within these bounds. So they are
@@ -58,8 +58,8 @@ pub(super) struct AutoBounds {
     pub(super) budget: u64,
     /// Tokens of the system message and the pinned messages.
     pub(super) pinned: u64,
-    /// Requests before this seq had fewer pinned messages.
-    pub(super) newest_pinned: u64,
+    /// Earlier requests had other pinned messages.
+    pub(super) pins_changed_by: ChangedBy,
     pub(super) summaries: u64,
     /// Tokens of the instructions and tools, which are billed but are not part of the window.
     pub(super) reserved: u64,
@@ -68,8 +68,8 @@ pub(super) struct AutoBounds {
     /// Larger rounds are shortened.
     pub(super) round_room: Room,
     pub(super) first_bill: Option<FirstBill>,
-    /// Bills up to this seq are for windows that a summary or other change has replaced.
-    pub(super) stale_upto: u64,
+    /// Bills up to this message are for windows that a summary or other change has replaced.
+    pub(super) replaced_by: ChangedBy,
 }
 
 #[derive(Default)]
@@ -279,12 +279,12 @@ impl Replay<'_, '_> {
         let billed =
             self.turns.events.get(reply.seq)?.hints.billed_for_messages(bounds.reserved).unwrap_or(0);
         self.rate.observe(billed, bounds.budget);
-        if seq <= bounds.stale_upto {
+        if ChangedBy::Message(seq) <= bounds.replaced_by {
             return Ok(());
         }
         let billed = billed.saturating_sub(bounds.pinned + bounds.summaries);
         // Every bill includes the base.
-        if seq > bounds.newest_pinned {
+        if ChangedBy::Message(seq) > bounds.pins_changed_by {
             self.window.base = self.window.base.min(billed);
         }
         if !knows_window {
@@ -379,11 +379,12 @@ impl Replay<'_, '_> {
     fn finish(self) -> AutoCut {
         let Window { first, first_whole, cut_by, base, surplus, .. } = self.window;
         let seq_of = |at: usize| self.first_seq(&self.steps[at].round.lines);
-        let cut = cut_by.map_or(StableCut { is_auto: true, ..StableCut::default() }, |newest| StableCut {
+        let cut = cut_by.map_or(StableCut::default(), |newest| StableCut {
             seq: seq_of(first),
-            moved_by: self.turns.lines[self.steps[newest].round.lines.start].seq.max(self.checkpoint_seq),
+            moved_by: ChangedBy::Message(
+                self.turns.lines[self.steps[newest].round.lines.start].seq.max(self.checkpoint_seq),
+            ),
             reason: Some(self.bounds.reason),
-            is_auto: true,
         });
         AutoCut {
             cut,

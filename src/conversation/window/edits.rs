@@ -16,7 +16,7 @@ use std::ops::Range;
 use super::regular::is_regular;
 use super::rules::Rules;
 use super::turns::{Line, Round, Turns};
-use super::{CallPosition, Edit, PartEdit, Reason};
+use super::{CallPosition, ChangedBy, Edit, PartEdit, Reason};
 use crate::messages::kinds::{
     is_reasoning, is_served_result, is_signed, is_silent, is_whole_exchange, needs_result,
 };
@@ -40,8 +40,7 @@ pub(super) struct Edited {
     /// Nothing is left of the message.
     pub(super) emptied: bool,
     pub(super) reason: Option<Reason>,
-    /// Seq of the message whose arrival led to this. `u64::MAX` stands for the newest message.
-    pub(super) edited_by: u64,
+    pub(super) changed_by: ChangedBy,
 }
 
 impl Edited {

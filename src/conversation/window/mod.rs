@@ -17,6 +17,7 @@
 mod assemble;
 mod auto;
 mod bills;
+mod changed_by;
 mod compaction;
 mod discounts;
 mod edits;
@@ -37,6 +38,7 @@ mod view;
 use serde::{Deserialize, Serialize};
 
 pub use self::auto::Learned;
+pub use self::changed_by::ChangedBy;
 pub use self::compaction::{
     CompactionPlan, CompactionQuery, Harm, MAX_INPUT_TOKENS, MIN_INPUT_TOKENS, Source, SourceKind,
     SummaryDraft, SummaryStatus, TranscriptLimits, check_summary, plan_compaction,
@@ -335,14 +337,14 @@ pub fn plan_window(
 }
 
 /// As [`plan_window`], with what a client is told about summaries. If the caller changes the bodies of older
-/// messages because of the message at `changed_by`, the cut and signed reasoning take that into account.
+/// messages as `changed_by` says, the cut and signed reasoning take that into account.
 pub fn plan_served_window(
     conversation: &Conversation,
     id: &ConversationId,
     history: &dyn History,
     query: &WindowQuery,
     messages_max: u64,
-    changed_by: u64,
+    changed_by: ChangedBy,
 ) -> Result<(WindowPlan, SummaryStatus), PlanError> {
     let view = View::at(query.at_version, conversation, id, history)?;
     let mut planner = Planner::new(&view, conversation, id, history, *query, messages_max)?;

@@ -31,9 +31,8 @@ pub(super) struct Room {
     pub(super) tokens: u64,
     /// The policy's `max_tokens`, which a shortened round should fit too.
     pub(super) max_tokens: u64,
-    /// The `auto` policy also shortens texts, including those of user messages. And it shortens the results
-    /// that the model has read before the others.
-    pub(super) is_auto: bool,
+    /// See [`Behaviour::shortens_texts`](crate::policy::Behaviour::shortens_texts).
+    pub(super) shortens_texts: bool,
 }
 
 impl Room {
@@ -47,7 +46,7 @@ impl Room {
     }
 
     pub(super) fn is_exceeded_by(self, round: &Round) -> bool {
-        round.size.tokens > self.tokens && (self.is_auto || !round.is_user_message)
+        round.size.tokens > self.tokens && (self.shortens_texts || !round.is_user_message)
     }
 
     /// The most tokens that each of these parts keeps, if the rest of the round has `others`. `None` if the
@@ -90,7 +89,7 @@ impl Room {
             }
             let meta = turns.events.get(line.seq)?;
             let Some(parts) = meta.parts.listed() else {
-                others.extend(self.is_auto.then_some(LongPart {
+                others.extend(self.shortens_texts.then_some(LongPart {
                     at: (position, 0),
                     tokens: meta.token_count,
                     is_read: false,
@@ -109,7 +108,9 @@ impl Room {
                     continue;
                 } else if is_result(part) {
                     results.push(long);
-                } else if needs_result(part) && has_free_arguments(kind) || self.is_auto && is_text(kind) {
+                } else if needs_result(part) && has_free_arguments(kind)
+                    || self.shortens_texts && is_text(kind)
+                {
                     others.push(long);
                 }
             }
@@ -154,7 +155,7 @@ impl Shortener {
         let (results, others) = room.parts_of(turns, round, is_shown)?;
         let mut oldest = None;
         let read: Vec<LongPart> = results.iter().filter(|result| result.is_read).copied().collect();
-        if room.is_auto && !read.is_empty() {
+        if room.shortens_texts && !read.is_empty() {
             let cap = room.cap(&read, self.besides(&read, round)).unwrap_or(PART_TOKENS_MIN);
             oldest = self.cut(turns, round, &read, cap);
         }

@@ -10,7 +10,7 @@ use std::ops::RangeInclusive;
 use super::edits::{MADE_UP_TOKENS, has_result_within};
 use super::oversized::PART_TOKENS_MIN;
 use super::view::View;
-use super::{CallPosition, Edit, OverBudget, PartEdit, PlanError, PlannedMessage, Shortened};
+use super::{CallPosition, ChangedBy, Edit, OverBudget, PartEdit, PlanError, PlannedMessage, Shortened};
 use crate::messages::kinds::{is_reasoning, is_silent, is_text, is_whole_exchange, needs_result};
 use crate::messages::message::{MessageMeta, RoleKind, ToolLink};
 use crate::messages::side::Side;
@@ -49,10 +49,9 @@ pub(super) struct Pinned {
     pub(super) tokens: u64,
     /// The texts of a task that is too large.
     pub(super) shortened: Vec<Shortened>,
-    /// The message after that task, before which it was whole. 0 if it is not shortened.
-    pub(super) shortened_by: u64,
-    /// The newest message whose arrival changed them. 0 if none did.
-    pub(super) newest_seq: u64,
+    /// The message after that task, before which it was whole.
+    pub(super) shortened_by: ChangedBy,
+    pub(super) changed_by: ChangedBy,
     /// Set if they do not fit the budget. The window then treats none as pinned.
     pub(super) over_budget: Option<OverBudget>,
 }
@@ -193,14 +192,15 @@ impl Pinned {
             found.extend(standing.alone(*seq)?);
         }
         let mut tokens: u64 = found.iter().map(|(message, _)| u64::from(message.token_count)).sum();
-        let newest_seq = found.last().map_or(0, |(message, _)| message.seq);
+        let changed_by =
+            found.last().map_or(ChangedBy::Nothing, |(message, _)| ChangedBy::Message(message.seq));
         if tokens > room {
             let largest = found.iter().map(|(message, _)| message).max_by_key(|message| message.token_count);
             let over_budget =
                 largest.map(|of| OverBudget { seq: of.seq, token_count: of.token_count, budget_tokens });
-            return Ok(Pinned { newest_seq, over_budget, ..Pinned::default() });
+            return Ok(Pinned { changed_by, over_budget, ..Pinned::default() });
         }
-        let (mut shortened, mut shortened_by) = (Vec::new(), 0);
+        let (mut shortened, mut shortened_by) = (Vec::new(), ChangedBy::Nothing);
         for seq in
             task.iter().flat_map(|opening| &opening.task).filter(|seq| seqs.binary_search(seq).is_err())
         {
@@ -214,15 +214,15 @@ impl Pinned {
                 }
                 let Some(text) = standing.shorten(&mut message, left / 2)? else { continue };
                 shortened.push(text);
-                shortened_by = next_seq;
+                shortened_by = ChangedBy::Message(next_seq);
             }
             tokens += u64::from(message.token_count);
             found.push((message, stored));
         }
         found.sort_by_key(|(message, _)| message.seq);
         let (messages, stored) = found.into_iter().unzip();
-        let newest_seq = newest_seq.max(shortened_by);
-        Ok(Pinned { messages, stored, tokens, shortened, shortened_by, newest_seq, over_budget: None })
+        let changed_by = changed_by.max(shortened_by);
+        Ok(Pinned { messages, stored, tokens, shortened, shortened_by, changed_by, over_budget: None })
     }
 
     #[inline]
@@ -244,7 +244,7 @@ pub(crate) fn pinned_task(
     id: &ConversationId,
     history: &dyn History,
 ) -> Result<Vec<u64>, HistoryError> {
-    if !conversation.settings.policy.auto().is_some_and(|auto| auto.pins_task) {
+    if !conversation.settings.policy.behaviour().pins_task {
         return Ok(Vec::new());
     }
     Ok(Standing::of(&View::current(conversation), conversation, id, history)?.opening(0)?.task)

@@ -1,5 +1,21 @@
-//! Plans one window: finds its pinned messages and its cut, has the rest selected, and works out since when
-//! it has been stable.
+//! Plans one window, in these stages:
+//!
+//! 1. [`Pinned`] messages take their tokens from the budget.
+//! 2. The policy's [`Cuts`] say where the window begins, if it keeps its beginning.
+//! 3. The [`Selector`] takes what fits after that cut, and edits and shortens it.
+//! 4. Signed reasoning is removed if what precedes it has changed.
+//! 5. [`assemble`] puts the messages in order.
+//!
+//! For example, under `auto` with a budget of 1,000 tokens:
+//!
+//! ```text
+//! seq       1     2      3     4      5     6      7
+//!           task  reply  user  reply  user  reply  user
+//! tokens    50    400    20    400    20    100    20
+//! ```
+//!
+//! The task is pinned and leaves 950 tokens. Message 7 exceeds them, so the cut is at 5, and the window has
+//! 1, 5, 6 and 7. Its beginning was [changed by](ChangedBy) message 7, so 6 loses its signed reasoning.
 
 use super::assemble::{WindowParts, assemble};
 use super::auto::{self, AutoBounds, AutoCut, Learned};
@@ -14,9 +30,12 @@ use super::stable_prefix::{self, StableBounds, StableCut};
 use super::summaries::{PlannedSummary, plan_summaries};
 use super::turns::{BATCH, Turns};
 use super::view::View;
-use super::{Cut, PlanError, Reason, Shortened, WindowPlan, WindowQuery, compaction, cut_seq, first_rules};
+use super::{
+    ChangedBy, Cut, PlanError, Reason, Shortened, WindowPlan, WindowQuery, compaction, cut_seq, first_rules,
+};
 use crate::messages::message::{MessageMeta, StoredPart, ToolLink};
 use crate::messages::side::Side;
+use crate::policy::{Behaviour, Cuts};
 use crate::record::history::Events;
 use crate::record::log::version_of_event;
 use crate::record::runs::History;
@@ -32,9 +51,10 @@ pub(super) struct Planner<'p> {
     pub(super) id: &'p ConversationId,
     pub(super) history: &'p dyn History,
     /// See [`plan_served_window`](super::plan_served_window).
-    pub(super) changed_by: u64,
+    pub(super) changed_by: ChangedBy,
     query: WindowQuery,
     caps: Caps,
+    behaviour: Behaviour,
     rules: Rules<'p>,
     /// The system message that begins the log, unless a summary replaces it.
     system: Option<&'p MessageMeta>,
@@ -67,7 +87,7 @@ impl<'p> Planner<'p> {
         messages_max: u64,
     ) -> Result<Planner<'p>, PlanError> {
         let policy = &view.settings.policy;
-        let bounds = policy.strategy().bounds();
+        let (bounds, behaviour) = (policy.strategy().bounds(), policy.behaviour());
         let caps = Caps {
             budget: query.budget_tokens.unwrap_or(view.settings.token_budget),
             max_tokens: bounds.max_tokens.unwrap_or(u64::MAX),
@@ -81,23 +101,25 @@ impl<'p> Planner<'p> {
             conversation,
             id,
             history,
-            changed_by: 0,
+            changed_by: ChangedBy::Nothing,
             query,
             caps,
+            behaviour,
             rules,
             system,
             pinned,
             opening,
         };
         let has_pinned = conversation.has_pinned() && policy.pairing();
-        if has_pinned || policy.auto().is_some() {
+        let needs_opening = matches!(behaviour.cuts, Cuts::ByReplay(_));
+        if has_pinned || needs_opening {
             let mut standing = Standing::of(view, conversation, id, history)?;
             let seqs =
                 if has_pinned { standing.pinned(planner.first_seq(), messages_max)? } else { Vec::new() };
-            if policy.auto().is_some() {
+            if needs_opening {
                 planner.opening = standing.opening(query.reserved_tokens.unwrap_or(0))?;
             }
-            let task = policy.auto().is_some_and(|auto| auto.pins_task).then_some(&planner.opening);
+            let task = behaviour.pins_task.then_some(&planner.opening);
             let room = caps.budget.saturating_sub(planner.pinned_tokens());
             planner.pinned = Pinned::of(&mut standing, &seqs, task, room, caps.budget)?;
         }
@@ -132,23 +154,24 @@ impl<'p> Planner<'p> {
     }
 
     fn plan_within(&self, caps: Caps) -> Result<Planned<'_>, PlanError> {
-        let Planner { view, query, system, .. } = *self;
-        let policy = &view.settings.policy;
+        let Planner { view, query, system, behaviour, .. } = *self;
         let summaries = plan_summaries(view, |meta| meta.side().is_some())?;
         let room = Room {
-            tokens: if policy.shortens_results() { caps.budget } else { u64::MAX },
+            tokens: if behaviour.shortens_results { caps.budget } else { u64::MAX },
             max_tokens: caps.max_tokens,
-            is_auto: policy.auto().is_some(),
+            shortens_texts: behaviour.shortens_texts,
         };
         let room = room.minus(self.pinned_tokens());
         let mut editor = Editor::new(&self.rules, query.for_request);
-        let (stable_cut, auto) = match policy.cut_to() {
-            Some(share) if policy.auto().is_some() => {
+        let (stable_cut, auto) = match behaviour.cuts {
+            Cuts::ByReplay(share) => {
                 let auto = self.auto_cut(share, room, &summaries, &editor)?;
                 (Some(auto.cut), auto)
             }
-            Some(share) => (Some(self.stable_cut(share, room, &summaries)?), AutoCut::default()),
-            None => (None, AutoCut::default()),
+            Cuts::AtFixedPoints(share) => {
+                (Some(self.stable_cut(share, room, &summaries)?), AutoCut::default())
+            }
+            Cuts::AsNeeded => (None, AutoCut::default()),
         };
         let read_max = caps.limit.saturating_add(BATCH as u64);
         let expected = read_max.min(view.last_seq).min(EXPECTED_MAX) as usize;
@@ -163,6 +186,7 @@ impl<'p> Planner<'p> {
             summaries: &summaries,
             system: system.map(|meta| meta.token_count),
             stable_cut,
+            behaviour,
             rules: &self.rules,
             selection: Selection::new(caps, summaries.len(), expected),
         }
@@ -173,7 +197,8 @@ impl<'p> Planner<'p> {
         shortened.extend(&self.pinned.shortened);
         shortened.sort_by_key(|part| part.seq);
         let changed_by = selection.dropped_by.max(selection.shortened_by).max(auto.cut.moved_by);
-        let billed_seq = auto.learned.billed_seq.filter(|seq| changed_by.max(self.changed_by) < *seq);
+        let billed_seq =
+            auto.learned.billed_seq.filter(|seq| changed_by.max(self.changed_by) < ChangedBy::Message(*seq));
         let mut parts = WindowParts { view, turns, editor, summaries, selection, system, shortened };
         parts.editor.signed.retain(|position| parts.selection.has(*position));
         let dropped = if query.for_request || !parts.editor.signed.is_empty() {
@@ -249,14 +274,14 @@ impl<'p> Planner<'p> {
         let bounds = AutoBounds {
             budget,
             pinned,
-            newest_pinned: self.pinned.newest_seq,
+            pins_changed_by: self.pinned.changed_by,
             summaries: summaries.iter().rev().map(|summary| summary.tokens).fold(0, add),
             reserved: self.query.reserved_tokens.unwrap_or(0),
             cut_to,
             reason: self.tokens_reason(),
             round_room,
             first_bill: self.opening.first_bill,
-            stale_upto: changed.last_seq.max(self.pinned.shortened_by),
+            replaced_by: ChangedBy::Message(changed.last_seq).max(self.pinned.shortened_by),
         };
         Ok(auto::cut(&mut self.turns(0, 0), editor, &bounds)?)
     }
@@ -269,16 +294,15 @@ impl<'p> Planner<'p> {
     ) -> Result<Dropped, PlanError> {
         let view = self.view;
         let WindowParts { turns, editor, selection, .. } = parts;
-        let dropped_by =
-            selection.dropped_by(turns, editor, stable_cut).max(self.changed_by).min(view.last_seq);
+        let dropped_by = selection.changed_by(turns, editor, stable_cut, self.behaviour).max(self.changed_by);
         let changed = view.last_change(self.conversation, self.id, self.history)?;
         // These change only what comes after the reasoning of their round.
-        let within_rounds = selection.resolved_by(editor).max(selection.shortened_by.min(view.last_seq));
-        let appended = match dropped_by.max(within_rounds) {
-            0 => 0,
-            seq => version_of_event(self.conversation, self.id, self.history, seq)?,
+        let within_rounds = selection.resolved_by(editor).max(selection.shortened_by);
+        let appended = match dropped_by.max(within_rounds).seq(view.last_seq) {
+            None => 0,
+            Some(seq) => version_of_event(self.conversation, self.id, self.history, seq)?,
         };
-        let seq = dropped_by.max(changed.last_seq);
+        let seq = dropped_by.seq(view.last_seq).unwrap_or(0).max(changed.last_seq);
         let rebound = editor.unbind(turns, seq, &selection.open)?;
         Ok(Dropped { version: appended.max(changed.version), rebound })
     }

@@ -29,8 +29,9 @@ use super::selection::{Caps, Choice, Fit, SKIPPED_MAX, Selection, Size};
 use super::stable_prefix::StableCut;
 use super::summaries::PlannedSummary;
 use super::turns::{Line, Round, Turns};
-use super::{OverBudget, PlanError, Reason};
+use super::{ChangedBy, OverBudget, PlanError, Reason};
 use crate::messages::side::Side;
+use crate::policy::Behaviour;
 use crate::record::runs::HistoryError;
 
 /// Makes a selection. Reads the log backwards.
@@ -47,6 +48,7 @@ pub(super) struct Selector<'s, 'a> {
     pub(super) system: Option<u32>,
     /// Where the window is cut, if it keeps its beginning (`cut_to`, `auto`).
     pub(super) stable_cut: Option<StableCut>,
+    pub(super) behaviour: Behaviour,
     pub(super) rules: &'a Rules<'a>,
     pub(super) selection: Selection,
 }
@@ -63,7 +65,7 @@ impl Selector<'_, '_> {
         self.selection.take(Size { tokens: pinned.tokens, messages: 0 });
         self.selection.over_budget = pinned.over_budget;
         // A new pinned message takes room from everything before it.
-        self.selection.dropped_by = pinned.newest_seq;
+        self.selection.dropped_by = pinned.changed_by;
         let Some(mut newest) = self.turns.next_round()? else {
             self.choose_system();
             self.choose_summaries();
@@ -173,7 +175,7 @@ impl Selector<'_, '_> {
         if self.room.minus(last.size.tokens).is_exceeded_by(user_message) {
             self.shorten(user_message, self.room.minus(last.size.tokens.min(self.room.tokens / 2)))?;
             self.shorten(last, self.room.minus(user_message.size.tokens))?;
-            self.selection.dropped_by = u64::MAX;
+            self.selection.dropped_by = ChangedBy::Newest;
         }
         Ok(())
     }
@@ -193,17 +195,18 @@ impl Selector<'_, '_> {
         {
             self.next_after(round)
         } else if oldest > newest {
-            self.turns.lines[newest].seq
+            ChangedBy::Message(self.turns.lines[newest].seq)
         } else {
-            0
+            ChangedBy::Nothing
         };
-        self.selection.shortened_by = self.selection.shortened_by.max(changed_by);
+        self.selection.shortened_by.add(changed_by);
         Ok(())
     }
 
-    /// Seq of the message after a round. `u64::MAX` if there is none.
-    fn next_after(&self, round: &Round) -> u64 {
-        round.lines.start.checked_sub(1).map_or(u64::MAX, |next| self.turns.lines[next].seq)
+    /// The message after a round. The newest round may change whenever a message arrives.
+    fn next_after(&self, round: &Round) -> ChangedBy {
+        let next = round.lines.start.checked_sub(1);
+        next.map_or(ChangedBy::Newest, |next| ChangedBy::Message(self.turns.lines[next].seq))
     }
 
     fn edit_parts(&mut self, round: &Round, is_newest: bool, is_open: bool) -> Result<(), HistoryError> {
@@ -214,16 +217,15 @@ impl Selector<'_, '_> {
             _ if is_open => false,
             // The rules apply only to rounds that were finished when the cut last moved. Otherwise the
             // beginning would change.
-            Some(cut) => newer.is_some_and(|newer| newer.seq <= cut.moved_by),
+            Some(cut) => self.next_after(round) <= cut.moved_by,
             None => true,
         };
         let edits = self.editor.edits.len();
         let standing = RoundPosition { is_newest: is_newest && !is_cut_off, is_cut_off, is_ruled };
         self.editor.edit(self.turns, round, standing)?;
-        // An older round is edited when the next one begins. The newest round may be edited whenever a
-        // message arrives.
-        let edited_by = newer.map_or(u64::MAX, |newer| newer.seq);
-        self.editor.edits[edits..].iter_mut().for_each(|edited| edited.edited_by = edited_by);
+        // A round is edited when the next one begins.
+        let changed_by = self.next_after(round);
+        self.editor.edits[edits..].iter_mut().for_each(|edited| edited.changed_by = changed_by);
         Ok(())
     }
 
@@ -253,7 +255,7 @@ impl Selector<'_, '_> {
             budget_tokens: self.selection.caps.budget,
         });
         self.selection.over_budget = self.selection.over_budget.or(largest);
-        self.selection.dropped_by = u64::MAX;
+        self.selection.dropped_by = ChangedBy::Newest;
     }
 
     fn choose_system(&mut self) {
@@ -272,7 +274,7 @@ impl Selector<'_, '_> {
         let budget_tokens = selection.caps.budget;
         let over = OverBudget { seq: 1, token_count, budget_tokens };
         selection.over_budget = selection.over_budget.or(Some(over));
-        selection.dropped_by = u64::MAX;
+        selection.dropped_by = ChangedBy::Newest;
     }
 
     /// Takes the newest round, if it fits the budget. Returns whether the window may contain anything older.
@@ -290,7 +292,7 @@ impl Selector<'_, '_> {
         if is_open || self.editor.for_request {
             self.exceed(newest);
         }
-        self.selection.dropped_by = u64::MAX;
+        self.selection.dropped_by = ChangedBy::Newest;
         if reason == Reason::OverBudget {
             self.selection.cut = Some(reason);
         }
@@ -313,7 +315,7 @@ impl Selector<'_, '_> {
                 }
                 Fit::TooLittle(reason) | Fit::Never(reason) => {
                     self.selection.leave(reason);
-                    self.selection.dropped_by = u64::MAX;
+                    self.selection.dropped_by = ChangedBy::Newest;
                     Choice::Out(reason)
                 }
             };
@@ -341,7 +343,7 @@ impl Selector<'_, '_> {
         }
         if !fits || self.stable_cut.is_none() {
             // It is not known whether the window before this one needed the first round, too.
-            self.selection.dropped_by = u64::MAX;
+            self.selection.dropped_by = ChangedBy::Newest;
         }
         self.selection.cut.is_none()
     }
@@ -387,7 +389,7 @@ impl Selector<'_, '_> {
 
     /// Notes that something was shown until the next message came. `newest` is its newest round.
     fn drop_after(&mut self, newest: &Round) {
-        self.selection.dropped_by = self.selection.dropped_by.max(self.next_after(newest));
+        self.selection.dropped_by.add(self.next_after(newest));
     }
 
     fn is_before_stable_cut(&mut self, round: &Round) -> bool {
@@ -402,7 +404,8 @@ impl Selector<'_, '_> {
 
     /// Whether a round lies before a cut that may divide its turn.
     fn is_cut_from_turn(&self, round: &Round) -> bool {
-        self.stable_cut.is_some_and(|cut| cut.is_auto && self.turns.lines[round.lines.end - 1].seq < cut.seq)
+        let oldest = self.turns.lines[round.lines.end - 1].seq;
+        self.behaviour.divides_turns && self.stable_cut.is_some_and(|cut| oldest < cut.seq)
     }
 
     /// Ends the window with the turn that the cut divides: its user message, and the rounds after the cut.
@@ -447,7 +450,7 @@ impl Selector<'_, '_> {
         self.selection.beyond_at = newest.lines.start;
         if self.stable_cut.is_some() {
             // The cut points left too much in, so the window loses messages between them.
-            self.selection.dropped_by = u64::MAX;
+            self.selection.dropped_by = ChangedBy::Newest;
         }
     }
 

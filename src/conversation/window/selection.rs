@@ -5,7 +5,8 @@ use std::ops::Range;
 use super::edits::Editor;
 use super::stable_prefix::StableCut;
 use super::turns::{Line, Round, Turns};
-use super::{OverBudget, Reason};
+use super::{ChangedBy, OverBudget, Reason};
+use crate::policy::Behaviour;
 
 /// Most rounds and turns that are skipped because they are too large for any window.
 pub(crate) const SKIPPED_MAX: u32 = 16;
@@ -81,11 +82,10 @@ pub(super) struct Selection {
     /// Tokens that were taken before the summaries were chosen.
     pub(super) before_summaries: u64,
     pub(super) over_budget: Option<OverBudget>,
-    /// The newest message whose arrival removed something that was shown, other than by moving the cut.
-    /// `u64::MAX` stands for the newest message of all.
-    pub(super) dropped_by: u64,
-    /// The newest message whose arrival may have changed how far an earlier result is shortened.
-    pub(super) shortened_by: u64,
+    /// What last removed something that was shown, other than by moving the cut.
+    pub(super) dropped_by: ChangedBy,
+    /// What may last have changed how far an earlier result is shortened.
+    pub(super) shortened_by: ChangedBy,
     /// Positions of the lines that keep their signed reasoning, because the model has to continue them. Empty
     /// if it has nothing to continue.
     pub(super) open: Range<usize>,
@@ -116,8 +116,8 @@ impl Selection {
             is_over_limit: false,
             before_summaries: 0,
             over_budget: None,
-            dropped_by: 0,
-            shortened_by: 0,
+            dropped_by: ChangedBy::Nothing,
+            shortened_by: ChangedBy::Nothing,
             open: 0..0,
         }
     }
@@ -127,41 +127,38 @@ impl Selection {
         self.lines.get(position) == Some(&Choice::In)
     }
 
-    /// The newest message whose arrival removed or changed something that was shown. 0 if none did.
-    pub(super) fn dropped_by(
+    /// What last removed or changed something that was shown.
+    pub(super) fn changed_by(
         &self,
         turns: &Turns<'_>,
         editor: &Editor<'_>,
         stable_cut: Option<StableCut>,
-    ) -> u64 {
-        match stable_cut {
-            Some(cut) if cut.is_auto => self.dropped_by.max(cut.moved_by).max(self.edited_by(turns, editor)),
-            // Here the policy edits rounds when the cut moves, and not when the next round begins.
-            Some(cut) => self.dropped_by.max(cut.moved_by),
-            None => self.dropped_by.max(self.edited_by(turns, editor)).max(self.cut_by(turns, editor)),
-        }
+        behaviour: Behaviour,
+    ) -> ChangedBy {
+        let cut_by = stable_cut.map_or_else(|| self.cut_by(turns, editor), |cut| cut.moved_by);
+        let edited_by = if behaviour.edits_at_cuts { cut_by } else { self.edited_by(turns, editor) };
+        self.dropped_by.max(cut_by).max(edited_by)
     }
 
-    /// The newest result in the window that came after the user spoke in its round. 0 if there is none. Until
-    /// it came, its call was shown as interrupted. Nothing before the call has changed, so reasoning there
-    /// stays valid.
-    pub(super) fn resolved_by(&self, editor: &Editor<'_>) -> u64 {
+    /// The newest result in the window that came after the user spoke in its round. Until it came, its call
+    /// was shown as interrupted. Nothing before the call has changed, so reasoning there stays valid.
+    pub(super) fn resolved_by(&self, editor: &Editor<'_>) -> ChangedBy {
         let taken = editor.resumed.iter().filter(|(position, _)| self.has(*position));
-        taken.map(|(_, seq)| *seq).max().unwrap_or(0)
+        taken.map(|(_, seq)| ChangedBy::Message(*seq)).max().unwrap_or_default()
     }
 
-    /// The newest message whose arrival changed how something in the window is shown. 0 if none did.
-    fn edited_by(&self, turns: &Turns<'_>, editor: &Editor<'_>) -> u64 {
+    /// What last changed how something in the window is shown.
+    fn edited_by(&self, turns: &Turns<'_>, editor: &Editor<'_>) -> ChangedBy {
         let taken = turns.lines.iter().zip(&self.lines).filter(|(_, choice)| **choice == Choice::In);
         let newest_edit = taken.map(|(line, _)| line.edit).find(|edit| *edit != Line::WHOLE);
-        newest_edit.map_or(0, |edit| editor.edits[edit as usize].edited_by)
+        newest_edit.map_or(ChangedBy::Nothing, |edit| editor.edits[edit as usize].changed_by)
     }
 
     /// The message that moved the cut to its position: the first one with which there was no room for what
-    /// did not fit. 0 if there is no cut.
-    fn cut_by(&self, turns: &Turns<'_>, editor: &Editor<'_>) -> u64 {
+    /// did not fit.
+    fn cut_by(&self, turns: &Turns<'_>, editor: &Editor<'_>) -> ChangedBy {
         if self.cut.is_none() {
-            return 0;
+            return ChangedBy::Nothing;
         }
         let Caps { budget, max_tokens, limit, .. } = self.caps;
         // While a call waits for its result, it takes fewer tokens than after it was interrupted.
@@ -169,13 +166,13 @@ impl Selection {
         let tokens_max =
             interrupted.fold(budget.min(max_tokens), |sum, (_, more)| sum.saturating_add((*more).into()));
         let mut then = self.taken.plus(self.beyond);
-        let mut moved_by = u64::MAX;
+        let mut moved_by = ChangedBy::Newest;
         let newer = turns.lines[..self.beyond_at].iter().zip(&self.lines);
         for (line, _) in newer.filter(|(_, choice)| **choice == Choice::In) {
             if then.tokens <= tokens_max && then.messages <= limit {
                 break;
             }
-            moved_by = line.seq;
+            moved_by = ChangedBy::Message(line.seq);
             then.tokens = then.tokens.saturating_sub(line.tokens.into());
             then.messages = then.messages.saturating_sub(1);
         }

@@ -18,11 +18,11 @@
 //! Cut points count tokens as they were appended. What is cut from oversized tool results makes room for
 //! more. Pinned messages have room of their own, and do not count.
 
-use super::Reason;
 use super::oversized::Room;
 use super::selection::Size;
 use super::turns::{Line, Round, Turns};
 use super::view::View;
+use super::{ChangedBy, Reason};
 use crate::record::history::Events;
 use crate::record::outline::Outline;
 use crate::record::runs::HistoryError;
@@ -32,12 +32,8 @@ use crate::record::runs::HistoryError;
 pub(super) struct StableCut {
     /// The first message that may be shown.
     pub(super) seq: u64,
-    /// The message whose arrival moved the cut here. 0 if nothing was cut.
-    pub(super) moved_by: u64,
+    pub(super) moved_by: ChangedBy,
     pub(super) reason: Option<Reason>,
-    /// Whether it is a cut of the `auto` policy. Then an older turn that it divides keeps its user message
-    /// and its later rounds.
-    pub(super) is_auto: bool,
 }
 
 /// The bounds of a window with a stable prefix.
@@ -249,7 +245,11 @@ impl CutPoints<'_> {
         });
         let sooner = by_tokens.into_iter().chain(by_messages).min_by_key(|(seq, _)| *seq);
         let (moved_by, reason) = sooner.unzip();
-        StableCut { seq: first.seq, moved_by: moved_by.unwrap_or(0).max(first.seq), reason, is_auto: false }
+        StableCut {
+            seq: first.seq,
+            moved_by: ChangedBy::Message(moved_by.unwrap_or(0).max(first.seq)),
+            reason,
+        }
     }
 }
 

@@ -11,7 +11,7 @@ use quick_cache::Weighter;
 use quick_cache::sync::Cache;
 
 use super::window::{WINDOW_ENTRY_BYTES, WINDOW_FRAME_BYTES};
-use crate::conversation::{ConversationId, PlannedMessage, Shortened, WindowPlan};
+use crate::conversation::{ChangedBy, ConversationId, PlannedMessage, Shortened, WindowPlan};
 use crate::formats::reduce::{with_shortened, without_media};
 use crate::shards::blocking::run_blocking;
 use crate::shards::bodies::BodyReader;
@@ -78,8 +78,8 @@ pub(super) struct SizeLimits {
 pub(super) struct Reduced {
     bodies: HashMap<BodyKey, Bytes>,
     pub(super) notes: Vec<WindowNote>,
-    /// The newest message whose arrival displaced media. 0 if none did.
-    pub(super) displaced_by: u64,
+    /// What last displaced media.
+    pub(super) displaced_by: ChangedBy,
 }
 
 impl Reduced {
@@ -141,7 +141,7 @@ impl Reduced {
                 bytes -= self.bytes(message);
                 self.keep(message, body, Shortened::of_message(&plan.shortened, message)).await?;
                 bytes += self.bytes(message);
-                self.displaced_by = newest.seq;
+                self.displaced_by = ChangedBy::Message(newest.seq);
                 let what = if files == 1 { "a file is".to_owned() } else { format!("{files} files are") };
                 let text =
                     format!("{what} replaced with a placeholder to keep the window within its size limit");

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use super::reduced::{PlaceholderCache, Reduced, SizeLimits};
 use super::sections::{fingerprint, leave_gaps};
 use crate::conversation::{
-    self, Conversation, ConversationId, Edit, History, Learned, PlanError, Shortened, SummaryStatus,
-    WindowPlan, WindowQuery, plan_served_window, plan_usage,
+    self, ChangedBy, Conversation, ConversationId, Edit, History, Learned, PlanError, Shortened,
+    SummaryStatus, WindowPlan, WindowQuery, plan_served_window, plan_usage,
 };
 use crate::formats::reduce::with_shortened;
 use crate::shards::blocking::run_blocking;
@@ -34,7 +34,9 @@ pub(super) async fn window(
     WindowRead { query, sections }: &WindowRead,
     bytes_max: u64,
 ) -> Result<Option<Window>, ReadError> {
-    let Some((mut plan, summaries)) = planned(&bodies, query, bytes_max, 0).await? else { return Ok(None) };
+    let Some((mut plan, summaries)) = planned(&bodies, query, bytes_max, ChangedBy::Nothing).await? else {
+        return Ok(None);
+    };
     // Reserve a fixed share for segments, notes and `left_out`, so that the messages do not depend on
     // `explain`.
     let with_media = bytes_max - bytes_max / 32;
@@ -47,7 +49,7 @@ pub(super) async fn window(
         reduced = Box::pin(Reduced::of(&plan, &bodies, placeholders, limits)).await?;
     }
     // Displaced media change the beginning of a request, so plan the same version again to update its `cut`.
-    if reduced.displaced_by > 0 && plan.cut.is_some() {
+    if reduced.displaced_by != ChangedBy::Nothing && plan.cut.is_some() {
         let same = WindowQuery { at_version: Some(plan.version), ..*query };
         let Some(again) = Box::pin(planned(&bodies, &same, bytes_max, reduced.displaced_by)).await? else {
             return Ok(None);
@@ -75,7 +77,7 @@ async fn planned(
     bodies: &BodyReader<'_>,
     query: &WindowQuery,
     bytes_max: u64,
-    changed_by: u64,
+    changed_by: ChangedBy,
 ) -> Result<Option<(WindowPlan, SummaryStatus)>, ReadError> {
     let plan = move |c: &Conversation, id: &_, history: &dyn History, query: &_| {
         plan_served_window(c, id, history, query, bytes_max / WINDOW_ENTRY_BYTES, changed_by)
