@@ -13,6 +13,7 @@ import uuid
 from collections import Counter, defaultdict
 from collections.abc import Hashable, Iterator
 from typing import Any
+from urllib.parse import urlencode
 from urllib.request import Request, urlopen
 
 from langchain_core.messages import BaseMessage, convert_to_messages, trim_messages
@@ -21,6 +22,8 @@ Json = dict[str, Any]
 # What identifies each message of a request, its seq, and its tokens. `None` if the request is rejected.
 Window = list[tuple[Hashable, int, int]] | None
 READ, WRITE, CACHED_MIN = 0.1, 1.25, 1024
+# A path with a directory and an extension, or an ID of letters and digits.
+NAME = re.compile(r"(?:[\w.-]+/)+[\w-]+\.\w+|\b(?=\w*\d)(?=\w*[A-Za-z])\w{6,}", re.ASCII)
 
 
 def trajectories(git_dir: str) -> Iterator[tuple[str, list[Json]]]:
@@ -44,6 +47,11 @@ def trajectories(git_dir: str) -> Iterator[tuple[str, list[Json]]]:
 
 def text_of(content: str | list[Json]) -> str:
     return content if isinstance(content, str) else "".join(block.get("text", "") for block in content)
+
+
+def words_of(message: Json) -> str:
+    arguments = [json.loads(call["function"]["arguments"]) for call in message.get("tool_calls") or []]
+    return "\n".join([message["content"] or "", *(str(value) for each in arguments for value in each.values())])
 
 
 def from_swe_agent(message: Json) -> Json:
@@ -100,8 +108,21 @@ class Trajectory:
         path = self.store({"token_budget": self.budget, "policy": policy})
         for end in self.calls:
             window = self.send(f"{path}/window?at_version={end}")
-            shown = [(m["seq"], m["token_count"], json.dumps(m["parts"])) for m in window["messages"]]
+            # A marker stands for no message.
+            seqs = [0 if "to_seq" in m else m["seq"] for m in window["messages"]]
+            shown = [(n, m["token_count"], json.dumps(m["parts"])) for n, m in zip(seqs, window["messages"], strict=True)]
             yield None if "over_budget" in window else [(each, each[0], each[1]) for each in shown]
+
+    def recalled(self) -> Counter[str]:
+        """Counts the paths and IDs that a reply uses although its window has lost them, and those that recall finds."""
+        path, totals = self.store({"token_budget": self.budget, "policy": "auto"}), Counter[str]()
+        texts = [words_of(message) for message in self.messages]
+        for end in self.calls:
+            window, earlier = json.dumps(self.send(f"{path}/window?at_version={end}")), "\n".join(texts[:end])
+            for name in {name for name in NAME.findall(texts[end]) if name in earlier and name not in window}:
+                found = self.send(f"{path}/recall?{urlencode({'q': name, 'before': end + 1})}")["text"]
+                totals.update({"paths and IDs lost": 1, "recalled": name in found})
+        return totals
 
     def trimmed(self) -> Iterator[Window]:
         messages = convert_to_messages([{**m, "content": m["content"] or ""} for m in self.messages])
@@ -136,14 +157,15 @@ class Trajectory:
                 cached += tokens if identity in node else 0
                 node = node.setdefault(identity, {})
             cached, shown = cached if cached >= CACHED_MIN else 0, {seq: tokens for _, seq, tokens in window}
-            totals["cents"] += round(100 * (READ * cached + WRITE * (sum(shown.values()) - cached)))
+            used = sum(tokens for _, _, tokens in window)
+            totals["cents"] += round(100 * (READ * cached + WRITE * (used - cached)))
             totals["lost task"] += self.calls[0] not in shown
             asked = max(n for n in range(end) if self.messages[n]["role"] == "user")
             needed = {*range(self.calls[0]), asked, *range(max(start, asked), end)}
             fits = sum(self.tokens[n] for n in needed) <= self.budget
             totals["cut unread"] += fits and shown.get(end, 0) < self.tokens[end - 1]
             if sum(self.tokens[:end]) > self.budget:
-                totals.update({"used": sum(shown.values()), "room": self.budget})
+                totals.update({"used": used, "room": self.budget})
         return totals
 
 
@@ -163,6 +185,7 @@ def main() -> None:
             sets[name]["left out: system prompt and task fill the budget"] += 1
             continue
         sets[name].update({"trajectories": 1, "calls": len(run.calls), "floor": round(run.floor())})
+        sets[name].update(run.recalled())
         windows = {"whole history": run.whole(), "trim_messages": run.trimmed()}
         for policy, each in (windows | {key: run.served(policy) for key, policy in policies.items()}).items():
             results[name][policy] += run.measure(each)

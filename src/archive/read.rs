@@ -265,6 +265,11 @@ struct RelatedPayload {
 }
 
 #[derive(serde::Deserialize)]
+struct OverflowPayload {
+    max_tokens: u64,
+}
+
+#[derive(serde::Deserialize)]
 struct SeqPayload {
     seq: u64,
 }
@@ -288,6 +293,7 @@ fn change_of(kind: &str, payload: &str) -> Result<ChangeKind<StoredSummary>, Str
         }
         "event_erased" => json(payload).map(|SeqPayload { seq }| ChangeKind::Redacted { seq }),
         "event_metadata" => json(payload).map(|SeqPayload { seq }| ChangeKind::Patched { seq }),
+        "overflow" => json(payload).map(|OverflowPayload { max_tokens }| ChangeKind::Overflow { max_tokens }),
         "copy" | "alternative" => {
             let kind = if kind == "copy" { RelationKind::Copy } else { RelationKind::Alternative };
             let RelatedPayload { from_seq, to_seq, of_seq } = json(payload)?;

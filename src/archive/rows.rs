@@ -286,6 +286,7 @@ pub(super) fn payload(kind: &ChangeKind<StoredSummary>) -> Result<(&'static str,
             (kind.name(), format!(r#"{{"from_seq":{from_seq},"to_seq":{to_seq},"of_seq":{of_seq}}}"#))
         }
         ChangeKind::Patched { seq } => ("event_metadata", format!(r#"{{"seq":{seq}}}"#)),
+        ChangeKind::Overflow { max_tokens } => ("overflow", format!(r#"{{"max_tokens":{max_tokens}}}"#)),
         ChangeKind::Compaction(StoredSummary { from_seq, to_seq, replacement }) => {
             ("compaction", compaction_payload(*from_seq, *to_seq, replacement)?)
         }

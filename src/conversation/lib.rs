@@ -29,7 +29,7 @@ pub use encoding::codec::{CodecError, Reader};
 pub use fork::pins::{ForkPin, ForkRef, MAX_PINS};
 pub use fork::{Fill, FillPart, Fork, ForkPlan, ForkSource, Origin, Records, SourceRef, Uncopied};
 pub use id::{ConversationId, InvalidId, MAX_ID_BYTES};
-pub use messages::hints::Hints;
+pub use messages::hints::{Hints, Receipt};
 pub use messages::message::{
     CallRef, EventRef, Location, MessageMeta, NewMessage, Parts, RoleKind, Speaker, StoredPart, ToolLink,
 };
@@ -54,6 +54,7 @@ pub use record::log::{
 };
 pub use record::metadata::{field_texts, patched};
 pub use record::outline::{Outline, STRETCH_RUNS};
+pub use record::recounted::Batch;
 pub use record::relations::{Relation, RelationKind, Relations};
 pub use record::rewound::RewoundSet;
 pub use record::runs::{
@@ -89,8 +90,9 @@ pub use window::render::render_edited;
 pub use window::{
     CallPosition, ChangedBy, CompactionPlan, CompactionQuery, Cut, Edit, Harm, Learned, LeftOut,
     MADE_UP_TOKENS, MAX_INPUT_TOKENS, MIN_INPUT_TOKENS, OverBudget, PartEdit, PlanError, PlannedMessage,
-    Reason, Segment, Shortened, Source, SourceKind, SummaryDraft, SummaryStatus, TranscriptLimits,
-    WindowPlan, WindowQuery, check_summary, plan_compaction, plan_served_window, plan_usage, plan_window,
+    Reason, ReasoningRule, Segment, Shortened, Source, SourceKind, SummaryDraft, SummaryStatus,
+    TranscriptLimits, WindowPlan, WindowQuery, check_summary, marker_tokens, plan_compaction,
+    plan_served_window, plan_usage, plan_window,
 };
 
 #[cfg(test)]

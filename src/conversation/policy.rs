@@ -90,6 +90,8 @@ pub(crate) struct Behaviour {
     pub(crate) cuts: Cuts,
     /// Whether an older turn that a cut divides keeps its user message and its later rounds.
     pub(crate) divides_turns: bool,
+    /// Whether the model is told where a cut has left out messages.
+    pub(crate) marks_gaps: bool,
     /// Whether parts are only skipped or stripped when the cut moves, and not when the next round begins.
     pub(crate) edits_at_cuts: bool,
     /// Whether tool results and arguments that cannot fit the budget are shortened.
@@ -240,6 +242,7 @@ impl Policy {
         let plain = Behaviour {
             cuts: self.cut_to.map_or(Cuts::AsNeeded, Cuts::AtFixedPoints),
             divides_turns: false,
+            marks_gaps: false,
             edits_at_cuts: self.cut_to.is_some(),
             shortens_results: self.shortens_results,
             shortens_texts: false,
@@ -250,6 +253,7 @@ impl Policy {
         Behaviour {
             cuts: Cuts::ByReplay(self.cut_to.unwrap_or(AUTO_CUT_TO)),
             divides_turns: true,
+            marks_gaps: true,
             edits_at_cuts: false,
             shortens_texts: true,
             pins_task,

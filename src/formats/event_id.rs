@@ -7,6 +7,7 @@ use std::borrow::Cow;
 use super::date::is_left_out_of_digests;
 use super::json::{fields_of, get_field, string};
 use super::json_digest::{digest, of_array, of_object, of_string};
+use super::receipt;
 use super::reply::report::is_report;
 use super::stored::{SentAs, Stored, kind};
 use fastpaca_conversation::EventId;
@@ -31,10 +32,12 @@ pub(super) fn own_id<'a>(stored: &Stored<'a>) -> Option<Cow<'a, str>> {
 }
 
 /// The digest of the message as one object. Where it had its parts makes no difference, and neither does what
-/// belongs to the server: its token count, its date in the usual forms, and the report of its reply.
+/// belongs to the server: its token count, its date in the usual forms, the report of its reply, and its
+/// receipt.
 fn content(stored: &Stored<'_>) -> u64 {
     let parts = of_array(stored.parts.iter().map(|part| digest(part)));
-    let metadata = fields_of(stored.metadata).filter(|field| !is_report(field));
+    let metadata = receipt::removed_from(stored.metadata);
+    let metadata = fields_of(&metadata).filter(|field| !is_report(field));
     let metadata = of_object(metadata.map(|field| (of_string(&field.name), digest(field.value))));
     let own = [("role", of_string(&stored.role)), ("parts", parts), ("metadata", metadata)].into_iter();
     let extra_fields = stored.extra_fields.iter().map(|field| (&*field.name, digest(field.value)));

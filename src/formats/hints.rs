@@ -3,6 +3,7 @@
 use fastpaca_conversation::Hints;
 
 use crate::json::get_field;
+use crate::receipt;
 use crate::stored::Stored;
 use crate::tokens::Bill;
 
@@ -19,7 +20,8 @@ pub(crate) fn hints(bill: Option<Bill>, metadata: &str) -> Hints {
     // At least 1, since 0 stands for no bill.
     let without_reserved = |bill: Bill| u64::from(bill.input_tokens).saturating_sub(reserved.unwrap_or(0));
     let billed_tokens = bill.map_or(0, |bill| without_reserved(bill).max(1) as u32);
-    Hints { billed_tokens, is_net: reserved.is_some(), is_pinned: is_pinned(metadata) }
+    let receipt = receipt::in_metadata(metadata).map(|receipt| receipt.window);
+    Hints { billed_tokens, is_net: reserved.is_some(), is_pinned: is_pinned(metadata), receipt }
 }
 
 /// Whether metadata has `"window": {"pinned": true}`.

@@ -33,6 +33,8 @@
 //! - [`view`] reduces messages and chunks to what a browser may see.
 //! - [`search`] finds words in stored messages.
 //! - [`files`] finds the files in them, so that links can take their place.
+//! - [`receipt`] spells which request produced a reply, and [`overflow`] reads that one was too long.
+//! - [`recall`] writes what a model gets back of the messages that have left its window.
 //! - [`tokens`] counts what a message costs in a model's context window.
 //! - `providers` has a folder for each format, with all that is particular to it.
 
@@ -47,7 +49,10 @@ pub mod json;
 pub mod json_check;
 mod json_digest;
 pub mod original;
+pub mod overflow;
 mod providers;
+pub mod recall;
+pub mod receipt;
 pub mod redacted;
 pub mod reduce;
 pub mod reply;

@@ -43,6 +43,9 @@ impl SentAs {
     }
 }
 
+/// Extra fields that hold a model's text. The names are JSON, with their quotes.
+const EXTRA_TEXT_FIELDS: [&str; 3] = [r#""refusal""#, r#""reasoning_content""#, r#""reasoning""#];
+
 /// Stored `metadata` of a message that had none. To a JSON parser, the next two constants mean the same.
 pub(super) const NO_METADATA: &str = "{}";
 /// Stored `metadata` of a `UIMessage` that was sent with an empty object.
@@ -108,6 +111,19 @@ impl<'a> Stored<'a> {
     pub fn extra_field(&self, name: &str) -> Option<&'a str> {
         self.extra_fields.iter().find(|field| field.name == name).map(|field| field.value)
     }
+}
+
+/// The texts that a model is shown of these extra fields, each of which has name and value.
+pub(crate) fn extra_text<'a>(
+    fields: impl Iterator<Item = &'a str>,
+    sent_as: Option<SentAs>,
+) -> impl Iterator<Item = Cow<'a, str>> {
+    // With `SentAs::Beside`, the first part repeats the text, so it is counted there.
+    fields.filter(move |_| sent_as != Some(SentAs::Beside)).filter_map(|field| {
+        let (name, value) = field.split_once(':')?;
+        let is_shown = EXTRA_TEXT_FIELDS.contains(&name.trim_ascii_end());
+        if is_shown { string(value.trim_ascii_start()) } else { None }
+    })
 }
 
 /// The format that a JSON value names.

@@ -23,7 +23,7 @@ use crate::metrics::REJECTIONS;
 pub(crate) const HANDSHAKE_BYTES_MAX: usize = 4 << 10;
 /// The lowest and the highest protocol version that this build speaks. A build that raises the highest still
 /// speaks the one before, so that nodes can be upgraded one after the other.
-pub const PROTOCOLS: (u16, u16) = (1, 11);
+pub const PROTOCOLS: (u16, u16) = (1, 12);
 /// From this version on, a node understands trimmed conversations, in logs, snapshots and responses.
 pub const KNOWS_TRIMS: u16 = 2;
 /// From this version on, a node understands trims that say what they were planned from.
@@ -51,6 +51,8 @@ pub const KNOWS_TREES: u16 = 10;
 /// From this version on, a node understands the policy `auto`, pinned messages, the bills of replies, and
 /// budgets for whole requests.
 pub const KNOWS_AUTO: u16 = 11;
+/// From this version on, a node understands the receipts of replies, and reports of overflows.
+pub const KNOWS_RECEIPTS: u16 = 12;
 
 const MAGIC: &[u8; 4] = b"FPCP";
 const FORMAT: u8 = 1;

@@ -47,7 +47,7 @@ use crate::tls::{Dialler, TlsError};
 pub(crate) use beats::Beats;
 pub use hello::{
     KNOWS_AUTO, KNOWS_CHAT, KNOWS_EXACT_COPIES, KNOWS_GENERATIONS, KNOWS_PINS, KNOWS_PLANNED_TRIMS,
-    KNOWS_REPORTS, KNOWS_SYNC, KNOWS_TREES, KNOWS_TRIMS, PROTOCOLS,
+    KNOWS_RECEIPTS, KNOWS_REPORTS, KNOWS_SYNC, KNOWS_TREES, KNOWS_TRIMS, PROTOCOLS,
 };
 pub use hello::{Reason, Rejection};
 pub use links::{LinkInfo, LinkState};

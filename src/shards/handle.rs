@@ -12,6 +12,7 @@ use tokio::time::Instant;
 use super::bodies::archive::{Archive, ColdStore};
 use super::bodies::memory::ResponseMemory;
 use super::protocol::RequiredProtocol;
+use super::reads::recount::CountCache;
 use super::reads::reduced::PlaceholderCache;
 use super::replies::Assembly;
 use super::routing::attached::Attached;
@@ -40,6 +41,7 @@ pub(super) struct ShardsState {
     /// For bodies that are read from the disk for responses in progress.
     pub response_memory: ResponseMemory,
     pub placeholders: PlaceholderCache,
+    pub counts: Arc<CountCache>,
     /// For searches, which get half of the cores.
     pub scan_threads: Arc<Semaphore>,
     window_bytes_max: OnceLock<u64>,
@@ -79,6 +81,7 @@ impl Shards {
             archive: Archive::new(),
             response_memory: ResponseMemory::new(request_timeout),
             placeholders: PlaceholderCache::new(),
+            counts: Arc::new(CountCache::new()),
             scan_threads: Arc::new(Semaphore::new(crate::workers::available_cores().div_ceil(2))),
             window_bytes_max: OnceLock::new(),
             fork_bytes_max: OnceLock::new(),

@@ -15,7 +15,7 @@ use tokio::time::timeout;
 use super::handle::Shards;
 use super::types::errors::{ReadError, Unavailable, WriteError};
 use crate::conversation::{Action, Rules};
-use crate::peer::{KNOWS_AUTO, KNOWS_CHAT, KNOWS_GENERATIONS, KNOWS_REPORTS, KNOWS_TREES};
+use crate::peer::{KNOWS_AUTO, KNOWS_CHAT, KNOWS_GENERATIONS, KNOWS_RECEIPTS, KNOWS_REPORTS, KNOWS_TREES};
 
 /// Longest wait until the cluster requires a version.
 const ASK_MAX: Duration = Duration::from_secs(5);
@@ -89,9 +89,19 @@ impl Shards {
         if self.requires_protocol(protocol) { Ok(()) } else { Ok(self.check_protocol(protocol)?) }
     }
 
-    /// Drops the bills of an action's messages until something else makes the cluster require a version that
-    /// knows them. Most replies have one, and they must not make an upgrade final.
-    pub(super) fn fit_hints(&self, action: &mut Action) {
+    /// Whether every node understands receipts. If so, the cluster requires that from now on.
+    pub async fn takes_receipts(&self) -> bool {
+        self.requires_protocol(KNOWS_RECEIPTS)
+            || Box::pin(self.require_protocol(KNOWS_RECEIPTS)).await.is_ok()
+    }
+
+    /// Drops the hints of an action's messages that some node could not read. A message can do without its
+    /// receipt. Its bill is dropped until something else makes the cluster require a version that knows bills:
+    /// most replies have one, and they must not make an upgrade final.
+    pub(super) async fn fit_hints(&self, action: &mut Action) {
+        if action.has_receipts() && !self.takes_receipts().await {
+            action.drop_receipts();
+        }
         if !self.requires_protocol(KNOWS_AUTO) && !action.asks_for_protocol_11() {
             action.drop_hints();
         }

@@ -42,7 +42,7 @@ impl Shards {
         if guard.if_replying != IfReplying::Reject {
             Box::pin(self.fit_guard(&mut guard)).await;
         }
-        self.fit_hints(&mut action);
+        self.fit_hints(&mut action).await;
         let command = {
             let mut command = Command { guard, ..Command::new(id.clone(), now_ms(), action) };
             if command.depends_on_rules() {

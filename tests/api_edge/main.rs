@@ -22,6 +22,8 @@ mod http;
 mod ids;
 mod operations;
 mod origins;
+mod recall;
+mod receipts;
 mod redactions;
 mod reduced;
 mod replies;

@@ -17,7 +17,7 @@ async fn a_window_is_what_fits_the_budget() {
         client.put(&id, json!({"token_budget": 100})).await.expect(201);
         let empty = window(&client, &id, "").await;
         let expected = json!({"version": 0, "messages": [], "used_tokens": 0, "needs_compaction": false,
-                              "compaction_due": false, "segments": []});
+                              "compaction_due": false, "segments": [], "receipt": "00000001.1.0"});
         assert_eq!(empty, expected);
         for n in 1..=4 {
             client.say(&id, &format!("message {n}"), 20).await;

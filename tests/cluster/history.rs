@@ -33,6 +33,10 @@ pub(crate) enum Request {
     Compact {
         if_version: u64,
     },
+    /// Reports an overflow whose limit leaves the window as it is.
+    Overflow {
+        if_version: u64,
+    },
     /// Rewinds the events after `to_seq`.
     Rewind {
         if_version: u64,

@@ -146,7 +146,8 @@ impl Worker {
             self.run.rest().await;
             let conversation = self.rng.below(self.run.ids.len());
             match self.rng.below(100) {
-                0..43 => self.append(conversation, 1).await,
+                0..42 => self.append(conversation, 1).await,
+                42..43 => self.overflow(conversation).await,
                 43..52 => {
                     let count = 2 + self.rng.below(BATCH_MAX - 1);
                     self.append(conversation, count).await;
@@ -244,6 +245,14 @@ impl Worker {
         let body = json!({"from_seq": 1, "to_seq": last_seq, "replacement": [summary], "if_version": version,
                           "read_version": read_version, "force": read_version.is_none()});
         self.change(conversation, Request::Compact { if_version: version }, "compact", &body).await;
+    }
+
+    async fn overflow(&mut self, conversation: usize) {
+        let Some(Outcome::Saw { version, .. }) = self.read(conversation, Request::Read).await else { return };
+        // Each version has its own limit, so that no report is taken for a retry.
+        let body =
+            json!({"receipt": format!("0c1e09aa.1.{}", 4_000_000 + 2 * version), "if_version": version});
+        self.change(conversation, Request::Overflow { if_version: version }, "overflow", &body).await;
     }
 
     /// Rewinds some of the newest events of the window, and sometimes appends a replacement.

@@ -127,6 +127,8 @@ pub(crate) enum ApiError {
     AwaitingResults(Vec<String>),
     /// There is nothing for a model to reply to; the text says why.
     NothingToAnswer(String),
+    /// A reported error of a provider does not say that the request was too long.
+    NotAnOverflow,
     /// The messages of a window take more than `limit_bytes`.
     WindowTooLarge {
         limit_bytes: u64,
@@ -206,6 +208,7 @@ impl ApiError {
             ApiError::OverBudget { .. } => (StatusCode::CONFLICT, "over_budget"),
             ApiError::AwaitingResults(_) => (StatusCode::CONFLICT, "awaiting_results"),
             ApiError::NothingToAnswer(_) => (StatusCode::CONFLICT, "nothing_to_answer"),
+            ApiError::NotAnOverflow => (StatusCode::BAD_REQUEST, "not_an_overflow"),
             ApiError::Tombstoned => (StatusCode::CONFLICT, "tombstoned"),
             ApiError::Erased { .. } => (StatusCode::CONFLICT, "erased"),
             ApiError::EventIdTaken { .. } => (StatusCode::CONFLICT, "event_id_taken"),
@@ -263,6 +266,9 @@ impl ApiError {
             | ApiError::NoSuchNode(text)
             | ApiError::ClusterRejects(text)
             | ApiError::NothingToAnswer(text) => text.clone(),
+            ApiError::NotAnOverflow => {
+                "The error does not say that the request was too long. If it was, leave out `error`".into()
+            }
             ApiError::WebSocketVersion => "Sec-WebSocket-Version must be 13".into(),
             ApiError::Unauthorized => "A known API key is required: Authorization: Bearer KEY".into(),
             ApiError::InvalidToken(rule) => format!("Invalid token: {rule}"),

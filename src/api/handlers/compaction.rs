@@ -38,7 +38,7 @@ pub(crate) async fn plan(
     _: AcceptsJson,
     Params(request): Params<PlanRequest>,
 ) -> Result<Response, ApiError> {
-    respond(&scope, &id, request).await
+    respond(&scope, &id, request, None).await
 }
 
 /// Plans for the windows that are read with the same call in the body.
@@ -51,7 +51,7 @@ pub(crate) async fn plan_to_fit(
 ) -> Result<Response, ApiError> {
     let described = scope.app.shards.describe(&id, request.options).await?.ok_or(ApiError::NotFound)?;
     scope.app.shards.check_knows_auto()?;
-    let whole = WholeRequest::read(
+    let (whole, model) = WholeRequest::read(
         &scope.app.body_parser,
         &call,
         format,
@@ -61,13 +61,18 @@ pub(crate) async fn plan_to_fit(
     .await?;
     (request.query.budget_tokens, request.query.reserved_tokens) =
         (Some(whole.budget_tokens), Some(whole.reserved_tokens));
-    respond(&scope, &id, request).await
+    respond(&scope, &id, request, model).await
 }
 
-async fn respond(scope: &Scope, id: &ConversationId, request: PlanRequest) -> Result<Response, ApiError> {
+async fn respond(
+    scope: &Scope,
+    id: &ConversationId,
+    request: PlanRequest,
+    model: Option<String>,
+) -> Result<Response, ApiError> {
     let PlanRequest { query, estimator, options } = request;
     let estimator = estimator.as_ref().unwrap_or(&scope.app.config.token_estimator).to_string();
-    let step = scope.app.shards.compaction(id, CompactionRead { query, estimator }, options).await?;
+    let step = scope.app.shards.compaction(id, CompactionRead { query, estimator, model }, options).await?;
     let Some(step) = step.ok_or(ApiError::NotFound)? else {
         return Ok(StatusCode::NO_CONTENT.into_response());
     };

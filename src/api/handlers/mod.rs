@@ -16,6 +16,8 @@ pub(super) mod files;
 pub(super) mod health;
 pub(super) mod internal;
 pub(super) mod listing;
+pub(super) mod overflow;
+pub(super) mod recall;
 pub(super) mod rewind;
 pub(crate) mod root;
 pub(super) mod switch;

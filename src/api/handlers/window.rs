@@ -5,6 +5,7 @@ use std::time::Instant;
 use axum::extract::State;
 use axum::response::Response;
 use http::StatusCode;
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use crate::api::dialect::Dialect;
 use crate::api::error::ApiError;
@@ -18,8 +19,11 @@ use crate::api::wire::query::{FromQuery, Query};
 use crate::api::wire::response;
 use crate::conversation::{ConversationId, Revision, WindowQuery};
 use crate::formats::Format;
-use crate::formats::request::{CacheTtl, Target};
+use crate::formats::request::{CacheTtl, Target, reasoning_rule};
 use crate::shards::ReadOptions;
+
+/// A longer name is not that of a model, and is ignored like any other unknown one.
+const MODEL_BYTES_MAX: usize = 512;
 
 pub(crate) async fn read(
     State(scope): State<Scope>,
@@ -57,17 +61,26 @@ async fn respond(
     if cached.has(revision) {
         return Ok(cached.not_modified(revision));
     }
+    let mut model = request.model.clone();
     if let Some(call) = call {
         let (format, asked) = (window.target.map(|target| target.format), window.query.budget_tokens);
         scope.app.shards.check_knows_auto()?;
-        let whole =
+        let (whole, posted_model) =
             WholeRequest::read(&scope.app.body_parser, call, format, described.token_budget, asked).await?;
         (window.query.budget_tokens, window.query.reserved_tokens) =
             (Some(whole.budget_tokens), Some(whole.reserved_tokens));
+        if let Some(posted) = whole.preamble {
+            window.query.preamble =
+                Some(xxh3_64_with_seed(&posted.to_le_bytes(), window.query.preamble.unwrap_or(0)));
+        }
+        window.query.names_recall |= whole.has_recall_tool;
         window.whole = Some(whole);
+        model = posted_model.or(model);
     }
+    let model = model.filter(|model| model.len() <= MODEL_BYTES_MAX);
+    window.query.reasoning = model.as_deref().and_then(reasoning_rule);
     let is_current = window.query.at_version.is_none();
-    let rendered = windows::render(&scope.app.shards, &scope.app.windows, id, window, current).await?;
+    let rendered = windows::render(&scope.app.shards, &scope.app.windows, id, window, model, current).await?;
     if is_current {
         // The conversation may have changed since the guard was checked.
         request.check_version(rendered.version)?;
@@ -99,6 +112,17 @@ fn window_doc(operation: OperationDraft) -> OperationDraft {
         .query("at_version", Kind::Number, "The window as it was at this version.")
         .if_version()
         .query("explain", Kind::Flag, "Adds what was left out, and why.")
+        .query("model", Kind::Text, "Count the messages for this model, and apply its rule for reasoning.")
+        .query(
+            "preamble_id",
+            Kind::Text,
+            "Any text that changes with instructions or tools that are not posted.",
+        )
+        .query(
+            "recall",
+            Kind::Flag,
+            "Placeholders name the recall tool, as they do if it is among posted tools.",
+        )
         .query("format", Kind::FORMAT, "Respond with the next request to this provider's model.")
         .query("strict", Kind::Flag, "With `openai-chat`: also obey strict chat templates.")
         .query("names", Kind::Flag, "With `format`: put each speaker's `name` before the text.")
@@ -113,9 +137,9 @@ fn window_doc(operation: OperationDraft) -> OperationDraft {
 }
 
 /// The parameters of a request for a window.
-#[derive(Clone, Copy)]
 pub(crate) struct WindowRequest {
     window: WindowParams,
+    model: Option<String>,
     /// A guard, as for writes: the response is `409` unless this is the current version. A client that wants
     /// to skip an unchanged window sends `If-None-Match` instead.
     if_version: Option<u64>,
@@ -143,10 +167,18 @@ impl FromQuery for WindowRequest {
             explain: params.flag("explain", false)?,
             for_request: format.is_some(),
             reserved_tokens: None,
+            // Speakers' names change the text of every message.
+            preamble: params
+                .text("preamble_id")?
+                .map(|id| xxh3_64(id.as_bytes()) ^ u64::from(names))
+                .or(names.then_some(1)),
+            reasoning: None,
+            names_recall: params.flag("recall", false)?,
         };
         let if_version = params.number("if_version", 0..=u64::MAX)?;
         Ok(WindowRequest {
             window: WindowParams { query, options: ReadOptions::from_query(params)?, target, whole: None },
+            model: params.text("model")?.map(str::to_owned),
             if_version,
         })
     }

@@ -400,6 +400,24 @@ pub(crate) struct ModelCall {
     output_schema: Option<Value>,
 }
 
+/// A request that a provider has rejected as too long.
+#[derive(ToSchema)]
+pub(crate) struct OverflowReport {
+    /// That of its window.
+    receipt: String,
+    /// The provider's message or error object. If it is about something else, nothing is recorded.
+    error: Option<Value>,
+    /// The provider's count of the request, if `error` lacks it.
+    #[schema(minimum = 1)]
+    input_tokens: Option<u64>,
+    /// The provider's limit, if `error` lacks it.
+    #[schema(minimum = 1)]
+    context_tokens: Option<u64>,
+    /// The tokens of messages that the request had after its window, such as steps that are not stored yet.
+    added_tokens: Option<u32>,
+    if_version: Option<u64>,
+}
+
 /// What to send to a model: `messages`, or with `format` a `request`.
 #[derive(ToSchema)]
 pub(crate) struct Window {
@@ -414,6 +432,10 @@ pub(crate) struct Window {
     reserved_tokens: Option<u64>,
     /// For `POST`: an estimate of all input that the provider will bill.
     input_tokens: Option<u64>,
+    /// Identifies this request. Store it with the reply, as `metadata.window.receipt`.
+    receipt: Option<String>,
+    /// True if the named model rejects signed reasoning once anything before it has changed.
+    binds_reasoning: Option<bool>,
     needs_compaction: bool,
     /// Whether `compaction` has a summary to write.
     compaction_due: bool,
@@ -592,7 +614,7 @@ pub(crate) enum IfReplying {
 
 #[derive(ToSchema)]
 pub(crate) struct Chunks {
-    /// Empty for a heartbeat.
+    /// Empty for a heartbeat. `{"fastpaca_receipt": "..."}` records the request of the next response.
     chunks: Vec<Value>,
 }
 

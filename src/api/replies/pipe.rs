@@ -30,6 +30,7 @@ use crate::api::wire::request::chunk_too_large;
 use crate::conversation::{ConversationId, EndReply, ReplyId, ReplyInfo, ReplyStatus};
 use crate::formats::json::{get_field, items};
 use crate::formats::json_check;
+use crate::formats::receipt::in_chunk;
 use crate::formats::reply::{ReplyFormat, Signal};
 
 /// The body is not read on while this many bytes wait for their write.
@@ -286,7 +287,9 @@ impl Inlet {
 /// The chunk that an event's data stands for. Data that is no chunk of the format is taken as a string if the
 /// format has strings, and is skipped otherwise.
 fn chunk_of(data: &[u8], format: ReplyFormat) -> Option<String> {
-    let chunk = json_of(data).filter(|json| format.accepts(json)).map(str::to_owned);
+    let chunk = json_of(data)
+        .filter(|json| format.accepts(json) || in_chunk(json.as_bytes()).is_some())
+        .map(str::to_owned);
     chunk.or_else(|| Some(string_of(data)).filter(|string| format.accepts(string)))
 }
 

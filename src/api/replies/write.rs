@@ -24,6 +24,7 @@ use crate::api::wire::query::Query;
 use crate::api::wire::request::{self, Begin, End};
 use crate::api::wire::response;
 use crate::conversation::{BeginReply, ConversationId, EndReply, ReplyId, Write};
+use crate::formats::receipt::in_chunk;
 use crate::formats::reply::{Signal, rebuilding_chunks};
 use crate::shards::{Begun, Consistency, EventsQuery, ReadOptions};
 
@@ -184,10 +185,26 @@ pub(super) async fn commit(
     let (started, metrics) = (Instant::now(), &scope.app.metrics);
     let sampled = sampled(scope, id, reply, writer, from, chunks).await?;
     let stored = sampled.as_deref().unwrap_or(chunks);
+    let with_receipts = with_receipts(scope, stored).await;
+    let stored = with_receipts.as_deref().unwrap_or(stored);
     let next = scope.app.shards.write_chunks(id, reply, writer.number, from, stored).await?;
     metrics.reply_write_latency_ms.observe(started.elapsed().as_secs_f64() * 1_000.0);
     metrics.reply_chunks_written_total.inc_by(chunks.len() as u64);
     Ok(next)
+}
+
+/// The batch with its receipts as signals, if it has any. They become empty chunks while some node would pass
+/// such a signal on to readers.
+async fn with_receipts(scope: &Scope, chunks: &[Bytes]) -> Option<Vec<Bytes>> {
+    let receipt = |chunk: &Bytes| in_chunk(chunk).map(|json| Signal::Receipt(json).to_chunk());
+    chunks.iter().find_map(receipt)?;
+    let is_known = scope.app.shards.takes_receipts().await;
+    let stored = |chunk: &Bytes| match receipt(chunk) {
+        Some(signal) if is_known => signal.into(),
+        Some(_) => Bytes::new(),
+        None => chunk.clone(),
+    };
+    Some(chunks.iter().map(stored).collect())
 }
 
 /// The batch with only a sample of its preliminary tool results, if the reply has grown large. Each of them

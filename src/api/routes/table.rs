@@ -12,7 +12,7 @@ use crate::api::access::Right::{
 };
 use crate::api::handlers::{
     append, cluster, compact, compaction, conversations, edits, erasures, event, event_metadata, events,
-    files, health, internal, listing, rewind, root, switch, sync, transcript, window,
+    files, health, internal, listing, overflow, recall, rewind, root, switch, sync, transcript, window,
 };
 use crate::api::replies::{read, replay, write};
 use crate::api::{console, stream};
@@ -55,6 +55,8 @@ pub(super) fn api() -> Vec<Route> {
         route(GET, "/v1/conversations/{id}/transcript", Read, Work, transcript::read).doc(transcript::read_doc),
         route(GET, "/v1/conversations/{id}/window", Inspect, Work, window::read).doc(window::read_doc),
         route(POST, "/v1/conversations/{id}/window", Inspect, Work, window::fit).doc(window::fit_doc),
+        route(POST, "/v1/conversations/{id}/overflow", Write, Work, overflow::report).doc(overflow::report_doc),
+        route(GET, "/v1/conversations/{id}/recall", Inspect, Work, recall::recall).doc(recall::recall_doc),
         route(GET, "/v1/conversations/{id}/compaction", Inspect, Work, compaction::plan)
             .doc(compaction::plan_doc),
         route(POST, "/v1/conversations/{id}/compaction", Inspect, Work, compaction::plan_to_fit)

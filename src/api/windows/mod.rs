@@ -58,7 +58,9 @@ pub(crate) use self::whole_request::WholeRequest;
 use super::error::ApiError;
 use super::wire::{self, response::RequestSizes};
 use crate::conversation::{ConversationId, OverBudget, WindowQuery};
-use crate::formats::request::{self, Boundary, Caching, Gap, Request, RequestInput, Shown, Target};
+use crate::formats::request::{
+    self, Boundary, Caching, Gap, Recipient, Request, RequestInput, Shown, Target,
+};
 use crate::shards::{Consistency, ReadOptions, Shards, Window, WindowRead};
 
 /// Which window is asked for, and in which form.
@@ -72,29 +74,47 @@ pub(crate) struct WindowParams {
     pub whole: Option<WholeRequest>,
 }
 
-/// Returns the response with a conversation's window. `version` is the conversation's version, which the
-/// caller has just read.
+/// What else a response depends on. Responses that differ in it share an entry of the cache, and so their
+/// sections.
+#[derive(Clone, Default, PartialEq)]
+struct Asked {
+    query: WindowQuery,
+    whole: Option<WholeRequest>,
+    model: Option<String>,
+}
+
+impl Asked {
+    /// Whether both shorten a message to the same text. Sections do not record that.
+    fn shortens_as(&self, other: &Asked) -> bool {
+        self.model == other.model && self.query.names_recall == other.query.names_recall
+    }
+}
+
+/// Returns the response with a conversation's window, as counted for `model`. `version` is the conversation's
+/// version, which the caller has just read.
 pub(crate) async fn render(
     shards: &Shards,
     cache: &WindowCache,
     id: &ConversationId,
     params: WindowParams,
+    model: Option<String>,
     version: u64,
 ) -> Result<WindowResponse, ApiError> {
     let WindowParams { query, options, target, whole } = params;
     let is_cached = query.at_version.is_none() && !query.explain;
     let budget = if whole.is_some() { Budget::OfWholeRequest } else { Budget::OfWindow(query.budget_tokens) };
     let key = is_cached.then(|| (id.clone(), budget, target));
+    let asked = Asked { query, whole, model };
     let mut sections = match key.as_ref().and_then(|key| cache.get(key)) {
-        Some(cached) if cached.version == version && cached.whole == whole => return Ok(cached),
-        Some(cached) => cached.sections,
-        None => Default::default(),
+        Some(cached) if cached.version == version && cached.asked == asked => return Ok(cached),
+        Some(cached) if cached.asked.shortens_as(&asked) => cached.sections,
+        _ => Default::default(),
     };
     // At most two attempts: the second has no sections to reuse, so it leaves no gaps.
-    let response = loop {
+    let mut response = loop {
         let sections = mem::take(&mut sections);
-        let read =
-            WindowRead { query, sections: sections.iter().map(|section| (&**section).into()).collect() };
+        let keys = sections.iter().map(|section| (&**section).into()).collect();
+        let read = WindowRead { query, sections: keys, model: asked.model.clone() };
         let window = match options.consistency {
             // The leader has just confirmed `version`. A state with that version has every write that was
             // acknowledged before this request, whichever replica it is on, so one confirmation is enough.
@@ -104,11 +124,12 @@ pub(crate) async fn render(
         let window = window.ok_or(ApiError::NotFound)?;
         let unknown = || ApiError::Internal("the window reuses an unknown section".into());
         let gaps = window.gaps(&sections).ok_or_else(unknown)?;
-        if let Some(response) = write(window, gaps, params, is_cached)? {
+        if let Some(response) = write(window, gaps, params, asked.model.as_deref(), is_cached)? {
             break response;
         }
     };
     if let Some(key) = key {
+        response.asked = asked;
         cache.put(key, response.clone());
     }
     Ok(response)
@@ -119,18 +140,20 @@ fn write(
     window: Window,
     gaps: Vec<Gap>,
     params: WindowParams,
+    model: Option<&str>,
     is_cached: bool,
 ) -> Result<Option<WindowResponse>, ApiError> {
     let explain = params.query.explain;
     let assemble = |request: Option<&Request<'_>>, (json, boundaries): (Vec<u8>, Vec<Boundary>), gaps| {
         // Only a cached response needs sections.
         let boundaries = if is_cached { &boundaries[..] } else { &[] };
-        WindowResponse::assemble(&window, request, json, boundaries, gaps, params.whole)
+        WindowResponse::assemble(&window, request, json, boundaries, gaps)
     };
     let format = params.target.map(|target| target.format);
     let sizes = params.whole.map(|whole| RequestSizes {
         budget_tokens: whole.budget_tokens,
         reserved_tokens: whole.reserved_tokens,
+        output_tokens: whole.output_tokens,
         input_tokens: whole.input_tokens(&window, format),
     });
     let Some(target) = params.target else {
@@ -151,7 +174,7 @@ fn write(
     };
     request.caching = Caching {
         is_policy: window.adds_breakpoints,
-        recipient: params.whole.map(|whole| whole.recipient).unwrap_or_default(),
+        recipient: model.map(Recipient::named).unwrap_or_default(),
         posted: params.whole.map(|whole| whole.posted),
     };
     let written = wire::response::request(&window, sizes, &mut request, &gaps, explain);

@@ -9,7 +9,7 @@ use axum::body::Body;
 use bytes::Bytes;
 use http_body::{Frame, SizeHint};
 
-use super::WholeRequest;
+use super::Asked;
 use crate::formats::request::{Boundary, Gap, Request, Section};
 use crate::shards::Window;
 
@@ -18,8 +18,8 @@ use crate::shards::Window;
 pub(crate) struct WindowResponse {
     pub version: u64,
     pub used_tokens: u64,
-    /// What it was made for, if the budget was that of a whole request.
-    pub(super) whole: Option<WholeRequest>,
+    /// What it was made for, besides its key in the cache.
+    pub(super) asked: Asked,
     /// The whole JSON, in order: that of the sections, and the bytes between them.
     buffers: Arc<[Bytes]>,
     /// What the next response may reuse, in order.
@@ -35,7 +35,6 @@ impl WindowResponse {
         json: Vec<u8>,
         boundaries: &[Boundary],
         gaps: Vec<Gap>,
-        whole: Option<WholeRequest>,
     ) -> Option<WindowResponse> {
         let reused_bytes: usize = gaps.iter().map(|gap| gap.section.json.len()).sum();
         let section_bytes = section_bytes(reused_bytes + json.len());
@@ -76,7 +75,7 @@ impl WindowResponse {
         Some(WindowResponse {
             version,
             used_tokens,
-            whole,
+            asked: Asked::default(),
             buffers: buffers.into(),
             sections: sections.into(),
         })

@@ -6,14 +6,11 @@ use crate::api::error::ApiError;
 use crate::api::transport::body::Received;
 use crate::api::wire::request::ModelCall;
 use crate::formats::Format;
-use crate::formats::request::{Posted, Recipient};
+use crate::formats::overflow::{default_output, margin};
+use crate::formats::request::Posted;
 use crate::shards::{Forecast, Window, WindowMessage};
 use crate::tokens::{Bill, Estimator};
 
-/// One part in this many of the context stays free, for the error of the newest messages' counts.
-const MARGIN_SHARE: u64 = 20;
-/// Unless the caller says otherwise, the output gets a quarter of the context, and at most this.
-const OUTPUT_TOKENS_DEFAULT_MAX: u64 = 4_096;
 /// Most bytes of messages that are counted again, on the thread of the request.
 const RECOUNTED_BYTES_MAX: usize = 64 << 10;
 
@@ -21,24 +18,28 @@ const RECOUNTED_BYTES_MAX: usize = 64 << 10;
 #[derive(Clone, Copy, PartialEq)]
 pub(crate) struct WholeRequest {
     pub estimator: Estimator,
-    pub recipient: Recipient,
     pub posted: Posted,
     /// Tokens of the instructions, tools and output schema.
     pub reserved_tokens: u64,
     /// Tokens that are left for the window.
     pub budget_tokens: u64,
+    pub output_tokens: u64,
+    /// See [`Preamble::digest`](crate::tokens::Preamble::digest).
+    pub preamble: Option<u64>,
+    pub has_recall_tool: bool,
 }
 
 impl WholeRequest {
     /// Reads and counts the call in a `body`. The `budget` of the conversation is the context if the call
-    /// states none. The window gets no more than the client has `asked` for.
+    /// states none. The window gets no more than the client has `asked` for. Also returns the name of the
+    /// model.
     pub(crate) async fn read(
         parser: &BodyParser,
         body: &Received,
         format: Option<Format>,
         budget: u64,
         asked: Option<u64>,
-    ) -> Result<WholeRequest, ApiError> {
+    ) -> Result<(WholeRequest, Option<String>), ApiError> {
         let read = move |bytes: &[u8], counter: &Counter<'_>| {
             let of_node = counter.may_count(bytes.len())?;
             let call = ModelCall::parse(bytes)?;
@@ -46,8 +47,8 @@ impl WholeRequest {
             let reserved_tokens = estimator.preamble(&call.preamble, format);
             let posted = Posted::of(&call.preamble);
             let context = call.context_tokens.or(asked).unwrap_or(budget);
-            let output = call.output_tokens.unwrap_or((context / 4).min(OUTPUT_TOKENS_DEFAULT_MAX));
-            let margin = context / MARGIN_SHARE;
+            let output = call.output_tokens.unwrap_or(default_output(context));
+            let margin = margin(context);
             let budget_tokens =
                 [output, reserved_tokens, margin].into_iter().fold(context, u64::saturating_sub);
             if budget_tokens == 0 {
@@ -58,7 +59,16 @@ impl WholeRequest {
                 return Err(ApiError::InvalidRequest(message).into());
             }
             let budget_tokens = budget_tokens.min(asked.unwrap_or(u64::MAX));
-            Ok(WholeRequest { estimator, recipient: call.recipient, posted, reserved_tokens, budget_tokens })
+            let whole = WholeRequest {
+                estimator,
+                posted,
+                reserved_tokens,
+                budget_tokens,
+                output_tokens: output,
+                preamble: call.preamble.digest(),
+                has_recall_tool: call.preamble.has_recall_tool(),
+            };
+            Ok((whole, call.model))
         };
         parser.parse(body, read).await
     }
@@ -75,12 +85,15 @@ impl WholeRequest {
         let stored = |message: &WindowMessage| u64::from(message.token_count);
         let stored: u64 = newest.iter().map(stored).sum();
         let is_small = bodies.iter().map(|body| body.len()).sum::<usize>() <= RECOUNTED_BYTES_MAX;
+        let older = window.used_tokens - stored;
         let bill = learned.billed_seq.and_then(|_| bodies.iter().find_map(|body| Bill::of(body)));
+        // What was billed for the messages before its reply, had they been sent as they are now.
+        let billed = bill.map(|bill| {
+            let billed = u64::from(bill.input_tokens) + self.reserved_tokens + older;
+            let reserved_then = bill.reserved_tokens.unwrap_or(self.reserved_tokens);
+            billed.saturating_sub(reserved_then + bill.window_tokens.unwrap_or(older))
+        });
         let counted = if is_small { self.estimator.recount(&bodies, bill.is_some(), format) } else { stored };
-        let Some(Bill { input_tokens, reserved_tokens: reserved_then }) = bill else {
-            return self.reserved_tokens + learned.surplus + window.used_tokens - stored + counted;
-        };
-        let billed_now = u64::from(input_tokens) + self.reserved_tokens;
-        billed_now.saturating_sub(reserved_then.unwrap_or(self.reserved_tokens)) + counted
+        billed.unwrap_or(self.reserved_tokens + learned.surplus + older) + counted
     }
 }

@@ -17,6 +17,7 @@ use crate::api::dialect::Dialect;
 use crate::conversation::{ConversationId, Cut, Description, LeftOut, OverBudget, Reason, Segment, patched};
 use crate::formats::Format;
 use crate::formats::original::Original;
+use crate::formats::receipt::{RequestReceipt, Reserved};
 use crate::formats::request::{Boundary, Gap, Note, Request};
 use crate::formats::search::Snippet;
 use crate::shards::{EventPage, Hit, StoredEvent, Window, WindowMessage};
@@ -31,6 +32,7 @@ const LISTING_BYTES_MAX: usize = 4 << 20;
 pub(crate) struct RequestSizes {
     pub budget_tokens: u64,
     pub reserved_tokens: u64,
+    pub output_tokens: u64,
     pub input_tokens: u64,
 }
 
@@ -149,6 +151,14 @@ impl Json {
             self.raw(r#","budget_tokens":"#).number(sizes.budget_tokens);
             self.raw(r#","reserved_tokens":"#).number(sizes.reserved_tokens);
             self.raw(r#","input_tokens":"#).number(sizes.input_tokens);
+        }
+        if let Some(of_window) = window.receipt {
+            let reserved =
+                of_request.map(|of| Reserved { preamble: of.reserved_tokens, output: of.output_tokens });
+            self.raw(r#","receipt":"#).string(&RequestReceipt { window: of_window, reserved }.to_string());
+        }
+        if window.binds_reasoning {
+            self.raw(r#","binds_reasoning":true"#);
         }
         self.raw(r#","needs_compaction":"#).bool(window.needs_compaction);
         self.raw(r#","compaction_due":"#).bool(window.compaction_due);

@@ -210,6 +210,7 @@ impl Applying<'_> {
             Action::Switch(switch) => self.change_existing(conversation)?.switch(switch),
             Action::Relate(relation) => self.change_existing(conversation)?.relate(*relation),
             Action::PatchEvent(change) => self.change_existing(conversation)?.patch_event(change),
+            Action::Overflow { max_tokens } => self.change_existing(conversation)?.overflow(*max_tokens),
         }
     }
 

@@ -132,6 +132,10 @@ pub enum Action {
     /// Says how events relate to earlier ones, as a switch or a reply did in the log that is being copied.
     Relate(Relation),
     PatchEvent(PatchEvent),
+    /// Reports that a provider rejected the next request as too long. See `ChangeKind::Overflow`.
+    Overflow {
+        max_tokens: u64,
+    },
 }
 
 /// The given settings and times; `None` leaves one as it is. The edge has validated `trigger_ratio` and

@@ -6,6 +6,7 @@ pub(crate) mod compaction;
 pub(crate) mod group_command;
 pub(crate) mod guard;
 pub(crate) mod outcome;
+mod overflow;
 pub(crate) mod patch_event;
 pub(crate) mod plan;
 mod protocol_11;

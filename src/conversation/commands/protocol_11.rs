@@ -1,4 +1,5 @@
 //! Finds what came with peer protocol 11 in a command: the policy `auto`, and the [`Hints`] of messages.
+//! Protocol 12 has added receipts to these, and overflows.
 
 use super::command::{Action, Put};
 use crate::messages::hints::Hints;
@@ -17,8 +18,29 @@ impl Action {
         self.sets_auto() || self.has_hints(|hints| hints.is_pinned)
     }
 
+    pub fn has_receipts(&self) -> bool {
+        self.has_hints(|hints| hints.receipt.is_some())
+    }
+
+    pub(crate) fn has_overflows(&self) -> bool {
+        let is_overflow =
+            |version: &_| matches!(version, RestoredVersion::Change(ChangeKind::Overflow { .. }));
+        match self {
+            Action::Restore(restore) => restore.versions.iter().any(is_overflow),
+            _ => matches!(self, Action::Overflow { .. }),
+        }
+    }
+
     /// Removes the hints from the messages that it appends.
     pub fn drop_hints(&mut self) {
+        self.change_hints(|hints| *hints = Hints::NONE);
+    }
+
+    pub fn drop_receipts(&mut self) {
+        self.change_hints(|hints| hints.receipt = None);
+    }
+
+    fn change_hints(&mut self, change: fn(&mut Hints)) {
         let messages = match self {
             Action::Append { messages, .. } => messages,
             Action::Compact { replacement, .. } | Action::Summarise { replacement, .. } => replacement,
@@ -31,7 +53,7 @@ impl Action {
             },
             _ => return,
         };
-        messages.iter_mut().for_each(|message| message.hints = Hints::NONE);
+        messages.iter_mut().for_each(|message| change(&mut message.hints));
     }
 
     fn has_hints(&self, is_meant: impl Fn(Hints) -> bool) -> bool {

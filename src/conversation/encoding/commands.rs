@@ -83,6 +83,7 @@ const FORK_WITH_LINEAGE: u8 = 59;
 const RESTORE_WITH_PATCHES: u8 = 60;
 /// The layout of `FORK_WITH_LINEAGE`, for a source with pinned messages.
 const FORK_WITH_PINNED: u8 = 61;
+const OVERFLOW: u8 = 62;
 
 impl Action {
     fn ordinal(&self) -> u8 {
@@ -121,6 +122,7 @@ impl Action {
             Action::Switch(_) => SWITCH,
             Action::Relate(_) => RELATE,
             Action::PatchEvent(_) => PATCH_EVENT,
+            Action::Overflow { .. } => OVERFLOW,
         }
     }
 
@@ -193,6 +195,7 @@ impl Action {
             Action::Switch(switch) => switch.write_to(out),
             Action::Relate(relation) => relation.write_to(out),
             Action::PatchEvent(change) => change.write_to(out),
+            Action::Overflow { max_tokens } => out.varint(*max_tokens),
             Action::Tombstone | Action::Erase | Action::Expire => {}
         }
     }
@@ -260,6 +263,7 @@ impl Action {
             SWITCH => Action::Switch(Switch::read_from(input)?),
             RELATE => Action::Relate(Relation::read_from(input)?),
             PATCH_EVENT => Action::PatchEvent(PatchEvent::read_from(input)?),
+            OVERFLOW => Action::Overflow { max_tokens: input.varint()? },
             RESTORE_WITH_PATCHES => {
                 let (patches, ordinal) = (Patches::read_from(input)?, input.u8()?);
                 let is_piece = ordinal != RESTORE_WITH_PATCHES;
@@ -276,6 +280,9 @@ impl Action {
 impl Command {
     /// See [`GroupCommand::required_protocol`](crate::GroupCommand::required_protocol).
     pub fn required_protocol(&self) -> u16 {
+        if self.action.has_overflows() || self.action.has_receipts() {
+            return 12;
+        }
         if self.action.needs_protocol_11() {
             return 11;
         }

@@ -1,10 +1,16 @@
 //! What the metadata of a message tells the planner of windows, which reads no bodies.
 
+use std::num::NonZeroU16;
+
+use serde::{Deserialize, Serialize};
+
 use super::message::RoleKind;
 use crate::encoding::codec::{CodecError, Reader, Writer};
 
 /// Bit of an encoded role. Set if hints follow it, which nodes up to peer protocol 10 cannot read.
 const HAS_HINTS: u8 = 0x08;
+/// Bit of encoded hints, above those of the bill. Set if a receipt follows, which came with protocol 12.
+const HAS_RECEIPT: u64 = 1 << 34;
 
 /// The edge derives them from the body, and so does a restore.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -15,16 +21,46 @@ pub struct Hints {
     pub is_net: bool,
     /// Whether the message stays in the window until it is rewound or redacted.
     pub is_pinned: bool,
+    /// For a reply: the request that led to it.
+    pub receipt: Option<Receipt>,
+}
+
+/// Identifies a request by its content, so it holds in every copy of the conversation. A window has one, and
+/// the client stores it with the reply. Packed, because the record of every message has room for one.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[repr(C, packed(2))]
+pub struct Receipt {
+    /// A digest of the instructions, the tools and the messages, without signed reasoning. No window has 0.
+    pub prefix: u32,
+    /// The tokens of the window.
+    pub tokens: u32,
+    /// How many messages the window had selected, without summaries and those that only a pin kept.
+    pub messages: NonZeroU16,
+}
+
+impl Receipt {
+    /// Stands for a request that was not one of the server's windows.
+    pub const FOREIGN: Receipt = Receipt { prefix: 0, tokens: 0, messages: NonZeroU16::MIN };
+
+    /// A number of messages as a receipt has it.
+    pub(crate) fn count(messages: usize) -> NonZeroU16 {
+        NonZeroU16::new(u16::try_from(messages).unwrap_or(u16::MAX)).unwrap_or(NonZeroU16::MIN)
+    }
 }
 
 impl Hints {
-    pub const NONE: Hints = Hints { billed_tokens: 0, is_net: false, is_pinned: false };
+    pub const NONE: Hints = Hints { billed_tokens: 0, is_net: false, is_pinned: false, receipt: None };
 
     /// What was billed for the messages of the request. Unless the reply says otherwise, the rest of it is
     /// taken to have had the `reserved` tokens.
     pub(crate) fn billed_for_messages(self, reserved: u64) -> Option<u64> {
         let billed = u64::from(self.billed_tokens);
         (billed > 0).then(|| if self.is_net { billed } else { billed.saturating_sub(reserved) })
+    }
+
+    /// The receipt, if it describes a window.
+    pub(crate) fn window(self) -> Option<Receipt> {
+        self.receipt.filter(|receipt| *receipt != Receipt::FOREIGN)
     }
 }
 
@@ -35,9 +71,13 @@ pub(crate) fn write_head(out: &mut Writer, role: RoleKind, hints: Hints, high: u
         return out.u8(head);
     }
     out.u8(head | HAS_HINTS);
-    out.varint(
-        u64::from(hints.billed_tokens) << 2 | u64::from(hints.is_net) << 1 | u64::from(hints.is_pinned),
-    );
+    let packed =
+        u64::from(hints.billed_tokens) << 2 | u64::from(hints.is_net) << 1 | u64::from(hints.is_pinned);
+    let Some(Receipt { prefix, tokens, messages }) = hints.receipt else { return out.varint(packed) };
+    out.varint(packed | HAS_RECEIPT);
+    out.fixed_u32(prefix);
+    out.varint(tokens.into());
+    out.varint(messages.get().into());
 }
 
 pub(crate) fn read_head(input: &mut Reader) -> Result<(RoleKind, Hints, u8), CodecError> {
@@ -47,7 +87,18 @@ pub(crate) fn read_head(input: &mut Reader) -> Result<(RoleKind, Hints, u8), Cod
         return Ok((role, Hints::NONE, head >> 4));
     }
     let packed = input.varint()?;
-    let billed_tokens = u32::try_from(packed >> 2).ok().filter(|_| packed > 0);
-    let billed_tokens = billed_tokens.ok_or(CodecError::Invalid("hints"))?;
-    Ok((role, Hints { billed_tokens, is_net: packed & 2 != 0, is_pinned: packed & 1 != 0 }, head >> 4))
+    let billed_tokens = u32::try_from((packed & !HAS_RECEIPT) >> 2).ok().filter(|_| packed > 0);
+    let hints = Hints {
+        billed_tokens: billed_tokens.ok_or(CodecError::Invalid("hints"))?,
+        is_net: packed & 2 != 0,
+        is_pinned: packed & 1 != 0,
+        receipt: if packed & HAS_RECEIPT == 0 { None } else { Some(read_receipt(input)?) },
+    };
+    Ok((role, hints, head >> 4))
+}
+
+fn read_receipt(input: &mut Reader) -> Result<Receipt, CodecError> {
+    let (prefix, tokens) = (input.fixed_u32()?, input.varint_u32()?);
+    let messages = u16::try_from(input.varint()?).ok().and_then(NonZeroU16::new);
+    Ok(Receipt { prefix, tokens, messages: messages.ok_or(CodecError::Invalid("receipt"))? })
 }

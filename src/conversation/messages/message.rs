@@ -183,7 +183,7 @@ impl Parts {
     }
 }
 
-/// A message as the log keeps it. A plain text takes 56 bytes.
+/// A message as the log keeps it. A plain text takes 64 bytes.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct MessageMeta {
     pub location: Location,
@@ -197,7 +197,7 @@ pub struct MessageMeta {
     tool_use: PackedToolUse,
 }
 
-const _: () = assert!(size_of::<MessageMeta>() <= 56);
+const _: () = assert!(size_of::<MessageMeta>() <= 64);
 
 /// What is needed to read a message: its location and what the server stamped on it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -237,6 +237,13 @@ impl MessageMeta {
     pub(crate) fn with_parts(&self, parts: Parts) -> MessageMeta {
         MessageMeta::new(self.role, parts, self.token_count, self.location, self.inserted_at_ms)
             .with_hints(self.hints)
+    }
+
+    /// Replaces the token counts with those of another estimator: in all, and of each part.
+    pub fn set_counts(&mut self, token_count: u32, of_parts: &[u32]) {
+        self.token_count = token_count;
+        let parts = self.parts.0.iter_mut().flatten();
+        parts.zip(of_parts).for_each(|(part, tokens)| part.tokens = *tokens);
     }
 
     /// This message with the body of another one, which lies at `location`. Counts of tokens and links stay,

@@ -53,7 +53,8 @@ impl Conversation {
                     ChangeKind::Created(_)
                     | ChangeKind::Metadata
                     | ChangeKind::Tombstoned
-                    | ChangeKind::Patched { .. } => false,
+                    | ChangeKind::Patched { .. }
+                    | ChangeKind::Overflow { .. } => false,
                 };
                 let edit = StreamedVersion::of(version, &change.kind).filter(|_| is_needed);
                 edits.extend(edit.map(|edit| (after_seq, edit)));

@@ -12,6 +12,7 @@ pub(crate) mod in_force;
 pub(crate) mod log;
 pub(crate) mod metadata;
 pub(crate) mod outline;
+pub(crate) mod recounted;
 pub(crate) mod relations;
 pub(crate) mod rewound;
 pub(crate) mod runs;

@@ -132,6 +132,11 @@ impl EventRun {
         self
     }
 
+    /// The run with other token counts: `metas` are its own messages, recounted.
+    pub fn recounted(&self, metas: Vec<MessageMeta>) -> EventRun {
+        EventRun::new(self.first_seq, metas)
+    }
+
     /// The run with `first` as its first message, instead of the one it has.
     pub(crate) fn beginning_with(mut self, first: &MessageMeta) -> EventRun {
         self.metas[0].clone_from(first);
@@ -188,6 +193,11 @@ pub enum ChangeKind<S = Summary> {
     Patched {
         seq: u64,
     },
+    /// A provider rejected the request that ends with the newest message as too long. That request may have
+    /// this many tokens, with its instructions and tools.
+    Overflow {
+        max_tokens: u64,
+    },
 }
 
 impl<S> ChangeKind<S> {
@@ -203,6 +213,7 @@ impl<S> ChangeKind<S> {
             ChangeKind::Redacted { seq } => ChangeKind::Redacted { seq },
             ChangeKind::Related(relation) => ChangeKind::Related(relation),
             ChangeKind::Patched { seq } => ChangeKind::Patched { seq },
+            ChangeKind::Overflow { max_tokens } => ChangeKind::Overflow { max_tokens },
         })
     }
 }
@@ -314,7 +325,7 @@ impl Change {
             ChangeKind::Compaction(summary) => 16 + metas_encoded_len(&summary.replacement),
             ChangeKind::Metadata | ChangeKind::Tombstoned => 4,
             ChangeKind::Rewound { .. } | ChangeKind::Redacted { .. } | ChangeKind::Patched { .. } => 8,
-            ChangeKind::Related(_) => 12,
+            ChangeKind::Related(_) | ChangeKind::Overflow { .. } => 12,
         }
     }
 }
@@ -365,6 +376,7 @@ const REWOUND: u8 = 5;
 const REDACTED: u8 = 6;
 const RELATED: u8 = 7;
 const PATCHED: u8 = 8;
+const OVERFLOW: u8 = 9;
 
 pub(crate) fn write_changes(out: &mut Writer, changes: &[Change]) {
     out.count(changes.len());
@@ -402,6 +414,10 @@ pub(crate) fn write_changes(out: &mut Writer, changes: &[Change]) {
                 out.u8(PATCHED);
                 out.varint(*seq);
             }
+            ChangeKind::Overflow { max_tokens } => {
+                out.u8(OVERFLOW);
+                out.varint(*max_tokens);
+            }
         }
     }
 }
@@ -426,6 +442,7 @@ pub(crate) fn read_changes(input: &mut Reader) -> Result<Vec<Change>, CodecError
             REDACTED => ChangeKind::Redacted { seq: input.varint()? },
             RELATED => ChangeKind::Related(Relation::read_from(input)?),
             PATCHED => ChangeKind::Patched { seq: input.varint()? },
+            OVERFLOW => ChangeKind::Overflow { max_tokens: input.varint()? },
             other => return Err(CodecError::UnknownOrdinal { what: "change", value: other.into() }),
         };
         let creates = matches!(kind, ChangeKind::Created(_));

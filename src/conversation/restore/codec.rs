@@ -23,6 +23,7 @@ const REWOUND: u8 = 6;
 const REDACTED: u8 = 7;
 const RELATED: u8 = 8;
 const PATCHED: u8 = 9;
+const OVERFLOW: u8 = 10;
 
 impl Restore {
     pub(crate) fn write(&self, out: &mut Writer) {
@@ -78,6 +79,10 @@ impl Restore {
                 ChangeKind::Patched { seq } => {
                     out.u8(PATCHED);
                     out.varint(*seq);
+                }
+                ChangeKind::Overflow { max_tokens } => {
+                    out.u8(OVERFLOW);
+                    out.varint(*max_tokens);
                 }
             }
         }
@@ -169,6 +174,7 @@ impl Restore {
                 REDACTED => ChangeKind::Redacted { seq: input.varint()? },
                 RELATED => ChangeKind::Related(Relation::read_from(input)?),
                 PATCHED => ChangeKind::Patched { seq: input.varint()? },
+                OVERFLOW => ChangeKind::Overflow { max_tokens: input.varint()? },
                 other => {
                     return Err(CodecError::UnknownOrdinal { what: "restored version", value: other.into() });
                 }

@@ -357,6 +357,9 @@ impl ChangeTo<'_> {
                 self.has_event(*seq)?;
                 self.record(ChangeKind::Patched { seq: *seq })
             }
+            ChangeKind::Overflow { max_tokens } => {
+                self.record(ChangeKind::Overflow { max_tokens: *max_tokens })
+            }
         };
         effects.sealed_changes.extend(sealed);
         Ok(())

@@ -15,6 +15,10 @@ fn said(tokens: u32) -> NewMessage {
     spoken(RoleKind::User, "text", ToolRef::None, tokens)
 }
 
+fn with_file() -> NewMessage {
+    spoken(RoleKind::User, "file", ToolRef::None, 20)
+}
+
 fn call(id: u64, tokens: u32) -> NewMessage {
     spoken(RoleKind::Other, "tool_use", ToolRef::Call(Some(id)), tokens)
 }
@@ -44,13 +48,21 @@ struct Agent {
     hidden: BTreeMap<u64, u64>,
     /// What it reports instead of the true bill.
     reports: fn(u64, u64) -> u64,
+    has_receipts: bool,
     /// Each request, and its true size without what is reserved.
     requests: Vec<(WindowPlan, u64)>,
 }
 
 impl Agent {
     fn new(base: u64, reports: fn(u64, u64) -> u64) -> Agent {
-        Agent { chat: begun(AUTO), base, hidden: BTreeMap::new(), reports, requests: Vec::new() }
+        Agent {
+            chat: begun(AUTO),
+            base,
+            hidden: BTreeMap::new(),
+            reports,
+            has_receipts: false,
+            requests: Vec::new(),
+        }
     }
 
     fn add(&mut self, message: NewMessage, hidden: u64) {
@@ -69,7 +81,11 @@ impl Agent {
         assert_eq!(plan.over_budget, None);
         let size = self.size_of(&plan);
         let billed_tokens = (self.reports)(size, self.requests.len() as u64) as u32;
-        self.add(NewMessage { hints: Hints { billed_tokens, is_net: true, ..Hints::NONE }, ..reply }, 0);
+        let receipt = plan.receipt.filter(|_| self.has_receipts);
+        self.add(
+            NewMessage { hints: Hints { billed_tokens, is_net: true, receipt, ..Hints::NONE }, ..reply },
+            0,
+        );
         self.requests.push((plan, size));
     }
 
@@ -120,8 +136,9 @@ fn windows_keep_the_task_and_their_beginning_and_clear_only_results_that_were_re
 
 #[test]
 fn bills_keep_requests_within_the_budget_when_counts_are_too_low() {
-    for (base, percent) in [(0, 60), (3_000, 0), (5_000, 30)] {
-        let mut agent = Agent::new(base, |bill, _| bill);
+    let cases = [(0, 60), (3_000, 0), (5_000, 30)];
+    for ((base, percent), has_receipts) in cases.into_iter().flat_map(|case| [(case, false), (case, true)]) {
+        let mut agent = Agent { has_receipts, ..Agent::new(base, |bill, _| bill) };
         agent.work(100, percent, &mut Rng::new(2));
         // Only the newest result has not been billed yet.
         let largest = agent.requests.iter().map(|(_, size)| *size).max().unwrap();
@@ -138,7 +155,7 @@ fn a_file_counts_as_it_was_billed_until_it_leaves_the_window() {
     let mut agent = Agent::new(0, |bill, _| bill);
     let rng = &mut Rng::new(3);
     agent.work(1, 0, rng);
-    agent.add(said(20), 5_000);
+    agent.add(with_file(), 5_000);
     let file = agent.chat.current().last_seq();
     agent.reply(text(50));
     agent.add(said(10), 0);
@@ -161,7 +178,7 @@ fn a_new_result_is_shortened_if_it_would_not_fit_as_it_will_be_billed() {
         let mut agent = Agent::new(0, |bill, _| bill);
         let rng = &mut Rng::new(5);
         agent.work(3, percent, rng);
-        agent.add(said(20), file);
+        agent.add(with_file(), file);
         agent.reply(call(1_000, 10));
         agent.add(result(1_000, tokens), 0);
         let plan = request(&agent.chat);
@@ -204,8 +221,8 @@ fn wrong_bills_neither_block_nor_empty_the_window() {
         |bill, call| if call % 7 == 3 { 12 } else { bill },
         |bill, call| if call % 40 == 5 { bill * 20 } else { bill },
     ];
-    for (case, reports) in wrong.into_iter().enumerate() {
-        let mut agent = Agent::new(0, reports);
+    for (case, reports) in wrong.into_iter().chain(wrong).enumerate() {
+        let mut agent = Agent { has_receipts: case >= wrong.len(), ..Agent::new(0, reports) };
         agent.work(60, 0, &mut Rng::new(4));
         assert!(agent.requests.iter().all(|(_, size)| *size <= BUDGET));
         assert!(agent.mean_size() > BUDGET * 2 / 5, "case {case}: {}", agent.mean_size());
@@ -231,6 +248,108 @@ fn another_budget_and_other_tools_use_what_was_learned() {
         }
     }
     assert!(sizes.iter().sum::<u64>() > 50 * sizes.len() as u64, "{sizes:?}");
+}
+
+#[test]
+fn a_usage_that_sums_several_requests_is_ignored() {
+    for has_receipts in [false, true] {
+        let sums = |bill, call| if call > 2 && call % 3 == 0 { bill * (2 + call % 2) } else { bill };
+        let [right, summed] = [|bill, _| bill, sums].map(|reports| {
+            let mut agent = Agent { has_receipts, ..Agent::new(0, reports) };
+            for _ in 0..150 {
+                agent.add(said(100), 0);
+                agent.reply(text(200));
+            }
+            agent.mean_size()
+        });
+        assert!(summed > right * 9 / 10, "{summed} and {right}");
+    }
+}
+
+#[test]
+fn lower_bills_remove_what_the_first_one_added() {
+    for has_receipts in [false, true] {
+        let mut agent = Agent { has_receipts, ..Agent::new(5_000, |bill, _| bill) };
+        let rng = &mut Rng::new(8);
+        agent.work(3, 0, rng);
+        agent.base = 0;
+        agent.work(150, 0, rng);
+        let late = &agent.requests[agent.requests.len() - 60..];
+        assert!(late.iter().any(|(plan, _)| plan.used_tokens > BUDGET * 9 / 10));
+    }
+}
+
+#[test]
+fn a_receipt_keeps_a_summary_during_the_call_from_counting_as_surplus() {
+    let mut agent = Agent { has_receipts: true, ..Agent::new(0, |bill, _| bill) };
+    for _ in 0..6 {
+        agent.add(said(500), 0);
+        agent.reply(text(500));
+    }
+    agent.add(said(20), 900);
+    let range = CompactRange { from: Some(3), to: Some(11) };
+    let summary = Action::Compact { range, replacement: vec![text(100)], if_version: None };
+    let plan = request(&agent.chat);
+    agent.chat.apply(summary);
+    let billed_tokens = agent.size_of(&plan) as u32;
+    agent.add(
+        NewMessage {
+            hints: Hints { billed_tokens, is_net: true, receipt: plan.receipt, ..Hints::NONE },
+            ..text(9)
+        },
+        0,
+    );
+    assert_eq!(request(&agent.chat).learned.surplus, 900);
+}
+
+#[test]
+fn after_an_overflow_the_request_fits_and_the_next_bills_restore_the_room() {
+    for hidden in [1_000, 5_000] {
+        let mut agent = Agent { has_receipts: true, ..Agent::new(0, |bill, _| bill) };
+        let rng = &mut Rng::new(9);
+        while request(&agent.chat).used_tokens < BUDGET - 900 {
+            agent.work(1, 0, rng);
+        }
+        agent.add(said(20), 0);
+        agent.reply(call(1_000, 10));
+        agent.add(result(1_000, 6_000), 0);
+        // Tools that no read has named.
+        agent.base = hidden;
+        let rejected = request(&agent.chat);
+        agent.chat.apply(Action::Overflow { max_tokens: RESERVED + BUDGET - hidden });
+        let before =
+            WindowQuery { at_version: Some(rejected.version), for_request: true, ..WindowQuery::default() };
+        assert_eq!(agent.chat.window(&before).unwrap().messages, rejected.messages);
+        agent.requests.clear();
+        agent.reply(text(10));
+        agent.work(10, 0, rng);
+        assert!(agent.requests.iter().all(|(_, size)| *size <= BUDGET), "{hidden}");
+        assert!(agent.requests[0].0.cut.unwrap().version > rejected.version);
+        agent.base = 0;
+        agent.work(20, 0, rng);
+        assert!(agent.requests.iter().any(|(plan, _)| plan.used_tokens > BUDGET * 9 / 10), "{hidden}");
+    }
+}
+
+#[test]
+fn a_cut_keeps_the_reply_that_the_user_answers_and_marks_the_gap() {
+    for (draft, expected) in [(3_500, &[1, 2, 3, 6, 7, 8][..]), (7_850, &[1, 2, 3, 8])] {
+        let mut chat = begun(AUTO);
+        chat.apply(append(vec![
+            said(10),
+            text(2_170),
+            said(10),
+            text(2_170),
+            said(10),
+            text(draft),
+            said(60),
+        ]));
+        let plan = request(&chat);
+        assert_eq!(seqs(&plan), expected);
+        let PlannedMessage { to_seq, token_count, edit, .. } = plan.messages[2].clone();
+        assert_eq!((to_seq, token_count, edit), (Some(expected[3] - 1), marker_tokens(false), Edit::Marker));
+        assert_eq!(plan.used_tokens, plan.messages.iter().map(|of| u64::from(of.token_count)).sum::<u64>());
+    }
 }
 
 #[test]

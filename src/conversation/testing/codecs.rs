@@ -232,6 +232,24 @@ fn commands_of_trees_need_protocol_10() {
     }
 }
 
+fn commands_of_requests() -> Vec<(&'static str, Command)> {
+    let receipt = Some(Receipt { prefix: 0x0c1e_09aa, tokens: 840, messages: Receipt::count(300) });
+    let reply = NewMessage { hints: Hints { billed_tokens: 900, receipt, ..Hints::NONE }, ..text(1) };
+    let versions = vec![RestoredVersion::Change(ChangeKind::Overflow { max_tokens: 300 })];
+    vec![
+        ("append_with_receipt", command(append(vec![reply]))),
+        ("overflow", command(Action::Overflow { max_tokens: 300 })),
+        ("restore_with_overflow", command(Action::Restore(Restore { versions, ..restored() }))),
+    ]
+}
+
+#[test]
+fn receipts_and_overflows_need_protocol_12() {
+    for (name, command) in commands_of_requests() {
+        assert_eq!(command.required_protocol(), 12, "{name}");
+    }
+}
+
 /// A record with a copy and a patch.
 fn annotated() -> Conversation {
     let mut real = Harness::new();
@@ -252,6 +270,7 @@ fn all_commands() -> Vec<(&'static str, Command)> {
         .chain(commands_that_rewind())
         .chain(commands_that_summarise())
         .chain(commands_of_trees())
+        .chain(commands_of_requests())
         .collect()
 }
 
@@ -566,7 +585,7 @@ fn records_of_older_formats_are_read() {
 
 #[test]
 fn a_text_message_is_small() {
-    assert!(size_of::<MessageMeta>() <= 56);
+    assert!(size_of::<MessageMeta>() <= 64);
     let mut real = Harness::new();
     real.apply(put());
     let empty = real.current().encode().len();

@@ -53,6 +53,9 @@ pub(super) enum Op {
         /// With an idempotency key, and sent twice.
         once: bool,
     },
+    Overflow {
+        max_tokens: u64,
+    },
     /// Redacts the message of an event. Its seq is in thousandths of the log.
     Redact {
         at: u64,
@@ -122,11 +125,20 @@ pub(super) fn message() -> impl Strategy<Value = NewMessage> {
     );
     let message = prop_oneof![5 => (0..60u32).prop_map(text), 4 => listed];
     let billed = prop_oneof![5 => Just(0), 2 => 1..3_000u32, 1 => proptest::num::u32::ANY];
-    (role, message, billed, "[a-z]{0,9}").prop_map(|(role, message, billed_tokens, body)| NewMessage {
-        role,
-        hints: Hints { billed_tokens, ..Hints::NONE },
-        body: Bytes::from(body),
-        ..message
+    let receipt = (0..3u32, prop_oneof![0..3_000u32, proptest::num::u32::ANY], 1..40usize);
+    let receipt = receipt.prop_map(|(prefix, tokens, count)| Receipt {
+        prefix,
+        tokens,
+        messages: Receipt::count(count),
+    });
+    let hints = (billed, proptest::option::weighted(0.2, receipt));
+    (role, message, hints, "[a-z]{0,9}").prop_map(|(role, message, (billed_tokens, receipt), body)| {
+        NewMessage {
+            role,
+            hints: Hints { billed_tokens, receipt, ..Hints::NONE },
+            body: Bytes::from(body),
+            ..message
+        }
     })
 }
 
@@ -165,6 +177,7 @@ fn op() -> impl Strategy<Value = Op> {
             .prop_map(|(archived, keep, upto)| Op::Trim { archived, keep, upto }),
         1 => (-2_000..400_000i64).prop_map(|ms| Op::Wait { ms }),
         3 => (0..1_050u64).prop_map(|at| Op::Redact { at }),
+        2 => select(vec![0, 100, 1_000, u64::MAX]).prop_map(|max_tokens| Op::Overflow { max_tokens }),
     ]
 }
 

@@ -265,11 +265,10 @@ fn printed(outcome: Outcome) -> String {
 fn window(real: &Harness, bodies: &[Bytes], options: &Options) -> String {
     let explain = options.text("explain").is_some();
     let query = WindowQuery {
-        reserved_tokens: None,
         budget_tokens: options.number("budget"),
         at_version: options.number("at_version"),
         explain,
-        for_request: false,
+        ..WindowQuery::default()
     };
     let plan = match real.window(&query) {
         Ok(plan) => plan,
@@ -296,7 +295,7 @@ fn render(message: &PlannedMessage, bodies: &[Bytes]) -> String {
     let body = bodies.iter().find(|body| crc32c::crc32c(body) == message.location.crc).unwrap();
     let body_of = |crc| bodies.iter().find(|body| crc32c::crc32c(body) == crc).unwrap().clone();
     let body = match &message.edit {
-        Edit::Whole => body.clone(),
+        Edit::Whole | Edit::Marker => body.clone(),
         Edit::Parts { parts, calls } => {
             let calls: Vec<_> = calls.iter().map(|call| (body_of(call.location.crc), call.part)).collect();
             render_edited(body, parts, &calls).unwrap()

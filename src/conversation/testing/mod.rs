@@ -10,6 +10,7 @@ mod generate;
 mod golden;
 mod model;
 mod properties;
+mod reasoning;
 mod replacing;
 mod stable_prefix;
 mod summaries;

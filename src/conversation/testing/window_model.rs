@@ -91,7 +91,8 @@ impl Model {
             *from == 1 && replacement.first().is_some_and(|message| message.role == RoleKind::System)
         });
         let system = system.map(|message| u64::from(message.token_count));
-        let budget = budget.unwrap_or(settings.token_budget);
+        let budget =
+            budget.unwrap_or(settings.token_budget).min(self.overflow_at(version).unwrap_or(u64::MAX));
         let mut choice = Choice::new(&settings.policy, budget);
         if settings.policy.behaviour().shortens_results {
             shorten(&mut pieces, budget.saturating_sub(system.unwrap_or(0)), choice.max_tokens);

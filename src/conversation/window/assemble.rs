@@ -21,6 +21,23 @@ pub(super) struct WindowParts<'p> {
     pub(super) selection: Selection,
     pub(super) system: Option<&'p MessageMeta>,
     pub(super) shortened: Vec<Shortened>,
+    /// They stand for what a cut has left out. Sorted by seq.
+    pub(super) markers: Vec<PlannedMessage>,
+    pub(super) names_recall: bool,
+}
+
+impl WindowParts<'_> {
+    /// The system message that begins the log, if it fits.
+    pub(super) fn system(&self) -> Option<PlannedMessage> {
+        self.system.filter(|_| self.selection.system == Choice::In).map(|meta| PlannedMessage {
+            seq: 1,
+            to_seq: None,
+            location: meta.location,
+            token_count: meta.token_count,
+            inserted_at_ms: meta.inserted_at_ms,
+            edit: Edit::Whole,
+        })
+    }
 }
 
 /// A window while it is put together, from the oldest message to the newest.
@@ -33,13 +50,18 @@ pub(super) struct Assembly {
     pub(super) interrupted: bool,
 }
 
-/// Puts the window together. The caller fills in `needs_compaction`, `cut` and `learned`.
+/// Puts the window together. The caller fills in `needs_compaction`, `cut`, `learned` and `receipt`.
 pub(super) fn assemble(parts: WindowParts<'_>, explain: bool) -> Result<WindowPlan, HistoryError> {
-    let WindowParts { view, mut turns, mut editor, summaries, selection, system, shortened } = parts;
-    let mut out = Assembly::new(selection.taken.messages, explain);
-    if let Some(meta) = system {
-        out.system(meta, selection.system);
+    let mut out = Assembly::new(parts.selection.taken.messages + parts.markers.len() as u64, explain);
+    if let Some(system) = parts.system() {
+        out.show_live(system.seq);
+        out.messages.push(system);
+    } else if let Choice::Out(reason) = parts.selection.system {
+        out.interrupted = true;
+        out.leave_out(1, 1, reason);
     }
+    let WindowParts { view, mut turns, mut editor, summaries, selection, system, shortened, markers, .. } =
+        parts;
     let beyond_cut = selection.cut.unwrap_or(Reason::OverBudget);
     let reason_of = |choice: Choice| match choice {
         Choice::In => None,
@@ -79,6 +101,10 @@ pub(super) fn assemble(parts: WindowParts<'_>, explain: bool) -> Result<WindowPl
         }
     }
     between.add_before(&mut out, view, u64::MAX);
+    for marker in markers {
+        let position = out.messages.partition_point(|message| message.seq < marker.seq);
+        out.messages.insert(position, marker);
+    }
     let mut left_out = out.left_out.unwrap_or_default();
     if explain {
         let reason_at = |position: usize| reason_of(choices[position]).unwrap_or(beyond_cut);
@@ -159,22 +185,6 @@ impl Assembly {
             left_out: explain.then(Vec::new),
             interrupted: false,
         }
-    }
-
-    fn system(&mut self, meta: &MessageMeta, choice: Choice) {
-        if let Choice::Out(reason) = choice {
-            self.interrupted = true;
-            return self.leave_out(1, 1, reason);
-        }
-        self.show_live(1);
-        self.messages.push(PlannedMessage {
-            seq: 1,
-            to_seq: None,
-            location: meta.location,
-            token_count: meta.token_count,
-            inserted_at_ms: meta.inserted_at_ms,
-            edit: Edit::Whole,
-        });
     }
 
     /// Adds a live message, unless it is left out for this reason or nothing is left of it.

@@ -1,9 +1,10 @@
 //! Finds the cut of the `auto` policy.
 //!
 //! No cut is stored, and every replica must find the same one. So this replays how the window grew, round by
-//! round. When a round makes it overflow, it is cut: the newest round stays, and older ones stay within a
-//! share of the room that is left. The newer ones among them stay whole, and the others have their tool
-//! results cleared. Until the next overflow, each window begins with the one before it.
+//! round. When a round exceeds its room, it is cut: the newest round stays, and older ones stay within a share
+//! of the room that is left. The newer ones among them stay whole, and the others have their tool results
+//! cleared. The reply before the newest user message stays if it fits at all, since the user may refer to it.
+//! Until the next cut, each window begins with the one before it.
 //!
 //! ```text
 //! before a cut   task  call RESULT  reply   user  call RESULT  call RESULT  call RESULT  call RESULT
@@ -13,9 +14,12 @@
 //! **[Bills](super::bills).** The replay knows what the window was before each reply. If the provider billed
 //! more than that, the *surplus* counts towards the round before the reply, such as the user message with a
 //! file. So it leaves the window with that round. A lower bill takes surplus back, but never lowers the
-//! stored counts. The first bill's surplus is the *base*: it stands for what every request has, and never
-//! leaves. A round that cannot fit alongside the surplus that stays with it is shortened, as far as it can
+//! stored counts. The first bill's surplus is the *base*: it stands for what every request has, and only a
+//! lower bill removes it. A round that cannot fit alongside the surplus that stays with it is shortened, as far as it can
 //! be. So a wrong bill cannot block a conversation.
+//!
+//! **Overflows.** A report that the provider rejected a request counts as a surplus of that request's newest
+//! round: all of the budget that exceeds the reported limit. So it causes a cut, and the next bill corrects it.
 //!
 //! **Checkpoints.** After a fixed number of messages, a log that exceeds the budget is cut whether or not its
 //! window is full. The replay begins at the last such cut, so its cost does not depend on the log's length.
@@ -24,7 +28,7 @@ use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
 
-use super::bills::{Bills, Expected, Rate, Verdict};
+use super::bills::{Bill, Bills, Expected, Verdict};
 use super::discounts::saved_by_clearing;
 use super::edits::Editor;
 use super::oversized::{Room, Shortener};
@@ -32,6 +36,7 @@ use super::pinned::FirstBill;
 use super::selection::Size;
 use super::stable_prefix::StableCut;
 use super::turns::{Round, Turns};
+use super::view::Overflow;
 use super::{ChangedBy, Reason};
 use crate::record::runs::HistoryError;
 
@@ -63,6 +68,9 @@ pub(super) struct AutoBounds {
     pub(super) summaries: u64,
     /// Tokens of the instructions and tools, which are billed but are not part of the window.
     pub(super) reserved: u64,
+    /// Room for markers, from the first cut on.
+    pub(super) markers: u64,
+    pub(super) overflow: Option<Overflow>,
     pub(super) cut_to: f64,
     pub(super) reason: Reason,
     /// Larger rounds are shortened.
@@ -122,7 +130,6 @@ struct Replay<'r, 'a> {
     steps: Vec<Step>,
     window: Window,
     bills: Bills,
-    rate: Rate,
     /// The message whose arrival made the checkpoint. 0 if there is none.
     checkpoint_seq: u64,
 }
@@ -142,18 +149,23 @@ pub(super) fn cut(
         steps: Vec::new(),
         window: Window::default(),
         bills: Bills::default(),
-        rate: Rate::default(),
         checkpoint_seq: 0,
     };
     let checkpoint = replay.read()?;
     let start = checkpoint.unwrap_or(0);
+    let rejected = replay.rejected_step().filter(|(at, _)| *at >= start);
     for at in 0..replay.steps.len() {
         replay.learn(at, at > start)?;
-        replay.shorten(at)?;
+        let excess = match rejected {
+            Some((rejected, excess)) if rejected == at => excess.saturating_sub(replay.base_in_budget()),
+            _ => 0,
+        };
+        replay.shorten(at, excess)?;
         let tokens = replay.steps[at].tokens;
-        replay.rate.unbilled += tokens;
+        replay.bills.rate.unbilled += tokens;
         if at >= start {
             replay.window.tokens += tokens;
+            replay.add_surplus(at, excess);
             if checkpoint == Some(at) || replay.predicted() > replay.room() {
                 replay.cut_at(at)?;
             }
@@ -216,14 +228,22 @@ impl Replay<'_, '_> {
         Ok(size)
     }
 
-    /// Shortens an arriving step that no cut could make room for.
-    fn shorten(&mut self, at: usize) -> Result<(), HistoryError> {
-        let staying = self.bounds.summaries + self.base_in_budget() + self.user_tokens(at);
+    /// The newest step of a request that overflowed, and by how much the budget exceeded its limit.
+    fn rejected_step(&self) -> Option<(usize, u64)> {
+        let Overflow { after_seq, max_tokens } = self.bounds.overflow?;
+        let count = self.steps.partition_point(|step| self.first_seq(&step.round.lines) <= after_seq);
+        let limit = max_tokens.saturating_sub(self.bounds.reserved);
+        Some((count.checked_sub(1)?, self.bounds.budget.saturating_sub(limit)))
+    }
+
+    /// Shortens an arriving step that no cut could make room for, next to an `excess` that comes with it.
+    fn shorten(&mut self, at: usize, excess: u64) -> Result<(), HistoryError> {
+        let staying = self.bounds.summaries + self.base_in_budget() + self.user_tokens(at) + excess;
         let mut room = self.bounds.round_room.minus(staying);
         if room.tokens == u64::MAX {
             return Ok(());
         }
-        room.tokens = self.rate.fitting(room.tokens);
+        room.tokens = self.bills.rate.fitting(room.tokens);
         let step = &mut self.steps[at];
         if room.is_exceeded_by(&step.round)
             && self.shortener.shorten(self.turns, self.editor, &mut step.round, room)?.is_some()
@@ -242,7 +262,7 @@ impl Replay<'_, '_> {
     /// Tokens of the window, with the surplus that its next bill is likely to add. The rate also stands in
     /// for bills that were stale, or for other windows.
     fn predicted(&self) -> u64 {
-        let (rate, counted) = (&self.rate, self.window.tokens - self.window.surplus);
+        let (rate, counted) = (&self.bills.rate, self.window.tokens - self.window.surplus);
         let billed = self.window.surplus + rate.surplus_of(rate.unbilled.min(counted));
         counted + billed.max(rate.surplus_of(counted))
     }
@@ -251,9 +271,17 @@ impl Replay<'_, '_> {
         self.turns.lines[lines.end - 1].seq
     }
 
+    fn last_seq(&self, lines: &Range<usize>) -> u64 {
+        self.turns.lines[lines.start].seq
+    }
+
     /// Tokens that the steps of a window may have.
     fn room(&self) -> u64 {
-        self.room_with_base() - self.base_in_budget()
+        (self.room_with_base() - self.base_in_budget()).saturating_sub(self.markers())
+    }
+
+    fn markers(&self) -> u64 {
+        self.window.cut_by.map_or(0, |_| self.bounds.markers)
     }
 
     fn room_with_base(&self) -> u64 {
@@ -276,56 +304,104 @@ impl Replay<'_, '_> {
         }
         let seq = lines[lines.len() - 1].seq;
         let Some(reply) = lines.iter().rfind(|line| line.is_billed) else { return Ok(()) };
-        let billed =
-            self.turns.events.get(reply.seq)?.hints.billed_for_messages(bounds.reserved).unwrap_or(0);
-        self.rate.observe(billed, bounds.budget);
-        if ChangedBy::Message(seq) <= bounds.replaced_by {
-            return Ok(());
+        let hints = self.turns.events.get(reply.seq)?.hints;
+        let tokens = hints.billed_for_messages(bounds.reserved).unwrap_or(0);
+        // A surplus beyond the budget is judged by its size, since the bill may be wrong.
+        let receipt =
+            hints.window().filter(|sent| tokens < u64::from(sent.tokens).saturating_add(bounds.budget));
+        let bill = Bill { seq, tokens, receipt };
+        // Without a receipt, the request is assumed to have been read after the message before the reply.
+        let answered = at.checked_sub(1).map_or(seq, |before| self.last_seq(&self.steps[before].round.lines));
+        let is_current = bill.receipt.is_some() || ChangedBy::Message(answered) > bounds.replaced_by;
+        let limits_base =
+            bill.receipt.is_some() || is_current && ChangedBy::Message(seq) > bounds.pins_changed_by;
+        if limits_base {
+            // Every bill includes the base.
+            let most = bill.surplus().unwrap_or(tokens.saturating_sub(bounds.pinned + bounds.summaries));
+            self.window.base = self.window.base.min(most);
         }
-        let billed = billed.saturating_sub(bounds.pinned + bounds.summaries);
-        // Every bill includes the base.
-        if ChangedBy::Message(seq) > bounds.pins_changed_by {
-            self.window.base = self.window.base.min(billed);
-        }
-        if !knows_window {
-            return Ok(());
-        }
-        let Window { tokens, surplus, base, .. } = self.window;
-        let ends_with_text = !self.steps[at - 1].round.is_listed;
-        let expected = Expected { counted: tokens - surplus, surplus, room: self.room(), ends_with_text };
-        match self.bills.judge(seq, billed.saturating_sub(base), expected) {
-            Verdict::TakeBack(tokens) => self.take_back(tokens),
-            Verdict::Add(surplus) => {
-                self.steps[at - 1].surplus += surplus;
-                self.steps[at - 1].tokens += surplus;
-                self.window.surplus += surplus;
-                self.window.tokens += surplus;
-                self.window.with_surplus.push(at - 1);
+        let expected = (knows_window && is_current).then(|| self.expected(at));
+        match self.bills.judge(bill, expected, bounds.budget) {
+            Verdict::TakeBackWithBase(tokens) if limits_base => {
+                let left = self.take_back(tokens);
+                self.window.base = self.window.base.saturating_sub(left);
             }
+            Verdict::TakeBack(tokens) | Verdict::TakeBackWithBase(tokens) => _ = self.take_back(tokens),
+            Verdict::Add(surplus) => self.add_surplus(at.saturating_sub(1), surplus),
+            Verdict::Ignore => {}
         }
         Ok(())
     }
 
-    /// Removes up to this much surplus from the window, the newest first.
-    fn take_back(&mut self, mut tokens: u64) {
+    /// The window before the step at this position.
+    fn expected(&self, at: usize) -> Expected {
+        let Window { first, tokens, surplus, base, .. } = self.window;
+        let (oldest, before) = (&self.steps[first], &self.steps[at - 1].round);
+        let is_billed = self.turns.lines[before.lines.clone()].iter().any(|line| line.is_billed);
+        Expected {
+            counted: tokens - surplus,
+            surplus,
+            room: self.room(),
+            base,
+            fixed: self.bounds.pinned + self.bounds.summaries + self.markers(),
+            reserved: self.bounds.reserved,
+            messages: oldest.round.lines.end - before.lines.start
+                + usize::from(oldest.user_message.is_some()),
+            ends_with_text: !before.is_listed,
+            follows_unbilled_round: !before.is_user_message && !is_billed,
+        }
+    }
+
+    fn add_surplus(&mut self, at: usize, surplus: u64) {
+        if surplus == 0 {
+            return;
+        }
+        if self.steps[at].surplus == 0 {
+            self.window.with_surplus.push(at);
+        }
+        self.steps[at].surplus += surplus;
+        self.steps[at].tokens += surplus;
+        self.window.surplus += surplus;
+        self.window.tokens += surplus;
+    }
+
+    /// Removes up to this much surplus from the window, the newest first. Returns how much it lacked.
+    fn take_back(&mut self, mut tokens: u64) -> u64 {
         while tokens > 0
             && let Some(&at) = self.window.with_surplus.last()
         {
             let step = &mut self.steps[at];
             let taken = step.surplus.min(tokens);
-            (step.surplus, step.tokens, tokens) = (step.surplus - taken, step.tokens - taken, tokens - taken);
+            step.surplus -= taken;
+            step.tokens -= taken;
+            tokens -= taken;
             self.window.tokens -= taken;
             self.window.surplus -= taken;
             if step.surplus == 0 {
                 self.window.with_surplus.pop();
             }
         }
+        tokens
+    }
+
+    /// The positions from the reply that the newest user message follows up to that message.
+    fn referred_to(&self, newest: usize) -> Range<usize> {
+        let step = &self.steps[newest];
+        let Some(user_message) = step.user_message.or(step.round.is_user_message.then_some(newest)) else {
+            return 0..0;
+        };
+        let reply = self.steps[..user_message].iter().rposition(|step| !step.round.is_user_message);
+        reply.map_or(0..0, |reply| reply..user_message)
     }
 
     /// Cuts the window that ends with the step at this position.
     fn cut_at(&mut self, newest: usize) -> Result<(), HistoryError> {
+        self.window.cut_by = Some(newest);
         let required = self.steps[newest].tokens + self.user_tokens(newest);
-        let left = self.room().saturating_sub(required + self.rate.surplus_of(self.steps[newest].tokens));
+        let left =
+            self.room().saturating_sub(required + self.bills.rate.surplus_of(self.steps[newest].tokens));
+        let (referred_to, most_for_reply) =
+            (self.referred_to(newest), required + self.bills.rate.fitting(left));
         let older = left as f64 * self.bounds.cut_to;
         let (most, most_whole) = (required + older as u64, required + (older * WHOLE_SHARE) as u64);
         let (mut first, mut first_whole, mut tokens) = (newest, newest, self.steps[newest].tokens);
@@ -338,7 +414,8 @@ impl Replay<'_, '_> {
                     self.clear(at)?;
                 }
             }
-            if others + self.steps[at].tokens > most {
+            if others + self.steps[at].tokens > if referred_to.contains(&at) { most_for_reply } else { most }
+            {
                 break;
             }
             (first, tokens) = (at, tokens + self.steps[at].tokens);
@@ -351,8 +428,10 @@ impl Replay<'_, '_> {
             .retain(|at| (*at >= first || Some(*at) == user_message) && steps[*at].surplus > 0);
         (window.first, window.first_whole) = (first, first_whole);
         self.bills.cut_tokens += window.tokens.saturating_sub(tokens);
-        window.surplus = window.with_surplus.iter().map(|at| steps[*at].surplus).sum();
-        (window.tokens, window.cut_by) = (tokens, Some(newest));
+        let surplus = window.with_surplus.iter().map(|at| steps[*at].surplus).sum();
+        self.bills.cut_surplus += window.surplus.saturating_sub(surplus);
+        window.surplus = surplus;
+        window.tokens = tokens;
         Ok(())
     }
 
@@ -382,7 +461,7 @@ impl Replay<'_, '_> {
         let cut = cut_by.map_or(StableCut::default(), |newest| StableCut {
             seq: seq_of(first),
             moved_by: ChangedBy::Message(
-                self.turns.lines[self.steps[newest].round.lines.start].seq.max(self.checkpoint_seq),
+                self.last_seq(&self.steps[newest].round.lines).max(self.checkpoint_seq),
             ),
             reason: Some(self.bounds.reason),
         });

@@ -1,53 +1,168 @@
 //! Judges the bills that the replay of [`auto`](super::auto) meets, one after the other.
 //!
-//! A bill is compared with the window that the replay has before its reply. What was billed beyond that is
-//! *surplus*. Two things make the comparison void:
+//! What was billed beyond the counts of a request is *surplus*. The replay attributes it to its own window,
+//! which may not be the one that was sent: the request may have had another budget, or no summary yet. The
+//! bills then differ from the replay by an *offset*, and only their growth tells anything. A reply's receipt
+//! says what was sent. Without one, the offset is inferred from the sizes.
 //!
-//! - The request was read with another budget, and so was cut at other times than the replay is. Then the
-//!   bills differ from the replay by an *offset*, and only their growth tells anything.
-//! - The usage is not that of one request.
+//! A usage that sums several requests is ignored. It shows as a jump that no file explains, and that the next
+//! bill does not continue.
 //!
 //! The newest messages have no bill yet. Their surplus is predicted by the [`Rate`].
+
+use crate::messages::hints::Receipt;
 
 /// No tokenizer exceeds our counts by more than this share. A larger surplus is a file's, and says nothing
 /// about the next text.
 const TEXT_SURPLUS_MAX: f64 = 0.6;
+
+/// A sum of two requests exceeds one of them by about its size. This share of that size counts as a jump.
+const JUMP_MIN: f64 = 0.75;
+
+/// The input tokens that were billed for the messages of a request.
+#[derive(Clone, Copy)]
+pub(super) struct Bill {
+    /// Where its reply begins.
+    pub(super) seq: u64,
+    pub(super) tokens: u64,
+    pub(super) receipt: Option<Receipt>,
+}
+
+impl Bill {
+    /// What was billed beyond the counts. Only a receipt tells that without the window.
+    pub(super) fn surplus(self) -> Option<u64> {
+        self.receipt.map(|receipt| self.tokens.saturating_sub(receipt.tokens.into()))
+    }
+
+    /// How much more it is than the `last` bill, after messages with `counted` tokens. `None` if the request
+    /// was cut in between.
+    fn growth(self, last: Bill, counted: u64) -> Option<f64> {
+        let growth = match self.receipt.zip(last.receipt) {
+            Some((now, then)) if { now.messages } <= { then.messages } => return None,
+            // The two requests may have been counted for different models.
+            Some(_) => (counted + self.surplus()?) as f64 - last.surplus()? as f64,
+            None => self.tokens as f64 - last.tokens as f64,
+        };
+        Some(growth).filter(|growth| *growth >= counted as f64 / 2.0)
+    }
+}
 
 /// What a bill does to the surplus of a window.
 pub(super) enum Verdict {
     Add(u64),
     /// At most this much. A bill never lowers the stored counts.
     TakeBack(u64),
+    /// The same, but the request had the replayed window. So the bill also limits the base.
+    TakeBackWithBase(u64),
+    /// The usage seems to be a sum.
+    Ignore,
 }
 
-/// The rounds and user messages of the replayed window.
+/// The replayed window before a reply.
 pub(super) struct Expected {
+    /// The counts of its rounds and user messages, their surplus, and the most that they may have together.
     pub(super) counted: u64,
     pub(super) surplus: u64,
-    /// The most that they may have together.
     pub(super) room: u64,
-    /// Whether the newest of them is only text, and so hides no file.
+    pub(super) base: u64,
+    /// The counts of its other messages: summaries, markers and pinned ones.
+    pub(super) fixed: u64,
+    /// The instructions and tools.
+    pub(super) reserved: u64,
+    pub(super) messages: usize,
+    /// Whether its newest message is only text, and so hides no file.
     pub(super) ends_with_text: bool,
+    /// Whether the round before the reply has no bill of its own.
+    pub(super) follows_unbilled_round: bool,
 }
 
 #[derive(Default)]
 pub(super) struct Bills {
     /// The newest billed reply, if its request had the replayed window.
     pub(super) matching_seq: Option<u64>,
-    /// Tokens that the replay has cut since the last bill.
+    /// Tokens that the replay has cut since the last bill, and how many of them were surplus.
     pub(super) cut_tokens: u64,
-    last: u64,
+    pub(super) cut_surplus: u64,
+    pub(super) rate: Rate,
+    last: Option<Bill>,
+    /// What the last bill that was judged left for rounds and user messages.
+    last_judged: u64,
     offset: i64,
+    /// How many more messages the last request with a receipt had than the replay.
+    extra_messages: i64,
     /// Whether the last bill had more surplus than there is room.
     was_excessive: bool,
+    /// Whether any bill has grown as text does. If none has, the counts may be far too low.
+    has_grown_as_text: bool,
 }
 
 impl Bills {
-    /// `billed` is what the bill of the reply at `seq` leaves for rounds and user messages.
-    pub(super) fn judge(&mut self, seq: u64, billed: u64, expected: Expected) -> Verdict {
+    /// Takes the next bill. `expected` is `None` if the replay does not know the window before it. Older bills
+    /// fade from the rate once they cover more than `memory` tokens.
+    pub(super) fn judge(&mut self, bill: Bill, expected: Option<Expected>, memory: u64) -> Verdict {
+        let counted = std::mem::take(&mut self.rate.unbilled);
+        let last = self.last.replace(bill);
+        let growth = last.and_then(|last| bill.growth(last, counted));
+        let grows_as_text = growth.is_some_and(|growth| growth <= (1.0 + JUMP_MIN) * counted as f64);
+        let verdict =
+            expected.map_or(Verdict::Add(0), |expected| self.compare(bill, &expected, grows_as_text));
+        self.has_grown_as_text |= grows_as_text;
+        if let Some(growth) = growth.filter(|_| !matches!(verdict, Verdict::Ignore)) {
+            self.rate.observe(growth, counted as f64, memory);
+        }
+        verdict
+    }
+
+    fn compare(&mut self, bill: Bill, expected: &Expected, grows_as_text: bool) -> Verdict {
+        let surplus = match bill.surplus().zip(bill.receipt) {
+            Some((surplus, receipt)) => self.by_receipt(surplus, receipt, expected),
+            None => self.by_size(bill.tokens.saturating_sub(expected.fixed + expected.base), expected),
+        };
+        let is_same_window = self.offset == 0 && self.extra_messages == 0;
+        let is_excessive = u64::try_from(surplus).is_ok_and(|surplus| surplus > expected.room);
+        // One file may be that large. If the next reply says so again, these are sums of many requests.
+        let is_void = is_excessive && (self.was_excessive || expected.ends_with_text);
+        self.was_excessive = is_excessive;
+        let whole = expected.reserved + expected.fixed + expected.base + expected.counted + expected.surplus;
+        // What a cut has removed returns if it belongs to every request.
+        let jump = surplus - std::mem::take(&mut self.cut_surplus) as i64;
+        let is_sum = !grows_as_text
+            && jump as f64 >= JUMP_MIN * whole as f64
+            && (expected.follows_unbilled_round || expected.ends_with_text && self.has_grown_as_text);
+        self.matching_seq = (is_same_window && !is_void && !is_sum).then_some(bill.seq);
+        match surplus {
+            _ if is_void => Verdict::TakeBack(u64::MAX),
+            _ if is_sum => Verdict::Ignore,
+            ..=0 if is_same_window => Verdict::TakeBackWithBase(surplus.unsigned_abs()),
+            ..=0 => Verdict::TakeBack(surplus.unsigned_abs()),
+            _ => Verdict::Add(surplus.unsigned_abs()),
+        }
+    }
+
+    /// The new surplus of a request that had `surplus` in all.
+    fn by_receipt(&mut self, surplus: u64, receipt: Receipt, expected: &Expected) -> i64 {
+        let of_steps = surplus as i64 - expected.base as i64;
+        let difference = of_steps - expected.surplus as i64;
+        let sent = i64::from({ receipt.messages }.get());
+        let extra = sent - i64::from(Receipt::count(expected.messages).get());
+        self.offset = match extra {
+            0 => 0,
+            // Neither the request nor the replay was cut.
+            _ if extra == self.extra_messages => self.offset,
+            // The messages that only the request had are assumed to have their share of the surplus.
+            1.. => of_steps.max(0) * extra / sent,
+            // Those that only the replay has keep theirs.
+            _ => difference.min(0),
+        };
+        (self.extra_messages, self.cut_tokens, self.last_judged) = (extra, 0, 0);
+        difference - self.offset
+    }
+
+    /// The new surplus of a request in which rounds and user messages were billed this much.
+    fn by_size(&mut self, billed: u64, expected: &Expected) -> i64 {
         let difference = billed as i64 - (expected.counted + expected.surplus) as i64;
         let cut = std::mem::take(&mut self.cut_tokens) as i64;
-        let has_fallen = 2 * billed < std::mem::replace(&mut self.last, billed);
+        let has_fallen = 2 * billed < std::mem::replace(&mut self.last_judged, billed);
         if (difference - self.offset - cut).abs() < cut / 4 {
             // Only the replay was cut.
             self.offset += cut;
@@ -57,17 +172,8 @@ impl Bills {
             // Only the request was cut.
             self.offset = difference;
         }
-        let surplus = difference - self.offset;
-        let is_excessive = u64::try_from(surplus).is_ok_and(|surplus| surplus > expected.room);
-        // One file may be that large. If the next reply says so again, these are sums of many requests.
-        let is_void = is_excessive && (self.was_excessive || expected.ends_with_text);
-        self.was_excessive = is_excessive;
-        self.matching_seq = (self.offset == 0 && !is_void).then_some(seq);
-        match surplus {
-            _ if is_void => Verdict::TakeBack(u64::MAX),
-            ..=0 => Verdict::TakeBack(surplus.unsigned_abs()),
-            _ => Verdict::Add(surplus.unsigned_abs()),
-        }
+        self.extra_messages = 0;
+        difference - self.offset
     }
 }
 
@@ -76,7 +182,6 @@ impl Bills {
 pub(super) struct Rate {
     /// Tokens of the messages since the last bill.
     pub(super) unbilled: u64,
-    last_bill: u64,
     counted: f64,
     surplus: f64,
     /// The surplus as a share of the counts, and of their sum with it.
@@ -85,15 +190,8 @@ pub(super) struct Rate {
 }
 
 impl Rate {
-    /// Compares a bill with the one before. Older ones fade once they cover more than `memory` tokens.
-    pub(super) fn observe(&mut self, billed: u64, memory: u64) {
-        let counted = std::mem::take(&mut self.unbilled) as f64;
-        let last = std::mem::replace(&mut self.last_bill, billed);
-        let growth = billed as f64 - last as f64;
-        // If the bill has hardly grown, the request was cut.
-        if last == 0 || growth < counted / 2.0 {
-            return;
-        }
+    /// Notes by how much a bill has grown for messages with these counts.
+    fn observe(&mut self, growth: f64, counted: f64, memory: u64) {
         let kept = if self.counted > memory as f64 { 0.5 } else { 1.0 };
         self.counted = kept * self.counted + counted;
         self.surplus = kept * self.surplus + (growth - counted).clamp(0.0, counted * TEXT_SURPLUS_MAX);

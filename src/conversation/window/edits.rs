@@ -11,12 +11,11 @@
 //! - The policy's rules apply only to finished rounds.
 
 use std::collections::BTreeMap;
-use std::ops::Range;
 
 use super::regular::is_regular;
 use super::rules::Rules;
 use super::turns::{Line, Round, Turns};
-use super::{CallPosition, ChangedBy, Edit, PartEdit, Reason};
+use super::{CallPosition, ChangedBy, Edit, PartEdit, Reason, WindowQuery};
 use crate::messages::kinds::{
     is_reasoning, is_served_result, is_signed, is_silent, is_whole_exchange, needs_result,
 };
@@ -72,8 +71,11 @@ pub(super) struct RoundPosition {
 
 pub(super) struct Editor<'a> {
     rules: &'a Rules<'a>,
-    /// For requests, calls that were interrupted stay, and so does the reasoning of the whole open turn.
+    /// For requests, calls that were interrupted stay.
     pub(super) for_request: bool,
+    /// Whether the window is for Claude, but has no format. Frameworks keep signatures in places of their own,
+    /// so all reasoning then counts as signed.
+    pub(super) is_stored_for_claude: bool,
     pub(super) edits: Vec<Edited>,
     /// Positions of the lines with signed reasoning, which is bound to everything before it.
     pub(super) signed: Vec<usize>,
@@ -100,10 +102,11 @@ struct RoundFacts {
 }
 
 impl<'a> Editor<'a> {
-    pub(super) fn new(rules: &'a Rules<'a>, for_request: bool) -> Editor<'a> {
+    pub(super) fn new(rules: &'a Rules<'a>, query: &WindowQuery) -> Editor<'a> {
         Editor {
             rules,
-            for_request,
+            for_request: query.for_request,
+            is_stored_for_claude: !query.for_request && query.reasoning.is_some(),
             edits: Vec::new(),
             signed: Vec::new(),
             interrupted: Vec::new(),
@@ -211,7 +214,7 @@ impl<'a> Editor<'a> {
                 _ => Some(Reason::MessageSkipped),
             };
         }
-        if is_left && kept(parts, &edited.parts).any(|part| is_signed(&part.kind)) {
+        if is_left && kept(parts, &edited.parts).any(|part| self.is_signed(part)) {
             self.signed.push(position);
         }
         line.tokens = if turns.discounts.pinned.contains(line.seq) {
@@ -307,42 +310,36 @@ impl<'a> Editor<'a> {
         self.edits.get(line.edit as usize).is_some_and(|edited| edited.emptied)
     }
 
-    /// Removes signed reasoning from messages up to `seq`. What was before it has changed, so the provider
-    /// would reject it. The lines in `open` keep theirs. Returns the newest message that does, or 0.
-    pub(super) fn unbind(
-        &mut self,
-        turns: &mut Turns<'_>,
-        seq: u64,
-        open: &Range<usize>,
-    ) -> Result<u64, HistoryError> {
-        let mut rebound = 0;
-        for position in std::mem::take(&mut self.signed) {
-            let mut line = turns.lines[position];
-            if line.seq > seq {
-                continue;
-            }
-            if open.contains(&position) {
-                rebound = rebound.max(line.seq);
-                continue;
-            }
-            let meta = turns.events.get(line.seq)?.clone();
-            let parts = meta.parts.listed().unwrap_or_default();
-            if line.edit == Line::WHOLE {
-                let parts = vec![PartEdit::Keep; parts.len()];
-                self.keep_edit(&mut line, Edited { parts, ..Edited::default() });
-            }
-            let edited = &mut self.edits[line.edit as usize];
-            for (part, edit) in parts.iter().zip(&mut edited.parts) {
-                if is_signed(&part.kind) && *edit != PartEdit::Drop {
-                    *edit = PartEdit::Drop;
-                    line.tokens = line.tokens.saturating_sub(part.tokens);
-                }
-            }
-            edited.emptied = edited.parts.iter().all(|edit| *edit == PartEdit::Drop);
-            edited.reason = edited.reason.or(Some(Reason::PartsSkipped));
-            turns.lines[position] = line;
+    pub(super) fn is_signed(&self, part: &StoredPart) -> bool {
+        is_signed(&part.kind) || self.is_stored_for_claude && is_reasoning(&part.kind)
+    }
+
+    pub(super) fn is_only_signed(&self, meta: &MessageMeta) -> bool {
+        meta.parts.listed().is_some_and(|parts| parts.iter().all(|part| self.is_signed(part)))
+    }
+
+    /// Removes the signed reasoning of the line at this position.
+    pub(super) fn drop_signed(&mut self, turns: &mut Turns<'_>, position: usize) -> Result<(), HistoryError> {
+        let mut line = turns.lines[position];
+        let parts = turns.events.get(line.seq)?.parts.listed().unwrap_or_default();
+        if line.edit == Line::WHOLE {
+            self.keep_edit(
+                &mut line,
+                Edited { parts: vec![PartEdit::Keep; parts.len()], ..Edited::default() },
+            );
         }
-        Ok(rebound)
+        let mut edited = std::mem::take(&mut self.edits[line.edit as usize]);
+        for (part, edit) in parts.iter().zip(&mut edited.parts) {
+            if self.is_signed(part) && *edit != PartEdit::Drop {
+                *edit = PartEdit::Drop;
+                line.tokens = line.tokens.saturating_sub(part.tokens);
+            }
+        }
+        edited.emptied = edited.parts.iter().all(|edit| *edit == PartEdit::Drop);
+        edited.reason = edited.reason.or(Some(Reason::PartsSkipped));
+        self.edits[line.edit as usize] = edited;
+        turns.lines[position] = line;
+        Ok(())
     }
 }
 

@@ -11,6 +11,7 @@
 //! - A summary is shown whole or not at all.
 //! - Rounds that cannot fit the budget are shortened, see [`oversized`].
 //! - [`auto`] and [`stable_prefix`] find cuts that keep the beginning of a window for many turns.
+//! - Signed [`reasoning`] stays while the [`prefix`] before it is unchanged.
 //! - `max_tokens` is a wish of the policy. What it leaves out does not call for compaction.
 //! - With `"pairing": "off"`, a window is the newest messages that fit, by `first_rules`.
 
@@ -25,6 +26,8 @@ mod first_rules;
 mod oversized;
 mod pinned;
 mod planner;
+mod prefix;
+mod reasoning;
 mod regular;
 pub(crate) mod render;
 mod rules;
@@ -46,9 +49,12 @@ pub use self::compaction::{
 pub use self::edits::MADE_UP_TOKENS;
 pub(super) use self::pinned::pinned_task;
 use self::planner::Planner;
+pub use self::prefix::marker_tokens;
+pub use self::reasoning::ReasoningRule;
 #[cfg(test)]
 pub(super) use self::selection::SKIPPED_MAX;
 use self::view::View;
+use super::messages::hints::Receipt;
 use super::messages::message::Location;
 use super::record::runs::{History, HistoryError};
 use super::{Conversation, ConversationId};
@@ -70,6 +76,15 @@ pub struct WindowQuery {
     /// they leave.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reserved_tokens: Option<u64>,
+    /// A digest of what the model reads before the window, such as its instructions and tools.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub preamble: Option<u64>,
+    /// That of the named model, if it has one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reasoning: Option<ReasoningRule>,
+    /// Whether the model has the recall tool. Markers and placeholders then name it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub names_recall: bool,
 }
 
 /// Why a window cannot be planned.
@@ -111,6 +126,8 @@ pub struct WindowPlan {
     /// The seqs of the pinned messages, sorted.
     pub pinned: Vec<u64>,
     pub learned: Learned,
+    /// `None` with `"pairing": "off"`.
+    pub receipt: Option<Receipt>,
     /// The policy's `cut_to`, for limits that are applied after planning.
     pub cut_to: Option<f64>,
     /// Whether the policy asks for cache breakpoints in requests.
@@ -205,9 +222,9 @@ impl From<SentSegment> for Segment {
 /// A message of a window.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct PlannedMessage {
-    /// The message's own seq. For a message of a summary, the first seq of that summary.
+    /// The message's own seq. For a marker or a message of a summary, the first seq that it stands for.
     pub seq: u64,
-    /// The last seq of the summary. `None` if the message is not from a summary.
+    /// The last seq that it stands for. `None` for any other message.
     pub to_seq: Option<u64>,
     pub location: Location,
     /// Tokens after the edit.
@@ -228,13 +245,15 @@ pub enum Edit {
         /// The call of each result that becomes text, in order.
         calls: Box<[CallPosition]>,
     },
+    /// There is no stored body. The message tells the model that a cut has left out others here.
+    Marker,
 }
 
 impl Edit {
     /// The calls whose bodies are needed to render this message, in order.
     pub fn calls(&self) -> &[CallPosition] {
         match self {
-            Edit::Whole => &[],
+            Edit::Whole | Edit::Marker => &[],
             Edit::Parts { calls, .. } => calls,
         }
     }

@@ -96,7 +96,8 @@ impl<'a> Standing<'a> {
                 opening.task.push(seq);
             }
             if let (None, Some(billed)) = (opening.first_bill, meta.hints.billed_for_messages(reserved)) {
-                opening.first_bill = Some(FirstBill { seq, surplus: billed.saturating_sub(before_reply) });
+                let sent = meta.hints.window().map_or(before_reply, |receipt| receipt.tokens.into());
+                opening.first_bill = Some(FirstBill { seq, surplus: billed.saturating_sub(sent) });
             }
             tokens += u64::from(meta.token_count);
             if meta.side() != Some(Side::Assistant) {

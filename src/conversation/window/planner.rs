@@ -3,8 +3,9 @@
 //! 1. [`Pinned`] messages take their tokens from the budget.
 //! 2. The policy's [`Cuts`] say where the window begins, if it keeps its beginning.
 //! 3. The [`Selector`] takes what fits after that cut, and edits and shortens it.
-//! 4. Signed reasoning is removed if what precedes it has changed.
-//! 5. [`assemble`] puts the messages in order.
+//! 4. Markers are added where a cut has left out messages (`prefix`).
+//! 5. Signed reasoning is removed if what precedes it has changed (`reasoning`).
+//! 6. [`assemble`] puts the messages in order.
 //!
 //! For example, under `auto` with a budget of 1,000 tokens:
 //!
@@ -15,7 +16,8 @@
 //! ```
 //!
 //! The task is pinned and leaves 950 tokens. Message 7 exceeds them, so the cut is at 5, and the window has
-//! 1, 5, 6 and 7. Its beginning was [changed by](ChangedBy) message 7, so 6 loses its signed reasoning.
+//! 1, a marker, 5, 6 and 7. Its beginning was [changed by](ChangedBy) message 7, so 6 loses its signed
+//! reasoning.
 
 use super::assemble::{WindowParts, assemble};
 use super::auto::{self, AutoBounds, AutoCut, Learned};
@@ -23,16 +25,19 @@ use super::discounts::Discounts;
 use super::edits::Editor;
 use super::oversized::{Room, Shortener};
 use super::pinned::{Opening, Pinned, Standing};
+use super::prefix::{Digest, marker_tokens, markers_max};
+use super::reasoning::Changes;
 use super::rules::Rules;
 use super::select::Selector;
 use super::selection::{Caps, Choice, Selection, Size};
 use super::stable_prefix::{self, StableBounds, StableCut};
 use super::summaries::{PlannedSummary, plan_summaries};
 use super::turns::{BATCH, Turns};
-use super::view::View;
+use super::view::{Overflow, View};
 use super::{
     ChangedBy, Cut, PlanError, Reason, Shortened, WindowPlan, WindowQuery, compaction, cut_seq, first_rules,
 };
+use crate::messages::hints::Receipt;
 use crate::messages::message::{MessageMeta, StoredPart, ToolLink};
 use crate::messages::side::Side;
 use crate::policy::{Behaviour, Cuts};
@@ -75,6 +80,8 @@ pub(super) struct Planned<'p> {
 struct Dropped {
     version: u64,
     rebound: u64,
+    /// Of the whole window, if deciding about its reasoning has taken one.
+    digest: Option<Digest>,
 }
 
 impl<'p> Planner<'p> {
@@ -88,8 +95,16 @@ impl<'p> Planner<'p> {
     ) -> Result<Planner<'p>, PlanError> {
         let policy = &view.settings.policy;
         let (bounds, behaviour) = (policy.strategy().bounds(), policy.behaviour());
+        let is_replayed = matches!(behaviour.cuts, Cuts::ByReplay(_));
+        let mut budget = query.budget_tokens.unwrap_or(view.settings.token_budget);
+        // Only the replay can tell for how long an overflow applies. Otherwise it ends with the next message.
+        if !is_replayed
+            && let Some(overflow) = view.overflow(conversation, id, history, view.last_seq.max(1))?
+        {
+            budget = budget.min(overflow.max_tokens.saturating_sub(query.reserved_tokens.unwrap_or(0)));
+        }
         let caps = Caps {
-            budget: query.budget_tokens.unwrap_or(view.settings.token_budget),
+            budget,
             max_tokens: bounds.max_tokens.unwrap_or(u64::MAX),
             limit: bounds.limit,
             messages_max,
@@ -111,12 +126,11 @@ impl<'p> Planner<'p> {
             opening,
         };
         let has_pinned = conversation.has_pinned() && policy.pairing();
-        let needs_opening = matches!(behaviour.cuts, Cuts::ByReplay(_));
-        if has_pinned || needs_opening {
+        if has_pinned || is_replayed {
             let mut standing = Standing::of(view, conversation, id, history)?;
             let seqs =
                 if has_pinned { standing.pinned(planner.first_seq(), messages_max)? } else { Vec::new() };
-            if needs_opening {
+            if is_replayed {
                 planner.opening = standing.opening(query.reserved_tokens.unwrap_or(0))?;
             }
             let task = behaviour.pins_task.then_some(&planner.opening);
@@ -132,11 +146,22 @@ impl<'p> Planner<'p> {
         let (mut plan, is_due) = if view.settings.policy.pairing() {
             let planned = self.plan()?;
             let is_due = tell_due && compaction::is_due(self, &planned)?;
-            let Planned { parts, needs_compaction, dropped, learned } = planned;
+            let Planned { mut parts, needs_compaction, dropped, learned } = planned;
+            let digest = match dropped.as_ref().and_then(|dropped| dropped.digest) {
+                Some(digest) => digest,
+                None => parts.digest(self.preamble(), |_| ())?,
+            };
+            let receipt = Some(Receipt {
+                prefix: digest.finish(),
+                tokens: u32::try_from(parts.selection.taken.tokens).unwrap_or(u32::MAX),
+                messages: Receipt::count(
+                    parts.selection.lines.iter().filter(|of| **of == Choice::In).count(),
+                ),
+            });
             let plan = assemble(parts, query.explain)?;
             let seq = cut_seq(&plan.segments, view.last_seq);
-            let cut = dropped.map(|Dropped { version, rebound }| Cut { seq, version, rebound });
-            (WindowPlan { needs_compaction, cut, learned, ..plan }, is_due)
+            let cut = dropped.map(|Dropped { version, rebound, .. }| Cut { seq, version, rebound });
+            (WindowPlan { needs_compaction, cut, learned, receipt, ..plan }, is_due)
         } else {
             let plan = first_rules::plan(view, conversation, id, history, &query, caps.messages_max)?;
             // Summaries are planned by turns, whatever the policy.
@@ -162,7 +187,7 @@ impl<'p> Planner<'p> {
             shortens_texts: behaviour.shortens_texts,
         };
         let room = room.minus(self.pinned_tokens());
-        let mut editor = Editor::new(&self.rules, query.for_request);
+        let mut editor = Editor::new(&self.rules, &query);
         let (stable_cut, auto) = match behaviour.cuts {
             Cuts::ByReplay(share) => {
                 let auto = self.auto_cut(share, room, &summaries, &editor)?;
@@ -199,12 +224,25 @@ impl<'p> Planner<'p> {
         let changed_by = selection.dropped_by.max(selection.shortened_by).max(auto.cut.moved_by);
         let billed_seq =
             auto.learned.billed_seq.filter(|seq| changed_by.max(self.changed_by) < ChangedBy::Message(*seq));
-        let mut parts = WindowParts { view, turns, editor, summaries, selection, system, shortened };
+        let (markers, names_recall) = (Vec::new(), query.names_recall);
+        let mut parts = WindowParts {
+            view,
+            turns,
+            editor,
+            summaries,
+            selection,
+            system,
+            shortened,
+            markers,
+            names_recall,
+        };
+        if behaviour.marks_gaps && auto.cut.reason.is_some() {
+            parts.mark_gaps(self.markers_max(&parts.summaries))?;
+        }
         parts.editor.signed.retain(|position| parts.selection.has(*position));
+        parts.editor.signed.sort_unstable();
         let dropped = if query.for_request || !parts.editor.signed.is_empty() {
-            let dropped = self.unbind(&mut parts, stable_cut)?;
-            parts.selection.taken.tokens = parts.used_tokens();
-            Some(dropped)
+            Some(self.unbind(&mut parts, stable_cut)?)
         } else {
             None
         };
@@ -219,6 +257,22 @@ impl<'p> Planner<'p> {
     /// Tokens of the system message and the pinned messages.
     pub(super) fn pinned_tokens(&self) -> u64 {
         self.system.map_or(0, |meta| u64::from(meta.token_count)) + self.pinned.tokens
+    }
+
+    fn markers_max(&self, summaries: &[PlannedSummary]) -> usize {
+        markers_max(self.pinned.messages.len() + summaries.len())
+    }
+
+    fn preamble(&self) -> Digest {
+        Digest::new(self.query.preamble.unwrap_or(0))
+    }
+
+    /// The overflow that was reported together with the last change, or since.
+    fn overflow_since(&self, last_seq: u64) -> Result<Option<Overflow>, PlanError> {
+        if last_seq == 0 {
+            return Ok(None);
+        }
+        Ok(self.view.overflow(self.conversation, self.id, self.history, last_seq)?)
     }
 
     /// The first seq after the system message.
@@ -277,6 +331,8 @@ impl<'p> Planner<'p> {
             pins_changed_by: self.pinned.changed_by,
             summaries: summaries.iter().rev().map(|summary| summary.tokens).fold(0, add),
             reserved: self.query.reserved_tokens.unwrap_or(0),
+            markers: self.markers_max(summaries) as u64 * u64::from(marker_tokens(self.query.names_recall)),
+            overflow: self.overflow_since(changed.last_seq)?,
             cut_to,
             reason: self.tokens_reason(),
             round_room,
@@ -286,25 +342,36 @@ impl<'p> Planner<'p> {
         Ok(auto::cut(&mut self.turns(0, 0), editor, &bounds)?)
     }
 
-    /// Removes signed reasoning that is older than the last change of what is shown before it.
+    /// Finds the last change of what is shown, and removes the signed reasoning that it has invalidated.
     fn unbind(
         &self,
         parts: &mut WindowParts<'_>,
         stable_cut: Option<StableCut>,
     ) -> Result<Dropped, PlanError> {
         let view = self.view;
-        let WindowParts { turns, editor, selection, .. } = parts;
-        let dropped_by = selection.changed_by(turns, editor, stable_cut, self.behaviour).max(self.changed_by);
+        let WindowParts { turns, editor, selection, .. } = &*parts;
+        let mut of_selection = selection.changed_by(turns, editor, stable_cut, self.behaviour);
         let changed = view.last_change(self.conversation, self.id, self.history)?;
+        if !matches!(self.behaviour.cuts, Cuts::ByReplay(_))
+            && let Some(overflow) = self.overflow_since(changed.last_seq)?
+        {
+            // The budget returns with the next message.
+            of_selection.add(ChangedBy::Message(overflow.after_seq + 1));
+        }
         // These change only what comes after the reasoning of their round.
         let within_rounds = selection.resolved_by(editor).max(selection.shortened_by);
-        let appended = match dropped_by.max(within_rounds).seq(view.last_seq) {
+        let appended = match of_selection.max(self.changed_by).max(within_rounds).seq(view.last_seq) {
             None => 0,
             Some(seq) => version_of_event(self.conversation, self.id, self.history, seq)?,
         };
-        let seq = dropped_by.seq(view.last_seq).unwrap_or(0).max(changed.last_seq);
-        let rebound = editor.unbind(turns, seq, &selection.open)?;
-        Ok(Dropped { version: appended.max(changed.version), rebound })
+        let mut dropped = Dropped { version: appended.max(changed.version), rebound: 0, digest: None };
+        if !editor.signed.is_empty() {
+            let changes = Changes { of_bodies: self.changed_by, of_selection, after_seq: changed.last_seq };
+            let (digest, rebound) = parts.unbind(self.preamble(), &changes, self.query.reasoning)?;
+            (dropped.digest, dropped.rebound) = (Some(digest), rebound);
+            parts.selection.taken.tokens = parts.used_tokens();
+        }
+        Ok(dropped)
     }
 }
 
@@ -331,6 +398,7 @@ impl WindowParts<'_> {
         let lines = lines.filter(|(line, choice)| **choice == Choice::In && !self.editor.is_emptied(line));
         system.map_or(0, |meta| u64::from(meta.token_count))
             + self.turns.discounts.pinned.tokens
+            + self.marked_tokens()
             + summaries.map(|(summary, _)| summary.tokens).sum::<u64>()
             + lines.map(|(line, _)| u64::from(line.tokens)).sum::<u64>()
     }

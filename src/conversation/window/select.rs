@@ -81,9 +81,10 @@ impl Selector<'_, '_> {
             self.shorten_pair(&mut newest, user_message)?;
         }
         // Claude's tool rounds since the user message are one turn, and older models want back what they
-        // thought in it. Newer ones reject that if anything before it has changed. Only a request can tell
-        // them apart, so other windows keep only the reasoning of the newest round.
-        let first = finished.last().filter(|_| is_open && self.editor.for_request);
+        // thought in it. Newer ones reject that if anything before it has changed. Only a request or the name
+        // of the model tells them apart, so other windows keep only the reasoning of the newest round.
+        let knows_model = self.editor.for_request || self.editor.is_stored_for_claude;
+        let first = finished.last().filter(|_| is_open && knows_model);
         if is_open {
             self.selection.open = newest.lines.start..first.unwrap_or(&newest).lines.end;
         }

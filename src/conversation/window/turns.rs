@@ -55,6 +55,7 @@ pub(super) struct Line {
     pub(super) edit: u32,
     /// Whether it has a bill among its [`Hints`](crate::Hints).
     pub(super) is_billed: bool,
+    pub(super) has_receipt: bool,
 }
 
 impl Line {
@@ -82,6 +83,7 @@ impl Line {
             tokens,
             edit: Line::WHOLE,
             is_billed: meta.hints.billed_tokens > 0,
+            has_receipt: meta.hints.receipt.is_some(),
         })
     }
 }

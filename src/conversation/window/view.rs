@@ -27,6 +27,15 @@ pub(super) struct Changed {
     pub(super) last_seq: u64,
 }
 
+/// A report that a provider rejected a request as too long.
+#[derive(Clone, Copy)]
+pub(super) struct Overflow {
+    /// The newest message at that time.
+    pub(super) after_seq: u64,
+    /// Most tokens that the request may have, with its instructions and tools.
+    pub(super) max_tokens: u64,
+}
+
 impl<'a> View<'a> {
     /// `version` is as clients know it. One of an earlier generation counts as the creation. `None`: the
     /// current one.
@@ -89,7 +98,8 @@ impl<'a> View<'a> {
     /// The last change up to this version. If there is none, the creation.
     ///
     /// When the newest events are rewound, nothing changes that comes before the others. That also holds
-    /// if this lifts a summary, since all messages that are left were there before it.
+    /// if this lifts a summary, since all messages that are left were there before it. But a copy that a
+    /// switch has appended is as old as its original, which may also have seen the lifted summary.
     pub(super) fn last_change(
         &self,
         conversation: &Conversation,
@@ -98,14 +108,22 @@ impl<'a> View<'a> {
     ) -> Result<Changed, HistoryError> {
         let changes = Changes::new(conversation, id, history);
         let (mut newest, mut upto_seq) = (0, u64::MAX);
+        let (mut copied_upto, mut oldest_original) = (0, u64::MAX);
         for number in (0..=changes.chunk_at(self.version)?).rev() {
             let chunk = changes.chunk(number)?;
             for change in chunk.changes().iter().rev().filter(|change| change.version <= self.version) {
                 let changes_the_beginning = match &change.kind {
                     ChangeKind::Created(_) | ChangeKind::Metadata | ChangeKind::Tombstoned => continue,
+                    ChangeKind::Related(relation) if relation.is_copy() => {
+                        copied_upto = copied_upto.max(relation.to_seq.min(upto_seq));
+                        oldest_original = oldest_original.min(relation.of_seq);
+                        continue;
+                    }
                     ChangeKind::Related(_) | ChangeKind::Patched { .. } => continue,
-                    ChangeKind::Settings(_) | ChangeKind::Redacted { .. } => true,
-                    ChangeKind::Compaction(summary) => summary.to_seq <= upto_seq,
+                    ChangeKind::Settings(_) | ChangeKind::Redacted { .. } | ChangeKind::Overflow { .. } => {
+                        true
+                    }
+                    ChangeKind::Compaction(summary) => summary.to_seq <= upto_seq || copied_upto > 0,
                     ChangeKind::Rewound { from_seq, .. } => {
                         upto_seq = upto_seq.min(from_seq - 1);
                         false
@@ -114,11 +132,42 @@ impl<'a> View<'a> {
                 newest = newest.max(change.version);
                 if changes_the_beginning {
                     let last_seq = (change.version + 1).saturating_sub(chunk.count_up_to(change.version));
+                    let is_lifted =
+                        matches!(&change.kind, ChangeKind::Compaction(summary) if summary.to_seq > upto_seq);
+                    let reaches_copies = is_lifted || last_seq > 0 && last_seq + 1 >= oldest_original;
+                    let last_seq = if reaches_copies { last_seq.max(copied_upto) } else { last_seq };
                     return Ok(Changed { version: newest, last_seq });
                 }
             }
         }
         Ok(Changed { version: newest, last_seq: 0 })
+    }
+
+    /// The newest overflow that was reported since the message at `since_seq`, unless its message has left the
+    /// window.
+    pub(super) fn overflow(
+        &self,
+        conversation: &Conversation,
+        id: &ConversationId,
+        history: &dyn History,
+        since_seq: u64,
+    ) -> Result<Option<Overflow>, HistoryError> {
+        let changes = Changes::new(conversation, id, history);
+        for number in (0..=changes.chunk_at(self.version)?).rev() {
+            let chunk = changes.chunk(number)?;
+            for change in chunk.changes().iter().rev().filter(|change| change.version <= self.version) {
+                let after_seq = (change.version + 1).saturating_sub(chunk.count_up_to(change.version));
+                if after_seq < since_seq {
+                    return Ok(None);
+                } else if let ChangeKind::Overflow { max_tokens } = change.kind {
+                    return Ok(self
+                        .covering(after_seq)
+                        .is_none()
+                        .then_some(Overflow { after_seq, max_tokens }));
+                }
+            }
+        }
+        Ok(None)
     }
 
     /// The summary whose range contains `seq`.

@@ -4,6 +4,7 @@
 use sha2::{Digest, Sha256};
 
 use super::{EMPTY_METADATA, Message, NO_METADATA, NULL_METADATA};
+use crate::receipt;
 
 /// Digests of the messages in one request, as they were sent.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -42,12 +43,12 @@ fn digest(messages: &[Message<'_>], whole: bool) -> [u8; 16] {
             _ => message.parts.len(),
         };
         let metadata = match message.metadata {
-            EMPTY_METADATA | NULL_METADATA => NO_METADATA,
-            given => given,
+            EMPTY_METADATA | NULL_METADATA => NO_METADATA.into(),
+            given => receipt::removed_from(given),
         };
         text(&mut hash, |piece| piece(message.role_json));
         text(&mut hash, |piece| message.write_parts(parts, piece));
-        text(&mut hash, |piece| piece(metadata));
+        text(&mut hash, |piece| piece(&metadata));
         hash.update(message.token_count.map_or(u64::MAX, u64::from).to_le_bytes());
         if whole && !message.is_plain() {
             hash.update(DELIMITER.to_le_bytes());

@@ -29,9 +29,6 @@ use super::stored::{EMPTY_METADATA, NO_METADATA, NULL_METADATA, SentAs, Stored, 
 use super::tokens::Bill;
 use fastpaca_conversation::{EventId, Hints, PartFacts};
 
-/// Extra fields that hold a model's text. The names are JSON, with their quotes.
-const EXTRA_TEXT_FIELDS: [&str; 3] = [r#""refusal""#, r#""reasoning_content""#, r#""reasoning""#];
-
 /// Why a message is rejected. The text begins with a field's name, such as `.role must be ...`, so that it
 /// can follow the name of the message.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
@@ -191,12 +188,7 @@ impl<'a> Message<'a> {
 
     /// The texts in extra fields that a model is shown.
     pub fn extra_text(&self) -> impl Iterator<Item = Cow<'a, str>> {
-        // With `SentAs::Beside`, the first part repeats the text, so it is counted there.
-        self.extra_fields.iter().filter(|_| self.sent_as != Some(SentAs::Beside)).filter_map(|field| {
-            let (name, value) = field.split_once(':')?;
-            let is_shown = EXTRA_TEXT_FIELDS.contains(&name.trim_ascii_end());
-            if is_shown { string(value.trim_ascii_start()) } else { None }
-        })
+        crate::stored::extra_text(self.extra_fields.iter().copied(), self.sent_as)
     }
 
     /// The same as [`hints_of`](crate::hints::hints_of) its body.

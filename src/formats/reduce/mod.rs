@@ -23,11 +23,13 @@ const DEPTH_MAX: usize = 16;
 struct Patch<'a> {
     text: &'a str,
     edits: Vec<(Range<usize>, String)>,
+    /// The seq under which the recall tool finds what is cut, if the model has that tool.
+    recalled_as: Option<u64>,
 }
 
 impl<'a> Patch<'a> {
     fn new(text: &'a str) -> Patch<'a> {
-        Patch { text, edits: Vec::new() }
+        Patch { text, edits: Vec::new(), recalled_as: None }
     }
 
     /// `value` must be a slice of the text, and must not overlap another replaced value.

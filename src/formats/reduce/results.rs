@@ -10,11 +10,14 @@ use super::media::part_without_media;
 use super::{DEPTH_MAX, Patch};
 use crate::fields::{is_object, literal};
 use crate::json::{fields_of, get_field, items, string};
+use crate::recall::TOOL;
 use crate::stored::kind;
 use fastpaca_conversation::Shortened;
 
 /// Tokens of a shortened result that are not its text: the id of the call, and the marker.
 const OVERHEAD_TOKENS: u32 = 40;
+/// What naming the recall tool adds to the marker.
+const RECALL_TOKENS: u32 = 12;
 /// Fields that wrap a result or a call.
 const ENVELOPES: [&str; 9] = [
     "toolResult",
@@ -34,18 +37,19 @@ const INPUTS: [&str; 4] = ["input", "args", "arguments", "parameters"];
 /// Fields that hold the arguments of OpenAI's tools for patches and shells, whose shape is fixed.
 const FIXED_INPUTS: [&str; 2] = ["operation", "action"];
 
-/// A stored message with these of its parts shortened.
-pub fn with_shortened(body: &str, results: &[Shortened]) -> String {
+/// A stored message with these of its parts shortened. With `names_recall`, the markers say how to get the
+/// rest.
+pub fn with_shortened(body: &str, results: &[Shortened], names_recall: bool) -> String {
     let mut patch = Patch::new(body);
     for (part, index) in items(get_field(body, "parts").unwrap_or_default()).zip(0..) {
         if let Some(result) = results.iter().find(|result| result.part == index) {
-            patch.replace(part, shortened(&part_without_media(part), result));
+            patch.replace(part, shortened(&part_without_media(part), result, names_recall));
         }
     }
     patch.apply()
 }
 
-fn shortened(part: &str, result: &Shortened) -> String {
+fn shortened(part: &str, result: &Shortened, names_recall: bool) -> String {
     let is_envelope = |json: &&str| json.starts_with('{');
     let holder = ENVELOPES.iter().find_map(|name| get_field(part, name).filter(is_envelope)).unwrap_or(part);
     let largest = |names: &[&str]| {
@@ -56,10 +60,11 @@ fn shortened(part: &str, result: &Shortened) -> String {
     let input = largest(&INPUTS);
     let fixed = largest(&FIXED_INPUTS).filter(|_| input.is_none() && output.is_none());
     let whole_bytes: usize = [output, input, fixed].into_iter().flatten().map(str::len).sum();
-    let tokens = u64::from(result.tokens.saturating_sub(OVERHEAD_TOKENS));
+    let overhead = OVERHEAD_TOKENS + if names_recall { RECALL_TOKENS } else { 0 };
+    let tokens = u64::from(result.tokens.saturating_sub(overhead));
     // A token has at least one byte. That bound is the better one if the tokens were those of images.
     let mut bytes = (whole_bytes as u64 * tokens / u64::from(result.whole.max(1))).max(tokens) as usize;
-    let mut patch = Patch::new(part);
+    let mut patch = Patch { recalled_as: names_recall.then_some(result.seq), ..Patch::new(part) };
     if let Some(fixed) = fixed {
         shorten_longest(&mut patch, fixed, bytes);
     }
@@ -80,7 +85,7 @@ fn shorten_input<'a>(patch: &mut Patch<'a>, input: &'a str, bytes: usize) {
     let Some(decoded) = string(input).filter(|text| input.len() > bytes && is_object(text)) else {
         return shorten(patch, input, bytes, wrap);
     };
-    let mut inner = Patch::new(decoded.trim_ascii());
+    let mut inner = Patch { recalled_as: patch.recalled_as, ..Patch::new(decoded.trim_ascii()) };
     shorten(&mut inner, decoded.trim_ascii(), bytes * decoded.len() / input.len(), wrap);
     patch.replace(input, literal(&inner.apply()));
 }
@@ -93,7 +98,7 @@ fn shorten<'a>(patch: &mut Patch<'a>, value: &'a str, bytes: usize, wrap: impl F
     if value.len() - longest_string(value, 0).len() <= bytes / 2 {
         shorten_longest(patch, value, bytes);
     } else {
-        patch.replace(value, wrap(&literal(&ends(value, bytes))));
+        patch.replace(value, wrap(&literal(&ends(value, bytes, patch.recalled_as))));
     }
 }
 
@@ -105,7 +110,7 @@ fn shorten_longest<'a>(patch: &mut Patch<'a>, value: &'a str, bytes: usize) {
         // A string with half a surrogate pair cannot be decoded. Its JSON serves as the text.
         let text = string(longest).unwrap_or(Cow::Borrowed(longest));
         let kept = room as u64 * text.len() as u64 / longest.len() as u64;
-        patch.replace(longest, literal(&ends(&text, kept as usize)));
+        patch.replace(longest, literal(&ends(&text, kept as usize, patch.recalled_as)));
     }
 }
 
@@ -140,8 +145,9 @@ fn as_output(kind: &str, output: &str, text: &str) -> String {
 }
 
 /// The beginning and end of a text, together at most `bytes`, with a marker between them.
-pub(crate) fn ends(text: &str, bytes: usize) -> String {
+pub(crate) fn ends(text: &str, bytes: usize, recalled_as: Option<u64>) -> String {
     let (head, rest) = text.split_at(text.floor_char_boundary(bytes / 2));
     let (omitted, tail) = rest.split_at(rest.ceil_char_boundary(rest.len().saturating_sub(bytes / 2)));
-    format!("{head}\n[... {} characters omitted ...]\n{tail}", omitted.chars().count())
+    let advice = recalled_as.map(|seq| format!(": {TOOL} with seq {seq} has them")).unwrap_or_default();
+    format!("{head}\n[... {} characters omitted{advice} ...]\n{tail}", omitted.chars().count())
 }

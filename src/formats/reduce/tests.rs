@@ -116,7 +116,7 @@ fn a_signature_that_holds_a_generated_image_is_media() {
 
 fn shorten(part: &Value, tokens: u32, whole: u32) -> Value {
     let result = Shortened { seq: 1, part: 0, tokens, whole };
-    parts(&with_shortened(&body(&json!([part])), &[result]))[0].take()
+    parts(&with_shortened(&body(&json!([part])), &[result], false))[0].take()
 }
 
 #[test]
@@ -222,7 +222,7 @@ proptest! {
     #[test]
     fn any_part_stays_one_part(part in any_value(), tokens in 0..200u32) {
         let body = body(&json!([part]));
-        let short = with_shortened(&body, &[Shortened { seq: 1, part: 0, tokens, whole: 200 }]);
+        let short = with_shortened(&body, &[Shortened { seq: 1, part: 0, tokens, whole: 200 }], tokens % 2 == 0);
         for reduced in without_media(&body).map(|(body, _)| body).into_iter().chain([short]) {
             prop_assert_eq!(parts(&reduced).as_array().map(Vec::len), Some(1));
         }

@@ -1,5 +1,7 @@
 //! Turns the chunks of a reply into messages that can be appended, and into its report.
 
+use std::slice;
+
 use serde::de::IgnoredAny;
 
 use super::cut::{cut, has_too_many_parts, prune, says_something};
@@ -55,6 +57,8 @@ pub struct Assembled {
 struct Output {
     drafts: Vec<PartialJson>,
     report: Report,
+    /// That of its request, as a JSON string.
+    receipt: Option<String>,
     /// Only the last response can have been interrupted.
     is_last: bool,
 }
@@ -77,15 +81,17 @@ impl Assembly<'_> {
         let stored = continued.as_deref().unwrap_or_default();
 
         let (mut outputs, mut total, mut invalid) = (Vec::new(), Report::default(), None);
-        let mut count = 0;
+        let (mut count, mut unread) = (0, chunks.iter());
         for (at, chunks) in responses.iter().enumerate() {
+            let receipt = chunks.iter().find(|chunk| self.format.is_output(chunk));
+            let receipt = receipt.and_then(|first| receipt_before(first, &mut unread));
             let is_last = at + 1 == responses.len();
             let is_interrupted = is_last && progress != Progress::Complete;
             let (drafts, report) = self.assemble(&Response { chunks, is_interrupted, stored }, &mut invalid);
             total.add(&report);
             if !drafts.is_empty() && count < PARTS_MAX {
                 count += drafts.len();
-                outputs.push(Output { drafts, report, is_last });
+                outputs.push(Output { drafts, report, receipt, is_last });
             }
         }
         let failure = self.failure(&chunks, responses.last().map_or(&[], Vec::as_slice), progress);
@@ -111,7 +117,7 @@ impl Assembly<'_> {
                 return Err(unfit);
             }
             let drafts = vec![self.text_alone(responses.iter().flatten().copied())];
-            let output = Output { drafts, report: total.clone(), is_last: true };
+            let output = Output { drafts, report: total.clone(), receipt: None, is_last: true };
             ended(progress).fitted(vec![output], "", matches!(unfit, Unfit::TooLarge))
         });
         let (messages, is_cut) =
@@ -181,7 +187,7 @@ impl Assembly<'_> {
         let has_failed = self.interrupted == Some("failed");
         let reported = |chunk: &&str| match Signal::parse(chunk)? {
             Signal::Error(json) => Some(Failure::reported(json)),
-            Signal::Restart | Signal::Done => None,
+            Signal::Restart | Signal::Done | Signal::Receipt(_) => None,
         };
         let streamed = || {
             let mut errors = last_response.iter().copied().filter(|chunk| self.format.is_error(chunk));
@@ -266,6 +272,9 @@ impl Assembly<'_> {
             for field in fields_of(self.metadata.unwrap_or_default()) {
                 message.at("metadata").set(&field.name, field.value);
             }
+            if let Some(receipt) = &output.receipt {
+                message.at("metadata").at("window").set("receipt", receipt);
+            }
             if let Some(status) = status {
                 message.at("metadata").set("interrupted", &literal(status));
             }
@@ -284,6 +293,16 @@ impl Assembly<'_> {
         serde_json::from_str::<IgnoredAny>(message).map_err(|error| error.to_string())?;
         Message::read(message, self.format.of_messages()).map_err(|rejected| format!("message{rejected}"))
     }
+}
+
+/// Reads chunks up to the `first` one of a response, and returns the last receipt among them.
+fn receipt_before(first: &str, unread: &mut slice::Iter<'_, &str>) -> Option<String> {
+    let before = unread.take_while(|chunk| !std::ptr::eq(**chunk, first));
+    let receipts = before.filter_map(|chunk| match Signal::parse(chunk)? {
+        Signal::Receipt(json) => Some(json),
+        _ => None,
+    });
+    receipts.last().map(str::to_owned)
 }
 
 fn invalid_message(why: &str) -> Failure {

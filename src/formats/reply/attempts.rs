@@ -109,6 +109,7 @@ impl Attempts {
             (Some(Signal::Restart), _) => return Some(self.begin_response(number)),
             (Some(Signal::Done), _) => self.seems_complete |= self.output_looks_final,
             (Some(Signal::Error(_)), _) => self.progress = Progress::Failed,
+            (Some(Signal::Receipt(_)), _) => {}
             (None, _) if chunk.is_empty() => {}
             (None, None) => _ = self.unfinished.get_or_insert(number),
             (None, Some(format)) => {

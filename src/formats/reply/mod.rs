@@ -100,6 +100,14 @@ impl ReplyFormat {
         self == ReplyFormat::Of(Format::AiSdk) && is_preliminary(chunk.trim_ascii())
     }
 
+    /// Whether a chunk adds to a message. Others may precede a call of the model that is then repeated.
+    fn is_output(self, chunk: &str) -> bool {
+        match self.of_messages() {
+            Some(Format::AiSdk) => !matches!(&*kind(chunk), "start" | "start-step" | "message-metadata"),
+            _ => true,
+        }
+    }
+
     /// Whether the provider reports an error in this chunk.
     fn is_error(self, chunk: &str) -> bool {
         self.of_messages().and_then(|format| (format.provider().stream.cue)(chunk).progress)

@@ -5,6 +5,7 @@
 const RESTART: &str = "!restart";
 const DONE: &str = "!done";
 const ERROR: &str = "!error ";
+const RECEIPT: &str = "!receipt ";
 
 /// What a writer or a pipe said about its stream.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -16,6 +17,8 @@ pub enum Signal<'a> {
     /// The model call failed. It has one JSON value: a string, or an object in any provider's error shape.
     /// Always the last chunk.
     Error(&'a str),
+    /// The receipt of the request that the next response answers, as a JSON string.
+    Receipt(&'a str),
 }
 
 impl<'a> Signal<'a> {
@@ -24,7 +27,10 @@ impl<'a> Signal<'a> {
         match chunk {
             RESTART => Some(Signal::Restart),
             DONE => Some(Signal::Done),
-            _ => chunk.strip_prefix(ERROR).map(Signal::Error),
+            _ => chunk
+                .strip_prefix(ERROR)
+                .map(Signal::Error)
+                .or_else(|| chunk.strip_prefix(RECEIPT).map(Signal::Receipt)),
         }
     }
 
@@ -33,6 +39,7 @@ impl<'a> Signal<'a> {
             Signal::Restart => RESTART.to_owned(),
             Signal::Done => DONE.to_owned(),
             Signal::Error(json) => [ERROR, json].concat(),
+            Signal::Receipt(json) => [RECEIPT, json].concat(),
         }
     }
 }

@@ -40,6 +40,7 @@ use block::{Block, MessagePart, Served};
 pub use breakpoints::{CacheTtl, Caching, Posted, Recipient};
 pub use note::{Change, Note};
 use out::Out;
+pub use read::reasoning_rule;
 use read::{Message, Reader, Speaker};
 use section::Dependencies;
 pub use section::{Boundary, Gap, Section};

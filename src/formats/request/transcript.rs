@@ -124,12 +124,18 @@ impl<C: Fn(&str) -> u64> Transcript<C> {
         self.passages.push(Passage { label, text, tokens });
     }
 
+    /// Keeps the passages for whose label and text `keeps` holds.
+    pub(crate) fn retain(&mut self, keeps: impl Fn(&str, &str) -> bool) {
+        self.passages.retain(|passage| keeps(&passage.label, &passage.text));
+    }
+
     /// Shortens a text to its beginning and end, with at most `tokens_max` together. Also returns the token
     /// count.
     fn within(&self, text: &str, tokens_max: u64) -> (String, u64) {
         let mut bytes = (text.len() as u64).min(tokens_max * BYTES_PER_TOKEN_MAX);
         loop {
-            let kept = if bytes < text.len() as u64 { ends(text, bytes as usize) } else { text.to_owned() };
+            let kept =
+                if bytes < text.len() as u64 { ends(text, bytes as usize, None) } else { text.to_owned() };
             let tokens = (self.count)(&kept);
             if tokens <= tokens_max || bytes == 0 {
                 return (kept, tokens);

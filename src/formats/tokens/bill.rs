@@ -1,8 +1,9 @@
 //! Finds what a provider billed for the request that produced a reply.
 
-use fastpaca_conversation::Speaker;
+use fastpaca_conversation::{Receipt, Speaker};
 
 use crate::json::{Field, items};
+use crate::receipt;
 use crate::reply::draft::field;
 use crate::reply::report::{REPORT, Usage, count};
 use crate::stored::{Stored, kind};
@@ -17,6 +18,8 @@ pub struct Bill {
     pub input_tokens: u32,
     /// What was reserved for the preamble of that request, if the reply says so.
     pub reserved_tokens: Option<u64>,
+    /// What its window counted, if the reply has a receipt.
+    pub window_tokens: Option<u64>,
 }
 
 impl Bill {
@@ -41,8 +44,14 @@ impl Bill {
             Usage::counts(usage).input_tokens.filter(|_| !is_sum(usage) && is_one_step(parts))
         });
         let input_tokens = tokens.filter(|tokens| (1..=INPUT_TOKENS_MAX).contains(tokens))? as u32;
-        let reserved_tokens = count(window, "reserved_tokens").filter(|tokens| *tokens <= INPUT_TOKENS_MAX);
-        Some(Bill { input_tokens, reserved_tokens })
+        let receipt = receipt::in_metadata(metadata).filter(|receipt| receipt.window != Receipt::FOREIGN);
+        let reserved =
+            receipt.and_then(|of| Some(of.reserved?.preamble)).or_else(|| count(window, "reserved_tokens"));
+        Some(Bill {
+            input_tokens,
+            reserved_tokens: reserved.filter(|tokens| *tokens <= INPUT_TOKENS_MAX),
+            window_tokens: receipt.map(|receipt| receipt.window.tokens.into()),
+        })
     }
 }
 

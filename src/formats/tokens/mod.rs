@@ -42,6 +42,8 @@ use spec::Method;
 pub use spec::{EstimatorError, EstimatorSpec};
 use visible::Visible;
 
+use crate::stored::{Stored, extra_text};
+
 /// Longer texts should be counted on a thread that may block. Counting this much takes 0.1 ms for English
 /// prose, 0.5 ms for code or Chinese, and up to 5 ms for text made to be slow.
 pub const LARGE_TEXT_BYTES: usize = 16 << 10;
@@ -162,6 +164,15 @@ impl Estimator {
         let framing = overhead.saturating_add(self.count(role));
         let total = parts.iter().fold(framing, |sum, part| sum.saturating_add(*part));
         Measured { total, parts }
+    }
+
+    /// Counts a stored message as an append without a `token_count` would. `None` if it was redacted.
+    pub fn measure_stored(&self, body: &str) -> Option<Measured> {
+        let stored = Stored::read(body).filter(|stored| !stored.is_erased)?;
+        let measured = self.measure(&stored.role, &stored.parts, None);
+        let extra = extra_text(stored.extra_fields.iter().map(|field| field.text), stored.sent_as);
+        let total = extra.map(|text| self.count(&text)).fold(measured.total, u32::saturating_add);
+        Some(Measured { total, ..measured })
     }
 
     /// Splits `total` over the parts. The shares add up to `total`.

@@ -6,8 +6,10 @@ use serde_json::{Value, json};
 use super::Estimator;
 use super::framing::Family;
 use super::schema::{self, text};
-use crate::Format;
-use crate::fields::is_spelling;
+use crate::fields::{is_empty, is_spelling};
+use crate::json::{fields_of, get_field, items};
+use crate::json_digest::{digest, of_array, of_object, of_string};
+use crate::{Format, recall};
 
 /// Fields that hold the schema of a tool's input.
 const PARAMETERS: [&str; 3] = ["parameters", "input_schema", "parameters_json_schema"];
@@ -15,6 +17,9 @@ const PARAMETERS: [&str; 3] = ["parameters", "input_schema", "parameters_json_sc
 const TOOL_WRAPPERS: [&str; 5] = ["function", "toolSpec", "functionDeclarations", "tools", "toolConfig"];
 /// Fields in which providers wrap a schema.
 const SCHEMA_WRAPPERS: [&str; 5] = ["format", "structure", "json_schema", "schema", "json"];
+/// Fields that hold a cache breakpoint, and the deepest level at which one can be: `[{function: {...}}]`.
+const BREAKPOINT_FIELDS: [&str; 2] = ["cache_control", "providerOptions"];
+const BREAKPOINT_DEPTH: usize = 3;
 /// The prompts that introduce the schema of the output.
 const GPT_SCHEMA_PROMPT: u64 = 3;
 const CLAUDE_SCHEMA_PROMPT: u64 = 118;
@@ -26,6 +31,50 @@ pub struct Preamble<'a> {
     pub tools: Option<&'a str>,
     pub tool_choice: Option<&'a str>,
     pub output_schema: Option<&'a str>,
+}
+
+impl Preamble<'_> {
+    /// A digest of what Claude binds its reasoning to: the instructions and the tools, without cache
+    /// breakpoints. `None` if there are neither. Replies store what derives from it, so it must never change.
+    pub fn digest(&self) -> Option<u64> {
+        let texts = self.instructions.map(texts);
+        let tools = self.tools.filter(|tools| !is_empty(tools)).map(|tools| without_breakpoints(tools, 0));
+        texts.or(tools).map(|_| of_array([texts, tools].into_iter().map(Option::unwrap_or_default)))
+    }
+
+    /// Whether one of the tools is the recall tool.
+    pub fn has_recall_tool(&self) -> bool {
+        self.tools.is_some_and(|tools| tools.contains(&format!("\"{}\"", recall::TOOL)))
+    }
+}
+
+/// The digest of instructions. One text is the same with or without its block, which a breakpoint needs.
+fn texts(json: &str) -> u64 {
+    let mut blocks = items(json).filter(|block| !is_breakpoint(block));
+    let only = blocks.next().filter(|_| blocks.next().is_none()).unwrap_or(json);
+    match ["text", "content"].iter().find_map(|name| get_field(only, name)).filter(|_| only.starts_with('{'))
+    {
+        Some(inner) if inner.starts_with('"') => digest(inner),
+        _ => without_breakpoints(only, 0),
+    }
+}
+
+fn without_breakpoints(json: &str, depth: usize) -> u64 {
+    let inner = |json| without_breakpoints(json, depth + 1);
+    match json.as_bytes().first() {
+        Some(b'[') if depth < BREAKPOINT_DEPTH => {
+            of_array(items(json).filter(|item| !is_breakpoint(item)).map(inner))
+        }
+        Some(b'{') if depth < BREAKPOINT_DEPTH => {
+            let fields = fields_of(json).filter(|field| !BREAKPOINT_FIELDS.contains(&&*field.name));
+            of_object(fields.map(|field| (of_string(&field.name), inner(field.value))))
+        }
+        _ => digest(json),
+    }
+}
+
+fn is_breakpoint(item: &str) -> bool {
+    item.starts_with('{') && fields_of(item).next().is_some_and(|field| field.name == "cachePoint")
 }
 
 impl Estimator {

@@ -17,6 +17,22 @@ use super::{ReadError, Unavailable};
 use crate::conversation::{ConversationId, HistoryError, Location};
 use crate::store::{GroupStore, Reading, StoreError};
 
+/// Bodies that are only looked through are read in batches of about this size, since media make them large.
+const BATCH_BYTES: u64 = 8 << 20;
+
+/// Splits off the first messages that make such a batch, at least one.
+pub(in crate::shards) fn next_batch<'m, M>(messages: &mut &'m [M], location: fn(&M) -> Location) -> &'m [M] {
+    let mut bytes = 0;
+    let has_room = |message: &&M| {
+        let before = bytes;
+        bytes += u64::from(location(message).len);
+        before < BATCH_BYTES
+    };
+    let (batch, rest) = messages.split_at(messages.iter().take_while(has_room).count());
+    *messages = rest;
+    batch
+}
+
 /// Reads bodies of one conversation, once they are located.
 ///
 /// Create it before looking up the locations. Until it has read them, the journal keeps their segments.

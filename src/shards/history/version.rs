@@ -125,6 +125,7 @@ impl Digest {
                     .for_each(|seq| self.number(seq));
             }
             ChangeKind::Patched { seq } => self.tag(9).number(*seq),
+            ChangeKind::Overflow { max_tokens } => self.tag(10).number(*max_tokens),
         }
     }
 

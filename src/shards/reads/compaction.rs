@@ -1,7 +1,10 @@
 //! Plans summaries and checks them, on a node that hosts the conversation. Only the finished transcript
 //! travels between nodes, not the messages that it is made of.
 
+use std::sync::Arc;
+
 use super::read::none;
+use super::recount::{CountCache, look_recounted};
 use super::window::look;
 use crate::conversation::{
     Conversation, ConversationId, Harm, History, Source, SummaryDraft, check_summary, plan_compaction,
@@ -9,14 +12,11 @@ use crate::conversation::{
 use crate::formats::request::Transcript;
 use crate::peer::KNOWS_CHAT;
 use crate::shards::blocking::run_blocking;
-use crate::shards::bodies::BodyReader;
+use crate::shards::bodies::{BodyReader, next_batch};
 use crate::shards::protocol::is_older;
 use crate::shards::types::request::{ReadRequest, ReadResponse};
 use crate::shards::{CompactionRead, CompactionStep, ReadError, ReadOptions, Shards};
 use crate::tokens::Estimator;
-
-/// Bodies are read in batches of about this size. Those with media are far larger than their transcript.
-const BATCH_BYTES: u64 = 8 << 20;
 
 impl Shards {
     /// Returns the next summary to write, or `Some(None)` if none is due.
@@ -52,9 +52,12 @@ impl Shards {
 
 pub(super) async fn compaction(
     bodies: BodyReader<'_>,
+    counts: &Arc<CountCache>,
     asked: &CompactionRead,
 ) -> Result<Option<ReadResponse>, ReadError> {
-    let Some(plan) = look(bodies.store, bodies.id, &asked.query, plan_compaction).await? else {
+    let Some(plan) =
+        look_recounted(&bodies, counts, asked.model.as_deref(), &asked.query, plan_compaction).await?
+    else {
         return Ok(None);
     };
     let Some(plan) = plan? else { return Ok(Some(ReadResponse::Compaction(None))) };
@@ -62,7 +65,7 @@ pub(super) async fn compaction(
     let mut transcript = Transcript::new(plan.limits, move |text: &str| estimator.count(text).into());
     let mut rest = &plan.sources[..];
     while !rest.is_empty() {
-        let batch: Vec<Source> = next_batch(&mut rest).into();
+        let batch: Vec<Source> = next_batch(&mut rest, |source| source.location).into();
         let read = bodies.clone().read(batch.iter().map(|source| (source.seq, source.location))).await?;
         let add = move || {
             let added = batch.iter().zip(read).try_for_each(|(source, body)| transcript.add(source, &body));
@@ -77,19 +80,6 @@ pub(super) async fn compaction(
         max_tokens: plan.max_tokens,
         transcript: run_blocking(move || Ok::<_, ReadError>(transcript.finish())).await?,
     }))))
-}
-
-/// Splits off the first sources, at least one.
-fn next_batch<'s>(sources: &mut &'s [Source]) -> &'s [Source] {
-    let mut bytes = 0;
-    let has_room = |source: &&Source| {
-        let before = bytes;
-        bytes += u64::from(source.location.len);
-        before < BATCH_BYTES
-    };
-    let (batch, rest) = sources.split_at(sources.iter().take_while(has_room).count());
-    *sources = rest;
-    batch
 }
 
 pub(super) async fn harm(

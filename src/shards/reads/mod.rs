@@ -10,6 +10,7 @@ mod fork;
 mod list;
 mod newest;
 pub(super) mod read;
+pub(super) mod recount;
 pub(super) mod reduced;
 mod scan;
 pub(super) mod search;

@@ -80,6 +80,7 @@ pub(super) struct Reduced {
     pub(super) notes: Vec<WindowNote>,
     /// What last displaced media.
     pub(super) displaced_by: ChangedBy,
+    names_recall: bool,
 }
 
 impl Reduced {
@@ -88,8 +89,9 @@ impl Reduced {
         reader: &BodyReader<'_>,
         cache: &PlaceholderCache,
         limits: SizeLimits,
+        names_recall: bool,
     ) -> Result<Reduced, ReadError> {
-        let mut reduced = Reduced::default();
+        let mut reduced = Reduced { names_recall, ..Reduced::default() };
         for message in &plan.messages {
             let results = Shortened::of_message(&plan.shortened, message);
             if results.is_empty() {
@@ -164,8 +166,10 @@ impl Reduced {
         let body = if results.is_empty() {
             body
         } else {
-            let results = results.to_vec();
-            compute(move || with_shortened(&String::from_utf8_lossy(&body), &results)).await?.into()
+            let (results, names_recall) = (results.to_vec(), self.names_recall);
+            compute(move || with_shortened(&String::from_utf8_lossy(&body), &results, names_recall))
+                .await?
+                .into()
         };
         self.bodies.insert(BodyKey::of(message), body);
         Ok(())

@@ -48,12 +48,14 @@ impl Shards {
             ReadRequest::Version => store.read(id, |c, _| c.version())?.map(ReadResponse::Version),
             ReadRequest::Window(ref read) => {
                 let (placeholders, bytes_max) = (&self.0.placeholders, self.window_bytes_max());
-                window(bodies().within(memory), placeholders, read, bytes_max)
+                window(bodies().within(memory), placeholders, &self.0.counts, read, bytes_max)
                     .await?
                     .map(ReadResponse::Window)
             }
             ReadRequest::Usage { at_version } => usage(store, id, at_version).await?.map(ReadResponse::Usage),
-            ReadRequest::Compaction(ref asked) => compaction(bodies().within(memory), asked).await?,
+            ReadRequest::Compaction(ref asked) => {
+                compaction(bodies().within(memory), &self.0.counts, asked).await?
+            }
             ReadRequest::Harm(ref draft) => harm(bodies(), draft).await?,
             ReadRequest::Events(ref query @ EventsQuery { search: Some(ref search), .. }) => {
                 scan(&self.0.scan_threads, store, id, query, search).await?.map(ReadResponse::Events)

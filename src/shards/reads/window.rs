@@ -3,12 +3,14 @@
 
 use std::sync::Arc;
 
+use super::recount::{CountCache, look_recounted};
 use super::reduced::{PlaceholderCache, Reduced, SizeLimits};
 use super::sections::{fingerprint, leave_gaps};
 use crate::conversation::{
-    self, ChangedBy, Conversation, ConversationId, Edit, History, Learned, PlanError, Shortened,
-    SummaryStatus, WindowPlan, WindowQuery, plan_served_window, plan_usage,
+    self, ChangedBy, Conversation, ConversationId, Edit, History, Learned, PlanError, PlannedMessage,
+    ReasoningRule, Shortened, SummaryStatus, WindowPlan, WindowQuery, plan_served_window, plan_usage,
 };
+use crate::formats::recall::marker;
 use crate::formats::reduce::with_shortened;
 use crate::shards::blocking::run_blocking;
 use crate::shards::bodies::BodyReader;
@@ -31,12 +33,13 @@ const RECOUNTED_MESSAGES: usize = 32;
 pub(super) async fn window(
     bodies: BodyReader<'_>,
     placeholders: &PlaceholderCache,
-    WindowRead { query, sections }: &WindowRead,
+    counts: &Arc<CountCache>,
+    WindowRead { query, sections, model }: &WindowRead,
     bytes_max: u64,
 ) -> Result<Option<Window>, ReadError> {
-    let Some((mut plan, summaries)) = planned(&bodies, query, bytes_max, ChangedBy::Nothing).await? else {
-        return Ok(None);
-    };
+    let model = model.as_deref();
+    let first = planned(&bodies, counts, model, query, bytes_max, ChangedBy::Nothing).await?;
+    let Some((mut plan, summaries)) = first else { return Ok(None) };
     // Reserve a fixed share for segments, notes and `left_out`, so that the messages do not depend on
     // `explain`.
     let with_media = bytes_max - bytes_max / 32;
@@ -46,12 +49,14 @@ pub(super) async fn window(
     if WINDOW_FRAME_BYTES + stored.sum::<u64>() > with_media || !plan.shortened.is_empty() {
         // Boxed, so that the future of this function stays small for the many windows that need no reduction.
         let limits = SizeLimits { with_media, max: bytes_max };
-        reduced = Box::pin(Reduced::of(&plan, &bodies, placeholders, limits)).await?;
+        reduced = Box::pin(Reduced::of(&plan, &bodies, placeholders, limits, query.names_recall)).await?;
     }
     // Displaced media change the beginning of a request, so plan the same version again to update its `cut`.
     if reduced.displaced_by != ChangedBy::Nothing && plan.cut.is_some() {
         let same = WindowQuery { at_version: Some(plan.version), ..*query };
-        let Some(again) = Box::pin(planned(&bodies, &same, bytes_max, reduced.displaced_by)).await? else {
+        let Some(again) =
+            Box::pin(planned(&bodies, counts, model, &same, bytes_max, reduced.displaced_by)).await?
+        else {
             return Ok(None);
         };
         plan = again.0;
@@ -59,7 +64,10 @@ pub(super) async fn window(
     let forecast = query.reserved_tokens.map(|_| forecast(&plan));
     let is_recounted = |section: &SectionKey| forecast.is_some_and(|of| section.last_seq >= of.recount_from);
     let sections = &sections[..sections.partition_point(|section| !is_recounted(section))];
-    Ok(Some(Window { forecast, ..fetch(bodies, plan, summaries, reduced, sections, bytes_max).await? }))
+    Ok(Some(Window {
+        forecast,
+        ..fetch(bodies, plan, summaries, reduced, sections, query, bytes_max).await?
+    }))
 }
 
 fn forecast(plan: &WindowPlan) -> Forecast {
@@ -75,6 +83,8 @@ fn forecast(plan: &WindowPlan) -> Forecast {
 /// Plans the window from records alone. See [`plan_served_window`] for `changed_by`.
 async fn planned(
     bodies: &BodyReader<'_>,
+    counts: &Arc<CountCache>,
+    model: Option<&str>,
     query: &WindowQuery,
     bytes_max: u64,
     changed_by: ChangedBy,
@@ -82,7 +92,7 @@ async fn planned(
     let plan = move |c: &Conversation, id: &_, history: &dyn History, query: &_| {
         plan_served_window(c, id, history, query, bytes_max / WINDOW_ENTRY_BYTES, changed_by)
     };
-    match look(bodies.store, bodies.id, query, plan).await? {
+    match look_recounted(bodies, counts, model, query, plan).await? {
         Some(Err(PlanError::TooManyMessages { .. })) => Err(ReadError::WindowTooLarge { bytes_max }),
         plan => Ok(plan.transpose()?),
     }
@@ -96,6 +106,7 @@ async fn fetch(
     summaries: SummaryStatus,
     reduced: Reduced,
     sections: &[SectionKey],
+    query: &WindowQuery,
     bytes_max: u64,
 ) -> Result<Window, ReadError> {
     let entries = (plan.messages.len()
@@ -111,7 +122,11 @@ async fn fetch(
     let fingerprint = |message: &_| fingerprint(message).filter(|_| reduced.body(message).is_none());
     let reused = leave_gaps(&mut plan.messages, sections, fingerprint);
     let fingerprints = plan.messages.iter().map(fingerprint).collect();
-    let stored = plan.messages.iter().filter(|m| reduced.body(m).is_none()).map(|m| (m.seq, m.location));
+    let made = |message: &PlannedMessage| match message.edit {
+        Edit::Marker => Some(marker(query.names_recall).into()),
+        _ => reduced.body(message).cloned(),
+    };
+    let stored = plan.messages.iter().filter(|m| made(m).is_none()).map(|m| (m.seq, m.location));
     let calls = plan.messages.iter().flat_map(|m| m.edit.calls()).map(|call| (call.seq, call.location));
     let stored_count = stored.clone().count();
     let mut stored = bodies.read(stored.chain(calls)).await?;
@@ -119,13 +134,13 @@ async fn fetch(
     let mut stored = stored.into_iter();
     let mut messages = Vec::with_capacity(plan.messages.len());
     for message in plan.messages {
-        let Some(body) = reduced.body(&message).cloned().or_else(|| stored.next()) else { break };
+        let Some(body) = made(&message).or_else(|| stored.next()) else { break };
         let body = match Shortened::of_message(&plan.cleared, &message) {
             [] => body,
-            cleared => with_shortened(&String::from_utf8_lossy(&body), cleared).into(),
+            cleared => with_shortened(&String::from_utf8_lossy(&body), cleared, query.names_recall).into(),
         };
         let body = match message.edit {
-            Edit::Whole => body,
+            Edit::Whole | Edit::Marker => body,
             Edit::Parts { parts, calls: of } => {
                 let calls: Vec<_> = of.iter().map_while(|call| Some((calls.next()?, call.part))).collect();
                 conversation::render_edited(&body, &parts, &calls)
@@ -153,6 +168,8 @@ async fn fetch(
         cut_to: plan.cut_to,
         adds_breakpoints: plan.adds_breakpoints,
         forecast: None,
+        receipt: plan.receipt,
+        binds_reasoning: query.reasoning == Some(ReasoningRule::Bound),
         segments: plan.segments,
         messages,
         left_out: plan.left_out,

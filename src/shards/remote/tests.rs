@@ -197,7 +197,10 @@ fn an_older_host_reads_a_window_without_its_sections() {
     let query = WindowQuery { budget_tokens: Some(7), for_request: true, ..WindowQuery::default() };
     let key =
         SectionKey { first_seq: 1, last_seq: 2, message_count: 2, body_bytes: 9, fingerprint: u64::MAX };
-    assert_eq!(decode::<WindowQuery>(&encode(&WindowRead { query, sections: vec![key] })).unwrap(), query);
+    assert_eq!(
+        decode::<WindowQuery>(&encode(&WindowRead { query, sections: vec![key], model: None })).unwrap(),
+        query
+    );
     assert_eq!(encode(&WindowRead::from(query)), encode(&query));
 }
 

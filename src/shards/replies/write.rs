@@ -113,7 +113,7 @@ impl Shards {
             *note = None;
         }
         let mut action = Action::ChangeReply(Box::new(change));
-        self.fit_hints(&mut action);
+        self.fit_hints(&mut action).await;
         if action.asks_for_protocol_11() && self.require_protocol(KNOWS_AUTO).await.is_err() {
             // It must also end if some node could not pin its messages.
             action.drop_hints();

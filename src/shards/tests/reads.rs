@@ -168,8 +168,11 @@ async fn a_host_does_not_send_the_sections_that_the_caller_has() {
     let (far, query) = (cluster.node(4), WindowQuery::default());
     let first = far.window(&id, query, FRESH).await.unwrap().unwrap();
     let sections = [1..2, 2..3].map(|positions| Arc::new(first.section(positions).unwrap()));
-    let mut read =
-        WindowRead { query, sections: sections.iter().map(|section| (&**section).into()).collect() };
+    let mut read = WindowRead {
+        query,
+        sections: sections.iter().map(|section| (&**section).into()).collect(),
+        model: None,
+    };
     // As after a redaction of its message.
     read.sections[0].fingerprint ^= 1;
     cluster.say(4, &id, "five").await.unwrap();

@@ -7,7 +7,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::conversation::{CompactionQuery, Cut, Learned, LeftOut, OverBudget, Segment, Status, WindowQuery};
+use crate::conversation::{
+    CompactionQuery, Cut, Learned, LeftOut, OverBudget, Receipt, Segment, Status, WindowQuery,
+};
 use crate::formats::request::Section;
 use crate::formats::search::{Snippet, TermSet};
 use crate::formats::view::View;
@@ -42,6 +44,9 @@ pub struct WindowRead {
     /// [reused](Window::reused), unless an older node serves the read.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub sections: Vec<SectionKey>,
+    /// The model whose token counts apply.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub model: Option<String>,
 }
 
 /// What a [`Section`] is recognised by.
@@ -71,7 +76,7 @@ pub struct Reused {
 
 impl From<WindowQuery> for WindowRead {
     fn from(query: WindowQuery) -> WindowRead {
-        WindowRead { query, sections: Vec::new() }
+        WindowRead { query, ..WindowRead::default() }
     }
 }
 
@@ -95,6 +100,11 @@ pub struct Window {
     /// Only for the budget of a whole request.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub forecast: Option<Forecast>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub receipt: Option<Receipt>,
+    /// Whether the named model rejects reasoning whose prefix has changed.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub binds_reasoning: bool,
     pub segments: Vec<Segment>,
     pub messages: Vec<WindowMessage>,
     /// Only if the query asked for an explanation.
@@ -135,6 +145,9 @@ pub struct CompactionRead {
     pub query: CompactionQuery,
     /// The name of the estimator that counts the transcript.
     pub estimator: String,
+    /// As for a window.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub model: Option<String>,
 }
 
 /// The next summary to write.

@@ -44,6 +44,8 @@ const ROWS: &[(&str, &[&str])] = &[
     ("GET /v1/conversations/{id}/tail", &[READERS, TOKENS, "share"]),
     ("GET /v1/conversations/{id}/window", &[READERS, "all"]),
     ("POST /v1/conversations/{id}/window", &[READERS, "all"]),
+    ("POST /v1/conversations/{id}/overflow", &[WRITERS]),
+    ("GET /v1/conversations/{id}/recall", &[READERS, "all"]),
     ("GET /v1/conversations/{id}/compaction", &[READERS, "all"]),
     ("POST /v1/conversations/{id}/compaction", &[READERS, "all"]),
     ("POST /v1/conversations/{id}/compact", &[WRITERS]),

@@ -37,10 +37,11 @@ enum Step {
     /// A relation as an import declares it, whether it is true or not.
     Relate,
     PatchEvent,
+    Overflow,
 }
 
 /// Each step, and how often it is picked.
-const WEIGHTS: [(Step, usize); 18] = [
+const WEIGHTS: [(Step, usize); 19] = [
     (Step::Put, 4),
     (Step::Patch, 3),
     (Step::Append, 24),
@@ -59,6 +60,7 @@ const WEIGHTS: [(Step, usize); 18] = [
     (Step::Switch, 12),
     (Step::Relate, 2),
     (Step::PatchEvent, 5),
+    (Step::Overflow, 3),
 ];
 
 /// The step that leads to each command. A new command does not compile here until it has one. `None` is for
@@ -80,6 +82,7 @@ const _: fn(&GroupCommand) -> Option<Step> = |entry| match entry {
         Action::Switch(_) => Some(Step::Switch),
         Action::Relate(_) => Some(Step::Relate),
         Action::PatchEvent(_) => Some(Step::PatchEvent),
+        Action::Overflow { .. } => Some(Step::Overflow),
         Action::Restore(_) => None,
     },
     GroupCommand::Chunks(_) => Some(Step::Reply),
@@ -195,6 +198,7 @@ impl<'a> Family<'a> {
                 let path = format!("{id}/events/{}/metadata", self.seq(last_seq));
                 (Method::PATCH, path, json!({"a": self.rng.pick(&values)}))
             }
+            Step::Overflow => (Method::POST, format!("{id}/overflow"), json!({"receipt": self.receipt()})),
             Step::SideBySide => {
                 let paths = ["a", "b"].map(|name| format!("{id}/replies/{name}{}", self.rng.below(1_000)));
                 let mut ends = Vec::new();
@@ -214,11 +218,12 @@ impl<'a> Family<'a> {
                 let begun = send(client, Method::PUT, &path, begin).await.json;
                 let (writer, from) = (begun["writer"].as_str().unwrap_or("0"), &begun["next"]);
                 let chunks = [
+                    json!({"fastpaca_receipt": self.receipt()}),
                     json!({"type": "start", "messageId": format!("m{}", self.rng.below(8))}),
                     json!({"type": "text-delta", "id": "t", "delta": "a word"}),
                     json!({"type": "finish"}),
                 ];
-                let chunks = json!({"chunks": chunks[..self.rng.below(4)]});
+                let chunks = json!({"chunks": chunks[..self.rng.below(5)]});
                 send(client, Method::POST, &format!("{path}/chunks?writer={writer}&from={from}"), chunks)
                     .await;
                 if self.rng.below(3) == 0 {
@@ -254,6 +259,10 @@ impl<'a> Family<'a> {
         }
     }
 
+    fn receipt(&mut self) -> String {
+        format!("0c1e09aa.{}.{}", 1 + self.rng.below(20), self.rng.pick(&[0, 200, u32::MAX]))
+    }
+
     fn settings(&mut self) -> Value {
         let policies = [
             json!({"strategy": "last_n", "config": {"limit": 12}}),
@@ -274,6 +283,7 @@ impl<'a> Family<'a> {
         match self.rng.below(8) {
             0 => events[0]["metadata"] = json!({"window": {"pinned": true}}),
             1 | 2 => events[0]["metadata"] = json!({"usage": {"input_tokens": self.rng.below(400)}}),
+            3 => events[0]["metadata"] = json!({"window": {"billed_tokens": 300, "receipt": self.receipt()}}),
             _ => {}
         }
         events

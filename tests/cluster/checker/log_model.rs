@@ -146,6 +146,9 @@ fn interval(operation: &Operation, end: &Final) -> Option<Interval<Step>> {
         (Request::Compact { if_version }, Outcome::Changed { .. } | Outcome::Unknown) => {
             Step::Cut { if_version: *if_version, to_seq: 0, version: operation.outcome.version() }
         }
+        (Request::Overflow { if_version }, Outcome::Changed { .. } | Outcome::Unknown) => {
+            Step::Cut { if_version: *if_version, to_seq: u64::MAX, version: operation.outcome.version() }
+        }
         (Request::Rewind { if_version, to_seq }, Outcome::Changed { .. } | Outcome::Unknown) => {
             Step::Cut { if_version: *if_version, to_seq: *to_seq, version: operation.outcome.version() }
         }
@@ -158,6 +161,7 @@ fn interval(operation: &Operation, end: &Final) -> Option<Interval<Step>> {
         }
         (
             Request::Compact { if_version }
+            | Request::Overflow { if_version }
             | Request::Regenerate { if_version, .. }
             | Request::Rewind { if_version, .. }
             | Request::StartOver { if_version, .. },

@@ -14,6 +14,7 @@ use crate::api::error::ApiError;
 use crate::api::wire::shape::{Items, List, must_be, string, whole_number};
 use crate::conversation::{EventId, IfReplying};
 use crate::formats::Format;
+use crate::formats::receipt::in_chunk;
 use crate::formats::reply::ReplyFormat;
 use crate::tokens::Estimator;
 
@@ -104,7 +105,7 @@ pub(crate) fn chunks(
         return Err(must_be("chunks", &format!("an array of at most {CHUNKS_MAX}, not {count}")));
     }
     let checked = |(index, chunk): (usize, &str)| {
-        if !format.accepts(chunk) {
+        if !format.accepts(chunk) && in_chunk(chunk.as_bytes()).is_none() {
             let kind = if format == ReplyFormat::Text { "a string" } else { "an object" };
             Err(must_be(&format!("chunks[{index}]"), &format!("{kind} in the format {}", format.name())))
         } else if chunk.len() > one_bytes_max {

@@ -93,6 +93,7 @@ impl Pair {
             }
             Op::Trim { archived, keep, upto } => self.trim(archived, keep, upto),
             Op::Redact { at } => self.redact(at),
+            Op::Overflow { max_tokens } => self.overflow(max_tokens),
             Op::Tombstone => {
                 let expected = Outcome::Tombstoned { changed: !self.tombstoned };
                 assert_eq!(self.real.apply(Action::Tombstone), expected);
@@ -104,6 +105,16 @@ impl Pair {
             Op::Erase => self.erase(),
         }
         self.check_current();
+    }
+
+    fn overflow(&mut self, max_tokens: u64) {
+        let outcome = self.real.apply(Action::Overflow { max_tokens });
+        if self.tombstoned {
+            return assert_eq!(outcome, Outcome::Rejected(Rejection::Tombstoned));
+        }
+        let is_retry = self.model.items.last() == Some(&ModelItem::Overflow(max_tokens));
+        assert!(matches!(outcome, Outcome::Written(Written { deduped, .. }) if deduped == is_retry));
+        self.model.items.extend((!is_retry).then_some(ModelItem::Overflow(max_tokens)));
     }
 
     /// Nothing of the old generation may show in the new one, whose versions begin above.

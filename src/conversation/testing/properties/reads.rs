@@ -300,7 +300,10 @@ impl Pair {
                     (ModelItem::Redacted(redacted), StreamedVersion::Redacted { seq, .. }) => {
                         *redacted == seq
                     }
-                    (ModelItem::Settings(_) | ModelItem::Metadata, StreamedVersion::Settings { .. })
+                    (
+                        ModelItem::Settings(_) | ModelItem::Metadata | ModelItem::Overflow(_),
+                        StreamedVersion::Settings { .. },
+                    )
                     | (ModelItem::Tombstoned, StreamedVersion::Tombstoned { .. }) => true,
                     _ => false,
                 };
@@ -349,7 +352,7 @@ impl Pair {
 /// For messages without edits, `parts` is empty.
 fn shown(message: &PlannedMessage) -> Shown {
     let parts = match &message.edit {
-        Edit::Whole => Vec::new(),
+        Edit::Whole | Edit::Marker => Vec::new(),
         Edit::Parts { parts, .. } => parts.to_vec(),
     };
     Shown { seq: message.seq, to_seq: message.to_seq, parts, tokens: message.token_count.into() }

@@ -16,6 +16,7 @@ use std::collections::BTreeSet;
 use std::mem;
 
 use self::prose::{Prose, append_text, last_text};
+pub use self::reasoning::reasoning_rule;
 use super::block::{Block, MessagePart};
 use super::note::{Change, Notes};
 use super::{Section, Shown, Target, Unready};

@@ -1,5 +1,7 @@
 //! Reads the reasoning of a model, which is only sent back to the same provider.
 
+use fastpaca_conversation::ReasoningRule;
+
 use super::super::block::Thought;
 use super::super::note::Change;
 use super::Reader;
@@ -72,8 +74,8 @@ fn item_thought(item: &Object<'_>) -> Thought {
     }
 }
 
-/// Whether Claude rejects this reasoning once anything before it has changed. Models since 5.1 do, and accept
-/// the request without it. Models up to 4.5 instead reject an open tool round that lacks its reasoning.
+/// Whether Claude rejects this reasoning once anything before it has changed. This is only asked of an open
+/// turn, in a window that names no model.
 ///
 /// With `thinking.block_binding`, the provider would decide itself. But only its newest models accept that
 /// field, and only with an extra header, so the request could not be sent as it is.
@@ -84,7 +86,13 @@ fn item_thought(item: &Object<'_>) -> Thought {
 /// such option for an older one.
 fn is_bound(message: &str, has_no_text: bool) -> bool {
     let model = get_field(message, "model").and_then(scalar);
-    model.and_then(|model| claude_version(&model)).map_or(has_no_text, |version| version > (5, 0))
+    model.and_then(|model| reasoning_rule(&model)).map_or(has_no_text, |rule| rule == ReasoningRule::Bound)
+}
+
+/// What a model does with signed reasoning. `None` unless the name is that of a Claude model with a version.
+pub fn reasoning_rule(model: &str) -> Option<ReasoningRule> {
+    let version = claude_version(&model.to_ascii_lowercase())?;
+    Some(if version > (5, 0) { ReasoningRule::Bound } else { ReasoningRule::NeededInOpenTurn })
 }
 
 /// Major and minor version in names such as `claude-3-7-sonnet-20250219` and

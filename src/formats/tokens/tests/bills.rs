@@ -41,7 +41,7 @@ fn a_bill_has_all_input_whoever_reports_it() {
     let streamed = json!({"input_tokens": 100, "cache_read_tokens": 60, "provider": {"input_tokens": 40}});
     assert_eq!(billed(json!({"reply": {"usage": streamed}})), Some(100));
     let dumped = bill(json!({"role": "assistant", "content": [], "usage": {"input_tokens": 100}}));
-    assert_eq!(dumped, Some(Bill { input_tokens: 100, reserved_tokens: None }));
+    assert_eq!(dumped, Some(Bill { input_tokens: 100, reserved_tokens: None, window_tokens: None }));
 }
 
 #[test]
@@ -49,7 +49,7 @@ fn an_explicit_bill_wins() {
     let window = json!({"billed_tokens": 70, "reserved_tokens": 20});
     let metadata = json!({"window": window, "usage": {"input_tokens": 100, "requests": 2}});
     let found = bill(json!({"role": "model", "content": "Hi", "metadata": metadata}));
-    assert_eq!(found, Some(Bill { input_tokens: 70, reserved_tokens: Some(20) }));
+    assert_eq!(found, Some(Bill { input_tokens: 70, reserved_tokens: Some(20), window_tokens: None }));
     assert_eq!(bill(json!({"role": "user", "content": "Hi", "metadata": metadata})), None);
 }
 

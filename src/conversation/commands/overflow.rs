@@ -1,0 +1,21 @@
+//! Records that a provider rejected a request as too long. The window planner reads that from the log.
+
+use super::apply::{ChangeTo, Effects, Stopped};
+use crate::record::history::Changes;
+use crate::record::runs::ChangeKind;
+
+impl ChangeTo<'_> {
+    /// Open replies do not matter, so that their writers can call the model again. A retry changes nothing.
+    pub(crate) fn overflow(&mut self, max_tokens: u64) -> Result<Effects, Stopped> {
+        self.may_write(None)?;
+        let (last_seq, kind) = (self.conversation.last_seq, ChangeKind::Overflow { max_tokens });
+        let version = self.conversation.version;
+        let changes = Changes::new(self.conversation, &self.entry.command.id, self.entry.outside);
+        let newest = changes.chunk(changes.chunk_at(version)?)?;
+        if newest.changes().last().is_some_and(|newest| newest.version == version && newest.kind == kind) {
+            return Ok(self.wrote(last_seq, false));
+        }
+        let sealed_changes = self.record(kind);
+        Ok(Effects { sealed_changes, ..self.wrote(last_seq, true) })
+    }
+}

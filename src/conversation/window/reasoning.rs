@@ -1,0 +1,109 @@
+//! Decides which replies keep their signed reasoning.
+//!
+//! Claude binds reasoning to the instructions, the tools and the messages before it, and rejects it once any
+//! of them has changed. A request may leave out the oldest or the newest reasoning, but none in between.
+//!
+//! - A reply with a [`Receipt`] is *intact* if the window has the same [prefix](super::prefix) before it as
+//!   the request that produced it.
+//! - A reply without one is assumed to have been written at the version of the message that it answers. It
+//!   is intact unless the window's beginning has changed since, or a later receipt shows a change.
+//!
+//! The newest unbroken run of intact replies keeps its reasoning:
+//!
+//! ```text
+//! reply     1       2       3        4       5       6
+//!           intact  intact  changed  intact  intact  changed
+//! keeps it                           yes     yes
+//! ```
+//!
+//! When 5 was written, the same rule had kept 4. So each kept block follows the one that it followed then.
+//!
+//! [`Receipt`]: crate::Receipt
+
+use serde::{Deserialize, Serialize};
+
+use super::ChangedBy;
+use super::assemble::WindowParts;
+use super::prefix::{Before, Digest};
+use crate::messages::side::Side;
+use crate::record::runs::HistoryError;
+
+/// What the model that reads a window does with signed reasoning whose prefix has changed.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum ReasoningRule {
+    /// It rejects the request, and accepts one without that reasoning.
+    Bound,
+    /// It does not check. But it rejects a turn with open tool calls that lacks its reasoning.
+    NeededInOpenTurn,
+}
+
+/// The changes that a receipt cannot show, or that must be inferred for a reply without one.
+pub(super) struct Changes {
+    /// The caller changes bodies after planning.
+    pub(super) of_bodies: ChangedBy,
+    /// The last cut or edit.
+    pub(super) of_selection: ChangedBy,
+    /// The newest message when a summary, a redaction or new settings last changed the beginning.
+    pub(super) after_seq: u64,
+}
+
+impl WindowParts<'_> {
+    /// Removes the signed reasoning that the model would reject. Without a `rule`, the open turn keeps all of
+    /// it, and the request decides. Returns the digest of the window, and the newest message that is left for
+    /// the request to decide, or 0.
+    pub(super) fn unbind(
+        &mut self,
+        preamble: Digest,
+        changes: &Changes,
+        rule: Option<ReasoningRule>,
+    ) -> Result<(Digest, u64), HistoryError> {
+        let mut replies = Vec::new();
+        let digest = self.digest(preamble, |before| replies.push(before))?;
+        let (mut rebound, mut is_disproved) = (0, false);
+        let (mut has_run_begun, mut has_run_ended) = (false, false);
+        let mut signed = std::mem::take(&mut self.editor.signed).into_iter().peekable();
+        for before in replies.iter().rev() {
+            let seq = self.turns.lines[before.position].seq;
+            let prefix = self.turns.events.get(seq)?.hints.receipt.map(|receipt| receipt.prefix);
+            if signed.next_if_eq(&before.position).is_some() {
+                let has_same_prefix = match prefix {
+                    Some(prefix) => prefix == before.digest.finish(),
+                    None => !is_disproved && !self.seems_changed(before.position, changes),
+                };
+                let is_intact = has_same_prefix
+                    && ChangedBy::Message(seq) > changes.of_bodies
+                    && !self.is_changed_within(before)?;
+                has_run_begun |= is_intact;
+                has_run_ended |= has_run_begun && !is_intact;
+                let is_open = self.selection.open.contains(&before.position);
+                match rule {
+                    _ if is_intact && !has_run_ended => {}
+                    Some(ReasoningRule::NeededInOpenTurn) if is_open => {}
+                    None if is_open => rebound = rebound.max(seq),
+                    _ => self.editor.drop_signed(&mut self.turns, before.position)?,
+                }
+            }
+            is_disproved |= prefix.is_some_and(|prefix| {
+                ![before.digest, before.response].map(Digest::finish).contains(&prefix)
+            });
+        }
+        Ok((digest, rebound))
+    }
+
+    /// Whether something has changed since the message that the reply at this position answers.
+    fn seems_changed(&self, position: usize, changes: &Changes) -> bool {
+        let reply = self.turns.lines[position];
+        let mut older = self.turns.lines[position..].iter().take_while(|line| line.stretch == reply.stretch);
+        let answered = older.find(|line| line.side != Side::Assistant).map_or(reply.seq - 1, |line| line.seq);
+        ChangedBy::Message(reply.seq) <= changes.of_selection || answered.max(1) <= changes.after_seq
+    }
+
+    /// Whether the window changes a part of a message that precedes reasoning in the same message, as an
+    /// earlier step of a `UIMessage` does.
+    fn is_changed_within(&mut self, before: &Before) -> Result<bool, HistoryError> {
+        let Some(first_changed) = before.first_changed else { return Ok(false) };
+        let meta = self.turns.events.get(self.turns.lines[before.position].seq)?;
+        let mut later = meta.parts.listed().unwrap_or_default().iter().skip(first_changed as usize + 1);
+        Ok(later.any(|part| self.editor.is_signed(part)))
+    }
+}

@@ -1,0 +1,100 @@
+//! The text of a receipt, which a client gets with a window and stores with the reply.
+//!
+//! It is the digest in hexadecimal and the sizes in decimal, separated by dots: `5c1e09aa.12.840`. A window
+//! for a whole request adds what it has reserved for the instructions and tools, and for the output. Messages
+//! store this text, so its spelling must never change.
+
+use std::borrow::Cow;
+use std::fmt;
+
+use fastpaca_conversation::Receipt;
+
+use crate::fields::with_field;
+use crate::json::{get_field, string};
+
+/// The field of a chunk with which a writer records the request of a streamed reply.
+const CHUNK_FIELD: &str = "fastpaca_receipt";
+/// No receipt is longer.
+const BYTES_MAX: usize = 80;
+
+/// All that a receipt says about a request.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct RequestReceipt {
+    pub window: Receipt,
+    pub reserved: Option<Reserved>,
+}
+
+/// The tokens that a whole request has set aside.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Reserved {
+    pub preamble: u64,
+    pub output: u64,
+}
+
+impl RequestReceipt {
+    pub fn parse(text: &str) -> Option<RequestReceipt> {
+        let number = |text: &str| text.parse::<u64>().ok().filter(|number| *number < 1 << 56);
+        let fields: Vec<&str> = text.splitn(6, '.').collect();
+        let ([prefix, messages, tokens], reserved) = fields.split_first_chunk()?;
+        let prefix =
+            u32::from_str_radix(prefix, 16).ok().filter(|digest| *digest > 0 && prefix.len() == 8)?;
+        let reserved = match reserved {
+            [] => None,
+            [preamble, output] => Some(Reserved { preamble: number(preamble)?, output: number(output)? }),
+            _ => return None,
+        };
+        let window = Receipt { prefix, tokens: tokens.parse().ok()?, messages: messages.parse().ok()? };
+        Some(RequestReceipt { window, reserved })
+    }
+}
+
+impl fmt::Display for RequestReceipt {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Receipt { prefix, tokens, messages } = self.window;
+        write!(out, "{prefix:08x}.{messages}.{tokens}")?;
+        self.reserved.map_or(Ok(()), |Reserved { preamble, output }| write!(out, ".{preamble}.{output}"))
+    }
+}
+
+/// The receipt in the metadata of a message. Any other text there stands for a request that the server has
+/// not made.
+pub(crate) fn in_metadata(metadata: &str) -> Option<RequestReceipt> {
+    let text = string(get_field(get_field(metadata, "window")?, "receipt")?)?;
+    Some(RequestReceipt::parse(&text).unwrap_or(RequestReceipt { window: Receipt::FOREIGN, reserved: None }))
+}
+
+/// The metadata without a receipt and the `reserved_tokens` that come with it. They do not make a message
+/// another one: a job that stores its reply again may no longer have them.
+pub(crate) fn removed_from(metadata: &str) -> Cow<'_, str> {
+    let window = get_field(metadata, "window").filter(|window| get_field(window, "receipt").is_some());
+    let Some(window) = window else { return metadata.into() };
+    let window = with_field(&with_field(window, &["receipt"], None), &["reserved_tokens"], None);
+    with_field(metadata, &["window"], Some(&*window).filter(|window| *window != "{}")).into()
+}
+
+/// The receipt as a JSON string, if that is what this chunk of a reply has.
+pub fn in_chunk(chunk: &[u8]) -> Option<&str> {
+    let fields = chunk.trim_ascii().strip_prefix(b"{")?.trim_ascii_start();
+    fields.strip_prefix(b"\"")?.strip_prefix(CHUNK_FIELD.as_bytes())?;
+    let receipt = get_field(str::from_utf8(fields).ok()?, CHUNK_FIELD);
+    receipt.filter(|json| json.starts_with('"') && json.len() <= BYTES_MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn receipts_keep_their_spelling() {
+        let window = Receipt { prefix: 0x0c1e_09aa, tokens: 840, messages: 12.try_into().unwrap() };
+        let whole = Some(Reserved { preamble: 310, output: 4_096 });
+        for (reserved, text) in [(None, "0c1e09aa.12.840"), (whole, "0c1e09aa.12.840.310.4096")] {
+            assert_eq!(RequestReceipt { window, reserved }.to_string(), text);
+            assert_eq!(RequestReceipt::parse(text), Some(RequestReceipt { window, reserved }));
+        }
+        for other in ["", "changed", "1.2.3", "00000000.1.1", "0c1e09aa.0.840", "0c1e09aa.12.840.310"] {
+            let metadata = format!(r#"{{"window":{{"receipt":"{other}"}}}}"#);
+            assert_eq!(in_metadata(&metadata).unwrap().window, Receipt::FOREIGN, "{other}");
+        }
+    }
+}
