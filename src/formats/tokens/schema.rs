@@ -1,6 +1,7 @@
 //! Writes JSON schemas as models are shown them. The JSON parser has limited the depth of the recursion.
 
 use std::fmt::Write;
+use std::slice;
 
 use serde::Serialize;
 use serde_json::Value;
@@ -19,10 +20,11 @@ pub(super) fn typescript(name: &str, description: &str, parameters: &Value) -> S
     let mut writer = TypeScript { out: String::new(), root: parameters, references: Vec::new(), bytes_max };
     writer.comment(description);
     _ = write!(writer.out, "type {name} = (");
-    if properties(parameters).next().is_some() {
-        writer.out.push_str("_: ");
-        writer.comment(text(parameters, "description"));
-        writer.schema(parameters);
+    let start = writer.out.len();
+    writer.out.push_str("_: ");
+    writer.described(parameters);
+    if matches!(&writer.out[start..], "_: object" | "_: any") {
+        writer.out.truncate(start);
     }
     writer.out + ") => any"
 }
@@ -40,25 +42,44 @@ impl<'a> TypeScript<'a> {
         text.lines().for_each(|line| _ = writeln!(self.out, "// {line}"));
     }
 
+    fn described(&mut self, schema: &'a Value) {
+        self.comment(text(schema, "description"));
+        self.schema(schema);
+    }
+
+    /// Keywords combine, so each is written. One that is left out could hide any amount of text from the
+    /// count. The name of the type stands in only if there is nothing else.
     fn schema(&mut self, schema: &'a Value) {
         let list = |key: &str| schema[key].as_array().filter(|list| !list.is_empty());
+        let start = self.out.len();
         if let Some(reference) = schema["$ref"].as_str() {
             self.reference(reference);
-        } else if let Some(values) = list("enum") {
+        }
+        if let Some(values) = list("enum").map(Vec::as_slice).or(schema.get("const").map(slice::from_ref)) {
             self.union(values, |this, value| _ = write!(this.out, "{value}"));
-        } else if let Some(schemas) = ["anyOf", "oneOf", "allOf"].into_iter().find_map(list) {
-            self.union(schemas, Self::schema);
-        } else if properties(schema).next().is_some() {
+        }
+        for schemas in ["anyOf", "oneOf", "allOf", "prefixItems", "items"].into_iter().filter_map(list) {
+            self.union(schemas, Self::described);
+        }
+        let patterns = schema["patternProperties"].as_object().into_iter().flatten();
+        let named = properties(schema).chain(patterns).map(|(name, property)| (name.as_str(), property));
+        let others = schema.get("additionalProperties").filter(|others| others.is_object());
+        let mut members = named.chain(others.map(|others| ("[key: string]", others))).peekable();
+        if members.peek().is_some() {
             self.out.push_str("{\n");
-            properties(schema).for_each(|(name, property)| self.property(name, property));
+            members.for_each(|(name, property)| self.property(name, property));
             self.out.push('}');
-        } else if let Some(items) = schema.get("items") {
-            self.schema(items);
+        }
+        if let Some(items) = schema.get("items").filter(|items| items.is_object()) {
+            self.described(items);
             self.out.push_str("[]");
-        } else if let Some(types) = list("type") {
-            self.union(types, |this, name| this.out.push_str(name.as_str().unwrap_or("any")));
-        } else {
-            self.out.push_str(schema["type"].as_str().unwrap_or("any"));
+        }
+        if self.out.len() > start {
+            return;
+        }
+        match list("type") {
+            Some(types) => self.union(types, |this, name| this.out.push_str(name.as_str().unwrap_or("any"))),
+            None => self.out.push_str(schema["type"].as_str().unwrap_or("any")),
         }
     }
 
@@ -89,7 +110,7 @@ impl<'a> TypeScript<'a> {
         match reference.strip_prefix('#').filter(|_| may_expand).and_then(|path| self.root.pointer(path)) {
             Some(target) => {
                 self.references.push(reference);
-                self.schema(target);
+                self.described(target);
                 self.references.pop();
             }
             None => self.out.push_str(reference),

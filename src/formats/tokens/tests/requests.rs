@@ -122,6 +122,33 @@ fn schemas_are_written_as_models_see_them() {
 }
 
 #[test]
+fn text_counts_wherever_a_schema_has_it() {
+    let text = "A long description. ".repeat(100);
+    let described = json!({"type": "object", "description": text});
+    let schemas = [
+        described.clone(),
+        json!({"$ref": "#/$defs/a", "$defs": {"a": described}}),
+        json!({"anyOf": [{"type": "null"}, described]}),
+        json!({"allOf": [{"type": "object"}], "properties": {"a": described}}),
+        json!({"additionalProperties": described}),
+        json!({"patternProperties": {"^a": described}}),
+        json!({"items": described}),
+        json!({"items": [described]}),
+        json!({"prefixItems": [described]}),
+        json!({"const": text}),
+    ];
+    for schema in schemas {
+        let tools = json!([{"name": "f", "parameters": schema}]).to_string();
+        for model in ["gpt-4o", "claude-sonnet-4-5", "gemini-2.5-pro"] {
+            let tokens = preamble(model, Preamble { tools: Some(&tools), ..Preamble::default() });
+            assert!(tokens > 400, "{model} counts {tokens} for {schema}");
+        }
+    }
+    let empty = json!({"type": "object", "properties": {}, "additionalProperties": false});
+    assert_eq!(schema::typescript("f", "", &empty), "type f = () => any");
+}
+
+#[test]
 fn references_and_depth_are_bounded() {
     let level = |n: usize| {
         let next = (0..50).map(|key| (key.to_string(), json!({"$ref": format!("#/$defs/{}", (n + 1) % 9)})));
