@@ -91,9 +91,11 @@ impl<'a> Reader<'a> {
             // The SDK acts on the user's decision if it finds the request for permission and the response.
             let head = |kind| format!(r#""type":"tool-approval-{kind}","approvalId":{}"#, literal(&id));
             add(Block::Permission { id: id.clone(), call }, &|| {
-                let [automatic, signature] =
-                    ["isAutomatic", "signature"].map(|name| field(&approval, &[name], name));
-                format!(r#"{},"toolCallId":{call_id}{automatic}{signature}"#, head("request"))
+                // The SDK validates the model's own input again, which the tool's schema may have changed.
+                let [automatic, input, signature] = ["isAutomatic", "inputSchemaInput", "signature"]
+                    .map(|name| field(&approval, &[name], name));
+                let reason = field(&approval, &["requestReason"], "reason");
+                format!(r#"{},"toolCallId":{call_id}{automatic}{reason}{input}{signature}"#, head("request"))
             });
             add(Block::Permitted { id: id.clone() }, &|| {
                 let reason = field(&approval, &["reason"], "reason");

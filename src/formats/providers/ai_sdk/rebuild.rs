@@ -1,7 +1,7 @@
 //! Turns a stored `UIMessage` back into chunks, for a reply that continues it. A client that resumes the
 //! reply starts with an empty message.
 
-use super::stream::{TOOL_FIELDS, WHOLE_PARTS};
+use super::stream::{APPROVAL_REQUEST, APPROVAL_RESPONSE, TOOL_FIELDS, WHOLE_PARTS};
 use crate::Format;
 use crate::fields::{inner, literal};
 use crate::json::{fields_of, get_field, items};
@@ -106,11 +106,9 @@ fn add_tool(chunks: &mut Vec<PartialJson>, kind: &str, part: &str) -> Option<()>
         );
     }
     if let Some(approval) = field(part, &["approval"]) {
-        let mut request = chunk("tool-approval-request", approval, &[("approvalId", "id")]);
-        let mut response = chunk("tool-approval-response", approval, &[("approvalId", "id")]);
+        let mut request = chunk("tool-approval-request", approval, APPROVAL_REQUEST);
+        let response = chunk("tool-approval-response", approval, APPROVAL_RESPONSE);
         request.copy(part, &["toolCallId"]);
-        request.copy(approval, &["isAutomatic", "signature"]);
-        response.copy(approval, &["approved", "reason"]);
         chunks.push(request);
         chunks.extend(field(approval, &["approved"]).map(|_| response));
     }

@@ -20,6 +20,17 @@ pub(super) const WHOLE_PARTS: [&str; 5] =
     ["file", "reasoning-file", "source-url", "source-document", "custom"];
 /// Fields that a tool's part and the chunks of its input have in common.
 pub(super) const TOOL_FIELDS: [&str; 4] = ["toolCallId", "title", "toolMetadata", "providerExecuted"];
+/// The fields of an approval, each by its name in the chunk and in the part.
+pub(super) const APPROVAL_REQUEST: &[(&str, &str)] = &[
+    ("approvalId", "id"),
+    ("approvalDescriptor", "descriptor"),
+    ("inputSchemaInput", "inputSchemaInput"),
+    ("reason", "requestReason"),
+    ("isAutomatic", "isAutomatic"),
+    ("signature", "signature"),
+];
+pub(super) const APPROVAL_RESPONSE: &[(&str, &str)] =
+    &[("approvalId", "id"), ("approved", "approved"), ("reason", "reason")];
 /// Names in the `providerMetadata` of reasoning that can be sent back to its provider.
 const SEALS: [&str; 4] = ["ignature\"", "\"redacted", "EncryptedContent\"", "\"itemId\""];
 /// Metadata that is nested deeper is replaced, not merged.
@@ -209,8 +220,10 @@ impl<'c> Reply<'c> {
         }
         if event.starts_with("tool-approval") {
             let id = get("approvalId")?;
-            part.at("approval").set("id", id);
-            part.at("approval").copy(chunk, &["approved", "reason", "isAutomatic", "signature"]);
+            let fields = if event == "tool-approval-request" { APPROVAL_REQUEST } else { APPROVAL_RESPONSE };
+            for (name, stored) in fields {
+                _ = get(name).map(|value| part.at("approval").set(stored, value));
+            }
             self.positions.insert(("approval".into(), id), at);
             return Some(());
         }
