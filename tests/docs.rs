@@ -22,17 +22,19 @@ fn root() -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR"))
 }
 
-/// All pages of the project, by their path from the root.
+/// All pages of the project, by their path from the root. The tests run their examples, so installed
+/// packages must stay out, wherever they are: only `docs` is searched in depth.
 fn pages() -> BTreeMap<PathBuf, String> {
     fn collect(dir: &Path, pages: &mut BTreeMap<PathBuf, String>) {
         for entry in fs::read_dir(dir).unwrap() {
             let path = entry.unwrap().path();
-            let name = path.file_name().unwrap().to_string_lossy().into_owned();
-            if path.is_dir() && name != "target" && !name.starts_with('.') {
+            let page = path.strip_prefix(root()).unwrap();
+            let is_package =
+                page.iter().count() <= 2 && (page.starts_with("clients") || page.starts_with("examples"));
+            if path.is_dir() && (page.starts_with("docs") || is_package) {
                 collect(&path, pages);
-            } else if name.ends_with(".md") {
-                let text = fs::read_to_string(&path).unwrap();
-                pages.insert(path.strip_prefix(root()).unwrap().to_owned(), text);
+            } else if page.extension().is_some_and(|extension| extension == "md") {
+                pages.insert(page.to_owned(), fs::read_to_string(&path).unwrap());
             }
         }
     }
