@@ -24,13 +24,14 @@ from urllib.parse import unquote
 ROOT = Path(__file__).resolve().parents[2]
 FILES = ROOT / "target/artifacts"
 SECONDS_MAX = 60
-# The README's example needs only this much of OpenAI's SDK.
-OPENAI = """export default class {
-  responses = {
-    create: async (request) =>
-      (await fetch(process.env.OPENAI_BASE_URL, { method: "POST", body: JSON.stringify(request) })).json(),
-  };
-}"""
+NAMES = dict(re.findall(r"^(\w+)_name=(.*)", (ROOT / ".ci/release/names").read_text(), re.MULTILINE))
+LOCKED = json.loads((ROOT / "clients/typescript/package.json").read_text())["devDependencies"]
+# The README's example connects to a server that is already running.
+AROUND_README = """import { embedded } from "fastpaca/embedded";
+const fp = await embedded(undefined, { settings: { api_key: "the-key-of-the-test" } });
+Object.assign(process.env, { FASTPACA_URL: fp.url, FASTPACA_API_KEY: "the-key-of-the-test" });
+await import("./readme.js");
+for await (const { last_seq } of fp.conversations()) console.log(last_seq);"""
 
 
 def run(*command: str | Path) -> str:
@@ -91,8 +92,8 @@ def check_archive(version: str) -> None:
 
 def check_wheel() -> None:
     run(sys.executable, "-m", "venv", "env")
-    run("env/bin/pip", "install", "--no-index", "--no-deps", "--find-links", FILES, "fastpaca")
-    run("env/bin/pip", "install", "fastpaca", "anthropic")
+    run("env/bin/pip", "install", "--no-index", "--no-deps", "--find-links", FILES, NAMES["pypi"])
+    run("env/bin/pip", "install", NAMES["pypi"], "anthropic")
     assert run("env/bin/python", "-c", example("README.md", "python", "embedded")) == "Everything is in stock.\n"
 
 
@@ -104,29 +105,25 @@ def check_client_wheel() -> None:
 
 
 def check_npm() -> None:
+    Path("package.json").write_text('{"type": "module"}')
+    install = ["npm", "install", "--no-audit", "--no-update-notifier", "--cache=cache"]
+    run(*install, f"openai@{LOCKED['openai']}")
     with ThreadingHTTPServer(("127.0.0.1", 0), Registry) as registry:
         threading.Thread(target=registry.serve_forever, daemon=True).start()
-        Path("package.json").write_text('{"type": "module"}')
-        url = f"http://127.0.0.1:{registry.server_port}"
-        run("npm", "install", "--no-audit", "--no-update-notifier", "--cache=cache", f"--registry={url}", "fastpaca")
+        run(*install, f"--registry=http://127.0.0.1:{registry.server_port}", f"fastpaca@npm:{NAMES['npm']}")
         registry.shutdown()
-    assert len(list(Path("node_modules/@fastpaca").iterdir())) == 1
-    Path("node_modules/openai").mkdir()
-    Path("node_modules/openai/package.json").write_text('{"type": "module", "exports": "./index.js"}')
-    Path("node_modules/openai/index.js").write_text(OPENAI)
+    assert len(list(Path("node_modules").glob(f"{NAMES['npm']}-server-*"))) == 1
     Path("embedded.js").write_text(example("docs/clients/typescript.md", "ts", "fastpaca/embedded"))
     run("node", "embedded.js")
-    # The README connects to a server that is already running.
-    readme = example("README.md", "ts", "new Fastpaca()").replace("new Fastpaca()", "(await embedded())")
-    ending = "console.log((await chat.messages()).length);"
-    Path("readme.js").write_text(f'import {{ embedded }} from "fastpaca/embedded";\n{readme}{ending}')
-    assert run("node", "readme.js") == "2\n"
+    Path("readme.js").write_text(example("README.md", "ts", "new Fastpaca()"))
+    assert run("node", "--input-type=module", "--eval", AROUND_README) == "2\n"
 
 
 def main() -> None:
     sys.path.append(str(ROOT / "clients/python/tests"))
     with import_module("scripted_model").ScriptedModel() as model:
-        os.environ.update(ANTHROPIC_BASE_URL=model.url, ANTHROPIC_API_KEY="none", OPENAI_BASE_URL=model.url)
+        for provider in "ANTHROPIC", "OPENAI":
+            os.environ.update({f"{provider}_BASE_URL": model.url, f"{provider}_API_KEY": "none"})
         with step("checksums and archive"):
             check_archive(run(ROOT / ".ci/release/version").strip())
         with step("wheel"):

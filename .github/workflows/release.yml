@@ -1,4 +1,5 @@
-# Nothing is published until all tests have passed and every platform has installed its packages.
+# Nothing is published until all tests have passed and every platform has installed its packages. npm comes first,
+# because only an upload shows whether it lets this workflow publish.
 # CONTRIBUTING.md says what the repository needs before its first release.
 name: Release
 on:
@@ -19,6 +20,7 @@ jobs:
       - uses: actions/checkout@v6
         with: { persist-credentials: false }
       - run: .ci/release/publish notes "$GITHUB_REF_NAME"
+      - run: .ci/release/publish names
       - id: names
         env:
           IMAGE_REGISTRY: ${{ vars.IMAGE_REGISTRY }}
@@ -89,18 +91,6 @@ jobs:
         with: { name: artifacts, path: target/artifacts }
       - run: make test-dist
 
-  pypi:
-    needs: [tests, install]
-    runs-on: ubuntu-24.04
-    environment: release
-    permissions: { id-token: write }
-    steps:
-      - uses: actions/download-artifact@v7
-        with: { name: artifacts, path: artifacts }
-      - run: mkdir dist && mv artifacts/*.whl dist
-      - uses: pypa/gh-action-pypi-publish@release/v1
-        with: { skip-existing: true }
-
   npm:
     needs: [tests, install]
     runs-on: ubuntu-24.04
@@ -116,8 +106,20 @@ jobs:
         with: { name: artifacts, path: target/artifacts }
       - run: .ci/release/publish npm --provenance
 
+  pypi:
+    needs: npm
+    runs-on: ubuntu-24.04
+    environment: release
+    permissions: { id-token: write }
+    steps:
+      - uses: actions/download-artifact@v7
+        with: { name: artifacts, path: artifacts }
+      - run: mkdir dist && mv artifacts/*.whl dist
+      - uses: pypa/gh-action-pypi-publish@release/v1
+        with: { skip-existing: true }
+
   image:
-    needs: [names, tests, install]
+    needs: [names, npm]
     runs-on: ubuntu-24.04
     environment: release
     permissions: { contents: read, packages: write, id-token: write, attestations: write }
@@ -146,7 +148,7 @@ jobs:
           push-to-registry: true
 
   github:
-    needs: [tests, install]
+    needs: npm
     runs-on: ubuntu-24.04
     environment: release
     permissions: { contents: write, id-token: write, attestations: write }

@@ -139,8 +139,9 @@ def setting(value: object) -> str:
 
 def program() -> str:
     """The wheel's own server, which is not on `PATH` unless its environment is activated, or else that on `PATH`."""
-    with suppress(importlib.metadata.PackageNotFoundError):
-        for file in importlib.metadata.files("fastpaca") or []:
+    # The wheel may be published under another name, so its pytest plugin identifies it.
+    for plugin in importlib.metadata.entry_points(group="pytest11", name="fastpaca"):
+        for file in (plugin.dist and plugin.dist.files) or []:
             if file.name == "fastpaca" and os.access(path := str(file.locate()), os.X_OK):
                 return path
     if found := shutil.which("fastpaca"):
