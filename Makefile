@@ -44,8 +44,9 @@ test-dist: ## Install what `make dist` built for this platform, and run the READ
 soak: tools ## The long fault suite: 30 kill cycles, as many of every other fault, and an upgrade of the last release and back.
 	.ci/soak
 
-tools: ## Install what the tests call: strace, promtool, curl, ip, nft, faketime, Postgres, PgBouncer, nginx, docker-compose, kubectl, chromium, python3, node, tsc, java, jq.
+tools: ## Install what the tests call: strace, promtool, curl, ip, nft, faketime, Postgres, PgBouncer, nginx, docker-compose, kubectl, chromium, python3, java, jq, Node and npm packages.
 	@.ci/tools
+	@.ci/node >/dev/null
 
 bench: ## Measure one node, each figure beside its floor.
 	cargo bench --locked --bench server

@@ -6,9 +6,6 @@ on:
   workflow_call:
 permissions:
   contents: read
-env:
-  # Without this package, the tests of the AI SDK would be skipped.
-  AI_SDK_PACKAGE: ai@7
 
 jobs:
   all:
@@ -23,7 +20,6 @@ jobs:
       - uses: actions/checkout@v6
         with: { persist-credentials: false }
       - uses: ./.github/actions/setup
-      - run: npm install --prefix clients/typescript --no-save "$AI_SDK_PACKAGE"
       - run: .ci/run
 
   portable:
@@ -44,7 +40,6 @@ jobs:
         run: |
           brew install coreutils flock gnu-tar
           printf '%s/libexec/gnubin\n' "$(brew --prefix coreutils)" "$(brew --prefix gnu-tar)" >>"$GITHUB_PATH"
-      - run: npm install --prefix clients/typescript --no-save "$AI_SDK_PACKAGE"
       - run: .ci/portable
 
   chart-and-site:

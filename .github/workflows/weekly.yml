@@ -19,6 +19,5 @@ jobs:
         with: { persist-credentials: false }
       - uses: ./.github/actions/setup
       - run: make tools
-      - run: npm install --prefix clients/typescript --no-save ai@latest
       - run: .ci/tests --no-run
       - run: NEWEST=1 .ci/packages target/debug/fastpaca

@@ -122,8 +122,10 @@ async fn a_generated_typescript_client_loses_nothing() {
     let Some(task) = Task::of("typescript-fetch") else { return };
     let program = task.folder.join("check.ts");
     fs::copy(here("check.ts"), &program).unwrap();
+    let path = run(&mut Command::new(support::repository().join(".ci/node")));
+    let path = path.trim_end();
     let tsc = &mut Command::new("tsc");
     let options = ["--target", "es2022", "--module", "commonjs", "--lib", "es2022,dom", "--skipLibCheck"];
-    run(tsc.current_dir(&task.folder).args(options).arg(&program));
-    task.hold(Command::new("node").arg(program.with_extension("js"))).await;
+    run(tsc.env("PATH", path).current_dir(&task.folder).args(options).arg(&program));
+    task.hold(Command::new("node").env("PATH", path).arg(program.with_extension("js"))).await;
 }

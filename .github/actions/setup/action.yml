@@ -1,5 +1,5 @@
 name: Set up
-description: Installs the oldest Rust that Cargo.toml promises, Node and TypeScript
+description: Installs the oldest Rust that Cargo.toml promises, and Node
 runs:
   using: composite
   steps:
@@ -12,5 +12,3 @@ runs:
       with:
         node-version: 24
         package-manager-cache: false
-    - shell: bash
-      run: npm install --global typescript@4.8

@@ -1,8 +1,9 @@
 // Runs the real server as a child process on loopback, for tests and scripts. Node only.
 
-import { ChildProcess, spawn } from "node:child_process";
+import { ChildProcessWithoutNullStreams, spawn } from "node:child_process";
 import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { createRequire } from "node:module";
+import type { Socket } from "node:net";
 import { tmpdir } from "node:os";
 import { resolve } from "node:path";
 import { createInterface } from "node:readline";
@@ -66,7 +67,7 @@ class Embedded extends Fastpaca {
 class Server {
   readonly secret = randomId();
   readonly exited: Promise<void>;
-  private readonly child: ChildProcess;
+  private readonly child: ChildProcessWithoutNullStreams;
   private log: string[] = [];
   private url?: string;
   private hasExited = false;
@@ -90,7 +91,7 @@ class Server {
       rmSync(scratch, { recursive: true, force: true, maxRetries: 3 });
     };
     process.once("exit", cleanUp);
-    const advice = "Put fastpaca on PATH, pass { binary }, or install the @fastpaca/server package for this platform.";
+    const advice = "Put fastpaca on PATH, pass { binary }, or install the server's package for this platform.";
     this.child.once("error", (error) => this.log.push(`${error}. ${advice}`));
     this.exited = new Promise((exited) => this.child.once("close", () => {
       this.hasExited = true;
@@ -111,7 +112,7 @@ class Server {
     throw new Error(`the server did not start:\n${this.log.join("\n")}`);
   }
 
-  async stop(signal = this.dataDir === undefined ? "SIGKILL" : "SIGTERM"): Promise<void> {
+  async stop(signal: NodeJS.Signals = this.dataDir === undefined ? "SIGKILL" : "SIGTERM"): Promise<void> {
     if (this.hasExited) return;
     for (const handle of this.handles()) handle.ref();
     this.child.kill(signal);
@@ -119,7 +120,7 @@ class Server {
   }
 
   private handles() {
-    return [this.child, this.child.stdin, this.child.stdout, this.child.stderr];
+    return [this.child, ...this.child.stdio.slice(0, 3) as Socket[]];
   }
 
   private read(line: string): void {
@@ -128,10 +129,11 @@ class Server {
   }
 }
 
-/** A release depends optionally on one package with the server for each platform. */
+/** A release depends optionally on one package with the server for each platform, named after this one. */
 function program(): string {
   try {
-    return createRequire(import.meta.url).resolve(`@fastpaca/server-${process.platform}-${process.arch}/fastpaca`);
+    const load = createRequire(import.meta.url);
+    return load.resolve(`${load("../package.json").name}-server-${process.platform}-${process.arch}/fastpaca`);
   } catch {
     return "fastpaca";
   }

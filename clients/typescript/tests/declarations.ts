@@ -1,12 +1,13 @@
-// Compiled but not run: the declarations of all three entry points fit the way the manual uses them.
+// Compiled but not run: the declarations of all three entry points fit their use with the SDKs, and reject mistakes.
 
+import { jsonSchema, streamText, tool, ToolLoopAgent, toUIMessageStream, type UIMessageChunk } from "ai";
 import { Fastpaca, highlight, Refused, type Outcome } from "fastpaca";
 import { history, resume, turn } from "fastpaca/ai-sdk";
 import { embedded } from "fastpaca/embedded";
+import type OpenAI from "openai";
 
-type UIMessageChunk = { type: "start"; messageId?: string } | { type: "text-delta"; id: string; delta: string };
-declare function streamText(call: { system?: string; messages: { role: string }[]; abortSignal?: AbortSignal }): ReadableStream<UIMessageChunk>;
-declare function complete(call: { model: string; messages: { role: string }[] }): Promise<AsyncIterable<{ choices: [] }>>;
+declare const openai: OpenAI;
+const complete = (call: OpenAI.ChatCompletionCreateParams) => openai.chat.completions.create({ ...call, stream: true });
 
 export async function route(request: Request): Promise<ReadableStream<UIMessageChunk> | Response> {
   const fp: Fastpaca = await embedded();
@@ -26,7 +27,9 @@ export async function route(request: Request): Promise<ReadableStream<UIMessageC
   const sized = fp.conversation("chat-2", { format: "anthropic", policy: "auto", context_tokens: 200_000, model: "claude-sonnet-4-5" });
   await sized.append([{ role: "assistant", content: "Yes" }], { pin: true, usage: { input_tokens: 9 } });
   console.log(await sized.request({ tools: [{ name: "look" }] }), (await sized.window()).input_tokens, (await sized.get()).policy?.strategy);
-  const { request: withTools } = await turn(fp, { id: "chat-1" }, { context_tokens: 200_000, tools: { look: { description: "Looks." } } });
+  const tools = { look: tool({ description: "Looks.", inputSchema: jsonSchema<object>({}), execute: () => 7 }) };
+  const { request: withTools } = await turn(fp, { id: "chat-1" }, { context_tokens: 200_000, tools });
+  await new ToolLoopAgent({ model: "m", tools }).stream(withTools);
   console.log(withTools.tools.look.description, new Fastpaca(["http://a", "http://b"]).urls);
   for await (const { events } of chat.watch({ versions: true, branch: 2, media: "link" })) await chat.switch(events[0].versions?.[0] ?? 1);
   const { conversations, trimmed } = await fp.search("refund", { metadata: { tags: ["a", "b"] }, not_metadata: { archived: true } });
@@ -51,7 +54,7 @@ export async function route(request: Request): Promise<ReadableStream<UIMessageC
 
   try {
     const { request: call, save } = await turn(fp, await request.json(), { instructions: "Be brief." });
-    return save(streamText({ ...call }));
+    return save(toUIMessageStream({ stream: streamText({ model: "m", ...call }).stream }));
   } catch (error) {
     if (error instanceof Refused) return new Response(error.message, { status: error.status });
     return resume(fp, "chat-1", (await history(fp, "chat-1")).version);

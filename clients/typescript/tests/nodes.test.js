@@ -1,4 +1,4 @@
-// A client and its replies outlast the loss of a node. `SLOW=1` adds a real cluster and a long restart.
+// A client and its replies outlast the loss of a node.
 
 import assert from "node:assert/strict";
 import { spawn } from "node:child_process";
@@ -12,8 +12,6 @@ import { Fastpaca } from "fastpaca";
 import { resume } from "fastpaca/ai-sdk";
 
 import { collect, fp, KEY, model, proxy, textOf, until, user } from "./support.js";
-
-const slow = { skip: !process.env.SLOW && "set SLOW=1" };
 
 async function freePort() {
   const server = createServer();
@@ -125,8 +123,8 @@ test("a resumed stream moves to another node without losing or repeating a chunk
   assert.equal(await response.text(), [...chunks.map((chunk) => JSON.stringify(chunk)), "[DONE]"].map((data) => `data: ${data}\n\n`).join(""));
 });
 
-for (const [seconds, options] of [[0, {}], [20, slow]]) {
-  test(`a reply survives a restart of its only node after ${seconds} seconds`, options, async (t) => {
+for (const seconds of [0, 20]) {
+  test(`a reply survives a restart of its only node after ${seconds} seconds`, async (t) => {
     const only = node(t, await freePort());
     await only.start();
     await assertSurvives(t, only.url, async (say) => {
@@ -138,7 +136,7 @@ for (const [seconds, options] of [[0, {}], [20, slow]]) {
   });
 }
 
-test("a reply survives the loss of its writer's node in a cluster", slow, async (t) => {
+test("a reply survives the loss of its writer's node in a cluster", async (t) => {
   const ports = [await freePort(), await freePort(), await freePort()];
   const cluster = { FASTPACA_CLUSTER_SEED: ports.map((port) => `127.0.0.1:${port}`).join(), FASTPACA_CLUSTER_SECRET: "the-secret-of-the-tests" };
   const nodes = ports.map((port) => node(t, port, { ...cluster, FASTPACA_NODE_NAME: `node-${port}` }));

@@ -2,18 +2,17 @@
 // The same application can run without Fastpaca, which tells what is right.
 
 import assert from "node:assert/strict";
-import { test as nodeTest } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 
+import { Chat } from "@ai-sdk/react";
+import * as ai from "ai";
 import { Fastpaca } from "fastpaca";
 import { history, resume, turn } from "fastpaca/ai-sdk";
 
-export const ai = await import("ai").catch((error) => (error.code === "ERR_MODULE_NOT_FOUND" ? undefined : Promise.reject(error)));
-const { fp, KEY, until } = ai ? await import("./support.js") : {};
+import { fp, KEY, until } from "./support.js";
+
 globalThis.AI_SDK_LOG_WARNINGS = false;
 
-/** Without the SDK, each test is reported as skipped. */
-export const test = (name, run) => nodeTest(name, { skip: !ai && "the package `ai` is not installed" }, run);
 export const copy = (value) => JSON.parse(JSON.stringify(value));
 export const texts = (messages) => messages.map(({ parts }) => parts.map((part) => part.text ?? "").join(""));
 
@@ -163,7 +162,7 @@ export class App {
     const isComplete = (chat) => ai.lastAssistantMessageIsCompleteWithToolCalls(chat) || ai.lastAssistantMessageIsCompleteWithApprovalResponses(chat);
     const page = new Page({
       id: this.id,
-      state: new PageState(messages),
+      messages,
       transport: new ai.DefaultChatTransport({ fetch }),
       sendAutomaticallyWhen: sendsAutomatically ? isComplete : undefined,
       onError: (error) => page.errors.push(error.code ?? error.message),
@@ -182,33 +181,18 @@ export class App {
   }
 }
 
-/** Messages without what only tells how their stream ended. */
+/** Messages without what only tells how they were streamed. */
 export function visible(messages) {
   return copy(messages).flatMap(({ metadata = {}, ...message }) => {
     delete metadata.interrupted;
     const parts = message.parts.filter(({ type }) => type !== "step-start").map((part) => (part.state === "streaming" ? { ...part, state: "done" } : part));
+    // A resumed call gets its input as a delta, whose text the SDK keeps until the call has a result.
+    for (const part of parts) if (part.rawInput === JSON.stringify(part.input)) delete part.rawInput;
     return parts.length > 0 ? [{ ...message, metadata, parts }] : [];
   });
 }
 
-class PageState {
-  status = "ready";
-  snapshot = (value) => structuredClone(value);
-
-  constructor(messages) {
-    this.messages = messages;
-  }
-
-  pushMessage(message) {
-    this.messages = [...this.messages, structuredClone(message)];
-  }
-
-  replaceMessage(at, message) {
-    this.messages = this.messages.with(at, structuredClone(message));
-  }
-}
-
-class Page extends (ai?.AbstractChat ?? Object) {
+class Page extends Chat {
   errors = [];
   isOffline = false;
 

@@ -2,9 +2,14 @@
 // more than the server counts.
 
 import assert from "node:assert/strict";
-import { createRequire } from "node:module";
+import { test } from "node:test";
 
-import { ai, App, calls, Pause, says, SURCHARGE, test, texts, thinks, use } from "./sdk-app.js";
+import * as ai from "ai";
+import * as mini from "zod/mini";
+import * as v3 from "zod/v3";
+import * as v4 from "zod/v4";
+
+import { App, calls, Pause, says, SURCHARGE, texts, thinks, use } from "./sdk-app.js";
 
 const CONTEXT = 6_000;
 const lines = (name, count) => Array.from({ length: count }, (_, at) => `${name} line ${at}`).join("\n");
@@ -81,15 +86,14 @@ test("a cut leaves out the reasoning that is bound to the changed messages", asy
 });
 
 const description = "A long description. ".repeat(300);
-const zod = (version) => createRequire(import.meta.resolve("ai"))(`zod/${version}`);
 const tool = (inputSchema) => ({ tools: { large: { inputSchema } } });
 const names = Array.from({ length: 400 }, (_, at) => `the-value-${at}`);
 for (const [what, settings] of Object.entries({
   instructions: () => ({ instructions: description }),
   "a JSON schema": () => tool(ai.jsonSchema({ type: "object", description })),
-  "a schema of Zod 3": (z = zod("v3")) => tool(z.object({ list: z.array(z.object({ text: z.string().describe(description).optional() })) })),
-  "a schema of Zod 4": (z = zod("v4")) => tool(z.object({ text: z.string().describe(description) })),
-  "a schema of Zod Mini": (z = zod("mini")) => tool(z.object({ name: z.optional(z.enum(names)) })),
+  "a schema of Zod 3": (z = v3) => tool(z.object({ list: z.array(z.object({ text: z.string().describe(description).optional() })) })),
+  "a schema of Zod 4": (z = v4) => tool(z.object({ text: z.string().describe(description) })),
+  "a schema of Zod Mini": (z = mini) => tool(z.object({ name: z.optional(z.enum(names)) })),
   "an output schema": () => ({ output: ai.Output.object({ schema: ai.jsonSchema({ type: "object", description }) }) }),
 })) {
   test(`what only the call knows is counted: ${what}`, async () => {

@@ -3,8 +3,9 @@
 // input, and rejects what is too large. `SEEDS=100` runs more, and `SEED=7` replays one.
 
 import assert from "node:assert/strict";
+import { test } from "node:test";
 
-import { App, calls, Pause, says, test, texts, thinks, use, visible, words } from "./sdk-app.js";
+import { App, calls, Pause, says, texts, thinks, use, visible, words } from "./sdk-app.js";
 
 const ACTIONS = 17;
 /** A chat begins with enough turns to fill the small context. */

@@ -2,9 +2,13 @@
 // cases in which a server must do more: several pages, stops, failures and summaries.
 
 import assert from "node:assert/strict";
+import { test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 
-import { ai, App, calls, Pause, says, test, texts, thinks, use, words } from "./sdk-app.js";
+import * as ai from "ai";
+import { z } from "zod";
+
+import { App, calls, Pause, says, texts, thinks, use, words } from "./sdk-app.js";
 
 async function open(script, setup, init) {
   const app = new App(script, setup);
@@ -95,6 +99,18 @@ test("an approved tool that was stopped does not run again", async () => {
   assert.deepEqual([app.ran, page.errors.splice(0)], [["pay"], ["moved_on"]]);
   await page.ask("Did it work?");
   assert.match(app.lastPrompt, /Interrupted/);
+});
+
+test("an approval keeps its reason, and the input that the tool's schema has transformed", async () => {
+  const toolApproval = { pay: () => ({ type: "user-approval", reason: "It is a lot." }) };
+  const stream = (call) => ai.toUIMessageStream(ai.streamText({ ...call, toolApproval }));
+  const { app, page } = await open([calls({ ...use("pay"), input: '{"euros":"7"}' })], { stream });
+  app.tools.pay = { inputSchema: z.object({ euros: z.string().transform(Number) }), execute: ({ euros }) => app.ran.push(euros) };
+  await page.ask("Pay");
+  await app.assertShows(page);
+  await page.decide(true).then(() => page.idle());
+  await app.assertShows(page);
+  assert.deepEqual([app.ran, page.lastMessage.parts.find(({ approval }) => approval).approval.requestReason], [[7], "It is a lot."]);
 });
 
 test("of two pages that approve, only one runs the tool", async () => {

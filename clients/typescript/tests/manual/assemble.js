@@ -1,0 +1,35 @@
+// Makes a test of each page of the manual that has `ts` examples: `assemble.js REPOSITORY`, in the tests' directory.
+//
+// Each example sees the variables of those above it. A page may have a frame here, such as `docs-guides-ai-sdk.ts`, which
+// defines what the page leaves to the reader, and checks the results. The examples take the place of its marker.
+
+import { existsSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
+import { join } from "node:path";
+
+const EXAMPLE = /^```ts\n(.*?)^```/gms;
+const IMPORT = /^import (?:type )?(?:\{([^}]*)\}|(\w+)) from "(.*)";\n/gm;
+const MARKER = "// The page's examples.\n";
+
+/** One statement for each name, since several examples may import the same. Next.js runs only in its own server. */
+function imports(code) {
+  const statements = [...code.matchAll(IMPORT)].filter(([, , , from]) => !from.startsWith("next/")).flatMap(([, names, whole, from]) =>
+    (whole ? [whole] : names.split(",").map((name) => `{ ${name.trim()} }`)).map((what) => `import ${what} from "${from}";\n`));
+  return [...new Set(statements)].join("");
+}
+
+function assemble(page, examples, frame) {
+  const [before, after] = frame.split(MARKER);
+  const code = [before, ...examples.map((example) => `{\n${example.replace(/^export /gm, "")}`), after, "}".repeat(examples.length)].join("");
+  return `import { test } from "node:test";\nimport "./manual/reader.js";\n${imports(code)}
+test("the examples of ${page} run", async () => {\n${code.replace(IMPORT, "")}\n});\n`;
+}
+
+const [repository] = process.argv.slice(2);
+const guides = readdirSync(join(repository, "docs"), { recursive: true }).filter((path) => path.endsWith(".md"));
+for (const page of ["README.md", ...guides.map((path) => `docs/${path}`)]) {
+  const examples = [...readFileSync(join(repository, page), "utf8").matchAll(EXAMPLE)].map(([, code]) => code);
+  const name = page.replace(".md", "").replaceAll("/", "-");
+  const frame = existsSync(`manual/${name}.ts`) ? readFileSync(`manual/${name}.ts`, "utf8") : undefined;
+  if (frame && examples.length === 0) throw new Error(`${page} has a frame, but no examples`);
+  if (examples.length > 0) writeFileSync(`manual-${name}.test.ts`, assemble(page, examples, frame ?? MARKER));
+}
