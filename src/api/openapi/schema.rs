@@ -445,7 +445,7 @@ pub(crate) struct Window {
     over_budget: Option<OverBudget>,
     /// With `format`: the request, which the provider's SDK takes as it is.
     request: Option<Map<String, Value>>,
-    /// With `format`: a cache breakpoint for the end of your instructions, if the request leaves one for them.
+    /// With `format`: a cache breakpoint for the end of your instructions, if one is left for them.
     instructions_breakpoint: Option<Map<String, Value>>,
     /// With `format`: the first message after everything that was left out.
     cut_seq: Option<u64>,

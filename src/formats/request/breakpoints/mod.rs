@@ -162,7 +162,7 @@ impl Request<'_> {
         let asked = self.target.cache_ttl;
         let accepts = match (self.target.format, self.caching.recipient) {
             _ if self.target.strict => false,
-            // Other models may reject a breakpoint in these formats. A client that asks for one expects Claude.
+            // Other models may reject a breakpoint here. A client that asks for one expects Claude.
             (Format::Bedrock | Format::OpenaiChat, Recipient::Other) => false,
             (Format::Bedrock | Format::OpenaiChat, Recipient::Unnamed) => asked.is_some(),
             _ => true,

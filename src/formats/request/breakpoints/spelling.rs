@@ -5,7 +5,7 @@
 //! | Anthropic | `cache_control` in a block |
 //! | Chat Completions, for gateways | `cache_control` in a part or a message |
 //! | Bedrock | a block of its own, `cachePoint` |
-//! | AI SDK | `cacheControl` or `cachePoint` for any provider in the `providerOptions` of a part or a message |
+//! | AI SDK | `cacheControl` or `cachePoint` in the `providerOptions` of a part or a message |
 
 use std::ops::Range;
 
@@ -84,7 +84,7 @@ pub(super) fn is_reply(entry: &[u8]) -> bool {
     entry.strip_prefix(b",").unwrap_or(entry).starts_with(br#"{"role":"assistant""#)
 }
 
-/// How many blocks Claude gets for a message, at most. Gateways have calls and reasoning in lists of their own.
+/// How many blocks Claude gets for a message, at most. Gateways list calls and reasoning separately.
 pub(super) fn block_count(message: &str) -> usize {
     let count = |field: Field<'_>| match field.value.as_bytes().first() {
         Some(b'"') => usize::from(field.name == "content"),
@@ -157,7 +157,7 @@ impl<'j> Speller<'j> {
         if self.format != Format::AiSdk {
             return Some(place);
         }
-        // Most providers put the breakpoint of a message on its last part. OpenRouter's puts it on each result.
+        // Most providers put a message's breakpoint on its last part. OpenRouter's puts it on each result.
         let is_last = self.range(place.block).end + "]".len() >= self.range(content).end;
         let is_first = self.range(place.block).start <= self.range(content).start + "[".len();
         Some(if is_last && (is_first || !is_tool) { Place { holder: message, ..place } } else { place })
