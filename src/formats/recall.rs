@@ -17,7 +17,8 @@ pub const TOOL: &str = "recall_conversation";
 const HEADING: &str = "Recalled from this conversation:";
 /// An application may wrap a result in JSON. The heading must begin within this many bytes.
 const HEADING_OFFSET_MAX: usize = 40;
-/// What a hit shows before and after the first word that was searched for.
+/// Most excerpts of one message, and what each shows before and after a word that was searched for.
+const EXCERPTS_MAX: usize = 3;
 const BYTES_BEFORE: usize = 160;
 const BYTES_AFTER: usize = 320;
 /// Room for the heading and the last lines.
@@ -55,17 +56,16 @@ impl<C: Fn(&str) -> u64> Recalled<C> {
         let Some(found) = terms.in_message(&plain, View::All, true, |has| has == terms.all()) else {
             return true;
         };
-        let word = search.split_whitespace().next().unwrap_or_default().trim_matches('"');
-        let (offset, excerpt) = match text.to_ascii_lowercase().find(&word.to_ascii_lowercase()) {
-            Some(at) => {
-                let start = text.ceil_char_boundary(at.saturating_sub(BYTES_BEFORE));
-                (text[..start].chars().count(), &text[start..text.floor_char_boundary(at + BYTES_AFTER)])
-            }
+        let mut excerpts = excerpts(&text, search);
+        if excerpts.is_empty() {
             // The search has matched another spelling.
-            None => (0, &*found.snippet.text),
+            excerpts.push((0, &found.snippet.text));
+        }
+        let length = text.chars().count();
+        let labelled = |(offset, excerpt)| {
+            format!("\n\nseq {seq}, from offset {offset} of {length} characters:\n{excerpt}")
         };
-        let hit =
-            format!("\n\nseq {seq}, from offset {offset} of {} characters:\n{excerpt}", text.chars().count());
+        let hit: String = excerpts.into_iter().map(labelled).collect();
         let fitting = self.fitting(&hit);
         if fitting.len() < hit.len() && self.hits > 0 {
             return false;
@@ -122,6 +122,23 @@ impl<C: Fn(&str) -> u64> Recalled<C> {
             }
         }
     }
+}
+
+/// The passages around the rarest word of a search, each with its offset in characters.
+fn excerpts<'t>(text: &'t str, search: &str) -> Vec<(usize, &'t str)> {
+    let (lower, search) = (text.to_ascii_lowercase(), search.to_ascii_lowercase());
+    let words = search.split_whitespace().map(|word| word.trim_matches('"'));
+    let counted = words.map(|word| (lower.matches(word).count(), word)).filter(|(count, _)| *count > 0);
+    let Some((_, rarest)) = counted.min() else { return Vec::new() };
+    let (mut excerpts, mut end) = (Vec::new(), 0);
+    while excerpts.len() < EXCERPTS_MAX
+        && let Some(at) = lower[end..].find(rarest).map(|at| end + at).filter(|at| *at < text.len())
+    {
+        let start = text.ceil_char_boundary(at.saturating_sub(BYTES_BEFORE).max(end));
+        end = text.floor_char_boundary(at + BYTES_AFTER);
+        excerpts.push((text[..start].chars().count(), &text[start..end]));
+    }
+    excerpts
 }
 
 /// Empty if a model is shown nothing of the message.
